@@ -79,7 +79,7 @@ func (c *Consumer) checkWindow(ctx context.Context, sourceErr error) error {
 		return fmt.Errorf("asking how long messages can come back: %w", err)
 	}
 	if c.sourceSetsWindow { // A topic knows its window only now.
-		c.ledger.SetWindow(c.cfg.Source.Describe().Window)
+		c.ledger.SetWindow(defaultWindow(c.cfg.Source.Describe()))
 	}
 	window, skew := c.ledger.Rules().Window, c.ledger.Rules().SkewMargin
 	need := min(longest, queue.Forever-2*skew) + 2*skew

@@ -19,7 +19,7 @@ type Config struct {
 	Source queue.Source
 	// Store keeps the records, for example dynamo.Table(name).
 	Store store.Store
-	// Handler does the work. Make it with [Job], [JSON], [Decode] or [Raw].
+	// Handler does the work. Make it with [Call], [Job], [JSON], [Decode] or [Raw].
 	Handler Handler
 	// Recovery says what happens if a worker dies during an effect, or if the handler returns a plain error.
 	Recovery dedupe.Recovery
@@ -46,8 +46,8 @@ type Config struct {
 	// Observe is told how each delivery ended. It is called concurrently and must not block.
 	Observe func(context.Context, Event)
 
-	// Ledger holds the settings for records. Here Window defaults to the source's recommendation,
-	// and Fingerprint to the handler's format.
+	// Ledger holds the settings for records. Here Window defaults to 29 days, or more if a topic keeps its records
+	// longer. Source defaults to the name of the queue or topic, and Fingerprint to the handler's format.
 	Ledger dedupe.Config
 	Advanced
 }
@@ -83,7 +83,8 @@ type Advanced struct {
 	// AcceptShortWindow allows a Ledger.Window that is shorter than the source's longest redelivery.
 	// Late duplicates then run again. Set it to your reason, which is logged.
 	AcceptShortWindow string
-	// AcceptOlderThanWindow runs messages whose records may have expired. Set it to your reason, which is logged.
+	// AcceptOlderThanWindow runs messages that have no record, and are older than the window or than 29 days.
+	// If they have run before, they run again. Set it to your reason, which is logged.
 	AcceptOlderThanWindow string
 
 	// Reconciling tunes the reconciler, which runs if the Recovery is reconcile.LookUp or reconcile.Void.

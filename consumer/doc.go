@@ -8,7 +8,7 @@
 //		Recovery:  dedupe.AtLeastOnce(),
 //	})
 //
-// For a payment, use [JSON] in place of [Job], and call the provider inside a [dedupe.Step].
+// For a payment, use [Call] in place of [Job]. For several effects, use [JSON], and put each in a [dedupe.Step].
 //
 // The consumer receives messages, keeps their order and stops cleanly. Package dedupe keeps a record for each key and
 // decides whether the handler may run. Use [New] if you need [Consumer.Health] or [Consumer.Pause].

@@ -43,7 +43,21 @@ func advice(reason string, h history.History) string {
 	case reason == deadletter.Permanent && h.InDoubt == "": // A redrive would meet the same decline.
 		next = "finish or reverse the operation by hand, then resolve the record"
 	}
-	return "half done (finished steps: " + h.Finished + "), so never resend it under another key; " + next
+	return warningAbout(h) + "; " + next
+}
+
+// warningAbout says why an operation must not be started anew, or returns "" if its record shows no effect.
+func warningAbout(h history.History) string {
+	const never = ", so never resend it under another key"
+	switch {
+	case h.Finished != "":
+		return "half done (finished steps: " + h.Finished + ")" + never
+	case h.State == store.StateCompleted:
+		return "its key has taken effect" + never
+	case h.MayHaveEffect:
+		return "its key may have taken effect" + never
+	}
+	return ""
 }
 
 func deadLetter(reason, detail string) queue.Disposal {

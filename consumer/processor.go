@@ -69,7 +69,8 @@ func (j *job) Recover(fault error) queue.Disposal {
 		return j.conclude(j.op, r)
 	}
 	if j.decoding {
-		return j.refuse(deadletter.MalformedBody, fmt.Errorf("the decoder %w", fault))
+		j.decoding = false
+		return j.refuseWithRecord(deadletter.MalformedBody, fmt.Errorf("the decoder %w", fault))
 	}
 	j.c.log.Error("a message could not be processed", "err", fault)
 	j.Event.Err, j.Event.Panicked = fmt.Errorf("processing the message %w", fault), true

@@ -20,7 +20,14 @@ import (
 type Config struct {
 	// Window is how long an outcome is remembered. It must exceed the time in which a message can come back.
 	// Default 29 days: SQS can keep a message for 14 days, and a FIFO dead-letter queue for 14 more.
+	// An operation that is older than the window, or than 29 days, gets no new record: see [CreatedAt].
 	Window time.Duration
+	// Source says whose finders may answer for this ledger's operations, so that nobody asks the wrong provider.
+	// Each claim stores it, and a reconcile.Runner asks only about records with its own ledger's Source.
+	//
+	// A consumer's default is the name of its queue or topic. Set it if you run a Runner beside [Do] or an HTTP route,
+	// for example to "checkout-api". Ledgers that share a Source must have the same finders for each operation.
+	Source string
 	// AttemptBound is how many attempts an operation has before it is exhausted. Default 25.
 	// An HTTP request's attempts count only once one of them may have had an effect.
 	AttemptBound int
@@ -85,7 +92,7 @@ type Keeper interface{ keeper }
 const Forever time.Duration = 100 * 366 * 24 * time.Hour
 
 func (c Config) withDefaults() Config {
-	c.Window = cmp.Or(c.Window, 29*24*time.Hour)
+	c.Window = cmp.Or(c.Window, rules.DefaultWindow)
 	c.AttemptBound = cmp.Or(c.AttemptBound, tuning.AttemptBound)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.MaxResult = cmp.Or(c.MaxResult, 256<<10)
@@ -101,7 +108,7 @@ func (c Config) forEngine() engine.Config {
 			Window: c.Window, Lease: c.Lease, SkewMargin: c.SkewMargin, AttemptBound: c.AttemptBound,
 			AttentionAfter: 24 * time.Hour,
 		},
-		Transactional: c.Transactional, Fingerprint: c.Fingerprint,
+		Source: c.Source, Transactional: c.Transactional, Fingerprint: c.Fingerprint,
 		KeyCharacters: c.KeyCharacters, MaxResult: c.MaxResult, ReplayHeaders: c.ReplayHeaders, Results: c.Results,
 		Sender: c.Sender, Logger: c.Logger, HideErrors: c.HideErrors, Trace: c.Trace, Values: c.tuning.Derive(c.Lease),
 	}

@@ -110,7 +110,8 @@ const (
 	NoteContradicted = rules.NoteContradicted
 	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
 	NoteEffectByLostOwner = rules.NoteEffectByLostOwner
-	// NoteNothingBegun means that a handler under reconcile.LookUp or Void completed without a step.
+	// NoteNothingBegun means that a handler completed without a step, although its recovery protects only steps.
+	// It is not reported once the operation has completed with a step in this process.
 	NoteNothingBegun = rules.NoteNothingBegun
 	// NoteForsaken means that no message came to run a retryable operation again.
 	NoteForsaken = rules.NoteForsaken

@@ -23,7 +23,9 @@ func MessageID(id string) Option { return func(o *callOptions) { o.messageID = i
 // They are stored as plain text until the operation has an outcome. Do refuses more than 256 bytes of names and values.
 func Labels(labels map[string]string) Option { return func(o *callOptions) { o.labels = labels } }
 
-// CreatedAt makes Do refuse an operation that is older than the window, with [ErrOlderThanWindow].
+// CreatedAt keeps an old operation from running again after its record has expired. If it has no record, and is older
+// than the window or than 29 days, Do refuses it with [ErrOlderThanWindow]. With a record, it is handled as usual.
+//
 // Save the time with the key, and pass the same time on every attempt.
 // A time from a fast clock makes the operation look younger than it is.
 // Without this option, a call of any age runs.

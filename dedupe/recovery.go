@@ -17,9 +17,10 @@ import (
 //	reconcile.LookUp   the provider is asked whether it happened
 //	reconcile.Void     the provider is told to refuse the key, and then asked
 //
-// The last three protect only effects inside a [Step]. An effect outside a step cannot be detected, and can repeat.
+// The last three protect only effects inside a [Step], and warn of a handler that completes without one.
+// Under every recovery, a handler that has a step must put every effect in one: the code around a step runs again.
 //
-// Each claim stores the kind of its recovery in the record. So deploying a looser one repeats no earlier attempt.
+// Each claim stores what protects its attempt. So deploying another recovery repeats no earlier attempt.
 //
 // A Recovery is opaque: it has no public fields or methods.
 type Recovery = recovery

@@ -54,6 +54,14 @@ func (r Record) Interrupted() (step Mark, ok bool) {
 	return step, false
 }
 
+// AwaitsFinder reports whether a finder of the record's Source could say what became of its interrupted step.
+// Under a recovery without finders, an effect outside the steps may be the one in doubt.
+func (r Record) AwaitsFinder() bool {
+	_, interrupted := r.Interrupted()
+	open := r.State == StateUnknown || r.State == StateInProgress
+	return open && interrupted && r.Mode == RerunUnlessBegun && r.NeedsAttention&AttentionDeclined == 0
+}
+
 // HalfDone reports whether a step has taken effect although the operation has not completed.
 // Never tell anybody that such an operation had no effect.
 func (r Record) HalfDone() bool {

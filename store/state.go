@@ -53,6 +53,16 @@ func ParseMode(s string) (mode Mode, ok bool) {
 	return 0, false
 }
 
+// A HandlerKind says what is known about the handler of a claim. It decides who may go on with that handler's work.
+type HandlerKind string
+
+// The kinds of handler. Their values are stored.
+const (
+	HandlerPlain HandlerKind = ""      // it need not have steps, because its recovery covers the whole handler
+	HandlerSteps HandlerKind = "steps" // every effect is in a step, because its recovery protects nothing else
+	HandlerCall  HandlerKind = "call"  // it is one step that has the operation's name: see consumer.Call
+)
+
 // A Role says what a completion means. The two roles never share a record: a worker would take "accepted" for
 // "performed", and skip the work.
 type Role string

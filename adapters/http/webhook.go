@@ -108,9 +108,7 @@ func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 	if err != nil || created.IsZero() { // The error may quote the body.
 		return nil, createdAtMalformed("The event's time cannot be read.")
 	}
-	if p := x.checkCreatedAt(created); p != nil {
-		return nil, p
-	}
+	x.noteAge(created)
 	return body, nil
 }
 

@@ -90,9 +90,12 @@
 //
 // # Window
 //
-// An operation's record must outlive its message, so the default window is a day longer than the topic's retention.ms.
+// An operation's record must outlive its message, so the default window is a day longer than the topic's retention.ms,
+// and at least 29 days. A longer retention therefore never lets a replay run finished work again.
 // For a compacted or unlimited topic, the consumer requires AcceptShortWindow with a reason.
-// Kafka deletes whole segments, so a message can outlast the retention. A message older than the window is refused.
+// Kafka deletes whole segments, so a message can outlast the retention. A message without a record is refused
+// if it is older than the window or than 29 days. To read an older backlog for the first time, set the consumer's
+// AcceptOlderThanWindow.
 //
 // If you move a position back, the later messages come again as duplicates, and nothing runs twice.
 // To rerun them on purpose, give the consumer another operation name, such as refund-replay-1.

@@ -72,14 +72,6 @@ func (f facts) maxRedelivery(queueURL string) time.Duration {
 	return max(f.retention, f.deadLetterRetention)
 }
 
-// defaultWindow is a day more than the longest redelivery that a queue of this kind can have.
-func defaultWindow(queueURL string) time.Duration {
-	if isFIFO(queueURL) {
-		return 2*longestRetention + 24*time.Hour
-	}
-	return longestRetention + 24*time.Hour
-}
-
 // checkKind applies sameKind to the dead-letter queue of the redrive policy.
 func (s *Source) checkKind(f *facts) error {
 	if err := sameKind(s.url, f.deadLetterURL); err != nil {

@@ -11,6 +11,7 @@ import (
 // metrics and may be stale. All runners of a table count the same records.
 type Backlog struct {
 	// Listed counts the records on the attention list. People counts those that this runner leaves to people.
+	// A record that waits for the finder of another source counts among them after an hour.
 	Listed, People int
 	// Unknown counts the listed records with an unknown outcome, once the runner has loaded them.
 	Unknown     int

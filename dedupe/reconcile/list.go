@@ -15,6 +15,9 @@ const (
 	listLooks = 1000
 	// samePage is how often a failing page is tried before it is skipped.
 	samePage = 3
+	// foreignPatience is how long a record may wait for another source before it counts as left to people.
+	// That source may have been renamed or shut down.
+	foreignPatience = time.Hour
 )
 
 // found is called for each record that may need work. An error ends the search.
@@ -36,7 +39,7 @@ func (r *Runner) list(ctx context.Context, page string, looks int, f found, t *t
 				continue
 			}
 			left := r.rest.has(listed(rec))
-			t.add(rec.AttentionAt, left, r.rest.has(unknown(rec)))
+			t.add(rec.AttentionAt, left && !r.mayGetItsAnswer(rec), r.rest.has(unknown(rec)))
 			if left || r.agenda.later(rec, time.Now()) {
 				continue
 			}
@@ -53,6 +56,11 @@ func (r *Runner) list(ctx context.Context, page string, looks int, f found, t *t
 			return page, nil
 		}
 	}
+}
+
+// mayGetItsAnswer reports whether a listed record is probably in the hands of another source's runner.
+func (r *Runner) mayGetItsAnswer(rec store.Record) bool {
+	return r.rest.has(foreign(rec)) && r.ledger.Now().Sub(rec.AttentionAt) < foreignPatience
 }
 
 func (r *Runner) listLoop(ctx context.Context, f found) {

@@ -34,6 +34,9 @@ type TakeOptions struct {
 	Voids bool
 	// NoQuestion says that nobody can be asked. Take then only lists an abandoned record, and counts no question.
 	NoQuestion bool
+	// Source and Keyed say which doubts the reconciler can answer for: see [rules.MayAnswer].
+	Source string
+	Keyed  bool
 }
 
 // Take reserves a record whose outcome is unknown or whose lease has expired. Call it before you ask the provider:
@@ -53,7 +56,7 @@ func Take(ctx context.Context, l *Ledger, key store.Key, opts TakeOptions) (*Cas
 		return nil, &Error{Op: "take", Key: key, Err: err}
 	}
 	rec.Key = key
-	take := rules.Take{For: opts.For, Voids: opts.Voids}
+	take := rules.Take{For: opts.For, Voids: opts.Voids, Source: opts.Source, Keyed: opts.Keyed}
 	if !opts.NoQuestion {
 		take.Token = rand.Text()
 	}
@@ -65,6 +68,11 @@ func Take(ctx context.Context, l *Ledger, key store.Key, opts TakeOptions) (*Cas
 		return nil, &Error{Op: "take", Key: key, Err: err}
 	}
 	return &Case{Record: rec, ledger: l, take: take}, nil
+}
+
+// MayAsk reports whether the record is reserved for this reconciler's question. Otherwise it was only listed.
+func (c *Case) MayAsk() bool {
+	return c.take.Token != "" && rules.MayAnswer(&c.Record, c.take.Source, c.take.Keyed)
 }
 
 // Resolve records the provider's answer with one write. It fills in the answer's Token and Voided.

@@ -31,7 +31,7 @@ func (f Fate) Final() bool { return f >= FateFailed }
 
 // Fate is for an answer without an operation to run.
 func (a *Answer) Fate() Fate {
-	switch a.Outcome { //nolint:exhaustive // A claim has no other outcomes, and a retry is always safe.
+	switch a.Outcome { //nolint:exhaustive // A refused claim is retried, which is always safe.
 	case rules.OutcomeReplay:
 		return FateDone
 	case rules.OutcomeBusy:

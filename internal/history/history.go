@@ -19,6 +19,8 @@ type History struct {
 	InDoubt string
 	// Finished lists the steps that have taken effect, in order and separated by commas.
 	Finished string
+	// MayHaveEffect says that the operation is running or in doubt. It is not stored with the letter.
+	MayHaveEffect bool
 	// Redrive says what to do next. It is reasons.Advice for the reason, unless a step has finished.
 	Redrive string
 	// Replayed means that the failure comes from the record. The handler did not run for this delivery.
@@ -28,6 +30,7 @@ type History struct {
 // Of returns the history in a record. The caller sets Redrive and Replayed.
 func Of(rec store.Record) History {
 	h := History{State: rec.State, FirstAttemptAt: rec.FirstAttemptAt}
+	h.MayHaveEffect = rec.State == store.StateInProgress || rec.InDoubt()
 	if step, ok := rec.Interrupted(); ok {
 		h.InDoubt = step.Step
 	}

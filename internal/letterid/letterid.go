@@ -22,7 +22,7 @@ type Identity struct {
 	ID        string    `json:"key,omitempty"`
 	Hash      string    `json:"key_hash,omitempty"` // for people, who find it in the logs
 	CreatedAt time.Time `json:"created_at,omitzero"`
-	// RunBy is when the message becomes too old for the worker. Zero means never, or unknown.
+	// RunBy is when the message becomes too old for a new record. Zero means never, or unknown.
 	RunBy time.Time `json:"run_by,omitzero"`
 	// Seal is a digest of the record's owner token, which is random and which no producer sees.
 	Seal string `json:"seal,omitempty"`

@@ -4,7 +4,7 @@
 // Package engine writes the decision if the record is unchanged, and otherwise asks Step again. Stores know no rules.
 //
 // Read event.go first, then step.go. The rules for each kind of caller are in claim.go, owner.go, resolve.go
-// and override.go. The rules for steps are in steps.go.
+// and override.go. The rules for steps are in steps.go. deploy.go says who may go on with another worker's work.
 //
 // To change a rule, edit its file and the matching row in a table_*_test.go file. "make golden" then rewrites
 // proof/docs/state-machine.md. The tests of proof/modelcheck search for crashes and races that break the new rule.

@@ -37,7 +37,7 @@ const (
 	NoteContradicted
 	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
 	NoteEffectByLostOwner
-	// NoteNothingBegun means that a handler in mode RerunUnlessBegun completed without a step.
+	// NoteNothingBegun means that a handler completed without a step, although its recovery protects only steps.
 	NoteNothingBegun
 	// NoteForsaken means that no message came to run a retryable operation again.
 	NoteForsaken

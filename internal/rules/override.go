@@ -7,7 +7,6 @@ import (
 )
 
 func (m *machine) override(e Override) Decision {
-	open := m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress
 	next := clone(m.rec)
 	switch {
 	case m.absent():
@@ -18,7 +17,9 @@ func (m *machine) override(e Override) Decision {
 		return m.overridden(next, e)
 	case e.Action == ActionCorrect:
 		return m.correct(e)
-	case e.Action == ActionForget && open:
+	case e.Action == ActionForget && (m.rec.State == store.StateInProgress || m.rec.InDoubt()):
+		// With the old step keys, the provider would answer the corrected request with the old payment.
+		// With new ones, both could take effect.
 		return m.refuse("it may have had an effect: resolve it first, then forget it")
 	case e.Action == ActionForget && m.rec.HalfDone():
 		return m.refuse("a step has taken effect, so its key cannot serve another request")
@@ -62,14 +63,15 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 		next.NeedsAttention |= store.AttentionUnknown
 	}
 	noEffect := m.rec.State == store.StateFailed || m.rec.State == store.StateRetryable && !m.rec.MayHaveEffect
-	if noEffect || m.rec.State == store.StateCompleted {
+	if noEffect || m.rec.State == store.StateCompleted || e.Action == ActionForget {
 		// The provider would answer the old keys from memory. After a doubt, that memory prevents a second effect.
 		next.KeyEpoch++
 	}
 	next.MayHaveEffect = !noEffect
 	next.Owner, next.Attempt, next.FirstAttemptAt = e.NewOwner, 0, time.Time{}
-	if e.Action == ActionAllowRetry { // A forget says nothing about the doubt, so its date stays.
-		next.KeyExpiresAt = time.Time{}
+	next.KeyExpiresAt = time.Time{}
+	if len(next.Marks) > 0 { // The person vouches that the present handler has these steps: see whyStepsWouldRepeat.
+		next.Handler = store.HandlerPlain
 	}
 	closeSteps(next)
 	if last := len(next.Marks) - 1; noEffect && last >= 0 && next.Marks[last].State == store.StepDeclined {

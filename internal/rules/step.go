@@ -13,7 +13,7 @@ type Rules struct {
 	SkewMargin       time.Duration // how far two clocks may differ
 	AttemptBound     int           // attempts before an operation is exhausted
 	AttentionAfter   time.Duration // how long a retryable record waits before it is on the attention list
-	DownstreamMemory time.Duration // how long the provider recognises a downstream key; 0: rule off
+	DownstreamMemory time.Duration // how long the provider recognises a downstream key; 0: keys are not relied on
 }
 
 // A Decision is the result of [Rules.Step]. Its record is shared: to change it, clone it first.

@@ -1,0 +1,78 @@
+package rules
+
+import "github.com/claimonce/claimonce/store"
+
+// This file says who may go on with the work of another worker. That worker may be another version of the program,
+// with another recovery or handler. It may also read another source, and pay at another provider.
+//
+// The record holds what the rules need to tell them apart: Mode, Handler, Source and KeyExpiresAt.
+
+// Reasons that keep a claim from running.
+const (
+	reasonKeyless   = "only its key protects an earlier attempt, and this worker's recovery does not rely on keys"
+	reasonOtherStep = "only its key protects an earlier attempt, whose step may have had another name than this Call"
+	reasonJob       = "a Job would repeat the steps that were begun; deploy the handler with those steps again"
+	reasonPlain     = "its steps were begun by another kind of handler or recovery; deploy that again, " +
+		"or allow a retry if the present handler has the same steps"
+)
+
+// needsItsKey reports whether only the provider's memory of a key keeps a rerun from repeating an effect.
+func needsItsKey(rec *store.Record) bool { return rec.MayHaveEffect && !rec.KeyExpiresAt.IsZero() }
+
+// whyKeyIsNoProtection says why the provider might not recognise this claim's request as a repeat, or returns "".
+func (m *machine) whyKeyIsNoProtection(rec *store.Record, e Claim) string {
+	switch {
+	case m.providerForgot(rec.MayHaveEffect):
+		return ReasonForgotten
+	case !needsItsKey(rec):
+		return ""
+	case m.DownstreamMemory <= 0 && !e.KeyedStep:
+		return reasonKeyless
+	case e.Handler == store.HandlerCall && rec.Handler != store.HandlerCall && interrupted(rec) < 0:
+		return reasonOtherStep
+	}
+	return ""
+}
+
+// whyStepsWouldRepeat says why this claim's handler must not run over the steps that were begun, or returns "".
+//
+// Only a handler that calls a finished step is spared its effect. A Job calls none. Whether a plain handler does shows
+// only afterwards, so it may follow only another plain handler.
+func whyStepsWouldRepeat(rec *store.Record, e Claim) string {
+	switch {
+	case !rec.HalfDone() && interrupted(rec) < 0:
+		return ""
+	case e.Job:
+		return reasonJob
+	case e.Handler == store.HandlerPlain && rec.Handler != store.HandlerPlain:
+		return reasonPlain
+	}
+	return ""
+}
+
+// passOn refuses a claim, and leaves the operation to another version of the worker, as in a rolling deploy.
+// The attempt counts, so the operation reaches a person if no such worker comes.
+func (m *machine) passOn(next *store.Record, why string) Decision {
+	next.Attempt++
+	d := m.countedRelease(next, why, 0)
+	if d.Outcome == OutcomeApplied {
+		d.Outcome, d.Why = OutcomeRefused, why
+	}
+	return d
+}
+
+// MayAnswer reports whether a reconciler for source may answer for the record's interrupted step.
+// keyed says that its answer relies on the step's key, and asks nobody.
+//
+// The finder of another source may know another provider, and would truthfully find nothing.
+// A key that went out as a reference is no idempotency key, and a finder need not see an idempotency key.
+func MayAnswer(rec *store.Record, source string, keyed bool) bool {
+	reliesOnKey := !rec.KeyExpiresAt.IsZero()
+	return rec.Source == source && reliesOnKey == keyed
+}
+
+// IsCall reports whether the interrupted step is all that the operation consists of. Only then may a reconciler
+// complete it: any other handler has code after its step. After a rollback, a Call can meet a longer handler's steps.
+func IsCall(rec *store.Record) bool {
+	return rec.Handler == store.HandlerCall && len(rec.Marks) == 1 && rec.Marks[0].Step == rec.Key.Operation
+}
