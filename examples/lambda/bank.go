@@ -19,7 +19,8 @@ type payment struct {
 	ID string `json:"id"`
 }
 
-func (b bank) pay(ctx context.Context, key string, r Refund) (string, error) {
+// refund makes one request, and returns the payment's id.
+func (b bank) refund(ctx context.Context, key string, r Refund) (string, error) {
 	body, err := json.Marshal(map[string]any{"key": key, "reference": r.Order, "amount": r.Cents})
 	if err != nil {
 		return "", err

@@ -57,13 +57,11 @@ func TestRefundWorker(t *testing.T) {
 			}
 		}
 		var paid atomic.Int32
-		pay := func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
-			return dedupe.Step(ctx, op, "pay-back", func(context.Context, string) (string, error) {
-				time.Sleep(90 * time.Second) // the provider; the visibility timeout is 30 s
-				paid.Add(1)
-				server.Inject(awstest.DropAnswer("PutItem").Once()) // hits the completion, or a renewal before it
-				return "re_1", nil
-			})
+		pay := func(context.Context, string, refund) (string, error) {
+			time.Sleep(90 * time.Second) // the provider; the visibility timeout is 30 s
+			paid.Add(1)
+			server.Inject(awstest.DropAnswer("PutItem").Once()) // hits the completion, or a renewal before it
+			return "re_1", nil
 		}
 		source, err := adapter.New(queueClient, *queue.QueueUrl, adapter.Config{})
 		if err != nil {
@@ -75,7 +73,7 @@ func TestRefundWorker(t *testing.T) {
 		}
 		worker, err := consumer.New(consumer.Config{
 			Operation: "refund", Source: source, Store: store,
-			Handler: consumer.JSON(pay), Recovery: dedupe.AtMostOnce(),
+			Handler: consumer.Call(pay), Recovery: dedupe.AtMostOnce(),
 		})
 		if err != nil {
 			t.Fatal(err)

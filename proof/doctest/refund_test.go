@@ -8,30 +8,30 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file compiles the README's refund worker.
+// This file compiles the refund worker of the README and of doc.go.
 
 type Refund struct{ Cents int }
 
-var (
-	pay func(ctx context.Context, key string, r Refund) (string, error)
-	_   = run
-)
-
-func refund(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
-	return dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
-		return pay(ctx, key, r) // Call your provider. Every retry has the same key.
-	})
+// Bank is the reader's client for a provider.
+type Bank interface {
+	Refund(ctx context.Context, key string, r Refund) (id string, err error)
+	Find(ctx context.Context, q reconcile.Question) (id string, found bool, err error)
 }
 
-func run(ctx context.Context) error {
-	return consumer.Run(ctx, consumer.Config{
+func _(ctx context.Context, bank Bank) error {
+	err := consumer.Run(ctx, consumer.Config{
 		Operation: "refund",
 		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
 		Store:     dynamo.Table("claimonce"),
-		Handler:   consumer.JSON(refund),
-		Recovery:  dedupe.SameKey(24 * time.Hour), // How long the provider remembers a key.
+		Handler:   consumer.Call(bank.Refund),     // func(ctx, key string, r Refund) (id string, err error)
+		Recovery:  dedupe.SameKey(24 * time.Hour), // or reconcile.LookUp(2*time.Minute, bank.Find)
 	})
+	return err
 }
+
+// The program's comment offers this recovery.
+func _(bank Bank) dedupe.Recovery { return reconcile.LookUp(2*time.Minute, bank.Find) }

@@ -16,13 +16,14 @@ import (
 // The bank pays nothing when it returns one of these errors.
 var (
 	ErrDeclined = errors.New("declined: the charge was disputed")
+	ErrNotSent  = errors.New("the request was not sent")
 	ErrVoided   = errors.New("the key was voided")
 )
 
 var (
 	errTimeout     = errors.New("no answer in time")
-	errUnreachable = errors.New("connection refused")
-	errRejected    = errors.New("the provider's address is not configured")
+	errUnreachable = fmt.Errorf("%w: connection refused", ErrNotSent)
+	errRejected    = fmt.Errorf("%w: the provider's address is not configured", ErrNotSent)
 )
 
 // Timeout is the longest time that a request can take.
@@ -84,8 +85,8 @@ func (b *Bank) Close() error {
 	return b.file.Close()
 }
 
-// Connect fails if no request can be sent for the charge.
-func (b *Bank) Connect(charge string) error {
+// connect fails if no request can be sent for the charge.
+func (b *Bank) connect(charge string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.attempts[charge]++
@@ -107,6 +108,9 @@ func (b *Bank) tries(charge string) int {
 
 // Refund pays a refund. After a timeout, the caller cannot tell whether the bank has paid.
 func (b *Bank) Refund(ctx context.Context, r Request) (id string, err error) {
+	if err := b.connect(r.Charge); err != nil {
+		return "", err
+	}
 	switch {
 	case strings.HasPrefix(r.Charge, "ch_disputed_"):
 		return "", ErrDeclined

@@ -1,0 +1,60 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// The bank pays, but its answer is lost. The retry has the same key, so the bank only repeats its answer.
+func ExampleCall() {
+	type Refund struct{ Cents int }
+
+	paid := map[string]string{} // the bank's refunds, by key
+	refund := func(ctx context.Context, key string, r Refund) (id string, err error) {
+		if id, ok := paid[key]; ok {
+			fmt.Println("the bank knows the key, and answers", id)
+			return id, nil
+		}
+		paid[key] = "re_1"
+		fmt.Println("the bank pays", r.Cents, "cents for", consumer.KeyFromContext(ctx).ID)
+		return "", errors.New("timeout")
+	}
+
+	refunds := memory.New(memory.Config{})
+	refunds.Send(memory.Message{
+		Attributes: map[string]string{"Idempotency-Key": "order-17"},
+		Body:       []byte(`{"cents":4200}`),
+	})
+
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	err := consumer.Run(ctx, consumer.Config{
+		Operation: "refund",
+		Source:    refunds.Source(), // On AWS: sqs.Queue(url)
+		Store:     records.New(),    // On AWS: dynamo.Table(name)
+		Handler:   consumer.Call(refund),
+		Recovery:  dedupe.SameKey(24 * time.Hour), // How long the bank remembers a key.
+
+		Logger: slog.New(slog.DiscardHandler),
+		Observe: func(_ context.Context, e consumer.Event) {
+			if e.Disposition == queue.Acked {
+				stop()
+			}
+		},
+	})
+	if err != nil {
+		fmt.Println(err)
+	}
+	// Output:
+	// the bank pays 4200 cents for order-17
+	// the bank knows the key, and answers re_1
+}
