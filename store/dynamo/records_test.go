@@ -83,6 +83,9 @@ func samples() map[string]store.Record {
 		[]byte(strings.Repeat("0123456789", 120))
 	windowed := claimed.Clone()
 	windowed.Window = 15 * 24 * time.Hour
+	call := claimed.Clone()
+	call.Mode, call.Handler, call.Source = store.RerunUnlessBegun, store.HandlerCall, "refunds"
+	call.Marks = []store.Mark{{Step: "refund", At: noon}}
 	noTenant := claimed.Clone()
 	noTenant.Key = store.Key{Operation: "ü\x00:7", ID: "日本:\U0001F600\ufffd"}
 	odd := completed.Clone()
@@ -94,8 +97,8 @@ func samples() map[string]store.Record {
 	empty := completed.Clone()
 	empty.Result = &store.Result{Headers: map[string]string{}}
 	return map[string]store.Record{
-		"steps": halfDone(claimed),
-		"full":  fullRecord(), "claimed": claimed, "windowed": windowed,
+		"steps": halfDone(claimed), "call": call,
+		"full": fullRecord(), "claimed": claimed, "windowed": windowed,
 		"completed": completed, "omitted": omitted, "failed": failed, "retryable": retryable,
 		"large": large, "no_tenant": noTenant, "odd_result": odd, "empty_result": empty,
 		"sending": sending, "sending_much": sendingMuch,
@@ -104,6 +107,7 @@ func samples() map[string]store.Record {
 
 // halfDone adds labels, and a step in each state.
 func halfDone(rec store.Record) store.Record {
+	rec.Handler, rec.Source = store.HandlerSteps, "payouts"
 	rec.Labels = map[string]string{"account": "17", "amount": "12 €"}
 	rec.Marks = []store.Mark{
 		{Step: "reserve", At: noon, State: store.StepFinished, Text: "hold_1"},
