@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/internal/wiretap"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -42,7 +43,7 @@ func (l *Ledger) Append(
 		if l.cfg.Results == nil {
 			continue
 		}
-		if err := l.cfg.Results.EncodeMessage(ctx, rec.Key, n, &all[n]); err != nil {
+		if err := l.cfg.Results.EncodeMessage(wiretap.Unwatched(ctx), rec.Key, n, &all[n]); err != nil {
 			return list, err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/wiretap"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -55,13 +56,13 @@ func (l *Ledger) publish(ctx context.Context, d store.Dispatch) (err error) {
 }
 
 func (l *Ledger) send(ctx context.Context, d store.Dispatch) error {
-	return guard.Err(func() error { return l.cfg.Sender.Send(ctx, d) })
+	return guard.Err(func() error { return l.cfg.Sender.Send(wiretap.Unwatched(ctx), d) })
 }
 
 func (l *Ledger) decodeMessage(ctx context.Context, key store.Key, n int, o *store.Outgoing) error {
 	switch {
 	case l.cfg.Results != nil:
-		return l.cfg.Results.DecodeMessage(ctx, key, n, o)
+		return l.cfg.Results.DecodeMessage(wiretap.Unwatched(ctx), key, n, o)
 	case o.Encoding == "":
 		return nil
 	}

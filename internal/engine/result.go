@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/wiretap"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -64,7 +65,7 @@ func (l *Ledger) callKeeper(
 		return res, nil
 	}
 	defer guard.Recover(&err, "the Keeper")
-	return l.cfg.Results.Keep(ctx, l, *rec, writer, res)
+	return l.cfg.Results.Keep(wiretap.Unwatched(ctx), l, *rec, writer, res)
 }
 
 // dropBody logs why a body cannot be stored, and returns a result that fits any store.
@@ -126,7 +127,7 @@ func (l *Ledger) Result(ctx context.Context, rec store.Record) (store.Result, er
 	switch {
 	case err != nil, rec.Result == nil:
 	case l.cfg.Results != nil:
-		res, err = l.cfg.Results.Fetch(ctx, l, rec, res)
+		res, err = l.cfg.Results.Fetch(wiretap.Unwatched(ctx), l, rec, res)
 	case res.Blob != "":
 		err = fmt.Errorf("%w: the result is in a blob store: set Config.Results as its writer did", store.ErrSetup)
 	case res.Encoding != "" && res.Body != nil:

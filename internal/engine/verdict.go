@@ -113,14 +113,24 @@ func RetryOf(err error) (delay time.Duration, unavailable bool) {
 	return delay, isUnavailable(err)
 }
 
-// classify searches all wrapped and joined errors. The most cautious verdict and the longest delay win.
-// It skips an [*Error], which speaks of another operation that the handler ran.
+// classify returns the verdict of err, and the delay that it asks for.
+// No mark can make a proof of a gRPC status that a broken connection can cause.
 func classify(err error) (v verdict, delay time.Duration) {
+	v, delay = classifyMarks(err)
+	if v != verdictPlain && v != verdictUnknown && hasOpenStatus(err) {
+		return verdictPlain, delay
+	}
+	return v, delay
+}
+
+// classifyMarks searches all wrapped and joined errors. The most cautious verdict and the longest delay win.
+// It skips an [*Error], which speaks of another operation that the handler ran.
+func classifyMarks(err error) (v verdict, delay time.Duration) {
 	switch e := err.(type) { //nolint:errorlint // walks the tree itself, node by node
 	case *Error:
 		return verdictPlain, 0
 	case *doubtError:
-		if v, delay = classify(e.error); v != verdictUnknown {
+		if v, delay = classifyMarks(e.error); v != verdictUnknown {
 			v = verdictPlain
 		}
 		return v, delay
@@ -131,7 +141,7 @@ func classify(err error) (v verdict, delay time.Duration) {
 	}
 	switch e := err.(type) { //nolint:errorlint // as above
 	case interface{ Unwrap() error }:
-		cv, cd := classify(e.Unwrap())
+		cv, cd := classifyMarks(e.Unwrap())
 		return max(v, cv), max(delay, cd)
 	case interface{ Unwrap() []error }:
 		cv, cd := classifyAll(e.Unwrap())
@@ -145,7 +155,7 @@ func classify(err error) (v verdict, delay time.Duration) {
 func classifyAll(errs []error) (v verdict, delay time.Duration) {
 	open := false
 	for _, err := range errs {
-		cv, cd := classify(err)
+		cv, cd := classifyMarks(err)
 		v, delay = max(v, cv), max(delay, cd)
 		open = open || cv == verdictPlain && mayHaveArrived(err)
 	}

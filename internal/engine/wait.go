@@ -6,13 +6,15 @@ import (
 
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/wiretap"
 )
 
 // AskIfDue is for callers without a loop of their own. If a claim has met an unknown outcome, it lets the recovery's
 // finders ask the provider. It reports whether the record has changed, so that another claim makes sense.
 func (l *Ledger) AskIfDue(ctx context.Context, a *Answer) (changed bool) {
 	finders := l.cfg.Plan.Finders
-	return finders != nil && a.Operation == nil && a.Fate() == FatePending && finders.AskIfDue(ctx, l, a.Record)
+	return finders != nil && a.Operation == nil && a.Fate() == FatePending &&
+		finders.AskIfDue(wiretap.Unwatched(ctx), l, a.Record)
 }
 
 // ClaimWithin is [Ledger.Claim], repeated while another attempt runs.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/wiretap"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -132,7 +133,7 @@ func (l *Ledger) swap(ctx context.Context, to swapper, w *applied, again func(tr
 
 // put calls the store once. It returns a record only with a conflict.
 func put(ctx context.Context, to swapper, w *applied) (*store.Record, error) {
-	current, err := to.Swap(ctx, w.Next.Key, w.Expect, *w.Next)
+	current, err := to.Swap(wiretap.Unwatched(ctx), w.Next.Key, w.Expect, *w.Next)
 	if !errors.Is(err, store.ErrConflict) {
 		return nil, err
 	}

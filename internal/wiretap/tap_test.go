@@ -1,0 +1,111 @@
+package wiretap_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http/httptrace"
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/wiretap"
+)
+
+// These tests call the hooks by hand, to choose their order. Package provider tests the tap under net/http.
+
+type conn struct {
+	net.Conn
+
+	closed bool
+}
+
+func (c *conn) Close() error {
+	c.closed = true
+	return nil
+}
+
+// connect gives a try a connection.
+func connect(ctx context.Context, addr string) *conn {
+	c, trace := &conn{}, httptrace.ContextClientTrace(ctx)
+	trace.GetConn(addr)
+	trace.GotConn(httptrace.GotConnInfo{Conn: c})
+	return c
+}
+
+func writeHeader(ctx context.Context, host string) {
+	httptrace.ContextClientTrace(ctx).WroteHeaderField("Host", []string{host})
+}
+
+// send makes a request through a proxy, and reports whether it has left.
+func send(ctx context.Context, host string) bool {
+	c := connect(ctx, "proxy.test:3128")
+	writeHeader(ctx, host)
+	return !c.closed
+}
+
+func TestHostDecidesWhetherASecondRequestLeaves(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		first, second string
+		leaves        bool
+	}{
+		{"bank.test", "bank.test", false},
+		{"bank.test", "BANK.test:443", false},
+		{"bank.test:80", "bank.test", false},
+		{"", "", false},
+		{"169.254.bank.test", "169.254.bank.test", false},
+		{"login.test", "bank.test", true},
+		{"bank.test:8443", "bank.test", true},
+		{"169.254.169.254", "169.254.169.254", true},
+		{"[fd00:ec2::23]", "[fd00:ec2::23]", true},
+	} {
+		ctx, tap := wiretap.Watch(t.Context(), true)
+		if !send(ctx, c.first) {
+			t.Errorf("%q: the first request was stopped", c.first)
+		}
+		if left := send(ctx, c.second); left != c.leaves || tap.Counts().Stopped == c.leaves {
+			t.Errorf("%q after %q: got left %t and %+v, want left %t", c.second, c.first, left, tap.Counts(), c.leaves)
+		}
+	}
+}
+
+func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
+	t.Parallel()
+	ctx, _ := wiretap.Watch(t.Context(), true)
+	first := connect(ctx, "bank.test:443")
+	writeHeader(ctx, "bank.test")
+	httptrace.ContextClientTrace(ctx).GetConn("bank.test:443")
+	if cause := context.Cause(ctx); !errors.Is(cause, wiretap.ErrStopped) || !errors.Is(cause, context.Canceled) {
+		t.Errorf("got the cause %v, want ErrStopped, which is a cancellation", cause)
+	}
+	if first.closed {
+		t.Error("the first request's connection was closed")
+	}
+}
+
+// The hooks don't say whose header is written, so the connection that came last may be the wrong one.
+func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
+	t.Parallel()
+	ctx, _ := wiretap.Watch(t.Context(), true)
+	earlier := connect(ctx, "login.test:443")
+	writeHeader(ctx, "login.test")
+	a, b := connect(ctx, "bank.test:443"), connect(ctx, "bank.test:443")
+	writeHeader(ctx, "bank.test")
+	writeHeader(ctx, "bank.test")
+	if !a.closed || !b.closed || earlier.closed {
+		t.Errorf("got closed %t and %t, and %t for the earlier connection; want true, true and false",
+			a.closed, b.closed, earlier.closed)
+	}
+}
+
+func TestRequestThatOutlivesItsStepIsStillStopped(t *testing.T) {
+	t.Parallel()
+	ctx, tap := wiretap.Watch(t.Context(), true)
+	send(ctx, "bank.test")
+	tap.End()
+	if ctx.Err() == nil {
+		t.Error("the context has not ended")
+	}
+	if send(ctx, "bank.test") {
+		t.Error("the second request has left")
+	}
+}
