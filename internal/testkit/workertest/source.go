@@ -157,7 +157,9 @@ func (q *Queue) Extend(ctx context.Context, m *queue.Message) error {
 }
 
 // Describe implements [queue.Source].
-func (q *Queue) Describe() queue.Traits { return queue.Traits{Visibility: q.Visibility} }
+func (q *Queue) Describe() queue.Traits {
+	return queue.Traits{Name: "a test queue", Visibility: q.Visibility}
+}
 
 // Settle implements [queue.Source].
 func (q *Queue) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
