@@ -15,6 +15,12 @@ import (
 
 // decision completes a command that changes one record. Its own flags write to dec.
 func (a *app) decision(cmd *cobra.Command, dec *operator.Decision) *cobra.Command {
+	a.decisionFlags(cmd, dec)
+	return cmd
+}
+
+// decisionFlags does the work of [app.decision]. It returns the flags' values, for a command that has a second form.
+func (a *app) decisionFlags(cmd *cobra.Command, dec *operator.Decision) (*operator.Scope, *consent) {
 	cmd.Use, cmd.Args, cmd.ValidArgsFunction = string(dec.Verb)+" KEY", oneKey, a.completeKey
 	cmd.Long += "\n\nWithout --apply or --yes, this is only a preview."
 	var scope operator.Scope
@@ -42,7 +48,7 @@ func (a *app) decision(cmd *cobra.Command, dec *operator.Decision) *cobra.Comman
 		dec.Revision = rec.Revision
 		return a.decide(ctx, rec, *dec, c)
 	})
-	return cmd
+	return &scope, c
 }
 
 func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decision, c *consent) error {

@@ -17,7 +17,7 @@ const (
 	exitDone    = 0
 	exitFailed  = 1   // a server or file failed, or the set-up is wrong
 	exitUsage   = 2   // the command was not understood; nothing was done
-	exitRefused = 3   // the record forbids it or has changed, or some dead letters were not sent back
+	exitRefused = 3   // the record forbids it or has changed, or a batch has left some behind
 	exitNothing = 4   // nothing is stored under this key
 	exitStopped = 130 // interrupted; the shell convention for SIGINT
 )
@@ -25,7 +25,7 @@ const (
 const exitCodes = `  0    success, or a preview
   1    a server or a file failed, or the set-up is wrong
   2    the command was not understood; nothing was done
-  3    refused: the record does not allow it or has changed, or some dead letters were not sent back
+  3    refused: the record does not allow it or has changed, or a batch has left some behind
   4    nothing is stored under this key
   130  interrupted`
 

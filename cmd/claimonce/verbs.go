@@ -87,8 +87,13 @@ func (a *app) forget() *cobra.Command {
 	cmd := a.decision(&cobra.Command{
 		Short: "Free a key for a corrected request",
 		Long: `forget lets a corrected request use the key of a completed, failed or retryable operation. Normally a
-different request with the same key is refused. If the outcome is unknown, use resolve, allow-retry or
-fail first. forget refuses a half-done operation, because its finished steps would run again.`,
+different request with the same key is refused.
+
+forget refuses an operation in doubt: its outcome is unknown, or an attempt may have taken effect.
+The corrected request could pay beside that attempt. Ask the provider first. If nothing took effect,
+use fail and then forget. allow-retry does not end the doubt.
+
+forget also refuses a half-done operation, because its finished steps would run again.`,
 		Example: `  claimonce forget 4:acme6:refundorder-17 --reason 'wrong amount' --resend 'the shop, corrected'`,
 		PreRunE: func(*cobra.Command, []string) error {
 			if dec.Resend == "" {
@@ -99,14 +104,4 @@ fail first. forget refuses a half-done operation, because its finished steps wou
 	}, dec)
 	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the corrected request (required)")
 	return cmd
-}
-
-func (a *app) dismiss() *cobra.Command {
-	return a.decision(&cobra.Command{
-		Short: "Take an unwanted operation off the attention list",
-		Long: `dismiss takes a retryable operation off the attention list and lets its record expire. For a
-completed operation, it drops the unsent outgoing messages. If the outcome is unknown, use resolve,
-allow-retry or fail first. dismiss does not undo finished steps, and they can repeat after the expiry.`,
-		Example: `  claimonce dismiss 4:acme6:refundorder-17 --reason 'the customer withdrew the order'`,
-	}, &operator.Decision{Verb: operator.VerbDismiss})
 }

@@ -43,7 +43,7 @@ func causeOf(rec store.Record, rules rules.Rules, now time.Time) Cause {
 		return CauseUnsent
 	case rec.NeedsAttention == 0:
 		return CauseNone
-	case running, betweenAttempts(rec) && waited <= rules.AttentionAfter:
+	case running, decision.AwaitsNextAttempt(rec, rules, now):
 		return CauseRetrying
 	case rec.HalfDone() && rec.FirstAttemptAt.IsZero() && decision.HasMessage(rec): // It has not run since the answer.
 		return CauseHalfDone
@@ -51,10 +51,4 @@ func causeOf(rec store.Record, rules rules.Rules, now time.Time) Cause {
 		return CauseExhausted
 	}
 	return CauseRetryable
-}
-
-// betweenAttempts reports whether the record's own worker gave it back for a retry. An exhausted record has no counted
-// attempts, and a resolved one was last written by somebody else.
-func betweenAttempts(rec store.Record) bool {
-	return rec.Attempt > 0 && !rec.FirstAttemptAt.IsZero() && rec.AttentionAt.Equal(rec.OwnerWroteAt)
 }

@@ -16,3 +16,6 @@ func Refused(rec store.Record) bool { return decision.Refused(rec) }
 
 // RetryableInDoubt is [decision.RetryableInDoubt].
 func RetryableInDoubt(rec store.Record) bool { return decision.RetryableInDoubt(rec) }
+
+// HidesADoubt is [decision.HidesADoubt].
+func HidesADoubt(rec store.Record) bool { return decision.HidesADoubt(rec) }

@@ -2,6 +2,7 @@ package console_test
 
 import (
 	"fmt"
+	"net/url"
 	"testing"
 	"time"
 
@@ -49,6 +50,24 @@ func TestDismissingADoubtNeedsASecondPerson(t *testing.T) {
 		w.Edit("order-17", func(r *store.Record) { r.MayHaveEffect = false })
 		w.Open(operation("order-17")).Click("Nobody needs it any more").Press("Dismiss", "reason=old").Has("Done")
 	}, secondPerson)
+}
+
+func TestAPaymentInDoubtIsNotDismissedTogetherWithOthers(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Unknown("job")
+		w.Edit("job", exhausted)
+		w.Edit("order-17", func(r *store.Record) {
+			inDoubt(r)
+			r.KeyExpiresAt = time.Now().Add(time.Hour)
+		})
+		form := url.Values{"verb": {"dismiss"}}
+		for _, id := range []string{"order-17", "job"} {
+			form.Add("item", w.Record(id).Revision+" "+consoletest.Key(id).StoreID())
+		}
+		w.Open("preview-decide?"+form.Encode()).Has("decide it alone").Press("Dismiss", "reason=old").Has("Done")
+		consoletest.Equal(t, "the job's attention", w.Record("job").NeedsAttention, 0)
+		consoletest.Equal(t, "the payment's attention", w.Record("order-17").NeedsAttention, store.AttentionExhausted)
+	})
 }
 
 func TestARedriveThatCanPayAgainNeedsASecondPerson(t *testing.T) {

@@ -22,7 +22,7 @@ const (
 	VerbResolve    Verb = "resolve"     // The whole operation is done, and its handler never runs again.
 	VerbAllowRetry Verb = "allow-retry" // It had no effect beyond its finished steps, and may run again.
 	VerbFail       Verb = "fail"        // It had no effect beyond its finished steps, and must never run.
-	VerbForget     Verb = "forget"      // A different request may use its key.
+	VerbForget     Verb = "forget"      // A different request may use its key. It must not be in doubt or half done.
 	VerbDismiss    Verb = "dismiss"     // Nobody needs to watch it, or to send its outgoing messages.
 )
 

@@ -31,6 +31,15 @@
 // A [Plan] says in CanPayAgain whether a second effect may follow. A desk does not enforce an approval for that; the
 // console can.
 //
+// # Dismiss exhausted jobs
+//
+// A listed record never expires, so exhausted jobs pile up. Dismiss those of one operation together:
+//
+//	plan, err := desk.PlanDismissal(ctx, operator.Exhausted{Scope: operator.Scope{Operation: "thumbnail"}})
+//	done, err := desk.Dismiss(ctx, plan, operator.Actor{Name: "ann", Reason: "the images are gone"}, 50)
+//
+// Records that are half done, in doubt or running stay on the list. plan.Left and done.Left name them, and say why.
+//
 // # Dead letters
 //
 // With a [Queue] in Desk.Queues, the console counts and redrives an operation's dead letters.

@@ -43,6 +43,11 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 			"a result; only allow-retry or forget lets it run again",
 			dedupe.ErrRefused, rec.State)
 	}
+	if dec.Verb == VerbForget && rec.InDoubt() { // The rules refuse it too, but cannot name the way out.
+		return Plan{}, fmt.Errorf("%w %s: it is in doubt, so a corrected request could pay a second time. "+
+			"Ask the provider. If it took effect, use finish-step or resolve. If not, use fail and then forget",
+			dedupe.ErrRefused, rec.State)
+	}
 	next, err := decision.Preview(d.Ledger, rec, ev)
 	if err != nil {
 		return Plan{}, err
