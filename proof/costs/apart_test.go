@@ -45,6 +45,7 @@ func apart() []path {
 }
 
 func (r *rig) withLedger(cfg dedupe.Config) {
+	cfg.Source = sourceName
 	l, err := dedupe.NewLedger(r.store, cfg)
 	if err != nil {
 		r.t.Fatal(err)

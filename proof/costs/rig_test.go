@@ -13,13 +13,14 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	auditdynamo "github.com/claimonce/claimonce/ops/audit/dynamo"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -27,6 +28,8 @@ import (
 const (
 	table    = "records"
 	ownTable = "books" // of the application
+
+	sourceName = "refund-requests" // An open record holds it.
 )
 
 // A rig is a table and two queues in the process.
@@ -38,6 +41,8 @@ type rig struct {
 	trail          *auditdynamo.Table
 	store          *dynamo.Store
 	ledger         *dedupe.Ledger
+	source         queue.Source
+	consumer       *consumer.Consumer
 	recovery       dedupe.Recovery
 	labels         map[string]string
 	standard, fifo string // URLs
@@ -52,7 +57,7 @@ func inBubble(t *testing.T, f func(t *testing.T, r *rig)) {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	r := &rig{t: t, server: awstest.New(), recovery: lookUp(reconcile.Step, undecided)}
+	r := &rig{t: t, server: awstest.New(), recovery: lookUp(undecided)}
 	cfg := aws.Config{
 		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: r.server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
@@ -81,6 +86,7 @@ func newRig(t *testing.T) *rig {
 	sender := sqs.NewSender(sqs.SenderConfig{Client: r.queues})
 	r.send = sender.Send
 	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{
+		Source:  sourceName,
 		Results: ledgertest.Keeper(t, results.Config{}),
 		Sender: outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 			return r.send(ctx, d)

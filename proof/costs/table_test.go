@@ -21,7 +21,7 @@ type path struct {
 var errDeclined = errors.New("declined")
 
 func all() []path {
-	return slices.Concat(paths(), steps(), apart(), recovery(), readFirst(), audited())
+	return slices.Concat(paths(), calls(), steps(), apart(), recovery(), readFirst(), audited())
 }
 
 func paths() []path {
