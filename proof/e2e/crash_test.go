@@ -55,15 +55,15 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				b, at := newBank(), make(chan struct{})
 				r.Config.Recovery, r.Config.PendingBound = inMode(mode), time.Hour
-				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					return b.payThen(ctx, op, func() error {
+				r.Call(func(ctx context.Context, key string, _ order) (string, error) {
+					return b.call(ctx, key, func() error {
 						if r.Ran("k") > 1 {
 							return nil
 						}
 						<-at
 						return context.DeadlineExceeded
 					})
-				}
+				})
 				r.cloud.keyed("k", `{"amount":1}`)
 				defer r.killed(at, 1, 5*time.Second)()
 				w := r.Start()

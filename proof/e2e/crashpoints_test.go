@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -32,16 +31,16 @@ func (c *crashes) all(f func(id string, paid, known bool)) {
 	}
 }
 
-func (c *crashes) handle(r *rig) func(context.Context, *dedupe.Operation, order) (string, error) {
-	return func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
-		id := op.Key().ID
-		switch {
+func (c *crashes) call(r *rig) func(context.Context, string, order) (string, error) {
+	return func(ctx context.Context, key string, _ order) (string, error) {
+		switch id := idOf(ctx); {
 		case r.Ran(id) > 1:
-			return c.bank.pay(ctx, op, o)
+			return c.bank.call(ctx, key, succeeds)
 		case id[0] == 'A':
-			return inCharge(ctx, op, func(string) error { <-c.at; return errPlain })
+			<-c.at
+			return "", errPlain
 		}
-		return c.bank.payThen(ctx, op, func() error { <-c.at; return nil })
+		return c.bank.call(ctx, key, func() error { <-c.at; return nil })
 	}
 }
 
@@ -85,7 +84,7 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 				}
 				r.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
 				c.bank.takes = time.Second // for each key, and every question under Void adds one
-				r.Handle = c.handle(r)
+				r.Call(c.call(r))
 				c.all(func(id string, _, known bool) {
 					r.cloud.keyed(id, `{"amount":1}`)
 					c.bank.silence(id, !known)

@@ -182,15 +182,19 @@ func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 	})
 }
 
-// LIF-04 on Kafka: a worker died before some effects and after others. The bank confirms the paid operations, and the
-// rest run once. Later records with the same Kafka key wait, even across a deployment. Other keys go on.
+// LIF-04 on Kafka: a worker died before some effects and after others. The bank confirms the paid steps, and the
+// rest pay once. Later records with the same Kafka key wait, even across a deployment. Other keys go on.
 func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 	onTopic(t, func(t *testing.T, r *rig, k *topic) {
 		b := newBank()
 		r.Config.Recovery, r.Handle = b.lookUp(settle), b.pay
+		r.Source = kafka.Topic("work", k.cfg) // The worker that died has read the same topic.
 		// Nobody records how these steps end.
 		_, _ = chargeEnds(t.Context(), r.claimed("unpaid"), errPlain)
 		_, _ = b.payThen(t.Context(), r.claimed("paid"), func() error { return errPlain })
+		if err := r.Source.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 		k.produce("one", "unpaid", "after-unpaid")
 		k.produce("two", "paid", "after-paid")
 		k.produce("three", "other")
@@ -203,10 +207,8 @@ func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 		w = k.start(r)
 		elapse(30 * time.Minute)
 		w.Stop()
-		for id, runs := range map[string]int{
-			"unpaid": 1, "paid": 0, "after-unpaid": 1, "after-paid": 1, "other": 1,
-		} {
-			r.WantRuns(id, runs)
+		for _, id := range []string{"unpaid", "paid", "after-unpaid", "after-paid", "other"} {
+			r.WantRuns(id, 1) // The run of "paid" goes on after its step.
 			b.wantEffects(t, id, 1)
 			r.WantState(id, store.StateCompleted)
 		}

@@ -102,11 +102,7 @@ func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
 			}
 			b.wantEffects(t, id, 1)
 			r.cloud.wantState(keyOf(id), store.StateCompleted)
-			if o.paid {
-				r.WantRuns(id, 1)
-			} else {
-				r.WantRuns(id, 2)
-			}
+			r.WantRuns(id, 2) // The second run pays, or goes on after the step that the bank has found.
 		}
 		if got := len(r.cloud.left()); got != 0 {
 			t.Errorf("%d messages are left, want none", got)

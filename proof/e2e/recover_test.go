@@ -32,17 +32,21 @@ func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
 	})
 }
 
-// LIF-01 with a reconciler: a worker that is killed in mid-handler leaves an outcome that is asked for, and the message
-// is answered by it.
+// LIF-01 with a reconciler: a worker that is killed in mid-handler leaves an outcome that is asked for, and the next
+// delivery goes on with the bank's answer.
 func TestLIF01_KilledWorkerIsReconciled(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()
-		r.Config.Recovery = b.lookUp(settle)
+		r.Config.Recovery, r.Handle = b.lookUp(settle), b.pay
 		_, _ = b.payThen(t.Context(), r.claimed("k"), func() error { return errPlain }) // Nobody records this end.
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.Work(time.Hour)
-		r.WantRuns("k", 0)
-		r.cloud.wantState(keyOf("k"), store.StateCompleted)
+		r.WantRuns("k", 1)
+		b.wantEffects(t, "k", 1)
+		rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
+		if rec.Result == nil || string(rec.Result.Body) != `"found"` {
+			t.Errorf("the result is %+v, want the bank's", rec.Result)
+		}
 		r.cloud.wantEmpty()
 	})
 }

@@ -85,7 +85,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 			replayed bool
 		}{
 			"exhausted": {4, false}, "settled": {4, true},
-			"declined": {2, false}, "paid": {1, true}, "unpaid": {2, false},
+			"declined": {2, false}, "paid": {2, false}, "unpaid": {2, false},
 		} {
 			r.WantRuns(id, c.runs)
 			b.wantEffects(t, id, 1)

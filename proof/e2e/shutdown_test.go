@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -26,16 +25,16 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 				const n = 20
 				b := newBank()
 				r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.Workers = b.lookUp(settle), 1, n
-				r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+				r.Call(func(ctx context.Context, key string, o order) (string, error) {
 					cancelled := func() error { <-ctx.Done(); return ctx.Err() }
 					switch {
-					case r.Ran(op.Key().ID) > 1:
-						return b.pay(ctx, op, o)
+					case r.Ran(idOf(ctx)) > 1:
+						return b.call(ctx, key, succeeds)
 					case paid(o.Amount):
-						return b.payThen(ctx, op, cancelled)
+						return b.call(ctx, key, cancelled)
 					}
-					return inCharge(ctx, op, func(string) error { return cancelled() })
-				}
+					return "", cancelled()
+				})
 				ids := make([]string, n)
 				for i := range n {
 					ids[i] = r.cloud.keyed(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, i))

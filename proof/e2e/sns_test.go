@@ -130,7 +130,7 @@ func TestOldNotificationIsRefused(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.access.Envelope = adapter.SNS
 		body := notification(t, "k", `{"amount":1}`)
-		elapse(16 * 24 * time.Hour)
+		elapse(30 * 24 * time.Hour)
 		r.cloud.send(body, nil)
 		r.Work(5 * time.Second)
 		r.WantNothingRan()

@@ -65,7 +65,7 @@ func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 		day := 24 * time.Hour
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.Work(time.Second)
-		elapse(15*day + time.Minute) // the window, its margins and the rounding up
+		elapse(29*day + time.Minute) // the window, its margins and the rounding up
 		if rec, err := r.Consumer().Ledger().Load(t.Context(), keyOf("k")); err != nil ||
 			rec.State != store.StateAbsent {
 			t.Errorf("the lookup says %s, %v, want not found", rec.State, err)
@@ -97,7 +97,7 @@ func TestDDB04_ItemThatIsNotExpiredYet(t *testing.T) {
 		r.cloud.access.WaitTime = time.Second // A stop waits for the poll.
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.Work(time.Second)
-		elapse(15*24*time.Hour - 2*time.Second)
+		elapse(29*24*time.Hour - 2*time.Second)
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.Work(time.Second)
 		r.WantRuns("k", 1)

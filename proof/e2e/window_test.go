@@ -182,9 +182,9 @@ func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 		accept string
 		runs   int
 	}{
-		"young":            {14 * 24 * time.Hour, "", 1},
-		"old":              {15 * 24 * time.Hour, "", 0},
-		"accepted by name": {15 * 24 * time.Hour, "settled by hand", 1},
+		"young":            {28 * 24 * time.Hour, "", 1},
+		"old":              {29 * 24 * time.Hour, "", 0},
+		"accepted by name": {29 * 24 * time.Hour, "settled by hand", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {

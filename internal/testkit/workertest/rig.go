@@ -111,7 +111,20 @@ func New(
 
 // Run counts the run, and calls Handle.
 func (r *Rig) Run(ctx context.Context, op *dedupe.Operation, o Order) (string, error) {
-	id := op.Key().ID
+	defer r.count(op.Key().ID)()
+	return r.Handle(ctx, op, o)
+}
+
+// Call makes f the handler, as a [consumer.Call] whose runs are counted.
+func (r *Rig) Call(f func(ctx context.Context, key string, o Order) (string, error)) {
+	r.Config.Handler = consumer.Call(func(ctx context.Context, key string, o Order) (string, error) {
+		defer r.count(consumer.KeyFromContext(ctx).ID)()
+		return f(ctx, key, o)
+	})
+}
+
+// count notes that a run begins.
+func (r *Rig) count(id string) (end func()) {
 	r.Mu.Lock()
 	r.runs[id]++
 	r.started = append(r.started, id)
@@ -119,12 +132,11 @@ func (r *Rig) Run(ctx context.Context, op *dedupe.Operation, o Order) (string, e
 	r.MaxRun = max(r.MaxRun, r.running)
 	r.Mu.Unlock()
 	r.Queue.Journal.Add("run %s", id)
-	defer func() {
+	return func() {
 		r.Mu.Lock()
 		defer r.Mu.Unlock()
 		r.running--
-	}()
-	return r.Handle(ctx, op, o)
+	}
 }
 
 // Ran returns how often the handler has run for an id.
