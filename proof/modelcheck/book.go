@@ -13,11 +13,10 @@ type Step func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) r
 // A book numbers the shapes of records and caches Step's decisions about them. Step is pure, so one call per case is
 // enough. That makes millions of states cheap.
 type book struct {
-	step          Step
-	rules         rules.Rules
-	mode          store.Mode
-	transactional bool
-	events        [progresses][verbs]rules.Event
+	step   Step
+	rules  rules.Rules
+	claim  rules.Claim // of every worker
+	events [progresses][verbs]rules.Event
 
 	ids     map[shape]uint16
 	shapes  []shape
@@ -60,8 +59,9 @@ const (
 
 func (s skew) ahead() time.Duration { return [skews]time.Duration{0, margin, 4 * tick}[s] }
 
-func newBook(step Step, r rules.Rules, mode store.Mode, transactional bool) *book {
-	b := &book{step: step, rules: r, mode: mode, transactional: transactional, ids: map[shape]uint16{}}
+func newBook(step Step, r rules.Rules, claim rules.Claim) *book {
+	claim.Owner, claim.Fingerprint, claim.Source = mine, request, queue
+	b := &book{step: step, rules: r, claim: claim, ids: map[shape]uint16{}}
 	b.number(shape{}.plain())
 	return b
 }

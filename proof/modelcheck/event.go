@@ -70,7 +70,9 @@ func (b *book) event(v verb, p progress) rules.Event {
 
 // eventsAt returns each verb's event. The caller always has the same token; the record decides whether it is the owner.
 func (b *book) eventsAt(p progress) [verbs]rules.Event {
-	c := rules.Claim{Owner: mine, Fingerprint: request, Mode: b.mode, Transactional: b.transactional}
+	c := b.claim
+	// Under SameKey, only a person answers. The model's reconciler does so too, with the same truthful answers.
+	keyed := b.rules.DownstreamMemory > 0
 	ends := p.ends()
 	release := func(cause rules.Cause) rules.Release { return rules.Release{Owner: mine, Cause: cause, Ends: ends} }
 	givenUp := func(expected string) rules.Release {
@@ -94,7 +96,7 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 		begin:            rules.Begin{Owner: mine, Step: p.step.String(), Ends: ends, Seen: stepNames()[:p.step]},
 		beginRenamed:     rules.Begin{Owner: mine, Step: renamed.String(), Seen: stepNames()[:p.step]},
 		complete:         rules.Complete{Owner: mine, Result: &store.Result{Status: 200}},
-		fail:             rules.Fail{Owner: mine, Ends: ends},
+		fail:             rules.Fail{Owner: mine, Ends: ends, Job: c.Job},
 		resolveHappened:  happened(resolve(store.StateRetryable, false)),
 		operatorHappened: happened(operator(store.StateRetryable)),
 		plainError:       release(rules.CausePlainError),
@@ -102,8 +104,8 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 		notCommitted:     release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
 		suspect: rules.Suspect{Owner: mine, Ends: ends},
 		giveUp:  givenUp(""), giveUpKnown: givenUp(current), giveUpBefore: givenUp("r0"),
-		take:             rules.Take{Token: mine, For: answering},
-		takeVoids:        rules.Take{Token: mine, For: answering, Voids: true},
+		take:             rules.Take{Token: mine, For: answering, Source: queue, Keyed: keyed},
+		takeVoids:        rules.Take{Token: mine, For: answering, Source: queue, Keyed: keyed, Voids: true},
 		resolveCompleted: resolve(store.StateCompleted, false), resolveRetryable: resolve(store.StateRetryable, false),
 		resolveFailed: resolve(store.StateFailed, true), voidRetryable: resolve(store.StateRetryable, true),
 		operatorCompleted: operator(store.StateCompleted), operatorRetryable: operator(store.StateRetryable),

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -15,8 +16,12 @@ func Compare(seed uint64, steps int) string {
 	r := rand.New(rand.NewPCG(seed, 1))
 	modes := [...]store.Mode{store.Rerun, store.RerunUnlessBegun, store.Reconcile}
 	mode := modes[r.IntN(len(modes))]
-	b := newBook(Real, limits(1+r.IntN(3), r.IntN(2) == 0), mode, mode == store.Rerun && r.IntN(2) == 0)
-	whole, id := store.Record{Key: store.Key{Tenant: "t", Operation: "o", ID: keyOf}}, uint16(absent)
+	handlers := [...]store.HandlerKind{store.HandlerPlain, store.HandlerSteps, store.HandlerCall}
+	c := rules.Claim{Mode: mode, Handler: handlers[r.IntN(len(handlers))]}
+	c.Transactional = mode == store.Rerun && r.IntN(2) == 0
+	c.Job = c.Handler == store.HandlerPlain && r.IntN(2) == 0
+	b := newBook(Real, limits(1+r.IntN(3), r.IntN(2) == 0), c)
+	whole, id := store.Record{Key: theKey()}, uint16(absent)
 	owned := true // by somebody who may still report
 	for n := range steps {
 		before := b.shapes[id]
@@ -84,7 +89,7 @@ func asOwnedBy(rec store.Record, owns bool) store.Record {
 func earlier(rec store.Record, d time.Duration) store.Record {
 	for _, t := range []*time.Time{
 		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
-		&rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
+		&rec.FirstAttemptAt, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
 	} {
 		if !t.IsZero() {
 			*t = t.Add(-d)
@@ -109,19 +114,19 @@ func (s shape) seen() shape {
 func Situations(w World, skip bool) int {
 	m := newModel(w, Real)
 	seen, situations := newSet(), newSet()
-	queue := []state{m.start()}
+	pending := []state{m.start()}
 	m.tell = func(_ deed, s state) {
 		if s.sorted(); skip && !seen.visit(&s) || !skip && !seen.add(s.hash()) {
 			return
 		}
-		queue = append(queue, s)
+		pending = append(pending, s)
 		s.spent, s.workers[0].left, s.workers[1].left, s.workers[2].left = budget{}, 0, 0, 0
 		s.sorted()
 		situations.add(s.hash())
 	}
-	for len(queue) > 0 {
-		s := queue[0]
-		queue = queue[1:]
+	for len(pending) > 0 {
+		s := pending[0]
+		pending = pending[1:]
 		m.moves(&s)
 	}
 	return situations.n

@@ -3,7 +3,7 @@ package modelcheck
 import "github.com/claimonce/claimonce/store"
 
 // A stepID names a step. A payout reserves money and transfers it. If the bank declines, it releases the hold.
-// Other handlers have only the first step, or none.
+// A Call has only the first step, and a job has none.
 type stepID uint8
 
 const (
@@ -110,6 +110,20 @@ func (m *model) returns(s *state, i int, v verb, end ending, does string) {
 }
 
 // isJob reports whether the handler has its effect without a step.
-func (m *model) isJob() bool {
-	return m.Provider == Transaction || !m.Payout && m.Mode == store.Reconcile && m.Provider == Plain
+func (w *World) isJob() bool {
+	return w.Provider == Transaction || !w.Payout && w.Mode == store.Reconcile && w.Provider == Plain
+}
+
+// handler returns the kind of handler that a ledger would store.
+func (w *World) handler() store.HandlerKind {
+	atLeastOnce := w.Mode == store.Rerun && (w.Provider == Plain || w.Provider == Voids)
+	switch {
+	case w.isJob():
+		return store.HandlerPlain
+	case !w.Payout:
+		return store.HandlerCall
+	case atLeastOnce, w.Mode == store.Reconcile:
+		return store.HandlerPlain
+	}
+	return store.HandlerSteps
 }

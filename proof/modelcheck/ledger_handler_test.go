@@ -16,7 +16,7 @@ import (
 type script string
 
 const (
-	oneStep          script = "an operation"
+	oneStep          script = "a Call"
 	twoSteps         script = "a payout"
 	declinedTransfer script = "a declined payout"
 )
@@ -24,7 +24,7 @@ const (
 // effects returns how often each step must take effect.
 func (s script) effects() map[string]int {
 	return map[script]map[string]int{
-		oneStep:          {"charge": 1},
+		oneStep:          {key.Operation: 1},
 		twoSteps:         {"reserve": 1, "transfer": 1},
 		declinedTransfer: {"reserve": 1, "release": 1},
 	}[s]
@@ -38,7 +38,7 @@ func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) err
 		return err
 	}
 	if l.script == oneStep {
-		return step("charge")
+		return step(key.Operation)
 	}
 	if err := step("reserve"); err != nil {
 		return err
@@ -104,7 +104,7 @@ func (l *life) reconcile() {
 		}
 	}
 	answer := rules.Resolve{To: store.StateRetryable, Reason: "looked", Happened: l.effects[mark.Step] > 0}
-	if answer.Happened && l.script == oneStep { // as a LastStep does
+	if answer.Happened && rules.IsCall(&c.Record) {
 		answer = rules.Resolve{To: store.StateCompleted, Result: &store.Result{Status: 200}}
 	}
 	_, _ = c.Resolve(ctx, answer) // a conflict is an answer that came too late

@@ -3,6 +3,7 @@ package modelcheck_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"strconv"
 	"testing"
@@ -61,7 +62,7 @@ func TestLedgerWithoutPromise(t *testing.T) {
 	t.Parallel()
 	twice := ""
 	everyScript(1, func(c *chooser) bool {
-		if l := live(t, store.Rerun, modelcheck.Plain, oneStep, c); l.effects["charge"] > 1 {
+		if l := live(t, store.Rerun, modelcheck.Plain, oneStep, c); l.effects[key.Operation] > 1 {
 			twice = l.log.String()
 		}
 		return twice == ""
@@ -87,7 +88,7 @@ func live(t *testing.T, mode store.Mode, psp modelcheck.Provider, s script, c *c
 }
 
 func (l *life) ledger(p *process) *dedupe.Ledger {
-	ledger, err := dedupe.NewLedger(p, dedupe.Config{})
+	ledger, err := dedupe.NewLedger(p, dedupe.Config{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		panic(err)
 	}
@@ -127,6 +128,7 @@ func (l *life) deliver() {
 	if err != nil {
 		panic(err)
 	}
+	req.Call = l.script == oneStep
 	a, err := ledgertest.Engine(ledger).Claim(ctx, req)
 	if err != nil || a.Outcome != rules.OutcomeClaimed {
 		return

@@ -31,7 +31,9 @@ func happenedMutants(who string, f faults) []mutant {
 		},
 		{
 			name: who + " finds a step, and skips the later ones", breaks: modelcheck.Whole, payout: &f,
-			before: answers(func(r *rules.Resolve) { r.Happened, r.To = false, store.StateCompleted }),
+			before: answers(func(r *rules.Resolve) {
+				r.Happened, r.To, r.Operator = false, store.StateCompleted, "ann" // The rules refuse a reconciler.
+			}),
 		},
 		{
 			name: who + " finds a step, but gives no attempt back", breaks: modelcheck.NoneStranded, payout: &f,

@@ -31,7 +31,9 @@ func (m *model) reconcile(s *state, j int) {
 // verdicts returns the answers that a reconciler may give.
 func (m *model) verdicts(a *asker) []verb {
 	switch {
-	case a.yes && !m.Payout: // as a LastStep does
+	case a.yes && m.isJob(): // No reconciler may complete a job, so a person gives its answer.
+		return []verb{operatorCompleted}
+	case a.yes && !m.Payout:
 		return []verb{resolveCompleted}
 	case a.yes:
 		return []verb{resolveHappened}

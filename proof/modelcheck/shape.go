@@ -14,6 +14,8 @@ type shape struct {
 	state         store.State
 	mode          store.Mode
 	transactional bool
+	handler       store.HandlerKind
+	source        string
 	forgotten     bool // no fingerprint
 	unknownResult bool // completed by somebody who did not know the result
 	taken         bool
@@ -24,11 +26,12 @@ type shape struct {
 	generation    uint8
 	marks
 
-	locked, wrote, takenUntil, attention, first, expires instant
+	locked, wrote, takenUntil, attention, first, keyExpires, expires instant
 }
 
 const (
 	keyOf   = "k"
+	queue   = "refunds" // the source of all workers and reconcilers
 	request = "v1:a"
 	other   = "v1:b"
 	mine    = "mine"   // the caller's token
@@ -36,13 +39,17 @@ const (
 	current = "r1"     // the revision that is stored
 )
 
+// theKey names the operation after its first step, so that a handler with only that step is a Call.
+func theKey() store.Key { return store.Key{Tenant: "t", Operation: reserve.String(), ID: keyOf} }
+
 func (s shape) record(owner string) store.Record {
-	rec := store.Record{Key: store.Key{Tenant: "t", Operation: "o", ID: keyOf}}
+	rec := store.Record{Key: theKey()}
 	if s.state == store.StateAbsent {
 		return rec
 	}
 	rec.Schema, rec.State, rec.Mode, rec.Transactional = store.SchemaVersion, s.state, s.mode, s.transactional
 	rec.Revision, rec.Owner, rec.Fingerprint = current, owner, request
+	rec.Handler, rec.Source, rec.KeyExpiresAt = s.handler, s.source, s.keyExpires.time()
 	if s.forgotten {
 		rec.Fingerprint = ""
 	}
@@ -65,6 +72,7 @@ func (s shape) record(owner string) store.Record {
 func shapeOf(rec store.Record) shape {
 	s := shape{
 		state: rec.State, mode: rec.Mode, transactional: rec.Transactional,
+		handler: rec.Handler, source: rec.Source, keyExpires: since(rec.KeyExpiresAt),
 		forgotten: rec.Fingerprint == "", unknownResult: rec.State == store.StateCompleted && rec.Result == nil,
 		taken: rec.TakenBy != "", voiding: strings.HasPrefix(rec.TakenBy, rules.Voiding),
 		doubtful: rec.MayHaveEffect, trouble: rec.NeedsAttention,
@@ -80,13 +88,17 @@ func shapeOf(rec store.Record) shape {
 func (s shape) later(d time.Duration) shape {
 	s.locked, s.wrote, s.takenUntil = s.locked.after(d), s.wrote.after(d), s.takenUntil.after(d)
 	s.attention, s.first, s.expires = s.attention.after(d), s.first.after(d), s.expires.after(d)
+	s.keyExpires = s.keyExpires.after(d)
 	return s.plain()
 }
 
 // plain drops the details that no longer affect any rule.
 func (s shape) plain() shape {
 	if s.state == store.StateAbsent {
-		return shape{locked: unset, wrote: unset, takenUntil: unset, attention: unset, first: unset, expires: unset}
+		return shape{
+			locked: unset, wrote: unset, takenUntil: unset, attention: unset,
+			first: unset, keyExpires: unset, expires: unset,
+		}
 	}
 	if s.ended() && s.state != store.StateRetryable {
 		s.locked, s.wrote = unset, unset
@@ -117,6 +129,7 @@ func (s shape) plain() shape {
 		s.attention = -waited // it is listed: since when is for people
 	}
 	s.first = s.first.eitherOr(-instant(memory), 0, -instant(day))
+	s.keyExpires = s.keyExpires.eitherOr(0, instant(memory), instant(memory-day))
 	// The window is counted from the outcome.
 	s.expires = s.expires.eitherOr(2*instant(margin), instant(window+margin), s.expires)
 	s.expires = s.expires.notBefore(-2 * instant(tick))
@@ -125,7 +138,9 @@ func (s shape) plain() shape {
 
 // ended reports whether the record may be forgotten after its window.
 func (s *shape) ended() bool {
+	if s.state != store.StateRetryable {
+		return s.state == store.StateCompleted || s.state == store.StateFailed
+	}
 	dismissed := s.attention == unset
-	return s.state == store.StateCompleted || s.state == store.StateFailed ||
-		s.state == store.StateRetryable && s.trouble&store.AttentionUnknown == 0 && (dismissed || !s.halfDone())
+	return dismissed || s.trouble == 0 && !s.halfDone() && !s.record(theirs).InDoubt()
 }

@@ -12,7 +12,7 @@ type Provider uint8
 const (
 	Plain       Provider = iota + 1
 	Recognises           // executes a key once
-	Forgets              // the same for half a day, which the ledger is told
+	Forgets              // the same for half a day, which a ledger in mode Rerun is told
 	Voids                // can refuse a key for ever
 	Transaction          // the effect is a write in the completion's own transaction
 )
@@ -52,8 +52,10 @@ type model struct {
 }
 
 func newModel(w World, step Step) *model {
-	b := newBook(step, limits(w.Attempts, w.Provider == Forgets), w.Mode, w.Provider == Transaction)
-	return &model{World: w, book: b}
+	sameKey := w.Mode == store.Rerun && w.Provider == Forgets
+	claim := rules.Claim{Mode: w.Mode, Transactional: w.Provider == Transaction, Handler: w.handler()}
+	claim.Job = w.isJob() && !claim.Transactional
+	return &model{World: w, book: newBook(step, limits(w.Attempts, sameKey), claim)}
 }
 
 func (m *model) start() state {
