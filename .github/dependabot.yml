@@ -10,6 +10,7 @@ updates:
       - /ops/telemetry
       - /proof
       - /proof/bench
+      - /proof/clients
       - /proof/routers
       - /proof/tools/lambda
       - /proof/tools/terraform

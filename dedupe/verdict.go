@@ -13,18 +13,22 @@ import (
 // An error speaks only of the last request. If your HTTP client or SDK repeats requests by itself, an earlier one may
 // have paid. A [Step] notices that if net/http has its context. With any other client, return the plain error, and
 // neither NotCommitted, [Unavailable], [RetryWithNewKey] nor [Permanent].
+//
+// These four are ignored if the error holds a gRPC status that gRPC itself can cause after the effect: Unavailable,
+// DeadlineExceeded, Canceled, Internal, Unknown, ResourceExhausted or Unimplemented. The same goes for DataLoss.
+// See https://grpc.io/docs/guides/status-codes/.
 func NotCommitted(err error) error { return engine.NotCommitted(err) }
 
 // Unavailable is [NotCommitted] for a provider that is down. The attempt is not counted, and a consumer waits until
 // the provider is back. It returns nil if err is nil.
 //
-// A refused connection alone does not prove that nothing happened. [net/http.Transport] repeats a request with an
-// Idempotency-Key header if a reused connection breaks, and reports only the last error. Let provider.Error choose the
-// error of an HTTP call.
+// A refused connection alone does not prove that nothing happened, because a client reports only its last try.
+// Let provider.Error choose the error of an HTTP call.
 //
 // A call that timed out may have had its effect. So if err wraps a timeout or a broken connection, or is joined with
-// one, it counts as a plain error. If the [Recovery] allows a retry, the attempt is still not counted. Only the
-// standard library's errors are recognised: join any other, such as a status 504, with [context.DeadlineExceeded].
+// one, it counts as a plain error. If the [Recovery] allows a retry, the attempt is still not counted. Only the errors
+// of the standard library and of gRPC are recognised, including gRPC's own code Unavailable. Join any other, such as a
+// status 504, with [context.DeadlineExceeded].
 func Unavailable(err error) error { return engine.Unavailable(err) }
 
 // RetryWithNewKey is [NotCommitted] for a refusal that the provider stores under the idempotency key, and would repeat

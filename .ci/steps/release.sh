@@ -122,7 +122,9 @@ still_developable() {
   in_each_module go list "$TRIAL/fresh"
   rm -r fresh
   local folder
-  for folder in examples/stripe proof/routers; do GOWORK=off go -C "$folder" list -deps ./... >/dev/null; done
+  for folder in examples/stripe proof/clients proof/routers; do
+    GOWORK=off go -C "$folder" list -deps ./... >/dev/null
+  done
 }
 
 formats_are_kept() {

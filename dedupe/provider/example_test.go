@@ -48,3 +48,49 @@ func ExampleError() {
 	fmt.Println("declined:", errors.Is(err, dedupe.ErrDeclined))
 	// Output: declined: true
 }
+
+func ExampleReadOnly() {
+	bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Answer", "the bank has served "+r.URL.Path)
+	}))
+	defer bank.Close()
+	post := func(ctx context.Context, path string, header http.Header) (string, error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL+path, nil)
+		if err != nil {
+			return "", dedupe.NotCommitted(err)
+		}
+		req.Header = header
+		resp, err := bank.Client().Do(req)
+		if err != nil {
+			return "", provider.Error(ctx, nil, err)
+		}
+		defer func() { _ = resp.Body.Close() }()
+		return resp.Header.Get("Answer"), provider.Error(ctx, resp, nil)
+	}
+	login := func(ctx context.Context) (string, error) { return post(ctx, "/token", http.Header{}) }
+	pay := func(ctx context.Context, token, key string) (string, error) {
+		return post(ctx, "/transfers", http.Header{"Authorization": {token}, "Reference": {key}})
+	}
+
+	// Both requests go to one host. Without ReadOnly, the step would stop the second one.
+	transfer := func(ctx context.Context, key string) (string, error) {
+		token, err := login(provider.ReadOnly(ctx))
+		if err != nil {
+			return "", dedupe.NotCommitted(err) // The payment was not yet requested.
+		}
+		return pay(ctx, token, key)
+	}
+
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	key := dedupe.Key{Operation: "payout", ID: "p-1"}
+	reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "transfer", transfer)
+		})
+	fmt.Println(reply.Value, err)
+	// Output: the bank has served /transfers <nil>
+}

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -141,17 +142,19 @@ func (b *bank) payAndReset(_ *http.Server, c *tls.Conn, _ http.Handler) {
 func TestOnlyAKeyLetsAStepRepeatItsRequest(t *testing.T) {
 	t.Parallel()
 	find := func(context.Context, reconcile.Question) (string, bool, error) { return "", false, nil }
-	keyed := reconcile.SameKey("keyed", time.Hour)
+	mixed := reconcile.LookUp(time.Minute, reconcile.SameKey("keyed", time.Hour), reconcile.Step("pay", find))
 	for name, c := range map[string]struct {
 		recovery dedupe.Recovery
 		step     string
 		want     store.State
 		requests int32
 	}{
-		"AtLeastOnce": {dedupe.AtLeastOnce(), "pay", paid, 2},
-		"SameKey":     {dedupe.SameKey(time.Hour), "pay", paid, 2},
-		"AtMostOnce":  {dedupe.AtMostOnce(), "pay", inDoubt, 1},
-		"a finder":    {reconcile.LookUp(time.Minute, keyed, reconcile.Step("pay", find)), "pay", inDoubt, 1},
+		"AtLeastOnce":           {dedupe.AtLeastOnce(), "pay", paid, 2},
+		"SameKey":               {dedupe.SameKey(time.Hour), "pay", paid, 2},
+		"AtMostOnce":            {dedupe.AtMostOnce(), "pay", inDoubt, 1},
+		"a finder":              {mixed, "pay", inDoubt, 1},
+		"a key beside a finder": {mixed, "keyed", paid, 2},
+		"a round with a key":    {mixed, "keyed/7", paid, 2},
 	} {
 		onBothProtocols(t, name, func(t *testing.T, b *bank) {
 			l := ledgertest.NewLedger(t, ledgertest.NewRegister(), c.recovery, dedupe.Config{})
@@ -238,4 +241,31 @@ func TestDumpForADebugLogIsNoRequest(t *testing.T) {
 			b.want(t, r.State, want, min(int32(strings.Count(calls, "pay")), 1)) //nolint:gosec // It is small.
 		})
 	}
+}
+
+func TestFinderOfAnOperationInsideAStepIsNotWatched(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		asked := 0
+		recovery := reconcile.LookUp(time.Minute, func(ctx context.Context, _ reconcile.Question) (string, bool, error) {
+			if asked++; httptrace.ContextClientTrace(ctx) != nil {
+				t.Error("the finder's context has the outer step's trace")
+			}
+			return "id", true, nil
+		})
+		l := ledgertest.NewLedger(t, ledgertest.NewRegister(), recovery, dedupe.Config{})
+		timeOut := func(context.Context, string) (string, error) { return "", context.DeadlineExceeded }
+		inner := func(ctx context.Context) error {
+			_, err := dedupe.Do(ctx, l, dedupe.Key{Operation: "pay", ID: "p-1"}, []byte("{}"), recovery,
+				func(ctx context.Context, op *dedupe.Operation) (string, error) {
+					return dedupe.Step(ctx, op, "pay", timeOut)
+				})
+			return err
+		}
+		_ = inner(t.Context())
+		time.Sleep(time.Hour)
+		if r := inStep(t, inner); r.State != paid || asked != 1 {
+			t.Errorf("got %v after %d questions, want %v after 1", r.State, asked, paid)
+		}
+	})
 }

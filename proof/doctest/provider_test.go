@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
@@ -15,16 +14,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
-func newProviderClient() *http.Client {
-	transport := &http.Transport{DisableKeepAlives: true, Protocols: new(http.Protocols)}
-	transport.Protocols.SetHTTP1(true) // HTTP/1 repeats a request only on a reused connection.
-	return &http.Client{
-		Transport: transport, Timeout: 30 * time.Second,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-}
-
-// With net/http's usual client, each of these providers pays twice, or pays and then seems to be down.
+// Outside a step, net/http's usual client makes each of these providers pay twice, or pay and then seem to be down.
 func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 	t.Parallel()
 	for name, afterPaying := range map[string]func(net.Listener, http.ResponseWriter, *http.Request){
@@ -46,7 +36,7 @@ func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 			}
 		})
 		bank.Start()
-		client := newProviderClient()
+		client := bank.Client()
 		if err := postKeyed(t, client, bank.URL+"/earlier"); err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +45,7 @@ func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 		}
 		bank.Close()
 	}
-	if err := postKeyed(t, newProviderClient(), deadHost); !engine.AsksForRetry(err) {
+	if err := postKeyed(t, new(http.Client), deadHost); !engine.AsksForRetry(err) {
 		t.Errorf("a provider that is down: got %v, want Unavailable", err)
 	}
 }

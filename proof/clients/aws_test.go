@@ -1,0 +1,125 @@
+package clients_test
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sts"
+	"github.com/aws/smithy-go/logging"
+
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/store"
+)
+
+// awsConfig sends the calls for every host to the bank.
+func awsConfig(b *bank) aws.Config {
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		dialer := tls.Dialer{Config: b.Client().Transport.(*http.Transport).TLSClientConfig}
+		return dialer.DialContext(ctx, network, b.Listener.Addr().String())
+	}
+	return aws.Config{
+		Region:       "eu-west-1",
+		BaseEndpoint: new("https://sqs.test"),
+		HTTPClient:   &http.Client{Transport: &http.Transport{DialContext: dial, DialTLSContext: dial}},
+		Credentials:  credentials.NewStaticCredentialsProvider("id", "secret", ""),
+		Logger:       logging.Nop{},
+		Retryer:      func() aws.Retryer { return retry.AddWithMaxBackoffDelay(retry.NewStandard(), time.Millisecond) },
+	}
+}
+
+// purge stands for any call with an effect.
+func purge(cfg aws.Config) call {
+	client := sqs.NewFromConfig(cfg)
+	return func(ctx context.Context) error {
+		_, err := client.PurgeQueue(ctx, &sqs.PurgeQueueInput{QueueUrl: new("https://sqs.test/1/q")})
+		return err
+	}
+}
+
+func TestAWSSDKPaysOnce(t *testing.T) {
+	t.Parallel()
+	for name, first := range map[string]http.HandlerFunc{"500": status(500), "cut": cut} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			wantNoRetry(t, func() (*bank, call) {
+				b := newBank(t, 1, first)
+				return b, purge(awsConfig(b))
+			})
+		})
+	}
+}
+
+func TestAWSDebugLogStopsNothing(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, 1, nil)
+	cfg := awsConfig(b)
+	cfg.ClientLogMode = aws.LogRequestWithBody
+	b.want(t, guarded(t, purge(cfg)), completed, 1)
+}
+
+func TestAWSInstanceCredentialsTakeSeveralRequests(t *testing.T) {
+	t.Parallel()
+	const roles = "/latest/meta-data/iam/security-credentials/"
+	b := newBank(t, 1, nil)
+	b.routes.HandleFunc("/latest/api/token", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Aws-Ec2-Metadata-Token-Ttl-Seconds", "300")
+		_, _ = io.WriteString(w, "token")
+	})
+	b.routes.HandleFunc(roles, answer("role"))
+	b.routes.HandleFunc(roles+"role", answer(
+		`{"Code": "Success", "AccessKeyId": "id", "SecretAccessKey": "secret", "Expiration": "2999-01-01T00:00:00Z"}`))
+	cfg := awsConfig(b)
+	cfg.Credentials = aws.NewCredentialsCache(ec2rolecreds.New(func(o *ec2rolecreds.Options) {
+		o.Client = imds.New(imds.Options{
+			HTTPClient: cfg.HTTPClient, Endpoint: "http://169.254.169.254",
+			ClientEnableState: imds.ClientEnabled, DisableDefaultTimeout: true,
+		})
+	}))
+	b.want(t, guarded(t, purge(cfg)), completed, 1)
+}
+
+func TestAWSCredentialsFromSTS(t *testing.T) {
+	t.Parallel()
+	const assumed = `<AssumeRoleResponse><AssumeRoleResult><Credentials>
+		<AccessKeyId>id</AccessKeyId><SecretAccessKey>secret</SecretAccessKey><SessionToken>token</SessionToken>
+		<Expiration>2999-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>`
+	for name, c := range map[string]struct {
+		host     string
+		readOnly bool
+		want     store.State
+		payments int32
+	}{
+		"on its own host":                       {"sts.test", false, completed, 1},
+		"on the same host, as in an emulator":   {"sqs.test", false, unknown, 0},
+		"on the same host, but with a ReadOnly": {"sqs.test", true, completed, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBank(t, 1, nil)
+			b.routes.HandleFunc("/sts/", answer(assumed))
+			cfg := awsConfig(b)
+			client := sts.NewFromConfig(cfg, func(o *sts.Options) { o.BaseEndpoint = new("https://" + c.host + "/sts/") })
+			role := stscreds.NewAssumeRoleProvider(client, "arn:aws:iam::000000000000:role/payer")
+			fetch := func(ctx context.Context) (aws.Credentials, error) {
+				if c.readOnly {
+					ctx = provider.ReadOnly(ctx)
+				}
+				return role.Retrieve(ctx)
+			}
+			cfg.Credentials = aws.NewCredentialsCache(aws.CredentialsProviderFunc(fetch))
+			b.want(t, guarded(t, purge(cfg)), c.want, c.payments)
+		})
+	}
+}

@@ -1,0 +1,131 @@
+package clients_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	grpcstatus "google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A grpcBank is a listener that remembers its newest connection, so that a method can cut it.
+type grpcBank struct {
+	net.Listener
+
+	conn     atomic.Pointer[net.Conn]
+	payments atomic.Int32
+}
+
+func (b *grpcBank) Accept() (net.Conn, error) {
+	c, err := b.Listener.Accept()
+	b.conn.Store(&c)
+	return c, err
+}
+
+// A method is what a grpcBank does after it has paid.
+type method = func(b *grpcBank, s grpc.ServerStream) error
+
+// newGRPCBank starts a bank, and returns the call of its one method. The client takes answers of up to 16 bytes.
+func newGRPCBank(t *testing.T, afterPaying method, options ...grpc.DialOption) (*grpcBank, call) {
+	t.Helper()
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := &grpcBank{Listener: listener}
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
+		if err := s.RecvMsg(&emptypb.Empty{}); err != nil {
+			return err
+		}
+		b.payments.Add(1)
+		return afterPaying(b, s)
+	}))
+	go func() { _ = server.Serve(b) }()
+	t.Cleanup(server.Stop)
+	client, err := grpc.NewClient(listener.Addr().String(),
+		append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = client.Close() })
+	return b, func(ctx context.Context) error {
+		return client.Invoke(ctx, "/Bank/Pay", &emptypb.Empty{}, &emptypb.Empty{}, grpc.MaxCallRecvMsgSize(16))
+	}
+}
+
+func TestGRPCStatusAfterAPaymentProvesNothing(t *testing.T) {
+	t.Parallel()
+	marks := map[string]func(error) error{
+		"Unavailable": dedupe.Unavailable, "NotCommitted": dedupe.NotCommitted, "Permanent": dedupe.Permanent,
+		"RetryWithNewKey": dedupe.RetryWithNewKey,
+		"%w":              func(err error) error { return dedupe.NotCommitted(fmt.Errorf("bank: %w", err)) },
+		"%v":              func(err error) error { return dedupe.NotCommitted(errors.New("bank: " + err.Error())) },
+		"errors.Join":     func(err error) error { return errors.Join(err, dedupe.Permanent(errors.New("no"))) },
+		"provider.Error":  func(err error) error { return provider.Error(t.Context(), nil, err) },
+	}
+	for name, afterPaying := range map[string]method{
+		"the connection breaks": func(b *grpcBank, _ grpc.ServerStream) error { return (*b.conn.Load()).Close() },
+		"the method fails":      func(*grpcBank, grpc.ServerStream) error { return errors.New("no database") },
+		"the answer is missing": func(*grpcBank, grpc.ServerStream) error { return nil },
+		"the answer is too large": func(_ *grpcBank, s grpc.ServerStream) error {
+			return s.SendMsg(wrapperspb.Bytes(make([]byte, 100)))
+		},
+	} {
+		for how, mark := range marks {
+			t.Run(name+", "+how, func(t *testing.T) {
+				t.Parallel()
+				b, pay := newGRPCBank(t, afterPaying)
+				got := guarded(t, func(ctx context.Context) error { return mark(pay(ctx)) })
+				if paid := b.payments.Load(); got != unknown || paid != 1 {
+					t.Errorf("got %v after %d payments, want %v after 1", got, paid, unknown)
+				}
+			})
+		}
+	}
+}
+
+func TestOnlyAGRPCServersRefusalCanDecline(t *testing.T) {
+	t.Parallel()
+	refusals := map[codes.Code]bool{
+		codes.InvalidArgument: true, codes.NotFound: true, codes.AlreadyExists: true, codes.FailedPrecondition: true,
+		codes.Aborted: true, codes.OutOfRange: true, codes.PermissionDenied: true, codes.Unauthenticated: true,
+	}
+	for code := codes.Canceled; code <= codes.Unauthenticated; code++ {
+		want := unknown
+		if refusals[code] {
+			want = store.StateFailed
+		}
+		_, pay := newGRPCBank(t, func(*grpcBank, grpc.ServerStream) error { return grpcstatus.Error(code, "no") })
+		if got := guarded(t, func(ctx context.Context) error { return dedupe.Permanent(pay(ctx)) }); got != want {
+			t.Errorf("%v: got %v, want %v", code, got, want)
+		}
+	}
+}
+
+// gRPC does not use net/http, so a step cannot stop its retries. The guide names the option that does.
+func TestGRPCRetryPolicyMustBeTurnedOff(t *testing.T) {
+	t.Parallel()
+	policy := grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy": {
+		"maxAttempts": 2, "initialBackoff": "0.001s", "maxBackoff": "0.001s", "backoffMultiplier": 1,
+		"retryableStatusCodes": ["UNAVAILABLE"]}}]}`)
+	fail := func(*grpcBank, grpc.ServerStream) error { return grpcstatus.Error(codes.Unavailable, "restarting") }
+	for want, options := range map[int32][]grpc.DialOption{2: {policy}, 1: {policy, grpc.WithDisableRetry()}} {
+		b, pay := newGRPCBank(t, fail, options...)
+		guarded(t, pay)
+		if paid := b.payments.Load(); paid != want {
+			t.Errorf("got %d payments, want %d", paid, want)
+		}
+	}
+}

@@ -1,0 +1,178 @@
+package clients_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"sync"
+	"testing"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// net/http repeats a request with a key if a reused connection breaks. A second idle connection makes that race with
+// the cancellation.
+func TestTransportPaysOnceWithAnIdleConnectionAtHand(t *testing.T) {
+	t.Parallel()
+	for range 50 {
+		wantNoRetry(t, func() (*bank, call) {
+			b := newBank(t, 1, cut)
+			var arrived, ended sync.WaitGroup
+			arrived.Add(2)
+			b.routes.HandleFunc("/meet", func(http.ResponseWriter, *http.Request) {
+				arrived.Done()
+				arrived.Wait()
+			})
+			for range 2 {
+				ended.Go(func() { _ = post(t.Context(), b.Client(), b.URL+"/meet") })
+			}
+			ended.Wait()
+			return b, func(ctx context.Context) error { return post(ctx, retrying(b.Client()), b.URL) }
+		})
+	}
+}
+
+func TestRedirectToTheSameHostIsStopped(t *testing.T) {
+	t.Parallel()
+	onBothProtocols(t, "307", func(t *testing.T, protocol int) {
+		wantNoRetry(t, func() (*bank, call) {
+			b := newBank(t, protocol, status(307, "Location", "/v2"))
+			return b, func(ctx context.Context) error { return post(ctx, b.Client(), b.URL) }
+		})
+	})
+	onBothProtocols(t, "303", func(t *testing.T, protocol int) {
+		b := newBank(t, protocol, status(303, "Location", "/receipt"))
+		b.want(t, guarded(t, func(ctx context.Context) error { return post(ctx, b.Client(), b.URL) }), unknown, 1)
+	})
+}
+
+func TestStoppedRetrySparesAnotherStepOnTheSameHTTP2Connection(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, 2, status(500))
+	arrived, stopped := make(chan struct{}), make(chan struct{})
+	b.routes.HandleFunc("/slow", func(http.ResponseWriter, *http.Request) {
+		close(arrived)
+		<-stopped
+	})
+	neighbour := make(chan store.State)
+	go func() {
+		neighbour <- guarded(t, func(ctx context.Context) error { return post(ctx, b.Client(), b.URL+"/slow") })
+	}()
+	<-arrived
+	got := guarded(t, func(ctx context.Context) error { return post(ctx, retrying(b.Client()), b.URL) })
+	close(stopped)
+	if state := <-neighbour; state != completed {
+		t.Errorf("the other step: got %v, want %v", state, completed)
+	}
+	b.want(t, got, unknown, 1)
+}
+
+// throughProxy returns a client that reaches every bank through a tunnel of one proxy.
+func throughProxy(t *testing.T, b *bank) *http.Client {
+	t.Helper()
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server, err := new(net.Dialer).DialContext(r.Context(), "tcp", r.Host)
+		if err != nil {
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		client, _, _ := http.NewResponseController(w).Hijack()
+		_, _ = io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
+		go func() {
+			_, _ = io.Copy(server, client)
+			_ = server.Close()
+		}()
+		_, _ = io.Copy(client, server)
+		_ = client.Close()
+	}))
+	t.Cleanup(proxy.Close)
+	transport := b.Client().Transport.(*http.Transport)
+	transport.Proxy = http.ProxyURL(&url.URL{Scheme: "http", Host: proxy.Listener.Addr().String()})
+	return b.Client()
+}
+
+func TestProxyHidesNoHost(t *testing.T) {
+	t.Parallel()
+	for name, first := range map[string]http.HandlerFunc{
+		"a retry": status(500), "a retry in a new tunnel": status(500, "Connection", "close"),
+	} {
+		onBothProtocols(t, name, func(t *testing.T, protocol int) {
+			wantNoRetry(t, func() (*bank, call) {
+				b := newBank(t, protocol, first)
+				client := retrying(throughProxy(t, b))
+				return b, func(ctx context.Context) error { return post(ctx, client, b.URL) }
+			})
+		})
+	}
+	onBothProtocols(t, "a token from another host", func(t *testing.T, protocol int) {
+		login, b := newBank(t, protocol, nil), newBank(t, protocol, nil)
+		client := throughProxy(t, b)
+		got := guarded(t, func(ctx context.Context) error {
+			if err := post(ctx, client, login.URL+"/token"); err != nil {
+				return err
+			}
+			return post(ctx, client, b.URL)
+		})
+		b.want(t, got, completed, 1)
+	})
+}
+
+// HTTP/2 repeats a request after each of these frames. A trace cannot tell which one it was.
+func TestHTTP2FramesMakeNoSecondRequest(t *testing.T) {
+	t.Parallel()
+	for name, first := range map[string]func(*http2.Framer, uint32) error{
+		"PROTOCOL_ERROR": func(f *http2.Framer, id uint32) error { return f.WriteRSTStream(id, http2.ErrCodeProtocol) },
+		"REFUSED_STREAM": func(f *http2.Framer, id uint32) error {
+			return f.WriteRSTStream(id, http2.ErrCodeRefusedStream)
+		},
+		"GOAWAY": func(f *http2.Framer, _ uint32) error { return f.WriteGoAway(0, http2.ErrCodeNo, nil) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			wantNoRetry(t, func() (*bank, call) {
+				b := &bank{Server: httptest.NewUnstartedServer(nil)}
+				b.EnableHTTP2 = true
+				b.Config.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){
+					"h2": func(_ *http.Server, c *tls.Conn, _ http.Handler) { b.serveFrames(c, first) },
+				}
+				b.StartTLS()
+				return b, func(ctx context.Context) error {
+					defer b.CloseClientConnections() // Close would wait for serveFrames.
+					return postWith(ctx, b.Client(), b.URL, http.Header{})
+				}
+			})
+		})
+	}
+}
+
+// serveFrames counts each request as a payment. It answers the first with first, and the others with a status 200.
+func (b *bank) serveFrames(c net.Conn, first func(*http2.Framer, uint32) error) {
+	var ok bytes.Buffer
+	_ = hpack.NewEncoder(&ok).WriteField(hpack.HeaderField{Name: ":status", Value: "200"})
+	_, _ = io.CopyN(io.Discard, c, int64(len(http2.ClientPreface)))
+	frames := http2.NewFramer(c, c)
+	_ = frames.WriteSettings()
+	for {
+		frame, err := frames.ReadFrame()
+		if err != nil {
+			return
+		}
+		switch header := frame.Header(); {
+		case header.Type != http2.FrameHeaders:
+		case b.payments.Add(1) == 1:
+			_ = first(frames, header.StreamID)
+		default:
+			_ = frames.WriteHeaders(http2.HeadersFrameParam{
+				StreamID: header.StreamID, BlockFragment: ok.Bytes(), EndHeaders: true, EndStream: true,
+			})
+		}
+	}
+}
