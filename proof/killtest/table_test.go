@@ -14,7 +14,7 @@ const (
 	notTogether = "Nothing was committed, so the next delivery takes over"
 	askedNo     = "The reconciler does not find the step, so it reruns"
 	askedYes    = "The reconciler finds the step, and the next delivery goes on after it"
-	askedLast   = "The reconciler finds the last step, and completes the operation"
+	askedCall   = "The reconciler finds the payment, and completes the operation"
 	askedNobody = "The reconciler lets the step rerun. The provider recognises the key"
 	personNo    = "A person finds no effect, so the handler reruns"
 	personYes   = "A person finds the step, and the next delivery goes on after it"
@@ -89,7 +89,7 @@ func (r *row) interrupted(step int, done bool) {
 	case r.recovery == atMostOnce:
 		r.answers = 1
 		r.answered(done, personYes, personNo)
-	case r.kind == psp.Forgets && r.steps == 1:
+	case r.kind == psp.Forgets && r.steps == 1 && r.name != call: // The record can name only the step of a Call.
 		r.answers = 1
 		r.answered(done, tooOld+personAll, tooOld+personNo)
 	case r.kind == psp.Forgets:
@@ -105,8 +105,8 @@ func (r *row) interrupted(step int, done bool) {
 		r.effect, r.how = 2, againPaid
 	case r.recovery == mixed && step == 1:
 		r.how = askedNobody
-	case r.recovery == mixed, r.recovery == lastStep:
-		r.answered(done, askedLast, askedNo)
+	case r.name == call:
+		r.answered(done, askedCall, askedNo)
 	case r.recovery == void:
 		r.voids = 1
 		r.answered(done, voidedYes, voidedNo)

@@ -34,13 +34,14 @@ func main() { stage.Main("subject", run) }
 func run(ctx context.Context, args []string, stdout, _ io.Writer) error {
 	var p payouts
 	fs := flag.NewFlagSet("subject", flag.ContinueOnError)
-	operation := fs.String("operation", "subject", "subject only pays, refund also writes a row, ledger only writes")
+	operation := fs.String("operation", "subject",
+		"subject only pays, pay does so as a Call, refund also writes a row, ledger only writes")
 	queue := fs.String("queue", "", "URL of the queue of requests")
 	table := fs.String("table", "", "table of the records")
 	provider := fs.String("provider", "", "URL of the payment provider")
 	fs.StringVar(&p.own, "own", "", "the application's own table")
 	fs.StringVar(&p.replies, "replies", "", "URL of the queue for outgoing messages")
-	fs.StringVar(&p.choice, "recovery", "Void", "AtLeastOnce, AtMostOnce, SameKey, LookUp, LastStep, Mixed or Void")
+	fs.StringVar(&p.choice, "recovery", "Void", "AtLeastOnce, AtMostOnce, SameKey, LookUp, Mixed or Void")
 	fs.DurationVar(&p.memory, "memory", dedupe.Forever, "how long the provider recognises a key")
 	fs.BoolVar(&p.reserves, "reserve", false, "reserve the amount in a first step")
 	fs.BoolVar(&p.sends, "send", false, "send a message for each completed payout")
@@ -64,6 +65,9 @@ func run(ctx context.Context, args []string, stdout, _ io.Writer) error {
 		Recovery:  p.recovery(),
 		Ledger:    dedupe.Config{Sender: kill.Sender(sender), AttemptBound: 5, Transactional: *operation == "ledger"},
 	})
+	if *operation == stepPay {
+		cfg.Handler = consumer.Call(p.pay)
+	}
 	if !*scans {
 		cfg.Reconciling.ScanEvery = reconcile.NeverScan
 	}
