@@ -20,7 +20,10 @@ campaigns() { # ENDPOINT
   else
     fail 'campaign'
   fi
-  [ ${#args[@]} -gt 0 ] || check 'a campaign whose workers run every delivery finds double effects of each step' planted
+  [ ${#args[@]} -eq 0 ] || return 0
+  check 'a campaign in which most workers run a Call' \
+    "$RUN_DIR/bin/campaign" -calls -operations 1000 -duration 30s -trouble 1s
+  check 'a campaign whose workers run every delivery finds double effects of each step' planted
 }
 
 campaign_servers() {

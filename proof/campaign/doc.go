@@ -9,6 +9,9 @@
 // A payment provider runs as its own process and pays as often as it is asked. Effects are counted from its journal.
 // A third of the operations have two steps, a hold and then the payment. Each step's effects are counted separately.
 //
+// With -calls, each operation has one step. Most workers run it as a consumer.Call, which a reconciler can complete.
+// The others run a handler with steps, as in a rolling deploy, so both kinds go on with each other's records.
+//
 // Two flags cause double effects, to show that the campaign can fail. -planted lets workers run every delivery. -pause
 // 60s breaks the one assumption for a provider without keys: that no pause outlasts the settle time.
 //

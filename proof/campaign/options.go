@@ -22,6 +22,7 @@ type options struct {
 	trouble    time.Duration
 	pause      time.Duration // the longest
 	provider   psp.Kind
+	calls      bool
 	planted    bool
 	own        bool
 	page       string
@@ -57,6 +58,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		"as docs/guarantees.md says")
 	fs.StringVar(&kind, "provider", string(psp.Plain), "plain pays each time it is asked, "+
 		"and is asked what it has paid; voids can promise never to execute a key, and pauses are longer then")
+	fs.BoolVar(&o.calls, "calls", false,
+		"each operation has one step, and two workers in three run it as a consumer.Call, as in a rolling deploy")
 	fs.BoolVar(&o.planted, "planted", false,
 		"workers keep no records, so they run every delivery: the campaign must fail")
 	fs.BoolVar(&o.own, "own", false,

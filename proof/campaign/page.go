@@ -129,11 +129,14 @@ func (o options) writePage(all []result) error {
 
 // Repeat returns the arguments that repeat a run, including its seed.
 func (r result) Repeat() string {
-	own := ""
+	flags := ""
 	if r.Own {
-		own = "-own "
+		flags += "-own "
 	}
-	return own + fmt.Sprintf("-operations %d -duration %v -workers %d -trouble %v -pause %v -provider %s -seed %d",
+	if r.Calling {
+		flags += "-calls "
+	}
+	return flags + fmt.Sprintf("-operations %d -duration %v -workers %d -trouble %v -pause %v -provider %s -seed %d",
 		r.Operations, r.Duration, r.Workers, r.Trouble, r.Pause, r.Provider, r.Seed)
 }
 

@@ -33,6 +33,8 @@ type producer struct {
 	rng    *rand.Rand
 	copies []message // to be resent later, as a restarted producer would
 
+	oneStep bool // No operation has a hold, because a Call may get it.
+
 	made                     int
 	orders                   map[string]order // by key
 	messages, again, retried int              // retried: calls that brought no answer, sent again with the same keys
@@ -63,7 +65,7 @@ func (p *producer) next(now time.Time) []message {
 	p.made++
 	m := message{key: p.key(p.made), kafka: p.rng.IntN(2) == 0}
 	hold, word := "", p.word()
-	o := order{twoSteps: p.rng.IntN(3) == 0, declined: word == "declined"}
+	o := order{twoSteps: p.rng.IntN(3) == 0 && !p.oneStep, declined: word == "declined"}
 	if o.twoSteps {
 		first := p.word()
 		hold, o.holdDeclined = fmt.Sprintf("%s-%s-%s", stepHold, m.key, first), first == "declined"

@@ -17,7 +17,8 @@ type result struct {
 	Duration time.Duration `json:"duration"` // as asked for
 	Trouble  time.Duration `json:"trouble"`
 	Pause    time.Duration `json:"pause"`
-	Own      bool          `json:"own"` // SQS and DynamoDB were awstest
+	Own      bool          `json:"own"`     // SQS and DynamoDB were awstest
+	Calling  bool          `json:"calling"` // most workers ran a consumer.Call
 	Workers  int           `json:"workers"`
 	Verdict
 	Messages   int            `json:"messages"` // accepted
@@ -43,7 +44,7 @@ func (s *scene) count(
 ) result {
 	r := result{
 		Seed: s.seed, Duration: s.duration, Trouble: s.options.trouble, Pause: s.pause, Own: s.own, Began: began.UTC(),
-		Seconds: int(time.Since(began).Seconds()), Provider: string(s.provider), Workers: s.workers,
+		Seconds: int(time.Since(began).Seconds()), Provider: string(s.provider), Workers: s.workers, Calling: s.calls,
 		Verdict: v, Messages: p.messages, Both: p.both, Copies: p.again, Retried: p.retried,
 		Kills: c.kills, Pauses: c.pauses, Stops: c.stops, Crashes: c.crashes,
 		Cuts: s.kafka.cuts, Mutes: s.kafka.mutes, Twice: int(written) - p.records,

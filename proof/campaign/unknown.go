@@ -58,7 +58,7 @@ func inWords(told string) string {
 		"unknown by take", "abandoned, as a reconciler found",
 		"unknown by release", "its handler ended in doubt", "unknown by fail", "declined after a doubt",
 		"resolve retryable", "a reconciler asked: not paid, so it ran again",
-		"resolve found", "a reconciler asked: the hold was made, so it went on",
+		"resolve found", "a reconciler asked: the step took effect, so the handler went on",
 		"resolve completed", "a reconciler asked: paid",
 		"complete completed", "its own worker reported the effect late",
 		"release retryable", "its own worker gave it back late",
