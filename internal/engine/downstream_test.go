@@ -47,7 +47,6 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 		"declined, forgotten":      {dedupe.Permanent(no), rules.ActionForget, true},
 		"unknown, retry allowed":   {dedupe.Unknown(no), rules.ActionAllowRetry, false},
 		"timed out, retry allowed": {no, rules.ActionAllowRetry, false},
-		"timed out, forgotten":     {no, rules.ActionForget, false},
 	} {
 		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 		first, s := attemptWith(t, l, c.first, "pay")

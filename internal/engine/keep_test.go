@@ -92,7 +92,7 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 		}
 		answer := random(1000)
 		rec, err := c.Resolve(t.Context(), rules.Resolve{
-			To: store.StateCompleted, Result: &dedupe.Result{Body: answer}, Reason: "found",
+			To: store.StateCompleted, Result: &dedupe.Result{Body: answer}, Reason: "found", Operator: "ann",
 		})
 		if err != nil || rec.Result.Blob == "" ||
 			!bytes.Equal(replayedResult(t, other, rec).Body, answer) || len(b.Data) != 2 {

@@ -33,7 +33,7 @@ func TestStepInvariants(t *testing.T) {
 
 func randomScript(seed uint64) []byte {
 	rng := rand.New(rand.NewPCG(seed, 1))
-	script := make([]byte, 240)
+	script := make([]byte, 400)
 	for i := range script {
 		script[i] = byte(rng.Uint32())
 	}
@@ -99,7 +99,9 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		Owner: one(r, "o1", "o2", "o3", rec.Owner+"x"), Fingerprint: one(r, requestA, requestA, requestA, requestB),
 		Equivalent: one(r, nil, nil, []string{requestAOld}),
 		Mode:       one(r, store.Rerun, store.RerunUnlessBegun, store.Reconcile), Transactional: r.pick(4) == 0,
-		Labels: map[string]string{"amount": "12.00"},
+		Labels:  map[string]string{"amount": "12.00"},
+		Handler: one(r, store.HandlerPlain, store.HandlerPlain, store.HandlerSteps, store.HandlerCall),
+		Job:     r.pick(6) == 0, Source: one(r, "", "", "cards"), KeyedStep: r.pick(3) == 0, TooOld: r.pick(8) == 0,
 	}
 	switch r.pick(14) {
 	case 0, 1, 2:
@@ -107,7 +109,10 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	case 3:
 		return rules.Renew{Owner: owner, Ends: ends}
 	case 4:
-		return rules.Begin{Owner: owner, Step: one(r, "charge", "mail"), Ends: ends, Seen: []string{"charge"}}
+		return rules.Begin{
+			Owner: owner, Step: one(r, "charge", "mail"), Ends: ends, Seen: []string{"charge"},
+			KeyMemory: one(r, 0, 0, 5*time.Minute),
+		}
 	case 5:
 		return rules.Complete{Owner: owner, Result: one(r, res, nil)}
 	case 6:
@@ -124,8 +129,10 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	case 9:
 		return rules.Suspect{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, Ends: ends}
 	case 10:
+		voids := r.pick(2) == 0
 		return rules.Take{
-			Token: one(r, "r1", "r2", taker(rec.TakenBy)), For: time.Minute + time.Nanosecond, Voids: r.pick(2) == 0,
+			Token: one(r, "r1", "r2", taker(rec.TakenBy)), For: time.Minute + time.Nanosecond, Voids: voids,
+			Source: one(r, rec.Source, rec.Source, "wallets"), Keyed: !voids && r.pick(2) == 0,
 		}
 	case 11:
 		return rules.Resolve{

@@ -89,7 +89,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := decision.Override(ctx, l, lookedAt(ctx, l, key),
-		rules.Override{Action: rules.ActionForget, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
+		rules.Override{Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
 		t.Fatal(err)
 	}
 	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" ||

@@ -32,6 +32,10 @@ func stepTopics() []stepTopic {
 		{"Answers for a step", answerCases()},
 		{"Overrides", overrideCases()},
 		{"Labels", labelCases()},
+		{"A doubt that only a key protects", keyCases()},
+		{"Another kind of handler", handlerCases()},
+		{"Who may answer", sourceCases()},
+		{"Age", ageCases()},
 	}
 }
 
@@ -50,7 +54,7 @@ func TestRulesForSteps(t *testing.T) {
 
 // stepVerdict is [verdictOf] without times, tokens, modes and reasons. A refusal shows its first clause.
 func stepVerdict(before store.Record, d rules.Decision) string {
-	if d.Outcome == rules.OutcomeRefused {
+	if d.Outcome == rules.OutcomeRefused && !d.Write {
 		why, _, _ := strings.Cut(strings.ReplaceAll(d.Why, ";", ","), ",")
 		return "refused: " + why
 	}
@@ -71,8 +75,14 @@ func stepsOf(rec store.Record) string {
 	if rec.State == store.StateAbsent {
 		return parts[0]
 	}
+	if rec.Handler != store.HandlerPlain {
+		parts = append(parts, "handler "+string(rec.Handler))
+	}
 	if rec.MayHaveEffect {
 		parts = append(parts, "doubtful")
+	}
+	if !rec.KeyExpiresAt.IsZero() {
+		parts = append(parts, "relies on its key")
 	}
 	if n := len(rec.Marks); n > 3 {
 		parts = append(parts, fmt.Sprintf("%d steps", n))

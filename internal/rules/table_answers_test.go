@@ -105,7 +105,7 @@ func overrideCases() []stepCase {
 		},
 		{
 			"It keeps a decline whose compensation is in doubt", having(retryable(), "pay declined no", "undo in_doubt"),
-			allowRetry, "applied → retryable: attempt 0, may expire",
+			allowRetry, "applied → retryable: attempt 0",
 		},
 		{
 			"A half-done operation cannot be forgotten",
@@ -113,8 +113,21 @@ func overrideCases() []stepCase {
 		},
 		{"Not even after a person has failed it", having(failed(), held), forget, "refused: a step has taken effect"},
 		{
-			"Other steps are forgotten with the request", having(retryable(), "pay declined no", "undo in_doubt"),
-			forget, "applied → retryable: attempt 0, marks cleared, may expire",
+			"Neither can one in doubt, because its keys would serve another request",
+			having(retryable(), "pay in_doubt"), forget, "refused: it may have had an effect: resolve it first",
+		},
+		{
+			"Not even if no mark names its step", with(retryable(), inMode(store.Rerun), doubtful, keyed),
+			forget, "refused: it may have had an effect: resolve it first",
+		},
+		{
+			"A job whose repeat is harmless can be forgotten, and gets new keys",
+			with(retryable(), inMode(store.Rerun), doubtful), forget,
+			"applied → retryable: attempt 0, key epoch 1, may expire",
+		},
+		{
+			"Steps without an effect are forgotten with the request", having(retryable(), "pay declined no"),
+			forget, "applied → retryable: attempt 0, key epoch 1, marks cleared, may expire",
 		},
 		{
 			"Only a dismissal lets a retryable, half-done record expire", having(retryable(), held),

@@ -22,13 +22,13 @@ func endedCells() []row {
 				{"takes; answers; operator's answers; override dismiss", "refused"},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, " +
-						"doubtful, listed +24h, first attempt never, expires +168h0m5s",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason " +
+						"looked, doubtful, listed +24h, first attempt never, expires never",
 				},
 				{
 					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
-						"no result, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s",
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, no " +
+						"result, reason looked, doubtful, listed +24h, first attempt never, expires never",
 				},
 			},
 		},
@@ -43,14 +43,13 @@ func endedCells() []row {
 				{"override dismiss", "applied → completed: sent now, expires +168h0m5s"},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, " +
-						"none to send, doubtful, listed +24h, first attempt never, expires +168h0m5s",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason " +
+						"looked, none to send, doubtful, listed +24h, first attempt never",
 				},
 				{
 					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, " +
-						"no result, reason looked, none to send, doubtful, listed +24h, first attempt never, " +
-						"expires +168h0m5s",
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, no " +
+						"result, reason looked, none to send, doubtful, listed +24h, first attempt never",
 				},
 			},
 		},
@@ -61,14 +60,14 @@ func endedCells() []row {
 				{"override dismiss", "refused"},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, " +
-						"none to send, sent never, doubtful, listed +24h, first attempt never, expires +168h0m5s",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason " +
+						"looked, none to send, sent never, doubtful, listed +24h, first attempt never, expires never",
 				},
 				{
 					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, " +
-						"no result, reason looked, none to send, sent never, doubtful, listed +24h, " +
-						"first attempt never, expires +168h0m5s",
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, no " +
+						"result, reason looked, none to send, sent never, doubtful, listed +24h, first attempt " +
+						"never, expires never",
 				},
 			},
 		},

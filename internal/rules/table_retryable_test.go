@@ -96,14 +96,10 @@ func retryableCells() []row {
 				},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, listed +24h, " +
-						"first attempt never, expires +168h0m5s",
+					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, listed +24h, first " +
+						"attempt never, expires never",
 				},
-				{
-					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, reply epoch 1, reason looked, " +
-						"listed +24h, first attempt never, expires +168h0m5s",
-				},
+				{"override forget", "refused"},
 			},
 		},
 		{

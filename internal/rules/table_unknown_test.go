@@ -225,7 +225,7 @@ func unknownCells() []row {
 				{"take; take voids", "refused"},
 				{"take again", "applied → unknown: taken until +1m"},
 				{
-					"resolve completed; operator completed",
+					"operator completed",
 					"applied → completed: result 201, no reason, no taken by, taken until never, asked no more, " +
 						"troubled no more, listed never, expires +168h0m5s",
 				},

@@ -1,0 +1,151 @@
+package rules_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+func keyed(r *store.Record)                { r.KeyExpiresAt = noon.Add(time.Hour) }
+func inMode(mode store.Mode) change        { return func(r *store.Record) { r.Mode = mode } }
+func ofKind(kind store.HandlerKind) change { return func(r *store.Record) { r.Handler = kind } }
+func fromSource(source string) change      { return func(r *store.Record) { r.Source = source } }
+func claimBy(kind store.HandlerKind) rules.Claim {
+	return rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.RerunUnlessBegun, Handler: kind}
+}
+
+func keyCases() []stepCase {
+	inDoubt := with(having(retryable(), "pay in_doubt"), keyed)
+	keyless, withKey, call := claimBy(store.HandlerSteps), claimBy(store.HandlerSteps), claimBy(store.HandlerCall)
+	withKey.KeyedStep, call.KeyedStep = true, true
+	crashed := with(abandoned(store.Rerun), keyed, ofKind(store.HandlerSteps))
+	waiting := with(having(unknown(store.RerunUnlessBegun), "pay open"), keyed)
+	voids := rules.Take{Token: "new", For: time.Minute, Voids: true}
+	const noFinder = "refused: it waits for the finder of another source or recovery"
+	return []stepCase{
+		{"An attempt that relies on the key may run", inDoubt, withKey, "claimed → in_progress: attempt 2"},
+		{"Any other attempt leaves it to a person", inDoubt, keyless, "pending → unknown: troubled unknown"},
+		{"Also after a crash", crashed, keyless, "pending → unknown: doubtful, troubled unknown [abandoned]"},
+		{
+			"A Call does not inherit the doubt of an unmarked step, whose name may differ", crashed, call,
+			"pending → unknown: doubtful, troubled unknown [abandoned]",
+		},
+		{
+			"The doubt of a Call has its step's name", with(crashed, ofKind(store.HandlerCall)), withKey,
+			"claimed → in_progress: attempt 2, marks refund in_doubt, doubtful [abandoned]",
+		},
+		{"No finder is asked about it, and its key is not voided", waiting, voids, noFinder},
+		{
+			"Not even if the finder finds it abandoned", with(having(abandoned(store.RerunUnlessBegun), "pay open"), keyed),
+			voids, "applied → unknown: troubled unknown [abandoned]",
+		},
+		{
+			"A key that went out as a reference protects nothing", having(unknown(store.RerunUnlessBegun), "pay open"),
+			rules.Take{Token: "new", For: time.Minute, Keyed: true}, noFinder,
+		},
+		{
+			"An error before the first step leaves no doubt, if all effects are in steps",
+			with(running(store.Rerun), keyed, ofKind(store.HandlerSteps)),
+			rules.Release{Owner: "own", Cause: rules.CausePlainError}, "applied → retryable, may expire",
+		},
+	}
+}
+
+func handlerCases() []stepCase {
+	begun := with(having(retryable(), held), ofKind(store.HandlerSteps))
+	job, plain := claimBy(store.HandlerPlain), claimBy(store.HandlerPlain)
+	job.Job = true
+	found := rules.Resolve{Token: "rec", To: store.StateCompleted, Result: &store.Result{}}
+	const passedOn, onlyTheStep = "refused → retryable: attempt 2", "refused: its handler may have more to do"
+	return []stepCase{
+		{"A Job never runs over a finished step, and the attempt counts", having(retryable(), held), job, passedOn},
+		{"Nor over a step in doubt", having(retryable(), "pay in_doubt"), job, passedOn},
+		{
+			"It may follow a declined step", having(retryable(), "pay declined no"), job,
+			"claimed → in_progress: attempt 2",
+		},
+		{"A handler that need not have steps does not follow one that must", begun, plain, passedOn},
+		{"It may follow its like", having(retryable(), held), plain, "claimed → in_progress: attempt 2"},
+		{
+			"If no other worker comes, a person is told", with(begun, attempt(2)), job,
+			"exhausted → retryable: attempt 0, troubled exhausted",
+		},
+		{
+			"A handler that has bypassed its steps gets no further attempt", marked(held),
+			rules.Release{Owner: "own", Cause: rules.CausePlainError, Last: true},
+			"exhausted → retryable: attempt 0, troubled exhausted",
+		},
+		{
+			"A reconciler completes a Call", with(asked("refund open"), ofKind(store.HandlerCall)), found,
+			"applied → completed: marks cleared, troubled no more",
+		},
+		{"It completes no other handler", with(asked("refund open"), ofKind(store.HandlerSteps)), found, onlyTheStep},
+		{
+			"Nor a Call that has met the steps of a longer handler",
+			with(asked("refund finished r1", "book open"), ofKind(store.HandlerCall)), found, onlyTheStep,
+		},
+		{"Nor one that has met another step", with(asked("pay open"), ofKind(store.HandlerCall)), found, onlyTheStep},
+	}
+}
+
+func sourceCases() []stepCase {
+	waiting := with(having(unknown(store.RerunUnlessBegun), "pay open"), fromSource("cards"))
+	takeFor := func(source string) rules.Take {
+		return rules.Take{Token: "new", For: time.Minute, Voids: true, Source: source}
+	}
+	return []stepCase{
+		{"A reconciler takes the records of its source", waiting, takeFor("cards"), "applied → unknown: generation 1"},
+		{
+			"It takes no other", waiting, takeFor("wallets"),
+			"refused: it waits for the finder of another source or recovery",
+		},
+		{
+			"It lists the abandoned run of another source, and keeps its keys",
+			with(having(abandoned(store.RerunUnlessBegun), "pay open"), fromSource("cards")), takeFor("wallets"),
+			"applied → unknown: troubled unknown [abandoned]",
+		},
+	}
+}
+
+func ageCases() []stepCase {
+	old := claimBy(store.HandlerSteps)
+	old.TooOld = true
+	const refused = "refused: it is older than the window"
+	return []stepCase{
+		{"An old request gets no new record", store.Record{Key: key}, old, refused},
+		{"An expired record counts as none", expire(completed()), old, refused},
+		{"With a record, it is replayed", completed(), old, "replay"},
+		{"Or it goes on", having(retryable(), held), old, "claimed → in_progress: attempt 2"},
+	}
+}
+
+func TestEachStepSaysWhetherItsKeyProtectsIt(t *testing.T) {
+	t.Parallel()
+	limits, rec := startState{}.rules(), marked()
+	first := limits.Step(&rec, rules.Begin{Owner: "own", Step: "hold", KeyMemory: time.Hour}, noon).Next
+	if want := noon.Add(time.Hour); !first.KeyExpiresAt.Equal(want) {
+		t.Errorf("a step that relies on its key: got the expiry %v, want %v", first.KeyExpiresAt, want)
+	}
+	pay := rules.Begin{Owner: "own", Step: "pay", Ends: steps(held), Seen: []string{"hold"}}
+	if got := limits.Step(first, pay, noon).Next.KeyExpiresAt; !got.IsZero() {
+		t.Errorf("a step with a finder after it: got the expiry %v, want none", got)
+	}
+	again := with(marked("hold in_doubt"), keyed)
+	got := limits.Step(&again, rules.Begin{Owner: "own", Step: "hold", KeyMemory: 24 * time.Hour}, noon).Next
+	if !got.KeyExpiresAt.Equal(again.KeyExpiresAt) {
+		t.Errorf("a repeat: got the expiry %v, want that of the first request", got.KeyExpiresAt)
+	}
+}
+
+func TestAgeCheckTrustsNoWindowBeyondTheDefault(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	for window, oldest := range map[time.Duration]time.Duration{7 * day: 7 * day, 90 * day: 29 * day} {
+		limits := rules.Rules{Window: window, SkewMargin: time.Second}
+		if got, want := limits.MaxAge(), oldest-2*time.Second; got != want {
+			t.Errorf("a window of %v: got %v, want %v", window, got, want)
+		}
+	}
+}
