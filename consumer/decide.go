@@ -23,7 +23,7 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	case fate == engine.FateBusy:
 		d = worker.Nack(j.delayWhileBusy(a))
 	default:
-		d = worker.Nack(j.c.attemptDelay(1))
+		d = worker.Nack(j.c.attemptDelay(max(rec.Attempt, 1)))
 	}
 	if d.Attempts = rec.Attempt; fate == engine.FateExhausted { // The record has already started to count anew.
 		d.Attempts = j.c.ledger.Rules().AttemptBound

@@ -56,7 +56,7 @@ func TestJobIsRefusedWhereOnlyStepsAreProtected(t *testing.T) {
 	} {
 		inBubble(t, func(_ *testing.T, r *rig) {
 			r.Config.Recovery = recovery
-			r.wantRefused(job(new([]order)), name+" protects only effects inside steps", "use consumer.JSON")
+			r.wantRefused(job(new([]order)), name+" protects only effects inside steps", "use consumer.Call")
 		})
 	}
 }

@@ -66,7 +66,7 @@ func TestPersonAllowsARetryOfAStepWhoseKeyIsForgotten(t *testing.T) {
 	}, "LookUp")
 }
 
-func TestForgetKeepsTheProvidersMemory(t *testing.T) {
+func TestForgetIsRefusedWhileAStepIsInDoubt(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(t *testing.T, w *world) {
 		w.faults["pay"] = []string{"timeout"}
@@ -77,8 +77,8 @@ func TestForgetKeepsTheProvidersMemory(t *testing.T) {
 			Action: rules.ActionForget, Operator: "ann", Reason: "tidy",
 			NewOwner: "ann",
 		}
-		if err := w.decide(forget); err != nil {
-			t.Fatal(err)
+		if err := w.decide(forget); !errors.Is(err, dedupe.ErrRefused) {
+			t.Errorf("got %v, want %v", err, dedupe.ErrRefused)
 		}
 		_, _ = w.deliver(w.steps("pay"))
 		w.want("effects", &w.effects, "pay")

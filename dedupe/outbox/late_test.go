@@ -49,6 +49,7 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 				if err == nil {
 					_, err = c.Resolve(t.Context(), rules.Resolve{
 						To: store.StateCompleted, Result: &dedupe.Result{Body: []byte("found")}, Reason: "found",
+						Operator: "ann",
 					})
 				}
 				return dedupe.Result{Body: []byte("own")}, err

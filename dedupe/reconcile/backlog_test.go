@@ -56,7 +56,7 @@ func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 		down := func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{}, errors.New("down")
 		}
-		once := ledgertest.NewLedger(t, records, dedupe.AtLeastOnce(), dedupe.Config{AttemptBound: 1})
+		once := ledgerWith(t, records, dedupe.AtLeastOnce(), dedupe.Config{AttemptBound: 1})
 		ledgertest.Run(t.Context(), claim(t, once, "exhausted").Operation, down)
 		r := newRunner(t, l, lookUp(closed), with(func(c *config) { c.GiveUp = 1 }))
 		defer running(t, r)()

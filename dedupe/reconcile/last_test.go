@@ -21,7 +21,7 @@ func TestALastQuestionIsNotLostWithoutAWord(t *testing.T) {
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
 		_, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
-			engine.TakeOptions{For: 10 * time.Minute})
+			engine.TakeOptions{For: 10 * time.Minute, Source: source})
 		if err != nil {
 			t.Fatal(err)
 		}

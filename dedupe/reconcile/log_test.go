@@ -25,7 +25,7 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 		var b bytes.Buffer
 		logger := slog.New(slog.NewTextHandler(&b, nil))
 		secret := errors.New("no such card of Jane Roe")
-		l := ledgertest.NewLedger(t, memory.New(), marked, dedupe.Config{
+		l := ledgerWith(t, memory.New(), marked, dedupe.Config{
 			HideErrors: true,
 			Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error {
 				return secret
@@ -71,7 +71,7 @@ func TestAFindersErrorIsInTheLedgersLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
 		cfg := dedupe.Config{Logger: slog.New(slog.NewTextHandler(&b, nil))}
-		l := ledgertest.NewLedger(t, memory.New(), marked, cfg)
+		l := ledgerWith(t, memory.New(), marked, cfg)
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
 		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {

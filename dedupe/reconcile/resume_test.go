@@ -55,7 +55,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 			if call == "swap" && !taken { // between this runner's read and its take
 				taken = true
 				_, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
-					engine.TakeOptions{For: time.Minute})
+					engine.TakeOptions{For: time.Minute, Source: source})
 				if err != nil {
 					t.Error(err)
 				}
@@ -105,7 +105,7 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 func TestSendingEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := ledgertest.NewLedger(t, memory.New(), marked, dedupe.Config{
+		l, b := ledgerWith(t, memory.New(), marked, dedupe.Config{
 			Sender: outbox.SendFunc(func(ctx context.Context, _ store.Dispatch) error {
 				<-ctx.Done()
 				return ctx.Err()

@@ -93,7 +93,7 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 			sent.Add(1)
 			return nil
 		}
-		l, w := ledgertest.NewLedger(t, memory.New(), dedupe.AtLeastOnce(),
+		l, w := ledgerWith(t, memory.New(), dedupe.AtLeastOnce(),
 			dedupe.Config{Sender: outbox.SendFunc(send)}), &watch{}
 		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
@@ -124,7 +124,7 @@ func TestALookLeavesMessagesToTheRunThatMadeThem(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var sent atomic.Int64
-		l := ledgertest.NewLedger(t, memory.New(), dedupe.AtLeastOnce(), dedupe.Config{
+		l := ledgerWith(t, memory.New(), dedupe.AtLeastOnce(), dedupe.Config{
 			Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { sent.Add(1); return nil }),
 		})
 		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,

@@ -125,7 +125,7 @@ func (s *storm) check(seed uint64) {
 }
 
 func (s *storm) ledger() *dedupe.Ledger {
-	return ledgertest.NewLedger(s.t, s.store, s.recovery, dedupe.Config{Sender: outbox.SendFunc(s.send)})
+	return ledgerWith(s.t, s.store, s.recovery, dedupe.Config{Sender: outbox.SendFunc(s.send)})
 }
 
 // sentOf is what was sent for an operation, while runners still send for others.

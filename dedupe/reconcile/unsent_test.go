@@ -32,7 +32,7 @@ func TestWhatCannotBeSent(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w, records := &watch{}, memory.New()
-				l := ledgertest.NewLedger(t, records, dedupe.AtLeastOnce(), dedupe.Config{
+				l := ledgerWith(t, records, dedupe.AtLeastOnce(), dedupe.Config{
 					Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error {
 						return c.err
 					}),

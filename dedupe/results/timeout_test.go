@@ -127,6 +127,7 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 		defer cancel()
 		_, err = c.Resolve(ctx, rules.Resolve{
 			To: store.StateCompleted, Result: &dedupe.Result{Body: []byte("a body of more than ten bytes")},
+			Operator: "ann",
 		})
 		if err != nil {
 			t.Error(err)

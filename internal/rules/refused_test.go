@@ -154,7 +154,8 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *store.Result) (store.Record, error){
 		"reconciler": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {
 			t.Helper()
-			c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
+			call := with(lookedAt(t.Context(), l, key), ofKind(store.HandlerCall), marks(steps("refund open")))
+			c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Seen: &call})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,0 +1,125 @@
+package consumer_test
+
+import (
+	"context"
+	"log/slog"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	memstore "github.com/claimonce/claimonce/store/memory"
+)
+
+func TestCallRunsOnceAndKnowsItsKeyAndTenant(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		var got []dedupe.Key
+		s.send("Tenant", "acme")
+		s.send("Tenant", "acme")
+		s.runFor(time.Minute, consumer.Config{
+			Recovery: dedupe.SameKey(oneDay), Tenant: consumer.TenantAttribute("Tenant"),
+			Handler: consumer.Call(func(ctx context.Context, _ string, _ payment) (string, error) {
+				got = append(got, consumer.KeyFromContext(ctx))
+				return "re_1", nil
+			}),
+		})
+		want := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "r-1"}
+		if len(got) != 1 || got[0] != want {
+			t.Fatalf("got calls for %v, want one for %v", got, want)
+		}
+		if rec, _ := s.records.Load(t.Context(), want); string(rec.Result.Body) != `"re_1"` {
+			t.Errorf("got the result %s, want the provider's id", rec.Result.Body)
+		}
+		if outside := consumer.KeyFromContext(t.Context()); outside != (dedupe.Key{}) {
+			t.Errorf("outside a consumer: got %v, want the zero Key", outside)
+		}
+	})
+}
+
+func TestFinderCompletesOnlyACallWithoutItsMessage(t *testing.T) {
+	t.Parallel()
+	for end, handler := range map[string]func(bankRequest) consumer.Handler{
+		"completed": callOf,
+		"listed":    func(r bankRequest) consumer.Handler { return stepsOf(r, "refund") },
+	} {
+		atSite(t, func(t *testing.T, s *site) {
+			cfg := consumer.Config{
+				Recovery: reconcile.LookUp(time.Minute, s.bank.find), Handler: handler(s.bank.withReference),
+			}
+			s.send()
+			interruptions["lost answer"](s, cfg)
+			c, stop := s.start(cfg)
+			c.Pause()
+			time.Sleep(time.Hour)
+			stop()
+			s.want("refund", end)
+		})
+	}
+}
+
+func TestCallWithoutAFinderIsRefusedAtTheStart(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, r *rig) {
+		b := &fakeBank{}
+		r.Config.Recovery = reconcile.LookUp(time.Minute, reconcile.Step("another", b.find))
+		r.wantRefused(callOf(b.withReference), "the Call has no finder", "reconcile.LookUp(settle, find)")
+	})
+}
+
+func TestCallMayHaveAnyOperationName(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		b := &fakeBank{}
+		r.Config.Operation, r.Config.Recovery = "shop: Rückzahlung/0", reconcile.LookUp(time.Minute, b.find)
+		r.Queue.Send(message("k", `{}`))
+		r.runFor(time.Second, callOf(b.withReference))
+		if got := b.effects(); got != "refund" {
+			t.Errorf("got the effects %q, want one refund", got)
+		}
+	})
+}
+
+// A failover loses the record, and the producer builds the message again, with another row id.
+func TestStepKeyIsAVersion4UUIDThatSurvivesALostRecord(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		for _, body := range []string{`{"row":17}`, `{"row":18}`} {
+			s.records = memstore.New()
+			sendTo(s.queue, refundKey.ID, body)
+			s.runFor(time.Second, versionsOf(s.bank)["SameKey, Call"])
+			s.want("refund", "completed")
+		}
+		version4 := regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
+		if key := s.bank.keys[0]; !version4.MatchString(key) {
+			t.Errorf("got the key %s, want a version 4 UUID", key)
+		}
+	})
+}
+
+func TestWorkerWarnsUntilItsHandlerHasShownAStep(t *testing.T) {
+	t.Parallel()
+	for recovery, want := range map[string]int{"SameKey": 1, "LookUp": 1, "Void": 1, "AtMostOnce": 0} {
+		atSite(t, func(t *testing.T, s *site) {
+			var log strings.Builder
+			cfg := versionsOf(s.bank)[recovery+", steps"]
+			cfg.Workers, cfg.Logger = 1, slog.New(slog.NewTextHandler(&log, nil))
+			cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, p payment) (string, error) {
+				if len(p.Items) == 0 {
+					return "nothing to refund", nil
+				}
+				return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) { return "", nil })
+			})
+			for _, m := range [][2]string{{"a", `{}`}, {"b", `{"items":["x"]}`}, {"c", `{}`}} {
+				sendTo(s.queue, m[0], m[1])
+			}
+			s.runFor(time.Second, cfg)
+			if got := strings.Count(log.String(), "completed without a step"); got != want {
+				t.Errorf("%s: got %d warnings, want %d", recovery, got, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,234 @@
+package consumer_test
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// versionsOf returns a worker for each recovery and each kind of handler that the recovery protects.
+func versionsOf(b *fakeBank) map[string]consumer.Config {
+	all := map[string]consumer.Config{}
+	for name, r := range map[string]struct {
+		recovery dedupe.Recovery
+		request  bankRequest
+	}{
+		"AtLeastOnce": {dedupe.AtLeastOnce(), b.withReference},
+		"AtMostOnce":  {dedupe.AtMostOnce(), b.withReference},
+		"SameKey":     {dedupe.SameKey(oneDay), b.withKey},
+		"LookUp":      {lookUpAll(b), b.withReference},
+		"Void": {
+			reconcile.Void(time.Minute, reconcile.Step("refund", b.find), reconcile.Step("book", b.find)),
+			b.withReference,
+		},
+		"SameKey finder": {
+			reconcile.LookUp(time.Minute, reconcile.SameKey("refund", oneDay), reconcile.SameKey("book", oneDay)),
+			b.withKey,
+		},
+	} {
+		all[name+", Call"] = consumer.Config{Recovery: r.recovery, Handler: callOf(r.request)}
+		all[name+", steps"] = consumer.Config{Recovery: r.recovery, Handler: stepsOf(r.request, "refund", "book")}
+		if strings.HasPrefix(name, "At") {
+			all[name+", Job"] = consumer.Config{Recovery: r.recovery, Handler: jobOf(b)}
+			all[name+", no steps"] = consumer.Config{Recovery: r.recovery, Handler: steplessOf(b)}
+		}
+	}
+	return all
+}
+
+// interruptions are the ways in which a version can leave its work to the next.
+var interruptions = map[string]func(s *site, cfg consumer.Config){
+	"crash in the refund": func(s *site, cfg consumer.Config) { s.crash("refund", cfg) },
+	"lost answer": func(s *site, cfg consumer.Config) {
+		s.bank.after = failing("refund", context.DeadlineExceeded)
+		s.runFor(100*time.Millisecond, cfg)
+		s.bank.after = nil
+	},
+	"half done": func(s *site, cfg consumer.Config) {
+		s.bank.before = failing("book", errBankBusy)
+		s.runFor(100*time.Millisecond, cfg)
+		s.bank.before = nil
+	},
+}
+
+func TestNoDeployRepeatsAnEffect(t *testing.T) {
+	t.Parallel()
+	names := slices.Sorted(maps.Keys(versionsOf(&fakeBank{})))
+	for _, from := range names {
+		for _, to := range names {
+			for how, interrupt := range interruptions {
+				if strings.HasPrefix(from, "AtLeastOnce") && how != "half done" { // It protects only finished steps.
+					continue
+				}
+				if strings.HasPrefix(from, "At") && strings.HasSuffix(from, ", steps") && strings.HasSuffix(to, "no steps") {
+					continue // See TestHandlerThatBypassesItsStepsIsStoppedAtOnce.
+				}
+				atSite(t, func(t *testing.T, s *site) {
+					versions := versionsOf(s.bank)
+					s.send()
+					interrupt(s, versions[from])
+					next := versions[to]
+					next.Ledger.AttemptBound = 4
+					s.runFor(10*time.Minute, next)
+					rec := s.record()
+					ended := rec.State == store.StateCompleted || rec.NeedsAttention != 0
+					if got := strings.Count(s.bank.effects(), "refund"); got != 1 || !ended {
+						t.Errorf("%s, %s, then %s: got %d refunds and %s (%s), want one, and completed or listed",
+							from, how, to, got, rec.State, rec.Reason)
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestJobLeavesBegunStepsToANewerWorker(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		versions := versionsOf(s.bank)
+		s.send()
+		interruptions["half done"](s, versions["LookUp, steps"])
+		s.runFor(time.Minute, versions["AtMostOnce, Job"])
+		s.want("refund", "retryable")
+		s.runFor(5*time.Minute, versions["LookUp, steps"])
+		s.want("refund book", "completed")
+	})
+}
+
+func TestPersonLetsALooserRecoveryGoOnWithBegunSteps(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		versions := versionsOf(s.bank)
+		s.send()
+		interruptions["half done"](s, versions["LookUp, steps"])
+		c, stop := s.start(versions["AtMostOnce, steps"])
+		defer stop()
+		time.Sleep(3 * time.Hour)
+		s.want("refund", "listed")
+		if dead := s.queue.DeadLetters(); len(dead) != 1 || !strings.Contains(dead[0].Letter.Detail, "allow a retry") {
+			t.Fatalf("got the dead letters %+v, want one that says what to do", dead)
+		}
+		allowRetry(t, c, s.record())
+		s.send()
+		time.Sleep(time.Minute)
+		s.want("refund book", "completed")
+	})
+}
+
+// Nothing tells such a handler from one with steps until it has run. But it must not run 25 times.
+func TestHandlerThatBypassesItsStepsIsStoppedAtOnce(t *testing.T) {
+	t.Parallel()
+	for _, recovery := range []string{"AtLeastOnce", "AtMostOnce", "LookUp"} {
+		atSite(t, func(t *testing.T, s *site) {
+			cfg := versionsOf(s.bank)[recovery+", steps"]
+			s.send()
+			interruptions["half done"](s, cfg)
+			cfg.Handler = steplessOf(s.bank)
+			s.runFor(3*time.Hour, cfg)
+			s.want("refund refund", "listed")
+		})
+	}
+}
+
+// docs/upgrading.md has a row for each of these changes.
+func TestChangeOfStepsRepeatsNoEffect(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		steps        []string
+		effects, end string
+	}{
+		"add a step at the end":           {[]string{"refund", "book", "check"}, "refund book check", "completed"},
+		"add a step before a begun one":   {[]string{"check", "refund", "book"}, "refund", "listed"},
+		"add a step after the begun ones": {[]string{"refund", "check", "book"}, "refund check book", "completed"},
+		"move a step":                     {[]string{"book", "refund"}, "refund", "listed"},
+		"rename a step":                   {[]string{"pay=refund", "book"}, "refund", "listed"},
+		"remove a step that was begun":    {[]string{"book"}, "refund", "listed"},
+		"remove a later step":             {[]string{"refund"}, "refund", "completed"},
+	} {
+		for _, recovery := range []string{"SameKey", "LookUp", "AtMostOnce"} {
+			t.Run(name+" under "+recovery, func(t *testing.T) {
+				atSite(t, func(t *testing.T, s *site) {
+					cfg, request := versionsOf(s.bank)[recovery+", steps"], s.bank.withReference
+					if recovery == "SameKey" {
+						request = s.bank.withKey
+					}
+					s.send()
+					interruptions["half done"](s, cfg)
+					cfg.Handler = stepsOf(request, c.steps...)
+					s.runFor(3*time.Hour, cfg)
+					s.want(c.effects, c.end)
+				})
+			})
+		}
+	}
+}
+
+func TestCallGrowsIntoStepsAndKeepsItsKey(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		steps        []string
+		effects, end string
+	}{
+		"with the operation's name": {[]string{"refund", "book"}, "refund book", "completed"},
+		"with another name":         {[]string{"pay=refund", "book"}, "refund", "listed"},
+		"behind a new step":         {[]string{"check", "refund"}, "refund", "listed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, func(t *testing.T, s *site) {
+				cfg := versionsOf(s.bank)["SameKey, Call"]
+				s.send()
+				s.crash("refund", cfg)
+				cfg.Handler = stepsOf(s.bank.withKey, c.steps...)
+				s.runFor(3*time.Hour, cfg)
+				s.want(c.effects, c.end)
+			})
+		})
+	}
+}
+
+// The one change of steps that the record cannot notice. docs/upgrading.md names it.
+func TestRenamedFirstStepUnderSameKeyRepeatsAfterACrash(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["SameKey, steps"]
+		s.send()
+		s.crash("refund", cfg)
+		cfg.Handler = stepsOf(s.bank.withKey, "pay=refund", "book")
+		s.runFor(time.Hour, cfg)
+		s.want("refund refund book", "completed")
+	})
+}
+
+// A rollback must not end an operation whose later step may have taken effect.
+func TestCallDoesNotCompleteOverTheStepsOfALongerHandler(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		versions := versionsOf(s.bank)
+		s.send()
+		s.crash("book", versions["SameKey, steps"])
+		s.runFor(3*time.Hour, versions["SameKey, Call"])
+		s.want("refund book", "listed")
+		if dead := s.queue.DeadLetters(); len(dead) != 1 || dead[0].Letter.Reason != deadletter.Exhausted {
+			t.Errorf("got the dead letters %+v, want the message", dead)
+		}
+	})
+}
+
+func allowRetry(t *testing.T, c *consumer.Consumer, rec store.Record) {
+	t.Helper()
+	ev := rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "same steps", Resend: "ann"}
+	if _, err := decision.Override(t.Context(), c.Ledger(), rec, ev); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,128 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
+	memstore "github.com/claimonce/claimonce/store/memory"
+)
+
+// A namedSource is a queue in memory with a name of its own.
+type namedSource struct {
+	queue.Source
+
+	name string
+}
+
+func (s namedSource) Describe() queue.Traits {
+	traits := s.Source.Describe()
+	traits.Name = s.name
+	return traits
+}
+
+// refunder pays at one provider, and asks only there.
+func refunder(q *memory.Queue, name string, b *fakeBank) consumer.Config {
+	return consumer.Config{
+		Source:  namedSource{q.Source(), name},
+		Handler: callOf(b.withReference), Recovery: reconcile.LookUp(2*time.Minute, b.find),
+	}
+}
+
+func TestWorkerDoesNotAnswerForAnotherWorkersProvider(t *testing.T) {
+	t.Parallel()
+	for _, layout := range []string{"two queues", "two fixed tenants"} {
+		atSite(t, func(t *testing.T, s *site) {
+			const refunds = 20
+			s.bank.after = failing("refund", context.DeadlineExceeded)
+			cards := refunder(s.queue, "cards", s.bank)
+			wallets := refunder(memory.New(memory.Config{}), "wallets", &fakeBank{})
+			if layout == "two fixed tenants" {
+				wallets = refunder(memory.New(memory.Config{}), "cards", &fakeBank{})
+				cards.Tenant, wallets.Tenant = consumer.FixedTenant("acme"), consumer.FixedTenant("globex")
+			}
+			for i := range refunds {
+				sendTo(s.queue, fmt.Sprint("r-", i), `{}`)
+			}
+			s.runFor(time.Second, cards)
+			s.runFor(30*time.Minute, wallets)
+			cards.Source = namedSource{s.queue.Source(), "cards"}
+			s.runFor(time.Hour, cards)
+			if got := strings.Count(s.bank.effects(), "refund"); got != refunds || s.queue.Len() != 0 {
+				t.Errorf("%s: got %d payments and %d messages left, want %d and none", layout, got, s.queue.Len(), refunds)
+			}
+		})
+	}
+}
+
+func TestMessageThatReusesAKeyGivesNoRightToAsk(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		interruptions["lost answer"](s, refunder(s.queue, "cards", s.bank))
+		time.Sleep(time.Hour)
+		other := memory.New(memory.Config{})
+		sendTo(other, refundKey.ID, `{"items":["another request"]}`)
+		s.runFor(time.Hour, refunder(other, "wallets", &fakeBank{}))
+		if rec := s.record(); rec.Questions != 0 || !rec.AwaitsFinder() {
+			t.Errorf("got %s after %d questions, want it unknown and never asked about", rec.State, rec.Questions)
+		}
+	})
+}
+
+func TestOwnMessageResolvesTheRecordOfARenamedQueue(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		interruptions["lost answer"](s, refunder(s.queue, "refunds", s.bank))
+		s.runFor(10*time.Minute, refunder(s.queue, "refunds-v2", s.bank))
+		s.want("refund", "completed")
+	})
+}
+
+func TestRecordWaitsForItsSourceAndThenForAPerson(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		interruptions["lost answer"](s, refunder(s.queue, "refunds", s.bank))
+		var log strings.Builder
+		renamed := refunder(memory.New(memory.Config{}), "refunds-v2", s.bank)
+		renamed.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		c, stop := s.start(renamed)
+		for people := range 2 {
+			time.Sleep(45 * time.Minute)
+			if got := c.Health().Backlog; got.Listed != 1 || got.People != people {
+				t.Errorf("got %+v, want one listed record, and %d for people", got, people)
+			}
+		}
+		stop()
+		if got := strings.Count(log.String(), "source=refunds\n"); got != 1 || s.record().Source != "refunds" {
+			t.Errorf("got the source %q and the log %q, want both to name refunds once", s.record().Source, &log)
+		}
+
+		renamed = refunder(memory.New(memory.Config{}), "refunds-v2", s.bank)
+		renamed.Ledger.Source = "refunds"
+		s.runFor(5*time.Minute, renamed)
+		s.want("refund", "completed")
+	})
+}
+
+func TestFindersNeedASourceWithAName(t *testing.T) {
+	t.Parallel()
+	cfg := refunder(memory.New(memory.Config{}), "", &fakeBank{})
+	cfg.Operation, cfg.Store = "refund", memstore.New()
+	if _, err := consumer.New(cfg); err == nil || !strings.Contains(err.Error(), "name the queue in Ledger.Source") {
+		t.Errorf("got %v, want an error that asks for a name", err)
+	}
+	cfg.Ledger.Source = "refunds"
+	if _, err := consumer.New(cfg); err != nil {
+		t.Errorf("with Ledger.Source: got %v, want a consumer", err)
+	}
+}
