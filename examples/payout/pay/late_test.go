@@ -2,6 +2,7 @@ package pay_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -53,6 +54,24 @@ func TestLateWatchMessageDoesNotCaptureAgain(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A poll that cannot reach the bank makes a new record, and the ledger refuses no old call that meets a record.
+func TestLateWebhookDoesNotCaptureAgainAfterALatePoll(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, q, records := &stub{}, memory.New(memory.Config{}), memstore.New()
+		ledger := runFor(t, time.Second, s.service().WatchWorker(q.Source(), records))
+		notify(s.service(), ledger, paidNotice)
+		<-time.After(afterTheWindow)
+
+		down := &stub{paidAt: time.Now().Add(day), getErr: errors.New("the bank is down")}
+		send(q, pay.Watch{Hold: "h"}.Key(), paidWatch)
+		runFor(t, time.Minute, down.service().WatchWorker(q.Source(), records))
+		if got := notify(s.service(), ledger, paidNotice); got != http.StatusNoContent || s.captures.Load() != 1 {
+			t.Errorf("got status %d and %d captures, want 204 and 1", got, s.captures.Load())
+		}
+	})
 }
 
 // undated is a bank that leaves out the creation time.

@@ -27,10 +27,12 @@ func (w Watch) Labels() map[string]string {
 	return map[string]string{"account": w.Account, "hold": w.Hold, "transfer": w.Transfer}
 }
 
-// oldestCapture is the age of the oldest transfer that a poll captures. It must be less than the ledger's window.
+// oldestCapture is the age of the oldest transfer that a poll or a webhook captures.
+// It must be less than the ledger's window.
 //
 // The age of the watch message proves nothing: a payout can wait for a person for weeks before it sends that message.
 // By then a webhook may have captured the hold, and the record of that capture may have expired.
+// A record proves nothing either, because a poll of that late message makes a new one.
 const oldestCapture = 28 * 24 * time.Hour
 
 var errMayBeCaptured = errors.New("the transfer is paid, but so old that an earlier capture may be forgotten: " +

@@ -1,0 +1,123 @@
+package pay_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/examples/payout/pay"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+	memstore "github.com/claimonce/claimonce/store/memory"
+)
+
+// These tests leave a customer's money on hold. Neither time nor a deploy may hide such a payout.
+
+const payoutBody = `{"account":"a","cents":100}`
+
+// refusing is a bank that refuses each transfer for as long as refusal is set.
+type refusing struct {
+	books
+
+	refusal error
+}
+
+func (r *refusing) Transfer(ctx context.Context, key string, o pay.Order) (string, error) {
+	if r.refusal != nil {
+		return "", r.refusal
+	}
+	return r.books.Transfer(ctx, key, o)
+}
+
+func (r *refusing) worker(q *memory.Queue, records store.Store) consumer.Config {
+	s := &pay.Service{Wallet: r, Bank: r, Settle: 2 * time.Minute, WatchQueue: "watches"}
+	return s.PayoutWorker(q.Source(), records, sink{})
+}
+
+// sink takes every watch message.
+type sink struct{}
+
+func (sink) Check(store.Dispatch) error { return nil }
+
+func (sink) Send(context.Context, store.Dispatch) error { return nil }
+
+// listed counts the operations that a person sees on the attention list.
+func listed(t *testing.T, ledger *dedupe.Ledger) int {
+	t.Helper()
+	found, _, err := (&operator.Desk{Ledger: ledger}).List(t.Context(), operator.Filter{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return len(found)
+}
+
+func TestHoldThatNobodyHasEndedStaysListed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, q := &stub{paidAt: time.Now().Add(2 * afterTheWindow)}, memory.New(memory.Config{})
+		service := s.service()
+		service.FirstPause = time.Nanosecond // The polls end within the hour.
+		send(q, pay.Watch{Hold: "h"}.Key(), paidWatch)
+		ledger := runFor(t, time.Hour, service.WatchWorker(q.Source(), memstore.New()))
+		if got := listed(t, ledger); got != 1 {
+			t.Fatalf("after the last poll: got %d listed records, want 1", got)
+		}
+		<-time.After(afterTheWindow)
+		if got := listed(t, ledger); got != 1 {
+			t.Errorf("after the window: got %d listed records, want 1", got)
+		}
+	})
+}
+
+func TestHalfDonePayoutGoesOnAfterTheWindow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		bank := &refusing{refusal: dedupe.NotCommitted(errors.New("409"))}
+		q, records := memory.New(memory.Config{}), memstore.New()
+		m := memory.Message{Body: []byte(payoutBody), Attributes: map[string]string{
+			"Idempotency-Key": "p-1", "Operation-Created-At": time.Now().Format(time.RFC3339),
+		}}
+		q.Send(m)
+		ledger := runFor(t, 4*time.Hour, bank.worker(q, records))
+		<-time.After(afterTheWindow)
+		if got := listed(t, ledger); got != 1 || !slices.Equal(bank.entries, []string{"reserve"}) {
+			t.Fatalf("before the redrive: got %d listed records and %v, want 1 and only a hold", got, bank.entries)
+		}
+
+		bank.refusal = nil
+		q.Send(m)
+		runFor(t, time.Minute, bank.worker(q, records))
+		if got := listed(t, ledger); got != 0 || !slices.Equal(bank.entries, []string{"reserve", "transfer"}) {
+			t.Errorf("got %d listed records and %v, want none, one hold and one transfer", got, bank.entries)
+		}
+	})
+}
+
+// A deploy changes the body's type. Whoever reads the dead letter must not resend the payout under a new key.
+func TestMalformedLetterSaysThatThePayoutIsHalfDone(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		bank := &refusing{refusal: dedupe.Unavailable(errors.New("429"))}
+		q, records := memory.New(memory.Config{}), memstore.New()
+		send(q, "p-1", payoutBody)
+		runFor(t, time.Minute, bank.worker(q, records))
+
+		type centsAsText struct{ Cents string }
+		deployed := bank.worker(q, records)
+		deployed.Handler = consumer.JSON(func(context.Context, *dedupe.Operation, centsAsText) (string, error) {
+			return "", nil
+		})
+		runFor(t, time.Minute, deployed)
+		dead := q.DeadLetters()
+		if len(dead) != 1 || !strings.Contains(dead[0].Letter.Detail, "half done (finished steps: reserve)") {
+			t.Errorf("got %+v, want one dead letter that names the finished step", dead)
+		}
+	})
+}
