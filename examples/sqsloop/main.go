@@ -58,7 +58,7 @@ func run(args []string) error {
 // payBack stands for the call to your provider. Send providerKey as the provider's idempotency key.
 //
 // Return dedupe.Permanent(err) if the provider declines, and dedupe.NotCommitted(err) if it surely did nothing.
-// Make one request, with ctx. If your client repeats requests by itself, neither error is sure.
+// Make one request, with ctx. The step then stops an HTTP client that would repeat it.
 // Any other error, such as a timeout, marks the refund unknown. It then waits for a person.
 func payBack(_ context.Context, providerKey string, r refund) (string, error) {
 	fmt.Printf("paying back %d cents of %q\n", r.Cents, r.Charge)

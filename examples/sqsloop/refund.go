@@ -51,7 +51,7 @@ func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (str
 	if err != nil {
 		return "", dedupe.NotCommitted(err)
 	}
-	id, err := dedupe.Step(ctx, op, "pay-back", func(stepCtx context.Context, key string) (string, error) {
+	id, err := dedupe.Step(ctx, op, "refund", func(stepCtx context.Context, key string) (string, error) {
 		if old != "" { // It is a duplicate whose record has expired.
 			return old, nil
 		}
@@ -64,6 +64,7 @@ func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (str
 	if err != nil {
 		return "", err
 	}
+	// This write needs no step, because it is safe to repeat.
 	if err := l.books.saveRefundID(ctx, op.Key().ID, id); err != nil {
 		return "", dedupe.NotCommitted(err) // The next attempt gets the id without paying, and writes again.
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	records "github.com/claimonce/claimonce/store/memory"
 )
@@ -20,7 +21,7 @@ func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
 	t.Parallel()
 	for mode, recovery := range ledgertest.ByMode {
 		synctest.Test(t, func(t *testing.T) {
-			provider := &referenceProvider{paid: map[string]int{"old": 1}, asked: map[string]bool{}}
+			bank := &referenceProvider{paid: map[string]int{"old": 1}, asked: map[string]bool{}}
 			q := memory.New(memory.Config{})
 			for _, id := range []string{"old", "new", "old", "new"} {
 				q.Send(memory.Message{
@@ -28,7 +29,7 @@ func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
 				})
 			}
 			config := consumer.Config{
-				Operation: "refund", Source: q.Source(), Store: records.New(), Handler: refundUnlessPaid(provider),
+				Operation: "refund", Source: q.Source(), Store: records.New(), Handler: refundUnlessPaid(bank),
 				Recovery: recovery, Workers: 1,
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -37,29 +38,25 @@ func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
 				t.Fatal(err)
 			}
 			left := q.Len() + len(q.DeadLetters())
-			if want := map[string]int{"old": 1, "new": 1}; !maps.Equal(provider.paid, want) || left != 0 {
-				t.Errorf("%v: got payments %v and %d unacked messages, want %v and 0", mode, provider.paid, left, want)
+			if want := map[string]int{"old": 1, "new": 1}; !maps.Equal(bank.paid, want) || left != 0 {
+				t.Errorf("%v: got payments %v and %d unacked messages, want %v and 0", mode, bank.paid, left, want)
 			}
 		})
 	}
 }
 
-func refundUnlessPaid(provider *referenceProvider) consumer.Handler {
-	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r struct{ Reference string }) (string, error) {
-		pay := func(_ context.Context, key string) (string, error) {
-			provider.paid[r.Reference]++
-			return key, nil
-		}
-		old, err := provider.FindRefund(ctx, r.Reference) // the reference that your old consumer sent
+type OldRefund struct{ Reference string }
+
+func refundUnlessPaid(bank *referenceProvider) consumer.Handler {
+	return consumer.Call(func(ctx context.Context, key string, r OldRefund) (string, error) {
+		old, err := bank.FindRefund(provider.ReadOnly(ctx), r.Reference) // the reference that your old consumer sent
 		if err != nil {
 			return "", dedupe.NotCommitted(err)
 		}
-		return dedupe.Step(ctx, op, "pay-back", func(ctx context.Context, key string) (string, error) {
-			if old != "" {
-				return old, nil // The record answers from now on.
-			}
-			return pay(ctx, key)
-		})
+		if old != "" {
+			return old, nil // The record answers from now on.
+		}
+		return bank.Refund(ctx, key, r)
 	})
 }
 
@@ -67,6 +64,11 @@ func refundUnlessPaid(provider *referenceProvider) consumer.Handler {
 type referenceProvider struct {
 	paid  map[string]int
 	asked map[string]bool
+}
+
+func (p *referenceProvider) Refund(_ context.Context, key string, r OldRefund) (string, error) {
+	p.paid[r.Reference]++
+	return key, nil
 }
 
 func (p *referenceProvider) FindRefund(_ context.Context, reference string) (string, error) {

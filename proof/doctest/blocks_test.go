@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/limit"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -30,7 +31,7 @@ func _(
 	case old.Status == "INPROGRESS":
 		return "", dedupe.Unknown(errFunctionDied)
 	}
-	return dedupe.Step(ctx, op, "pay-back", pay)
+	return dedupe.Step(ctx, op, "refund", pay)
 }
 
 // docs/operations.md.
@@ -64,6 +65,19 @@ func _(
 	case dedupe.NextDeadLetter: // SendMessage to the dead-letter queue, then DeleteMessage
 	}
 	return nil
+}
+
+// docs/own-loop.md.
+func _(ctx context.Context, store store.Store, recovery dedupe.Recovery) error {
+	ledger, err := dedupe.NewLedger(store, dedupe.Config{Source: "refund-loop"}) // Pass this ledger to Do too.
+	if err != nil {
+		return err
+	}
+	runner, err := reconcile.New(ledger, "refund", recovery, reconcile.Config{})
+	if err != nil {
+		return err
+	}
+	return runner.Run(ctx) // Run this beside your loop.
 }
 
 // docs/security.md.

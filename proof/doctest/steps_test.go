@@ -1,0 +1,151 @@
+package doctest_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+)
+
+// This file runs the refund handlers of docs/steps.md. Each wrong one must do the harm that the page says.
+
+// keyLog is a provider that executes every request, and can be searched for a key.
+type keyLog struct {
+	keys  []string
+	loses int // how many more answers get lost
+}
+
+func (l *keyLog) execute(key string) (string, error) {
+	l.keys = append(l.keys, key)
+	if l.loses > 0 {
+		l.loses--
+		return "", errors.New("timeout")
+	}
+	return "id-" + key, nil
+}
+
+func (l *keyLog) Refund(_ context.Context, key string, _ Refund) (string, error) {
+	return l.execute(key)
+}
+
+func (l *keyLog) Book(_ context.Context, key, _ string) (string, error) { return l.execute(key) }
+
+func (l *keyLog) Find(_ context.Context, q reconcile.Question) (id string, found bool, err error) {
+	return "id-" + q.Key, slices.Contains(l.keys, q.Key), nil
+}
+
+const settle = 2 * time.Minute
+
+var refundMessage = consumertest.Message("order-17", Refund{Cents: 4200})
+
+func oneCall(bank *keyLog) consumer.Config {
+	cfg := consumer.Config{Operation: "refund"}
+	cfg.Handler = consumer.Call(bank.Refund)
+	cfg.Recovery = reconcile.LookUp(settle, bank.Find)
+	return cfg
+}
+
+func bookingInsideTheCall(bank, books *keyLog) consumer.Config {
+	cfg := oneCall(bank)
+	// Wrong: this Call does something after its request.
+	cfg.Handler = consumer.Call(func(ctx context.Context, key string, r Refund) (string, error) {
+		id, err := bank.Refund(ctx, key, r)
+		if err != nil {
+			return "", err
+		}
+		_, err = books.Book(ctx, key, id)
+		return id, err
+	})
+	return cfg
+}
+
+func grown(bank, books *keyLog) consumer.Config {
+	cfg := oneCall(bank)
+	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
+		id, err := dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+			return bank.Refund(ctx, key, r)
+		})
+		if err != nil {
+			return "", err
+		}
+		_, err = dedupe.Step(ctx, op, "book", func(ctx context.Context, key string) (string, error) {
+			return books.Book(ctx, key, id)
+		})
+		return id, err
+	})
+	cfg.Recovery = reconcile.LookUp(settle, reconcile.Step("refund", bank.Find), reconcile.Step("book", books.Find))
+	return cfg
+}
+
+func bookingOutsideAStep(bank, books *keyLog) consumer.Config {
+	cfg := oneCall(bank)
+	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
+		id, err := dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+			return bank.Refund(ctx, key, r)
+		})
+		if err != nil {
+			return "", err
+		}
+		_, err = books.Book(ctx, op.Key().ID, id) // Wrong: this effect is in no step.
+		return id, err
+	})
+	return cfg
+}
+
+func TestBookingInsideACallIsLostWithTheBanksAnswer(t *testing.T) {
+	t.Parallel()
+	bank, books := &keyLog{loses: 1}, &keyLog{}
+	end := consumertest.New(t).Run(bookingInsideTheCall(bank, books), refundMessage)
+	if end != consumertest.Completed || len(bank.keys) != 1 || len(books.keys) != 0 {
+		t.Errorf("got %s with %d refunds and %d bookings, want completed, 1 and 0",
+			end, len(bank.keys), len(books.keys))
+	}
+}
+
+func TestBookingOutsideAStepRepeatsAfterACrash(t *testing.T) {
+	t.Parallel()
+	most := 0
+	consumertest.EveryCrash(t, func(_ *testing.T, w *consumertest.Worker) {
+		books := &keyLog{}
+		w.Run(bookingOutsideAStep(&keyLog{}, books), refundMessage)
+		most = max(most, len(books.keys))
+	})
+	if most != 2 {
+		t.Errorf("got at most %d bookings, want a crash that makes 2", most)
+	}
+}
+
+func TestGrownCallKeepsItsKeyAndBooksOnce(t *testing.T) {
+	t.Parallel()
+	before := &keyLog{}
+	consumertest.New(t).Run(oneCall(before), refundMessage)
+	for lost := range 2 {
+		consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+			bank, books := &keyLog{loses: lost}, &keyLog{}
+			end := w.Run(grown(bank, books), refundMessage)
+			if end != consumertest.Completed || !slices.Equal(bank.keys, before.keys) || len(books.keys) != 1 {
+				t.Errorf("got %s with the refunds %v and %d bookings, want completed, %v and 1",
+					end, bank.keys, len(books.keys), before.keys)
+			}
+		})
+	}
+}
+
+// docs/using.md.
+func shortReference(key string) string { return strings.ReplaceAll(key, "-", "") }
+
+func TestShortReferenceHas32Characters(t *testing.T) {
+	t.Parallel()
+	bank := &keyLog{}
+	consumertest.New(t).Run(oneCall(bank), refundMessage)
+	if key := bank.keys[0]; len(key) != 36 || len(shortReference(key)) != 32 {
+		t.Errorf("got the key %s and the reference %s, want 36 and 32 characters", key, shortReference(key))
+	}
+}
