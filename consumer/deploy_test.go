@@ -71,7 +71,8 @@ func TestNoDeployRepeatsAnEffect(t *testing.T) {
 				if strings.HasPrefix(from, "AtLeastOnce") && how != "half done" { // It protects only finished steps.
 					continue
 				}
-				if strings.HasPrefix(from, "At") && strings.HasSuffix(from, ", steps") && strings.HasSuffix(to, "no steps") {
+				plainSteps := strings.HasPrefix(from, "At") && strings.HasSuffix(from, ", steps")
+				if plainSteps && strings.HasSuffix(to, "no steps") {
 					continue // See TestHandlerThatBypassesItsStepsIsStoppedAtOnce.
 				}
 				atSite(t, func(t *testing.T, s *site) {

@@ -56,7 +56,8 @@ func TestWorkerDoesNotAnswerForAnotherWorkersProvider(t *testing.T) {
 			cards.Source = namedSource{s.queue.Source(), "cards"}
 			s.runFor(time.Hour, cards)
 			if got := strings.Count(s.bank.effects(), "refund"); got != refunds || s.queue.Len() != 0 {
-				t.Errorf("%s: got %d payments and %d messages left, want %d and none", layout, got, s.queue.Len(), refunds)
+				t.Errorf("%s: got %d payments and %d messages left, want %d and none",
+					layout, got, s.queue.Len(), refunds)
 			}
 		})
 	}

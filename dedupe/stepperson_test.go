@@ -55,7 +55,9 @@ func TestPersonAllowsARetryOfAStepWhoseKeyIsForgotten(t *testing.T) {
 				NewOwner: "ann",
 			}
 			if i%2 == 1 {
-				ev = rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "not there", NewOwner: "ann"}
+				ev = rules.Override{
+					Action: rules.ActionAllowRetry, Operator: "ann", Reason: "not there", NewOwner: "ann",
+				}
 			}
 			if err := w.decide(ev); err != nil {
 				t.Fatal(err)

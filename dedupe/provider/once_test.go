@@ -247,7 +247,9 @@ func TestFinderOfAnOperationInsideAStepIsNotWatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
-		recovery := reconcile.LookUp(time.Minute, func(ctx context.Context, _ reconcile.Question) (string, bool, error) {
+		recovery := reconcile.LookUp(time.Minute, func(
+			ctx context.Context, _ reconcile.Question,
+		) (string, bool, error) {
 			if asked++; httptrace.ContextClientTrace(ctx) != nil {
 				t.Error("the finder's context has the outer step's trace")
 			}

@@ -129,7 +129,10 @@ func tableEvents() []namedEvent {
 			"dispatched stranger", "the messages of a former owner's run were sent",
 			rules.Dispatched{Owner: "old", Epoch: 1},
 		},
-		{"override allow-retry", "an operator lets it run again, whatever the record says", override(rules.ActionAllowRetry)},
+		{
+			"override allow-retry", "an operator lets it run again, whatever the record says",
+			override(rules.ActionAllowRetry),
+		},
 		{"override forget", "an operator lets another request use the key", override(rules.ActionForget)},
 		{"override dismiss", "an operator takes it off the list", override(rules.ActionDismiss)},
 	}

@@ -57,7 +57,10 @@ func startStates() []startState {
 		{name: "expired, was retryable", rec: expire(retryable())},
 
 		{name: "retryable", rec: retryable()},
-		{name: "retryable, claimed for a shorter window than this ledger's", rec: with(retryable(), windowOf(window/2))},
+		{
+			name: "retryable, claimed for a shorter window than this ledger's",
+			rec:  with(retryable(), windowOf(window/2)),
+		},
 		{
 			name: "retryable, doubtful, first attempt longer ago than the provider's memory",
 			rec:  with(retryable(), doubtful, tried(2*time.Hour)), memory: memory,

@@ -102,7 +102,8 @@ func absentCells() []row {
 				{"failures", "repeated"},
 				{
 					"given up, absence expected",
-					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason given up, lease never, " +
+					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason given up, " +
+						"lease never, " +
 						"heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
 				{"given up, revision expected", "applied → failed"},
@@ -134,7 +135,8 @@ func absentCells() []row {
 				{"complete", "lost [effect by lost owner]"},
 				{
 					"given up, absence expected",
-					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason given up, lease never, " +
+					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason given up, " +
+						"lease never, " +
 						"heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
 				{"given up, revision expected", "applied → retryable"},

@@ -104,7 +104,8 @@ func overrideCases() []stepCase {
 			allowRetry, "applied → retryable: attempt 0, key epoch 1",
 		},
 		{
-			"It keeps a decline whose compensation is in doubt", having(retryable(), "pay declined no", "undo in_doubt"),
+			"It keeps a decline whose compensation is in doubt",
+			having(retryable(), "pay declined no", "undo in_doubt"),
 			allowRetry, "applied → retryable: attempt 0",
 		},
 		{

@@ -38,7 +38,8 @@ func keyCases() []stepCase {
 		},
 		{"No finder is asked about it, and its key is not voided", waiting, voids, noFinder},
 		{
-			"Not even if the finder finds it abandoned", with(having(abandoned(store.RerunUnlessBegun), "pay open"), keyed),
+			"Not even by a reconciler that finds it abandoned",
+			with(having(abandoned(store.RerunUnlessBegun), "pay open"), keyed),
 			voids, "applied → unknown: troubled unknown [abandoned]",
 		},
 		{

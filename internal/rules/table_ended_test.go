@@ -82,7 +82,8 @@ func endedCells() []row {
 			cells: []cell{
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, " +
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, " +
+						"reason looked, " +
 						"doubtful, listed +24h, first attempt never",
 				},
 				{
