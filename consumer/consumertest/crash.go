@@ -9,26 +9,52 @@ import (
 )
 
 // EveryCrash runs test without a crash. Then it runs it again for each point at which that run could have crashed:
-// before and after each write to the store. Each run is a subtest that is named after its point. In it, [Worker.Run]
-// crashes once, and goes on as the next worker would.
+//   - before and after each write to the store,
+//   - right after each step's request,
+//   - inside a step, whenever it gets an HTTP answer or checks its context.
+//
+// One more run for each step has an outage: the step returns dedupe.Unavailable once, without a request.
+// Each run is a subtest that is named after its point. In it, [Worker.Run] meets that one fault, and goes on as the
+// next worker would.
 //
 // Make your fake providers inside test, and count their effects at its end. They must act the same way in every run.
-// test must not call t.Parallel. Expect [Unknown] in some runs under dedupe.AtMostOnce, or if a step is declined:
-// a decline after a crash does not prove that the interrupted request had no effect.
+// test must not call t.Parallel. Some runs of a correct handler end differently:
+//   - Expect [Unknown] under dedupe.AtMostOnce, or if a step is declined. A decline after a crash does not prove that
+//     the interrupted request had no effect.
+//   - If your handler falls back from a step that fails, or does without it, expect that in the step's outage.
 //
-// With such counts, EveryCrash finds:
-//   - an effect before, between or after the steps,
-//   - a step that does not send its key,
-//   - a finder that always or never finds.
+// # Mistakes that it finds
+//
+// With such counts, a run fails for:
+//   - an effect before, between or after the steps, or in a handler without steps;
+//   - a second effect in a step or in a consumer.Call, such as a write after the request;
+//   - a step that does not send its key, or whose name changes;
+//   - a value that a step passes on in a variable, and not as its id;
+//   - an early return that skips a step after a crash;
+//   - a step's error that is dropped, or taken for a decline;
+//   - a finder that always finds, never finds, or asks the wrong provider.
 //
 // It also asks each finder about a key that was never sent, and fails the test if the finder finds that key.
 //
-// It does not find:
-//   - a wrong answer to a provider's error, such as a timeout marked NotCommitted, or a finder that takes an error for
-//     "not found". Let your fake fail to test those.
-//   - a provider that differs from your fake, or a settle time or a memory that is too short.
-//   - a fault that needs two crashes, two workers at a time, or a crash between two requests of one step.
-//   - a reliance on deferred calls or on variables. The crash is a [runtime.Goexit], so both outlast it.
+// # Mistakes that it finds only with your help
+//
+//   - A second effect in a step, if your fakes ignore their context. Nothing can stop a step between two such calls.
+//     Use an httptest server, or let each fake return ctx.Err() before it acts.
+//   - A wrong answer to an error: a timeout marked NotCommitted, a retry inside a step, Unavailable for a bad request,
+//     or a finder that takes an error for "not found". Let your fake fail.
+//   - A loop over a list that is not in the message, above all if its rounds are named by position. Let your fake's
+//     list change its order between two reads.
+//   - A wrong choice of key or tenant. Send a duplicate, an equal order, and another customer's order with that key.
+//
+// # Mistakes that it cannot see
+//
+//   - An effect after the last step under dedupe.AtMostOnce. It repeats only when a person allows a retry.
+//   - A settle time or a memory that is too short, or any other way in which the provider differs from your fake.
+//   - A fault that needs two crashes, two workers, a deploy or a lost record.
+//   - A reliance on deferred calls, or on variables outside the handler. The crash is a [runtime.Goexit], so both
+//     outlast it.
+//   - A request without the step's context. It does harm only when your client repeats it.
+//   - An outgoing message that your broker would refuse.
 func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	t.Helper()
 	calm, began, ended := &crashes{}, false, false
@@ -48,23 +74,51 @@ func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	if len(calm.passed) == 0 {
 		t.Fatal("consumertest: there is no point to crash at; call w.Run with a message that the handler gets")
 	}
-	for i, point := range calm.passed {
-		t.Run("crash "+point, func(t *testing.T) {
-			c := &crashes{at: i + 1}
-			if c.run(t, test); len(c.passed) <= i || c.passed[i] != point {
-				t.Errorf("consumertest: this run did not come to its crash, but passed %q; "+
-					"make your fakes inside the test, so that all runs begin alike", c.passed)
+	for i, at := range calm.passed {
+		t.Run(at.String(), func(t *testing.T) {
+			c := &crashes{at: at, skip: count(calm.passed[:i], at)}
+			c.run(t, test)
+			if count(c.passed, at) <= c.skip && !at.mayVary {
+				t.Errorf("consumertest: this run did not come to its %s, but passed %q; "+
+					"make your fakes inside the test, so that all runs begin alike", at.fault, c.passed)
 			}
 		})
 	}
 }
 
-// crashes follows one run of a test from point to point.
+// A fault is what goes wrong at a point.
+type fault string
+
+const (
+	crash  fault = "crash"
+	outage fault = "outage"
+)
+
+// A point is a moment of a run at which a fault can strike.
+type point struct {
+	fault   fault
+	where   string
+	mayVary bool // It depends on the user's libraries, so another run may not pass it.
+}
+
+func (p point) String() string { return string(p.fault) + " " + p.where }
+
+func count(points []point, p point) (n int) {
+	for _, other := range points {
+		if other == p {
+			n++
+		}
+	}
+	return n
+}
+
+// crashes follows one run of a test from point to point. At most one fault strikes in a run.
 type crashes struct {
-	at int // the point to crash at, counted from 1; 0 means none
+	at   point // zero in the run without a fault
+	skip int   // how often the run passes that point before the fault strikes
 
 	mu     sync.Mutex
-	passed []string
+	passed []point
 }
 
 func (c *crashes) run(t *testing.T, test func(*testing.T, *Worker)) {
@@ -73,18 +127,18 @@ func (c *crashes) run(t *testing.T, test func(*testing.T, *Worker)) {
 	test(t, w)
 }
 
-// reach notes a point, and reports whether to crash there.
-func (c *crashes) reach(point string, message int) bool {
-	if c == nil || point == "" {
+// reach notes a point, and reports whether its fault strikes now.
+func (c *crashes) reach(p point, message int) bool {
+	if c == nil || p.where == "" {
 		return false
 	}
 	if message > 1 {
-		point = fmt.Sprintf("in message %d %s", message, point)
+		p.where = fmt.Sprintf("in message %d %s", message, p.where)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.passed = append(c.passed, point)
-	return len(c.passed) == c.at
+	c.passed = append(c.passed, p)
+	return p == c.at && count(c.passed, p) == c.skip+1
 }
 
 // pointsAround names the points before and after a write. A renewal has none, because it depends on real time.

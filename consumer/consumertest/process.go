@@ -70,11 +70,16 @@ func (p *process) Swap(
 
 // pass ends the goroutine of a process that has crashed. An error would not do, because the handler could act on it.
 // A frozen goroutine would keep the handler's locks, which a real crash frees.
-func (p *process) pass(point string) {
-	if p.crashed.Load() || p.Store == p.w.records && p.w.crashes.reach(point, p.w.messages) {
+func (p *process) pass(where string) {
+	if p.crashed.Load() || p.reach(point{fault: crash, where: where}) {
 		p.crashed.Store(true)
 		runtime.Goexit()
 	}
+}
+
+// reach reports whether the test's fault strikes at a point. A decoy's process has its own store, and no points.
+func (p *process) reach(at point) bool {
+	return !p.crashed.Load() && p.Store == p.w.records && p.w.crashes.reach(at, p.w.messages)
 }
 
 func (p *process) send(_ context.Context, d store.Dispatch) error {

@@ -1,0 +1,436 @@
+package consumertest_test
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// The tests of this file follow the lists in the comment of EveryCrash. Change both together.
+
+const (
+	afterHold    = "crash in step hold after its request"
+	afterPay     = "crash in step pay after its request"
+	afterHandler = "crash after the handler has returned"
+	outageOfPay  = "outage in step pay"
+	atOnce       = "no crash"
+)
+
+func TestEveryCrashPassesCorrectHandlers(t *testing.T) {
+	t.Parallel()
+	trials := map[string]trial{
+		"a release only after a decline": {
+			under: everyOne, want: "hold pay", handler: releasingIf(isDecline),
+		},
+		"a loop that names its rounds by item": {under: everyOne, handler: looping(byItem, false), want: "A B"},
+		"a Call that fetches a token": {
+			under: everyOne, kind: overHTTP, want: "pay",
+			call: func(ctx context.Context, key string, s *shop) (string, error) {
+				if err := s.request(provider.ReadOnly(ctx), func() {}); err != nil {
+					return "", err
+				}
+				return s.call(ctx, "pay", key)
+			},
+		},
+	}
+	for _, kind := range []fakeKind{ignoresContext, checksErr, overHTTP, overHTTP2} {
+		trials["two steps with "+kind.String()] = trial{
+			under: everyOne, kind: kind, handler: inOrder("hold", "pay"), want: "hold pay",
+		}
+		trials["a Call with "+kind.String()] = trial{under: everyOne, kind: kind, call: payOnly, want: "pay"}
+	}
+	try(t, trials)
+}
+
+func TestEveryCrashFindsAnEffectOutsideTheSteps(t *testing.T) {
+	t.Parallel()
+	try(t, map[string]trial{
+		"before them, by a crash": {
+			under: automatic, handler: inOrder("book", "pay"), want: "book pay", failsIn: afterPay,
+		},
+		// AtMostOnce repeats nothing after a crash, but it does repeat a handler whose step was refused.
+		"before them, by an outage": {
+			under: everyOne, handler: inOrder("book", "pay"), want: "book pay", failsIn: outageOfPay,
+		},
+		"between them": {
+			under: everyOne, handler: inOrder("hold", "book", "pay"), want: "book hold pay", failsIn: outageOfPay,
+		},
+		"after them": {
+			under: automatic, handler: inOrder("pay", "book"), want: "book pay", failsIn: afterHandler,
+		},
+		"without any step": {
+			under: automatic, handler: inOrder("book"), want: "book", failsIn: afterHandler,
+		},
+	})
+}
+
+func payOnly(ctx context.Context, key string, s *shop) (string, error) {
+	return s.call(ctx, "pay", key)
+}
+
+// payAndBook has two effects, and belongs into two steps.
+func payAndBook(ctx context.Context, key string, s *shop) (string, error) {
+	id, err := s.call(ctx, "pay", key)
+	if err != nil {
+		return "", err
+	}
+	_, err = s.call(ctx, "book", "")
+	return id, err
+}
+
+// If a finder finds the payment, the step never runs again, and the booking is lost. With a key, the booking repeats.
+func TestEveryCrashFindsASecondEffectInAStep(t *testing.T) {
+	t.Parallel()
+	trials := map[string]trial{}
+	add := func(name string, effect effectOf, tr trial) {
+		tr.want = "book pay"
+		inStep, inCall := tr, tr
+		inStep.handler = paying(effect)
+		inCall.call = effect
+		trials["in a step, "+name] = inStep
+		trials["in a Call, "+name] = inCall
+	}
+	const beforeAnswer = "crash in step pay before HTTP answer 1"
+	for kind, point := range map[fakeKind]string{
+		overHTTP:       beforeAnswer,
+		overHTTP2:      beforeAnswer,
+		checksErr:      "crash in step pay at check 2 of its context",
+		besideDatabase: "crash in step pay at check 1 of its context",
+		ignoresContext: "", // The comment of EveryCrash admits this.
+	} {
+		add("lost with "+kind.String(), payAndBook, trial{under: withFinders, kind: kind, failsIn: point})
+	}
+	add("repeated", payAndBook, trial{under: withKeys, failsIn: afterPay})
+
+	bookInMemory := func(ctx context.Context, key string, s *shop) (string, error) {
+		id, err := s.call(ctx, "pay", key)
+		if err == nil {
+			s.enter("book", "")
+		}
+		return id, err
+	}
+	add("lost, although it takes no context", bookInMemory,
+		trial{under: withFinders, kind: overHTTP, failsIn: beforeAnswer})
+
+	bookFirst := func(ctx context.Context, key string, s *shop) (string, error) {
+		s.enter("book", "")
+		return s.call(ctx, "pay", key)
+	}
+	add("repeated before the request", bookFirst,
+		trial{under: withFinders, kind: checksErr, failsIn: "crash in step pay at check 1 of its context"})
+	try(t, trials)
+}
+
+func byItem(_ int, item string) string  { return "pay/" + item }
+func byIndex(i int, _ string) string    { return fmt.Sprint("pay/", i) }
+func byPosition(i int, _ string) string { return fmt.Sprint("pay/", i+1) } // A step cannot tell this from an id.
+
+// looping makes a handler that pays the invoices A and B. Its list may change its order after the first read.
+func looping(name func(position int, item string) string, reorders bool) handlerOf {
+	return func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+		invoices := []string{"A", "B"}
+		if reorders && !s.first("list") {
+			slices.Reverse(invoices)
+		}
+		for i, invoice := range invoices {
+			_, err := dedupe.Step(ctx, op, name(i, invoice), func(ctx context.Context, key string) (string, error) {
+				return s.call(ctx, invoice, key)
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+func TestEveryCrashFindsInputFromElsewhereOnlyIfItChanges(t *testing.T) {
+	t.Parallel()
+	trials := map[string]trial{}
+	withHelp(trials, "rounds named by position pay one item twice", "outage in step pay/2", func(provoked bool) trial {
+		return trial{under: everyOne, handler: looping(byPosition, provoked), want: "A B"}
+	})
+	withHelp(trials, "rounds named by item are refused", "outage in step pay/B", func(provoked bool) trial {
+		return trial{under: everyOne, handler: looping(byItem, provoked), want: "A B"}
+	})
+	try(t, trials)
+}
+
+func TestEveryCrashFindsAStepThatDiffersInTheNextAttempt(t *testing.T) {
+	t.Parallel()
+	try(t, map[string]trial{
+		"its key is not sent": {
+			under: automatic, want: "pay", failsIn: afterPay,
+			handler: paying(func(ctx context.Context, _ string, s *shop) (string, error) {
+				return s.call(ctx, "pay", rand.Text())
+			}),
+		},
+		"its name changes": {
+			under: withKeys, want: "pay", failsIn: afterHandler,
+			handler: func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+				name := fmt.Sprint("pay-", op.Attempt())
+				_, err := dedupe.Step(ctx, op, name, func(ctx context.Context, key string) (string, error) {
+					return s.call(ctx, "pay", key)
+				})
+				return err
+			},
+		},
+		"it passes a value on in a variable": {
+			under: everyOne, want: "hold pay", failsIn: outageOfPay,
+			handler: func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+				held := false
+				_, err := dedupe.Step(ctx, op, "hold", func(ctx context.Context, key string) (string, error) {
+					held = true
+					return s.call(ctx, "hold", key)
+				})
+				if err != nil || !held {
+					return err
+				}
+				return s.step(ctx, op, "pay")
+			},
+		},
+		"an early return skips it": {
+			under: automatic, want: "hold pay", failsIn: afterHold,
+			handler: func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+				if slices.Contains(s.effects, "hold") { // A check of the balance sees the earlier attempt's hold.
+					return nil
+				}
+				return inOrder("hold", "pay")(ctx, op, s)
+			},
+		},
+	})
+}
+
+func isDecline(err error) bool { return errors.Is(err, dedupe.ErrDeclined) }
+
+// releasingIf makes a handler that gives its hold up after some errors of the payment.
+func releasingIf(givesUp func(error) bool) handlerOf {
+	return func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+		if err := s.step(ctx, op, "hold"); err != nil {
+			return err
+		}
+		err := s.step(ctx, op, "pay")
+		if givesUp(err) {
+			return s.step(ctx, op, "release")
+		}
+		return err
+	}
+}
+
+func TestEveryCrashFindsAMishandledErrorOfAStep(t *testing.T) {
+	t.Parallel()
+	try(t, map[string]trial{
+		"it is dropped": {
+			under: everyOne, want: "pay", failsIn: outageOfPay,
+			handler: func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+				_ = s.step(ctx, op, "pay")
+				return nil
+			},
+		},
+		"it is made permanent": {
+			under: everyOne, want: "pay", failsIn: outageOfPay,
+			handler: func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+				return dedupe.Permanent(s.step(ctx, op, "pay"))
+			},
+		},
+		"it is taken for a decline": {
+			under: everyOne, want: "hold pay", failsIn: outageOfPay,
+			handler: releasingIf(func(err error) bool { return err != nil }),
+		},
+	})
+}
+
+func TestEveryCrashFindsAWrongFinder(t *testing.T) {
+	t.Parallel()
+	wrong := func(failsIn string, finder finderOf) trial {
+		return trial{under: withFinders, handler: inOrder("pay"), want: "pay", finder: finder, failsIn: failsIn}
+	}
+	try(t, map[string]trial{
+		"it always finds": wrong("crash in step pay before its request",
+			func(context.Context, reconcile.Question, *shop) (bool, error) { return true, nil }),
+		"it never finds": wrong(afterPay,
+			func(context.Context, reconcile.Question, *shop) (bool, error) { return false, nil }),
+		"it asks the wrong provider": wrong(afterPay,
+			func(_ context.Context, q reconcile.Question, s *shop) (bool, error) {
+				return slices.Contains(s.keys, "hold "+q.Key), nil
+			}),
+		"it looks for the message's key": wrong(afterPay,
+			func(_ context.Context, q reconcile.Question, s *shop) (bool, error) {
+				return slices.Contains(s.keys, "pay "+q.Operation.ID), nil
+			}),
+		"it ignores the key": wrong(afterPay,
+			func(_ context.Context, _ reconcile.Question, s *shop) (bool, error) { return len(s.keys) > 0, nil }),
+	})
+}
+
+func TestEveryCrashReportsWhatAStepRefuses(t *testing.T) {
+	t.Parallel()
+	try(t, map[string]trial{
+		"a step without a finder": {under: withFinders, handler: inOrder("mail"), want: "mail", failsIn: atOnce},
+		"one name for two steps":  {under: everyOne, handler: inOrder("pay", "pay"), want: "pay pay", failsIn: atOnce},
+		"a round named pay/0":     {under: everyOne, handler: looping(byIndex, false), want: "A B", failsIn: atOnce},
+		"a message sent inside a step": {
+			under: everyOne, want: "pay", failsIn: atOnce,
+			handler: func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+				return paying(func(ctx context.Context, key string, s *shop) (string, error) {
+					s.enter("pay", key)
+					return "id", outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts"})
+				})(ctx, op, s)
+			},
+		},
+	})
+}
+
+// withHelp adds two trials for a mistake. It passes unnoticed until the test's fakes or messages provoke it.
+func withHelp(trials map[string]trial, name, failsIn string, build func(provoked bool) trial) {
+	trials[name+", unprovoked"] = build(false)
+	provoked := build(true)
+	provoked.failsIn = failsIn
+	trials[name+", provoked"] = provoked
+}
+
+func TestEveryCrashFindsAWrongAnswerToAnErrorOnlyIfTheFakeFails(t *testing.T) {
+	t.Parallel()
+	trials := map[string]trial{}
+	// pay loses the first answer, if the test provokes that.
+	pay := func(key string, s *shop, provoked bool) error {
+		s.enter("pay", key)
+		if provoked && s.first("pay") {
+			return errors.New("no answer")
+		}
+		return nil
+	}
+	withHelp(trials, "a timeout marked NotCommitted", atOnce, func(provoked bool) trial {
+		effect := func(_ context.Context, key string, s *shop) (string, error) {
+			return "id", dedupe.NotCommitted(pay(key, s, provoked))
+		}
+		return trial{under: lookUp, handler: paying(effect), want: "pay"}
+	})
+	withHelp(trials, "a retry inside a step", atOnce, func(provoked bool) trial {
+		effect := func(_ context.Context, key string, s *shop) (string, error) {
+			if pay(key, s, provoked) == nil {
+				return "id", nil
+			}
+			return "id", pay(key, s, provoked)
+		}
+		return trial{under: lookUp, handler: paying(effect), want: "pay"}
+	})
+	withHelp(trials, "Unavailable for a bad request", atOnce, func(provoked bool) trial {
+		effect := func(ctx context.Context, key string, s *shop) (string, error) {
+			if provoked {
+				return "", dedupe.Unavailable(errors.New("no such account"))
+			}
+			return s.call(ctx, "pay", key)
+		}
+		return trial{under: sameKey, handler: paying(effect), want: "pay"}
+	})
+	withHelp(trials, "a finder that takes an error for not found", afterPay, func(provoked bool) trial {
+		finder := func(ctx context.Context, q reconcile.Question, s *shop) (bool, error) {
+			searchFails := provoked && s.first("search")
+			_, found, _ := s.find(ctx, q)
+			return found && !searchFails, nil
+		}
+		return trial{under: lookUp, handler: inOrder("pay"), finder: finder, want: "pay"}
+	})
+	try(t, trials)
+}
+
+func TestEveryCrashFindsAWrongKeyOnlyWithASecondMessage(t *testing.T) {
+	t.Parallel()
+	trials := map[string]trial{}
+	add := func(name string, key consumer.Key, second queue.Message, want string) {
+		withHelp(trials, name, atOnce, func(provoked bool) trial {
+			tr := trial{under: sameKey, handler: inOrder("pay"), want: "pay"}
+			tr.change = func(cfg *consumer.Config, _ *shop) { cfg.Key = key }
+			if provoked {
+				tr.send, tr.want = []queue.Message{payout, second}, want
+			}
+			return tr
+		})
+	}
+	add("the message's id as the key", consumer.MessageIDAsKey(), payout, "pay")
+	add("a key made of the content", consumer.KeyField("/Amount"),
+		consumertest.Message("p-2", payout.Body), "pay pay")
+	add("one tenant for all customers", consumer.Key{},
+		consumertest.Message("p-1", payout.Body, "Tenant", "another"), "pay pay")
+	try(t, trials)
+}
+
+// If one of these trials begins to fail, EveryCrash has learnt to see it. Move it in the comment too.
+func TestEveryCrashCannotSeeSomeMistakes(t *testing.T) {
+	t.Parallel()
+	recovering := func(choose func(*shop) dedupe.Recovery) func(*consumer.Config, *shop) {
+		return func(cfg *consumer.Config, s *shop) { cfg.Recovery = choose(s) }
+	}
+	try(t, map[string]trial{
+		"an effect after the last step": {under: atMostOnce, handler: inOrder("pay", "book"), want: "book pay"},
+		"a settle time that is too short": {
+			under: lookUp, handler: inOrder("pay"), want: "pay",
+			change: recovering(func(s *shop) dedupe.Recovery {
+				return reconcile.LookUp(time.Second, reconcile.Step("pay", s.find))
+			}),
+		},
+		"a memory longer than the provider's": {
+			under: sameKey, handler: inOrder("pay"), want: "pay",
+			change: recovering(func(*shop) dedupe.Recovery { return dedupe.SameKey(dedupe.Forever) }),
+		},
+		"a request without the step's context": {
+			under: automatic, kind: overHTTP, want: "pay",
+			call: func(_ context.Context, key string, s *shop) (string, error) {
+				return s.call(s.t.Context(), "pay", key)
+			},
+		},
+		"a fault that needs two crashes": {
+			under: sameKey, want: "pay",
+			handler: func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+				if op.Attempt() > 2 {
+					return nil
+				}
+				return s.step(ctx, op, "pay")
+			},
+		},
+		"an outgoing body that differs after a lost record": {
+			under: automatic, want: "pay", handler: payingAndSending(rand.Text),
+		},
+		"an empty body, which SQS refuses": {
+			under: automatic, want: "pay", handler: payingAndSending(func() string { return "" }),
+		},
+		"a deferred call that a crash would skip": {
+			under: withFinders, want: "book pay",
+			handler: paying(func(ctx context.Context, key string, s *shop) (string, error) {
+				defer s.enter("book", "")
+				return s.call(ctx, "pay", key)
+			}),
+		},
+		"a variable that a crash would clear": {
+			under: atLeastOnce, want: "book",
+			handler: func(_ context.Context, op *dedupe.Operation, s *shop) error {
+				if s.first(op.Key().ID) { // The handler remembers keys in a map.
+					s.enter("book", "")
+				}
+				return nil
+			},
+		},
+	})
+}
+
+func payingAndSending(body func() string) handlerOf {
+	return func(ctx context.Context, op *dedupe.Operation, s *shop) error {
+		if err := s.step(ctx, op, "pay"); err != nil {
+			return err
+		}
+		return outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts", Body: []byte(body())})
+	}
+}
