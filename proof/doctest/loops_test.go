@@ -77,7 +77,7 @@ func (s *sellers) byPosition(ctx context.Context, op *dedupe.Operation, order Or
 	db, pay := s, s.round
 	// Wrong: the list comes from a query, and a round is named after its position.
 	for i, line := range db.UnpaidLines(order) {
-		if _, err := dedupe.Step(ctx, op, "pay/"+strconv.Itoa(i), pay(line)); err != nil {
+		if _, err := dedupe.Step(ctx, op, "pay/"+strconv.Itoa(i+1), pay(line)); err != nil {
 			return err
 		}
 	}
