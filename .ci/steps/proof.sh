@@ -27,7 +27,7 @@ compute_proof() {
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE beside histories -- \
     go test -json -count=1 -timeout 60m -tags proof -run '^Test(Histories|Hostile)' ./store/dynamo ./proof/hostile
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE beside proof -- \
-    go test -json -count=1 -timeout 60m -tags proof ./proof/modelcheck ./proof/simulation
+    go test -json -count=1 -timeout 60m -tags proof ./proof/modelcheck/... ./proof/simulation
 }
 
 histories_on_ministack() { # URL

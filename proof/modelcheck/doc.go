@@ -6,4 +6,6 @@
 // Read clock.go and shape.go first: they say which parts of a record matter. Then read worker.go, handler.go and
 // call.go (one delivery), time.go, explore.go (the search) and promise.go (the invariants). table_test.go has the
 // expected result for each mode and kind of provider.
+//
+// All workers here run one version of one consumer. Package versions has a second model, for deploys and sources.
 package modelcheck

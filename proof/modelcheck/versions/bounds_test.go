@@ -1,0 +1,16 @@
+//go:build !proof
+
+package versions_test
+
+import model "github.com/claimonce/claimonce/proof/modelcheck/versions"
+
+// worlds are what go test tries.
+func worlds() map[string]model.World {
+	return map[string]model.World{
+		"two attempts": {Versions: growing(), Attempts: 2, Voids: 1},
+		"two consumers": {
+			Versions: consumers(version(model.LookUp, model.Call), version(model.Void, model.Call)),
+			Attempts: 3, Voids: 1,
+		},
+	}
+}

@@ -1,0 +1,198 @@
+package versions
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// An event is a [rules.Event] in a form that can be the key of a map.
+type event struct {
+	verb    verb
+	version uint8 // an index into [World].Versions
+	at      uint8 // for begin: how many of its steps the handler has passed
+	ends    ends
+	invited bool // for take: the reconciler's own message has met the record
+}
+
+type verb uint8
+
+// verbs is a set of verbs.
+type verbs uint32
+
+const (
+	claim verb = iota
+	begin
+	renew
+	complete
+	plainError
+	bypassError // the error that replaces the success of a handler that has called none of the begun steps
+	notCommitted
+	permanent
+	unknown
+	list
+	take
+	foundAll
+	found
+	notFound
+	voidedAndFailed
+	runWithKey
+	personCompleted
+	personHappened
+	personRetryable
+	personFailed
+	allowRetry
+	forget
+	dismiss
+)
+
+func (v verb) String() string {
+	return [...]string{
+		"claims", "begins a step", "renews", "completes", "reports an error", "reports that it has bypassed a step",
+		"reports NotCommitted", "reports Permanent", "reports Unknown",
+		"lists the record", "takes the record", "finds the step, and completes", "finds the step", "finds nothing",
+		"voids, finds nothing, and answers failed", "lets the step run with its key",
+		"answers completed", "answers that the step happened", "answers retryable", "answers failed",
+		"allows a retry", "forgets the request", "dismisses the record",
+	}[v]
+}
+
+// ends are the ends of steps that the worker has not saved yet: the latest, and the one before it.
+type ends [2]end
+
+type end struct {
+	step  step
+	state store.StepState
+	epoch uint8
+}
+
+func (e ends) with(latest end) ends { return ends{e[1], latest} }
+
+func (e ends) marks() (all []store.Mark) {
+	for _, one := range e {
+		if one.step == noStep {
+			continue
+		}
+		mark := store.Mark{Step: one.step.String(), State: one.state, Epoch: int(one.epoch)}
+		if one.state == store.StepFinished || one.state == store.StepDeclined {
+			mark.Text = "x"
+		}
+		all = append(all, mark)
+	}
+	return all
+}
+
+// workerEvent returns what the ledger of version v sends for e.
+func workerEvent(e event, v Version, rec *store.Record) rules.Event {
+	ends := e.ends.marks()
+	switch e.verb { //nolint:exhaustive // The rest are plain errors, or no events of a worker.
+	case claim:
+		mark, interrupted := rec.Interrupted()
+		return rules.Claim{
+			Owner: claimant, Fingerprint: v.Request, Source: v.Source,
+			Mode: v.Recovery.mode(), Handler: v.kind(), Job: v.Handler == Job,
+			KeyedStep: interrupted && v.covers(stepNamed(mark.Step)) && v.Recovery.keyed(stepNamed(mark.Step)),
+		}
+	case begin:
+		steps := v.Handler.steps()
+		b := rules.Begin{Owner: owner, Step: steps[e.at].String(), Ends: ends}
+		for _, s := range steps[:e.at] {
+			b.Seen = append(b.Seen, s.String())
+		}
+		if v.Recovery.keyed(steps[e.at]) {
+			b.KeyMemory = memory
+		}
+		return b
+	case renew:
+		return rules.Renew{Owner: owner, Ends: ends}
+	case complete:
+		return rules.Complete{Owner: owner}
+	case notCommitted:
+		return rules.Release{Owner: owner, Cause: rules.CauseNotCommitted, Ends: ends}
+	case permanent:
+		return rules.Fail{Owner: owner, Ends: ends, Job: v.Handler == Job}
+	case unknown:
+		return rules.Suspect{Owner: owner, Ends: ends}
+	}
+	return rules.Release{Owner: owner, Cause: rules.CausePlainError, Ends: ends, Last: e.verb == bypassError}
+}
+
+// reconcilerEvent returns what the reconciler of version v sends for e.
+func reconcilerEvent(e event, v Version, rec *store.Record) rules.Event {
+	mark, _ := rec.Interrupted()
+	voids := v.Recovery == Void
+	answer := rules.Resolve{Token: asker, To: store.StateRetryable, Voided: voids}
+	switch e.verb { //nolint:exhaustive // The rest are notFound, or no events of a reconciler.
+	case list:
+		return rules.Take{}
+	case take:
+		t := rules.Take{Token: asker, For: time.Minute, Voids: voids, Source: v.Source}
+		t.Keyed = v.Recovery.keyed(stepNamed(mark.Step))
+		if e.invited {
+			t.Source = rec.Source
+		}
+		return t
+	case foundAll:
+		answer.To = store.StateCompleted
+	case found:
+		answer.Happened, answer.ID = true, "x"
+	case voidedAndFailed:
+		answer.To = store.StateFailed
+	case runWithKey:
+		answer.KeyExpiresAt = mark.At.Add(memory)
+	}
+	return answer
+}
+
+func personEvent(v verb) rules.Event {
+	answer := rules.Resolve{To: store.StateRetryable, Operator: "ann", NewOwner: nobody}
+	override := rules.Override{Operator: "ann", NewOwner: nobody}
+	switch v { //nolint:exhaustive // The rest are personRetryable, or no events of a person.
+	case personCompleted:
+		answer.To = store.StateCompleted
+	case personHappened:
+		answer.Happened, answer.ID = true, "x"
+	case personFailed:
+		answer.To = store.StateFailed
+	case allowRetry:
+		override.Action = rules.ActionAllowRetry
+	case forget:
+		override.Action = rules.ActionForget
+	case dismiss:
+		override.Action = rules.ActionDismiss
+	}
+	if override.Action != 0 {
+		return override
+	}
+	return answer
+}
+
+// decide asks the rules what an event does to a record.
+func (m *model) decide(id recordID, e event) decision {
+	known := m.entries[id]
+	for i := range known.decisions {
+		if known.decisions[i].event == e {
+			return known.decisions[i]
+		}
+	}
+	rec, v := known.Clone(), m.Versions[e.version]
+	var d rules.Decision
+	switch {
+	case e.verb < list:
+		d = m.step(v.settings(), rec, workerEvent(e, v, &rec), now())
+	case e.verb < personCompleted:
+		d = m.step(v.settings(), rec, reconcilerEvent(e, v, &rec), now())
+	default:
+		d = m.step(commonSettings(), rec, personEvent(e.verb), now())
+	}
+	result := decision{event: e, next: id, outcome: d.Outcome, write: d.Write}
+	if d.Write {
+		if !m.Exhausts {
+			d.Next.Attempt = 0
+		}
+		result.next = m.number(*d.Next)
+	}
+	known.decisions = append(known.decisions, result)
+	return result
+}

@@ -1,0 +1,301 @@
+package versions_test
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	model "github.com/claimonce/claimonce/proof/modelcheck/versions"
+	"github.com/claimonce/claimonce/store"
+)
+
+// callMutants break the rule that a reconciler completes only a Call.
+func callMutants() []mutant {
+	call := version(model.LookUp, model.Call)
+	return []mutant{
+		{
+			name: "a reconciler completes any handler", breaks: model.NoCodeSkipped,
+			world: among(version(model.LookUp, model.OneStep)),
+			step:  before(func(rec *store.Record, _ *rules.Resolve) { rec.Handler = store.HandlerCall }),
+		},
+		{
+			name: "a reconciler completes a Call that has met a second step", breaks: model.NoCodeSkipped,
+			world: among(call, version(model.LookUp, model.TwoSteps)),
+			step: before(func(rec *store.Record, e *rules.Resolve) {
+				if e.To == store.StateCompleted && len(rec.Marks) > 1 {
+					rec.Marks = rec.Marks[:1]
+				}
+			}),
+		},
+		{
+			name: "a reconciler completes a Call that has met another step", breaks: model.NoCodeSkipped,
+			world: among(call, version(model.LookUp, model.Renamed)),
+			step: before(func(rec *store.Record, e *rules.Resolve) {
+				if e.To == store.StateCompleted && len(rec.Marks) == 1 {
+					rec.Marks[0].Step = rec.Key.Operation
+				}
+			}),
+		},
+		{
+			name: "a record stays a Call after its handler has grown", breaks: model.NoCodeSkipped,
+			world: among(call, version(model.LookUp, model.TwoSteps)),
+			step: after[rules.Claim](func(rec, next *store.Record, _ time.Time) {
+				if rec.Handler == store.HandlerCall {
+					next.Handler = rec.Handler
+				}
+			}),
+		},
+	}
+}
+
+// sourceMutants break the rule that a consumer asks only about its own records.
+func sourceMutants() []mutant {
+	call := version(model.LookUp, model.Call)
+	two := among(call, neighbour(call))
+	return []mutant{
+		{
+			name: "a reconciler asks about another source's record", breaks: model.Once, world: two,
+			step: before(func(rec *store.Record, e *rules.Take) { e.Source = rec.Source }),
+		},
+		{
+			name: "a message that reuses a key gives the right to ask", breaks: model.Once, world: two,
+			step: before(func(rec *store.Record, e *rules.Claim) {
+				if rec.State == store.StateUnknown {
+					e.Fingerprint = rec.Fingerprint
+				}
+			}),
+		},
+		{
+			name: "a record keeps the source of its first claim", breaks: model.Once, world: withOverride(two),
+			step: after[rules.Claim](func(rec, next *store.Record, _ time.Time) {
+				if rec.Source != "" {
+					next.Source = rec.Source
+				}
+			}),
+		},
+	}
+}
+
+// keyMutants break the rule that only those who rely on a key touch a doubt that only the key protects.
+func keyMutants() []mutant {
+	finderAndKey := among(version(model.LookUp, model.Call), version(model.LookUpKeyedRefund, model.Call))
+	return []mutant{
+		{
+			name: "a claim without keys reruns a step that only its key protects", breaks: model.Once,
+			world: among(version(model.SameKey, model.Call), version(model.LookUp, model.Call)),
+			step:  before(func(_ *store.Record, e *rules.Claim) { e.KeyedStep = true }),
+		},
+		{
+			name: "a Call inherits the doubt of an unmarked step", breaks: model.Once,
+			world: among(version(model.SameKey, model.Renamed), version(model.SameKey, model.Call)),
+			step: before(func(rec *store.Record, e *rules.Claim) {
+				if e.Handler == store.HandlerCall {
+					rec.Handler = e.Handler
+				}
+			}),
+		},
+		{
+			name: "a finder answers for an idempotency key", breaks: model.Once, world: finderAndKey,
+			step: before(func(rec *store.Record, e *rules.Take) { e.Keyed = e.Keyed || !rec.KeyExpiresAt.IsZero() }),
+		},
+		{
+			name: "a reference is trusted as an idempotency key", breaks: model.Once, world: finderAndKey,
+			step: before(func(rec *store.Record, e *rules.Take) { e.Keyed = e.Keyed && !rec.KeyExpiresAt.IsZero() }),
+		},
+		{
+			name: "a finder answers for a step of AtMostOnce", breaks: model.Once,
+			world: among(version(model.AtMostOnce, model.Call), version(model.LookUp, model.Call)),
+			step: after[rules.Release](func(_, next *store.Record, _ time.Time) {
+				next.Mode = store.RerunUnlessBegun
+			}),
+		},
+	}
+}
+
+// keyDateMutants break the rules that write and read KeyExpiresAt.
+func keyDateMutants() []mutant {
+	sameKey, lookUp := version(model.SameKey, model.Call), version(model.LookUp, model.Call)
+	keyed := version(model.LookUpKeyedRefund, model.Call)
+	ageing := among(keyed)
+	ageing.Slow = true
+	return []mutant{
+		{
+			name: "a claim does not say that it relies on keys", breaks: model.Once, world: among(sameKey, lookUp),
+			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) { next.KeyExpiresAt = time.Time{} }),
+		},
+		{
+			name: "Begin does not say that its step relies on its key", breaks: model.Once, world: among(keyed, lookUp),
+			step: before(func(_ *store.Record, e *rules.Begin) { e.KeyMemory = 0 }),
+		},
+		{
+			name: "Begin leaves the previous step's reliance on its key", breaks: model.Once,
+			world: among(
+				version(model.LookUpKeyedRefund, model.TwoSteps), version(model.LookUpKeyedBook, model.TwoSteps)),
+			step: after[rules.Begin](func(rec, next *store.Record, _ time.Time) {
+				if next.KeyExpiresAt.IsZero() {
+					next.KeyExpiresAt = rec.KeyExpiresAt
+				}
+			}),
+		},
+		{
+			name: "Begin extends the life of a key in doubt", breaks: model.Once, world: ageing,
+			step: after[rules.Begin](func(_, next *store.Record, now time.Time) {
+				next.KeyExpiresAt = now.Add(12 * time.Hour)
+			}),
+		},
+		{
+			name: "an answer drops the reliance on a key", breaks: model.Once, world: among(keyed, lookUp),
+			step: before(func(_ *store.Record, e *rules.Resolve) { e.KeyExpiresAt = time.Time{} }),
+		},
+		{
+			name: "a new attempt drops the reliance on a key", breaks: model.Once, world: among(sameKey, keyed, lookUp),
+			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
+				if next.State == store.StateInProgress && next.Mode == store.RerunUnlessBegun {
+					next.KeyExpiresAt = time.Time{}
+				}
+			}),
+		},
+		{
+			name: "a claim relies on a key that the provider has forgotten", breaks: model.Once,
+			world: among(sameKey, keyed),
+			step: before(func(rec *store.Record, e *rules.Claim) {
+				if e.KeyedStep {
+					rec.KeyExpiresAt = time.Time{}
+				}
+			}),
+		},
+	}
+}
+
+// crashMutants break the rules for the doubt that a crash or an error leaves in mode Rerun.
+func crashMutants() []mutant {
+	sameKey, lookUp := version(model.SameKey, model.OneStep), version(model.LookUp, model.OneStep)
+	return []mutant{
+		{
+			name: "a crash leaves no doubt", breaks: model.Once, world: among(sameKey, lookUp),
+			step: before(func(rec *store.Record, _ *rules.Claim) { rec.Transactional = true }),
+		},
+		{
+			name: "listing an abandoned record leaves no doubt", breaks: model.Once, world: among(sameKey, lookUp),
+			step: before(func(rec *store.Record, _ *rules.Take) { rec.Transactional = true }),
+		},
+		{
+			name: "a crash does not mark the step of a Call", breaks: model.Once,
+			world: among(version(model.SameKey, model.Call), version(model.SameKey, model.Renamed)),
+			step: before(func(rec *store.Record, e *rules.Claim) {
+				if rec.Handler == store.HandlerCall {
+					rec.Handler = e.Handler
+				}
+			}),
+		},
+		{
+			name: "an error before the first step leaves a doubt", breaks: model.NoFalseDoubt, world: among(sameKey),
+			step: before(func(rec *store.Record, _ *rules.Release) { rec.Handler = store.HandlerPlain }),
+		},
+		{
+			name: "an error in an open step leaves no doubt", breaks: model.Once, world: among(sameKey, lookUp),
+			step: after[rules.Release](func(rec, next *store.Record, _ time.Time) {
+				next.MayHaveEffect = rec.MayHaveEffect
+			}),
+		},
+		{
+			name: "Permanent fails a handler of steps as if it were a Job", breaks: model.FailedMeansNothing,
+			world: among(sameKey),
+			step:  before(func(_ *store.Record, e *rules.Fail) { e.Job = true }),
+		},
+	}
+}
+
+// begunStepMutants break the rule that a handler without steps never runs over a begun step.
+func begunStepMutants() []mutant {
+	steps, job := version(model.LookUp, model.TwoSteps), version(model.AtMostOnce, model.Job)
+	hides := func(states ...store.StepState) model.Step {
+		return before(func(rec *store.Record, e *rules.Claim) {
+			if e.Job {
+				rec.Marks = without(rec.Marks, states...)
+			}
+		})
+	}
+	return []mutant{
+		{
+			name: "a Job runs over the steps of a plain handler", breaks: model.Once,
+			world: among(version(model.AtMostOnce, model.TwoSteps), job),
+			step:  before(func(_ *store.Record, e *rules.Claim) { e.Job = false }),
+		},
+		{
+			name: "a plain handler runs over the steps of another kind", breaks: model.Once,
+			world: among(steps, version(model.AtMostOnce, model.NoSteps)),
+			step:  before(func(rec *store.Record, e *rules.Claim) { rec.Handler = e.Handler }),
+		},
+		{
+			name: "a finished step does not count as begun", breaks: model.Once, world: among(steps, job),
+			step: hides(store.StepFinished),
+		},
+		{
+			name: "a step in doubt does not count as begun", breaks: model.NoStepBypassed, world: among(steps, job),
+			step: hides(store.StepInDoubt),
+		},
+	}
+}
+
+// forgetMutants let forget free a key too early, or leave the old downstream keys.
+func forgetMutants() []mutant {
+	sameKey := withOverride(among(version(model.SameKey, model.TwoSteps)))
+	sameKey.Attempts = 1
+	lookUp := sameKey
+	lookUp.Versions = []model.Version{version(model.LookUp, model.Call)}
+	takesAsRetryable := func(state store.State) model.Step {
+		return before(func(rec *store.Record, _ *rules.Override) {
+			if rec.State == state && !rec.HalfDone() {
+				rec.State, rec.MayHaveEffect = store.StateRetryable, false
+			}
+		})
+	}
+	return []mutant{
+		{
+			name: "forget takes a retryable record in doubt", breaks: model.ForgetIsSafe, world: sameKey,
+			step: takesAsRetryable(store.StateRetryable),
+		},
+		{
+			name: "forget takes an abandoned record", breaks: model.ForgetIsSafe, world: sameKey,
+			step: takesAsRetryable(store.StateInProgress),
+		},
+		{
+			name: "forget takes an unknown record", breaks: model.ForgetIsSafe, world: lookUp,
+			step: takesAsRetryable(store.StateUnknown),
+		},
+		{
+			name: "forget takes a half-done record", breaks: model.ForgetIsSafe, world: sameKey,
+			step: before(func(rec *store.Record, e *rules.Override) {
+				if e.Action == rules.ActionForget {
+					rec.Marks = without(rec.Marks, store.StepFinished)
+				}
+			}),
+		},
+		{
+			name: "forget keeps the downstream keys", breaks: model.ForgetIsSafe, world: sameKey,
+			step: after[rules.Override](func(rec, next *store.Record, _ time.Time) { next.KeyEpoch = rec.KeyEpoch }),
+		},
+	}
+}
+
+// expiryMutants let one kind of open work expire.
+func expiryMutants() []mutant {
+	w := among(version(model.SameKey, model.TwoSteps))
+	w.Exhausts = true
+	expires := func(listed, halfDone, inDoubt bool) model.Step {
+		return after[rules.Release](func(_, next *store.Record, now time.Time) {
+			if (next.NeedsAttention != 0) == listed && next.HalfDone() == halfDone && next.InDoubt() == inDoubt {
+				next.ExpiresAt = now.Add(rules.DefaultWindow)
+			}
+		})
+	}
+	return []mutant{
+		{name: "a listed record expires", breaks: model.OpenWorkStays, world: w, step: expires(true, false, false)},
+		{name: "a half-done record expires", breaks: model.OpenWorkStays, world: w, step: expires(false, true, false)},
+		{name: "a record in doubt expires", breaks: model.OpenWorkStays, world: w, step: expires(false, false, true)},
+		{
+			name: "a record that no message comes for keeps its expiry", breaks: model.OpenWorkStays, world: w,
+			step: after[rules.Take](func(rec, next *store.Record, _ time.Time) { next.ExpiresAt = rec.ExpiresAt }),
+		},
+	}
+}

@@ -1,0 +1,77 @@
+package versions_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/prooftest"
+	model "github.com/claimonce/claimonce/proof/modelcheck/versions"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A mutant is Step without one rule, and a few versions that need the rule.
+type mutant struct {
+	name   string
+	breaks model.Promise
+	world  model.World
+	step   model.Step
+}
+
+// TestMutantsAreCaught removes one rule at a time. The real Step must keep the promise in the same world.
+func TestMutantsAreCaught(t *testing.T) {
+	t.Parallel()
+	all := slices.Concat(callMutants(), sourceMutants(), keyMutants(), keyDateMutants(), crashMutants(),
+		begunStepMutants(), forgetMutants(), expiryMutants())
+	t.Cleanup(func() { prooftest.Line(t, "%11d  mutants of the rules for versions and sources, all caught", len(all)) })
+	for _, m := range all {
+		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
+			found := model.Search(m.world, m.step, m.breaks)
+			if found.Broken == 0 {
+				t.Fatalf("not noticed; it should break: %v", m.breaks)
+			}
+			t.Logf("\n%s", found.Story)
+			if real := model.Search(m.world, model.Real, m.breaks); real.Broken != 0 {
+				t.Errorf("the real Step breaks it too:\n%s", real.Story)
+			}
+		})
+	}
+}
+
+// among is a world of three attempts by the given versions.
+func among(versions ...model.Version) model.World {
+	return model.World{Versions: versions, Attempts: 3}
+}
+
+func withOverride(w model.World) model.World {
+	w.Overrides = 1
+	return w
+}
+
+// before changes what the rules get to see of an event of type E, and of its record.
+func before[E rules.Event](change func(rec *store.Record, e *E)) model.Step {
+	return func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+		if e, ok := ev.(E); ok {
+			change(&rec, &e)
+			ev = e
+		}
+		return r.Step(&rec, ev, now)
+	}
+}
+
+// after changes what the rules write for an event of type E.
+func after[E rules.Event](change func(rec, next *store.Record, now time.Time)) model.Step {
+	return func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+		d := r.Step(&rec, ev, now)
+		if _, ok := ev.(E); ok && d.Write {
+			change(&rec, d.Next, now)
+		}
+		return d
+	}
+}
+
+func without(marks []store.Mark, states ...store.StepState) []store.Mark {
+	return slices.DeleteFunc(marks, func(m store.Mark) bool { return slices.Contains(states, m.State) })
+}

@@ -1,0 +1,192 @@
+package versions
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The rules always see the same time. Time passes by moving the times of a record back.
+// No number of whiles adds up to the provider's memory, and no number of days to the window.
+const (
+	lease     = time.Minute
+	aWhile    = 10 * time.Minute // every lease ends
+	someHours = 8 * time.Hour    // a key is remembered after one such span, and forgotten after two
+	memory    = 12 * time.Hour   // of the provider, for an idempotency key
+	attention = 24 * time.Hour
+	aDay      = attention + time.Hour // the provider forgets its keys, and waiting records are due for the list
+	window    = rules.DefaultWindow
+)
+
+func now() time.Time { return time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC) }
+
+// Tokens. The model hears only the owner's reports, so it needs no token for each worker.
+const (
+	owner    = "owner"    // of the last claim
+	claimant = "claimant" // of a claim that is being decided
+	asker    = "asker"    // of the reconciler that is asking
+	nobody   = "nobody"   // of whoever will not write again
+)
+
+// A recordID numbers a record. 0 is the absent one.
+type recordID uint32
+
+// A keyID numbers a downstream key.
+type keyID uint8
+
+// A catalogue numbers whole records, and remembers the rules' decisions about them.
+type catalogue struct {
+	ids     map[string]recordID
+	entries []*entry
+	keys    map[string]keyID
+}
+
+type entry struct {
+	store.Record
+
+	keys      [stepCount]keyID // that the steps would get now
+	decisions []decision
+
+	// These records follow from this one. Each is 0 until it is needed.
+	whileOn, hoursOn, dayOn recordID
+	orphan                  recordID // its owner is gone
+	left                    recordID // its reconciler has died
+}
+
+// A decision is what an event does to a record.
+type decision struct {
+	event   event
+	next    recordID
+	outcome rules.Outcome
+	write   bool
+}
+
+func newCatalogue() *catalogue {
+	c := &catalogue{ids: map[string]recordID{}, keys: map[string]keyID{}}
+	c.number(store.Record{Key: store.Key{Tenant: "t", Operation: refund.String(), ID: "k"}})
+	return c
+}
+
+// number clears the fields that are of no use to any decision, and returns the number of what is left.
+// A field that is added to the record later counts, unless it is cleared here.
+func (c *catalogue) number(rec store.Record) recordID {
+	rec = rec.Clone()
+	rec.Reason, rec.Result = "", nil
+	rec.Fence, rec.Questions, rec.ReplyEpoch = 0, 0, 0
+	rec.OwnerWroteAt = time.Time{} // It says when to ask, and here no request is ever in flight.
+	if rec.State != store.StateInProgress {
+		rec.LockedUntil = time.Time{}
+	}
+	if rec.NeedsAttention != 0 {
+		rec.AttentionAt = now() // Since when it is listed is for people.
+	}
+	if !rec.KeyExpiresAt.IsZero() && rec.KeyExpiresAt.Before(now()) {
+		rec.KeyExpiresAt = now().Add(-aDay)
+	}
+	for i, mark := range rec.Marks {
+		if mark.State == store.StepFinished || mark.State == store.StepDeclined {
+			rec.Marks[i].At = now() // Only a step that may run again has a key to forget.
+		}
+	}
+	if rec.Owner == claimant {
+		rec.Owner = owner
+	}
+	text := describeFully(rec)
+	id, known := c.ids[text]
+	if !known {
+		id = recordID(len(c.entries)) //nolint:gosec // Memory ends long before.
+		c.ids[text] = id
+		e := &entry{Record: rec}
+		for s := range stepCount {
+			e.keys[s] = c.key(rec.DownstreamKey(s.String(), rec.Generation))
+		}
+		c.entries = append(c.entries, e)
+	}
+	return id
+}
+
+func (c *catalogue) key(text string) keyID {
+	id, known := c.keys[text]
+	if !known {
+		id = keyID(len(c.keys)) //nolint:gosec // The search bounds the counters in a key.
+		c.keys[text] = id
+	}
+	return id
+}
+
+// ownerless returns the record without what only its owner's reports read.
+func (c *catalogue) ownerless(id recordID) recordID {
+	e := c.entries[id]
+	if e.orphan == 0 && e.State != store.StateAbsent {
+		rec := e.Record
+		rec.Owner, rec.ClaimedAt = nobody, time.Time{}
+		e.orphan = c.number(rec)
+	}
+	return e.orphan
+}
+
+// later returns the record after a while, some hours or a day.
+func (c *catalogue) later(id recordID, span time.Duration) recordID {
+	e := c.entries[id]
+	known := &e.whileOn
+	switch span {
+	case someHours:
+		known = &e.hoursOn
+	case aDay:
+		known = &e.dayOn
+	}
+	if *known == 0 {
+		*known = c.number(aged(e.Clone(), span))
+	}
+	return *known
+}
+
+func aged(rec store.Record, span time.Duration) store.Record {
+	if rec.TakenBy != "" {
+		rec.TakenUntil = now().Add(-aWhile)
+	}
+	if rec.LockedUntil.After(now()) {
+		rec.LockedUntil = now().Add(-aWhile)
+	}
+	if span == aWhile {
+		return rec
+	}
+	times := []*time.Time{&rec.FirstAttemptAt, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt}
+	for i := range rec.Marks {
+		times = append(times, &rec.Marks[i].At)
+	}
+	if span == aDay {
+		times = append(times, &rec.LockedUntil, &rec.AttentionAt)
+	}
+	for _, t := range times {
+		if t.IsZero() {
+			continue
+		}
+		*t = t.Add(-span)
+		if span == aDay || now().Sub(*t) > memory { // No rule tells older times apart.
+			*t = now().Add(-aDay)
+		}
+	}
+	return rec
+}
+
+// describe says what a story needs to know of a record.
+func describe(rec *store.Record) string {
+	text := rec.State.String()
+	add := func(yes bool, word string) {
+		if yes {
+			text += ", " + word
+		}
+	}
+	for _, m := range rec.Marks {
+		add(true, m.Step+" "+m.State.String())
+	}
+	add(rec.MayHaveEffect, "may have an effect")
+	add(!rec.KeyExpiresAt.IsZero(), "relies on its key")
+	add(rec.NeedsAttention != 0, "listed")
+	add(!rec.ExpiresAt.IsZero(), "expires")
+	add(rec.Generation > 0, fmt.Sprint("generation ", rec.Generation))
+	return text
+}

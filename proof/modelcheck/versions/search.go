@@ -1,0 +1,292 @@
+package versions
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A World says which versions are deployed, and bounds what would count up for ever.
+type World struct {
+	Versions []Version
+	// Attempts bounds the deliveries that change anything. With 0, the search goes on until nothing new comes.
+	Attempts int
+	// Late lets an owner report after its lease has ended, at any time until the next claim.
+	Late bool
+	// Slow lets a part of the provider's memory pass between attempts, and all of it inside an attempt.
+	Slow bool
+	// Exhausts lets the second attempt in a row use up the attempts. Otherwise they are not counted.
+	Exhausts bool
+	// Refusals lets providers decline a request, or ask once for a new key. They can always refuse it for now.
+	Refusals bool
+	// Voids is how often the keys may be voided.
+	Voids int
+	// Overrides is how often a person may allow a retry, forget or dismiss. People answer as often as they like.
+	Overrides uint8
+	// Risk is the one accepted risk that the search takes. It avoids the others.
+	Risk Risk
+}
+
+// A Risk is a way to repeat an effect that the rules cannot prevent, and that the guides warn of.
+type Risk uint8
+
+// The risks.
+const (
+	// StepsRemoved is a consumer.JSON without steps that meets the steps of a consumer.JSON. Each has the recovery
+	// AtLeastOnce or AtMostOnce, or a person has vouched for the handler with allow-retry.
+	StepsRemoved Risk = iota + 1
+	// StepsMissing is a consumer.JSON without steps under a recovery that protects only steps. The rules take it for a
+	// handler of steps.
+	StepsMissing
+	// FirstStepChanged is a consumer.JSON under SameKey that begins with another step than the consumer.JSON that has
+	// crashed in its first step. SameKey does not mark that step.
+	FirstStepChanged
+	// BlindRetry is an allow-retry after an effect that the record does not show.
+	BlindRetry
+)
+
+// A Promise is an invariant.
+type Promise uint8
+
+// The promises.
+const (
+	// Once: no effect is repeated if the version that had it has protected it.
+	Once Promise = iota + 1
+	// NoCodeSkipped: a reconciler completes only a Call, and only for the Call's own step.
+	NoCodeSkipped
+	// NoStepBypassed: a handler without steps never runs over a begun step.
+	NoStepBypassed
+	// OpenWorkStays: a record that is listed, half done or has a protected effect does not expire before it ends,
+	// unless a person dismisses it.
+	OpenWorkStays
+	// ForgetIsSafe: forget frees no key whose open operation has had a protected effect, and no later request gets the
+	// downstream key of an earlier payment.
+	ForgetIsSafe
+	// FailedMeansNothing: only a person fails an operation that has had a protected effect.
+	FailedMeansNothing
+	// NoFalseDoubt: if a handler of steps reports an error before its first request, nothing is in doubt.
+	NoFalseDoubt
+)
+
+func (p Promise) String() string {
+	return [...]string{
+		"nothing", "a protected effect happens once", "a reconciler skips no code",
+		"no handler without steps runs over a begun step", "open work never expires",
+		"forget is safe", "failed means that nothing happened", "no doubt without a request",
+	}[p]
+}
+
+// A Step is [rules.Rules.Step], or a faulty variant that the search must catch.
+type Step func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision
+
+// Real is the function that is checked.
+func Real(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+	return r.Step(&rec, ev, now)
+}
+
+// A state is the whole world. The promises are judged by what has really happened, not by what the record says.
+type state struct {
+	record    recordID
+	owner     worker // of the last claim, while it may still write
+	accounts  [effectCount]account
+	lastCall  bool // the last handler that ran was a Call
+	overrides uint8
+}
+
+// A move leads from one state to the next.
+type move struct {
+	event   event
+	outcome rules.Outcome // 0 if the move is no event
+	does    string        // describes a move that is no event
+	breaks  Promise
+}
+
+type model struct {
+	World
+	*catalogue
+
+	step  Step
+	alike []uint8 // see alikeInReports
+	tell  func(move, state)
+}
+
+// A Result is what a search has found.
+type Result struct {
+	States int
+	Broken Promise // 0 if all promises hold
+	Story  string  // the shortest history that breaks it
+}
+
+// Search explores all states until one of the given promises is broken. The default is all of them.
+//
+// It visits every state that n attempts reach before any that needs n+1. So a state need not count its attempts.
+func Search(w World, step Step, promises ...Promise) Result {
+	m := &model{World: w, catalogue: newCatalogue(), step: step, alike: alikeInReports(w.Versions)}
+	nodes := []node{{}}
+	seen := map[state]struct{}{{}: {}}
+	var r Result
+	var at int
+	m.tell = func(did move, next state) {
+		if r.Broken != 0 {
+			return
+		}
+		if did.breaks != 0 && (len(promises) == 0 || slices.Contains(promises, did.breaks)) {
+			r.Broken = did.breaks
+			nodes = append(nodes, node{next, at})
+			return
+		}
+		next = m.merged(next)
+		if _, known := seen[next]; !known && m.entries[next.record].Generation <= m.Voids {
+			seen[next] = struct{}{}
+			nodes = append(nodes, node{next, at})
+		}
+	}
+	for first, attempts := 0, 0; first < len(nodes) && r.Broken == 0; attempts++ {
+		for at = first; at < len(nodes) && r.Broken == 0; at++ {
+			m.moves(nodes[at].state)
+		}
+		if w.Attempts > 0 && attempts == w.Attempts {
+			break
+		}
+		last := len(nodes)
+		for at = first; at < last && r.Broken == 0; at++ {
+			m.attempts(nodes[at].state)
+		}
+		first = last
+	}
+	r.States = len(seen)
+	if r.Broken != 0 {
+		r.Story = m.story(nodes, r.Broken)
+	}
+	return r
+}
+
+// A node is a state, and the index of the node that led to it.
+type node struct {
+	state state
+	from  int
+}
+
+// merged drops an owner that the rules no longer hear: package modelcheck checks that it changes nothing.
+// It also drops what a record holds only for an owner that is gone.
+func (m *model) merged(s state) state {
+	if m.entries[s.record].Owner != owner {
+		s.owner = worker{}
+	}
+	if s.owner.phase == gone {
+		s.record = m.ownerless(s.record)
+	}
+	return s
+}
+
+// busy reports whether an owner is at work. While its lease lasts, the rules refuse everybody else.
+func (s *state) busy() bool { return s.owner.phase == running || s.owner.phase == sending }
+
+// attempts generates the successors of a state that a claim makes.
+func (m *model) attempts(s state) {
+	for v := 0; v < len(m.Versions) && !s.busy(); v++ {
+		m.deliver(s, uint8(v)) //nolint:gosec // There are a few dozen.
+	}
+}
+
+// moves generates all other successors of a state.
+func (m *model) moves(s state) {
+	m.work(s)
+	if s.busy() {
+		return
+	}
+	for v := 0; v < len(m.Versions) && m.entries[s.record].AwaitsFinder(); v++ {
+		m.reconcile(s, event{verb: take, version: uint8(v)}) //nolint:gosec // There are a few dozen.
+	}
+	m.apply(s, event{verb: list})
+	m.operate(s)
+	m.tell(move{does: "a while passes"}, m.after(s, aWhile))
+	m.tell(move{does: "a day passes"}, m.after(s, aDay))
+	if m.Slow {
+		m.tell(move{does: "some hours pass"}, m.after(s, someHours))
+	}
+}
+
+func (m *model) after(s state, span time.Duration) state {
+	s.record = m.later(s.record, span)
+	for i := range s.accounts {
+		s.accounts[i].age(span)
+	}
+	return s
+}
+
+// try returns the state after an event, and the move with any promise that the write breaks.
+func (m *model) try(s state, e event) (move, state) {
+	d := m.decide(s.record, e)
+	did := move{event: e, outcome: d.outcome}
+	s.record = d.next
+	if !d.write {
+		return did, s
+	}
+	rec := m.entries[d.next]
+	ended := rec.State == store.StateCompleted || rec.State == store.StateFailed
+	open := rec.State != store.StateRetryable || rec.NeedsAttention != 0 || rec.HalfDone() || s.hasProtectedEffect()
+	switch {
+	case !ended && open && !rec.ExpiresAt.IsZero() && e.verb != dismiss && e.verb != forget:
+		did.breaks = OpenWorkStays
+	case rec.State == store.StateFailed && s.hasProtectedEffect() && e.verb != personFailed:
+		did.breaks = FailedMeansNothing
+	}
+	return did, s
+}
+
+func (m *model) apply(s state, e event) { m.tell(m.try(s, e)) }
+
+func (s *state) hasProtectedEffect() bool {
+	return s.accounts[refunding].protected || s.accounts[booking].protected
+}
+
+// story tells the way to the last node, whose move has broken a promise.
+func (m *model) story(path []node, broken Promise) string {
+	var lines []string
+	for i := len(path) - 1; i > 0; i = path[i].from {
+		from, to := path[path[i].from].state, path[i].state
+		line := ""
+		m.tell = func(did move, next state) {
+			breaks := i == len(path)-1
+			if line == "" && (breaks && next == to && did.breaks == broken || !breaks && m.merged(next) == to) {
+				line = m.sentence(did)
+			}
+		}
+		m.moves(from)
+		m.attempts(from)
+		for e, a := range to.accounts {
+			if before := from.accounts[e]; a.happened && !before.happened || a.protected && !before.protected {
+				line = "the " + [...]string{"refund", "booking"}[e] + " takes effect; " + line
+			}
+		}
+		if from.record != to.record {
+			line += "  (" + describe(&m.entries[to.record].Record) + ")"
+		}
+		lines = append(lines, line)
+	}
+	slices.Reverse(lines)
+	return fmt.Sprintf("%s\nBROKEN: %v", strings.Join(lines, "\n"), broken)
+}
+
+func (m *model) sentence(did move) string {
+	if did.outcome == 0 {
+		return did.does
+	}
+	who := "the worker"
+	switch v := did.event.verb; {
+	case v == claim:
+		who = fmt.Sprint("a worker of ", m.Versions[did.event.version])
+	case v >= personCompleted:
+		who = "a person"
+	case v == list:
+		who = "a reconciler"
+	case v > list:
+		who = fmt.Sprint("a reconciler of ", m.Versions[did.event.version])
+	}
+	return fmt.Sprintf("%s %v: %v", who, did.event.verb, did.outcome)
+}

@@ -1,0 +1,101 @@
+package versions_test
+
+import (
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/testkit/prooftest"
+	model "github.com/claimonce/claimonce/proof/modelcheck/versions"
+)
+
+// version is a version of the one consumer that most searches have.
+func version(r model.Recovery, h model.Handler) model.Version {
+	return model.Version{Recovery: r, Handler: h, Source: "refunds", Request: "v1:a"}
+}
+
+// everyRecovery pairs each handler with each recovery that suits it.
+func everyRecovery(handlers ...model.Handler) (all []model.Version) {
+	for _, h := range handlers {
+		books := h == model.TwoSteps || h == model.BookFirst
+		for r := model.AtLeastOnce; r <= model.Void; r++ {
+			if (h.HasSteps() || !r.NeedsSteps()) && (books || r != model.LookUpKeyedBook) {
+				all = append(all, version(r, h))
+			}
+		}
+	}
+	return all
+}
+
+// growing are the versions of a handler that gains or loses steps.
+func growing() []model.Version {
+	return everyRecovery(model.Job, model.NoSteps, model.Call, model.OneStep, model.TwoSteps)
+}
+
+// neighbour is another consumer with the same operation name and table. It pays at another provider, and its messages
+// reuse the key for another request.
+func neighbour(v model.Version) model.Version {
+	v.Source, v.Request, v.Provider = "payouts", "v1:b", 1
+	return v
+}
+
+// consumers are the given versions, the same after their source was renamed, and their neighbours.
+func consumers(versions ...model.Version) (all []model.Version) {
+	for _, v := range versions {
+		renamed := v
+		renamed.Source = "refunds-2"
+		all = append(all, v, renamed, neighbour(v))
+	}
+	return all
+}
+
+func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
+	t.Parallel()
+	for name, w := range worlds() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			found := model.Search(w, model.Real)
+			if found.Broken != 0 {
+				t.Fatalf("\n%s", found.Story)
+			}
+			prooftest.Line(t, "%11d  states of %d versions, %s: holds", found.States, len(w.Versions), name)
+			t.Logf("%d states", found.States)
+		})
+	}
+}
+
+// The guides warn of these cases. If a search stops finding one, the rules prevent it, and its warning can go.
+func TestAcceptedRisksRepeatAnEffect(t *testing.T) {
+	t.Parallel()
+	call := version(model.LookUp, model.Call)
+	twin := neighbour(call)
+	twin.Request = call.Request
+	for name, w := range map[string]model.World{
+		"steps removed under AtMostOnce": {Risk: model.StepsRemoved, Versions: []model.Version{
+			version(model.AtMostOnce, model.OneStep), version(model.AtMostOnce, model.NoSteps),
+		}},
+		"steps removed after an allow-retry": {Risk: model.StepsRemoved, Overrides: 1, Versions: []model.Version{
+			version(model.LookUp, model.TwoSteps), version(model.AtMostOnce, model.NoSteps),
+		}},
+		"steps removed under LookUp": {Risk: model.StepsMissing, Versions: []model.Version{
+			call, version(model.LookUp, model.NoSteps),
+		}},
+		"first step renamed under SameKey": {Risk: model.FirstStepChanged, Versions: []model.Version{
+			version(model.SameKey, model.OneStep), version(model.SameKey, model.Renamed),
+		}},
+		"a step put first under SameKey": {Risk: model.FirstStepChanged, Versions: []model.Version{
+			version(model.SameKey, model.OneStep), version(model.SameKey, model.BookFirst),
+		}},
+		"allow-retry after an effect": {
+			Risk: model.BlindRetry, Overrides: 1, Versions: []model.Version{call},
+		},
+		"two providers' consumers get one request": {Versions: []model.Version{call, twin}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			found := model.Search(w, model.Real, model.Once)
+			if found.Broken == 0 {
+				t.Fatal("no effect was repeated; promise that, and remove the risk from the model")
+			}
+			t.Logf("\n%s", found.Story)
+		})
+	}
+}

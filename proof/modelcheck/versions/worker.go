@@ -1,0 +1,230 @@
+package versions
+
+import (
+	"slices"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A worker is the owner of the last claim.
+type worker struct {
+	phase   phase
+	version uint8
+	at      uint8 // how many of its steps the handler has passed
+	ends    ends
+	reports verbs // in the phase reporting: it will write one of these
+}
+
+type phase uint8
+
+const (
+	gone      phase = iota
+	running         // the handler is before a step, or after its last
+	sending         // it may send its request
+	reporting       // it has returned, but its report is late
+)
+
+// deliver gives a message to a worker of version v.
+func (m *model) deliver(s state, v uint8) {
+	did, next := m.try(s, event{verb: claim, version: v})
+	switch did.outcome { //nolint:exhaustive // After the others, the worker does nothing.
+	case rules.OutcomeClaimed:
+		if risk := m.riskOf(s, m.Versions[v]); risk != 0 && risk != m.Risk {
+			return
+		}
+		if !m.Versions[v].Handler.HasSteps() && hasBegunSteps(&m.entries[s.record].Record) {
+			did.breaks = NoStepBypassed
+		}
+		next.owner = worker{phase: running, version: v}
+		next.lastCall = m.Versions[v].Handler == Call
+	case rules.OutcomePending:
+		if next == s {
+			m.reconcile(s, event{verb: take, version: v, invited: true})
+		}
+	}
+	m.tell(did, next)
+}
+
+// riskOf returns the accepted risk that version v would take by running now, or 0.
+func (m *model) riskOf(s state, v Version) Risk {
+	rec := m.entries[s.record]
+	begun := hasBegunSteps(&rec.Record)
+	if v.Handler == NoSteps && v.Recovery.NeedsSteps() {
+		return StepsMissing
+	}
+	if v.Handler == NoSteps && begun && rec.Handler == store.HandlerPlain {
+		return StepsRemoved
+	}
+	if v.Recovery != SameKey || v.Handler == Call || begun || s.lastCall {
+		return 0
+	}
+	for _, a := range s.accounts {
+		if a.sentAs == asIdempotencyKey && a.step != v.Handler.steps()[0] {
+			return FirstStepChanged
+		}
+	}
+	return 0
+}
+
+func hasBegunSteps(rec *store.Record) bool {
+	_, interrupted := rec.Interrupted()
+	return interrupted || rec.HalfDone()
+}
+
+// work tries the owner's next moves.
+func (m *model) work(s state) {
+	w := s.owner
+	switch w.phase {
+	case gone:
+		return
+	case running:
+		m.run(s)
+	case sending:
+		m.send(s)
+	case reporting:
+		for report := complete; report <= unknown; report++ {
+			if w.reports&(1<<report) != 0 {
+				m.reportNow(s, report)
+			}
+		}
+	}
+	if w.ends != (ends{}) { // A heartbeat saves them.
+		m.apply(s, event{verb: renew, version: m.alike[w.version], ends: w.ends})
+	}
+	s.owner = worker{}
+	m.tell(move{does: "the worker dies"}, s)
+}
+
+// run tries the moves of a handler between its requests.
+func (m *model) run(s state) {
+	w, rec := s.owner, m.entries[s.record]
+	handler := m.Versions[w.version].Handler
+	m.returns(s, plainError, notCommitted, permanent, unknown)
+	if m.Slow {
+		_, slow := m.try(m.after(s, aDay), event{verb: renew, version: m.alike[w.version], ends: w.ends})
+		m.tell(move{does: "a day passes, and heartbeats keep the lease"}, slow)
+	}
+	next := handler.steps()[w.at]
+	switch mark := markOf(&rec.Record, next); {
+	case !handler.HasSteps() && w.at == 0:
+		s.owner.phase = sending
+		m.tell(move{does: "the handler comes to its request"}, s)
+	case next == noStep:
+		m.returns(s, success(&rec.Record, handler))
+	case mark.State == store.StepFinished:
+		s.owner.at++
+		m.tell(move{does: "the handler replays a step"}, s)
+	case mark.State != store.StepDeclined:
+		m.begin(s)
+	}
+}
+
+// success returns the report for a handler that has returned nil. The ledger refuses it if a begun step was left out.
+func success(rec *store.Record, h Handler) verb {
+	skipped := slices.ContainsFunc(rec.Marks, func(mark store.Mark) bool {
+		begun := mark.State == store.StepFinished || mark.State == store.StepInDoubt
+		return begun && !Version{Handler: h}.covers(stepNamed(mark.Step))
+	})
+	switch {
+	case !skipped:
+		return complete
+	case h.HasSteps():
+		return plainError
+	}
+	return bypassError
+}
+
+// begin asks for the next step. If the rules refuse it, the handler returns an error, which run has tried already.
+func (m *model) begin(s state) {
+	w := s.owner
+	did, next := m.try(s, event{verb: begin, version: w.version, at: w.at, ends: w.ends})
+	if did.outcome == rules.OutcomeApplied {
+		next.owner.phase, next.owner.ends = sending, ends{}
+		m.tell(did, next)
+	}
+}
+
+// send tries each way in which a request can end.
+func (m *model) send(s state) {
+	w, rec := s.owner, m.entries[s.record]
+	v := m.Versions[w.version]
+	current := v.Handler.steps()[w.at]
+	epoch := uint8(markOf(&rec.Record, current).Epoch) //nolint:gosec // 0 or 1
+	ended := func(s state, how store.StepState, epoch uint8) state {
+		s.owner.ends = w.ends.with(end{current, how, epoch})
+		if current == noStep {
+			s.owner.ends = ends{}
+		}
+		return s
+	}
+	m.returns(ended(s, store.StepOpen, epoch), plainError, unknown) // a timeout without an effect
+	m.returns(ended(s, store.StepNotBegun, epoch), notCommitted, plainError)
+	if m.Refusals {
+		m.returns(ended(s, store.StepDeclined, epoch), permanent, plainError)
+		m.returns(ended(s, store.StepNotBegun, 1), notCommitted, plainError)
+	}
+	if s.accounts[current.effect()].execute(requestOf(v, current, rec.keys[current])) {
+		m.tell(move{does: "the provider executes its request a second time", breaks: Once}, s)
+		return
+	}
+	m.returns(ended(s, store.StepOpen, epoch), plainError, unknown) // a timeout after the effect
+
+	if current == noStep { // Such a handler cannot truthfully deny its effect afterwards.
+		m.returns(s, success(&rec.Record, v.Handler))
+		s.owner = worker{}
+		m.tell(move{does: "the worker dies"}, s)
+		return
+	}
+	s = ended(s, store.StepFinished, epoch)
+	s.owner.phase = running
+	s.owner.at++
+	m.tell(move{does: "the step returns"}, s)
+}
+
+// returns ends the handler with each of the given reports, at once or late.
+func (m *model) returns(s state, reports ...verb) {
+	late := worker{phase: reporting, version: m.alike[s.owner.version], ends: s.owner.ends}
+	for _, report := range reports {
+		m.reportNow(s, report)
+		late.reports |= 1 << report
+	}
+	if m.Late {
+		s.owner = late
+		m.tell(move{does: "the handler returns, and the worker stalls"}, s)
+	}
+}
+
+// alikeInReports returns, for each version, the first one that sends the same reports. That merges states.
+func alikeInReports(all []Version) (alike []uint8) {
+	for _, v := range all {
+		first := slices.IndexFunc(all, func(other Version) bool {
+			return other.settings() == v.settings() && (other.Handler == Job) == (v.Handler == Job)
+		})
+		alike = append(alike, uint8(first)) //nolint:gosec // There are a few dozen.
+	}
+	return alike
+}
+
+func (m *model) reportNow(s state, report verb) {
+	w, before := s.owner, m.entries[s.record]
+	did, next := m.try(s, event{verb: report, version: m.alike[w.version], ends: w.ends})
+	v := m.Versions[w.version]
+	allInSteps := v.Handler == Call && v.Recovery != AtMostOnce || v.Handler.HasSteps() && v.Recovery.NeedsSteps()
+	noRequest := w.phase == running && w.at == 0 && !before.MayHaveEffect
+	if report == plainError && allInSteps && noRequest && m.entries[next.record].InDoubt() {
+		did.breaks = NoFalseDoubt
+	}
+	next.owner = worker{}
+	m.tell(did, next)
+}
+
+// markOf returns a step's mark. A step without one was not begun.
+func markOf(rec *store.Record, s step) store.Mark {
+	for _, mark := range rec.Marks {
+		if mark.Step == s.String() {
+			return mark
+		}
+	}
+	return store.Mark{State: store.StepNotBegun}
+}
