@@ -110,7 +110,8 @@ func TestAWSCredentialsFromSTS(t *testing.T) {
 			b := newBank(t, 1, nil)
 			b.routes.HandleFunc("/sts/", answer(assumed))
 			cfg := awsConfig(b)
-			client := sts.NewFromConfig(cfg, func(o *sts.Options) { o.BaseEndpoint = new("https://" + c.host + "/sts/") })
+			endpoint := "https://" + c.host + "/sts/"
+			client := sts.NewFromConfig(cfg, func(o *sts.Options) { o.BaseEndpoint = &endpoint })
 			role := stscreds.NewAssumeRoleProvider(client, "arn:aws:iam::000000000000:role/payer")
 			fetch := func(ctx context.Context) (aws.Credentials, error) {
 				if c.readOnly {
