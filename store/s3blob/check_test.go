@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/s3blob"
 )
@@ -117,5 +118,18 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 				t.Errorf("got %v, want it to be no reason not to start", err)
 			}
 		})
+	}
+}
+
+// A shorter default would accept a rule that deletes results while their records still answer duplicates.
+func TestDefaultWindowIsThatOfALedger(t *testing.T) {
+	t.Parallel()
+	enough := int(rules.DefaultWindow/(24*time.Hour)) + 2
+	for n, want := range map[int]error{enough - 1: store.ErrSetup, enough: nil} {
+		b, s := double(t, s3blob.Config{})
+		b.faults = append(b.faults, lifecycle(rule(under("claimonce/expires/"), days(n))))
+		if err := s.Check(t.Context()); !errors.Is(err, want) {
+			t.Errorf("after %d days: got %v, want %v", n, err, want)
+		}
 	}
 }

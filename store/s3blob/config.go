@@ -18,7 +18,7 @@ type Config struct {
 	// Prefix begins the key of each object; a slash follows it. Default "claimonce".
 	Prefix string
 	// Window is the longest window of any operation that stores results here. [Store.Check] compares the bucket's
-	// life-cycle rule with it. Default 15 days.
+	// life-cycle rule with it. Default 29 days, like the window of a ledger.
 	Window time.Duration
 	// KMSKey is the id or ARN of the KMS key that encrypts the objects. Default: the bucket's own encryption.
 	KMSKey string
@@ -26,7 +26,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Prefix = cmp.Or(c.Prefix, "claimonce")
-	c.Window = cmp.Or(c.Window, 15*24*time.Hour)
+	c.Window = cmp.Or(c.Window, 29*24*time.Hour)
 	return c
 }
 

@@ -8,12 +8,12 @@
 //
 // The store deletes nothing, so give the bucket a life-cycle rule. It must expire objects under expires/ within
 // [Config.Prefix] after the longest window of any operation that uses the bucket, plus two days. Blobs that stay
-// forever are under keep/, which no rule may cover. For the default prefix and a 15-day window, pass this rule to aws
+// forever are under keep/, which no rule may cover. For the default prefix and a 29-day window, pass this rule to aws
 // s3api put-bucket-lifecycle-configuration:
 //
 //	{"Rules": [{
 //		"ID": "claimonce", "Status": "Enabled",
-//		"Filter": {"Prefix": "claimonce/expires/"}, "Expiration": {"Days": 17}
+//		"Filter": {"Prefix": "claimonce/expires/"}, "Expiration": {"Days": 31}
 //	}]}
 //
 // No rule may move unexpired blobs to GLACIER, DEEP_ARCHIVE or an archive tier of Intelligent-Tiering, because they

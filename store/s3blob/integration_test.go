@@ -56,7 +56,7 @@ func TestIntegrationCheckReadsTheRulesOfTheBucket(t *testing.T) {
 	if err := s.Check(t.Context()); !errors.Is(err, s3blob.ErrNeverDeleted) {
 		t.Errorf("without a rule: got %v, want ErrNeverDeleted", err)
 	}
-	for days, want := range map[int32]error{16: store.ErrSetup, 17: nil} {
+	for days, want := range map[int32]error{30: store.ErrSetup, 31: nil} {
 		_, err := client.PutBucketLifecycleConfiguration(t.Context(), &s3.PutBucketLifecycleConfigurationInput{
 			Bucket: &name,
 			LifecycleConfiguration: &types.BucketLifecycleConfiguration{Rules: []types.LifecycleRule{{
