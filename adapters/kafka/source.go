@@ -88,6 +88,7 @@ func Topic(name string, cfg Config) *Source {
 // Describe implements [queue.Source].
 //
 //   - Window is one day more than the topic's retention. It assumes a week's retention until [Source.Check] has run.
+//     A consumer takes at least 29 days.
 //   - PendingBound is 15 minutes, because a waiting message holds up its partition. With a Retry topic it is a day.
 //   - MaxRedelivery is that retention, or [queue.Forever] if the topic is compacted or keeps everything.
 func (s *Source) Describe() queue.Traits {

@@ -1,9 +1,16 @@
 package kafka_test
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 // How long messages can come back is asked of the consumed topics alone: claimonce doctor knows it where the dead
@@ -25,6 +32,66 @@ func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
 		defer func() { _ = s.Close(t.Context()) }()
 		if got, err := s.Describe().MaxRedelivery(t.Context()); got != time.Hour || err != nil {
 			t.Errorf("got %v, %v, want an hour", got, err)
+		}
+	})
+}
+
+// The default window follows the topic's retention, but old records keep the window that they were written with.
+func TestReplayAfterALongerRetentionRunsNothingAgain(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct {
+		retention, replayAfter time.Duration
+		letters                int
+	}{
+		"the record answers":     {21 * day, 6 * day, 0},
+		"the record has expired": {90 * day, 40 * day, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newTeam(t, 1)
+				x.cfg.Recovery = dedupe.AtMostOnce()
+				x.retain(3 * day)
+				first := x.start()
+				x.jobs(0, 1)
+				atTheEnd := func() bool { return x.committed()[0] == 1 }
+				x.await("the job is done", time.Minute, atTheEnd)
+				first.stop()
+
+				x.retain(c.retention)
+				<-time.After(c.replayAfter)
+				x.ask(func(admin *kadm.Client) {
+					var start kadm.Offsets
+					start.AddOffset(x.kafka.Topic, 0, 0, -1)
+					if err := admin.CommitAllOffsets(t.Context(), x.kafka.Group, start); err != nil {
+						t.Fatal(err)
+					}
+				})
+				x.start()
+				x.await("the job is read again", time.Minute, atTheEnd)
+				x.once(1)
+				dead := x.dead()
+				if len(dead) != c.letters {
+					t.Errorf("got %d dead letters, want %d", len(dead), c.letters)
+				}
+				for _, letter := range dead {
+					if got := header(letter, kafka.HeaderReason); got != deadletter.OlderThanWindow {
+						t.Errorf("got the reason %q, want %q", got, deadletter.OlderThanWindow)
+					}
+				}
+			})
+		})
+	}
+}
+
+// retain sets the retention of the team's topic.
+func (x *team) retain(d time.Duration) {
+	x.t.Helper()
+	x.ask(func(admin *kadm.Client) {
+		change := []kadm.AlterConfig{{Name: "retention.ms", Value: new(strconv.FormatInt(d.Milliseconds(), 10))}}
+		if _, err := admin.AlterTopicConfigs(x.t.Context(), change, x.kafka.Topic); err != nil {
+			x.t.Fatal(err)
 		}
 	})
 }

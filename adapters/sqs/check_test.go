@@ -219,8 +219,8 @@ func TestMaxRedeliveryIsTheLongerRetention(t *testing.T) {
 			if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != c.want {
 				t.Errorf("%+v: got %v, %v", c, got, err)
 			}
-			if got := s.Describe().Window; got != 15*days {
-				t.Errorf("got window %v, want 15 days", got)
+			if got := s.Describe().Window; got != 0 {
+				t.Errorf("got the window %v, want none, because the default covers every queue", got)
 			}
 		})
 	}

@@ -90,8 +90,8 @@ func TestFIFOLongestRedelivery(t *testing.T) {
 		if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != 18*24*time.Hour {
 			t.Errorf("got %v, %v, want 4 + 14 days", got, err)
 		}
-		if got := s.Describe().Window; got != 29*24*time.Hour {
-			t.Errorf("default window %v, want a day more than twice the longest retention", got)
+		if got := s.Describe().Window; got != 0 {
+			t.Errorf("got the window %v, want none, because the default covers every queue", got)
 		}
 	})
 }

@@ -13,14 +13,16 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A consumer takes the window of its records from the traits, before anything has read the environment.
+// A consumer takes the source of its records from the traits, before anything has read the environment.
 func TestQueueKnowsItsTraitsBeforeItIsUsed(t *testing.T) {
 	envtest.AWS(t, nil)
-	const day = 24 * time.Hour
-	for url, want := range map[string]time.Duration{goodURL: 15 * day, goodURL + ".fifo": 29 * day} {
+	for url, want := range map[string]string{
+		goodURL:           "the queue work of the account 000000000000",
+		goodURL + ".fifo": "the queue work.fifo of the account 000000000000",
+	} {
 		s := adapter.Queue(url)
-		if got := s.Describe().Window; got != want {
-			t.Errorf("%s: got the window %v, want %v", url, got, want)
+		if got := s.Describe().Name; got != want {
+			t.Errorf("%s: got the name %q, want %q", url, got, want)
 		}
 		if _, err := s.Settle(t.Context(), &queue.Message{}, queue.Disposal{Disposition: queue.Acked}); err == nil {
 			t.Error("a foreign message was settled")
@@ -55,6 +57,25 @@ func TestQueueReceivesWithoutACheck(t *testing.T) {
 		}
 		if err := s.Close(t.Context()); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+// Records store the name, and only a worker with the same name asks about them. So the name must tell two accounts
+// apart, and must survive a move to a VPC or FIPS endpoint.
+func TestSourceNameDiffersByAccountButNotByEndpoint(t *testing.T) {
+	t.Parallel()
+	name := func(url string) string { return adapter.Queue(url).Describe().Name }
+	usual := name("https://sqs.us-east-1.amazonaws.com/111122223333/refunds")
+	for url, same := range map[string]bool{
+		"https://sqs-fips.us-east-1.amazonaws.com/111122223333/refunds":           true,
+		"https://vpce-1a2b.sqs.us-east-1.vpce.amazonaws.com/111122223333/refunds": true,
+		"http://localhost:4566/queue/us-east-1/111122223333/refunds":              true,
+		"https://sqs.us-east-1.amazonaws.com/444455556666/refunds":                false,
+		"https://sqs.us-east-1.amazonaws.com/111122223333/payouts":                false,
+	} {
+		if got := name(url); (got == usual) != same {
+			t.Errorf("%s is named %q, and the usual queue %q; want them the same: %t", url, got, usual, same)
 		}
 	}
 }

@@ -122,7 +122,7 @@ func testRefusals(r *Rig) {
 	r.wantAll("400 idempotency_key_malformed", Key("a b"))
 	r.wantAll("400 idempotency_key_malformed", Key("a", "a"))
 	r.wantAll("400 created_at_malformed", Header("Operation-Created-At", "yesterday"))
-	r.wantAll("410 older_than_window", Header("Operation-Created-At", "2001-01-01T00:00:00Z"))
+	r.wantAll("410 older_than_window", Header("Operation-Created-At", "2001-01-01T00:00:00Z")) // It only reads.
 	r.wantAll("503 store_unavailable retry")
 	r.WantRecord(store.StateAbsent, 0)
 
