@@ -3,6 +3,8 @@ package history
 
 import (
 	"encoding/json"
+	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,7 +19,8 @@ type History struct {
 	FirstAttemptAt time.Time
 	// InDoubt names the step that may have taken effect.
 	InDoubt string
-	// Finished lists the steps that have taken effect, in order and separated by commas.
+	// Finished lists the steps that have taken effect, in order and separated by commas. It is for people: a name with
+	// a comma or a quotation mark is quoted, and a long list ends early, with the number of all finished steps.
 	Finished string
 	// MayHaveEffect says that the operation is running or in doubt. It is not stored with the letter.
 	MayHaveEffect bool
@@ -34,14 +37,30 @@ func Of(rec store.Record) History {
 	if step, ok := rec.Interrupted(); ok {
 		h.InDoubt = step.Step
 	}
-	var finished []string
-	for _, m := range rec.Marks {
-		if m.State == store.StepFinished {
-			finished = append(finished, m.Step)
+	h.Finished = listFinished(rec.Marks)
+	return h
+}
+
+// maxList is the most bytes of names in [History].Finished. SQS cuts a letter's detail after 500 bytes. Those must
+// also hold the record's reason, and the warning that follows the list.
+const maxList = 100
+
+func listFinished(marks []store.Mark) string {
+	var names []string
+	for _, m := range marks {
+		switch {
+		case m.State != store.StepFinished:
+		case strings.ContainsAny(m.Step, `,"`):
+			names = append(names, strconv.Quote(m.Step))
+		default:
+			names = append(names, m.Step)
 		}
 	}
-	h.Finished = strings.Join(finished, ",")
-	return h
+	list := strings.Join(names, ",")
+	if len(list) <= maxList {
+		return list
+	}
+	return fmt.Sprintf("%s... %d in all", strings.ToValidUTF8(list[:maxList], ""), len(names))
 }
 
 // String returns the JSON object that is stored with the dead letter, or "" if there is neither a state nor advice.

@@ -1,0 +1,27 @@
+package history_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/history"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestFinishedStepsAreListedClearlyAndBriefly(t *testing.T) {
+	t.Parallel()
+	long := "pay/" + strings.Repeat("x", 128)
+	for want, steps := range map[string][]string{
+		"hold,pay/inv_17":           {"hold", "pay/inv_17"},
+		`"pay/a,b","pay/\"c\""`:     {"pay/a,b", `pay/"c"`},
+		long[:100] + "... 2 in all": {long, "notify"},
+	} {
+		var rec store.Record
+		for _, step := range steps {
+			rec.Marks = append(rec.Marks, store.Mark{Step: step, State: store.StepFinished})
+		}
+		if got := history.Of(rec).Finished; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
