@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
@@ -80,8 +81,12 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			if _, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateRetryable}); err != nil {
+				t.Fatal(err)
+			}
 			res := &dedupe.Result{Status: 200, Body: bytetest.Noise(size)}
-			_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateCompleted, Result: res})
+			_, err = decision.Resolve(t.Context(), l, r.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
+				store.StateCompleted, res)
 			if err != nil {
 				t.Fatal(err)
 			}

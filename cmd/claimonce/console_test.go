@@ -50,6 +50,7 @@ func previewRedrive(b consoletest.Page) consoletest.Page {
 func TestTheConsoleRedrivesOnSQS(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)
+		s.finderGivesUp()
 		s.down = true
 		s.send("order-lost")
 		s.send("order-1")

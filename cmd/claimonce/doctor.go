@@ -34,7 +34,7 @@ It reads only attributes. A key may be in the body, so a missing one is wrong on
 --probe sends one message and waits for a running worker to report whether key, tenant and time
 arrived. No handler runs for it. Use it if a bridge or a topic on the way might strip attributes.`,
 		Example: `  claimonce doctor --operation refund --queue refunds
-  claimonce doctor -o refund --queue refunds --window 15d --lease 2m --attempts 10 --sample
+  claimonce doctor -o refund --queue refunds --window 45d --lease 2m --attempts 10 --sample
   claimonce doctor -o refund --queue refunds --function claimonce-refunds
   claimonce doctor -o refund --queue refunds --probe 1m --probe-to orders
   claimonce doctor -o refund --queue https://sqs.eu-west-1.amazonaws.com/123456789012/refunds --as-worker

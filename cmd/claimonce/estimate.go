@@ -2,15 +2,15 @@ package main
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/cost"
+	"github.com/claimonce/claimonce/internal/rules"
 )
 
 func (a *app) estimate() *cobra.Command {
-	l := cost.Load{Window: 15 * 24 * time.Hour}
+	l := cost.Load{Window: rules.DefaultWindow}
 	cmd := &cobra.Command{
 		Use: "estimate --rate N", Short: "Estimate a month's storage, requests and cost", Args: noKey,
 		Long: `estimate computes the cost of 30 days of SQS and on-demand DynamoDB, with one reconciler. It uses
@@ -19,7 +19,7 @@ the counts in docs/costs.md and makes no call.
 The default prices are in dollars, for us-east-1 in 2025, without free tiers, taxes and data
 transfer. Prices vary, so look yours up.`,
 		Example: `  claimonce estimate --rate 20
-  claimonce estimate --rate 20 --result-size 10240 --window 29d --fifo --price-write 0.7`,
+  claimonce estimate --rate 20 --result-size 10240 --window 7d --fifo --price-write 0.7`,
 	}
 	f := cmd.Flags()
 	numberVar(f, &l.Rate, "rate", 0, "`operations` per second, on average (required)")

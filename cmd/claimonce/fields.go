@@ -40,6 +40,7 @@ func (f fields) record(v view) {
 	f.text("fingerprint", v.Fingerprint)
 	f.text("state", v.status)
 	f.text("why", v.Reason)
+	f.text("source", v.Source)
 	if (v.Exhausted || v.WasUnknown) && !v.UnderWay {
 		f.time("waiting since", v.AttentionAt)
 	}

@@ -189,8 +189,9 @@ func TestARedriveMakesNoMessageYounger(t *testing.T) {
 		s.put(s.queue, order("order-declined"))
 		s.work(time.Minute)
 		time.Sleep(24*time.Hour - time.Minute)
-		s.wantSays("redrive --failed --reason late "+onSQS, "older than the window", "0 to send back")
+		s.wantSays("redrive --failed --reason late "+onSQS, "1 to send back") // It still has its record.
 		time.Sleep(time.Hour)
+		s.wantSays("redrive --failed --reason late "+onSQS, "older than the window", "0 to send back")
 		s.does("redrive --refused --yes "+onSQS, 0)
 		s.work(time.Minute)
 		s.wantSays("redrive "+onSQS, deadletter.OlderThanWindow)

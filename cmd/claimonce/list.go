@@ -19,8 +19,9 @@ func (a *app) list() *cobra.Command {
 		Use: "list --attention | --state STATE", Short: "List the operations that need a person", Args: noKey,
 		Long: `list --attention shows the operations that need a person. Their outcome is or was unknown, their
 attempts are used up, or no message came to retry them. Unknown outcomes come first, then the longest
-waiting. An operation that runs again is marked, and stays listed until it ends. This costs 24 index
-queries of half a read unit each, and one read for each operation shown.
+waiting. An operation that runs again is marked, and stays listed until it ends. SOURCE names the
+queue, topic or service whose finders may answer for it. This costs 24 index queries of half a read
+unit each, and one read for each operation shown.
 
 list --state shows the operations in one state. For unknown, it needs 8 such queries. For any other
 state it scans the table until it has found --limit operations, at half a read unit for each 4 KiB.`,
@@ -66,16 +67,20 @@ func (a *app) printList(recs []store.Record, more bool) error {
 		return nil
 	}
 	labelled := slices.ContainsFunc(recs, func(rec store.Record) bool { return len(rec.Labels) > 0 })
+	sourced := slices.ContainsFunc(recs, func(rec store.Record) bool { return rec.Source != "" })
 	columns(a.out, func(line func(...string)) {
-		row := func(labels string, cells ...string) {
+		row := func(source, labels string, cells ...string) { // The id stays last, where it is easy to copy.
+			if sourced {
+				cells = slices.Insert(cells, len(cells)-1, source)
+			}
 			if labelled {
 				cells = slices.Insert(cells, len(cells)-1, labels)
 			}
 			line(cells...)
 		}
-		row("LABELS", "WAITING", "STATE", "OPERATION", "TENANT", "WHY", "ID")
+		row("SOURCE", "LABELS", "WAITING", "STATE", "OPERATION", "TENANT", "WHY", "ID")
 		for _, rec := range recs {
-			row(labelsText(rec.Labels), age(a.now(), decision.WaitingSince(rec)), a.desk.Status(rec),
+			row(rec.Source, labelsText(rec.Labels), age(a.now(), decision.WaitingSince(rec)), a.desk.Status(rec),
 				rec.Key.Operation, rec.Key.Tenant, a.whyListed(rec), shellID(rec.Key))
 		}
 	})

@@ -53,7 +53,7 @@ func words(line string) ([]string, error) {
 	_, line, _ = strings.Cut(" "+line, "claimonce ")
 	var all []string
 	var word strings.Builder
-	quote, open := rune(0), false
+	quote, open, escaped := rune(0), false, false
 	end := func() {
 		if open {
 			all = append(all, word.String())
@@ -63,6 +63,11 @@ func words(line string) ([]string, error) {
 	}
 	for _, r := range line + " " {
 		switch {
+		case escaped:
+			word.WriteRune(r)
+			escaped = false
+		case quote == 0 && r == '\\' && open: // as in 'it'\''s'
+			escaped = true
 		case quote != 0 && r == quote:
 			quote = 0
 		case quote != 0:

@@ -17,7 +17,8 @@ func (a *app) purge() *cobra.Command {
 		Use: "purge", Short: "Delete expired records from a table without TTL", Args: noKey,
 		Long: `purge scans the table and deletes expired records and their results. You do not need it if the table
 has TTL; "table check" tells you. It never deletes a live record, even if the key is claimed again
-at that moment. If you interrupt purge, it says how to continue.
+at that moment. A record that is listed, half done or in doubt does not expire until it ends or a
+person decides. If you interrupt purge, it says how to continue.
 
 Without --apply or --yes it only counts. It costs half a read unit for each 4 KiB of the table, and
 a write unit for each KiB deleted.`,

@@ -42,6 +42,11 @@ A dead letter stays if its outcome is unknown (resolve it first), or if it would
 for example for a missing key. Correct the worker, then add --refused. --failed allows a retry
 only for a letter that a worker wrote.
 
+--refused also sends back a letter that waits for the finder of a renamed queue. The worker that gets
+it asks its own finder, which must ask the same provider.
+
+A letter's age matters only if it has no record. It is then refused if it is older than the window.
+
 Give keys to redrive only those operations. You can interrupt redrive and run it again at any time.
 On a FIFO queue it sees at most ten messages of a group at a time.
 

@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/queue"
@@ -117,12 +118,22 @@ func (s *shop) refund(ctx context.Context, op *dedupe.Operation, _ any) (string,
 	return "done", nil
 }
 
+// finderGivesUp gives the worker a finder that asks once in vain. Only a person can then resolve order-lost.
+func (s *shop) finderGivesUp() {
+	find := func(context.Context, reconcile.Question) (string, bool, error) { return "", false, errReset }
+	s.change = func(c *consumer.Config) {
+		c.Recovery = reconcile.LookUp(time.Minute, reconcile.Step("pay-back", find))
+		c.Reconciling.GiveUp = 1
+	}
+}
+
 func (s *shop) dead() int { return len(s.server.Messages("refunds-dlq")) }
 
 // The story of a dead letter: its cause is fixed, it is brought back, and runs once.
 func TestADeadLetterIsRedrivenAndRunsOnce(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)
+		s.finderGivesUp()
 		s.down = true
 		var ten []string
 		for i := range 9 {

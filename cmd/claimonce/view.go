@@ -20,6 +20,7 @@ type view struct {
 	State     string `json:"state"`
 	Role      string `json:"role,omitempty"`
 	Reason    string `json:"reason,omitempty"`
+	Source    string `json:"source,omitempty"` // of the last claim; only its finders are asked
 
 	Labels map[string]string `json:"labels,omitempty"`
 
@@ -77,7 +78,7 @@ func (a *app) viewOf(rec store.Record) view {
 	v := view{
 		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID,
 		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: a.desk.Advise(rec).Cause == oncall.CauseRetrying,
-		State: rec.State.String(), Reason: rec.Reason, Labels: rec.Labels, HalfDone: rec.HalfDone(),
+		State: rec.State.String(), Reason: rec.Reason, Source: rec.Source, Labels: rec.Labels, HalfDone: rec.HalfDone(),
 		Exhausted:  rec.NeedsAttention&store.AttentionExhausted != 0,
 		WasUnknown: rec.NeedsAttention&store.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
 		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt,

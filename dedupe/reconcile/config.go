@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/internal/tuning"
 )
 
 // NeverScan as [Config].ScanEvery turns the scan off. Use it if another process scans.
@@ -37,7 +38,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.AskTimeout = cmp.Or(c.AskTimeout, 30*time.Second)
-	c.GiveUp = cmp.Or(c.GiveUp, 30)
+	c.GiveUp = cmp.Or(c.GiveUp, tuning.GiveUp)
 	c.ScanEvery = cmp.Or(c.ScanEvery, time.Hour)
 	c.ScanRate = cmp.Or(c.ScanRate, 100)
 	return c

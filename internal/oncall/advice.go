@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -30,7 +31,7 @@ func (d Desk) Advise(rec store.Record) Advice {
 	a := Advice{Cause: causeOf(rec, d.ledger().Rules(), d.ledger().Now())}
 	switch rec.State {
 	case store.StateUnknown:
-		a.unknown(rec)
+		a.unknown(rec, d.ledger().Now())
 	case store.StateInProgress:
 		a.inProgress(rec, rec.LockedUntil.Add(d.ledger().Rules().SkewMargin))
 	case store.StateRetryable:
@@ -54,18 +55,11 @@ func (a *Advice) offer(verb operator.Verb, when, then string) {
 	a.Choices = append(a.Choices, Choice{verb, when, then})
 }
 
-func (a *Advice) unknown(rec store.Record) {
-	who := "a reconciler or a person"
-	if rec.NeedsAttention&store.AttentionDeclined != 0 {
-		who = "a person"
-	}
+func (a *Advice) unknown(rec store.Record, now time.Time) {
 	a.say("Nobody knows whether "+inQuestion(rec)+" took effect.", decision.HalfDone(rec))
-	a.say("It waits until " + who + " resolves it.")
-	if rec.MayHaveEffect {
+	a.say(whoResolves(rec, now)...)
+	if rec.MayHaveEffect && !rules.LostItsKey(&rec) {
 		a.say("A retry was allowed before, and it ran again. The earlier attempt may still take effect.")
-	}
-	if !rec.TakenUntil.IsZero() {
-		a.say("A reconciler has taken it up, and may resolve it before you do.")
 	}
 	a.askProvider(rec)
 }
@@ -81,6 +75,10 @@ func (a *Advice) inProgress(rec store.Record, takeover time.Time) {
 }
 
 func (a *Advice) retryable(rec store.Record) {
+	if rules.RefusedJob(&rec) || rules.RefusedPlain(&rec) {
+		a.otherHandler(rec)
+		return
+	}
 	inDoubt := a.Cause.NeedsPerson() && decision.RetryableInDoubt(rec)
 	if inDoubt {
 		a.say("An earlier attempt may have taken effect.", "Ask the provider first.")
@@ -105,6 +103,24 @@ func (a *Advice) retryable(rec store.Record) {
 		a.offer(operator.VerbFail, "It must stop here, half done or compensated", decision.ThenFailed)
 		a.offerCompletion(rec)
 	}
+}
+
+// otherHandler is for a record whose steps the deployed handler could repeat. A redrive alone is refused again.
+func (a *Advice) otherHandler(rec store.Record) {
+	a.say("The deployed handler was refused, because it could repeat a step.", decision.HalfDone(rec))
+	a.say("Deploy the handler and the recovery that began its steps.")
+	if decision.HasMessage(rec) {
+		a.offer(VerbRedrive, "They are deployed again, and its message is a dead letter", decision.ThenRedriven)
+	}
+	if _, interrupted := rec.Interrupted(); interrupted {
+		a.askProvider(rec)
+		return
+	}
+	if rules.RefusedPlain(&rec) {
+		a.offer(operator.VerbAllowRetry, "The deployed handler still calls the same steps", decision.ThenRetryable(rec))
+	}
+	a.offer(operator.VerbFail, "It must stop here, half done or compensated", decision.ThenFailed)
+	a.offerCompletion(rec)
 }
 
 func whenItRuns(rec store.Record, cause Cause) []string {

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -27,6 +28,9 @@ func (a *Advice) askProvider(rec store.Record) {
 	} else {
 		a.say("To resolve it yourself, ask the provider what happened.")
 	}
+	if !rec.KeyExpiresAt.IsZero() {
+		a.say("A provider may not list idempotency keys, or may forget them. So also search for the request itself.")
+	}
 	a.offerAnswers(rec)
 }
 
@@ -43,6 +47,9 @@ func (a *Advice) offerAnswers(rec store.Record) {
 	switch {
 	case decision.Refused(rec):
 		a.offer(operator.VerbAllowRetry, subject+" had no effect, so its refusal stands", decision.ThenRetryable(rec))
+	case rules.RefusedPlain(&rec):
+		a.offer(operator.VerbAllowRetry, subject+" had no effect, and the deployed handler still calls the same steps",
+			decision.ThenRetryable(rec))
 	case rec.State != store.StateRetryable:
 		a.offer(operator.VerbAllowRetry, subject+" had no effect and should run again", decision.ThenRetryable(rec))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -89,6 +90,14 @@ func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 	case rec.State == store.StateFailed && !l.Proven: // A producer could name somebody else's record.
 		return FateStays, "this record has failed, but no worker wrote this letter for that run; " +
 			"make sure that they belong together, then allow a retry and look again"
+	case rec.State == store.StateUnknown && rec.Source != "" && waitsForFinder(rec, now) && now.After(rec.TakenUntil):
+		// Whoever gets the message may ask. After a queue was renamed, nobody else will.
+		return FateRefused, "nobody knows whether " + inQuestion(rec) + " took effect, and it waits for " +
+			theFinder(rec) + ": if that source is gone, redrive it with --refused, " +
+			"but only to a worker whose finder asks the same provider"
+	case rules.RefusedJob(&rec) || rules.RefusedPlain(&rec):
+		return FateRefused, "the worker's handler could repeat a step: " +
+			"deploy the handler and the recovery that began its steps, then redrive with --refused"
 	case rec.State == store.StateAbsent && lead.guessed:
 		return FateRuns, "no worker wrote this letter, and its record was not found; " +
 			"the worker finds the record if there is one, and otherwise runs it"

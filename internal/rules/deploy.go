@@ -76,3 +76,20 @@ func MayAnswer(rec *store.Record, source string, keyed bool) bool {
 func IsCall(rec *store.Record) bool {
 	return rec.Handler == store.HandlerCall && len(rec.Marks) == 1 && rec.Marks[0].Step == rec.Key.Operation
 }
+
+// RefusedJob reports whether the last claim was refused because its handler is a Job.
+func RefusedJob(rec *store.Record) bool { return refusedFor(rec, reasonJob) }
+
+// RefusedPlain reports whether the last claim was refused because its handler may lack the steps that were begun.
+// [ActionAllowRetry] lets such a handler run.
+func RefusedPlain(rec *store.Record) bool { return refusedFor(rec, reasonPlain) }
+
+func refusedFor(rec *store.Record, reason string) bool {
+	return rec.State == store.StateRetryable && len(rec.Marks) > 0 && rec.Reason == reason
+}
+
+// LostItsKey reports whether a claim has made the outcome unknown, because a key would not have protected its run.
+func LostItsKey(rec *store.Record) bool {
+	return rec.State == store.StateUnknown &&
+		(rec.Reason == reasonKeyless || rec.Reason == reasonOtherStep || rec.Reason == ReasonForgotten)
+}

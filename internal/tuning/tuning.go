@@ -10,6 +10,9 @@ import (
 // outlast a provider outage of an hour.
 const AttemptBound = 25
 
+// GiveUp is the default of reconcile.Config.GiveUp.
+const GiveUp = 30
+
 // Values are the waits and timeouts of a ledger, and of the parts that are built on it.
 type Values struct {
 	RenewEvery     time.Duration // between two renewals of a lease; two of them may fail

@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/letterid"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/store"
@@ -111,5 +114,21 @@ func TestAnOutageEndsALookButDamageDoesNot(t *testing.T) {
 		look(w).Has("That did not work").Lacks("It must stay")
 		w.Store.LoadErr = store.ErrDamaged
 		look(w).Has("It must stay", "is damaged").Lacks("Select a")
+	})
+}
+
+func TestAnOldLetterIsRefusedOnlyWithoutARecord(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		add := func(id string) {
+			identity := letterid.Of(consoletest.Key(id), w.Record(id).Owner)
+			identity.RunBy = time.Now().Add(-time.Hour)
+			w.Queue.AddMessage(memory.Message{Identity: identity.String(), Body: []byte(id)})
+		}
+		w.Run("kept", dedupe.NotCommitted(consoletest.ErrDown))
+		add("kept")
+		look(w).Lacks("older than the window").Press("Preview the redrive").Press("Redrive", "reason=fixed").Has("Done")
+		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[kept]")
+		add("gone")
+		look(w).Has("older than the window")
 	})
 }

@@ -1,7 +1,9 @@
 package console_test
 
 import (
+	"context"
 	"fmt"
+	"html"
 	"net/url"
 	"strings"
 	"testing"
@@ -107,5 +109,39 @@ func TestABulkDecisionAnswersForOneStepAndGivesNoID(t *testing.T) {
 		p.Press(runAgain).Press("Let it run again", "reason=not listed")
 		w.WantState(store.StateRetryable, "order-17")
 		w.WantState(store.StateUnknown, "p-1")
+	})
+}
+
+func TestAPersonFinishesARoundWithALongName(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		round, runs := consoletest.Round(1), 0
+		deliver := func() (dedupe.Reply[string], error) {
+			return dedupe.Do(t.Context(), w.Config.Desk.Ledger, consoletest.Key("p-1"), []byte("{}"),
+				ledgertest.Marked(), func(ctx context.Context, op *dedupe.Operation) (string, error) {
+					return dedupe.Step(ctx, op, round, func(context.Context, string) (string, error) {
+						runs++
+						return "", consoletest.ErrDown
+					})
+				})
+		}
+		_, _ = deliver()
+		p := w.Open("").Click("p-1")
+		consoletest.Equal(t, "the name is shown", strings.Contains(html.UnescapeString(p.Body), round), true)
+		consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<i>"), false)
+		p.Click("The step “"+round+"” took effect").
+			Press(finishStep, "reason=listed", noID, "provider-id=tr_9").Has("Done")
+		reply, err := deliver()
+		consoletest.Must(t, err)
+		consoletest.Equal(t, "result and runs", fmt.Sprint(reply.Value, " ", runs), "tr_9 1")
+	})
+}
+
+func TestAnUnknownOutcomeNamesTheSourceThatItWaitsFor(t *testing.T) {
+	scene(t, func(_ *testing.T, w *world) {
+		w.Edit("order-17", func(rec *store.Record) { rec.Source = "the queue old-refunds" })
+		w.Open("").Has("Source: the queue old-refunds").Click("order-17").
+			Has("waits for the finder of “the queue old-refunds”", "renamed or shut down", "Source", "old-refunds")
+		w.Queue.Add("order-17")
+		look(w).Lacks("It must stay").Has("only to a worker whose finder asks the same provider")
 	})
 }

@@ -116,7 +116,7 @@ func (dec Decision) event(rec store.Record) rules.Event {
 			o.Result.Status = cmp.Or(o.Result.Status, rec.Result.Status)
 		}
 	case VerbAllowRetry:
-		if !decision.OutcomeKnown(rec) {
+		if !decision.OutcomeKnown(rec) && !vouchesForSteps(rec) {
 			return resolve(store.StateRetryable, nil)
 		}
 		o.Action = rules.ActionAllowRetry
@@ -128,4 +128,10 @@ func (dec Decision) event(rec store.Record) rules.Event {
 		o.Action = rules.ActionDismiss
 	}
 	return o
+}
+
+// vouchesForSteps reports whether allowing a retry says that the deployed handler has the record's steps.
+// A step that the provider has refused needs its answer first.
+func vouchesForSteps(rec store.Record) bool {
+	return rules.RefusedPlain(&rec) && !decision.Refused(rec)
 }

@@ -19,7 +19,8 @@ func stepsWarning(verb Verb, rec store.Record) string {
 	case verb == VerbDismiss:
 		return halfDone + " Once the record has expired, nothing shows that, and it can repeat."
 	case verb == VerbAllowRetry:
-		return halfDone + " The handler builds on that, so make sure that nobody has undone it."
+		return halfDone + " The handler builds on that, so make sure that nobody has undone it. " +
+			"A handler that no longer calls those steps could repeat their effects."
 	}
 	return ""
 }

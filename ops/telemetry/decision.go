@@ -19,7 +19,7 @@ const (
 	outcomeUnknown     = "outcome_unknown"      // nobody knows whether it took effect
 	contradicted       = "contradicted"         // an owner's outcome differs from the resolved one
 	effectByLostOwner  = "effect_by_lost_owner" // a worker reported an effect after losing its lease
-	nothingBegun       = "nothing_begun"        // completed without a step, under LookUp or Void
+	nothingBegun       = "nothing_begun"        // completed without a step, under SameKey, LookUp or Void
 	forsaken           = "forsaken"             // an operation awaits a retry that has not come
 	handlerPanicked    = "handler_panicked"
 	outgoingUnsent     = "outgoing_unsent" // outgoing messages could not be sent and will be retried

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -205,4 +206,26 @@ func TestSettingsThatAreWrong(t *testing.T) {
 			t.Errorf("%+v was accepted", cfg)
 		}
 	}
+}
+
+// A round is named after its item, so as a label it would make a series for each invoice.
+func TestRoundsOfALoopAreNoLabels(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{})
+		r.queue.Send(message("k", `{"amount":1}`))
+		r.work(time.Hour, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
+			return dedupe.Step(ctx, op, "pay/inv_17", func(context.Context, string) (string, error) {
+				return "", errors.New("pay/inv_17 timed out")
+			})
+		}, consumer.Config{Recovery: asksInVain()})
+		if r.sum("claimonce.reconcile.records") == 0 {
+			t.Error("got no question of the reconciler, want some")
+		}
+		for _, s := range r.collect() {
+			if labels := s.labels.Encoded(attribute.DefaultEncoder()); strings.Contains(labels, "inv_17") {
+				t.Errorf("%s has the labels %s, want none with the round", s.name, labels)
+			}
+		}
+	})
 }

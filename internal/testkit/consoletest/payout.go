@@ -3,6 +3,7 @@ package consoletest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -41,4 +42,10 @@ func (p Payout) Deliver(ctx context.Context, bank error) string {
 	labels := dedupe.Labels(map[string]string{"amount": "12.50 <b>EUR"})
 	_, _ = dedupe.Do(ctx, p.Ledger, p.Key, []byte("{}"), p.Recovery, handler, labels) // The record has the outcome.
 	return strings.Join(calls, " ")
+}
+
+// Round returns the longest name that a round of a loop can have. It needs escaping in a shell, in HTML and in JSON.
+func Round(n int) string {
+	item := fmt.Sprintf(`%02d,"a"/'b'<i>&$x\`, n)
+	return strings.Repeat("p", 64) + "/" + item + strings.Repeat("9", 128-len(item))
 }

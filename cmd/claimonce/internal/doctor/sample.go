@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 const sampleSize, sampleTimeout = 10, 5 * time.Second
@@ -24,7 +26,7 @@ func (c *checkup) sampleQueue(ctx context.Context, source queue.Source, ledger *
 	got, err := source.Receive(waiting, sampleSize)
 	switch {
 	case err == nil:
-		c.messages(ledger, got)
+		c.messages(ctx, ledger, got)
 	case waiting.Err() != nil:
 		c.note(true, "the queue is empty, so no message was checked", "")
 	case !c.denied(err, true, "the queue "+c.Worker.Queue, neededByWorker):
@@ -33,11 +35,11 @@ func (c *checkup) sampleQueue(ctx context.Context, source queue.Source, ledger *
 }
 
 // messages adds one finding for each kind of mistake in the messages.
-func (c *checkup) messages(ledger *dedupe.Ledger, got []*queue.Message) {
+func (c *checkup) messages(ctx context.Context, ledger *dedupe.Ledger, got []*queue.Message) {
 	c.checked(fmt.Sprintf("%d of its messages", len(got)))
 	counts := map[Finding]int{}
 	for _, m := range got {
-		for _, f := range c.message(ledger, m) {
+		for _, f := range c.message(ctx, ledger, m) {
 			counts[f]++
 		}
 	}
@@ -49,10 +51,11 @@ func (c *checkup) messages(ledger *dedupe.Ledger, got []*queue.Message) {
 }
 
 // message checks only attributes. A worker may read key, tenant and time elsewhere, unless a flag says otherwise.
-func (c *checkup) message(ledger *dedupe.Ledger, m *queue.Message) (found []Finding) {
+func (c *checkup) message(ctx context.Context, ledger *dedupe.Ledger, m *queue.Message) (found []Finding) {
 	name := cmp.Or(c.KeyAttribute, queue.DefaultKeyAttribute)
 	id, keyed, err := m.Attribute(name)
 	tenant, _, tenantErr := m.Attribute(c.TenantAttribute)
+	key := dedupe.Key{Tenant: cmp.Or(tenant, c.Worker.Tenant), Operation: c.Worker.Operation, ID: id}
 	switch err = cmp.Or(m.Fault, err, tenantErr); {
 	case err != nil:
 	case tenant == "" && c.TenantAttribute != "":
@@ -65,8 +68,16 @@ func (c *checkup) message(ledger *dedupe.Ledger, m *queue.Message) (found []Find
 			"that is fine if the worker's Key reads the body or calls a function; otherwise set --key-attribute",
 		}}
 	default:
-		err = cmp.Or(ledger.ValidateKey(dedupe.Key{Tenant: tenant, Operation: c.Worker.Operation, ID: id}),
-			c.checkAge((*engine.Ledger)(ledger), m))
+		err = cmp.Or(ledger.ValidateKey(key), c.checkAge((*engine.Ledger)(ledger), m))
+	}
+	if errors.Is(err, dedupe.ErrOlderThanWindow) { // Age refuses only a message without a record.
+		rec, loadErr := ledger.Load(ctx, key)
+		if loadErr != nil {
+			return []Finding{{false, "are older than the window, and their records could not be read", ""}}
+		}
+		if rec.State != store.StateAbsent {
+			err = nil
+		}
 	}
 	if err != nil {
 		return []Finding{{true, "would be refused: " + err.Error(), ""}}

@@ -36,7 +36,7 @@ func (c *checkup) sampleTopic(ctx context.Context, ledger *dedupe.Ledger) {
 	}
 	switch {
 	case len(got) > 0:
-		c.messages(ledger, got)
+		c.messages(ctx, ledger, got)
 	case errors.Is(err, kerr.UnknownTopicOrPartition): // The worker's own check reports this.
 	case err != nil && waiting.Err() == nil:
 		c.errors(fmt.Errorf("the records of the topic %s cannot be read: %w", c.Worker.Kafka.Topic, err))

@@ -1,0 +1,215 @@
+package oncall_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/tuning"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+const settle = time.Minute
+
+// A payout has the steps hold and pay. Each delivery can come to a worker with another recovery.
+type payout struct {
+	t     *testing.T
+	desk  oncall.Desk
+	key   dedupe.Key
+	calls []string // the steps that have reached the provider
+}
+
+func newPayout(t *testing.T, source string) *payout {
+	t.Helper()
+	ledger := must(dedupe.NewLedger(memory.New(), dedupe.Config{Source: source, Logger: slog.New(slog.DiscardHandler)}))
+	desk := &operator.Desk{Ledger: ledger, Trail: &audit.Memory{}}
+	return &payout{t: t, desk: oncall.Desk{Desk: desk}, key: dedupe.Key{Operation: "payout", ID: "p-1"}}
+}
+
+// deliver runs the handler, whose step pay ends with bank.
+func (p *payout) deliver(recovery dedupe.Recovery, bank error) {
+	handler := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		step := func(name string, err error) (string, error) {
+			return dedupe.Step(ctx, op, name, func(context.Context, string) (string, error) {
+				p.calls = append(p.calls, name)
+				return name + "_1", err
+			})
+		}
+		if _, err := step("hold", nil); err != nil {
+			return "", err
+		}
+		return step("pay", bank)
+	}
+	_, _ = dedupe.Do(p.t.Context(), p.desk.Ledger, p.key, []byte("{}"), recovery, handler) // The record tells.
+}
+
+func (p *payout) record() store.Record { return must(p.desk.Ledger.Load(p.t.Context(), p.key)) }
+
+// follow makes the decision that the advice offers for a situation.
+func (p *payout) follow(situation string) {
+	p.t.Helper()
+	rec := p.record()
+	advice := p.desk.Advise(rec)
+	for _, choice := range advice.Choices {
+		if !strings.Contains(choice.When, situation) {
+			continue
+		}
+		_, err := p.desk.Decide(p.t.Context(), rec, operator.Decision{
+			Verb: choice.Verb, Revision: rec.Revision, By: operator.Actor{Name: "ann", Reason: "asked"},
+			Resend: "ann", ProviderID: "pay_9",
+		})
+		if err != nil {
+			p.t.Fatalf("%s: %v", choice.When, err)
+		}
+		return
+	}
+	p.t.Fatalf("got %+v, want a choice with %q", advice, situation)
+}
+
+func (p *payout) wantCompleted(calls string) {
+	p.t.Helper()
+	if rec := p.record(); rec.State != store.StateCompleted || fmt.Sprint(p.calls) != calls {
+		p.t.Errorf("got %s (%s) after %v, want completed after %s", rec.State, rec.Reason, p.calls, calls)
+	}
+}
+
+func findsNothing(context.Context, reconcile.Question) (string, bool, error) { return "", false, nil }
+
+func lookUp() dedupe.Recovery {
+	return reconcile.LookUp(settle, reconcile.Step("hold", findsNothing), reconcile.Step("pay", findsNothing))
+}
+
+func TestAdviceSaysWhoCanResolveAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	const (
+		finder  = "waits for the finder of “payouts”"
+		renamed = "with Ledger.Source set to the old name"
+		request = "when its next request comes"
+		person  = "waits until a person resolves it"
+	)
+	keyed := reconcile.LookUp(settle, reconcile.Step("hold", findsNothing), reconcile.SameKey("pay", time.Hour))
+	asked := func(questions int, until time.Duration) func(*payout, *store.Record) {
+		return func(_ *payout, rec *store.Record) { rec.Questions, rec.TakenUntil = questions, time.Now().Add(until) }
+	}
+	thenUnder := func(after time.Duration, recoveries ...dedupe.Recovery) func(*payout, *store.Record) {
+		return func(p *payout, rec *store.Record) {
+			<-time.After(after)
+			for _, recovery := range recoveries {
+				p.deliver(recovery, nil)
+			}
+			*rec = p.record()
+		}
+	}
+	declined := func(_ *payout, rec *store.Record) { rec.NeedsAttention |= store.AttentionDeclined }
+	for name, c := range map[string]struct {
+		source   string
+		recovery dedupe.Recovery
+		then     func(*payout, *store.Record)
+		want     string
+	}{
+		"a finder":                {"payouts", lookUp(), asked(0, -time.Hour), finder + renamed},
+		"a finder that is asking": {"payouts", lookUp(), asked(1, time.Minute), finder},
+		"a finder that gave up":   {"payouts", lookUp(), asked(tuning.GiveUp, -time.Second), person},
+		"a finder that is silent": {"payouts", lookUp(), asked(3, -time.Hour), person},
+		"no source":               {"", lookUp(), asked(3, -time.Hour), request},
+		"no source, given up":     {"", lookUp(), asked(tuning.GiveUp, -time.Second), person},
+		"declined after a doubt":  {"payouts", lookUp(), declined, person},
+		"no finders":              {"payouts", dedupe.AtMostOnce(), thenUnder(0), person},
+		"a key among finders":     {"payouts", keyed, thenUnder(0), finder + renamed},
+		"a forgotten key":         {"payouts", keyed, thenUnder(2 * time.Hour), person},
+		"a key, then a finder":    {"payouts", dedupe.SameKey(time.Hour), thenUnder(0, lookUp()), person},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPayout(t, c.source)
+			p.deliver(c.recovery, errDown)
+			rec := p.record()
+			c.then(p, &rec)
+			text, got := strings.Join(p.desk.Advise(rec).Text, " "), ""
+			for _, part := range []string{finder, renamed, request, person} {
+				if strings.Contains(text, part) {
+					got += part
+				}
+			}
+			if rec.State != store.StateUnknown || got != c.want {
+				t.Errorf("%s: got %s with %q, want unknown with only %q", name, rec.State, text, c.want)
+			}
+		})
+	}
+}
+
+// The key went out as an idempotency key. A person who finds no reference like it would allow a second payment.
+func TestAdviceDoesNotTrustASearchForAnIdempotencyKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPayout(t, "payouts")
+		p.deliver(dedupe.SameKey(time.Hour), errDown)
+		p.deliver(lookUp(), nil)
+		text := strings.Join(p.desk.Advise(p.record()).Text, " ")
+		if !strings.Contains(text, "search for the request itself") || strings.Contains(text, "retry was allowed") {
+			t.Errorf("got %q, want a warning about the key, and no word of a retry", text)
+		}
+		p.follow("“pay” took effect")
+		p.deliver(lookUp(), nil)
+		p.wantCompleted("[hold pay]")
+	})
+}
+
+func TestAPersonCanLetAnotherRecoveryGoOnWithTheSameSteps(t *testing.T) {
+	t.Parallel()
+	for name, begin := range map[string]func(*payout){
+		"half done": func(p *payout) { p.deliver(lookUp(), dedupe.NotCommitted(errDown)) },
+		"in doubt": func(p *payout) {
+			p.deliver(ledgertest.Marked(), errDown)
+			p.follow("had no effect and should run again")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := newPayout(t, "payouts")
+				begin(p)
+				p.deliver(dedupe.AtMostOnce(), nil)
+				text := strings.Join(p.desk.Advise(p.record()).Text, " ")
+				if !strings.Contains(text, "Deploy the handler") || strings.Contains(text, "nothing to do") {
+					t.Errorf("got %q, want the advice to deploy the old handler", text)
+				}
+				p.follow("still calls the same steps")
+				p.deliver(dedupe.AtMostOnce(), nil)
+				p.wantCompleted("[hold pay pay]")
+			})
+		})
+	}
+}
+
+// No decision lets a Job run over a finished step, so the advice must not promise that.
+func TestAdviceOffersNoRetryForAJobOverSteps(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPayout(t, "payouts")
+		p.deliver(lookUp(), dedupe.NotCommitted(errDown))
+		worker := must(ledgertest.Engine(p.desk.Ledger).With(dedupe.AtLeastOnce()))
+		job := must(worker.Request(p.key, []byte("{}")))
+		job.Job = true
+		must(worker.Claim(t.Context(), job))
+
+		var verbs []operator.Verb
+		for _, choice := range p.desk.Advise(p.record()).Choices {
+			verbs = append(verbs, choice.Verb)
+		}
+		if got, want := fmt.Sprint(verbs), "[redrive fail resolve]"; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+		p.deliver(lookUp(), nil)
+		p.wantCompleted("[hold pay pay]")
+	})
+}
