@@ -186,6 +186,6 @@ func (p *process) finders(ask func(context.Context, string) ([]psp.Receipt, erro
 		}
 		return paid[0].ID, paid[0].Amount.String() == q.Label("amount"), nil
 	}
-	// None is a LastStep, because the handler sends a reply.
+	// A step that is found is only finished. The handler goes on at the next delivery, and sends its reply.
 	return []reconcile.Finder{reconcile.Step(reserve, find), reconcile.Step(pay, find), reconcile.Step(release, find)}
 }
