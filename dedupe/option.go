@@ -24,7 +24,8 @@ func MessageID(id string) Option { return func(o *callOptions) { o.messageID = i
 func Labels(labels map[string]string) Option { return func(o *callOptions) { o.labels = labels } }
 
 // CreatedAt keeps an old operation from running again after its record has expired. If it has no record, and is older
-// than the window or than 29 days, Do refuses it with [ErrOlderThanWindow]. With a record, it is handled as usual.
+// than the window or than 29 days, Do refuses it with [ErrOlderThanWindow]. With its record, it is handled as usual.
+// A record that another call has made after that age does not count, until a step of it may have taken effect.
 //
 // Save the time with the key, and pass the same time on every attempt.
 // A time from a fast clock makes the operation look younger than it is.

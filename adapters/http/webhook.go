@@ -108,7 +108,7 @@ func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 	if err != nil || created.IsZero() { // The error may quote the body.
 		return nil, createdAtMalformed("The event's time cannot be read.")
 	}
-	x.noteAge(created)
+	x.created = &created
 	return body, nil
 }
 

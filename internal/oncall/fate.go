@@ -81,7 +81,7 @@ func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 	switch reason, rec := l.Message.DeadFor, l.Record; {
 	case rec.Role != store.RolePerform && rec.Fingerprint != "":
 		return FateStays, reasons.Advice(deadletter.SharedName)
-	case rec.State == store.StateAbsent && (reason == deadletter.OlderThanWindow || lead.tooOld(now)):
+	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow, rules.TooOld(&rec, lead.RunBy, now):
 		return FateRefused, "it is older than the window: " + reasons.Advice(deadletter.OlderThanWindow)
 	case refusedEarly(reason), reason == deadletter.KeyReuse && rec.Fingerprint != "":
 		return FateRefused, reasons.Advice(reason)

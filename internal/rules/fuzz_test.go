@@ -101,7 +101,8 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		Mode:       one(r, store.Rerun, store.RerunUnlessBegun, store.Reconcile), Transactional: r.pick(4) == 0,
 		Labels:  map[string]string{"amount": "12.00"},
 		Handler: one(r, store.HandlerPlain, store.HandlerPlain, store.HandlerSteps, store.HandlerCall),
-		Job:     r.pick(6) == 0, Source: one(r, "", "", "cards"), KeyedStep: r.pick(3) == 0, TooOld: r.pick(8) == 0,
+		Job:     r.pick(6) == 0, Source: one(r, "", "", "cards"), KeyedStep: r.pick(3) == 0,
+		RunBy: one(r, time.Time{}, time.Time{}, time.Time{}, noon, noon.Add(3*time.Hour)),
 	}
 	switch r.pick(14) {
 	case 0, 1, 2:

@@ -112,13 +112,17 @@ func sourceCases() []stepCase {
 
 func ageCases() []stepCase {
 	old := claimBy(store.HandlerSteps)
-	old.TooOld = true
-	const refused = "refused: it is older than the window"
+	old.RunBy = ago(time.Second)
+	later := func(r *store.Record) { r.CreatedAt = noon }
+	const refused, goesOn = "refused: it is older than the window", "claimed → in_progress: attempt 2"
 	return []stepCase{
 		{"An old request gets no new record", store.Record{Key: key}, old, refused},
 		{"An expired record counts as none", expire(completed()), old, refused},
 		{"With a record, it is replayed", completed(), old, "replay"},
-		{"Or it goes on", having(retryable(), held), old, "claimed → in_progress: attempt 2"},
+		{"Or it goes on", retryable(), old, goesOn},
+		{"A record that came too late may have replaced an expired one", with(retryable(), later), old, refused},
+		{"Its begun work still goes on", with(having(retryable(), held), later), old, goesOn},
+		{"So does its doubt", with(having(retryable(), "pay in_doubt"), later), old, goesOn},
 	}
 }
 

@@ -29,7 +29,7 @@ func (s *Service) Webhook(ledger *dedupe.Ledger, logger *slog.Logger) http.Handl
 		defer cancel()
 		err = s.notified(ctx, ledger, notice.Transfer)
 		switch {
-		case errors.Is(err, errMayBeCaptured), errors.Is(err, dedupe.ErrOlderThanWindow):
+		case errors.Is(err, dedupe.ErrOlderThanWindow):
 			// A retry cannot help. If the hold is still open, its payout is on the attention list or is a dead letter.
 			logger.WarnContext(ctx, "a webhook is too old to be booked; check that the wallet has captured its hold",
 				"transfer", notice.Transfer)
@@ -54,9 +54,6 @@ func (s *Service) notified(ctx context.Context, ledger *dedupe.Ledger, id string
 	}
 	if t.Status != Paid || t.Hold == "" { // A transfer without a hold is no payout.
 		return nil
-	}
-	if time.Since(t.CreatedAt) > oldestCapture {
-		return errMayBeCaptured
 	}
 	w := Watch{Account: t.Account, Hold: t.Hold, Transfer: t.ID}
 	key := dedupe.Key{Operation: EndOperation, ID: w.Key()}

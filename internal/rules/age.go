@@ -1,0 +1,51 @@
+package rules
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file keeps an old request from running again after the record of its first run has expired.
+
+// ErrOlderThanWindow is the error of [Rules.CheckAge].
+var ErrOlderThanWindow = errors.New("older_than_window")
+
+// DefaultWindow covers SQS, which can keep a message for 14 days, and a FIFO dead-letter queue for 14 more.
+const DefaultWindow = 29 * 24 * time.Hour
+
+// MaxAge is the age of the oldest operation that may still get a new record.
+//
+// It trusts no window beyond the default, because the window may have been raised since the operation first ran.
+// That happens unseen if a window follows a topic's retention.
+func (r Rules) MaxAge() time.Duration { return min(r.Window, DefaultWindow) - 2*r.SkewMargin }
+
+// CheckAge returns [ErrOlderThanWindow] if an operation is so old that the record of its first run may have expired.
+func (r Rules) CheckAge(made, now time.Time) error {
+	oldest := r.MaxAge()
+	if now.Sub(made) <= oldest {
+		return nil
+	}
+	return fmt.Errorf("%w: made at %s, which is more than %v ago",
+		ErrOlderThanWindow, made.UTC().Format(time.RFC3339), oldest)
+}
+
+const whyTooOld = "it is older than the window, so its first record may have expired"
+
+// TooOld reports whether a request must not run for its age. rec is its record, which may be absent. runBy is the
+// request's time plus [Rules.MaxAge], or zero if its age does not count.
+//
+// A record from before runBy is the request's first, so the age does not matter. A later one may have replaced an
+// expired record, and proves nothing. But work that it has begun must still go on.
+func TooOld(rec *store.Record, runBy, now time.Time) bool {
+	switch {
+	case runBy.IsZero():
+		return false
+	case rec.State == store.StateAbsent:
+		return !now.Before(runBy.Truncate(time.Millisecond)) // The rules keep times to the millisecond.
+	}
+	mayRun := rec.State == store.StateRetryable || rec.State == store.StateInProgress
+	return mayRun && rec.CreatedAt.After(runBy) && !rec.HalfDone() && !rec.InDoubt()
+}
