@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/http/httptrace"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/internal/engine"
 )
 
 // A statusError has the methods of an error of grpc-go. The tests in proof/clients use the real one.
@@ -20,6 +22,23 @@ type statusError struct{ code, text string }
 func (e statusError) Error() string           { return e.text }
 func (e statusError) GRPCStatus() statusError { return e }
 func (e statusError) Code() string            { return e.code }
+
+// A codedError is an application's own error.
+type codedError struct{ code string }
+
+func (e codedError) Error() string { return e.code }
+func (e codedError) Code() string  { return e.code }
+
+// A connectError has the methods that the errors of connect-go and Twirp share.
+type connectError codedError
+
+func (e connectError) Error() string     { return e.code }
+func (e connectError) Code() string      { return e.code }
+func (e connectError) Meta() http.Header { return nil }
+
+const brokenText = "rpc error: code = Unavailable desc = EOF"
+
+var errOfAnotherOperation = &engine.Error{Op: "do", Err: errors.New(brokenText)}
 
 // callsUntilTheEnd runs a handler whose first call fails, as a job and as a step.
 func callsUntilTheEnd(t *testing.T, fail func(context.Context) error, want consumertest.End, wantCalls int) {
@@ -50,16 +69,21 @@ func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T)
 	t.Parallel()
 	broken, other := statusError{code: "Unavailable"}, errors.New("other")
 	for name, err := range map[string]error{
-		"Unavailable":     dedupe.Unavailable(broken),
-		"NotCommitted":    dedupe.NotCommitted(broken),
-		"Permanent":       dedupe.Permanent(broken),
-		"RetryWithNewKey": dedupe.RetryWithNewKey(broken),
-		"two marks":       dedupe.Unavailable(dedupe.NotCommitted(broken)),
-		"%w":              fmt.Errorf("a: %w", dedupe.NotCommitted(fmt.Errorf("b: %w", broken))),
-		"%v":              dedupe.NotCommitted(errors.New("bank: rpc error: code = Unavailable desc = EOF")),
-		"a join inside":   dedupe.NotCommitted(errors.Join(other, broken)),
-		"a join outside":  errors.Join(dedupe.Permanent(other), broken),
-		"after a refusal": dedupe.Permanent(errors.Join(statusError{code: "NotFound"}, broken)),
+		"Unavailable":            dedupe.Unavailable(broken),
+		"NotCommitted":           dedupe.NotCommitted(broken),
+		"Permanent":              dedupe.Permanent(broken),
+		"RetryWithNewKey":        dedupe.RetryWithNewKey(broken),
+		"two marks":              dedupe.Unavailable(dedupe.NotCommitted(broken)),
+		"%w":                     fmt.Errorf("a: %w", dedupe.NotCommitted(fmt.Errorf("b: %w", broken))),
+		"%v":                     dedupe.NotCommitted(errors.New("bank: rpc error: code = Unavailable desc = EOF")),
+		"beside a sentinel":      dedupe.Unavailable(fmt.Errorf("%w: %s", other, brokenText)),
+		"second in a text":       dedupe.Permanent(errors.New("rpc error: code = NotFound desc = no; " + brokenText)),
+		"beside an exempt error": dedupe.NotCommitted(fmt.Errorf("%w; %s", errOfAnotherOperation, brokenText)),
+		"Connect or Twirp":       dedupe.Unavailable(fmt.Errorf("bank: %w", connectError{"unavailable"})),
+		"Twirp's text":           dedupe.Unavailable(errors.New("bank: twirp error internal: EOF")),
+		"a join inside":          dedupe.NotCommitted(errors.Join(other, broken)),
+		"a join outside":         errors.Join(dedupe.Permanent(other), broken),
+		"after a refusal":        dedupe.Permanent(errors.Join(statusError{code: "NotFound"}, broken)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -96,5 +120,36 @@ func TestOnlyAGRPCCodeThatAServerChoosesCanBeMarked(t *testing.T) {
 				callsUntilTheEnd(t, func(context.Context) error { return err }, c.want, c.calls)
 			})
 		}
+	}
+}
+
+func TestMarkCountsAroundErrorsThatOnlyResembleAnOpenStatus(t *testing.T) {
+	t.Parallel()
+	for name, err := range map[string]error{
+		"an application's code":      codedError{"unavailable"},
+		"a code that is not gRPC's":  connectError{"card_expired"},
+		"Connect's refusal":          connectError{"failed_precondition"},
+		"Twirp's refusal, as a text": errors.New("twirp error bad_route: no such method"),
+		"another operation's error":  fmt.Errorf("a: %w", fmt.Errorf("b: %w", errOfAnotherOperation)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fail := func(context.Context) error { return dedupe.NotCommitted(err) }
+			callsUntilTheEnd(t, fail, consumertest.Completed, 2)
+		})
+	}
+}
+
+func TestWrappedDeclineStaysOneAlthoughItsTextQuotesAnOpenStatus(t *testing.T) {
+	t.Parallel()
+	handler := consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ struct{}) (string, error) {
+		_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+			return "", dedupe.Permanent(errOfAnotherOperation)
+		})
+		return "", fmt.Errorf("pay: %w", err)
+	})
+	cfg := consumer.Config{Operation: "pay", Handler: handler, Recovery: dedupe.AtMostOnce()}
+	if end := consumertest.New(t).Run(cfg, consumertest.Message("p-1", struct{}{})); end != consumertest.DeadLettered {
+		t.Errorf("got %v, want %v", end, consumertest.DeadLettered)
 	}
 }

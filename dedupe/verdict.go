@@ -16,7 +16,8 @@ import (
 //
 // These four are ignored if the error holds a gRPC status that gRPC itself can cause after the effect: Unavailable,
 // DeadlineExceeded, Canceled, Internal, Unknown, ResourceExhausted or Unimplemented. The same goes for DataLoss.
-// See https://grpc.io/docs/guides/status-codes/.
+// See https://grpc.io/docs/guides/status-codes/. The errors of connect-go and Twirp count alike.
+// So while such a provider is down, the [Recovery] decides each call.
 func NotCommitted(err error) error { return engine.NotCommitted(err) }
 
 // Unavailable is [NotCommitted] for a provider that is down. The attempt is not counted, and a consumer waits until

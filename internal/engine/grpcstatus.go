@@ -3,30 +3,60 @@ package engine
 import (
 	"fmt"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/guard"
 )
 
-// hasOpenStatus reports whether err holds a gRPC status that leaves open whether the server has acted.
-// gRPC does not use net/http, so a step's tap cannot tell a refused connection from one that broke after the effect.
+// hasOpenStatus reports whether err holds a status of gRPC, Connect or Twirp that leaves open whether the server has
+// acted. Each of them gives one code to a refused connection, and to one that broke after the effect. A step's tap
+// cannot settle that: grpc-go does not use net/http, and the others may get the code from a proxy, or after a header.
+//
+// So while such a provider is down, no call counts as "not begun", and the recovery decides each of them.
 func hasOpenStatus(err error) bool {
-	if code := statusCodeOf(err); code != "" {
-		return !isRefusal(code)
-	}
+	var inner []error
 	switch e := err.(type) { //nolint:errorlint // as in classify
 	case nil, *Error, *declinedError: // The last has only a text, and was judged when the step ended.
 		return false
 	case interface{ Unwrap() []error }:
-		return slices.ContainsFunc(e.Unwrap(), hasOpenStatus)
+		inner = e.Unwrap()
 	case interface{ Unwrap() error }:
-		if inner := e.Unwrap(); inner != nil {
-			return hasOpenStatus(inner)
+		inner = []error{e.Unwrap()}
+	}
+	if code := statusCodeOf(err); code != "" && !isRefusal(code) {
+		return true
+	}
+	return quotesOpenStatus(err, inner) || slices.ContainsFunc(inner, hasOpenStatus)
+}
+
+// quotesOpenStatus reports whether err adds an open status to the texts of the errors that it wraps.
+// The verb %v keeps only the text of a status. The wrapped errors answer for their own texts, and some are exempt.
+func quotesOpenStatus(err error, inner []error) bool {
+	text := textOf(err)
+	quoted := openStatusesIn(text)
+	if quoted == 0 {
+		return false
+	}
+	for _, e := range inner {
+		if part := textOf(e); strings.Contains(text, part) {
+			quoted -= openStatusesIn(part)
 		}
 	}
-	code := codeIn(textOf(err)) // The verb %v keeps only the text of a status.
-	return code != "" && !isRefusal(code)
+	return quoted > 0
+}
+
+// quotedStatus matches the texts of grpc-go and Twirp. The text of connect-go, such as "internal: EOF", is too common.
+var quotedStatus = regexp.MustCompile(`rpc error: code = (\S+)|twirp error (\w+):`)
+
+func openStatusesIn(text string) (n int) {
+	for _, match := range quotedStatus.FindAllStringSubmatch(text, -1) {
+		if !isRefusal(match[1] + match[2]) {
+			n++
+		}
+	}
+	return n
 }
 
 // isRefusal reports whether a code can only be a server's or a gateway's answer to the request.
@@ -36,37 +66,49 @@ func hasOpenStatus(err error) bool {
 // large, and Unimplemented for a missing answer. DataLoss says nothing about the effect.
 // See https://grpc.io/docs/guides/status-codes/ and https://github.com/grpc/grpc/blob/master/doc/statuscodes.md.
 func isRefusal(code string) bool {
-	switch code {
-	case "InvalidArgument", "NotFound", "AlreadyExists", "FailedPrecondition", "Aborted", "OutOfRange",
-		"PermissionDenied", "Unauthenticated":
+	switch strings.ToLower(strings.ReplaceAll(code, "_", "")) { // gRPC writes NotFound, and the others not_found.
+	case "invalidargument", "notfound", "alreadyexists", "failedprecondition", "aborted", "outofrange",
+		"permissiondenied", "unauthenticated":
+		return true
+	case "malformed", "badroute": // Only Twirp has these.
 		return true
 	}
 	return false
 }
 
-// statusCodeOf returns the name of err.GRPCStatus().Code(), or "" if err has no such method.
-// It needs reflection, because the methods return types of grpc-go, which the core must not import.
+// statusCodeOf returns the name of err's own code, or "" if err is no status.
+// It needs reflection, because the methods return types of libraries that the core must not import.
 func statusCodeOf(err error) (code string) {
-	if err == nil {
-		return ""
-	}
-	method := reflect.ValueOf(err).MethodByName("GRPCStatus")
-	if !method.IsValid() {
+	value := reflect.ValueOf(err)
+	isGRPC := value.MethodByName("GRPCStatus").IsValid()
+	if !isGRPC && !isConnectOrTwirp(value) {
 		return ""
 	}
 	fault := guard.Call(func() {
-		status := method.Call(nil)[0]
-		code = fmt.Sprint(status.MethodByName("Code").Call(nil)[0].Interface())
+		if isGRPC {
+			value = value.MethodByName("GRPCStatus").Call(nil)[0]
+		}
+		code = fmt.Sprint(value.MethodByName("Code").Call(nil)[0].Interface())
 	})
-	if fault != nil {
+	switch {
+	case fault != nil:
 		return "Unknown"
+	case isGRPC || openCode.MatchString(code):
+		return code
 	}
-	return code
+	return ""
 }
 
-// codeIn returns the code of the first status that text quotes, or "".
-func codeIn(text string) string {
-	_, rest, _ := strings.Cut(text, "rpc error: code = ")
-	code, _, _ := strings.Cut(rest, " ")
-	return code
+// openCode matches the codes of Connect and Twirp that are no refusal. Connect writes code_17 for one it doesn't know.
+var openCode = regexp.MustCompile(
+	`^(canceled|unknown|deadline_exceeded|resource_exhausted|unimplemented|internal|unavailable|data_loss|code_\d+)$`)
+
+// isConnectOrTwirp reports whether err has the methods that the errors of connect-go and Twirp share.
+// Code alone is not enough: many applications have errors of their own with a code such as "unavailable".
+func isConnectOrTwirp(err reflect.Value) bool {
+	code := err.MethodByName("Code")
+	if !code.IsValid() || code.Type().NumIn() != 0 || code.Type().NumOut() != 1 {
+		return false
+	}
+	return err.MethodByName("Meta").IsValid()
 }

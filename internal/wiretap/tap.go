@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"net/http/httptrace"
+	"net/textproto"
 	"reflect"
 	"slices"
 	"strings"
@@ -19,11 +20,15 @@ import (
 //
 // For each try, net/http calls getConn, gotConn, wroteField and gotAnswer, in that order, as far as the try gets.
 // These hooks don't say which request they belong to, and the hooks of concurrent requests interleave.
+// No hook says that a dial has failed, so such a try looks like one that still waits for its connection.
 //
 // Invariants:
 //   - No byte of a try leaves before gotConn, so counts.Left is never too low.
 //   - A header is incomplete while wroteField runs, and its connection is in conns. So closing conns stops the request.
-//   - A guarded tap lets one header be completed for each host, even after the step has ended.
+//   - Until it ends, a guarded tap lets one header be completed for each host.
+//   - A try that began before the end completes no header after it, guarded or not. So the final counts stay true.
+//   - An ended tap stops nothing once dialing and headersDue are 0, and dialing no longer grows. A context or a trace
+//     may outlive its step, and must not break the worker for good.
 //   - A request belongs to the innermost step. The steps around it count it, but never stop it.
 type Tap struct {
 	guarded bool
@@ -33,7 +38,9 @@ type Tap struct {
 
 	mu         sync.Mutex
 	counts     Counts
-	hosts      []string   // for which a header was begun
+	ended      bool
+	hosts      []string   // for which a guarded step has begun a header
+	dialing    int        // tries that began before the end, and have no connection
 	headersDue int        // tries that have a connection, but have not begun their header
 	conns      []net.Conn // of those tries, and perhaps of tries beside them
 }
@@ -46,6 +53,7 @@ type Counts struct {
 
 	tried, unanswered int
 	triedAfterLeaving bool
+	interim           bool // an answer began with a status 1xx, and nobody has reported its final status
 }
 
 // ErrStopped is the cause that ends a guarded step's context. It matches [context.Canceled].
@@ -63,15 +71,32 @@ func Watch(ctx context.Context, guarded bool) (context.Context, *Tap) {
 	ctx = Unwatched(ctx)
 	t.foreign = httptrace.ContextClientTrace(ctx)
 	ctx, t.cancel = context.WithCancelCause(ctx)
-	trace := &httptrace.ClientTrace{GetConn: t.getConn, GotConn: t.gotConn, GotFirstResponseByte: t.gotAnswer}
-	if guarded {
-		trace.WroteHeaderField = t.wroteField
+	trace := &httptrace.ClientTrace{
+		GetConn:              t.getConn,
+		GotConn:              t.gotConn,
+		WroteHeaderField:     t.wroteField,
+		GotFirstResponseByte: t.gotAnswer,
+		Got1xxResponse:       t.gotInterim,
 	}
 	return context.WithValue(httptrace.WithClientTrace(ctx, trace), tapKey{}, t), t
 }
 
-// End ends the step's context.
-func (t *Tap) End() { t.cancel(nil) }
+// End ends the step's context, and returns the counts by which to judge the step. A try that is not in Left by now
+// will be stopped. A try that begins later is not the step's. End may be called again.
+func (t *Tap) End() Counts {
+	t.cancel(nil)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ended = true
+	return t.counts
+}
+
+// GotFinalStatus tells the tap that the step has seen its request's final status. No hook reports that after a 1xx.
+func (t *Tap) GotFinalStatus() {
+	if t.Counts().interim { // Otherwise an outer step's 1xx belongs to another request.
+		t.count(func(c *Counts) { c.interim = false })
+	}
+}
 
 // Counts returns what the tap has seen so far. A nil tap has seen nothing.
 func (t *Tap) Counts() Counts {
@@ -86,6 +111,13 @@ func (t *Tap) Counts() Counts {
 // NeverLeft reports whether net/http tried to send a request, and no try got a connection.
 func (c Counts) NeverLeft() bool { return c.tried > 0 && c.Left == 0 }
 
+// A NeverLeftError marks an error whose verdict rests on [Counts.NeverLeft]. The caller may only have stopped waiting
+// for the dial, so the verdict is void if a request has left by the end of the step.
+type NeverLeftError struct{ Err error }
+
+func (e *NeverLeftError) Error() string { return e.Err.Error() }
+func (e *NeverLeftError) Unwrap() error { return e.Err }
+
 // Doubt says why the error of the last try cannot prove that nothing happened, or returns "".
 // An earlier try counts even if it was answered, because a trace shows no status.
 func (c Counts) Doubt() string {
@@ -94,7 +126,7 @@ func (c Counts) Doubt() string {
 		return fmt.Sprintf("%d requests left in one step", c.Left)
 	case c.triedAfterLeaving:
 		return "an earlier request of the step has left"
-	case c.unanswered > 0:
+	case c.unanswered > 0 || c.interim:
 		return "the request left and got no answer"
 	}
 	return ""
@@ -112,13 +144,21 @@ func (t *Tap) count(change func(*Counts)) {
 // getConn stops most second requests by ending their context. That spares an HTTP/2 connection, which other steps
 // share: HTTP/2 looks at the context before it writes a header. Behind a proxy, addr may be the proxy's.
 func (t *Tap) getConn(addr string) {
+	t.beginTry(hostOf(addr)) // This comes first, so that End never returns a try that it will not stop.
 	t.count(func(c *Counts) {
 		c.tried++
 		c.triedAfterLeaving = c.triedAfterLeaving || c.Left > 0
 	})
+}
+
+func (t *Tap) beginTry(host string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if slices.Contains(t.hosts, hostOf(addr)) {
+	if t.ended {
+		return
+	}
+	t.dialing++
+	if slices.Contains(t.hosts, host) {
 		t.stopLocked()
 	}
 }
@@ -133,26 +173,39 @@ func (t *Tap) gotConn(info httptrace.GotConnInfo) {
 			c.Left++
 		}
 	})
-	if !t.guarded {
-		return
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.ended && (t.dialing == 0 || dump) {
+		return
+	}
+	// After the end, this connection is taken for a waiting try's, although a later try may have overtaken that one.
+	// If it was used before, net/http repeats the stopped try by itself, so the try goes on waiting.
+	if !t.ended || !info.Reused {
+		t.dialing = max(t.dialing-1, 0)
+	}
 	t.headersDue++
 	if !dump && info.Conn != nil {
 		t.conns = append(t.conns, info.Conn)
 	}
 }
 
-// wroteField stops the second requests that getConn has not. Ending the context is not enough: HTTP/1 may write to an
-// idle connection before it looks at the context, and a client may have dropped the cancellation.
+// wroteField stops the second requests that getConn has not, and the tries that the end has overtaken.
+// Ending the context is not enough: HTTP/1 may write to an idle connection before it looks at the context, and a client
+// may have dropped the cancellation.
 func (t *Tap) wroteField(name string, values []string) {
 	if name != "Host" && name != ":authority" || len(values) == 0 {
 		return
 	}
 	for _, conn := range t.beginHeader(hostOf(values[0])) {
-		_ = conn.Close() // TLS may block here, so the lock is not held.
+		closeConn(conn) // TLS may block here, so the lock is not held.
 	}
+}
+
+// closeConn survives the placeholder that quic-go passes for an HTTP/3 connection, whose Close panics.
+// Only the end of the context stops such a request.
+func closeConn(conn net.Conn) {
+	defer func() { _ = recover() }()
+	_ = conn.Close()
 }
 
 // beginHeader notes a request to host, and returns the connections to close if it must not leave.
@@ -165,17 +218,27 @@ func (t *Tap) beginHeader(host string) []net.Conn {
 		t.conns = nil // They go back to the pool, where other steps use them.
 	}
 	switch {
-	case len(conns) == 0: // The header goes to a dump or a buffer.
+	case len(conns) == 0: // The header belongs to a dump, a buffer, a try after the end, or an http.ClientConn.
+	case servesCredentials(host):
+	case t.ended:
+		return conns
 	case slices.Contains(t.hosts, host):
 		t.stopLocked()
 		return conns
-	case !servesCredentials(host):
+	case t.guarded:
 		t.hosts = append(t.hosts, host)
 	}
 	return nil
 }
 
-func (t *Tap) gotAnswer() { t.count(func(c *Counts) { c.unanswered-- }) }
+// gotAnswer is also called for an http.ClientConn, which calls no gotConn.
+func (t *Tap) gotAnswer() { t.count(func(c *Counts) { c.unanswered = max(c.unanswered-1, 0) }) }
+
+// gotInterim takes back gotAnswer: a server sends 100 Continue before it has even read the request.
+func (t *Tap) gotInterim(int, textproto.MIMEHeader) error {
+	t.count(func(c *Counts) { c.interim = true })
+	return nil
+}
 
 func (t *Tap) stopLocked() {
 	t.counts.Stopped = true
@@ -193,7 +256,7 @@ func servesCredentials(host string) bool {
 	switch host {
 	case "169.254.169.254", "[fd00:ec2::254]", "metadata.google.internal": // virtual machines
 		return true
-	case "169.254.170.2", "169.254.170.23", "[fd00:ec2::23]": // containers on ECS and EKS
+	case "169.254.170.2", "169.254.170.23", "[fd00:ec2::23]": // ECS, and EKS Pod Identity
 		return true
 	}
 	return false

@@ -97,15 +97,86 @@ func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
 	}
 }
 
-func TestRequestThatOutlivesItsStepIsStillStopped(t *testing.T) {
+// arrive gives a waiting try its connection, and reports whether its request has left.
+func arrive(ctx context.Context, reused bool) bool {
+	c := &conn{}
+	httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: c, Reused: reused})
+	writeHeader(ctx, "bank.test")
+	return !c.closed
+}
+
+func TestEndStopsTheTriesThatWaitAndNoOthers(t *testing.T) {
+	t.Parallel()
+	for _, guarded := range []bool{true, false} {
+		ctx, tap := wiretap.Watch(t.Context(), guarded)
+		trace := httptrace.ContextClientTrace(ctx)
+		trace.GetConn("bank.test:443")
+		if counts := tap.End(); !counts.NeverLeft() || ctx.Err() == nil {
+			t.Errorf("guarded %t: got %+v and %v, want a try that never left, and an end", guarded, counts, ctx.Err())
+		}
+		if arrive(ctx, true) {
+			t.Errorf("guarded %t: the waiting try has left", guarded)
+		}
+		trace.GetConn("bank.test:443")
+		if arrive(ctx, false) {
+			t.Errorf("guarded %t: net/http's repeat of the waiting try has left", guarded)
+		}
+		if !send(ctx, "bank.test") {
+			t.Errorf("guarded %t: a later try was stopped", guarded)
+		}
+	}
+}
+
+func TestEndStopsATryThatHasItsConnectionButNoHeader(t *testing.T) {
+	t.Parallel()
+	ctx, tap := wiretap.Watch(t.Context(), false)
+	c := connect(ctx, "bank.test:443")
+	tap.End()
+	writeHeader(ctx, "bank.test")
+	if !c.closed {
+		t.Error("the request has left")
+	}
+}
+
+func TestEndedTapIgnoresLaterTries(t *testing.T) {
 	t.Parallel()
 	ctx, tap := wiretap.Watch(t.Context(), true)
 	send(ctx, "bank.test")
 	tap.End()
-	if ctx.Err() == nil {
-		t.Error("the context has not ended")
+	for i := range 3 {
+		if !send(ctx, "bank.test") {
+			t.Errorf("try %d after the end was stopped", i)
+		}
 	}
-	if send(ctx, "bank.test") {
-		t.Error("the second request has left")
+}
+
+// A placeholder is what quic-go passes for an HTTP/3 connection.
+type placeholder struct{ net.Conn }
+
+func (placeholder) Close() error { panic("connection operation prohibited") }
+
+func TestConnectionThatCannotBeClosedOnlyEndsTheContext(t *testing.T) {
+	t.Parallel()
+	ctx, _ := wiretap.Watch(t.Context(), true)
+	for range 2 {
+		httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: placeholder{}})
+		writeHeader(ctx, "bank.test")
+	}
+	if cause := context.Cause(ctx); !errors.Is(cause, wiretap.ErrStopped) {
+		t.Errorf("got the cause %v, want ErrStopped", cause)
+	}
+}
+
+func TestInnerStepsStatusDoesNotAnswerTheOuterStepsRequest(t *testing.T) {
+	t.Parallel()
+	ctx, outer := wiretap.Watch(t.Context(), true)
+	send(ctx, "bank.test")
+	trace := httptrace.ContextClientTrace(ctx)
+	trace.GotFirstResponseByte()
+	_ = trace.Got1xxResponse(100, nil)
+	_, inner := wiretap.Watch(ctx, true)
+	inner.GotFinalStatus()
+	if outer.End().Doubt() == "" {
+		t.Error("got no doubt, want one")
 	}
 }

@@ -90,11 +90,12 @@ func TestAWSInstanceCredentialsTakeSeveralRequests(t *testing.T) {
 	b.want(t, guarded(t, purge(cfg)), completed, 1)
 }
 
+const assumed = `<AssumeRoleResponse><AssumeRoleResult><Credentials>
+	<AccessKeyId>id</AccessKeyId><SecretAccessKey>secret</SecretAccessKey><SessionToken>token</SessionToken>
+	<Expiration>2999-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>`
+
 func TestAWSCredentialsFromSTS(t *testing.T) {
 	t.Parallel()
-	const assumed = `<AssumeRoleResponse><AssumeRoleResult><Credentials>
-		<AccessKeyId>id</AccessKeyId><SecretAccessKey>secret</SecretAccessKey><SessionToken>token</SessionToken>
-		<Expiration>2999-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>`
 	for name, c := range map[string]struct {
 		host     string
 		readOnly bool
@@ -121,6 +122,41 @@ func TestAWSCredentialsFromSTS(t *testing.T) {
 			}
 			cfg.Credentials = aws.NewCredentialsCache(aws.CredentialsProviderFunc(fetch))
 			b.want(t, guarded(t, purge(cfg)), c.want, c.payments)
+		})
+	}
+}
+
+// withReadOnlyCredentials is the guide's wrapper.
+func withReadOnlyCredentials(cfg aws.Config) aws.Config {
+	cached := cfg.Credentials
+	cfg.Credentials = aws.CredentialsProviderFunc(func(ctx context.Context) (aws.Credentials, error) {
+		return cached.Retrieve(provider.ReadOnly(ctx))
+	})
+	return cfg
+}
+
+// A pod with an IAM role for its service account gets its credentials from STS, and may then assume a second role.
+func TestTwoRequestsToSTSNeedReadOnlyCredentials(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		wrap     func(aws.Config) aws.Config
+		want     store.State
+		payments int32
+	}{
+		"no remedy":   {func(cfg aws.Config) aws.Config { return cfg }, unknown, 0},
+		"the wrapper": {withReadOnlyCredentials, completed, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBank(t, 1, nil)
+			b.routes.HandleFunc("/sts/", answer(assumed))
+			cfg := awsConfig(b)
+			for _, role := range []string{"pod", "payer"} {
+				client := sts.NewFromConfig(cfg, func(o *sts.Options) { o.BaseEndpoint = new("https://sts.test/sts/") })
+				assume := stscreds.NewAssumeRoleProvider(client, "arn:aws:iam::000000000000:role/"+role)
+				cfg.Credentials = aws.NewCredentialsCache(assume)
+			}
+			b.want(t, guarded(t, purge(c.wrap(cfg))), c.want, c.payments)
 		})
 	}
 }

@@ -72,8 +72,11 @@ func TestGRPCStatusAfterAPaymentProvesNothing(t *testing.T) {
 		"RetryWithNewKey": dedupe.RetryWithNewKey,
 		"%w":              func(err error) error { return dedupe.NotCommitted(fmt.Errorf("bank: %w", err)) },
 		"%v":              func(err error) error { return dedupe.NotCommitted(errors.New("bank: " + err.Error())) },
-		"errors.Join":     func(err error) error { return errors.Join(err, dedupe.Permanent(errors.New("no"))) },
-		"provider.Error":  func(err error) error { return provider.Error(t.Context(), nil, err) },
+		"a sentinel": func(err error) error {
+			return dedupe.Unavailable(fmt.Errorf("%w: %s", errors.ErrUnsupported, err.Error()))
+		},
+		"errors.Join":    func(err error) error { return errors.Join(err, dedupe.Permanent(errors.New("no"))) },
+		"provider.Error": func(err error) error { return provider.Error(t.Context(), nil, err) },
 	}
 	for name, afterPaying := range map[string]method{
 		"the connection breaks": func(b *grpcBank, _ grpc.ServerStream) error { return (*b.conn.Load()).Close() },
@@ -114,7 +117,7 @@ func TestOnlyAGRPCServersRefusalCanDecline(t *testing.T) {
 	}
 }
 
-// gRPC does not use net/http, so a step cannot stop its retries. The guide names the option that does.
+// grpc-go does not use net/http, so a step cannot stop its retries. The guide names the option that does.
 func TestGRPCRetryPolicyMustBeTurnedOff(t *testing.T) {
 	t.Parallel()
 	policy := grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy": {

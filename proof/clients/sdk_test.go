@@ -89,6 +89,90 @@ func TestOAuthTokenFromTheProvidersHost(t *testing.T) {
 	}
 }
 
+// Without an AuthStyle, x/oauth2 first sends its secret in a header, and then in the form.
+func TestOAuthProbesItsStyleAtAnotherHost(t *testing.T) {
+	t.Parallel()
+	same := func(step context.Context) context.Context { return step }
+	for name, c := range map[string]struct {
+		style    oauth2.AuthStyle
+		madeWith func(step context.Context) context.Context
+		want     store.State
+		payments int32
+	}{
+		"no remedy":         {oauth2.AuthStyleAutoDetect, same, unknown, 0},
+		"an AuthStyle":      {oauth2.AuthStyleInParams, same, completed, 1},
+		"provider.ReadOnly": {oauth2.AuthStyleAutoDetect, provider.ReadOnly, completed, 1},
+	} {
+		onBothProtocols(t, name, func(t *testing.T, protocol int) {
+			b, login := newBank(t, protocol, nil), newBank(t, protocol, nil)
+			login.routes.HandleFunc("/form", func(w http.ResponseWriter, r *http.Request) {
+				if r.FormValue("client_secret") == "" {
+					w.WriteHeader(http.StatusUnauthorized)
+					return
+				}
+				answer(`{"access_token": "t", "expires_in": 3600}`)(w, r)
+			})
+			cfg := clientcredentials.Config{TokenURL: login.URL + "/form", ClientSecret: "s", AuthStyle: c.style}
+			got := guarded(t, func(ctx context.Context) error {
+				return post(ctx, cfg.Client(context.WithValue(c.madeWith(ctx), oauth2.HTTPClient, b.Client())), b.URL)
+			})
+			b.want(t, got, c.want, c.payments)
+		})
+	}
+}
+
+// A digestTransport answers a challenge, and keeps it for later requests, as github.com/icholy/digest does.
+type digestTransport struct {
+	next      http.RoundTripper
+	challenge string
+}
+
+func (d *digestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	send := func() (*http.Response, error) {
+		try := r.Clone(r.Context())
+		try.Body, _ = r.GetBody()
+		try.Header.Set("Authorization", d.challenge)
+		return d.next.RoundTrip(try)
+	}
+	resp, err := send()
+	if err != nil || resp.StatusCode != http.StatusUnauthorized {
+		return resp, err
+	}
+	_ = resp.Body.Close()
+	d.challenge = resp.Header.Get("WWW-Authenticate")
+	return send()
+}
+
+func TestDigestChallengeMustBeFetchedWithReadOnly(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		readFirst bool
+		want      store.State
+		payments  int32
+	}{"no remedy": {false, unknown, 0}, "a read comes first": {true, completed, 1}} {
+		onBothProtocols(t, name, func(t *testing.T, protocol int) {
+			b := newBank(t, protocol, nil)
+			b.routes.HandleFunc("/digest/{what}", func(w http.ResponseWriter, r *http.Request) {
+				if r.Header.Get("Authorization") == "" {
+					status(401, "WWW-Authenticate", `Digest realm="bank", nonce="n"`)(w, r)
+				} else if r.PathValue("what") == "pay" {
+					b.payments.Add(1)
+				}
+			})
+			client := &http.Client{Transport: &digestTransport{next: b.Client().Transport}}
+			got := guarded(t, func(ctx context.Context) error {
+				if c.readFirst {
+					if err := post(provider.ReadOnly(ctx), client, b.URL+"/digest/balance"); err != nil {
+						return err
+					}
+				}
+				return post(ctx, client, b.URL+"/digest/pay")
+			})
+			b.want(t, got, c.want, c.payments)
+		})
+	}
+}
+
 // The guide names these gaps. If one closes, change the guide.
 func TestWhatIsNotProtected(t *testing.T) {
 	t.Parallel()
@@ -105,6 +189,30 @@ func TestWhatIsNotProtected(t *testing.T) {
 			b.want(t, got, completed, 2)
 		})
 	}
+	onBothProtocols(t, "http.ClientConn", func(t *testing.T, protocol int) {
+		b := newBank(t, protocol, status(500))
+		transport := b.Client().Transport.(*http.Transport)
+		conn, err := transport.NewClientConn(t.Context(), "https", b.Listener.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := guarded(t, func(ctx context.Context) error {
+			return post(ctx, retrying(&http.Client{Transport: conn}), b.URL)
+		})
+		_ = conn.Close()
+		b.want(t, got, completed, 2)
+	})
+	t.Run("a retry after the step", func(t *testing.T) {
+		t.Parallel()
+		b := newBank(t, 1, status(500))
+		var pay func() error
+		got := guarded(t, func(ctx context.Context) error {
+			pay = func() error { return post(context.WithoutCancel(ctx), b.Client(), b.URL) }
+			return pay()
+		})
+		_ = pay()
+		b.want(t, got, unknown, 2)
+	})
 	t.Run("a redirect to another host", func(t *testing.T) {
 		t.Parallel()
 		other := newBank(t, 1, nil)
