@@ -7,7 +7,8 @@ type Outgoing struct {
 	// To is the destination: a queue's URL for SQS, a topic for Kafka.
 	To string
 	// Key is the message's idempotency key. Any text works, such as the operation's own key. If a worker would refuse
-	// it, it is sent in another spelling that ends in a digest. Different keys stay different.
+	// it, it is sent in another spelling that ends in a digest. Any other key is sent unchanged, so a respelled key
+	// stays the same at the next hop. Two keys meet only if one is the other's respelling.
 	// Config.KeyCharacters are sent as they are, so the receiver must allow them too.
 	//
 	// Default: ID. Like a step's key, it stays the same for the same work, even if the record is lost. It changes if an

@@ -1,4 +1,5 @@
-// Package keytext turns other people's ids into keys and tenants. Different ids never give the same text.
+// Package keytext turns other people's ids into keys and tenants. Different ids never give the same text,
+// except that [Outgoing] leaves its own results as they are.
 //
 // Stored records depend on this encoding, so it must never change.
 package keytext
@@ -33,13 +34,13 @@ const digestMark = ".sha256-"
 // Outgoing spells the key of an outgoing message so that its receiver accepts it. A key that is valid with the extra
 // characters stays as it is. Any other gets _ for each unusual character, and ends in a digest of the whole id.
 //
-// An id that already has such an end is respelled too. Otherwise a customer could choose another message's key.
+// A respelled key is valid, so it stays the same at each further hop. Otherwise a worker that gets both a message and
+// a forwarder's copy would run twice. Two ids therefore meet only if one of them spells out the other's digest.
 func Outgoing(id, extra string) string {
-	end := digestMark + digest(id)
-	respelled := len(id) >= len(end) && strings.HasPrefix(id[len(id)-len(end):], digestMark)
-	if !respelled && (store.Key{Operation: "any", ID: id}).Validate(extra) == nil {
+	if (store.Key{Operation: "any", ID: id}).Validate(extra) == nil {
 		return id
 	}
+	end := digestMark + digest(id)
 	readable := strings.Map(func(r rune) rune {
 		if isUsual(r) {
 			return r

@@ -67,7 +67,11 @@ func FuzzOutgoingKeysStayDifferentAndValid(f *testing.F) {
 		if err := key.Validate(""); err != nil {
 			t.Error(err)
 		}
-		if (key.ID == keytext.Outgoing(b, "")) != (a == b) {
+		if again := keytext.Outgoing(key.ID, ""); again != key.ID {
+			t.Errorf("%q became %q at the next hop", key.ID, again)
+		}
+		other := keytext.Outgoing(b, "")
+		if same := a == b || a == other || b == key.ID; (key.ID == other) != same {
 			t.Errorf("%q and %q are not told apart", a, b)
 		}
 	})
