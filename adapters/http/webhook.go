@@ -26,6 +26,7 @@ type WebhookConfig struct {
 	Key Key
 	// CreatedAt returns when the event happened. It is required, because it stops an event that is sent again after its
 	// record has expired. That event gets 410 older_than_window. An error or a zero time gives 400.
+	// So does a time that is more than a day ahead, as milliseconds are if you read them as seconds.
 	//
 	// Take a signed time that every redelivery shares, not the time of sending. If the sender gives no such time,
 	// return time.Now(). An event that is sent again after Ledger.Window then runs again.
@@ -79,6 +80,10 @@ func (w *WebhookConfig) problems() error {
 	return errors.Join(p...)
 }
 
+// maxEventLead allows for a wrong clock or time zone. An event from further ahead would never be too old, so it would
+// run again after its record has expired.
+const maxEventLead = 24 * time.Hour
+
 // admitWebhook returns the body of a request that is signed, has a key and is not too old.
 func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 	body, err := x.readBody()
@@ -107,6 +112,12 @@ func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 	created, err := x.cfg.Webhook.CreatedAt(x.rewound(body), body)
 	if err != nil || created.IsZero() { // The error may quote the body.
 		return nil, createdAtMalformed("The event's time cannot be read.")
+	}
+	if created.After(x.ledger.Now().Add(maxEventLead)) {
+		x.ledger.Config().Logger.ErrorContext(ctx, "a webhook's time is more than a day ahead; make Webhook.CreatedAt "+
+			"return when the event happened, and check its unit: milliseconds need time.UnixMilli",
+			"operation", x.operation)
+		return nil, createdAtMalformed("The event's time is more than a day ahead.")
 	}
 	x.created = &created
 	return body, nil

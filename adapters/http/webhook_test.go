@@ -166,3 +166,20 @@ func TestEachFunctionOfAWebhookCanReadTheBody(t *testing.T) {
 		t.Errorf("the handler found %q in the form, want 7", w.Body)
 	}
 }
+
+func TestWebhookFromMoreThanADayAheadIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for created, want := range map[time.Time]string{
+			time.Now().Add(24 * time.Hour):             "204",
+			time.Now().Add(24*time.Hour + time.Second): "400",
+			time.Unix(time.Now().UnixMilli(), 0):       "400",
+		} {
+			createdAt := func(*http.Request, []byte) (time.Time, error) { return created, nil }
+			webhook := &edge.WebhookConfig{Verify: signed, Key: edge.KeyField("/id"), CreatedAt: createdAt}
+			if got, runs := deliver(t, webhook, `POST good {"id":"e"}`); got != want || (runs == 1) != (want == "204") {
+				t.Errorf("%v: got %s with %d runs, want %s", created, got, runs, want)
+			}
+		}
+	})
+}
