@@ -198,6 +198,17 @@ func TestCallGrowsIntoStepsAndKeepsItsKey(t *testing.T) {
 	}
 }
 
+func TestGrownWorkerGoesOnWithTheCallThatItFinds(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		versions := versionsOf(s.bank)
+		s.send()
+		s.crash("refund", versions["LookUp, Call"])
+		s.runFor(time.Hour, versions["LookUp, steps"])
+		s.want("refund book", "completed")
+	})
+}
+
 // The one change of steps that the record cannot notice. docs/upgrading.md names it.
 func TestRenamedFirstStepUnderSameKeyRepeatsAfterACrash(t *testing.T) {
 	t.Parallel()

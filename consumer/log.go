@@ -36,8 +36,14 @@ func (c *Consumer) logStart(ctx context.Context) {
 	if s, ok := c.ledger.Store().(fmt.Stringer); ok {
 		store = s.String()
 	}
-	c.log.InfoContext(ctx, "receiving", "from", cmp.Or(c.cfg.Source.Describe().Name, fmt.Sprintf("%T", c.cfg.Source)),
-		"workers", c.worker.Config().Workers, "store", store, "reconciler", c.reconciler != nil)
+	attrs := []any{
+		"from", cmp.Or(c.cfg.Source.Describe().Name, fmt.Sprintf("%T", c.cfg.Source)),
+		"workers", c.worker.Config().Workers, "store", store, "reconciler", c.reconciler != nil,
+	}
+	if c.reconciler != nil { // Its finders answer only for this source.
+		attrs = append(attrs, "source", c.cfg.Ledger.Source)
+	}
+	c.log.InfoContext(ctx, "receiving", attrs...)
 	c.worker.Go(func(stop context.Context) {
 		for retry.Sleep(stop, time.Minute) {
 			c.logSummary(stop)

@@ -63,16 +63,18 @@ func TestQueueReceivesWithoutACheck(t *testing.T) {
 
 // Records store the name, and only a worker with the same name asks about them. So the name must tell two accounts
 // apart, and must survive a move to a VPC or FIPS endpoint.
-func TestSourceNameDiffersByAccountButNotByEndpoint(t *testing.T) {
+func TestSourceNameDiffersByAccountAndRegionButNotByEndpoint(t *testing.T) {
 	t.Parallel()
 	name := func(url string) string { return adapter.Queue(url).Describe().Name }
 	usual := name("https://sqs.us-east-1.amazonaws.com/111122223333/refunds")
 	for url, same := range map[string]bool{
-		"https://sqs-fips.us-east-1.amazonaws.com/111122223333/refunds":           true,
-		"https://vpce-1a2b.sqs.us-east-1.vpce.amazonaws.com/111122223333/refunds": true,
-		"http://localhost:4566/queue/us-east-1/111122223333/refunds":              true,
-		"https://sqs.us-east-1.amazonaws.com/444455556666/refunds":                false,
-		"https://sqs.us-east-1.amazonaws.com/111122223333/payouts":                false,
+		"https://sqs-fips.us-east-1.amazonaws.com/111122223333/refunds":             true,
+		"https://vpce-1a2b.sqs.us-east-1.vpce.amazonaws.com/111122223333/refunds":   true,
+		"http://localhost:4566/queue/us-east-1/111122223333/refunds":                true,
+		"https://sqs.eu-west-1.amazonaws.com/111122223333/refunds":                  false,
+		"http://sqs.eu-west-1.localhost.localstack.cloud:4566/111122223333/refunds": false,
+		"https://sqs.us-east-1.amazonaws.com/444455556666/refunds":                  false,
+		"https://sqs.us-east-1.amazonaws.com/111122223333/payouts":                  false,
 	} {
 		if got := name(url); (got == usual) != same {
 			t.Errorf("%s is named %q, and the usual queue %q; want them the same: %t", url, got, usual, same)
