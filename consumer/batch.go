@@ -27,10 +27,10 @@ import (
 // delivery so far.
 //
 // The first call runs [Consumer.Check]. Handle runs no reconciler, ignores Pause and MaxHalfDone, and leaves the
-// source open.
+// source open. A message whose outcome is unknown lets the finders ask about it, if that is due.
 func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Event, error) {
 	report := invocation.Of(ctx)
-	b := &batch{processor: processor{c}, asks: report != nil && c.reconciler != nil, began: time.Now()}
+	b := &batch{processor: processor{c}, asks: c.reconciler != nil, began: time.Now()}
 	b.deadline, _ = ctx.Deadline()
 	b.outage = b.check(ctx)
 	needsPerson := report == nil && errors.Is(b.outage, queue.ErrSetup)

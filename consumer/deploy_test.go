@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
@@ -209,16 +210,76 @@ func TestGrownWorkerGoesOnWithTheCallThatItFinds(t *testing.T) {
 	})
 }
 
-// The one change of steps that the record cannot notice. docs/upgrading.md names it.
-func TestRenamedFirstStepUnderSameKeyRepeatsAfterACrash(t *testing.T) {
+// Without a mark, the doubt would pass to the new first step, whose end would clear it.
+func TestCrashInTheFirstStepUnderSameKeyIsNotForgotten(t *testing.T) {
+	t.Parallel()
+	for _, steps := range [][]string{{"pay=refund", "book"}, {"check", "refund", "book"}} {
+		atSite(t, func(t *testing.T, s *site) {
+			cfg := versionsOf(s.bank)["SameKey, steps"]
+			s.send()
+			s.crash("refund", cfg)
+			cfg.Handler = stepsOf(s.bank.withKey, steps...)
+			s.runFor(3*time.Hour, cfg)
+			s.want("refund", "listed")
+		})
+	}
+}
+
+func TestCrashedCallGoesOnUnderASameKeyFinder(t *testing.T) {
 	t.Parallel()
 	atSite(t, func(t *testing.T, s *site) {
-		cfg := versionsOf(s.bank)["SameKey, steps"]
+		versions := versionsOf(s.bank)
 		s.send()
-		s.crash("refund", cfg)
-		cfg.Handler = stepsOf(s.bank.withKey, "pay=refund", "book")
-		s.runFor(time.Hour, cfg)
-		s.want("refund refund book", "completed")
+		s.crash("refund", versions["SameKey, Call"])
+		s.runFor(time.Hour, versions["SameKey finder, steps"])
+		s.want("refund book", "completed")
+	})
+}
+
+func TestDeployOfALongerMemoryRepeatsNothing(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["SameKey finder, Call"]
+		cfg.Recovery = reconcile.LookUp(time.Minute, reconcile.SameKey("refund", time.Hour))
+		s.send()
+		interruptions["lost answer"](s, cfg)
+		time.Sleep(2 * time.Hour)
+		s.bank.keys = nil
+		s.runFor(time.Hour, versionsOf(s.bank)["SameKey finder, Call"])
+		s.want("refund", "listed")
+		if got := s.record().Questions; got != 0 {
+			t.Errorf("got %d questions, want it left to a person", got)
+		}
+	})
+}
+
+func TestRetryThatIsAllowedForAnotherReasonVouchesForNoHandler(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		versions := versionsOf(s.bank)
+		s.send()
+		interruptions["half done"](s, versions["LookUp, steps"])
+		c, stop := s.start(consumer.Config{
+			Source: memory.New(memory.Config{}).Source(), Handler: jobOf(s.bank), Recovery: dedupe.AtMostOnce(),
+		})
+		allowRetry(t, c, s.record())
+		stop()
+		s.runFor(3*time.Hour, versions["AtMostOnce, no steps"])
+		s.want("refund", "listed")
+	})
+}
+
+// No record can know which provider a version calls. docs/upgrading.md names this change.
+func TestDeployToAnotherProviderRepeatsAnInterruptedEffect(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		s.crash("refund", versionsOf(s.bank)["LookUp, Call"])
+		other := &fakeBank{}
+		s.runFor(time.Hour, versionsOf(other)["LookUp, Call"])
+		if s.bank.effects() != "refund" || other.effects() != "refund" {
+			t.Errorf("got %q and %q, want a refund at each provider", s.bank.effects(), other.effects())
+		}
 	})
 }
 

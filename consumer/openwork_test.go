@@ -103,3 +103,16 @@ func TestErrorBeforeTheFirstStepLeavesNoDoubtUnderSameKey(t *testing.T) {
 		s.want("", "failed")
 	})
 }
+
+func TestBadItemInTheMiddleOfALoopSoonReachesAPerson(t *testing.T) {
+	t.Parallel()
+	for _, second := range []string{"pay/a=b", "pay/a b=b"} {
+		atSite(t, func(t *testing.T, s *site) {
+			s.send()
+			s.runFor(3*time.Hour, consumer.Config{
+				Recovery: lookUpAll(s.bank), Handler: stepsOf(s.bank.withReference, "pay/a=a", second),
+			})
+			s.want("a", "listed")
+		})
+	}
+}

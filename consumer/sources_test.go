@@ -115,6 +115,30 @@ func TestRecordWaitsForItsSourceAndThenForAPerson(t *testing.T) {
 	})
 }
 
+func TestHandleAsksAboutItsMessagesRecord(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		interruptions["lost answer"](s, refunder(s.queue, "refunds", s.bank))
+		time.Sleep(time.Hour)
+		cfg := refunder(s.queue, "refunds", s.bank)
+		cfg.Operation, cfg.Store, cfg.Logger = refundKey.Operation, s.records, slog.New(slog.DiscardHandler)
+		c, err := consumer.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer cfg.Source.Close(t.Context())
+		messages, err := cfg.Source.Receive(t.Context(), 1)
+		if err == nil {
+			_, err = c.Handle(t.Context(), messages)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.want("refund", "completed")
+	})
+}
+
 func TestFindersNeedASourceWithAName(t *testing.T) {
 	t.Parallel()
 	cfg := refunder(memory.New(memory.Config{}), "", &fakeBank{})

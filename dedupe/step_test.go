@@ -184,7 +184,7 @@ func TestEachFurtherStepCostsOneWrite(t *testing.T) {
 	for n := 1; n <= 3; n++ {
 		inEachWorld(t, func(t *testing.T, w *world) {
 			want := 2 + n // The claim and the completion are the other two.
-			if w.plan.Mode == store.Rerun {
+			if w.plan.Name == "AtLeastOnce" {
 				want--
 			}
 			_, _ = w.deliver(w.steps([]string{"reserve", "pay", "release"}[:n]...))

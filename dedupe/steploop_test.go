@@ -35,6 +35,14 @@ func TestLoopPaysEachItemOnceOrIsRefused(t *testing.T) {
 	}
 }
 
+func TestItemWithTheIDZeroMayFollowAnother(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.finish(w.steps("pay/7", "pay/0"))
+		w.wantEnd("pay/7 pay/0", "completed")
+	})
+}
+
 func TestRefusedRoundSaysWhereItemsMustComeFrom(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(t *testing.T, w *world) {

@@ -32,8 +32,9 @@ func RedriveCanPayAgain(rec store.Record, now time.Time) bool {
 
 // RetryableInDoubt reports whether a retryable record has a doubt that nobody has answered. A person or a reconciler
 // answers it by allowing a retry. That clears FirstAttemptAt until the operation runs again.
+// A reconciler that relies on the step's key has asked nobody, so that doubt stays.
 func RetryableInDoubt(rec store.Record) bool {
-	return rec.MayHaveEffect && !rec.FirstAttemptAt.IsZero()
+	return rec.MayHaveEffect && (!rec.FirstAttemptAt.IsZero() || !rec.KeyExpiresAt.IsZero())
 }
 
 // RetryableWithoutDoubt reports whether the operation may run again, and has had no effect beyond its finished steps.

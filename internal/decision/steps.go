@@ -10,7 +10,7 @@ import (
 )
 
 // MayHaveStepsLeft reports whether completing the operation by hand could skip a step.
-// Mode Rerun does not mark the first step, so there a record without marks proves nothing.
+// Mode Rerun need not mark the first step, so there a record without marks proves nothing.
 func MayHaveStepsLeft(rec store.Record) bool {
 	return rec.State != store.StateCompleted && (len(rec.Marks) > 0 || rec.Mode == store.Rerun && !rec.Transactional)
 }

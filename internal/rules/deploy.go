@@ -1,19 +1,24 @@
 package rules
 
-import "github.com/claimonce/claimonce/store"
+import (
+	"strings"
+
+	"github.com/claimonce/claimonce/store"
+)
 
 // This file says who may go on with the work of another worker. That worker may be another version of the program,
 // with another recovery or handler. It may also read another source, and pay at another provider.
 //
 // The record holds what the rules need to tell them apart: Mode, Handler, Source and KeyExpiresAt.
 
-// Reasons that keep a claim from running.
+// Reasons that keep a claim from running. Each begins with a code, which is part of the stored format.
 const (
-	reasonKeyless   = "only its key protects an earlier attempt, and this worker's recovery does not rely on keys"
-	reasonOtherStep = "only its key protects an earlier attempt, whose step may have had another name than this Call"
-	reasonJob       = "a Job would repeat the steps that were begun; deploy the handler with those steps again"
-	reasonPlain     = "its steps were begun by another kind of handler or recovery; deploy that again, " +
-		"or allow a retry if the present handler has the same steps"
+	reasonKeyless = "key_not_relied_on: only its key protects an earlier attempt, " +
+		"and this worker's recovery does not rely on keys"
+	reasonJob = "job_over_steps: a Job would repeat the steps that were begun; " +
+		"deploy the handler with those steps again"
+	reasonPlain = "steps_not_vouched_for: its steps were begun by another kind of handler or recovery; " +
+		"deploy that again, or allow a retry if the present handler has the same steps"
 )
 
 // needsItsKey reports whether only the provider's memory of a key keeps a rerun from repeating an effect.
@@ -24,12 +29,8 @@ func (m *machine) whyKeyIsNoProtection(rec *store.Record, e Claim) string {
 	switch {
 	case m.providerForgot(rec.MayHaveEffect):
 		return ReasonForgotten
-	case !needsItsKey(rec):
-		return ""
-	case m.DownstreamMemory <= 0 && !e.KeyedStep:
+	case needsItsKey(rec) && m.DownstreamMemory <= 0 && !e.KeyedStep:
 		return reasonKeyless
-	case e.Handler == store.HandlerCall && rec.Handler != store.HandlerCall && interrupted(rec) < 0:
-		return reasonOtherStep
 	}
 	return ""
 }
@@ -85,11 +86,17 @@ func RefusedJob(rec *store.Record) bool { return refusedFor(rec, reasonJob) }
 func RefusedPlain(rec *store.Record) bool { return refusedFor(rec, reasonPlain) }
 
 func refusedFor(rec *store.Record, reason string) bool {
-	return rec.State == store.StateRetryable && len(rec.Marks) > 0 && rec.Reason == reason
+	return rec.State == store.StateRetryable && len(rec.Marks) > 0 && hasCodeOf(rec, reason)
+}
+
+// hasCodeOf compares only the codes, so that a later version may word a reason differently.
+func hasCodeOf(rec *store.Record, reason string) bool {
+	code, _, _ := strings.Cut(reason, " ")
+	return strings.HasPrefix(rec.Reason, code)
 }
 
 // LostItsKey reports whether a claim has made the outcome unknown, because a key would not have protected its run.
 func LostItsKey(rec *store.Record) bool {
 	return rec.State == store.StateUnknown &&
-		(rec.Reason == reasonKeyless || rec.Reason == reasonOtherStep || rec.Reason == ReasonForgotten)
+		(hasCodeOf(rec, reasonKeyless) || rec.Reason == ReasonForgotten)
 }

@@ -70,7 +70,7 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 	next.MayHaveEffect = !noEffect
 	next.Owner, next.Attempt, next.FirstAttemptAt = e.NewOwner, 0, time.Time{}
 	next.KeyExpiresAt = time.Time{}
-	if len(next.Marks) > 0 { // The person vouches that the present handler has these steps: see whyStepsWouldRepeat.
+	if RefusedPlain(m.rec) { // The person vouches that the present handler has these steps: see whyStepsWouldRepeat.
 		next.Handler = store.HandlerPlain
 	}
 	closeSteps(next)

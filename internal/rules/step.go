@@ -120,9 +120,9 @@ func rerunAllowed(rec *store.Record) bool {
 }
 
 // hidesEffects reports whether an attempt that may be repeated can have had an effect beyond its finished steps.
-// Mode Rerun marks every step but the first, so a record without marks says nothing.
+// If it skips its first mark, a record without marks says nothing.
 func hidesEffects(rec *store.Record) bool {
-	return rec.Mode == store.Rerun && (hasOpen(rec) || len(rec.Marks) == 0 && !rec.Transactional)
+	return rec.Mode == store.Rerun && (hasOpen(rec) || len(rec.Marks) == 0 && skipsFirstMark(rec))
 }
 
 // after returns a future time, to the millisecond. It adds the durations one by one, because their sum may overflow.

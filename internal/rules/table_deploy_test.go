@@ -18,22 +18,25 @@ func claimBy(kind store.HandlerKind) rules.Claim {
 
 func keyCases() []stepCase {
 	inDoubt := with(having(retryable(), "pay in_doubt"), keyed)
-	keyless, withKey, call := claimBy(store.HandlerSteps), claimBy(store.HandlerSteps), claimBy(store.HandlerCall)
-	withKey.KeyedStep, call.KeyedStep = true, true
-	crashed := with(abandoned(store.Rerun), keyed, ofKind(store.HandlerSteps))
+	keyless, withKey := claimBy(store.HandlerSteps), claimBy(store.HandlerSteps)
+	withKey.KeyedStep = true
+	crashed := with(abandoned(store.Rerun), keyed, ofKind(store.HandlerCall))
+	steps := with(running(store.Rerun), keyed, ofKind(store.HandlerSteps))
+	pay := rules.Begin{Owner: "own", Step: "pay"}
 	waiting := with(having(unknown(store.RerunUnlessBegun), "pay open"), keyed)
 	voids := rules.Take{Token: "new", For: time.Minute, Voids: true}
 	const noFinder = "refused: it waits for the finder of another source or recovery"
 	return []stepCase{
 		{"An attempt that relies on the key may run", inDoubt, withKey, "claimed → in_progress: attempt 2"},
 		{"Any other attempt leaves it to a person", inDoubt, keyless, "pending → unknown: troubled unknown"},
-		{"Also after a crash", crashed, keyless, "pending → unknown: doubtful, troubled unknown [abandoned]"},
 		{
-			"A Call does not inherit the doubt of an unmarked step, whose name may differ", crashed, call,
-			"pending → unknown: doubtful, troubled unknown [abandoned]",
+			"Also after a crash", crashed, keyless,
+			"pending → unknown: marks refund in_doubt, doubtful, troubled unknown [abandoned]",
 		},
+		{"A handler of steps marks its first one", steps, pay, "applied → in_progress: marks pay"},
+		{"A Call need not", with(steps, ofKind(store.HandlerCall)), pay, "applied"},
 		{
-			"The doubt of a Call has its step's name", with(crashed, ofKind(store.HandlerCall)), withKey,
+			"The doubt of a Call has its step's name", crashed, withKey,
 			"claimed → in_progress: attempt 2, marks refund in_doubt, doubtful [abandoned]",
 		},
 		{"No finder is asked about it, and its key is not voided", waiting, voids, noFinder},
@@ -48,8 +51,7 @@ func keyCases() []stepCase {
 		},
 		{
 			"An error before the first step leaves no doubt, if all effects are in steps",
-			with(running(store.Rerun), keyed, ofKind(store.HandlerSteps)),
-			rules.Release{Owner: "own", Cause: rules.CausePlainError}, "applied → retryable, may expire",
+			steps, rules.Release{Owner: "own", Cause: rules.CausePlainError}, "applied → retryable, may expire",
 		},
 	}
 }
@@ -141,6 +143,27 @@ func TestEachStepSaysWhetherItsKeyProtectsIt(t *testing.T) {
 	got := limits.Step(&again, rules.Begin{Owner: "own", Step: "hold", KeyMemory: 24 * time.Hour}, noon).Next
 	if !got.KeyExpiresAt.Equal(again.KeyExpiresAt) {
 		t.Errorf("a repeat: got the expiry %v, want that of the first request", got.KeyExpiresAt)
+	}
+}
+
+func TestLongerMemoryDoesNotProtectAnEarlierRequest(t *testing.T) {
+	t.Parallel()
+	rec := with(asked("pay open"), keyed)
+	again := rules.Resolve{Token: "rec", To: store.StateRetryable, KeyExpiresAt: noon.Add(24 * time.Hour)}
+	if got := (startState{}).rules().Step(&rec, again, noon).Next.KeyExpiresAt; !got.Equal(rec.KeyExpiresAt) {
+		t.Errorf("got the expiry %v, want that of the request: %v", got, rec.KeyExpiresAt)
+	}
+}
+
+// Records hold these codes, and later versions decide by them.
+func TestCodesOfRefusalsAreStable(t *testing.T) {
+	t.Parallel()
+	job, plain := having(retryable(), held), having(retryable(), held)
+	job.Reason, plain.Reason = "job_over_steps: other words", "steps_not_vouched_for: other words"
+	keyless := unknown(store.Rerun)
+	keyless.Reason = "key_not_relied_on: other words"
+	if !rules.RefusedJob(&job) || !rules.RefusedPlain(&plain) || !rules.LostItsKey(&keyless) {
+		t.Error("got a code that is no longer recognised")
 	}
 }
 

@@ -125,6 +125,7 @@ func TestAnOldLetterIsRefusedOnlyWithoutARecord(t *testing.T) {
 			w.Queue.AddMessage(memory.Message{Identity: identity.String(), Body: []byte(id)})
 		}
 		w.Run("kept", dedupe.NotCommitted(consoletest.ErrDown))
+		w.Edit("kept", func(r *store.Record) { r.CreatedAt = r.CreatedAt.Add(-2 * time.Hour) })
 		add("kept")
 		look(w).Lacks("older than the window").Press("Preview the redrive").Press("Redrive", "reason=fixed").Has("Done")
 		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[kept]")
