@@ -10,7 +10,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/store"
 )
 
 func TestFinishedStepNeverRunsAgain(t *testing.T) {
