@@ -43,7 +43,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		}{
 			"exhausted": {oncall.FateRuns, 2, deadletter.Exhausted},
 			"declined":  {oncall.FateFailed, 0, deadletter.Failed},
-			"unknown":   {oncall.FateStays, 0, deadletter.Pending},
+			"unknown":   {oncall.FateRefused, 0, deadletter.Pending}, // It waits for the finder of its source.
 			"settled":   {oncall.FateAnswered, 0, ""},
 			"reused":    {oncall.FateRefused, 0, deadletter.KeyReuse},
 			"garbled":   {oncall.FateRefused, 0, deadletter.MalformedBody},
