@@ -19,17 +19,14 @@ func (w *world) answer(ctx context.Context, t *testing.T, rec store.Record) {
 		t.Errorf("a reconciler has asked %d times, want only a person", rec.Questions)
 	}
 	w.arrived(ctx, t)
-	mark, named := rec.Interrupted()
+	mark, _ := rec.Interrupted()
 	paid, err := w.client().Find(ctx, rec.DownstreamKey(cmp.Or(mark.Step, "pay"), rec.Generation))
 	if err != nil {
 		t.Fatal(err)
 	}
 	answer := rules.Resolve{To: store.StateRetryable, Operator: "on call", Reason: "looked it up", NewOwner: "on call"}
-	switch {
-	case len(paid) > 0 && named:
+	if len(paid) > 0 {
 		answer.Happened, answer.ID = true, paid[0].ID
-	case len(paid) > 0: // SameKey does not mark the only step.
-		answer.To, answer.Result = store.StateCompleted, new(engine.JSONResult(paid[0].ID))
 	}
 	if _, err := (*engine.Ledger)(w.ledger).Apply(ctx, rec, answer); err != nil {
 		t.Fatalf("the person's answer: %v", err)

@@ -64,7 +64,7 @@ const (
 // env is the value of [killpoint.Env] for a kill.
 func (r row) env(k kill) string {
 	n := max(k.step, 1)
-	if k.point == killpoint.BeforeMark && r.reruns() {
+	if k.point == killpoint.BeforeMark && !r.marksFirst() {
 		n-- // The first step has no mark.
 	}
 	return k.point.String() + ":" + strconv.Itoa(n)

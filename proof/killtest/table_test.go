@@ -18,7 +18,6 @@ const (
 	askedNobody = "The reconciler lets the step rerun. The provider recognises the key"
 	personNo    = "A person finds no effect, so the handler reruns"
 	personYes   = "A person finds the step, and the next delivery goes on after it"
-	personAll   = "A person finds the payment, and completes the operation"
 	tooOld      = "The key is too old for a blind retry. "
 	voidedNo    = "The reconciler voids the unused key. The step reruns with a new one"
 	voidedYes   = "The reconciler voids the key, and finds the step. The next delivery goes on after it"
@@ -89,10 +88,7 @@ func (r *row) interrupted(step int, done bool) {
 	case r.recovery == atMostOnce:
 		r.answers = 1
 		r.answered(done, personYes, personNo)
-	case r.kind == psp.Forgets && r.steps == 1 && r.name != call: // The record can name only the step of a Call.
-		r.answers = 1
-		r.answered(done, tooOld+personAll, tooOld+personNo)
-	case r.kind == psp.Forgets:
+	case r.kind == psp.Forgets && (step > 0 || !r.marksFirst()):
 		r.answers = 1
 		r.answered(done, tooOld+personYes, tooOld+personNo)
 	case step == 0, r.reruns() && !done:
