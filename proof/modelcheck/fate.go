@@ -50,8 +50,7 @@ func (m *model) brokenAt(s *state, step stepID) (p Promise) {
 	if m.unrecorded(s, step) && (denied || nothingRuns && claimable && at.known&key == 0) {
 		p |= NoFalseNothing
 	}
-	unmarked := m.Mode == store.Rerun && !x.marks[0].set // This mode does not mark the first step.
-	if m.Payout && claimable && !unmarked &&
+	if m.Payout && claimable &&
 		m.book.askAt(progress{step: step}, next.next, beginRenamed, true, right).outcome == rules.OutcomeApplied {
 		p |= NoRename
 	}

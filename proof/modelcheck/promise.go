@@ -39,7 +39,7 @@ const (
 	OneRuns
 	// Whole: a completed payout has a transfer or a released hold, and no payout has both.
 	Whole
-	// NoRename: a handler that has renamed a marked step cannot repeat its effect.
+	// NoRename: a handler that has renamed a step cannot repeat its effect.
 	NoRename
 	promises
 )

@@ -44,7 +44,7 @@ func (m *model) answer(s state, version uint8, asked step) {
 		return
 	}
 	// Completion is judged even if the finder finds nothing now, because a late request could change its answer.
-	whole := s.lastCall && asked == refund && !s.accounts[booking].protected
+	whole := s.lastKind == store.HandlerCall && asked == refund && !s.accounts[booking].protected
 	did, next := m.try(s, event{verb: foundAll, version: version})
 	if did.outcome == rules.OutcomeApplied && !whole {
 		did.breaks = NoCodeSkipped
@@ -106,7 +106,7 @@ func (m *model) operate(s state) {
 	}
 	s.overrides++
 	if !hidden || m.Risk == BlindRetry && rec.State != store.StateCompleted {
-		m.ifApplied(s, event{verb: allowRetry})
+		m.allowRetry(s)
 	}
 	m.ifApplied(s, event{verb: dismiss})
 	m.forget(s)
@@ -117,6 +117,12 @@ func (m *model) ifApplied(s state, e event) {
 	if did, next := m.try(s, e); did.outcome == rules.OutcomeApplied {
 		m.tell(did, next)
 	}
+}
+
+// allowRetry lets the operation run again. A person who reads that a plain handler was refused vouches for its steps.
+func (m *model) allowRetry(s state) {
+	s.vouched = s.vouched || rules.RefusedPlain(&m.entries[s.record].Record)
+	m.ifApplied(s, event{verb: allowRetry})
 }
 
 // forget frees the key for another request. The person has not looked at the provider, and relies on the rules.

@@ -11,7 +11,7 @@ func worlds() map[string]model.World {
 		"late reports":           {Versions: reworked(), Attempts: 3, Voids: 1, Late: true},
 		"overrides":              {Versions: growing(), Attempts: 3, Voids: 1, Overrides: 1},
 		"refusals":               {Versions: growing(), Attempts: 3, Voids: 1, Refusals: true, Exhausts: true},
-		"keys that age":          {Versions: growing(), Attempts: 3, Slow: true},
+		"keys that age":          {Versions: reworked(), Attempts: 3, Slow: true},
 		"all troubles": {
 			Versions: everyRecovery(model.Job, model.Call), Attempts: 3, Voids: 2, Overrides: 1,
 			Late: true, Slow: true, Exhausts: true, Refusals: true,

@@ -88,11 +88,11 @@ func workerEvent(e event, v Version, rec *store.Record) rules.Event {
 	ends := e.ends.marks()
 	switch e.verb { //nolint:exhaustive // The rest are plain errors, or no events of a worker.
 	case claim:
-		mark, interrupted := rec.Interrupted()
+		inDoubt := stepInDoubt(rec)
 		return rules.Claim{
 			Owner: claimant, Fingerprint: v.Request, Source: v.Source,
 			Mode: v.Recovery.mode(), Handler: v.kind(), Job: v.Handler == Job,
-			KeyedStep: interrupted && v.covers(stepNamed(mark.Step)) && v.Recovery.keyed(stepNamed(mark.Step)),
+			KeyedStep: v.covers(inDoubt) && v.Recovery.keyed(inDoubt),
 		}
 	case begin:
 		steps := v.Handler.steps()
@@ -116,6 +116,17 @@ func workerEvent(e event, v Version, rec *store.Record) rules.Event {
 		return rules.Suspect{Owner: owner, Ends: ends}
 	}
 	return rules.Release{Owner: owner, Cause: rules.CausePlainError, Ends: ends, Last: e.verb == bypassError}
+}
+
+// stepInDoubt returns the step whose key a claim may rely on, or noStep. It mirrors Request.against in package engine.
+func stepInDoubt(rec *store.Record) step {
+	if mark, ok := rec.Interrupted(); ok {
+		return stepNamed(mark.Step)
+	}
+	if rec.Handler == store.HandlerCall { // Its step may have no mark.
+		return stepNamed(rec.Key.Operation)
+	}
+	return noStep
 }
 
 // reconcilerEvent returns what the reconciler of version v sends for e.
@@ -191,8 +202,17 @@ func (m *model) decide(id recordID, e event) decision {
 		if !m.Exhausts {
 			d.Next.Attempt = 0
 		}
+		if !m.readsReason(d.Next) {
+			d.Next.Reason = ""
+		}
 		result.next = m.number(*d.Next)
 	}
 	known.decisions = append(known.decisions, result)
 	return result
+}
+
+// readsReason reports whether a decision may depend on the record's reason. Only allow-retry reads it, to learn which
+// handler was refused.
+func (m *model) readsReason(rec *store.Record) bool {
+	return m.Overrides > 0 && (rules.RefusedPlain(rec) || rules.RefusedJob(rec))
 }

@@ -85,15 +85,6 @@ func keyMutants() []mutant {
 			step:  before(func(_ *store.Record, e *rules.Claim) { e.KeyedStep = true }),
 		},
 		{
-			name: "a Call inherits the doubt of an unmarked step", breaks: model.Once,
-			world: among(version(model.SameKey, model.Renamed), version(model.SameKey, model.Call)),
-			step: before(func(rec *store.Record, e *rules.Claim) {
-				if e.Handler == store.HandlerCall {
-					rec.Handler = e.Handler
-				}
-			}),
-		},
-		{
 			name: "a finder answers for an idempotency key", breaks: model.Once, world: finderAndKey,
 			step: before(func(rec *store.Record, e *rules.Take) { e.Keyed = e.Keyed || !rec.KeyExpiresAt.IsZero() }),
 		},
@@ -166,30 +157,60 @@ func keyDateMutants() []mutant {
 	}
 }
 
-// crashMutants break the rules for the doubt that a crash or an error leaves in mode Rerun.
+// crashMutants break the rules for the doubt that a crash leaves in mode Rerun.
 func crashMutants() []mutant {
-	sameKey, lookUp := version(model.SameKey, model.OneStep), version(model.LookUp, model.OneStep)
+	call := among(version(model.SameKey, model.Call), version(model.LookUp, model.Call))
+	steps := among(version(model.SameKey, model.OneStep), version(model.LookUp, model.OneStep))
 	return []mutant{
 		{
-			name: "a crash leaves no doubt", breaks: model.Once, world: among(sameKey, lookUp),
+			name: "a crash in a Call leaves no doubt", breaks: model.Once, world: call,
 			step: before(func(rec *store.Record, _ *rules.Claim) { rec.Transactional = true }),
 		},
 		{
-			name: "listing an abandoned record leaves no doubt", breaks: model.Once, world: among(sameKey, lookUp),
+			name: "listing an abandoned Call leaves no doubt", breaks: model.Once, world: call,
 			step: before(func(rec *store.Record, _ *rules.Take) { rec.Transactional = true }),
+		},
+		{
+			name: "a crash in an open step leaves no doubt", breaks: model.Once, world: steps,
+			step: before(func(rec *store.Record, _ *rules.Claim) { dropOpenStep(rec) }),
+		},
+		{
+			name: "listing an abandoned open step leaves no doubt", breaks: model.Once, world: steps,
+			step: before(func(rec *store.Record, _ *rules.Take) { dropOpenStep(rec) }),
 		},
 		{
 			name: "a crash does not mark the step of a Call", breaks: model.Once,
 			world: among(version(model.SameKey, model.Call), version(model.SameKey, model.Renamed)),
-			step: before(func(rec *store.Record, e *rules.Claim) {
+			step: before(func(rec *store.Record, _ *rules.Claim) {
 				if rec.Handler == store.HandlerCall {
-					rec.Handler = e.Handler
+					rec.Handler = store.HandlerPlain // Its crash leaves a doubt too, but no mark.
 				}
 			}),
 		},
+	}
+}
+
+func dropOpenStep(rec *store.Record) {
+	if rec.State == store.StateInProgress && rec.Mode == store.Rerun {
+		rec.Marks = without(rec.Marks, store.StepOpen)
+	}
+}
+
+// errorMutants break the rules for the doubt that an error leaves or meets in mode Rerun.
+func errorMutants() []mutant {
+	sameKey, lookUp := version(model.SameKey, model.OneStep), version(model.LookUp, model.OneStep)
+	// SameKey names the step of each doubt that it leaves. A doubt without a mark must come from another version.
+	unmarkedDoubt := withOverride(among(version(model.AtMostOnce, model.Job), sameKey))
+	unmarkedDoubt.Risk = model.BlindRetry
+	asPlain := before(func(rec *store.Record, _ *rules.Release) { rec.Handler = store.HandlerPlain })
+	return []mutant{
 		{
 			name: "an error before the first step leaves a doubt", breaks: model.NoFalseDoubt, world: among(sameKey),
-			step: before(func(rec *store.Record, _ *rules.Release) { rec.Handler = store.HandlerPlain }),
+			step: asPlain,
+		},
+		{
+			name: "an error before the step of a Call leaves a doubt", breaks: model.NoFalseDoubt,
+			world: among(version(model.SameKey, model.Call)), step: asPlain,
 		},
 		{
 			name: "an error in an open step leaves no doubt", breaks: model.Once, world: among(sameKey, lookUp),
@@ -198,9 +219,73 @@ func crashMutants() []mutant {
 			}),
 		},
 		{
+			name: "Permanent fails a step in doubt", breaks: model.FailedMeansNothing, world: among(sameKey),
+			step: before(func(rec *store.Record, _ *rules.Fail) { rec.MayHaveEffect = false }),
+		},
+		{
 			name: "Permanent fails a handler of steps as if it were a Job", breaks: model.FailedMeansNothing,
-			world: among(sameKey),
+			world: unmarkedDoubt,
 			step:  before(func(_ *store.Record, e *rules.Fail) { e.Job = true }),
+		},
+	}
+}
+
+// firstStepMutants break the rule that a handler of steps marks its first one under SameKey.
+func firstStepMutants() []mutant {
+	// A crash still leaves a doubt, as it does for a plain handler. Only the step's name is missing.
+	skipsMark := func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+		_, begins := ev.(rules.Begin)
+		_, claims := ev.(rules.Claim)
+		_, takes := ev.(rules.Take)
+		unmarked := rec.State == store.StateInProgress && rec.Handler == store.HandlerSteps && len(rec.Marks) == 0
+		if unmarked && (begins || claims || takes) {
+			rec.Handler = store.HandlerPlain
+		}
+		d := r.Step(&rec, ev, now)
+		if unmarked && d.Write && !(claims && d.Outcome == rules.OutcomeClaimed) {
+			d.Next.Handler = store.HandlerSteps
+		}
+		return d
+	}
+	sameKey := func(first, second model.Handler) model.World {
+		return among(version(model.SameKey, first), version(model.SameKey, second))
+	}
+	return []mutant{
+		{
+			name: "a first step has no mark, and is renamed", breaks: model.Once,
+			world: sameKey(model.OneStep, model.Renamed), step: skipsMark,
+		},
+		{
+			name: "a first step has no mark, and another is put before it", breaks: model.Once,
+			world: sameKey(model.OneStep, model.BookFirst), step: skipsMark,
+		},
+		{
+			name: "a first step has no mark, and a Call inherits its doubt", breaks: model.Once,
+			world: sameKey(model.Renamed, model.Call), step: skipsMark,
+		},
+	}
+}
+
+// vouchMutants break the rule that allow-retry vouches only for a plain handler that was refused.
+func vouchMutants() []mutant {
+	steps, plain := version(model.LookUp, model.TwoSteps), version(model.AtMostOnce, model.NoSteps)
+	vouchesIf := func(applies func(*store.Record) bool) model.Step {
+		return after[rules.Override](func(rec, next *store.Record, _ time.Time) {
+			if applies(rec) {
+				next.Handler = store.HandlerPlain
+			}
+		})
+	}
+	return []mutant{
+		{
+			name: "allow-retry vouches for a handler that nobody has seen", breaks: model.Once,
+			world: withOverride(among(steps, plain)),
+			step:  vouchesIf(func(rec *store.Record) bool { return len(rec.Marks) > 0 }),
+		},
+		{
+			name: "allow-retry vouches for a plain handler after a Job was refused", breaks: model.Once,
+			world: withOverride(among(steps, plain, version(model.AtMostOnce, model.Job))),
+			step:  vouchesIf(rules.RefusedJob),
 		},
 	}
 }

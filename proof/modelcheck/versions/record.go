@@ -73,7 +73,7 @@ func newCatalogue() *catalogue {
 // A field that is added to the record later counts, unless it is cleared here.
 func (c *catalogue) number(rec store.Record) recordID {
 	rec = rec.Clone()
-	rec.Reason, rec.Result = "", nil
+	rec.Result = nil
 	rec.Fence, rec.Questions, rec.ReplyEpoch = 0, 0, 0
 	rec.OwnerWroteAt = time.Time{} // It says when to ask, and here no request is ever in flight.
 	if rec.State != store.StateInProgress {

@@ -37,14 +37,11 @@ type Risk uint8
 // The risks.
 const (
 	// StepsRemoved is a consumer.JSON without steps that meets the steps of a consumer.JSON. Each has the recovery
-	// AtLeastOnce or AtMostOnce, or a person has vouched for the handler with allow-retry.
+	// AtLeastOnce or AtMostOnce, or a person has vouched for a refused handler with allow-retry.
 	StepsRemoved Risk = iota + 1
 	// StepsMissing is a consumer.JSON without steps under a recovery that protects only steps. The rules take it for a
 	// handler of steps.
 	StepsMissing
-	// FirstStepChanged is a consumer.JSON under SameKey that begins with another step than the consumer.JSON that has
-	// crashed in its first step. SameKey does not mark that step.
-	FirstStepChanged
 	// BlindRetry is an allow-retry after an effect that the record does not show.
 	BlindRetry
 )
@@ -55,6 +52,7 @@ type Promise uint8
 // The promises.
 const (
 	// Once: no effect is repeated if the version that had it has protected it.
+	// That also holds if the next version renames a step, or begins with another one.
 	Once Promise = iota + 1
 	// NoCodeSkipped: a reconciler completes only a Call, and only for the Call's own step.
 	NoCodeSkipped
@@ -93,7 +91,8 @@ type state struct {
 	record    recordID
 	owner     worker // of the last claim, while it may still write
 	accounts  [effectCount]account
-	lastCall  bool // the last handler that ran was a Call
+	lastKind  store.HandlerKind // of the last handler that ran
+	vouched   bool              // since then, a person has allowed a retry for a plain handler that was refused
 	overrides uint8
 }
 

@@ -72,17 +72,11 @@ func TestAcceptedRisksRepeatAnEffect(t *testing.T) {
 		"steps removed under AtMostOnce": {Risk: model.StepsRemoved, Versions: []model.Version{
 			version(model.AtMostOnce, model.OneStep), version(model.AtMostOnce, model.NoSteps),
 		}},
-		"steps removed after an allow-retry": {Risk: model.StepsRemoved, Overrides: 1, Versions: []model.Version{
+		"allow-retry for a refused handler": {Risk: model.StepsRemoved, Overrides: 1, Versions: []model.Version{
 			version(model.LookUp, model.TwoSteps), version(model.AtMostOnce, model.NoSteps),
 		}},
 		"steps removed under LookUp": {Risk: model.StepsMissing, Versions: []model.Version{
 			call, version(model.LookUp, model.NoSteps),
-		}},
-		"first step renamed under SameKey": {Risk: model.FirstStepChanged, Versions: []model.Version{
-			version(model.SameKey, model.OneStep), version(model.SameKey, model.Renamed),
-		}},
-		"a step put first under SameKey": {Risk: model.FirstStepChanged, Versions: []model.Version{
-			version(model.SameKey, model.OneStep), version(model.SameKey, model.BookFirst),
 		}},
 		"allow-retry after an effect": {
 			Risk: model.BlindRetry, Overrides: 1, Versions: []model.Version{call},

@@ -37,7 +37,8 @@ func (m *model) deliver(s state, v uint8) {
 			did.breaks = NoStepBypassed
 		}
 		next.owner = worker{phase: running, version: v}
-		next.lastCall = m.Versions[v].Handler == Call
+		next.lastKind = m.Versions[v].kind()
+		next.vouched = false
 	case rules.OutcomePending:
 		if next == s {
 			m.reconcile(s, event{verb: take, version: v, invited: true})
@@ -47,22 +48,16 @@ func (m *model) deliver(s state, v uint8) {
 }
 
 // riskOf returns the accepted risk that version v would take by running now, or 0.
+// It does not read the record's Handler, or a rule that writes it wrongly would excuse its own fault.
 func (m *model) riskOf(s state, v Version) Risk {
-	rec := m.entries[s.record]
-	begun := hasBegunSteps(&rec.Record)
-	if v.Handler == NoSteps && v.Recovery.NeedsSteps() {
-		return StepsMissing
-	}
-	if v.Handler == NoSteps && begun && rec.Handler == store.HandlerPlain {
-		return StepsRemoved
-	}
-	if v.Recovery != SameKey || v.Handler == Call || begun || s.lastCall {
+	trusted := s.lastKind == store.HandlerPlain || s.vouched
+	switch {
+	case v.Handler != NoSteps:
 		return 0
-	}
-	for _, a := range s.accounts {
-		if a.sentAs == asIdempotencyKey && a.step != v.Handler.steps()[0] {
-			return FirstStepChanged
-		}
+	case v.Recovery.NeedsSteps():
+		return StepsMissing
+	case trusted && hasBegunSteps(&m.entries[s.record].Record):
+		return StepsRemoved
 	}
 	return 0
 }
