@@ -86,6 +86,15 @@ func stepMutants() []mutant {
 			},
 		},
 		{
+			name: "mode Rerun does not mark the first step of a payout", breaks: modelcheck.NoRename,
+			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Crashes: 1},
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Begin](*ev) && len(rec.Marks) == 0 {
+					rec.Handler = store.HandlerPlain
+				}
+			},
+		},
+		{
 			name: "a crash in a later step leaves no doubt", breaks: modelcheck.NoFalseNothing,
 			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, Crashes: 1},
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
