@@ -26,10 +26,12 @@ func needsItsKey(rec *store.Record) bool { return rec.MayHaveEffect && !rec.KeyE
 
 // whyKeyIsNoProtection says why the provider might not recognise this claim's request as a repeat, or returns "".
 func (m *machine) whyKeyIsNoProtection(rec *store.Record, e Claim) string {
+	// A doubt without a mark would pass to the handler's first step, which may be another one and have a finder.
+	keyedStep := e.KeyedStep && interrupted(rec) >= 0
 	switch {
 	case m.providerForgot(rec.MayHaveEffect):
 		return ReasonForgotten
-	case needsItsKey(rec) && m.DownstreamMemory <= 0 && !e.KeyedStep:
+	case needsItsKey(rec) && m.DownstreamMemory <= 0 && !keyedStep:
 		return reasonKeyless
 	}
 	return ""

@@ -146,6 +146,19 @@ func TestEachStepSaysWhetherItsKeyProtectsIt(t *testing.T) {
 	}
 }
 
+// The doubt would pass to the handler's first step. If that step has a finder, the record would still say that its key
+// protects it, and a later version would send it again.
+func TestOneKeyedStepDoesNotCoverADoubtWithoutAMark(t *testing.T) {
+	t.Parallel()
+	rec := with(retryable(), keyed, ofKind(store.HandlerCall))
+	rec.MayHaveEffect = true
+	withKey := claimBy(store.HandlerSteps)
+	withKey.KeyedStep = true
+	if d := (startState{}).rules().Step(&rec, withKey, noon); !rules.LostItsKey(d.Next) {
+		t.Errorf("got the outcome %v and the state %v, want it left to a person", d.Outcome, d.Next.State)
+	}
+}
+
 func TestLongerMemoryDoesNotProtectAnEarlierRequest(t *testing.T) {
 	t.Parallel()
 	rec := with(asked("pay open"), keyed)
