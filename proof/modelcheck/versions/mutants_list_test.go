@@ -85,6 +85,19 @@ func keyMutants() []mutant {
 			step:  before(func(_ *store.Record, e *rules.Claim) { e.KeyedStep = true }),
 		},
 		{
+			name: "one keyed step covers a doubt without a mark", breaks: model.Once,
+			world: model.World{Versions: []model.Version{
+				version(model.AtLeastOnce, model.Job), version(model.SameKey, model.Call),
+				version(model.LookUpKeyedRefund, model.BookFirst), version(model.LookUpKeyedBook, model.BookFirst),
+			}, Attempts: 4},
+			step: func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+				if e, ok := ev.(rules.Claim); ok && e.KeyedStep && rec.InDoubt() && !rec.KeyExpiresAt.IsZero() {
+					r.DownstreamMemory = 12 * time.Hour // as if it relied on every key
+				}
+				return r.Step(&rec, ev, now)
+			},
+		},
+		{
 			name: "a finder answers for an idempotency key", breaks: model.Once, world: finderAndKey,
 			step: before(func(rec *store.Record, e *rules.Take) { e.Keyed = e.Keyed || !rec.KeyExpiresAt.IsZero() }),
 		},
