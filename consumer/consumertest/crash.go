@@ -35,6 +35,8 @@ import (
 //   - a finder that always finds, never finds, or asks the wrong provider.
 //
 // It also asks each finder about a key that was never sent, and fails the test if the finder finds that key.
+// A step that no key protects fails the test if it makes its HTTP request with the handler's context, and not with its
+// own. That needs a real request, such as one to an httptest server.
 //
 // # Mistakes that it finds only with your help
 //
@@ -53,7 +55,7 @@ import (
 //   - A fault that needs two crashes, two workers, a deploy or a lost record.
 //   - A reliance on deferred calls, or on variables outside the handler. The crash is a [runtime.Goexit], so both
 //     outlast it.
-//   - A request without the step's context. It does harm only when your client repeats it.
+//   - A request with an unrelated context, such as context.Background. It does harm only when your client repeats it.
 //   - An outgoing message that your broker would refuse.
 func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	t.Helper()

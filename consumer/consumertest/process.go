@@ -27,6 +27,9 @@ type process struct {
 	outcome  *Outcome
 	disposal queue.Disposal
 	crashed  atomic.Bool
+
+	requests atomic.Int64          // HTTP requests with the handler's context, or with one that is derived from it
+	mistake  atomic.Pointer[error] // of the handler; it fails the test
 }
 
 func (w *Worker) start(cfg consumer.Config, records *memory.Store, o *Outcome) (p *process, err error) {
@@ -47,9 +50,12 @@ func (w *Worker) start(cfg consumer.Config, records *memory.Store, o *Outcome) (
 
 func (p *process) deliver(ctx context.Context, m queue.Message) (e consumer.Event, _ error) {
 	m.Body, m.Attributes = bytes.Clone(m.Body), slices.Clone(m.Attributes)
-	events, err := p.consumer.Handle(ctx, []*queue.Message{&m})
+	events, err := p.consumer.Handle(countRequests(ctx, &p.requests), []*queue.Message{&m})
 	if err = cmp.Or(context.Cause(ctx), err); err != nil {
 		return e, err
+	}
+	if mistake := p.mistake.Load(); mistake != nil {
+		return e, *mistake
 	}
 	if e = events[0]; errors.Is(e.Err, store.ErrSetup) {
 		return e, e.Err

@@ -22,10 +22,11 @@ var (
 
 var _ engine.StepWatcher = (*process)(nil)
 
-// WatchStep adds the points that lie inside a step.
+// WatchStep checks the context of a step's requests, and adds the points that lie inside the step.
 func (p *process) WatchStep(ctx context.Context, step string) (_ context.Context, after func(), _ error) {
+	ctx, judgeRequests := p.watchRequests(ctx, step)
 	if p.w.crashes == nil {
-		return ctx, func() {}, nil
+		return ctx, judgeRequests, nil
 	}
 	if p.reach(point{fault: outage, where: "in step " + step}) {
 		return nil, nil, dedupe.Unavailable(errOutage)
@@ -35,6 +36,7 @@ func (p *process) WatchStep(ctx context.Context, step string) (_ context.Context
 	s.Context, s.cancel = context.WithCancelCause(ctx)
 	return s, func() {
 		close(s.returned)
+		judgeRequests()
 		p.pass("in step " + step + " after its request")
 	}, nil
 }
