@@ -16,9 +16,23 @@ func (a *app) printAdvice(rec store.Record) {
 	for _, sentence := range advice.Text {
 		fmt.Fprintln(a.out, sanitize(sentence))
 	}
+	if advice.Setting != "" {
+		fmt.Fprintf(a.out, "\n  %s\n", advice.Setting) // Its quoting has escaped what could steer a terminal.
+	}
 	for _, c := range advice.Choices {
 		fmt.Fprintf(a.out, "\n%s:\n  %s\n", sanitize(c.When), a.commandFor(rec, c.Verb))
 	}
+	if advice.InBulk {
+		fmt.Fprintf(a.out, "\nTo preview the dismissal of all such jobs:\n  %s\n", dismissAllCommand(rec.Key))
+	}
+}
+
+func dismissAllCommand(key dedupe.Key) string {
+	args := []string{"claimonce", "dismiss", "--exhausted", "--operation", key.Operation}
+	if key.Tenant != "" {
+		args = append(args, "--tenant", key.Tenant)
+	}
+	return shellQuote(args...) + " --reason '…'"
 }
 
 func (a *app) commandFor(rec store.Record, verb operator.Verb) string {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store"
 )
@@ -95,5 +96,41 @@ func TestForgetRefusesAPaymentInDoubtAndNamesTheWayOut(t *testing.T) {
 		r.does("forget --resend me --yes"+payment, exitRefused)
 		r.does("fail --yes"+payment, 0)
 		r.does("forget --resend me --yes"+payment, 0)
+	})
+}
+
+func TestInspectFollowsAHarmlessJobToItsDismissal(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		const inspectJob, doubt = "inspect job -o refund -t acme", "may have taken effect"
+		r.exhaustJob("job")
+		r.exhaustPayment("payment")
+		payment := r.does("inspect payment -o refund -t acme", 0)
+		if !strings.Contains(payment, doubt) || strings.Contains(payment, "--exhausted") {
+			t.Errorf("got %s, want the payment's doubt, and no dismissal in bulk", payment)
+		}
+		job := r.does(inspectJob, 0)
+		if strings.Contains(job, doubt) || !strings.Contains(job, "\nIf its message is a dead letter:") {
+			t.Errorf("got %s, want no doubt, and a redrive only if there is a dead letter", job)
+		}
+
+		r.does(nextCommand(t, job)+" --yes", exitRefused) // It leaves the payment.
+		r.wantListed("job", false)
+		expires := r.wantState(keyOf("job"), store.StateRetryable).ExpiresAt
+		r.wantSays(inspectJob, "It was dismissed, and its record expires at "+expires.Format(time.RFC3339))
+	})
+}
+
+func TestARedriveDoesNotMarkAHarmlessJob(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.change = func(c *consumer.Config) {
+			c.Recovery = dedupe.AtLeastOnce()
+			c.Handler = consumer.Job(func(context.Context, any) error { return errReset })
+		}
+		s.send("job")
+		s.work(time.Hour)
+		if out := r.does("redrive "+onSQS, 0); !strings.Contains(out, "1 to send back") || strings.Contains(out, "!") {
+			t.Errorf("got %s, want one letter without a mark", out)
+		}
 	})
 }

@@ -21,7 +21,8 @@ type letterView struct {
 	Goes    bool      `json:"goes"`
 	Why     string    `json:"why"`
 
-	CanPayAgain bool `json:"can_pay_again,omitempty"`
+	CanPayAgain bool   `json:"can_pay_again,omitempty"`
+	Condition   string `json:"condition,omitempty"` // what must be true of the queue, if the letter goes
 }
 
 func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
@@ -32,9 +33,14 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 	if key := l.Record.Key; key.ID != "" {
 		v.ID, v.KeyHash = key.StoreID(), key.Hash()
 	}
+	if v.Goes {
+		v.Condition = l.Condition
+	}
 	switch {
 	case l.Unreadable:
 		v.State = "unreadable"
+	case l.Fate == oncall.FateRefused && v.Condition != "":
+		v.Why = "it waits for the finder of “" + l.Record.Source + "”; " + oncall.ThenAsksItsFinder
 	case l.Fate == oncall.FateRefused && v.Goes && strings.Contains(l.Why, "--refused"):
 		v.Why = "the worker checks it again, and runs it if the cause is mended"
 	case l.Fate == oncall.FateFailed && v.Goes && l.NoEffect:
@@ -84,7 +90,19 @@ func (a *app) printLetters(letters []oncall.Letter, in oncall.Include, now time.
 	if risky > 0 {
 		fmt.Fprintf(a.out, "%d marked with ! can take effect twice: first check for an earlier effect\n", risky)
 	}
+	a.printConditions(letters, in)
 	return nil
+}
+
+// printConditions comes last, so that the person reads it right before the question.
+func (a *app) printConditions(letters []oncall.Letter, in oncall.Include) {
+	printed := map[string]bool{}
+	for _, l := range letters {
+		if l.Goes(in) && l.Condition != "" && !printed[l.Condition] {
+			fmt.Fprintf(a.out, "\n%s\n", sanitize(l.Condition))
+			printed[l.Condition] = true
+		}
+	}
 }
 
 func keyText(key store.Key) string {

@@ -43,7 +43,8 @@ for example for a missing key. Correct the worker, then add --refused. --failed 
 only for a letter that a worker wrote.
 
 --refused also sends back a letter that waits for the finder of a renamed queue. The worker that gets
-it asks its own finder, which must ask the same provider.
+it asks its own finder, which must ask the same provider. The preview names the old source and the
+new queue, so that you can compare them.
 
 A letter's age matters only if it has no record. It is then refused if it is older than the window.
 

@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,10 +21,19 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 		"redrive": func(s *shop, _ *string) {
 			s.does("redrive --yes "+onSQS, exitRefused)
 			s.wantSays("redrive "+onSQS, "waits for the finder of “"+old+"”", "asks the same provider")
+			for _, format := range []string{"", " --json"} { // This is the preview that the person confirms.
+				s.wantSays("redrive --refused "+onSQS+format, "the finder of “"+old+"” goes to “refunds”",
+					"only if the finder of “refunds” asks the same provider")
+			}
 			s.does("redrive --refused --yes "+onSQS, 0)
 		},
-		"send again":   func(s *shop, _ *string) { s.send("order-1") },
-		"the old name": func(_ *shop, source *string) { *source = old },
+		"send again": func(s *shop, _ *string) { s.send("order-1") },
+		"the pasted line": func(s *shop, source *string) {
+			_, line, _ := strings.Cut(s.does("inspect order-1 -o refund -t acme", 0), "\n  Source: ")
+			if _, err := fmt.Sscanf(line, "%q,", source); err != nil {
+				s.t.Fatalf("got %q and %v, want a line of Go", line, err)
+			}
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onCall(t, func(t *testing.T, r *rig) {

@@ -64,8 +64,8 @@ steps don't run again. It gets new provider keys unless an earlier attempt is in
 If the provider refused the step after a doubt, allow-retry makes that refusal a decline. The step
 then does not run again, and the handler may compensate.
 
-If steps were begun, you also vouch that the deployed handler still calls them. A handler under
-another recovery may then go on with them.`,
+If the operation's reason begins with steps_not_vouched_for, you also vouch that the deployed
+handler still calls the steps that were begun. That handler may then go on with them.`,
 		Example: `  claimonce allow-retry 4:acme6:refundorder-17 --reason 'not in their list after an hour'`,
 	}, dec)
 	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if the outcome is known)")

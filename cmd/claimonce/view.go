@@ -33,7 +33,7 @@ type view struct {
 
 	Mode          string     `json:"mode,omitempty"`
 	Attempt       int        `json:"attempt,omitempty"`
-	MayHaveEffect bool       `json:"may_have_effect,omitempty"` // an earlier attempt is in doubt
+	MayHaveEffect bool       `json:"may_have_effect,omitempty"` // also if a repeat is harmless
 	HalfDone      bool       `json:"half_done,omitempty"`       // a step took effect
 	Steps         []stepView `json:"steps,omitempty"`
 

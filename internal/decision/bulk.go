@@ -21,7 +21,7 @@ func WhyNotInBulk(rec store.Record, r rules.Rules, now time.Time) string {
 		return "its outgoing messages are not sent"
 	case rec.HalfDone():
 		return "it is half done"
-	case HidesADoubt(rec):
+	case InDoubt(rec):
 		return "an attempt may have taken effect"
 	case rec.State != store.StateRetryable || rec.NeedsAttention&store.AttentionExhausted == 0:
 		return "its attempts are not used up"
@@ -31,16 +31,6 @@ func WhyNotInBulk(rec store.Record, r rules.Rules, now time.Time) string {
 		return "its retry has not run yet"
 	}
 	return ""
-}
-
-// HidesADoubt reports whether a dismissal would let the evidence of a possible effect expire.
-//
-// A job under AtLeastOnce may have had an effect after any error, but its owner has declared a repeat harmless. That is
-// no doubt, unless the record names an interrupted step or its outcome was once unknown.
-func HidesADoubt(rec store.Record) bool {
-	_, interrupted := rec.Interrupted()
-	wasUnknown := rec.MayHaveEffect && rec.NeedsAttention&store.AttentionUnknown != 0
-	return rec.InDoubt() || interrupted || wasUnknown
 }
 
 // AwaitsNextAttempt reports whether the record's own worker gave it back for a retry that is not yet overdue.

@@ -7,16 +7,29 @@ import (
 )
 
 // This file judges whether an action can lead to a second effect. It looks at records, never at verbs.
+//
+// Three questions about an effect really differ:
+//   - InDoubt: could a repeat do harm, or an expiry hide that harm? It guards every decision.
+//   - DoubtIsUnanswered: must somebody still ask the provider? An answered doubt needs no second approval.
+//   - RetryableWithoutEffect: is an effect ruled out, even a harmless one? Only then does a retry get new keys.
 
-// inDoubt reports whether an attempt may have taken effect although the record is not completed.
-func inDoubt(rec store.Record) bool {
-	return rec.State == store.StateUnknown || rec.State == store.StateInProgress || rec.MayHaveEffect
+// InDoubt is [store.Record.InDoubt], so a plain error under AtLeastOnce is no doubt. It adds what a person's decision
+// must also respect:
+//   - An attempt or a step has no outcome yet.
+//   - The outcome was once unknown. That attempt ran under a recovery that did not declare a repeat harmless.
+func InDoubt(rec store.Record) bool {
+	if Finished(rec) {
+		return false
+	}
+	_, interrupted := rec.Interrupted()
+	wasUnknown := rec.MayHaveEffect && rec.NeedsAttention&store.AttentionUnknown != 0
+	return rec.InDoubt() || rec.State == store.StateInProgress || interrupted || wasUnknown
 }
 
 // CanPayAgain is false if the operation stays completed, because only a completion stops every repeat.
 // A failure does not: it expires, and it tells a client to use a new key.
 func CanPayAgain(before, after store.Record) bool {
-	return after.State != store.StateCompleted && (inDoubt(before) || before.HalfDone() || Finished(before))
+	return after.State != store.StateCompleted && (InDoubt(before) || before.HalfDone() || Finished(before))
 }
 
 // queueTime is how long a redriven message is assumed to wait for a worker, at most.
@@ -27,27 +40,35 @@ func RedriveCanPayAgain(rec store.Record, now time.Time) bool {
 	if rec.State == store.StateCompleted {
 		return !rec.ExpiresAt.IsZero() && rec.ExpiresAt.Before(now.Add(queueTime))
 	}
-	return rec.State != store.StateRetryable || RetryableInDoubt(rec)
+	return rec.State != store.StateRetryable || DoubtIsUnanswered(rec)
 }
 
-// RetryableInDoubt reports whether a retryable record has a doubt that nobody has answered. A person or a reconciler
+// DoubtIsUnanswered reports whether a retryable record has a doubt that nobody has answered. A person or a reconciler
 // answers it by allowing a retry. That clears FirstAttemptAt until the operation runs again.
 // A reconciler that relies on the step's key has asked nobody, so that doubt stays.
-func RetryableInDoubt(rec store.Record) bool {
-	return rec.MayHaveEffect && (!rec.FirstAttemptAt.IsZero() || !rec.KeyExpiresAt.IsZero())
+func DoubtIsUnanswered(rec store.Record) bool {
+	answered := rec.FirstAttemptAt.IsZero() && rec.KeyExpiresAt.IsZero()
+	return rec.State == store.StateRetryable && InDoubt(rec) && !answered
 }
 
-// RetryableWithoutDoubt reports whether the operation may run again, and has had no effect beyond its finished steps.
-func RetryableWithoutDoubt(rec store.Record) bool {
+// RetryableWithoutEffect reports whether the operation may run again, and has had no effect beyond its finished steps.
+func RetryableWithoutEffect(rec store.Record) bool {
 	return rec.State == store.StateRetryable && !rec.MayHaveEffect
 }
 
-// OutcomeKnown reports whether the record leaves no doubt about an effect.
-func OutcomeKnown(rec store.Record) bool { return Finished(rec) || RetryableWithoutDoubt(rec) }
+// OutcomeKnown reports whether the record says for certain what has taken effect.
+func OutcomeKnown(rec store.Record) bool { return Finished(rec) || RetryableWithoutEffect(rec) }
 
 // Finished reports whether the operation has ended for good.
 func Finished(rec store.Record) bool {
 	return rec.State == store.StateCompleted || rec.State == store.StateFailed
+}
+
+// Dismissed reports whether a person has taken the record off the attention list. Any other retryable record has a time
+// at which it joins that list. An HTTP request that had no effect is the exception, so its dismissal does not show.
+func Dismissed(rec store.Record) bool {
+	needsNobody := !HasMessage(rec) && !rec.MayHaveEffect && !rec.HalfDone()
+	return rec.State == store.StateRetryable && rec.NeedsAttention == 0 && rec.AttentionAt.IsZero() && !needsNobody
 }
 
 // HasMessage is false for an HTTP request, which only its client can repeat.

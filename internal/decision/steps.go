@@ -10,9 +10,13 @@ import (
 )
 
 // MayHaveStepsLeft reports whether completing the operation by hand could skip a step.
-// Mode Rerun need not mark the first step, so there a record without marks proves nothing.
+//
+// A handler of steps, or a Call, has steps even before its first mark. A plain handler under AtLeastOnce does not mark
+// its first step, so there a record without marks proves nothing.
 func MayHaveStepsLeft(rec store.Record) bool {
-	return rec.State != store.StateCompleted && (len(rec.Marks) > 0 || rec.Mode == store.Rerun && !rec.Transactional)
+	hasSteps := len(rec.Marks) > 0 || rec.Handler != store.HandlerPlain
+	mayHideAStep := rec.Mode == store.Rerun && !rec.Transactional
+	return rec.State != store.StateCompleted && (hasSteps || mayHideAStep)
 }
 
 // Refused reports whether the provider has refused the interrupted step after a doubt.

@@ -28,7 +28,7 @@ func ThenRetryable(rec store.Record) string {
 	switch {
 	case Refused(rec):
 		return "The step counts as declined. At the next delivery the handler gets the refusal, and may compensate."
-	case RetryableWithoutDoubt(rec):
+	case RetryableWithoutEffect(rec):
 		then = "The next message or request with this key runs with new provider keys."
 	}
 	if rec.HalfDone() {

@@ -15,6 +15,11 @@ type Advice struct {
 	Cause   Cause
 	Text    []string // whole sentences, the most important first
 	Choices []Choice // the usual next steps; empty if there is nothing to do
+
+	// Setting is a line of Go that the Text refers to, or "". A person pastes it into a dedupe.Config.
+	Setting string
+	// InBulk means that [operator.Desk.PlanDismissal] takes the record, together with the other exhausted jobs.
+	InBulk bool
 }
 
 // A Choice is one next step. The command line prints it as a command, and the console shows it as a button.
@@ -24,7 +29,11 @@ type Choice struct {
 	Then string // its consequence, as a sentence
 }
 
-const nothingToDo = "There is nothing to do."
+const (
+	nothingToDo = "There is nothing to do."
+	// A record does not say where its message is. It may still be in its queue.
+	ifDeadLetter = "If its message is a dead letter"
+)
 
 // Advise says what a whole record means and what a person can do. It makes no call.
 func (d Desk) Advise(rec store.Record) Advice {
@@ -33,9 +42,10 @@ func (d Desk) Advise(rec store.Record) Advice {
 	case store.StateUnknown:
 		a.unknown(rec, d.ledger().Now())
 	case store.StateInProgress:
-		a.inProgress(rec, rec.LockedUntil.Add(d.ledger().Rules().SkewMargin))
+		a.inProgress(rec, rec.LockedUntil.Add(d.ledger().Rules().SkewMargin), d.ledger().Now())
 	case store.StateRetryable:
 		a.retryable(rec)
+		a.InBulk = decision.WhyNotInBulk(rec, d.ledger().Rules(), d.ledger().Now()) == ""
 	case store.StateCompleted:
 		a.completed(rec)
 	case store.StateFailed:
@@ -57,29 +67,36 @@ func (a *Advice) offer(verb operator.Verb, when, then string) {
 
 func (a *Advice) unknown(rec store.Record, now time.Time) {
 	a.say("Nobody knows whether "+inQuestion(rec)+" took effect.", decision.HalfDone(rec))
-	a.say(whoResolves(rec, now)...)
+	a.whoResolves(rec, now)
 	if rec.MayHaveEffect && !rules.LostItsKey(&rec) {
 		a.say("A retry was allowed before, and it ran again. The earlier attempt may still take effect.")
 	}
 	a.askProvider(rec)
 }
 
-func (a *Advice) inProgress(rec store.Record, takeover time.Time) {
+func (a *Advice) inProgress(rec store.Record, takeover, now time.Time) {
 	if a.Cause == CauseAbandoned {
 		a.say("Its worker is gone.", decision.HalfDone(rec), "The next delivery or a reconciler normally takes over.")
+		a.whoTakesOver(rec, now)
 		a.askProvider(rec)
 		return
 	}
 	a.say("A worker has claimed it.", nothingToDo,
-		"If that worker has died, another can take over after "+takeover.UTC().Format(time.RFC3339)+".")
+		"If that worker has died, another can take over after "+moment(takeover)+".")
 }
 
+func moment(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
 func (a *Advice) retryable(rec store.Record) {
+	if decision.Dismissed(rec) {
+		a.dismissed(rec)
+		return
+	}
 	if rules.RefusedJob(&rec) || rules.RefusedPlain(&rec) {
 		a.otherHandler(rec)
 		return
 	}
-	inDoubt := a.Cause.NeedsPerson() && decision.RetryableInDoubt(rec)
+	inDoubt := a.Cause.NeedsPerson() && decision.DoubtIsUnanswered(rec)
 	if inDoubt {
 		a.say("An earlier attempt may have taken effect.", "Ask the provider first.")
 		a.offerAnswers(rec)
@@ -90,9 +107,9 @@ func (a *Advice) retryable(rec store.Record) {
 		return
 	}
 	if decision.HasMessage(rec) {
-		a.offer(VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
+		a.offer(VerbRedrive, ifDeadLetter, decision.ThenRedriven)
 	}
-	if decision.RetryableWithoutDoubt(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since a retry was allowed.
+	if decision.RetryableWithoutEffect(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since a retry was allowed.
 		a.offer(operator.VerbAllowRetry, "The provider says it replays a cached error (a repeat is no proof)",
 			decision.ThenRetryable(rec))
 	}
@@ -105,12 +122,20 @@ func (a *Advice) retryable(rec store.Record) {
 	}
 }
 
+func (a *Advice) dismissed(rec store.Record) {
+	a.say("It was dismissed, and its record expires at "+moment(rec.ExpiresAt)+".", decision.HalfDone(rec))
+	if decision.DoubtIsUnanswered(rec) {
+		a.say("An earlier attempt may have taken effect.")
+	}
+	a.say("It still runs if its message or request arrives.")
+}
+
 // otherHandler is for a record whose steps the deployed handler could repeat. A redrive alone is refused again.
 func (a *Advice) otherHandler(rec store.Record) {
 	a.say("The deployed handler was refused, because it could repeat a step.", decision.HalfDone(rec))
 	a.say("Deploy the handler and the recovery that began its steps.")
 	if decision.HasMessage(rec) {
-		a.offer(VerbRedrive, "They are deployed again, and its message is a dead letter", decision.ThenRedriven)
+		a.offer(VerbRedrive, "If they are deployed again, and its message is a dead letter", decision.ThenRedriven)
 	}
 	if _, interrupted := rec.Interrupted(); interrupted {
 		a.askProvider(rec)
@@ -158,7 +183,7 @@ func (a *Advice) failed(rec store.Record) {
 	}
 	a.say(decision.ThenFailed, "You can still let it run.")
 	if decision.HasMessage(rec) {
-		a.offer(VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
+		a.offer(VerbRedrive, ifDeadLetter, decision.ThenRedriven)
 	}
 	a.offer(operator.VerbAllowRetry, "Somebody will send it again", decision.ThenRetryable(rec))
 }

@@ -2,6 +2,7 @@ package oncall_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,4 +60,19 @@ func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 			}
 		}
 	})
+}
+
+// An HTTP request that had no effect never joins the attention list, so its record looks like a dismissed one.
+func TestAdviceCallsOnlyADismissedRecordDismissed(t *testing.T) {
+	t.Parallel()
+	d, exhausted := newDesk(dedupe.NotCommitted(errDown))
+	dismissed := must(d.Plan(exhausted, operator.Decision{Verb: operator.VerbDismiss})).After
+	request := dismissed
+	request.Role = store.RoleAccept
+	for name, rec := range map[string]store.Record{"exhausted": exhausted, "dismissed": dismissed, "request": request} {
+		text := oncall.Desk{Desk: d}.Advise(rec).Text
+		if strings.HasPrefix(text[0], "It was dismissed") != (name == "dismissed") {
+			t.Errorf("%s: got %q", name, text)
+		}
+	}
 }

@@ -14,8 +14,8 @@ const MaxProviderID = rules.MaxStepID
 // Refused is [decision.Refused].
 func Refused(rec store.Record) bool { return decision.Refused(rec) }
 
-// RetryableInDoubt is [decision.RetryableInDoubt].
-func RetryableInDoubt(rec store.Record) bool { return decision.RetryableInDoubt(rec) }
+// DoubtIsUnanswered is [decision.DoubtIsUnanswered].
+func DoubtIsUnanswered(rec store.Record) bool { return decision.DoubtIsUnanswered(rec) }
 
-// HidesADoubt is [decision.HidesADoubt].
-func HidesADoubt(rec store.Record) bool { return decision.HidesADoubt(rec) }
+// InDoubt is [decision.InDoubt].
+func InDoubt(rec store.Record) bool { return decision.InDoubt(rec) }

@@ -34,6 +34,10 @@ type Letter struct {
 	Why     string       // the explanation, and what to do
 	Record  store.Record // the current record; if there is none, it has as much of the key as the letter gives
 
+	// Condition says what must be true of the batch's queue for a redrive to be safe, or is "". Only [Desk.Look] sets
+	// it. Show it wherever a person confirms the redrive.
+	Condition string
+
 	// NoEffect means that the worker refused the message before any run, or that the handler failed it for good.
 	// That spares a warning, but no approval: somebody may have sent the request again under a new key.
 	NoEffect bool

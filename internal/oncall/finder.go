@@ -2,8 +2,10 @@ package oncall
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
@@ -36,24 +38,74 @@ func finderHasStopped(rec store.Record, now time.Time) bool {
 }
 
 // whoResolves says whom an unknown outcome waits for.
-func whoResolves(rec store.Record, now time.Time) []string {
+func (a *Advice) whoResolves(rec store.Record, now time.Time) {
 	const onlyAPerson = "It waits until a person resolves it."
 	switch {
 	case finderHasStopped(rec, now):
-		return []string{fmt.Sprintf("A finder has stopped asking after question %d.", rec.Questions), onlyAPerson}
+		a.say(fmt.Sprintf("A finder has stopped asking after question %d.", rec.Questions), onlyAPerson)
 	case !waitsForFinder(rec, now):
-		return []string{onlyAPerson}
+		a.say(onlyAPerson)
 	case now.Before(rec.TakenUntil):
-		return []string{"It waits for " + theFinder(rec) + ", which is asking and may resolve it before you do."}
+		a.say("It waits for "+theFinder(rec)+", which may resolve it before you do.", nextQuestion(rec))
 	case rec.Source == "":
-		return []string{"It names no source, so a finder is asked only when its next request comes."}
+		a.say("It names no source, so a finder is asked only when its next request comes.")
+	default:
+		a.say("It waits for " + theFinder(rec) + ".")
+		a.ifRenamed(rec)
 	}
-	return []string{
-		"It waits for " + theFinder(rec) + ".",
-		"If that source was renamed or shut down, send its message to the new queue, or redrive it there.",
-		"Or run a worker or a reconcile.Runner with Ledger.Source set to the old name.",
-		"Do either only if the new finder asks the same provider. Otherwise it finds nothing, and the step runs again.",
+}
+
+// nextQuestion does not say that the finder is asking. A reconciler's lease is also its back-off, and most of that time
+// passes after the question has failed.
+func nextQuestion(rec store.Record) string {
+	asked := fmt.Sprintf("The finder has asked %d times", rec.Questions)
+	if rec.Questions == 1 {
+		asked = "The finder has asked once"
 	}
+	switch {
+	case rec.Questions >= tuning.GiveUp:
+		return asked + ", and does not ask again."
+	case rec.Source == "":
+		return asked + ", and asks again when a request comes after " + moment(rec.TakenUntil) + "."
+	}
+	return asked + ", and asks again at about " + moment(rec.TakenUntil) + "."
+}
+
+// whoTakesOver names the source of a dead worker's record. After a rename, no delivery and no finder comes from there.
+func (a *Advice) whoTakesOver(rec store.Record, now time.Time) {
+	switch {
+	case rec.Source == "":
+	case waitsForFinder(rec, now):
+		a.say("It waits for " + theFinder(rec) + ".")
+		a.ifRenamed(rec)
+	case decision.HasMessage(rec):
+		a.say("Its source is “"+rec.Source+"”.", sendToNewQueue, "Do so only if the new worker uses the same provider.")
+	}
+}
+
+const sendToNewQueue = "If that source was renamed or shut down, " +
+	"send its message to the new queue, or redrive it there."
+
+// ifRenamed gives the whole setting, because a source is a phrase such as "the queue refunds of the account …".
+// The queue's name alone would match no record.
+func (a *Advice) ifRenamed(rec store.Record) {
+	a.say(sendToNewQueue, "Or run a worker or a reconcile.Runner with the line below in its dedupe.Config.",
+		"Do either only if the new finder asks the same provider. Otherwise it finds nothing, and the step runs again.")
+	a.Setting = "Source: " + strconv.Quote(rec.Source) + ","
+}
+
+// ThenAsksItsFinder is what happens to a redriven letter that waits for a finder.
+const ThenAsksItsFinder = "the worker that gets it asks its own finder, and runs the step again if that finds nothing"
+
+// conditionOf says when it is safe to send a record's message to a queue. It returns "" unless a finder will be asked.
+// The tools cannot tell which provider a queue's worker asks, so the person must compare the two names.
+func conditionOf(rec store.Record, queue string, now time.Time) string {
+	if rec.Source == "" || !waitsForFinder(rec, now) {
+		return ""
+	}
+	return fmt.Sprintf("A letter that waits for %s goes to “%s”. "+
+		"Send it only if the finder of “%[2]s” asks the same provider. "+
+		"Another provider finds nothing, and the step takes effect twice.", theFinder(rec), queue)
 }
 
 func theFinder(rec store.Record) string {

@@ -94,7 +94,7 @@ func TestAdviceSaysWhoCanResolveAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	const (
 		finder  = "waits for the finder of “payouts”"
-		renamed = "with Ledger.Source set to the old name"
+		renamed = "with the line below in its dedupe.Config"
 		request = "when its next request comes"
 		person  = "waits until a person resolves it"
 	)
@@ -211,5 +211,89 @@ func TestAdviceOffersNoRetryForAJobOverSteps(t *testing.T) {
 		}
 		p.deliver(lookUp(), nil)
 		p.wantCompleted("[hold pay pay]")
+	})
+}
+
+func (p *payout) wantAdvice(rec store.Record, parts ...string) oncall.Advice {
+	p.t.Helper()
+	advice := p.desk.Advise(rec)
+	for _, part := range parts {
+		if !strings.Contains(strings.Join(advice.Text, " "), part) {
+			p.t.Errorf("got %q, want %q", advice.Text, part)
+		}
+	}
+	return advice
+}
+
+func TestAdviceSaysWhenAFinderAsksAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPayout(t, "payouts")
+		p.deliver(lookUp(), errDown)
+		rec := p.record()
+		rec.TakenUntil = time.Now().Add(time.Hour)
+		for questions, want := range map[int]string{
+			1:             "has asked once, and asks again at about 2000-01-01T01:00:00Z",
+			3:             "has asked 3 times, and asks again at about 2000-01-01T01:00:00Z",
+			tuning.GiveUp: "does not ask again",
+		} {
+			rec.Questions = questions
+			p.wantAdvice(rec, want)
+		}
+	})
+}
+
+// Until a scan finds it, such a record is on no list, and after a rename nobody comes for it.
+func TestAdviceNamesTheSourceOfAKilledWorker(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPayout(t, `the queue "old"`)
+		p.deliver(lookUp(), errDown)
+		rec := p.record()
+		rec.State, rec.NeedsAttention = store.StateInProgress, 0
+		<-time.After(time.Hour)
+		advice := p.wantAdvice(rec, "Its worker is gone", `“the queue "old"”`, "was renamed", "same provider")
+		if want := `Source: "the queue \"old\"",`; advice.Setting != want {
+			t.Errorf("got %s, want %s", advice.Setting, want)
+		}
+		rec.Marks = nil // No finder is asked about a worker that died before its first step.
+		p.wantAdvice(rec, `“the queue "old"”`, "was renamed", "same provider")
+	})
+}
+
+// A SameKey finder asks nobody. It relies on the next delivery, and if the message is gone, none comes.
+func TestADoubtOutlastsTheAnswerOfASameKeyFinder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		keyed := reconcile.LookUp(settle, reconcile.Step("hold", findsNothing), reconcile.SameKey("pay", 24*time.Hour))
+		p := newPayout(t, "payouts")
+		p.deliver(keyed, errDown)
+		<-time.After(time.Hour)
+		runner := must(reconcile.New(p.desk.Ledger, p.key.Operation, keyed, reconcile.Config{}))
+		if err := runner.RunOnce(t.Context()); err != nil || p.record().State != store.StateRetryable {
+			t.Fatalf("got %s and %v, want a retryable record", p.record().State, err)
+		}
+		p.wantAdvice(p.record(), "An earlier attempt may have taken effect")
+		p.follow("“pay” took effect")
+		p.deliver(keyed, nil)
+		p.wantCompleted("[hold pay]")
+	})
+}
+
+func TestOnlyTheRetryOfARefusedHandlerVouchesForIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPayout(t, "payouts")
+		warning := func() string {
+			return must(p.desk.Plan(p.record(), operator.Decision{Verb: operator.VerbAllowRetry})).Warning
+		}
+		p.deliver(lookUp(), dedupe.NotCommitted(errDown))
+		if got := warning(); strings.Contains(got, "calls") {
+			t.Errorf("got %q, want no word of the steps that the handler calls", got)
+		}
+		p.deliver(dedupe.AtMostOnce(), nil)
+		if got := warning(); !strings.Contains(got, "You vouch that the deployed handler still calls") {
+			t.Errorf("got %q, want a warning about the refused handler", got)
+		}
 	})
 }

@@ -101,6 +101,7 @@ func (b *Batch) add(ctx context.Context, s Selection, m *queue.Message) (selecte
 	if err != nil || !has(l.Record.Key) { // Only a record shows that a letter without a tenant is this tenant's.
 		return false, err
 	}
+	l.Condition = conditionOf(l.Record, b.Queue, b.desk.ledger().Now())
 	b.Letters = append(b.Letters, l)
 	return true, nil
 }

@@ -48,7 +48,7 @@ func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, erro
 			f.Skipped = append(f.Skipped, skipped(rec.Key, err.Error()))
 		case rec.Revision != revision:
 			f.Skipped = append(f.Skipped, c.overtaken(ctx, rec.Key))
-		case f.Verb == string(operator.VerbDismiss) && len(items) > 1 && oncall.HidesADoubt(rec):
+		case f.Verb == string(operator.VerbDismiss) && len(items) > 1 && oncall.InDoubt(rec):
 			f.Skipped = append(f.Skipped, skipped(rec.Key, "It may have taken effect. Open it, and decide it alone."))
 		default:
 			c.addDecision(&f, rec)

@@ -17,10 +17,16 @@ func exhausted(r *store.Record) {
 	r.State, r.NeedsAttention, r.Attempt, r.Marks = store.StateRetryable, store.AttentionExhausted, 0, nil
 }
 
-// inDoubt is the record that mode Rerun leaves after a timeout and then a decline.
+// inDoubt is the record of a payment under SameKey that timed out until its attempts were used up.
 func inDoubt(r *store.Record) {
 	exhausted(r)
-	r.Mode, r.MayHaveEffect = store.Rerun, true
+	r.Mode, r.Handler, r.MayHaveEffect = store.Rerun, store.HandlerSteps, true
+}
+
+// harmlessJob is the same for a plain handler under AtLeastOnce.
+func harmlessJob(r *store.Record) {
+	inDoubt(r)
+	r.Handler = store.HandlerPlain
 }
 
 func previewRedrive(w *world) consoletest.Page { return look(w).Press("Preview the redrive") }
@@ -162,4 +168,44 @@ func TestADoubtThatArisesAfterTheLookStopsTheRedrive(t *testing.T) {
 		p.Press("Redrive", "reason=fixed").Has("Skipped", "has changed")
 		wantSent(t, w, "[]")
 	}, secondPerson)
+}
+
+func TestOnePersonRedrivesOrDismissesAJobWhoseRepeatIsHarmless(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Edit("order-17", harmlessJob)
+		w.Queue.Add("order-17")
+		look(w).Lacks("twice").Press("Preview the redrive").Press("Redrive", "reason=fixed").Has("Done")
+		w.Open(operation("order-17")).Lacks("may have taken effect").
+			Click("Nobody needs it any more").Lacks("may have taken effect").Press("Dismiss", "reason=old").Has("Done")
+		w.Open(operation("order-17")).Has("It was dismissed")
+	}, secondPerson)
+}
+
+// The first attempt ran under a recovery that did not declare a repeat harmless.
+func TestAJobWhoseOutcomeWasUnknownStillNeedsASecondPerson(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Edit("order-17", func(r *store.Record) {
+			harmlessJob(r)
+			r.NeedsAttention |= store.AttentionUnknown
+		})
+		w.Queue.Add("order-17")
+		previewRedrive(w).Press("Propose", "reason=fixed")
+		w.Open(operation("order-17")).Click("Nobody needs it any more").Press("Propose", "reason=old")
+	}, secondPerson)
+}
+
+func TestTheRedriveOfAnotherSourcesLetterNamesBothEnds(t *testing.T) {
+	t.Parallel()
+	for _, state := range []store.State{store.StateUnknown, store.StateInProgress} {
+		t.Run(state.String(), func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Edit("order-17", func(r *store.Record) { r.State, r.Source = state, "the queue old" })
+				pass(time.Hour)
+				w.Queue.Add("order-17")
+				w.Open(operation("order-17")).Has("was renamed", `Source: "the queue old",`, "Copy")
+				previewRedrive(w).Lacks("--refused").
+					Has("the finder of “the queue old” goes to “refunds”", "only if", "asks the same provider")
+			})
+		})
+	}
 }

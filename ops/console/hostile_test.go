@@ -82,7 +82,8 @@ func TestALookAtALongQueueKeepsWhatItHasFound(t *testing.T) {
 		for i := range 200 {
 			w.Queue.Add(fmt.Sprint("other-", i))
 		}
-		w.Open(operation("order-17")).Press("Its message is a dead letter").Press("Redrive", "reason=fixed").Has("Done")
+		w.Open(operation("order-17")).Press("If its message is a dead letter").
+			Press("Redrive", "reason=fixed").Has("Done")
 	}, onReceive(func(*queue.Message) { time.Sleep(time.Second) }))
 }
 

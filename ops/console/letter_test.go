@@ -101,7 +101,7 @@ func TestAScopeShowsOnlyTheBodiesOfProvenLetters(t *testing.T) {
 
 func TestAnOperationsPageRedrivesOnlyItsOwnLetter(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		const redrive = "Its message is a dead letter"
+		const redrive = "If its message is a dead letter"
 		w.Edit("order-17", exhausted)
 		w.Queue.Add("a")
 		p := w.Open(operation("order-17")).Press(redrive).Has("No dead letter of this operation")

@@ -75,7 +75,7 @@ func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
 func (c *Console) describeOperation(ctx context.Context, rec store.Record) operationPage {
 	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec)}
 	o.Ask = len(o.Advice.Choices) > 0 && (rec.State == store.StateUnknown || rec.State == store.StateInProgress ||
-		oncall.RetryableInDoubt(rec))
+		oncall.DoubtIsUnanswered(rec))
 	o.Status, o.Steps, o.HasQueue = c.statusLabel(rec), c.desk.Steps(rec), c.trays[rec.Key.Operation] != nil
 	o.Steps = append(o.Steps, droppedSteps(rec, o.Story.Events)...)
 	o.Attempt = max(o.Attempt, o.Story.Attempts) // The record's count starts again when a retry is allowed.

@@ -81,6 +81,10 @@ func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 		plan, _ := c.desk.Plan(l.Record, operator.Decision{Verb: operator.VerbAllowRetry}) // The write checks again.
 		f.warn(plan.Warning)
 	}
+	if l.Fate == oncall.FateRefused && l.Condition != "" {
+		s.Then = oncall.ThenAsksItsFinder
+	}
+	f.warn(l.Condition)
 	f.Harmless = f.Harmless && l.Harmless()
 	if l.NeedsWarning() {
 		f.warn("This can take effect twice. Ask the provider first whether an earlier attempt took effect.")

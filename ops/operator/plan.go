@@ -2,7 +2,6 @@ package operator
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -54,7 +53,7 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 	}
 	p := Plan{
 		Before: rec, After: next, Then: consequence(dec.Verb, rec),
-		Warning:     strings.TrimSpace(stepsWarning(dec.Verb, rec) + " " + warning(dec, rec)),
+		Warning:     warnings(dec, rec),
 		CanPayAgain: decision.CanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
 		NeedsSkipSteps: dec.Verb == VerbResolve && decision.MayHaveStepsLeft(rec),
 	}

@@ -43,11 +43,20 @@ func TestNoAnswerSkipsAStepOrGivesAnEmptyIDByAccident(t *testing.T) {
 	}
 }
 
-// SameKey does not mark the first step, so its crash looks like that of a handler without steps.
+// AtLeastOnce does not mark the first step, so its crash looks like that of a handler without steps.
 func TestCompletingAnUnmarkedRerunCanSkipSteps(t *testing.T) {
 	t.Parallel()
 	d, rec := newDesk(errDown)
 	rec.Mode = store.Rerun
+	if !must(d.Plan(rec, operator.Decision{Verb: operator.VerbResolve})).NeedsSkipSteps {
+		t.Error("got a plan without NeedsSkipSteps")
+	}
+}
+
+func TestCompletingAHandlerOfStepsBeforeItsFirstMarkSkipsThem(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(errDown)
+	rec.Mode, rec.Handler, rec.Marks = store.RerunUnlessBegun, store.HandlerSteps, nil
 	if !must(d.Plan(rec, operator.Decision{Verb: operator.VerbResolve})).NeedsSkipSteps {
 		t.Error("got a plan without NeedsSkipSteps")
 	}

@@ -2,6 +2,8 @@ package operator
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/store"
@@ -19,10 +21,23 @@ func stepsWarning(verb Verb, rec store.Record) string {
 	case verb == VerbDismiss:
 		return halfDone + " Once the record has expired, nothing shows that, and it can repeat."
 	case verb == VerbAllowRetry:
-		return halfDone + " The handler builds on that, so make sure that nobody has undone it. " +
-			"A handler that no longer calls those steps could repeat their effects."
+		return halfDone + " The handler builds on that, so make sure that nobody has undone it."
 	}
 	return ""
+}
+
+// handlerWarning is for the one retry that lets a refused handler run over the steps of another.
+func handlerWarning(verb Verb, rec store.Record) string {
+	if verb != VerbAllowRetry || !vouchesForSteps(rec) {
+		return ""
+	}
+	return "You vouch that the deployed handler still calls the same steps. If it does not, it repeats their effects."
+}
+
+// warnings joins all that a person should consider before a decision.
+func warnings(dec Decision, rec store.Record) string {
+	all := []string{stepsWarning(dec.Verb, rec), handlerWarning(dec.Verb, rec), warning(dec, rec)}
+	return strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), " ")
 }
 
 func warning(dec Decision, rec store.Record) string {
@@ -33,14 +48,14 @@ func warning(dec Decision, rec store.Record) string {
 	switch verb := dec.Verb; {
 	case verb == VerbFinishStep:
 		return "Later steps get the id that you give, and you cannot correct it. Code outside steps runs again."
-	case verb == VerbAllowRetry && decision.RetryableWithoutDoubt(rec):
+	case verb == VerbAllowRetry && decision.RetryableWithoutEffect(rec):
 		return "The record says that it had " + noEffect + ". If that is wrong, new keys cause a second one."
 	case verb == VerbAllowRetry && !decision.Finished(rec):
 		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
 	case verb == VerbFail:
 		return "Make sure that no request to the provider is still in flight. It could still take effect. " +
 			"A client may now pay under a new key, and this key can run again once its record has expired."
-	case verb == VerbDismiss && rec.MayHaveEffect:
+	case verb == VerbDismiss && decision.InDoubt(rec):
 		return "An earlier attempt may have taken effect. Once the record has expired, nothing shows that."
 	case verb == VerbResolve && dec.Result == nil:
 		return "Duplicates get no result, and the handler's outgoing messages are not sent."

@@ -98,7 +98,7 @@ async function finishPayouts(page) {
   await link(page, payout).click();
   await page.waitForURL(/operation\?/);
   await see(page, payout, 'payout');
-  await button(page, 'Its message is a dead letter').click();
+  await button(page, 'If its message is a dead letter').click();
   await see(page, 'Send back', 'own-letter');
   for (const text of ['1250.00 EUR', 'DE89 3704', 'half done']) assert.ok(await page.getByText(text).isVisible());
   await confirmRedrive(page);
