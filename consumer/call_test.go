@@ -61,6 +61,32 @@ func TestFinderCompletesOnlyACallWithoutItsMessage(t *testing.T) {
 	}
 }
 
+// A runner of its own cannot know whether the handler has grown since.
+func TestRunnerWithoutAWorkerOnlyFinishesTheStepOfACall(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		versions := versionsOf(s.bank)
+		s.send()
+		interruptions["lost answer"](s, versions["LookUp, Call"])
+		time.Sleep(time.Hour)
+		ledger, err := dedupe.NewLedger(s.records, dedupe.Config{
+			Source: s.record().Source, Logger: slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		runner, err := reconcile.New(ledger, "refund", lookUpAll(s.bank), reconcile.Config{})
+		if err == nil {
+			err = runner.RunOnce(t.Context())
+		}
+		if err != nil || !s.record().HalfDone() {
+			t.Fatalf("got %v and a record that is %s, want its step finished", err, s.record().State)
+		}
+		s.runFor(time.Minute, versions["LookUp, steps"])
+		s.want("refund book", "completed")
+	})
+}
+
 func TestCallWithoutAFinderIsRefusedAtTheStart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, r *rig) {

@@ -106,11 +106,11 @@ func TestErrorBeforeTheFirstStepLeavesNoDoubtUnderSameKey(t *testing.T) {
 
 func TestBadItemInTheMiddleOfALoopSoonReachesAPerson(t *testing.T) {
 	t.Parallel()
-	for _, second := range []string{"pay/a=b", "pay/a b=b"} {
+	for _, steps := range [][]string{{"pay/a=a", "pay/a=b"}, {"pay/a=a", "pay/b c=b"}, {"refund=a", "pay/b c=b"}} {
 		atSite(t, func(t *testing.T, s *site) {
 			s.send()
 			s.runFor(3*time.Hour, consumer.Config{
-				Recovery: lookUpAll(s.bank), Handler: stepsOf(s.bank.withReference, "pay/a=a", second),
+				Recovery: lookUpAll(s.bank), Handler: stepsOf(s.bank.withReference, steps...),
 			})
 			s.want("a", "listed")
 		})

@@ -68,6 +68,8 @@ func TestSourceNameDiffersByAccountAndRegionButNotByEndpoint(t *testing.T) {
 	name := func(url string) string { return adapter.Queue(url).Describe().Name }
 	usual := name("https://sqs.us-east-1.amazonaws.com/111122223333/refunds")
 	for url, same := range map[string]bool{
+		"https://queue.amazonaws.com/111122223333/refunds":                          true,
+		"https://SQS.US-EAST-1.amazonaws.com/111122223333/refunds":                  true,
 		"https://sqs-fips.us-east-1.amazonaws.com/111122223333/refunds":             true,
 		"https://vpce-1a2b.sqs.us-east-1.vpce.amazonaws.com/111122223333/refunds":   true,
 		"http://localhost:4566/queue/us-east-1/111122223333/refunds":                true,

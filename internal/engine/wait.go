@@ -14,7 +14,7 @@ import (
 func (l *Ledger) AskIfDue(ctx context.Context, a *Answer) (changed bool) {
 	finders := l.cfg.Plan.Finders
 	return finders != nil && a.Operation == nil && a.Fate() == FatePending &&
-		finders.AskIfDue(wiretap.Unwatched(ctx), l.WithoutCall(), a.Record)
+		finders.AskIfDue(wiretap.Unwatched(ctx), l.ForCall(false), a.Record)
 }
 
 // ClaimWithin is [Ledger.Claim], repeated while another attempt runs.

@@ -38,7 +38,8 @@ const whyTooOld = "it is older than the window, so its first record may have exp
 // request's time plus [Rules.MaxAge], or zero if its age does not count.
 //
 // A record from before runBy is the request's first, so the age does not matter. A later one may have replaced an
-// expired record, and proves nothing. But work that it has begun must still go on.
+// expired record, and proves nothing. But work that it has begun must still go on, and so must a retry that a person
+// has allowed.
 func TooOld(rec *store.Record, runBy, now time.Time) bool {
 	switch {
 	case runBy.IsZero():
@@ -47,5 +48,6 @@ func TooOld(rec *store.Record, runBy, now time.Time) bool {
 		return !now.Before(runBy.Truncate(time.Millisecond)) // The rules keep times to the millisecond.
 	}
 	mayRun := rec.State == store.StateRetryable || rec.State == store.StateInProgress
-	return mayRun && rec.CreatedAt.After(runBy) && !rec.HalfDone() && !rec.InDoubt()
+	allowed := rec.ReplyEpoch > 0
+	return mayRun && !allowed && rec.CreatedAt.After(runBy) && !rec.HalfDone() && !rec.InDoubt()
 }

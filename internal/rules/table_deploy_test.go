@@ -115,6 +115,7 @@ func sourceCases() []stepCase {
 func ageCases() []stepCase {
 	old := claimBy(store.HandlerSteps)
 	old.RunBy = ago(time.Second)
+	allowed := func(r *store.Record) { r.ReplyEpoch = 1 }
 	later := func(r *store.Record) { r.CreatedAt = noon }
 	const refused, goesOn = "refused: it is older than the window", "claimed → in_progress: attempt 2"
 	return []stepCase{
@@ -124,6 +125,7 @@ func ageCases() []stepCase {
 		{"Or it goes on", retryable(), old, goesOn},
 		{"A record that came too late may have replaced an expired one", with(retryable(), later), old, refused},
 		{"Its begun work still goes on", with(having(retryable(), held), later), old, goesOn},
+		{"So does a retry that a person has allowed", with(retryable(), later, allowed), old, goesOn},
 		{"So does its doubt", with(having(retryable(), "pay in_doubt"), later), old, goesOn},
 	}
 }
