@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptrace"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -29,12 +30,25 @@ type codedError struct{ code string }
 func (e codedError) Error() string { return e.code }
 func (e codedError) Code() string  { return e.code }
 
-// A connectError has the methods that the errors of connect-go and Twirp share.
-type connectError codedError
+// A connectError has the methods of an error of connect-go, and its private field.
+type connectError struct {
+	code    string
+	wireErr bool
+}
 
 func (e connectError) Error() string     { return e.code }
 func (e connectError) Code() string      { return e.code }
 func (e connectError) Meta() http.Header { return nil }
+
+// A renamedError is a connectError whose field cannot be found.
+type renamedError struct{ codedError }
+
+func (renamedError) Meta() http.Header { return nil }
+
+// A twirpError has the methods of an error of Twirp.
+type twirpError struct{ codedError }
+
+func (twirpError) Meta(string) string { return "" }
 
 const brokenText = "rpc error: code = Unavailable desc = EOF"
 
@@ -79,7 +93,10 @@ func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T)
 		"beside a sentinel":      dedupe.Unavailable(fmt.Errorf("%w: %s", other, brokenText)),
 		"second in a text":       dedupe.Permanent(errors.New("rpc error: code = NotFound desc = no; " + brokenText)),
 		"beside an exempt error": dedupe.NotCommitted(fmt.Errorf("%w; %s", errOfAnotherOperation, brokenText)),
-		"Connect or Twirp":       dedupe.Unavailable(fmt.Errorf("bank: %w", connectError{"unavailable"})),
+		"Connect":                dedupe.Unavailable(fmt.Errorf("bank: %w", connectError{"unavailable", true})),
+		"Connect's own refusal":  dedupe.Permanent(&connectError{"invalid_argument", false}),
+		"an unreadable origin":   dedupe.Permanent(renamedError{codedError{"invalid_argument"}}),
+		"Twirp":                  dedupe.Unavailable(twirpError{codedError{"internal"}}),
 		"Twirp's text":           dedupe.Unavailable(errors.New("bank: twirp error internal: EOF")),
 		"a join inside":          dedupe.NotCommitted(errors.Join(other, broken)),
 		"a join outside":         errors.Join(dedupe.Permanent(other), broken),
@@ -96,7 +113,7 @@ func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T)
 			if trace := httptrace.ContextClientTrace(ctx); trace != nil {
 				trace.GetConn("login.test:443") // An HTTP request that never left says nothing about the gRPC call.
 			}
-			return provider.Error(ctx, nil, broken)
+			return provider.Error(ctx, nil, &url.Error{Op: "Post", Err: broken})
 		}, consumertest.Unknown, 1)
 	})
 }
@@ -127,8 +144,9 @@ func TestMarkCountsAroundErrorsThatOnlyResembleAnOpenStatus(t *testing.T) {
 	t.Parallel()
 	for name, err := range map[string]error{
 		"an application's code":      codedError{"unavailable"},
-		"a code that is not gRPC's":  connectError{"card_expired"},
-		"Connect's refusal":          connectError{"failed_precondition"},
+		"a code that is not gRPC's":  connectError{"card_expired", false},
+		"Connect's refusal":          &connectError{"failed_precondition", true},
+		"Twirp's refusal":            twirpError{codedError{"invalid_argument"}},
 		"Twirp's refusal, as a text": errors.New("twirp error bad_route: no such method"),
 		"another operation's error":  fmt.Errorf("a: %w", fmt.Errorf("b: %w", errOfAnotherOperation)),
 	} {

@@ -1,4 +1,4 @@
-# stripe-go, go-retryablehttp, the AWS SDK and grpc-go inside a step that no key protects.
+# stripe-go, go-retryablehttp, the AWS SDK, grpc-go and connect-go inside a step that no key protects.
 # shellcheck shell=bash
 
 step_clients() {

@@ -3,20 +3,22 @@ package provider_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httptrace"
+	"net/url"
+	"syscall"
 	"testing"
-	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
-	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 // abandon starts a payment, and stops waiting during its dial, as a circuit breaker with a timeout does.
 // finish lets the dial go on, and waits for the end of the call.
-func (b *bank) abandon(ctx context.Context) (finish func(), err error) {
+func (b *bank) abandon(ctx context.Context) (finish func()) {
 	dialing, goOn, done := make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
 	transport := b.Client().Transport.(*http.Transport)
 	transport.CloseIdleConnections()
@@ -32,31 +34,46 @@ func (b *bank) abandon(ctx context.Context) (finish func(), err error) {
 		_ = b.pay(ctx, "pay/200")
 	}()
 	<-dialing
-	finish = func() {
+	return func() {
 		close(goOn)
 		<-done
 	}
-	return finish, provider.Error(ctx, nil, errors.New("the breaker timed out"))
 }
 
-func TestRequestCannotLeaveAfterItsStepHasSaidThatItNeverLeft(t *testing.T) {
+func TestStepThatOnlyStopsWaitingIsInDoubt(t *testing.T) {
 	t.Parallel()
-	for name, recovery := range map[string]dedupe.Recovery{
-		"AtMostOnce": dedupe.AtMostOnce(), "SameKey": dedupe.SameKey(time.Hour),
+	for name, gaveUp := range map[string]error{
+		"a breaker":          errors.New("the breaker timed out"),
+		"a timeout":          context.DeadlineExceeded,
+		"another connection": &net.OpError{Op: "read", Err: io.EOF},
 	} {
 		onBothProtocols(t, name, func(t *testing.T, b *bank) {
 			var finish func()
-			l := ledgertest.NewLedger(t, ledgertest.NewRegister(), recovery, dedupe.Config{})
-			r := ledgertest.InHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-				_, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, _ string) (_ string, err error) {
-					finish, err = b.abandon(context.WithoutCancel(ctx))
-					return "", err
-				})
-				return err
+			r := inStep(t, func(ctx context.Context) error {
+				finish = b.abandon(context.WithoutCancel(ctx))
+				return provider.Error(ctx, nil, gaveUp)
 			})
 			finish()
-			b.want(t, r.State, notBegun, 0)
+			b.want(t, r.State, inDoubt, 1)
 		})
+	}
+}
+
+func TestErrorOfATransportProvesThatNothingLeft(t *testing.T) {
+	t.Parallel()
+	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	for _, failure := range []error{refused, &net.DNSError{}, &net.OpError{Op: "proxyconnect", Err: refused}} {
+		transport := &http.Transport{
+			DialContext: func(context.Context, string, string) (net.Conn, error) { return nil, failure },
+		}
+		r := inStep(t, func(ctx context.Context) error {
+			req := httptest.NewRequestWithContext(ctx, http.MethodPost, "https://bank.test", nil)
+			resp, err := transport.RoundTrip(req) //nolint:bodyclose // There is no response.
+			return provider.Error(ctx, resp, fmt.Errorf("bank: %w", err))
+		})
+		if r.State != notBegun || !r.Unavailable {
+			t.Errorf("%v: got %v and unavailable %t, want %v and true", failure, r.State, r.Unavailable, notBegun)
+		}
 	}
 }
 
@@ -64,12 +81,33 @@ func TestRequestThatLeavesBetweenTheErrorAndTheStepsEndIsADoubt(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "it is even answered", func(t *testing.T, b *bank) {
 		r := inStep(t, func(ctx context.Context) error {
-			finish, err := b.abandon(ctx)
-			finish()
-			return err
+			finish := b.abandon(ctx)
+			defer finish()
+			// An http.Client wraps the error of a breaker inside its transport.
+			return provider.Error(ctx, nil, &url.Error{Op: "Post", Err: errors.New("the breaker timed out")})
 		})
 		b.want(t, r.State, inDoubt, 1)
 	})
+}
+
+// A try may get no connection, or write no header. Neither lets its step close a connection later.
+func TestEndedStepLeavesTheSharedConnectionOpen(t *testing.T) {
+	t.Parallel()
+	for _, calls := range []string{"200", "dead.test", "200 200"} {
+		t.Run(calls, func(t *testing.T) {
+			t.Parallel()
+			b, audit := newBank(t, 2), newBank(t, 1)
+			b.refuses.Store(true) // Only the open connection still reaches the bank.
+			var kept func() context.Context
+			inStep(t, func(ctx context.Context) error {
+				kept = func() context.Context { return context.WithoutCancel(ctx) }
+				return b.pay(ctx, calls)
+			})
+			if err := errors.Join(audit.pay(kept(), "200"), b.pay(kept(), "200")); err != nil {
+				t.Errorf("after the step: %v", err)
+			}
+		})
+	}
 }
 
 // httptrace merges each step's hooks into the shared trace.

@@ -77,6 +77,7 @@ func isRefusal(code string) bool {
 }
 
 // statusCodeOf returns the name of err's own code, or "" if err is no status.
+// A refusal that connect-go has made by itself counts as Unknown.
 // It needs reflection, because the methods return types of libraries that the core must not import.
 func statusCodeOf(err error) (code string) {
 	value := reflect.ValueOf(err)
@@ -95,8 +96,23 @@ func statusCodeOf(err error) (code string) {
 		return "Unknown"
 	case isGRPC || openCode.MatchString(code):
 		return code
+	case isRefusal(code) && mayBeConnectsOwn(value):
+		return "Unknown"
 	}
 	return ""
+}
+
+// mayBeConnectsOwn reports whether err is an error of connect-go that is not known to come from the server. That client
+// says invalid_argument for an answer that is cut or cannot be decoded. Twirp's client says internal.
+//
+// Only a private field holds what connect.IsWireError reports. If the field is renamed, no refusal counts any more.
+func mayBeConnectsOwn(err reflect.Value) bool {
+	if isTwirp := err.MethodByName("Meta").Type().NumIn() == 1; isTwirp {
+		return false
+	}
+	fromServer := false
+	fault := guard.Call(func() { fromServer = reflect.Indirect(err).FieldByName("wireErr").Bool() })
+	return fault != nil || !fromServer
 }
 
 // openCode matches the codes of Connect and Twirp that are no refusal. Connect writes code_17 for one it doesn't know.

@@ -6,6 +6,7 @@ package wiretap
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http/httptrace"
@@ -14,34 +15,34 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // A Tap counts the tries of a step. It is safe for concurrent use.
 //
 // For each try, net/http calls getConn, gotConn, wroteField and gotAnswer, in that order, as far as the try gets.
 // These hooks don't say which request they belong to, and the hooks of concurrent requests interleave.
-// No hook says that a dial has failed, so such a try looks like one that still waits for its connection.
 //
-// Invariants:
+// Invariants, until the tap ends:
 //   - No byte of a try leaves before gotConn, so counts.Left is never too low.
 //   - A header is incomplete while wroteField runs, and its connection is in conns. So closing conns stops the request.
-//   - Until it ends, a guarded tap lets one header be completed for each host.
-//   - A try that began before the end completes no header after it, guarded or not. So the final counts stay true.
-//   - An ended tap stops nothing once dialing and headersDue are 0, and dialing no longer grows. A context or a trace
-//     may outlive its step, and must not break the worker for good.
+//   - A guarded tap lets one header be completed for each host. Only a further header to that host closes connections.
 //   - A request belongs to the innermost step. The steps around it count it, but never stop it.
+//
+// An ended tap counts nothing and closes nothing, because a context or a trace may outlive its step.
 type Tap struct {
 	guarded bool
 	cancel  context.CancelCauseFunc
 	parent  *Tap                   // of the step that this step's operation runs in, or nil
 	foreign *httptrace.ClientTrace // the application's own trace when the step began, or nil
 
+	interims atomic.Int64 // statuses 1xx since the latest answer began
+
 	mu         sync.Mutex
 	counts     Counts
 	ended      bool
 	hosts      []string   // for which a guarded step has begun a header
-	dialing    int        // tries that began before the end, and have no connection
-	headersDue int        // tries that have a connection, but have not begun their header
+	headersDue int        // tries that have a connection, but have not begun their header, and perhaps never will
 	conns      []net.Conn // of those tries, and perhaps of tries beside them
 }
 
@@ -81,13 +82,13 @@ func Watch(ctx context.Context, guarded bool) (context.Context, *Tap) {
 	return context.WithValue(httptrace.WithClientTrace(ctx, trace), tapKey{}, t), t
 }
 
-// End ends the step's context, and returns the counts by which to judge the step. A try that is not in Left by now
-// will be stopped. A try that begins later is not the step's. End may be called again.
+// End ends the step's context, and then returns the counts by which to judge the step. It may be called again.
 func (t *Tap) End() Counts {
 	t.cancel(nil)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.ended = true
+	t.conns = nil
 	return t.counts
 }
 
@@ -109,10 +110,11 @@ func (t *Tap) Counts() Counts {
 }
 
 // NeverLeft reports whether net/http tried to send a request, and no try got a connection.
+// A try may still be dialling, so this is a proof only if the HTTP client has returned.
 func (c Counts) NeverLeft() bool { return c.tried > 0 && c.Left == 0 }
 
-// A NeverLeftError marks an error whose verdict rests on [Counts.NeverLeft]. The caller may only have stopped waiting
-// for the dial, so the verdict is void if a request has left by the end of the step.
+// A NeverLeftError marks an error whose verdict rests on [Counts.NeverLeft]. Another request of the step may still be
+// on its way, so the verdict is void if one has left by the end of the step.
 type NeverLeftError struct{ Err error }
 
 func (e *NeverLeftError) Error() string { return e.Err.Error() }
@@ -132,11 +134,13 @@ func (c Counts) Doubt() string {
 	return ""
 }
 
-// count changes the counts of this step, and of the steps around it.
+// count changes the counts of this step, and of the steps around it. It skips those that have ended.
 func (t *Tap) count(change func(*Counts)) {
 	for ; t != nil; t = t.parent {
 		t.mu.Lock()
-		change(&t.counts)
+		if !t.ended {
+			change(&t.counts)
+		}
 		t.mu.Unlock()
 	}
 }
@@ -144,21 +148,13 @@ func (t *Tap) count(change func(*Counts)) {
 // getConn stops most second requests by ending their context. That spares an HTTP/2 connection, which other steps
 // share: HTTP/2 looks at the context before it writes a header. Behind a proxy, addr may be the proxy's.
 func (t *Tap) getConn(addr string) {
-	t.beginTry(hostOf(addr)) // This comes first, so that End never returns a try that it will not stop.
 	t.count(func(c *Counts) {
 		c.tried++
 		c.triedAfterLeaving = c.triedAfterLeaving || c.Left > 0
 	})
-}
-
-func (t *Tap) beginTry(host string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.ended {
-		return
-	}
-	t.dialing++
-	if slices.Contains(t.hosts, host) {
+	if !t.ended && slices.Contains(t.hosts, hostOf(addr)) {
 		t.stopLocked()
 	}
 }
@@ -175,13 +171,8 @@ func (t *Tap) gotConn(info httptrace.GotConnInfo) {
 	})
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.ended && (t.dialing == 0 || dump) {
+	if t.ended {
 		return
-	}
-	// After the end, this connection is taken for a waiting try's, although a later try may have overtaken that one.
-	// If it was used before, net/http repeats the stopped try by itself, so the try goes on waiting.
-	if !t.ended || !info.Reused {
-		t.dialing = max(t.dialing-1, 0)
 	}
 	t.headersDue++
 	if !dump && info.Conn != nil {
@@ -189,7 +180,7 @@ func (t *Tap) gotConn(info httptrace.GotConnInfo) {
 	}
 }
 
-// wroteField stops the second requests that getConn has not, and the tries that the end has overtaken.
+// wroteField stops the second requests that getConn has not.
 // Ending the context is not enough: HTTP/1 may write to an idle connection before it looks at the context, and a client
 // may have dropped the cancellation.
 func (t *Tap) wroteField(name string, values []string) {
@@ -218,10 +209,8 @@ func (t *Tap) beginHeader(host string) []net.Conn {
 		t.conns = nil // They go back to the pool, where other steps use them.
 	}
 	switch {
-	case len(conns) == 0: // The header belongs to a dump, a buffer, a try after the end, or an http.ClientConn.
+	case len(conns) == 0: // The header belongs to a dump, a buffer or an http.ClientConn, or the tap has ended.
 	case servesCredentials(host):
-	case t.ended:
-		return conns
 	case slices.Contains(t.hosts, host):
 		t.stopLocked()
 		return conns
@@ -232,11 +221,24 @@ func (t *Tap) beginHeader(host string) []net.Conn {
 }
 
 // gotAnswer is also called for an http.ClientConn, which calls no gotConn.
-func (t *Tap) gotAnswer() { t.count(func(c *Counts) { c.unanswered = max(c.unanswered-1, 0) }) }
+func (t *Tap) gotAnswer() {
+	t.interims.Store(0)
+	t.count(func(c *Counts) { c.unanswered = max(c.unanswered-1, 0) })
+}
+
+// maxInterims is how many statuses 1xx may come before a final one.
+const maxInterims = 100
+
+var errEndlessInterims = errors.New("the server sent too many 1xx responses")
 
 // gotInterim takes back gotAnswer: a server sends 100 Continue before it has even read the request.
+//
+// net/http drops its own limit on such statuses if a trace has this hook. So even an ended tap must set one.
 func (t *Tap) gotInterim(int, textproto.MIMEHeader) error {
 	t.count(func(c *Counts) { c.interim = true })
+	if t.interims.Add(1) > maxInterims {
+		return errEndlessInterims
+	}
 	return nil
 }
 

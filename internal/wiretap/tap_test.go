@@ -97,56 +97,54 @@ func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
 	}
 }
 
-// arrive gives a waiting try its connection, and reports whether its request has left.
-func arrive(ctx context.Context, reused bool) bool {
-	c := &conn{}
-	httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: c, Reused: reused})
-	writeHeader(ctx, "bank.test")
-	return !c.closed
-}
-
-func TestEndStopsTheTriesThatWaitAndNoOthers(t *testing.T) {
+func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 	t.Parallel()
 	for _, guarded := range []bool{true, false} {
 		ctx, tap := wiretap.Watch(t.Context(), guarded)
-		trace := httptrace.ContextClientTrace(ctx)
-		trace.GetConn("bank.test:443")
-		if counts := tap.End(); !counts.NeverLeft() || ctx.Err() == nil {
-			t.Errorf("guarded %t: got %+v and %v, want a try that never left, and an end", guarded, counts, ctx.Err())
+		send(ctx, "bank.test")
+		httptrace.ContextClientTrace(ctx).GetConn("dead.test:443") // This try never gets a connection.
+		waiting := connect(ctx, "proxy.test:3128")
+		counts := tap.End()
+		if ctx.Err() == nil {
+			t.Errorf("guarded %t: the context has not ended", guarded)
 		}
-		if arrive(ctx, true) {
-			t.Errorf("guarded %t: the waiting try has left", guarded)
-		}
-		trace.GetConn("bank.test:443")
-		if arrive(ctx, false) {
-			t.Errorf("guarded %t: net/http's repeat of the waiting try has left", guarded)
-		}
-		if !send(ctx, "bank.test") {
-			t.Errorf("guarded %t: a later try was stopped", guarded)
+		writeHeader(ctx, "bank.test")
+		later := connect(ctx, "bank.test:443")
+		writeHeader(ctx, "bank.test")
+		if waiting.closed || later.closed || tap.Counts() != counts {
+			t.Errorf("guarded %t: got closed %t and %t, and %+v; want open connections and %+v",
+				guarded, waiting.closed, later.closed, tap.Counts(), counts)
 		}
 	}
 }
 
-func TestEndStopsATryThatHasItsConnectionButNoHeader(t *testing.T) {
-	t.Parallel()
-	ctx, tap := wiretap.Watch(t.Context(), false)
-	c := connect(ctx, "bank.test:443")
-	tap.End()
-	writeHeader(ctx, "bank.test")
-	if !c.closed {
-		t.Error("the request has left")
-	}
-}
-
-func TestEndedTapIgnoresLaterTries(t *testing.T) {
+// HTTP/2 writes no header for a try whose context has ended. Other steps share that try's connection.
+func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
 	t.Parallel()
 	ctx, tap := wiretap.Watch(t.Context(), true)
 	send(ctx, "bank.test")
+	shared := connect(ctx, "bank.test:443")
+	if !send(ctx, "audit.test") || shared.closed {
+		t.Error("a request to another host has closed a connection during the step")
+	}
 	tap.End()
-	for i := range 3 {
-		if !send(ctx, "bank.test") {
-			t.Errorf("try %d after the end was stopped", i)
+	if !send(ctx, "audit.test") || shared.closed {
+		t.Error("a request to another host has closed a connection after the step")
+	}
+}
+
+func TestEachAnswerMayHaveAHundredInterimStatuses(t *testing.T) {
+	t.Parallel()
+	ctx, tap := wiretap.Watch(t.Context(), true)
+	trace := httptrace.ContextClientTrace(ctx)
+	for _, when := range []string{"during the step", "after the step"} {
+		trace.GotFirstResponseByte()
+		for n := 1; n <= 101; n++ {
+			if err := trace.Got1xxResponse(103, nil); (err != nil) != (n > 100) {
+				t.Fatalf("%s: got %v for status number %d", when, err, n)
+			}
 		}
+		tap.End()
 	}
 }
 
