@@ -103,7 +103,8 @@ func statusCodeOf(err error) (code string) {
 }
 
 // mayBeConnectsOwn reports whether err is an error of connect-go that is not known to come from the server. That client
-// says invalid_argument for an answer that is cut or cannot be decoded. Twirp's client says internal.
+// says invalid_argument for an answer that it cannot decode, and version 1.19 also for a cut one.
+// Twirp's client says internal.
 //
 // Only a private field holds what connect.IsWireError reports. If the field is renamed, no refusal counts any more.
 func mayBeConnectsOwn(err reflect.Value) bool {

@@ -22,7 +22,7 @@ func TestOnlyAConnectServersRefusalCanDecline(t *testing.T) {
 		kind, body string
 		want       store.State
 	}{
-		"a cut message":          {connect.WithGRPC(), 200, "application/grpc+proto", "\x00\x00\x00\x00\x06r", unknown},
+		"a broken message":       {connect.WithGRPC(), 200, "application/grpc+proto", "\x00\x00\x00\x00\x01r", unknown},
 		"a body of another type": {connect.WithProtoJSON(), 200, "application/json", "17", unknown},
 		"the server's refusal": {
 			connect.WithProtoJSON(), 400, "application/json", `{"code": "invalid_argument"}`, store.StateFailed,
