@@ -127,7 +127,7 @@ func TestHandleAsksAboutItsMessagesRecord(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer cfg.Source.Close(t.Context())
+		defer func() { _ = cfg.Source.Close(t.Context()) }()
 		messages, err := cfg.Source.Receive(t.Context(), 1)
 		if err == nil {
 			_, err = c.Handle(t.Context(), messages)

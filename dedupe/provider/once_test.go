@@ -118,7 +118,7 @@ func (b *bank) payAndReset(_ *http.Server, c *tls.Conn, _ http.Handler) {
 		endOfAll, status200, illegal = 5, 0x88, 1
 	)
 	write := func(kind, flags byte, stream []byte, payload ...byte) {
-		frame := append([]byte{0, 0, byte(len(payload)), kind, flags}, stream...) //nolint:gosec // Four bytes at most.
+		frame := append([]byte{0, 0, byte(len(payload)), kind, flags}, stream...)
 		_, _ = c.Write(append(frame, payload...))
 	}
 	_, _ = io.CopyN(io.Discard, c, prefaceSize)
@@ -183,7 +183,7 @@ func TestReadOnlyRequestsAreNeitherCountedNorStopped(t *testing.T) {
 				}
 				return err
 			})
-			b.want(t, r.State, want, int32(strings.Count(calls, "pay"))) //nolint:gosec // It is 0 or 1.
+			b.want(t, r.State, want, int32(strings.Count(calls, "pay")))
 		})
 	}
 }
@@ -238,7 +238,7 @@ func TestDumpForADebugLogIsNoRequest(t *testing.T) {
 				}
 				return byHand(ctx, resp, err)
 			})
-			b.want(t, r.State, want, min(int32(strings.Count(calls, "pay")), 1)) //nolint:gosec // It is small.
+			b.want(t, r.State, want, min(int32(strings.Count(calls, "pay")), 1))
 		})
 	}
 }

@@ -47,11 +47,14 @@ func keyCases() []stepCase {
 		},
 		{
 			"A key that went out as a reference protects nothing", having(unknown(store.RerunUnlessBegun), "pay open"),
-			rules.Take{Token: "new", For: time.Minute, Keyed: true}, noFinder,
+			rules.Take{Token: "new", For: time.Minute, Keyed: true},
+			noFinder,
 		},
 		{
 			"An error before the first step leaves no doubt, if all effects are in steps",
-			steps, rules.Release{Owner: "own", Cause: rules.CausePlainError}, "applied → retryable, may expire",
+			steps,
+			rules.Release{Owner: "own", Cause: rules.CausePlainError},
+			"applied → retryable, may expire",
 		},
 	}
 }

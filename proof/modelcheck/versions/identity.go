@@ -30,8 +30,8 @@ func appendValue(text []byte, v reflect.Value) []byte {
 		return append(append(append(text, 1), v.String()...), 0)
 	case kind == reflect.Struct:
 		text = append(text, 1)
-		for i := range v.NumField() {
-			text = appendValue(text, v.Field(i))
+		for _, field := range v.Fields() {
+			text = appendValue(text, field)
 		}
 		return text
 	case kind == reflect.Slice:

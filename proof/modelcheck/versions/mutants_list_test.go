@@ -255,7 +255,7 @@ func firstStepMutants() []mutant {
 			rec.Handler = store.HandlerPlain
 		}
 		d := r.Step(&rec, ev, now)
-		if unmarked && d.Write && !(claims && d.Outcome == rules.OutcomeClaimed) {
+		if unmarked && d.Write && (!claims || d.Outcome != rules.OutcomeClaimed) {
 			d.Next.Handler = store.HandlerSteps
 		}
 		return d

@@ -33,8 +33,8 @@ func TestMutantsAreCaught(t *testing.T) {
 				t.Fatalf("not noticed; it should break: %v", m.breaks)
 			}
 			t.Logf("\n%s", found.Story)
-			if real := model.Search(m.world, model.Real, m.breaks); real.Broken != 0 {
-				t.Errorf("the real Step breaks it too:\n%s", real.Story)
+			if own := model.Search(m.world, model.Real, m.breaks); own.Broken != 0 {
+				t.Errorf("the real Step breaks it too:\n%s", own.Story)
 			}
 		})
 	}

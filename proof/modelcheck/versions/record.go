@@ -131,7 +131,7 @@ func (c *catalogue) ownerless(id recordID) recordID {
 func (c *catalogue) later(id recordID, span time.Duration) recordID {
 	e := c.entries[id]
 	known := &e.whileOn
-	switch span {
+	switch span { //nolint:exhaustive // A Duration is no enumeration.
 	case someHours:
 		known = &e.hoursOn
 	case aDay:

@@ -188,7 +188,7 @@ func (s *state) busy() bool { return s.owner.phase == running || s.owner.phase =
 // attempts generates the successors of a state that a claim makes.
 func (m *model) attempts(s state) {
 	for v := 0; v < len(m.Versions) && !s.busy(); v++ {
-		m.deliver(s, uint8(v)) //nolint:gosec // There are a few dozen.
+		m.deliver(s, uint8(v))
 	}
 }
 
@@ -199,7 +199,7 @@ func (m *model) moves(s state) {
 		return
 	}
 	for v := 0; v < len(m.Versions) && m.entries[s.record].AwaitsFinder(); v++ {
-		m.reconcile(s, event{verb: take, version: uint8(v)}) //nolint:gosec // There are a few dozen.
+		m.reconcile(s, event{verb: take, version: uint8(v)})
 	}
 	m.apply(s, event{verb: list})
 	m.operate(s)
