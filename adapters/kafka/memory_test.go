@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/bytetest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A message that waits keeps its own bytes, not all that came with it from the broker. Not parallel: it measures the
@@ -47,7 +48,13 @@ func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
 		x.start()
 		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == of-of/each })
 		time.Sleep(time.Minute)
-		if grown, payload := heap()-before, int64(size*of/each); grown > 8*payload {
+		// The store is in this process too, but the size of its records says nothing about the source.
+		if records, ok := x.store.(*register); ok {
+			records.mu.Lock()
+			records.all = map[string]store.Record{}
+			records.mu.Unlock()
+		}
+		if grown, payload := heap()-before, int64(size*of/each); grown > 9*payload/2 {
 			t.Errorf("the process has %d KiB more for %d KiB that wait", grown>>10, payload>>10)
 		}
 	})
