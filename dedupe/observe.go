@@ -115,4 +115,6 @@ const (
 	NoteNothingBegun = rules.NoteNothingBegun
 	// NoteForsaken means that no message came to run a retryable operation again.
 	NoteForsaken = rules.NoteForsaken
+	// NoteLongRefused means that an operation has joined the attention list, because it was refused for four hours.
+	NoteLongRefused = rules.NoteLongRefused
 )

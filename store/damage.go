@@ -33,7 +33,7 @@ func (r Record) Validate() error {
 	return fmt.Errorf("%w: it is %s but has no %s; restore that attribute", ErrDamaged, r.State, missing)
 }
 
-// validateTimes checks the two times that decide whether an operation may run again.
+// validateTimes checks the times that decide whether an operation may run again.
 func validateTimes(r *Record, open bool) error {
 	// ClaimedAt alone is not enough, because the clock may have been set back since the claim. While a record is in
 	// progress, its lease always ends after the owner's last write.
@@ -45,6 +45,8 @@ func validateTimes(r *Record, open bool) error {
 		wrong = "locked_until"
 	case (open || r.State == StateRetryable) && inAnotherUnit(r.FirstAttemptAt):
 		wrong = "first_attempt_at"
+	case (open || r.State == StateRetryable) && inAnotherUnit(r.RefusedSince):
+		wrong = "refused_since"
 	default:
 		return nil
 	}

@@ -74,7 +74,7 @@ const (
 )
 
 // Attention says why a record is on the attention list, which reconcilers and operators read.
-// Only a completion, a failure or an operator's dismissal clears it, so that a retry cannot hide the problem.
+// A retry alone never clears it, or it could hide the problem. A completion, a failure or an operator's dismissal does.
 type Attention uint8
 
 // The reasons for attention are bit flags.
@@ -84,4 +84,6 @@ const (
 	// AttentionDeclined marks an unknown record that only a person can resolve: the provider has declined it, but an
 	// earlier attempt may have taken effect. It ends with the state.
 	AttentionDeclined
+	// AttentionRefused marks an operation that has been refused for four hours. It ends with [Record].RefusedSince.
+	AttentionRefused
 )

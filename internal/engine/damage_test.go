@@ -49,6 +49,7 @@ func TestImpossibleTimeIsDamage(t *testing.T) {
 	later := time.Now().Add(time.Hour)
 	for field, values := range map[string][]int64{
 		"LockedUntil":    {0, later.Unix(), later.UnixMicro(), later.AddDate(-1, 0, 0).UnixMilli()},
+		"RefusedSince":   {0, later.Unix(), later.UnixMicro()},
 		"FirstAttemptAt": {0, later.Unix(), later.UnixMicro()},
 	} {
 		for _, millis := range values {

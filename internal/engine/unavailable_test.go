@@ -37,7 +37,6 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 		"joined, rerun":     {"rerun", 1, errors.Join(timeout, out), options{}, "retryable 0 unavailable effect"},
 		"permanent":         {"marked", 1, dedupe.Permanent(out), options{}, "failed 1"},
 		"another operation": {"marked", 0, &engine.Error{Err: out}, options{}, "retryable 1"},
-		"provider up":       {"marked", 1, out, options{ProviderUp: true}, "retryable 1 unavailable"},
 		"probe":             {"marked", 0, plain, options{Probe: true}, "retryable 0"},
 		"probe, unknown":    {"marked", 1, plain, options{Probe: true}, "unknown 1"},
 		"revoked":           {"marked", 0, plain, options{Revoked: true}, "retryable 0"},
@@ -129,6 +128,64 @@ func TestAbandonedHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
 		op.Finish(t.Context(), engine.Conditions{}, &r)
 		if r.State != store.StateCompleted {
 			t.Errorf("got %v, %v; want completed", r.State, r.Err)
+		}
+	})
+}
+
+func TestRefusalsAreListedAfterFourHoursAndCountAfterADay(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		err  error
+		opts engine.Conditions
+	}{
+		"unavailable": {dedupe.Unavailable(errors.New("403")), engine.Conditions{}},
+		"probe":       {errors.New("500"), engine.Conditions{Probe: true}},
+	} {
+		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			refuse := func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, c.err }
+			for hour := range 26 {
+				rec := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation, refuse, c.opts).Record
+				listed := rec.NeedsAttention == store.AttentionRefused
+				if listed != (hour >= 4) || rec.Attempt != max(hour-23, 0) {
+					t.Errorf("%s, hour %d: got %d attempts, listed: %v", name, hour, rec.Attempt, listed)
+				}
+				time.Sleep(time.Hour)
+			}
+		})
+	}
+}
+
+func TestProbeThatSaysNothingAboutTheProviderIsNoRefusal(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		handler func(context.Context, *dedupe.Operation) (dedupe.Result, error)
+		revoked bool
+	}{
+		"panic": {func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic("no") }, false},
+		"revoked": {
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, io.EOF }, true,
+		},
+	} {
+		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			probe := engine.Conditions{Probe: true, Revoked: c.revoked}
+			r := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation, c.handler, probe)
+			if !r.Record.RefusedSince.IsZero() {
+				t.Errorf("%s: got a refusal at %v, want none", name, r.Record.RefusedSince)
+			}
+		})
+	}
+}
+
+func TestNoErrorAsksForMoreThanTwelveHours(t *testing.T) {
+	t.Parallel()
+	const years = 57 * 365 * 24 * time.Hour
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+		r := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation,
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, dedupe.RetryAfter(errors.New("503"), years)
+			}, engine.Conditions{})
+		if listedIn := time.Until(r.Record.AttentionAt); r.Delay != 12*time.Hour || listedIn != 36*time.Hour {
+			t.Errorf("got a delay of %v and attention in %v, want 12h and 36h", r.Delay, listedIn)
 		}
 	})
 }

@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/away"
 )
 
 // verdict is what a handler's error says about its effect, from the least to the most cautious.
@@ -91,12 +93,12 @@ func withVerdict(err error, v verdict) error {
 	return &verdictError{err: err, verdict: v}
 }
 
-// RetryAfter is dedupe.RetryAfter.
+// RetryAfter is dedupe.RetryAfter. Every delay that a handler or a provider asks for passes here, so this is its limit.
 func RetryAfter(err error, delay time.Duration) error {
 	if err == nil {
 		return nil
 	}
-	return &retryError{err: err, delay: max(delay, 0)}
+	return &retryError{err: err, delay: min(max(delay, 0), away.Longest)}
 }
 
 // AsksForRetry reports whether err is marked with [RetryAfter], [NotCommitted], [RetryWithNewKey] or [Unavailable],

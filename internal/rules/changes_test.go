@@ -42,6 +42,7 @@ func notes(n rules.Note) string {
 		{rules.NoteEffectByLostOwner, "effect by lost owner"},
 		{rules.NoteNothingBegun, "nothing begun"},
 		{rules.NoteForsaken, "nobody came"},
+		{rules.NoteLongRefused, "long refused"},
 	} {
 		if n&x.note != 0 {
 			names = append(names, x.name)
@@ -136,6 +137,8 @@ func changedTime(field string, after store.Record, now time.Time) string {
 		name, t = "listed", after.AttentionAt
 	case "FirstAttemptAt":
 		name, t = "first attempt", after.FirstAttemptAt
+	case "RefusedSince":
+		name, t = "refused since", after.RefusedSince
 	case "KeyExpiresAt":
 		name, t = "key expires", after.KeyExpiresAt
 	case "ExpiresAt":
@@ -214,6 +217,9 @@ func troubles(t store.Attention) string {
 	}
 	if t&store.AttentionDeclined != 0 {
 		names = append(names, "declined")
+	}
+	if t&store.AttentionRefused != 0 {
+		names = append(names, "refused")
 	}
 	if len(names) == 0 {
 		return "no more"

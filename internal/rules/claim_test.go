@@ -80,7 +80,7 @@ func atNow(r store.Record) store.Record {
 	shift := time.Now().UTC().Truncate(time.Second).Sub(noon)
 	for _, at := range []*time.Time{
 		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.AttentionAt,
-		&r.FirstAttemptAt, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
+		&r.FirstAttemptAt, &r.RefusedSince, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
 	} {
 		if !at.IsZero() {
 			*at = at.Add(shift)

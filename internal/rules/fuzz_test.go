@@ -64,7 +64,7 @@ func play(t *testing.T, script []byte) {
 	rec, now := store.Record{Key: key}, noon.Add(123456789)
 	for step := 0; len(r) > 0; step++ {
 		now = now.Add(one(&r, 0, time.Nanosecond, time.Second,
-			30*time.Second, 66*time.Second, 11*time.Minute, 2*time.Hour))
+			30*time.Second, 66*time.Second, 11*time.Minute, 2*time.Hour, 5*time.Hour))
 		ev := anyEvent(&r, rec)
 		before := rec.Clone()
 		d := rules.Step(&rec, ev, now)
@@ -121,7 +121,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	case 7, 8:
 		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseGivenUp)
 		return rules.Release{
-			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0,
+			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0, Refused: r.pick(2) == 0,
 			Delay: one(r, 0, time.Minute, 1<<62), Ends: ends,
 			Claim: one(r, nil, &claim), Expected: one(r, "", rec.Revision, "other"),
 		}

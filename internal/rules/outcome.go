@@ -41,4 +41,6 @@ const (
 	NoteNothingBegun
 	// NoteForsaken means that no message came to run a retryable operation again.
 	NoteForsaken
+	// NoteLongRefused means that an operation has joined the attention list, because it was refused for four hours.
+	NoteLongRefused
 )

@@ -29,6 +29,7 @@ func (m *machine) override(e Override) Decision {
 	case e.Action == ActionDismiss && m.rec.Undispatched(): // The messages were sent by hand, or are unwanted.
 		return m.write(m.sent(next), OutcomeApplied)
 	case e.Action == ActionDismiss && m.rec.State == store.StateRetryable:
+		endRefusals(next)
 		next.NeedsAttention, next.AttentionAt, next.ExpiresAt = 0, time.Time{}, m.expiry(next)
 		return m.write(next, OutcomeApplied)
 	case e.Action == ActionDismiss:
@@ -59,6 +60,7 @@ func (m *machine) correct(e Override) Decision {
 
 // overridden starts a new series of attempts. The old owner can no longer report.
 func (m *machine) overridden(next *store.Record, e Override) Decision {
+	endRefusals(next)
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.NeedsAttention |= store.AttentionUnknown
 	}

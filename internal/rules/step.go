@@ -99,7 +99,11 @@ func (m *machine) refuseUntil(t time.Time, why string) Decision {
 
 func (m *machine) write(next *store.Record, o Outcome) Decision {
 	next.Schema = store.SchemaVersion
-	return Decision{Next: next, Outcome: o, Write: true}
+	d := Decision{Next: next, Outcome: o, Write: true}
+	if added := next.NeedsAttention &^ m.rec.NeedsAttention; added&store.AttentionRefused != 0 {
+		d.Note = NoteLongRefused
+	}
+	return d
 }
 
 func (m *machine) absent() bool {

@@ -36,6 +36,7 @@ func stepTopics() []stepTopic {
 		{"Another kind of handler", handlerCases()},
 		{"Who may answer", sourceCases()},
 		{"Age", ageCases()},
+		{"Refusals by the provider", refusalCases()},
 	}
 }
 
@@ -83,6 +84,9 @@ func stepsOf(rec store.Record) string {
 	}
 	if !rec.KeyExpiresAt.IsZero() {
 		parts = append(parts, "relies on its key")
+	}
+	if !rec.RefusedSince.IsZero() {
+		parts = append(parts, "refused for "+short(noon.Sub(rec.RefusedSince)))
 	}
 	if n := len(rec.Marks); n > 3 {
 		parts = append(parts, fmt.Sprintf("%d steps", n))

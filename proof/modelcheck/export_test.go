@@ -89,7 +89,7 @@ func asOwnedBy(rec store.Record, owns bool) store.Record {
 func earlier(rec store.Record, d time.Duration) store.Record {
 	for _, t := range []*time.Time{
 		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
-		&rec.FirstAttemptAt, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
+		&rec.FirstAttemptAt, &rec.RefusedSince, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
 	} {
 		if !t.IsZero() {
 			*t = t.Add(-d)

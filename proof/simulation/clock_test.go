@@ -32,7 +32,7 @@ type sight struct{ stored, shown store.Record }
 func times(r *store.Record) []*time.Time {
 	return []*time.Time{
 		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.DispatchedAt,
-		&r.AttentionAt, &r.FirstAttemptAt, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
+		&r.AttentionAt, &r.FirstAttemptAt, &r.RefusedSince, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
 	}
 }
 

@@ -132,8 +132,8 @@ func decode(key store.Key, it item) (rec store.Record, err error) {
 		Window:        time.Duration(d.number(attrWindow)) * time.Millisecond,
 		MayHaveEffect: d.flag(attrDoubtful), NeedsAttention: d.troubled(),
 		AttentionAt: d.millis(attrAttentionAt), FirstAttemptAt: d.millis(attrFirstAttempt),
-		KeyExpiresAt: d.millis(attrKeyExpiresAt),
-		CreatedAt:    d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), ExpiresAt: d.expiry(),
+		RefusedSince: d.millis(attrRefusedSince), KeyExpiresAt: d.millis(attrKeyExpiresAt),
+		CreatedAt: d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), ExpiresAt: d.expiry(),
 	}
 	rec.Result = d.result()
 	if d.err != nil {

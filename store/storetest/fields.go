@@ -53,7 +53,7 @@ func states(p *probe) {
 		rec.Mode = mode
 		p.trip(mode.String(), hs, rec)
 	}
-	for trouble := range store.Attention(4) {
+	for trouble := range store.AttentionRefused << 1 {
 		rec := claimed(newKey())
 		rec.State, rec.NeedsAttention, rec.AttentionAt = store.StateRetryable, trouble, noon().Add(time.Hour)
 		p.trip(fmt.Sprint("attention flags ", trouble), hs, rec)
@@ -92,7 +92,7 @@ func times(p *probe) {
 		rec := completed(newKey(), at.Truncate(time.Second))
 		rec.LockedUntil, rec.OwnerWroteAt, rec.TakenUntil, rec.AttentionAt = at, at, at, at
 		rec.FirstAttemptAt, rec.CreatedAt, rec.ClaimedAt, rec.Marks[0].At = at, at, at, at
-		rec.KeyExpiresAt = at
+		rec.RefusedSince, rec.KeyExpiresAt = at, at
 		p.trip(at.Format(time.RFC3339Nano), hs, rec)
 	}
 }

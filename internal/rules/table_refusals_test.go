@@ -1,0 +1,129 @@
+package rules_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// refusedFor has been refused for d, and is listed if that is long enough.
+func refusedFor(d time.Duration) change {
+	return func(r *store.Record) {
+		r.RefusedSince = ago(d)
+		if r.State == store.StateRetryable {
+			r.AttentionAt = ago(d - 4*time.Hour)
+		}
+		if d > 4*time.Hour {
+			r.NeedsAttention |= store.AttentionRefused
+			r.AttentionAt, r.ExpiresAt = ago(d-4*time.Hour), time.Time{}
+		}
+	}
+}
+
+func refusal(ends ...string) rules.Release {
+	return rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Refused: true, Ends: steps(ends...)}
+}
+
+func refusalCases() []stepCase {
+	const day = 24 * time.Hour
+	listed, waiting := with(marked(), refusedFor(5*time.Hour)), with(retryable(), refusedFor(5*time.Hour))
+	unlisted := func(r *store.Record) { r.NeedsAttention = 0 }
+	return []stepCase{
+		{"A refusal costs no attempt", marked(), refusal(), "applied → retryable: attempt 0, may expire"},
+		{
+			"However old the operation is", with(marked(), tried(9*day)), refusal(),
+			"applied → retryable: attempt 0, may expire",
+		},
+		{
+			"After four hours of refusals, it is listed", with(marked(), refusedFor(4*time.Hour)), refusal(),
+			"applied → retryable: attempt 0, troubled refused [long refused]",
+		},
+		{
+			"A reconciler lists it without a further attempt", with(waiting, unlisted), rules.Take{},
+			"applied → retryable: troubled refused [long refused]",
+		},
+		{
+			"Refusals are free for a day", with(marked(), refusedFor(day-time.Millisecond)), refusal(),
+			"applied → retryable: attempt 0",
+		},
+		{"Then they count", with(marked(), refusedFor(day)), refusal(), "applied → retryable"},
+		{
+			"The last attempt changes the reason", with(marked(), refusedFor(day), attempt(attemptBound)), refusal(),
+			"exhausted → retryable: attempt 0, troubled exhausted",
+		},
+		{"It stays listed while it runs", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
+		{
+			"And after another kind of error", listed, rules.Release{Owner: "own", Cause: rules.CausePlainError},
+			"applied → retryable",
+		},
+		{
+			"It leaves the list when a step finishes", with(marked("hold open"), refusedFor(day)), refusal(held),
+			"applied → retryable: attempt 0, marks hold finished (h1), troubled no more",
+		},
+		{
+			"Or when a person dismisses it", waiting, rules.Override{Action: rules.ActionDismiss},
+			"applied → retryable: troubled no more, may expire",
+		},
+	}
+}
+
+func TestClockOfRefusals(t *testing.T) {
+	t.Parallel()
+	const long = 5 * time.Hour
+	runs, waits := with(marked(), refusedFor(long)), with(retryable(), refusedFor(long))
+	lastTried := func(d time.Duration) change { return func(r *store.Record) { r.OwnerWroteAt = ago(d) } }
+	accepts := func(r *store.Record) { r.Role = store.RoleAccept }
+	act := func(a rules.Action) rules.Override { return rules.Override{Action: a, Operator: "ann"} }
+	plain := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted}
+	var stopped time.Time
+	for name, c := range map[string]struct {
+		rec   store.Record
+		event rules.Event
+		want  time.Time
+	}{
+		"the first refusal":           {marked(), refusal(), noon},
+		"a later refusal":             {runs, refusal(), ago(long)},
+		"another error first":         {marked(), plain, stopped},
+		"another error later":         {runs, plain, ago(long)},
+		"the next attempt":            {with(waits, lastTried(24*time.Hour)), newClaim(nil), ago(long)},
+		"a redrive after a day":       {with(waits, lastTried(25*time.Hour)), newClaim(nil), stopped},
+		"a finished step":             {runs, rules.Renew{Owner: "own", Ends: steps(held)}, stopped},
+		"a declined step":             {runs, rules.Renew{Owner: "own", Ends: steps("hold declined no")}, stopped},
+		"the next step's refusal":     {runs, refusal(held), noon},
+		"a step that finished before": {with(marked(held), refusedFor(long)), refusal(held), ago(long)},
+		"a completion":                {runs, rules.Complete{Owner: "own"}, stopped},
+		"a failure":                   {waits, rules.Resolve{To: store.StateFailed, Operator: "ann"}, stopped},
+		"an unknown outcome":          {runs, rules.Suspect{Owner: "own"}, stopped},
+		"the last attempt":            {with(runs, attempt(attemptBound)), plain, stopped},
+		"allow-retry":                 {waits, act(rules.ActionAllowRetry), stopped},
+		"forget":                      {waits, act(rules.ActionForget), stopped},
+		"dismiss":                     {waits, act(rules.ActionDismiss), stopped},
+		"an answer": {
+			with(having(waits, "hold in_doubt"), doubtful),
+			rules.Resolve{To: store.StateRetryable, Happened: true, Operator: "ann"}, stopped,
+		},
+		// Any client could page people otherwise.
+		"an HTTP request without an effect": {with(marked(), accepts), refusal(), stopped},
+		"a half-done HTTP request":          {with(marked(held), accepts), refusal(), noon},
+	} {
+		d := startState{}.rules().Step(&c.rec, c.event, noon)
+		if !d.Write || !d.Next.RefusedSince.Equal(c.want) {
+			t.Errorf("%s: got %v, refused since %v; want a write and %v", name, d.Outcome, d.Next.RefusedSince, c.want)
+		}
+	}
+}
+
+func TestRefusedOperationNeedsAttentionFourHoursAfterItsFirstRefusal(t *testing.T) {
+	t.Parallel()
+	slow := refusal()
+	slow.Delay = 12 * time.Hour
+	for _, since := range []time.Duration{0, time.Hour, 4 * time.Hour, 20 * time.Hour} {
+		rec := with(marked(), refusedFor(since))
+		got := startState{}.rules().Step(&rec, slow, noon).Next.AttentionAt
+		if want := ago(since).Add(4 * time.Hour); !got.Equal(want) {
+			t.Errorf("refused for %v: got the date %v, want %v", since, got, want)
+		}
+	}
+}
