@@ -142,3 +142,20 @@ func TestContextThatOutlivesItsStepStillFetchesTokens(t *testing.T) {
 		}
 	})
 }
+
+// A client may keep the context of the step that first used it. That step's counts say nothing about a later request.
+func TestContextOfAnEndedStepProvesNothing(t *testing.T) {
+	t.Parallel()
+	for first, later := range map[string]string{"dead.test": "pay/cut", "200": "pay/504 429"} {
+		onBothProtocols(t, later, func(t *testing.T, b *bank) {
+			var pay func(calls string) error
+			inStep(t, func(ctx context.Context) error {
+				pay = func(calls string) error { return b.pay(context.WithoutCancel(ctx), calls) }
+				return pay(first)
+			})
+			b.Client().CloseIdleConnections() // On a new connection, net/http repeats nothing by itself.
+			r := inStep(t, func(context.Context) error { return pay(later) })
+			b.want(t, r.State, inDoubt, 1)
+		})
+	}
+}

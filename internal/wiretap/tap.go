@@ -99,13 +99,17 @@ func (t *Tap) GotFinalStatus() {
 	}
 }
 
-// Counts returns what the tap has seen so far. A nil tap has seen nothing.
+// Counts returns what a running step has seen so far. A nil tap has seen nothing.
+// Neither has an ended one: its context may be used again, and its old counts prove nothing about that request.
 func (t *Tap) Counts() Counts {
 	if t == nil {
 		return Counts{}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.ended {
+		return Counts{}
+	}
 	return t.counts
 }
 

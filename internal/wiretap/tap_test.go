@@ -111,9 +111,9 @@ func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 		writeHeader(ctx, "bank.test")
 		later := connect(ctx, "bank.test:443")
 		writeHeader(ctx, "bank.test")
-		if waiting.closed || later.closed || tap.Counts() != counts {
+		if waiting.closed || later.closed || tap.End() != counts {
 			t.Errorf("guarded %t: got closed %t and %t, and %+v; want open connections and %+v",
-				guarded, waiting.closed, later.closed, tap.Counts(), counts)
+				guarded, waiting.closed, later.closed, tap.End(), counts)
 		}
 	}
 }
