@@ -87,6 +87,29 @@ func TestRunnerWithoutAWorkerOnlyFinishesTheStepOfACall(t *testing.T) {
 	})
 }
 
+func TestLedgerOfACallCompletesNoOtherOperation(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["LookUp, Call"]
+		s.send()
+		interruptions["lost answer"](s, cfg)
+		time.Sleep(time.Hour)
+		cfg.Operation, cfg.Source, cfg.Store = "tip", s.queue.Source(), s.records
+		cfg.Recovery, cfg.Logger = reconcile.LookUp(time.Minute, s.bank.find), slog.New(slog.DiscardHandler)
+		other, err := consumer.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		runner, err := reconcile.New(other.Ledger(), "refund", lookUpAll(s.bank), reconcile.Config{})
+		if err == nil {
+			err = runner.RunOnce(t.Context())
+		}
+		if err != nil || !s.record().HalfDone() {
+			t.Errorf("got %v and a record that is %s, want its step finished", err, s.record().State)
+		}
+	})
+}
+
 func TestCallWithoutAFinderIsRefusedAtTheStart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, r *rig) {

@@ -11,10 +11,12 @@ import (
 
 // AskIfDue is for callers without a loop of their own. If a claim has met an unknown outcome, it lets the recovery's
 // finders ask the provider. It reports whether the record has changed, so that another claim makes sense.
+//
+// The finders complete nothing, even on the ledger of a Call's worker: the caller has a handler of its own.
 func (l *Ledger) AskIfDue(ctx context.Context, a *Answer) (changed bool) {
 	finders := l.cfg.Plan.Finders
 	return finders != nil && a.Operation == nil && a.Fate() == FatePending &&
-		finders.AskIfDue(wiretap.Unwatched(ctx), l.ForCall(false), a.Record)
+		finders.AskIfDue(wiretap.Unwatched(ctx), l.ForCall(""), a.Record)
 }
 
 // ClaimWithin is [Ledger.Claim], repeated while another attempt runs.
