@@ -48,12 +48,14 @@ func TestDoctorRefusesAnOldMessageOnlyWithoutARecord(t *testing.T) {
 		w := newWard(r)
 		w.open()
 		r.leave("known", false, nil)
-		for id, age := range map[string]time.Duration{"known": 40 * day, "new": 40 * day, "young": 28 * day} {
+		r.leave("late", false, dedupe.NotCommitted(errReset)) // This record may have replaced an expired one.
+		ages := map[string]time.Duration{"known": 40 * day, "late": 40 * day, "new": 40 * day, "young": 28 * day}
+		for id, age := range ages {
 			created := time.Now().Add(-age).Format(time.RFC3339)
 			w.send(queue.DefaultKeyAttribute, id, queue.DefaultCreatedAtAttribute, created)
 		}
 		out := r.does("doctor --sample -t acme "+onSQS, exitFailed)
-		if want := "1 of 3 messages would be refused: " + deadletter.OlderThanWindow; !strings.Contains(out, want) {
+		if want := "2 of 4 messages would be refused: " + deadletter.OlderThanWindow; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
 		}
 	})

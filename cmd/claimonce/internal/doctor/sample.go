@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 )
 
 const sampleSize, sampleTimeout = 10, 5 * time.Second
@@ -68,16 +68,12 @@ func (c *checkup) message(ctx context.Context, ledger *dedupe.Ledger, m *queue.M
 			"that is fine if the worker's Key reads the body or calls a function; otherwise set --key-attribute",
 		}}
 	default:
-		err = cmp.Or(ledger.ValidateKey(key), c.checkAge((*engine.Ledger)(ledger), m))
+		if err = ledger.ValidateKey(key); err == nil {
+			err = c.checkAge(ctx, (*engine.Ledger)(ledger), key, m)
+		}
 	}
-	if errors.Is(err, dedupe.ErrOlderThanWindow) { // Age refuses only a message without a record.
-		rec, loadErr := ledger.Load(ctx, key)
-		if loadErr != nil {
-			return []Finding{{false, "are older than the window, and their records could not be read", ""}}
-		}
-		if rec.State != store.StateAbsent {
-			err = nil
-		}
+	if errors.Is(err, errAgeUnchecked) {
+		return []Finding{{false, err.Error(), ""}}
 	}
 	if err != nil {
 		return []Finding{{true, "would be refused: " + err.Error(), ""}}
@@ -99,7 +95,10 @@ func (c *checkup) message(ctx context.Context, ledger *dedupe.Ledger, m *queue.M
 	return found
 }
 
-func (c *checkup) checkAge(ledger *engine.Ledger, m *queue.Message) error {
+var errAgeUnchecked = errors.New("are older than the window, and their records could not be read")
+
+// checkAge judges as a worker's claim would. It reads the record only of an old message.
+func (c *checkup) checkAge(ctx context.Context, ledger *engine.Ledger, key dedupe.Key, m *queue.Message) error {
 	text, dated, err := m.Attribute(c.CreatedAtAttribute)
 	if !dated || err != nil {
 		return err
@@ -108,5 +107,17 @@ func (c *checkup) checkAge(ledger *engine.Ledger, m *queue.Message) error {
 	if err != nil {
 		return fmt.Errorf("%s: attribute %s is not an RFC 3339 time", deadletter.MalformedCreated, c.CreatedAtAttribute)
 	}
-	return ledger.Rules().CheckAge(created, ledger.Now())
+	limits, now := ledger.Rules(), ledger.Now()
+	tooOld := limits.CheckAge(created, now)
+	if tooOld == nil {
+		return nil
+	}
+	rec, err := ledger.Load(ctx, key)
+	if err != nil {
+		return errAgeUnchecked
+	}
+	if rules.TooOld(&rec, created.Add(limits.MaxAge()), now) {
+		return tooOld
+	}
+	return nil
 }
