@@ -32,8 +32,8 @@ var (
 	// ErrNoResult ("completed_without_result"): the operation took effect, but its stored result does not fit the type
 	// asked for, or its outgoing messages are lost. A retry cannot help, and must not be made with a new key.
 	ErrNoResult = engine.ErrNoResult
-	// ErrOlderThanWindow ("older_than_window"): the operation has no record, and that of a first run may have expired.
-	// So a run could repeat the effect. A retry cannot help.
+	// ErrOlderThanWindow ("older_than_window"): the record of the operation's first run may have expired, so a run
+	// could repeat the effect. A retry cannot help. See [CreatedAt].
 	ErrOlderThanWindow = rules.ErrOlderThanWindow
 	// ErrDeclined ("the step was declined"): the provider refused a [Step] for good, so the handler may compensate its
 	// earlier steps.

@@ -25,7 +25,8 @@ func Labels(labels map[string]string) Option { return func(o *callOptions) { o.l
 
 // CreatedAt keeps an old operation from running again after its record has expired. If it has no record, and is older
 // than the window or than 29 days, Do refuses it with [ErrOlderThanWindow]. With its record, it is handled as usual.
-// A record that another call has made after that age does not count, until a step of it may have taken effect.
+// A record that another call has made after that age does not count, until a step of it may have taken effect, or a
+// person has allowed its retry.
 //
 // Save the time with the key, and pass the same time on every attempt.
 // A time from a fast clock makes the operation look younger than it is.

@@ -48,6 +48,13 @@ func TooOld(rec *store.Record, runBy, now time.Time) bool {
 		return !now.Before(runBy.Truncate(time.Millisecond)) // The rules keep times to the millisecond.
 	}
 	mayRun := rec.State == store.StateRetryable || rec.State == store.StateInProgress
-	allowed := rec.ReplyEpoch > 0
-	return mayRun && !allowed && rec.CreatedAt.After(runBy) && !rec.HalfDone() && !rec.InDoubt()
+	return mayRun && rec.CreatedAt.After(runBy) && !mustGoOn(rec)
+}
+
+// mustGoOn reports whether a record's own request has begun its work, or a person has allowed its retry.
+func mustGoOn(rec *store.Record) bool {
+	if rec.Fingerprint == "" { // A forgotten record takes any request, also one whose first record has expired.
+		return false
+	}
+	return rec.ReplyEpoch > 0 || rec.HalfDone() || rec.InDoubt()
 }

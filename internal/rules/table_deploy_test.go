@@ -130,6 +130,7 @@ func ageCases() []stepCase {
 		{"Its begun work still goes on", with(having(retryable(), held), later), old, goesOn},
 		{"So does a retry that a person has allowed", with(retryable(), later, allowed), old, goesOn},
 		{"So does its doubt", with(having(retryable(), "pay in_doubt"), later), old, goesOn},
+		{"A forget frees that key only for a young request", with(retryable(), later, forgotten), old, refused},
 	}
 }
 

@@ -27,7 +27,7 @@ func (w Watch) Labels() map[string]string {
 	return map[string]string{"account": w.Account, "hold": w.Hold, "transfer": w.Transfer}
 }
 
-// oldestCapture is the age of the oldest transfer that a poll or a webhook captures.
+// oldestCapture is the age of the oldest transfer that a poll captures.
 // It must be less than the ledger's window.
 //
 // The age of the watch message proves nothing: a payout can wait for a person for weeks before it sends that message.

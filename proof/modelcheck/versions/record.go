@@ -74,7 +74,8 @@ func newCatalogue() *catalogue {
 func (c *catalogue) number(rec store.Record) recordID {
 	rec = rec.Clone()
 	rec.Result = nil
-	rec.Fence, rec.Questions, rec.ReplyEpoch = 0, 0, 0
+	rec.Fence, rec.Questions = 0, 0
+	rec.ReplyEpoch = 0             // It also lifts the age check, but no claim of this model has an age.
 	rec.OwnerWroteAt = time.Time{} // It says when to ask, and here no request is ever in flight.
 	if rec.State != store.StateInProgress {
 		rec.LockedUntil = time.Time{}
