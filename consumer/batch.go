@@ -21,10 +21,9 @@ import (
 // If ctx has a deadline, no handler starts in the last third of the time, or in the last Drain if that is shorter.
 // Nor does one start if the batch's slowest handler would not fit. The remaining messages are nacked.
 //
-// If the store is down, messages are nacked for 15 s, 2 min, 16 min and then an hour. So five deliveries outlast an
-// outage of an hour. The same happens if the check fails for a passing reason. Any failed message waits that long
-// before the last deliveries that its queue allows. If a queue allows more, an outage first costs 15 s for each
-// delivery so far.
+// If the store or the provider is down, messages are nacked for 15 s at first, and for an hour before their last
+// delivery. So five receives outlast an outage of an hour, and a hundred one of a day. The same happens if the check
+// fails for a passing reason. Any failed message waits that long before the last four deliveries that its queue allows.
 //
 // The first call runs [Consumer.Check]. Handle runs no reconciler, ignores Pause and MaxHalfDone, and leaves the
 // source open. A message whose outcome is unknown lets the finders ask about it, if that is due.

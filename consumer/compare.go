@@ -37,12 +37,18 @@ func (j *job) compared() ([]byte, error) {
 	return nil, fmt.Errorf("the function Compare: %w", err)
 }
 
-// compareLater lets a message wait. Without a fingerprint there is no claim, so no record counts the attempts.
+// compareLater lets a message wait. Without a fingerprint there is no claim, so no record counts or lists the tries.
+// So a message that fails while others succeed goes back, and the queue's receive limit ends it.
 func (j *job) compareLater(err error) queue.Disposal {
 	delay, unavailable := engine.RetryOf(err)
-	d := worker.Nack(cmp.Or(delay, j.c.attemptDelay(max(j.Message.Receives, 1))))
-	if j.Event.Err = err; unavailable && !j.Interrupted() {
-		d = j.ProviderFailed(err, delay, j.Message.Receives, false)
+	d := worker.Nack(cmp.Or(delay, j.c.backoff().AfterFailure(max(j.Message.Receives, 1))))
+	j.Event.Err = err
+	switch {
+	case !unavailable, j.Interrupted():
+	case j.Passed():
+		d = worker.Nack(max(delay, j.Receives().InOutage()))
+	default:
+		d = j.ProviderFailed(err, delay, false)
 	}
 	if d.Disposition == queue.Nacked { // The worker reports an outage itself. The error may quote the body.
 		j.c.log.WarnContext(j.Context(), "Compare asked for a retry; return a plain error if waiting cannot help",

@@ -1,7 +1,10 @@
 package consumer
 
 import (
+	"time"
+
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
@@ -21,9 +24,10 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	case fate == engine.FatePending:
 		d = j.pending(*rec, j.waitedEnough(*rec))
 	case fate == engine.FateBusy:
-		d = worker.Nack(j.delayWhileBusy(a))
+		ran := j.c.ledger.Now().Sub(rec.ClaimedAt)
+		d = worker.Nack(away.WhileBusy(a.RetryAfter, ran, j.Message.Receives, rec.Attempt))
 	default:
-		d = worker.Nack(j.c.attemptDelay(max(rec.Attempt, 1)))
+		d = worker.Nack(j.c.backoff().AfterFailure(max(rec.Attempt, 1)))
 	}
 	if d.Attempts = rec.Attempt; fate == engine.FateExhausted { // The record has already started to count anew.
 		d.Attempts = j.c.ledger.Rules().AttemptBound
@@ -44,13 +48,13 @@ func (j *job) afterRun(op *engine.Operation, r *engine.Report) (d queue.Disposal
 	case fate == engine.FatePending:
 		d = j.pending(r.Record, false)
 	case j.Interrupted():
-		d = worker.Nack(0)
+		d = j.HandBack()
 	case r.Delay > 0:
 		d = worker.Nack(r.Delay)
 	case r.Panicked() && j.Message.Group != "": // A panic is no outage, so its group should not wait for hours.
-		d = worker.Nack(j.c.panicDelay(r.Record.Attempt))
+		d = worker.Nack(j.c.backoff().AfterPanic(r.Record.Attempt, j.c.ledger.Rules().AttemptBound))
 	default:
-		d = worker.Nack(j.c.attemptDelay(r.Record.Attempt))
+		d = worker.Nack(j.c.backoff().AfterFailure(r.Record.Attempt))
 	}
 	d.Attempts = op.Attempt()
 	return d
@@ -70,4 +74,31 @@ func (j *job) waitedEnough(rec store.Record) bool {
 		return false
 	}
 	return j.c.unknownFor(rec) >= j.c.cfg.PendingBound
+}
+
+func (c *Consumer) backoff() away.Backoff {
+	return away.Backoff{First: c.cfg.Backoff, Max: c.cfg.BackoffMax}
+}
+
+// pendingDelay lasts until the reconciler has probably had its next answer. With no question ahead, it doubles.
+func (c *Consumer) pendingDelay(rec store.Record) time.Duration {
+	if d := c.untilNextQuestion(rec); d > 0 {
+		return away.UntilAnswer(d)
+	}
+	return away.AsLongAgain(c.unknownFor(rec), c.tuning.PendingBackoff, c.tuning.PendingBackoffMax)
+}
+
+// untilNextQuestion is not positive if the reconciler is absent, is late or has given up.
+func (c *Consumer) untilNextQuestion(rec store.Record) time.Duration {
+	if c.reconciler == nil {
+		return 0
+	}
+	return c.reconciler.AskFrom(rec).Sub(c.ledger.Now())
+}
+
+func (c *Consumer) unknownFor(rec store.Record) time.Duration {
+	if rec.AttentionAt.IsZero() {
+		return 0
+	}
+	return c.ledger.Now().Sub(rec.AttentionAt)
 }

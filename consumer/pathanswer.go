@@ -8,9 +8,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/pathbody"
-	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -58,8 +58,7 @@ func (p *pathProbe) Answer(d *worker.Delivery, a engine.Answer) (queue.Disposal,
 		return queue.Disposal{Disposition: queue.Acked}, nil
 	}
 	if a.Operation == nil {
-		wait := retry.Spread(max(a.RetryAfter, time.Second))
-		return worker.Nack(wait), errors.New("a copy of the path check is being answered")
+		return worker.Nack(away.AtLeast(a.RetryAfter)), errors.New("a copy of the path check is being answered")
 	}
 	r := a.Operation.Run(d.Context(), func(context.Context, *engine.Operation) (dedupe.Result, error) {
 		return engine.JSONResult(storedArrival{Version: 1, Arrival: p.arrival(d.Message)}), nil

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -41,8 +41,7 @@ func (j *job) watchSetup(r *engine.Report, d *queue.Disposal) {
 		return
 	}
 	if d.Disposition == queue.Nacked && r.State == store.StateRetryable && !j.Interrupted() {
-		// The attempt was not counted, so the usual delay would not grow. A day takes about 60 deliveries.
-		d.Delay = max(d.Delay, min(f.Age, 30*time.Minute))
+		d.Delay = away.AfterSetupFault(d.Delay, f.Age)
 	}
 	// A bad message may be the cause. It stops one worker at most, and never one whose handler works for others.
 	if !f.Certain && (f.Age > 0 || w.proven.Load()) {

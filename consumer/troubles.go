@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/digester"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
@@ -43,7 +44,7 @@ func (j *job) unusableRecord(err error) queue.Disposal {
 	if errors.Is(err, digester.ErrUnknownScheme) && deliveries >= 30 {
 		return j.refuse(deadletter.UnknownScheme, err)
 	}
-	delay := busyDelay(lease)
+	delay := away.AtLeast(lease)
 	if j.c.troubles.noteUnusable(j.Key, time.Now().Add(delay+10*time.Minute)) {
 		j.c.log.WarnContext(j.Context(), "a record cannot be used, so its message keeps coming back; "+
 			"repair the record, finish the upgrade, or list the old fingerprint settings in Fingerprint.Previous",

@@ -32,6 +32,9 @@ type Disposal struct {
 	Disposition Disposition
 	// Delay is how long a nacked message stays away, at least.
 	Delay time.Duration
+	// KeepOrder says that a nacked message goes back only because the worker stops or lacks room. A source that can
+	// move a nacked message elsewhere must not move this one, because later messages of its group would pass it.
+	KeepOrder bool
 	// LingerUntil is set if nothing waits for an ack. The source may then take a second to fill a batch with it, but
 	// must send it as soon as the channel is closed.
 	LingerUntil <-chan struct{}

@@ -25,7 +25,8 @@ func (s *Source) recordOf(what string, m *queue.Message) (*record, error) {
 //   - An ack makes no call. The offset is committed soon after all earlier records are done. If the partition was
 //     revoked, the source remembers the ack for some minutes, in case the partition comes back.
 //   - A nacked message waits in memory, and later messages of its key wait behind it. The source tries to move it to
-//     the Retry topic, if there is one, when the delay exceeds 30 s or too many messages wait.
+//     the Retry topic, if there is one, when the delay exceeds 30 s or too many messages wait, but never with
+//     KeepOrder.
 //   - A dead letter is done once the dead-letter topic has its copy. A crash in between leads to a second copy.
 //   - An abandoned message comes again after 30 seconds, because the offset cannot pass it.
 func (s *Source) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (moved bool, err error) {
@@ -99,7 +100,7 @@ func (s *Source) takeBack(r *record, to state) {
 }
 
 func (s *Source) nack(ctx context.Context, r *record, m *queue.Message, d queue.Disposal) (moved bool, err error) {
-	if s.goesToRetry(r, d.Delay) {
+	if !d.KeepOrder && s.goesToRetry(r, d.Delay) {
 		if err := s.copyToRetry(ctx, r, d); err == nil {
 			return true, nil
 		} else if ctx.Err() == nil {

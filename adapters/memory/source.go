@@ -26,6 +26,7 @@ func (q *Queue) Source() queue.Source {
 	return &source{q: q, traits: queue.Traits{
 		Name:          "a queue in memory",
 		Visibility:    q.cfg.Visibility,
+		Shared:        true,
 		MaxRedelivery: func(context.Context) (time.Duration, error) { return retention, nil },
 	}}
 }

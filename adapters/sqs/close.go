@@ -26,7 +26,7 @@ func (s *Source) Close(ctx context.Context) error {
 		s.hides.close()
 		s.deletes.close()
 		s.deletes.wait() // No message may be handed back during its delete.
-		s.giveBack(ctx, s.takeHeld(), 0)
+		s.giveBack(ctx, s.takeHeld())
 		// giveBack has waited for the calls about held messages. The others are deleted or visible already.
 		s.hides.cut()
 		s.hides.wait()

@@ -5,25 +5,26 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // Config holds the settings of a [Worker]. A zero value means the default.
 type Config struct {
-	// Workers is how many jobs run at a time. Default 16. "Room" in the package comment says how many more may wait.
+	// Workers is how many jobs run at a time. Default 16.
 	Workers int
-	// MaxHalfDone is how many half-done operations the provider may refuse before only probes start. Default: no limit.
+	// MaxHalfDone is how many refused, half-done operations may wait before no other starts. Default: no limit.
 	MaxHalfDone int
+	// SeveralTenants says that deliveries can differ in the tenant of their class.
+	SeveralTenants bool
 	// Drain is how long handlers may go on after a stop, before their contexts end. Default 25 s.
 	Drain time.Duration
 	// Grace is how long jobs may then take to record what happened. Default 5 s.
 	Grace time.Duration
 	// StoreTimeout limits calls made with [Delivery.StoreContext]. Default 1 min.
 	StoreTimeout time.Duration
-	// Backoff returns the delay of a nack after a transient failure in the nth delivery, counted from 1.
-	// The default doubles from 1 s to 10 min.
-	Backoff func(n int) time.Duration
+	// Backoff delays a message whose dead letter could not be written. The default doubles from 1 s to 10 min.
+	Backoff away.Backoff
 	// Logger gets failures and the progress of a stop. Default: none.
 	Logger *slog.Logger
 }
@@ -34,9 +35,7 @@ func (c Config) withDefaults() Config {
 	c.Grace = cmp.Or(c.Grace, 5*time.Second)
 	c.StoreTimeout = cmp.Or(c.StoreTimeout, time.Minute)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	if c.Backoff == nil {
-		c.Backoff = func(n int) time.Duration { return retry.Doubled(time.Second, 10*time.Minute, n-1) }
-	}
+	c.Backoff = cmp.Or(c.Backoff, away.Backoff{First: time.Second, Max: 10 * time.Minute})
 	return c
 }
 

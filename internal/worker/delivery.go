@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/flow"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -15,39 +16,31 @@ type Delivery struct {
 	Received time.Time
 	// Key orders deliveries that have no group: those with the same non-empty Key run one at a time.
 	Key string
-	// Tenant keeps one tenant's failures from stopping the others. Leave it empty if there is only one.
-	Tenant string
+	// Class keeps the failures of some messages from slowing down the others.
+	Class flow.Class
 
 	w           *Worker
 	job         Job
 	lane        *lane
-	size        int    // of the body and the attributes
 	backsBefore uint64 // order.backs when the receive began
 
 	// Worker.mu guards these.
-	state                state
-	aside, leftBehind    bool
-	queued, resting      bool // see slotless
-	passedOn, lingers    bool
-	index                int       // in Worker.held
-	next                 *Delivery // in its fifo
-	notBefore, hungSince time.Time
-	extendAt             time.Time // zero if no extension is to come
-	began                time.Time // when its job last got a slot
-	decidedAt            time.Time // when its job returned for the last time
-	extension            *extension
-	parkedFor            *trouble
-	refusedAt            uint64 // Worker.refusals after its own last refusal, or 0
-	tries                int    // that were refused
-	halfDone             bool   // allowance.halfDone has counted it.
+	entry     flow.Entry
+	index     int       // in Worker.held
+	passedOn  bool      // It goes back because all slots are taken for long.
+	lingers   bool      // Its ack may wait for others.
+	hungSince time.Time // when its handler was first seen to ignore its context
+	extendAt  time.Time // zero if no extension is to come
+	decidedAt time.Time // when its job returned for the last time
+	extension *extension
 
 	// These belong to the goroutine that runs or settles the delivery.
-	end         settlement
-	skipping    <-chan struct{} // lane.skipping when the settling began
-	values      context.Context //nolint:containedctx // See SetValues.
-	try         try
-	ownFailures int // claims that failed while others succeeded
-	skipped     bool
+	end      settlement
+	skipping <-chan struct{} // lane.skipping when the settling began
+	values   context.Context //nolint:containedctx // See SetValues.
+	skipped  bool
+	try      try
+	refusals
 
 	started     atomic.Bool
 	startWithin atomic.Int64 // nanoseconds after Received; 0 if there is no visibility timeout

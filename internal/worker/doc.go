@@ -3,7 +3,7 @@
 //
 // # Life of a message
 //
-//  1. The [Worker] receives from the [queue.Source] while it has room (receive.go, room.go).
+//  1. The [Worker] receives from the [queue.Source] while it has room (receive.go).
 //  2. Each message becomes a [Delivery], and the [Processor] makes a [Job] for it (processor.go).
 //  3. The delivery joins a lane, a waiting line for its group or, without a group, for its key (order.go).
 //  4. At the head of its lane, it waits for one of [Config].Workers slots (schedule.go).
@@ -15,26 +15,14 @@
 // One timer watches all held messages and has their visibility timeouts extended (monitor.go, heartbeat.go).
 // One mutex guards all scheduling. Callers of a method named ...Locked must hold it.
 //
-// # Room
+// # Flow control
 //
-// One function decides how many messages the worker holds (room.go), and one how fast they start (allowance.go).
-// There is room for one message in each slot, and for these:
+// Package flow decides how many messages the worker holds, which one starts next, and which go back. The worker tells
+// it of each event, and does what it says (schedule.go). Package away says how long a message then stays away.
 //
-//   - If no other worker could run them, ten spare messages.
-//   - On a shared queue, the messages that can start soon, to judge by the last second (prefetch.go).
-//     They go back if the handlers turn slow (handback.go).
-//   - On a shared queue, the messages that need no slot now, such as an ack that lingers (slotless.go).
-//   - Up to 2,000 messages or 32 MiB that are set aside, so that new work can pass them (parking.go).
-//
-// # Refusals
-//
-// A job reports that the provider or the store has refused its message (refusal.go). The worker then slows down, but
-// it does not stop, because the next message may be healthy.
-//
-//   - The message is parked. It stays hidden, so it uses up no deliveries (parking.go).
-//   - Any success lets the parked messages run again. Until then, they take turns as probes (trouble.go).
-//   - Other messages need an allowance to start. Refusals use it up, and successes and time refill it (allowance.go).
-//   - If the store fails a ping too, nothing is received or started until it answers (ping.go, circuit.go).
+// A job reports that the provider or the store has refused its message (refusal.go). The worker holds that message,
+// so it uses up no receives, and its class slows down. If the store fails a ping too, nothing is received or started
+// until it answers (trouble.go, circuit.go).
 //
 // # Order
 //

@@ -98,6 +98,8 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 		woken := make(chan struct{})
 		r.Store.Script(func(call, _ string, _ store.Record) error {
 			if call == "load" {
+				r.Store.Asking.Unlock() // Claims go on meanwhile.
+				defer r.Store.Asking.Lock()
 				<-woken
 			}
 			return errBroken

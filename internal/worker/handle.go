@@ -12,8 +12,8 @@ import (
 // Handle runs and settles one batch that the caller has received from source. It differs from [Worker.Run] as follows:
 //
 //   - It neither receives from the source nor closes it. It calls only the processor's Accept method.
-//   - It does not wait for a store or provider that is down. It nacks the message for 15 s, 2 min, 16 min and then
-//     an hour, so that five deliveries outlast an outage of an hour.
+//   - It does not wait for a store or provider that is down. It nacks the message for 15 s to an hour, so that
+//     five receives outlast an outage of an hour, and a hundred one of a day.
 //   - When ctx ends, the handlers' contexts end at once. If ctx has a deadline, the stop comes Drain before that, or
 //     after two thirds of the time if that is later.
 //

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/flow"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -68,7 +69,7 @@ func (w *Worker) snapshot() (h Health, oldest *Delivery) {
 		h.FailingSince = time.Time{}
 	}
 	for _, d := range w.held {
-		if d.state == parked {
+		if w.flow.HeldBack(&d.entry) {
 			h.Parked++
 		}
 		if after := d.supervision.Load(); after > 0 {
@@ -132,10 +133,19 @@ func (w *Worker) stalledLocked(h Health, movedAt time.Time) error {
 
 // shouldMoveLocked reports whether a delivery waits for anything but its handler, its delay or an outage.
 func (w *Worker) shouldMoveLocked(d *Delivery) bool {
-	if d.state == ready || d.state == behind && !d.aside && !w.staysBehindLocked(d) {
-		return !w.outageLocked()
+	storeUp := w.circuit.reasons&storeDown == 0
+	switch d.entry.State() {
+	case flow.Behind:
+		return storeUp && !w.staysBehindLocked(d)
+	case flow.Ready:
+		return storeUp && !w.flow.HeldBack(&d.entry)
+	case flow.Running, flow.Hung:
+		return d.supervision.Load() == 0
+	case flow.Delayed:
+		return false
+	case flow.Settling:
 	}
-	return d.state == settling || d.state == running && d.supervision.Load() == 0
+	return true
 }
 
 func latest(a, b time.Time) time.Time {

@@ -40,7 +40,8 @@ func (d *Delivery) startExtensionLocked() {
 // A failed call does not prove that the message is visible, so only a clear answer interrupts a running handler.
 func (d *Delivery) extendedLocked(asked time.Time, err error) {
 	every := d.w.extendEvery()
-	if d.extendAt = time.Now().Add(every); d.aside {
+	d.extendAt = time.Now().Add(every)
+	if d.entry.InWaitingRoom() {
 		// There may be many for a long time, so let them share batches. Truncate alone would drop the monotonic clock.
 		d.extendAt = d.extendAt.Add(d.extendAt.Truncate(every).Sub(d.extendAt))
 	}

@@ -4,12 +4,13 @@ import (
 	"errors"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/away"
+	"github.com/claimonce/claimonce/internal/flow"
 	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// laneWait is how long messages wait behind a head. After that, they go back, if handback.go allows it.
+// laneWait is how long messages wait behind a head. After that, they go back, if they can spare a receive.
 const laneWait = 10 * time.Second
 
 // advanceLocked gives the lane its next head, if it has a delivery.
@@ -22,8 +23,7 @@ func (w *Worker) advanceLocked(l *lane, now time.Time) {
 		head.skipped = true
 		w.endLocked(head, settlement{Disposal: Nack(wait)})
 	default:
-		w.readyLocked(head)
-		w.callLocked()
+		w.leadLocked(head, now)
 	}
 }
 
@@ -48,13 +48,14 @@ func (d *Delivery) afterSettle(fault error) {
 	if gone || d.replacedLocked() {
 		w.order.done(l, d)
 	} else if wait := w.keepPlaceLocked(d); !d.skipped {
-		rest := l.takeBehindLocked()
+		rest := w.takeBehindLocked(l)
 		w.mu.Unlock()
 		w.skip(rest, wait)
 		w.mu.Lock()
 		now = time.Now()
 	}
 	w.advanceLocked(l, now)
+	w.actLocked()
 }
 
 // replacedLocked reports whether the delivery was lost before it ran, and its message has arrived again.
@@ -65,23 +66,21 @@ func (d *Delivery) replacedLocked() bool {
 }
 
 // skipIfSlowLocked nacks the deliveries that have waited too long behind the head.
-// An outage does not count as waiting, because the nacks would use up their deliveries.
-// A delivery that an outage has set aside takes up no room, so it may wait as long as the worker goes on.
+// An outage of the store does not count as waiting, because the nacks would use up their deliveries.
 func (w *Worker) skipIfSlowLocked(d *Delivery, now time.Time) {
-	l, reasons := d.lane, w.circuit.reasons
-	outage := reasons&storeDown != 0 || reasons&handBack == 0 && (d.aside || w.outageLocked())
+	l := d.lane
 	since := latest(l.since, w.circuit.clearedAt)
-	if outage || w.finite || l.skipping != nil || l.head.state == settling {
+	if w.circuit.reasons&storeDown != 0 || w.finite || l.skipping != nil || l.head.entry.State() == flow.Settling {
 		return
 	}
 	if !w.dueLocked(since.Add(laneWait), now) || w.staysBehindLocked(d) {
 		return
 	}
-	rest, done := l.takeBehindLocked(), make(chan struct{})
+	rest, done := w.takeBehindLocked(l), make(chan struct{})
 	l.skipping = done
 	w.background.Go(func() {
 		defer close(done)
-		w.skip(rest, retry.Spread(min(now.Sub(since), time.Hour)))
+		w.skip(rest, away.BehindSlowHead(now.Sub(since)))
 		w.locked(func() {
 			l.skipping = nil
 			w.checkAtLocked(time.Now())
@@ -89,10 +88,25 @@ func (w *Worker) skipIfSlowLocked(d *Delivery, now time.Time) {
 	})
 }
 
-func (l *lane) takeBehindLocked() (rest []*Delivery) {
+// staysBehindLocked reports whether a delivery may wait for the head of its lane as long as that takes.
+func (w *Worker) staysBehindLocked(d *Delivery) bool {
+	e := &d.entry
+	switch {
+	case w.circuit.reasons&handBack != 0:
+		return false
+	case e.InWaitingRoom(), w.flow.HeldBack(&d.lane.head.entry): // Nacks would use up its receives in an outage.
+		return true
+	case e.Queued() && d.Message.Group != "": // No other worker could run the rest of a group.
+		return true
+	}
+	return !w.flow.CanSpareReceive(e)
+}
+
+func (w *Worker) takeBehindLocked(l *lane) (rest []*Delivery) {
 	for _, d := range l.deliveries() {
-		if d.state == behind {
-			d.state, d.skipped = settling, true
+		if d.entry.State() == flow.Behind {
+			w.flow.Settle(&d.entry, time.Now())
+			d.skipped = true
 			rest = append(rest, d)
 		}
 	}
@@ -107,6 +121,7 @@ func (w *Worker) skip(deliveries []*Delivery, delay time.Duration) {
 		w.locked(func() {
 			w.releaseLocked(d, fault)
 			delay = w.keepPlaceLocked(d)
+			w.roomChanged()
 		})
 		w.unsettled.Done()
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"log/slog"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/flow"
 )
 
 // monitor is the one timer for all held deliveries. It makes no calls itself, so a call that hangs delays nobody else.
@@ -62,11 +64,12 @@ func (w *Worker) checkAll() {
 	for _, d := range w.held {
 		w.checkLocked(d, now)
 	}
-	w.probeLocked(&w.provider, now)
-	if !w.pinging {
-		w.probeLocked(&w.store, now)
+	delayed := w.flow.Count(flow.Delayed)
+	w.flow.Advance(now, int(w.pool.inHandlers.Load()))
+	if w.flow.Count(flow.Delayed) < delayed {
+		w.movedAt = now
 	}
-	w.callLocked()
+	w.actLocked()
 }
 
 func (w *Worker) checkLocked(d *Delivery, now time.Time) {
@@ -76,33 +79,26 @@ func (w *Worker) checkLocked(d *Delivery, now time.Time) {
 	if !d.extendAt.IsZero() && d.extension == nil && w.dueLocked(d.extendAt, now) {
 		d.startExtensionLocked()
 	}
-	switch d.state {
-	case behind:
+	switch d.entry.State() {
+	case flow.Behind:
 		w.skipIfSlowLocked(d, now)
-	case ready:
-		if !w.dismissLocked(d) && (w.jammedLocked(d, now) || w.hoardedLocked(d, now)) {
-			d.passedOn = true
-			w.endLocked(d, settlement{Disposal: Nack(0)})
-		}
-	case parked:
+	case flow.Ready, flow.Delayed:
 		w.dismissLocked(d)
-	case delayed:
-		if !w.dismissLocked(d) && w.dueLocked(d.notBefore, now) {
-			w.movedAt = now
-			w.readyLocked(d)
-		}
-	case running:
+	case flow.Running:
 		w.leaveBehindIfHungLocked(d, now)
-	case settling:
+	case flow.Hung, flow.Settling:
 	}
 }
 
+// leaveBehindIfHungLocked gives the slot and the room of a hung handler to other messages.
+// The handler's lane stays closed, and its job goes on if it ever returns.
 func (w *Worker) leaveBehindIfHungLocked(d *Delivery, now time.Time) {
-	if d.leftBehind || d.stopping() || !d.hung() {
+	if d.stopping() || !d.hung() {
 		return
 	}
 	if d.hungSince = cmp.Or(d.hungSince, now); w.dueLocked(d.hungSince.Add(w.cfg.Grace), now) {
-		w.setLeftBehindLocked(d, true)
+		w.flow.Hang(&d.entry)
+		w.countHungLocked()
 		w.logLater(slog.LevelError, "a handler ignores its ended context; other messages get its slot",
 			"key_hash", d.job.KeyHash(), "left_behind", w.health.LeftBehind)
 	}

@@ -3,6 +3,8 @@ package worker
 import (
 	"slices"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/flow"
 )
 
 // order decides which message may start next. It tracks held messages, and handed-back ones that may still return.
@@ -20,6 +22,7 @@ type laneName struct{ group, key string }
 // A lane runs its messages one at a time. The first held message is its head. Lanes run in parallel.
 type lane struct {
 	name     laneName
+	members  flow.Lane // the scheduler's view of it
 	line     []place
 	running  bool // It holds a delivery, or has not been advanced since the last one left.
 	head     *Delivery

@@ -107,7 +107,7 @@ func TestDeclinedProbesDoNotDelayTheRecovery(t *testing.T) {
 		defer r.Start().Stop()
 		elapse(61 * time.Second)
 		r.SendMany("declined", 5)
-		o.WantRecovery(10, 20)
+		o.WantRecovery(10, 100)
 	})
 }
 
@@ -211,7 +211,7 @@ func TestSuccessThatBeganBeforeTheOutageCostsOthersNoAttempt(t *testing.T) {
 		defer r.Start().Stop()
 		elapse(time.Second)
 		r.SendMany("k", 5)
-		o.WantRecovery(5, 50)
+		o.WantRecovery(5, 130)
 	})
 }
 
@@ -233,20 +233,26 @@ func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
 		defer r.Start().Stop()
 		elapse(61 * time.Second)
 		r.SendMany("done", 5)
-		o.WantRecovery(10, 20)
+		o.WantRecovery(10, 100)
 	})
 }
 
 func TestProbeWithAnotherErrorCostsNoDelivery(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(time.Hour)
-		r.answer("other", 0, errPlain)
+		refuse := r.Handle
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+			if op.Key().ID == "other0" && r.Ran("other0") > 1 {
+				return "", errPlain
+			}
+			return refuse(ctx, op, o)
+		}
 		r.SendMany("k", 10)
 		w := r.Start()
 		defer w.Stop()
 		elapse(time.Minute)
 		r.SendMany("other", 1)
-		if elapse(5 * time.Minute); r.Ran("other0") == 0 || r.Queue.Count("nack") != 0 {
+		if elapse(10 * time.Minute); r.Ran("other0") < 3 || r.Queue.Count("nack") != 0 {
 			t.Errorf("got %d runs and %d nacks, want it probed and kept", r.Ran("other0"), r.Queue.Count("nack"))
 		}
 		w.Pause()

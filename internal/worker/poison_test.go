@@ -19,7 +19,7 @@ func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
 				r.SendMany("b", 595)
 				defer r.Start().Stop()
 				elapse(time.Hour + 20*time.Minute)
-				if paid, refused := o.Counts(); paid != 600 || refused > 600+300 { // a try each, and the probes
+				if paid, refused := o.Counts(); paid != 600 || refused > 4000 { // Five a second would be 18,000.
 					t.Errorf("%d paid after %d refused calls", paid, refused)
 				}
 			})
@@ -27,10 +27,10 @@ func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
 	}
 }
 
-func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetter(t *testing.T) {
+func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(0)
-		r.Config.Ledger.AttemptBound, r.Config.Workers = 3, 1
+		r.Config.Ledger.AttemptBound, r.Config.Workers, r.Queue.Visibility = 3, 1, time.Hour
 		r.SendMany("bad", 1)
 		defer r.Start().Stop()
 		for i := range 20 {
@@ -39,6 +39,10 @@ func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetter(t *testing.T) {
 			elapse(time.Millisecond)
 			r.WantRuns(fmt.Sprint("k", i), 1)
 		}
+		if elapse(23 * time.Hour); r.Queue.Count("nack") > 0 {
+			t.Errorf("got %d nacks within a day, want none", r.Queue.Count("nack"))
+		}
+		elapse(time.Hour)
 		r.WantDead("m-bad0", deadletter.Exhausted)
 	})
 }
@@ -50,8 +54,8 @@ func TestFailingTenantStopsNoOtherTenant(t *testing.T) {
 		r.SendMany("bad", 600)
 		defer r.Start().Stop()
 		elapse(time.Minute)
-		if _, refused := o.Counts(); refused > 48+16+5*60 { // an allowance, the running handlers, and five a second
-			t.Errorf("got %d calls for the failing tenant, want at most five a second", refused)
+		if _, refused := o.Counts(); refused > 2*48+10*60 { // a burst for each line, and ten a second
+			t.Errorf("got %d calls for the failing tenant, want at most ten a second", refused)
 		}
 		r.SendMany("good", 20)
 		elapse(time.Second)

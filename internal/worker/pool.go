@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/flow"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -12,7 +13,6 @@ import (
 // A pool is the set of goroutines that run jobs. Each one runs a job, settles its message and takes the next.
 // Only running a job takes one of the Workers slots, so a slow ack holds up no other message.
 type pool struct {
-	busy    int  // slots in use
 	idle    int  // goroutines waiting for work
 	calling bool // A goroutine is on its way to take work.
 	closed  bool
@@ -26,7 +26,7 @@ type pool struct {
 // So quick jobs run one after the other on the same goroutine, and wake nobody in vain.
 func (w *Worker) callLocked() {
 	p := &w.pool
-	if p.calling || !w.hasWorkLocked() {
+	if p.calling || !w.mayStartLocked() || !w.flow.CanStart(time.Now()) {
 		return
 	}
 	p.calling = true
@@ -59,12 +59,13 @@ func (w *Worker) take(called bool) *Delivery {
 	defer w.mu.Unlock()
 	for p := &w.pool; !p.closed; called = true {
 		p.calling = p.calling && !called
-		if d := w.nextLocked(); d != nil {
-			p.busy++
-			d.state = running
-			w.recountLocked(d)
-			w.callLocked()
-			return d
+		var next *flow.Entry
+		if w.mayStartLocked() {
+			next = w.flow.Start(time.Now())
+		}
+		w.actLocked()
+		if next != nil {
+			return deliveryOf(next)
 		}
 		p.idle++
 		p.work.Wait()
@@ -100,48 +101,31 @@ func (d *Delivery) afterRun(fault error) {
 func (w *Worker) freeSlot(d *Delivery) (settle bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	defer w.callLocked()
-	if d.hungSince = (time.Time{}); d.leftBehind {
-		w.setLeftBehindLocked(d, false)
+	defer w.actLocked()
+	now, result := time.Now(), d.result()
+	w.flow.Finish(&d.entry, result, now)
+	w.noteTryLocked(d, result.Verdict, now)
+	w.movedAt = now
+	d.try = try{}
+	if !d.hungSince.IsZero() {
+		d.hungSince = time.Time{}
+		w.countHungLocked()
 	}
-	w.pool.busy--
-	w.movedAt = time.Now()
-	if d.try.refusedBy == nil { // A quick refusal does not show that the next message would end soon.
-		w.pace.jobEnded(d.began, w.movedAt)
+	if result.Keep {
+		d.started.Store(false) // No lease protects the message any more.
+		w.dismissLocked(d)
+		return false
 	}
-	defer w.restLocked(d)
-	w.judgeLocked(d, w.movedAt)
-	// If a stop interrupts the retry of a refused message, the message must stay away as a parked one would.
-	if d.end.Disposition == queue.Nacked && d.end.Delay == 0 && d.tries > 0 {
-		d.end.Delay = w.leavingNackLocked(d).Delay
-	}
-	if d.end.Disposition != postponed {
-		d.state, d.skipping, d.decidedAt = settling, d.lane.skipping, w.movedAt
-		// The next message of a group, or a copy of the key, would wait for a lingering ack.
-		d.lingers = w.traits.Shared && !w.finite && d.end.Disposition == queue.Acked &&
-			d.Message.Group == "" && d.lane.alone()
-		return true
-	}
-	d.started.Store(false) // No lease protects the message any more.
-	d.notBefore = w.movedAt.Add(d.end.Delay)
-	if d.state == running {
-		d.state = delayed
-	}
-	if !w.dismissLocked(d) {
-		w.checkAtLocked(d.notBefore)
-	}
-	return false
+	d.skipping, d.decidedAt = d.lane.skipping, now
+	// The next message of a group, or a copy of the key, would wait for a lingering ack.
+	d.lingers = w.traits.Shared && !w.finite && d.end.Disposition == queue.Acked &&
+		d.Message.Group == "" && d.lane.alone()
+	return true
 }
 
-// setLeftBehindLocked gives the slot and the room of a hung handler to other messages, or takes them back.
-// The handler's lane stays closed, and its job goes on if it ever returns.
-func (w *Worker) setLeftBehindLocked(d *Delivery, left bool) {
-	change := -1
-	if d.leftBehind = left; left {
-		change = 1
-	}
-	w.health.LeftBehind += change
-	w.pool.busy -= change
+// countHungLocked stops the worker while it has as many hung handlers as slots, because each may hold resources.
+func (w *Worker) countHungLocked() {
+	w.health.LeftBehind = w.flow.Count(flow.Hung)
 	w.movedAt = time.Now()
 	w.blockLocked(tooManyHung, w.health.LeftBehind >= w.cfg.Workers)
 }

@@ -3,8 +3,10 @@ package worker
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/flow"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
@@ -72,10 +74,7 @@ func (w *Worker) accept(msgs []*queue.Message, backsBefore uint64) {
 	}
 	now, batch := time.Now(), make([]*Delivery, len(msgs))
 	for i, m := range msgs {
-		batch[i] = &Delivery{Message: m, Received: now, w: w, size: len(m.Body), backsBefore: backsBefore}
-		for _, a := range m.Attributes {
-			batch[i].size += len(a.Name) + len(a.Value)
-		}
+		batch[i] = &Delivery{Message: m, Received: now, w: w, backsBefore: backsBefore}
 		batch[i].job = w.processor.Accept(batch[i])
 	}
 	w.unsettled.Add(len(batch))
@@ -83,18 +82,106 @@ func (w *Worker) accept(msgs []*queue.Message, backsBefore uint64) {
 	defer w.mu.Unlock()
 	w.movedAt, w.health.LastReceive, w.health.ReceiveErr = now, now, nil
 	for _, d := range batch {
-		w.holdLocked(d)
 		d.lane = w.order.join(d)
+		w.holdLocked(d)
 	}
 	for _, d := range batch {
 		switch l := d.lane; {
 		case l.head == nil:
 			w.advanceLocked(l, now)
-		case l.head.metOutage():
-			w.setAsideLocked(d)
-		case d.state == behind:
-			w.queueLocked(d)
+		case d != l.head && d.entry.State() == flow.Behind:
+			w.flow.Follow(&d.entry, &l.head.entry, now)
 			w.checkAtLocked(l.since.Add(laneWait))
 		}
 	}
+	w.actLocked()
+}
+
+// roomLocked returns how many messages the worker may receive now. The source is already fetching some for the room
+// that the worker had before. It would have to hand them back, even those with no receive to spare.
+func (w *Worker) roomLocked(fetching int) int {
+	if w.circuit.reasons != 0 {
+		return 0
+	}
+	return max(w.flow.Room(time.Now()), fetching)
+}
+
+// awaitRoom waits until there is room for one message, and then briefly for half a batch.
+// Brokers bill by the call, and a busy worker would otherwise make one call for each message.
+// It returns when the worker stops, and the room may be gone again by the time the caller looks.
+func (w *Worker) awaitRoom() {
+	var briefly <-chan time.Time
+	for {
+		room, fetching := 0, w.fetching()
+		w.locked(func() { room = w.roomLocked(fetching) })
+		if room >= min(flow.Batch/2, w.cfg.Workers) {
+			return
+		}
+		if room > 0 && briefly == nil {
+			briefly = time.After(flow.Tick)
+		}
+		select {
+		case <-w.room:
+		case <-briefly:
+			return
+		case <-w.stopped:
+			return
+		}
+	}
+}
+
+func (w *Worker) roomChanged() {
+	select {
+	case w.room <- struct{}{}:
+	default:
+	}
+}
+
+func sizeOf(m *queue.Message) int {
+	size := len(m.Body)
+	for _, a := range m.Attributes {
+		size += len(a.Name) + len(a.Value)
+	}
+	return size
+}
+
+// holdLocked puts a new delivery under the scheduler and the monitor.
+func (w *Worker) holdLocked(d *Delivery) {
+	d.index, w.held = len(w.held), append(w.held, d)
+	d.entry = flow.Entry{Class: d.Class, Size: sizeOf(d.Message), Receives: d.Message.Receives, Owner: d}
+	w.flow.Add(&d.entry, &d.lane.members, d.Received)
+	check := checkEvery
+	if w.visibility > 0 {
+		d.hiddenAt(d.Received)
+		d.extendAt, check = d.Received.Add(w.extendEvery()), min(check, w.extendEvery())
+	}
+	if w.monitor.unwatched(d.Message.Revoked) || w.monitor.unwatched(d.Message.HandedOver) {
+		check = watchAfter
+	}
+	w.checkAtLocked(d.Received.Add(check))
+}
+
+// releaseLocked forgets a settled delivery, and returns the time. fault is a panic during the settling, or nil.
+func (w *Worker) releaseLocked(d *Delivery, fault error) time.Time {
+	if fault != nil {
+		w.logLater(slog.LevelError, "the Observe callback failed, or the logger did", "err", fault)
+	}
+	d.stopExtendingLocked()
+	last := len(w.held) - 1
+	w.held[d.index], w.held[last].index = w.held[last], d.index
+	w.held[last], w.held = nil, w.held[:last]
+	w.flow.Remove(&d.entry)
+	// Without a message, nothing could show that a trouble is over.
+	if w.provider.err != nil && !w.flow.Holds(d.Class) {
+		w.classIsBackLocked(d.Class)
+	}
+	if len(w.held) == 0 {
+		w.storeIsBackLocked()
+	}
+	if d.end.err != nil {
+		w.health.SettleFailures++
+	}
+	w.ended[d.end.Disposition]++
+	w.movedAt = time.Now()
+	return w.movedAt
 }

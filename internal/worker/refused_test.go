@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -66,18 +67,14 @@ func TestQuickRefusalsDoNotSlowDownSlowSuccesses(t *testing.T) {
 	}
 }
 
-func TestQuickRefusalsDoNotDrawInATenantsHealthyBacklog(t *testing.T) {
+func TestWorkerWithOneClassReceivesNoFasterThanItTries(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.Tenant, r.Config.Workers = consumer.TenantAttribute("Tenant"), 4
-		r.answer("good", 3*time.Second, nil)
-		r.answer("bad", 0, errRefused)
-		for i := range 500 {
-			r.Queue.Send(workertest.OfTenant("ash", fmt.Sprint(map[bool]string{true: "bad", false: "good"}[i < 30], i)))
-		}
+		r.Outage(0)
+		r.SendMany("bad", 500)
 		w := r.Start()
 		defer w.Stop()
-		if elapse(2 * time.Second); w.Health().Held > 100 {
-			t.Errorf("%d messages are held, want little more than the 30 refused ones", w.Health().Held)
+		if elapse(10 * time.Second); w.Health().Held > 48+5*10+26 {
+			t.Errorf("%d messages are held, want a burst, five a second and the usual 26", w.Health().Held)
 		}
 	})
 }
@@ -128,9 +125,10 @@ func TestMemoryLimitCountsAttributes(t *testing.T) {
 }
 
 func TestPanickingHeadIsDeadLetteredWithinHalfAnHour(t *testing.T) {
-	for _, refused := range []int{0, 10} { // Beside ten refused messages, other errors count as an outage.
+	for _, refused := range []int{0, 10} { // They belong to another tenant.
 		inBubble(t, func(t *testing.T, r *rig) {
 			r.Config.Ledger.AttemptBound = 0
+			r.Config.Tenant = consumer.TenantFunc(func(m *queue.Message) (string, error) { return m.ID[:4], nil })
 			r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 				if op.Key().ID == "broken" {
 					panic("index out of range")

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -72,11 +72,11 @@ func (d *Delivery) deadLetterFailed() {
 		return
 	}
 	s.Disposal = queue.Disposal{
-		Disposition: queue.Nacked, Delay: d.w.cfg.Backoff(max(d.Message.Receives, 1)),
+		Disposition: queue.Nacked, Delay: d.w.cfg.Backoff.AfterFailure(max(d.Message.Receives, 1)),
 		Attempts: s.Attempts,
 	}
 	if errors.Is(err, queue.ErrNoDeadLetter) || errors.Is(err, queue.ErrCopied) || errors.Is(err, queue.ErrSetup) {
-		s.Delay = 5 * time.Minute // A quick retry would not help.
+		s.Delay = away.AfterRefusedLetter
 	}
 	d.tellSource()
 	s.err = errors.Join(err, s.err)

@@ -184,7 +184,7 @@ func (p *process) Ping(context.Context) error {
 
 func (p *process) Accept(d *worker.Delivery) worker.Job {
 	e, _ := d.Message.Receipt.(*entry)
-	d.Key, d.Tenant = e.ID, e.tenant
+	d.Key, d.Class.Tenant = e.ID, e.tenant
 	p.s.unsettled.Add(1)
 	return &job{Delivery: d, s: p.s, p: p, e: e}
 }
@@ -249,7 +249,7 @@ func (j *job) handle(ctx context.Context) {
 	j.s.mayCrash(j.Key, true)
 	if j.s.chance(j.Key, 2) {
 		<-time.After(2 * time.Minute) // It ignores its context.
-	} else if j.Tenant == "slow" || j.s.chance(j.Key, 2) {
+	} else if j.Class.Tenant == "slow" || j.s.chance(j.Key, 2) {
 		retry.Sleep(ctx, 90*time.Second)
 	}
 }
@@ -279,9 +279,9 @@ func (j *job) decide() queue.Disposal {
 	switch {
 	case !j.Started() || s.chance(j.Key, 10):
 		return j.backOff()
-	case s.providerDown.Load() || s.chance(j.Key, 5) || j.Tenant == "bad" && !s.calm.Load():
+	case s.providerDown.Load() || s.chance(j.Key, 5) || j.Class.Tenant == "bad" && !s.calm.Load():
 		delay := time.Duration(s.roll(j.Key, 10)/9) * 10 * time.Minute
-		return j.ProviderFailed(errStorm, delay, j.Message.Receives, s.chance(j.Key, 10))
+		return j.ProviderFailed(errStorm, delay, s.chance(j.Key, 10))
 	case s.chance(j.Key, 5):
 		end = queue.DeadLettered
 	default:

@@ -1,98 +1,148 @@
 package worker
 
 import (
+	"context"
+	"fmt"
 	"log/slog"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/flow"
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// A trouble is what the provider or the store has refused since its last success.
+// troubles say what the provider and the store refuse. They serve logs and [Health], and the scheduler ignores them.
+type troubles struct {
+	store, provider trouble
+	// refusedSince has the classes that the provider has refused since their last success. The worker holds a message
+	// of each. The provider's trouble lasts while there is one.
+	refusedSince map[flow.Class]time.Time
+	pinging      bool
+}
+
+// A trouble is a run of refusals.
 type trouble struct {
 	err       error // the latest refusal, or nil if there is no trouble
 	since     time.Time
-	first     uint64 // Worker.refusals after the first refusal
-	messages  int    // how many were refused
-	tenant    string // whose messages they all are; empty if there are several tenants, or none
 	announced bool
-	nextProbe time.Time
-	probes    int
-	probed    map[string]int // the number of each tenant's last probe
 }
 
-const (
-	// likelyOutage is how many refused messages make an outage likely. A flaky provider rarely gets that far.
-	likelyOutage  = 10
-	announceAfter = 10 * time.Second
-)
+// announceAfter keeps a short hiccup out of the log.
+const announceAfter = 10 * time.Second
 
-func (t *trouble) begin(now time.Time, first uint64, tenant string) {
-	*t = trouble{since: now, first: first, tenant: tenant, nextProbe: now.Add(time.Second), probed: map[string]int{}}
+func (t *trouble) note(err error, now time.Time) {
+	if t.err == nil {
+		t.since = now
+	}
+	t.err = err
 }
 
-// outageLocked reports whether the worker waits for the store, or probably for the provider.
-func (w *Worker) outageLocked() bool {
-	return w.circuit.reasons&storeDown != 0 || w.store.messages >= likelyOutage ||
-		w.provider.tenant == "" && (w.provider.messages >= likelyOutage || w.halfDoneLimitLocked())
+// noteTryLocked follows the end of each run.
+func (w *Worker) noteTryLocked(d *Delivery, verdict flow.Verdict, now time.Time) {
+	switch {
+	case verdict == flow.Succeeded:
+		w.health.FailingSince = time.Time{}
+		w.classIsBackLocked(d.Class)
+	case verdict == flow.Refused && d.try.byStore:
+		w.failedLocked(now)
+		w.storeRefusedLocked(d, now)
+	case verdict == flow.Refused:
+		w.failedLocked(now)
+		w.providerRefusedLocked(d, now)
+	case d.try.refusal != nil, d.Started() && d.end.Disposition != queue.Acked:
+		w.failedLocked(now)
+	}
 }
 
-// refusedLocked counts a refusal, and parks the message unless its job has given it up.
-func (w *Worker) refusedLocked(d *Delivery, now time.Time) {
-	t, a := d.try.refusedBy, &w.allowance
-	if w.refusals++; t.err == nil {
-		t.begin(now, w.refusals, d.Tenant)
-	} else if t.tenant != d.Tenant {
-		t.tenant = ""
+func (w *Worker) providerRefusedLocked(d *Delivery, now time.Time) {
+	since, known := w.refusedSince[d.Class]
+	if !known {
+		since = now
+		w.refusedSince[d.Class] = now
 	}
-	if d.refusedAt < t.first {
-		t.messages++
+	w.provider.note(d.try.refusal, now)
+	if now.Sub(since) >= announceAfter && !w.provider.announced {
+		w.provider.announced = true
+		// A handler's error may quote the payload, so it is left out.
+		w.logLater(slog.LevelError, "the provider is unavailable: messages wait until a probe succeeds",
+			"key_hash", d.job.KeyHash())
 	}
-	if t.err, d.refusedAt = d.try.err, w.refusals; now.Sub(t.since) >= announceAfter {
-		w.announceLocked(t, "key_hash", d.job.KeyHash()) // A handler's error may quote the payload.
+}
+
+// classIsBackLocked is for a class that has succeeded, or has no message left.
+func (w *Worker) classIsBackLocked(c flow.Class) {
+	if w.provider.err == nil {
+		return
 	}
-	if t == &w.store && !w.pinging {
+	delete(w.refusedSince, c)
+	if len(w.refusedSince) == 0 {
+		w.endTroubleLocked(&w.provider, "no longer waiting for the provider")
+	}
+}
+
+func (w *Worker) storeRefusedLocked(d *Delivery, now time.Time) {
+	w.store.note(d.try.refusal, now)
+	if now.Sub(w.store.since) >= announceAfter {
+		w.announceStoreLocked("key_hash", d.job.KeyHash())
+	}
+	if !w.pinging {
 		w.pinging = true
 		w.Go(w.pingUntilUp)
 	}
-	if d.try.halfDone && !d.halfDone {
-		if d.halfDone, a.halfDone = true, a.halfDone+1; a.halfDone == 1 {
-			a.halfDoneSince = now
-		}
-	}
-	if d.try.probeOf == t && d.tries == 0 { // Each withheld message gets one try, because it may be healthy.
-		t.nextProbe = d.began.Add(startEvery)
-	}
-	if d.tries++; d.end.Disposition == postponed && !w.parkLocked(d, t) {
-		d.end.Disposal = d.overflowNack(d.end.Delay)
-	}
 }
 
-func (w *Worker) announceLocked(t *trouble, args ...any) {
-	switch {
-	case t.announced:
-	case t == &w.store:
+func (w *Worker) announceStoreLocked(args ...any) {
+	if !w.store.announced {
+		w.store.announced = true
 		w.logLater(slog.LevelError, "the store cannot be reached: messages wait until it answers",
-			append(args, "err", t.err)...)
-	default:
-		w.logLater(slog.LevelError, "the provider is unavailable: messages wait until a probe succeeds", args...)
+			append(args, "err", w.store.err)...)
 	}
-	t.announced = true
 }
 
-// endTroubleLocked lets the parked messages run. The service is known to have worked after the refusals up to proved.
-func (w *Worker) endTroubleLocked(t *trouble, proved uint64) {
-	if t.err == nil || t == &w.store && w.circuit.reasons&storeDown != 0 { // Only the ping ends what it has begun.
-		return
+func (w *Worker) storeIsBackLocked() {
+	if w.circuit.reasons&storeDown == 0 { // Only the ping ends what it has begun.
+		w.endTroubleLocked(&w.store, "the store answers again")
 	}
-	now, text := time.Now(), "no longer waiting for the provider"
-	if t == &w.store {
-		text = "the store answers again"
-	}
+}
+
+func (w *Worker) endTroubleLocked(t *trouble, text string) {
 	if t.announced {
-		w.logLater(slog.LevelInfo, text, "after", now.Sub(t.since).Round(time.Second))
-	}
-	if w.outageLocked() {
-		w.circuit.clearedAt = now
+		w.logLater(slog.LevelInfo, text, "after", time.Since(t.since).Round(time.Second))
 	}
 	*t = trouble{}
-	w.unparkLocked(t, proved, now)
-	w.callLocked()
+}
+
+// pingUntilUp stops the worker while a ping fails. Unlike a provider, the store can be asked without a message.
+func (w *Worker) pingUntilUp(stop context.Context) {
+	backoff := retry.Backoff{Base: 100 * time.Millisecond, Top: 15 * time.Second}
+	for w.pingFails(stop) && retry.Sleep(stop, backoff.Next()) {
+		continue
+	}
+}
+
+// pingFails pings once, and opens or closes the circuit.
+func (w *Worker) pingFails(stop context.Context) bool {
+	err := w.ping(stop)
+	down := err != nil && stop.Err() == nil
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.pinging = down
+	changed := w.blockLocked(storeDown, down)
+	if down {
+		w.store.note(err, time.Now())
+		w.announceStoreLocked()
+	} else if changed && err == nil {
+		w.storeIsBackLocked()
+	}
+	return down
+}
+
+func (w *Worker) ping(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	if fault := guard.Call(func() { err = w.processor.Ping(ctx) }); fault != nil {
+		return fmt.Errorf("the store %w", fault)
+	}
+	return err
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/flow"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
@@ -24,28 +25,21 @@ type Worker struct {
 	startedAt time.Time
 	used      atomic.Bool
 
-	storeAnswered atomic.Bool // at least once
+	storeAnswers atomic.Uint64 // how many writes the store has answered
 
 	room       chan struct{} // holds a token if there may be more room than before
 	unsettled  sync.WaitGroup
 	background sync.WaitGroup
 
 	// mu guards this block. No call to the source, the store or the application is made under it.
-	mu        sync.Mutex
-	held      []*Delivery
-	aside     aside
-	slotless  slotless
-	pace      pace
-	order     order     // Which delivery of each lane is next?
-	schedule  schedule  // Which lane is next?
-	circuit   circuit   // May anything start?
-	allowance allowance // How fast?
-	store     trouble
-	provider  trouble
-	refusals  uint64 // since the start; it orders refusals and the starts of jobs
-	pinging   bool
-	pool      pool
-	monitor   monitor
+	mu      sync.Mutex
+	held    []*Delivery
+	order   order           // Which delivery of each lane is next?
+	flow    *flow.Scheduler // Which lane is next, and how many deliveries may be held? begin sets it.
+	circuit circuit         // May anything start?
+	pool    pool
+	monitor monitor
+	troubles
 	progress
 
 	// begin sets the rest.
@@ -67,6 +61,7 @@ func New(source queue.Source, p Processor, cfg Config) (*Worker, error) {
 	}
 	w := &Worker{source: safeSource{source}, processor: p, cfg: cfg, log: cfg.Logger, room: make(chan struct{}, 1)}
 	w.pool.work.L = &w.mu
+	w.refusedSince = map[flow.Class]time.Time{}
 	return w, nil
 }
 
@@ -129,7 +124,10 @@ func (w *Worker) begin(stop context.Context) {
 	w.stages, w.startedAt = newStages(stop), time.Now()
 	w.storeTimeout = sharedTimeout{parent: w.work, limit: w.cfg.StoreTimeout}
 	w.settleTimeout = sharedTimeout{parent: context.WithoutCancel(stop), limit: 30 * time.Second}
-	w.locked(func() { w.health.Receiving, w.traits, w.movedAt = true, traits, time.Now() })
+	w.locked(func() {
+		w.traits, w.flow = traits, w.newScheduler(traits)
+		w.health.Receiving, w.movedAt = true, time.Now()
+	})
 	w.background.Go(func() {
 		<-w.stopped
 		w.locked(func() { w.blockLocked(stopping, true) })

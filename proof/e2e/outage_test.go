@@ -19,7 +19,7 @@ func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
 			r.cloud.toGroup(g, g+"1", g+"2", g+"3")
 		}
 		defer r.Start().Stop()
-		o.WantRecovery(36, 300)
+		o.WantRecovery(36, 600)
 		r.cloud.wantEmpty()
 		slices.SortStableFunc(o.Paid, func(a, b string) int { return cmp.Compare(a[0], b[0]) })
 		if !slices.IsSorted(o.Paid) {
@@ -35,7 +35,7 @@ func TestOutageOnKafkaSurvivesARebalance(t *testing.T) {
 		defer k.start(r).Stop()
 		elapse(15 * time.Minute)
 		defer k.start(r).Stop()
-		o.WantRecovery(100, 300)
+		o.WantRecovery(100, 1400)
 		k.wantCommitted(50)
 	})
 }

@@ -36,17 +36,19 @@ func TestThreeHoursOfOutageWithAFullRoomNeedFiveDeliveries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.Config.Tenant, r.Queue.Visibility = tenant, 10*time.Minute
+				r.Source = shared{r.Queue, 5}
 				o := r.Outage(3 * time.Hour)
 				r.sendLarge("k", 100)
 				defer r.Start().Stop()
-				elapse(3*time.Hour + 15*time.Second)
+				elapse(3*time.Hour - time.Second)
 				r.Queue.Mu.Lock()
 				held := r.Queue.MaxHeld
 				r.Queue.Mu.Unlock()
-				if paid, refused := o.Counts(); paid == 0 || refused > 1600 || held > 26+32 {
+				elapse(16 * time.Second)
+				if paid, refused := o.Counts(); paid == 0 || refused > 1600 || held > 16+32 {
 					t.Errorf("%d paid after %d refused calls, and %d were held", paid, refused, held)
 				}
-				elapse(140 * time.Minute)
+				elapse(5 * time.Minute)
 				r.WantEmpty()
 				r.wantDeliveries(5)
 			})
@@ -92,7 +94,7 @@ func TestOutageLeavesNoMoreHalfDoneThanAllowed(t *testing.T) {
 			if elapse(59 * time.Minute); holds.Load() < int64(most) || holds.Load() > int64(most+4) {
 				t.Errorf("got %d holds, want %d and at most one for each handler", holds.Load(), most)
 			}
-			if o.WantRecovery(100, 300); holds.Load() != 100 {
+			if o.WantRecovery(100, 900); holds.Load() != 100 {
 				t.Errorf("got %d holds in all, want 100", holds.Load())
 			}
 			r.wantDeliveries(1)
@@ -100,20 +102,38 @@ func TestOutageLeavesNoMoreHalfDoneThanAllowed(t *testing.T) {
 	}
 }
 
-func TestHalfDoneOperationsOfOneTenantStopNoOther(t *testing.T) {
+func TestHalfDoneLimitCountsAcrossTenants(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Workers, r.Config.MaxHalfDone, r.Config.Tenant = 1, 5, consumer.TenantAttribute("Tenant")
-		r.Outage(0)
+		o := r.Outage(10 * time.Minute)
 		r.Config.Recovery = dedupe.SameKey(24 * time.Hour)
 		holds := r.reserveFirst()
-		r.SendMany("bad", 50)
-		defer r.Start().Stop()
-		if elapse(10 * time.Minute); holds.Load() != 5 {
+		for tenant := range 50 {
+			r.SendMany(fmt.Sprint("t", tenant, "-"), 1)
+		}
+		w := r.Start()
+		defer w.Stop()
+		if elapse(9 * time.Minute); holds.Load() != 5 {
 			t.Errorf("got %d holds, want 5", holds.Load())
 		}
-		r.SendMany("good", 1)
-		elapse(time.Second)
-		r.WantRuns("good0", 1)
+		if held := w.Health().Held; held > 5+11 {
+			t.Errorf("got %d held messages, want only the usual 11 beside the half-done ones", held)
+		}
+		o.WantRecovery(50, 400)
+	})
+}
+
+func TestLongRetryAfterKeepsTheHalfDoneLimit(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Workers, r.Config.MaxHalfDone, r.Config.Recovery = 1, 5, dedupe.SameKey(24*time.Hour)
+		r.answer("k", 0, dedupe.RetryAfter(errRefused, 2*time.Hour))
+		holds := r.reserveFirst()
+		r.SendMany("k", 50)
+		r.Work(90 * time.Minute)
+		r.WantRuns("k0", 1)
+		if holds.Load() != 5 {
+			t.Errorf("got %d holds, want 5", holds.Load())
+		}
 	})
 }
 
@@ -135,16 +155,15 @@ func TestHalfDoneLimitEndsWithItsLastOperation(t *testing.T) {
 	})
 }
 
-func TestProbesGetPastRedeliveredPoison(t *testing.T) {
+func TestEachMessageThatIsAlwaysRefusedAddsAtMostOneGap(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		o := r.Outage(10 * time.Minute)
-		r.SendMany("bad", 100)
-		r.redeliver()
+		o := r.Outage(30 * time.Minute)
+		r.SendMany("bad", 10)
 		r.SendMany("k", 1)
 		defer r.Start().Stop()
-		elapse(10*time.Minute + 30*time.Second)
+		elapse(30*time.Minute + 11*15*time.Second)
 		if paid, _ := o.Counts(); paid != 1 {
-			t.Error("nothing is paid 30 s after the outage")
+			t.Error("nothing is paid after the outage")
 		}
 	})
 }

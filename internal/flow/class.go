@@ -1,0 +1,195 @@
+package flow
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+// A Class names the messages that probably fail together.
+type Class struct{ Operation, Tenant string }
+
+// A class exists while the worker holds one of its messages. A class that returns starts with full credit.
+//
+// It has two lines, because retries fail more often than new work does, and must not slow it down.
+type class struct {
+	name           Class
+	first, retries line
+	held           int
+	successes      uint64
+}
+
+// A line is a list of Ready entries, and the controller that says how fast they start.
+//
+// A start takes one credit. A success returns two, a refusal or a failed retry none, and any other end one.
+// So a line runs at full speed while at least half of its tries succeed. Without credit, one entry starts in each gap.
+type line struct {
+	class    *class
+	ready    []*Entry
+	halfDone int // of the ready entries
+	running  int
+
+	credit   int
+	gap      time.Duration
+	gapBegan time.Time // at the last start, or at a Retry-After
+	failedAt time.Time // when a try last failed or was refused
+
+	hasTurn bool // It is in Scheduler.turns.
+}
+
+const (
+	shortestGap = 200 * time.Millisecond
+	// longestGap is how soon work resumes after an outage.
+	longestGap = 15 * time.Second
+)
+
+// fullCredit lets a line fill all slots with successes even if every second try is refused, and adds a reserve for
+// chance. It is also the size of the first burst of calls in an outage.
+func (s *Scheduler) fullCredit() int {
+	const reserve = 16
+	return 2*s.cfg.Slots + reserve
+}
+
+func (s *Scheduler) joinClass(e *Entry, now time.Time) {
+	c := s.classes[e.Class]
+	if c == nil {
+		c = &class{name: e.Class}
+		// The gap begins now. Otherwise a new class would seem to have waited longest, and win every tie.
+		c.first = line{class: c, credit: s.fullCredit(), gap: shortestGap, gapBegan: now}
+		c.retries = c.first
+		s.classes[e.Class] = c
+	}
+	c.held++
+	e.class = c
+}
+
+func (s *Scheduler) leaveClass(e *Entry) {
+	e.class.held--
+	if e.class.held == 0 {
+		delete(s.classes, e.Class)
+	}
+}
+
+func (l *line) isRetries() bool { return l == &l.class.retries }
+
+// joinLine puts a Ready entry at the end of its line. A redelivery counts as a retry, since it may have failed
+// elsewhere.
+//
+// After its first refusal, an entry joins at a random position. Messages that are always refused tend to come in runs,
+// and after an outage each of them would cost the healthy ones behind the run a whole gap. Later it joins at the end,
+// so no entry passes another twice.
+func (s *Scheduler) joinLine(e *Entry) {
+	l := &e.class.first
+	if e.Refused() || e.Receives > 1 {
+		l = &e.class.retries
+	}
+	at := len(l.ready)
+	if e.refusals == 1 {
+		at = s.dice.IntN(len(l.ready) + 1)
+	}
+	l.ready = slices.Insert(l.ready, at, e)
+	if e.halfDone {
+		l.halfDone++
+	}
+	e.line = l
+	s.offerTurn(l)
+}
+
+func (l *line) remove(e *Entry) {
+	l.ready = without(l.ready, e)
+	if e.halfDone {
+		l.halfDone--
+	}
+}
+
+// judge lets a line learn from one of its tries.
+func (s *Scheduler) judge(e *Entry, r Result, now time.Time) {
+	l := e.line
+	switch {
+	case r.Verdict == Succeeded:
+		s.judgeSuccess(e, now)
+	case r.Verdict == Refused:
+		s.judgeRefusal(e, r, now)
+	case r.Verdict == Failed && l.isRetries():
+		l.failedAt = now
+	default: // A first failure is neutral too. Its message moves to the retries, and the next may be healthy.
+		s.earn(l, 1)
+	}
+	s.offerTurn(&e.class.first)
+	s.offerTurn(&e.class.retries)
+}
+
+func (s *Scheduler) earn(l *line, credit int) { l.credit = min(l.credit+credit, s.fullCredit()) }
+
+func (s *Scheduler) judgeSuccess(e *Entry, now time.Time) {
+	c := e.class
+	s.earn(e.line, 2)
+	c.successes++
+	c.first.gap, c.retries.gap = shortestGap, shortestGap
+	// If one class has recovered, the others probably have too. The next need not wait for its probe.
+	if e.Refused() && s.nextProbe.After(now) {
+		s.nextProbe = now
+		s.wake(now)
+	}
+}
+
+func (s *Scheduler) judgeRefusal(e *Entry, r Result, now time.Time) {
+	c, l := e.class, e.line
+	l.failedAt = now
+	if l.isRetries() {
+		// The gap doubles with each lap, in which every message of the class is refused once.
+		lapShare := 1 / float64(c.held)
+		l.gap = min(time.Duration(float64(l.gap)*math.Exp2(lapShare)), longestGap)
+	} else {
+		l.gap = shortestGap // Any new message may be healthy, so first tries never back off by themselves.
+	}
+	// Only successes pay for a burst of retries. Otherwise 500 tenants would make 500 bursts.
+	if c.successes == 0 {
+		c.retries.credit = 0
+	}
+	// The pause may be meant for this message alone, so the class slows down and does not stop.
+	if r.RetryAfter > 0 {
+		c.first.slowDown(r.RetryAfter, now)
+		c.retries.slowDown(r.RetryAfter, now)
+	}
+	s.wake(now) // The class may now have entries that need a seat in the waiting room.
+
+	e.refusals++
+	e.successesAtRefusal = c.successes
+	if r.HalfDone {
+		s.countHalfDone(e)
+	}
+}
+
+func (l *line) slowDown(pause time.Duration, now time.Time) {
+	l.credit = 0
+	l.gap = max(l.gap, min(pause, longestGap))
+	l.gapBegan = now
+}
+
+// atHalfDoneLimit reports whether only the half-done entries of a class may start.
+// The limit bounds money, so it counts across tenants, and it holds back healthy tenants too.
+func (s *Scheduler) atHalfDoneLimit(c *class) bool {
+	return s.cfg.MaxHalfDone > 0 && s.halfDone[c.name.Operation] >= s.cfg.MaxHalfDone
+}
+
+func (s *Scheduler) countHalfDone(e *Entry) {
+	if s.cfg.MaxHalfDone > 0 && !e.halfDone {
+		e.halfDone = true
+		s.halfDone[e.Class.Operation]++
+	}
+}
+
+func (s *Scheduler) uncountHalfDone(e *Entry, now time.Time) {
+	if e.halfDone {
+		e.halfDone = false
+		s.halfDone[e.Class.Operation]--
+		s.wake(now) // Other lines may start again.
+	}
+}
+
+// HeldBack reports whether the head of a lane waits for more than a slot: it was refused, its line has no credit, or
+// its operation is at MaxHalfDone.
+func (s *Scheduler) HeldBack(e *Entry) bool {
+	return e.idle() && (e.Refused() || e.line.credit == 0 || s.atHalfDoneLimit(e.class))
+}

@@ -1,0 +1,117 @@
+package flow
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// firstTriesPerRetry is the share of first tries within a class, while both of its lines wait.
+const firstTriesPerRetry = 3
+
+// CanStart reports whether Start would return an entry.
+func (s *Scheduler) CanStart(now time.Time) bool { return s.nextTurn(now) != nil }
+
+// Start gives a free slot to the entry that has the next turn. It returns nil if there is no such slot or entry.
+func (s *Scheduler) Start(now time.Time) *Entry {
+	l := s.nextTurn(now)
+	if l == nil {
+		return nil
+	}
+	e := l.ready[0]
+	if s.atHalfDoneLimit(l.class) {
+		e = l.ready[slices.IndexFunc(l.ready, func(e *Entry) bool { return e.halfDone })]
+	}
+	s.spend(l, now)
+	s.setState(e, Running, now)
+	e.hasRun = true
+	e.passed = e.Refused() && e.class.successes > e.successesAtRefusal
+	if e.place == waiting {
+		s.wake(now.Add(longRun))
+	}
+	return e
+}
+
+func (s *Scheduler) spend(l *line, now time.Time) {
+	l.gapBegan = now
+	if l.credit == 0 {
+		if l.isRetries() {
+			s.nextProbe = now.Add(shortestGap)
+		}
+		return
+	}
+	l.credit--
+	if l.credit == 0 {
+		s.wake(now) // The rest of the line now needs seats in the waiting room.
+	}
+}
+
+// offerTurn lets nextTurn look at a line again.
+func (s *Scheduler) offerTurn(l *line) {
+	if !l.hasTurn && len(l.ready) > 0 {
+		l.hasTurn = true
+		s.turns = append(s.turns, l)
+	}
+}
+
+// nextTurn returns the line that starts next, or nil.
+//
+// A line that must wait leaves the list of turns until the next event of its class, or until Advance.
+// So a thousand refused classes cost a healthy one no time.
+func (s *Scheduler) nextTurn(now time.Time) (next *line) {
+	if s.slotsBusy() {
+		return nil
+	}
+	s.turns = slices.DeleteFunc(s.turns, func(l *line) bool {
+		at, ok := s.startTime(l)
+		l.hasTurn = ok && s.due(at, now)
+		return !l.hasTurn
+	})
+	for _, l := range s.turns {
+		if next == nil || compareTurns(l, next, now) < 0 {
+			next = l
+		}
+	}
+	return next
+}
+
+func (s *Scheduler) slotsBusy() bool { return s.inState[Running] >= s.cfg.Slots }
+
+// startTime returns from when a line may start an entry. ok is false if only another event can allow that.
+func (s *Scheduler) startTime(l *line) (at time.Time, ok bool) {
+	switch {
+	case len(l.ready) == 0, s.atHalfDoneLimit(l.class) && l.halfDone == 0:
+		return time.Time{}, false
+	case l.credit > 0:
+		return time.Time{}, true
+	case l.isRetries(): // All classes may have one provider, so their probes share one pace.
+		return latest(l.gapBegan.Add(l.gap), s.nextProbe), true
+	}
+	return l.gapBegan.Add(l.gap), true
+}
+
+// compareTurns is negative if a starts before b.
+//
+// It compares slots and not starts, because a class whose calls time out would otherwise take nearly all slots.
+// The wait decides among equals, such as when there is only one slot.
+func compareTurns(a, b *line, now time.Time) int {
+	return cmp.Or(
+		cmp.Compare(a.class.running(), b.class.running()),
+		cmp.Compare(a.running*a.cost(), b.running*b.cost()),
+		cmp.Compare(b.waited(now), a.waited(now)),
+	)
+}
+
+func (c *class) running() int { return c.first.running + c.retries.running }
+
+// cost is how much one slot of the line counts.
+func (l *line) cost() int {
+	if l.isRetries() {
+		return firstTriesPerRetry
+	}
+	return 1
+}
+
+func (l *line) waited(now time.Time) time.Duration {
+	return now.Sub(l.gapBegan) / time.Duration(l.cost())
+}
