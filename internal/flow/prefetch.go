@@ -68,13 +68,6 @@ func (s *Scheduler) shouldPassOn(e *Entry, now time.Time, inHandlers int) bool {
 	return waited && s.slotsBusy() && s.CanSpareReceive(e) && s.jammed(now, inHandlers)
 }
 
-// watchForJam asks for an Advance when a prefetched entry will have waited too long.
-func (s *Scheduler) watchForJam(e *Entry) {
-	if s.cfg.Shared && !e.hasRun {
-		s.wake(e.arrivedAt.Add(soon))
-	}
-}
-
 // jammed reports whether the worker has prefetched for quick handlers, and they have turned slow.
 func (s *Scheduler) jammed(now time.Time, inHandlers int) bool {
 	stillQuick, _ := s.pace.prefetch(s.cfg.Slots, now)

@@ -72,6 +72,9 @@ func (s *Scheduler) Add(e *Entry, lane *Lane, now time.Time) {
 	e.lane = lane
 	lane.add(e)
 	s.joinClass(e, now)
+	if s.cfg.Shared {
+		s.wake(now.Add(soon)) // If it still waits then, other workers may do better.
+	}
 }
 
 // Lead makes an entry the head of its lane. It then waits for its turn.
@@ -82,7 +85,6 @@ func (s *Scheduler) Lead(e *Entry, now time.Time) {
 	}
 	s.joinLine(e)
 	s.admit(e, now)
-	s.watchForJam(e)
 }
 
 // Follow lets an entry that has just arrived wait behind the head of its lane.
@@ -161,8 +163,10 @@ func (s *Scheduler) Remove(e *Entry) {
 	s.leaveClass(e)
 }
 
-// Advance does what has become due. The caller may call it at any time, and must do so by [Scheduler.WakeAt].
-// It takes time in proportion to the held entries.
+// Advance does what has become due. It takes time in proportion to the held entries.
+//
+// The caller must call it by [Scheduler.WakeAt], and also every few seconds. Those calls give out the seats that have
+// become free, and find entries that other workers should get.
 //
 // inHandlers is how many of the running jobs are in their handler. The others wait for the store.
 func (s *Scheduler) Advance(now time.Time, inHandlers int) {

@@ -99,6 +99,7 @@ func compareTurns(a, b *line, now time.Time) int {
 		cmp.Compare(a.class.running(), b.class.running()),
 		cmp.Compare(a.running*a.cost(), b.running*b.cost()),
 		cmp.Compare(b.waited(now), a.waited(now)),
+		cmp.Compare(a.cost(), b.cost()),
 	)
 }
 

@@ -1,0 +1,246 @@
+package flow
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// play runs the commands of one block, and returns what they print.
+func (w *world) play(commands string) []string {
+	w.printed = nil
+	for line := range strings.Lines(commands) {
+		if words := strings.Fields(line); words[0] != "#" {
+			w.do(words[0], w.parse(words[1:]))
+		}
+	}
+	return w.printed
+}
+
+// do runs one command. An entry's name is its tenant and a number, and a1-5 stands for a1 to a5.
+//
+//	config [slots=2] [tenants] [operations] [shared] [limit=5] [seats=3] [seat-bytes=100] [max-half-done=2]
+//	                     makes a new scheduler
+//	add NAMES [receives=2] [size=10] [lane=g] [operation=pay]
+//	start                starts what can start
+//	finish NAMES VERDICT [delay=1s] [retry-after=1m] [half-done] [unsettled]
+//	                     A delay keeps the entry. Otherwise it is removed, unless it stays unsettled.
+//	hang NAMES
+//	drop NAMES           settles and removes entries, as after a lost message
+//	wait TIME [store-is-slow] [unsettled]
+//	                     lets time pass, and starts nothing
+//	advance              calls Advance although WakeAt has not asked for it
+//	run TIME TENANT=VERDICT... [takes=10ms] [order]
+//	                     starts what can start, ends each run as its tenant does, and counts the starts
+//	lines, places, room  print the controllers, the entries and the free room
+func (w *world) do(verb string, a arguments) {
+	w.unsettled, w.storeIsSlow = a.has("unsettled"), a.has("store-is-slow")
+	switch verb {
+	case "config":
+		w.configure(a.config())
+	case "add":
+		for _, name := range a.names {
+			class := Class{Operation: a.text["operation"], Tenant: tenantOf(name)}
+			w.add(&Entry{Owner: name, Class: class, Receives: a.number("receives", 1), Size: a.number("size", 1)},
+				a.text["lane"])
+		}
+	case "start":
+		w.print("started: %s", ranges(w.startAll()))
+	case "finish":
+		w.each(a.names, func(e *Entry) { w.finish(e, a.result()) })
+	case "hang":
+		w.each(a.names, w.hang)
+	case "drop":
+		w.each(a.names, w.drop)
+	case "wait":
+		w.waitUntil(w.now.Add(a.duration("", 0)))
+	case "advance":
+		w.s.wake(w.now)
+		w.advance()
+	case "run":
+		w.runFor(a)
+	case "lines":
+		w.printLines()
+	case "places":
+		w.printPlaces()
+	case "room":
+		w.print("room: %d", w.s.Room(w.now))
+	default:
+		w.t.Fatalf("unknown command %q", verb)
+	}
+}
+
+func (w *world) each(names []string, f func(*Entry)) {
+	for _, name := range names {
+		i := slices.IndexFunc(w.s.held, func(e *Entry) bool { return e.Owner == name })
+		if i < 0 {
+			w.t.Fatalf("%s is not held", name)
+		}
+		f(w.s.held[i])
+	}
+}
+
+func (w *world) print(format string, args ...any) {
+	w.printed = append(w.printed, fmt.Sprintf(format, args...))
+}
+
+// runFor keeps a refused entry for a second, and lets a failed one go.
+func (w *world) runFor(a arguments) {
+	var order []string
+	starts := map[string]int{}
+	w.run(a.duration("", 0), func(e *Entry) (time.Duration, Result) {
+		order = append(order, nameOf(e))
+		starts[lineName(e.line)]++
+		r := Result{Verdict: verdicts[a.text[e.Class.Tenant]]}
+		if r.Verdict == Refused {
+			r.Keep, r.Delay = true, time.Second
+		}
+		return a.duration("takes", 10*time.Millisecond), r
+	})
+	if a.has("order") {
+		w.print("started: %s", ranges(order))
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(starts)) {
+		w.print("%s: %d started", name, starts[name])
+	}
+}
+
+func lineName(l *line) string {
+	if l.isRetries() {
+		return l.class.name.Tenant + " retries"
+	}
+	return l.class.name.Tenant + " first"
+}
+
+func (w *world) printLines() {
+	var rows []string
+	for _, c := range w.s.classes {
+		for _, l := range []*line{&c.first, &c.retries} {
+			rows = append(rows, fmt.Sprintf("%s: credit %d, gap %v, %d ready",
+				lineName(l), l.credit, l.gap.Round(time.Millisecond), len(l.ready)))
+		}
+	}
+	slices.Sort(rows)
+	w.printed = append(w.printed, rows...)
+}
+
+func (w *world) printPlaces() {
+	groups := map[string][]string{}
+	for _, e := range w.s.held {
+		group := fmt.Sprint(e.state, ", ", e.place)
+		if e.state == Running && e.Passed() {
+			group += ", passed"
+		}
+		groups[group] = append(groups[group], nameOf(e))
+	}
+	for _, group := range slices.Sorted(maps.Keys(groups)) {
+		slices.SortFunc(groups[group], func(a, b string) int {
+			return cmp.Or(cmp.Compare(tenantOf(a), tenantOf(b)), numberOf(a)-numberOf(b))
+		})
+		w.print("%s: %s", group, ranges(groups[group]))
+	}
+}
+
+var verdicts = map[string]Verdict{"neutral": Neutral, "succeeded": Succeeded, "failed": Failed, "refused": Refused}
+
+// arguments are the words after a command. A time without a name has the name "".
+type arguments struct {
+	w     *world
+	names []string
+	text  map[string]string
+}
+
+func (w *world) parse(words []string) arguments {
+	a := arguments{w: w, text: map[string]string{}}
+	for _, word := range words {
+		name, value, named := strings.Cut(word, "=")
+		switch {
+		case named, !strings.ContainsAny(word, digits):
+			a.text[name] = value
+		case strings.ContainsAny(word[:1], digits):
+			a.text[""] = word
+		default:
+			first, last, _ := strings.Cut(word, "-")
+			for n := numberOf(first); n <= numberOf(cmp.Or(last, first)); n++ {
+				a.names = append(a.names, fmt.Sprint(tenantOf(first), n))
+			}
+		}
+	}
+	return a
+}
+
+func (a arguments) has(name string) bool {
+	_, ok := a.text[name]
+	return ok
+}
+
+func (a arguments) number(name string, otherwise int) int {
+	n, err := strconv.Atoi(cmp.Or(a.text[name], strconv.Itoa(otherwise)))
+	if err != nil {
+		a.w.t.Fatal(err)
+	}
+	return n
+}
+
+func (a arguments) duration(name string, otherwise time.Duration) time.Duration {
+	d, err := time.ParseDuration(cmp.Or(a.text[name], otherwise.String()))
+	if err != nil {
+		a.w.t.Fatal(err)
+	}
+	return d
+}
+
+func (a arguments) config() Config {
+	cfg := Config{
+		Slots: a.number("slots", 2), MaxHalfDone: a.number("max-half-done", 0), MaxReceives: a.number("limit", 0),
+		SeveralTenants: a.has("tenants"), SeveralOperations: a.has("operations"), Shared: a.has("shared"),
+	}
+	if a.has("seats") {
+		cfg.WaitingRoom = Load{Messages: a.number("seats", 0), Bytes: a.number("seat-bytes", 1000)}
+	}
+	return cfg
+}
+
+func (a arguments) result() Result {
+	r := Result{
+		Keep: a.has("delay"), Delay: a.duration("delay", 0),
+		RetryAfter: a.duration("retry-after", 0), HalfDone: a.has("half-done"),
+	}
+	for name, verdict := range verdicts {
+		if a.has(name) {
+			r.Verdict = verdict
+		}
+	}
+	return r
+}
+
+const digits = "0123456789"
+
+func nameOf(e *Entry) string      { return fmt.Sprint(e.Owner) }
+func tenantOf(name string) string { return strings.TrimRight(name, digits) }
+
+func numberOf(name string) int {
+	n, _ := strconv.Atoi(strings.TrimPrefix(name, tenantOf(name)))
+	return n
+}
+
+// ranges writes a1 a2 a3 as a1-3.
+func ranges(names []string) string {
+	var words []string
+	for len(names) > 0 {
+		first, n := names[0], 1
+		for n < len(names) && names[n] == fmt.Sprint(tenantOf(first), numberOf(first)+n) {
+			n++
+		}
+		if n > 1 {
+			first += fmt.Sprint("-", numberOf(first)+n-1)
+		}
+		words, names = append(words, first), names[n:]
+	}
+	return cmp.Or(strings.Join(words, " "), "nothing")
+}

@@ -1,0 +1,84 @@
+package flow
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+)
+
+// The world checks the invariants after every event. This test adds two things that take time to show: the limit of
+// half-done entries holds, and every entry ends once the troubles are over.
+func TestRandomEventsKeepTheInvariants(t *testing.T) {
+	t.Parallel()
+	for seed := range seedtest.Range(t, 100) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			t.Parallel()
+			c := chaos{world: world{t: t}, dice: rand.New(rand.NewPCG(seed, 0))}
+			c.configure(c.config())
+			for n := range 100 {
+				c.event(n)
+			}
+			c.run(2*time.Hour, func(*Entry) (time.Duration, Result) { return time.Second, Result{Verdict: Succeeded} })
+			if len(c.s.held) > 0 || len(c.s.classes) > 0 {
+				c.printPlaces()
+				t.Errorf("entries are left: %v", c.printed)
+			}
+		})
+	}
+}
+
+type chaos struct {
+	world
+
+	dice *rand.Rand
+}
+
+func oneOf[T any](c *chaos, values ...T) T { return values[c.dice.IntN(len(values))] }
+
+func (c *chaos) config() Config {
+	return Config{
+		Slots: oneOf(c, 1, 2, 8), MaxHalfDone: oneOf(c, 0, 1, 5), MaxReceives: oneOf(c, 0, 5, 100),
+		SeveralTenants: oneOf(c, true, false), SeveralOperations: oneOf(c, true, false), Shared: oneOf(c, true, false),
+		WaitingRoom: Load{Messages: oneOf(c, 3, 20), Bytes: oneOf(c, 30, 1000)}, Seed: c.dice.Uint64(),
+	}
+}
+
+func (c *chaos) event(n int) {
+	switch c.dice.IntN(8) {
+	case 0, 1:
+		c.run(oneOf(c, 0, 300*time.Millisecond, 5*time.Second, 70*time.Second), c.job)
+	case 2:
+		if len(c.runs) > 0 && c.runs[0].entry.state == Running {
+			c.hang(c.runs[0].entry)
+		}
+	case 3:
+		if len(c.s.held) > 0 {
+			c.lose(oneOf(c, c.s.held...))
+		}
+	default:
+		class := Class{Operation: oneOf(c, "pay", "mail"), Tenant: oneOf(c, "a", "b", "c")}
+		e := &Entry{Owner: n, Class: class, Receives: oneOf(c, 0, 1, 1, 2, 30, 99), Size: oneOf(c, 1, 10)}
+		c.add(e, oneOf(c, "", "", "g", "h"))
+	}
+}
+
+func (c *chaos) lose(e *Entry) {
+	if e.state != Running && e.state != Hung {
+		c.drop(e)
+	}
+}
+
+func (c *chaos) job(e *Entry) (time.Duration, Result) {
+	if most := c.s.cfg.MaxHalfDone; most > 0 && !e.halfDone && c.s.halfDone[e.Class.Operation] >= most {
+		c.t.Fatalf("%v starts although %d entries are half done", e.Owner, most)
+	}
+	r := Result{Verdict: oneOf(c, Neutral, Succeeded, Failed, Refused, Refused, Refused, Refused, Refused)}
+	if r.Verdict == Refused {
+		r.RetryAfter, r.HalfDone = oneOf(c, 0, 0, time.Second, 10*time.Minute), oneOf(c, true, false)
+		r.Keep, r.Delay = true, max(r.RetryAfter, time.Second)
+	}
+	return oneOf(c, time.Millisecond, 2*time.Second, 90*time.Second), r
+}
