@@ -63,7 +63,7 @@ type Advanced struct {
 	//
 	// It is called concurrently, before each claim, and its context ends after a lease. An error dead-letters the
 	// message, even a duplicate. It is retried if the error is a [dedupe.RetryAfter], or if the context has ended.
-	// After [dedupe.Unavailable] it waits as in an outage of the provider.
+	// After [dedupe.Unavailable] it waits as in an outage of the provider, unless other messages succeed meanwhile.
 	// Ledger.AttemptBound does not limit these retries, and they block the message's group or Kafka key.
 	// So return a plain error if waiting cannot help, for example if the payload was deleted.
 	//
@@ -89,9 +89,10 @@ type Advanced struct {
 
 	// Reconciling tunes the reconciler, which runs if the Recovery is reconcile.LookUp or reconcile.Void.
 	Reconciling reconcile.Config
-	// MaxHalfDone limits the operations that an outage of the provider leaves between two steps, for each worker
-	// process. At the limit, no new message starts until a waiting one succeeds. Running handlers can still add to the
-	// count. Default: no limit. docs/payouts.md explains the price.
+	// MaxHalfDone limits the operations that an outage of the provider leaves between two steps, such as payouts whose
+	// money is reserved. It counts for each worker process, across tenants. At the limit, only those operations run.
+	// It bounds money, so it holds back healthy tenants too. Running handlers can add up to Workers to the count.
+	// Default: no limit. docs/payouts.md explains the price.
 	MaxHalfDone int
 	// KeyLimit slows down tenants that create many keys. Use limit.New.
 	KeyLimit KeyLimiter

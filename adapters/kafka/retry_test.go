@@ -203,3 +203,22 @@ func TestRetryTopicThatIsFull(t *testing.T) {
 		x.once(500)
 	})
 }
+
+// A stop hands a refused message back with the rest of its Retry-After, which is long enough for the retry topic.
+func TestStopMovesNoWaitingMessageToTheRetryTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Retry = "retry"
+		x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error {
+			return dedupe.RetryAfter(dedupe.Unavailable(errors.New("later")), 10*time.Minute)
+		}
+		w := x.start()
+		x.produce(job("k", "bad", 0))
+		time.Sleep(time.Minute)
+		w.stop()
+		if n := x.PartitionInfo("retry", 0).HighWatermark; n != 0 {
+			t.Errorf("got %d records in the retry topic, want the message to keep its place", n)
+		}
+	})
+}

@@ -1,0 +1,74 @@
+package away_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/away"
+)
+
+const second, minute, hour = time.Second, time.Minute, time.Hour
+
+func of(used, limit int) away.Receives { return away.Receives{Used: used, Limit: limit} }
+
+func TestDelays(t *testing.T) {
+	t.Parallel()
+	backoff := away.Backoff{First: second, Max: 10 * minute}
+	for name, c := range map[string]struct{ got, least, most time.Duration }{
+		"outage, first receive":         {of(1, 5).InOutage(), 15 * second, 17 * second},
+		"outage, uncounted":             {of(0, 0).InOutage(), 15 * second, 17 * second},
+		"outage, second of five":        {of(2, 5).InOutage(), 93 * second, 103 * second},
+		"outage, before the last":       {of(4, 5).InOutage(), hour, 66 * minute},
+		"outage, tenth of a hundred":    {of(10, 100).InOutage(), 150 * second, 165 * second},
+		"outage, tenth without a limit": {of(10, 0).InOutage(), 150 * second, 165 * second},
+		"outage, far beyond the limit":  {of(1<<30, 2).InOutage(), hour, 66 * minute},
+
+		"hand-back with a spare receive":   {of(25, 100).AfterHandBack(), 0, 0},
+		"hand-back without a limit":        {of(500, 0).AfterHandBack(), 0, 0},
+		"hand-back beyond a quarter":       {of(26, 100).AfterHandBack(), 25 * second, 28 * second},
+		"hand-back, third of five":         {of(3, 5).AfterHandBack(), 200 * second, 220 * second},
+		"hand-back, fourth of five":        {of(4, 5).AfterHandBack(), 16 * minute, 18 * minute},
+		"hand-back after the last receive": {of(5, 5).AfterHandBack(), 0, 0},
+
+		"batch, many receives left":    {of(95, 100).AfterFailureInBatch(second), second, second},
+		"batch, four left":             {of(1, 5).AfterFailureInBatch(second), 15 * second, 17 * second},
+		"batch, none left":             {of(5, 5).AfterFailureInBatch(second), second, second},
+		"batch with a longer back-off": {of(1, 5).AfterFailureInBatch(hour), hour, hour},
+
+		"first failure":       {backoff.AfterFailure(1), second / 2, second},
+		"late failure":        {backoff.AfterFailure(25), 5 * minute, 10 * minute},
+		"late panic":          {backoff.AfterPanic(20, 25), minute, minute},
+		"first refusal":       {away.AfterRefusal(0, false), second / 2, second},
+		"refusal in outage":   {away.AfterRefusal(hour, false), 5 * second, 10 * second},
+		"refusal when passed": {away.AfterRefusal(hour, true), 150 * second, 5 * minute},
+	} {
+		if c.got < c.least || c.got > c.most {
+			t.Errorf("%s: got %v, want %v to %v", name, c.got, c.least, c.most)
+		}
+	}
+}
+
+// docs/lambda.md and the promise F2 rest on these sums.
+func TestReceivesOutlastAnOutage(t *testing.T) {
+	t.Parallel()
+	for limit, want := range map[int]time.Duration{5: 71 * minute, 100: 24 * hour} {
+		var sum time.Duration
+		for used := 1; used < limit; used++ {
+			sum += of(used, limit).InOutage()
+		}
+		if sum < want {
+			t.Errorf("%d receives last %v, want %v", limit, sum, want)
+		}
+	}
+}
+
+func TestLastFourReceivesAreKept(t *testing.T) {
+	t.Parallel()
+	for r, want := range map[away.Receives]bool{
+		of(1, 5): false, of(2, 5): true, of(96, 100): false, of(97, 100): true, of(0, 4): true, of(500, 0): false,
+	} {
+		if r.Last() != want {
+			t.Errorf("%+v: got %t, want %t", r, r.Last(), want)
+		}
+	}
+}

@@ -1,0 +1,129 @@
+package worker_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// nackLog is a source that remembers its nacks.
+type nackLog struct {
+	queue.Source
+
+	mu    sync.Mutex
+	nacks []queue.Disposal
+}
+
+func (r *rig) logNacks(source queue.Source) *nackLog {
+	l := &nackLog{Source: source}
+	r.Source = l
+	return l
+}
+
+func (l *nackLog) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition == queue.Nacked {
+		l.mu.Lock()
+		l.nacks = append(l.nacks, d)
+		l.mu.Unlock()
+	}
+	return l.Source.Settle(ctx, m, d)
+}
+
+func (l *nackLog) all(t *testing.T) []queue.Disposal {
+	t.Helper()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.nacks) == 0 {
+		t.Fatal("nothing was nacked")
+	}
+	return l.nacks
+}
+
+func TestStopKeepsTheRestOfARetryAfter(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		log := r.logNacks(r.Queue)
+		r.answer("k", 0, dedupe.RetryAfter(errRefused, 10*time.Minute))
+		r.SendMany("k", 1)
+		r.Work(time.Minute)
+		if got := log.all(t)[0]; got.Delay != 9*time.Minute || !got.KeepOrder {
+			t.Errorf("got %+v, want nine minutes and its order kept", got)
+		}
+	})
+}
+
+func TestStopDelaysAnInterruptedMessageThatHasNoReceiveToSpare(t *testing.T) {
+	for limit, wantsDelay := range map[int]bool{5: true, 100: false} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			log := r.logNacks(shared{r.Queue, limit})
+			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+				return "", wait(ctx, time.Hour)
+			}
+			r.SendMany("k", 1)
+			r.redeliver()
+			r.Work(time.Second)
+			if got := log.all(t)[0].Delay; (got > 0) != wantsDelay {
+				t.Errorf("second of %d receives: got a delay of %v", limit, got)
+			}
+		})
+	}
+}
+
+// A retry topic would let later messages of a key pass. That is only worth it to reach other tenants, and only a
+// message that has failed may pay for it.
+func TestOverflowKeepsItsOrderUnlessItWasRefusedAndHoldsUpTenants(t *testing.T) {
+	for tenants, tenant := range map[bool]consumer.Tenant{false: {}, true: consumer.TenantAttribute("Tenant")} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			log := r.logNacks(r.Queue)
+			r.Config.Tenant = tenant
+			r.Outage(0)
+			r.sendLarge("bad", 100)
+			defer r.Start().Stop()
+			elapse(2 * time.Minute)
+			movable := 0
+			for _, d := range log.all(t) {
+				if tried := d.Reason != ""; d.KeepOrder == (tried && tenants) || d.Delay > 17*time.Second {
+					t.Fatalf("tenants %t: got %+v", tenants, d)
+				}
+				if !d.KeepOrder {
+					movable++
+				}
+			}
+			if tenants && (movable == 0 || movable == len(log.all(t))) {
+				t.Errorf("%d of %d nacks may move, want some of each kind", movable, len(log.all(t)))
+			}
+		})
+	}
+}
+
+func TestProviderErrLastsWhileAnyTenantIsRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Tenant = consumer.TenantAttribute("Tenant")
+		r.Outage(2 * time.Minute)
+		back := time.Now().Add(10 * time.Minute)
+		others := r.Handle
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+			if op.Key().Tenant == "late" && time.Now().Before(back) {
+				return "", errRefused
+			}
+			return others(ctx, op, o)
+		}
+		r.SendMany("early", 1)
+		r.SendMany("late", 1)
+		w := r.Start()
+		defer w.Stop()
+		for _, c := range []struct {
+			after   time.Duration
+			refused bool
+		}{{5 * time.Second, false}, {time.Minute, true}, {5 * time.Minute, true}, {5 * time.Minute, false}} {
+			elapse(c.after)
+			if err := w.Health().ProviderErr; (err != nil) != c.refused {
+				t.Errorf("%v before the last tenant is back: got %v", time.Until(back), err)
+			}
+		}
+	})
+}
