@@ -20,8 +20,12 @@ import (
 // So while such a provider is down, the [Recovery] decides each call.
 func NotCommitted(err error) error { return engine.NotCommitted(err) }
 
-// Unavailable is [NotCommitted] for a provider that is down. The attempt is not counted, and a consumer waits until
-// the provider is back. It returns nil if err is nil.
+// Unavailable is [NotCommitted] for a provider that is down. A consumer keeps trying until the provider is back.
+// It returns nil if err is nil.
+//
+// For 24 hours from the operation's first refusal, no such attempt is counted. After four hours the operation is on the
+// attention list, until it succeeds. Both times start again when a step ends or a person decides. An HTTP request is
+// neither counted nor listed, unless it is half done or in doubt.
 //
 // A refused connection alone does not prove that nothing happened, because a client reports only its last try.
 // Let provider.Error choose the error of an HTTP call.
@@ -51,5 +55,5 @@ func Permanent(err error) error { return engine.Permanent(err) }
 func Unknown(err error) error { return engine.Unknown(err) }
 
 // RetryAfter asks for a delay before the next attempt. It says nothing about the effect: the wrapped error decides
-// that. It returns nil if err is nil.
+// that. A delay of more than 12 hours is cut to 12 hours. It returns nil if err is nil.
 func RetryAfter(err error, delay time.Duration) error { return engine.RetryAfter(err, delay) }

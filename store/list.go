@@ -22,9 +22,11 @@ type Query struct {
 	Page  string // "" for the first page, then the Next of the last Listing
 	Limit int    // the most records to read; 0 leaves it to the store
 
-	// Attention asks for the records whose NeedsAttention is set. Unknown narrows them to [StateUnknown], so that
-	// no backlog can hide those. The fields below are then ignored.
+	// Attention asks for the records that [Record.MayNeedAttention]. Unknown narrows them to [StateUnknown], so that
+	// no backlog can hide those. DueBy, if set, leaves out those with a later AttentionAt.
+	// The fields below are then ignored.
 	Attention, Unknown bool
+	DueBy              time.Time
 	// Relay asks for the records that await a relay: see [Record.AwaitsRelay]. The fields below are then ignored.
 	Relay bool
 
@@ -49,7 +51,8 @@ type Query struct {
 // Finds reports whether the query asks for a record. A store's filter must agree with it.
 func (q Query) Finds(rec Record) bool {
 	if q.Attention {
-		return rec.NeedsAttention != 0 && (!q.Unknown || rec.State == StateUnknown)
+		due := q.DueBy.IsZero() || !rec.AttentionAt.After(q.DueBy)
+		return rec.MayNeedAttention() && due && (!q.Unknown || rec.State == StateUnknown)
 	}
 	if q.Relay {
 		return rec.AwaitsRelay()

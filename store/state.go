@@ -85,5 +85,6 @@ const (
 	// earlier attempt may have taken effect. It ends with the state.
 	AttentionDeclined
 	// AttentionRefused marks an operation that has been refused for four hours. It ends with [Record].RefusedSince.
+	// The next attempt or a reconciler sets it, but the list does not wait for that: see [Record.MayNeedAttention].
 	AttentionRefused
 )

@@ -39,7 +39,7 @@ func (a *app) decisionFlags(cmd *cobra.Command, dec *operator.Decision) (*operat
 		if err != nil {
 			return err
 		}
-		if !strings.HasPrefix(rec.Revision, *revision) {
+		if !strings.HasPrefix(decision.Revision(rec), *revision) {
 			return fmt.Errorf("%w; look again with claimonce inspect %s", decision.ErrChanged, shellID(rec.Key))
 		}
 		if err := checkStep(cmd, rec); err != nil {
@@ -72,7 +72,7 @@ func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decisio
 		return err
 	}
 	if !ok {
-		a.suggestApply("--if-revision", fmt.Sprintf("%.8s", rec.Revision))
+		a.suggestApply("--if-revision", fmt.Sprintf("%.8s", decision.Revision(rec)))
 		return a.printIfJSON(plan.After)
 	}
 	if err := a.openTrail(ctx); err != nil {

@@ -152,7 +152,7 @@ func (a *app) printDismissal(plan operator.Dismissal) {
 	columns(a.out, func(line func(...string)) {
 		line("PLAN", "WAITING", "WHY", "ID")
 		for _, rec := range plan.Jobs {
-			line("goes", age(a.now(), decision.WaitingSince(rec)), a.whyListed(rec), shellID(rec.Key))
+			line("goes", age(a.now(), decision.WaitingSince(rec, a.now())), a.whyListed(rec), shellID(rec.Key))
 		}
 		for _, left := range plan.Left {
 			line("stays", "", left.Why, shellID(left.Key))

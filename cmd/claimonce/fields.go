@@ -41,7 +41,8 @@ func (f fields) record(v view) {
 	f.text("state", v.status)
 	f.text("why", v.Reason)
 	f.text("source", v.Source)
-	if (v.Exhausted || v.WasUnknown) && !v.UnderWay {
+	f.time("refused since", v.RefusedSince)
+	if (v.Exhausted || v.WasUnknown || v.LongRefused) && !v.UnderWay {
 		f.time("waiting since", v.AttentionAt)
 	}
 	f.attempts(v)

@@ -80,7 +80,8 @@ func (a *app) printList(recs []store.Record, more bool) error {
 		}
 		row("SOURCE", "LABELS", "WAITING", "STATE", "OPERATION", "TENANT", "WHY", "ID")
 		for _, rec := range recs {
-			row(rec.Source, labelsText(rec.Labels), age(a.now(), decision.WaitingSince(rec)), a.desk.Status(rec),
+			waiting := age(a.now(), decision.WaitingSince(rec, a.now()))
+			row(rec.Source, labelsText(rec.Labels), waiting, a.desk.Status(rec),
 				rec.Key.Operation, rec.Key.Tenant, a.whyListed(rec), shellID(rec.Key))
 		}
 	})

@@ -38,6 +38,8 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 		rec.Attempt, rec.FirstAttemptAt, rec.OwnerWroteAt = 1, now, now
 	case "attempts exhausted":
 		rec.NeedsAttention = store.AttentionExhausted
+	case "refused for hours":
+		rec.NeedsAttention, rec.FirstAttemptAt, rec.RefusedSince = store.AttentionRefused, now, now.Add(-5*time.Hour)
 	case "half done: redrive it":
 		rec.Marks = []store.Mark{{Step: "reserve", State: store.StepFinished, At: now}}
 	case "reconciler asking":

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/digester"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -26,8 +27,9 @@ type view struct {
 
 	Fingerprint string `json:"fingerprint,omitempty"` // if it was made with a secret, or with inspect --result
 
-	Exhausted   bool      `json:"exhausted,omitempty"`   // its attempts are used up, or no message came
-	WasUnknown  bool      `json:"was_unknown,omitempty"` // its outcome is or was unknown
+	Exhausted   bool      `json:"exhausted,omitempty"`    // its attempts are used up, or no message came
+	WasUnknown  bool      `json:"was_unknown,omitempty"`  // its outcome is or was unknown
+	LongRefused bool      `json:"long_refused,omitempty"` // the provider has refused it for four hours
 	AttentionAt time.Time `json:"attention_at,omitzero"`
 	UnderWay    bool      `json:"under_way,omitempty"` // still listed, but running again or about to
 
@@ -39,6 +41,7 @@ type view struct {
 
 	CreatedAt      time.Time `json:"created_at,omitzero"`       // the first claim
 	FirstAttemptAt time.Time `json:"first_attempt_at,omitzero"` // since the last answer of a finder or a person
+	RefusedSince   time.Time `json:"refused_since,omitzero"`
 	ClaimedAt      time.Time `json:"claimed_at,omitzero"`
 	LockedUntil    time.Time `json:"locked_until,omitzero"`
 	TakenUntil     time.Time `json:"taken_until,omitzero"` // by a reconciler
@@ -75,16 +78,18 @@ type resultView struct {
 }
 
 func (a *app) viewOf(rec store.Record) view {
+	cause := a.desk.Advise(rec).Cause
 	v := view{
 		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID,
-		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: a.desk.Advise(rec).Cause == oncall.CauseRetrying,
+		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: cause == oncall.CauseRetrying,
+		LongRefused: cause == oncall.CauseRefused, RefusedSince: rec.RefusedSince,
 		State: rec.State.String(), Reason: rec.Reason, Source: rec.Source, Labels: rec.Labels, HalfDone: rec.HalfDone(),
 		Exhausted:  rec.NeedsAttention&store.AttentionExhausted != 0,
 		WasUnknown: rec.NeedsAttention&store.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
 		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt,
 		FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt,
 		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Questions: rec.Questions, ExpiresAt: rec.ExpiresAt,
-		Outgoing: rec.Outgoing, DispatchedAt: rec.DispatchedAt, Revision: rec.Revision,
+		Outgoing: rec.Outgoing, DispatchedAt: rec.DispatchedAt, Revision: decision.Revision(rec),
 		status: a.desk.Status(rec),
 	}
 	if digester.Keyed(rec.Fingerprint) {

@@ -23,6 +23,8 @@ func WhyNotInBulk(rec store.Record, r rules.Rules, now time.Time) string {
 		return "it is half done"
 	case InDoubt(rec):
 		return "an attempt may have taken effect"
+	case !rec.RefusedSince.IsZero(): // Also after a redrive, which leaves AttentionExhausted set.
+		return "the provider refuses it"
 	case rec.State != store.StateRetryable || rec.NeedsAttention&store.AttentionExhausted == 0:
 		return "its attempts are not used up"
 	case AwaitsNextAttempt(rec, r, now):

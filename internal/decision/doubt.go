@@ -3,6 +3,7 @@ package decision
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -74,9 +75,14 @@ func Dismissed(rec store.Record) bool {
 // HasMessage is false for an HTTP request, which only its client can repeat.
 func HasMessage(rec store.Record) bool { return rec.Role != store.RoleAccept }
 
+// OnList reports whether the record is on the attention list.
+func OnList(rec store.Record, now time.Time) bool {
+	return rec.NeedsAttention != 0 || rules.LongRefused(&rec, now)
+}
+
 // WaitingSince returns when a record joined the attention list. For other records it returns the last claim.
-func WaitingSince(rec store.Record) time.Time {
-	if rec.NeedsAttention != 0 {
+func WaitingSince(rec store.Record, now time.Time) time.Time {
+	if OnList(rec, now) {
 		return rec.AttentionAt
 	}
 	return rec.ClaimedAt

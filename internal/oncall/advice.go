@@ -65,6 +65,17 @@ func (a *Advice) offer(verb operator.Verb, when, then string) {
 	a.Choices = append(a.Choices, Choice{verb, when, then})
 }
 
+func (a *Advice) offerRedrive(rec store.Record) {
+	if decision.HasMessage(rec) {
+		a.offer(VerbRedrive, ifDeadLetter, decision.ThenRedriven)
+	}
+}
+
+func (a *Advice) offerNewKey(rec store.Record) {
+	a.offer(operator.VerbAllowRetry, "The provider says it replays a cached error (a repeat is no proof)",
+		decision.ThenRetryable(rec))
+}
+
 func (a *Advice) unknown(rec store.Record, now time.Time) {
 	a.say("Nobody knows whether "+inQuestion(rec)+" took effect.", decision.HalfDone(rec))
 	a.whoResolves(rec, now)
@@ -79,6 +90,10 @@ func (a *Advice) inProgress(rec store.Record, takeover, now time.Time) {
 		a.say("Its worker is gone.", decision.HalfDone(rec), "The next delivery or a reconciler normally takes over.")
 		a.whoTakesOver(rec, now)
 		a.askProvider(rec)
+		return
+	}
+	if a.Cause == CauseRefused {
+		a.say(refusedSince(rec), "A worker is trying it again.", "Look again when that attempt has ended.")
 		return
 	}
 	a.say("A worker has claimed it.", nothingToDo,
@@ -96,6 +111,10 @@ func (a *Advice) retryable(rec store.Record) {
 		a.otherHandler(rec)
 		return
 	}
+	if a.Cause == CauseRefused {
+		a.refused(rec)
+		return
+	}
 	inDoubt := a.Cause.NeedsPerson() && decision.DoubtIsUnanswered(rec)
 	if inDoubt {
 		a.say("An earlier attempt may have taken effect.", "Ask the provider first.")
@@ -106,12 +125,9 @@ func (a *Advice) retryable(rec store.Record) {
 	if !a.Cause.NeedsPerson() {
 		return
 	}
-	if decision.HasMessage(rec) {
-		a.offer(VerbRedrive, ifDeadLetter, decision.ThenRedriven)
-	}
+	a.offerRedrive(rec)
 	if decision.RetryableWithoutEffect(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since a retry was allowed.
-		a.offer(operator.VerbAllowRetry, "The provider says it replays a cached error (a repeat is no proof)",
-			decision.ThenRetryable(rec))
+		a.offerNewKey(rec)
 	}
 	switch {
 	case !rec.HalfDone():
@@ -182,9 +198,7 @@ func (a *Advice) failed(rec store.Record) {
 		a.say("It failed without an effect.")
 	}
 	a.say(decision.ThenFailed, "You can still let it run.")
-	if decision.HasMessage(rec) {
-		a.offer(VerbRedrive, ifDeadLetter, decision.ThenRedriven)
-	}
+	a.offerRedrive(rec)
 	a.offer(operator.VerbAllowRetry, "Somebody will send it again", decision.ThenRetryable(rec))
 }
 

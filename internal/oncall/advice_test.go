@@ -76,3 +76,39 @@ func TestAdviceCallsOnlyADismissedRecordDismissed(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceOnARefusedOperationNeverInvitesASecondEffect(t *testing.T) {
+	t.Parallel()
+	hold := store.Mark{Step: "hold", State: store.StepFinished}
+	for name, c := range map[string]struct {
+		change      func(*store.Record)
+		says, verbs string
+	}{
+		"no effect": {func(*store.Record) {}, "Do nothing by hand", "[fail redrive allow-retry dismiss]"},
+		"half done": {
+			func(r *store.Record) { r.Marks = []store.Mark{hold} }, "Do nothing by hand", "[fail redrive allow-retry]",
+		},
+		"in doubt": {
+			func(r *store.Record) { r.MayHaveEffect = true }, "first stop its workers", "[resolve fail redrive]",
+		},
+		"running": {func(r *store.Record) { r.State = store.StateInProgress }, "Look again", "[]"},
+	} {
+		d, rec := newDesk(dedupe.Unavailable(errDown))
+		rec.RefusedSince = rec.RefusedSince.Add(-5 * time.Hour)
+		rec.LockedUntil = time.Now().Add(time.Hour)
+		c.change(&rec)
+		advice := oncall.Desk{Desk: d}.Advise(rec)
+		var verbs []operator.Verb
+		for _, choice := range advice.Choices {
+			verbs = append(verbs, choice.Verb)
+			_, err := d.Plan(rec, operator.Decision{Verb: choice.Verb})
+			if err != nil && choice.Verb != oncall.VerbRedrive {
+				t.Errorf("%s: %s is offered, but refused: %v", name, choice.Verb, err)
+			}
+		}
+		says := strings.Contains(strings.Join(advice.Text, " "), c.says)
+		if advice.Cause != oncall.CauseRefused || advice.InBulk || !says || fmt.Sprint(verbs) != c.verbs {
+			t.Errorf("%s: got %+v, want %q and %v", name, advice, c.says, c.verbs)
+		}
+	}
+}

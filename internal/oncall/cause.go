@@ -17,6 +17,7 @@ const (
 	CauseAbandoned              // Its worker's lease has ended without an outcome.
 	CauseHalfDone               // A step took effect, a doubt is answered, and the rest waits for a delivery.
 	CauseExhausted              // Its attempts are used up, or no message came for the next one.
+	CauseRefused                // The provider has refused it for four hours. It is still retried.
 	CauseUnsent                 // It took effect, but its outgoing messages are not sent.
 	CauseRetryable              // It may run again, but its message may be a dead letter.
 	CauseAsking                 // It became unknown within the last hour, and a reconciler has taken it.
@@ -30,20 +31,22 @@ func (c Cause) NeedsPerson() bool { return c < CauseAsking }
 // reconcilerGrace stops a reconciler that never gets an answer from hiding an unknown outcome.
 const reconcilerGrace = time.Hour
 
-func causeOf(rec store.Record, rules rules.Rules, now time.Time) Cause {
+func causeOf(rec store.Record, r rules.Rules, now time.Time) Cause {
 	running, waited := rec.State == store.StateInProgress, now.Sub(rec.AttentionAt)
 	switch {
 	case rec.State == store.StateUnknown && now.Before(rec.TakenUntil) && waited < reconcilerGrace:
 		return CauseAsking
 	case rec.State == store.StateUnknown:
 		return CauseUnknown
-	case running && now.After(rec.LockedUntil.Add(rules.SkewMargin)):
+	case running && now.After(rec.LockedUntil.Add(r.SkewMargin)):
 		return CauseAbandoned
 	case rec.Undispatched():
 		return CauseUnsent
+	case rules.LongRefused(&rec, now):
+		return CauseRefused
 	case rec.NeedsAttention == 0:
 		return CauseNone
-	case running, decision.AwaitsNextAttempt(rec, rules, now):
+	case running, !rec.RefusedSince.IsZero(), decision.AwaitsNextAttempt(rec, r, now):
 		return CauseRetrying
 	case rec.HalfDone() && rec.FirstAttemptAt.IsZero() && decision.HasMessage(rec): // It has not run since the answer.
 		return CauseHalfDone

@@ -19,3 +19,6 @@ func DoubtIsUnanswered(rec store.Record) bool { return decision.DoubtIsUnanswere
 
 // InDoubt is [decision.InDoubt].
 func InDoubt(rec store.Record) bool { return decision.InDoubt(rec) }
+
+// Revision is [decision.Revision].
+func Revision(rec store.Record) string { return decision.Revision(rec) }

@@ -18,6 +18,7 @@ func (d Desk) Status(rec store.Record) string {
 		CauseAbandoned: ", worker gone",
 		CauseHalfDone:  ", half done: redrive it",
 		CauseExhausted: ", attempts exhausted",
+		CauseRefused:   ", refused for hours",
 		CauseUnsent:    ", messages not sent",
 		CauseRetryable: ", waiting for its message",
 		CauseAsking:    ", reconciler asking",

@@ -25,7 +25,7 @@ const (
 )
 
 // LongRefused reports whether the operation has been refused for so long that a person must look.
-// It does not ask for AttentionRefused, because no reconciler adds that to a record that is listed already.
+// It does not ask for AttentionRefused, because nothing may have written the record since that time.
 func LongRefused(rec *store.Record, now time.Time) bool {
 	return !rec.RefusedSince.IsZero() && !now.Before(rec.RefusedSince.Add(ListRefusedAfter))
 }
@@ -38,9 +38,9 @@ func (m *machine) noteRefusal(next *store.Record) (free bool) {
 	return m.now.Before(next.RefusedSince.Add(CountRefusalsAfter))
 }
 
-// listIfRefused dates the attention of a retryable record whose clock runs, and lists it once that date has come.
+// listIfRefused dates the attention of a retryable record whose clock runs, and flags it once that date has come.
 //
-// The date is stored in advance, so that a reconciler lists the record even if no further attempt comes.
+// The date is stored in advance, so that the list shows the record even if no further attempt comes.
 // Later refusals do not move it, so the list shows how long the operation has waited for a person.
 func (m *machine) listIfRefused(next *store.Record) {
 	due := next.RefusedSince.Add(ListRefusedAfter)
@@ -49,18 +49,21 @@ func (m *machine) listIfRefused(next *store.Record) {
 	case LongRefused(next, m.now):
 		next.NeedsAttention |= store.AttentionRefused
 		next.AttentionAt = due
-	case due.Before(next.AttentionAt):
+	case next.NeedsAttention == 0:
 		next.AttentionAt = due
 	}
 }
 
 // endRefusals stops the clock. The record leaves the attention list, unless it is there for another reason too.
 func endRefusals(next *store.Record) {
+	if next.RefusedSince.IsZero() {
+		return
+	}
 	next.RefusedSince = time.Time{}
-	if next.NeedsAttention == store.AttentionRefused {
+	next.NeedsAttention &^= store.AttentionRefused
+	if next.NeedsAttention == 0 {
 		next.AttentionAt = time.Time{}
 	}
-	next.NeedsAttention &^= store.AttentionRefused
 }
 
 // endStaleRefusals stops the clock if nothing has tried the operation for a day. No delay lasts that long, so the

@@ -11,13 +11,9 @@ import (
 // refusedFor has been refused for d, and is listed if that is long enough.
 func refusedFor(d time.Duration) change {
 	return func(r *store.Record) {
-		r.RefusedSince = ago(d)
-		if r.State == store.StateRetryable {
-			r.AttentionAt = ago(d - 4*time.Hour)
-		}
+		r.RefusedSince, r.AttentionAt, r.ExpiresAt = ago(d), ago(d-4*time.Hour), time.Time{}
 		if d > 4*time.Hour {
 			r.NeedsAttention |= store.AttentionRefused
-			r.AttentionAt, r.ExpiresAt = ago(d-4*time.Hour), time.Time{}
 		}
 	}
 }
@@ -31,10 +27,10 @@ func refusalCases() []stepCase {
 	listed, waiting := with(marked(), refusedFor(5*time.Hour)), with(retryable(), refusedFor(5*time.Hour))
 	unlisted := func(r *store.Record) { r.NeedsAttention = 0 }
 	return []stepCase{
-		{"A refusal costs no attempt", marked(), refusal(), "applied → retryable: attempt 0, may expire"},
+		{"A refusal costs no attempt", marked(), refusal(), "applied → retryable: attempt 0"},
 		{
 			"However old the operation is", with(marked(), tried(9*day)), refusal(),
-			"applied → retryable: attempt 0, may expire",
+			"applied → retryable: attempt 0",
 		},
 		{
 			"After four hours of refusals, it is listed", with(marked(), refusedFor(4*time.Hour)), refusal(),

@@ -130,6 +130,7 @@ func notesOf(n dedupe.Note) []string {
 		{dedupe.NoteEffectByLostOwner, "effect_by_lost_owner"},
 		{dedupe.NoteNothingBegun, "nothing_begun"},
 		{dedupe.NoteForsaken, "forsaken"},
+		{dedupe.NoteLongRefused, "long_refused"},
 	} {
 		if n&known.note != 0 {
 			names = append(names, known.name)

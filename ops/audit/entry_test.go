@@ -123,7 +123,9 @@ func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
 	for bit := dedupe.Note(1); bit != 0; bit <<= 1 {
 		all |= bit
 	}
-	want := []string{"abandoned", "contradicted", "effect_by_lost_owner", "nothing_begun", "forsaken", "other"}
+	want := []string{
+		"abandoned", "contradicted", "effect_by_lost_owner", "nothing_begun", "forsaken", "long_refused", "other",
+	}
 	for note, want := range map[dedupe.Note][]string{
 		all: want, dedupe.NoteForsaken: {"forsaken"},
 		dedupe.NoteContradicted | dedupe.NoteNothingBegun: {"contradicted", "nothing_begun"}, 0: nil,

@@ -16,7 +16,7 @@ import (
 )
 
 // itemOf names a record at the revision that a page shows.
-func itemOf(rec store.Record) string { return rec.Revision + " " + rec.Key.StoreID() }
+func itemOf(rec store.Record) string { return oncall.Revision(rec) + " " + rec.Key.StoreID() }
 
 func (c *Console) previewDecision(ctx context.Context, v visit) (page, error) {
 	f, err := c.planDecision(ctx, v)
@@ -46,7 +46,7 @@ func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, erro
 		switch rec, err := c.load(ctx, id); {
 		case err != nil:
 			f.Skipped = append(f.Skipped, skipped(rec.Key, err.Error()))
-		case rec.Revision != revision:
+		case oncall.Revision(rec) != revision:
 			f.Skipped = append(f.Skipped, c.overtaken(ctx, rec.Key))
 		case f.Verb == string(operator.VerbDismiss) && len(items) > 1 && oncall.InDoubt(rec):
 			f.Skipped = append(f.Skipped, skipped(rec.Key, "It may have taken effect. Open it, and decide it alone."))

@@ -98,6 +98,7 @@ func describeWork(e audit.Entry) string {
 		parts = append(parts, cmp.Or(map[string]string{
 			"abandoned": "The previous lease had expired", "forsaken": "No message came for it",
 			"contradicted": "This contradicts how it was resolved",
+			"long_refused": "It has been refused for four hours",
 		}[note], spelled(note)))
 	}
 	return strings.Join(parts, " · ")

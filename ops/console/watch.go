@@ -57,7 +57,7 @@ type row struct {
 	loaded time.Time
 }
 
-func (r row) listed() bool { return r.NeedsAttention != 0 || r.AwaitsRelay() }
+func (r row) listed() bool { return r.MayNeedAttention() || r.AwaitsRelay() }
 
 type queueState struct {
 	operator.Depth

@@ -52,6 +52,8 @@ func hintFor(cause oncall.Cause) string {
 		return "A step took effect, and the rest runs at the next delivery. Redrive the message if it is a dead letter."
 	case oncall.CauseExhausted:
 		return "Fix the cause, then redrive the dead letter."
+	case oncall.CauseRefused:
+		return "It is still retried, so do nothing by hand. Fix the cause, or open it to stop it."
 	case oncall.CauseUnsent:
 		return "Check that a relay runs and can reach the broker."
 	case oncall.CauseRetryable:

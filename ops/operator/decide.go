@@ -62,6 +62,9 @@ type UnauditedError = decision.UnauditedError
 // Decide stores an audit entry, writes the decision, and stores a second entry with the outcome.
 // It returns the new record.
 //
+// The decision holds only for the record that the person saw. Further refusals by the provider don't count as a change,
+// unless the operation is in doubt or an attempt is running. Noticing that costs a read.
+//
 // The record is unchanged after [ErrIncomplete], [dedupe.ErrRefused] and [store.ErrConflict].
 // The decision stands after an [UnauditedError]. After any other error, load the record to see what happened.
 func (d *Desk) Decide(ctx context.Context, rec store.Record, dec Decision) (store.Record, error) {
@@ -70,6 +73,9 @@ func (d *Desk) Decide(ctx context.Context, rec store.Record, dec Decision) (stor
 		return rec, err
 	}
 	if err := decision.Announce(ctx, d.Trail, dec.By.Name, dec.By.Reason, string(dec.Verb), rec); err != nil {
+		return rec, err
+	}
+	if rec, err = decision.CatchUp(ctx, d.ledger(), rec); err != nil {
 		return rec, err
 	}
 	return decision.Write(ctx, d.ledger(), d.Trail, rec, dec.event(rec), dec.By.Reason)

@@ -57,7 +57,7 @@ func (d *Desk) List(ctx context.Context, f Filter) (found []store.Record, more b
 // admits checks a loaded record, because the attention list may lag behind it.
 func (f Filter) admits(rec store.Record, now time.Time) bool {
 	old := f.OlderThan == 0 || now.Sub(rec.ClaimedAt) >= f.OlderThan
-	return rec.NeedsAttention != 0 && old && (f.State == store.StateAbsent || rec.State == f.State)
+	return decision.OnList(rec, now) && old && (f.State == store.StateAbsent || rec.State == f.State)
 }
 
 func (d *Desk) scan(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {

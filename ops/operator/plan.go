@@ -84,7 +84,7 @@ func redelivery(rec store.Record, now time.Time) time.Duration {
 	}
 	since := rec.ClaimedAt
 	if rec.State == store.StateUnknown {
-		since = decision.WaitingSince(rec)
+		since = decision.WaitingSince(rec, now)
 	}
 	wait := min(max(now.Sub(since), 30*time.Second), time.Hour)
 	return (wait + wait/10).Round(time.Second)

@@ -13,7 +13,7 @@ import (
 func (t *Telemetry) beginAtZero(ctx context.Context, operation string) {
 	for _, kind := range []string{
 		leaseAbandoned, leaseLost, outcomeUnknown, contradicted, effectByLostOwner, nothingBegun, forsaken,
-		handlerPanicked, outgoingUnsent, reconcilerGaveUp, reconcilerHangs, reconcilerScanLate,
+		longRefused, handlerPanicked, outgoingUnsent, reconcilerGaveUp, reconcilerHangs, reconcilerScanLate,
 	} {
 		t.count.incidents.Add(ctx, 0, t.of(labels{operation: operation, kind: kind}).add...)
 	}

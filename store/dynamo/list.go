@@ -58,6 +58,10 @@ func (s *Store) index(ctx context.Context, q store.Query) (store.Listing, error)
 		ExpressionAttributeValues: item{":shard": textValue(prefix + shardName(shard))},
 		Limit:                     limitOf(q.Limit),
 	}
+	if q.Attention && !q.DueBy.IsZero() { // As a key condition, this spares reading the refusals of a short outage.
+		in.KeyConditionExpression = aws.String(attrShard + " = :shard AND " + attrAttentionAt + " <= :due")
+		in.ExpressionAttributeValues[":due"] = numberValue(q.DueBy.UnixMilli())
+	}
 	var out *dynamodb.QueryOutput
 	err = s.call(ctx, func(ctx context.Context) (err error) {
 		out, err = s.client.Query(ctx, in)

@@ -58,6 +58,8 @@ func samples() map[string]store.Record {
 	retryable := claimed.Clone()
 	retryable.State, retryable.Reason, retryable.Attempt = store.StateRetryable, "timeout", 2
 	retryable.AttentionAt, retryable.ExpiresAt = noon.Add(24*time.Hour), seconds(noon).Add(time.Hour)
+	refused := retryable.Clone() // It is in the index, although it is not due yet.
+	refused.RefusedSince, refused.AttentionAt, refused.ExpiresAt = noon, noon.Add(4*time.Hour), time.Time{}
 	large := completed.Clone()
 	large.Result = &store.Result{
 		Status: 200, ContentType: "text/plain", Headers: map[string]string{"ETag": "x"},
@@ -99,7 +101,7 @@ func samples() map[string]store.Record {
 	return map[string]store.Record{
 		"steps": halfDone(claimed), "call": call,
 		"full": fullRecord(), "claimed": claimed, "windowed": windowed,
-		"completed": completed, "omitted": omitted, "failed": failed, "retryable": retryable,
+		"completed": completed, "omitted": omitted, "failed": failed, "retryable": retryable, "refused": refused,
 		"large": large, "no_tenant": noTenant, "odd_result": odd, "empty_result": empty,
 		"sending": sending, "sending_much": sendingMuch,
 	}

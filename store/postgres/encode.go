@@ -22,7 +22,7 @@ func idOf(key store.Key) []byte {
 func columnsOf(rec store.Record) ([]any, error) {
 	document, err := json.Marshal(toJSON(reflect.ValueOf(rec)))
 	return []any{
-		idOf(rec.Key), string(document), rec.NeedsAttention != 0, rec.AwaitsRelay(),
+		idOf(rec.Key), string(document), rec.MayNeedAttention(), rec.AwaitsRelay(),
 		orNull(rec.ClaimedAt), orNull(rec.ExpiresAt),
 	}, err
 }

@@ -28,7 +28,7 @@ func TestRowsOfVersion01(t *testing.T) {
 	}
 	attention := map[string]store.Attention{ // These are stored as numbers.
 		"exhausted": store.AttentionExhausted, "unknown": store.AttentionUnknown,
-		"declined": store.AttentionUnknown | store.AttentionDeclined,
+		"declined": store.AttentionUnknown | store.AttentionDeclined, "refused": store.AttentionRefused,
 	}
 	for _, row := range rows {
 		rec, err := decode(row.Record)

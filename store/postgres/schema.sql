@@ -5,7 +5,7 @@ CREATE TABLE IF NOT EXISTS claimonce_records (
     operation       text GENERATED ALWAYS AS (record #>> '{key,operation}') STORED,
     key             text GENERATED ALWAYS AS (record #>> '{key,id}') STORED,
     state           text GENERATED ALWAYS AS (record ->> 'state') STORED,
-    needs_attention boolean NOT NULL,
+    needs_attention boolean NOT NULL, -- now, or from the record's attention_at on
     awaits_relay    boolean NOT NULL, -- it has unsent messages of a producer or an HTTP handler
     claimed_at      timestamptz,
     expires_at      timestamptz,

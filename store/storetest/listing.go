@@ -17,7 +17,7 @@ func listingRules() []storeRule {
 	return []storeRule{
 		{
 			ruleTroubled,
-			"Lister, attention list: the pages hold the records whose NeedsAttention is not 0, each once, " +
+			"Lister, attention list: the pages hold the records that may need attention and are due, each once, " +
 				"and no others.",
 			listsTroubled,
 		},
@@ -102,6 +102,9 @@ func several() map[store.Key]store.Record {
 				rec := completed(newKey(), noon())
 				rec.State, rec.NeedsAttention = state, trouble
 				rec.LockedUntil, rec.AttentionAt = noon().Add(by), noon().Add(by)
+				if state == store.StateRetryable {
+					rec.RefusedSince = noon().Add(-time.Hour)
+				}
 				rec.Result.Body = noise(100 + 3000*int(trouble%2))
 				if rec.Outgoing = 1; by == 0 {
 					rec.DispatchedAt = noon()
@@ -128,9 +131,11 @@ func listsTroubled(p *probe) {
 	}
 	own := several()
 	hs[0].putAll(own)
-	troubled := func(rec store.Record) bool { return rec.NeedsAttention != 0 }
-	for _, q := range []store.Query{{}, {Limit: 1}, {Limit: 5}, {Unknown: true}, {Unknown: true, Limit: 1}} {
-		what := fmt.Sprintf("the attention list, at most %d a page, only unknown outcomes: %t", q.Limit, q.Unknown)
+	for _, q := range []store.Query{
+		{}, {Limit: 1}, {Limit: 5}, {Unknown: true}, {Unknown: true, Limit: 1}, {DueBy: noon(), Limit: 5},
+	} {
+		what := fmt.Sprintf("the attention list, at most %d a page, only unknown outcomes: %t, only due ones: %t",
+			q.Limit, q.Unknown, !q.DueBy.IsZero())
 		q.Attention = true
 		look := func() string {
 			found := p.inPages(what, own, func(page string) (store.Listing, error) {
@@ -149,7 +154,7 @@ func listsTroubled(p *probe) {
 	}
 	for key, rec := range own { // clear the need for attention
 		n := rec.Clone()
-		n.Revision, n.NeedsAttention = newRevision(), 0
+		n.Revision, n.NeedsAttention, n.RefusedSince = newRevision(), 0, time.Time{}
 		hs[0].swap(store.AtRevision(rec.Revision), n)
 		own[key] = n
 	}
@@ -157,7 +162,7 @@ func listsTroubled(p *probe) {
 		found := p.inPages("the attention list", own, func(page string) (store.Listing, error) {
 			return l.List(p.ctx, store.Query{Attention: true, Page: page})
 		})
-		return differ("the attention list, after all were resolved", found, own, troubled)
+		return differ("the attention list, after all were resolved", found, own, store.Record.MayNeedAttention)
 	})
 }
 

@@ -37,6 +37,10 @@ groups:
       - alert: ClaimonceNeedsAPerson
         expr: |
           max by (job, claimonce_operation) (claimonce_attention_records{claimonce_left_to="people"}) > 0
+            or (
+              sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="long_refused"}[1h])) > 0
+                unless on (job, claimonce_operation) claimonce_attention_records
+            )
         for: 5m
         labels: {severity: page}
         annotations:

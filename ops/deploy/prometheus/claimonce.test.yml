@@ -65,6 +65,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClaimonceNeedsAPerson"}', value: 1}
 
+  - name: ClaimonceNeedsAPerson, for a refused operation of the workers without a reconciler alone
+    interval: 1m
+    input_series:
+      - {series: 'claimonce_incidents_total{job="w", claimonce_operation="refund", claimonce_kind="long_refused"}', values: '0x14 1x60'}
+      - {series: 'claimonce_incidents_total{job="reconciles", claimonce_operation="refund", claimonce_kind="long_refused"}', values: '0x14 1x60'}
+      - {series: 'claimonce_attention_records{job="reconciles", claimonce_operation="refund", claimonce_left_to="people"}', values: '0x70'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceNeedsAPerson"}', value: 1}
+
   - name: ClaimonceOutcomeUnknown, of the workers without a reconciler alone
     interval: 1m
     input_series:
