@@ -61,6 +61,8 @@
 // loses the delays set since the last commit. About 600 due times fit for each partition, fewer beside a large map.
 // Beyond that, neighbouring records share their latest due time.
 //
+// A delay lasts at most 12 hours, as on SQS. A later due time in a header or a commit is ignored.
+//
 // # Dead letters
 //
 // A dead letter keeps the record's key, value (even null) and headers.

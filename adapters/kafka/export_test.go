@@ -72,3 +72,6 @@ const (
 func (s *Source) Tune(drain, stallAfter time.Duration) {
 	s.drainFor, s.stallAfter = drain, cmp.Or(stallAfter, s.stallAfter)
 }
+
+// CredibleDue lets a test skip a wait of twelve hours, which takes many seconds even in fake time.
+var CredibleDue = credibleDue

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/offsets"
 )
 
@@ -150,7 +151,7 @@ func (s *Source) track(r *record) bool {
 		}
 		r.due = r.past.due
 	}
-	r.due = p.inherited.Due(r.offset, r.due)
+	r.due = credibleDue(p.inherited.Due(r.offset, r.due))
 	if r.line = p.lineOf(r); r.line != nil {
 		if r.line.queue = append(r.line.queue, r); len(r.line.queue) > 1 {
 			return true
@@ -158,6 +159,24 @@ func (s *Source) track(r *record) bool {
 	}
 	s.place(r)
 	return true
+}
+
+// credibleDue limits a due time that was read from a header or a commit. Any producer can write such a header.
+//
+// A time that no worker can have written is ignored. If it were only cut, each restart would begin the wait anew.
+func credibleDue(due time.Time) time.Time {
+	const clocksDiffer = 5 * time.Minute
+	if due.IsZero() {
+		return due
+	}
+	latest := time.Now().Add(away.Longest)
+	switch {
+	case due.After(latest.Add(clocksDiffer)):
+		return time.Time{}
+	case due.After(latest):
+		return latest
+	}
+	return due
 }
 
 // lineOf returns the line in which a record must wait, or nil if it is unordered.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -100,6 +101,7 @@ func (s *Source) takeBack(r *record, to state) {
 }
 
 func (s *Source) nack(ctx context.Context, r *record, m *queue.Message, d queue.Disposal) (moved bool, err error) {
+	d.Delay = min(d.Delay, away.Longest) // The next owner would not believe a later time.
 	if !d.KeepOrder && s.goesToRetry(r, d.Delay) {
 		if err := s.copyToRetry(ctx, r, d); err == nil {
 			return true, nil
