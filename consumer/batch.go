@@ -20,6 +20,7 @@ import (
 //
 // If ctx has a deadline, no handler starts in the last third of the time, or in the last Drain if that is shorter.
 // Nor does one start if the batch's slowest handler would not fit. The remaining messages are nacked.
+// [Config].Timeout applies only if it ends before that deadline.
 //
 // If the store or the provider is down, messages are nacked for 15 s at first, and for an hour before their last
 // delivery. So five receives outlast an outage of an hour, and a hundred one of a day. The same happens if the check
@@ -87,5 +88,6 @@ func (b *batch) check(ctx context.Context) error {
 func (b *batch) Accept(d *worker.Delivery) worker.Job {
 	j := b.c.newJob(d)
 	j.asks, b.jobs = b.asks, append(b.jobs, j)
+	j.batchEnds = b.deadline
 	return &batchJob{job: j, b: b}
 }

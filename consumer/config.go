@@ -35,6 +35,11 @@ type Config struct {
 	// start soon, and those that follow them in a FIFO group. On Kafka, it holds 10 more than it has handlers.
 	// While the provider or the store refuses messages, it holds up to 2,000 more, or 32 MiB.
 	Workers int
+	// Timeout ends the context of a handler that hangs. Default: one hour. [NoTimeout] lifts it.
+	// A handler that then fails has used an attempt, and the Recovery decides as after any error.
+	// The worker keeps the operation and its message until the handler returns, so a late success counts.
+	// The log names a handler that has run for half its Timeout, or for ten minutes if that is sooner.
+	Timeout time.Duration
 	// Drain is how long handlers may go on after a stop. Default 25 s.
 	// A clean stop fits into 30 s. If calls or handlers hang, it can take 20 s more than Drain, so allow it 45 s.
 	Drain time.Duration

@@ -43,6 +43,11 @@
 // If a worker dies mid-refund and [Config].Recovery allows no rerun, the record becomes unknown.
 // Under reconcile.LookUp and reconcile.Void, the consumer then asks the provider. Otherwise a person decides.
 //
+// # Time limit
+//
+// After [Config].Timeout, a handler's context ends with [context.DeadlineExceeded]. Nothing else happens until the
+// handler returns. Its result then counts as usual, and so does its error.
+//
 // # Stopping
 //
 // A running handler gets [Config].Drain to finish. Then its context ends with [dedupe.ErrDraining].

@@ -40,7 +40,8 @@ func New(t testing.TB) *Worker { return &Worker{t: t, records: memory.New()} }
 //
 // Run returns [Completed] if all messages have completed, and otherwise the first other end.
 // It fails the test if the set-up is wrong, or if a handler or a finder blocks for a minute.
-// It also fails the test if a step that no key protects makes its HTTP request with the handler's context.
+// Timeout counts real time, so shorten it to test a provider that hangs.
+// Run also fails the test if a step that no key protects makes its HTTP request with the handler's context.
 func (w *Worker) Run(cfg consumer.Config, messages ...queue.Message) End {
 	w.t.Helper()
 	if len(messages) == 0 {

@@ -104,3 +104,12 @@ func (e *neverStartedError) Unwrap() error { return e.cause }
 type interruptedError struct{ error }
 
 func (e *interruptedError) Unwrap() error { return e.error }
+
+// afterTimeout adds the time limit to the text of a handler's error, which is often only "context deadline exceeded".
+// It wraps only that error, so the verdict stays the handler's.
+func afterTimeout(err, timeout error) error {
+	if errors.Is(err, timeout) {
+		return err
+	}
+	return fmt.Errorf("%w (%s)", err, timeout.Error())
+}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -23,6 +24,7 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 		r.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
 		r.Config.Ledger.Lease = 10 * time.Minute
+		r.Config.Timeout = consumer.NoTimeout
 		r.Handle = workertest.Takes(13 * time.Hour)
 		id := r.cloud.keyed("k", `{"amount":1}`)
 		one, two := r.Start(), r.Start()
@@ -102,6 +104,7 @@ func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
 		r.Config.Ledger.Lease = 10 * time.Minute
+		r.Config.Timeout = consumer.NoTimeout
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a" && r.Ran("a") == 1 {
 				return "done", wait(ctx, 13*time.Hour)

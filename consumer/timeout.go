@@ -1,0 +1,110 @@
+package consumer
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// NoTimeout as a Timeout lets a handler run as long as it needs.
+const NoTimeout time.Duration = -1
+
+const (
+	defaultTimeout = time.Hour
+	// shortestTimeout catches a number without a unit. No request could end in time, so each would be left in doubt.
+	shortestTimeout = time.Millisecond
+	longestTimeout  = 100 * 366 * 24 * time.Hour
+	// longRun is the latest time at which a running handler is first logged.
+	longRun = 10 * time.Minute
+)
+
+// checkTimeout says what is wrong with a Timeout that has got its default.
+func checkTimeout(d time.Duration) error {
+	if d == NoTimeout || d >= shortestTimeout && d <= longestTimeout {
+		return nil
+	}
+	return fmt.Errorf("the Timeout is %v; give it a unit, as in 30 * time.Second, or lift it with consumer.NoTimeout", d)
+}
+
+// A timeoutError is the cause of a handler's context that its Timeout has ended.
+//
+// HTTP clients return this cause in place of [context.DeadlineExceeded], so it must pass for that error.
+// Otherwise dedupe.Unavailable around it would say that the request has not arrived.
+type timeoutError struct{ limit time.Duration }
+
+func (e *timeoutError) Error() string {
+	return fmt.Sprintf("the handler's Timeout of %v is over", e.limit)
+}
+
+func (*timeoutError) Is(target error) bool { return target == context.DeadlineExceeded }
+func (*timeoutError) Timeout() bool        { return true }
+
+// A timeLimit watches one call of a handler. It only ends the handler's context: the lease, the message's visibility
+// and the writing of the outcome hang on other contexts, so a late success still counts.
+type timeLimit struct {
+	ctx     context.Context //nolint:containedctx // It is the handler's.
+	expired error           // the cause that the Timeout gives to ctx, or nil if there is no Timeout
+
+	mu       sync.Mutex
+	returned bool
+	warning  *time.Timer
+}
+
+// limitTime starts the clock for a handler. Call end when the handler has returned.
+func (j *job) limitTime(ctx context.Context, timeout time.Duration) *timeLimit {
+	l := &timeLimit{ctx: ctx}
+	began, warnAfter := time.Now(), longRun
+	if timeout != NoTimeout {
+		warnAfter = min(timeout/2, longRun)
+	}
+	// A batch may end before the Timeout does. A deadline would then promise the handler time that it doesn't have.
+	if timeout != NoTimeout && (j.batchEnds.IsZero() || began.Add(timeout).Before(j.batchEnds)) {
+		l.expired = &timeoutError{timeout}
+		limited, cancel := context.WithTimeoutCause(ctx, timeout, l.expired) //nolint:gosec // See the next line.
+
+		_ = cancel // Operation.Finish ends ctx, but first it must see whether the handler has left a step running.
+		l.ctx = limited
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.warning = time.AfterFunc(warnAfter, func() {
+		if ran := time.Since(began); l.warnAgainAfter(ran) {
+			j.logLongRun(l.ctx, ran, timeout)
+		}
+	})
+	return l
+}
+
+// warnAgainAfter plans the next warning, and reports whether the present one is still needed.
+// A handler that ignores its ended context gets none, because the worker logs it as hung.
+func (l *timeLimit) warnAgainAfter(d time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if deadline, limited := l.ctx.Deadline(); l.returned || l.ctx.Err() != nil || limited && time.Until(deadline) <= 0 {
+		return false
+	}
+	l.warning.Reset(d)
+	return true
+}
+
+// end stops the clock. It returns an error if the Timeout has ended the handler's context.
+func (l *timeLimit) end() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.returned = true
+	l.warning.Stop()
+	if context.Cause(l.ctx) != l.expired { //nolint:errorlint // Only this run's own timeout counts.
+		return nil
+	}
+	return l.expired
+}
+
+func (j *job) logLongRun(ctx context.Context, ran, timeout time.Duration) {
+	limit := "none"
+	if timeout != NoTimeout {
+		limit = timeout.String()
+	}
+	j.c.log.WarnContext(ctx, "a handler runs unusually long", "for", ran.Round(time.Millisecond), "timeout", limit,
+		"key_hash", j.KeyHash(), "message_id", j.Message.ID)
+}
