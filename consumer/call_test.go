@@ -110,6 +110,31 @@ func TestLedgerOfACallCompletesNoOtherOperation(t *testing.T) {
 	})
 }
 
+func TestDoOnTheLedgerOfACallRunsItsOwnRest(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["LookUp, Call"]
+		s.send()
+		interruptions["lost answer"](s, cfg)
+		c, stop := s.start(cfg)
+		stop()
+		time.Sleep(time.Hour)
+		_, err := dedupe.Do(t.Context(), c.Ledger(), refundKey, []byte(`{}`), cfg.Recovery,
+			func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+				for _, step := range []string{"refund", "book"} {
+					id, err = dedupe.Step(ctx, op, step, func(_ context.Context, key string) (string, error) {
+						return s.bank.withReference(step, key)
+					})
+				}
+				return id, err
+			})
+		if err != nil {
+			t.Error(err)
+		}
+		s.want("refund book", "completed")
+	})
+}
+
 func TestCallWithoutAFinderIsRefusedAtTheStart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, r *rig) {

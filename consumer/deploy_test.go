@@ -245,10 +245,11 @@ func TestDeployOfALongerMemoryRepeatsNothing(t *testing.T) {
 		interruptions["lost answer"](s, cfg)
 		time.Sleep(2 * time.Hour)
 		s.bank.keys = nil
+		before := s.record().Revision
 		s.runFor(time.Hour, versionsOf(s.bank)["SameKey finder, Call"])
 		s.want("refund", "listed")
-		if got := s.record().Questions; got != 0 {
-			t.Errorf("got %d questions, want it left to a person", got)
+		if rec := s.record(); rec.Questions != 0 || rec.Revision != before {
+			t.Errorf("got %d questions and the reason %q, want it left as it was", rec.Questions, rec.Reason)
 		}
 	})
 }

@@ -56,6 +56,20 @@ func TestOldMessageGoesOnOnlyIfItHasARecord(t *testing.T) {
 	})
 }
 
+func TestOldMessageThatMayRunIsRefusedForItsBodyAlone(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["LookUp, steps"]
+		cfg.AcceptOlderThanWindow = "a first import"
+		created := time.Now().Add(-30 * oneDay).Format(time.RFC3339)
+		sendTo(s.queue, refundKey.ID, `no JSON`, queue.DefaultCreatedAtAttribute, created)
+		s.runFor(time.Minute, cfg)
+		if dead := s.queue.DeadLetters(); len(dead) != 1 || dead[0].Letter.Reason != deadletter.MalformedBody {
+			t.Errorf("got the dead letters %+v, want one for %s", dead, deadletter.MalformedBody)
+		}
+	})
+}
+
 func TestLetterOfAMalformedMessageSaysWhatItsKeyHasDone(t *testing.T) {
 	t.Parallel()
 	for says, before := range map[string]func(*site, consumer.Config){
@@ -113,6 +127,21 @@ func TestBadItemInTheMiddleOfALoopSoonReachesAPerson(t *testing.T) {
 				Recovery: lookUpAll(s.bank), Handler: stepsOf(s.bank.withReference, steps...),
 			})
 			s.want("a", "listed")
+		})
+	}
+}
+
+// A deploy mends a missing finder, and every message may have that fault. Before any effect, nobody needs to hurry.
+func TestRefusedRoundThatMayBeTheSetupsFaultCostsNoAttempt(t *testing.T) {
+	t.Parallel()
+	for effects, steps := range map[string][]string{"a": {"refund=a", "tip/b=b"}, "": {"pay/b c=b"}} {
+		atSite(t, func(t *testing.T, s *site) {
+			s.send()
+			cfg := consumer.Config{Recovery: lookUpAll(s.bank), Handler: stepsOf(s.bank.withReference, steps...)}
+			for range 2 { // The fault stops the first worker.
+				s.runFor(3*time.Hour, cfg)
+			}
+			s.want(effects, "retryable")
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 	memstore "github.com/claimonce/claimonce/store/memory"
@@ -150,4 +151,32 @@ func TestFindersNeedASourceWithAName(t *testing.T) {
 	if _, err := consumer.New(cfg); err != nil {
 		t.Errorf("with Ledger.Source: got %v, want a consumer", err)
 	}
+}
+
+// The record's own worker will answer in a moment, so nobody must be called.
+func TestAbandonedRunOfAnotherSourceIsNotReportedAsListed(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		s.crash("refund", refunder(s.queue, "refunds", s.bank))
+		time.Sleep(time.Hour)
+		ledger, err := dedupe.NewLedger(s.records, dedupe.Config{Source: "tips", Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		runner, err := reconcile.New(ledger, "refund", lookUpAll(s.bank), reconcile.Config{
+			Observe: func(_ context.Context, e reconcile.Event) {
+				if e.Kind == reconcile.KindListed {
+					t.Error("got KindListed, want the record left to its source")
+				}
+			},
+		})
+		if err == nil {
+			err = runner.RunOnce(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.want("refund", "listed")
+	})
 }

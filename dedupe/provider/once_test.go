@@ -271,3 +271,22 @@ func TestFinderOfAnOperationInsideAStepIsNotWatched(t *testing.T) {
 		}
 	})
 }
+
+// The payment lacks the step's context. Only its dump has it, which must not count as a try that never left.
+func TestDumpAloneDoesNotProveThatNothingLeft(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, 1)
+	b.Client().CloseIdleConnections() // On a new connection, net/http repeats nothing by itself.
+	r := inStep(t, func(ctx context.Context) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, b.URL, http.NoBody)
+		if err == nil {
+			_, err = httputil.DumpRequestOut(req, false)
+		}
+		if err != nil {
+			t.Error(err)
+		}
+		resp, err := b.post(t.Context(), "pay/cut") //nolint:bodyclose,contextcheck // The context is the mistake.
+		return provider.Error(ctx, resp, err)
+	})
+	b.want(t, r.State, inDoubt, 1)
+}

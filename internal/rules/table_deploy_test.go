@@ -184,6 +184,11 @@ func TestCodesOfRefusalsAreStable(t *testing.T) {
 	if !rules.RefusedJob(&job) || !rules.RefusedPlain(&plain) || !rules.LostItsKey(&keyless) {
 		t.Error("got a code that is no longer recognised")
 	}
+	stepless := retryable()
+	stepless.Reason = plain.Reason // A handler's error may quote the refusal of another operation.
+	if rules.RefusedPlain(&stepless) {
+		t.Error("got a refusal for a record without steps")
+	}
 }
 
 func TestAgeCheckTrustsNoWindowBeyondTheDefault(t *testing.T) {

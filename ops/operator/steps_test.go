@@ -61,3 +61,16 @@ func TestCompletingAHandlerOfStepsBeforeItsFirstMarkSkipsThem(t *testing.T) {
 		t.Error("got a plan without NeedsSkipSteps")
 	}
 }
+
+// Vouching alone would keep the doubt, so the provider's refusal could never become a decline.
+func TestAllowRetryAnswersARefusedStepBeforeItVouchesForAHandler(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(errDown)
+	rec.State, rec.Handler, rec.MayHaveEffect = store.StateRetryable, store.HandlerSteps, true
+	rec.Reason = "steps_not_vouched_for: other words"
+	rec.Marks = []store.Mark{{Step: "pay", At: rec.CreatedAt, State: store.StepInDoubt, Text: "the card is closed"}}
+	after := must(d.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})).After
+	if got := after.Marks[0].State; got != store.StepDeclined || after.Handler != store.HandlerSteps {
+		t.Errorf("got a step that is %v and the handler %q, want it declined and no vouching", got, after.Handler)
+	}
+}
