@@ -52,9 +52,11 @@ func TooOld(rec *store.Record, runBy, now time.Time) bool {
 }
 
 // mustGoOn reports whether a record's own request has begun its work, or a person has allowed its retry.
+// A harmless effect counts too. Otherwise nothing could let its request run, because a person can allow the retry of a
+// retryable record only if that has had no effect.
 func mustGoOn(rec *store.Record) bool {
 	if rec.Fingerprint == "" { // A forgotten record takes any request, also one whose first record has expired.
 		return false
 	}
-	return rec.ReplyEpoch > 0 || rec.HalfDone() || rec.InDoubt()
+	return rec.ReplyEpoch > 0 || rec.HalfDone() || rec.MayHaveEffect
 }
