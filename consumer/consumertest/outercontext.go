@@ -8,7 +8,6 @@ import (
 
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/wiretap"
-	"github.com/claimonce/claimonce/store"
 )
 
 // This file finds a step whose function uses the handler's context in place of its own. Such a step cannot stop its
@@ -21,15 +20,9 @@ func countRequests(ctx context.Context, count *atomic.Int64) context.Context {
 	})
 }
 
-// mustStopRetries reports whether only the step's context keeps a repeated request from taking effect twice.
-func (p *process) mustStopRetries(step string) bool {
-	plan := engine.PlanOf(p.cfg.Recovery)
-	return plan.Mode != store.Rerun && plan.KeyMemory(p.cfg.Operation, step) == 0
-}
-
 // watchRequests returns the step's context, and a function that judges the step's requests after it has returned.
 func (p *process) watchRequests(ctx context.Context, step string) (_ context.Context, judge func()) {
-	if !p.mustStopRetries(step) {
+	if !engine.PlanOf(p.cfg.Recovery).StopsRepeats(p.cfg.Operation, step) {
 		return ctx, func() {}
 	}
 	var own atomic.Int64
