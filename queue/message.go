@@ -25,6 +25,12 @@ type Message struct {
 	// Without it, the message could overtake one that was nacked in between.
 	AskedAt time.Time
 
+	// Topic is the Kafka topic that the message was sent to, even if it now comes from the retry topic.
+	// No header can change it. It is empty on SQS.
+	Topic string
+	// RecordKey is the key of the Kafka record, or nil. It picks the partition, and is not the idempotency key.
+	RecordKey []byte
+
 	// A source that opens envelopes may set the next four.
 
 	// Type is the kind of event. Two messages with one key but different types are different requests.

@@ -36,6 +36,11 @@ type Config struct {
 	// DeadLetter is the topic for messages that cannot run.
 	DeadLetter string
 
+	// MoreTopics are read beside the source's first topic, with the same group, DeadLetter and Retry. Names are exact,
+	// not patterns. You can change the list in a rolling deploy. A new topic is read from its start.
+	//
+	// One operation has one set of idempotency keys, whichever topic brings them. [queue.Message].Topic tells the topic.
+	MoreTopics []string
 	// Retry names a topic for messages that must wait longer than 30 s. Only this group may use it. A message that
 	// moves there loses its place in its key's order. By default messages wait in memory and hold up their key.
 	Retry string
@@ -69,22 +74,29 @@ func (c Config) withDefaults() Config {
 		c.Logger = latelog.New()
 	}
 	c.Brokers, c.Options, c.Hooks = slices.Clone(c.Brokers), slices.Clone(c.Options), slices.Clone(c.Hooks)
+	c.MoreTopics = slices.Clone(c.MoreTopics)
 	return c
 }
 
-func (c Config) validate(topic string) error {
+func (c Config) validate(topics []string) error {
 	var p setting.Problems
 	checkBrokers(&p, c.Brokers)
 	p.If(c.Group == "", "Group is empty; name the consumer group")
-	p.If(topic == "", "the topic has no name")
+	p.If(topics[0] == "", "the topic has no name")
+	p.If(slices.Contains(c.MoreTopics, ""), "MoreTopics has an empty name")
+	for i, name := range topics {
+		p.If(name != "" && slices.Contains(topics[:i], name),
+			"the topic %s is named twice; remove it from MoreTopics", name)
+	}
 	p.If(c.DeadLetter == "",
 		"DeadLetter is empty; name a topic for messages that cannot run, or they would block their partition")
-	for _, name := range []string{topic, c.DeadLetter, c.Retry} {
+	for _, name := range slices.Concat(topics, []string{c.DeadLetter, c.Retry}) {
 		p.If(name != "" && !isTopic(name),
-			"the topic %q has an invalid name; use 1 to 249 letters, digits, full stops, _ and -", name)
+			"the topic %q has an invalid name; use 1 to 249 letters, digits, full stops, _ and -, and no pattern", name)
 	}
-	p.If(topic != "" && topic == c.DeadLetter, "DeadLetter is the topic itself: dead letters would come back for ever")
-	p.If(c.Retry != "" && (c.Retry == c.DeadLetter || c.Retry == topic),
+	p.If(c.DeadLetter != "" && slices.Contains(topics, c.DeadLetter),
+		"DeadLetter is a topic that the source reads: dead letters would come back for ever")
+	p.If(c.Retry != "" && (c.Retry == c.DeadLetter || slices.Contains(topics, c.Retry)),
 		"Retry is one of the other topics; give it one of its own")
 	p.If(c.Order > OrderNone, "Order is %d; it is OrderKey, OrderPartition or OrderNone", c.Order)
 	p.If(c.MaxRecords < 0 || c.MaxRecords > 1<<20,
@@ -98,16 +110,6 @@ func checkBrokers(p *setting.Problems, brokers []string) {
 	p.If(len(brokers) == 0, "Brokers is empty; give at least one address, such as localhost:9092")
 	p.If(slices.ContainsFunc(brokers, func(b string) bool { return strings.TrimSpace(b) == "" }),
 		"Brokers has an empty address; each should look like localhost:9092")
-}
-
-// allTopics returns every topic that the source reads or writes.
-func (s *Source) allTopics() []string { return append(s.consumed(), s.cfg.DeadLetter) }
-
-func (s *Source) consumed() []string {
-	if s.cfg.Retry == "" {
-		return []string{s.topic}
-	}
-	return []string{s.topic, s.cfg.Retry}
 }
 
 // isTopic validates a name as org.apache.kafka.common.internals.Topic does.

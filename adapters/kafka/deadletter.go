@@ -82,8 +82,8 @@ func (s *Source) copied(r *record) {
 func (s *Source) copyOf(r *record, topic string) *kgo.Record {
 	c := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
 	source := r.id() // A redriven record keeps its new id in the Retry topic.
-	if r.past != nil && r.past.source != "" && topic != s.cfg.Retry {
-		source = r.past.source
+	if topic != s.cfg.Retry {
+		source = r.origin()
 	}
 	c.Headers = appendHeader(c.Headers, headerSource, source)
 	c.Headers = appendHeader(c.Headers, headerGroup, s.cfg.Group)

@@ -8,6 +8,14 @@
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 //
+// # Several topics
+//
+// [Config].MoreTopics adds topics to the source. They share the group, the dead-letter topic and the Retry topic.
+// A message's Topic is the one that it was sent to, also after a stay in the Retry topic.
+//
+// A worker never runs a retry from a topic that it does not read. The record waits 30 minutes beyond its time, so that
+// a deploy can bring a worker that reads the topic. Then it is dead-lettered.
+//
 // # Order
 //
 // Records of one key run one at a time and in order. Different keys run in parallel, even within a partition.

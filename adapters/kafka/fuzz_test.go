@@ -51,6 +51,7 @@ func FuzzDeadLetter(f *testing.F) {
 					i, source, sent, fault, first.Timestamp)
 			}
 			r = next
+			r.Topic = first.Topic
 		}
 	})
 }

@@ -150,6 +150,9 @@ func (s *Source) track(r *record) bool {
 			return true
 		}
 		r.due = r.past.due
+		if r.isStray() {
+			r.due = r.due.Add(deployTime)
+		}
 	}
 	r.due = credibleDue(p.inherited.Due(r.offset, r.due))
 	if r.line = p.lineOf(r); r.line != nil {

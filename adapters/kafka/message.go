@@ -9,7 +9,7 @@ import (
 
 // id returns a record's location. A record in the Retry topic keeps its original location.
 func (r *record) id() string {
-	if r.past != nil && r.past.source != "" && r.part.retries {
+	if r.isRetry() {
 		return r.past.source
 	}
 	return r.position()
@@ -25,7 +25,7 @@ func (r *record) position() string {
 // message returns a copy, so that a handler's changes cannot reach a later delivery.
 func (r *record) message() *queue.Message {
 	headers := r.originalHeaders()
-	n := len(r.value)
+	n := len(r.key) + len(r.value)
 	for _, h := range headers {
 		n += len(h.Value)
 	}
@@ -39,6 +39,7 @@ func (r *record) message() *queue.Message {
 		return bytes[from:len(bytes):len(bytes)]
 	}
 	m := &queue.Message{ID: r.id(), Body: keep(r.value), SentAt: r.sentAt(), Receives: r.receives, Receipt: r}
+	m.Topic, m.RecordKey = r.firstTopic(), keep(r.key)
 	if r.line != nil {
 		m.Group = r.line.group
 	}
@@ -47,6 +48,9 @@ func (r *record) message() *queue.Message {
 		if !r.part.retries { // in the Retry topic, the reason only explains the delay
 			m.DeadFor = r.past.reason
 		}
+	}
+	if m.Fault == nil && r.isStray() {
+		m.Fault = r.strayFault()
 	}
 	if len(headers) > 0 {
 		m.Attributes = make([]queue.Attribute, len(headers))

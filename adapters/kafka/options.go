@@ -16,7 +16,7 @@ import (
 // owned maps each option that the source must control to advice for the user.
 func owned() map[string]string {
 	const callbacks = "the source needs it; see Source.Partitions"
-	const topic = "give the name to kafka.Topic"
+	const topic = "give the name to kafka.Topic, and any others to Config.MoreTopics; patterns are not supported"
 	const commits = "the source commits what is done, and nothing else"
 	return map[string]string{
 		"SeedBrokers": "use Config.Brokers", "ConsumerGroup": "use Config.Group", "ConsumeTopics": topic,

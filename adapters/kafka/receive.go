@@ -59,7 +59,8 @@ func (s *Source) join(ctx context.Context) error {
 		return fmt.Errorf("kafka: group %s: %w: %w", s.cfg.Group, queue.ErrSetup, err)
 	}
 	s.cfg.Logger.InfoContext(ctx, "joining the group; "+
-		"after a crash, partitions are assigned once the dead worker's session ends", "group", s.cfg.Group)
+		"after a crash, partitions are assigned once the dead worker's session ends",
+		"group", s.cfg.Group, "topics", s.topics)
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	s.client, s.ends = client, end
 	s.tasks.Go(func() { s.poll(life) })

@@ -15,7 +15,7 @@ import (
 
 // Source is a member of a consumer group. It implements [queue.Source].
 type Source struct {
-	topic  string
+	topics []string // the first topic, then Config.MoreTopics
 	cfg    Config
 	traits queue.Traits // the constant traits
 	side   *producer    // writes dead letters, asks about topics
@@ -60,12 +60,16 @@ type Source struct {
 
 // Topic returns a source for a topic. It makes no call, and joins its group with the first Receive.
 //
+// To read several topics, put the others into [Config].MoreTopics. Only name and the group identify the source in
+// records, so a worker with another list still asks about the unknown outcomes of the worker before it.
+//
 // A consumer calls [Source.Check] before it receives anything, and stops with an error that says what to fix.
 // It closes the source at the end of its Run.
 func Topic(name string, cfg Config) *Source {
 	cfg = cfg.withDefaults()
+	topics := append([]string{name}, cfg.MoreTopics...)
 	s := &Source{
-		topic: name, cfg: cfg, stallAfter: 5 * time.Minute, parts: map[topicPartition]*partition{},
+		topics: topics, cfg: cfg, stallAfter: 5 * time.Minute, parts: map[topicPartition]*partition{},
 		warm: map[topicPartition]*partition{}, metadata: metadataLimit,
 		committing: make(turn, 1), toggling: make(turn, 1), wake: make(chan struct{}, 1),
 		room: make(chan struct{}, 1), settled: make(chan struct{}, 1),
@@ -75,7 +79,7 @@ func Topic(name string, cfg Config) *Source {
 		Name:         "the topic " + name + " in the group " + cfg.Group,
 		PendingBound: s.pendingBound(), Check: s.Check, MaxRedelivery: s.maxRedelivery, LastPoll: s.polledAt,
 	}
-	err := cfg.validate(name)
+	err := cfg.validate(topics)
 	if err == nil {
 		s.side, err = newProducer(cfg.sideOptions(), kgo.ProducerBatchMaxBytes(largestProduce))
 	}
@@ -87,10 +91,10 @@ func Topic(name string, cfg Config) *Source {
 
 // Describe implements [queue.Source].
 //
-//   - Window is one day more than the topic's retention. It assumes a week's retention until [Source.Check] has run.
+//   - Window is one day more than the topics' longest retention. It assumes a week until [Source.Check] has run.
 //     A consumer takes at least 29 days.
 //   - PendingBound is 15 minutes, because a waiting message holds up its partition. With a Retry topic it is a day.
-//   - MaxRedelivery is that retention, or [queue.Forever] if the topic is compacted or keeps everything.
+//   - MaxRedelivery is that retention, or [queue.Forever] if a topic is compacted or keeps everything.
 func (s *Source) Describe() queue.Traits {
 	t := s.traits
 	t.Window = s.window()

@@ -30,6 +30,7 @@ func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
 func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 	t.Parallel()
 	large := bytetest.Noise(10_000)
+	position := append([]byte("jobs/"), large...) // A position in another topic would not be copied.
 	for name, r := range map[string]*kgo.Record{
 		"value":         {Value: large},
 		"zeros":         {Value: make([]byte, 200_000)},
@@ -37,7 +38,7 @@ func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 		"header":        {Headers: []kgo.RecordHeader{{Key: keyHeader, Value: large}}},
 		"header name":   {Headers: []kgo.RecordHeader{{Key: string(large)}}},
 		"many headers":  {Headers: slices.Repeat([]kgo.RecordHeader{{Key: "some-name"}}, 10_000)},
-		"forged source": {Headers: []kgo.RecordHeader{{Key: kafka.HeaderSource, Value: large}}},
+		"forged source": {Headers: []kgo.RecordHeader{{Key: kafka.HeaderSource, Value: position}}},
 		"forged stub":   {Headers: []kgo.RecordHeader{{Key: kafka.HeaderStub, Value: large}}},
 		"forged time":   {Headers: []kgo.RecordHeader{{Key: kafka.HeaderSent, Value: large}}},
 	} {
@@ -87,7 +88,7 @@ func TestUSR14_OwnHeadersIgnoreASCIICase(t *testing.T) {
 	r := &kgo.Record{Topic: "jobs", Timestamp: sent}
 	for _, gateway := range []func(string) string{strings.ToLower, strings.ToUpper} {
 		r = kafka.CopyOf(r, "g", "dead")
-		r.Timestamp = sent.Add(time.Hour)
+		r.Topic, r.Timestamp = "jobs", sent.Add(time.Hour) // It is moved back.
 		for i, h := range r.Headers {
 			r.Headers[i].Key = gateway(h.Key)
 		}

@@ -69,7 +69,7 @@ func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
 	if s.unfit != nil || s.cfg.Retention > 0 {
 		return s.cfg.Retention, s.unfit
 	}
-	configs, err := s.configs(ctx, s.topic)
+	configs, err := s.configs(ctx, s.topics...)
 	if err != nil {
 		return 0, err
 	}
@@ -78,16 +78,20 @@ func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
 	return longest, err
 }
 
-func (s *Source) longestOf(configs map[string]topicConfig) (time.Duration, error) {
-	switch c := configs[s.topic]; {
-	case !c.told:
-		return 0, fmt.Errorf("kafka: the topic %s: %w: the broker does not say how long it keeps records; "+
-			"grant the worker DESCRIBE_CONFIGS on the topic, or set Config.Retention", s.topic, queue.ErrSetup)
-	case c.compacted:
-		return queue.Forever, nil
-	default:
-		return c.retention, nil
+// longestOf returns how long any of the source's topics can keep a record.
+func (s *Source) longestOf(configs map[string]topicConfig) (longest time.Duration, _ error) {
+	for _, topic := range s.topics {
+		switch c := configs[topic]; {
+		case !c.told:
+			return 0, fmt.Errorf("kafka: the topic %s: %w: the broker does not say how long it keeps records; "+
+				"grant the worker DESCRIBE_CONFIGS on the topic, or set Config.Retention", topic, queue.ErrSetup)
+		case c.compacted:
+			longest = queue.Forever
+		default:
+			longest = max(longest, c.retention)
+		}
 	}
+	return longest, nil
 }
 
 const (

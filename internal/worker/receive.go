@@ -138,7 +138,7 @@ func (w *Worker) roomChanged() {
 }
 
 func sizeOf(m *queue.Message) int {
-	size := len(m.Body)
+	size := len(m.Body) + len(m.RecordKey)
 	for _, a := range m.Attributes {
 		size += len(a.Name) + len(a.Value)
 	}

@@ -1,0 +1,70 @@
+package kafka
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// This file says which topics a source reads, and from which of them a record came.
+//
+// A record's topic can pick its operation, so no producer may choose it with a header. Only workers write to the Retry
+// and dead-letter topics. Claimonce-Source is therefore believed there, and nowhere else.
+
+// allTopics returns every topic that the source reads or writes.
+func (s *Source) allTopics() []string { return append(s.consumed(), s.cfg.DeadLetter) }
+
+// consumed returns the source's topics and its Retry topic.
+func (s *Source) consumed() []string {
+	all := slices.Clone(s.topics)
+	if s.cfg.Retry != "" {
+		all = append(all, s.cfg.Retry)
+	}
+	return all
+}
+
+// topicOf returns the topic of a position such as refunds/3/1042. A topic's name has no slash.
+func topicOf(position string) string {
+	topic, _, _ := strings.Cut(position, "/")
+	return topic
+}
+
+// firstTopic returns the topic that the record was sent to, even if it now waits in the Retry topic.
+func (r *record) firstTopic() string {
+	if r.isRetry() {
+		return topicOf(r.past.source)
+	}
+	return r.part.topic
+}
+
+// isRetry reports whether the record is a worker's copy in the Retry topic.
+func (r *record) isRetry() bool { return r.part.retries && r.past != nil && r.past.source != "" }
+
+// origin returns the position that a dead letter names. A redriven record keeps the position of its first sending,
+// but only within its topic. Otherwise a producer could have its letter redriven to a topic that it may not write to.
+func (r *record) origin() string {
+	if r.past != nil && topicOf(r.past.source) == r.firstTopic() {
+		return r.past.source
+	}
+	return r.id()
+}
+
+// deployTime is how long a stray record waits for a worker that reads its topic.
+const deployTime = 30 * time.Minute
+
+// isStray reports whether a retry came from a topic that this source does not read. That happens while a deploy adds
+// a topic, after one was removed, and if two consumers share a Retry topic. It may need another handler,
+// so it never runs here.
+func (r *record) isStray() bool {
+	if !r.isRetry() {
+		return false
+	}
+	topic := r.firstTopic()
+	return topic != r.part.topic && !slices.Contains(r.part.source.topics, topic)
+}
+
+func (r *record) strayFault() error {
+	return fmt.Errorf("it is a retry from the topic %.249q, which this worker does not read; "+
+		"add that topic to Config.MoreTopics, or give each consumer a Retry topic of its own", r.firstTopic())
+}

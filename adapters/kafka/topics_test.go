@@ -1,0 +1,194 @@
+package kafka_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// onTwoTopics runs f with a team that reads "jobs" and "more", and has a Retry topic.
+func onTwoTopics(t *testing.T, f func(t *testing.T, x *team)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1, kfake.SeedTopics(1, "more"))
+		x.kafka.MoreTopics, x.kafka.Retry = []string{"more"}, "retry"
+		f(t, x)
+	})
+}
+
+func (x *team) produceTo(topic string, records ...*kgo.Record) {
+	x.t.Helper()
+	defer func(first string) { x.kafka.Topic = first }(x.kafka.Topic)
+	x.kafka.Topic = topic
+	x.produce(records...)
+}
+
+// failOnce makes each first attempt wait in the Retry topic, and ends the second one with err.
+// It returns a function that lists all attempts as "key topic record-key".
+func (x *team) failOnce(err error) (attempts func() []string) {
+	var all []string
+	x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		all = append(all, fmt.Sprintf("%s %s %s", op.Key().ID, m.Topic, m.RecordKey))
+		if op.Attempt() == 1 {
+			return dedupe.RetryAfter(errors.New("later"), time.Minute)
+		}
+		return err
+	}
+	return func() []string {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		return slices.Sorted(slices.Values(all))
+	}
+}
+
+func TestRetriesAndDeadLettersKeepTheirFirstTopic(t *testing.T) {
+	t.Parallel()
+	onTwoTopics(t, func(t *testing.T, x *team) {
+		attempts := x.failOnce(dedupe.Permanent(errors.New("no")))
+		forged := job("eve", "c", 0)
+		forged.Headers = append(forged.Headers, kgo.RecordHeader{Key: kafka.HeaderSource, Value: []byte("jobs/0/7")})
+		x.produce(job("ann", "a", 0))
+		x.produceTo("more", job("bob", "b", 0), forged)
+		x.start()
+		x.await("all are dead", 5*time.Minute, func() bool { return len(x.dead()) == 3 })
+
+		want := []string{"a jobs ann", "a jobs ann", "b more bob", "b more bob", "c more eve", "c more eve"}
+		if got := attempts(); !slices.Equal(got, want) {
+			t.Errorf("got the attempts %q, want %q", got, want)
+		}
+		if retries, err := x.read(t.Context(), "retry"); len(retries) != 3 {
+			t.Errorf("got %d records in the Retry topic (%v), want 3", len(retries), err)
+		}
+		sources := map[string]string{"ann": "jobs/0/0", "bob": "more/0/0", "eve": "more/0/1"}
+		for _, letter := range x.dead() {
+			if got, want := header(letter, kafka.HeaderSource), sources[string(letter.Key)]; got != want {
+				t.Errorf("the letter of %s: got the source %q, want %q", letter.Key, got, want)
+			}
+		}
+	})
+}
+
+// A redrive trusts the letter's source, so a forged one would reach a topic that the producer may not write to.
+func TestProducerCannotChooseTheTopicOfItsDeadLetter(t *testing.T) {
+	t.Parallel()
+	for claimed, want := range map[string]string{"payouts/0/7": "mails/0/9", "mails/0/7": "mails/0/7"} {
+		sent := &kgo.Record{
+			Topic: "mails", Offset: 9, Headers: []kgo.RecordHeader{{Key: kafka.HeaderSource, Value: []byte(claimed)}},
+		}
+		if got := header(kafka.CopyOf(sent, "g", "dead"), kafka.HeaderSource); got != want {
+			t.Errorf("a record that claims %s: got the source %s, want %s", claimed, got, want)
+		}
+	}
+}
+
+func TestTopicsOfOneOperationShareTheirKeys(t *testing.T) {
+	t.Parallel()
+	onTwoTopics(t, func(_ *testing.T, x *team) {
+		x.produce(job("", "both", 0))
+		x.produceTo("more", job("", "both", 0), job("", "last", 0))
+		x.start()
+		x.await("both topics are read", time.Minute, func() bool {
+			commits := x.GroupInfo("g")
+			return commits != nil && commits.Commits["jobs"][0].Offset == 1 && commits.Commits["more"][0].Offset == 2
+		})
+		x.once(2)
+	})
+}
+
+// leaveARetryOfMore leaves a retry from the topic "more" to a worker that reads only "jobs", and lets it fall due.
+func (x *team) leaveARetryOfMore() (attempts func() []string, narrow *member) {
+	x.t.Helper()
+	attempts = x.failOnce(nil)
+	x.produceTo("more", job("bob", "b", 0))
+	wide := x.start()
+	x.await("the first attempt has failed", time.Minute, func() bool { return len(attempts()) == 1 })
+	wide.stop()
+	x.kafka.MoreTopics = nil
+	narrow = x.start()
+	time.Sleep(29 * time.Minute)
+	if len(attempts()) != 1 || len(x.dead()) != 0 {
+		x.t.Fatalf("got the attempts %q and %d dead letters, want the retry to wait", attempts(), len(x.dead()))
+	}
+	return attempts, narrow
+}
+
+func TestRetryOfAnUnreadTopicWaitsForTheDeploy(t *testing.T) {
+	t.Parallel()
+	onTwoTopics(t, func(_ *testing.T, x *team) {
+		_, narrow := x.leaveARetryOfMore()
+		x.kafka.MoreTopics = []string{"more"}
+		x.start()
+		narrow.stop()
+		x.await("the retry has run", time.Minute, func() bool { return x.ran()["b"] == 1 })
+	})
+}
+
+func TestRetryOfAnUnreadTopicNeverRuns(t *testing.T) {
+	t.Parallel()
+	onTwoTopics(t, func(t *testing.T, x *team) {
+		attempts, _ := x.leaveARetryOfMore()
+		x.await("the retry is dead", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
+		letter := x.dead()[0]
+		source, detail := header(letter, kafka.HeaderSource), header(letter, kafka.HeaderDetail)
+		if len(attempts()) != 1 || source != "more/0/0" || !strings.Contains(detail, "MoreTopics") {
+			t.Errorf("got the attempts %q and a letter from %s: %s; want one attempt, its topic and advice",
+				attempts(), source, detail)
+		}
+	})
+}
+
+func TestWindowCoversTheTopicThatKeepsRecordsLongest(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	for want, config := range map[time.Duration]map[string]string{
+		40 * day:      {"retention.ms": "3456000000"},
+		7 * day:       {"retention.ms": "60000"},
+		queue.Forever: {"cleanup.policy": "compact"},
+	} {
+		onTwoTopics(t, func(t *testing.T, x *team) {
+			if err := x.CreateTopic("other", 1, config); err != nil {
+				t.Fatal(err)
+			}
+			x.kafka.MoreTopics = []string{"other", "more"}
+			s := x.kafka.source()
+			defer func() { _ = s.Close(t.Context()) }()
+			if got, err := s.Describe().MaxRedelivery(t.Context()); got != want || err != nil {
+				t.Errorf("with %v: got %v, %v, want %v", config, got, err, want)
+			}
+		})
+	}
+}
+
+func TestWrongListOfTopicsIsRefused(t *testing.T) {
+	t.Parallel()
+	for topic, want := range map[string]string{
+		"":         "MoreTopics has an empty name",
+		"jobs":     "named twice",
+		"orders.*": "no pattern",
+		"dead":     "DeadLetter is a topic that the source reads",
+		"retry":    "Retry is one of the other topics",
+		"missing":  "create the topic",
+	} {
+		onTwoTopics(t, func(t *testing.T, x *team) {
+			x.kafka.MoreTopics = []string{"more", topic}
+			_, err := x.kafka.checked(t.Context())
+			if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), want) {
+				t.Errorf("%q: got %v, want a set-up error with %q", topic, err, want)
+			}
+		})
+	}
+}
