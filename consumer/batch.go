@@ -30,14 +30,14 @@ import (
 // source open. A message whose outcome is unknown lets the finders ask about it, if that is due.
 func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Event, error) {
 	report := invocation.Of(ctx)
-	b := &batch{processor: processor{c}, asks: c.reconciler != nil, began: time.Now()}
+	b := &batch{processor: processor{c}, began: time.Now()}
 	b.deadline, _ = ctx.Deadline()
 	b.outage = b.check(ctx)
 	needsPerson := report == nil && errors.Is(b.outage, queue.ErrSetup)
 	if b.outage != nil && (needsPerson || ctx.Err() != nil || len(messages) == 0) {
 		return nil, b.outage
 	}
-	if err := worker.Handle(ctx, c.cfg.Source, b, c.worker.Config(), messages); err != nil {
+	if err := worker.Handle(ctx, c.unrouted.cfg.Source, b, c.worker.Config(), messages); err != nil {
 		return nil, c.wrap(err)
 	}
 	events, hangs := make([]Event, len(b.jobs)), b.running.Load() > 0
@@ -53,7 +53,7 @@ func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Eve
 		}
 	}
 	if report != nil {
-		report.Check, report.LeftRunning = b.outage, hangs || b.asks && c.reconciler.Backlog().HungQuestions > 0
+		report.Check, report.LeftRunning = b.outage, hangs || c.backlog().HungQuestions > 0
 	}
 	return events, nil
 }
@@ -64,7 +64,6 @@ type batch struct {
 
 	jobs            []*job
 	outage          error // why the check failed; then no job may run
-	asks            bool  // Each job asks the provider about its own record.
 	began, deadline time.Time
 
 	running, tried, untried atomic.Int64
@@ -87,7 +86,7 @@ func (b *batch) check(ctx context.Context) error {
 
 func (b *batch) Accept(d *worker.Delivery) worker.Job {
 	j := b.c.newJob(d)
-	j.asks, b.jobs = b.asks, append(b.jobs, j)
-	j.batchEnds = b.deadline
+	j.asks, j.batchEnds = true, b.deadline
+	b.jobs = append(b.jobs, j)
 	return &batchJob{job: j, b: b}
 }

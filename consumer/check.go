@@ -19,9 +19,9 @@ import (
 func (c *Consumer) Check(ctx context.Context) error { return c.wrap(c.check(ctx)) }
 
 func (c *Consumer) check(ctx context.Context) error {
-	errs := c.cfg.checkParts(ctx)
+	errs := c.unrouted.cfg.checkParts(ctx)
 	err := errors.Join(append(errs, c.checkWindow(ctx, errs[0]))...)
-	if reason := c.cfg.AcceptOlderThanWindow; reason != "" {
+	if reason := c.unrouted.cfg.AcceptOlderThanWindow; reason != "" {
 		c.log.WarnContext(ctx, "messages older than the window are run: an effect may be repeated", "reason", reason)
 	}
 	c.checked.Store(err == nil)
@@ -67,7 +67,7 @@ func (c *Config) otherProblems(ctx context.Context) error {
 
 // checkWindow makes sure that records outlive their messages. Otherwise a late duplicate would run again.
 func (c *Consumer) checkWindow(ctx context.Context, sourceErr error) error {
-	ask := c.cfg.Source.Describe().MaxRedelivery
+	ask := c.unrouted.cfg.Source.Describe().MaxRedelivery
 	if ask == nil {
 		return nil
 	}
@@ -79,17 +79,21 @@ func (c *Consumer) checkWindow(ctx context.Context, sourceErr error) error {
 		return fmt.Errorf("asking how long messages can come back: %w", err)
 	}
 	if c.sourceSetsWindow { // A topic knows its window only now.
-		c.ledger.SetWindow(defaultWindow(c.cfg.Source.Describe()))
+		window := defaultWindow(c.unrouted.cfg.Source.Describe())
+		c.unrouted.ledger.SetWindow(window)
+		for _, r := range c.routes {
+			r.ledger.SetWindow(window)
+		}
 	}
-	window, skew := c.ledger.Rules().Window, c.ledger.Rules().SkewMargin
+	window, skew := c.unrouted.ledger.Rules().Window, c.unrouted.ledger.Rules().SkewMargin
 	need := min(longest, queue.Forever-2*skew) + 2*skew
 	const orAccept = "or give a reason in Advanced.AcceptShortWindow"
 	switch {
 	case window > need:
 		return nil
-	case c.cfg.AcceptShortWindow != "":
+	case c.unrouted.cfg.AcceptShortWindow != "":
 		c.log.WarnContext(ctx, "the window is shorter than the longest redelivery: late copies run again",
-			"window", inDays(window), "longest_redelivery", inDays(longest), "reason", c.cfg.AcceptShortWindow)
+			"window", inDays(window), "longest_redelivery", inDays(longest), "reason", c.unrouted.cfg.AcceptShortWindow)
 		return nil
 	case longest == queue.Forever:
 		return fmt.Errorf("%w: messages can come back for ever, because the topic is compacted or keeps everything; "+
@@ -104,7 +108,7 @@ func (c *Consumer) checkWindow(ctx context.Context, sourceErr error) error {
 
 // warnOfSlowTakeover is for Run only. A caller of Handle may need a long visibility timeout, as AWS Lambda does.
 func (c *Consumer) warnOfSlowTakeover(ctx context.Context) {
-	visibility, lease := c.cfg.Source.Describe().Visibility, c.ledger.Rules().Lease
+	visibility, lease := c.unrouted.cfg.Source.Describe().Visibility, c.unrouted.ledger.Rules().Lease
 	if visibility > 2*lease+30*time.Second {
 		c.log.WarnContext(ctx, "after a crash, messages wait for the visibility timeout, far longer than the lease; "+
 			"lower it, on SQS with sqs.Config.Visibility: the worker extends it while a handler runs",

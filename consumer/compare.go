@@ -14,7 +14,7 @@ import (
 func (j *job) compared() ([]byte, error) {
 	m := j.Message
 	switch {
-	case j.c.cfg.Compare != nil:
+	case j.route.cfg.Compare != nil:
 	case m.Stable != nil:
 		return m.Stable, nil
 	default:
@@ -22,7 +22,7 @@ func (j *job) compared() ([]byte, error) {
 	}
 	ctx := j.StoreContext()
 	j.decoding = true
-	data, err := j.c.cfg.Compare(ctx, ownCopy(m))
+	data, err := j.route.cfg.Compare(ctx, ownCopy(m))
 	var body []byte
 	if err == nil {
 		body, err = engine.Comparable(data) // It may call the application's MarshalJSON.
@@ -41,7 +41,7 @@ func (j *job) compared() ([]byte, error) {
 // So a message that fails while others succeed goes back, and the queue's receive limit ends it.
 func (j *job) compareLater(err error) queue.Disposal {
 	delay, unavailable := engine.RetryOf(err)
-	d := worker.Nack(cmp.Or(delay, j.c.backoff().AfterFailure(max(j.Message.Receives, 1))))
+	d := worker.Nack(cmp.Or(delay, j.route.backoff().AfterFailure(max(j.Message.Receives, 1))))
 	j.Event.Err = err
 	switch {
 	case !unavailable, j.Interrupted():
@@ -51,7 +51,7 @@ func (j *job) compareLater(err error) queue.Disposal {
 		d = j.ProviderFailed(err, delay, false)
 	}
 	if d.Disposition == queue.Nacked { // The worker reports an outage itself. The error may quote the body.
-		j.c.log.WarnContext(j.Context(), "Compare asked for a retry; return a plain error if waiting cannot help",
+		j.route.log.WarnContext(j.Context(), "Compare asked for a retry; return a plain error if waiting cannot help",
 			"message_id", j.Message.ID, "key_hash", j.KeyHash(), "receives", j.Message.Receives, "retry_in", d.Delay)
 	}
 	return d

@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Config holds the settings of a [Consumer]. The first five are required. For the others, a zero value is the default.
+// Config holds the settings of a [Consumer]. The first five are required, unless Routes replaces three of them.
+// For the others, a zero value is the default.
 type Config struct {
 	// Operation names the work, such as "refund". Consumers with the same operation and store share their keys.
 	Operation string
@@ -23,6 +24,16 @@ type Config struct {
 	Handler Handler
 	// Recovery says what happens if a worker dies during an effect, or if the handler returns a plain error.
 	Recovery dedupe.Recovery
+
+	// Routes replace Operation, Handler and Recovery if the source carries several operations.
+	// A consumer without routes runs only the messages that name no operation, or its own.
+	Routes []Route
+	// RoutingKey says where a message's type is, which picks its route. Default: the attribute or header
+	// "Operation-Name". For other people's events, use [KeyField] with one pointer, or [KeyFunc]. Types appear in logs.
+	//
+	// A message of an unknown type waits for a deploy until it is 30 minutes old, and is then dead-lettered.
+	// A KeyFunc can ignore a type instead. On SQS, that deletes its messages for every worker of the queue.
+	RoutingKey Key
 
 	// Key says where a message's idempotency key is. Default: the attribute or header "Idempotency-Key".
 	// If the producer cannot add one, use [KeyField] or [KeyFunc].

@@ -24,13 +24,13 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	case fate == engine.FatePending:
 		d = j.pending(*rec, j.waitedEnough(*rec))
 	case fate == engine.FateBusy:
-		ran := j.c.ledger.Now().Sub(rec.ClaimedAt)
+		ran := j.route.ledger.Now().Sub(rec.ClaimedAt)
 		d = worker.Nack(away.WhileBusy(a.RetryAfter, ran, j.Message.Receives, rec.Attempt))
 	default:
-		d = worker.Nack(j.c.backoff().AfterFailure(max(rec.Attempt, 1)))
+		d = worker.Nack(j.route.backoff().AfterFailure(max(rec.Attempt, 1)))
 	}
 	if d.Attempts = rec.Attempt; fate == engine.FateExhausted { // The record has already started to count anew.
-		d.Attempts = j.c.ledger.Rules().AttemptBound
+		d.Attempts = j.route.ledger.Rules().AttemptBound
 	}
 	return d
 }
@@ -52,9 +52,9 @@ func (j *job) afterRun(op *engine.Operation, r *engine.Report) (d queue.Disposal
 	case r.Delay > 0:
 		d = worker.Nack(r.Delay)
 	case r.Panicked() && j.Message.Group != "": // A panic is no outage, so its group should not wait for hours.
-		d = worker.Nack(j.c.backoff().AfterPanic(r.Record.Attempt, j.c.ledger.Rules().AttemptBound))
+		d = worker.Nack(j.route.backoff().AfterPanic(r.Record.Attempt, j.route.ledger.Rules().AttemptBound))
 	default:
-		d = worker.Nack(j.c.backoff().AfterFailure(r.Record.Attempt))
+		d = worker.Nack(j.route.backoff().AfterFailure(r.Record.Attempt))
 	}
 	d.Attempts = op.Attempt()
 	return d
@@ -62,43 +62,43 @@ func (j *job) afterRun(op *engine.Operation, r *engine.Report) (d queue.Disposal
 
 // pending lets a message wait until its unknown outcome is resolved.
 func (j *job) pending(rec store.Record, giveUp bool) queue.Disposal {
-	if giveUp || j.Message.Group != "" && j.c.cfg.SkipPending {
+	if giveUp || j.Message.Group != "" && j.route.cfg.SkipPending {
 		return advisedLetter(deadletter.Pending, "the outcome is unknown ("+rec.Reason+")", &rec)
 	}
-	return worker.Nack(j.c.pendingDelay(rec))
+	return worker.Nack(j.route.pendingDelay(rec))
 }
 
 func (j *job) waitedEnough(rec store.Record) bool {
 	// A first delivery may come from a redrive. It hears the reconciler's next answer before it is dead-lettered again.
-	if j.Message.Receives == 1 && j.c.untilNextQuestion(rec) > 0 {
+	if j.Message.Receives == 1 && j.route.untilNextQuestion(rec) > 0 {
 		return false
 	}
-	return j.c.unknownFor(rec) >= j.c.cfg.PendingBound
+	return j.route.unknownFor(rec) >= j.route.cfg.PendingBound
 }
 
-func (c *Consumer) backoff() away.Backoff {
-	return away.Backoff{First: c.cfg.Backoff, Max: c.cfg.BackoffMax}
+func (r *route) backoff() away.Backoff {
+	return away.Backoff{First: r.cfg.Backoff, Max: r.cfg.BackoffMax}
 }
 
 // pendingDelay lasts until the reconciler has probably had its next answer. With no question ahead, it doubles.
-func (c *Consumer) pendingDelay(rec store.Record) time.Duration {
-	if d := c.untilNextQuestion(rec); d > 0 {
+func (r *route) pendingDelay(rec store.Record) time.Duration {
+	if d := r.untilNextQuestion(rec); d > 0 {
 		return away.UntilAnswer(d)
 	}
-	return away.AsLongAgain(c.unknownFor(rec), c.tuning.PendingBackoff, c.tuning.PendingBackoffMax)
+	return away.AsLongAgain(r.unknownFor(rec), r.tuning.PendingBackoff, r.tuning.PendingBackoffMax)
 }
 
 // untilNextQuestion is not positive if the reconciler is absent, is late or has given up.
-func (c *Consumer) untilNextQuestion(rec store.Record) time.Duration {
-	if c.reconciler == nil {
+func (r *route) untilNextQuestion(rec store.Record) time.Duration {
+	if r.reconciler == nil {
 		return 0
 	}
-	return c.reconciler.AskFrom(rec).Sub(c.ledger.Now())
+	return r.reconciler.AskFrom(rec).Sub(r.ledger.Now())
 }
 
-func (c *Consumer) unknownFor(rec store.Record) time.Duration {
+func (r *route) unknownFor(rec store.Record) time.Duration {
 	if rec.AttentionAt.IsZero() {
 		return 0
 	}
-	return c.ledger.Now().Sub(rec.AttentionAt)
+	return r.ledger.Now().Sub(rec.AttentionAt)
 }

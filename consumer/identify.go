@@ -20,26 +20,26 @@ type identity struct {
 }
 
 // identify returns as much as it found, even if it refuses the message.
-func (c *Consumer) identify(m *queue.Message) (id identity, r *refusalError) {
-	id.key = dedupe.Key{Tenant: c.cfg.Tenant.fixed, Operation: c.cfg.Operation}
+func (r *route) identify(m *queue.Message) (id identity, refused *refusalError) {
+	id.key = dedupe.Key{Tenant: r.cfg.Tenant.fixed, Operation: r.cfg.Operation}
 	if m.Fault != nil { // The fault explains any missing attribute, so it comes first.
 		return id, refusal(deadletter.MalformedBody, m.Fault)
 	}
 	if id.ignore = m.Ignore; id.ignore {
 		return id, nil
 	}
-	text, ignore, err := c.cfg.Key.read(m)
+	text, ignore, err := r.cfg.Key.read(m)
 	if id.ignore = ignore; ignore { // It needs no tenant.
 		return id, nil
 	}
 	var tenantErr error
-	if id.key.Tenant, tenantErr = c.cfg.Tenant.read(m); tenantErr != nil {
+	if id.key.Tenant, tenantErr = r.cfg.Tenant.read(m); tenantErr != nil {
 		return id, refusal(deadletter.MissingTenant, tenantErr)
 	}
-	if id.key.ID = text; err == nil && c.cfg.Key.derive != nil {
+	if id.key.ID = text; err == nil && r.cfg.Key.derive != nil {
 		err = id.key.Validate(keytext.Characters)
 	} else if err == nil {
-		err = c.ledger.ValidateKey(id.key)
+		err = r.ledger.ValidateKey(id.key)
 	}
 	switch {
 	case errors.Is(err, dedupe.ErrMissingKey):
@@ -47,8 +47,8 @@ func (c *Consumer) identify(m *queue.Message) (id identity, r *refusalError) {
 	case err != nil:
 		return id, refusal(deadletter.MalformedKey, err)
 	}
-	id.created, r = c.createdAt(m)
-	return id, r
+	id.created, refused = r.createdAt(m)
+	return id, refused
 }
 
 func attribute(m *queue.Message, name string) (value string, ok bool, err error) {

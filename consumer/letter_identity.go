@@ -14,11 +14,11 @@ func (j *job) letterIdentity() string {
 	}
 	id := letterid.Of(key, j.owner)
 	id.CreatedAt, id.NoEffect = j.created.UTC(), j.noEffect
-	if !j.created.IsZero() && j.c.cfg.AcceptOlderThanWindow == "" {
-		id.RunBy = id.CreatedAt.Add(j.c.ledger.Rules().MaxAge())
+	if !j.created.IsZero() && j.route.cfg.AcceptOlderThanWindow == "" {
+		id.RunBy = id.CreatedAt.Add(j.route.ledger.Rules().MaxAge())
 	}
 	switch {
-	case !j.c.cfg.Key.messageID:
+	case !j.route.cfg.Key.messageID:
 	case j.history.State != store.StateAbsent: // The message has met its record, so its other ids no longer matter.
 		id.MessageIDs = []string{id.ID}
 	default:
@@ -30,15 +30,15 @@ func (j *job) letterIdentity() string {
 // useEarlierID gives a redriven message its first key back, if the key is the message's id.
 // An id without a record doesn't count. A producer could forge it, to take the key of a message that has not run yet.
 func (j *job) useEarlierID() error {
-	if !j.c.cfg.Key.messageID || j.Message.Identity == "" {
+	if !j.route.cfg.Key.messageID || j.Message.Identity == "" {
 		return nil
 	}
 	key := j.Event.Key
 	for _, key.ID = range letterid.Parse(j.Message.Identity).MessageIDs {
-		if j.c.ledger.ValidateKey(key) != nil {
+		if j.route.ledger.ValidateKey(key) != nil {
 			continue
 		}
-		rec, err := j.c.ledger.Load(j.StoreContext(), key)
+		rec, err := j.route.ledger.Load(j.StoreContext(), key)
 		if err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,16 +33,18 @@ func (c *Consumer) logStart(ctx context.Context) {
 	if c.log.Handler() == slog.DiscardHandler {
 		return
 	}
-	store := fmt.Sprintf("%T", c.ledger.Store())
-	if s, ok := c.ledger.Store().(fmt.Stringer); ok {
+	shared := c.unrouted
+	store := fmt.Sprintf("%T", shared.ledger.Store())
+	if s, ok := shared.ledger.Store().(fmt.Stringer); ok {
 		store = s.String()
 	}
+	asks := slices.IndexFunc(c.routes, func(r *route) bool { return r.reconciler != nil })
 	attrs := []any{
-		"from", cmp.Or(c.cfg.Source.Describe().Name, fmt.Sprintf("%T", c.cfg.Source)),
-		"workers", c.worker.Config().Workers, "store", store, "reconciler", c.reconciler != nil,
+		"from", cmp.Or(shared.cfg.Source.Describe().Name, fmt.Sprintf("%T", shared.cfg.Source)),
+		"workers", c.worker.Config().Workers, "store", store, "reconciler", asks >= 0,
 	}
-	if c.reconciler != nil { // Its finders answer only for this source.
-		attrs = append(attrs, "source", c.cfg.Ledger.Source)
+	if asks >= 0 { // Its finders answer only for this source.
+		attrs = append(attrs, "source", c.routes[asks].cfg.Ledger.Source)
 	}
 	c.log.InfoContext(ctx, "receiving", attrs...)
 	c.worker.Go(func(stop context.Context) {
@@ -76,7 +79,7 @@ func (j *job) addToSummary(ctx context.Context) {
 	case e.Disposition == queue.Acked && e.Ran:
 		s.completed.Add(1)
 		s.first.Do(func() {
-			j.c.log.InfoContext(ctx, "completed the first operation since the start", "key_hash", j.KeyHash())
+			j.route.log.InfoContext(ctx, "completed the first operation since the start", "key_hash", j.KeyHash())
 		})
 	case e.Disposition == queue.Acked:
 		s.duplicates.Add(1)

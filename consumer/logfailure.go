@@ -21,7 +21,7 @@ func (j *job) logAttempt(attempt int, r *engine.Report, d queue.Disposal) {
 	if r.HandlerErr == nil || !j.Started() {
 		return
 	}
-	j.failure = j.c.ledger.Show(r.HandlerErr)
+	j.failure = j.route.ledger.Show(r.HandlerErr)
 	level, text := slog.LevelWarn, "handler failed"
 	args := []any{"err", j.failure, "attempt", attempt, "next", nextAfter(r, d)}
 	if d.Disposition == queue.Nacked {
@@ -32,7 +32,7 @@ func (j *job) logAttempt(attempt int, r *engine.Report, d queue.Disposal) {
 		level, text = slog.LevelError, "handler panicked"
 		args = append(args, "panic", guard.Text(p.Value), "stack", string(p.Stack))
 	}
-	j.c.log.Log(j.Context(), level, text, args...)
+	j.route.log.Log(j.Context(), level, text, args...)
 }
 
 // nextAfter says what happens to a message after a failed attempt.
@@ -69,14 +69,14 @@ func (j *job) logDeadLetter(ctx context.Context, d queue.Disposal) {
 	if d.Attempts > 0 {
 		args = append(args, "attempts", d.Attempts, "state", j.history.State.String())
 	}
-	j.c.log.WarnContext(ctx, "dead letter", args...)
+	j.route.log.WarnContext(ctx, "dead letter", args...)
 }
 
 // causeOf returns what the log may say about the cause of a dead letter.
 func (j *job) causeOf(d queue.Disposal) string {
 	switch d.Reason {
 	case deadletter.Failed, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending:
-		return cmp.Or(j.failure, j.c.ledger.ShowReason(j.stored))
+		return cmp.Or(j.failure, j.route.ledger.ShowReason(j.stored))
 	case deadletter.MalformedBody: // The application's decoder or KeyFunc may quote the body.
 		return cmp.Or(j.failure, "the body cannot be decoded; the dead letter has the error")
 	}

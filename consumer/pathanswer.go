@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
@@ -16,35 +17,30 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A pathResponder is the worker's side of a path check.
-type pathResponder struct{ *Config }
-
 type storedArrival struct {
 	Version int `json:"version"`
 	pathbody.Arrival
 }
 
-// A pathProbe is a check that has reached a worker.
+// A pathProbe is a path check that has reached a worker.
 type pathProbe struct {
-	r    *pathResponder
+	cfg  *Config // of the route that answers
 	sent pathbody.Body
 }
 
-// Match returns nil if m is an ordinary message.
-func (r *pathResponder) Match(m *queue.Message) *pathProbe {
-	if sent, ok := pathbody.Parse(m.Body); ok {
-		return &pathProbe{r: r, sent: sent}
-	}
-	return nil
+// routeOfCheck falls back on the first route. Its answer tells the sender that the operation is not served here.
+func (c *Consumer) routeOfCheck(sent pathbody.Body) *route {
+	i := slices.IndexFunc(c.routes, func(r *route) bool { return r.cfg.Operation == sent.Operation })
+	return c.routes[max(i, 0)]
 }
 
 // Claim claims the record for the answer.
 func (p *pathProbe) Claim(ctx context.Context) (engine.Answer, error) {
-	l, err := pathbody.NewLedger(p.r.Store)
+	l, err := pathbody.NewLedger(p.cfg.Store)
 	if err != nil {
 		return engine.Answer{}, err
 	}
-	req, err := l.Request(p.sent.RecordKey(p.r.Operation), []byte("{}"))
+	req, err := l.Request(p.sent.RecordKey(p.cfg.Operation), []byte("{}"))
 	if err != nil {
 		return engine.Answer{}, err
 	}
@@ -74,7 +70,7 @@ func (p *pathProbe) Answer(d *worker.Delivery, a engine.Answer) (queue.Disposal,
 
 func (p *pathProbe) arrival(m *queue.Message) pathbody.Arrival {
 	a := pathbody.Arrival{
-		Operation: p.r.Operation, Group: m.Group != "", Receives: m.Receives,
+		Operation: p.cfg.Operation, Group: m.Group != "", Receives: m.Receives,
 		SentAt: m.SentAt.UTC(), ReceivedAt: time.Now().UTC(), Key: p.key(m), Tenant: p.tenant(m),
 		CreatedAt: p.createdAt(m),
 	}
@@ -86,12 +82,12 @@ func (p *pathProbe) arrival(m *queue.Message) pathbody.Arrival {
 
 func (p *pathProbe) key(m *queue.Message) pathbody.Value {
 	switch {
-	case p.r.Key.messageID:
+	case p.cfg.Key.messageID:
 		return pathbody.Value{State: pathbody.Ignored, Detail: "the worker takes the message's id as the key"}
-	case p.r.Key.derive != nil:
+	case p.cfg.Key.derive != nil:
 		return pathbody.Value{State: pathbody.Ignored, Detail: "the worker takes the key " + derived}
 	}
-	names := p.r.Key.attributes
+	names := p.cfg.Key.attributes
 	for _, name := range names {
 		if v := compareAttribute(m, name, p.sent.Key, ""); v.State != pathbody.Missing {
 			return v
@@ -103,17 +99,17 @@ func (p *pathProbe) key(m *queue.Message) pathbody.Value {
 const derived = "from the body or from a function"
 
 func (p *pathProbe) createdAt(m *queue.Message) pathbody.Value {
-	if p.r.CreatedAt.attribute == "" {
+	if p.cfg.CreatedAt.attribute == "" {
 		return pathbody.Value{State: pathbody.Ignored, Detail: "the worker takes the time " + derived}
 	}
-	return compareAttribute(m, p.r.CreatedAt.attribute, p.sent.CreatedAt,
+	return compareAttribute(m, p.cfg.CreatedAt.attribute, p.sent.CreatedAt,
 		"the operation's age comes from the broker's time, which a redrive or a bridge resets")
 }
 
 func (p *pathProbe) tenant(m *queue.Message) pathbody.Value {
-	name := p.r.Tenant.attribute
+	name := p.cfg.Tenant.attribute
 	switch {
-	case p.r.Tenant.derive != nil:
+	case p.cfg.Tenant.derive != nil:
 		return pathbody.Value{State: pathbody.Ignored, Detail: "the worker takes the tenant " + derived}
 	case name == "" && p.sent.Tenant == "":
 		return pathbody.Value{State: pathbody.Unused}

@@ -25,39 +25,42 @@ func (p processor) Accept(d *worker.Delivery) worker.Job { return p.c.newJob(d) 
 func (p processor) Start(ctx context.Context) {
 	p.c.logStart(ctx)
 	p.c.warnOfSlowTakeover(ctx)
-	if p.c.reconciler != nil {
-		p.c.worker.Go(p.c.runReconciler)
+	for _, r := range p.c.routes {
+		if r.reconciler != nil {
+			p.c.worker.Go(r.runReconciler)
+		}
 	}
 }
 
 // Ping reads a record that nobody writes. With a message's own key, one damaged record would look like an outage.
 func (p processor) Ping(ctx context.Context) error {
-	_, err := p.c.ledger.Load(ctx, dedupe.Key{Operation: p.c.cfg.Operation, ID: "~probe"})
+	r := p.c.routes[0]
+	_, err := r.ledger.Load(ctx, dedupe.Key{Operation: r.cfg.Operation, ID: "~probe"})
 	if errors.Is(err, store.ErrNewerSchema) {
 		return nil
 	}
 	return err
 }
 
-func (c *Consumer) runReconciler(stop context.Context) {
+func (r *route) runReconciler(stop context.Context) {
 	backoff := retry.Backoff{Base: time.Second, Top: time.Minute}
 	for stop.Err() == nil {
-		c.reconciling.Store(true)
-		err := guard.Err(func() error { return c.reconciler.Run(stop) })
-		c.reconciling.Store(false)
+		r.reconciling.Store(true)
+		err := guard.Err(func() error { return r.reconciler.Run(stop) })
+		r.reconciling.Store(false)
 		if stop.Err() == nil {
 			wait := backoff.Next()
-			c.log.Error("the reconciler ended; starting it again", "err", err, "in", wait)
+			r.log.Error("the reconciler ended; starting it again", "err", err, "in", wait)
 			retry.Sleep(stop, wait)
 		}
 	}
 }
 
 func (j *job) Run() queue.Disposal {
-	if start := j.c.cfg.Start; start != nil && !j.hasValues {
+	if start := j.route.cfg.Start; start != nil && !j.hasValues {
 		j.hasValues = true
 		if err := guard.Call(func() { j.SetValues(cmp.Or(start(j.Context(), j.Message), j.Context())) }); err != nil {
-			j.c.log.Error("the Start callback failed; the message goes on without its values", "err", err)
+			j.route.log.Error("the Start callback failed; the message goes on without its values", "err", err)
 		}
 	}
 	return j.process()
@@ -72,7 +75,7 @@ func (j *job) Recover(fault error) queue.Disposal {
 		j.decoding = false
 		return j.refuseWithRecord(deadletter.MalformedBody, fmt.Errorf("the decoder %w", fault))
 	}
-	j.c.log.Error("a message could not be processed", "err", fault)
+	j.route.log.Error("a message could not be processed", "err", fault)
 	j.Event.Err, j.Event.Panicked = fmt.Errorf("processing the message %w", fault), true
 	return queue.Disposal{Disposition: queue.Abandoned}
 }
@@ -111,7 +114,7 @@ func (j *job) Settled(ctx context.Context, d queue.Disposal, err error) {
 	}
 	j.settled.Store(true)
 	j.addToSummary(ctx)
-	if observe := j.c.cfg.Observe; observe != nil {
+	if observe := j.route.cfg.Observe; observe != nil {
 		observe(ctx, *e)
 	}
 }

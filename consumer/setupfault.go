@@ -49,7 +49,7 @@ func (j *job) watchSetup(r *engine.Report, d *queue.Disposal) {
 	}
 	cause := fmt.Errorf("the worker has stopped, because its set-up is wrong: %w", f.Err)
 	if stop := w.stop.Load(); stop != nil && w.cause.CompareAndSwap(nil, &cause) {
-		j.c.log.ErrorContext(j.Context(), "the set-up is wrong, so the worker stops", "key_hash", j.KeyHash())
+		j.route.log.ErrorContext(j.Context(), "the set-up is wrong, so the worker stops", "key_hash", j.KeyHash())
 		(*stop)()
 	}
 }

@@ -105,6 +105,6 @@ func (j *job) logLongRun(ctx context.Context, ran, timeout time.Duration) {
 	if timeout != NoTimeout {
 		limit = timeout.String()
 	}
-	j.c.log.WarnContext(ctx, "a handler runs unusually long", "for", ran.Round(time.Millisecond), "timeout", limit,
+	j.route.log.WarnContext(ctx, "a handler runs unusually long", "for", ran.Round(time.Millisecond), "timeout", limit,
 		"key_hash", j.KeyHash(), "message_id", j.Message.ID)
 }

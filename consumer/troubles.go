@@ -36,7 +36,7 @@ func (j *job) noteUnwritten(err error) {
 
 // unusableRecord nacks a message whose claim fails although the store works. It warns once for each record.
 func (j *job) unusableRecord(err error) queue.Disposal {
-	lease, deliveries := j.c.ledger.Rules().Lease, j.Message.Receives
+	lease, deliveries := j.route.ledger.Rules().Lease, j.Message.Receives
 	if deliveries == 0 { // The broker does not count them.
 		deliveries = int(time.Since(j.Message.SentAt) / lease)
 	}
@@ -46,7 +46,7 @@ func (j *job) unusableRecord(err error) queue.Disposal {
 	}
 	delay := away.AtLeast(lease)
 	if j.c.troubles.noteUnusable(j.Key, time.Now().Add(delay+10*time.Minute)) {
-		j.c.log.WarnContext(j.Context(), "a record cannot be used, so its message keeps coming back; "+
+		j.route.log.WarnContext(j.Context(), "a record cannot be used, so its message keeps coming back; "+
 			"repair the record, finish the upgrade, or list the old fingerprint settings in Fingerprint.Previous",
 			"message_id", j.Message.ID, "key_hash", j.KeyHash(), "err", err)
 	}

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// The attributes in which producers usually send an operation's key, tenant and creation time.
+// The attributes in which producers usually send an operation's name, key, tenant and creation time.
 const (
+	DefaultOperationAttribute = "Operation-Name"
 	DefaultKeyAttribute       = "Idempotency-Key"
 	DefaultTenantAttribute    = "Tenant"
 	DefaultCreatedAtAttribute = "Operation-Created-At"

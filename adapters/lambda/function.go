@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/invocation"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -45,7 +45,7 @@ func SQS(cfg consumer.Config, flush ...func(context.Context) error) func(context
 // Sweep returns a function for lambda.Start that a schedule invokes, with any input. Run it every few minutes.
 // It resolves or lists the records whose message is gone, and sends unsent messages.
 //
-// It stops before the timeout, and the next invocation goes on from there: see [reconcile.Runner.Sweep].
+// It stops before the timeout, and the next invocation goes on from there: see [consumer.Consumer.Sweep].
 // A worker's death shows only in a scan, which begins every Reconciling.ScanEvery. The arguments are those of [SQS].
 func Sweep(cfg consumer.Config, flush ...func(context.Context) error) func(context.Context, json.RawMessage) error {
 	f := newFunction(cfg, flush)
@@ -61,7 +61,6 @@ func Sweep(cfg consumer.Config, flush ...func(context.Context) error) func(conte
 type function struct {
 	source   adopter
 	consumer *consumer.Consumer
-	sweeper  *reconcile.Runner
 	unfit    error // why no invocation can work
 	flush    []func(context.Context) error
 	exit     func(why error)
@@ -84,10 +83,7 @@ func newFunction(cfg consumer.Config, flush []func(context.Context) error) *func
 		return f
 	}
 	cfg.Source = source{f.source, make(chan struct{}, atOnce)}
-	if f.consumer, f.unfit = consumer.New(cfg); f.unfit != nil {
-		return f
-	}
-	f.sweeper, f.unfit = reconcile.New(f.consumer.Ledger(), cfg.Operation, cfg.Recovery, cfg.Reconciling)
+	f.consumer, f.unfit = consumer.New(cfg)
 	return f
 }
 
@@ -143,8 +139,9 @@ func (f *function) flushAll(ctx context.Context, deadline time.Time) (errs error
 }
 
 func (f *function) sweep(ctx context.Context) error {
-	err := f.sweeper.Sweep(ctx)
-	if f.sweeper.Backlog().HungQuestions > 0 {
+	ctx, report := invocation.Begin(ctx)
+	err := f.consumer.Sweep(ctx)
+	if report.LeftRunning {
 		return errors.Join(errLeftRunning, err)
 	}
 	return err

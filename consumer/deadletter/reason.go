@@ -8,6 +8,7 @@ const (
 	MissingKey       = "idempotency_key_missing"
 	MalformedKey     = "idempotency_key_malformed"
 	MissingTenant    = "tenant_missing"
+	UnknownOperation = "operation_unknown" // the message has no type, or one that the worker has no route for
 	MalformedBody    = "body_malformed"
 	MalformedLabels  = "labels_malformed"
 	KeyReuse         = "idempotency_key_reuse"

@@ -5,6 +5,7 @@
 //
 //	an outage, beyond the waiting room or in a batch    Receives.InOutage        15 s to 1 h, by the receives left
 //	a stop, a pause, or a poll that nobody collects     Receives.AfterHandBack   at once, or 25 s, 200 s, 16 min
+//	a type that the worker does not know                Receives.UntilDeploy     until it is 30 min old
 //	a failure in a batch                                Receives.AfterFailureInBatch
 //
 // In the other cases the message waits for something of its own (reasons.go):
@@ -59,7 +60,7 @@ func (r Receives) InOutage() time.Duration {
 	n, rungs := float64(r.used()), float64(max(cmp.Or(r.Limit, 100)-2, 1))
 	most := float64(last / first)
 	factor := min(max(n, math.Pow(most, (n-1)/rungs)), most)
-	return retry.Spread(time.Duration(factor * float64(first)))
+	return min(retry.Spread(time.Duration(factor*float64(first))), last)
 }
 
 // AfterHandBack is the delay of a message that a worker gives up because it stops or pauses.
@@ -81,4 +82,24 @@ func (r Receives) AfterFailureInBatch(backoff time.Duration) time.Duration {
 		return backoff
 	}
 	return max(backoff, r.InOutage())
+}
+
+// UntilDeploy is the delay of a message whose type a newer worker may know. ok is false once the wait is over.
+//
+// The wait counts from the sending. Otherwise the waits of one group's messages would add up. It also ends with the
+// last receive, so that the dead letter is ours and says why.
+func (r Receives) UntilDeploy(sentAt, now time.Time) (delay time.Duration, ok bool) {
+	const deployTime, receivesInDeployTime = 30 * time.Minute, 7
+	left := deployTime - now.Sub(sentAt)
+	if sentAt.IsZero() || left > deployTime { // Without a time that can be trusted, only the receives can tell.
+		left = deployTime
+		if r.used() > receivesInDeployTime {
+			return 0, false
+		}
+	}
+	if left <= 0 || r.Limit > 0 && r.used() >= r.Limit {
+		return 0, false
+	}
+	delay = r.AfterFailureInBatch(retry.Spread(retry.Doubled(15*time.Second, deployTime, r.used()-1)))
+	return min(delay, left), true
 }

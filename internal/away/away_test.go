@@ -18,10 +18,10 @@ func TestDelays(t *testing.T) {
 		"outage, first receive":         {of(1, 5).InOutage(), 15 * second, 17 * second},
 		"outage, uncounted":             {of(0, 0).InOutage(), 15 * second, 17 * second},
 		"outage, second of five":        {of(2, 5).InOutage(), 93 * second, 103 * second},
-		"outage, before the last":       {of(4, 5).InOutage(), hour, 66 * minute},
+		"outage, before the last":       {of(4, 5).InOutage(), hour, hour},
 		"outage, tenth of a hundred":    {of(10, 100).InOutage(), 150 * second, 165 * second},
 		"outage, tenth without a limit": {of(10, 0).InOutage(), 150 * second, 165 * second},
-		"outage, far beyond the limit":  {of(1<<30, 2).InOutage(), hour, 66 * minute},
+		"outage, far beyond the limit":  {of(1<<30, 2).InOutage(), hour, hour},
 
 		"hand-back with a spare receive":   {of(25, 100).AfterHandBack(), 0, 0},
 		"hand-back without a limit":        {of(500, 0).AfterHandBack(), 0, 0},

@@ -38,20 +38,23 @@ func (c *checker) must(invariant int, holds bool, format string, args ...any) {
 func (c *checker) counts(s *Scheduler) {
 	var inState [states]int
 	var inPlace [places]Load
-	held, halfDone := map[Class]int{}, map[string]int{}
+	held, halfDone, jobs := map[Class]int{}, map[string]int{}, map[string]int{}
 	for i, e := range s.held {
 		c.must(1, e.index == i, "%v is at %d, not at %d", e.Owner, i, e.index)
 		inState[e.state]++
 		inPlace[e.place].add(e)
 		held[e.Class]++
 		halfDone[e.Class.Operation] += oneIf(e.halfDone)
+		jobs[e.Class.Operation] += oneIf(e.state == Running || e.state == Hung)
 	}
 	c.must(1, inState == s.inState, "the states are %v, not %v", inState, s.inState)
 	c.must(1, inPlace == s.inPlace, "the places are %v, not %v", inPlace, s.inPlace)
 	same := func(n int, class *class) bool { return n == class.held }
 	c.must(1, maps.EqualFunc(held, s.classes, same), "the classes do not match %v", held)
-	for operation, n := range s.halfDone {
-		c.must(1, n == halfDone[operation], "%q has %d half done, not %d", operation, halfDone[operation], n)
+	for name, o := range s.operations {
+		c.must(1, o.halfDone == halfDone[name], "%q has %d half done, not %d", name, halfDone[name], o.halfDone)
+		c.must(1, o.jobs == jobs[name], "%q has %d jobs, not %d", name, jobs[name], o.jobs)
+		c.must(4, o.maxJobs == 0 || o.jobs <= o.maxJobs, "%q has %d jobs", name, o.jobs)
 	}
 }
 

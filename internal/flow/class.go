@@ -14,6 +14,7 @@ type Class struct{ Operation, Tenant string }
 // It has two lines, because retries fail more often than new work does, and must not slow it down.
 type class struct {
 	name           Class
+	operation      *operation
 	first, retries line
 	held           int
 	successes      uint64
@@ -53,7 +54,7 @@ func (s *Scheduler) fullCredit() int {
 func (s *Scheduler) joinClass(e *Entry, now time.Time) {
 	c := s.classes[e.Class]
 	if c == nil {
-		c = &class{name: e.Class}
+		c = &class{name: e.Class, operation: s.operationOf(e.Class)}
 		// The gap begins now. Otherwise a new class would seem to have waited longest, and win every tie.
 		c.first = line{class: c, credit: s.fullCredit(), gap: shortestGap, gapBegan: now}
 		c.retries = c.first
@@ -167,29 +168,8 @@ func (l *line) slowDown(pause time.Duration, now time.Time) {
 	l.gapBegan = now
 }
 
-// atHalfDoneLimit reports whether only the half-done entries of a class may start.
-// The limit bounds money, so it counts across tenants, and it holds back healthy tenants too.
-func (s *Scheduler) atHalfDoneLimit(c *class) bool {
-	return s.cfg.MaxHalfDone > 0 && s.halfDone[c.name.Operation] >= s.cfg.MaxHalfDone
-}
-
-func (s *Scheduler) countHalfDone(e *Entry) {
-	if s.cfg.MaxHalfDone > 0 && !e.halfDone {
-		e.halfDone = true
-		s.halfDone[e.Class.Operation]++
-	}
-}
-
-func (s *Scheduler) uncountHalfDone(e *Entry, now time.Time) {
-	if e.halfDone {
-		e.halfDone = false
-		s.halfDone[e.Class.Operation]--
-		s.wake(now) // Other lines may start again.
-	}
-}
-
-// HeldBack reports whether the head of a lane waits for more than a slot: it was refused, its line has no credit, or
-// its operation is at MaxHalfDone.
+// HeldBack reports whether the head of a lane waits for more than a free slot: it was refused, its line has no credit,
+// or its operation is at a limit.
 func (s *Scheduler) HeldBack(e *Entry) bool {
-	return e.idle() && (e.Refused() || e.line.credit == 0 || s.atHalfDoneLimit(e.class))
+	return e.idle() && (e.Refused() || e.line.credit == 0 || e.class.operation.atLimit())
 }

@@ -24,6 +24,7 @@ func (w *world) play(commands string) []string {
 // do runs one command. An entry's name is its tenant and a number, and a1-5 stands for a1 to a5.
 //
 //	config [slots=2] [tenants] [operations] [shared] [limit=5] [seats=3] [seat-bytes=100] [max-half-done=2]
+//	       [pdf-slots=1]
 //	                     makes a new scheduler
 //	add NAMES [receives=2] [size=10] [lane=g] [operation=pay]
 //	start                starts what can start
@@ -36,6 +37,7 @@ func (w *world) play(commands string) []string {
 //	advance              calls Advance although WakeAt has not asked for it
 //	run TIME TENANT=VERDICT... [takes=10ms] [order]
 //	                     starts what can start, ends each run as its tenant does, and counts the starts
+//	spare NAMES          prints whether their lanes can spare a receive
 //	lines, places, room  print the controllers, the entries and the free room
 func (w *world) do(verb string, a arguments) {
 	w.unsettled, w.storeIsSlow = a.has("unsettled"), a.has("store-is-slow")
@@ -67,6 +69,8 @@ func (w *world) do(verb string, a arguments) {
 		w.printLines()
 	case "places":
 		w.printPlaces()
+	case "spare":
+		w.each(a.names, func(e *Entry) { w.print("%v can spare a receive: %t", e.Owner, w.s.CanSpareReceive(e)) })
 	case "room":
 		w.print("room: %d", w.s.Room(w.now))
 	default:
@@ -200,6 +204,7 @@ func (a arguments) config() Config {
 		Slots: a.number("slots", 2), MaxHalfDone: a.number("max-half-done", 0), MaxReceives: a.number("limit", 0),
 		SeveralTenants: a.has("tenants"), SeveralOperations: a.has("operations"), Shared: a.has("shared"),
 	}
+	cfg.SlotsOf = map[string]int{"pdf": a.number("pdf-slots", 0)}
 	if a.has("seats") {
 		cfg.WaitingRoom = Load{Messages: a.number("seats", 0), Bytes: a.number("seat-bytes", 1000)}
 	}

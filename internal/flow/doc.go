@@ -12,7 +12,7 @@
 //   - A [Class] is an operation and a tenant. No class learns from another.
 //   - A class has two lines, for first tries and for retries. A start takes one credit of its line, and a success
 //     returns two. A line without credit starts a message now and then (class.go).
-//   - Classes share the slots equally (turn.go).
+//   - Classes share the slots equally (turn.go). An operation can have limits of its own (operation.go).
 //   - A message that waits for its class sits in the waiting room, so that the worker can receive past it.
 //     If that room is full, the largest class gives a message back (room.go).
 //   - Apart from that, the worker holds only what it can start soon (prefetch.go).
@@ -40,7 +40,7 @@
 //  1. Each count equals the number of entries that it counts, and a class exists while it has an entry.
 //  2. An entry is in a line if and only if it is Ready.
 //  3. A lane has at most one entry that is Ready, Delayed, Running or Hung.
-//  4. No more entries are Running than there are slots.
+//  4. No more entries are Running than there are slots, and no operation has more jobs than its limit.
 //  5. A line's credit is between zero and full, and its gap is between the shortest and the longest.
 //  6. The waiting room holds at most its number of messages.
 //  7. Nothing is forgotten. A line that may start is in the list of turns, or else [Scheduler.WakeAt] is no later than

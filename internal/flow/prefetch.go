@@ -53,7 +53,7 @@ func (p *pace) prefetch(slots int, now time.Time) (forBatches, forCalls int) {
 	return Batch, min(max(p.ended[0], p.ended[1]), 2*slots)
 }
 
-// shouldPassOn reports whether a Ready entry should go to other workers, because all slots here are taken for long.
+// shouldPassOn reports whether a Ready entry should go to other workers, because its slots here are taken for long.
 func (s *Scheduler) shouldPassOn(e *Entry, now time.Time, inHandlers int) bool {
 	if !s.cfg.Shared || e.halfDone {
 		return false
@@ -62,7 +62,8 @@ func (s *Scheduler) shouldPassOn(e *Entry, now time.Time, inHandlers int) bool {
 		// While the line keeps failing, another worker could do no better. And an entry that has just arrived may have
 		// been passed on by another busy worker.
 		recovered := latest(e.line.failedAt, e.since).Add(seatedFor)
-		return s.due(recovered, now) && s.slotsBusy() && s.CanSpareReceive(e)
+		noSlot := s.slotsBusy() || e.class.operation.atJobLimit()
+		return s.due(recovered, now) && noSlot && s.CanSpareReceive(e)
 	}
 	waited := !e.hasRun && s.due(e.arrivedAt.Add(soon), now)
 	return waited && s.slotsBusy() && s.CanSpareReceive(e) && s.jammed(now, inHandlers)

@@ -43,6 +43,7 @@ func (c *chaos) config() Config {
 		Slots: oneOf(c, 1, 2, 8), MaxHalfDone: oneOf(c, 0, 1, 5), MaxReceives: oneOf(c, 0, 5, 100),
 		SeveralTenants: oneOf(c, true, false), SeveralOperations: oneOf(c, true, false), Shared: oneOf(c, true, false),
 		WaitingRoom: Load{Messages: oneOf(c, 3, 20), Bytes: oneOf(c, 30, 1000)}, Seed: c.dice.Uint64(),
+		SlotsOf: map[string]int{"mail": oneOf(c, 0, 1, 2)},
 	}
 }
 
@@ -72,7 +73,7 @@ func (c *chaos) lose(e *Entry) {
 }
 
 func (c *chaos) job(e *Entry) (time.Duration, Result) {
-	if most := c.s.cfg.MaxHalfDone; most > 0 && !e.halfDone && c.s.halfDone[e.Class.Operation] >= most {
+	if most := c.s.cfg.MaxHalfDone; most > 0 && !e.halfDone && e.class.operation.halfDone >= most {
 		c.t.Fatalf("%v starts although %d entries are half done", e.Owner, most)
 	}
 	r := Result{Verdict: oneOf(c, Neutral, Succeeded, Failed, Refused, Refused, Refused, Refused, Refused)}

@@ -73,7 +73,7 @@ func (s *Scheduler) queue(e *Entry) {
 // A held-back entry that has found no seat keeps its room, because that is what stops the worker from receiving.
 func (s *Scheduler) rest(e *Entry) {
 	neededNext := e.state == Settling && len(e.lane.entries) > 1
-	if s.cfg.Shared && e.place == ordinary && !neededNext && !s.wantsSeat(e) {
+	if s.cfg.Shared && !neededNext && !s.wantsSeat(e) {
 		s.setPlace(e, resting)
 	}
 }
@@ -86,7 +86,7 @@ func (s *Scheduler) wantsSeat(e *Entry) bool {
 		return false
 	case e.Refused(), s.cfg.SeveralOperations:
 		return true
-	case s.atHalfDoneLimit(e.class): // All tenants are at the limit.
+	case e.class.operation.atLimit(): // All tenants are at the limit.
 		return false
 	}
 	return e.line.isRetries() || s.cfg.SeveralTenants
@@ -98,7 +98,7 @@ func (s *Scheduler) admit(head *Entry, now time.Time) (enoughSeats bool) {
 		return true
 	}
 	for _, e := range head.lane.entries {
-		if e.state != Settling && !s.seat(e, now) {
+		if !s.seat(e, now) {
 			return false
 		}
 	}

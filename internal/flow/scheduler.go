@@ -10,6 +10,8 @@ import (
 type Config struct {
 	// Slots is how many jobs run at a time.
 	Slots int
+	// SlotsOf limits how many jobs of an operation run at a time, hung ones included. Zero means no limit.
+	SlotsOf map[string]int
 	// MaxHalfDone is how many refused, half-done entries an operation may have before no other entry of it starts.
 	// Zero means no limit.
 	MaxHalfDone int
@@ -40,8 +42,8 @@ type Scheduler struct {
 	inState [states]int
 	inPlace [places]Load
 
-	classes  map[Class]*class
-	halfDone map[string]int // by operation
+	classes    map[Class]*class
+	operations map[string]*operation
 
 	turns     []*line   // the lines that may be able to start an entry
 	nextProbe time.Time // when any class may next start a retry without credit
@@ -55,10 +57,10 @@ type Scheduler struct {
 func New(cfg Config) *Scheduler {
 	cfg.WaitingRoom = cmp.Or(cfg.WaitingRoom, Load{Messages: 2000, Bytes: 32 << 20})
 	return &Scheduler{
-		cfg:      cfg,
-		dice:     rand.New(rand.NewPCG(cfg.Seed, 0)), //nolint:gosec // It spreads retries, and guards nothing.
-		classes:  map[Class]*class{},
-		halfDone: map[string]int{},
+		cfg:        cfg,
+		dice:       rand.New(rand.NewPCG(cfg.Seed, 0)), //nolint:gosec // It spreads retries, and guards nothing.
+		classes:    map[Class]*class{},
+		operations: map[string]*operation{},
 	}
 }
 
@@ -85,6 +87,9 @@ func (s *Scheduler) Lead(e *Entry, now time.Time) {
 	}
 	s.joinLine(e)
 	s.admit(e, now)
+	if e.place == waiting && s.cfg.Shared {
+		s.wake(now.Add(seatedFor))
+	}
 }
 
 // Follow lets an entry that has just arrived wait behind the head of its lane.
@@ -211,6 +216,7 @@ func (s *Scheduler) setState(e *Entry, to State, now time.Time) {
 	if to == Running {
 		e.line.running++
 	}
+	e.class.operation.jobs += oneIf(to == Running || to == Hung) - oneIf(e.state == Running || e.state == Hung)
 	s.inState[e.state]--
 	s.inState[to]++
 	e.state, e.since = to, now

@@ -19,13 +19,16 @@ func (s *Scheduler) Start(now time.Time) *Entry {
 		return nil
 	}
 	e := l.ready[0]
-	if s.atHalfDoneLimit(l.class) {
+	if l.class.operation.atHalfDoneLimit() {
 		e = l.ready[slices.IndexFunc(l.ready, func(e *Entry) bool { return e.halfDone })]
 	}
 	s.spend(l, now)
 	s.setState(e, Running, now)
 	e.hasRun = true
 	e.passed = e.Refused() && e.class.successes > e.successesAtRefusal
+	if l.class.operation.atJobLimit() {
+		s.wake(now) // The operation's other entries now need seats in the waiting room.
+	}
 	if e.place == waiting {
 		s.wake(now.Add(longRun))
 	}
@@ -68,7 +71,8 @@ func (s *Scheduler) nextTurn(now time.Time) (next *line) {
 		return !l.hasTurn
 	})
 	for _, l := range s.turns {
-		if next == nil || compareTurns(l, next, now) < 0 {
+		// A line at its operation's limit stays in the list, because the next free slot may come from another tenant.
+		if !l.class.operation.atJobLimit() && (next == nil || compareTurns(l, next, now) < 0) {
 			next = l
 		}
 	}
@@ -80,7 +84,7 @@ func (s *Scheduler) slotsBusy() bool { return s.inState[Running] >= s.cfg.Slots 
 // startTime returns from when a line may start an entry. ok is false if only another event can allow that.
 func (s *Scheduler) startTime(l *line) (at time.Time, ok bool) {
 	switch {
-	case len(l.ready) == 0, s.atHalfDoneLimit(l.class) && l.halfDone == 0:
+	case len(l.ready) == 0, l.class.operation.atHalfDoneLimit() && l.halfDone == 0:
 		return time.Time{}, false
 	case l.credit > 0:
 		return time.Time{}, true

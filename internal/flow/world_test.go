@@ -103,7 +103,9 @@ func (w *world) drop(e *Entry) {
 }
 
 // wakesBy reports whether the scheduler wants an Advance no later than end.
-func (w *world) wakesBy(end time.Time) bool { return !w.s.WakeAt().IsZero() && !w.s.WakeAt().After(end) }
+func (w *world) wakesBy(end time.Time) bool {
+	return !w.s.WakeAt().IsZero() && !w.s.WakeAt().After(end)
+}
 
 func (w *world) advance() {
 	inHandlers := w.s.Count(Running)

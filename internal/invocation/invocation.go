@@ -14,7 +14,7 @@ type Report struct {
 
 type key struct{}
 
-// Begin returns a context for Consumer.Handle, which fills in the report.
+// Begin returns a context for Consumer.Handle or Consumer.Sweep, which fill in the report.
 // No reconciler runs in a function, so each delivery then asks the provider about its own record.
 func Begin(ctx context.Context) (context.Context, *Report) {
 	r := &Report{}

@@ -120,7 +120,7 @@ func (l Letter) hadNoEffect(lead lead, now time.Time) bool {
 func refusedEarly(reason string) bool {
 	return slices.Contains([]string{
 		deadletter.MissingKey, deadletter.MalformedKey, deadletter.MissingTenant, deadletter.MalformedCreated,
-		deadletter.MalformedBody, deadletter.MalformedLabels,
+		deadletter.MalformedBody, deadletter.MalformedLabels, deadletter.UnknownOperation,
 	}, reason)
 }
 

@@ -10,6 +10,7 @@ func All() []string {
 		deadletter.KeyReuse, deadletter.OlderThanWindow, deadletter.MalformedCreated, deadletter.SharedName,
 		deadletter.Failed, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
 		deadletter.OutgoingUnsent, deadletter.OutgoingLost, deadletter.UnknownScheme, deadletter.MalformedLabels,
+		deadletter.UnknownOperation,
 	}
 }
 
@@ -48,6 +49,8 @@ func Advice(reason string) string {
 		return "correct the worker's Key setting and then redrive with --refused, or correct the producer"
 	case deadletter.MalformedCreated:
 		return "correct the worker's CreatedAt setting and then redrive with --refused, or correct the producer"
+	case deadletter.UnknownOperation:
+		return "give the worker a route for the message's type and then redrive with --refused, or correct the producer"
 	case deadletter.MissingTenant:
 		return "make the producer and the worker's Tenant setting agree, then redrive with --refused or resend it"
 	case deadletter.OutgoingLost:

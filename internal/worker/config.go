@@ -15,8 +15,10 @@ type Config struct {
 	Workers int
 	// MaxHalfDone is how many refused, half-done operations may wait before no other starts. Default: no limit.
 	MaxHalfDone int
-	// SeveralTenants says that deliveries can differ in the tenant of their class.
-	SeveralTenants bool
+	// WorkersOf is how many jobs of an operation run at a time. Default: Workers.
+	WorkersOf map[string]int
+	// SeveralTenants and SeveralOperations say how the classes of deliveries can differ.
+	SeveralTenants, SeveralOperations bool
 	// Drain is how long handlers may go on after a stop, before their contexts end. Default 25 s.
 	Drain time.Duration
 	// Grace is how long jobs may then take to record what happened. Default 5 s.

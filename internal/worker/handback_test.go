@@ -73,31 +73,21 @@ func TestStopDelaysAnInterruptedMessageThatHasNoReceiveToSpare(t *testing.T) {
 	}
 }
 
-// A retry topic would let later messages of a key pass. That is only worth it to reach other tenants, and only a
-// message that has failed may pay for it.
-func TestOverflowKeepsItsOrderUnlessItWasRefusedAndHoldsUpTenants(t *testing.T) {
-	for tenants, tenant := range map[bool]consumer.Tenant{false: {}, true: consumer.TenantAttribute("Tenant")} {
-		inBubble(t, func(t *testing.T, r *rig) {
-			log := r.logNacks(r.Queue)
-			r.Config.Tenant = tenant
-			r.Outage(0)
-			r.sendLarge("bad", 100)
-			defer r.Start().Stop()
-			elapse(2 * time.Minute)
-			movable := 0
-			for _, d := range log.all(t) {
-				if tried := d.Reason != ""; d.KeepOrder == (tried && tenants) || d.Delay > 17*time.Second {
-					t.Fatalf("tenants %t: got %+v", tenants, d)
-				}
-				if !d.KeepOrder {
-					movable++
-				}
+// A source that is not shared and has no limit keeps the message in its memory, so a long delay would save nothing.
+func TestOverflowKeepsItsOrderAndReturnsSoonIfThatIsFree(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		log := r.logNacks(r.Queue)
+		r.Config.Tenant = consumer.TenantAttribute("Tenant")
+		r.Outage(0)
+		r.sendLarge("bad", 100)
+		defer r.Start().Stop()
+		elapse(2 * time.Minute)
+		for _, d := range log.all(t) {
+			if !d.KeepOrder || d.Delay > 17*time.Second {
+				t.Fatalf("got %+v, want about 15 s and its order kept", d)
 			}
-			if tenants && (movable == 0 || movable == len(log.all(t))) {
-				t.Errorf("%d of %d nacks may move, want some of each kind", movable, len(log.all(t)))
-			}
-		})
-	}
+		}
+	})
 }
 
 func TestProviderErrLastsWhileAnyTenantIsRefused(t *testing.T) {

@@ -13,7 +13,9 @@ import (
 
 func (w *Worker) newScheduler(traits queue.Traits) *flow.Scheduler {
 	return flow.New(flow.Config{
-		Slots: w.cfg.Workers, MaxHalfDone: w.cfg.MaxHalfDone, SeveralTenants: w.cfg.SeveralTenants,
+		Slots: w.cfg.Workers, SlotsOf: w.cfg.WorkersOf, MaxHalfDone: w.cfg.MaxHalfDone,
+		// A batch has nothing more to receive, so it has no other class to look for.
+		SeveralTenants: w.cfg.SeveralTenants && !w.finite, SeveralOperations: w.cfg.SeveralOperations && !w.finite,
 		Shared: traits.Shared && !w.finite, MaxReceives: traits.MaxReceives,
 		Seed: rand.Uint64(), //nolint:gosec // It spreads retries, and guards nothing.
 	})
@@ -94,10 +96,7 @@ func (d *Delivery) overflowNack() queue.Disposal {
 	if !w.traits.Shared && receives.Limit == 0 { // It waits in the source's memory, so coming back costs nothing.
 		receives.Used = 1
 	}
-	how := d.orderedNack(receives.InOutage())
-	// If the source runs out of memory too, only moving refused messages elsewhere lets other tenants go on.
-	how.KeepOrder = !d.entry.Refused() || !w.cfg.SeveralTenants
-	return how
+	return d.orderedNack(receives.InOutage())
 }
 
 // orderedNack is for a message that goes back through no fault of its own. It still waits for a Retry-After.

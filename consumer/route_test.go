@@ -1,0 +1,362 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// A shop has one queue for refunds and mails.
+type shop struct {
+	*rig
+
+	cfg   consumer.Config
+	limit int // of receives
+	// fails may give a run another end than a success.
+	fails func(ctx context.Context, operation string) error
+
+	mu   sync.Mutex
+	done map[string]int // the successful runs of each operation
+}
+
+const refundRoute, mailRoute = 0, 1
+
+func inShop(t *testing.T, f func(t *testing.T, s *shop)) {
+	t.Helper()
+	inBubble(t, func(t *testing.T, r *rig) {
+		s := &shop{rig: r, done: map[string]int{}, fails: func(context.Context, string) error { return nil }}
+		refund := func(ctx context.Context, _ string, _ order) (string, error) { return "re_1", s.run(ctx, "refund") }
+		mail := func(ctx context.Context, _ order) error { return s.run(ctx, "mail") }
+		s.cfg = consumer.Config{
+			Store: memory.New(), Logger: slog.New(slog.DiscardHandler),
+			Routes: []consumer.Route{
+				{Operation: "refund", Handler: consumer.Call(refund), Recovery: dedupe.SameKey(72 * time.Hour)},
+				{Operation: "mail", Handler: consumer.Job(mail), Recovery: dedupe.AtLeastOnce()},
+			},
+		}
+		s.cfg.Source = limitedQueue{r.Queue, s}
+		f(t, s)
+	})
+}
+
+// limitedQueue looks like SQS.
+type limitedQueue struct {
+	*workertest.Queue
+
+	s *shop
+}
+
+func (q limitedQueue) Describe() queue.Traits {
+	traits := q.Queue.Describe()
+	traits.Shared, traits.MaxReceives = true, q.s.limit
+	return traits
+}
+
+func (s *shop) run(ctx context.Context, operation string) error {
+	err := s.fails(ctx, operation)
+	if err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.done[operation]++
+	}
+	return err
+}
+
+func (s *shop) count(operation string) int {
+	synctest.Wait()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.done[operation]
+}
+
+func (s *shop) want(refunds, mails int) {
+	s.T.Helper()
+	if s.count("refund") != refunds || s.count("mail") != mails {
+		s.T.Errorf("got %d refunds and %d mails, want %d and %d", s.count("refund"), s.count("mail"), refunds, mails)
+	}
+}
+
+// alone returns the worker of one route, as it was before the routes.
+func (s *shop) alone(route int) consumer.Config {
+	cfg, r := s.cfg, s.cfg.Routes[route]
+	cfg.Operation, cfg.Handler, cfg.Recovery, cfg.Routes = r.Operation, r.Handler, r.Recovery, nil
+	return cfg
+}
+
+func (s *shop) start(cfg consumer.Config) *workertest.Worker {
+	s.T.Helper()
+	c, err := consumer.New(cfg)
+	if err != nil {
+		s.T.Fatal(err)
+	}
+	return workertest.StartWorker(s.T, c)
+}
+
+func (s *shop) work(cfg consumer.Config, d time.Duration) {
+	s.T.Helper()
+	defer s.start(cfg).Stop()
+	elapse(d)
+}
+
+// ask sends a message with the id m-TYPE-KEY. An empty type leaves the attribute out.
+func (s *shop) ask(kind, key string) {
+	m := message(key, `{"amount":1}`)
+	m.ID, m.SentAt = "m-"+kind+"-"+key, time.Now()
+	if kind != "" {
+		m.Attributes = append(m.Attributes, attr(queue.DefaultOperationAttribute, kind))
+	}
+	s.Queue.Send(m)
+}
+
+func (s *shop) mostReceives() (most int) {
+	s.Queue.Mu.Lock()
+	defer s.Queue.Mu.Unlock()
+	for _, e := range s.Queue.Entries {
+		most = max(most, len(e.Receives))
+	}
+	return most
+}
+
+func TestRoutesKeepTheirOwnKeys(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		for range 2 {
+			s.ask("refund", "order-17")
+			s.ask("mail", "order-17")
+		}
+		s.work(s.cfg, time.Minute)
+		s.want(1, 1)
+		s.WantEmpty()
+	})
+}
+
+func TestOperationMovesIntoARouteAndIsRenamedWithoutASecondPayment(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		s.ask("", "order-17")
+		s.work(s.alone(refundRoute), time.Second)
+		s.cfg.Routes[refundRoute].Types = []string{"", "refund", "refund.v2"}
+		for _, kind := range s.cfg.Routes[refundRoute].Types {
+			s.ask(kind, "order-17")
+		}
+		s.work(s.cfg, time.Minute)
+		s.ask("refund", "order-17")
+		s.work(s.alone(refundRoute), time.Second)
+		s.want(1, 0)
+		s.WantEmpty()
+	})
+}
+
+func TestNewTypeWaitsForTheDeployAndRunsAsNoOtherOperation(t *testing.T) {
+	for _, limit := range []int{5, 100, 0} {
+		inShop(t, func(t *testing.T, s *shop) {
+			s.limit = limit
+			s.ask("mail", "order-17")
+			s.ask("typo", "order-17")
+			s.work(s.alone(refundRoute), 10*time.Minute)
+			s.want(0, 0)
+			defer s.start(s.cfg).Stop()
+			elapse(20*time.Minute - time.Second)
+			s.want(0, 1)
+			if s.Queue.Entry("m-typo-order-17").Gone {
+				t.Error("the unknown type is gone before it is 30 minutes old")
+			}
+			elapse(2 * time.Second)
+			letter := s.WantDead("m-typo-order-17", deadletter.UnknownOperation)
+			if !strings.Contains(letter.Detail, `"typo"`) || strings.Contains(letter.Identity, "refund") {
+				t.Errorf("got %+v, want the type named, and no operation guessed", letter.Disposal)
+			}
+			if limit > 0 && s.mostReceives() > limit {
+				t.Errorf("a message had %d of %d receives", s.mostReceives(), limit)
+			}
+		})
+	}
+}
+
+func TestUnknownTypeWithoutATrustedTimeIsDeadLetteredToo(t *testing.T) {
+	for _, ahead := range []time.Duration{0, 1000 * time.Hour} {
+		inShop(t, func(_ *testing.T, s *shop) {
+			s.ask("typo", "k")
+			if s.Queue.Entries[0].Message.SentAt = (time.Time{}); ahead > 0 {
+				s.Queue.Entries[0].Message.SentAt = time.Now().Add(ahead)
+			}
+			s.work(s.cfg, 40*time.Minute)
+			s.WantDead("m-typo-k", deadletter.UnknownOperation)
+		})
+	}
+}
+
+func TestMessageWithoutAReadableTypeGoesToNoRoute(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.ask("", "none")
+		s.ask("refund", "two")
+		two := &s.Queue.Entries[1].Message
+		two.Attributes = append(two.Attributes, attr("operation-name", "mail"))
+		s.work(s.cfg, time.Second)
+		s.want(0, 0)
+		if got := s.WantDead("m--none", deadletter.UnknownOperation).Detail; !strings.Contains(got, "Operation-Name") {
+			t.Errorf("got %q, want the attribute named", got)
+		}
+		s.WantDead("m-refund-two", deadletter.UnknownOperation)
+	})
+}
+
+func TestBodyCanPickTheRouteAndEachRouteItsKey(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		s.cfg.RoutingKey, s.cfg.Key = consumer.KeyField("/type"), consumer.KeyField("/order")
+		s.cfg.Routes[mailRoute].Types = []string{"Order Paid"}
+		refund := &s.cfg.Routes[refundRoute]
+		refund.Types, refund.Key = []string{"Order Returned"}, consumer.KeyField("/return")
+		refund.Fingerprint = fingerprint.Config{Volatile: []string{"/try"}}
+		for i, body := range []string{
+			`{"type":"Order Paid","order":"17"}`,
+			`{"type":"Order Returned","order":"17","return":"1"}`,
+			`{"type":"Order Returned","order":"17","return":"2"}`,
+			`{"type":"Order Returned","order":"17","return":"2","try":2}`,
+		} {
+			s.Queue.Send(message(fmt.Sprint(i), body))
+		}
+		s.work(s.cfg, time.Minute)
+		s.want(2, 1)
+		s.WantEmpty()
+	})
+}
+
+func TestRoutingKeyCanSkipAType(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		s.cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
+			kind, _, err := m.Attribute(queue.DefaultOperationAttribute)
+			return kind, kind == "ping", err
+		})
+		s.ask("ping", "k")
+		s.ask("mail", "k")
+		s.work(s.cfg, time.Second)
+		s.want(0, 1)
+		s.WantEmpty()
+	})
+}
+
+func TestRouteHasItsOwnTimeoutAndAttempts(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		s.cfg.Routes[mailRoute].Timeout, s.cfg.Routes[mailRoute].AttemptBound = time.Minute, 2
+		s.fails = func(ctx context.Context, _ string) error { return wait(ctx, 3*time.Minute) }
+		s.ask("refund", "k")
+		s.ask("mail", "k")
+		s.work(s.cfg, 4*time.Minute)
+		s.want(1, 0)
+		s.WantDead("m-mail-k", deadletter.Exhausted)
+	})
+}
+
+// The route with the finder is not the first.
+func TestEachRouteAsksItsOwnFinder(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.cfg.Routes[refundRoute].Recovery = reconcile.LookUp(time.Second, workertest.Finds(true, nil))
+		slices.Reverse(s.cfg.Routes)
+		s.fails = func(context.Context, string) error { return errPlain }
+		s.ask("refund", "k")
+		w := s.start(s.cfg)
+		defer w.Stop()
+		elapse(10 * time.Minute)
+		s.WantEmpty()
+		rec, err := w.Ledger().Load(t.Context(), dedupe.Key{Operation: "refund", ID: "k"})
+		if err != nil || rec.State != store.StateCompleted || !w.Health().Reconciling {
+			t.Errorf("got %v, %v and %+v", rec.State, err, w.Health())
+		}
+	})
+}
+
+// The mails succeed all the time. That must not count as a sign that the bank is back.
+func TestOutageOfOneRouteIsNoOthers(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.limit, s.Queue.Visibility = 5, time.Hour
+		back := time.Now().Add(5 * time.Hour)
+		s.fails = func(_ context.Context, operation string) error {
+			if operation == "refund" && time.Now().Before(back) {
+				return dedupe.Unavailable(errPlain)
+			}
+			return nil
+		}
+		for i := range 100 {
+			s.ask("refund", fmt.Sprint(i))
+		}
+		defer s.start(s.cfg).Stop()
+		for mails := 1; time.Now().Before(back); mails++ {
+			s.ask("mail", fmt.Sprint(mails))
+			if elapse(time.Second); s.count("mail") != mails {
+				t.Fatalf("mail %d is late", mails)
+			}
+			elapse(2*time.Minute - time.Second)
+		}
+		elapse(16 * time.Second)
+		s.want(100, 150)
+		if s.mostReceives() != 1 {
+			t.Errorf("a message had %d receives", s.mostReceives())
+		}
+	})
+}
+
+func TestRouteTakesNoMoreHandlersThanItsLimit(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.limit, s.cfg.Routes[refundRoute].Workers = 5, 2
+		s.fails = func(ctx context.Context, operation string) error {
+			if operation == "refund" {
+				return wait(ctx, 10*time.Second)
+			}
+			return nil
+		}
+		for i := range 100 {
+			s.ask("refund", fmt.Sprint(i))
+		}
+		s.ask("mail", "k")
+		defer s.start(s.cfg).Stop()
+		elapse(5 * time.Second)
+		s.want(0, 1)
+		elapse(time.Minute)
+		s.want(12, 1)
+		elapse(8 * time.Minute)
+		s.want(100, 1)
+		if s.mostReceives() > 2 {
+			t.Errorf("a message had %d of 5 receives", s.mostReceives())
+		}
+	})
+}
+
+func TestWrongRoutesAreRefused(t *testing.T) {
+	for want, change := range map[string]func(*consumer.Config){
+		`two routes have the type "refund"`:     func(c *consumer.Config) { c.Routes[1].Types = []string{"refund"} },
+		`two routes have the operation "mail"`:  func(c *consumer.Config) { c.Routes[0].Operation = "mail" },
+		"move the consumer's into a route":      func(c *consumer.Config) { c.Recovery = dedupe.AtLeastOnce() },
+		"speaks of one handler":                 func(c *consumer.Config) { c.Ledger.Transactional = true },
+		`the route "mail": Recovery is`:         func(c *consumer.Config) { c.Routes[1].Recovery = dedupe.Recovery{} },
+		`the route "mail": Workers is -1`:       func(c *consumer.Config) { c.Routes[1].Workers = -1 },
+		"the consumer has only 16":              func(c *consumer.Config) { c.Routes[1].Workers = 17 },
+		"RoutingKey cannot be the message's id": func(c *consumer.Config) { c.RoutingKey = consumer.MessageIDAsKey() },
+		"RoutingKey: KeyFunc is nil":            func(c *consumer.Config) { c.RoutingKey = consumer.KeyFunc(nil) },
+		"Window is":                             func(c *consumer.Config) { c.Ledger.Window = -1 },
+		"RoutingKey needs Routes": func(c *consumer.Config) {
+			c.Routes, c.RoutingKey = nil, consumer.KeyField("/type")
+		},
+	} {
+		inShop(t, func(t *testing.T, s *shop) {
+			change(&s.cfg)
+			if _, err := consumer.New(s.cfg); err == nil || strings.Count(err.Error(), want) != 1 {
+				t.Errorf("got %v, want %q once", err, want)
+			}
+		})
+	}
+}

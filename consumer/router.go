@@ -1,0 +1,134 @@
+package consumer
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A router finds the operation that a message asks for. It never guesses: a message that it cannot place runs as no
+// operation, and is never acked.
+type router struct {
+	key    Key
+	byType map[string]*route // The types are encoded as key encodes a message's.
+}
+
+// newRouter needs one route for each of cfg.Routes, or a single one.
+func newRouter(cfg Config, routes []*route) (r router, p setting.Problems) {
+	r = router{key: cfg.RoutingKey, byType: map[string]*route{}}
+	if r.key.isZero() {
+		r.key = KeyAttribute(queue.DefaultOperationAttribute)
+	}
+	if len(cfg.Routes) == 0 {
+		p.If(!cfg.RoutingKey.isZero(), "RoutingKey needs Routes; make the operation a route, and list its Types")
+		// Even this worker refuses another operation's message. Otherwise a rolling deploy that adds a route for mails
+		// would have the old workers run those mails as refunds.
+		r.byType[""], r.byType[cfg.Operation] = routes[0], routes[0]
+		return r, p
+	}
+	p.If(r.key.problem != nil, "RoutingKey: %w", r.key.problem)
+	p.If(r.key.messageID, "RoutingKey cannot be the message's id; name the attribute or field that holds its type")
+	for i, route := range cfg.Routes {
+		types := route.Types
+		if len(types) == 0 {
+			types = []string{route.Operation}
+		}
+		for _, name := range types {
+			encoded := name
+			if r.key.derive != nil {
+				encoded = keytext.Key(name)
+			}
+			taken := r.byType[encoded] != nil && r.byType[encoded].cfg.Operation != route.Operation
+			p.If(taken, "two routes have the type %q, but a message can ask for only one operation", name)
+			r.byType[encoded] = routes[i]
+		}
+	}
+	return r, p
+}
+
+// errUnknownType says that a newer worker may know the message's type.
+var errUnknownType = errors.New("this worker has no route for the type")
+
+// find returns the message's route. If there is none, refused says why, unless the message is to be ignored.
+func (r *router) find(m *queue.Message) (to *route, refused *refusalError) {
+	untyped := r.byType[""]
+	switch {
+	case m.Fault != nil || m.Ignore: // Its attributes may be unreadable, so only a sole route can own it.
+		return r.sole(), refusal(deadletter.MalformedBody, m.Fault)
+	case untyped != nil && r.key.lacksAttribute(m): // This spares the usual message the making of an error.
+		return untyped, nil
+	}
+	name, ignore, err := r.key.read(m)
+	switch {
+	case ignore:
+		return nil, nil
+	case err != nil && !errors.Is(err, dedupe.ErrMissingKey):
+		return nil, unreadableType(err)
+	case r.byType[name] != nil:
+		return r.byType[name], nil
+	case name == "":
+		return nil, r.missingType(m)
+	}
+	const longest = 100
+	return nil, refusal(deadletter.UnknownOperation, fmt.Errorf("%w %.*q", errUnknownType, longest, name))
+}
+
+// sole returns the route that takes every message that this worker can run, or nil if there are several.
+func (r *router) sole() *route {
+	for _, other := range r.byType {
+		if other != r.byType[""] {
+			return nil
+		}
+	}
+	return r.byType[""]
+}
+
+// unreadableType keeps the reason of an error that may quote the body, so that the log leaves it out.
+func unreadableType(err error) *refusalError {
+	if r, ok := errors.AsType[*refusalError](err); ok {
+		return &refusalError{Reason: r.Reason, Err: fmt.Errorf("RoutingKey: %w", r.Err)}
+	}
+	text := strings.TrimPrefix(err.Error(), dedupe.ErrMalformedKey.Error()+": ")
+	return refusal(deadletter.UnknownOperation, errors.New("the message's type cannot be read: "+text))
+}
+
+func (r *router) missingType(m *queue.Message) *refusalError {
+	where := "RoutingKey finds no type in the message"
+	if r.key.attributes != nil {
+		where = "the message has no attribute " + r.key.attributes[0] + ", which names its operation"
+	}
+	text := where + `; have the producer send it, or add "" to the Types of the route that such messages ask for`
+	return refusal(deadletter.UnknownOperation, errors.New(withHint(m, text)))
+}
+
+// lacksAttribute reports whether the key comes from attributes, and the message has none of them.
+func (k Key) lacksAttribute(m *queue.Message) bool {
+	return k.attributes != nil && !slices.ContainsFunc(k.attributes, func(name string) bool {
+		_, has, _ := m.Attribute(name)
+		return has
+	})
+}
+
+// awaitDeploy gives a rolling deploy time to bring a worker that knows the message's type.
+func (j *job) awaitDeploy() (d queue.Disposal, waits bool) {
+	if !errors.Is(j.refusal, errUnknownType) {
+		return d, false
+	}
+	delay, waits := j.Receives().UntilDeploy(j.Message.SentAt, time.Now())
+	if !waits {
+		return d, false
+	}
+	j.Event.Err = j.refusal
+	j.c.log.WarnContext(j.Context(), "a message waits for a worker that knows its type; it is dead-lettered when it "+
+		"is 30 minutes old", "err", j.refusal.Err, "message_id", j.Message.ID, "in", delay.Round(time.Second))
+	return worker.Nack(delay), true
+}
