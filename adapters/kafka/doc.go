@@ -85,7 +85,8 @@
 //	Claimonce-Sent      the original timestamp, as in 2026-01-31T12:00:00.000Z
 //	Claimonce-Group     the consumer group that copied it
 //
-// To run it again, use `claimonce redrive`, or copy it back with all its headers, so that it keeps its age.
+// To run it again, use `claimonce redrive`, which returns each letter to its own topic. Or copy it back with all its
+// headers, so that it keeps its age.
 //
 // # Stubs
 //

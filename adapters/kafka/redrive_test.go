@@ -2,6 +2,7 @@ package kafka_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -70,6 +71,9 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 					t.Errorf("got the reason %q", m.DeadFor)
 				}
 				if string(m.Body) == "b" {
+					if err := dead.Redrive(t.Context(), m, "retry"); !errors.Is(err, queue.ErrSetup) {
+						t.Errorf("a redrive to another topic: got %v, want it refused", err)
+					}
 					if err := dead.Redrive(t.Context(), m, "work"); err != nil {
 						t.Fatal(err)
 					}

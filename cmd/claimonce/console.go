@@ -29,6 +29,7 @@ It listens only on loopback. To reach it from another machine, set --listen and 
 	w, by, f := a.workerFlags(cmd), operator.Actor{}, cmd.Flags()
 	a.actorFlags(cmd, &by, "")
 	f.StringVar(&w.Kafka.Group, "group", "", "the worker's Kafka consumer `group`, to count waiting messages")
+	renamedTopicFlag(cmd, &w.Kafka)
 	decide := f.Bool("decide", false, "allow decisions, redrives, and viewing results and bodies")
 	listen := f.String("listen", "127.0.0.1:0", "loopback `address`; port 0 picks a free port")
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {

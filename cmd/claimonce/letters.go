@@ -3,6 +3,8 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +21,7 @@ type letterView struct {
 	State   string    `json:"state"`
 	SentAt  time.Time `json:"sent_at,omitzero"`
 	Goes    bool      `json:"goes"`
+	To      string    `json:"to,omitempty"` // the queue or topic, if the letter goes
 	Why     string    `json:"why"`
 
 	CanPayAgain bool   `json:"can_pay_again,omitempty"`
@@ -34,7 +37,7 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 		v.ID, v.KeyHash = key.StoreID(), key.Hash()
 	}
 	if v.Goes {
-		v.Condition = l.Condition
+		v.To, v.Condition = l.To, l.Condition
 	}
 	switch {
 	case l.Unreadable:
@@ -87,11 +90,26 @@ func (a *app) printLetters(letters []oncall.Letter, in oncall.Include, now time.
 		}
 	})
 	fmt.Fprintf(a.out, "\n%d to send back, %d stay\n", going, len(letters)-going)
+	if counts := countByDestination(letters, in); len(counts) > 1 {
+		for _, to := range slices.Sorted(maps.Keys(counts)) {
+			fmt.Fprintf(a.out, "%d to %s\n", counts[to], to)
+		}
+	}
 	if risky > 0 {
 		fmt.Fprintf(a.out, "%d marked with ! can take effect twice: first check for an earlier effect\n", risky)
 	}
 	a.printConditions(letters, in)
 	return nil
+}
+
+func countByDestination(letters []oncall.Letter, in oncall.Include) map[string]int {
+	counts := map[string]int{}
+	for _, l := range letters {
+		if l.Goes(in) {
+			counts[l.To]++
+		}
+	}
+	return counts
 }
 
 // printConditions comes last, so that the person reads it right before the question.

@@ -52,7 +52,8 @@ Give keys to redrive only those operations. You can interrupt redrive and run it
 On a FIFO queue it sees at most ten messages of a group at a time.
 
 On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, give --brokers,
---topic and --dead-letters.`,
+--topic and --dead-letters. Each letter goes back to the topic that it came from, and stays unless
+--topic names that topic. If the topic is gone, name its successor with --renamed-topic.`,
 		Example: `  claimonce redrive --operation refund --queue refunds
   claimonce redrive -o refund --queue refunds --only attempts_exhausted --yes
   claimonce redrive -o refund --queue refunds --failed --reason 'the account was opened' order-17 --apply
@@ -65,6 +66,7 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 		cobra.FixedCompletions(reasons.All(), cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&r.include.Failed, "failed", false, "also send back failed operations, and allow their retry")
 	f.BoolVar(&r.include.Refused, "refused", false, "also send back messages that the worker refused, once it is fixed")
+	renamedTopicFlag(cmd, &w.Kafka)
 	f.IntVar(&r.Limit, "limit", 1000, "handle at most this many dead letters")
 	f.DurationVar(&r.Idle, "idle", 5*time.Second, "stop receiving when no dead letter has arrived for this long")
 	numberVar(f, &r.rate, "rate", 0, "send at most this `number` per second; 0 means no limit")

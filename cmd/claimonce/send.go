@@ -38,14 +38,14 @@ also the record's key.`,
 		"`name` to put into the attribute Tenant (default $CLAIMONCE_TENANT)")
 	cmd.Args = func(_ *cobra.Command, args []string) error {
 		keyless := len(args) == 1 && strings.HasPrefix(args[0], "{") // Anything else may be a key without its body.
-		if len(args) != 2 && !keyless || slices.Contains(args, "") || (*name == "") == (k.Topic == "") {
+		if len(args) != 2 && !keyless || slices.Contains(args, "") || (*name == "") == (len(k.Topics) == 0) {
 			return usage("give --queue or --topic, a key if the body has none, and a body; put the body in quotes")
 		}
 		return nil
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		key, body := strings.Join(args[:len(args)-1], ""), args[len(args)-1]
-		if k.Topic != "" {
+		if len(k.Topics) > 0 {
 			return produce(cmd.Context(), &k, *tenant, key, body)
 		}
 		cfg, err := a.aws(cmd.Context(), "SQS")
@@ -66,6 +66,9 @@ also the record's key.`,
 }
 
 func produce(ctx context.Context, k *worker.Kafka, tenant, key, body string) error {
+	if len(k.Topics) > 1 {
+		return usage("send sends one message: give one --topic")
+	}
 	if err := k.CheckAccess(); err != nil {
 		return usage("%w", err)
 	}
@@ -74,7 +77,7 @@ func produce(ctx context.Context, k *worker.Kafka, tenant, key, body string) err
 		return err
 	}
 	defer client.Close()
-	r := &kgo.Record{Topic: k.Topic, Value: []byte(body)}
+	r := &kgo.Record{Topic: k.Topics[0], Value: []byte(body)}
 	if key != "" {
 		r.Key = []byte(key)
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: queue.DefaultKeyAttribute, Value: r.Key})
@@ -86,7 +89,7 @@ func produce(ctx context.Context, k *worker.Kafka, tenant, key, body string) err
 	defer cancel()
 	if err := client.ProduceSync(ctx, r).FirstErr(); err != nil {
 		return fmt.Errorf("sending to %s failed; check --brokers and that the topic exists, "+
-			"and use the same key to try again: %w", k.Topic, err)
+			"and use the same key to try again: %w", r.Topic, err)
 	}
 	return nil
 }

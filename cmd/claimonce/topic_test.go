@@ -15,7 +15,7 @@ func TestDoctorSamplesATopic(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		client, brokers := openTopics(r, "refunds", "refunds.dead")
 		line := "doctor --json -o refund --topic refunds --dead-letters refunds.dead --sample --brokers " + brokers
-		if got := findings(t, r.does(line, 0)); len(got) != 1 || !strings.Contains(got[0].What, "the topic is empty") {
+		if got := findings(t, r.does(line, 0)); len(got) != 1 || !strings.Contains(got[0].What, "refunds is empty") {
 			t.Errorf("an empty topic: got %+v", got)
 		}
 		send := func(n int, headers ...string) {

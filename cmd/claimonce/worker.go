@@ -28,10 +28,15 @@ func (a *app) kafkaFlags(cmd *cobra.Command, k *worker.Kafka) {
 	f := cmd.Flags()
 	k.Password, k.Extra = a.env("CLAIMONCE_KAFKA_PASSWORD"), a.kafka
 	f.StringSliceVar(&k.Brokers, "brokers", nil, "`addresses` of Kafka brokers, as in kafka-1.example.com:9092")
-	f.StringVar(&k.Topic, "topic", "", "`name` of the worker's Kafka topic")
+	f.StringSliceVar(&k.Topics, "topic", nil, "`name` of the worker's Kafka topic, or several with commas")
 	f.BoolVar(&k.TLS, "tls", false, "connect to Kafka with TLS; --sasl-user requires it, except on localhost")
 	f.StringVar(&k.User, "sasl-user", "", "Kafka user `name`; the password comes from $CLAIMONCE_KAFKA_PASSWORD")
 	f.StringVar(&k.Mechanism, "sasl-mechanism", "PLAIN", "SASL `name`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+}
+
+func renamedTopicFlag(cmd *cobra.Command, k *worker.Kafka) {
+	cmd.Flags().StringSliceVar(&k.Renamed, "renamed-topic", nil,
+		"`old=new` sends the dead letters of a Kafka topic that is gone to one in --topic")
 }
 
 // connectWorker checks the worker's flags, and adds an SQS client if they need one.

@@ -22,7 +22,7 @@ const VerbRedrive operator.Verb = "redrive"
 type Batch struct {
 	Letters []Letter  // the oldest first; redrive them in this order
 	Others  int       // how many letters were received but not selected
-	Queue   string    // the destination's name
+	Queue   string    // the destination's name, or a list; see [Letter].To
 	FIFO    bool      // more letters may wait behind these in their groups
 	Until   time.Time // when the broker shows the letters to others again; zero means at Close
 

@@ -34,8 +34,10 @@ type Letter struct {
 	Why     string       // the explanation, and what to do
 	Record  store.Record // the current record; if there is none, it has as much of the key as the letter gives
 
-	// Condition says what must be true of the batch's queue for a redrive to be safe, or is "". Only [Desk.Look] sets
-	// it. Show it wherever a person confirms the redrive.
+	// To is the queue or topic that a redrive sends the letter to, or "" if it has none. Only [Desk.Look] sets it.
+	To string
+	// Condition says what must be true of that queue for a redrive to be safe, or is "". Only [Desk.Look] sets it.
+	// Show it wherever a person confirms the redrive.
 	Condition string
 
 	// NoEffect means that the worker refused the message before any run, or that the handler failed it for good.

@@ -101,9 +101,24 @@ func (b *Batch) add(ctx context.Context, s Selection, m *queue.Message) (selecte
 	if err != nil || !has(l.Record.Key) { // Only a record shows that a letter without a tenant is this tenant's.
 		return false, err
 	}
-	l.Condition = conditionOf(l.Record, b.Queue, b.desk.ledger().Now())
-	b.Letters = append(b.Letters, l)
+	b.Letters = append(b.Letters, b.addressed(l))
 	return true, nil
+}
+
+// addressed gives a letter its destination. A letter without one stays, whatever its record allows.
+func (b *Batch) addressed(l Letter) Letter {
+	to, err := b.Queue, error(nil)
+	if b.route.To != nil {
+		to, err = b.route.To(l.Message)
+	}
+	switch {
+	case err == nil:
+		l.To = to
+		l.Condition = conditionOf(l.Record, to, b.desk.ledger().Now())
+	case l.Fate != FateStays: // A stub's own reason says more.
+		l.Fate, l.Why = FateStays, err.Error()
+	}
+	return l
 }
 
 // handBack nacks many letters at once, so that the source can batch them.

@@ -84,6 +84,9 @@ func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 	if l.Fate == oncall.FateRefused && l.Condition != "" {
 		s.Then = oncall.ThenAsksItsFinder
 	}
+	if l.To != t.batch.Queue { // There are several topics.
+		s.Then = "it goes to " + l.To + "; " + s.Then
+	}
 	f.warn(l.Condition)
 	f.Harmless = f.Harmless && l.Harmless()
 	if l.NeedsWarning() {

@@ -21,9 +21,12 @@ type Depth struct{ Waiting, InFlight, Dead int64 }
 
 // A Route leads from the dead letters back to their queue.
 type Route struct {
-	Name string       // the destination
+	Name string       // the destination, or a list of them
 	Dead queue.Source // delivers the dead letters
-	// Send copies a dead letter to the destination, then acks it. The copy must keep the letter's age and
+	// To returns a letter's own destination. Its error tells a person why the letter must stay.
+	// If To is nil, every letter goes to Name.
+	To func(m *queue.Message) (string, error)
+	// Send copies a dead letter to its destination, then acks it. The copy must keep the letter's age and
 	// carry m.Identity.
 	Send func(ctx context.Context, m *queue.Message) error
 	Hold time.Duration // how long a received dead letter stays hidden from others; 0 means until Dead is closed

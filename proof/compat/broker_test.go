@@ -70,7 +70,8 @@ func (d *delivery) viaKafka(t *testing.T) {
 	cfg := kafka.Config{Brokers: brokers, Options: options, Group: "tool", DeadLetter: "retry", Order: kafka.OrderNone}
 	cfg.Logger = d.ledger().Logger
 	dead := kafka.Topic("dead", cfg)
-	d.redrive(t, dead, dead.Redrive, "work")
+	send := func(ctx context.Context, m *queue.Message, to string) error { return dead.Redrive(ctx, m, to) }
+	d.redrive(t, dead, send, "work")
 	cfg.Group, cfg.DeadLetter, cfg.Retry = "workers", "dead", "retry"
 	d.consume(t, kafka.Topic("work", cfg))
 }

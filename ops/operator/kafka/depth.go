@@ -31,13 +31,24 @@ func (q Queue) Depth(ctx context.Context) (operator.Depth, error) {
 	defer admin.Close()
 	depth.Dead, err = unfinished(ctx, admin, q.redriveGroup(), q.Config.DeadLetter)
 	if err == nil && q.Config.Group != "" {
-		depth.Waiting, err = unfinished(ctx, admin, q.Config.Group, q.Topic)
+		depth.Waiting, err = unfinished(ctx, admin, q.Config.Group, q.topics()...)
 	}
 	return depth, err
 }
 
 // unfinished is less than the group's lag if one letter that stays holds the offset back.
-func unfinished(ctx context.Context, admin *kadm.Client, group, topic string) (n int64, _ error) {
+func unfinished(ctx context.Context, admin *kadm.Client, group string, topics ...string) (sum int64, _ error) {
+	for _, topic := range topics {
+		n, err := unfinishedIn(ctx, admin, group, topic)
+		if err != nil {
+			return -1, err
+		}
+		sum += n
+	}
+	return sum, nil
+}
+
+func unfinishedIn(ctx context.Context, admin *kadm.Client, group, topic string) (n int64, _ error) {
 	failed := func(err error) (int64, error) {
 		return -1, fmt.Errorf("operator/kafka: count the topic %s for the group %s: %w", topic, group, err)
 	}

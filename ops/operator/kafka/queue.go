@@ -3,7 +3,10 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
@@ -12,12 +15,17 @@ import (
 )
 
 // A Queue implements [operator.Queue]. It connects for each call and is safe for concurrent use.
+//
+// A redrive returns each letter to the topic that it came from, if that is Topic or one of Config.MoreTopics.
+// Other letters stay, because another topic can mean another operation or another provider.
 type Queue struct {
 	// Topic is the topic that the worker consumes.
 	Topic string
 	// Config is the worker's configuration. It must name a DeadLetter topic.
 	// Group is used only to count the waiting messages, and may be empty.
 	Config kafka.Config
+	// Renamed sends the letters of a topic that is gone to its successor. It maps the old name to one of the topics.
+	Renamed map[string]string
 	// RedriveGroup remembers the redriven letters. Default "claimonce-redrive-" plus the dead-letter topic's name.
 	RedriveGroup string
 }
@@ -31,9 +39,17 @@ func (q Queue) redriveGroup() string {
 	return cmp.Or(q.RedriveGroup, "claimonce-redrive-"+q.Config.DeadLetter)
 }
 
+func (q Queue) topics() []string { return append([]string{q.Topic}, q.Config.MoreTopics...) }
+
 func (q Queue) check() error {
 	if len(q.Config.Brokers) == 0 || q.Topic == "" || q.Config.DeadLetter == "" {
 		return fmt.Errorf("operator/kafka: %w: set Topic, Brokers and DeadLetter", queue.ErrSetup)
+	}
+	for old, now := range q.Renamed {
+		if old == "" || slices.Contains(q.topics(), old) || !slices.Contains(q.topics(), now) {
+			return fmt.Errorf("operator/kafka: %w: the topic %q is renamed to %q; "+
+				"name the new topic among the worker's topics, and not the old one", queue.ErrSetup, old, now)
+		}
 	}
 	return nil
 }
@@ -43,14 +59,44 @@ func (q Queue) Open(context.Context) (*operator.Route, error) {
 	if err := q.check(); err != nil {
 		return nil, err
 	}
-	topic := q.Topic
 	dead := kafka.Topic(q.Config.DeadLetter, kafka.Config{
 		Brokers: q.Config.Brokers, Options: q.Config.Options, Logger: q.Config.Logger,
 		Group: q.redriveGroup(), Order: kafka.OrderNone, MaxRecords: maxHeld,
-		DeadLetter: topic, // This makes the source check that it may write to the destination.
+		DeadLetter: q.Topic, // This makes the source check that it may write to the first topic.
 	})
-	return &operator.Route{
-		Name: topic, Dead: dead, Join: joinTime,
-		Send: func(ctx context.Context, m *queue.Message) error { return dead.Redrive(ctx, m, topic) },
-	}, nil
+	to := func(m *queue.Message) (string, error) { return q.destination(dead.CameFrom(m)) }
+	send := func(ctx context.Context, m *queue.Message) error {
+		topic, err := to(m)
+		if err != nil {
+			return fmt.Errorf("operator/kafka: redrive message %s: %w", m.ID, err)
+		}
+		return dead.Redrive(ctx, m, topic, q.formerNames(topic)...)
+	}
+	return &operator.Route{Name: strings.Join(q.topics(), ", "), Dead: dead, Join: joinTime, To: to, Send: send}, nil
+}
+
+// destination returns the topic for a letter that came from origin. Another program's letter has no origin.
+func (q Queue) destination(origin string) (string, error) {
+	switch {
+	case slices.Contains(q.topics(), origin):
+		return origin, nil
+	case q.Renamed[origin] != "":
+		return q.Renamed[origin], nil
+	case origin != "":
+		return "", fmt.Errorf("it came from the topic %.249q, which is not named: "+
+			"add that topic to --topic, or use --renamed-topic if it is gone", origin)
+	case len(q.Config.MoreTopics) > 0:
+		return "", errors.New("it does not say which topic it came from: " +
+			"find that out, then redrive its key with only that topic in --topic")
+	}
+	return q.Topic, nil
+}
+
+func (q Queue) formerNames(topic string) (names []string) {
+	for old, now := range q.Renamed {
+		if now == topic {
+			names = append(names, old)
+		}
+	}
+	return names
 }

@@ -80,7 +80,9 @@ func (c *checkup) run(ctx context.Context) error {
 	c.clock((*engine.Ledger)(cons.Ledger()).Rules().SkewMargin)
 	c.records(ctx, cons.Ledger())
 	if c.Sample && c.Worker.Queue == "" {
-		c.sampleTopic(ctx, cons.Ledger())
+		for _, topic := range c.Worker.Kafka.Topics {
+			c.sampleTopic(ctx, topic, cons.Ledger())
+		}
 	} else if c.Sample {
 		c.sampleQueue(ctx, source, cons.Ledger())
 	}
@@ -93,8 +95,10 @@ func (c *checkup) run(ctx context.Context) error {
 // source opens the worker's source. On SQS it also checks the queues.
 func (c *checkup) source(ctx context.Context) (queue.Source, error) {
 	if c.Worker.Queue == "" {
-		c.checked("the topic " + c.Worker.Kafka.Topic + " and its dead letters")
-		return kafka.Topic(c.Worker.Kafka.Topic, c.Worker.KafkaConfig("claimonce-doctor")), nil
+		for _, topic := range c.Worker.Kafka.Topics {
+			c.checked("the topic " + topic + " and its dead letters")
+		}
+		return kafka.Topic(c.Worker.Kafka.Topics[0], c.Worker.KafkaConfig("claimonce-doctor")), nil
 	}
 	url, cfg, err := c.Worker.SQSConfig(ctx)
 	if err != nil {

@@ -100,7 +100,7 @@ func (c *checkup) probeTopic(ctx context.Context, check *pathcheck.Check) error 
 		return err
 	}
 	defer client.Close()
-	r := &kgo.Record{Topic: cmp.Or(c.ProbeTo, c.Worker.Kafka.Topic), Value: check.Body()}
+	r := &kgo.Record{Topic: cmp.Or(c.ProbeTo, c.Worker.Kafka.Topics[0]), Value: check.Body()}
 	for _, at := range c.probeAttributes(check) {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: at.Name, Value: at.Value})
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // sampleTopic reads the latest records without a group, so it causes no rebalance and commits no offset.
-func (c *checkup) sampleTopic(ctx context.Context, ledger *dedupe.Ledger) {
+func (c *checkup) sampleTopic(ctx context.Context, topic string, ledger *dedupe.Ledger) {
 	client, err := c.Worker.Kafka.Client()
 	if err != nil {
 		c.errors(err)
@@ -24,10 +24,10 @@ func (c *checkup) sampleTopic(ctx context.Context, ledger *dedupe.Ledger) {
 	defer client.Close()
 	waiting, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
-	ends, err := latestOffsets(waiting, client, c.Worker.Kafka.Topic)
+	ends, err := latestOffsets(waiting, client, topic)
 	var got []*queue.Message
 	if err == nil && len(ends) > 0 {
-		client.AddConsumePartitions(map[string]map[int32]kgo.Offset{c.Worker.Kafka.Topic: ends})
+		client.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: ends})
 		fetches := client.PollRecords(waiting, sampleSize)
 		for _, r := range fetches.Records() {
 			got = append(got, messageOf(r))
@@ -39,11 +39,11 @@ func (c *checkup) sampleTopic(ctx context.Context, ledger *dedupe.Ledger) {
 		c.messages(ctx, ledger, got)
 	case errors.Is(err, kerr.UnknownTopicOrPartition): // The worker's own check reports this.
 	case err != nil && waiting.Err() == nil:
-		c.errors(fmt.Errorf("the records of the topic %s cannot be read: %w", c.Worker.Kafka.Topic, err))
+		c.errors(fmt.Errorf("the records of the topic %s cannot be read: %w", topic, err))
 	case err == nil && len(ends) == 0:
-		c.note(true, "the topic is empty, so no message was checked", "")
+		c.note(true, "the topic "+topic+" is empty, so no message was checked", "")
 	default: // The broker is slow, or an open transaction hides the latest records.
-		c.note(true, "no record of the topic could be read in five seconds, so no message was checked", "")
+		c.note(true, "no record of "+topic+" could be read in five seconds, so no message was checked", "")
 	}
 }
 
@@ -70,6 +70,7 @@ func latestOffsets(ctx context.Context, client *kgo.Client, topic string) (map[i
 // messageOf converts the parts of a record that determine its key and age.
 func messageOf(r *kgo.Record) *queue.Message {
 	m := &queue.Message{ID: fmt.Sprintf("%s/%d/%d", r.Topic, r.Partition, r.Offset), Body: r.Value, SentAt: r.Timestamp}
+	m.Topic, m.RecordKey = r.Topic, r.Key
 	for _, h := range r.Headers {
 		m.Attributes = append(m.Attributes, queue.Attribute{Name: h.Key, Value: h.Value, Binary: !utf8.Valid(h.Value)})
 	}

@@ -22,11 +22,13 @@ import (
 
 // Kafka says where a topic is and how to sign in.
 type Kafka struct {
-	Brokers                    []string
-	Topic, Group, RedriveGroup string
-	TLS                        bool
-	User, Password, Mechanism  string
-	Extra                      []kgo.Opt // tests set a dialer
+	Brokers                   []string
+	Topics                    []string
+	Renamed                   []string // each as old=new
+	Group, RedriveGroup       string
+	TLS                       bool
+	User, Password, Mechanism string
+	Extra                     []kgo.Opt // tests set a dialer
 }
 
 // ErrNeedsTLS means that a password would leave this machine unencrypted.
@@ -38,10 +40,27 @@ func (k *Kafka) Check(deadLetters string) error {
 	case len(k.Brokers) == 0: // CheckAccess says so.
 	case deadLetters == "":
 		return errors.New("name the dead-letter topic with --dead-letters")
-	case deadLetters == k.Topic:
-		return fmt.Errorf("--topic and --dead-letters are both %s; they must differ", k.Topic)
+	case slices.Contains(k.Topics, deadLetters):
+		return fmt.Errorf("--topic and --dead-letters are both %s; they must differ", deadLetters)
+	case slices.Contains(k.Topics, ""):
+		return errors.New("--topic has an empty name; write several as in orders.eu,orders.us")
+	}
+	for old, now := range k.successors() {
+		if old == "" || slices.Contains(k.Topics, old) || !slices.Contains(k.Topics, now) {
+			return errors.New("write --renamed-topic as old=new, and name only the new topic in --topic")
+		}
 	}
 	return k.CheckAccess()
+}
+
+// successors maps the old name of each renamed topic to the new one.
+func (k *Kafka) successors() map[string]string {
+	all := map[string]string{}
+	for _, pair := range k.Renamed {
+		old, now, _ := strings.Cut(pair, "=")
+		all[old] = now
+	}
+	return all
 }
 
 // CheckAccess is the part of Check that is about reaching the brokers.
@@ -66,13 +85,18 @@ func (k *Kafka) Client() (*kgo.Client, error) {
 
 // KafkaConfig returns the configuration of the worker's source, in the given group. Call Check first.
 func (s *Settings) KafkaConfig(group string) kafka.Config {
-	return kafka.Config{Brokers: s.Kafka.Brokers, Group: group, DeadLetter: s.DeadLetters, Options: s.Kafka.options()}
+	return kafka.Config{
+		Brokers: s.Kafka.Brokers, Group: group, DeadLetter: s.DeadLetters, MoreTopics: s.Kafka.Topics[1:],
+		Options: s.Kafka.options(),
+	}
 }
 
 func (s *Settings) kafkaQueue(logger *slog.Logger) operator.Queue {
 	cfg := s.KafkaConfig(s.Kafka.Group)
 	cfg.Logger = logger
-	return operatorkafka.Queue{Topic: s.Kafka.Topic, Config: cfg, RedriveGroup: s.Kafka.RedriveGroup}
+	return operatorkafka.Queue{
+		Topic: s.Kafka.Topics[0], Config: cfg, Renamed: s.Kafka.successors(), RedriveGroup: s.Kafka.RedriveGroup,
+	}
 }
 
 func (k *Kafka) options() (opts []kgo.Opt) {

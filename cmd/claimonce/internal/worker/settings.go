@@ -22,7 +22,7 @@ type Settings struct {
 
 // HasBroker reports whether any flag names a queue, a topic or a broker.
 func (s *Settings) HasBroker() bool {
-	return s.Queue+s.DeadLetters+s.Kafka.Topic != "" || len(s.Kafka.Brokers) > 0
+	return s.Queue+s.DeadLetters != "" || len(s.Kafka.Topics) > 0 || len(s.Kafka.Brokers) > 0
 }
 
 // Check finds missing and contradictory flags. It makes no call.
@@ -30,11 +30,11 @@ func (s *Settings) Check() error {
 	switch {
 	case s.Operation == "":
 		return errors.New("set --operation to the Operation in the worker's consumer.Config")
-	case s.Queue == "" && s.Kafka.Topic == "":
+	case s.Queue == "" && len(s.Kafka.Topics) == 0:
 		return errors.New("set --queue for SQS, or --brokers, --topic and --dead-letters for Kafka")
 	case s.Queue == "":
 		return s.Kafka.Check(s.DeadLetters)
-	case s.Kafka.Topic != "" || len(s.Kafka.Brokers) > 0:
+	case len(s.Kafka.Topics) > 0 || len(s.Kafka.Brokers) > 0 || len(s.Kafka.Renamed) > 0:
 		return errors.New("--queue is for SQS, and --brokers and --topic are for Kafka: use one of them")
 	}
 	return nil
