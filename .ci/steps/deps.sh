@@ -5,6 +5,7 @@ OWN=github.com/claimonce/claimonce
 AWS_SDK='github.com/aws/(aws-sdk-go-v2|smithy-go)'
 FRANZ_GO='github.com/twmb/franz-go/pkg/(kadm|kbin|kerr|kgo|kmsg|kversion|sasl)'
 FRANZ_GO+='|github.com/(klauspost/compress|pierrec/lz4/v4)'
+FAKE_KAFKA=github.com/twmb/franz-go/pkg/kfake
 
 step_deps() {
   check "a worker changes no version of the user's other libraries" worker_keeps_versions
@@ -22,10 +23,11 @@ step_deps() {
   check 'operator and adapters, but for Lambda, do not compile consumer' without "$OWN/consumer" ./ops/operator/... \
     $(go list ./adapters/... | grep -v /lambda$)
   # shellcheck disable=SC2046 # one word for each package
-  check 'only tests and examples compile the fake Kafka' without '.*/kfake' $(go list work | grep -v "^$OWN/examples/")
-  check 'the command line and a worker compile no test server' without '.*/awstest' \
+  check 'only tests, examples and the setup command compile the fake Kafka' without '.*/kfake' \
+    $(go list work | grep -vE "^$OWN/(examples/|localstack/setup\$)")
+  check 'the command line and a worker compile no test server' without '.*/(awstest|kfake)' \
     ./cmd/claimonce ./examples/quickstart
-  check "the README's first command compiles no exporter and no fake Kafka" only "$AWS_SDK|$FRANZ_GO" ./examples/worker
+  check "the README's first command compiles no exporter" only "$AWS_SDK|$FRANZ_GO|$FAKE_KAFKA" ./examples/worker
   check "telemetry compiles neither OpenTelemetry's SDK nor a client" without \
     '(go.opentelemetry.io/otel/(sdk|exporters)|github.com/(prometheus|aws|twmb))(/.*)?' ./ops/telemetry
   # shellcheck disable=SC2046 # one word for each package

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
@@ -131,9 +130,6 @@ func TestEveryWiringEndsWithOneEffectEach(t *testing.T) {
 	} {
 		t.Run(args2name(args), func(t *testing.T) {
 			t.Parallel()
-			if slices.Contains(args, "kafka") {
-				args = append(args, "-brokers", brokers(t))
-			}
 			checkBundled(t, finish(t, bin, environment(""), args...))
 		})
 	}

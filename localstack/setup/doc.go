@@ -10,6 +10,9 @@
 // With -local, setup serves SQS and DynamoDB from memory on 127.0.0.1. It writes the variables that clients need to
 // claimonce.env in the current folder.
 //
+// With -local -kafka mail,mail.dead, setup also serves Kafka with those topics, and adds KAFKA_BROKERS to the file.
+// The broker is franz-go's kfake. It speaks Kafka's protocol, and keeps its records in memory.
+//
 // With -topic, setup also creates an SNS topic, allows it to send to the queue, and subscribes the queue. Without -raw,
 // messages arrive in an SNS envelope, and the worker needs sqs.Queue(url, sqs.SNS).
 //

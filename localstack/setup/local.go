@@ -23,6 +23,7 @@ export QUEUE_URL=%s
 `
 
 // serveLocal serves SQS and DynamoDB from memory, with the queue and the table in place, until ctx ends.
+// With -kafka it serves Kafka too. The file of variables appears when all servers are ready.
 func serveLocal(ctx context.Context, o options, stdout io.Writer) (err error) {
 	//nolint:contextcheck // Listen does not block.
 	server, err := awstest.New().Listen(fmt.Sprintf("127.0.0.1:%d", o.port))
@@ -38,7 +39,18 @@ func serveLocal(ctx context.Context, o options, stdout io.Writer) (err error) {
 		return err
 	}
 	found.print(stdout)
-	if err := os.WriteFile(envFile, fmt.Appendf(nil, envScript, o.endpoint, found.queueURL), 0o600); err != nil {
+	env := fmt.Appendf(nil, envScript, o.endpoint, found.queueURL)
+	if o.kafka != "" {
+		broker, err := serveKafka(o)
+		if err != nil {
+			return err
+		}
+		defer broker.Close()
+		address := broker.ListenAddrs()[0]
+		env = fmt.Appendf(env, "export KAFKA_BROKERS=%s\n", address)
+		fmt.Fprintf(stdout, "Kafka is ready at %s, with the topics %s.\n", address, o.kafka)
+	}
+	if err := os.WriteFile(envFile, env, 0o600); err != nil {
 		return err
 	}
 	fmt.Fprintf(stdout, "SQS and DynamoDB are ready at %s. To use them: source ./%s\n", o.endpoint, envFile)

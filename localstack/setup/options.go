@@ -27,6 +27,8 @@ type options struct {
 	topic             string
 	raw, local        bool
 	port              int
+	kafka             string // topics, with commas
+	kafkaPort         int
 	region, endpoint  string
 	maxReceives       int
 }
@@ -37,6 +39,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.SetOutput(stderr)
 	fs.BoolVar(&o.local, "local", false, "serve SQS and DynamoDB from memory until interrupted, and write "+envFile)
 	fs.IntVar(&o.port, "port", 0, "`port` for -local (default: any free port)")
+	fs.StringVar(&o.kafka, "kafka", "", "with -local, also serve Kafka with these `topics`, as in mail,mail.dead")
+	fs.IntVar(&o.kafkaPort, "kafka-port", 0, "`port` for -kafka (default: any free port)")
 	fs.StringVar(&o.queue, "queue", "claimonce-refunds", "`name` of the queue; FIFO if it ends in .fifo, none if empty")
 	fs.StringVar(&o.dlq, "dlq", "", "`name` of the dead-letter queue (default: the queue's name with -dlq)")
 	fs.StringVar(&o.table, "table", "claimonce", "`name` of the table; none if empty")
@@ -68,7 +72,8 @@ func (o options) validate() error {
 	p.If(o.local && (o.endpoint != "" || o.region != "" || o.topic != ""),
 		"-local starts its own server, without SNS: leave out -endpoint, -region and -topic")
 	p.If(o.port != 0 && !o.local, "-port needs -local")
-	p.If(o.queue == "" && o.table == "", "nothing to do: give -queue, -table or both a name")
+	o.checkKafka(&p)
+	p.If(o.queue == "" && o.table == "" && o.kafka == "", "nothing to do: give -queue, -table or both a name")
 	p.If(o.queue != "" && o.queue == o.dlq, "-queue and -dlq are both %q: a queue cannot be its own dead-letter queue",
 		o.queue)
 	p.If(o.queue != "" && strings.HasSuffix(o.queue, fifo) != strings.HasSuffix(o.dlq, fifo),

@@ -68,7 +68,7 @@ func mainE(ctx context.Context, build Builder, args []string, stdout, stderr io.
 	fs.StringVar(&o.queueURL, "queue-url", "",
 		"`URL` of the SQS queue (default: claimonce-refunds at AWS_ENDPOINT_URL, or else a queue in this process)")
 	fs.StringVar(&o.brokers, "brokers", "", "Kafka `addresses`, such as a:9092,b:9092; missing topics are created\n"+
-		"(default: KAFKA_BROKERS)")
+		"(default: KAFKA_BROKERS, or else a broker in this process)")
 	fs.StringVar(&o.table, "table", "",
 		"`name` of the DynamoDB table (default: claimonce at AWS_ENDPOINT_URL, or else a table in this process)")
 	fs.StringVar(&o.input, "input", "", "`file` of requests, one JSON object per line (default: the bundled file)")

@@ -2,11 +2,11 @@ package demo
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
@@ -19,16 +19,22 @@ const (
 	partitions   = 6
 )
 
-// kafkaTopic opens the topic at the given brokers.
+// kafkaTopic opens the topic at the given brokers. Without any, it starts a broker in this process.
 func kafkaTopic(ctx context.Context, brokers string) (queue.Source, sender, string, error) {
 	addresses, where := strings.Split(brokers, ","), "the Kafka topic "+defaultTopic+" at "+brokers
-	if brokers == "" {
-		return nil, nil, "", errors.New("-source kafka needs -brokers or KAFKA_BROKERS; see localstack/README.md")
-	}
 	// Add kgo.DialTLS() or kgo.SASL(…) here if your brokers need them.
 	options := []kgo.Opt{
 		// A short session frees a killed worker's partitions sooner. Kafka's default is 45 s.
 		kgo.SessionTimeout(6 * time.Second), kgo.HeartbeatInterval(2 * time.Second),
+	}
+	if brokers == "" {
+		var network kfake.VirtualNetwork // It opens no port, and the broker ends with the process.
+		broker, err := kfake.NewCluster(kfake.Ports(9092), kfake.ListenFn(network.Listen))
+		if err != nil {
+			return nil, nil, "", err
+		}
+		addresses, where = broker.ListenAddrs(), "a Kafka topic in this process"
+		options = append(options, kgo.Dialer(network.DialContext))
 	}
 	producer, err := kgo.NewClient(append(options, kgo.SeedBrokers(addresses...))...)
 	if err != nil {
