@@ -11,6 +11,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// defaultBatchDrain is longer than the Drain of Run, because nothing is gained by cutting a late handler off.
+const defaultBatchDrain = 25 * time.Second
+
 // Handle runs one batch that you have received from the consumer's source, and settles each message there.
 // It returns one event for each message, in the same order. A failed message shows in its event.
 // An error means that the batch or the set-up is unusable, and that no message was touched.
@@ -19,7 +22,8 @@ import (
 // contexts, and their outcomes get 5 s to be recorded. No goroutine outlives the call, unless it ignores its context.
 //
 // If ctx has a deadline, no handler starts in the last third of the time, or in the last Drain if that is shorter.
-// Nor does one start if the batch's slowest handler would not fit. The remaining messages are nacked.
+// Here Drain defaults to 25 s. Nor does a handler start if the batch's slowest one would not fit.
+// The remaining messages are nacked.
 // [Config].Timeout applies only if it ends before that deadline.
 //
 // If the store or the provider is down, messages are nacked for 15 s at first, and for an hour before their last
@@ -37,7 +41,9 @@ func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Eve
 	if b.outage != nil && (needsPerson || ctx.Err() != nil || len(messages) == 0) {
 		return nil, b.outage
 	}
-	if err := worker.Handle(ctx, c.unrouted.cfg.Source, b, c.worker.Config(), messages); err != nil {
+	settings := c.worker.Config()
+	settings.Drain = c.batchDrain
+	if err := worker.Handle(ctx, c.unrouted.cfg.Source, b, settings, messages); err != nil {
 		return nil, c.wrap(err)
 	}
 	events, hangs := make([]Event, len(b.jobs)), b.running.Load() > 0

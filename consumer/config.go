@@ -51,8 +51,8 @@ type Config struct {
 	// The worker keeps the operation and its message until the handler returns, so a late success counts.
 	// The log names a handler that has run for half its Timeout, or for ten minutes if that is sooner.
 	Timeout time.Duration
-	// Drain is how long handlers may go on after a stop. Default 25 s.
-	// A clean stop fits into 30 s. If calls or handlers hang, it can take 20 s more than Drain, so allow it 45 s.
+	// Drain is how long handlers may go on after a stop. Default 15 s, so that a stop ends within 28 s even if calls
+	// or handlers hang. Raise it if handlers need longer, and allow Drain + 15 s between SIGTERM and SIGKILL.
 	Drain time.Duration
 
 	// Logger gets each failed attempt with its error, other problems, and a summary of each busy minute.

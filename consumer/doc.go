@@ -52,7 +52,7 @@
 //
 // A running handler gets [Config].Drain to finish. Then its context ends with [dedupe.ErrDraining].
 // An error after that does not count as an attempt. The next worker reruns the operation if the Recovery allows it.
-// Otherwise the outcome is unknown.
+// Otherwise the outcome is unknown. A handler that ignores its context keeps its operation until the process ends.
 //
 // # Optional packages
 //

@@ -4,25 +4,44 @@ import (
 	"io"
 	"net/http"
 	"path"
+	"slices"
+	"strings"
 )
 
-// Probes returns a handler for liveness and readiness checks:
+// Probes returns a handler for the liveness and readiness checks of a process. Give it all consumers of that process:
 //
-//	mux.Handle("/", worker.Probes())
+//	mux.Handle("/", consumer.Probes(refunds, mails))
 //
-// A path that ends in /livez answers [Health.Live], and one that ends in /readyz answers [Health.Ready], with 200 or
-// 503. Other paths get 404. The body names the worker's state in a few words, and never quotes an error.
-func (c *Consumer) Probes() http.Handler {
+// A path that ends in /livez answers 200 if [Health.Live] holds for every consumer, and 503 otherwise. A path that ends
+// in /readyz does the same for [Health.Ready]. Other paths get 404.
+//
+// The body has one line for each consumer, in the order of the arguments. It names the state in a few words, and never
+// quotes an error. Probes panics if it gets no consumer or a nil one, because its answers would mean nothing.
+func Probes(consumers ...*Consumer) http.Handler {
+	if len(consumers) == 0 || slices.Contains(consumers, nil) {
+		panic("consumer: Probes needs at least one consumer, and none may be nil")
+	}
+	consumers = slices.Clone(consumers)
+	checks := map[string]func(Health) bool{"livez": Health.Live, "readyz": Health.Ready}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		h := c.Health()
-		switch probe := path.Base(r.URL.Path); {
-		case probe != "livez" && probe != "readyz":
+		passes, ok := checks[path.Base(r.URL.Path)]
+		if !ok {
 			http.NotFound(w, r)
-		case probe == "livez" && h.Live(), h.Ready():
-			_, _ = io.WriteString(w, h.state()+"\n")
-		default:
-			http.Error(w, h.state(), http.StatusServiceUnavailable)
+			return
 		}
+		allPass := true
+		var states []string
+		for _, c := range consumers {
+			h := c.Health()
+			allPass = allPass && passes(h)
+			states = append(states, h.state())
+		}
+		body := strings.Join(states, "\n")
+		if !allPass {
+			http.Error(w, body, http.StatusServiceUnavailable)
+			return
+		}
+		_, _ = io.WriteString(w, body+"\n")
 	})
 }
 

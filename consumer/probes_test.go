@@ -9,9 +9,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
+
+// probe returns the status and the body of the answer.
+func probe(t *testing.T, path string, consumers ...*consumer.Consumer) string {
+	t.Helper()
+	answer, request := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil)
+	consumer.Probes(consumers...).ServeHTTP(answer, request)
+	return fmt.Sprint(answer.Code, " ", strings.TrimSpace(answer.Body.String()))
+}
 
 func TestProbesNameTheStateButNoError(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -22,9 +32,7 @@ func TestProbesNameTheStateButNoError(t *testing.T) {
 			for path, want := range map[string]string{
 				"/livez": live, "/readyz": ready, "/mail/readyz": ready, "/": "404 404 page not found",
 			} {
-				answer := httptest.NewRecorder()
-				c.Probes().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
-				if got := fmt.Sprint(answer.Code, " ", strings.TrimSpace(answer.Body.String())); got != want {
+				if got := probe(t, path, c); got != want {
 					t.Errorf("%s: got %q, want %q", path, got, want)
 				}
 			}
@@ -43,4 +51,42 @@ func TestProbesNameTheStateButNoError(t *testing.T) {
 		r.Store.Fail(nil)
 		w.Stop()
 	})
+}
+
+func TestSharedProbesFailIfAnyConsumerFails(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		troubled := workertest.NewRig(t)
+		troubled.Config.Workers, troubled.Config.Timeout = 1, time.Second
+		troubled.Handle = workertest.Blocks(time.Hour)
+		a, b := r.Start(), troubled.Start()
+		want := func(path, want string, first, second *workertest.Worker) {
+			t.Helper()
+			if got := probe(t, path, first.Consumer, second.Consumer); got != want {
+				t.Errorf("%s: got %q, want %q", path, got, want)
+			}
+		}
+		elapse(time.Second)
+		want("/readyz", "200 ok\nok", a, b)
+		troubled.Queue.Send(message("k", `{}`))
+		elapse(time.Minute)
+		want("/livez", "200 ok\nnot receiving", a, b)
+		want("/readyz", "503 ok\nnot receiving", a, b)
+		elapse(10 * time.Minute)
+		want("/livez", "503 ok\nstalled", a, b)
+		want("/livez", "503 stalled\nok", b, a)
+		elapse(time.Hour)
+		want("/readyz", "200 ok\nok", a, b)
+		a.Stop()
+		b.Stop()
+	})
+}
+
+func TestProbesNeedAConsumer(t *testing.T) {
+	t.Parallel()
+	for _, consumers := range [][]*consumer.Consumer{nil, {nil}} {
+		if guard.Call(func() { consumer.Probes(consumers...) }) == nil {
+			t.Errorf("got a handler for %v, want a panic", consumers)
+		}
+	}
 }

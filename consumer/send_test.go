@@ -159,7 +159,7 @@ func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out workertest.PostOffice
 		r.Config.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
-			if err := wait(ctx, 28*time.Second); err != nil {
+			if err := wait(ctx, 18*time.Second); err != nil { // Drain is 15 s.
 				return err
 			}
 			return out.Send(ctx, d)

@@ -24,7 +24,7 @@ func checkTimeout(d time.Duration) error {
 	if d == NoTimeout || d >= shortestTimeout && d <= longestTimeout {
 		return nil
 	}
-	return fmt.Errorf("the Timeout is %v; give it a unit, as in 30 * time.Second, or lift it with consumer.NoTimeout", d)
+	return fmt.Errorf("the Timeout is %v; give it a unit, as in 30 * time.Second, or use consumer.NoTimeout", d)
 }
 
 // A timeoutError is the cause of a handler's context that its Timeout has ended.

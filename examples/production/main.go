@@ -27,10 +27,10 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// If you raise drain or flush, raise terminationGracePeriodSeconds in worker.yaml too.
+// A stop takes up to drain + 13 s + flush. If you raise either, raise terminationGracePeriodSeconds in worker.yaml too.
 const (
-	drain = 25 * time.Second // for running handlers, after SIGTERM
-	flush = 5 * time.Second  // for the last spans
+	drain = 15 * time.Second // for running handlers, after SIGTERM
+	flush = time.Second      // for the last spans
 )
 
 // Email is the body of a message.
@@ -92,7 +92,7 @@ func run(listener net.Listener, send func(context.Context, Email) error) error {
 
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.Handler())
-	mux.Handle("/", worker.Probes())
+	mux.Handle("/", consumer.Probes(worker))
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
 	go func() { _ = server.Serve(listener) }() // If it fails, so does the liveness probe.
 	return worker.Run(ctx)

@@ -89,7 +89,7 @@ func TestGracePeriodCoversTheLongestStop(t *testing.T) {
 	var seconds int
 	_, err = fmt.Sscan(rest, &seconds)
 	must(t, err)
-	longestRun := max(30*time.Second, drain+20*time.Second) // as Consumer.Run promises
+	longestRun := max(28*time.Second, drain+13*time.Second) // as Consumer.Run promises
 	if got, want := time.Duration(seconds)*time.Second, longestRun+flush; got < want {
 		t.Errorf("got a grace period of %v, want at least %v", got, want)
 	}

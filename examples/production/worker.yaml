@@ -12,7 +12,7 @@ spec:
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9464"}
     spec:
       serviceAccountName: welcome-mail # Its AWS role needs access to the table.
-      terminationGracePeriodSeconds: 50 # drain, plus 20 s for calls that hang, plus flush
+      terminationGracePeriodSeconds: 30 # the default: drain, plus 13 s for calls that hang, plus flush
       containers:
         - name: worker
           image: registry.example.com/welcome-mail:1

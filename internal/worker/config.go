@@ -19,7 +19,7 @@ type Config struct {
 	WorkersOf map[string]int
 	// SeveralTenants and SeveralOperations say how the classes of deliveries can differ.
 	SeveralTenants, SeveralOperations bool
-	// Drain is how long handlers may go on after a stop, before their contexts end. Default 25 s.
+	// Drain is how long handlers may go on after a stop, before their contexts end. Default [DefaultDrain].
 	Drain time.Duration
 	// Grace is how long jobs may then take to record what happened. Default 5 s.
 	Grace time.Duration
@@ -33,7 +33,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Workers = cmp.Or(c.Workers, 16)
-	c.Drain = cmp.Or(c.Drain, 25*time.Second)
+	c.Drain = cmp.Or(c.Drain, DefaultDrain)
 	c.Grace = cmp.Or(c.Grace, 5*time.Second)
 	c.StoreTimeout = cmp.Or(c.StoreTimeout, time.Minute)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))

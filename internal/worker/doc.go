@@ -46,4 +46,5 @@
 // When the context of [Worker.Run] ends, the worker stops receiving and nacks the messages that have not started.
 // Running handlers get [Config].Drain to finish. Then their contexts end, and they get [Config].Grace to record what
 // happened. The worker leaves the remaining handlers behind and closes the source (drain.go).
+// Their jobs go on, so a handler keeps its operation's lease until it returns or the process ends.
 package worker

@@ -8,12 +8,22 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// With the defaults, a stop fits into the 30 s that Kubernetes and ECS allow, whatever the handlers do:
+//
+//	15 s  Drain: handlers finish
+//	 5 s  Grace: their contexts have ended, and they record their outcomes
+//	 2 s  their messages are settled
+//	 1 s  the messages of the remaining handlers are abandoned
+//	 5 s  the source closes
 const (
-	// stopTime is how long after a stop the source may still be closing. It covers the rest of a long poll, and fits
-	// into the 30 s that Kubernetes and ECS allow by default.
+	// DefaultDrain is the default of [Config].Drain.
+	DefaultDrain = 15 * time.Second
+	settleTime   = 2 * time.Second
+	abandonTime  = time.Second
+	// stopTime is how long after a stop the source may still be closing. It covers the rest of a long poll.
 	stopTime = 28 * time.Second
 	// leastCloseTime is what the source gets after a long drain.
-	leastCloseTime = 10 * time.Second
+	leastCloseTime = 5 * time.Second
 )
 
 // stages are the four signals of a stop, in the order in which they come.
@@ -56,12 +66,12 @@ func (w *Worker) drain(patience time.Duration) {
 	}
 	w.endWork(sentinel.ErrDraining)
 	defer time.AfterFunc(w.cfg.Grace, w.endGrace).Stop()
-	if w.awaitDrained(done, report, w.cfg.Grace+2*time.Second, "they are left behind") {
+	if w.awaitDrained(done, report, w.cfg.Grace+settleTime, "they are left behind") {
 		return
 	}
 	w.locked(w.detachLocked)
 	close(w.abandon)
-	w.awaitDrained(done, report, time.Second, "the stop is over")
+	w.awaitDrained(done, report, abandonTime, "the stop is over")
 }
 
 // awaitDrained reports whether done is closed within limit. Meanwhile it logs which handlers it waits for.

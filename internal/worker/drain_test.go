@@ -74,6 +74,9 @@ func TestLIF12_ShutdownIsNoFailure(t *testing.T) {
 	})
 }
 
+// longestStop is what Consumer.Run promises with the default Drain.
+const longestStop = 28 * time.Second
+
 // A store that hangs through the whole shutdown does not hold it up.
 func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -86,7 +89,7 @@ func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
 		}
 		w := r.Start()
 		elapse(30 * time.Second)
-		if took := w.Stop(); took > 25*time.Second+5*time.Second+10*time.Second {
+		if took := w.Stop(); took > longestStop {
 			t.Errorf("the stop took %v, want it bounded", took)
 		}
 	})
@@ -108,7 +111,7 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 		w := r.Start()
 		elapse(time.Minute)
 		time.AfterFunc(time.Hour, func() { close(woken) })
-		if took := w.Stop(); took > 25*time.Second+5*time.Second+10*time.Second {
+		if took := w.Stop(); took > longestStop {
 			t.Errorf("the stop took %v, want it bounded", took)
 		}
 		<-woken
@@ -260,5 +263,51 @@ func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 		if w.Stop(); question.Err() == nil {
 			t.Error("the question outlives Run")
 		}
+	})
+}
+
+// stuck is a source whose calls never get an answer after the first receive.
+type stuck struct{ *fakeQueue }
+
+func (stuck) Settle(ctx context.Context, _ *queue.Message, _ queue.Disposal) (bool, error) {
+	return false, wait(ctx, time.Hour)
+}
+
+func (stuck) Close(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+func TestStopEndsInTimeAlthoughTheHandlerAndTheSourceHang(t *testing.T) {
+	t.Parallel()
+	for drain, want := range map[time.Duration]time.Duration{0: longestStop, time.Minute: 73 * time.Second} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Config.Drain, r.Source, r.Handle = drain, stuck{r.Queue}, workertest.Blocks(10*time.Minute)
+			r.Queue.Send(message("k", `{}`))
+			w := r.Start()
+			elapse(time.Second)
+			if took := w.Stop(); took > want {
+				t.Errorf("Drain %v: the stop took %v, want at most %v", drain, took, want)
+			}
+			elapse(time.Hour)
+		})
+	}
+}
+
+// The process may live on after Run has returned, for example because it has other work.
+func TestStopNeverFreesTheRecordOfAHandlerThatStillRuns(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.Handle = workertest.Blocks(10 * time.Minute)
+		r.Queue.Send(message("k", `{}`))
+		r.Work(time.Second)
+		next := r.Start()
+		defer next.Stop()
+		elapse(9 * time.Minute)
+		r.WantState("k", store.StateInProgress)
+		elapse(time.Hour)
+		r.WantRuns("k", 1)
+		r.WantState("k", store.StateCompleted)
+		r.WantEmpty()
 	})
 }

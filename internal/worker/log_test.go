@@ -66,7 +66,7 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 		w.Stop()
 		for _, want := range []string{
 			`left=2s then="they are left behind"`,
-			`msg=stopped operation=pay took=32s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`,
+			`msg=stopped operation=pay took=22s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`,
 		} {
 			if !strings.Contains(log.String(), want) {
 				t.Errorf("the log does not say %s:\n%s", want, log.String())

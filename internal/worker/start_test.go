@@ -76,8 +76,8 @@ func TestStartEndsNothing(t *testing.T) {
 				r.Queue.Send(message("k", `{"amount":1}`))
 				w := r.Start()
 				elapse(time.Second)
-				if took := w.Stop(); took != 25*time.Second {
-					t.Errorf("the stop took %v, want the drain of 25s: the handler ended early", took)
+				if took := w.Stop(); took != 15*time.Second {
+					t.Errorf("the stop took %v, want the drain of 15s: the handler ended early", took)
 				}
 				if !errors.Is(cause.get(), dedupe.ErrDraining) {
 					t.Errorf("the handler's context ended with %v, want ErrDraining", cause.get())

@@ -63,7 +63,7 @@ func TestCleanStopHidesNoMessage(t *testing.T) {
 // The wait for a poll runs beside the drain, and ends even if SQS never answers.
 func TestStopFitsIntoThirtySeconds(t *testing.T) {
 	t.Parallel()
-	for _, work := range []time.Duration{0, 24 * time.Second} {
+	for _, work := range []time.Duration{0, 14 * time.Second} {
 		inCloud(t, func(t *testing.T, r *rig) {
 			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				return "done", wait(ctx, 21*time.Second+work)

@@ -1,0 +1,41 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"log"
+	"net/http"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+)
+
+// Several consumers in one process share their probes, and stop together.
+func ExampleProbes() {
+	var refunds, mails *consumer.Consumer // Build each with consumer.New.
+	consumers := []*consumer.Consumer{refunds, mails}
+
+	mux := http.NewServeMux()
+	mux.Handle("/", consumer.Probes(consumers...))
+	server := &http.Server{Addr: "127.0.0.1:9464", Handler: mux, ReadHeaderTimeout: 5 * time.Second}
+	go func() { _ = server.ListenAndServe() }() // If it fails, so does the liveness probe.
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	errs := make([]error, len(consumers))
+	var running sync.WaitGroup
+	for i, c := range consumers {
+		running.Go(func() {
+			errs[i] = c.Run(ctx)
+			stop() // If a wrong set-up has stopped one consumer, the process must end, or nobody would notice.
+		})
+	}
+	running.Wait()
+	if err := errors.Join(errs...); err != nil {
+		log.Print(err)
+	}
+}
