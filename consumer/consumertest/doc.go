@@ -14,6 +14,9 @@
 // Pass the consumer.Config of your program. The worker never calls its Source, Store, Logger, KeyLimit, Ledger.Sender
 // and Ledger.Results, so they may be nil. Its log goes to the test's log.
 //
+// With Routes, make each message with [MessageOfType]. Each route has its own recovery and finders, as in production.
+// A type that no route lists ends as a dead letter at once.
+//
 // There is no fake clock, so your provider may be an httptest server. Retries follow each other at once. To end a lease
 // or to make a finder due, the worker makes the record older.
 //

@@ -28,6 +28,15 @@ func Message(key string, body any, attributes ...string) queue.Message {
 	return m
 }
 
+// MessageOfType is [Message] for a consumer with routes. It puts the type in the attribute Operation-Name:
+//
+//	consumertest.MessageOfType("refund", "order-17", Refund{Amount: "12.00"})
+//
+// If your RoutingKey looks elsewhere, use [Message] and put the type there.
+func MessageOfType(name, key string, body any, attributes ...string) queue.Message {
+	return Message(key, body, append([]string{queue.DefaultOperationAttribute, name}, attributes...)...)
+}
+
 func encode(body any) []byte {
 	switch raw := body.(type) {
 	case string:

@@ -22,7 +22,8 @@ func countRequests(ctx context.Context, count *atomic.Int64) context.Context {
 
 // watchRequests returns the step's context, and a function that judges the step's requests after it has returned.
 func (p *process) watchRequests(ctx context.Context, step string) (_ context.Context, judge func()) {
-	if !engine.PlanOf(p.cfg.Recovery).StopsRepeats(p.cfg.Operation, step) {
+	operation := *p.operation.Load()
+	if !engine.PlanOf(recoveryOf(operation, p.cfg)).StopsRepeats(operation, step) {
 		return ctx, func() {}
 	}
 	var own atomic.Int64

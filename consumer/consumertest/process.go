@@ -28,8 +28,9 @@ type process struct {
 	disposal queue.Disposal
 	crashed  atomic.Bool
 
-	requests atomic.Int64          // HTTP requests with the handler's context, or with one that is derived from it
-	mistake  atomic.Pointer[error] // of the handler; it fails the test
+	operation atomic.Pointer[string] // of the last write; a claim comes before every step
+	requests  atomic.Int64           // HTTP requests with the handler's context, or with one that is derived from it
+	mistake   atomic.Pointer[error]  // of the handler; it fails the test
 }
 
 func (w *Worker) start(cfg consumer.Config, records *memory.Store, o *Outcome) (p *process, err error) {
@@ -67,6 +68,7 @@ func (p *process) deliver(ctx context.Context, m queue.Message) (e consumer.Even
 func (p *process) Swap(
 	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
 ) (store.Record, error) {
+	p.operation.Store(&key.Operation)
 	before, after := pointsAround(p.w.load(key), next)
 	p.pass(before)
 	current, err := p.Store.Swap(ctx, key, expect, next)

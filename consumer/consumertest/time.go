@@ -21,7 +21,7 @@ func (w *Worker) passTime(ctx context.Context, last *process, rec store.Record) 
 		return age(ctx, w.records, rec, rec.LockedUntil.Add(margin))
 	}
 	for rec.State == store.StateUnknown {
-		p, err := w.start(last.cfg, w.records, last.outcome)
+		p, err := w.start(only(rec.Key.Operation, last.cfg), w.records, last.outcome)
 		if err != nil {
 			return err
 		}
@@ -42,14 +42,15 @@ func (w *Worker) passTime(ctx context.Context, last *process, rec store.Record) 
 	return nil
 }
 
-// ask lets the reconciler ask its next question about a record.
+// ask lets the reconciler ask its next question about a record. The process must have only that record's operation.
 func (p *process) ask(ctx context.Context, rec store.Record) (found bool, _ error) {
 	cfg := p.cfg.Reconciling
 	cfg.ScanEvery = reconcile.NeverScan
 	cfg.Observe = func(_ context.Context, e reconcile.Event) {
 		found, p.outcome.Err = found || e.Found, cmp.Or(e.Err, p.outcome.Err)
 	}
-	r, err := reconcile.New(p.consumer.Ledger(), p.cfg.Operation, p.cfg.Recovery, cfg)
+	operation := rec.Key.Operation
+	r, err := reconcile.New(p.consumer.Ledger(), operation, recoveryOf(operation, p.cfg), cfg)
 	if err == nil {
 		err = age(ctx, p.Store, rec, r.AskFrom(rec))
 	}

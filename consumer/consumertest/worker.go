@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -86,6 +87,9 @@ func (w *Worker) follow(cfg consumer.Config, m queue.Message, o *Outcome) error 
 		rec := w.load(e.Key)
 		if !p.crashed.Load() && o.note(e, p.disposal, rec) {
 			return nil
+		}
+		if e.Refused == deadletter.UnknownOperation { // It waits for a deploy until it is old enough.
+			m.SentAt = m.SentAt.Add(-p.disposal.Delay)
 		}
 		if err := w.passTime(ctx, p, rec); err != nil {
 			return err

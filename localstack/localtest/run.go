@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -39,6 +41,8 @@ func (s *Stack) Send(messages ...queue.Message) {
 //
 // It replaces the config's Source and Store, and nothing else: a Ledger.Sender sends to wherever it points.
 // Without a Logger, the worker's log goes to the test's log.
+//
+// A message whose type no route lists fails the test at once, because it would wait 30 minutes for a deploy.
 func (s *Stack) Run(cfg consumer.Config) {
 	s.t.Helper()
 	records, err := dynamo.New(s.dynamo, s.Table, dynamo.Config{})
@@ -47,6 +51,17 @@ func (s *Stack) Run(cfg consumer.Config) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.NewTextHandler(s.t.Output(), nil)))
 
 	ctx, stop := context.WithCancel(s.t.Context())
+	var unknownType atomic.Pointer[error]
+	observe := cfg.Observe
+	cfg.Observe = func(ctx context.Context, e consumer.Event) {
+		if e.Refused == deadletter.UnknownOperation && e.Disposition == queue.Nacked {
+			unknownType.Store(&e.Err)
+			stop()
+		}
+		if observe != nil {
+			observe(ctx, e)
+		}
+	}
 	ended := make(chan error, 1)
 	go func() {
 		ended <- consumer.Run(ctx, cfg)
@@ -56,6 +71,9 @@ func (s *Stack) Run(cfg consumer.Config) {
 		s.t.Helper()
 		stop()
 		s.must("run the worker", <-ended)
+		if err := unknownType.Load(); err != nil {
+			s.must("a message waits for a deploy; add its route, or test that type with package consumertest", *err)
+		}
 	}()
 	s.wait(ctx)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -23,6 +24,7 @@ import (
 type storefront struct {
 	mu      sync.Mutex
 	effects []string
+	keys    sync.Map // that the bank has seen
 }
 
 type shopOrder struct{}
@@ -34,7 +36,21 @@ func (s *storefront) note(effect string) error {
 	return nil
 }
 
-func (s *storefront) Refund(context.Context, string, shopOrder) (string, error) {
+func (s *storefront) count(effect string) (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, other := range s.effects {
+		if other == effect {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *storefront) Refund(_ context.Context, key string, _ shopOrder) (string, error) {
+	if _, seen := s.keys.LoadOrStore(key, true); seen {
+		return "re_1", nil
+	}
 	return "re_1", s.note("refund")
 }
 
@@ -125,6 +141,20 @@ func TestRoutesOfTheGuide(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRoutesOfTheGuideSurviveEveryCrash(t *testing.T) {
+	t.Parallel()
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		shop := &storefront{}
+		end := w.Run(threeRoutes(shop),
+			consumertest.MessageOfType("refund", "order-17", shopOrder{}),
+			consumertest.MessageOfType("mail", "order-17", shopOrder{}),
+		)
+		if end != consumertest.Completed || shop.count("refund") != 1 || shop.count("mail") == 0 {
+			t.Errorf("%s with the effects %v", end, shop.effects)
+		}
+	})
 }
 
 // runTypes sends one message of each type, in order, all with the same key and body. Each must be acked.
