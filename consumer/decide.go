@@ -44,7 +44,9 @@ func (j *job) afterRun(op *engine.Operation, r *engine.Report) (d queue.Disposal
 		// A late ack does no harm, but anything else could disturb the message's next worker.
 		d.Disposition = queue.Abandoned
 	case fate.Final():
-		d = finalLetter(fate, &r.Record)
+		if d = finalLetter(fate, &r.Record); r.NoticeErr != nil {
+			d.Detail = "its notice failed, so tell the customer by hand; " + d.Detail // A source may cut a long detail.
+		}
 	case fate == engine.FatePending:
 		d = j.pending(r.Record, false)
 	case j.Interrupted():

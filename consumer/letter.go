@@ -5,6 +5,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/history"
 	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -21,6 +22,8 @@ func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
 		return deadLetter(deadletter.KeyReuse, detail)
 	case fate == engine.FateSharedName:
 		return deadLetter(deadletter.SharedName, reasons.Advice(deadletter.SharedName))
+	case rules.GivenUp(rec):
+		return advisedLetter(deadletter.GivenUp, rec.Reason, rec)
 	case rec.HalfDone():
 		return advisedLetter(deadletter.Failed, rec.Reason, rec)
 	}

@@ -1,6 +1,7 @@
 package dedupe
 
 import (
+	"context"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/engine"
@@ -49,6 +50,25 @@ func RetryWithNewKey(err error) error { return engine.RetryWithNewKey(err) }
 // If a step has finished, or an earlier attempt may have had an effect, the operation cannot count as failed.
 // It is dead-lettered, and put on the attention list for a person.
 func Permanent(err error) error { return engine.Permanent(err) }
+
+// GiveUp ends the operation for good, and then calls notify, which can tell the customer. The operation is stored as
+// failed, its message is dead-lettered as given_up, and no duplicate runs. It returns nil if err is nil.
+//
+//	if consumer.LastAttempt(ctx, err) {
+//		return "", dedupe.GiveUp(err, func(ctx context.Context) error { return mail.Sorry(ctx, r.Customer) })
+//	}
+//
+// GiveUp says nothing about the effect: err decides that, so mark it as usual, for example with [NotCommitted].
+// If this attempt or an earlier one may have had an effect, or if a step has finished, the operation is not given up.
+// Then err counts as if it stood alone, and notify is not called.
+//
+// Tell the customer only in notify. Before that, the operation may have taken effect, or a crash may let it run again.
+//
+// notify may be nil. It is called at most once, after the handler has returned, and its context ends after 30 s.
+// If it fails, the log and the dead letter say so. If the worker dies before it, the message is still dead-lettered.
+func GiveUp(err error, notify func(ctx context.Context) error) error {
+	return engine.GiveUp(err, notify)
+}
 
 // Unknown says that nobody can know whether the effect happened: the operation becomes unknown under every
 // [Recovery], and waits for a finder or a person. It returns nil if err is nil.

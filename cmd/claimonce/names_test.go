@@ -46,6 +46,8 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 		rec.TakenUntil = now.Add(time.Minute)
 	case "messages not sent":
 		rec.Outgoing = 1
+	case "given up":
+		rec.Reason, rec.NeedsAttention, rec.AttentionAt = "given_up: the account is locked", 0, time.Time{}
 	}
 	return rec
 }

@@ -17,6 +17,7 @@ const (
 	MalformedCreated = "created_at_malformed"
 	UnknownScheme    = "fingerprint_scheme_unknown"
 	Failed           = "operation_failed"
+	GivenUp          = "given_up" // the handler has ended the operation with dedupe.GiveUp
 	Permanent        = "permanent"
 	Exhausted        = "attempts_exhausted"
 	Pending          = "outcome_pending"

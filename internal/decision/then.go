@@ -36,3 +36,6 @@ func ThenRetryable(rec store.Record) string {
 	}
 	return then
 }
+
+// MayBeReordered warns whoever lets an operation run that its handler has given up.
+const MayBeReordered = "The customer may have been told, and may have ordered again under a new key."

@@ -25,6 +25,8 @@ type Report struct {
 	Unavailable bool
 	// HandlerErr is the handler's error, or a [*PanicError].
 	HandlerErr error
+	// NoticeErr is the error of the notice that the handler has passed to [GiveUp].
+	NoticeErr error
 	// Setup is set if a wrong set-up may have failed the attempt. A release has then not counted it.
 	Setup *SetupFault
 	// Err says why no outcome was recorded. Neither ack nor nack the message then: the record's mode recovers it.

@@ -57,11 +57,11 @@ func (op *Operation) refuseLocked(err error) error {
 }
 
 // blame returns the fault that the set-up may have in a failed attempt, and the error that counts as the handler's.
-func (op *Operation) blame(herr error) (*SetupFault, error) {
+func (op *Operation) blame(herr error, c Conditions) (*SetupFault, error) {
 	op.mu.Lock()
 	f := op.refusal
 	op.mu.Unlock()
-	if f == nil || herr == nil || !op.conditions.WatchesSetup {
+	if f == nil || herr == nil || !c.WatchesSetup {
 		return nil, herr
 	}
 	switch v, _ := classify(herr); {

@@ -192,6 +192,11 @@ func whenItRuns(rec store.Record, cause Cause) []string {
 }
 
 func (a *Advice) failed(rec store.Record) {
+	if rules.GivenUp(&rec) {
+		a.say("Its handler gave it up, and it had no effect.", decision.ThenFailed, decision.MayBeReordered)
+		a.offer(operator.VerbAllowRetry, "The customer still wants this one", decision.ThenRetryable(rec))
+		return
+	}
 	if rec.HalfDone() {
 		a.say("It failed after a step had taken effect.", decision.HalfDone(rec))
 	} else {

@@ -93,6 +93,8 @@ func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 		return FateRefused, reasons.Advice(reason)
 	case reason == deadletter.OutgoingLost && rec.Undispatched():
 		return FateStays, reasons.Advice(reason)
+	case rules.GivenUp(&rec): // After an outage, a redrive of all failed letters would pay those who ordered again.
+		return FateStays, "its handler gave it up: " + reasons.Advice(deadletter.GivenUp)
 	case rec.State == store.StateFailed && !l.Proven: // A producer could name somebody else's record.
 		return FateStays, "this record has failed, but no worker wrote this letter for that run; " +
 			"make sure that they belong together, then allow a retry and look again"
@@ -154,7 +156,7 @@ func fateOf(reason string, rec store.Record, canPayAgain bool) (Fate, string) {
 
 func hadRecord(reason string) bool {
 	switch reason {
-	case deadletter.Failed, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
+	case deadletter.Failed, deadletter.GivenUp, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
 		deadletter.UnknownScheme, deadletter.KeyReuse, deadletter.OutgoingUnsent, deadletter.OutgoingLost:
 		return true
 	}

@@ -3,6 +3,7 @@ package oncall
 import (
 	"strings"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -13,6 +14,9 @@ func StateName(s store.State) string { return strings.ReplaceAll(s.String(), "_"
 
 // Status is the name of a record's state, followed by the cause if that says more: "retryable, attempts exhausted".
 func (d Desk) Status(rec store.Record) string {
+	if rules.GivenUp(&rec) {
+		return StateName(rec.State) + ", given up"
+	}
 	return StateName(rec.State) + [...]string{
 		CauseUnknown:   "",
 		CauseAbandoned: ", worker gone",

@@ -8,7 +8,7 @@ func All() []string {
 	return []string{
 		deadletter.MissingKey, deadletter.MalformedKey, deadletter.MissingTenant, deadletter.MalformedBody,
 		deadletter.KeyReuse, deadletter.OlderThanWindow, deadletter.MalformedCreated, deadletter.SharedName,
-		deadletter.Failed, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
+		deadletter.Failed, deadletter.GivenUp, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
 		deadletter.OutgoingUnsent, deadletter.OutgoingLost, deadletter.UnknownScheme, deadletter.MalformedLabels,
 		deadletter.UnknownOperation,
 	}
@@ -25,6 +25,9 @@ func Advice(reason string) string {
 	case deadletter.Failed:
 		return "allow a retry first, then move the message back: " +
 			"claimonce redrive --failed does both"
+	case deadletter.GivenUp:
+		return "the customer may have been told, and may have ordered again; " +
+			"allow a retry only if they still want this one, then move the message back"
 	case deadletter.Pending:
 		return "resolve the record, then move the message back to its queue"
 	case deadletter.SharedName:

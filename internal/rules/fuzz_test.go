@@ -122,7 +122,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseGivenUp)
 		return rules.Release{
 			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0, Refused: r.pick(2) == 0,
-			Delay: one(r, 0, time.Minute, 1<<62), Ends: ends,
+			Delay: one(r, 0, time.Minute, 1<<62), Ends: ends, GivesUp: len(rec.Marks)%2 == rec.Attempt%2,
 			Claim: one(r, nil, &claim), Expected: one(r, "", rec.Revision, "other"),
 		}
 	case 12:

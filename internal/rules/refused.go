@@ -35,7 +35,11 @@ func (m *machine) noteRefusal(next *store.Record) (free bool) {
 	if next.RefusedSince.IsZero() {
 		next.RefusedSince = m.now
 	}
-	return m.now.Before(next.RefusedSince.Add(CountRefusalsAfter))
+	return refusalIsFree(next, m.now)
+}
+
+func refusalIsFree(rec *store.Record, now time.Time) bool {
+	return rec.RefusedSince.IsZero() || now.Before(rec.RefusedSince.Add(CountRefusalsAfter))
 }
 
 // listIfRefused dates the attention of a retryable record whose clock runs, and flags it once that date has come.

@@ -37,6 +37,7 @@ func stepTopics() []stepTopic {
 		{"Who may answer", sourceCases()},
 		{"Age", ageCases()},
 		{"Refusals by the provider", refusalCases()},
+		{"Giving up", giveUpCases()},
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -59,6 +60,8 @@ func warning(dec Decision, rec store.Record) string {
 		return "An earlier attempt may have taken effect. Once the record has expired, nothing shows that."
 	case verb == VerbResolve && dec.Result == nil:
 		return "Duplicates get no result, and the handler's outgoing messages are not sent."
+	case rules.GivenUp(&rec):
+		return "Its handler gave it up. " + decision.MayBeReordered + " Both would then take effect."
 	case rec.State == store.StateFailed:
 		return "A failed operation runs again with new provider keys. Make sure that it had " + noEffect + "."
 	case rec.State != store.StateCompleted:

@@ -19,6 +19,9 @@ const (
 	plainError
 	drained
 	notCommitted
+	lastPlainError   // the handler gives up
+	lastNotCommitted // the same
+	lastDecline      // the same
 	neverStarted
 	suspect
 	giveUp       // of a claim that expected no record
@@ -46,7 +49,8 @@ func (v verb) String() string {
 	return [verbs]string{
 		"nothing", "claim", "renew", "begin", "begin (renamed)", "complete", "fail (Permanent)",
 		"release (plain error)", "release (plain error while stopping)",
-		"release (NotCommitted)", "release (never started)", "suspect (Unknown)", "release (given up)",
+		"release (NotCommitted)", "release (GiveUp of a plain error)", "release (GiveUp of NotCommitted)",
+		"fail (GiveUp of Permanent)", "release (never started)", "suspect (Unknown)", "release (given up)",
 		"release (given up)", "release (given up)", "",
 		"take", "take (voids)", "resolve: completed", "resolve: the step happened",
 		"resolve: retryable", "resolve: failed",
@@ -75,6 +79,9 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 	keyed := b.rules.DownstreamMemory > 0
 	ends := p.ends()
 	release := func(cause rules.Cause) rules.Release { return rules.Release{Owner: mine, Cause: cause, Ends: ends} }
+	final := func(cause rules.Cause) rules.Release {
+		return rules.Release{Owner: mine, Cause: cause, Ends: ends, GivesUp: true}
+	}
 	givenUp := func(expected string) rules.Release {
 		return rules.Release{Owner: mine, Cause: rules.CauseGivenUp, Claim: &c, Expected: expected}
 	}
@@ -102,8 +109,10 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 		plainError:       release(rules.CausePlainError),
 		drained:          rules.Release{Owner: mine, Cause: rules.CausePlainError, Draining: true, Ends: ends},
 		notCommitted:     release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
-		suspect: rules.Suspect{Owner: mine, Ends: ends},
-		giveUp:  givenUp(""), giveUpKnown: givenUp(current), giveUpBefore: givenUp("r0"),
+		lastPlainError: final(rules.CausePlainError), lastNotCommitted: final(rules.CauseNotCommitted),
+		lastDecline: rules.Fail{Owner: mine, Ends: ends, Job: c.Job, GivesUp: true},
+		suspect:     rules.Suspect{Owner: mine, Ends: ends},
+		giveUp:      givenUp(""), giveUpKnown: givenUp(current), giveUpBefore: givenUp("r0"),
 		take:             rules.Take{Token: mine, For: answering, Source: queue, Keyed: keyed},
 		takeVoids:        rules.Take{Token: mine, For: answering, Source: queue, Keyed: keyed, Voids: true},
 		resolveCompleted: resolve(store.StateCompleted, false), resolveRetryable: resolve(store.StateRetryable, false),

@@ -17,7 +17,7 @@ type (
 
 func mutants() []mutant {
 	return slices.Concat(claimMutants(), ownerMutants(), settlingMutants(),
-		finishedMutants(), stepMutants(), answerMutants())
+		finishedMutants(), stepMutants(), answerMutants(), giveUpMutants())
 }
 
 func claimMutants() []mutant {

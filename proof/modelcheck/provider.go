@@ -50,6 +50,7 @@ func (m *model) effect(s *state, i int) {
 	}
 	done.spent.requests++
 	m.returns(&done, i, plainError, timedOut, "has its effect, and sees a time-out")
+	m.returns(&done, i, lastPlainError, timedOut, "has its effect, sees a time-out, and gives up")
 	m.returns(&done, i, suspect, timedOut, "has its effect, and sees a time-out")
 	lost := *s
 	lost.spent.requests++
@@ -71,6 +72,7 @@ func (m *model) refusals(s state, i int) {
 		m.returns(&s, i, fail, declined, "is declined by the provider")
 	}
 	m.returns(&s, i, notCommitted, notBegun, "is refused for now by the provider")
+	m.returns(&s, i, lastNotCommitted, notBegun, "is refused for now by the provider, and gives up")
 	if m.Payout && w.key < perEpoch {
 		m.returns(&s, i, notCommitted, newKey, "is refused by the provider, and asks for a new key")
 	}

@@ -91,7 +91,8 @@ func (m *model) beforeEffect(s *state, i int) {
 	if s.spent.errors == m.Errors {
 		return
 	}
-	for _, v := range [...]verb{plainError, drained, notCommitted, fail} {
+	reports := [...]verb{plainError, drained, notCommitted, fail, lastPlainError, lastNotCommitted, lastDecline}
+	for _, v := range reports {
 		n = *s
 		n.spent.errors++
 		m.callsNow(&n, i, v)

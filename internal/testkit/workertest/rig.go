@@ -123,6 +123,14 @@ func (r *Rig) Call(f func(ctx context.Context, key string, o Order) (string, err
 	})
 }
 
+// Job makes f the handler, as a [consumer.Job] whose runs are counted.
+func (r *Rig) Job(f func(ctx context.Context, o Order) error) {
+	r.Config.Handler = consumer.Job(func(ctx context.Context, o Order) error {
+		defer r.count(consumer.KeyFromContext(ctx).ID)()
+		return f(ctx, o)
+	})
+}
+
 // count notes that a run begins.
 func (r *Rig) count(id string) (end func()) {
 	r.Mu.Lock()

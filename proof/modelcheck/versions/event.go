@@ -14,6 +14,7 @@ type event struct {
 	at      uint8 // for begin: how many of its steps the handler has passed
 	ends    ends
 	invited bool // for take: the reconciler's own message has met the record
+	givesUp bool // for an error: the handler has wrapped it in GiveUp
 }
 
 type verb uint8
@@ -109,13 +110,15 @@ func workerEvent(e event, v Version, rec *store.Record) rules.Event {
 	case complete:
 		return rules.Complete{Owner: owner}
 	case notCommitted:
-		return rules.Release{Owner: owner, Cause: rules.CauseNotCommitted, Ends: ends}
+		return rules.Release{Owner: owner, Cause: rules.CauseNotCommitted, Ends: ends, GivesUp: e.givesUp}
 	case permanent:
-		return rules.Fail{Owner: owner, Ends: ends, Job: v.Handler == Job}
+		return rules.Fail{Owner: owner, Ends: ends, Job: v.Handler == Job, GivesUp: e.givesUp}
 	case unknown:
 		return rules.Suspect{Owner: owner, Ends: ends}
 	}
-	return rules.Release{Owner: owner, Cause: rules.CausePlainError, Ends: ends, Last: e.verb == bypassError}
+	return rules.Release{
+		Owner: owner, Cause: rules.CausePlainError, Ends: ends, Last: e.verb == bypassError, GivesUp: e.givesUp,
+	}
 }
 
 // stepInDoubt returns the step whose key a claim may rely on, or noStep. It mirrors Request.against in package engine.

@@ -23,7 +23,8 @@ type mutant struct {
 func TestMutantsAreCaught(t *testing.T) {
 	t.Parallel()
 	all := slices.Concat(callMutants(), sourceMutants(), keyMutants(), keyDateMutants(), crashMutants(),
-		errorMutants(), firstStepMutants(), begunStepMutants(), vouchMutants(), forgetMutants(), expiryMutants())
+		errorMutants(), firstStepMutants(), begunStepMutants(), vouchMutants(), forgetMutants(), expiryMutants(),
+		giveUpMutants())
 	t.Cleanup(func() { prooftest.Line(t, "%11d  mutants of the rules for versions and sources, all caught", len(all)) })
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {

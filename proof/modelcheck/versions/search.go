@@ -68,6 +68,8 @@ const (
 	FailedMeansNothing
 	// NoFalseDoubt: if a handler of steps reports an error before its first request, nothing is in doubt.
 	NoFalseDoubt
+	// NoticeIsTrue: a handler gives an operation up only if it has had no effect, not even an unprotected one.
+	NoticeIsTrue
 )
 
 func (p Promise) String() string {
@@ -75,6 +77,7 @@ func (p Promise) String() string {
 		"nothing", "a protected effect happens once", "a reconciler skips no code",
 		"no handler without steps runs over a begun step", "open work never expires",
 		"forget is safe", "failed means that nothing happened", "no doubt without a request",
+		"nobody gives up after an effect",
 	}[p]
 }
 
@@ -286,6 +289,9 @@ func (m *model) sentence(did move) string {
 		who = "a reconciler"
 	case v > list:
 		who = fmt.Sprint("a reconciler of ", m.Versions[did.event.version])
+	}
+	if did.event.givesUp {
+		who += " gives up, and"
 	}
 	return fmt.Sprintf("%s %v: %v", who, did.event.verb, did.outcome)
 }

@@ -212,6 +212,32 @@ func (m *model) reportNow(s state, report verb) {
 	}
 	next.owner = worker{}
 	m.tell(did, next)
+	if report == plainError || report == notCommitted || report == permanent {
+		m.giveUp(s, report)
+	}
+}
+
+// giveUp reports an error that is wrapped in GiveUp. Unless the operation fails, the search knows the result already.
+func (m *model) giveUp(s state, report verb) {
+	w := s.owner
+	did, next := m.try(s, event{verb: report, version: m.alike[w.version], ends: w.ends, givesUp: true})
+	if next.record == s.record || m.entries[next.record].State != store.StateFailed {
+		return
+	}
+	happened := s.accounts[refunding].happened || s.accounts[booking].happened
+	if happened && !m.mayMissUnprotected(&m.entries[s.record].Record) {
+		did.breaks = NoticeIsTrue
+	}
+	next.owner = worker{}
+	m.tell(did, next)
+}
+
+// mayMissUnprotected reports whether a record may rightly show no doubt after an effect that nothing has protected:
+//   - an override or a void ends every doubt, although no finder sees a request without a key;
+//   - the mark of a refused step says that all effects are in steps, although a Job may have replaced that handler.
+func (m *model) mayMissUnprotected(rec *store.Record) bool {
+	refused := func(mark store.Mark) bool { return mark.State == store.StepDeclined || mark.Epoch > 0 }
+	return m.Overrides > 0 || rec.Generation > 0 || slices.ContainsFunc(rec.Marks, refused)
 }
 
 // markOf returns a step's mark. A step without one was not begun.

@@ -1,0 +1,77 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+type Charge struct{ Customer string }
+
+// lockedBank refuses every charge, and says that it has booked nothing.
+type lockedBank struct{}
+
+func (lockedBank) Charge(context.Context, string, Charge) (id string, err error) {
+	fmt.Println("the bank refuses")
+	return "", dedupe.NotCommitted(errors.New("the account is locked"))
+}
+
+func sendSorry(_ context.Context, customer string) error {
+	fmt.Println("sorry,", customer)
+	return nil
+}
+
+// The handler gives up at its third attempt. The customer is told once the failure is stored.
+func ExampleLastAttempt() {
+	var bank lockedBank
+	charge := func(ctx context.Context, key string, c Charge) (string, error) {
+		id, err := bank.Charge(ctx, key, c)
+		if consumer.LastAttempt(ctx, err) {
+			return "", dedupe.GiveUp(err, func(ctx context.Context) error { return sendSorry(ctx, c.Customer) })
+		}
+		return id, err
+	}
+
+	charges := memory.New(memory.Config{})
+	charges.Send(memory.Message{
+		Attributes: map[string]string{"Idempotency-Key": "order-17"},
+		Body:       []byte(`{"customer":"Ann"}`),
+	})
+
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	err := consumer.Run(ctx, consumer.Config{
+		Operation: "charge",
+		Source:    charges.Source(),
+		Store:     records.New(),
+		Handler:   consumer.Call(charge),
+		Recovery:  dedupe.SameKey(24 * time.Hour),
+		Ledger:    dedupe.Config{AttemptBound: 3},
+		Advanced:  consumer.Advanced{Backoff: time.Millisecond},
+
+		Logger: slog.New(slog.DiscardHandler),
+		Observe: func(_ context.Context, e consumer.Event) {
+			if e.Disposition == queue.DeadLettered {
+				fmt.Println("dead letter:", e.Reason)
+				stop()
+			}
+		},
+	})
+	if err != nil {
+		fmt.Println(err)
+	}
+	// Output:
+	// the bank refuses
+	// the bank refuses
+	// the bank refuses
+	// sorry, Ann
+	// dead letter: given_up
+}

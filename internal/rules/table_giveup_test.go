@@ -1,0 +1,76 @@
+package rules_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+func givingUp(cause rules.Cause, ends ...string) rules.Release {
+	return rules.Release{Owner: "own", Cause: cause, GivesUp: true, Ends: steps(ends...)}
+}
+
+func giveUpCases() []stepCase {
+	refused, plain := givingUp(rules.CauseNotCommitted), givingUp(rules.CausePlainError)
+	job := running(store.Rerun)
+	return []stepCase{
+		{
+			"A handler gives up after a refusal", marked("pay open"),
+			givingUp(rules.CauseNotCommitted, "pay not_begun"), "applied → failed: marks cleared",
+		},
+		{"Or after any error outside its steps", marked(), plain, "applied → failed"},
+		{"Not while its step is open", marked("pay open"), refused, "applied → unknown: troubled unknown"},
+		{"Not after an earlier doubt", marked("pay in_doubt"), refused, "applied → retryable"},
+		{"Not when it is half done", marked(held), refused, "applied → retryable"},
+		{
+			"Its last attempt then leaves it to a person", with(marked(held), attempt(attemptBound)), refused,
+			"exhausted → retryable: attempt 0, troubled exhausted",
+		},
+		{"A job's plain error is a doubt here", job, plain, "applied → retryable: doubtful, may expire"},
+		{
+			"So is an earlier one, even with Permanent", with(job, doubtful),
+			rules.Fail{Owner: "own", Job: true, GivesUp: true},
+			"exhausted → retryable: attempt 0, troubled exhausted",
+		},
+	}
+}
+
+func TestRecordSaysThatItWasGivenUp(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("é", rules.MaxReason/2)
+	for _, c := range []struct {
+		event rules.Event
+		want  bool
+	}{
+		{rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Reason: "x" + long[2:], GivesUp: true}, true},
+		{rules.Fail{Owner: "own", Reason: long, GivesUp: true}, true},
+		{rules.Fail{Owner: "own", Reason: long}, false},
+	} {
+		next := startState{}.rules().Step(new(marked()), c.event, noon).Next
+		if rules.GivenUp(next) != c.want || len(next.Reason) > rules.MaxReason || !utf8.ValidString(next.Reason) {
+			t.Errorf("%s: got the reason %q, want given up: %t", c.event.Name(), next.Reason, c.want)
+		}
+	}
+}
+
+func TestLastAttemptIsTheOneThatExhausts(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	limits := startState{}.rules()
+	for _, n := range []int{1, attemptBound - 1, attemptBound, attemptBound + 1} {
+		for _, outage := range []change{attempt(n), refusedFor(day - time.Millisecond), refusedFor(day)} {
+			for _, refused := range []bool{false, true} {
+				rec := with(marked(), attempt(n), outage)
+				release := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Refused: refused}
+				d := limits.Step(&rec, release, noon)
+				if got := limits.IsLastAttempt(&rec, refused, noon); got != (d.Outcome == rules.OutcomeExhausted) {
+					t.Errorf("attempt %d of %s, refused: %t: got %t", n, stepsOf(rec), refused, got)
+				}
+			}
+		}
+	}
+}
