@@ -46,6 +46,9 @@ type Config struct {
 	Retry string
 	// Order of records within a partition. Default [OrderKey].
 	Order Order
+	// SkipTombstones acks each record that has a key and a null value, without a run. Set it if deletions mean nothing
+	// to your handler. By default a tombstone is a message whose Body is nil. docs/kafka.md shows how to handle it.
+	SkipTombstones bool
 
 	// MaxRecords and MaxBytes limit the running and waiting records in memory. One poll may exceed MaxBytes.
 	// If partitions are stuck, each may add one more record. The defaults are 4096 and 64 MiB.

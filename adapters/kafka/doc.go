@@ -16,6 +16,8 @@
 // A worker never runs a retry from a topic that it does not read. The record waits 30 minutes beyond its time, so that
 // a deploy can bring a worker that reads the topic. Then it is dead-lettered.
 //
+// docs/kafka.md is the guide to several topics, tombstones and Protobuf.
+//
 // # Order
 //
 // Records of one key run one at a time and in order. Different keys run in parallel, even within a partition.

@@ -22,6 +22,11 @@ func (r *record) position() string {
 	return string(strconv.AppendInt(b, r.offset, 10))
 }
 
+// isTombstone reports whether the record says that its key was deleted. An empty value is not a null one.
+func (c *content) isTombstone() bool { return c.key != nil && c.value == nil }
+
+const tombstoneHint = "it is a tombstone: set SkipTombstones in kafka.Config, or handle it as docs/kafka.md shows"
+
 // message returns a copy, so that a handler's changes cannot reach a later delivery.
 func (r *record) message() *queue.Message {
 	headers := r.originalHeaders()
@@ -51,6 +56,9 @@ func (r *record) message() *queue.Message {
 	}
 	if m.Fault == nil && r.isStray() {
 		m.Fault = r.strayFault()
+	}
+	if m.Fault == nil && r.isTombstone() { // A stub has no value either.
+		m.Ignore, m.Hint = r.part.source.cfg.SkipTombstones, tombstoneHint
 	}
 	if len(headers) > 0 {
 		m.Attributes = make([]queue.Attribute, len(headers))

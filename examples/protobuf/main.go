@@ -1,0 +1,69 @@
+// Command protobuf ships each order once. The orders come from two Kafka topics, and are encoded with Protobuf.
+// docs/kafka.md explains it.
+package main
+
+//go:generate protoc --go_out=. order.proto
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+func decode(m *queue.Message) (*Order, error) {
+	order := new(Order)
+	return order, proto.Unmarshal(m.Body, order)
+}
+
+// orderID is the idempotency key. An order without an id is dead-lettered.
+func orderID(m *queue.Message) (key string, ignore bool, err error) {
+	order, err := decode(m)
+	return order.GetId(), false, err
+}
+
+// values tells a retry from another order with the same id. The bytes cannot, because a map's order varies.
+// If this list changes, retries of earlier orders are dead-lettered.
+func values(_ context.Context, m *queue.Message) (any, error) {
+	order, err := decode(m)
+	return []any{order.GetAddress(), order.GetQuantities()}, err
+}
+
+func ship(_ context.Context, _ *dedupe.Operation, order *Order) (string, error) {
+	fmt.Println("shipped", order.GetId(), "to", order.GetAddress())
+	return "shipped", nil
+}
+
+func config(brokers []string) consumer.Config {
+	return consumer.Config{
+		Operation: "ship",
+		Source: kafka.Topic("orders.eu", kafka.Config{
+			Brokers: brokers, Group: "shop", DeadLetter: "shop.dead", MoreTopics: []string{"orders.us"},
+		}),
+		Store:    dynamo.Table("claimonce"),
+		Recovery: dedupe.AtLeastOnce(),
+
+		Handler:  consumer.Decode(decode, ship),
+		Key:      consumer.KeyFunc(orderID),
+		Advanced: consumer.Advanced{Compare: values},
+	}
+}
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop) // A second Ctrl-C ends the process at once.
+	if err := consumer.Run(ctx, config(strings.Split(os.Getenv("KAFKA_BROKERS"), ","))); err != nil {
+		log.Fatal(err)
+	}
+}
