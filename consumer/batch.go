@@ -59,7 +59,7 @@ func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Eve
 		}
 	}
 	if report != nil {
-		report.Check, report.LeftRunning = b.outage, hangs || c.backlog().HungQuestions > 0
+		report.Check, report.LeftRunning = b.outage, hangs || backlogOf(c.routes).HungQuestions > 0
 	}
 	return events, nil
 }

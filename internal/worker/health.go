@@ -2,6 +2,7 @@ package worker
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -11,12 +12,20 @@ import (
 
 // Health is the worker's part of consumer.Health, which explains the fields.
 type Health struct {
-	Receiving                      bool
-	PausedSince                    time.Time
-	LastReceive                    time.Time
-	ReceiveErr                     error
-	StoreErr                       error
-	Stalled                        error
+	Receiving   bool
+	PausedSince time.Time
+	LastReceive time.Time
+	ReceiveErr  error
+	StoreErr    error
+	Stalled     error
+
+	Work // of all operations together
+	// Operations has the work of each [flow.Class].Operation. One without messages and troubles may be missing.
+	Operations map[string]Work
+}
+
+// Work is the worker's part of consumer.Work, which explains the fields.
+type Work struct {
 	Held                           int
 	Running                        int
 	RunningSince                   time.Time
@@ -30,6 +39,32 @@ type Health struct {
 	ExtendFailures, SettleFailures int64
 }
 
+// add sums the counts, and keeps the earlier times and the first error.
+func (w *Work) add(more Work) {
+	w.Held += more.Held
+	w.Running += more.Running
+	w.HungHandlers += more.HungHandlers
+	w.LeftBehind += more.LeftBehind
+	w.Parked += more.Parked
+	w.BlockedGroups += more.BlockedGroups
+	w.ExtendFailures += more.ExtendFailures
+	w.SettleFailures += more.SettleFailures
+	w.RunningSince = Earliest(w.RunningSince, more.RunningSince)
+	w.FailingSince = Earliest(w.FailingSince, more.FailingSince)
+	w.BlockedSince = Earliest(w.BlockedSince, more.BlockedSince)
+	if w.ProviderErr == nil {
+		w.ProviderErr = more.ProviderErr
+	}
+}
+
+// count adds some work to its operation and to the whole.
+func (h *Health) count(operation string, more Work) {
+	own := h.Operations[operation]
+	own.add(more)
+	h.Operations[operation] = own
+	h.add(more)
+}
+
 // Health returns the worker's current state. It makes no calls to the broker or the store.
 func (w *Worker) Health() Health {
 	h, _ := w.snapshot()
@@ -38,12 +73,11 @@ func (w *Worker) Health() Health {
 
 // progress collects the facts from which [Health] is made.
 type progress struct {
-	health      Health
-	ended       [queue.Abandoned + 1]int64 // deliveries by disposition
-	movedAt     time.Time                  // when a delivery last arrived, became due, finished or was settled
-	askedAt     time.Time                  // when the last receive began
-	jobFailedAt time.Time                  // when a job last failed
-	failedAt    time.Time                  // when a receive last failed
+	health   Health                     // without the work, which snapshot counts
+	ended    [queue.Abandoned + 1]int64 // deliveries by disposition
+	movedAt  time.Time                  // when a delivery last arrived, became due, finished or was settled
+	askedAt  time.Time                  // when the last receive began
+	failedAt time.Time                  // when a receive last failed
 }
 
 // snapshot also returns the delivery that has been running longest.
@@ -56,32 +90,12 @@ func (w *Worker) snapshot() (h Health, oldest *Delivery) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	h = w.health
-	h.Held, h.LastReceive = len(w.held), latest(h.LastReceive, polledAt)
+	h.LastReceive = latest(h.LastReceive, polledAt)
 	h.Receiving = h.Receiving && w.circuit.reasons&tooManyHung == 0
-	h.BlockedGroups, h.BlockedSince = w.order.blocked(time.Now())
-	if w.provider.announced {
-		h.ProviderErr = w.provider.err
-	}
 	if w.store.announced {
 		h.StoreErr = w.store.err
 	}
-	if !w.failingLocked(time.Now()) {
-		h.FailingSince = time.Time{}
-	}
-	for _, d := range w.held {
-		if w.flow.HeldBack(&d.entry) {
-			h.Parked++
-		}
-		if after := d.supervision.Load(); after > 0 {
-			h.Running++
-			if since := d.Received.Add(time.Duration(after - 1)); oldest == nil || since.Before(h.RunningSince) {
-				oldest, h.RunningSince = d, since
-			}
-		}
-		if d.hung() {
-			h.HungHandlers++
-		}
-	}
+	oldest = w.countWorkLocked(&h, time.Now())
 	if !h.PausedSince.IsZero() || w.receivingRecoveredLocked(h.LastReceive) {
 		h.ReceiveErr = nil
 	}
@@ -91,16 +105,52 @@ func (w *Worker) snapshot() (h Health, oldest *Delivery) {
 	return h, oldest
 }
 
-// failingLocked forgets failures after a quiet time, because another worker may have finished their messages.
-func (w *Worker) failingLocked(now time.Time) bool {
-	return w.provider.err != nil || w.store.err != nil || now.Sub(w.jobFailedAt) < 15*time.Minute
+// countWorkLocked fills in Work and Operations. It returns the delivery that has been running longest.
+func (w *Worker) countWorkLocked(h *Health, now time.Time) (oldest *Delivery) {
+	h.Operations = map[string]Work{}
+	for _, operation := range slices.Sorted(maps.Keys(w.operations)) { // The order keeps ProviderErr steady.
+		h.count(operation, w.troubledWorkLocked(w.operations[operation], now))
+	}
+	w.order.eachBlocked(now, func(operation string, since time.Time) {
+		h.count(operation, Work{BlockedGroups: 1, BlockedSince: since})
+	})
+	for _, d := range w.held {
+		work := w.heldWorkLocked(d)
+		if work.Running > 0 && (oldest == nil || work.RunningSince.Before(h.RunningSince)) {
+			oldest = d
+		}
+		h.count(d.Class.Operation, work)
+	}
+	return oldest
 }
 
-func (w *Worker) failedLocked(now time.Time) {
-	if w.health.FailingSince.IsZero() || !w.failingLocked(now) {
-		w.health.FailingSince = now
+func (w *Worker) troubledWorkLocked(t *operationTroubles, now time.Time) Work {
+	work := Work{ExtendFailures: t.extendFailures, SettleFailures: t.settleFailures}
+	if t.provider.announced {
+		work.ProviderErr = t.provider.err
 	}
-	w.jobFailedAt = now
+	if w.failingLocked(t, now) {
+		work.FailingSince = t.failingSince
+	}
+	return work
+}
+
+func (w *Worker) heldWorkLocked(d *Delivery) Work {
+	work := Work{Held: 1}
+	if w.flow.HeldBack(&d.entry) {
+		work.Parked = 1
+	}
+	if after := d.supervision.Load(); after > 0 {
+		work.Running = 1
+		work.RunningSince = d.Received.Add(time.Duration(after - 1))
+	}
+	if d.hung() {
+		work.HungHandlers = 1
+	}
+	if d.entry.State() == flow.Hung {
+		work.LeftBehind = 1
+	}
+	return work
 }
 
 // receivingRecoveredLocked reports whether receiving works again, although no message has come since it failed.
@@ -150,6 +200,14 @@ func (w *Worker) shouldMoveLocked(d *Delivery) bool {
 
 func latest(a, b time.Time) time.Time {
 	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// Earliest returns the earlier of two times. A zero time means that there is none.
+func Earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a

@@ -52,7 +52,7 @@ func (d *Delivery) extendedLocked(asked time.Time, err error) {
 	case errors.Is(err, queue.ErrNotHeld):
 		d.loseLocked(err)
 	case err != nil:
-		d.w.health.ExtendFailures++
+		d.w.troublesOfLocked(d).extendFailures++
 		d.extendAt = time.Now().Add(every / 4)
 	}
 	if d.overdue() { // Even a successful extension comes too late now.

@@ -36,12 +36,13 @@ type lane struct {
 
 // A place is a message's position in its lane. The message keeps it after it is handed back.
 type place struct {
-	id      string
-	here    []*Delivery // empty while the message is away; several if it was redelivered while held
-	nth     uint64      // order.backs when it went back
-	left    time.Time   // when it went back
-	due     time.Time   // when it is expected to return
-	blocked time.Time   // when it first went back as the head
+	id        string
+	here      []*Delivery // empty while the message is away; several if it was redelivered while held
+	nth       uint64      // order.backs when it went back
+	left      time.Time   // when it went back
+	due       time.Time   // when it is expected to return
+	blocked   time.Time   // when it first went back as the head
+	operation string      // of the message; set with blocked
 }
 
 const (
@@ -191,6 +192,7 @@ func (o *order) back(l *lane, d *Delivery, head bool, wait time.Duration, now ti
 	p.nth, p.left, p.due = o.backs, now, now.Add(wait)
 	if head && p.blocked.IsZero() {
 		p.blocked = now
+		p.operation = d.Class.Operation
 	}
 	switch {
 	case l.name.group == "" && p.away():
@@ -200,8 +202,8 @@ func (o *order) back(l *lane, d *Delivery, head bool, wait time.Duration, now ti
 	}
 }
 
-// blocked counts the groups whose head went back and is not done yet, and says since when the oldest waits.
-func (o *order) blocked(now time.Time) (n int, since time.Time) {
+// eachBlocked calls f for each group whose head went back and is not done yet. f gets the head's operation.
+func (o *order) eachBlocked(now time.Time, f func(operation string, since time.Time)) {
 	for name, l := range o.lanes {
 		l.line = slices.DeleteFunc(l.line, func(p place) bool { return p.away() && now.Sub(p.due) > awayMemory })
 		if len(l.line) == 0 && !l.running {
@@ -209,12 +211,8 @@ func (o *order) blocked(now time.Time) (n int, since time.Time) {
 			o.idle--
 			continue
 		}
-		if len(l.line) == 0 || l.line[0].blocked.IsZero() {
-			continue
-		}
-		if n++; since.IsZero() || l.line[0].blocked.Before(since) {
-			since = l.line[0].blocked
+		if len(l.line) > 0 && !l.line[0].blocked.IsZero() {
+			f(l.line[0].operation, l.line[0].blocked)
 		}
 	}
-	return n, since
 }

@@ -125,9 +125,8 @@ func (w *Worker) freeSlot(d *Delivery) (settle bool) {
 
 // countHungLocked stops the worker while it has as many hung handlers as slots, because each may hold resources.
 func (w *Worker) countHungLocked() {
-	w.health.LeftBehind = w.flow.Count(flow.Hung)
 	w.movedAt = time.Now()
-	w.blockLocked(tooManyHung, w.health.LeftBehind >= w.cfg.Workers)
+	w.blockLocked(tooManyHung, w.flow.Count(flow.Hung) >= w.cfg.Workers)
 }
 
 func (w *Worker) closePool() {

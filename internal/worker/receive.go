@@ -171,15 +171,9 @@ func (w *Worker) releaseLocked(d *Delivery, fault error) time.Time {
 	w.held[d.index], w.held[last].index = w.held[last], d.index
 	w.held[last], w.held = nil, w.held[:last]
 	w.flow.Remove(&d.entry)
-	// Without a message, nothing could show that a trouble is over.
-	if w.provider.err != nil && !w.flow.Holds(d.Class) {
-		w.classIsBackLocked(d.Class)
-	}
-	if len(w.held) == 0 {
-		w.storeIsBackLocked()
-	}
+	w.noteReleaseLocked(d)
 	if d.end.err != nil {
-		w.health.SettleFailures++
+		w.troublesOfLocked(d).settleFailures++
 	}
 	w.ended[d.end.Disposition]++
 	w.movedAt = time.Now()

@@ -14,11 +14,32 @@ import (
 
 // troubles say what the provider and the store refuse. They serve logs and [Health], and the scheduler ignores them.
 type troubles struct {
-	store, provider trouble
-	// refusedSince has the classes that the provider has refused since their last success. The worker holds a message
+	store   trouble
+	pinging bool
+	// operations has an entry for each operation that has had any trouble. Only routes name operations, so it is small.
+	operations map[string]*operationTroubles
+}
+
+// operationTroubles are kept apart, so that the successes of one operation don't hide the failures of another.
+type operationTroubles struct {
+	provider trouble
+	// refusedSince has the tenants that the provider has refused since their last success. The worker holds a message
 	// of each. The provider's trouble lasts while there is one.
-	refusedSince map[flow.Class]time.Time
-	pinging      bool
+	refusedSince map[string]time.Time
+
+	failingSince time.Time // the first failure since the last success
+	failedAt     time.Time // the latest failure
+
+	extendFailures, settleFailures int64
+}
+
+func (w *Worker) troublesOfLocked(d *Delivery) *operationTroubles {
+	t := w.operations[d.Class.Operation]
+	if t == nil {
+		t = &operationTroubles{refusedSince: map[string]time.Time{}}
+		w.operations[d.Class.Operation] = t
+	}
+	return t
 }
 
 // A trouble is a run of refusals.
@@ -42,42 +63,83 @@ func (t *trouble) note(err error, now time.Time) {
 func (w *Worker) noteTryLocked(d *Delivery, verdict flow.Verdict, now time.Time) {
 	switch {
 	case verdict == flow.Succeeded:
-		w.health.FailingSince = time.Time{}
-		w.classIsBackLocked(d.Class)
+		if t := w.operations[d.Class.Operation]; t != nil {
+			t.failingSince = time.Time{}
+			w.classIsBackLocked(t, d.Class)
+		}
 	case verdict == flow.Refused && d.try.byStore:
-		w.failedLocked(now)
+		w.failedLocked(d, now)
 		w.storeRefusedLocked(d, now)
 	case verdict == flow.Refused:
-		w.failedLocked(now)
+		w.failedLocked(d, now)
 		w.providerRefusedLocked(d, now)
 	case d.try.refusal != nil, d.Started() && d.end.Disposition != queue.Acked:
-		w.failedLocked(now)
+		w.failedLocked(d, now)
 	}
+}
+
+// forgetFailuresAfter is a quiet time after which another worker has probably finished the messages that failed here.
+const forgetFailuresAfter = 15 * time.Minute
+
+func (w *Worker) failedLocked(d *Delivery, now time.Time) {
+	t := w.troublesOfLocked(d)
+	if t.failingSince.IsZero() || !w.failingLocked(t, now) {
+		t.failingSince = now
+	}
+	t.failedAt = now
+}
+
+// failingLocked reports whether an operation's failures still count. The time of an outage is not quiet time.
+func (w *Worker) failingLocked(t *operationTroubles, now time.Time) bool {
+	quietUntil := now
+	if w.store.err != nil {
+		quietUntil = w.store.since
+	}
+	return t.provider.err != nil || quietUntil.Sub(t.failedAt) < forgetFailuresAfter
 }
 
 func (w *Worker) providerRefusedLocked(d *Delivery, now time.Time) {
-	since, known := w.refusedSince[d.Class]
+	t := w.troublesOfLocked(d)
+	since, known := t.refusedSince[d.Class.Tenant]
 	if !known {
 		since = now
-		w.refusedSince[d.Class] = now
+		t.refusedSince[d.Class.Tenant] = now
 	}
-	w.provider.note(d.try.refusal, now)
-	if now.Sub(since) >= announceAfter && !w.provider.announced {
-		w.provider.announced = true
+	t.provider.note(d.try.refusal, now)
+	if now.Sub(since) >= announceAfter && !t.provider.announced {
+		t.provider.announced = true
 		// A handler's error may quote the payload, so it is left out.
 		w.logLater(slog.LevelError, "the provider is unavailable: messages wait until a probe succeeds",
-			"key_hash", d.job.KeyHash())
+			append(w.routeOf(d.Class), "key_hash", d.job.KeyHash())...)
 	}
 }
 
-// classIsBackLocked is for a class that has succeeded, or has no message left.
-func (w *Worker) classIsBackLocked(c flow.Class) {
-	if w.provider.err == nil {
+// routeOf names a class's operation in a log line. With only one operation, the logger names it already.
+func (w *Worker) routeOf(c flow.Class) []any {
+	if !w.cfg.SeveralOperations {
+		return nil
+	}
+	return []any{"route", c.Operation}
+}
+
+// noteReleaseLocked ends the troubles that have no message left, because nothing could show that they are over.
+func (w *Worker) noteReleaseLocked(d *Delivery) {
+	if t := w.operations[d.Class.Operation]; t != nil && t.provider.err != nil && !w.flow.Holds(d.Class) {
+		w.classIsBackLocked(t, d.Class)
+	}
+	if len(w.held) == 0 {
+		w.storeIsBackLocked()
+	}
+}
+
+// classIsBackLocked is for a class that has succeeded, or has no message left. t belongs to its operation.
+func (w *Worker) classIsBackLocked(t *operationTroubles, c flow.Class) {
+	if t.provider.err == nil {
 		return
 	}
-	delete(w.refusedSince, c)
-	if len(w.refusedSince) == 0 {
-		w.endTroubleLocked(&w.provider, "no longer waiting for the provider")
+	delete(t.refusedSince, c.Tenant)
+	if len(t.refusedSince) == 0 {
+		w.endTroubleLocked(&t.provider, "no longer waiting for the provider", w.routeOf(c)...)
 	}
 }
 
@@ -106,9 +168,9 @@ func (w *Worker) storeIsBackLocked() {
 	}
 }
 
-func (w *Worker) endTroubleLocked(t *trouble, text string) {
+func (w *Worker) endTroubleLocked(t *trouble, text string, args ...any) {
 	if t.announced {
-		w.logLater(slog.LevelInfo, text, "after", time.Since(t.since).Round(time.Second))
+		w.logLater(slog.LevelInfo, text, append(args, "after", time.Since(t.since).Round(time.Second))...)
 	}
 	*t = trouble{}
 }

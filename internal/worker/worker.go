@@ -61,7 +61,7 @@ func New(source queue.Source, p Processor, cfg Config) (*Worker, error) {
 	}
 	w := &Worker{source: safeSource{source}, processor: p, cfg: cfg, log: cfg.Logger, room: make(chan struct{}, 1)}
 	w.pool.work.L = &w.mu
-	w.refusedSince = map[flow.Class]time.Time{}
+	w.operations = map[string]*operationTroubles{}
 	return w, nil
 }
 

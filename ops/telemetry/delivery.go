@@ -12,7 +12,7 @@ import (
 // delivered records the end of a delivery.
 func (t *Telemetry) delivered(ctx context.Context, e consumer.Event) {
 	l := labels{
-		operation: e.Key.Operation, tenant: t.tenant(e.Key.Tenant),
+		operation: operationLabel(e.Key.Operation), tenant: t.tenant(e.Key.Tenant),
 		disposition: e.Disposition.String(), outcome: outcomeOf(e),
 	}
 	t.count.deliveries.Add(ctx, 1, t.of(l).add...)

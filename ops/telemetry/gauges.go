@@ -1,7 +1,7 @@
 package telemetry
 
 import (
-	"sync/atomic"
+	"sync"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
@@ -11,8 +11,7 @@ import (
 
 // gauges export the health of one consumer. They cost nothing between collections.
 type gauges struct {
-	operation  string
-	reconciles atomic.Bool // A consumer without a reconciler must not report it as down.
+	reconciles sync.Map // has the operations that have run a reconciler; the others must not report it as down
 
 	up, held, parked, running, hung, leftBehind, unwritten, unusable metric.Int64ObservableGauge
 	blocked, questions, listed, unknown, abandoned                   metric.Int64ObservableGauge
@@ -23,10 +22,8 @@ type gauges struct {
 	extendFailures, settleFailures metric.Int64ObservableCounter
 }
 
-func newGauges(m *making, operation string) *gauges {
+func newGauges(m *making) *gauges {
 	return &gauges{
-		operation: operation,
-
 		up:         m.gauge("claimonce.up", "{worker}", "1 if this part of the worker works, else 0."),
 		held:       m.gauge("claimonce.messages.held", "{message}", "Messages received and not yet settled."),
 		parked:     m.gauge("claimonce.messages.parked", "{message}", "Held messages that wait out an outage."),
@@ -55,48 +52,69 @@ func newGauges(m *making, operation string) *gauges {
 	}
 }
 
-func (g *gauges) with(labels ...attribute.KeyValue) metric.MeasurementOption {
-	return metric.WithAttributes(append(labels, operationKey.String(g.operation))...)
+// with gives the labels of one operation's series.
+func with(operation string, labels ...attribute.KeyValue) metric.MeasurementOption {
+	return metric.WithAttributes(append(labels, operationKey.String(operationLabel(operation)))...)
 }
 
-func (g *gauges) observeWorker(o metric.Observer, h *consumer.Health) {
+func (g *gauges) observe(o metric.Observer, h *consumer.Health) {
+	for operation, work := range h.Operations {
+		g.observeMessages(o, operation, &work)
+		if operation != "" { // Messages without a route never run.
+			g.observeWorker(o, operation, h)
+			g.observeHandlers(o, operation, &work)
+			g.observeReconciler(o, operation, &work)
+		}
+	}
+}
+
+// observeWorker repeats the state of the whole worker under each operation, because the alerts match by that label.
+// These gauges count nothing, so no sum becomes too large.
+func (g *gauges) observeWorker(o metric.Observer, operation string, h *consumer.Health) {
 	for part, works := range map[string]bool{
-		"receiving": h.Receiving, "source": h.ReceiveErr == nil, "store": h.StoreErr == nil,
-		"provider": h.ProviderErr == nil, "progress": h.Live(),
+		"receiving": h.Receiving, "source": h.ReceiveErr == nil, "store": h.StoreErr == nil, "progress": h.Live(),
 	} {
-		o.ObserveInt64(g.up, one(works), g.with(partKey.String(part)))
+		o.ObserveInt64(g.up, one(works), with(operation, partKey.String(part)))
 	}
-	all := g.with()
-	o.ObserveInt64(g.held, int64(h.Held), all)
-	o.ObserveInt64(g.parked, int64(h.Parked), all)
-	o.ObserveInt64(g.running, int64(h.Running), all)
-	o.ObserveInt64(g.hung, int64(h.HungHandlers), all)
-	o.ObserveInt64(g.leftBehind, int64(h.LeftBehind), all)
-	o.ObserveInt64(g.unwritten, int64(h.Unwritten), all)
-	o.ObserveInt64(g.unusable, int64(h.UnusableRecords), all)
-	o.ObserveInt64(g.blocked, int64(h.BlockedGroups), all)
-	o.ObserveInt64(g.extendFailures, h.ExtendFailures, all)
-	o.ObserveInt64(g.settleFailures, h.SettleFailures, all)
-	o.ObserveFloat64(g.receiveAge, since(h.LastReceive), all)
-	o.ObserveFloat64(g.runningAge, since(h.RunningSince), all)
-	o.ObserveFloat64(g.pausedAge, since(h.PausedSince), all)
-	o.ObserveFloat64(g.failingAge, since(h.FailingSince), all)
-	o.ObserveFloat64(g.unwrittenAge, since(h.UnwrittenSince), all)
-	o.ObserveFloat64(g.blockedAge, since(h.BlockedSince), all)
+	o.ObserveFloat64(g.receiveAge, since(h.LastReceive), with(operation))
+	o.ObserveFloat64(g.pausedAge, since(h.PausedSince), with(operation))
 }
 
-func (g *gauges) observeReconciler(o metric.Observer, h *consumer.Health) {
-	if h.Reconciling {
-		g.reconciles.Store(true)
+func (g *gauges) observeMessages(o metric.Observer, operation string, w *consumer.Work) {
+	all := with(operation)
+	o.ObserveInt64(g.held, int64(w.Held), all)
+	o.ObserveInt64(g.parked, int64(w.Parked), all)
+	o.ObserveInt64(g.blocked, int64(w.BlockedGroups), all)
+	o.ObserveFloat64(g.blockedAge, since(w.BlockedSince), all)
+	o.ObserveInt64(g.extendFailures, w.ExtendFailures, all)
+	o.ObserveInt64(g.settleFailures, w.SettleFailures, all)
+}
+
+func (g *gauges) observeHandlers(o metric.Observer, operation string, w *consumer.Work) {
+	o.ObserveInt64(g.up, one(w.ProviderErr == nil), with(operation, partKey.String("provider")))
+	all := with(operation)
+	o.ObserveInt64(g.running, int64(w.Running), all)
+	o.ObserveInt64(g.hung, int64(w.HungHandlers), all)
+	o.ObserveInt64(g.leftBehind, int64(w.LeftBehind), all)
+	o.ObserveInt64(g.unwritten, int64(w.Unwritten), all)
+	o.ObserveInt64(g.unusable, int64(w.UnusableRecords), all)
+	o.ObserveFloat64(g.runningAge, since(w.RunningSince), all)
+	o.ObserveFloat64(g.failingAge, since(w.FailingSince), all)
+	o.ObserveFloat64(g.unwrittenAge, since(w.UnwrittenSince), all)
+}
+
+func (g *gauges) observeReconciler(o metric.Observer, operation string, w *consumer.Work) {
+	if w.Reconciling {
+		g.reconciles.Store(operation, true)
 	}
-	if g.reconciles.Load() {
-		o.ObserveInt64(g.up, one(h.Reconciling), g.with(partKey.String("reconciler")))
+	if _, ok := g.reconciles.Load(operation); ok {
+		o.ObserveInt64(g.up, one(w.Reconciling), with(operation, partKey.String("reconciler")))
 	}
-	all, b := g.with(), h.Backlog
-	o.ObserveInt64(g.questions, h.Backlog.HungQuestions, all)
+	all, b := with(operation), w.Backlog
+	o.ObserveInt64(g.questions, b.HungQuestions, all)
 	if !b.ListedAt.IsZero() { // Before anybody has looked, a zero would be a guess.
-		o.ObserveInt64(g.listed, int64(b.Listed-b.People), g.with(leftToKey.String("reconciler")))
-		o.ObserveInt64(g.listed, int64(b.People), g.with(leftToKey.String("people")))
+		o.ObserveInt64(g.listed, int64(b.Listed-b.People), with(operation, leftToKey.String("reconciler")))
+		o.ObserveInt64(g.listed, int64(b.People), with(operation, leftToKey.String("people")))
 		o.ObserveInt64(g.unknown, int64(b.Unknown), all)
 		o.ObserveFloat64(g.listedAge, since(b.ListedSince), all)
 	}

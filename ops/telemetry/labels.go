@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"sync"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -80,6 +81,12 @@ func (t *Telemetry) attributes(l labels) []attribute.KeyValue {
 	}
 	return all
 }
+
+// noRoute is the operation's label of all messages that ask for no known operation.
+// Their own type must not be a label, because producers can invent any number.
+const noRoute = "(no route)"
+
+func operationLabel(operation string) string { return cmp.Or(operation, noRoute) }
 
 // otherTenants is the label for tenants beyond Config.Tenants.
 const otherTenants = "other"

@@ -68,6 +68,11 @@ func everything(t *testing.T) exported {
 	newConsumer(t, tel, partitioned{source, []kafka.Partition{{Topic: "refunds", End: 1}}}, memory.New(), done,
 		consumer.Config{})
 	newConsumer(t, tel, batching{source}, memory.New(), done, consumer.Config{})
+	mail := consumer.Route{Operation: "mail", Handler: consumer.JSON(done), Recovery: dedupe.AtLeastOnce()}
+	_, err = tel.NewConsumer(consumer.Config{Source: source, Store: memory.New(), Routes: []consumer.Route{mail}})
+	if err != nil {
+		t.Fatal(err)
+	}
 	watched(t, tel, registry)
 	families, err := registry.Gather()
 	if err != nil {

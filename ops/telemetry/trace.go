@@ -69,7 +69,7 @@ func (d *delivery) end(e consumer.Event, l labels, took time.Duration) {
 	}
 	defer d.span.End(trace.WithTimestamp(d.began.Add(took)))
 	d.span.SetAttributes(
-		operationKey.String(e.Key.Operation), dispositionKey.String(l.disposition), outcomeKey.String(l.outcome),
+		operationKey.String(l.operation), dispositionKey.String(l.disposition), outcomeKey.String(l.outcome),
 		attribute.Bool("claimonce.replayed", e.Replayed),
 	)
 	if e.Key.ID != "" {

@@ -63,21 +63,20 @@ func (t *Telemetry) NewConsumer(cfg consumer.Config) (*consumer.Consumer, error)
 	case interface{ Batches() (int64, int64) }:
 		err = t.watchBatches(source.Batches)
 	}
-	if err = errors.Join(err, t.watchHealth(cfg.Operation, c)); err != nil {
+	if err = errors.Join(err, t.watchHealth(c)); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-func (t *Telemetry) watchHealth(operation string, c *consumer.Consumer) error {
+func (t *Telemetry) watchHealth(c *consumer.Consumer) error {
 	m := &making{meter: t.meter}
-	g := newGauges(m, operation)
+	g := newGauges(m)
 	var first sync.Once
 	return m.register(func(ctx context.Context, o metric.Observer) error {
-		first.Do(func() { t.beginAtZero(ctx, operation) })
 		h := c.Health()
-		g.observeWorker(o, &h)
-		g.observeReconciler(o, &h)
+		first.Do(func() { t.beginAtZero(ctx, &h) })
+		g.observe(o, &h)
 		return nil
 	})
 }

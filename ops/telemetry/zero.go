@@ -3,6 +3,8 @@ package telemetry
 import (
 	"context"
 
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/reasons"
 	"github.com/claimonce/claimonce/queue"
@@ -10,7 +12,18 @@ import (
 
 // beginAtZero creates the series of rare events and of ratios in advance.
 // Prometheus needs two readings for an increase, so it would miss the event that creates a counter.
-func (t *Telemetry) beginAtZero(ctx context.Context, operation string) {
+func (t *Telemetry) beginAtZero(ctx context.Context, h *consumer.Health) {
+	for operation := range h.Operations {
+		if operation != "" {
+			t.beginOperationAtZero(ctx, operation)
+		}
+	}
+	for _, reason := range []string{deadletter.UnknownOperation, deadletter.MalformedBody} {
+		t.count.deadLetters.Add(ctx, 0, t.of(labels{operation: noRoute, reason: reason}).add...)
+	}
+}
+
+func (t *Telemetry) beginOperationAtZero(ctx context.Context, operation string) {
 	for _, kind := range []string{
 		leaseAbandoned, leaseLost, outcomeUnknown, contradicted, effectByLostOwner, nothingBegun, forsaken,
 		longRefused, handlerPanicked, outgoingUnsent, reconcilerGaveUp, reconcilerHangs, reconcilerScanLate,

@@ -397,3 +397,19 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="ClaimonceAuditDropped"}', value: 1}
+
+  - name: the outage of one route silences no alert of another
+    interval: 1m
+    input_series:
+      - {series: 'claimonce_up{job="w", instance="a", claimonce_operation="refund", claimonce_part="provider"}', values: '0x40'}
+      - {series: 'claimonce_up{job="w", instance="a", claimonce_operation="mail", claimonce_part="provider"}', values: '1x40'}
+      - {series: 'claimonce_failing_age_seconds{job="w", instance="a", claimonce_operation="refund"}', values: '0+60x40'}
+      - {series: 'claimonce_failing_age_seconds{job="w", instance="a", claimonce_operation="mail"}', values: '0+60x40'}
+      - {series: 'claimonce_dead_letters_total{job="w", instance="a", claimonce_operation="(no route)", claimonce_reason="operation_unknown"}', values: '0x25 1x15'}
+    promql_expr_test:
+      - expr: 'count by (alertname, claimonce_operation) (ALERTS{alertstate="firing"})'
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceProviderUnavailable", claimonce_operation="refund"}', value: 1}
+          - {labels: '{alertname="ClaimonceNothingSucceeds", claimonce_operation="mail"}', value: 1}
+          - {labels: '{alertname="ClaimonceDeadLetters", claimonce_operation="(no route)"}', value: 1}

@@ -1,0 +1,168 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// failRefunds lets each refund end with err, and each mail succeed.
+func (s *shop) failRefunds(err error) {
+	s.fails = func(_ context.Context, operation string) error {
+		if operation == "refund" {
+			return err
+		}
+		return nil
+	}
+}
+
+func TestSuccessOfOneRouteHidesNoFailureOfAnother(t *testing.T) {
+	for err, outage := range map[error]bool{dedupe.Unavailable(errPlain): true, errPlain: false} {
+		inShop(t, func(t *testing.T, s *shop) {
+			began := time.Now()
+			s.failRefunds(err)
+			s.ask("refund", "k")
+			w := s.start(s.cfg)
+			defer w.Stop()
+			for i := range 10 {
+				s.ask("mail", fmt.Sprint(i))
+				elapse(time.Minute)
+			}
+			h := w.Health()
+			refund, mail := h.Operations["refund"], h.Operations["mail"]
+			if refund.FailingSince.Sub(began).Abs() > time.Second || errors.Is(refund.ProviderErr, errPlain) != outage {
+				t.Errorf("%v: got %+v, want refunds to fail from the start", err, refund)
+			}
+			if !mail.FailingSince.IsZero() || mail.ProviderErr != nil || mail.Held > 0 || len(h.Operations) != 2 {
+				t.Errorf("%v: got %+v, want healthy mails and no third operation", err, h.Operations)
+			}
+			if !h.FailingSince.Equal(refund.FailingSince) || (h.ProviderErr != nil) != outage || h.Held != refund.Held {
+				t.Errorf("%v: got %+v for the whole, want the refunds' trouble", err, h.Work)
+			}
+		})
+	}
+}
+
+func TestOutagesOfTwoRoutesEndAndAreLoggedApart(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		var log strings.Builder
+		s.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		mailsAreBack := time.Now().Add(time.Minute)
+		s.fails = func(_ context.Context, operation string) error {
+			if operation == "mail" && time.Now().After(mailsAreBack) {
+				return nil
+			}
+			return dedupe.Unavailable(errPlain)
+		}
+		s.ask("refund", "k")
+		s.ask("mail", "k")
+		w := s.start(s.cfg)
+		elapse(2 * time.Minute)
+		if all := w.Health().Operations; all["refund"].ProviderErr == nil || all["mail"].ProviderErr != nil {
+			t.Errorf("got %+v, want only the refunds' provider down", all)
+		}
+		w.Stop()
+		for _, want := range [][2]string{
+			{"provider is unavailable", "route=refund"}, {"provider is unavailable", "route=mail"},
+			{"no longer waiting", "route=mail"},
+		} {
+			if !slices.ContainsFunc(strings.Split(log.String(), "\n"), func(line string) bool {
+				return strings.Contains(line, want[0]) && strings.Contains(line, want[1])
+			}) {
+				t.Errorf("no line of the log has %q", want)
+			}
+		}
+	})
+}
+
+// refusingStore fails the writes that refuses picks.
+type refusingStore struct {
+	store.Store
+
+	refuses func(next store.Record) bool
+}
+
+func (s refusingStore) Swap(
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if s.refuses(next) {
+		return store.Record{}, workertest.ErrBroken
+	}
+	return s.Store.Swap(ctx, key, expect, next)
+}
+
+func TestOutageOfTheStoreBringsBackNoOldFailureOfAnotherRoute(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		var down atomic.Bool
+		s.cfg.Store = refusingStore{s.cfg.Store, func(store.Record) bool { return down.Load() }}
+		s.failRefunds(dedupe.Permanent(errPlain))
+		s.ask("refund", "k")
+		w := s.start(s.cfg)
+		defer w.Stop()
+		elapse(time.Hour)
+		down.Store(true)
+		s.ask("mail", "k")
+		elapse(time.Minute)
+		if all := w.Health().Operations; !all["refund"].FailingSince.IsZero() || all["mail"].FailingSince.IsZero() {
+			t.Errorf("got %+v, want only mails to fail", all)
+		}
+	})
+}
+
+func TestUnwrittenOutcomesThatFillARoutesLimitCountAsItsFailure(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.cfg.Routes[refundRoute].Workers = 1
+		s.cfg.Store = refusingStore{s.cfg.Store, func(next store.Record) bool {
+			return next.State == store.StateCompleted
+		}}
+		s.ask("refund", "k")
+		w := s.start(s.cfg)
+		defer w.Stop()
+		elapse(time.Minute)
+		h := w.Health()
+		refund, mail := h.Operations["refund"], h.Operations["mail"]
+		if refund.Unwritten != 1 || refund.UnwrittenErr == nil || refund.FailingSince.IsZero() {
+			t.Errorf("got %+v, want a failing route with an unwritten outcome", refund)
+		}
+		if mail.Unwritten != 0 || !mail.FailingSince.IsZero() || h.Unwritten != 1 || h.FailingSince.IsZero() {
+			t.Errorf("got %+v for mails and %+v for the whole, want the trouble only in the whole", mail, h.Work)
+		}
+	})
+}
+
+func TestBacklogAndBlockedGroupsShowUnderTheirOperation(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.cfg.Routes[refundRoute].Recovery = reconcile.LookUp(time.Second, workertest.Finds(false, errPlain))
+		s.failRefunds(errPlain)
+		for i, kind := range []string{"refund", "typo"} {
+			s.ask(kind, "k")
+			s.Queue.Entries[i].Message.Group = kind
+		}
+		w := s.start(s.cfg)
+		defer w.Stop()
+		elapse(10 * time.Minute)
+		h := w.Health()
+		refund, mail, unrouted := h.Operations["refund"], h.Operations["mail"], h.Operations[""]
+		if refund.Backlog.Unknown != 1 || !refund.Reconciling || h.Backlog.Unknown != 1 {
+			t.Errorf("got %+v and %+v in all, want one unknown refund", refund, h.Backlog)
+		}
+		if mail.Reconciling || !mail.Backlog.ListedAt.IsZero() {
+			t.Errorf("got %+v, want no reconciler for mails", mail)
+		}
+		got := []int{refund.BlockedGroups, mail.BlockedGroups, unrouted.BlockedGroups, h.BlockedGroups}
+		if want := []int{1, 0, 1, 2}; !slices.Equal(got, want) {
+			t.Errorf("got the blocked groups %v, want %v", got, want)
+		}
+	})
+}
