@@ -22,7 +22,7 @@ const defaultBatchDrain = 25 * time.Second
 // contexts, and their outcomes get 5 s to be recorded. No goroutine outlives the call, unless it ignores its context.
 //
 // If ctx has a deadline, no handler starts in the last third of the time, or in the last Drain if that is shorter.
-// Here Drain defaults to 25 s. Nor does a handler start if the batch's slowest one would not fit.
+// Here Drain defaults to 25 s. Nor does a handler start if its route's slowest one would not fit.
 // The remaining messages are nacked.
 // [Config].Timeout applies only if it ends before that deadline.
 //
@@ -35,6 +35,7 @@ const defaultBatchDrain = 25 * time.Second
 func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Event, error) {
 	report := invocation.Of(ctx)
 	b := &batch{processor: processor{c}, began: time.Now()}
+	b.slowest, b.portions = map[*route]*atomic.Int64{}, map[*route]*portions{}
 	b.deadline, _ = ctx.Deadline()
 	b.outage = b.check(ctx)
 	needsPerson := report == nil && errors.Is(b.outage, queue.ErrSetup)
@@ -72,8 +73,11 @@ type batch struct {
 	outage          error // why the check failed; then no job may run
 	began, deadline time.Time
 
-	running, tried, untried atomic.Int64
-	slowest                 atomic.Int64 // the duration of the longest run
+	running atomic.Int64
+
+	// Only Accept uses these.
+	slowest  map[*route]*atomic.Int64
+	portions map[*route]*portions // The routes without a limit of their own share those of nil.
 }
 
 // check leaves half of the time for nacks. Otherwise a store that hangs would use up a delivery with each visibility
@@ -94,5 +98,5 @@ func (b *batch) Accept(d *worker.Delivery) worker.Job {
 	j := b.c.newJob(d)
 	j.asks, j.batchEnds = true, b.deadline
 	b.jobs = append(b.jobs, j)
-	return &batchJob{job: j, b: b}
+	return &batchJob{job: j, b: b, slowest: b.slowestOf(j.route), portions: b.portionsOf(j.route)}
 }

@@ -1,6 +1,8 @@
 package consumer
 
 import (
+	"cmp"
+	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/away"
@@ -12,7 +14,9 @@ import (
 type batchJob struct {
 	*job
 
-	b *batch
+	b        *batch
+	slowest  *atomic.Int64 // the duration of its route's longest run in this batch
+	portions *portions
 }
 
 func (j *batchJob) Run() queue.Disposal {
@@ -23,15 +27,15 @@ func (j *batchJob) Run() queue.Disposal {
 		return d
 	}
 	// The deadline would cut the handler off, and its outcome would be unknown.
-	if slowest := time.Duration(b.slowest.Load()); !b.deadline.IsZero() && b.deadline.Sub(began) < slowest+slowest/4 {
+	if slowest := time.Duration(j.slowest.Load()); !b.deadline.IsZero() && b.deadline.Sub(began) < slowest+slowest/4 {
 		return worker.Nack(0)
 	}
-	b.tried.Add(1)
+	j.portions.tried.Add(1)
 	b.running.Add(1)
 	defer b.running.Add(-1)
 	d := j.job.Run()
 	for took := int64(time.Since(began)); j.Started(); {
-		if old := b.slowest.Load(); took <= old || b.slowest.CompareAndSwap(old, took) {
+		if old := j.slowest.Load(); took <= old || j.slowest.CompareAndSwap(old, took) {
 			break
 		}
 	}
@@ -44,13 +48,34 @@ func (j *batchJob) Explain(d queue.Disposal) queue.Disposal {
 	case d.Delay > 0 || j.Started() || j.Event.Err != nil:
 		d.Delay = j.Receives().AfterFailureInBatch(d.Delay)
 	case j.Message.Group == "" && !j.b.deadline.IsZero():
-		d.Delay = j.b.turnOfUntried(j.Message.Receives)
+		d.Delay = away.UntriedInBatch(j.portions.next(), j.b.deadline.Sub(j.b.began), j.Message.Receives)
 	}
 	return j.job.Explain(d)
 }
 
-// turnOfUntried puts as many messages into a portion as this batch has had time for.
-func (b *batch) turnOfUntried(receives int) time.Duration {
-	portion := (b.untried.Add(1) - 1) / max(b.tried.Load(), int64(b.c.worker.Config().Workers))
-	return away.UntriedInBatch(portion, b.deadline.Sub(b.began), receives)
+// portions divide the untried messages of a batch that share their handlers.
+type portions struct {
+	handlers       int64
+	tried, untried atomic.Int64
+}
+
+// next returns the number of a message's portion. A portion has as many messages as this batch has had time for.
+func (p *portions) next() int64 { return (p.untried.Add(1) - 1) / max(p.tried.Load(), p.handlers) }
+
+func (b *batch) portionsOf(r *route) *portions {
+	handlers := cmp.Or(r.limit, r.cfg.Workers)
+	if r.limit == 0 {
+		r = nil
+	}
+	if b.portions[r] == nil {
+		b.portions[r] = &portions{handlers: int64(handlers)}
+	}
+	return b.portions[r]
+}
+
+func (b *batch) slowestOf(r *route) *atomic.Int64 {
+	if b.slowest[r] == nil {
+		b.slowest[r] = new(atomic.Int64)
+	}
+	return b.slowest[r]
 }

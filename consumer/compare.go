@@ -45,7 +45,7 @@ func (j *job) compareLater(err error) queue.Disposal {
 	j.Event.Err = err
 	switch {
 	case !unavailable, j.Interrupted():
-	case j.Passed():
+	case j.RefusedAlone():
 		d = worker.Nack(max(delay, j.Receives().InOutage()))
 	default:
 		d = j.ProviderFailed(err, delay, false)

@@ -24,7 +24,7 @@ import (
 // A Route is one of several operations on one source. docs/routes.md is the guide.
 //
 // A route is an ordinary operation with its own records. So it can move to another queue without running anything
-// twice, and its provider's outage holds up no other route.
+// twice, and other routes go on while its handler returns [dedupe.Unavailable].
 type Route struct {
 	// These three are required, and mean what they do in [Config].
 	Operation string
@@ -38,7 +38,8 @@ type Route struct {
 	// again. Give another kind of work its own route, or it could pass for a duplicate.
 	Types []string
 	// Workers limits how many of the consumer's handlers this route may take, in each process. Set it for work that is
-	// slow or needs much memory. Default: all.
+	// slow, can hang until its timeout, or needs much memory. Default: all.
+	// On SQS, other routes pass this one's backlog only if the queue allows enough receives: set 100.
 	Workers int
 
 	// Each of the others replaces the consumer's setting of that name. A zero value keeps the consumer's.
@@ -48,7 +49,7 @@ type Route struct {
 	CreatedAt    CreatedAt
 	Compare      func(ctx context.Context, m *queue.Message) (any, error)
 	AttemptBound int                // of Config.Ledger
-	Fingerprint  fingerprint.Config // of Config.Ledger; without a Secret, it keeps the consumer's
+	Fingerprint  fingerprint.Config // of Config.Ledger, as a whole
 
 	// Transactional is Ledger.Transactional. It speaks of one handler, so with routes it can be set only here.
 	Transactional bool
@@ -64,11 +65,7 @@ func (r Route) of(c Config) Config {
 	replace(&c.CreatedAt, r.CreatedAt)
 	replace(&c.Compare, r.Compare)
 	replace(&c.Ledger.AttemptBound, r.AttemptBound)
-	secret := c.Ledger.Fingerprint.Secret
 	replace(&c.Ledger.Fingerprint, r.Fingerprint)
-	if c.Ledger.Fingerprint.Secret == nil {
-		c.Ledger.Fingerprint.Secret = secret
-	}
 	c.Ledger.Transactional = r.Transactional
 	return c
 }
@@ -82,12 +79,15 @@ func replace[T any](setting *T, with T) {
 func isZero[T any](v T) bool { return reflect.ValueOf(&v).Elem().IsZero() }
 
 // A route is one operation of a consumer, with all that its messages need. A consumer without Routes has one.
-// Only reconciling changes after New.
+// Only its atomic fields change after New.
 type route struct {
 	cfg    Config // with its defaults, and without Routes
 	log    *slog.Logger
 	ledger *engine.Ledger
 	tuning tuning.Values
+	limit  int // of its handlers; 0 means none
+
+	proven atomic.Bool // Its handler has succeeded in this process.
 
 	reconciler  *reconcile.Runner // nil if the recovery has no finders
 	reconciling atomic.Bool
@@ -153,6 +153,7 @@ func (c *Consumer) buildRoutes(cfg Config) error {
 			err = errors.Join(built.cfg.operationProblems()...)
 		}
 		problems.If(err != nil, "the route %q: %w", r.Operation, err)
+		built.limit = r.Workers
 		c.routes = append(c.routes, built)
 	}
 	return errors.Join(problems...)
@@ -169,6 +170,8 @@ func (c Config) routeProblems() (p setting.Problems) {
 			"two routes have the operation %q; make them one, with both Types, or name them differently", r.Operation)
 		named[r.Operation] = true
 		p.If(r.Workers < 0, "the route %q: Workers is %d; it must be positive (0 means all)", r.Operation, r.Workers)
+		p.If(!isZero(r.Fingerprint) && r.Fingerprint.Secret == nil && c.Ledger.Fingerprint.Secret != nil,
+			"the route %q: its Fingerprint replaces the consumer's, so it needs the Secret too", r.Operation)
 		all := cmp.Or(c.Workers, defaultWorkers)
 		p.If(r.Workers > all && all > 0, "the route %q: Workers is %d, but the consumer has only %d; raise Config.Workers",
 			r.Operation, r.Workers, all)

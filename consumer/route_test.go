@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -310,28 +311,19 @@ func TestOutageOfOneRouteIsNoOthers(t *testing.T) {
 	})
 }
 
-func TestRouteTakesNoMoreHandlersThanItsLimit(t *testing.T) {
+func TestWrongSetupOfOneRouteStopsTheWorkerAlthoughAnotherWorks(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
-		s.limit, s.cfg.Routes[refundRoute].Workers = 5, 2
-		s.fails = func(ctx context.Context, operation string) error {
-			if operation == "refund" {
-				return wait(ctx, 10*time.Second)
-			}
-			return nil
-		}
-		for i := range 100 {
-			s.ask("refund", fmt.Sprint(i))
-		}
+		refund := &s.cfg.Routes[refundRoute]
+		refund.Handler = consumer.JSON(inSteps("charge"))
+		refund.Recovery = reconcile.LookUp(time.Second, reconcile.Step("pay", workertest.Finds(false, nil)))
 		s.ask("mail", "k")
-		defer s.start(s.cfg).Stop()
-		elapse(5 * time.Second)
-		s.want(0, 1)
+		w := s.start(s.cfg)
+		elapse(time.Second)
+		s.ask("refund", "k")
 		elapse(time.Minute)
-		s.want(12, 1)
-		elapse(8 * time.Minute)
-		s.want(100, 1)
-		if s.mostReceives() > 2 {
-			t.Errorf("a message had %d of 5 receives", s.mostReceives())
+		w.Cancel()
+		if err := <-w.Done; !errors.Is(err, dedupe.ErrSetup) {
+			t.Errorf("got %v, want the wrong set-up", err)
 		}
 	})
 }
@@ -348,6 +340,9 @@ func TestWrongRoutesAreRefused(t *testing.T) {
 		"RoutingKey cannot be the message's id": func(c *consumer.Config) { c.RoutingKey = consumer.MessageIDAsKey() },
 		"RoutingKey: KeyFunc is nil":            func(c *consumer.Config) { c.RoutingKey = consumer.KeyFunc(nil) },
 		"Window is":                             func(c *consumer.Config) { c.Ledger.Window = -1 },
+		"it needs the Secret too": func(c *consumer.Config) {
+			c.Ledger.Fingerprint.Secret, c.Routes[0].Fingerprint.Version = []byte("0123456789abcdef"), "2"
+		},
 		"RoutingKey needs Routes": func(c *consumer.Config) {
 			c.Routes, c.RoutingKey = nil, consumer.KeyField("/type")
 		},

@@ -130,5 +130,7 @@ func (j *job) awaitDeploy() (d queue.Disposal, waits bool) {
 	j.Event.Err = j.refusal
 	j.c.log.WarnContext(j.Context(), "a message waits for a worker that knows its type; it is dead-lettered when it "+
 		"is 30 minutes old", "err", j.refusal.Err, "message_id", j.Message.ID, "in", delay.Round(time.Second))
-	return worker.Nack(delay), true
+	d = worker.Nack(delay)
+	d.KeepOrder = true // It has not failed, so a retry topic must not let its group pass it.
+	return d, true
 }

@@ -14,9 +14,8 @@ import (
 
 // setupWatch stops the worker if a handler's run shows a wrong set-up.
 type setupWatch struct {
-	stop   atomic.Pointer[context.CancelFunc] // nil outside Run
-	cause  atomic.Pointer[error]
-	proven atomic.Bool // a handler has succeeded in this process
+	stop  atomic.Pointer[context.CancelFunc] // nil outside Run
+	cause atomic.Pointer[error]
 }
 
 // during calls run with a context that a wrong set-up ends too, and then returns that cause with run's error.
@@ -34,8 +33,8 @@ func (w *setupWatch) during(ctx context.Context, run func(context.Context) error
 // watchSetup looks at the end of a run, and may lengthen the message's delay.
 func (j *job) watchSetup(r *engine.Report, d *queue.Disposal) {
 	w, f := &j.c.setup, r.Setup
-	if r.HandlerErr == nil && !w.proven.Load() {
-		w.proven.Store(true)
+	if r.HandlerErr == nil && !j.route.proven.Load() {
+		j.route.proven.Store(true)
 	}
 	if f == nil {
 		return
@@ -44,7 +43,7 @@ func (j *job) watchSetup(r *engine.Report, d *queue.Disposal) {
 		d.Delay = away.AfterSetupFault(d.Delay, f.Age)
 	}
 	// A bad message may be the cause. It stops one worker at most, and never one whose handler works for others.
-	if !f.Certain && (f.Age > 0 || w.proven.Load()) {
+	if !f.Certain && (f.Age > 0 || j.route.proven.Load()) {
 		return
 	}
 	cause := fmt.Errorf("the worker has stopped, because its set-up is wrong: %w", f.Err)

@@ -222,3 +222,19 @@ func TestStopMovesNoWaitingMessageToTheRetryTopic(t *testing.T) {
 		}
 	})
 }
+
+func TestRecordThatWaitsForADeployKeepsItsPlace(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Retry = "retry"
+		first := job("account-1", "first", 0)
+		first.Headers = append(first.Headers, kgo.RecordHeader{Key: queue.DefaultOperationAttribute, Value: []byte("new")})
+		x.produce(first, job("account-1", "second", 0))
+		x.start()
+		time.Sleep(2 * time.Minute)
+		if x.ran()["second"] > 0 {
+			t.Error("the second record of the key has passed the first")
+		}
+	})
+}

@@ -35,12 +35,12 @@ func TestDelays(t *testing.T) {
 		"batch, none left":             {of(5, 5).AfterFailureInBatch(second), second, second},
 		"batch with a longer back-off": {of(1, 5).AfterFailureInBatch(hour), hour, hour},
 
-		"first failure":       {backoff.AfterFailure(1), second / 2, second},
-		"late failure":        {backoff.AfterFailure(25), 5 * minute, 10 * minute},
-		"late panic":          {backoff.AfterPanic(20, 25), minute, minute},
-		"first refusal":       {away.AfterRefusal(0, false), second / 2, second},
-		"refusal in outage":   {away.AfterRefusal(hour, false), 5 * second, 10 * second},
-		"refusal when passed": {away.AfterRefusal(hour, true), 150 * second, 5 * minute},
+		"first failure":     {backoff.AfterFailure(1), second / 2, second},
+		"late failure":      {backoff.AfterFailure(25), 5 * minute, 10 * minute},
+		"late panic":        {backoff.AfterPanic(20, 25), minute, minute},
+		"first refusal":     {away.AfterRefusal(0, false), second / 2, second},
+		"refusal in outage": {away.AfterRefusal(hour, false), 5 * second, 10 * second},
+		"refusal, alone":    {away.AfterRefusal(hour, true), 150 * second, 5 * minute},
 	} {
 		if c.got < c.least || c.got > c.most {
 			t.Errorf("%s: got %v, want %v to %v", name, c.got, c.least, c.most)

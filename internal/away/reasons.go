@@ -32,11 +32,11 @@ func AfterSetupFault(backoff, age time.Duration) time.Duration {
 
 // AfterRefusal is the least time that a worker holds a refused message before it tries again. It grows with the wait.
 //
-// In an outage it stays short, because each try may be the one that finds the provider back. If the message was passed
-// by a success of its class, the refusal is probably meant for it alone, and its tries should not crowd out others.
-func AfterRefusal(held time.Duration, passed bool) time.Duration {
+// In an outage it stays short, because each try may be the one that finds the provider back. If its class has succeeded
+// meanwhile, the refusal is probably meant for this message alone, and its tries should not crowd out others.
+func AfterRefusal(held time.Duration, alone bool) time.Duration {
 	longest := 10 * time.Second
-	if passed {
+	if alone {
 		longest = 5 * time.Minute
 	}
 	return retry.Jitter(min(time.Second+held/4, longest))

@@ -64,6 +64,8 @@ func (c *checker) entries(s *Scheduler) {
 		c.must(1, slices.Contains(e.lane.entries, e), "%v is not in its lane", e.Owner)
 		heads[e.lane] += oneIf(e.state != Behind && e.state != Settling)
 		c.must(3, heads[e.lane] <= 1, "%v is a second head", e.Owner)
+		active := e.state == Ready || e.state == Running
+		c.must(2, !active || e.place == ordinary || e.place == waiting, "%v is %v and %v", e.Owner, e.state, e.place)
 		running[e.line] += oneIf(e.state == Running)
 		if e.state == Delayed {
 			c.must(7, !s.wakeAt.IsZero() && !s.wakeAt.After(e.dueAt), "nobody wakes %v", e.Owner)

@@ -137,8 +137,8 @@ func (w *world) printPlaces() {
 	groups := map[string][]string{}
 	for _, e := range w.s.held {
 		group := fmt.Sprint(e.state, ", ", e.place)
-		if e.state == Running && e.Passed() {
-			group += ", passed"
+		if e.state == Running && e.RefusedAlone() {
+			group += ", refused alone"
 		}
 		groups[group] = append(groups[group], nameOf(e))
 	}

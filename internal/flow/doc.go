@@ -33,12 +33,21 @@
 //	     │                         Settling                         ├───────►
 //	     └──────────────────────────────────────────────────────────┘
 //
+// # Places
+//
+// Apart from its state, an entry has a place, which says whether it keeps the worker from receiving (room.go):
+//
+//	ordinary   It takes the room of one slot. Every entry begins here.
+//	waiting    It, or its lane's head, was held back. It keeps that seat until it ends, goes back or runs for long.
+//	queued     It arrived behind its lane's head on a shared queue. It becomes ordinary as the head.
+//	resting    Its job has returned. It becomes ordinary if it is Ready again.
+//
 // # Invariants
 //
 // [Scheduler.Check] tests these, and the tests call it after every event.
 //
 //  1. Each count equals the number of entries that it counts, and a class exists while it has an entry.
-//  2. An entry is in a line if and only if it is Ready.
+//  2. An entry is in a line if and only if it is Ready. A Ready or Running entry is ordinary or waiting.
 //  3. A lane has at most one entry that is Ready, Delayed, Running or Hung.
 //  4. No more entries are Running than there are slots, and no operation has more jobs than its limit.
 //  5. A line's credit is between zero and full, and its gap is between the shortest and the longest.
@@ -46,4 +55,7 @@
 //  7. Nothing is forgotten. A line that may start is in the list of turns, or else [Scheduler.WakeAt] is no later than
 //     its time. WakeAt is also no later than the end of any delay.
 //  8. No message overflows on its last receives, and none is passed on without a receive to spare.
+//
+// One thing is promised to nobody: that the worker can receive. If the waiting room is full of messages that may not go
+// back, it stops, because a pause is better than a dead letter.
 package flow

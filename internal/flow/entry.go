@@ -48,7 +48,7 @@ type Entry struct {
 
 	refusals           int    // in this delivery
 	successesAtRefusal uint64 // class.successes at its last refusal
-	passed             bool   // Its class had a success between its last refusal and its last start.
+	refusedAlone       bool   // Its class had a success between its last refusal and its last start.
 	halfDone           bool   // It counts against MaxHalfDone.
 }
 
@@ -58,9 +58,9 @@ func (e *Entry) State() State { return e.state }
 // Refused reports whether the provider or the store has refused this delivery before.
 func (e *Entry) Refused() bool { return e.refusals > 0 }
 
-// Passed reports whether another message of the class has succeeded since this one was refused.
+// RefusedAlone reports whether another message of the class has succeeded since this one was refused.
 // A second refusal is then probably meant for this message alone. The answer does not change during a run.
-func (e *Entry) Passed() bool { return e.passed }
+func (e *Entry) RefusedAlone() bool { return e.refusedAlone }
 
 // InWaitingRoom reports whether the entry leaves its room to others because it, or its lane's head, is held back.
 func (e *Entry) InWaitingRoom() bool { return e.place == waiting }

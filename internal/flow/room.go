@@ -84,7 +84,12 @@ func (s *Scheduler) wantsSeat(e *Entry) bool {
 	switch {
 	case !s.HeldBack(e):
 		return false
-	case e.Refused(), s.cfg.SeveralOperations:
+	case e.Refused():
+		return true
+	case e.class.operation.atJobLimit() && s.receives(e).Last():
+		// Each restart costs every held message a receive. A healthy backlog can last for many restarts.
+		return false
+	case s.cfg.SeveralOperations:
 		return true
 	case e.class.operation.atLimit(): // All tenants are at the limit.
 		return false

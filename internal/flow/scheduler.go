@@ -87,9 +87,6 @@ func (s *Scheduler) Lead(e *Entry, now time.Time) {
 	}
 	s.joinLine(e)
 	s.admit(e, now)
-	if e.place == waiting && s.cfg.Shared {
-		s.wake(now.Add(seatedFor))
-	}
 }
 
 // Follow lets an entry that has just arrived wait behind the head of its lane.

@@ -9,7 +9,7 @@ import (
 // firstTriesPerRetry is the share of first tries within a class, while both of its lines wait.
 const firstTriesPerRetry = 3
 
-// CanStart reports whether Start would return an entry.
+// CanStart reports whether Start would return an entry. Like Start, it may make [Scheduler.WakeAt] earlier.
 func (s *Scheduler) CanStart(now time.Time) bool { return s.nextTurn(now) != nil }
 
 // Start gives a free slot to the entry that has the next turn. It returns nil if there is no such slot or entry.
@@ -25,7 +25,7 @@ func (s *Scheduler) Start(now time.Time) *Entry {
 	s.spend(l, now)
 	s.setState(e, Running, now)
 	e.hasRun = true
-	e.passed = e.Refused() && e.class.successes > e.successesAtRefusal
+	e.refusedAlone = e.Refused() && e.class.successes > e.successesAtRefusal
 	if l.class.operation.atJobLimit() {
 		s.wake(now) // The operation's other entries now need seats in the waiting room.
 	}

@@ -117,3 +117,18 @@ func TestProviderErrLastsWhileAnyTenantIsRefused(t *testing.T) {
 		}
 	})
 }
+
+// A client repeats one request while the provider refuses it. The copies share a lane, so none can overflow by itself.
+func TestCopiesOfOneRefusedKeyDoNotStopTheWorker(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Source = shared{r.Queue, 100}
+		r.Outage(0)
+		r.sendLarge("bad", 60)
+		for _, e := range r.Queue.Entries {
+			e.Message.Attributes[0].Value = []byte("bad")
+		}
+		r.SendMany("good", 1)
+		r.Work(5 * time.Minute)
+		r.WantRuns("good0", 1)
+	})
+}

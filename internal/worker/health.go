@@ -173,12 +173,32 @@ func (w *Worker) stalledLocked(h Health, movedAt time.Time) error {
 			"and %d of these go on although they were told to end",
 			still.Round(time.Second), h.Held, h.Running, h.HungHandlers)
 	}
+	if operation, ok := w.hungOperationLocked(patience); ok {
+		return fmt.Errorf("all handlers that the operation %q may have go on, although they were told to end over %v ago",
+			operation, patience)
+	}
 	shouldPoll := w.traits.LastPoll != nil && h.ReceiveErr == nil && h.Held < w.cfg.Workers && w.circuit.reasons == 0
 	if silent := time.Since(latest(movedAt, latest(h.LastReceive, w.askedAt))); shouldPoll && silent >= patience {
 		return fmt.Errorf("the source has had neither an answer from the broker nor an error for %v",
 			silent.Round(time.Second))
 	}
 	return nil
+}
+
+// hungOperationLocked finds an operation whose limit is filled by handlers that have been hung for a time.
+// Other operations may still move, so nothing else would show that this one never starts again.
+func (w *Worker) hungOperationLocked(atLeast time.Duration) (operation string, ok bool) {
+	hung := map[string]int{}
+	for _, d := range w.held {
+		if d.entry.State() == flow.Hung && time.Since(d.hungSince) >= atLeast {
+			operation = d.Class.Operation
+			hung[operation]++
+			if hung[operation] == w.cfg.WorkersOf[operation] {
+				return operation, true
+			}
+		}
+	}
+	return "", false
 }
 
 // shouldMoveLocked reports whether a delivery waits for anything but its handler, its delay or an outage.

@@ -21,7 +21,7 @@ func (w *Worker) advanceLocked(l *lane, now time.Time) {
 	case head == nil:
 	case early:
 		head.skipped = true
-		w.endLocked(head, settlement{Disposal: Nack(wait)})
+		w.endLocked(head, settlement{Disposal: head.followerNack(wait)})
 	default:
 		w.leadLocked(head, now)
 	}
@@ -94,7 +94,7 @@ func (w *Worker) staysBehindLocked(d *Delivery) bool {
 	switch {
 	case w.circuit.reasons&handBack != 0:
 		return false
-	case e.InWaitingRoom(), w.flow.HeldBack(&d.lane.head.entry): // Nacks would use up its receives in an outage.
+	case e.InWaitingRoom(): // It keeps nobody waiting, and nacks would use up its receives in an outage.
 		return true
 	case e.Queued() && d.Message.Group != "": // No other worker could run the rest of a group.
 		return true
@@ -116,7 +116,7 @@ func (w *Worker) takeBehindLocked(l *lane) (rest []*Delivery) {
 // skip nacks deliveries in order, without running them. None returns earlier than the one before it.
 func (w *Worker) skip(deliveries []*Delivery, delay time.Duration) {
 	for _, d := range deliveries {
-		d.end.Disposal = Nack(delay)
+		d.end.Disposal = d.followerNack(delay)
 		fault := guard.Call(d.settle)
 		w.locked(func() {
 			w.releaseLocked(d, fault)
@@ -125,6 +125,13 @@ func (w *Worker) skip(deliveries []*Delivery, delay time.Duration) {
 		})
 		w.unsettled.Done()
 	}
+}
+
+// followerNack is for a message that goes back because of an earlier one of its lane.
+func (d *Delivery) followerNack(delay time.Duration) queue.Disposal {
+	how := Nack(delay)
+	how.KeepOrder = d.Message.Group != ""
+	return how
 }
 
 // keepPlaceLocked notes that a message went back to the queue, and returns how long it may stay away.

@@ -23,20 +23,19 @@ type refusals struct {
 	providerRefused bool
 	retryAt         time.Time // The provider has asked for no try before this.
 
-	storeRefused     bool   // since it last answered for this delivery
-	answersAtRefusal uint64 // Worker.storeAnswers at the store's last refusal
-	ownFailures      int    // refusals in a row, although the store has answered others in between
+	storeRefused bool // since it last answered for this delivery
+	ownFailures  int  // the store's refusals in a row, each after a success of the class
 }
 
-// maxOwnFailures is how often the store may refuse a message while it answers others. That takes a few minutes.
+// maxOwnFailures is how often the store may refuse a message while its class succeeds. That takes a few minutes.
 const maxOwnFailures = 20
 
 // Probing reports whether the message was refused before, and its class has had no success since.
 // Any error is then probably part of the same outage.
-func (d *Delivery) Probing() bool { return d.providerRefused && !d.Passed() }
+func (d *Delivery) Probing() bool { return d.providerRefused && !d.RefusedAlone() }
 
-// Passed reports whether the message was refused before, and another of its class has succeeded since.
-func (d *Delivery) Passed() bool { return d.entry.Passed() }
+// RefusedAlone reports whether the message was refused before, and another of its class has succeeded since.
+func (d *Delivery) RefusedAlone() bool { return d.entry.RefusedAlone() }
 
 // ProviderAnswered reports that the handler has succeeded.
 func (d *Delivery) ProviderAnswered() { d.try.succeeded = true }
@@ -51,11 +50,9 @@ func (d *Delivery) ProviderFailed(err error, retryAfter time.Duration, halfDone 
 func (d *Delivery) StoreAnswered() {
 	w := d.w
 	d.ownFailures, d.storeRefused = 0, false
-	w.storeAnswers.Add(1)
+	w.storeAnswered.Store(true)
 	w.locked(w.storeIsBackLocked)
 }
-
-func (w *Worker) storeHasAnswered() bool { return w.storeAnswers.Load() > 0 }
 
 // StoreFailed reports that a call to the store has failed. The job should return the Disposal, unless ownFault is true.
 // In that case this message keeps failing while others succeed, and the job should give it up.
@@ -63,11 +60,10 @@ func (d *Delivery) StoreFailed(err error) (how queue.Disposal, ownFault bool) {
 	if d.w.work.Err() != nil { // The stop has ended the call.
 		return d.HandBack(), false
 	}
-	answers := d.w.storeAnswers.Load()
-	if d.storeRefused && answers > d.answersAtRefusal {
+	if d.storeRefused && d.RefusedAlone() {
 		d.ownFailures++
 	}
-	d.storeRefused, d.answersAtRefusal = true, answers
+	d.storeRefused = true
 	return d.refuse(try{refusal: err, byStore: true}), d.ownFailures >= maxOwnFailures
 }
 
@@ -79,7 +75,8 @@ func (d *Delivery) refuse(t try) queue.Disposal {
 	d.try = t
 	d.providerRefused = d.providerRefused || !t.byStore
 	d.retryAt = time.Now().Add(t.retryAfter)
-	return Postpone(max(t.retryAfter, away.AfterRefusal(time.Since(d.Received), d.Passed())))
+	slowly := d.RefusedAlone() && !t.byStore // The store's tries are limited by their number instead.
+	return Postpone(max(t.retryAfter, away.AfterRefusal(time.Since(d.Received), slowly)))
 }
 
 // result tells the scheduler how a run has ended.

@@ -84,7 +84,7 @@ func (d *Delivery) HandBack() queue.Disposal {
 		return d.orderedNack(d.Receives().AfterHandBack())
 	}
 	// If the store has answered nothing during a whole batch, it seems to hang. Each invocation would cost a receive.
-	if !w.storeHasAnswered() && time.Since(w.startedAt) >= time.Second {
+	if !w.storeAnswered.Load() && time.Since(w.startedAt) >= time.Second {
 		return d.batchNack(0)
 	}
 	return Nack(0)

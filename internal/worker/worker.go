@@ -25,7 +25,7 @@ type Worker struct {
 	startedAt time.Time
 	used      atomic.Bool
 
-	storeAnswers atomic.Uint64 // how many writes the store has answered
+	storeAnswered atomic.Bool // at least once
 
 	room       chan struct{} // holds a token if there may be more room than before
 	unsettled  sync.WaitGroup

@@ -1,0 +1,142 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+)
+
+// slowMails queues n mails that take a time each, and limits their route.
+func (s *shop) slowMails(n, workers int, takes time.Duration) {
+	s.Queue.Visibility, s.cfg.Routes[mailRoute].Workers = time.Hour, workers
+	s.fails = func(ctx context.Context, _ string) error { return wait(ctx, takes) }
+	for i := range n {
+		s.ask("mail", fmt.Sprint(i))
+	}
+}
+
+func (s *shop) wantWithinTheReceiveLimit() {
+	s.T.Helper()
+	if most := s.mostReceives(); most > s.limit {
+		s.T.Errorf("a message had %d receives, so SQS would have dead-lettered it", most)
+	}
+}
+
+// handleBatch gives Handle up to n messages and a minute.
+func (s *shop) handleBatch(n int) {
+	s.T.Helper()
+	c, err := consumer.New(s.cfg)
+	if err != nil {
+		s.T.Fatal(err)
+	}
+	batch, _ := s.Queue.Receive(s.T.Context(), n)
+	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
+	defer cancel()
+	if _, err := c.Handle(ctx, batch); err != nil {
+		s.T.Fatal(err)
+	}
+}
+
+func TestRouteTakesNoMoreHandlersThanItsLimit(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		s.limit, s.cfg.Routes[refundRoute].Workers = 5, 2
+		s.fails = func(ctx context.Context, operation string) error {
+			if operation == "refund" {
+				return wait(ctx, 10*time.Second)
+			}
+			return nil
+		}
+		for i := range 100 {
+			s.ask("refund", fmt.Sprint(i))
+		}
+		s.ask("mail", "k")
+		defer s.start(s.cfg).Stop()
+		elapse(5 * time.Second)
+		s.want(0, 1)
+		elapse(time.Minute)
+		s.want(12, 1)
+		elapse(8 * time.Minute)
+		s.want(100, 1)
+	})
+}
+
+func TestBacklogOfALimitedRouteOutlastsRestarts(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		s.limit = 5
+		s.slowMails(200, 2, 20*time.Second)
+		for range 6 {
+			s.work(s.cfg, 7*time.Minute)
+		}
+		s.wantWithinTheReceiveLimit()
+	})
+}
+
+func TestLimitedRouteSpreadsOverNewWorkers(t *testing.T) {
+	for _, limit := range []int{5, 100} {
+		inShop(t, func(t *testing.T, s *shop) {
+			s.limit = limit
+			s.slowMails(200, 2, 50*time.Second)
+			defer s.start(s.cfg).Stop()
+			elapse(10 * time.Minute)
+			before := s.count("mail")
+			for range 4 {
+				defer s.start(s.cfg).Stop()
+			}
+			elapse(10 * time.Minute)
+			if got := s.count("mail") - before; got < 48 {
+				t.Errorf("limit %d: five workers sent %d mails, and one sends 24", limit, got)
+			}
+		})
+	}
+}
+
+func TestWorkerIsNotLiveIfHungHandlersFillARoutesLimit(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.slowMails(3, 2, 0)
+		s.cfg.Routes[mailRoute].Timeout = time.Minute
+		returns := make(chan struct{})
+		s.fails = func(context.Context, string) error {
+			<-returns
+			return nil
+		}
+		w := s.start(s.cfg)
+		defer w.Stop()
+		elapse(5 * time.Minute)
+		early := w.Health().Live()
+		elapse(2 * time.Minute)
+		late := w.Health().Live()
+		close(returns)
+		elapse(time.Second)
+		if !early || late || !w.Health().Live() {
+			t.Errorf("live after 5 min: %t, after 7 min: %t, at the end: %t", early, late, w.Health().Live())
+		}
+	})
+}
+
+// A batch has time for one mail. The rest must come back in portions that fit.
+func TestPortionsOfABatchFitTheRoutesLimit(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		s.limit = 5
+		s.slowMails(10, 1, 35*time.Second)
+		for s.Queue.Left() > 0 {
+			s.handleBatch(10)
+		}
+		s.wantWithinTheReceiveLimit()
+	})
+}
+
+func TestSlowRouteSendsNoQuickJobOfItsBatchBack(t *testing.T) {
+	inShop(t, func(_ *testing.T, s *shop) {
+		s.cfg.Workers = 2
+		s.ask("refund", "k")
+		s.slowMails(22, 0, 0)
+		s.fails = func(ctx context.Context, operation string) error {
+			return wait(ctx, map[string]time.Duration{"refund": 28 * time.Second, "mail": 2 * time.Second}[operation])
+		}
+		s.handleBatch(100)
+		s.want(1, 22)
+	})
+}
