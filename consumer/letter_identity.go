@@ -18,7 +18,7 @@ func (j *job) letterIdentity() string {
 		id.RunBy = id.CreatedAt.Add(j.route.ledger.Rules().MaxAge())
 	}
 	switch {
-	case !j.route.cfg.Key.messageID:
+	case !j.route.cfg.Key.messageID && j.route != j.c.unrouted: // A newer worker's route may take the id as the key.
 	case j.history.State != store.StateAbsent: // The message has met its record, so its other ids no longer matter.
 		id.MessageIDs = []string{id.ID}
 	default:

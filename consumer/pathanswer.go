@@ -24,11 +24,12 @@ type storedArrival struct {
 
 // A pathProbe is a path check that has reached a worker.
 type pathProbe struct {
-	cfg  *Config // of the route that answers
-	sent pathbody.Body
+	cfg    *Config // of the route that answers
+	sent   pathbody.Body
+	router *router
 }
 
-// routeOfCheck falls back on the first route. Its answer tells the sender that the operation is not served here.
+// routeOfCheck falls back on the first route. Its answer tells the sender which operations are served here.
 func (c *Consumer) routeOfCheck(sent pathbody.Body) *route {
 	i := slices.IndexFunc(c.routes, func(r *route) bool { return r.cfg.Operation == sent.Operation })
 	return c.routes[max(i, 0)]
@@ -40,7 +41,11 @@ func (p *pathProbe) Claim(ctx context.Context) (engine.Answer, error) {
 	if err != nil {
 		return engine.Answer{}, err
 	}
-	req, err := l.Request(p.sent.RecordKey(p.cfg.Operation), []byte("{}"))
+	key := p.sent.RecordKey(p.sent.Operation)
+	if p.cfg.Operation != p.sent.Operation {
+		key = p.sent.RecordKey("")
+	}
+	req, err := l.Request(key, []byte("{}"))
 	if err != nil {
 		return engine.Answer{}, err
 	}
@@ -72,12 +77,28 @@ func (p *pathProbe) arrival(m *queue.Message) pathbody.Arrival {
 	a := pathbody.Arrival{
 		Operation: p.cfg.Operation, Group: m.Group != "", Receives: m.Receives,
 		SentAt: m.SentAt.UTC(), ReceivedAt: time.Now().UTC(), Key: p.key(m), Tenant: p.tenant(m),
-		CreatedAt: p.createdAt(m),
+		CreatedAt: p.createdAt(m), Type: p.typeOf(m), Routes: p.router.operations, Types: p.router.namedTypes(),
 	}
 	for _, attribute := range m.Attributes[:min(len(m.Attributes), 100)] {
 		a.Attributes = append(a.Attributes, attribute.Name)
 	}
 	return a
+}
+
+func (p *pathProbe) typeOf(m *queue.Message) pathbody.Value {
+	if !p.router.readsName() {
+		return pathbody.Value{State: pathbody.Unused, Detail: "the worker has its own RoutingKey, which is not checked"}
+	}
+	ifMissing := "messages are refused as " + deadletter.UnknownOperation
+	untyped := p.router.byType[""]
+	if untyped != nil {
+		ifMissing = fmt.Sprintf("every message runs as %q", untyped.cfg.Operation)
+	}
+	v := compareAttribute(m, queue.DefaultOperationAttribute, p.sent.Operation, ifMissing)
+	if v.State == pathbody.Missing && p.router.sole() != nil {
+		v.State, v.Detail = pathbody.Unused, "it did not arrive; the worker needs it once it has a second operation"
+	}
+	return v
 }
 
 func (p *pathProbe) key(m *queue.Message) pathbody.Value {

@@ -18,8 +18,9 @@ import (
 // A router finds the operation that a message asks for. It never guesses: a message that it cannot place runs as no
 // operation, and is never acked.
 type router struct {
-	key    Key
-	byType map[string]*route // The types are encoded as key encodes a message's.
+	key        Key
+	byType     map[string]*route // The types are encoded as key encodes a message's.
+	operations []string          // of Config.Routes
 }
 
 // newRouter needs one route for each of cfg.Routes, or a single one.
@@ -38,6 +39,7 @@ func newRouter(cfg Config, routes []*route) (r router, p setting.Problems) {
 	p.If(r.key.problem != nil, "RoutingKey: %w", r.key.problem)
 	p.If(r.key.messageID, "RoutingKey cannot be the message's id; name the attribute or field that holds its type")
 	for i, route := range cfg.Routes {
+		r.operations = append(r.operations, route.Operation)
 		types := route.Types
 		if len(types) == 0 {
 			types = []string{route.Operation}
@@ -90,6 +92,23 @@ func (r *router) sole() *route {
 		}
 	}
 	return r.byType[""]
+}
+
+// readsName reports whether the type comes from the attribute Operation-Name alone, which the tools can read too.
+func (r *router) readsName() bool {
+	return len(r.key.attributes) == 1 && strings.EqualFold(r.key.attributes[0], queue.DefaultOperationAttribute)
+}
+
+// namedTypes returns the operation of each value of Operation-Name, or nil if the type comes from elsewhere.
+func (r *router) namedTypes() map[string]string {
+	if !r.readsName() {
+		return nil
+	}
+	types := map[string]string{}
+	for name, to := range r.byType {
+		types[name] = to.cfg.Operation
+	}
+	return types
 }
 
 // unreadableType keeps the reason of an error that may quote the body, so that the log leaves it out.

@@ -42,7 +42,7 @@ func (r *rig) deliver() *broker.Queue {
 		r.T.Fatal(err)
 	}
 	desk := oncall.Desk{Desk: &operator.Desk{Ledger: worker.Ledger()}}
-	preview, err := desk.Preview(r.T.Context(), operator.Scope{Tenant: r.Tenant, Operation: "pay"}, batch[0])
+	preview, err := desk.Preview(r.T.Context(), oncall.Selection{Scope: operator.Scope{Tenant: r.Tenant}}, batch[0])
 	if err != nil {
 		r.T.Fatal(err)
 	}

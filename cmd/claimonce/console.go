@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -20,6 +21,7 @@ signs in one browser and then stops working.
 
 The console is read-only unless you add --decide. With --audit-table it shows work, histories and
 decisions. To see a queue and its dead letters, add the flags that you would give to redrive.
+One --operation limits the console to that operation. With several, it shows the records of all.
 
 It listens only on loopback. To reach it from another machine, set --listen and use ssh -L.`,
 		Example: `  claimonce console
@@ -43,7 +45,7 @@ It listens only on loopback. To reach it from another machine, set --listen and 
 			return err
 		}
 		return a.serve(ctx, *listen, console.Config{
-			Desk: a.desk.Desk, Scope: w.Scope, Logger: a.logger(),
+			Desk: a.desk.Desk, Scope: w.Scope(), Logger: a.logger(),
 			Who: func(*http.Request) (console.Person, error) { return person, nil },
 		}, a.printAddress)
 	})
@@ -59,7 +61,9 @@ func (a *app) addQueue(ctx context.Context, w *worker.Settings) error {
 		return err
 	}
 	q, err := w.OpenQueue(ctx, a.logger())
-	a.desk.Queues = map[string]operator.Queue{w.Operation: q}
+	name := strings.Join(w.Operations, ", ")
+	a.desk.Queues = map[string]operator.Queue{name: q}
+	a.desk.Routing = map[string]operator.Routing{name: w.Routing}
 	return err
 }
 

@@ -32,9 +32,14 @@ which raises their receive count. On Kafka it reads the latest records without a
 It reads only attributes. A key may be in the body, so a missing one is wrong only with --key-attribute.
 
 --probe sends one message and waits for a running worker to report whether key, tenant and time
-arrived. No handler runs for it. Use it if a bridge or a topic on the way might strip attributes.`,
+arrived. No handler runs for it. Use it if a bridge or a topic on the way might strip attributes.
+
+If the worker has routes, repeat --operation for each. doctor then tries the records of each, and
+--sample counts the types of message. --probe sends one message for each operation. It reports which
+operations the worker serves, and whether the attribute Operation-Name arrived.`,
 		Example: `  claimonce doctor --operation refund --queue refunds
   claimonce doctor -o refund --queue refunds --window 45d --lease 2m --attempts 10 --sample
+  claimonce doctor -o refund -o mail --queue jobs --sample --probe 1m
   claimonce doctor -o refund --queue refunds --function claimonce-refunds
   claimonce doctor -o refund --queue refunds --probe 1m --probe-to orders
   claimonce doctor -o refund --queue https://sqs.eu-west-1.amazonaws.com/123456789012/refunds --as-worker

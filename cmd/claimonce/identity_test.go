@@ -20,6 +20,9 @@ import (
 
 const onSQS = "-o refund --queue refunds"
 
+// onlyRefunds also says that the queue has no other operation.
+const onlyRefunds = "--untyped refund " + onSQS
+
 func fromTheBody(c *consumer.Config) {
 	c.Key, c.Tenant = consumer.KeyField("/order"), consumer.TenantField("/shop")
 }
@@ -126,8 +129,9 @@ func TestALetterThatSQSMovedIsRedrivenWithoutItsRecord(t *testing.T) {
 		s.put(s.queue, order("clicked"))
 		s.overReceive()
 		s.wantSays("redrive -t other "+onSQS, "no dead letters", "another or unknown: 2")
-		s.wantSays("redrive --limit 1 --yes "+onSQS, "goes!", "its record was not found", "sent back to refunds: 1")
-		s.console("--decide "+onSQS, func(b consoletest.Page) {
+		s.wantSays("redrive --limit 1 --yes "+onlyRefunds,
+			"goes!", "its record was not found", "sent back to refunds: 1")
+		s.console("--decide "+onlyRefunds, func(b consoletest.Page) {
 			previewRedrive(b).Has("its record was not found").Press("Redrive", "reason=fixed").Reads("Done")
 		})
 		s.work(time.Minute)
@@ -148,7 +152,7 @@ func TestAForgedIdentityChangesNoRecordAndLosesNoLetter(t *testing.T) {
 		s.put(s.queue, order("by-attribute"), queue.DefaultKeyAttribute, "victim", "Tenant", "acme")
 		s.put(s.queue, order("unpaid"), "Claimonce-Identity", letterid.Of(keyOf("paid"), "").String())
 		s.overReceive()
-		s.does("redrive --failed --refused --reason all --yes "+onSQS, exitRefused)
+		s.does("redrive --failed --refused --reason all --yes "+onlyRefunds, exitRefused)
 		s.work(time.Minute)
 		consoletest.Equal(t, "revision", s.wantState(keyOf("victim"), store.StateFailed).Revision, before.Revision)
 		consoletest.Equal(t, "dead letters", s.dead(), 2)
@@ -163,7 +167,7 @@ func TestARedriveKeepsTheFirstMessageID(t *testing.T) {
 		first := s.put(s.queue, "1")
 		s.work(3 * time.Second)
 		s.overReceive() // The tool does not know the tenant, so it finds no record.
-		s.wantSays("redrive --yes "+onSQS, "its record was not found")
+		s.wantSays("redrive --yes "+onlyRefunds, "its record was not found")
 		s.work(time.Hour) // Now the worker writes the letter.
 		s.down = false
 		s.wantSays("redrive --yes "+onSQS, first, "retryable")

@@ -20,7 +20,11 @@ import (
 func (a *app) scopeFlags(cmd *cobra.Command, s *operator.Scope) {
 	cmd.Flags().StringVarP(&s.Operation, "operation", "o", a.env("CLAIMONCE_OPERATION"),
 		"`name` of the operation (default $CLAIMONCE_OPERATION)")
-	cmd.Flags().StringVarP(&s.Tenant, "tenant", "t", a.env("CLAIMONCE_TENANT"),
+	a.tenantFlag(cmd, &s.Tenant)
+}
+
+func (a *app) tenantFlag(cmd *cobra.Command, tenant *string) {
+	cmd.Flags().StringVarP(tenant, "tenant", "t", a.env("CLAIMONCE_TENANT"),
 		"`name` of the tenant, if you use tenants (default $CLAIMONCE_TENANT)")
 }
 

@@ -14,15 +14,16 @@ import (
 
 // letterView is a dead letter as --json prints it.
 type letterView struct {
-	ID      string    `json:"id,omitempty"` // the operation's id; empty if the message has no key
-	KeyHash string    `json:"key_hash,omitempty"`
-	Message string    `json:"message"`
-	DeadFor string    `json:"dead_for,omitempty"` // empty if the broker moved it
-	State   string    `json:"state"`
-	SentAt  time.Time `json:"sent_at,omitzero"`
-	Goes    bool      `json:"goes"`
-	To      string    `json:"to,omitempty"` // the queue or topic, if the letter goes
-	Why     string    `json:"why"`
+	ID        string    `json:"id,omitempty"` // the operation's id; empty if its key or its name is not known
+	KeyHash   string    `json:"key_hash,omitempty"`
+	Operation string    `json:"operation,omitempty"`
+	Message   string    `json:"message"`
+	DeadFor   string    `json:"dead_for,omitempty"` // empty if the broker moved it
+	State     string    `json:"state"`
+	SentAt    time.Time `json:"sent_at,omitzero"`
+	Goes      bool      `json:"goes"`
+	To        string    `json:"to,omitempty"` // the queue or topic, if the letter goes
+	Why       string    `json:"why"`
 
 	CanPayAgain bool   `json:"can_pay_again,omitempty"`
 	Condition   string `json:"condition,omitempty"` // what must be true of the queue, if the letter goes
@@ -33,7 +34,8 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 		Message: l.Message.ID, DeadFor: l.Message.DeadFor, State: l.Record.State.String(),
 		SentAt: l.Message.SentAt, Goes: l.Goes(in), Why: l.Why, CanPayAgain: l.Goes(in) && l.NeedsWarning(),
 	}
-	if key := l.Record.Key; key.ID != "" {
+	v.Operation = l.Record.Key.Operation
+	if key := l.Record.Key; key.ID != "" && !l.Unplaced() {
 		v.ID, v.KeyHash = key.StoreID(), key.Hash()
 	}
 	if v.Goes {
@@ -70,7 +72,7 @@ func (a *app) printLetters(letters []oncall.Letter, in oncall.Include, now time.
 	}
 	going, risky := 0, 0
 	columns(a.out, func(line func(...string)) {
-		line("", "AGE", "REASON", "STATE", "KEY", "WHAT HAPPENS")
+		line("", "AGE", "REASON", "STATE", "OPERATION", "KEY", "WHAT HAPPENS")
 		for _, l := range letters {
 			verdict, v := "stays", viewOfLetter(l, in)
 			if v.Goes {
@@ -86,7 +88,8 @@ func (a *app) printLetters(letters []oncall.Letter, in oncall.Include, now time.
 			} else if !l.Unreadable {
 				v.State = "-"
 			}
-			line(verdict, age(now, v.SentAt), cmp.Or(v.DeadFor, "-"), v.State, keyText(l.Record.Key), v.Why)
+			line(verdict, age(now, v.SentAt), cmp.Or(v.DeadFor, "-"), v.State, cmp.Or(v.Operation, "?"),
+				keyText(l.Record.Key), v.Why)
 		}
 	})
 	fmt.Fprintf(a.out, "\n%d to send back, %d stay\n", going, len(letters)-going)

@@ -35,8 +35,16 @@ With --apply or --yes it sends back those that can succeed, with their original 
 time. A letter is marked with ! if it can take effect twice: an earlier attempt may have had an
 effect, or its record is gone. Check that first, because such a letter is sent back too.
 
-A letter that a worker wrote names its record. If SQS moved the letter, redrive tries the attributes
+If the queue carries several operations, repeat --operation for each whose letters you want.
+
+A letter that a worker wrote names its record. If SQS moved the letter, its attribute Operation-Name
+must name the operation. Use --type if a route's type has another name. Use --untyped for letters
+without that attribute, but not if the worker has a RoutingKey. redrive then tries the attributes
 Idempotency-Key and Tenant (or --tenant), and the message's id. If it finds no record, it says so.
+
+redrive never guesses an operation. A letter that may belong to any is shown with the operation ?,
+and goes back without a look at its record. So do those with the reason operation_unknown, once you
+add --refused. The worker still checks each against its record.
 
 A dead letter stays if its outcome is unknown (resolve it first), or if it would be refused again,
 for example for a missing key. Correct the worker, then add --refused. --failed allows a retry
@@ -55,6 +63,7 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 --topic and --dead-letters. Each letter goes back to the topic that it came from, and stays unless
 --topic names that topic. If the topic is gone, name its successor with --renamed-topic.`,
 		Example: `  claimonce redrive --operation refund --queue refunds
+  claimonce redrive -o refund -o mail --type order.refund=refund --queue jobs
   claimonce redrive -o refund --queue refunds --only attempts_exhausted --yes
   claimonce redrive -o refund --queue refunds --failed --reason 'the account was opened' order-17 --apply
   claimonce redrive -o refund --brokers localhost:9092 --topic refunds --dead-letters refunds.dead --yes`,
@@ -71,7 +80,7 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 	f.DurationVar(&r.Idle, "idle", 5*time.Second, "stop receiving when no dead letter has arrived for this long")
 	numberVar(f, &r.rate, "rate", 0, "send at most this `number` per second; 0 means no limit")
 	cmd.PreRunE = func(cmd *cobra.Command, keys []string) error {
-		r.Scope, r.Keys = w.Scope, keys
+		r.Routing, r.Scope, r.Keys = w.Routing, w.Scope(), keys
 		return cmp.Or(r.check(), a.connectWorker(cmd.Context(), w))
 	}
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
@@ -111,6 +120,10 @@ func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *oncall.B
 	}
 	if batch.Others > 0 && len(r.Keys)+len(r.Reasons) == 0 {
 		fmt.Fprintf(a.err, "not shown, because their operation or tenant is another or unknown: %d\n", batch.Others)
+	}
+	if batch.Untyped > 0 {
+		fmt.Fprintf(a.err, "letters that name no operation, so no record was read: %d; "+
+			"if the worker has no routes, add --untyped with its operation\n", batch.Untyped)
 	}
 	defer a.suggestRest(r, batch.Letters)
 	going := slices.DeleteFunc(slices.Clone(batch.Letters), func(l oncall.Letter) bool { return !l.Goes(r.include) })

@@ -11,7 +11,7 @@ func TestARedriveMarksTheLettersThatCanPayAgain(t *testing.T) {
 		s := openShop(r)
 		s.queue += "-dlq"
 		s.send("order-1")
-		r.wantSays("redrive -o refund --queue refunds", "goes!", "not found", "1 marked with ! can take effect twice")
+		r.wantSays("redrive "+onlyRefunds, "goes!", "not found", "1 marked with ! can take effect twice")
 		if out := r.does("redrive -o refund --queue refunds --json", 0); !strings.Contains(out, "can_pay_again") {
 			t.Errorf("got %s, want can_pay_again", out)
 		}

@@ -10,10 +10,11 @@ import (
 	"github.com/claimonce/claimonce/internal/sqsclient"
 )
 
-// workerFlags adds the flags that name the worker's operation and its queue or topic.
+// workerFlags adds the flags that name the worker's operations and its queue or topic.
 func (a *app) workerFlags(cmd *cobra.Command) *worker.Settings {
 	w, f := &worker.Settings{}, cmd.Flags()
-	a.scopeFlags(cmd, &w.Scope)
+	a.routingFlags(cmd, &w.Routing)
+	a.tenantFlag(cmd, &w.Tenant)
 	f.StringVar(&w.Queue, "queue", "", "`name` or URL of the worker's SQS queue")
 	f.StringVar(&w.DeadLetters, "dead-letters", "",
 		"`name` of the dead-letter queue or topic (default: from the SQS redrive policy)")

@@ -36,12 +36,13 @@ func (c *Check) Body() []byte {
 	return text
 }
 
-// Attributes returns the attributes to send with the body, as strings: the key, the time, and the tenant if there is
-// one. They have the default names. Rename them if your producers use others.
+// Attributes returns the attributes to send with the body, as strings: the key, the time, the operation's name, and the
+// tenant if there is one. They have the default names. Rename them if your producers use others.
 func (c *Check) Attributes() []queue.Attribute {
 	all := []queue.Attribute{
 		{Name: queue.DefaultKeyAttribute, Value: []byte(c.body.Key)},
 		{Name: queue.DefaultCreatedAtAttribute, Value: []byte(c.body.CreatedAt)},
+		{Name: queue.DefaultOperationAttribute, Value: []byte(c.body.Operation)},
 	}
 	if c.body.Tenant != "" {
 		all = append(all, queue.Attribute{Name: queue.DefaultTenantAttribute, Value: []byte(c.body.Tenant)})
@@ -52,8 +53,9 @@ func (c *Check) Attributes() []queue.Attribute {
 // An Arrival is what a worker saw of a check. It holds the names of attributes, but none of their values.
 type Arrival interface {
 	// OK reports whether the key, the tenant and the time arrived as they were sent.
+	// If the worker's routes need the operation's name, that must have arrived too.
 	OK() bool
-	// String returns a report of several lines, which says what happened to each.
+	// String returns a report of several lines, which says what happened to each, and what the worker serves.
 	String() string
 }
 
@@ -62,6 +64,7 @@ var ErrNotArrived = errors.New("no worker has answered the path check")
 
 // Await polls the workers' store until the answer is there. Give ctx a deadline beyond the path's usual delay.
 // If ctx ends first, the error wraps [ErrNotArrived] and says where to look. You may then call Await again.
+// One more read, of at most a second, finds out whether the check has reached a worker of other operations.
 func (c *Check) Await(ctx context.Context, records store.Store) (Arrival, error) {
 	started, backoff := time.Now(), retry.Backoff{Base: 100 * time.Millisecond, Top: 2 * time.Second}
 	advice := "look among the dead letters, where a wrapped or changed body ends up; " +
@@ -85,9 +88,28 @@ func (c *Check) Await(ctx context.Context, records store.Store) (Arrival, error)
 	err := fmt.Errorf("pathcheck: %q: %w after %v: %w; %s",
 		c.body.Operation, ErrNotArrived, time.Since(started).Round(time.Second), context.Cause(ctx), advice)
 	if storeErr != nil {
-		err = fmt.Errorf("%w; the store failed last with: %w", err, storeErr)
+		return nil, fmt.Errorf("%w; the store failed last with: %w", err, storeErr)
+	}
+	if others := c.othersServed(ctx, records); others != nil {
+		err = fmt.Errorf("%w; it reached a worker that serves only %q", err, others)
 	}
 	return nil, err
+}
+
+// othersServed returns the operations of a worker that got the check, but lacks its operation. It may be one of a
+// fan-out, so it proves nothing, and only helps to explain a timeout. That is why errors don't matter.
+func (c *Check) othersServed(ctx context.Context, records store.Store) []string {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	rec, err := records.Load(ctx, c.body.RecordKey(""))
+	if err != nil || rec.State != store.StateCompleted {
+		return nil
+	}
+	arrival, _ := readArrival(ctx, records, rec)
+	if a, ok := arrival.(pathbody.Arrival); ok {
+		return a.Serves()
+	}
+	return nil
 }
 
 func readArrival(ctx context.Context, store store.Store, rec store.Record) (Arrival, error) {

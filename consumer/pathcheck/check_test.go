@@ -127,6 +127,9 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 					t.Errorf("counts %+v, want one path check and nothing else", n)
 				}
 				for _, secret := range m.Attributes {
+					if strings.Contains(strings.ToLower(secret.Name), "operation-name") { // The report begins with it.
+						continue
+					}
 					if strings.Contains(log.String()+a.String(), string(secret.Value)) {
 						t.Errorf("the value of %s is told:\n%s%s", secret.Name, log, a)
 					}

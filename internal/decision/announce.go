@@ -40,7 +40,7 @@ func Announce(ctx context.Context, trail audit.Sink, name, reason, event string,
 	}
 	// A dead letter can name any tenant, and the entry must still fit.
 	e.Tenant = strings.ToValidUTF8(e.Tenant[:min(len(e.Tenant), store.MaxScopeLength)], "")
-	if rec.Key.ID == "" {
+	if rec.Key.ID == "" || rec.Key.Operation == "" { // A dead letter may name no record.
 		e.KeyHash, e.From, e.To = "", "", ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)

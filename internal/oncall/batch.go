@@ -22,6 +22,7 @@ const VerbRedrive operator.Verb = "redrive"
 type Batch struct {
 	Letters []Letter  // the oldest first; redrive them in this order
 	Others  int       // how many letters were received but not selected
+	Untyped int       // how many received letters the broker moved without a type, so that no record was read
 	Queue   string    // the destination's name, or a list; see [Letter].To
 	FIFO    bool      // more letters may wait behind these in their groups
 	Until   time.Time // when the broker shows the letters to others again; zero means at Close
@@ -75,7 +76,7 @@ func (b *Batch) Redrive(ctx context.Context, l Letter, by operator.Actor, in Inc
 // reload refuses a risk that the person has not seen. A harmless change passes, because an earlier letter with the same
 // key causes one.
 func (b *Batch) reload(ctx context.Context, l Letter) (store.Record, error) {
-	if l.Record.Key.ID == "" {
+	if l.Record.Key.ID == "" || l.Unplaced() {
 		return l.Record, nil
 	}
 	rec, err := b.desk.Ledger.Load(ctx, l.Record.Key)

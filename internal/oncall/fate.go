@@ -10,7 +10,6 @@ import (
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/reasons"
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -55,9 +54,12 @@ type Letter struct {
 // NeedsWarning reports whether a person must be told that a redrive can take effect twice.
 func (l Letter) NeedsWarning() bool { return l.CanPayAgain && !l.NoEffect }
 
-// Preview says what the worker of s.Operation would do with a dead letter. It usually costs one read, and writes
-// nothing. It never looks at the body, which only the worker can decode and compare.
-func (d Desk) Preview(ctx context.Context, s operator.Scope, m *queue.Message) (l Letter, err error) {
+// Unplaced reports whether the letter's operation is not known. No record was read for such a letter.
+func (l Letter) Unplaced() bool { return l.Record.Key.Operation == "" }
+
+// Preview says what the worker would do with a dead letter. It usually costs one read, and writes nothing.
+// It never looks at the body, which only the worker can decode and compare. Of s it uses Scope and Routing.
+func (d Desk) Preview(ctx context.Context, s Selection, m *queue.Message) (l Letter, err error) {
 	lead, now := leadOf(s, m), d.ledger().Now()
 	l.Message = m
 	l.Record, err = lead.load(ctx, d.Ledger)
@@ -106,6 +108,9 @@ func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 	case rules.RefusedJob(&rec) || rules.RefusedPlain(&rec):
 		return FateRefused, "the worker's handler could repeat a step: " +
 			"deploy the handler and the recovery that began its steps, then redrive with --refused"
+	case l.Unplaced():
+		return FateRuns, "no worker wrote this letter, and it may belong to any operation of the queue; " +
+			"the worker finds its record if there is one, and otherwise runs it"
 	case rec.State == store.StateAbsent && lead.guessed:
 		return FateRuns, "no worker wrote this letter, and its record was not found; " +
 			"the worker finds the record if there is one, and otherwise runs it"
@@ -115,9 +120,15 @@ func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 
 func (l Letter) hadNoEffect(lead lead, now time.Time) bool {
 	if l.Record.State == store.StateAbsent { // Within the window, an earlier run would have left a record.
-		return refusedEarly(l.Message.DeadFor) && !lead.guessed && !lead.tooOld(now)
+		byWorker := !lead.guessed || lacksRoute(l.Message)
+		return refusedEarly(l.Message.DeadFor) && byWorker && !lead.tooOld(now)
 	}
 	return l.Record.State == store.StateFailed && lead.NoEffect && lead.Proves(l.Record)
+}
+
+// lacksRoute reports whether a worker wrote the letter because it knew no operation for it.
+func lacksRoute(m *queue.Message) bool {
+	return m.DeadFor == deadletter.UnknownOperation && m.Identity != ""
 }
 
 // refusedEarly reports whether the worker refused the message before its claim, as it will until it is changed.

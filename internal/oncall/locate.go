@@ -8,7 +8,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/letterid"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -19,11 +18,12 @@ type lead struct {
 
 	known   dedupe.Key   // as much of the key as the letter itself gives
 	keys    []dedupe.Key // the records to try, in order
-	guessed bool         // No worker wrote the letter, so the keys come from the default attributes and its id.
+	guessed bool         // The letter names no record, so the keys come from the default attributes and its id.
 }
 
-// leadOf makes no call. The scope gives the operation and tenant of a letter that doesn't name them.
-func leadOf(s operator.Scope, m *queue.Message) lead {
+// leadOf makes no call. The scope gives the tenant of a letter that doesn't name it, but never the operation: the queue
+// may carry others. A letter whose operation is not known has no keys to try.
+func leadOf(s Selection, m *queue.Message) lead {
 	l := lead{Identity: letterid.Parse(m.Identity)}
 	l.known, l.guessed = l.Key(), l.Operation == ""
 	tenant, ids := l.Tenant, []string{l.ID}
@@ -33,21 +33,30 @@ func leadOf(s operator.Scope, m *queue.Message) lead {
 		l.MessageIDs = l.WithMessageID(m.ID)
 	}
 	if l.guessed {
-		l.known = dedupe.Key{Operation: s.Operation}
+		l.known = dedupe.Key{Operation: s.Routing.OperationOf(m)}
 		l.known.Tenant, _, _ = m.Attribute(queue.DefaultTenantAttribute)
 		l.known.ID, _, _ = m.Attribute(queue.DefaultKeyAttribute)
-		if tenant, ids = cmp.Or(l.known.Tenant, s.Tenant), []string{l.known.ID}; l.known.ID == "" {
+		if tenant, ids = cmp.Or(l.known.Tenant, s.Scope.Tenant), []string{l.known.ID}; l.known.ID == "" {
 			ids = l.MessageIDs
 		}
 	}
 	for _, id := range ids {
 		key := dedupe.Key{Tenant: tenant, Operation: l.known.Operation, ID: id}
-		if letterid.Usable(key) && s.Has(key) {
+		if letterid.Usable(key) && s.Scope.Has(key) {
 			l.keys = append(l.keys, key)
 		}
 	}
-	l.known = letterid.Of(l.known, "").Key() // A producer may have chosen any bytes.
+	l.known = usablePart(l.known)
 	return l
+}
+
+// usablePart drops the parts that no record can have, because a producer may have chosen any bytes.
+func usablePart(key dedupe.Key) dedupe.Key {
+	operation := key.Operation
+	key.Operation = cmp.Or(operation, "-") // Without one, the tenant and the id would be dropped too.
+	key = letterid.Of(key, "").Key()
+	key.Operation = operation
+	return key
 }
 
 func (l lead) tooOld(now time.Time) bool { return !l.RunBy.IsZero() && now.After(l.RunBy) }
@@ -81,7 +90,7 @@ func (l Letter) WithoutSeal(part []byte) []byte {
 func forRedrive(m *queue.Message) *queue.Message {
 	back := *m
 	back.Identity = ""
-	if ids := leadOf(operator.Scope{}, m).MessageIDs; len(ids) > 0 {
+	if ids := leadOf(Selection{}, m).MessageIDs; len(ids) > 0 {
 		back.Identity = letterid.Identity{MessageIDs: ids}.String()
 	}
 	return &back

@@ -16,17 +16,42 @@ import (
 
 // A Selection says which dead letters [Desk.Look] returns.
 type Selection struct {
-	Scope   operator.Scope // only letters in this scope; Operation must name the queue's operation
-	Limit   int            // the most letters to return; default 50
-	Idle    time.Duration  // stop when no letter has arrived for this long; default 5 s
-	Reasons []string       // only letters with one of these reasons
-	Keys    []string       // only letters with one of these bare keys or whole ids; what looks like an id is an id
+	Routing operator.Routing // only letters of its operations; required
+	Scope   operator.Scope   // only letters in this scope
+	Limit   int              // the most letters to return; default 50
+	Idle    time.Duration    // stop when no letter has arrived for this long; default 5 s
+	Reasons []string         // only letters with one of these reasons
+	Keys    []string         // only letters with one of these bare keys or whole ids; what looks like an id is an id
+
+	// OnlyPlaced leaves out each letter whose operation is not known. Set it for a person who may not see them all.
+	OnlyPlaced bool
 }
 
 func (s Selection) has(key dedupe.Key, m *queue.Message) bool {
+	if key.Operation == "" {
+		return s.hasUnplaced(key, m)
+	}
 	_, err := store.ParseStoreID(key.ID)
-	return s.Scope.Has(key) && (len(s.Reasons) == 0 || slices.Contains(s.Reasons, m.DeadFor)) &&
+	return s.Scope.Has(key) && slices.Contains(s.Routing.Operations, key.Operation) &&
+		(len(s.Reasons) == 0 || slices.Contains(s.Reasons, m.DeadFor)) &&
 		(len(s.Keys) == 0 || slices.Contains(s.Keys, key.StoreID()) || err != nil && slices.Contains(s.Keys, key.ID))
+}
+
+// hasUnplaced selects a letter that may belong to one of the operations. A type that Routing lacks most likely asks for
+// another. But if the worker lacked it too, the letter is nobody's, and no selection would ever find it.
+func (s Selection) hasUnplaced(key dedupe.Key, m *queue.Message) bool {
+	if s.OnlyPlaced || isTyped(m) && !lacksRoute(m) {
+		return false
+	}
+	return slices.ContainsFunc(s.Routing.Operations, func(operation string) bool {
+		key.Operation = operation
+		return operation != "" && s.has(key, m)
+	})
+}
+
+func isTyped(m *queue.Message) bool {
+	name, _, _ := m.Attribute(queue.DefaultOperationAttribute)
+	return name != ""
 }
 
 // Look receives dead letters and previews the redrive of the selected ones, at one read each. Those stay hidden from
@@ -94,10 +119,14 @@ func (b *Batch) receive(ctx context.Context, s Selection) error {
 // add previews a letter if it is selected. It reads no record for a letter that cannot be.
 func (b *Batch) add(ctx context.Context, s Selection, m *queue.Message) (selected bool, err error) {
 	has := func(key dedupe.Key) bool { return s.has(key, m) }
-	if lead := leadOf(s.Scope, m); !has(lead.known) && !slices.ContainsFunc(lead.keys, has) {
+	lead := leadOf(s, m)
+	if lead.known.Operation == "" && m.DeadFor == "" && !isTyped(m) {
+		b.Untyped++
+	}
+	if !has(lead.known) && !slices.ContainsFunc(lead.keys, has) {
 		return false, nil
 	}
-	l, err := b.desk.Preview(ctx, s.Scope, m)
+	l, err := b.desk.Preview(ctx, s, m)
 	if err != nil || !has(l.Record.Key) { // Only a record shows that a letter without a tenant is this tenant's.
 		return false, err
 	}

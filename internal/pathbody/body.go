@@ -46,6 +46,7 @@ func Parse(text []byte) (Body, bool) {
 }
 
 // RecordKey depends only on the body, because attributes may not arrive. In a fan-out, each operation has its own.
+// The workers that lack the check's operation share the record of the operation "".
 func (b Body) RecordKey(operation string) dedupe.Key {
 	sum := sha256.Sum256([]byte(operation))
 	return dedupe.Key{Operation: marker, ID: b.Token + "_" + hex.EncodeToString(sum[:8])}

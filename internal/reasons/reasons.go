@@ -53,7 +53,8 @@ func Advice(reason string) string {
 	case deadletter.MalformedCreated:
 		return "correct the worker's CreatedAt setting and then redrive with --refused, or correct the producer"
 	case deadletter.UnknownOperation:
-		return "give the worker a route for the message's type and then redrive with --refused, or correct the producer"
+		return "give the message's type a route (for a renamed type, the one that it had) " +
+			"and then redrive with --refused, or correct the producer"
 	case deadletter.MissingTenant:
 		return "make the producer and the worker's Tenant setting agree, then redrive with --refused or resend it"
 	case deadletter.OutgoingLost:

@@ -18,7 +18,8 @@ func fullForm(w *world) url.Values {
 	rec := w.Record("order-17")
 	return url.Values{
 		"id": {rec.Key.StoreID()}, "item": {rec.Revision + " " + rec.Key.StoreID()}, "verb": {"resolve"},
-		"reason": {"paid"}, "operation": {"refund"}, "q": {"hash:0123456789abcdef"}, "hash": {"00"},
+		"reason": {"paid"}, "operation": {"refund"}, "queue": {"refund"},
+		"q": {"hash:0123456789abcdef"}, "hash": {"00"},
 	}
 }
 

@@ -21,15 +21,15 @@ import (
 // A confirmation is an action on the rows that a form lists. Decisions and redrives both go from a preview, through a
 // reason, to a report. No form can say "all that match".
 type confirmation struct {
-	Path            string // "decide" or "redrive"
-	Verb, Operation string
-	Title, Button   string
-	Ready           []step
-	Skipped         []outcome
-	Warnings        []string
-	Harmless        bool // No row can pay again, so all go at once without a typed number.
-	NeedsResend     bool
-	NeedsID         bool // of the provider, for a step that took effect
+	Path          string // "decide" or "redrive"
+	Verb, Queue   string
+	Title, Button string
+	Ready         []step
+	Skipped       []outcome
+	Warnings      []string
+	Harmless      bool // No row can pay again, so all go at once without a typed number.
+	NeedsResend   bool
+	NeedsID       bool // of the provider, for a step that took effect
 
 	Reason, Resend string
 	ProviderID     string

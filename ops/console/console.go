@@ -56,7 +56,29 @@ func (cfg Config) validate() error {
 			errs = append(errs, fmt.Errorf("%q in Hosts is no host name: write it like admin.example.com", host))
 		}
 	}
+	if cfg.Desk != nil {
+		errs = append(errs, cfg.routingProblems()...)
+	}
 	return errors.Join(errs...)
+}
+
+func (cfg Config) routingProblems() (errs []error) {
+	for _, name := range slices.Sorted(maps.Keys(cfg.Desk.Routing)) {
+		if cfg.Desk.Queues[name] == nil {
+			errs = append(errs, fmt.Errorf("the name %q is in Desk.Routing: use it in Desk.Queues too", name))
+		} else if err := cfg.routingOf(name).Validate(); err != nil {
+			errs = append(errs, fmt.Errorf("the Routing of %q: %w", name, err))
+		}
+	}
+	return errs
+}
+
+func (cfg Config) routingOf(queue string) operator.Routing {
+	routing := cfg.Desk.Routing[queue]
+	if len(routing.Operations) == 0 {
+		routing.Operations = []string{queue}
+	}
+	return routing
 }
 
 // A Console is an [http.Handler] that works under any prefix. It is safe for concurrent use.
@@ -71,7 +93,7 @@ type Console struct {
 	watcher   watcher
 	work      workCache
 	scanner   scanner
-	trays     map[string]*tray   // by operation
+	trays     map[string]*tray   // by the queue's name
 	keys      recent[dedupe.Key] // by hash, because audit entries have only the hash
 	reports   recent[report]
 	proposals recent[proposal] // by the key's hash, or by a letter's proposalID
@@ -89,14 +111,17 @@ func New(cfg Config) (*Console, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	c := &Console{cfg: cfg, desk: oncall.Desk{Desk: cfg.Desk}, pages: pages, trays: map[string]*tray{}}
-	for operation := range cfg.Desk.Queues {
-		if cfg.Scope.Has(dedupe.Key{Tenant: cfg.Scope.Tenant, Operation: operation}) {
-			c.trays[operation] = &tray{}
+	c.watcher = watcher{desk: c.desk, scope: cfg.Scope}
+	for _, name := range slices.Sorted(maps.Keys(cfg.Desk.Queues)) {
+		routing := cfg.routingOf(name)
+		if cfg.Scope.Operation != "" && !slices.Contains(routing.Operations, cfg.Scope.Operation) {
+			continue
 		}
+		c.trays[name] = &tray{queue: name, routing: routing}
+		shared := cfg.Scope.Tenant != "" || cfg.Scope.Operation != "" && len(routing.Operations) > 1
+		// Without Hosts the console serves this machine, whose user can ask the broker anyway.
+		c.watcher.queues = append(c.watcher.queues, watchedQueue{name: name, hideCounts: shared && len(cfg.Hosts) > 0})
 	}
-	c.watcher = watcher{desk: c.desk, scope: cfg.Scope, queues: slices.Sorted(maps.Keys(c.trays))}
-	// Without Hosts the console serves this machine, whose user can ask the broker anyway.
-	c.watcher.hideCounts = cfg.Scope.Tenant != "" && len(cfg.Hosts) > 0
 	c.mux.HandleFunc("GET /assets/{file}", serveAsset)
 	for _, r := range c.routes() {
 		c.mux.Handle(r.pattern, c.guarded(r))

@@ -111,7 +111,7 @@ func (c *Console) write(ctx context.Context, plan operator.Plan, dec operator.De
 		plan.Then += " Expect its message within " + span(plan.Redelivery) + ". If it is a dead letter, redrive it."
 	}
 	o := outcomeOf(plan.Before.Key, plan.Then, err)
-	o.Redrivable = err == nil && plan.Redelivery > 0 && c.trays[o.Key.Operation] != nil
+	o.Redrivable = err == nil && plan.Redelivery > 0 && c.trayOf(o.Key.Operation) != nil
 	return o
 }
 

@@ -11,11 +11,11 @@ import (
 
 type letterPage struct {
 	letter
-	Operation string
-	Status    label // of its record, if it has one
-	CanGo     bool
-	Withheld  bool     // The letter may be from outside the scope.
-	Content   *content // set only if the person asked for it
+	Queue    string
+	Status   label // of its record, if it has one
+	CanGo    bool
+	Withheld bool     // The letter may be from outside the scope.
+	Content  *content // set only if the person asked for it
 }
 
 // heldLetter describes the letter that the form names. It makes no call.
@@ -25,7 +25,7 @@ func (c *Console) heldLetter(v visit, t *tray) (letterPage, error) {
 		return letterPage{}, statusError{http.StatusNotFound, "This letter was redriven or handed back. Look again."}
 	}
 	l := t.letters[i]
-	p := letterPage{letter: l, Operation: v.form.Get("operation"), CanGo: l.Goes(c.include(v.Person))}
+	p := letterPage{letter: l, Queue: t.queue, CanGo: l.Goes(c.include(v.Person))}
 	if l.Record.State != store.StateAbsent {
 		p.Status = c.statusLabel(l.Record)
 	}

@@ -94,7 +94,10 @@ func TestAScopeShowsOnlyTheBodiesOfProvenLetters(t *testing.T) {
 					Attributes: map[string]string{"Claimonce-Identity": id.String()},
 				})
 				look(w).Click("order-17").Press("Show the body").Has("IBAN", "Claimonce-Identity").Lacks(id.Seal)
-			}, func(c *console.Config) { c.Scope, c.Hosts = scope, []string{"localhost"} })
+			}, func(c *console.Config) {
+				c.Scope, c.Hosts = scope, []string{"localhost"}
+				c.Desk.Routing = map[string]operator.Routing{"refund": {Untyped: "refund"}}
+			})
 		})
 	}
 }

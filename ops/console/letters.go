@@ -9,7 +9,7 @@ import (
 
 type lettersPage struct {
 	At      time.Time
-	None    string // the operation whose queue gave no dead letter at the last look
+	None    string // the queue that gave no dead letter at the last look
 	Include oncall.Include
 	Queues  []queueLetters
 }
@@ -31,7 +31,7 @@ func (c *Console) showLetters(ctx context.Context, v visit) (page, error) {
 	s := c.watcher.look(ctx)
 	p := lettersPage{At: s.tried, None: v.form.Get("none"), Include: c.include(v.Person)}
 	for _, state := range s.Queues {
-		t := c.trays[state.Operation]
+		t := c.trays[state.Name]
 		t.mu.Lock()
 		q := queueLetters{state, map[string][]letter{}, t.by, t.until, t.batch != nil && t.batch.FIFO}
 		for _, l := range t.letters {

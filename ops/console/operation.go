@@ -76,7 +76,7 @@ func (c *Console) describeOperation(ctx context.Context, rec store.Record) opera
 	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec)}
 	o.Ask = len(o.Advice.Choices) > 0 && (rec.State == store.StateUnknown || rec.State == store.StateInProgress ||
 		oncall.DoubtIsUnanswered(rec))
-	o.Status, o.Steps, o.HasQueue = c.statusLabel(rec), c.desk.Steps(rec), c.trays[rec.Key.Operation] != nil
+	o.Status, o.Steps, o.HasQueue = c.statusLabel(rec), c.desk.Steps(rec), c.trayOf(rec.Key.Operation) != nil
 	o.Steps = append(o.Steps, droppedSteps(rec, o.Story.Events)...)
 	o.Attempt = max(o.Attempt, o.Story.Attempts) // The record's count starts again when a retry is allowed.
 	if i := slices.IndexFunc(o.Steps, func(s oncall.Step) bool { return s.Interrupted }); i >= 0 {

@@ -19,11 +19,17 @@ func (c *Console) previewRedrive(_ context.Context, v visit, t *tray) (page, err
 }
 
 // findLetter previews the redrive of one operation's dead letters. It looks for them unless the tray has them already.
-func (c *Console) findLetter(ctx context.Context, v visit, t *tray) (page, error) {
+func (c *Console) findLetter(ctx context.Context, v visit) (page, error) {
 	rec, err := c.load(ctx, v.form.Get("id"))
 	if err != nil {
 		return page{}, err
 	}
+	t := c.trayOf(rec.Key.Operation)
+	if t == nil {
+		return page{}, noSuchQueue()
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	current := func(l letter) bool { return l.Record.Key == rec.Key && l.Record.Revision == rec.Revision }
 	if !slices.ContainsFunc(t.letters, current) {
 		if err := c.fill(ctx, v, t, rec.Key.StoreID()); err != nil {
@@ -32,7 +38,7 @@ func (c *Console) findLetter(ctx context.Context, v visit, t *tray) (page, error
 	}
 	v.form.Del("item")
 	for _, l := range t.letters {
-		if l.Record.Key == rec.Key {
+		if l.mayBelongTo(rec.Key) {
 			v.form.Add("item", l.Item)
 		}
 	}
@@ -40,6 +46,14 @@ func (c *Console) findLetter(ctx context.Context, v visit, t *tray) (page, error
 		return page{location: linkTo(rec.Key) + "&no-letter"}, nil
 	}
 	return c.previewRedrive(ctx, v, t)
+}
+
+// mayBelongTo accepts a letter whose operation is not known. Its preview says so, and warns.
+func (l letter) mayBelongTo(key store.Key) bool {
+	if l.Unplaced() {
+		key.Operation = ""
+	}
+	return l.Record.Key == key
 }
 
 func (c *Console) redrive(ctx context.Context, v visit, t *tray) (page, error) {
@@ -53,7 +67,7 @@ func (c *Console) redrive(ctx context.Context, v visit, t *tray) (page, error) {
 // planRedrive follows the batch's order, not the form's.
 func (c *Console) planRedrive(v visit, t *tray) (confirmation, error) {
 	f := confirmation{
-		Path: "redrive", Operation: v.form.Get("operation"), Reason: v.field("reason"),
+		Path: "redrive", Queue: t.queue, Reason: v.field("reason"),
 		Title: redriveTitle, Button: "Redrive", Harmless: true,
 	}
 	items, err := v.items()

@@ -47,7 +47,7 @@ func (c *Console) routes() []route {
 		{"POST /scan", Decide, c.startScan},
 		{"POST /stop-scan", Decide, c.stopScan},
 		{"POST /look", Redrive, c.withTray(c.lookAtLetters)},
-		{"POST /find-letter", Redrive, c.withTray(c.findLetter)},
+		{"POST /find-letter", Redrive, c.findLetter},
 		{"POST /hand-back", Redrive, c.withTray(c.handBack)},
 		{"POST /preview-redrive", Redrive, c.withTray(c.previewRedrive)},
 		{"POST /redrive", Redrive, c.withTray(c.redrive)},

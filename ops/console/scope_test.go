@@ -49,6 +49,7 @@ func sharedQueue(t *testing.T) (*world, *awstest.Server) {
 		c.Desk.Queues = map[string]operator.Queue{
 			"refund": operatorsqs.Queue{Client: client, URL: url},
 		}
+		c.Desk.Routing = map[string]operator.Routing{"refund": {Untyped: "refund"}}
 	}), server
 }
 

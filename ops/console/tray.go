@@ -6,11 +6,13 @@ import (
 	"crypto/rand"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 const (
@@ -20,6 +22,9 @@ const (
 
 // A tray holds the dead letters that somebody has received from one queue. All people see the same tray.
 type tray struct {
+	queue   string // its name in Desk.Queues
+	routing operator.Routing
+
 	mu      sync.Mutex
 	batch   *oncall.Batch // nil if nothing is held
 	letters []letter      // those not yet redriven, in the batch's order
@@ -48,9 +53,9 @@ func (c *Console) withTray(
 	handle func(context.Context, visit, *tray) (page, error),
 ) func(context.Context, visit) (page, error) {
 	return func(ctx context.Context, v visit) (page, error) {
-		t, ok := c.trays[v.form.Get("operation")]
+		t, ok := c.trays[v.form.Get("queue")]
 		if !ok {
-			return page{}, statusError{http.StatusNotFound, "This console has no such queue."}
+			return page{}, noSuchQueue()
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -58,12 +63,24 @@ func (c *Console) withTray(
 	}
 }
 
-func (c *Console) lookAtLetters(ctx context.Context, v visit, t *tray) (page, error) {
-	err, operation := c.fill(ctx, v, t), url.QueryEscape(v.form.Get("operation"))
-	if len(t.letters) == 0 {
-		return page{location: "letters?none=" + operation}, err
+func noSuchQueue() error { return statusError{http.StatusNotFound, "This console has no such queue."} }
+
+// trayOf returns the tray of the first queue that carries the operation, or nil.
+func (c *Console) trayOf(operation string) *tray {
+	for _, q := range c.watcher.queues {
+		if t := c.trays[q.name]; slices.Contains(t.routing.Operations, operation) {
+			return t
+		}
 	}
-	return page{location: "letters#queue-" + operation}, err
+	return nil
+}
+
+func (c *Console) lookAtLetters(ctx context.Context, v visit, t *tray) (page, error) {
+	err, name := c.fill(ctx, v, t), url.QueryEscape(t.queue)
+	if len(t.letters) == 0 {
+		return page{location: "letters?none=" + name}, err
+	}
+	return page{location: "letters#queue-" + name}, err
 }
 
 // fill replaces the tray's letters. With ids, it takes only the letters of those records.
@@ -71,9 +88,10 @@ func (c *Console) fill(ctx context.Context, v visit, t *tray, ids ...string) err
 	if err := t.handBack(ctx); err != nil {
 		return err
 	}
-	selection := oncall.Selection{Scope: c.cfg.Scope, Limit: maxLetters, Keys: ids}
-	selection.Scope.Operation = v.form.Get("operation")
-	batch, err := c.desk.Look(ctx, c.desk.Queues[selection.Scope.Operation], selection)
+	selection := oncall.Selection{Routing: t.routing, Scope: c.cfg.Scope, Limit: maxLetters, Keys: ids}
+	// Without Hosts the console serves this machine, whose user can redrive any letter of the queue anyway.
+	selection.OnlyPlaced = c.cfg.Scope.Operation != "" && len(c.cfg.Hosts) > 0
+	batch, err := c.desk.Look(ctx, c.desk.Queues[t.queue], selection)
 	if err != nil {
 		return err
 	}

@@ -26,15 +26,19 @@ const (
 type watcher struct {
 	desk   oncall.Desk
 	scope  operator.Scope
-	queues []string // the operations whose queues are in the scope
-	// hideCounts keeps a queue's counts from one tenant's people, because a broker counts all tenants together.
-	hideCounts bool
+	queues []watchedQueue // those in the scope, by name
 
 	outdated atomic.Bool // A person has changed something, so the next request looks at once.
 	records  recent[row] // by store id
 
 	mu   sync.Mutex
 	last snapshot
+}
+
+type watchedQueue struct {
+	name string
+	// hideCounts keeps the counts from the people of one tenant or operation, because a broker counts all together.
+	hideCounts bool
 }
 
 // A snapshot is the result of a look. It is never changed afterwards.
@@ -61,8 +65,8 @@ func (r row) listed() bool { return r.MayNeedAttention() || r.AwaitsRelay() }
 
 type queueState struct {
 	operator.Depth
-	Operation string
-	Err       error
+	Name string
+	Err  error
 }
 
 type sample struct {
@@ -80,8 +84,8 @@ func (w *watcher) look(ctx context.Context) snapshot {
 	s := &w.last
 	var calls sync.WaitGroup
 	s.Queues = make([]queueState, len(w.queues))
-	for i, operation := range w.queues {
-		calls.Go(func() { s.Queues[i] = w.count(ctx, operation) })
+	for i, q := range w.queues {
+		calls.Go(func() { s.Queues[i] = w.count(ctx, q) })
 	}
 	unknown, err := w.desk.Unknown(ctx, w.scope)
 	if s.Err, s.OthersErr, s.UnsentErr = err, nil, nil; err == nil {
@@ -111,14 +115,14 @@ func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []store.
 }
 
 // count never hides a zero, which is true for every tenant.
-func (w *watcher) count(ctx context.Context, operation string) queueState {
-	depth, err := w.desk.Queues[operation].Depth(ctx)
+func (w *watcher) count(ctx context.Context, q watchedQueue) queueState {
+	depth, err := w.desk.Queues[q.name].Depth(ctx)
 	for _, n := range []*int64{&depth.Waiting, &depth.InFlight, &depth.Dead} {
-		if *n > 0 && w.hideCounts {
+		if *n > 0 && q.hideCounts {
 			*n = -1
 		}
 	}
-	return queueState{depth, operation, err}
+	return queueState{depth, q.name, err}
 }
 
 func (w *watcher) loadRows(ctx context.Context, listed []store.Record) []row {

@@ -16,7 +16,10 @@ type Desk struct {
 	// Archive reads the audit trail back.
 	Archive audit.Reader
 	// Queues are the queues or topics, by the name of their operation.
+	// List a queue with several operations once, under any name, and give it a Routing.
 	Queues map[string]Queue
+	// Routing says which operations a queue carries, by its name in Queues. Default: the operation of that name.
+	Routing map[string]Routing
 }
 
 func (d *Desk) ledger() *engine.Ledger { return (*engine.Ledger)(d.Ledger) }

@@ -126,7 +126,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 
 func preview(t *testing.T, c *consumer.Consumer, m *queue.Message) (oncall.Letter, error) {
 	desk := oncall.Desk{Desk: &operator.Desk{Ledger: c.Ledger()}}
-	return desk.Preview(t.Context(), operator.Scope{Operation: keyOf("").Operation}, m)
+	return desk.Preview(t.Context(), oncall.Selection{Routing: operator.Routing{Untyped: keyOf("").Operation}}, m)
 }
 
 // The preview has none of the worker's settings. The letter says when it becomes too old.

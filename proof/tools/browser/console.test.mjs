@@ -213,7 +213,7 @@ test('console', async (t) => {
   await t.test('a page on another port cannot post to the console', async () => {
     await page.goto(`${home}search?q=order-17&operation=refund`);
     await page.goto(await link(page, "provider's dashboard").getAttribute('href'));
-    await page.setContent(`<form method="post" action="${home}look?operation=refund"><button>Win</button></form>`);
+    await page.setContent(`<form method="post" action="${home}look?queue=refund"><button>Win</button></form>`);
     await button(page, 'Win').click();
     await page.getByText('came from another site').waitFor();
   });

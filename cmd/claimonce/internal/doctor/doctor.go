@@ -68,10 +68,7 @@ func (c *checkup) run(ctx context.Context) error {
 		return nil
 	}
 	defer func() { _ = source.Close(context.WithoutCancel(ctx)) }() // Sampled messages return anyway.
-	cons, err := consumer.New(consumer.Config{                      // It never runs.
-		Operation: c.Worker.Operation, Source: source, Store: c.Store, Ledger: c.Ledger, Recovery: dedupe.AtMostOnce(),
-		Handler: consumer.Job(func(context.Context, any) error { return nil }), Logger: slog.New(slog.DiscardHandler),
-	})
+	cons, err := consumer.New(c.standIn(source))
 	if err != nil {
 		c.errors(err)
 		return nil
@@ -90,6 +87,21 @@ func (c *checkup) run(ctx context.Context) error {
 		return c.probe(ctx)
 	}
 	return nil
+}
+
+// standIn returns the settings of a consumer that is checked like the worker, but never runs.
+func (c *checkup) standIn(source queue.Source) consumer.Config {
+	cfg := consumer.Config{Source: source, Store: c.Store, Ledger: c.Ledger, Logger: slog.New(slog.DiscardHandler)}
+	nothing := consumer.Job(func(context.Context, any) error { return nil })
+	if only := c.Worker.Scope().Operation; only != "" {
+		cfg.Operation, cfg.Handler, cfg.Recovery = only, nothing, dedupe.AtMostOnce()
+		return cfg
+	}
+	for _, name := range c.Worker.Operations {
+		route := consumer.Route{Operation: name, Handler: nothing, Recovery: dedupe.AtMostOnce()}
+		cfg.Routes = append(cfg.Routes, route)
+	}
+	return cfg
 }
 
 // source opens the worker's source. On SQS it also checks the queues.

@@ -33,8 +33,12 @@ func (c *checkup) denied(err error, wrong bool, on, consequence string) bool {
 }
 
 // deniedRecords is denied for the table calls that every worker makes.
-func (c *checkup) deniedRecords(err error) bool {
-	return c.denied(err, true, "the table "+c.Table, neededByWorker)
+func (c *checkup) deniedRecords(err error, operation string) bool {
+	on := "the table " + c.Table
+	if len(c.Worker.Operations) > 1 {
+		on += fmt.Sprintf(" for the keys of %q", operation)
+	}
+	return c.denied(err, true, on, neededByWorker)
 }
 
 // described checks the two optional permissions to describe the table. A worker's own check is silent about them.

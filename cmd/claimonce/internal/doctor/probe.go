@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -17,15 +18,45 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// probe sends one message over the real path and reports which attributes reached a worker. No handler runs.
+// probe sends one message for each operation over the real path, because each route reads its own attributes.
+// It reports which attributes reached a worker, and which operations that serves. No handler runs.
 func (c *checkup) probe(ctx context.Context) error {
+	var checks []*pathcheck.Check
+	for _, operation := range c.Worker.Operations {
+		check, err := c.sendProbe(ctx, operation)
+		if err != nil {
+			return err
+		}
+		checks = append(checks, check)
+	}
+	waiting, cancel := context.WithTimeout(ctx, c.Probe)
+	defer cancel()
+	arrivals, errs := make([]pathcheck.Arrival, len(checks)), make([]error, len(checks))
+	var all sync.WaitGroup
+	for i, check := range checks { // One after the other, a lost probe would use up the time of the rest.
+		all.Go(func() { arrivals[i], errs[i] = check.Await(waiting, c.Store) })
+	}
+	all.Wait()
+	for i, err := range errs {
+		if err != nil {
+			c.wrong(true, err.Error(), "")
+			continue
+		}
+		arrival, _ := arrivals[i].(pathbody.Arrival)
+		c.arrived(arrival)
+		c.routes(arrival)
+	}
+	return nil
+}
+
+func (c *checkup) sendProbe(ctx context.Context, operation string) (*pathcheck.Check, error) {
 	tenant := ""
 	if c.TenantAttribute != "" {
 		tenant = "path-check-" + pathbody.NewToken()
 	}
-	check, err := pathcheck.New(c.Worker.Operation, tenant)
+	check, err := pathcheck.New(operation, tenant)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if c.Worker.Queue == "" {
 		err = c.probeTopic(ctx, check)
@@ -33,21 +64,20 @@ func (c *checkup) probe(ctx context.Context) error {
 		err = c.probeQueue(ctx, check)
 	}
 	if err != nil {
-		return fmt.Errorf("the probe cannot be sent: %w", err)
+		return nil, fmt.Errorf("the probe cannot be sent: %w", err)
 	}
-	waiting, cancel := context.WithTimeout(ctx, c.Probe)
-	defer cancel()
-	arrival, err := check.Await(waiting, c.Store)
-	if err != nil {
-		c.wrong(true, err.Error(), "")
-		return nil
+	return check, nil
+}
+
+func (c *checkup) arrived(a pathbody.Arrival) {
+	of := ""
+	if len(c.Worker.Operations) > 1 {
+		of = fmt.Sprintf("%q: ", a.Operation)
 	}
-	details, _ := arrival.(pathbody.Arrival)
-	lost := c.lost(details)
-	c.wrong(lost, arrival.String(), "let every bridge, topic and gateway on the way pass the attributes on")
-	c.note(arrival.OK(), "the probe's key, tenant and time arrived at a worker as they were sent", "")
-	c.note(!lost && !arrival.OK(), "the probe arrived at a worker, with every attribute that the worker reads", "")
-	return nil
+	lost := c.lost(a)
+	c.wrong(lost, a.String(), "let every bridge, topic and gateway on the way pass the attributes on")
+	c.note(a.OK(), of+"the probe's key, tenant and time arrived at a worker as they were sent", "")
+	c.note(!lost && !a.OK(), of+"the probe arrived at a worker, with every attribute that the worker reads", "")
 }
 
 // lost accepts that a worker ignores an attribute, for example for a key in the body, unless a flag has named it.
@@ -56,7 +86,7 @@ func (c *checkup) lost(a pathbody.Arrival) bool {
 		return v.State == pathbody.Missing || v.State == pathbody.Changed || v.State == pathbody.Ignored && named
 	}
 	return bad(a.Key, c.KeyAttribute != "") || bad(a.Tenant, c.TenantAttribute != "") ||
-		bad(a.CreatedAt, c.CreatedAtAttribute != queue.DefaultCreatedAtAttribute)
+		bad(a.CreatedAt, c.CreatedAtAttribute != queue.DefaultCreatedAtAttribute) || bad(a.Type, false)
 }
 
 // probeAttributes gives the check's attributes the names that the flags ask for.

@@ -122,5 +122,5 @@ func (c *checkup) deadLetters(queue, dead sqsattr.Attributes) {
 		"remove its RedrivePolicy")
 	n := dead.Int(types.QueueAttributeNameApproximateNumberOfMessages)
 	c.note(n > 0, fmt.Sprintf("there are about %d dead letters", n),
-		fmt.Sprintf("preview them: claimonce redrive --operation %q --queue %q", c.Worker.Operation, c.Worker.Queue))
+		fmt.Sprintf("preview them: claimonce redrive %s --queue %q", flagsOf(c.Worker.Routing), c.Worker.Queue))
 }

@@ -1,8 +1,8 @@
 package doctor
 
 import (
-	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -41,7 +41,12 @@ func (c *checkup) errors(err error) {
 		return
 	}
 	head := "" // the heading of the indented lines that follow
-	whole := strings.TrimPrefix(err.Error(), fmt.Sprintf("consumer: %q: ", c.Worker.Operation))
+	whole := err.Error()
+	if rest, ok := strings.CutPrefix(whole, "consumer: "); ok {
+		if name, err := strconv.QuotedPrefix(rest); err == nil {
+			whole = strings.TrimPrefix(rest, name+": ")
+		}
+	}
 	for line := range strings.SplitSeq(strings.ReplaceAll(whole, dedupe.ErrSetup.Error()+": ", ""), "\n") {
 		text := strings.TrimSpace(line)
 		cause := text

@@ -39,7 +39,7 @@ func (c *checkup) messages(ctx context.Context, ledger *dedupe.Ledger, got []*qu
 	c.checked(fmt.Sprintf("%d of its messages", len(got)))
 	counts := map[Finding]int{}
 	for _, m := range got {
-		for _, f := range c.message(ctx, ledger, m) {
+		for _, f := range append(c.typeOf(m), c.message(ctx, ledger, m)...) {
 			counts[f]++
 		}
 	}
@@ -55,7 +55,7 @@ func (c *checkup) message(ctx context.Context, ledger *dedupe.Ledger, m *queue.M
 	name := cmp.Or(c.KeyAttribute, queue.DefaultKeyAttribute)
 	id, keyed, err := m.Attribute(name)
 	tenant, _, tenantErr := m.Attribute(c.TenantAttribute)
-	key := dedupe.Key{Tenant: cmp.Or(tenant, c.Worker.Tenant), Operation: c.Worker.Operation, ID: id}
+	key := dedupe.Key{Tenant: cmp.Or(tenant, c.Worker.Tenant), Operation: c.operationOf(m), ID: id}
 	switch err = cmp.Or(m.Fault, err, tenantErr); {
 	case err != nil:
 	case tenant == "" && c.TenantAttribute != "":
@@ -68,7 +68,8 @@ func (c *checkup) message(ctx context.Context, ledger *dedupe.Ledger, m *queue.M
 			"that is fine if the worker's Key reads the body or calls a function; otherwise set --key-attribute",
 		}}
 	default:
-		if err = ledger.ValidateKey(key); err == nil {
+		anyOperation := dedupe.Key{Tenant: key.Tenant, Operation: c.Worker.Operations[0], ID: id}
+		if err = ledger.ValidateKey(anyOperation); err == nil {
 			err = c.checkAge(ctx, (*engine.Ledger)(ledger), key, m)
 		}
 	}
@@ -111,6 +112,9 @@ func (c *checkup) checkAge(ctx context.Context, ledger *engine.Ledger, key dedup
 	tooOld := limits.CheckAge(created, now)
 	if tooOld == nil {
 		return nil
+	}
+	if key.Operation == "" {
+		return errAgeUnchecked
 	}
 	rec, err := ledger.Load(ctx, key)
 	if err != nil {

@@ -15,26 +15,36 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// records tries a worker's calls on the table. Its write changes nothing, because it expects an impossible revision.
+// records tries a worker's calls on the table.
 func (c *checkup) records(ctx context.Context, ledger *dedupe.Ledger) {
-	key := dedupe.Key{Tenant: c.Worker.Tenant, Operation: c.Worker.Operation, ID: "claimonce-doctor"}
-	if _, err := c.Store.Load(ctx, key); err != nil && !c.deniedRecords(err) {
-		if !errors.Is(err, dedupe.ErrSetup) { // The worker's own check reports a missing table.
-			c.errors(err)
+	for _, operation := range c.Worker.Operations { // A policy can allow the keys of one, and not those of another.
+		if !c.tryRecord(ctx, operation) {
+			return
 		}
-		return
-	}
-	never := store.Record{
-		Schema: store.SchemaVersion, Key: key, State: store.StateRetryable, Revision: "claimonce-doctor",
-	}
-	_, err := c.Store.Swap(ctx, key, store.AtRevision("none"), never)
-	if !c.deniedRecords(err) && !errors.Is(err, store.ErrConflict) {
-		c.errors(err)
 	}
 	c.waiting(ctx, ledger, c.described(ctx))
 	if store, ok := c.Store.(store.Lister); ok {
 		c.sampleStore(ctx, store)
 	}
+}
+
+// tryRecord reports whether the table is there. Its write changes nothing, because it expects an impossible revision.
+func (c *checkup) tryRecord(ctx context.Context, operation string) bool {
+	key := dedupe.Key{Tenant: c.Worker.Tenant, Operation: operation, ID: "claimonce-doctor"}
+	if _, err := c.Store.Load(ctx, key); err != nil && !c.deniedRecords(err, operation) {
+		if !errors.Is(err, dedupe.ErrSetup) { // The worker's own check reports a missing table.
+			c.errors(err)
+		}
+		return false
+	}
+	never := store.Record{
+		Schema: store.SchemaVersion, Key: key, State: store.StateRetryable, Revision: "claimonce-doctor",
+	}
+	_, err := c.Store.Swap(ctx, key, store.AtRevision("none"), never)
+	if !c.deniedRecords(err, operation) && !errors.Is(err, store.ErrConflict) {
+		c.errors(err)
+	}
+	return true
 }
 
 // waiting reports the operations that need a person.
@@ -92,23 +102,21 @@ func (c *checkup) sampleStore(ctx context.Context, records store.Lister) {
 	c.spelling(page.Records)
 }
 
-// spelling warns if the operation has no records. A misspelt name would otherwise pass every check.
+// spelling warns of each operation that has no records. A misspelt name would otherwise pass every check.
 func (c *checkup) spelling(sample []store.Record) {
 	if len(sample) == 0 {
 		return // A new table is empty.
 	}
-	var names []string
+	found := map[string]bool{}
 	for _, rec := range sample {
-		if rec.Key.Operation == c.Worker.Operation {
-			c.checked("the operation's name")
-			return
-		}
-		if name := rec.Key.Operation; !slices.Contains(names, name) {
-			names = append(names, name)
-		}
+		found[rec.Key.Operation] = true
 	}
-	slices.Sort(names)
-	c.note(true, fmt.Sprintf("none of the %d sampled records has the operation %q; found %s", len(sample),
-		c.Worker.Operation, strings.Join(names, ", ")),
-		"unless the operation is new, check the spelling of --operation")
+	for _, operation := range c.Worker.Operations {
+		c.note(!found[operation], fmt.Sprintf("none of the %d sampled records has the operation %q; found %s",
+			len(sample), operation, strings.Join(slices.Sorted(maps.Keys(found)), ", ")),
+			"unless the operation is new, check the spelling of --operation")
+	}
+	if !slices.ContainsFunc(c.Worker.Operations, func(operation string) bool { return !found[operation] }) {
+		c.checked("the operation's name")
+	}
 }

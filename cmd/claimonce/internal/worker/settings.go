@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -12,12 +13,22 @@ import (
 
 // Settings describe a worker. It receives from SQS if Queue is set, and otherwise from Kafka.
 type Settings struct {
-	operator.Scope
+	operator.Routing
 
+	Tenant      string
 	Queue       string // a name or a URL
 	DeadLetters string // a queue or a topic
 	SQS         *awssqs.Client
 	Kafka       Kafka
+}
+
+// Scope has the tenant, and the operation if there is only one.
+func (s *Settings) Scope() operator.Scope {
+	scope := operator.Scope{Tenant: s.Tenant}
+	if len(s.Operations) == 1 {
+		scope.Operation = s.Operations[0]
+	}
+	return scope
 }
 
 // HasBroker reports whether any flag names a queue, a topic or a broker.
@@ -28,8 +39,10 @@ func (s *Settings) HasBroker() bool {
 // Check finds missing and contradictory flags. It makes no call.
 func (s *Settings) Check() error {
 	switch {
-	case s.Operation == "":
-		return errors.New("set --operation to the Operation in the worker's consumer.Config")
+	case len(s.Operations) == 0:
+		return errors.New("set --operation to the Operation in the worker's consumer.Config, or of one of its Routes")
+	case s.Routing.Validate() != nil:
+		return fmt.Errorf("--type and --untyped must fit --operation: %w", s.Routing.Validate())
 	case s.Queue == "" && len(s.Kafka.Topics) == 0:
 		return errors.New("set --queue for SQS, or --brokers, --topic and --dead-letters for Kafka")
 	case s.Queue == "":

@@ -1,0 +1,188 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// withMail makes the shop's refund a route with two types, and adds a route for mails.
+func withMail(c *consumer.Config) {
+	c.Routes = []consumer.Route{
+		{Operation: "refund", Types: []string{"refund", "order.refund"}, Handler: c.Handler, Recovery: c.Recovery},
+		{
+			Operation: "mail", Recovery: dedupe.AtLeastOnce(),
+			Handler: consumer.Job(func(context.Context, any) error { return nil }),
+		},
+	}
+	var none consumer.Config
+	c.Operation, c.Handler, c.Recovery = "", none.Handler, none.Recovery
+}
+
+func typeInTheBody(c *consumer.Config) {
+	withMail(c)
+	c.RoutingKey = consumer.KeyField("/type")
+}
+
+func mailKey(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: "mail", ID: id} }
+
+func (s *shop) ask(operation, id string) {
+	s.t.Helper()
+	s.put(s.queue, "1", queue.DefaultKeyAttribute, id, queue.DefaultOperationAttribute, operation, "Tenant", "acme")
+}
+
+func (r *rig) wantSilence(line string, unwanted ...string) {
+	r.t.Helper()
+	out := r.does(line, 0)
+	for _, part := range unwanted {
+		if strings.Contains(out, part) {
+			r.t.Errorf("claimonce %s: got\n%s\nwant no %q", line, out, part)
+		}
+	}
+}
+
+func TestAMovedLetterIsAnsweredOnlyByItsOwnOperationsRecord(t *testing.T) {
+	onCall(t, func(_ *testing.T, r *rig) {
+		s := openShop(r)
+		s.change = withMail
+		s.ask("refund", "order-17")
+		s.work(time.Minute)
+		s.ask("mail", "order-17")
+		s.ask("order.refund", "order-17")
+		s.overReceive()
+		const redrive = "redrive --queue refunds "
+		s.wantSays(redrive+"-o refund", "no dead letters", "another or unknown: 2")
+		s.wantSays(redrive+"-o refund --type order.refund=refund", "it took effect", "1 to send back, 0 stay")
+		s.wantSays(redrive+"-o mail", "its record was not found", "1 to send back, 0 stay")
+		s.wantSays(redrive+"-o refund -o mail --type order.refund=refund --yes", "OPERATION", "refunds: 2")
+		s.work(time.Minute)
+		s.wantState(mailKey("order-17"), store.StateCompleted)
+		consoletest.Equal(s.t, "refunds", s.runs["order-17"], 1)
+	})
+}
+
+func TestNoRecordIsReadForAMovedLetterWithoutAType(t *testing.T) {
+	onCall(t, func(_ *testing.T, r *rig) {
+		s := openShop(r)
+		s.change = typeInTheBody
+		s.put(s.queue, `{"type":"refund"}`, queue.DefaultKeyAttribute, "order-17", "Tenant", "acme")
+		s.work(time.Minute)
+		s.put(s.queue, `{"type":"mail"}`, queue.DefaultKeyAttribute, "order-17", "Tenant", "acme")
+		s.overReceive()
+		s.wantSilence("redrive "+onSQS, "took effect", "completed")
+		s.wantSilence("redrive --json "+onSQS, `"id"`, `"key_hash"`, `"operation"`)
+		s.wantSays("redrive --untyped refund "+onSQS, "it took effect") // Then the person has said so.
+		s.wantSays("redrive 4:acme6:refundorder-18 "+onSQS, "no dead letters")
+		s.wantSays("redrive 4:acme6:refundorder-17 --yes "+onSQS,
+			"goes!", "order-17 (acme)", "any operation of the queue", "add --untyped", "refunds: 1")
+		s.work(time.Minute)
+		s.wantState(mailKey("order-17"), store.StateCompleted)
+	})
+}
+
+func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
+	onEachBroker(t, func(s *shop, flags string, send func(string)) {
+		s.change = func(c *consumer.Config) {
+			typeInTheBody(c)
+			c.Key, c.Routes = consumer.KeyField("/order"), c.Routes[:1]
+		}
+		send(`{"type":"refund","order":"order-17"}`)
+		send(`{"type":"mail","order":"order-17"}`)
+		s.work(35 * time.Minute)
+		s.wantSays("redrive "+flags, deadletter.UnknownOperation, "0 to send back, 1 stay", "--refused --yes")
+		s.wantSilence("redrive --refused "+flags, "took effect", "goes!")
+		s.does("redrive --refused --yes "+flags, 0)
+		s.change = func(c *consumer.Config) {
+			typeInTheBody(c)
+			c.Key = consumer.KeyField("/order")
+		}
+		s.work(time.Minute)
+		s.wantState(mailKey("order-17"), store.StateCompleted)
+	})
+}
+
+// During a rolling deploy, a new worker runs the message, and an old one dead-letters its redelivery.
+func TestALetterOfAnUnknownTypeKeepsTheIDThatIsItsKey(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		newer := func(c *consumer.Config) {
+			withMail(c)
+			c.Routes[0].Key = consumer.MessageIDAsKey()
+		}
+		first := s.put(s.queue, "1", queue.DefaultOperationAttribute, "order.refund")
+		s.change, s.down = newer, true
+		s.work(3 * time.Second)
+		s.change, s.down = nil, false
+		s.work(35 * time.Minute)
+		s.wantSays("redrive --refused --yes "+onSQS, deadletter.UnknownOperation, "refunds: 1")
+		s.change = newer
+		s.work(time.Minute)
+		s.wantState(keyOf(first), store.StateCompleted)
+		consoletest.Equal(t, "operations that ran", len(s.runs), 1)
+	})
+}
+
+func TestTheConsoleShowsAQueueWithSeveralOperationsOnce(t *testing.T) {
+	onCall(t, func(_ *testing.T, r *rig) {
+		s := openShop(r)
+		s.ask("mail", "order-17")
+		s.ask("refund", "order-17")
+		s.overReceive()
+		s.console("--decide -o refund -o mail --queue refunds", func(b consoletest.Page) {
+			b.Get("").Reads(" 2 dead letters")
+			previewRedrive(b).Press("Do all 2", "reason=fixed", "count=2").Has("2 done")
+		})
+		consoletest.Equal(s.t, "dead letters", s.dead(), 0)
+	})
+}
+
+func TestContradictoryRoutingFlagsAreRefused(t *testing.T) {
+	onCall(t, func(_ *testing.T, r *rig) {
+		for _, flags := range []string{
+			"--untyped mail", "--type a=mail", "--type a", "--type =refund", "-o mail --type a=mail --type a=refund",
+		} {
+			r.does("redrive "+onSQS+" "+flags, exitUsage)
+		}
+	})
+}
+
+func TestDoctorCountsTheTypesOfASample(t *testing.T) {
+	onCall(t, func(_ *testing.T, r *rig) {
+		s := &shop{rig: r, queue: newWard(r).open()}
+		for _, name := range []string{"refund", "order.refund", "mail", "invoice"} {
+			s.ask(name, "order-17")
+		}
+		s.send("order-18")
+		s.wantSays("doctor --sample -o mail --type order.refund=refund "+onSQS,
+			`2 of 5 messages ask for the operation "refund"`, `1 of 5 messages ask for the operation "mail"`,
+			`1 of 5 messages have the type "invoice"`, "1 of 5 messages have no attribute Operation-Name")
+	})
+}
+
+func TestDoctorTellsWhichOperationsTheWorkerServes(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := &shop{rig: r, queue: newWard(r).open(), change: withMail, runs: map[string]int{}}
+		var worker sync.WaitGroup
+		defer worker.Wait()
+		worker.Go(func() { s.work(5 * time.Minute) })
+		s.wantSays("doctor --probe 1m -o mail "+onSQS, `"mail": the probe`, `"refund": the probe`,
+			`--operation "refund" --operation "mail" --type "order.refund=refund"`)
+		for flags, want := range map[string]string{
+			"-o invoice":       `serves only ["refund" "mail"]`,
+			"--untyped refund": "another operation's record",
+		} {
+			if out := s.does("doctor --probe 1m "+onSQS+" "+flags, exitFailed); !strings.Contains(out, want) {
+				t.Errorf("%s: got\n%s\nwant %q", flags, out, want)
+			}
+		}
+	})
+}
