@@ -17,6 +17,8 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	switch {
 	case fate == engine.FateDone:
 		d.Disposition = queue.Acked
+	case fate == engine.FateKeyReuse && j.route.cfg.Compare == nil && a.AddsOnlyNulls(j.request):
+		d = deadLetter(deadletter.KeyReuse, onlyNullsAdded)
 	case fate.Final():
 		if d = finalLetter(fate, rec); fate == engine.FateKeyReuse && j.Message.Unopened != "" {
 			d.Detail = withHint(j.Message, d.Detail) // An envelope differs with each sending.

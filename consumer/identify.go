@@ -39,7 +39,7 @@ func (r *route) identify(m *queue.Message) (id identity, refused *refusalError) 
 	if id.key.ID = text; err == nil && r.cfg.Key.derive != nil {
 		err = id.key.Validate(keytext.Characters)
 	} else if err == nil {
-		err = r.ledger.ValidateKey(id.key)
+		err = r.validateAttributeKey(id.key)
 	}
 	switch {
 	case errors.Is(err, dedupe.ErrMissingKey):
@@ -49,6 +49,20 @@ func (r *route) identify(m *queue.Message) (id identity, refused *refusalError) 
 	}
 	id.created, refused = r.createdAt(m)
 	return id, refused
+}
+
+// validateAttributeKey also names the way to accept a key that no alphabet can hold.
+// It doesn't if KeyCharacters is set: a KeyFunc may respell those characters, and known keys would then run again.
+func (r *route) validateAttributeKey(key dedupe.Key) error {
+	err := r.ledger.ValidateKey(key)
+	if err == nil || r.cfg.Ledger.KeyCharacters != "" || r.cfg.Key.messageID {
+		return err
+	}
+	key.Tenant = "" // The fault may be the tenant's.
+	if errors.Is(key.Validate(""), dedupe.ErrMalformedKey) {
+		return fmt.Errorf("%w; if all producers spell the key so, read it in a KeyFunc, which accepts any key", err)
+	}
+	return err
 }
 
 func attribute(m *queue.Message, name string) (value string, ok bool, err error) {

@@ -34,8 +34,9 @@ func Advice(reason string) string {
 		return "an HTTP route has this worker's operation name; " +
 			"rename the route's operation, forget the record, then redrive"
 	case deadletter.KeyReuse:
-		return "compare it with the key's first request, which may have taken effect; if they mean the same, don't " +
-			"resend it, and correct what the worker compares; only a different operation gets a new key"
+		return "compare it with the key's first request, which may have taken effect; if they mean the same, " +
+			"keep the key and send only the first body (an added field counts, even if null); " +
+			"correct what the worker compares for later keys; only a different operation gets a new key"
 	case deadletter.UnknownScheme:
 		return "list the record's settings in Fingerprint.Previous, deploy, then move the message back"
 	case deadletter.OlderThanWindow:
@@ -48,10 +49,14 @@ func Advice(reason string) string {
 		return "correct the producer, or fix the handler's type and then redrive with --refused"
 	case deadletter.MalformedLabels:
 		return "make the method Labels return at most 256 bytes of printable text, then redrive with --refused"
-	case deadletter.MissingKey, deadletter.MalformedKey:
+	case deadletter.MalformedKey:
+		return "let the worker accept the key (Ledger.KeyCharacters or Key) and then redrive with --refused; " +
+			"if the producer resends it under another key instead, delete this letter, or it runs twice"
+	case deadletter.MissingKey:
 		return "correct the worker's Key setting and then redrive with --refused, or correct the producer"
 	case deadletter.MalformedCreated:
-		return "correct the worker's CreatedAt setting and then redrive with --refused, or correct the producer"
+		return "resend it with the same key and a time such as 2026-01-31T12:00:00Z, " +
+			"or let the worker's CreatedAt read it and then redrive with --refused"
 	case deadletter.UnknownOperation:
 		return "give the message's type a route (for a renamed type, the one that it had) " +
 			"and then redrive with --refused, or correct the producer"

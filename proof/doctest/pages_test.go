@@ -27,6 +27,18 @@ func TestEachGoBlockIsCompiled(t *testing.T) {
 	}
 }
 
+// The step languages runs these files.
+func TestProducersInOtherLanguagesAreTheTestedOnes(t *testing.T) {
+	t.Parallel()
+	page := read(t, "../../docs/other-languages.md")
+	for language, file := range map[string]string{"python": "refund.py", "js": "refund.mjs"} {
+		blocks := regexp.MustCompile("(?s)```"+language+"(\n.*?)```").FindAllStringSubmatch(page, -1)
+		if len(blocks) != 1 || !strings.Contains(read(t, "../languages/"+file), blocks[0][1]) {
+			t.Errorf("got %d blocks of %s, want one that is whole lines of %s", len(blocks), language, file)
+		}
+	}
+}
+
 // A page supports a claim by naming the test that would fail otherwise.
 func TestTestsThatPagesNameAreThere(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,147 @@
+//go:build kill
+
+package languages_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// theRefund is what row(17, …) and mistakes.py ask for.
+func theRefund() refund { return refund{Order: "café-17", Cents: 1200} }
+
+// row returns a refund as a producer has stored it. note is JSON.
+func row(id int, note string) string {
+	const format = `{"id":%d,"order":"café-%[1]d","cents":1200,"note":%s,"created":%d}`
+	return fmt.Sprintf(format, id, note, time.Now().Unix())
+}
+
+func (s *site) wantPaid(want ...refund) {
+	s.t.Helper()
+	slices.SortFunc(s.paid, func(a, b refund) int { return strings.Compare(a.Order, b.Order) })
+	if !slices.Equal(s.paid, want) {
+		s.t.Errorf("got the refunds %+v, want %+v", s.paid, want)
+	}
+}
+
+func (s *site) wantAcked(events []consumer.Event) {
+	s.t.Helper()
+	for _, e := range events {
+		if e.Disposition != queue.Acked {
+			s.t.Errorf("got %+v, want an ack", e)
+		}
+	}
+}
+
+// wantRefused lets a worker with the default settings get one message.
+func (s *site) wantRefused(reason, advice string) {
+	s.t.Helper()
+	if e := s.work(1, nil)[0]; e.Reason != reason {
+		s.t.Fatalf("got %+v, want a dead letter for %s", e, reason)
+	}
+	if detail := s.letterDetail(); !strings.Contains(detail, advice) {
+		s.t.Errorf("got the detail %q, want %q in it", detail, advice)
+	}
+}
+
+// The two write their fields in another order, with other white space and other escapes.
+func TestPythonAndNodeSendTheSameRequest(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for _, stored := range []string{row(17, "null"), row(18, `"a gift"`)} {
+		s.python("refund.py", stored)
+		s.node("refund.mjs", stored)
+	}
+	s.wantAcked(s.work(4, nil))
+	s.wantPaid(theRefund(), refund{Order: "café-18", Cents: 1200, Note: "a gift"})
+}
+
+func allowBase64(cfg *consumer.Config) {
+	cfg.Ledger.KeyCharacters = "+/="
+}
+
+func takeAnyKey(cfg *consumer.Config) {
+	cfg.Key = consumer.KeyFunc(func(m *queue.Message) (key string, ignore bool, err error) {
+		key, _, err = m.Attribute("Idempotency-Key")
+		return key, false, err
+	})
+}
+
+func takeUTCWithoutAZone(cfg *consumer.Config) {
+	cfg.CreatedAt = consumer.CreatedAtFunc(func(m *queue.Message) (time.Time, error) {
+		text, found, err := m.Attribute("Operation-Created-At")
+		if !found || err != nil {
+			return time.Time{}, err
+		}
+		if t, err := time.Parse(time.RFC3339, text); err == nil {
+			return t, nil
+		}
+		return time.Parse(time.RFC3339, text+"Z")
+	})
+}
+
+func TestRefusedMessageRunsOnceAfterTheWorkerIsChangedAsAdvised(t *testing.T) {
+	t.Parallel()
+	for mistake, c := range map[string]struct {
+		reason, advice string
+		change         func(*consumer.Config)
+	}{
+		"base64 key":          {deadletter.MalformedKey, "KeyCharacters", allowBase64},
+		"key with a space":    {deadletter.MalformedKey, "KeyFunc", takeAnyKey},
+		"time without a zone": {deadletter.MalformedCreated, "has no time zone", takeUTCWithoutAZone},
+	} {
+		t.Run(mistake, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			s.python("mistakes.py", mistake)
+			s.wantRefused(c.reason, c.advice)
+			s.wantPaid()
+			s.redriveRefused()
+			s.wantAcked(s.work(1, c.change))
+			s.wantPaid(theRefund())
+			s.python("mistakes.py", mistake) // The producer's retry is a duplicate.
+			s.wantAcked(s.work(1, c.change))
+			s.wantPaid(theRefund())
+		})
+	}
+}
+
+func TestAdviceForAKeyLeavesValidKeysAsTheyAre(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for _, change := range []func(*consumer.Config){nil, allowBase64, takeAnyKey} {
+		s.python("refund.py", row(17, "null"))
+		s.wantAcked(s.work(1, change))
+	}
+	s.wantPaid(theRefund())
+}
+
+func TestResendWithAZoneRunsOnceEvenIfItsLetterIsRedriven(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.python("mistakes.py", "time without a zone")
+	s.wantRefused(deadletter.MalformedCreated, "keep the key")
+	s.python("refund.py", row(17, "null"))
+	s.redriveRefused()
+	s.wantAcked(s.work(2, takeUTCWithoutAZone))
+	s.wantPaid(theRefund())
+}
+
+func TestRetryThatAddsANullIsRefusedAndPassesWithoutIt(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.node("refund.mjs", row(17, "null"))
+	s.wantAcked(s.work(1, nil))
+	s.python("mistakes.py", "added null")
+	s.wantRefused(deadletter.KeyReuse, "send it again without them, under the same key")
+	s.python("refund.py", row(17, "null"))
+	s.wantAcked(s.work(1, nil))
+	s.wantPaid(theRefund())
+}

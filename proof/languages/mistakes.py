@@ -1,0 +1,27 @@
+"""Sends a refund with one of the usual mistakes. Usage: mistakes.py QUEUE_URL MISTAKE"""
+
+import json
+import sys
+from datetime import datetime, timezone
+
+import boto3
+
+queue_url, mistake = sys.argv[1:]
+body = {"order": "café-17", "cents": 1200}
+attributes = {"Idempotency-Key": "refund-17"}
+if mistake == "time without a zone":  # as datetime.utcnow().isoformat() writes it
+    attributes["Operation-Created-At"] = datetime.now(timezone.utc).replace(tzinfo=None).isoformat()
+elif mistake == "base64 key":
+    attributes["Idempotency-Key"] = "q83vEjRW/JCrze8+NFZ4kA=="
+elif mistake == "key with a space":
+    attributes["Idempotency-Key"] = "ORDER #17"
+elif mistake == "added null":  # as dataclasses.asdict writes a new optional field
+    body["note"] = None
+else:
+    sys.exit(f"unknown mistake: {mistake}")
+
+boto3.client("sqs").send_message(
+    QueueUrl=queue_url,
+    MessageBody=json.dumps(body),
+    MessageAttributes={name: {"DataType": "String", "StringValue": v} for name, v in attributes.items()},
+)
