@@ -91,7 +91,8 @@ func TestTypeWithoutARouteEndsAsADeadLetter(t *testing.T) {
 	for _, cfg := range []consumer.Config{withRoutes, config(bank)} {
 		w := consumertest.New(t)
 		end := w.Run(cfg, consumertest.MessageOfType("typo", "p-1", Payout{}))
-		if o := w.Outcomes[0]; end != consumertest.DeadLettered || o.Reason != deadletter.UnknownOperation || o.Runs > 0 {
+		o := w.Outcomes[0]
+		if end != consumertest.DeadLettered || o.Reason != deadletter.UnknownOperation || o.Runs > 0 {
 			t.Errorf("got %+v, want a dead letter of an unknown operation", o)
 		}
 	}

@@ -36,7 +36,8 @@ func TestStoryHasEachFault(t *testing.T) {
 	t.Parallel()
 	got := output(t, false)
 	for _, want := range []string{
-		"33 refunds are waiting, and 0 mails", "Refunds of order-80: 1", "3 vouchers are sent", "0 dead letters", counts,
+		"33 refunds are waiting, and 0 mails", "Refunds of order-80: 1",
+		"3 vouchers are sent", "0 dead letters", counts,
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("got this story, want %q in it:\n%s", want, got)
