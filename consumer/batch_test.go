@@ -204,3 +204,24 @@ func TestHandleTellsAHangingStoreFromAShortDeadline(t *testing.T) {
 		})
 	}
 }
+
+// A handler that the deadline cuts off leaves a doubt, so a batch keeps more time in reserve than a stop does.
+func TestBatchStartsNothingInItsLastTwentyFiveSeconds(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
+		defer cancel()
+		r.Config.Workers, r.Handle = 1, workertest.Takes(10*time.Second)
+		r.SendMany("k", 10)
+		messages, err := r.Queue.Receive(ctx, 10)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := r.Consumer().Handle(ctx, messages); err != nil {
+			t.Fatal(err)
+		}
+		if n := len(r.Order()); n != 7 {
+			t.Errorf("got %d runs, want 7, the last of them 30 s before the deadline", n)
+		}
+	})
+}
