@@ -82,6 +82,8 @@ func (s *Source) measure() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	starving := len(s.parts) > 1 && s.roomNow() == 0 && s.ready.empty()
+	// Some records may never finish. Their partition must go on when memory is free again, or they would block it.
+	roomy := s.held.records <= s.cfg.MaxRecords/2 && s.held.bytes <= s.cfg.MaxBytes/2
 	most := s.open()
 	for _, p := range s.parts {
 		p.pace += (float64(p.finished) - p.pace) / 4
@@ -92,7 +94,7 @@ func (s *Source) measure() {
 		case starving && lasts > 10 &&
 			(p.held.records > most.records/(2*parts) || p.held.bytes > most.bytes/int64(2*parts)):
 			p.stuck = true
-		case lasts < 2 || p.held.records <= most.records/(4*parts) && p.held.bytes <= most.bytes/int64(4*parts):
+		case roomy, lasts < 2, p.held.records <= most.records/(4*parts) && p.held.bytes <= most.bytes/int64(4*parts):
 			p.stuck = false
 		}
 	}
