@@ -7,5 +7,5 @@
 // repeats.
 //
 // Read rows_test.go (the promises), then simulation_test.go (one seed), link_test.go (the faults) and verdict_test.go.
-// flow_test.go checks something else: how long work waits while other messages are refused.
+// flow_test.go checks something else: the promises of flow control, while classes of messages are refused.
 package simulation

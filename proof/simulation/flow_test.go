@@ -10,97 +10,130 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 )
 
-var mixes = flag.Uint64("mixes", defaultMixes, "how many mixes of refused messages, tenants and outages")
+var mixes = flag.Uint64("mixes", defaultMixes, "how many mixes of troubled classes")
 
-// Whatever is refused, the promises in docs/guarantees.md, "If the provider is down", hold.
+// Whatever is refused, the promises F1 to F6 of docs/guarantees.md hold. promises_test.go has a check for each.
 func TestFlow(t *testing.T) {
 	t.Parallel()
 	for seed := range seedtest.Range(t, *mixes) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				m := newMix(t, seed)
-				defer m.start()()
-				if m.over == "" {
-					m.throttle()
-				}
-				m.refuseSome()
-				m.sufferAnOutage()
-			})
+			play(t, seed, newPlan(seed))
+		})
+	}
+	for name, p := range pastFailures() {
+		t.Run("past="+name, func(t *testing.T) {
+			t.Parallel()
+			play(t, 0, p)
 		})
 	}
 }
 
-// throttle checks that a throttled table needs at most twice the ideal time.
-func (m *mix) throttle() {
-	rate := 4 + m.IntN(20)
-	n := 10 * rate
-	ideal := max(time.Duration(writesPerPayout*n)*time.Second/time.Duration(rate), m.timeFor(n))
-	m.locked(func() { m.rate = float64(rate) })
-	m.send(n, 0)
-	m.await("on a throttled table", 2*ideal)
-	m.locked(func() { m.rate = 0 })
+func play(t *testing.T, seed uint64, p plan) {
+	t.Helper()
+	t.Logf("%+v", p)
+	synctest.Test(t, func(t *testing.T) {
+		m := newMix(t, seed, p)
+		defer m.stopAll()
+		for range m.processes {
+			m.fleet = append(m.fleet, m.start())
+		}
+		<-time.After(rebalance)
+		m.workWithoutTrouble()
+		m.meetThrottledStore()
+		m.meetBadMessages()
+		m.sufferTroubles()
+		m.checkF5LongRefusalsAreListed()
+		m.checkF4WorkResumes()
+		m.checkF2NothingIsSpent()
+		if m.badInAll() == 0 {
+			<-time.After(slack) // A class is healthy again once its last refused message is acked.
+			m.workWithoutTrouble()
+		}
+	})
 }
 
-// refuseSome checks that healthy work waits 0.2 s for each message in a run of refused ones, and keeps 70 % of its
-// speed among them. Meanwhile the worker holds little more than the refused messages.
-func (m *mix) refuseSome() {
-	run, mixed := m.IntN(2)*m.IntN(mostRefused), m.IntN(2)*150
-	m.send(run, 100)
-	m.send(mixed, 50)
-	m.send(20, 0)
-	limit := time.Duration(run)*200*time.Millisecond + m.timeFor(m.waiting())*10/7 + 5*time.Second
-	if m.over != "" { // Other groups and keys only have to go on.
-		limit += time.Minute
+// workWithoutTrouble sends more than a healthy worker may hold. Each receive checks F6 meanwhile.
+func (m *mix) workWithoutTrouble() {
+	m.locked(func() { m.healthy = true })
+	for i := range 4*m.workers + 40 {
+		m.send(m.classes[i/groupSize%len(m.classes)], 1, 0)
 	}
-	m.await(fmt.Sprintf("behind %d refused messages, and among %d of which half are refused", run, mixed), limit)
+	m.checkF4AllIsPaid("without trouble", 0)
+	m.locked(func() { m.healthy = false })
 }
 
-// sufferAnOutage checks that work resumes within 15 s, and that health says since when nothing succeeds.
-// The handler checks that no attempt is lost, and await that no message is.
-func (m *mix) sufferAnOutage() {
-	lasts, ofStore := max(3*time.Minute, m.upTo(longestOutage)>>(m.IntN(2)*3)), m.one(2)
-	m.t.Logf("an outage of %v; of the store: %t", lasts, ofStore)
-	m.send(10+m.IntN(mostRefused), 0)
-	<-time.After(m.upTo(m.timeFor(m.waiting())))
-	began := time.Now()
-	m.locked(func() { m.providerDown, m.storeDown = !ofStore, ofStore })
-	m.send(5, 0)
-	<-time.After(lasts)
-	// A lone handler can wait a lease for the store before it fails.
-	if since := m.worker.Health().FailingSince; since.Sub(began).Abs() > 90*time.Second {
-		m.t.Errorf("the outage began at %v, but health says %v", began, since)
+func (m *mix) meetThrottledStore() {
+	if m.writeRate == 0 {
+		return
 	}
-	before := m.waiting()
-	m.locked(func() { m.providerDown, m.storeDown = false, false })
-	if m.refused > 0 { // The probes may all pick messages that are refused for good.
-		m.send(3, 0) // One of them begins a new group.
-		before += 3
-	}
-	if <-time.After(15*time.Second + m.timeFor(1) + time.Second); m.waiting() == before {
-		m.t.Error("nothing is paid 15 s after the outage")
-	}
-	m.await("after the outage", 2*m.timeFor(before)+time.Duration(m.refused)*time.Second+3*time.Minute)
+	const seconds = 30
+	m.locked(func() { m.writes = &bucket{rate: float64(m.writeRate), most: float64(m.writeRate), at: time.Now()} })
+	m.send(m.classes[0], seconds*m.writeRate/writesPerPayout, 0)
+	m.checkF4AllIsPaid("on a throttled store", 2*seconds*time.Second)
+	m.locked(func() { m.writes = nil })
 }
 
-// timeFor returns how long the handlers need for n payouts.
-func (m *mix) timeFor(n int) time.Duration {
-	return time.Duration((n+m.workers-1)/m.workers) * (m.work + writesPerPayout*writeTakes)
+// meetBadMessages sends the messages that are always refused. They stay for the rest of the mix.
+func (m *mix) meetBadMessages() {
+	for _, c := range m.classes {
+		if c.badRun+c.halfBad > 0 {
+			m.send(c, c.badRun, 100)
+			m.send(c, c.halfBad, 50)
+			m.send(c, 20, 0)
+		}
+	}
+	m.checkF4AllIsPaid("behind messages that are always refused", 0)
 }
 
-// await waits until all healthy messages are paid.
-func (m *mix) await(when string, limit time.Duration) {
+// sufferTroubles gives each class its backlog and its trouble. Healthy work arrives now and then, between restarts.
+func (m *mix) sufferTroubles() {
+	for _, c := range m.classes {
+		m.send(c, c.backlog, 0)
+	}
+	<-time.After(m.lead)
+	m.locked(func() { m.troubled = true })
+	end := time.Now().Add(m.lasts)
+	for round := 0; time.Now().Before(end); round++ {
+		if m.tenants {
+			m.checkF1HealthyClassGetsItsShare(end)
+		}
+		<-time.After(min(m.lasts/5, time.Until(end)))
+		if round < m.restarts {
+			m.restart(m.IntN(m.processes))
+		}
+	}
+	m.locked(func() { m.storeIsDown = m.storeDown > 0 })
+	if !m.tenants || m.storeDown > 0 {
+		m.send(m.classes[0], 5, 0) // So the workers meet the store's outage, even if they have nothing else to try.
+	}
+	<-time.After(m.storeDown)
+}
+
+// await reports whether done became true in time. It calls done under the mix's lock.
+func (m *mix) await(end time.Time, done func() bool) (ok bool) {
+	for {
+		m.locked(func() { ok = done() })
+		if ok || !time.Now().Before(end) {
+			return ok
+		}
+		<-time.After(min(time.Second, time.Until(end)))
+	}
+}
+
+// fatalf ends the mix, and says what each process holds.
+func (m *mix) fatalf(format string, args ...any) {
 	m.t.Helper()
-	for end := time.Now().Add(limit); m.waiting() > 0; <-time.After(time.Second) {
-		h := m.worker.Health()
-		if !time.Now().Before(end) {
-			m.t.Fatalf("%s, %d healthy messages still wait after %v: %+v", when, m.waiting(), limit, h)
-		}
-		var refused int
-		m.locked(func() { refused = m.refused + len(m.met) })
-		// The usual room counts twice, because messages that were handed back can be set aside with the retries.
-		if most := 2*(3*m.workers+20) + refused; m.over == "" && h.Held > most {
-			m.t.Fatalf("%s, %d messages are held, want at most %d", when, h.Held, most)
-		}
+	for i, p := range m.fleet {
+		h := p.consumer.Health()
+		m.t.Logf("process %d holds %d messages: %d run, and %d are parked", i, h.Held, h.Running, h.Parked)
 	}
+	m.locked(func() {
+		for _, c := range m.classes {
+			if c.unpaid > 0 {
+				m.t.Logf("%s has %d unpaid payouts: %+v", c.name, c.unpaid, c.trouble)
+			}
+		}
+	})
+	m.t.Fatalf(format, args...)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,51 +17,94 @@ import (
 )
 
 const (
-	writesPerPayout = 3 // the claim, the second step and the completion
+	writesPerPayout = 4 // the claim, two steps and the completion
 	writeTakes      = 2 * time.Millisecond
+	groupSize       = 3
 )
 
-// A mix is one seed of TestFlow: a worker, its queue, and a store and a bank that refuse some of its payouts.
+// A mix is one run of a plan: workers, their broker, and a store and a bank that refuse some of their payouts.
+// It sees the workers only from outside, at the source, the store and the bank.
 type mix struct {
-	chances
+	plan
+	chances // for the goroutine of the test
 
-	records          store.Store
-	t                *testing.T
-	s                *simulation
-	over             string
-	workers, tenants int
-	work, refusal    time.Duration // how long the bank takes for a payment and for a refusal
-	storeRefuses     bool          // Otherwise the bank refuses the bad payouts.
-	readable         bool          // In an outage of the store, only writes fail.
-	worker           *consumer.Consumer
-	produce          func(t ticket) error
+	t       *testing.T
+	s       *simulation
+	records store.Store
+	broker  mixBroker
+	fleet   []*member
 
-	mu                      sync.Mutex
-	sent, refused, paid     int
-	lines                   map[string][]string // the unpaid keys of each healthy group, in order
-	met                     map[string]bool     // the unpaid healthy keys that the bank or the store has refused
-	providerDown, storeDown bool
-	rate, tokens            float64 // of writes; no limit if rate is 0
-	filledAt                time.Time
+	mu                             sync.Mutex
+	classes                        []*class
+	fine                           *class // It never has trouble. It sends nothing if there are no tenants.
+	payouts                        map[string]*mixPayout
+	groups                         map[string][]*mixPayout // the unpaid ones, in order
+	healthy, troubled, storeIsDown bool
+	writes                         *bucket // nil if the store is not throttled
+	complained                     map[string]bool
 }
 
-// A ticket is the body of a payout. Keys and groups that begin with "bad" are refused for good.
+// A class is a tenant, its trouble and what has happened to it.
+type class struct {
+	trouble
+
+	name        string
+	luck        chances
+	limit       bucket
+	sent        int
+	unpaid, bad int // unpaid leaves out the bad ones
+
+	refused, passed bool      // passed: A payout has succeeded since the first refusal.
+	wentBack        bool      // A worker has handed back one of its messages.
+	resumedAt       time.Time // the first transfer that was accepted after the trouble
+}
+
+// A ticket is the body of a message.
 type ticket struct{ Key, Group, Tenant string }
 
-func newMix(t *testing.T, seed uint64) *mix {
+// A mixPayout is what has happened to one ticket.
+type mixPayout struct {
+	ticket
+
+	class     *class
+	bad, paid bool // A bad one is always refused.
+	cutOff    int  // its attempts that a stop has ended before the store took their outcome
+	holders   int  // its deliveries that no worker has settled yet
+
+	firstRefusal, lastRefusal time.Time // by the bank
+	notBefore                 time.Time // after a Retry-After
+}
+
+// A member is one life of a worker process. The mix's lock guards its maps.
+type member struct {
+	consumer *consumer.Consumer
+	stop     func()
+
+	held     map[*queue.Message]*mixPayout
+	halfDone map[*mixPayout]bool // the held payouts that the bank has refused to this process
+	budgets  map[*class]*budget
+}
+
+func newMix(t *testing.T, seed uint64, p plan) *mix {
 	t.Helper()
-	c := newDice(seed).about("the mix")
+	dice := newDice(seed)
 	m := &mix{
-		chances: c, records: memorystore.New(), t: t, lines: map[string][]string{}, met: map[string]bool{},
-		s:       &simulation{history: &history{}, t: t, dice: newDice(seed), server: awstest.New()},
-		over:    []string{"", overFIFO, overKafka, ""}[seed%4],
-		workers: []int{4, 16, 64}[c.IntN(3)], tenants: []int{0, 1, 2, 5}[c.IntN(4)], storeRefuses: c.one(3),
-		readable: c.one(2),
-		work:     []time.Duration{100 * time.Millisecond, 2 * time.Second}[c.IntN(2)],
+		plan: p, chances: dice.about("the mix"), t: t, records: memorystore.New(),
+		s:       &simulation{history: &history{}, t: t, dice: dice, server: awstest.New()},
+		fine:    &class{name: "healthy", trouble: trouble{kind: untroubled}},
+		payouts: map[string]*mixPayout{}, groups: map[string][]*mixPayout{}, complained: map[string]bool{},
 	}
-	m.refusal = m.work / 20 * time.Duration(c.IntN(2))
-	t.Logf("over %q, %d workers, %d tenants, work of %v, refusals of %v; the store refuses: %t, stays readable: %t",
-		m.over, m.workers, m.tenants, m.work, m.refusal, m.storeRefuses, m.readable)
+	for i, its := range p.troubles {
+		name := fmt.Sprint("tenant", i)
+		m.classes = append(m.classes, &class{
+			trouble: its, name: name, luck: dice.about(name), limit: bucket{rate: 1, most: 1, at: time.Now()},
+		})
+	}
+	if m.over == overKafka {
+		m.broker = m.openTopic()
+	} else {
+		m.broker = m.openQueue()
+	}
 	return m
 }
 
@@ -79,119 +121,239 @@ func (m *mix) must(err error) {
 	}
 }
 
-func (m *mix) start() (stop func()) {
-	cfg := consumer.Config{
-		Operation: operationName, Store: m, Handler: consumer.JSON(m.payout), Recovery: dedupe.SameKey(24 * time.Hour),
-		Workers: m.workers,
+// complainLocked reports each kind of fault once, since it tends to repeat with every message.
+func (m *mix) complainLocked(format string, args ...any) {
+	m.t.Helper()
+	if !m.complained[format] {
+		m.complained[format] = true
+		m.t.Errorf(format, args...)
 	}
-	if m.tenants > 0 {
+}
+
+func (m *mix) start() *member {
+	p := &member{
+		held: map[*queue.Message]*mixPayout{}, halfDone: map[*mixPayout]bool{}, budgets: map[*class]*budget{},
+	}
+	cfg := consumer.Config{
+		Operation: operationName, Source: watched{m.broker.source(), m, p}, Store: m, Workers: m.workers,
+		Recovery: dedupe.SameKey(24 * time.Hour), Advanced: consumer.Advanced{MaxHalfDone: m.maxHalfDone},
+		Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, t ticket) (string, error) {
+			return m.payOut(ctx, op, p, m.payout(t.Key))
+		}),
+	}
+	if m.tenants {
 		cfg.Tenant = consumer.TenantAttribute(queue.DefaultTenantAttribute)
 	}
-	if m.over == overKafka {
-		cfg.Source = m.openTopic()
-	} else {
-		cfg.Source = m.openQueue()
-	}
 	var err error
-	m.worker, err = consumer.New(cfg)
+	p.consumer, err = consumer.New(cfg)
 	m.must(err)
 	ctx, cancel := context.WithCancel(m.t.Context())
-	done := make(chan error)
-	go func() { done <- m.worker.Run(ctx) }()
-	<-time.After(5 * time.Second)
-	return func() {
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := p.consumer.Run(ctx); err != nil {
+			m.t.Error(err)
+		}
+	})
+	p.stop = func() {
 		cancel()
-		m.must(<-done)
-		<-time.After(time.Minute) // for the last timers
+		running.Wait()
 	}
+	return p
 }
 
-// send sends n payouts, of which so many percent are bad. Three in a row share a group.
-func (m *mix) send(n, percent int) {
-	for range n {
-		m.mu.Lock()
-		kind := "good"
-		if m.sent++; m.IntN(100) < percent {
-			kind, m.refused = "bad", m.refused+1
+func (m *mix) restart(i int) {
+	m.fleet[i].stop()
+	for _, o := range m.payouts { // Only this goroutine adds to the map.
+		if o.class.byStore && m.record(o).State == store.StateInProgress {
+			m.locked(func() { o.cutOff++ })
 		}
-		t := ticket{fmt.Sprint(kind, m.sent), fmt.Sprint(kind, m.sent/3), fmt.Sprint("t", m.sent/3%max(m.tenants, 1))}
-		if kind == "good" {
-			m.lines[t.Group] = append(m.lines[t.Group], t.Key)
-		}
-		m.mu.Unlock()
-		m.must(m.produce(t))
 	}
+	m.fleet[i] = m.start()
+	<-time.After(rebalance)
 }
 
-// waiting counts the healthy payouts that are not paid yet.
-func (m *mix) waiting() (n int) {
-	m.locked(func() { n = m.sent - m.refused - m.paid })
+func (m *mix) stopAll() {
+	for _, p := range m.fleet {
+		p.stop()
+	}
+	<-time.After(time.Minute) // for the last timers
+}
+
+// send sends n payouts of a class, of which so many percent are bad. Good and bad ones share no group.
+func (m *mix) send(c *class, n, percent int) {
+	var tickets []ticket
+	m.locked(func() {
+		for range n {
+			o := &mixPayout{class: c, bad: m.IntN(100) < percent}
+			prefix := c.name + "-good"
+			if o.bad {
+				prefix = c.name + "-bad"
+				c.bad++
+			} else {
+				c.unpaid++
+			}
+			o.ticket = ticket{fmt.Sprint(prefix, c.sent), fmt.Sprint(prefix, c.sent/groupSize), c.name}
+			c.sent++
+			m.payouts[o.Key] = o
+			m.groups[o.Group] = append(m.groups[o.Group], o)
+			tickets = append(tickets, o.ticket)
+		}
+	})
+	m.must(m.broker.send(tickets))
+}
+
+func (m *mix) payout(key string) (o *mixPayout) {
+	m.locked(func() { o = m.payouts[key] })
+	return o
+}
+
+func (m *mix) record(o *mixPayout) store.Record {
+	key := dedupe.Key{Operation: operationName, ID: o.Key}
+	if m.tenants {
+		key.Tenant = o.Tenant
+	}
+	record, err := m.records.Load(m.t.Context(), key)
+	m.must(err)
+	return record
+}
+
+func (m *mix) unpaidLocked() int {
+	n := m.fine.unpaid
+	for _, c := range m.classes {
+		n += c.unpaid
+	}
 	return n
 }
 
-// payout has two steps, so that the bank's refusal leaves it half done.
-func (m *mix) payout(ctx context.Context, op *dedupe.Operation, t ticket) (string, error) {
-	reserve := func(context.Context, string) (string, error) { return "hold", nil }
-	if _, err := dedupe.Step(ctx, op, "reserve", reserve); err != nil {
+func (m *mix) badInAll() (n int) {
+	for _, c := range m.classes {
+		n += c.bad
+	}
+	return n
+}
+
+// payOut has two steps, so that the bank's refusal leaves it half done.
+func (m *mix) payOut(ctx context.Context, op *dedupe.Operation, p *member, o *mixPayout) (string, error) {
+	_, err := dedupe.Step(ctx, op, "reserve", func(context.Context, string) (string, error) {
+		m.locked(func() { m.checkMaxHalfDoneLocked(p) })
+		return "hold", nil
+	})
+	if err != nil {
 		return "", err
 	}
 	return dedupe.Step(ctx, op, "transfer", func(context.Context, string) (string, error) {
-		if m.refuses(t.Key, false) {
-			<-time.After(m.refusal)
+		if m.bankRefuses(p, o) {
+			<-time.After(o.class.takes)
+			if o.class.retryAfter > 0 {
+				return "", dedupe.RetryAfter(dedupe.Unavailable(errPlain), o.class.retryAfter)
+			}
 			return "", dedupe.Unavailable(errPlain)
 		}
 		<-time.After(m.work)
-		m.pay(t, op.Attempt())
+		m.pay(p, o, op.Attempt())
 		return "transfer", nil
 	})
 }
 
-func (m *mix) pay(t ticket, attempt int) {
+func (m *mix) bankRefuses(p *member, o *mixPayout) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	line := m.lines[t.Group]
-	i := slices.Index(line, t.Key)
-	if i < 0 || i > 0 && m.over != "" || attempt != 1 {
-		m.t.Errorf("%s is paid in attempt %d while %v wait, want it paid once, in order and in attempt 1",
-			t.Key, attempt, line)
-		return
+	c, now := o.class, time.Now()
+	refused := !c.byStore && m.refusesLocked(o)
+	m.checkF3CallsAreFewLocked(p, o, refused)
+	if !refused {
+		if !m.troubled && c.resumedAt.IsZero() {
+			c.resumedAt = now
+		}
+		return false
 	}
-	m.lines[t.Group], m.paid = slices.Delete(line, i, i+1), m.paid+1
-	delete(m.met, t.Key)
+	if o.firstRefusal.IsZero() {
+		o.firstRefusal = now
+	}
+	o.lastRefusal = now
+	o.notBefore = now.Add(c.takes + c.retryAfter)
+	p.halfDone[o] = true
+	return true
 }
 
-// refuses gives the answer of the bank, or of the store to a write.
-func (m *mix) refuses(key string, ofStore bool) (refused bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if strings.HasPrefix(key, "bad") {
-		return ofStore && m.storeDown || ofStore == m.storeRefuses
-	}
-	if refused = m.providerDown && !ofStore || m.storeDown && ofStore; ofStore && m.rate > 0 {
-		m.tokens, m.filledAt = min(m.tokens+m.rate*time.Since(m.filledAt).Seconds(), m.rate), time.Now()
-		if refused = m.tokens < 1; !refused {
-			m.tokens--
-		}
+// refusesLocked gives the answer of the class's trouble to one call.
+func (m *mix) refusesLocked(o *mixPayout) bool {
+	c := o.class
+	refused := o.bad
+	if m.troubled && !refused {
+		refused = c.kind == down || c.kind == flaky && c.luck.one(3) || c.kind == limited && !c.limit.take()
 	}
 	if refused {
-		m.met[key] = true
+		o.class.refused = true
 	}
 	return refused
 }
 
+func (m *mix) pay(p *member, o *mixPayout, attempt int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.checkF2NoAttemptIsLostLocked(o, attempt)
+	if o.paid { // The bank honours the key, and SameKey may repeat an attempt that was cut off.
+		if o.cutOff == 0 {
+			m.complainLocked("%s reaches the bank again after its payment", o.Key)
+		}
+		return
+	}
+	m.checkOrderLocked(o)
+	o.paid = true
+	o.class.unpaid--
+	o.class.passed = o.class.refused
+	m.groups[o.Group] = slices.DeleteFunc(m.groups[o.Group], func(other *mixPayout) bool { return other == o })
+	m.budgetLocked(p, o.class).earn()
+	delete(p.halfDone, o)
+}
+
 // Swap implements [store.Store].
 func (m *mix) Swap(ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record) (store.Record, error) {
-	if <-time.After(writeTakes); m.refuses(key.ID, true) {
+	<-time.After(writeTakes)
+	if m.storeRefuses(key.ID) {
 		return store.Record{}, errReset
 	}
 	return m.records.Swap(ctx, key, expect, next)
 }
 
+func (m *mix) storeRefuses(key string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o := m.payouts[key]
+	if m.storeIsDown || m.writes != nil && !m.writes.take() {
+		if o != nil {
+			o.class.refused = true
+		}
+		return true
+	}
+	return o != nil && o.class.byStore && m.refusesLocked(o)
+}
+
 // Load implements [store.Store].
 func (m *mix) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
-	var down bool
-	if m.locked(func() { down = m.storeDown && !m.readable }); down {
+	var unreadable bool
+	m.locked(func() { unreadable = m.storeIsDown && !m.readable })
+	if unreadable {
 		return store.Record{}, errReset
 	}
 	return m.records.Load(ctx, key)
 }
+
+// A bucket allows rate calls a second, and saves up to most.
+type bucket struct {
+	rate, most, tokens float64
+	at                 time.Time
+}
+
+func (b *bucket) take() bool {
+	b.add(b.rate * time.Since(b.at).Seconds())
+	b.at = time.Now()
+	if b.tokens < 1 {
+		return false
+	}
+	b.tokens--
+	return true
+}
+
+func (b *bucket) add(tokens float64) { b.tokens = min(b.tokens+tokens, b.most) }

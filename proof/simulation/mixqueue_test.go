@@ -1,20 +1,43 @@
 package simulation_test
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/adapters/kafka"
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/queue"
 )
 
+const (
+	heavySize = 512 << 10
+	// heavyRecords is how many heavy messages fit into the default MaxBytes of a Kafka source.
+	heavyRecords = 64 << 20 / heavySize
+	// rebalance is long enough for a new process to join its Kafka group.
+	rebalance = 10 * time.Second
+)
+
+// ballast makes a message heavy after its receive. All messages share it, so it costs no memory and no CPU.
+var ballast = queue.Attribute{Name: "Ballast", Value: make([]byte, heavySize), Binary: true}
+
+// A mixBroker is the queue or the topic of a mix.
+type mixBroker struct {
+	source      func() queue.Source
+	send        func([]ticket) error
+	deadLetters func() (keys []string)
+}
+
 func (m *mix) attributes(t ticket) map[string]string {
 	all := map[string]string{queue.DefaultKeyAttribute: t.Key}
-	if m.tenants > 0 {
+	if m.tenants {
 		all[queue.DefaultTenantAttribute] = t.Tenant
 	}
 	return all
@@ -25,7 +48,7 @@ func (t ticket) body() []byte {
 	return b
 }
 
-func (m *mix) openQueue() queue.Source {
+func (m *mix) openQueue() (b mixBroker) {
 	q := &sqsQueue{s: m.s, work: workQueue, dead: deadQueue}
 	if m.over == overFIFO {
 		m.s.fifo, q.work, q.dead = &fifo{}, workQueue+fifoSuffix, deadQueue+fifoSuffix
@@ -34,42 +57,136 @@ func (m *mix) openQueue() queue.Source {
 	m.must(err)
 	url, err := q.make(q.work, map[string]string{
 		"VisibilityTimeout": "3600", // Extensions would take most of the test's time.
-		"RedrivePolicy":     `{"deadLetterTargetArn":"` + arn(q.dead) + `","maxReceiveCount":5}`,
+		"RedrivePolicy":     fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%d}`, arn(q.dead), m.receives),
 	})
 	m.must(err)
-	client := sqs.NewFromConfig(m.s.aws(m.s.server.Client()))
-	m.produce = func(t ticket) error {
-		attributes := map[string]types.MessageAttributeValue{}
-		for name, value := range m.attributes(t) {
-			attributes[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &value}
-		}
-		in := &sqs.SendMessageInput{QueueUrl: &url, MessageBody: new(string(t.body())), MessageAttributes: attributes}
-		if m.over == overFIFO {
-			in.MessageGroupId, in.MessageDeduplicationId = &t.Group, &t.Key
-		}
-		_, err := client.SendMessage(m.t.Context(), in)
-		return err
+	cfg := m.s.aws(m.s.server.Client())
+	cfg.Credentials = aws.AnonymousCredentials{} // Signing would only cost time.
+	client := sqs.NewFromConfig(cfg)
+	b.source = func() queue.Source {
+		source, err := adapter.New(client, url, adapter.Config{})
+		m.must(err)
+		return source
 	}
-	source, err := adapter.New(client, url, adapter.Config{})
-	m.must(err)
-	return source
+	b.send = func(tickets []ticket) error {
+		for batch := range slices.Chunk(tickets, 10) {
+			in := &sqs.SendMessageBatchInput{QueueUrl: &url, Entries: m.entries(batch)}
+			if _, err := client.SendMessageBatch(m.t.Context(), in); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	b.deadLetters = func() (keys []string) {
+		for _, letter := range m.s.server.Messages(q.dead) {
+			keys = append(keys, letter.Attributes[queue.DefaultKeyAttribute])
+		}
+		return keys
+	}
+	return b
 }
 
-func (m *mix) openTopic() queue.Source {
+func (m *mix) entries(tickets []ticket) (all []types.SendMessageBatchRequestEntry) {
+	for _, t := range tickets {
+		e := types.SendMessageBatchRequestEntry{
+			Id: &t.Key, MessageBody: new(string(t.body())), MessageAttributes: map[string]types.MessageAttributeValue{},
+		}
+		for name, value := range m.attributes(t) {
+			e.MessageAttributes[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &value}
+		}
+		if m.over == overFIFO {
+			e.MessageGroupId, e.MessageDeduplicationId = &t.Group, &t.Key
+		}
+		all = append(all, e)
+	}
+	return all
+}
+
+func (m *mix) openTopic() (b mixBroker) {
 	q, err := newTopic(m.s)
 	m.must(err)
 	m.t.Cleanup(q.broker.Close)
 	client, err := q.client(kgo.ProducerLinger(0))
 	m.must(err)
 	m.t.Cleanup(client.Close)
-	m.produce = func(t ticket) error {
+	b.source = func() queue.Source {
+		cfg := kafka.Config{
+			Brokers: q.broker.ListenAddrs(), Group: group, DeadLetter: deadTopic,
+			Options: q.options(m.s.process("worker")),
+		}
+		if m.retryTopic {
+			cfg.Retry = retryTopic
+		}
+		if m.heavy { // The source does not see the ballast.
+			cfg.MaxRecords = heavyRecords
+		}
+		return kafka.Topic(workTopic, cfg)
+	}
+	b.send = func(tickets []ticket) error {
+		return client.ProduceSync(m.t.Context(), m.kafkaRecords(tickets)...).FirstErr()
+	}
+	b.deadLetters = func() (keys []string) {
+		for _, r := range q.dead() {
+			var t ticket
+			m.must(json.Unmarshal(r.Value, &t))
+			keys = append(keys, t.Key)
+		}
+		return keys
+	}
+	return b
+}
+
+func (m *mix) kafkaRecords(tickets []ticket) (all []*kgo.Record) {
+	for _, t := range tickets {
 		r := &kgo.Record{Topic: workTopic, Key: []byte(t.Group), Value: t.body()}
 		for name, value := range m.attributes(t) {
 			r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 		}
-		return client.ProduceSync(m.t.Context(), r).FirstErr()
+		all = append(all, r)
 	}
-	source, err := q.source(m.s.process("worker"))
-	m.must(err)
-	return source
+	return all
+}
+
+// watched is a source that tells the mix what its process holds.
+type watched struct {
+	queue.Source
+
+	m *mix
+	p *member
+}
+
+// Receive implements [queue.Source].
+func (w watched) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	messages, err := w.Source.Receive(ctx, limit)
+	w.m.locked(func() {
+		for _, message := range messages {
+			key, _, _ := message.Attribute(queue.DefaultKeyAttribute)
+			o := w.m.payouts[key]
+			o.holders++
+			w.p.held[message] = o
+			if w.m.heavy {
+				message.Attributes = append(message.Attributes, ballast)
+			}
+		}
+		w.m.checkF6HealthyWorkerHoldsLittleLocked(w.p)
+	})
+	return messages, err
+}
+
+// Settle implements [queue.Source].
+func (w watched) Settle(ctx context.Context, message *queue.Message, d queue.Disposal) (bool, error) {
+	w.m.locked(func() {
+		if o := w.p.held[message]; o != nil {
+			o.holders--
+			o.class.wentBack = o.class.wentBack || !o.paid
+			delete(w.p.held, message)
+			delete(w.p.halfDone, o)
+		}
+	})
+	if w.m.heavy && d.Disposition == queue.DeadLettered { // A dead letter must not carry the ballast.
+		light := *message
+		light.Attributes = light.Attributes[:len(light.Attributes)-1]
+		message = &light
+	}
+	return w.Source.Settle(ctx, message, d)
 }

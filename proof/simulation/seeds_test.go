@@ -2,9 +2,4 @@
 
 package simulation_test
 
-import "time"
-
-const (
-	defaultSeeds, defaultMixes = 18, 3
-	mostRefused, longestOutage = 150, 20 * time.Minute
-)
+const defaultSeeds, defaultMixes = 18, 4

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	workTopic, deadTopic = "work", "dead"
-	group                = "payouts"
-	partitions           = 3
+	workTopic, deadTopic, retryTopic = "work", "dead", "retry"
+	group                            = "payouts"
+	partitions                       = 3
 )
 
 // topic is the transport over Kafka.
@@ -61,7 +61,7 @@ func newTopic(s *simulation) (*topic, error) {
 	var err error
 	q.broker, err = kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
 		kfake.ListenFn(q.net.Listen), kfake.SeedTopics(partitions, workTopic),
-		kfake.SeedTopics(1, deadTopic), kfake.GroupMinSessionTimeout(time.Second))
+		kfake.SeedTopics(1, deadTopic, retryTopic), kfake.GroupMinSessionTimeout(time.Second))
 	if err != nil {
 		return nil, err
 	}
