@@ -88,7 +88,7 @@ bench: ## compare the Kafka source with the bare client
 	go test ./adapters/kafka -run '^$$' -bench . -benchmem -benchtime 3x
 
 bench-flow: ## measure waits, throughput and the bill in fake time; fails on a missed target
-	go -C proof/flow test -tags proof
+	go -C proof/flow test -tags proof -timeout 30m
 
 bench-compare: ## compare claimonce with a hand-written loop and its peers; writes docs/comparison.md (ARGS=-help)
 	$(BENCH) compare -out ../../docs $(ARGS)

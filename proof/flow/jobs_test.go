@@ -4,28 +4,23 @@ package flow_test
 
 import (
 	"context"
-	"encoding/json"
 	"math/rand/v2"
 	"slices"
 	"strconv"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
-
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/queue"
 )
 
-// A job is the body of a message. N is its key.
+// A job is the body of a message. N is its key. Kind decides how the provider answers, and may be its tenant.
 type job struct {
-	N             int
-	Group, Tenant string
-	Work          time.Duration
-	Sent          time.Time
-	at            time.Duration // of its arrival
+	N           int
+	Group, Kind string
+	Work        time.Duration
+	Sent        time.Time
+	Padding     string        `json:",omitempty"`
+	at          time.Duration // of its arrival
 }
 
 type run struct {
@@ -61,38 +56,70 @@ func (w *world) feed(jobs []job) {
 
 // send takes no time.
 func (w *world) send(jobs ...job) {
-	for batch := range slices.Chunk(jobs, 10) {
-		in := &awssqs.SendMessageBatchInput{QueueUrl: &w.url}
-		for _, j := range batch {
-			j.Sent = time.Now()
-			key, text := strconv.Itoa(j.N), aws.String("String")
-			e := types.SendMessageBatchRequestEntry{Id: &key, MessageBody: new(string(must(json.Marshal(j))))}
-			e.MessageAttributes = map[string]types.MessageAttributeValue{
-				queue.DefaultKeyAttribute: {DataType: text, StringValue: &key},
-			}
-			if j.Tenant != "" {
-				e.MessageAttributes[queue.DefaultTenantAttribute] = types.MessageAttributeValue{
-					DataType: text, StringValue: &j.Tenant,
-				}
-			}
-			if w.fifo {
-				e.MessageGroupId, e.MessageDeduplicationId = &j.Group, &key
-			}
-			in.Entries = append(in.Entries, e)
-		}
-		must(w.queues.SendMessageBatch(w.ctx, in))
+	jobs = slices.Clone(jobs)
+	for i := range jobs {
+		jobs[i].Sent = time.Now()
+	}
+	if w.kafka {
+		w.topic.produce(w.ctx, jobs)
+	} else {
+		w.sendToQueue(jobs)
 	}
 }
 
-func (w *world) handle(ctx context.Context, op *dedupe.Operation, j job) (string, error) {
-	return dedupe.Step(ctx, op, "work", func(ctx context.Context, _ string) (string, error) {
-		if w.refuse != nil {
-			if err := w.refuse(j); err != nil {
-				return "", err
-			}
+// add sends n new jobs, of the kinds in turn.
+func (w *world) add(n int, work time.Duration, kinds ...string) {
+	w.send(w.newJobs(n, work, kinds...)...)
+}
+
+// newJobs numbers its jobs after all earlier ones. On a FIFO queue, ten in a row share a group.
+func (w *world) newJobs(n int, work time.Duration, kinds ...string) []job {
+	jobs := make([]job, n)
+	for i := range jobs {
+		jobs[i] = job{N: w.added, Group: strconv.Itoa(w.added), Kind: kinds[i%len(kinds)], Work: work}
+		if w.fifo {
+			jobs[i].Group = strconv.Itoa(w.added / 10)
 		}
-		return "done", w.work(ctx, j)
+		w.added++
+	}
+	return jobs
+}
+
+// callProvider is the usual handler.
+func (w *world) callProvider(ctx context.Context, _ string, j job) (string, error) {
+	w.locked(func() { w.calls++ })
+	if w.refuse != nil {
+		if err := w.refuse(j); err != nil {
+			return "", err
+		}
+	}
+	return "done", w.work(ctx, j)
+}
+
+// inSteps is a handler that counts lost attempts. It makes no call for a job of the kind "empty".
+func (w *world) inSteps(ctx context.Context, op *dedupe.Operation, j job) (string, error) {
+	if j.Kind == "empty" {
+		return "nothing to pay", nil
+	}
+	id, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, key string) (string, error) {
+		return w.callProvider(ctx, key, j)
 	})
+	if err == nil {
+		w.locked(func() { w.lostAttempts += op.Attempt() - 1 })
+	}
+	return id, err
+}
+
+// holdThenPay is a handler that a refusal leaves half done.
+func (w *world) holdThenPay(ctx context.Context, op *dedupe.Operation, j job) (string, error) {
+	_, err := dedupe.Step(ctx, op, "hold", func(context.Context, string) (string, error) {
+		w.locked(func() { w.holds++ })
+		return "hold", nil
+	})
+	if err != nil {
+		return "", err
+	}
+	return w.inSteps(ctx, op, j)
 }
 
 func (w *world) work(ctx context.Context, j job) error {
@@ -102,6 +129,7 @@ func (w *world) work(ctx context.Context, j job) error {
 	w.locked(func() {
 		if err == nil {
 			w.runs = append(w.runs, run{j, began, time.Now()})
+			w.paid[j.Kind] = append(w.paid[j.Kind], w.now())
 		} else if w.interrupted.IsZero() {
 			w.interrupted = time.Now()
 		}
@@ -113,6 +141,30 @@ func (w *world) locked(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
+}
+
+// count reads a counter that the world's lock guards.
+func (w *world) count(counter *int) (n int) {
+	w.locked(func() { n = *counter })
+	return n
+}
+
+// never is the time of what has not happened. It misses every target.
+const never = 1000 * time.Hour
+
+// paidAt waits for the nth job of a kind, and returns the world's age at its end. It gives up at the age of limit.
+func (w *world) paidAt(kind string, n int, limit time.Duration) time.Duration {
+	for {
+		var ends []time.Duration
+		w.locked(func() { ends = w.paid[kind] })
+		if len(ends) >= n {
+			return ends[n-1]
+		}
+		if w.now() >= limit {
+			return never
+		}
+		time.Sleep(5 * time.Second)
+	}
 }
 
 // until waits for done, which it calls under the world's lock.
@@ -135,14 +187,14 @@ func (w *world) await(n int) {
 	time.Sleep(5 * time.Second)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	left, dead := len(w.server.Messages(w.name)), len(w.server.Messages(w.dead))
+	left, dead := w.left(), w.deadLetters()
 	if len(w.starts) != n || left > 0 || dead > 0 {
 		w.t.Fatalf("got %d starts, %d messages left and %d dead letters, want only %d starts",
 			len(w.starts), left, dead, n)
 	}
 	last := map[string]run{}
 	for _, r := range w.runs {
-		if before, ok := last[r.Group]; ok && w.fifo && (r.N < before.N || r.began.Before(before.ended)) {
+		if before, ok := last[r.Group]; ok && (w.fifo || w.kafka) && (r.N < before.N || r.began.Before(before.ended)) {
 			w.t.Fatalf("job %d did not wait for its turn after %d", r.N, before.N)
 		}
 		last[r.Group] = r

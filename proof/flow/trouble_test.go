@@ -6,37 +6,25 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/queue"
-)
-
-var (
-	errRefused = dedupe.Unavailable(workertest.ErrPlain)
-	byTenant   = consumer.Config{Tenant: consumer.TenantAttribute(queue.DefaultTenantAttribute)}
 )
 
 // sendMixed sends n jobs. Those that refused picks belong to two tenants whose provider is down.
 func (w *world) sendMixed(n int, work time.Duration, refused func(i int) bool) (healthy int) {
 	jobs := arrivals(n, 1, about(work))
 	for i := range jobs {
-		if jobs[i].Tenant = fmt.Sprint("refused", i%2); !refused(i) {
-			jobs[i].Tenant, healthy = "healthy", healthy+1
+		jobs[i].Kind = fmt.Sprint("refused", i%2)
+		if !refused(i) {
+			jobs[i].Kind = "healthy"
+			healthy++
 		}
 	}
-	w.refuse = func(j job) error {
-		if strings.HasPrefix(j.Tenant, "refused") {
-			return errRefused
-		}
-		return nil
-	}
+	w.downUntil(0)
 	w.send(jobs...)
 	return healthy
 }
@@ -52,14 +40,14 @@ func (w *world) inject(f awstest.Fault, match func(awstest.Call) bool) {
 func TestHealthyWorkGetsPastRefusedMessages(t *testing.T) {
 	t.Parallel()
 	for _, refuser := range []string{"provider", "store"} {
-		inWorld(t, setup{}, func(w *world) {
+		inWorld(t, setup{tenants: true}, func(w *world) {
 			n := w.sendMixed(1020, 200*time.Millisecond, func(i int) bool { return i < 1000 })
 			if refuser == "store" {
 				w.inject(awstest.FailBefore("", 400, "AccessDeniedException"), func(c awstest.Call) bool {
 					return c.Service == "dynamodb" && bytes.Contains(c.Body, []byte(":refused"))
 				})
 			}
-			w.start(1, byTenant)
+			w.start(1, consumer.Config{})
 			w.until(func() bool { return len(w.runs) == n })
 			last := w.runs[n-1]
 			w.atMost("refused: minutes that healthy work waits behind 1,000 messages that the "+refuser+" refuses",
@@ -73,10 +61,10 @@ func TestHealthyWorkKeepsItsSpeed(t *testing.T) {
 	for _, work := range []time.Duration{50 * time.Millisecond, 2 * time.Second} {
 		var alone float64
 		for _, percent := range []int{0, 50} {
-			inWorld(t, setup{}, func(w *world) {
+			inWorld(t, setup{tenants: true}, func(w *world) {
 				r := rand.New(rand.NewPCG(3, 4))
 				n := w.sendMixed(2000, work, func(int) bool { return r.IntN(100) < percent })
-				w.start(1, byTenant)
+				w.start(1, consumer.Config{})
 				w.until(func() bool { return len(w.runs) == n })
 				first, last := n*2/10, n*9/10
 				speed := float64(last-first) / w.runs[last].ended.Sub(w.runs[first].ended).Seconds()
@@ -88,34 +76,6 @@ func TestHealthyWorkKeepsItsSpeed(t *testing.T) {
 				w.atLeast(name, speed/alone, 0.7)
 			})
 		}
-	}
-}
-
-// The backlog is larger than the room for refused messages.
-func TestLongOutageMakesNoDeadLetter(t *testing.T) {
-	t.Parallel()
-	for _, refusal := range []time.Duration{0, 5 * time.Second} {
-		inWorld(t, setup{visibility: 1800, maxReceives: 5}, func(w *world) {
-			const n = 2300
-			back := time.Now().Add(3 * time.Hour)
-			w.refuse = func(job) error {
-				if time.Now().After(back) {
-					return nil
-				}
-				time.Sleep(refusal)
-				return errRefused
-			}
-			w.send(arrivals(n, 1, about(200*time.Millisecond))...)
-			w.start(1, consumer.Config{})
-			time.Sleep(time.Until(back))
-			w.until(func() bool { return len(w.runs) > 0 })
-			for len(w.server.Messages(w.name)) > 0 {
-				time.Sleep(time.Minute)
-			}
-			name := fmt.Sprintf("outage of three hours, refusals take %v: ", refusal)
-			w.atMost(name+"dead letters with `maxReceiveCount` 5", float64(len(w.server.Messages(w.dead))), 0)
-			w.atMost(name+"seconds until work resumes", w.starts[0].Sub(back).Seconds(), 15)
-		})
 	}
 }
 
@@ -135,7 +95,7 @@ func TestThrottledTableIsUsedWell(t *testing.T) {
 			})
 			began := time.Now()
 			w.start(3, consumer.Config{Recovery: ledgertest.Marked()})
-			w.until(func() bool { return len(w.server.Messages(w.name)) == 0 })
+			w.until(func() bool { return w.left() == 0 })
 			w.atMost(fmt.Sprintf("throttled table: time for %d jobs, against the ideal", n),
 				time.Since(began).Seconds()/(3*float64(n)/4), 2)
 			w.await(n)

@@ -1,0 +1,228 @@
+//go:build proof
+
+package flow_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// Most of these backlogs are larger than the room for refused messages.
+func TestBacklogOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	const short, long = 20 * time.Minute, 6 * time.Hour
+	for _, c := range []struct {
+		name string
+		setup
+		n              int
+		lasts, refusal time.Duration
+		minutes        float64
+	}{
+		{"20 minutes, 4,000 messages", setup{secondTier: true}, 4000, short, 0, 4},
+		{"20 minutes, 4,000 messages of one tenant", setup{tenants: true}, 4000, short, 0, 4},
+		{"an hour, 20 messages", setup{}, 20, time.Hour, 0, 1},
+		{"an hour, 3,000 messages, FIFO", setup{fifo: true, secondTier: true}, 3000, time.Hour, 0, 20},
+		{
+			"an hour, 3,000 messages, FIFO, 5 receives",
+			setup{fifo: true, maxReceives: 5, secondTier: true}, 3000, time.Hour, 0, 20,
+		},
+		{"an hour, 3,000 messages, Kafka", setup{kafka: true, secondTier: true}, 3000, time.Hour, 0, 20},
+		{
+			"three hours, 2,300 messages, 5 receives",
+			setup{maxReceives: 5, secondTier: true}, 2300, 3 * time.Hour, 0, 20,
+		},
+		{
+			"three hours, 2,300 messages, 5 receives, refusals of 5 s",
+			setup{maxReceives: 5, secondTier: true}, 2300, 3 * time.Hour, 5 * time.Second, 20,
+		},
+		{
+			"six hours, 4,000 messages of one tenant, 5 receives",
+			setup{maxReceives: 5, tenants: true, secondTier: true}, 4000, long, 0, 20,
+		},
+		{"six hours, 4,000 messages of one tenant", setup{tenants: true, secondTier: true}, 4000, long, 0, 30},
+	} {
+		inCase(t, "outage of "+c.name, c.setup, func(w *world) {
+			w.downUntil(c.lasts)
+			w.slowRefusals(c.refusal)
+			w.add(c.n, payment, "away")
+			w.start(1, consumer.Config{})
+			resumed := w.paidAt("away", 1, c.lasts+time.Hour) - payment
+			last := w.paidAt("away", c.n, c.lasts+2*time.Hour)
+			w.atMost("seconds until work resumes", (resumed - c.lasts).Seconds(), 15)
+			w.atMost("minutes for the backlog", (last - c.lasts).Minutes(), c.minutes)
+			w.atMost("dead letters", float64(w.deadLetters()), 0)
+			if c.lasts == long && c.maxReceives == 0 {
+				w.note("refused calls", float64(w.count(&w.calls)-c.n))
+				w.note("calls to SQS", float64(w.server.Count("")))
+			}
+		})
+	}
+}
+
+// A success must not make the worker believe that a refused message is at fault.
+func TestOutageBesideSuccessesCostsNothing(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name         string
+		tenants      bool
+		n            int
+		other        string
+		lasts, every time.Duration
+	}{
+		{"three hours while some jobs need no call", false, 50, "empty", 3 * time.Hour, time.Minute},
+		{"100 minutes for one tenant while another works", true, 6, "healthy", 100 * time.Minute, 45 * time.Second},
+	} {
+		inCase(t, "outage of "+c.name+", 5 receives", setup{tenants: c.tenants, maxReceives: 5}, func(w *world) {
+			w.downUntil(c.lasts)
+			w.add(c.n, payment, "away")
+			w.start(1, consumer.Config{Handler: consumer.JSON(w.inSteps)})
+			for w.now() < c.lasts {
+				w.add(1, payment, c.other)
+				time.Sleep(c.every)
+			}
+			last := w.paidAt("away", c.n, c.lasts+time.Hour)
+			w.atMost("minutes for the backlog", (last - c.lasts).Minutes(), 6)
+			w.atMost("dead letters and lost attempts", float64(w.deadLetters()+w.count(&w.lostAttempts)), 0)
+		})
+	}
+}
+
+// Each message that is always refused may delay the others of its class by 15 s.
+func TestWorkResumesAmongMessagesThatAreAlwaysRefused(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name    string
+		lasts   time.Duration
+		minutes float64
+	}{
+		// Chance decides which message is probed. It usually takes seconds, but now and then more than a minute.
+		{"two minutes", 2 * time.Minute, 5},
+		{"an hour", time.Hour, (1 + 200) * 0.25},
+	} {
+		inCase(t, "outage of "+c.name+", 20 messages among 200 that are always refused", setup{}, func(w *world) {
+			w.downUntil(c.lasts)
+			w.add(20, payment, "away")
+			w.add(200, payment, "refused")
+			w.start(1, consumer.Config{})
+			resumed := w.paidAt("away", 1, c.lasts+2*time.Hour)
+			w.atMost("minutes until work resumes", (resumed - c.lasts).Minutes(), c.minutes)
+		})
+	}
+}
+
+func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
+	t.Parallel()
+	inCase(t, "outage of 35 minutes with three deploys, 5 receives", setup{maxReceives: 5}, func(w *world) {
+		const lasts = 35 * time.Minute
+		w.downUntil(lasts)
+		w.add(100, payment, "away")
+		for range 3 {
+			p := w.start(1, consumer.Config{})
+			time.Sleep(10 * time.Minute)
+			p.shutDown()
+		}
+		w.start(1, consumer.Config{})
+		w.atMost("minutes for the backlog", (w.paidAt("away", 100, 3*time.Hour) - lasts).Minutes(), 16)
+		w.atMost("dead letters", float64(w.deadLetters()), 0)
+	})
+}
+
+func TestTimeoutsWithinAnOutageMakeNoDeadLetter(t *testing.T) {
+	t.Parallel()
+	const title = "outage of an hour in which one call in five times out, 5 receives"
+	inCase(t, title, setup{maxReceives: 5}, func(w *world) {
+		r := rand.New(rand.NewPCG(5, 6))
+		w.refuse = func(job) error {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			switch {
+			case w.now() >= time.Hour:
+				return nil
+			case r.IntN(5) == 0:
+				return errTimeout
+			}
+			return errRefused
+		}
+		w.add(100, payment, "away")
+		w.start(1, consumer.Config{})
+		w.atMost("minutes for the backlog", (w.paidAt("away", 100, 2*time.Hour) - time.Hour).Minutes(), 15)
+		w.atMost("dead letters", float64(w.deadLetters()), 0)
+	})
+}
+
+// An invocation holds nothing, so each refusal costs a receive.
+func TestLambdaOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ hours, receives int }{{1, 5}, {23, 100}} {
+		title := fmt.Sprintf("outage of %d h on Lambda, %d receives", c.hours, c.receives)
+		inCase(t, title, setup{visibility: 180, maxReceives: c.receives}, func(w *world) {
+			lasts := time.Duration(c.hours) * time.Hour
+			w.downUntil(lasts)
+			w.add(20, payment, "away")
+			w.invokeUntilEmpty(consumer.Config{Handler: consumer.JSON(w.inSteps)}, lasts+2*time.Hour)
+			w.atMost("minutes for the backlog", (w.paidAt("away", 20, 0) - lasts).Minutes(), 75)
+			w.atMost("dead letters and lost attempts", float64(w.deadLetters()+w.count(&w.lostAttempts)), 0)
+		})
+	}
+}
+
+// One process with two handlers meets the outage. Seven more start after two minutes.
+func TestLongJobsSpreadAfterAShortOutage(t *testing.T) {
+	t.Parallel()
+	inCase(t, "outage of 20 s before twelve jobs of 45 minutes", setup{}, func(w *world) {
+		w.downUntil(20 * time.Second)
+		w.add(12, 45*time.Minute, "away")
+		w.start(1, consumer.Config{Workers: 2})
+		time.Sleep(2 * time.Minute)
+		w.start(7, consumer.Config{Workers: 2})
+		w.atMost("minutes on eight processes", w.paidAt("away", 12, 6*time.Hour).Minutes(), 50)
+	})
+}
+
+// A worker without tenants has no healthy class to look for. So it leaves its backlog to other workers.
+func TestWorkerWithOneClassReceivesOnlyWhatItTries(t *testing.T) {
+	t.Parallel()
+	inCase(t, "outage without tenants, 4,000 messages", setup{}, func(w *world) {
+		tried := map[int]bool{}
+		w.refuse = func(j job) error {
+			w.locked(func() { tried[j.N] = true })
+			return errRefused
+		}
+		w.add(4000, payment, "away")
+		p := w.start(1, consumer.Config{})
+		untried := 0
+		for range 120 {
+			time.Sleep(time.Second)
+			held := p.Health().Held
+			w.locked(func() { untried = max(untried, held-len(tried)) })
+		}
+		w.atMost("held messages that 16 workers have not tried", float64(untried), 3*16+20)
+	})
+}
+
+// The limit is 50, and each of the 16 running handlers can add one.
+func TestMaxHalfDoneBoundsTheHolds(t *testing.T) {
+	t.Parallel()
+	const target = 50 + 16
+	inCase(t, "`MaxHalfDone` 50, `Retry-After` of two hours", setup{}, func(w *world) {
+		w.refuse = func(job) error { return dedupe.RetryAfter(errRefused, 2*time.Hour) }
+		w.add(3000, payment, "away")
+		w.start(1, consumer.Config{Handler: consumer.JSON(w.holdThenPay), Advanced: consumer.Advanced{MaxHalfDone: 50}})
+		time.Sleep(3 * time.Hour)
+		w.atMost("half-done operations", float64(w.count(&w.holds)), target)
+	})
+	inCase(t, "`MaxHalfDone` 50, 500 tenants down", setup{tenants: true}, func(w *world) {
+		const lasts = 20 * time.Minute
+		w.downUntil(lasts)
+		w.add(1000, payment, kinds("away", 500)...)
+		w.start(1, consumer.Config{Handler: consumer.JSON(w.holdThenPay), Advanced: consumer.Advanced{MaxHalfDone: 50}})
+		time.Sleep(lasts - time.Second)
+		w.atMost("half-done operations", float64(w.count(&w.holds)), target)
+		w.until(func() bool { return len(w.runs) == 1000 })
+	})
+}

@@ -1,0 +1,79 @@
+//go:build proof
+
+package flow_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+func TestRateLimitIsUsedWithFewCalls(t *testing.T) {
+	t.Parallel()
+	withHeader := dedupe.RetryAfter(errRefused, time.Second)
+	for _, c := range []struct {
+		name string
+		setup
+		n           int
+		rate        float64
+		answer      error
+		calls, time float64
+	}{
+		{"5 a second, 4,000 messages", setup{}, 4000, 5, withHeader, 2.2, 1.4},
+		{"5 a second, 4,000 of one tenant", setup{tenants: true, secondTier: true}, 4000, 5, withHeader, 2.2, 1.4},
+		{"5 a second, 4,000 messages, no `Retry-After`", setup{secondTier: true}, 4000, 5, errRefused, 3, 2},
+		{"2 a second, 2,000 messages, 5 receives", setup{maxReceives: 5, secondTier: true}, 2000, 2, withHeader, 3, 2},
+		{"50 a second, 8,000 messages", setup{secondTier: true}, 8000, 50, withHeader, 3, 2},
+		{"10 a second, 20,000 messages", setup{secondTier: true}, 20000, 10, withHeader, 3, 2},
+	} {
+		inCase(t, "rate limit of "+c.name, c.setup, func(w *world) {
+			w.limitRate(c.rate, c.answer)
+			w.add(c.n, 2*payment, "limited")
+			w.start(1, consumer.Config{})
+			ideal := float64(c.n) / c.rate
+			w.atMost("time against the ideal", w.paidAt("limited", c.n, 3*time.Hour).Seconds()/ideal, c.time)
+			w.atMost("calls for each payment", float64(w.count(&w.calls))/float64(c.n), c.calls)
+		})
+	}
+}
+
+func TestRetryAfterSlowsItsClass(t *testing.T) {
+	t.Parallel()
+	inCase(t, "`Retry-After: 600` for 500 messages", setup{}, func(w *world) {
+		const lasts = 10 * time.Minute
+		w.refuse = func(job) error {
+			if w.now() < lasts {
+				return dedupe.RetryAfter(errRefused, lasts)
+			}
+			return nil
+		}
+		w.slowRefusals(refusal)
+		w.add(500, payment, "away")
+		w.start(1, consumer.Config{})
+		time.Sleep(time.Minute)
+		w.atMost("calls in the first minute", float64(w.count(&w.calls)), 25)
+		// The last refusal asks for ten more minutes.
+		w.atMost("minutes until all are paid", w.paidAt("away", 500, time.Hour).Minutes(), 21)
+	})
+}
+
+// Four processes start one after the other. The first must not draw in the backlog because of one refusal.
+func TestOneRetryAfterLeavesLongJobsToOthers(t *testing.T) {
+	t.Parallel()
+	inCase(t, "one `Retry-After` among 40 jobs of ten minutes", setup{}, func(w *world) {
+		w.refuse = func(j job) error {
+			if j.N == 0 && w.now() < time.Second {
+				return dedupe.RetryAfter(errRefused, time.Second)
+			}
+			return nil
+		}
+		w.add(40, 10*time.Minute, "video")
+		for range 4 {
+			w.start(1, consumer.Config{Workers: 2})
+			time.Sleep(5 * time.Second)
+		}
+		w.atMost("minutes on eight handlers", w.paidAt("video", 40, 6*time.Hour).Minutes(), 61)
+	})
+}

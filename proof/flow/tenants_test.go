@@ -1,0 +1,131 @@
+//go:build proof
+
+package flow_test
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/localstack/awstest"
+)
+
+// kinds returns n kinds of jobs that begin with prefix.
+func kinds(prefix string, n int) []string {
+	all := make([]string, n)
+	for i := range all {
+		all[i] = fmt.Sprint(prefix, i)
+	}
+	return all
+}
+
+// healthyWait sends one healthy job, and returns how long it takes. It gives up after limit.
+func (w *world) healthyWait(limit time.Duration) time.Duration {
+	sent := w.now()
+	w.add(1, payment, "healthy")
+	return w.paidAt("healthy", 1, sent+limit) - sent
+}
+
+// The room for refused messages holds 2,000, or 32 MiB. Three tenants are refused, and nothing else succeeds.
+func TestHealthyTenantPassesAFullRoom(t *testing.T) {
+	t.Parallel()
+	retries := setup{kafka: true, retryTopic: true}
+	for _, c := range []struct {
+		name string
+		setup
+		n, kib int
+		every  time.Duration
+	}{
+		{"2,400 refused messages, SQS", setup{}, 2400, 0, 0},
+		{"2,400 refused messages, Kafka", setup{kafka: true}, 2400, 0, 0},
+		{"2,400 refused messages, Kafka with a retry topic", retries, 2400, 0, 0},
+		{"1,900 refused messages, Kafka with a retry topic", retries, 1900, 0, 0},
+		{"420 refused messages of 100 KiB, Kafka with a retry topic", retries, 420, 100, 0},
+		{"a refused message each second for an hour, Kafka with a retry topic", retries, 3600, 0, time.Second},
+		{"a refused message each second for an hour, SQS", setup{}, 3600, 0, time.Second},
+	} {
+		c.tenants = true
+		c.secondTier = c.every > 0
+		inCase(t, "healthy tenant behind "+c.name, c.setup, func(w *world) {
+			w.downUntil(0)
+			w.start(1, consumer.Config{})
+			jobs := w.newJobs(c.n, payment, kinds("refused", 3)...)
+			padding := strings.Repeat("a", c.kib<<10)
+			for i := range jobs {
+				jobs[i].Padding = padding
+				jobs[i].at = time.Duration(i) * c.every
+			}
+			if c.every == 0 {
+				w.send(jobs...)
+			} else {
+				w.feed(jobs)
+			}
+			w.atMost("seconds that it waits", w.healthyWait(2*time.Hour).Seconds(), 60)
+		})
+	}
+}
+
+// Two tenants have a backlog, so the healthy one's share is half of the slots.
+func TestSlowRefusalsLeaveAHealthyTenantItsShare(t *testing.T) {
+	t.Parallel()
+	inCase(t, "healthy tenant beside one whose refusals take 5 s", setup{tenants: true}, func(w *world) {
+		const n, work = 1500, 500 * time.Millisecond
+		w.downUntil(0)
+		w.slowRefusals(5 * time.Second)
+		w.add(2*n, work, "healthy", "refused")
+		w.start(1, consumer.Config{})
+		alone := n * work / 16
+		w.atLeast("share of the full speed", alone.Seconds()/w.paidAt("healthy", n, time.Hour).Seconds(), 0.4)
+	})
+}
+
+// An IAM condition or a throttled partition can refuse the claims of one tenant only.
+func TestStoreThatRefusesOneTenantMakesNoDeadLetter(t *testing.T) {
+	t.Parallel()
+	inWorld(t, setup{tenants: true, maxReceives: 5, visibility: 7200, secondTier: true}, func(w *world) {
+		const n, lasts = 3, 4 * time.Hour
+		w.inject(awstest.FailBefore("", 400, "AccessDeniedException"), func(c awstest.Call) bool {
+			return c.Service == "dynamodb" && bytes.Contains(c.Body, []byte(":away")) && w.now() < lasts
+		})
+		w.add(n, payment, "away")
+		w.start(1, consumer.Config{})
+		for w.now() < lasts {
+			w.add(1, payment, "healthy")
+			time.Sleep(time.Minute)
+		}
+		w.title = "the store refuses one tenant for four hours while another works, 5 receives: "
+		w.atMost("minutes for the backlog", (w.paidAt("away", n, lasts+time.Hour) - lasts).Minutes(), 1)
+		w.atMost("dead letters", float64(w.deadLetters()), 0)
+	})
+}
+
+// The probes of all tenants share five starts a second.
+func TestManyTenantsShareTheirProbes(t *testing.T) {
+	t.Parallel()
+	inCase(t, "500 tenants down for an hour", setup{tenants: true, secondTier: true}, func(w *world) {
+		const n = 1000
+		w.downUntil(time.Hour)
+		w.add(n, payment, kinds("away", 500)...)
+		w.start(1, consumer.Config{})
+		time.Sleep(time.Hour - time.Second)
+		w.atMost("calls a second, after each message's first", float64(w.count(&w.calls)-n)/3600, 5)
+		w.until(func() bool { return len(w.runs) == n })
+		w.atMost("seconds for the backlog", (w.now() - time.Hour).Seconds(), 500*0.2+15)
+	})
+}
+
+// Each new tenant has full credit, and must not win every tie against a retry.
+func TestRetryGetsItsTurnAmongNewTenants(t *testing.T) {
+	t.Parallel()
+	inCase(t, "one tenant down for 5 s among 1,000 new ones", setup{kafka: true, tenants: true}, func(w *world) {
+		const lasts = 5 * time.Second
+		w.downUntil(lasts)
+		w.add(1, payment, "away")
+		w.add(1000, payment, kinds("healthy", 1000)...)
+		w.start(1, consumer.Config{Workers: 1})
+		w.atMost("seconds until its work resumes", (w.paidAt("away", 1, time.Hour) - lasts).Seconds(), 15)
+	})
+}
