@@ -6,6 +6,10 @@ import "time"
 type Outgoing struct {
 	// To is the destination: a queue's URL for SQS, a topic for Kafka.
 	To string
+	// Operation is the operation that the message asks for. Set it if the destination's worker has routes.
+	// A sender puts it into the attribute Operation-Name, which Attributes must not hold.
+	// It has no default, because even a worker without routes refuses a message that names another operation.
+	Operation string
 	// Key is the message's idempotency key. Any text works, such as the operation's own key. If a worker would refuse
 	// it, it is sent in another spelling that ends in a digest. Any other key is sent unchanged, so a respelled key
 	// stays the same at the next hop. Two keys meet only if one is the other's respelling.
@@ -16,7 +20,8 @@ type Outgoing struct {
 	Key string
 	// Group is the group of a FIFO queue, or the key of a Kafka record. It orders the messages of one operation.
 	// Messages of different operations can overtake each other, so give them a version if their order matters.
-	// Include the tenant: a stuck message holds up its whole group. Default: a group for each tenant and Key.
+	// Include the tenant: a stuck message holds up its whole group. Default: a group for each tenant,
+	// Operation and Key.
 	Group      string
 	Attributes map[string]string
 	Body       []byte

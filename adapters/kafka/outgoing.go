@@ -42,7 +42,7 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 	var p setting.Problems
 	p.If(!isTopic(o.To), "To is %q, which is not a topic name: it has 1 to 249 letters, digits, full stops, _ and -",
 		o.To)
-	size := len(o.Body) + len(o.Group)
+	size := len(o.Body) + len(o.Group) + len(o.Operation)
 	for name, v := range o.Attributes {
 		size += len(name) + len(v) + headerFraming
 		why := badName(name)
@@ -88,16 +88,16 @@ const (
 func isReserved(name string) bool {
 	return slices.ContainsFunc([]string{
 		queue.DefaultKeyAttribute, queue.DefaultTenantAttribute, queue.DefaultCreatedAtAttribute,
-		headerOperationKey, headerReplayed,
+		queue.DefaultOperationAttribute, headerOperationKey, headerReplayed,
 	}, func(r string) bool { return strings.EqualFold(r, name) })
 }
 
 // record converts a message. Without a group it uses the message's key, so that all copies reach one partition.
-// It adds the tenant, because customers choose keys and must not hold each other up.
+// It adds the tenant and the operation, because these can have the same keys and must not hold each other up.
 func (s *Sender) record(d store.Dispatch, o dedupe.Outgoing) *kgo.Record {
 	r := &kgo.Record{Topic: o.To, Key: []byte(o.Group), Value: o.Body}
 	if o.Group == "" {
-		r.Key = []byte(dedupe.Key{Tenant: d.Key.Tenant, ID: o.Key}.StoreID())
+		r.Key = []byte(dedupe.Key{Tenant: d.Key.Tenant, Operation: o.Operation, ID: o.Key}.StoreID())
 	}
 	if r.Value == nil {
 		r.Value = []byte{} // null would delete the key from a compacted topic
@@ -106,6 +106,7 @@ func (s *Sender) record(d store.Dispatch, o dedupe.Outgoing) *kgo.Record {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(o.Attributes[name])})
 	}
 	set := func(name, v string) { r.Headers = appendHeader(r.Headers, name, v) }
+	set(queue.DefaultOperationAttribute, o.Operation)
 	set(queue.DefaultKeyAttribute, o.Key)
 	set(queue.DefaultTenantAttribute, d.Key.Tenant)
 	if !o.CreatedAt.IsZero() {

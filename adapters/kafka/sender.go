@@ -23,6 +23,7 @@ import (
 // Each message carries:
 //
 //   - its own key and creation time, under the names that a consumer expects by default;
+//   - Operation-Name, if [dedupe.Outgoing].Operation is set;
 //   - Tenant, if the operation has one;
 //   - Operation-Key, the key of the sending operation, so that a reply finds its request;
 //   - Idempotent-Replayed: true, if the message may have been sent before.
@@ -37,7 +38,7 @@ import (
 //
 // # Order
 //
-// [dedupe.Outgoing].Group becomes the record's key. Without a Group, the tenant and the message's key make it up.
+// [dedupe.Outgoing].Group becomes the record's key. Without a Group, tenant, operation and key make it up.
 // Within a group, each message waits until the brokers have acknowledged the previous one.
 // A failed message is sent again later, with all that follow it.
 //

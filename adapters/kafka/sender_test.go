@@ -278,3 +278,25 @@ func TestSenderConfigIsChecked(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestOperationsWithOneKeyHaveTheirOwnNamesAndGroups(t *testing.T) {
+	t.Parallel()
+	inOffice(t, func(t *testing.T, x *office) {
+		mail, refund := outgoing("a", "", 1), outgoing("a", "", 1)
+		mail.Operation, refund.Operation = "mail", "refund"
+		if err := x.Send(t.Context(), dispatch(mail, refund)); err != nil {
+			t.Fatal(err)
+		}
+		groups := map[string]string{}
+		for _, r := range x.sent("a") {
+			for _, h := range r.Headers {
+				if h.Key == queue.DefaultOperationAttribute {
+					groups[string(h.Value)] = string(r.Key)
+				}
+			}
+		}
+		if groups["mail"] == "" || groups["refund"] == "" || groups["mail"] == groups["refund"] {
+			t.Errorf("got the groups %v, want one for each operation", groups)
+		}
+	})
+}

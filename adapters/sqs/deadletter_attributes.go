@@ -119,8 +119,8 @@ func (s sheet) with(own map[string]string) (map[string]types.MessageAttributeVal
 	return all, nil
 }
 
-// leastNeeded picks the attribute to fold in: the smallest. If it can, it spares those that hold the operation's key,
-// tenant and time, because other programs may read them.
+// leastNeeded picks the attribute to fold in: the smallest. If it can, it spares those that hold the operation's name,
+// key, tenant and time, because other programs may read them.
 // It never picks one of ours, which is among the originals only if it is unreadable.
 func (s sheet) leastNeeded() string {
 	id := letterid.Parse(s.letter.Identity)
@@ -128,7 +128,8 @@ func (s sheet) leastNeeded() string {
 		value := aws.ToString(s.original[name].StringValue)
 		at, err := time.Parse(time.RFC3339, value)
 		switch {
-		case strings.EqualFold(name, queue.DefaultKeyAttribute), strings.EqualFold(name, queue.DefaultTenantAttribute):
+		case strings.EqualFold(name, queue.DefaultKeyAttribute), strings.EqualFold(name, queue.DefaultTenantAttribute),
+			strings.EqualFold(name, queue.DefaultOperationAttribute):
 			return 2
 		case value != "" && (value == id.ID || value == id.Tenant), err == nil && at.Equal(id.CreatedAt):
 			return 1

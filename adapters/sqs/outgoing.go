@@ -59,10 +59,15 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 	p.If(len(o.Body) == 0, "the body is empty, which SQS refuses")
 	p.If(!textOK(string(o.Body)),
 		"the body has characters that SQS rejects; encode it, for example as base64")
-	p.If(len(o.Attributes) > maxAttributes-len(reservedBySender()),
+	own := len(reservedBySender())
+	if o.Operation != "" {
+		own++
+	}
+	p.If(!textOK(o.Operation), "the operation's name has characters that SQS rejects")
+	p.If(len(o.Attributes) > maxAttributes-own,
 		"it has %d attributes; SQS takes %d, of which %d are the sender's: put them into the body",
-		len(o.Attributes), maxAttributes, len(reservedBySender()))
-	size := len(o.Body)
+		len(o.Attributes), maxAttributes, own)
+	size := len(o.Body) + len(o.Operation)
 	for name, v := range o.Attributes {
 		size += len(name) + len(v) + len(stringType)
 		why := badName(name)
@@ -86,7 +91,7 @@ func (s *Sender) isReserved(name string) bool {
 			return true
 		}
 	}
-	return hasOwnPrefix(name)
+	return hasOwnPrefix(name) || strings.EqualFold(name, queue.DefaultOperationAttribute)
 }
 
 const stringType = "String"
@@ -123,6 +128,7 @@ func (s *Sender) post(d store.Dispatch, o dedupe.Outgoing) (post, error) {
 	for name, v := range o.Attributes {
 		set(name, v)
 	}
+	set(queue.DefaultOperationAttribute, o.Operation)
 	set(queue.DefaultKeyAttribute, o.Key)
 	set(queue.DefaultTenantAttribute, d.Key.Tenant)
 	if !o.CreatedAt.IsZero() {
@@ -144,11 +150,12 @@ func (s *Sender) post(d store.Dispatch, o dedupe.Outgoing) (post, error) {
 
 // address sets the group and deduplication id. A FIFO queue needs a group, so by default each key gets its own.
 // Customers choose keys, so the group includes the tenant. It is a hash, because a key can be too long for a group.
+// It includes the operation too, or a refund that waits for its bank would hold up the mail with the same key.
 func (p *post) address(tenant string, o dedupe.Outgoing) {
 	p.group = o.Group
 	if isFIFO(o.To) {
 		if p.group == "" {
-			p.group = dedupe.Key{Tenant: tenant, ID: o.Key}.Hash()
+			p.group = dedupe.Key{Tenant: tenant, Operation: o.Operation, ID: o.Key}.Hash()
 		}
 		p.entry.MessageDeduplicationId = &o.ID
 	}

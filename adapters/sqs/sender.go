@@ -24,6 +24,7 @@ import (
 // Each message carries:
 //
 //   - its own key and creation time, under the names that a consumer expects by default;
+//   - Operation-Name, if [dedupe.Outgoing].Operation is set;
 //   - Tenant, if the operation has one;
 //   - Operation-Key, the key of the sending operation, so that a reply finds its request;
 //   - Idempotent-Replayed: true, if the message may have been sent before.
@@ -31,7 +32,8 @@ import (
 // If operations have tenants, the receiver must set [consumer.TenantAttribute]("Tenant").
 // Otherwise it takes equal keys of two tenants for duplicates.
 //
-// That leaves room for five attributes of your own. An empty one is left out, because SQS would refuse it.
+// That leaves room for five attributes of your own, or four beside Operation-Name.
+// An empty one is left out, because SQS would refuse it.
 //
 // # Duplicates
 //
@@ -42,7 +44,7 @@ import (
 //
 // Messages go to a standard queue in batches. Within a FIFO group, each message waits until SQS has accepted the
 // previous one. A failed message is sent again later, with all that follow it.
-// Without a [dedupe.Outgoing].Group, only messages with the same tenant and key share a group.
+// Without a [dedupe.Outgoing].Group, only messages with the same tenant, operation and key share a group.
 // A Group that SQS would refuse, such as one with a space, is sent as its SHA-256.
 //
 // # Cost

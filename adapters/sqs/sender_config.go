@@ -22,7 +22,7 @@ const (
 	attributeReplayed     = "Idempotent-Replayed"
 )
 
-// reservedBySender returns the names that a sender sets itself.
+// reservedBySender returns the names that a sender may set on any message.
 func reservedBySender() []string {
 	return []string{
 		queue.DefaultKeyAttribute, queue.DefaultTenantAttribute, queue.DefaultCreatedAtAttribute,

@@ -306,3 +306,24 @@ func TestSenderTellsAThrottledKeyFromOneThatIsRefused(t *testing.T) {
 		})
 	}
 }
+
+func TestOutgoingMessageNamesItsOperationAndLeavesRoomForFourAttributes(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		o := outgoing(r.queue, 1)
+		o.Operation = "mail"
+		o.Attributes = map[string]string{"a": "1", "b": "1", "c": "1", "d": "1"}
+		d := dispatch(o)
+		d.Replayed = true
+		if err := r.sender().Send(t.Context(), d); err != nil {
+			t.Fatal(err)
+		}
+		if got := r.left()[0].Attributes; len(got) != 10 || got[queue.DefaultOperationAttribute] != "mail" {
+			t.Errorf("got %v, want ten attributes with the operation's name", got)
+		}
+		o.Attributes["e"] = "1"
+		if err := r.sender().Check(dispatch(o)); !errors.Is(err, queue.ErrSetup) {
+			t.Errorf("with a fifth attribute: got %v, want ErrSetup", err)
+		}
+	})
+}

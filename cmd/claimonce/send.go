@@ -19,6 +19,18 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// A trialMessage is the message of the command send.
+type trialMessage struct{ operation, tenant, key, body string }
+
+func (m trialMessage) attributes() []queue.Attribute {
+	all := []queue.Attribute{
+		{Name: queue.DefaultKeyAttribute, Value: []byte(m.key)},
+		{Name: queue.DefaultTenantAttribute, Value: []byte(m.tenant)},
+		{Name: queue.DefaultOperationAttribute, Value: []byte(m.operation)},
+	}
+	return slices.DeleteFunc(all, func(a queue.Attribute) bool { return len(a.Value) == 0 })
+}
+
 func (a *app) send() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "send [KEY] BODY", Short: "Send one message with an idempotency key to SQS or Kafka",
@@ -26,15 +38,23 @@ func (a *app) send() *cobra.Command {
 Idempotency-Key. Use it to try a worker. It sends at once, and a worker treats the message like any
 other: a new key has an effect. Leave KEY out if the worker takes its key from a JSON body.
 
+If the worker has routes, give --operation. A worker without routes needs none, and refuses a
+message that names another operation.
+
 On a FIFO queue, KEY is also the message's group, and SQS does not drop a repeat. On Kafka, it is
 also the record's key.`,
 		Example: `  claimonce send --queue mail user-17 '{"to":"ann@example.com"}'
+  claimonce send --queue jobs --operation mail order-17 '{"to":"ann@example.com"}'
   claimonce send --brokers localhost:9092 --topic mail user-17 '{"to":"ann@example.com"}'`,
 	}
 	name := cmd.Flags().String("queue", "", "`name` or URL of the SQS queue")
 	var k worker.Kafka
 	a.kafkaFlags(cmd, &k)
-	tenant := cmd.Flags().StringP("tenant", "t", a.env("CLAIMONCE_TENANT"),
+	var m trialMessage
+	// A default that was meant for inspect must not choose the work that a message orders.
+	cmd.Flags().StringVarP(&m.operation, "operation", "o", "",
+		"`name` to put into the attribute Operation-Name; $CLAIMONCE_OPERATION is not used")
+	cmd.Flags().StringVarP(&m.tenant, "tenant", "t", a.env("CLAIMONCE_TENANT"),
 		"`name` to put into the attribute Tenant (default $CLAIMONCE_TENANT)")
 	cmd.Args = func(_ *cobra.Command, args []string) error {
 		keyless := len(args) == 1 && strings.HasPrefix(args[0], "{") // Anything else may be a key without its body.
@@ -44,9 +64,9 @@ also the record's key.`,
 		return nil
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		key, body := strings.Join(args[:len(args)-1], ""), args[len(args)-1]
+		m.key, m.body = strings.Join(args[:len(args)-1], ""), args[len(args)-1]
 		if len(k.Topics) > 0 {
-			return produce(cmd.Context(), &k, *tenant, key, body)
+			return produce(cmd.Context(), &k, m)
 		}
 		cfg, err := a.aws(cmd.Context(), "SQS")
 		if err != nil {
@@ -57,7 +77,7 @@ also the record's key.`,
 		if err != nil {
 			return err
 		}
-		if _, err := w.SQS.SendMessage(cmd.Context(), keyedMessage(url, *tenant, key, body)); err != nil {
+		if _, err := w.SQS.SendMessage(cmd.Context(), keyedMessage(url, m)); err != nil {
 			return fmt.Errorf("sending to %s failed; to try again, use the same key: %w", *name, err)
 		}
 		return nil
@@ -65,7 +85,7 @@ also the record's key.`,
 	return cmd
 }
 
-func produce(ctx context.Context, k *worker.Kafka, tenant, key, body string) error {
+func produce(ctx context.Context, k *worker.Kafka, m trialMessage) error {
 	if len(k.Topics) > 1 {
 		return usage("send sends one message: give one --topic")
 	}
@@ -77,13 +97,12 @@ func produce(ctx context.Context, k *worker.Kafka, tenant, key, body string) err
 		return err
 	}
 	defer client.Close()
-	r := &kgo.Record{Topic: k.Topics[0], Value: []byte(body)}
-	if key != "" {
-		r.Key = []byte(key)
-		r.Headers = append(r.Headers, kgo.RecordHeader{Key: queue.DefaultKeyAttribute, Value: r.Key})
+	r := &kgo.Record{Topic: k.Topics[0], Value: []byte(m.body)}
+	if m.key != "" {
+		r.Key = []byte(m.key)
 	}
-	if tenant != "" {
-		r.Headers = append(r.Headers, kgo.RecordHeader{Key: queue.DefaultTenantAttribute, Value: []byte(tenant)})
+	for _, a := range m.attributes() {
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: a.Name, Value: a.Value})
 	}
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -94,17 +113,16 @@ func produce(ctx context.Context, k *worker.Kafka, tenant, key, body string) err
 	return nil
 }
 
-func keyedMessage(url, tenant, key, body string) *sqs.SendMessageInput {
+func keyedMessage(url string, m trialMessage) *sqs.SendMessageInput {
 	in := &sqs.SendMessageInput{
-		QueueUrl: &url, MessageBody: &body, MessageAttributes: map[string]types.MessageAttributeValue{},
+		QueueUrl: &url, MessageBody: &m.body, MessageAttributes: map[string]types.MessageAttributeValue{},
 	}
-	for name, value := range map[string]string{queue.DefaultKeyAttribute: key, queue.DefaultTenantAttribute: tenant} {
-		if value != "" {
-			in.MessageAttributes[name] = types.MessageAttributeValue{DataType: new("String"), StringValue: &value}
-		}
+	for _, a := range m.attributes() {
+		value := types.MessageAttributeValue{DataType: new("String"), StringValue: new(string(a.Value))}
+		in.MessageAttributes[a.Name] = value
 	}
 	if strings.HasSuffix(url, ".fifo") {
-		in.MessageGroupId, in.MessageDeduplicationId = new(cmp.Or(key, "claimonce-send")), new(rand.Text())
+		in.MessageGroupId, in.MessageDeduplicationId = new(cmp.Or(m.key, "claimonce-send")), new(rand.Text())
 	}
 	return in
 }

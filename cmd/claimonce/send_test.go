@@ -3,11 +3,16 @@ package main
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestSendDeliversEachRepeatWithKeyAndTenant(t *testing.T) {
@@ -52,5 +57,41 @@ func TestSendOnKafka(t *testing.T) {
 		if got := fmt.Sprintf("%s %s %s", m.Key, m.Value, m.Headers); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	})
+}
+
+func TestSendNamesAnOperationOnlyIfItsFlagDoes(t *testing.T) {
+	onEachBroker(t, func(s *shop, flags string, _ func(string)) {
+		s.env["CLAIMONCE_OPERATION"] = "mail"
+		to := strings.NewReplacer("-o refund", "", "--dead-letters refunds.dead", "").Replace(flags)
+		s.does("send "+to+" unnamed 1", 0)
+		s.does("send -o mail "+to+" named 1", 0)
+		s.work(35 * time.Minute) // This worker has no routes.
+		s.wantState(keyOf("unnamed"), store.StateCompleted)
+		s.wantState(keyOf("named"), store.StateAbsent)
+
+		// The name outlasts the wait, the dead letter and the redrive.
+		s.does("redrive --refused --yes "+flags, 0)
+		s.change = withMail
+		s.work(time.Minute)
+		s.wantState(mailKey("named"), store.StateCompleted)
+	})
+}
+
+func TestAMessageWithTenAttributesKeepsItsOperationsName(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		ten := []string{"Operation-Name", "mail", "Idempotency-Key", "order-17"}
+		for _, name := range "abcdefgh" {
+			ten = append(ten, string(name), strings.Repeat("longer than the name ", 2))
+		}
+		s.put(s.queue, "1", ten...)
+		s.work(35 * time.Minute)
+		consoletest.Equal(t, "the letter's", s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"], "mail")
+		s.does("redrive --refused --yes -o mail --queue refunds", 0)
+		consoletest.Equal(t, "the copy's", s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
+		s.change = withMail
+		s.work(time.Minute)
+		s.wantState(mailKey("order-17"), store.StateCompleted)
 	})
 }

@@ -73,6 +73,9 @@ func claimFor(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (rul
 	content := sha256.New()
 	for _, o := range messages { // Attributes are left out, because a retry has another trace.
 		fmt.Fprintf(content, "%x %x %x %x\n", o.To, o.Key, o.Group, o.Body)
+		if o.Operation != "" {
+			fmt.Fprintf(content, "for %x\n", o.Operation)
+		}
 	}
 	req, err := l.Request(key, fmt.Appendf(nil, `{"messages":"%x"}`, content.Sum(nil)))
 	return rules.Claim{

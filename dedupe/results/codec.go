@@ -31,23 +31,27 @@ type envelope struct {
 	purpose string
 	number  int // a result's status, or a message's position
 	millis  int64
-	texts   [4]string
+	texts   []string
 	pairs   map[string]string
 }
 
 func resultEnvelope(r dedupe.Result) envelope {
-	return envelope{"result", r.Status, r.ValidUntil.UnixMilli(), [4]string{r.ContentType}, r.Headers}
+	return envelope{"result", r.Status, r.ValidUntil.UnixMilli(), []string{r.ContentType, "", "", ""}, r.Headers}
 }
 
 func messageEnvelope(o dedupe.Outgoing, position int) envelope {
-	return envelope{"message", position, o.CreatedAt.UnixMilli(), [4]string{o.To, o.Key, o.Group, o.ID}, o.Attributes}
+	texts := []string{o.To, o.Key, o.Group, o.ID}
+	if o.Operation != "" { // Pairs add an even number of texts, so no attribute can pass for it.
+		texts = append(texts, o.Operation)
+	}
+	return envelope{"message", position, o.CreatedAt.UnixMilli(), texts, o.Attributes}
 }
 
 // binding is part of the stored format: after a change, older bodies would no longer open.
 func (v envelope) binding(key dedupe.Key, e encoded) []byte {
 	h := sha256.New()
 	fmt.Fprintf(h, "claimonce %s 1 %d %d %d ", v.purpose, v.number, v.millis, e.size)
-	texts := append([]string{key.StoreID(), e.encoding}, v.texts[:]...)
+	texts := append([]string{key.StoreID(), e.encoding}, v.texts...)
 	for _, name := range slices.Sorted(maps.Keys(v.pairs)) {
 		texts = append(texts, name, v.pairs[name])
 	}

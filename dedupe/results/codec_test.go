@@ -24,6 +24,7 @@ func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
 		"emptied":       func(m []dedupe.Outgoing) { m[1].Encoding = "(nil)+xor" },
 		"position":      func(m []dedupe.Outgoing) { m[0], m[1] = m[1], m[0] },
 		"destination":   func(m []dedupe.Outgoing) { m[1].To = "mallory" },
+		"operation":     func(m []dedupe.Outgoing) { m[1].Operation = "payout" },
 		"key":           func(m []dedupe.Outgoing) { m[1].Key = "again" },
 		"id":            func(m []dedupe.Outgoing) { m[1].ID = "again" },
 		"group":         func(m []dedupe.Outgoing) { m[1].Group = "other" },

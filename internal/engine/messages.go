@@ -8,6 +8,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/guard"
@@ -21,6 +22,9 @@ const (
 	MaxMessages = 10
 	MaxBytes    = 96 << 10 // all bodies, attributes and names, as stored
 )
+
+// operationAttribute repeats queue.DefaultOperationAttribute, because the ledger knows no queues.
+const operationAttribute = "Operation-Name"
 
 // Append checks and encodes messages for rec, and appends them to a copy of list.
 // After an error it returns list unchanged.
@@ -70,12 +74,31 @@ func (l *Ledger) checkMessage(key store.Key, o store.Outgoing) (err error) {
 	case o.To == "":
 		return &misuseError{"the message names no destination in To"}
 	}
+	if err := checkOperation(o); err != nil {
+		return err
+	}
 	d := store.Dispatch{Key: key, Messages: []store.Outgoing{cloneMessage(o)}}
 	if fault := guard.Call(func() { err = guard.Readable(l.cfg.Sender.Check(d)) }); fault != nil {
 		return fmt.Errorf("the sender's check %w", fault)
 	}
 	if err != nil { // A handler will return this error, and that is logged.
 		return sendError{cause: err}
+	}
+	return nil
+}
+
+// checkOperation makes sure that a message names its operation only on purpose. A handler that copies its own message's
+// attributes would otherwise order its own operation again, or have the receiver refuse every message.
+func checkOperation(o store.Outgoing) error {
+	for name := range o.Attributes {
+		if strings.EqualFold(name, operationAttribute) {
+			return &misuseError{"the message has the attribute " + name + ": leave it out, " +
+				"and set Operation if the destination's worker has routes"}
+		}
+	}
+	if o.Operation != "" && (store.Key{Operation: o.Operation, ID: "-"}).Validate("") != nil {
+		return &misuseError{fmt.Sprintf("the message's Operation must be text of at most %d bytes, "+
+			"without control characters", store.MaxScopeLength)}
 	}
 	return nil
 }
@@ -95,7 +118,7 @@ func messageID(rec store.Record, earlier []store.Outgoing, o store.Outgoing) str
 
 func sizeOf(messages []store.Outgoing) (size int) {
 	for _, o := range messages {
-		size += len(o.To) + len(o.Key) + len(o.Group) + len(o.Body)
+		size += len(o.To) + len(o.Operation) + len(o.Key) + len(o.Group) + len(o.Body)
 		for name, value := range o.Attributes {
 			size += len(name) + len(value)
 		}

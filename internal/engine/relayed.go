@@ -39,10 +39,13 @@ func WithAccepted(ctx context.Context, accepted *sync.Map) context.Context {
 // sendRest passes each message to the Sender alone, to learn which are accepted, and skips those in later tries.
 // Otherwise one broken destination would flood the others. Groups go in parallel, and each stops at its first failure.
 func (l *Ledger) sendRest(ctx context.Context, d store.Dispatch, accepted *sync.Map) error {
-	groups := map[[2]string][]int{}
+	groups := map[[3]string][]int{}
 	for i, o := range d.Messages {
 		if _, done := accepted.Load(o.ID); !done {
-			name := [2]string{o.To, cmp.Or(o.Group, o.Key)}
+			name := [3]string{o.To, o.Group}
+			if o.Group == "" {
+				name = [3]string{o.To, o.Key, o.Operation}
+			}
 			groups[name] = append(groups[name], i)
 		}
 	}

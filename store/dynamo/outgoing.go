@@ -9,6 +9,7 @@ import (
 // Members of a message in the result's member outgoing.
 const (
 	outTo         = "to"         // S
+	outOperation  = "operation"  // S
 	outKey        = "key"        // S
 	outGroup      = "group"      // S
 	outAttributes = "attributes" // L of S: name, value, … as the result's headers
@@ -21,7 +22,7 @@ const (
 
 // outMembers lists the members that this release knows.
 var outMembers = map[string]bool{ //nolint:gochecknoglobals // never written
-	outTo: true, outKey: true, outGroup: true, outAttributes: true, outBody: true,
+	outTo: true, outOperation: true, outKey: true, outGroup: true, outAttributes: true, outBody: true,
 	outID: true, outEncoding: true, outSize: true, outCreatedAt: true,
 }
 
@@ -33,6 +34,7 @@ func (e *encoder) outgoing(name string, messages []store.Outgoing) {
 	for _, m := range messages {
 		one := encoder{item: item{}}
 		one.text(outTo, m.To)
+		one.text(outOperation, m.Operation)
 		one.text(outKey, m.Key)
 		one.text(outGroup, m.Group)
 		one.pairs(outAttributes, m.Attributes)
@@ -66,7 +68,7 @@ func (d *decoder) outgoing(name string) []store.Outgoing {
 		in := &decoder{item: m.Value}
 		in.onlyKnown("message", outMembers)
 		messages = append(messages, store.Outgoing{
-			To: in.text(outTo), Key: in.text(outKey), Group: in.text(outGroup),
+			To: in.text(outTo), Operation: in.text(outOperation), Key: in.text(outKey), Group: in.text(outGroup),
 			Attributes: in.pairs(outAttributes), Body: in.bytes(outBody),
 			ID: in.text(outID), Encoding: in.text(outEncoding),
 			Size: int(in.number(outSize)), CreatedAt: in.millis(outCreatedAt),
