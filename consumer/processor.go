@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -25,10 +23,8 @@ func (p processor) Accept(d *worker.Delivery) worker.Job { return p.c.newJob(d) 
 func (p processor) Start(ctx context.Context) {
 	p.c.logStart(ctx)
 	p.c.warnOfSlowTakeover(ctx)
-	for _, r := range p.c.routes {
-		if r.reconciler != nil {
-			p.c.worker.Go(r.runReconciler)
-		}
+	if p.c.reconciler != nil {
+		p.c.worker.Go(p.c.runReconciler)
 	}
 }
 
@@ -40,20 +36,6 @@ func (p processor) Ping(ctx context.Context) error {
 		return nil
 	}
 	return err
-}
-
-func (r *route) runReconciler(stop context.Context) {
-	backoff := retry.Backoff{Base: time.Second, Top: time.Minute}
-	for stop.Err() == nil {
-		r.reconciling.Store(true)
-		err := guard.Err(func() error { return r.reconciler.Run(stop) })
-		r.reconciling.Store(false)
-		if stop.Err() == nil {
-			wait := backoff.Next()
-			r.log.Error("the reconciler ended; starting it again", "err", err, "in", wait)
-			retry.Sleep(stop, wait)
-		}
-	}
 }
 
 func (j *job) Run() queue.Disposal {

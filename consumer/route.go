@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"reflect"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,8 +13,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/invocation"
 	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/queue"
@@ -89,16 +86,13 @@ type route struct {
 
 	proven atomic.Bool // Its handler has succeeded in this process.
 
-	reconciler  *reconcile.Runner // nil if the recovery has no finders
-	reconciling atomic.Bool
-	sweeper     func() (*reconcile.Runner, error) // made at the first Sweep
+	reconciler *reconcile.Runner // nil if the recovery has no finders
 }
 
 // newRoute returns a route even if a setting is wrong, so that the caller can look for more problems.
 func newRoute(cfg Config) (*route, error) {
 	cfg = cfg.withDefaults()
 	r := &route{cfg: cfg, log: cfg.Logger.With("operation", cfg.Operation)}
-	r.sweeper = sync.OnceValues(r.newRunner)
 	problems := cfg.operationProblems()
 	if err := r.buildLedger(); err != nil {
 		return r, errors.Join(append(problems, err)...)
@@ -177,27 +171,4 @@ func (c Config) routeProblems() (p setting.Problems) {
 			r.Operation, r.Workers, all)
 	}
 	return p
-}
-
-// Sweep does the reconciler's work once, for all operations. It is for a scheduled job beside [Consumer.Handle], which
-// runs no reconciler. [reconcile.Runner.Sweep] says what it costs, and how it uses the deadline of ctx.
-func (c *Consumer) Sweep(ctx context.Context) error {
-	errs := make([]error, len(c.routes))
-	var hung atomic.Bool
-	var all sync.WaitGroup
-	for i, r := range c.routes { // One after the other, the first would use up the time.
-		all.Go(func() {
-			sweeper, err := r.sweeper()
-			if err == nil {
-				err = guard.Err(func() error { return sweeper.Sweep(ctx) })
-				hung.CompareAndSwap(false, sweeper.Backlog().HungQuestions > 0)
-			}
-			errs[i] = err
-		})
-	}
-	all.Wait()
-	if report := invocation.Of(ctx); report != nil {
-		report.LeftRunning = hung.Load()
-	}
-	return errors.Join(errs...)
 }

@@ -53,7 +53,7 @@ func (r *archiver) page(ctx context.Context, at string) (next string, read int, 
 		return "", 0, err
 	}
 	recs := slices.DeleteFunc(page.Records, func(rec store.Record) bool {
-		return rec.Result != nil && rec.Result.Omitted == omit.Archived
+		return engine.IsBookmark(rec) || rec.Result != nil && rec.Result.Omitted == omit.Archived
 	})
 	if err := r.write(ctx, recs, now); err != nil {
 		return "", page.Read, err

@@ -50,6 +50,22 @@ func (a *agenda) hint(key dedupe.Key, now time.Time) {
 	}
 }
 
+// hurry makes a record due now, unless it is being worked on.
+func (a *agenda) hurry(key dedupe.Key, now time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	then := next{at: now}
+	if e := a.entries[key]; e != nil {
+		if e.place == running {
+			return
+		}
+		then.unsent = e.then.unsent
+		heap.Remove(&a.waiting, e.place)
+		delete(a.entries, key)
+	}
+	a.add(key, then)
+}
+
 // first returns the earliest record, whether it is due, and when. The time is zero if the agenda is empty.
 func (a *agenda) first(now time.Time) (key dedupe.Key, due bool, next time.Time) {
 	a.mu.Lock()

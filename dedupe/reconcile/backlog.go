@@ -21,7 +21,7 @@ type Backlog struct {
 	// ended, or zero.
 	Abandoned       int
 	InProgressSince time.Time
-	ScannedAt       time.Time // when the last scan ended; zero: not yet
+	ScannedAt       time.Time // when the last scan ended, in any process that shares it; zero: not yet
 	// HungQuestions counts this runner's questions that have ignored their timeout, and have still not returned.
 	HungQuestions int64
 }
@@ -74,15 +74,33 @@ func (r *Runner) listRead(t *tally) {
 	*t = tally{}
 }
 
-func (r *Runner) scanned(t *tally) {
-	r.backlog.change(func(b *Backlog) {
-		b.Abandoned, b.InProgressSince, b.ScannedAt = t.found, t.oldest, r.ledger.Now()
-	})
-	*t = tally{}
+// abandoned counts one operation's records whose lease is over.
+type abandoned struct {
+	Records int       `json:"records"`
+	Since   time.Time `json:"since"` // when the oldest lease ended
 }
 
-func (t *tally) countAbandoned(rec store.Record) {
-	if rec.State == store.StateInProgress {
-		t.add(rec.LockedUntil, false, false)
+func (p *position) count(rec store.Record) {
+	if rec.State != store.StateInProgress {
+		return
+	}
+	if p.Count == nil {
+		p.Count = map[string]abandoned{}
+	}
+	sum := p.Count[rec.Key.Operation]
+	sum.Records++
+	if sum.Since.IsZero() || rec.LockedUntil.Before(sum.Since) {
+		sum.Since = rec.LockedUntil
+	}
+	p.Count[rec.Key.Operation] = sum
+}
+
+// publish shows the last whole pass in each runner's backlog.
+func (l *scanner) publish() {
+	for _, r := range l.runners {
+		last := l.LastCount[r.operation]
+		r.backlog.change(func(b *Backlog) {
+			b.Abandoned, b.InProgressSince, b.ScannedAt = last.Records, last.Since, l.LastEnded
+		})
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/internal/tuning"
 )
 
-// NeverScan as [Config].ScanEvery turns the scan off. Use it if another process scans.
+// NeverScan as [Config].ScanEvery turns the scan off, for example in a test.
+// Nobody then finds a record whose message is gone.
 const NeverScan time.Duration = -1
 
 // Config holds the settings of a [Runner]. A zero value means the default.
@@ -23,9 +24,9 @@ type Config struct {
 	// the question off. Default 30, which takes about a day.
 	GiveUp int
 
-	// ScanEvery is how often each runner scans all records, or [NeverScan]. At the default ScanRate, a million records
-	// take 2.8 h. If a scan cannot keep up, the runner reports [KindScanLate]. Then raise ScanRate or ScanEvery, or let
-	// only a few processes scan, at a higher rate. Default 1 h.
+	// ScanEvery is how often all records are scanned, or [NeverScan]. At the default ScanRate, a million records take
+	// 2.8 h. If a scan cannot keep up, the runner reports [KindScanLate]. Then raise ScanRate or ScanEvery.
+	// Default 1 h.
 	ScanEvery time.Duration
 	// ScanRate is the most records that the scan reads per second. DynamoDB bills half a read unit per 4 KiB. So 100
 	// records a second cost 13 units a second at 1 KiB each, 1,250 at 100 KiB, and 5,000 at the largest size.
@@ -55,8 +56,8 @@ func (c Config) problems() (p setting.Problems) {
 	return p
 }
 
-// segments returns how many parts the scan divides the table into. Each costs at least one call. A runner starts at a
-// random one, so they must be small enough for short-lived processes to finish some. Only frequent scans get fewer.
+// segments returns how many parts the scan divides the table into. Each costs at least one call. Small ones spread the
+// reads evenly over ScanEvery. Only frequent scans get fewer.
 func (c Config) segments() int {
 	const most = 256
 	return int(min(max(c.ScanEvery/(2*time.Second), 1), most))

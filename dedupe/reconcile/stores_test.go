@@ -4,15 +4,17 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// counted counts reads, and fails as it is told.
+// counted counts the reads of operations, and fails as it is told.
 type counted struct {
 	*memory.Store
 
@@ -30,7 +32,9 @@ func (s *counted) err(call string) error {
 }
 
 func (s *counted) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
-	s.loads.Add(1)
+	if !strings.HasPrefix(key.ID, engine.Bookmark) {
+		s.loads.Add(1)
+	}
 	if err := s.err("load"); err != nil {
 		return store.Record{}, err
 	}

@@ -2,8 +2,6 @@ package reconcile
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -14,15 +12,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// bookmarkID is the key and the fingerprint of the record that holds a bookmark.
-const bookmarkID = "~sweep"
-
-// A bookmark says where the last sweep stopped. Without it, short sweeps would never reach the end of a large table.
-type bookmark struct {
-	List   string    `json:"list"`  // the next page of the attention list
-	Began  time.Time `json:"began"` // when the last scan began
-	Left   int       `json:"left"`  // its remaining segments, which are the last ones; 0 if it is complete
-	Of     int       `json:"of"`
+// A sweepPosition says where the last sweep stopped. Without it, short sweeps would never cover a large table.
+type sweepPosition struct {
+	Lists  []string  `json:"lists"`  // each runner's next page of the attention list
+	Began  time.Time `json:"began"`  // when the last scan began
+	Left   int       `json:"left"`   // its remaining segments, which are the last ones; 0 if it is complete
 	Page   string    `json:"page"`   // the next page of the first of them
 	Failed int       `json:"failed"` // how many sweeps could not read that page
 }
@@ -30,17 +24,19 @@ type bookmark struct {
 // Sweep is for a scheduled job with a deadline. It reads the attention list, and scans if ScanEvery has passed since
 // the last scan began. It starts nothing in the last third of its time, and running out of time is no error.
 //
-// The next sweep goes on where this one stopped, in any process. The position is kept in the operation's record
-// "~sweep". Each sweep costs one read and one write more than [Runner.RunOnce].
-func (r *Runner) Sweep(ctx context.Context) error {
-	key := dedupe.Key{Operation: r.operation, ID: bookmarkID}
-	rec, err := r.ledger.Load(ctx, key)
+// The next sweep goes on where this one stopped, in any process with the same operation, source and settings.
+// The position is kept in a record, so each sweep costs one read and one write more than [Runner.RunOnce].
+func (r *Runner) Sweep(ctx context.Context) error { return r.alone().Sweep(ctx) }
+
+// Sweep is [Runner.Sweep] for all runners.
+func (g *Group) Sweep(ctx context.Context) error {
+	mark := bookmarkOf[sweepPosition](g, "sweep")
+	at, _, err := mark.load(ctx)
 	if err != nil {
 		return fmt.Errorf("reconcile: reading where the last sweep stopped: %w", err)
 	}
-	var at bookmark
-	if rec.Fingerprint == bookmarkID && rec.Result != nil && json.Unmarshal(rec.Result.Body, &at) != nil {
-		at = bookmark{}
+	if len(at.Lists) != len(g.runners) {
+		at = sweepPosition{Lists: make([]string, len(g.runners))}
 	}
 	starting := ctx
 	if deadline, ok := ctx.Deadline(); ok {
@@ -50,86 +46,69 @@ func (r *Runner) Sweep(ctx context.Context) error {
 	}
 	var working, reading sync.WaitGroup
 	defer working.Wait()
-	found := func(key dedupe.Key) error { return r.work(starting, ctx, &working, key) }
-	var listErr error
-	reading.Go(func() { listErr = r.sweepList(starting, &at, found) }) // Neither may use up the time of the other.
-	scanErr := r.sweepTable(starting, &at, found)
+	found := func(key dedupe.Key) error { return g.runnerOf(key).work(starting, ctx, &working, key) }
+	listErrs := make([]error, len(g.runners))
+	for i, r := range g.runners { // No list and no scan may use up the time of another.
+		reading.Go(func() { at.Lists[i], listErrs[i] = r.sweepList(starting, at.Lists[i], found) })
+	}
+	scanErr := g.sweepTable(starting, &at, found)
 	reading.Wait()
-	return errors.Join(listErr, scanErr, r.save(ctx, rec, at))
+	var saveErr error
+	if err := mark.save(ctx, at); err != nil && !errors.Is(err, store.ErrConflict) {
+		saveErr = fmt.Errorf("reconcile: saving where the sweep stopped: %w", err)
+	}
+	return errors.Join(append(listErrs, scanErr, saveErr)...)
 }
 
-func (r *Runner) sweepList(ctx context.Context, at *bookmark, f found) error {
+// sweepList reads the attention list from page on, and returns the page for the next sweep.
+func (r *Runner) sweepList(ctx context.Context, page string, f found) (string, error) {
 	err := contained(func() (err error) {
-		at.List, err = r.list(ctx, at.List, math.MaxInt, f, &tally{})
+		page, err = r.list(ctx, page, math.MaxInt, f, &tally{})
 		return err
 	})
 	if err == nil || ctx.Err() != nil {
-		return nil //nolint:nilerr // The next sweep goes on from the bookmark.
+		return page, nil //nolint:nilerr // The next sweep goes on from the bookmark.
 	}
-	at.List = "" // The page itself may be at fault.
-	return fmt.Errorf("reconcile: reading the attention list: %w", err)
+	return "", fmt.Errorf("reconcile: reading the attention list: %w", err) // The page itself may be at fault.
 }
 
-func (r *Runner) sweepTable(ctx context.Context, at *bookmark, f found) error {
-	every, of, now := r.cfg.ScanEvery, r.tuning.ScanSegments, r.ledger.Now()
+func (g *Group) sweepTable(ctx context.Context, at *sweepPosition, f found) error {
+	every, of, now := g.first().cfg.ScanEvery, g.first().tuning.ScanSegments, g.first().ledger.Now()
 	if every == NeverScan {
 		return nil
 	}
 	// A schedule that has the same period may come a little early.
-	if at.Of != of || at.Left <= 0 && now.Sub(at.Began) >= every-every/10 {
-		at.Began, at.Left, at.Of, at.Page = now, of, of, ""
+	if at.Left <= 0 && now.Sub(at.Began) >= every-every/10 {
+		at.Began, at.Left, at.Page = now, of, ""
 	}
 	for at.Left > 0 && ctx.Err() == nil {
 		segment := of - at.Left
-		if err := r.sweepPage(ctx, at, f); err != nil {
+		if err := g.sweepPage(ctx, segment, at, f); err != nil {
 			return fmt.Errorf("reconcile: scanning segment %d of %d: %w", segment, of, err)
 		}
 	}
 	if at.Left > 0 && now.Sub(at.Began) > every {
 		took := float64(now.Sub(at.Began)) / float64(of-at.Left+1) * float64(of)
-		r.report(context.WithoutCancel(ctx),
-			Event{Kind: KindScanLate, Key: dedupe.Key{Operation: r.operation}, Took: time.Duration(took)})
+		g.report(context.WithoutCancel(ctx), Event{Kind: KindScanLate, Took: time.Duration(took)})
 	}
 	return nil
 }
 
-// sweepPage reads one page and moves the bookmark. It skips the rest of a segment whose page fails in several sweeps.
-func (r *Runner) sweepPage(ctx context.Context, at *bookmark, f found) error {
-	l := &scanner{r: r, segment: at.Of - at.Left, page: at.Page, failed: at.Failed + 1}
-	more, err := l.readPage(ctx, f)
-	read := l.failed == 0 // The pause after the page may still have been cut off.
+// sweepPage reads one page and moves the position. It skips the rest of a segment whose page fails in several sweeps.
+func (g *Group) sweepPage(ctx context.Context, segment int, at *sweepPosition, f found) error {
+	l := &scanner{Group: g, position: position{Segment: segment, Page: at.Page}}
+	page, err := l.readPage(ctx, f)
 	switch {
-	case read && !more, ctx.Err() == nil && l.failed >= samePage:
-		at.Left, at.Page, at.Failed = at.Left-1, "", 0
-	case read || ctx.Err() == nil:
-		at.Page, at.Failed = l.page, l.failed
-	}
-	if ctx.Err() != nil {
+	case err == nil:
+		at.Page, at.Failed = page.Next, 0
+		_ = g.first().paced(ctx, page) // The caller notices that the time is over.
+	case ctx.Err() != nil:
 		return nil //nolint:nilerr // The next sweep goes on from the bookmark.
+	default:
+		at.Failed++
+	}
+	if err == nil && page.Next == "" || at.Failed >= samePage {
+		at.Left, at.Page, at.Failed = at.Left-1, "", 0
 	}
 	return err
-}
-
-// save replaces the bookmark, unless another sweep has done so meanwhile.
-func (r *Runner) save(ctx context.Context, old store.Record, at bookmark) error {
-	const keep = 30 * 24 * time.Hour
-	now := r.ledger.Now().UTC().Truncate(time.Second)
-	expect := store.AtRevision(old.Revision)
-	if old.State == store.StateAbsent {
-		expect = store.AbsentAt(now)
-	} else if old.Fingerprint != bookmarkID {
-		return fmt.Errorf("reconcile: %w: an operation has the key %s, which sweeps need", dedupe.ErrSetup, bookmarkID)
-	}
-	body, err := json.Marshal(at)
-	if err == nil {
-		_, err = r.ledger.Store().Swap(ctx, old.Key, expect, store.Record{
-			Schema: store.SchemaVersion, Key: old.Key, Fingerprint: bookmarkID, Revision: rand.Text(),
-			State: store.StateCompleted, Mode: store.Rerun, Result: &store.Result{Body: body},
-			CreatedAt: now, ClaimedAt: now, ExpiresAt: now.Add(keep),
-		})
-	}
-	if err != nil && !errors.Is(err, store.ErrConflict) {
-		return fmt.Errorf("reconcile: saving where the sweep stopped: %w", err)
-	}
-	return nil
 }

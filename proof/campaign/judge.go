@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/store"
 )
@@ -35,7 +37,7 @@ func (s *scene) judge(ctx context.Context, began time.Time, p *producer, c *crew
 		if err != nil {
 			return result{}, err
 		}
-		for _, r := range page.Records {
+		for _, r := range slices.DeleteFunc(page.Records, engine.IsBookmark) {
 			records[r.Key.ID] = ending{r.State, r.HalfDone()}
 		}
 		if q.Page = page.Next; q.Page == "" {

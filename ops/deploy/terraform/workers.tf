@@ -17,8 +17,8 @@ locals {
       local.record_ids[name],
       # Workers use these ids to check the table and to answer claimonce doctor.
       [for operation in worker.operations : "0:${length(operation)}:${operation}~probe"],
-      # A scheduled sweep notes here where it stopped.
-      [for operation in worker.operations : "0:${length(operation)}:${operation}~sweep"],
+      # Scans and scheduled sweeps note here how far they have come.
+      [for operation in worker.operations : "0:${length(operation)}:${operation}~sweep-*"],
       ["~check", "0:20:claimonce-path-check*"],
     )
   }

@@ -1,0 +1,90 @@
+package reconcile
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
+)
+
+// keepBookmark is how long a bookmark outlives its last write, for example after a deploy has added a route.
+const keepBookmark = 30 * 24 * time.Hour
+
+// A bookmark is a record in which processes keep a common position of type T. It only saves reads: if it is lost,
+// a scan begins anew.
+type bookmark[T any] struct {
+	ledger *engine.Ledger
+	rec    store.Record // as it was last read or written
+}
+
+// bookmarkOf returns the group's bookmark for one purpose.
+//
+// A scan passes over the records that its own process cannot act on. So processes may share a position only if each
+// would do the same with every record, and as often. The key is a hash of all that decides this.
+func bookmarkOf[T any](g *Group, purpose string) *bookmark[T] {
+	first := g.first()
+	same := fmt.Appendf(nil, "%s %d %d %d", purpose, first.cfg.ScanEvery, first.cfg.ScanRate, first.tuning.ScanSegments)
+	for _, r := range g.runners {
+		asks, sends := len(r.finders.steps) > 0, r.ledger.Config().Sender != nil
+		same = fmt.Appendf(same, " %q %q %t %t", r.operation, r.source, asks, sends)
+	}
+	sum := sha256.Sum256(same)
+	// A worker's permissions may cover only the keys of its own operations.
+	key := dedupe.Key{Operation: first.operation, ID: fmt.Sprintf("%s-%x", engine.Bookmark, sum[:12])}
+	return &bookmark[T]{ledger: first.ledger, rec: store.Record{Key: key}}
+}
+
+// load returns the stored position. It is zero if there is none, or if it cannot be understood.
+// changed says that there is one, and that another process has written it since this one last read or wrote.
+func (b *bookmark[T]) load(ctx context.Context) (at T, changed bool, _ error) {
+	var rec store.Record
+	err := contained(func() (err error) {
+		rec, err = b.ledger.Load(ctx, b.rec.Key)
+		return err
+	})
+	if err != nil {
+		return at, false, err
+	}
+	if rec.State != store.StateAbsent && !engine.IsBookmark(rec) {
+		return at, false, fmt.Errorf("%w: an operation has the key %s", dedupe.ErrSetup, b.rec.Key.ID)
+	}
+	changed = rec.Revision != b.rec.Revision
+	b.rec = rec
+	var stored T
+	if rec.Result == nil || json.Unmarshal(rec.Result.Body, &stored) != nil {
+		return at, false, nil //nolint:nilerr // The next save replaces it.
+	}
+	return stored, changed, nil
+}
+
+// save replaces the position. It returns [store.ErrConflict] if another process has done so since the last load.
+func (b *bookmark[T]) save(ctx context.Context, at T) error {
+	body, err := json.Marshal(at)
+	if err != nil {
+		return err
+	}
+	now := b.ledger.Now().UTC().Truncate(time.Second)
+	expect := store.AtRevision(b.rec.Revision)
+	if b.rec.State == store.StateAbsent {
+		expect = store.AbsentAt(now)
+	}
+	next := store.Record{
+		Schema: store.SchemaVersion, Key: b.rec.Key, Fingerprint: engine.Bookmark, Revision: rand.Text(),
+		State: store.StateCompleted, Mode: store.Rerun, Result: &store.Result{Body: body},
+		CreatedAt: now, ClaimedAt: now, ExpiresAt: now.Add(keepBookmark),
+	}
+	err = contained(func() error {
+		_, err := b.ledger.Store().Swap(ctx, next.Key, expect, next)
+		return err
+	})
+	if err == nil {
+		b.rec = next
+	}
+	return err
+}

@@ -1,0 +1,390 @@
+package reconcile_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+const segments = 256
+
+// A fleet is a table with the processes that reconcile it.
+type fleet struct {
+	t     *testing.T
+	table *memory.Store
+
+	pages, loads, saves atomic.Int64 // of scans, and of their bookmarks
+
+	mu   sync.Mutex
+	read []int // the segments, in the order of their reads
+}
+
+// A process is one member of a fleet, and its way to the table.
+type process struct {
+	store.Store
+
+	f       *fleet
+	runners []*reconcile.Runner
+	group   *reconcile.Group
+	events  watch
+
+	// These can be set before start.
+	source string
+	cfg    reconcile.Config
+	sender store.Sender
+	find   reconcile.FindFunc
+
+	noScan, noLoad, noSave atomic.Bool
+	scans                  atomic.Int64
+}
+
+func inFleet(t *testing.T, test func(t *testing.T, f *fleet)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { test(t, &fleet{t: t, table: memory.New()}) })
+}
+
+func (f *fleet) process() *process { return &process{Store: f.table, f: f} }
+
+func (p *process) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if strings.HasPrefix(key.ID, engine.Bookmark) {
+		if p.noLoad.Load() {
+			return store.Record{}, errDown
+		}
+		p.f.loads.Add(1)
+	}
+	return p.Store.Load(ctx, key)
+}
+
+func (p *process) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next store.Record) (store.Record, error) {
+	if engine.IsBookmark(next) {
+		if p.noSave.Load() {
+			return store.Record{}, errDown
+		}
+		p.f.saves.Add(1)
+	}
+	return p.Store.Swap(ctx, key, e, next)
+}
+
+func (p *process) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	if !q.Attention {
+		if p.noScan.Load() {
+			return store.Listing{}, errDown
+		}
+		p.scans.Add(1)
+		p.f.pages.Add(1)
+		p.f.mu.Lock()
+		p.f.read = append(p.f.read, q.Segment)
+		p.f.mu.Unlock()
+	}
+	return p.f.table.List(ctx, q)
+}
+
+// serving builds the process's group. Unless find is set, its provider has every payment.
+func (p *process) serving(operations ...string) *process {
+	t := p.f.t
+	t.Helper()
+	find := p.find
+	if find == nil {
+		find = func(context.Context, reconcile.Question) (string, bool, error) { return "found", true, nil }
+	}
+	p.cfg.Observe = p.events.observe
+	ledger, err := dedupe.NewLedger(p, dedupe.Config{
+		Source: cmp.Or(p.source, source), Sender: p.sender, Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, operation := range operations {
+		r, err := reconcile.New(ledger, operation, reconcile.LookUp(settle, reconcile.Step(step, find)), p.cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.runners = append(p.runners, r)
+	}
+	if p.group, err = reconcile.NewGroup(p.runners...); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// start runs the process until stop is called, or the test ends.
+func (p *process) start() (stop func()) {
+	ctx, cancel := context.WithCancel(p.f.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = p.group.Run(ctx) })
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	p.f.t.Cleanup(stop)
+	return stop
+}
+
+// abandon leaves records that only a scan finds: their workers have died in a step, and their messages are gone.
+func (f *fleet) abandon(source, operation string, n int) (keys []dedupe.Key) {
+	f.t.Helper()
+	now := time.Now().UTC().Truncate(time.Millisecond).Add(-time.Hour)
+	for i := range n {
+		key := dedupe.Key{Operation: operation, ID: fmt.Sprintf("%x-%d-%d", source, now.Unix(), i)}
+		_, err := f.table.Swap(f.t.Context(), key, store.AbsentAt(now), store.Record{
+			Schema: store.SchemaVersion, Key: key, Revision: "r", Fingerprint: "v1:same", Owner: "gone", Source: source,
+			State: store.StateInProgress, Mode: store.RerunUnlessBegun, Attempt: 1,
+			FirstAttemptAt: now, OwnerWroteAt: now,
+			Marks: []store.Mark{{Step: step, At: now}}, CreatedAt: now, ClaimedAt: now, LockedUntil: now,
+		})
+		if err != nil {
+			f.t.Fatal(err)
+		}
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+func (f *fleet) wantAnswered(keys []dedupe.Key) {
+	f.t.Helper()
+	open := 0
+	for _, key := range keys {
+		if rec, err := f.table.Load(f.t.Context(), key); err != nil || !rec.HalfDone() {
+			open++
+		}
+	}
+	if open > 0 {
+		f.t.Errorf("got %d of %d records of %s without an answer, want none", open, len(keys), keys[0].Operation)
+	}
+}
+
+// docs/costs.md quotes these numbers.
+func TestOneScanServesAllOperationsAndProcesses(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		operations := strings.Split("abcdefghij", "")
+		for range 4 {
+			f.process().serving(operations...).start()
+			operations = append(operations[1:], operations[0]) // Their order does not matter.
+		}
+		time.Sleep(time.Hour)
+		pages, loads, saves := f.pages.Load(), f.loads.Load(), f.saves.Load()
+		time.Sleep(time.Hour)
+		pages, loads, saves = f.pages.Load()-pages, f.loads.Load()-loads, f.saves.Load()-saves
+		if pages < segments || pages > segments+1 || loads > 4*13 || saves > 13 {
+			t.Errorf("got %d pages, %d reads and %d writes in an hour, want 256, 48 and 12", pages, loads, saves)
+		}
+		var keys []dedupe.Key
+		for _, operation := range operations {
+			keys = append(keys, f.abandon(source, operation, 10)...)
+		}
+		time.Sleep(61 * time.Minute)
+		f.wantAnswered(keys)
+	})
+}
+
+func TestProcessesThatDifferScanForThemselves(t *testing.T) {
+	t.Parallel()
+	sender := outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil })
+	for name, other := range map[string]func(*process) *process{
+		"another operation": func(p *process) *process { return p.serving("a", "c") },
+		"one more":          func(p *process) *process { return p.serving("a", "b", "c") },
+		"another source":    func(p *process) *process { p.source = "another shop"; return p.serving("a", "b") },
+		"a sender":          func(p *process) *process { p.sender = sender; return p.serving("a", "b") },
+		"another ScanRate":  func(p *process) *process { p.cfg.ScanRate = 500; return p.serving("a", "b") },
+		"another ScanEvery": func(p *process) *process { p.cfg.ScanEvery = time.Hour / 2; return p.serving("a", "b") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inFleet(t, func(t *testing.T, f *fleet) {
+				one, two := f.process().serving("a", "b"), other(f.process())
+				one.start()
+				two.start()
+				time.Sleep(61 * time.Minute)
+				if a, b := one.scans.Load(), two.scans.Load(); a < segments || b < segments {
+					t.Errorf("got %d and %d pages, want a whole scan by each", a, b)
+				}
+			})
+		})
+	}
+}
+
+func TestSweepsOfTwoSourcesSkipNothingOfEachOther(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		for _, shop := range []string{"one", "two"} {
+			p := f.process()
+			p.source = shop
+			keys := append(f.abandon(shop, "a", 5), f.abandon(shop, "b", 5)...)
+			if err := p.serving("a", "b").group.Sweep(t.Context()); err != nil || p.scans.Load() != segments {
+				t.Errorf("got %d pages and %v, want one scan", p.scans.Load(), err)
+			}
+			f.wantAnswered(keys)
+		}
+	})
+}
+
+func TestNextProcessGoesOnWhereAStoppedOneWas(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		for range 6 {
+			stop := f.process().serving("a").start()
+			time.Sleep(11 * time.Minute)
+			stop()
+		}
+		for i, segment := range f.read {
+			if want := (f.read[0] + i) % segments; segment != want {
+				t.Fatalf("got segment %d in read %d, want %d", segment, i, want)
+			}
+		}
+		if len(f.read) < segments {
+			t.Errorf("got %d pages, want a whole scan", len(f.read))
+		}
+	})
+}
+
+func TestAnotherProcessTakesTheScanOver(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(p *process, stop func()){
+		"after a crash": func(p *process, stop func()) {
+			p.noSave.Store(true)
+			stop()
+		},
+		"from one that cannot scan": func(p *process, _ func()) { p.noScan.Store(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inFleet(t, func(_ *testing.T, f *fleet) {
+				holder := f.process().serving("a")
+				stop := holder.start()
+				time.Sleep(30 * time.Minute)
+				f.process().serving("a").start()
+				time.Sleep(30 * time.Minute)
+				fault(holder, stop)
+				time.Sleep(20 * time.Minute)
+				keys := f.abandon(source, "a", 100)
+				time.Sleep(62 * time.Minute)
+				f.wantAnswered(keys)
+			})
+		})
+	}
+}
+
+func TestProcessesThatKeepCrashingGetThroughTheTable(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(_ *testing.T, f *fleet) {
+		keys := f.abandon(source, "a", 100)
+		for range 200 {
+			p := f.process().serving("a")
+			stop := p.start()
+			time.Sleep(3 * time.Minute)
+			p.noSave.Store(true)
+			stop()
+		}
+		f.wantAnswered(keys)
+	})
+}
+
+func TestProcessThatCannotUseTheBookmarkScansAlone(t *testing.T) {
+	t.Parallel()
+	for _, reads := range []bool{false, true} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			stop := f.process().serving("a").start() // It leaves a position, which must not hold the next one back.
+			time.Sleep(time.Minute)
+			stop()
+			keys, p := f.abandon(source, "a", 100), f.process().serving("a")
+			p.noLoad.Store(!reads)
+			p.noSave.Store(true)
+			p.start()
+			time.Sleep(61 * time.Minute)
+			f.wantAnswered(keys)
+			if p.events.of(reconcile.KindError) == 0 {
+				t.Error("got no error")
+			}
+		})
+	}
+}
+
+// Otherwise a former holder would show its last count for ever, and raise an alert about its age.
+func TestEveryProcessKnowsTheResultOfTheLastScan(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.abandon(source, "b", 3)
+		all := []*process{f.process().serving("a", "b"), f.process().serving("a", "b")}
+		for _, p := range all {
+			p.start()
+		}
+		for _, want := range []int{3, 0} {
+			time.Sleep(75 * time.Minute)
+			for _, p := range all {
+				a, b := p.runners[0].Backlog(), p.runners[1].Backlog()
+				if a.ScannedAt.IsZero() || a.Abandoned != 0 || b.Abandoned != want {
+					t.Errorf("got %+v and %+v, want 0 and %d abandoned records", a, b, want)
+				}
+			}
+		}
+	})
+}
+
+func TestSlowProviderHoldsUpNoOtherOperation(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(_ *testing.T, f *fleet) {
+		f.abandon(source, "slow", 2000)
+		keys, p := f.abandon(source, "quick", 50), f.process()
+		p.find = func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+			if q.Operation.Operation == "slow" {
+				<-ctx.Done()
+			}
+			return "found", true, ctx.Err()
+		}
+		p.serving("slow", "quick").start()
+		time.Sleep(61 * time.Minute)
+		f.wantAnswered(keys)
+	})
+}
+
+func TestListsShowNoBookmark(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.process().serving("a").start()
+		time.Sleep(time.Minute)
+		got, err := ledgertest.Engine(newLedger(t, f.table, marked)).List(t.Context(), store.Query{Whole: true})
+		if err != nil || got.Read != 1 || len(got.Records) != 0 {
+			t.Errorf("got %+v and %v, want one record read and none listed", got, err)
+		}
+	})
+}
+
+func TestGroupRefusesRunnersThatOneScanCannotServe(t *testing.T) {
+	t.Parallel()
+	table := memory.New()
+	runner := func(table store.Store, operation string, rate int) *reconcile.Runner {
+		r, err := reconcile.New(newLedger(t, table, marked), operation, marked, reconcile.Config{ScanRate: rate})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	a := runner(table, "a", 0)
+	for want, runners := range map[string][]*reconcile.Runner{
+		"at least one":     nil,
+		"none may be nil":  {a, nil},
+		"two runners":      {a, runner(table, "a", 0)},
+		"different stores": {a, runner(memory.New(), "b", 0)},
+		"ScanRate":         {a, runner(table, "b", 1)},
+	} {
+		if _, err := reconcile.NewGroup(runners...); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
