@@ -304,7 +304,7 @@ func (m *mix) pay(p *member, o *mixPayout, attempt int) {
 	o.class.unpaid--
 	o.class.passed = o.class.refused
 	m.groups[o.Group] = slices.DeleteFunc(m.groups[o.Group], func(other *mixPayout) bool { return other == o })
-	m.budgetLocked(p, o.class).earn()
+	m.budgetLocked(p, o.class).earn(m.workers)
 	delete(p.halfDone, o)
 }
 
@@ -356,4 +356,5 @@ func (b *bucket) take() bool {
 	return true
 }
 
-func (b *bucket) add(tokens float64) { b.tokens = min(b.tokens+tokens, b.most) }
+// add fills the bucket up to most. It takes nothing away from one that holds more.
+func (b *bucket) add(tokens float64) { b.tokens = max(b.tokens, min(b.tokens+tokens, b.most)) }

@@ -128,9 +128,9 @@ func (m *mix) budgetLocked(p *member, c *class) *budget {
 	return p.budgets[c]
 }
 
-// earn lets a success allow two more calls.
-func (b *budget) earn() {
-	b.usual.add(2)
+// earn lets a success allow two more calls. Those of the latest successes, one for each worker, add to a full burst.
+func (b *budget) earn(workers int) {
+	b.usual.tokens = min(b.usual.tokens+2, b.usual.most+2*float64(workers))
 	b.slowed.add(2)
 }
 
