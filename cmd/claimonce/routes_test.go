@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -165,6 +166,19 @@ func TestDoctorCountsTheTypesOfASample(t *testing.T) {
 		s.wantSays("doctor --sample -o mail --type order.refund=refund "+onSQS,
 			`2 of 5 messages ask for the operation "refund"`, `1 of 5 messages ask for the operation "mail"`,
 			`1 of 5 messages have the type "invoice"`, "1 of 5 messages have no attribute Operation-Name")
+	})
+}
+
+func TestDoctorNamesTheOperationWhoseKeysAreDenied(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		newWard(r).open()
+		denied := awstest.FailBefore("PutItem", 400, "AccessDeniedException")
+		denied.Match = func(call awstest.Call) bool { return strings.Contains(string(call.Body), "4:mail") }
+		r.server.Inject(denied)
+		_, out, _ := r.run("doctor --json " + onSQS + " -o mail")
+		if got := findings(t, out); len(got) != 1 || !got[0].Wrong || !strings.Contains(got[0].What, `keys of "mail"`) {
+			t.Errorf("got %+v, want one finding about the keys of mails", got)
+		}
 	})
 }
 

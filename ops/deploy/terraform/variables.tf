@@ -13,7 +13,7 @@ variable "queues" {
 variable "workers" {
   description = "Workers by name. Each gets a policy for its queues and for the keys of its operations."
   type = map(object({
-    operations = set(string)
+    operations = set(string)                  # its Operation, or that of each route; not their Types
     queues     = optional(set(string), [])    # names from var.queues
     tenants    = optional(set(string), ["*"]) # "*" is any tenant, "" is no tenant
     reconciles = optional(bool, false)        # runs a Reconciler, which reads the whole table
@@ -37,6 +37,18 @@ variable "workers" {
       if w.function != null
     ])
     error_message = "Give a function exactly one queue, a timeout of at least 10 seconds, and a batch_size of at most 10."
+  }
+
+  # SQS gives a message to any worker of its queue. One worker may have more operations, as during a deploy.
+  validation {
+    condition = alltrue(flatten([
+      for a in var.workers : [
+        for b in var.workers :
+        length(setsubtract(a.operations, b.operations)) == 0 || length(setsubtract(b.operations, a.operations)) == 0
+        if length(setintersection(a.queues, b.queues)) > 0
+      ]
+    ]))
+    error_message = "Two workers with different operations read one queue, so each would get the other's messages. Make them one worker with routes, or give each its own queue."
   }
 
   # Ids count bytes, but Terraform counts characters. IAM gives * ? and $ a meaning.

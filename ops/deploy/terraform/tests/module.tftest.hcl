@@ -75,6 +75,39 @@ run "SEC04_a_worker_gets_only_its_queues_and_keys" {
   }
 }
 
+run "one_queue_with_several_operations" {
+  variables {
+    queues = ["jobs"]
+    workers = {
+      old  = { operations = ["refund"], queues = ["jobs"] }
+      shop = { operations = ["refund", "mail"], tenants = ["acme"], queues = ["jobs"] }
+    }
+  }
+  assert {
+    condition = length(setsubtract(
+      ["4:acme6:refund*", "4:acme4:mail*", "0:6:refund~probe", "0:4:mail~probe"],
+      jsondecode(aws_iam_policy.worker["shop"].policy).Statement[0].Condition["ForAllValues:StringLike"]["dynamodb:LeadingKeys"],
+    )) == 0
+    error_message = "A worker must reach the keys of each of its routes."
+  }
+  assert {
+    condition     = !strcontains(aws_iam_policy.worker["old"].policy, "mail")
+    error_message = "A shared queue gives no right to another operation's keys."
+  }
+}
+
+run "two_kinds_of_worker_on_one_queue" {
+  command = plan
+  variables {
+    queues = ["jobs"]
+    workers = {
+      refunds = { operations = ["refund"], queues = ["jobs"] }
+      mails   = { operations = ["mail"], queues = ["jobs"] }
+    }
+  }
+  expect_failures = [var.workers]
+}
+
 run "standby" {
   variables {
     replica_regions = ["eu-west-1"]
