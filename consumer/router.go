@@ -150,6 +150,9 @@ func (j *job) awaitDeploy() (d queue.Disposal, waits bool) {
 	j.c.log.WarnContext(j.Context(), "a message waits for a worker that knows its type; it is dead-lettered when it "+
 		"is 30 minutes old", "err", j.refusal.Err, "message_id", j.Message.ID, "in", delay.Round(time.Second))
 	d = worker.Nack(delay)
-	d.KeepOrder = true // It has not failed, so a retry topic must not let its group pass it.
+	// It has not failed, so a retry topic must not let its group pass it. Without a group it should move there,
+	// or many such messages would fill the source's memory and hold up every route.
+	// A message from the future stays too: only its receives end its wait, and a move would reset them.
+	d.KeepOrder = j.Message.Group != "" || j.Message.SentAt.After(time.Now())
 	return d, true
 }

@@ -238,3 +238,41 @@ func TestRecordThatWaitsForADeployKeepsItsPlace(t *testing.T) {
 		}
 	})
 }
+
+func TestRecordsWithoutAKeyWaitForADeployInTheRetryTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Retry, x.kafka.MaxRecords = "retry", 40
+		newType := kgo.RecordHeader{Key: queue.DefaultOperationAttribute, Value: []byte("new")}
+		var records []*kgo.Record
+		for i := range 60 {
+			r := job("", fmt.Sprint("new-", i), 0)
+			r.Key, r.Headers = nil, append(r.Headers, newType)
+			records = append(records, r)
+		}
+		x.produce(append(records, job("account-1", "known", 0))...)
+		x.start()
+		time.Sleep(2 * time.Minute)
+		if x.ran()["known"] != 1 {
+			t.Error("records of an unknown type have filled the memory, and hold up a known one")
+		}
+	})
+}
+
+func TestRecordFromTheFutureDoesNotWaitForADeployForEver(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Retry = "retry"
+		r := job("", "new", 0)
+		r.Key, r.Timestamp = nil, time.Now().AddDate(1, 0, 0)
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: queue.DefaultOperationAttribute, Value: []byte("new")})
+		x.produce(r)
+		x.start()
+		time.Sleep(time.Hour)
+		if letters := x.PartitionInfo("dead", 0).HighWatermark; letters != 1 {
+			t.Errorf("got %d dead letters, want 1", letters)
+		}
+	})
+}
