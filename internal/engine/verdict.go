@@ -46,13 +46,17 @@ func Unavailable(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case mayHaveArrived(&unavailableError{err}):
-		return &unavailableError{err}
+	case mayHaveArrived(&unavailableError{error: err}):
+		return &unavailableError{error: err, call: err}
 	}
-	return &unavailableError{NotCommitted(err)}
+	return &unavailableError{error: NotCommitted(err), call: err}
 }
 
-type unavailableError struct{ error }
+type unavailableError struct {
+	error
+
+	call error // as the handler gave it
+}
 
 func (e *unavailableError) Unwrap() error { return e.error }
 
@@ -186,4 +190,35 @@ func mayHaveArrived(err error) bool {
 		return slices.ContainsFunc(e.Unwrap(), mayHaveArrived)
 	}
 	return IsAny(err, context.DeadlineExceeded, context.Canceled)
+}
+
+// doubtIfCutShort keeps err from proving anything if it reports a call that the end of ctx has cut short.
+//
+// net/http reports such a call by the context's cause. That can be any error, so no list of errors can know it.
+func doubtIfCutShort(ctx context.Context, err error) error {
+	if err == nil || ctx.Err() == nil {
+		return err
+	}
+	if v, _ := classify(err); v != verdictPlain && v != verdictUnknown && reportsCause(err, context.Cause(ctx)) {
+		return &doubtError{err}
+	}
+	return err
+}
+
+// reportsCause reports whether err holds cause, and the handler has not vouched for that part of err.
+// [Unavailable] is no such word, because handlers put it around any error of a call.
+func reportsCause(err, cause error) bool {
+	switch e := err.(type) { //nolint:errorlint // as in classify
+	case *Error, *verdictError:
+		return false
+	case *unavailableError:
+		return reportsCause(e.call, cause)
+	}
+	if v, _ := classifyMarks(err); v == verdictPlain {
+		return errors.Is(err, cause)
+	}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // as above
+		return slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return reportsCause(err, cause) })
+	}
+	return reportsCause(errors.Unwrap(err), cause)
 }
