@@ -305,3 +305,14 @@ func TestRollbackToTheSwitchAfterTheCutoverPaysTwice(t *testing.T) {
 		}
 	})
 }
+
+func TestSplitByADueDatePaysTwice(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		due := cutover.Add(24 * time.Hour)
+		defer f.roll(theSwitch(f), splitAtTheCutover(f), func() { f.sendJobs(due) }).Stop()
+		if _, repeated := f.finish(); repeated == 0 {
+			t.Error("no job was repeated, although the page says so")
+		}
+	})
+}
