@@ -5,7 +5,7 @@ import "time"
 const (
 	// soon is how long a message may wait for a slot. A job that takes less is quick.
 	soon = time.Second
-	// A Tick is long enough for a receive and an ack.
+	// Tick is long enough for a receive and an ack.
 	Tick  = soon / ticks
 	ticks = 10
 	// seatedFor is how long an entry of the waiting room may wait for a slot after its line has recovered.
@@ -61,7 +61,7 @@ func (s *Scheduler) shouldPassOn(e *Entry, now time.Time, inHandlers int) bool {
 	if e.place == waiting {
 		// While the line keeps failing, another worker could do no better. And an entry that has just arrived may have
 		// been passed on by another busy worker.
-		recovered := latest(e.line.failedAt, e.since).Add(seatedFor)
+		recovered := latest(latest(e.line.failedAt, s.resumedAt), e.since).Add(seatedFor)
 		noSlot := s.slotsBusy() || e.class.operation.atJobLimit()
 		return s.due(recovered, now) && noSlot && s.CanSpareReceive(e)
 	}

@@ -47,6 +47,7 @@ type Scheduler struct {
 
 	turns     []*line   // the lines that may be able to start an entry
 	nextProbe time.Time // when any class may next start a retry without credit
+	resumedAt time.Time
 	pace      pace
 
 	returns []Return
@@ -164,6 +165,10 @@ func (s *Scheduler) Remove(e *Entry) {
 	e.lane.remove(e)
 	s.leaveClass(e)
 }
+
+// Resume notes that the caller starts entries again, after a time in which it started none, such as an outage of the
+// store. That time does not show that other workers would do better.
+func (s *Scheduler) Resume(now time.Time) { s.resumedAt = now }
 
 // Advance does what has become due. It takes time in proportion to the held entries.
 //

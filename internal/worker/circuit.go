@@ -37,6 +37,9 @@ func (w *Worker) blockLocked(r reason, on bool) (changed bool) {
 	c.reasons ^= r
 	if !on {
 		c.clearedAt = time.Now()
+		if w.flow != nil { // Resume may be called before Run.
+			w.flow.Resume(c.clearedAt)
+		}
 	} else if c.interrupt != nil {
 		c.interrupt() // A long poll would hide messages that nobody can run.
 	}

@@ -34,6 +34,7 @@ func (w *world) play(commands string) []string {
 //	drop NAMES           settles and removes entries, as after a lost message
 //	wait TIME [store-is-slow] [unsettled]
 //	                     lets time pass, and starts nothing
+//	resume               ends an outage of the store
 //	advance              calls Advance although WakeAt has not asked for it
 //	run TIME TENANT=VERDICT... [takes=10ms] [order]
 //	                     starts what can start, ends each run as its tenant does, and counts the starts
@@ -60,6 +61,8 @@ func (w *world) do(verb string, a arguments) {
 		w.each(a.names, w.drop)
 	case "wait":
 		w.waitUntil(w.now.Add(a.duration("", 0)))
+	case "resume":
+		w.s.Resume(w.now)
 	case "advance":
 		w.s.wake(w.now)
 		w.advance()
