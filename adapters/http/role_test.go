@@ -42,7 +42,11 @@ func (r *rig) deliver() *broker.Queue {
 		r.T.Fatal(err)
 	}
 	desk := oncall.Desk{Desk: &operator.Desk{Ledger: worker.Ledger()}}
-	preview, err := desk.Preview(r.T.Context(), oncall.Selection{Scope: operator.Scope{Tenant: r.Tenant}}, batch[0])
+	selection := oncall.Selection{
+		Scope:   operator.Scope{Tenant: r.Tenant},
+		Routing: operator.Routing{Operations: []string{"pay"}, Untyped: "pay"},
+	}
+	preview, err := desk.Preview(r.T.Context(), selection, batch[0])
 	if err != nil {
 		r.T.Fatal(err)
 	}
