@@ -177,7 +177,9 @@ func TestWrongSetUpGivesNothingUp(t *testing.T) {
 		w := r.Start()
 		elapse(time.Second)
 		w.Cancel()
-		<-w.Done
+		if err := <-w.Done; !errors.Is(err, dedupe.ErrSetup) {
+			t.Errorf("got %v, want the wrong set-up", err)
+		}
 		r.WantState("k", store.StateRetryable)
 	})
 }

@@ -74,7 +74,8 @@ func TestOutagesOfTwoRoutesEndAndAreLoggedApart(t *testing.T) {
 		}
 		w.Stop()
 		for _, want := range [][2]string{
-			{"provider is unavailable", "route=refund"}, {"provider is unavailable", "route=mail"},
+			{"provider is unavailable", "route=refund"},
+			{"provider is unavailable", "route=mail"},
 			{"no longer waiting", "route=mail"},
 		} {
 			if !slices.ContainsFunc(strings.Split(log.String(), "\n"), func(line string) bool {

@@ -61,8 +61,7 @@ func (j *job) limitTime(ctx context.Context, timeout time.Duration) *timeLimit {
 	// A batch may end before the Timeout does. A deadline would then promise the handler time that it doesn't have.
 	if timeout != NoTimeout && (j.batchEnds.IsZero() || began.Add(timeout).Before(j.batchEnds)) {
 		l.expired = &timeoutError{timeout}
-		limited, cancel := context.WithTimeoutCause(ctx, timeout, l.expired) //nolint:gosec // See the next line.
-
+		limited, cancel := context.WithTimeoutCause(ctx, timeout, l.expired)
 		_ = cancel // Operation.Finish ends ctx, but first it must see whether the handler has left a step running.
 		l.ctx = limited
 	}

@@ -39,7 +39,7 @@ type Config struct {
 	// MoreTopics are read beside the source's first topic, with the same group, DeadLetter and Retry. Names are exact,
 	// not patterns. You can change the list in a rolling deploy. A new topic is read from its start.
 	//
-	// One operation has one set of idempotency keys, whichever topic brings them. [queue.Message].Topic tells the topic.
+	// One operation has one set of idempotency keys, whichever topic brings them. [queue.Message].Topic names it.
 	MoreTopics []string
 	// Retry names a topic for messages that must wait longer than 30 s. Only this group may use it. A message that
 	// moves there loses its place in its key's order. By default messages wait in memory and hold up their key.

@@ -229,7 +229,8 @@ func TestRecordThatWaitsForADeployKeepsItsPlace(t *testing.T) {
 		x := newTeam(t, 1)
 		x.kafka.Retry = "retry"
 		first := job("account-1", "first", 0)
-		first.Headers = append(first.Headers, kgo.RecordHeader{Key: queue.DefaultOperationAttribute, Value: []byte("new")})
+		newType := kgo.RecordHeader{Key: queue.DefaultOperationAttribute, Value: []byte("new")}
+		first.Headers = append(first.Headers, newType)
 		x.produce(first, job("account-1", "second", 0))
 		x.start()
 		time.Sleep(2 * time.Minute)

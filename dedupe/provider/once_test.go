@@ -285,7 +285,7 @@ func TestDumpAloneDoesNotProveThatNothingLeft(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		resp, err := b.post(t.Context(), "pay/cut") //nolint:bodyclose,contextcheck // The context is the mistake.
+		resp, err := b.post(t.Context(), "pay/cut") //nolint:bodyclose // The context is the mistake.
 		return provider.Error(ctx, resp, err)
 	})
 	b.want(t, r.State, inDoubt, 1)

@@ -57,7 +57,7 @@ func (g *Group) Sweep(ctx context.Context) error {
 	if err := mark.save(ctx, at); err != nil && !errors.Is(err, store.ErrConflict) {
 		saveErr = fmt.Errorf("reconcile: saving where the sweep stopped: %w", err)
 	}
-	return errors.Join(append(listErrs, scanErr, saveErr)...)
+	return errors.Join(errors.Join(listErrs...), scanErr, saveErr)
 }
 
 // sweepList reads the attention list from page on, and returns the page for the next sweep.

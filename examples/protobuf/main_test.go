@@ -39,9 +39,11 @@ func TestRetryIsRecognisedByItsValues(t *testing.T) {
 		"the fields in another order": {second: slices.Concat(tea, cups, head)},
 		"a field of a newer schema":   {second: slices.Concat(head, tea, cups, newField)},
 		"another quantity":            {second: slices.Concat(head, moreTea, cups), deadFor: deadletter.KeyReuse},
-		"another address":             {second: slices.Concat(head, tea, cups, elsewhere), deadFor: deadletter.KeyReuse},
-		"no Protobuf":                 {second: []byte{0xff}, deadFor: deadletter.MalformedBody},
-		"no id":                       {second: tea, deadFor: deadletter.MissingKey},
+		"another address": {
+			second: slices.Concat(head, tea, cups, elsewhere), deadFor: deadletter.KeyReuse,
+		},
+		"no Protobuf": {second: []byte{0xff}, deadFor: deadletter.MalformedBody},
+		"no id":       {second: tea, deadFor: deadletter.MissingKey},
 		"without Compare, a true retry": {
 			second: slices.Concat(head, cups, tea), compareBytes: true, deadFor: deadletter.KeyReuse,
 		},

@@ -22,11 +22,11 @@ func Revision(rec store.Record) string {
 		return rec.Revision
 	}
 	// The clock may start again at the same millisecond, so the steps and the count of overrides are facts too.
-	facts := fmt.Sprintln(rec.Key.StoreID(), rec.RefusedSince.UnixMilli(), rec.MayHaveEffect, rec.ReplyEpoch)
+	facts := fmt.Appendln(nil, rec.Key.StoreID(), rec.RefusedSince.UnixMilli(), rec.MayHaveEffect, rec.ReplyEpoch)
 	for _, mark := range rec.Marks {
-		facts += fmt.Sprintln(mark.Step, mark.State)
+		facts = fmt.Appendln(facts, mark.Step, mark.State)
 	}
-	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(facts)))
+	return fmt.Sprintf("%.16x", sha256.Sum256(facts))
 }
 
 // onlyRefused is false for a record in doubt. Each of its attempts may be the one that takes effect, and would make the

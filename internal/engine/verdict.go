@@ -217,7 +217,7 @@ func reportsCause(err, cause error) bool {
 	if v, _ := classifyMarks(err); v == verdictPlain {
 		return errors.Is(err, cause)
 	}
-	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // as above
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		return slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return reportsCause(err, cause) })
 	}
 	return reportsCause(errors.Unwrap(err), cause)

@@ -37,7 +37,8 @@ func refusalCases() []stepCase {
 			"applied → retryable: attempt 0, troubled refused [long refused]",
 		},
 		{
-			"A reconciler lists it without a further attempt", with(waiting, unlisted), rules.Take{},
+			"A reconciler lists it without a further attempt", with(waiting, unlisted),
+			rules.Take{},
 			"applied → retryable: troubled refused [long refused]",
 		},
 		{
@@ -51,7 +52,8 @@ func refusalCases() []stepCase {
 		},
 		{"It stays listed while it runs", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
 		{
-			"And after another kind of error", listed, rules.Release{Owner: "own", Cause: rules.CausePlainError},
+			"And after another kind of error", listed,
+			rules.Release{Owner: "own", Cause: rules.CausePlainError},
 			"applied → retryable",
 		},
 		{
@@ -59,7 +61,8 @@ func refusalCases() []stepCase {
 			"applied → retryable: attempt 0, marks hold finished (h1), troubled no more",
 		},
 		{
-			"Or when a person dismisses it", waiting, rules.Override{Action: rules.ActionDismiss},
+			"Or when a person dismisses it", waiting,
+			rules.Override{Action: rules.ActionDismiss},
 			"applied → retryable: troubled no more, may expire",
 		},
 	}
@@ -98,7 +101,8 @@ func TestClockOfRefusals(t *testing.T) {
 		"dismiss":                     {waits, act(rules.ActionDismiss), stopped},
 		"an answer": {
 			with(having(waits, "hold in_doubt"), doubtful),
-			rules.Resolve{To: store.StateRetryable, Happened: true, Operator: "ann"}, stopped,
+			rules.Resolve{To: store.StateRetryable, Happened: true, Operator: "ann"},
+			stopped,
 		},
 		// Any client could page people otherwise.
 		"an HTTP request without an effect": {with(marked(), accepts), refusal(), stopped},

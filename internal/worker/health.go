@@ -174,8 +174,8 @@ func (w *Worker) stalledLocked(h Health, movedAt time.Time) error {
 			still.Round(time.Second), h.Held, h.Running, h.HungHandlers)
 	}
 	if operation, ok := w.hungOperationLocked(patience); ok {
-		return fmt.Errorf("all handlers that the operation %q may have go on, although they were told to end over %v ago",
-			operation, patience)
+		return fmt.Errorf("all handlers that the operation %q may have go on, "+
+			"although they were told to end over %v ago", operation, patience)
 	}
 	shouldPoll := w.traits.LastPoll != nil && h.ReceiveErr == nil && h.Held < w.cfg.Workers && w.circuit.reasons == 0
 	if silent := time.Since(latest(movedAt, latest(h.LastReceive, w.askedAt))); shouldPoll && silent >= patience {

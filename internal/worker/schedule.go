@@ -45,7 +45,7 @@ func (w *Worker) actLocked() {
 }
 
 // afterEvent lets tests check the scheduler's invariants.
-var afterEvent func(*Worker)
+var afterEvent func(*Worker) //nolint:gochecknoglobals // Only a test sets it, before any worker exists.
 
 // leadLocked lets the head of a lane wait for its turn.
 func (w *Worker) leadLocked(d *Delivery, now time.Time) {

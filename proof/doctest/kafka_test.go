@@ -50,7 +50,8 @@ func onCluster(t *testing.T, f func(t *testing.T, k *cluster)) {
 		}
 		defer client.Close()
 		f(t, &cluster{t: t, client: client, cfg: kafka.Config{
-			Brokers: broker.ListenAddrs(), Group: "shop", DeadLetter: "shop.dead", Retry: "shop.retry", Options: options,
+			Brokers: broker.ListenAddrs(), Group: "shop", DeadLetter: "shop.dead", Retry: "shop.retry",
+			Options: options,
 		}})
 	})
 }
@@ -93,6 +94,7 @@ func (k *cluster) wantEffects(want ...string) {
 	}
 }
 
+//nolint:forbidigo // It is a user's program.
 func (k *cluster) Ship(ctx context.Context, _ shopOrder) error {
 	m := consumer.FromContext(ctx)
 	slog.DebugContext(ctx, "shipping", "topic", m.Topic, "customer", string(m.RecordKey))

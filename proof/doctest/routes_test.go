@@ -125,10 +125,12 @@ func TestRoutesOfTheGuide(t *testing.T) {
 			threeRoutes, []string{"refund", "mail", "invoice", "refund"}, []string{"refund", "mail", "invoice"},
 		},
 		"two kinds in one route": {oneRouteForTwoKinds, []string{"paid-mail", "shipped-mail"}, []string{"mail"}},
-		"renamed wrongly":        {renamedInItsOwnRoute, []string{"refund", "order.refund"}, []string{"refund", "refund"}},
-		"renamed":                {renamedInOneRoute, []string{"refund", "order.refund"}, []string{"refund"}},
-		"events":                 {otherPeoplesEvents, []string{"", ""}, []string{"refund"}},
-		"skipped":                {skippingViews, []string{"page-view", "mail"}, []string{"mail"}},
+		"renamed wrongly": {
+			renamedInItsOwnRoute, []string{"refund", "order.refund"}, []string{"refund", "refund"},
+		},
+		"renamed": {renamedInOneRoute, []string{"refund", "order.refund"}, []string{"refund"}},
+		"events":  {otherPeoplesEvents, []string{"", ""}, []string{"refund"}},
+		"skipped": {skippingViews, []string{"page-view", "mail"}, []string{"mail"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

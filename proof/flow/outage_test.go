@@ -29,20 +29,24 @@ func TestBacklogOutlastsAnOutage(t *testing.T) {
 		{"an hour, 3,000 messages, FIFO", setup{fifo: true, secondTier: true}, 3000, time.Hour, 0, 20},
 		{
 			"an hour, 3,000 messages, FIFO, 5 receives",
-			setup{fifo: true, maxReceives: 5, secondTier: true}, 3000, time.Hour, 0, 20,
+			setup{fifo: true, maxReceives: 5, secondTier: true},
+			3000, time.Hour, 0, 20,
 		},
 		{"an hour, 3,000 messages, Kafka", setup{kafka: true, secondTier: true}, 3000, time.Hour, 0, 20},
 		{
 			"three hours, 2,300 messages, 5 receives",
-			setup{maxReceives: 5, secondTier: true}, 2300, 3 * time.Hour, 0, 20,
+			setup{maxReceives: 5, secondTier: true},
+			2300, 3 * time.Hour, 0, 20,
 		},
 		{
 			"three hours, 2,300 messages, 5 receives, refusals of 5 s",
-			setup{maxReceives: 5, secondTier: true}, 2300, 3 * time.Hour, 5 * time.Second, 20,
+			setup{maxReceives: 5, secondTier: true},
+			2300, 3 * time.Hour, 5 * time.Second, 20,
 		},
 		{
 			"six hours, 4,000 messages of one tenant, 5 receives",
-			setup{maxReceives: 5, tenants: true, secondTier: true}, 4000, long, 0, 20,
+			setup{maxReceives: 5, tenants: true, secondTier: true},
+			4000, long, 0, 20,
 		},
 		{"six hours, 4,000 messages of one tenant", setup{tenants: true, secondTier: true}, 4000, long, 0, 30},
 	} {

@@ -38,11 +38,12 @@ func (s *Settings) HasBroker() bool {
 
 // Check finds missing and contradictory flags. It makes no call.
 func (s *Settings) Check() error {
+	routing := s.Routing
 	switch {
 	case len(s.Operations) == 0:
 		return errors.New("set --operation to the Operation in the worker's consumer.Config, or of one of its Routes")
-	case s.Routing.Validate() != nil:
-		return fmt.Errorf("--type and --untyped must fit --operation: %w", s.Routing.Validate())
+	case routing.Validate() != nil:
+		return fmt.Errorf("--type and --untyped must fit --operation: %w", routing.Validate())
 	case s.Queue == "" && len(s.Kafka.Topics) == 0:
 		return errors.New("set --queue for SQS, or --brokers, --topic and --dead-letters for Kafka")
 	case s.Queue == "":
