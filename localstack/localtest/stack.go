@@ -60,7 +60,9 @@ func New(t testing.TB) *Stack {
 	t.Helper()
 	s := &Stack{t: t, Table: "test-" + strings.ToLower(rand.Text())}
 	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1")
-	s.Env = []string{"AWS_REGION=" + region, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test"}
+	s.Env = []string{
+		"AWS_REGION=" + region, "AWS_DEFAULT_REGION=" + region, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
+	}
 	cfg := aws.Config{Region: region, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
 	cfg.BaseEndpoint = new(s.endpoint("SQS"))
 	s.sqs = awssqs.NewFromConfig(cfg)
