@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/letterid"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -35,6 +36,9 @@ func TestKeyReuseSaysIfOnlyNullsWereAdded(t *testing.T) {
 			d := r.WantDead("retry", deadletter.KeyReuse)
 			if strings.Contains(d.Detail, "only adds null fields") != c.onlyNulls {
 				t.Errorf("%s after %s: got %q, want nulls named: %t", c.retry, c.first, d.Detail, c.onlyNulls)
+			}
+			if letterid.Parse(d.Identity).OnlyNulls != c.onlyNulls {
+				t.Errorf("%s after %s: got %s, want nulls named: %t", c.retry, c.first, d.Identity, c.onlyNulls)
 			}
 		})
 	}

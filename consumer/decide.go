@@ -6,6 +6,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/reasons"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -18,7 +19,7 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	case fate == engine.FateDone:
 		d.Disposition = queue.Acked
 	case fate == engine.FateKeyReuse && j.route.cfg.Compare == nil && a.AddsOnlyNulls(j.request):
-		d = deadLetter(deadletter.KeyReuse, onlyNullsAdded)
+		d = deadLetter(deadletter.KeyReuse, reasons.OnlyNullsAdded)
 	case fate.Final():
 		if d = finalLetter(fate, rec); fate == engine.FateKeyReuse && j.Message.Unopened != "" {
 			d.Detail = withHint(j.Message, d.Detail) // An envelope differs with each sending.

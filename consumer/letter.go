@@ -10,10 +10,6 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// onlyNullsAdded is the detail for a producer that has gained an optional field between two tries.
-const onlyNullsAdded = "it only adds null fields to the key's first request, so it is a retry, and a new key would " +
-	"repeat its effect; send it again without them, under the same key, and leave new fields out while they are empty"
-
 // finalLetter words the dead letter for a final fate.
 func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
 	switch {

@@ -3,17 +3,20 @@ package consumer
 import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 // letterIdentity tells the tools where a dead letter's record is, so that they need none of the worker's settings.
-func (j *job) letterIdentity() string {
+func (j *job) letterIdentity(d queue.Disposal) string {
 	key := j.Event.Key
 	if j.refusal != nil && j.refusal.Reason == deadletter.MalformedKey { // The worker used no key.
 		key.ID = ""
 	}
 	id := letterid.Of(key, j.owner)
 	id.CreatedAt, id.NoEffect = j.created.UTC(), j.noEffect
+	id.OnlyNulls = d.Detail == reasons.OnlyNullsAdded
 	if !j.created.IsZero() && j.route.cfg.AcceptOlderThanWindow == "" {
 		id.RunBy = id.CreatedAt.Add(j.route.ledger.Rules().MaxAge())
 	}

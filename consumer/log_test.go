@@ -144,3 +144,30 @@ func TestMalformedBodyIsExplainedButNotQuoted(t *testing.T) {
 		})
 	}
 }
+
+func TestLogShowsThePauseThatTheProviderAskedFor(t *testing.T) {
+	t.Parallel()
+	for pause, want := range map[time.Duration]int{0: 0, 2 * time.Minute: 1} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			log := r.logged()
+			r.Handle = workertest.Fails(dedupe.RetryAfter(dedupe.Unavailable(errSMTP), pause))
+			r.Queue.Send(message("k", `{}`))
+			r.Work(time.Minute)
+			wantLines(t, log, `retry_after`, want)
+			wantLines(t, log, `msg="handler failed" .* retry_after=2m0s `, want)
+		})
+	}
+}
+
+func TestLogGivesTheAdviceForADeadLetterOnce(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		log := r.logged()
+		for _, body := range []string{`{"amount":1}`, `{"amount":2}`} {
+			r.Queue.Send(message("k", body))
+			r.Work(time.Second)
+		}
+		wantLines(t, log, `err="the key was used for another request" redrive="compare it with`, 1)
+		wantLines(t, log, `compare it with`, 1)
+	})
+}

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/reasons"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -26,6 +28,9 @@ func (j *job) logAttempt(attempt int, r *engine.Report, d queue.Disposal) {
 	args := []any{"err", j.failure, "attempt", attempt, "next", nextAfter(r, d)}
 	if d.Disposition == queue.Nacked {
 		args = append(args, "in", d.Delay.Round(100*time.Millisecond))
+	}
+	if r.Delay > 0 {
+		args = append(args, "retry_after", r.Delay)
 	}
 	args = append(args, "key_hash", j.KeyHash(), "message_id", j.Message.ID)
 	if p, ok := errors.AsType[*dedupe.PanicError](r.HandlerErr); ok {
@@ -80,5 +85,7 @@ func (j *job) causeOf(d queue.Disposal) string {
 	case deadletter.MalformedBody: // The application's decoder or KeyFunc may quote the body.
 		return cmp.Or(j.failure, "the body cannot be decoded; the dead letter has the error")
 	}
-	return d.Detail
+	// The line has the advice under "redrive".
+	before, after, _ := strings.Cut(d.Detail, reasons.Advice(d.Reason))
+	return strings.TrimSuffix(before, "; ") + after
 }

@@ -15,8 +15,10 @@ import (
 // A path that ends in /livez answers 200 if [Health.Live] holds for every consumer, and 503 otherwise. A path that ends
 // in /readyz does the same for [Health.Ready]. Other paths get 404.
 //
-// The body has one line for each consumer, in the order of the arguments. It names the state in a few words, and never
-// quotes an error. Probes panics if it gets no consumer or a nil one, because its answers would mean nothing.
+// The body has one line for each consumer, in the order of the arguments, such as "refund: ok". Anybody may call a
+// probe, so a line names only the operations and the state. It never names a queue or quotes an error.
+//
+// Probes panics if it gets no consumer or a nil one, because its answers would mean nothing.
 func Probes(consumers ...*Consumer) http.Handler {
 	if len(consumers) == 0 || slices.Contains(consumers, nil) {
 		panic("consumer: Probes needs at least one consumer, and none may be nil")
@@ -34,7 +36,7 @@ func Probes(consumers ...*Consumer) http.Handler {
 		for _, c := range consumers {
 			h := c.Health()
 			allPass = allPass && passes(h)
-			states = append(states, h.state())
+			states = append(states, c.name+": "+h.state())
 		}
 		body := strings.Join(states, "\n")
 		if !allPass {

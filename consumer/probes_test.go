@@ -37,17 +37,17 @@ func TestProbesNameTheStateButNoError(t *testing.T) {
 				}
 			}
 		}
-		want("200 not receiving", "503 not receiving")
+		want("200 pay: not receiving", "503 pay: not receiving")
 		r.Handle = workertest.Fails(dedupe.Unavailable(errors.New(secretCard)))
 		w := workertest.StartWorker(t, c)
-		want("200 ok", "200 ok")
+		want("200 pay: ok", "200 pay: ok")
 		c.Pause()
-		want("200 paused", "200 paused")
+		want("200 pay: paused", "200 pay: paused")
 		c.Resume()
 		r.Queue.Send(message("k", `{}`))
-		want("200 waiting for the provider", "200 waiting for the provider")
+		want("200 pay: waiting for the provider", "200 pay: waiting for the provider")
 		r.Store.Fail(errors.New(secretCard))
-		want("200 store unreachable", "503 store unreachable")
+		want("200 pay: store unreachable", "503 pay: store unreachable")
 		r.Store.Fail(nil)
 		w.Stop()
 	})
@@ -57,6 +57,7 @@ func TestSharedProbesFailIfAnyConsumerFails(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
 		troubled := workertest.NewRig(t)
+		troubled.Operation = "mail"
 		troubled.Config.Workers, troubled.Config.Timeout = 1, time.Second
 		troubled.Handle = workertest.Blocks(time.Hour)
 		a, b := r.Start(), troubled.Start()
@@ -67,16 +68,16 @@ func TestSharedProbesFailIfAnyConsumerFails(t *testing.T) {
 			}
 		}
 		elapse(time.Second)
-		want("/readyz", "200 ok\nok", a, b)
+		want("/readyz", "200 pay: ok\nmail: ok", a, b)
 		troubled.Queue.Send(message("k", `{}`))
 		elapse(time.Minute)
-		want("/livez", "200 ok\nnot receiving", a, b)
-		want("/readyz", "503 ok\nnot receiving", a, b)
+		want("/livez", "200 pay: ok\nmail: not receiving", a, b)
+		want("/readyz", "503 pay: ok\nmail: not receiving", a, b)
 		elapse(10 * time.Minute)
-		want("/livez", "503 ok\nstalled", a, b)
-		want("/livez", "503 stalled\nok", b, a)
+		want("/livez", "503 pay: ok\nmail: stalled", a, b)
+		want("/livez", "503 mail: stalled\npay: ok", b, a)
 		elapse(time.Hour)
-		want("/readyz", "200 ok\nok", a, b)
+		want("/readyz", "200 pay: ok\nmail: ok", a, b)
 		a.Stop()
 		b.Stop()
 	})

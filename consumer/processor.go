@@ -71,7 +71,7 @@ func (j *job) Explain(d queue.Disposal) queue.Disposal {
 	case d.Disposition == queue.DeadLettered:
 		j.history.Redrive = advice(d.Reason, j.history)
 		j.history.Replayed = e.Replayed && !e.Unsent
-		d.History, d.Identity = j.history.String(), j.letterIdentity()
+		d.History, d.Identity = j.history.String(), j.letterIdentity(d)
 	case e.Ran:
 		d.Reason = j.history.State.String()
 	case e.Outcome != 0:

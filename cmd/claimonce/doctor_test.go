@@ -205,6 +205,10 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 			after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "1999-12-01T00:00:00Z") },
 			flags: "--sample", says: "older_than_window",
 		},
+		"time without a zone": {
+			after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00.5") },
+			flags: "--sample", says: "has no time zone; keep the key",
+		},
 		"good messages": {
 			after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z") },
 			flags: "--sample",

@@ -25,7 +25,7 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 		s.work(time.Minute)
 		r.wantSays("inspect order-1 -o refund -t acme",
 			"failed, given up", "it had no effect", "may have ordered again")
-		r.does(redrive, exitRefused)
+		wantTexts(r.t, r.does(redrive, exitRefused), "claimonce allow-retry")
 		r.wantState(keyOf("order-1"), store.StateFailed)
 
 		r.wantSays("allow-retry order-1 -o refund -t acme --reason asked --resend me --yes",

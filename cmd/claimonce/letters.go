@@ -58,6 +58,9 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 	if l.Fate == oncall.FateFailed && l.Record.HalfDone() {
 		v.Why += "; it is half done, and its finished steps don't run again"
 	}
+	if warning := l.TombstoneWarning(); !strings.HasSuffix(v.Why, warning) {
+		v.Why += warning
+	}
 	return v
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store"
 )
@@ -60,6 +61,25 @@ func TestBulkDismissalLeavesAnExhaustedJobThatIsRefusedAfterItsRedrive(t *testin
 			wantTexts(t, r.does("dismiss --exhausted --operation mail --reason old --yes", 3), "refuses it")
 			wantTexts(t, r.does("list --attention", 0), status)
 			time.Sleep(4 * time.Hour)
+		}
+	})
+}
+
+func TestRedriveSaysIfARetryOnlyAddsNulls(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.change = func(cfg *consumer.Config) {
+			cfg.Handler = consumer.JSON(func(context.Context, *dedupe.Operation, any) (string, error) {
+				return "paid", nil
+			})
+		}
+		for _, body := range []string{`{"cents":1}`, `{"cents":1,"note":null}`, `{"cents":2}`} {
+			r.does("send --queue refunds order-1 "+body, 0)
+			s.work(time.Minute)
+		}
+		out := r.does("redrive -o refund --queue refunds", 0)
+		if strings.Count(out, "only adds null fields") != 1 || strings.Count(out, "compare it with") != 1 {
+			t.Errorf("got %s, want one letter with each advice", out)
 		}
 	})
 }

@@ -49,7 +49,7 @@ also the record's key.`,
 	}
 	name := cmd.Flags().String("queue", "", "`name` or URL of the SQS queue")
 	var k worker.Kafka
-	a.kafkaFlags(cmd, &k)
+	a.kafkaFlags(cmd, &k, "`name` of the Kafka topic")
 	var m trialMessage
 	// A default that was meant for inspect must not choose the work that a message orders.
 	cmd.Flags().StringVarP(&m.operation, "operation", "o", "",

@@ -116,3 +116,25 @@ func TestDoctorChecksEveryTopic(t *testing.T) {
 		}
 	})
 }
+
+func TestRedriveWarnsOfATombstone(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		client, brokers := openTopics(r, "customers", "refunds.dead")
+		reason := kgo.RecordHeader{Key: "Claimonce-Reason", Value: []byte(deadletter.MissingKey)}
+		for _, value := range [][]byte{nil, {}} { // An empty value is no tombstone.
+			letter := &kgo.Record{
+				Topic: "refunds.dead", Key: []byte("ann"), Value: value, Headers: []kgo.RecordHeader{reason},
+			}
+			if err := client.ProduceSync(t.Context(), letter).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		redrive := "redrive -o refund --topic customers --dead-letters refunds.dead --brokers " + brokers
+		wantTexts(t, r.does(redrive, 0), "set SkipTombstones")
+		for _, line := range []string{redrive, redrive + " --refused"} {
+			if out := r.does(line, 0); strings.Count(out, "a late tombstone") != 1 {
+				t.Errorf("%s: got %s, want one warning of a late tombstone", line, out)
+			}
+		}
+	})
+}

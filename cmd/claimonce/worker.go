@@ -20,16 +20,16 @@ func (a *app) workerFlags(cmd *cobra.Command) *worker.Settings {
 		"`name` of the dead-letter queue or topic (default: from the SQS redrive policy)")
 	f.StringVar(&w.Kafka.RedriveGroup, "redrive-group", "",
 		"Kafka `group` that tracks redrives (default claimonce-redrive-<dead-letter topic>)")
-	a.kafkaFlags(cmd, &w.Kafka)
+	a.kafkaFlags(cmd, &w.Kafka, "`name` of the worker's Kafka topic, or several with commas")
 	return w
 }
 
 // kafkaFlags adds the flags that name a topic and say how to reach it.
-func (a *app) kafkaFlags(cmd *cobra.Command, k *worker.Kafka) {
+func (a *app) kafkaFlags(cmd *cobra.Command, k *worker.Kafka, topicHelp string) {
 	f := cmd.Flags()
 	k.Password, k.Extra = a.env("CLAIMONCE_KAFKA_PASSWORD"), a.kafka
 	f.StringSliceVar(&k.Brokers, "brokers", nil, "`addresses` of Kafka brokers, as in kafka-1.example.com:9092")
-	f.StringSliceVar(&k.Topics, "topic", nil, "`name` of the worker's Kafka topic, or several with commas")
+	f.StringSliceVar(&k.Topics, "topic", nil, topicHelp)
 	f.BoolVar(&k.TLS, "tls", false, "connect to Kafka with TLS; --sasl-user requires it, except on localhost")
 	f.StringVar(&k.User, "sasl-user", "", "Kafka user `name`; the password comes from $CLAIMONCE_KAFKA_PASSWORD")
 	f.StringVar(&k.Mechanism, "sasl-mechanism", "PLAIN", "SASL `name`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")

@@ -28,6 +28,8 @@ type Identity struct {
 	Seal string `json:"seal,omitempty"`
 	// NoEffect says that the sealed run itself failed the operation. A person's "failed" may hide an effect.
 	NoEffect bool `json:"no_effect,omitempty"`
+	// OnlyNulls says that the message only adds null fields to its key's first request. It only picks the advice.
+	OnlyNulls bool `json:"only_nulls,omitempty"`
 	// MessageIDs are the message's ids that may have a record, oldest first. They matter only if the id is the key.
 	MessageIDs []string `json:"message_ids,omitempty"`
 }

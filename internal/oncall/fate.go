@@ -81,7 +81,21 @@ func (d Desk) Preview(ctx context.Context, s Selection, m *queue.Message) (l Let
 	if l.Record.HalfDone() {
 		l.Why += "; it is half done, and its finished steps don't run again"
 	}
+	l.Why += l.TombstoneWarning()
 	return l, nil
+}
+
+// isTombstone leaves out a letter that no worker can read, because its body may only have been too large to keep.
+func (l Letter) isTombstone() bool {
+	return l.Message.RecordKey != nil && l.Message.Body == nil && l.Message.Fault == nil
+}
+
+// TombstoneWarning is the end of Why if the letter is a Kafka tombstone, and otherwise "".
+func (l Letter) TombstoneWarning() string {
+	if !l.isTombstone() {
+		return ""
+	}
+	return "; a late tombstone can delete what was saved after it, so check that first"
 }
 
 // fate believes the letter about the worker's refusals, and about nothing else.
@@ -91,6 +105,10 @@ func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 		return FateStays, reasons.Advice(deadletter.SharedName)
 	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow, rules.TooOld(&rec, lead.RunBy, now):
 		return FateRefused, "it is older than the window: " + reasons.Advice(deadletter.OlderThanWindow)
+	case reason == deadletter.KeyReuse && rec.Fingerprint != "" && lead.OnlyNulls:
+		return FateRefused, reasons.OnlyNullsAdded
+	case l.isTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
+		return FateRefused, l.Message.Hint + "; then redrive with --refused"
 	case refusedEarly(reason), reason == deadletter.KeyReuse && rec.Fingerprint != "":
 		return FateRefused, reasons.Advice(reason)
 	case reason == deadletter.OutgoingLost && rec.Undispatched():

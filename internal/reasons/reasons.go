@@ -14,6 +14,10 @@ func All() []string {
 	}
 }
 
+// OnlyNullsAdded explains the key reuse of a producer that has gained an optional field between two tries.
+const OnlyNullsAdded = "it only adds null fields to the key's first request, so it is a retry, and a new key would " +
+	"repeat its effect; send it again without them, under the same key, and leave new fields out while they are empty"
+
 // Advice says what to do before a dead letter is moved back to its queue, and what happens then.
 // It does not know the record. If a step has finished, follow the advice in the dead letter itself.
 func Advice(reason string) string {
@@ -27,7 +31,7 @@ func Advice(reason string) string {
 			"claimonce redrive --failed does both"
 	case deadletter.GivenUp:
 		return "the customer may have been told, and may have ordered again; " +
-			"allow a retry only if they still want this one, then move the message back"
+			"only if they still want this one, run claimonce allow-retry, then move the message back"
 	case deadletter.Pending:
 		return "resolve the record, then move the message back to its queue"
 	case deadletter.SharedName:
@@ -36,7 +40,8 @@ func Advice(reason string) string {
 	case deadletter.KeyReuse:
 		return "compare it with the key's first request, which may have taken effect; if they mean the same, " +
 			"keep the key and send only the first body (an added field counts, even if null); " +
-			"correct what the worker compares for later keys; only a different operation gets a new key"
+			"list a field that changes with each retry in Fingerprint.Volatile, which helps only later keys; " +
+			"only a different operation gets a new key"
 	case deadletter.UnknownScheme:
 		return "list the record's settings in Fingerprint.Previous, deploy, then move the message back"
 	case deadletter.OlderThanWindow:

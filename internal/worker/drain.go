@@ -69,8 +69,12 @@ func (w *Worker) drain(patience time.Duration) {
 	if w.awaitDrained(done, report, w.cfg.Grace+settleTime, "they are left behind") {
 		return
 	}
-	w.locked(w.detachLocked)
+	var left [][]any
+	w.locked(func() { left = w.detachLocked() })
 	close(w.abandon)
+	for _, args := range left {
+		w.log.Warn("stopping: a running handler is left behind, and its effect may still happen", args...)
+	}
 	w.awaitDrained(done, report, abandonTime, "the stop is over")
 }
 

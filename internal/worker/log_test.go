@@ -45,6 +45,9 @@ func TestDrainTellsItsProgress(t *testing.T) {
 				t.Errorf("the log does not say %s:\n%s", want, text)
 			}
 		}
+		if strings.Contains(text, "is left behind") {
+			t.Errorf("the log warns of a handler that has returned:\n%s", text)
+		}
 		if n := strings.Count(text, "waiting for handlers"); n != 4 {
 			t.Errorf("told %d times, want 4:\n%s", n, text)
 		}
@@ -66,6 +69,8 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 		w.Stop()
 		for _, want := range []string{
 			`left=2s then="they are left behind"`,
+			`WARN msg="stopping: a running handler is left behind, and its effect may still happen" operation=pay ` +
+				`key_hash=`,
 			`msg=stopped operation=pay took=22s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`,
 		} {
 			if !strings.Contains(log.String(), want) {

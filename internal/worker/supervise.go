@@ -49,15 +49,17 @@ func (d *Delivery) EndRun() {
 	}
 }
 
-// detachLocked abandons the deliveries that are still running.
-func (w *Worker) detachLocked() {
+// detachLocked abandons the deliveries that are still running. It returns what the log may say about each.
+func (w *Worker) detachLocked() (left [][]any) {
 	for _, d := range w.held {
 		if since := d.supervision.Load(); since > 0 && d.supervision.CompareAndSwap(since, detached) {
+			left = append(left, append(w.routeOf(d.Class), "key_hash", d.job.KeyHash()))
 			w.pool.alive.Done()
 			err := errors.New("handler did not return in time")
 			w.endLocked(d, settlement{Disposal: queue.Disposal{Disposition: queue.Abandoned}, err: err})
 		}
 	}
+	return left
 }
 
 type runningHandler struct {

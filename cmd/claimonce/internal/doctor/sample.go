@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/timetext"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -104,9 +105,9 @@ func (c *checkup) checkAge(ctx context.Context, ledger *engine.Ledger, key dedup
 	if !dated || err != nil {
 		return err
 	}
-	created, err := time.Parse(time.RFC3339, text)
+	created, err := timetext.Parse("attribute "+c.CreatedAtAttribute, text)
 	if err != nil {
-		return fmt.Errorf("%s: attribute %s is not an RFC 3339 time", deadletter.MalformedCreated, c.CreatedAtAttribute)
+		return fmt.Errorf("%s: %w", deadletter.MalformedCreated, err)
 	}
 	limits, now := ledger.Rules(), ledger.Now()
 	tooOld := limits.CheckAge(created, now)
