@@ -248,3 +248,40 @@ func TestRecordKeyAsIdempotencyKeyLosesADeletion(t *testing.T) {
 		k.wantEffects("save", "delete ann", "save")
 	})
 }
+
+func routedByTopicAndTombstone(customers *cluster, position consumer.Key) consumer.Config {
+	cfg := routedByTopic(customers, &busyBank{k: customers, asked: true})
+	remove := func(ctx context.Context, _ *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
+		return dedupe.Result{}, customers.Delete(ctx, string(m.RecordKey))
+	}
+	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
+		if m.Body == nil {
+			return m.Topic + "/deleted", false, nil // No topic's name has a slash.
+		}
+		return m.Topic, false, nil
+	})
+	cfg.Routes = append(cfg.Routes, consumer.Route{
+		Operation: "save", Types: []string{"customers"},
+		Handler: consumer.Job(customers.Save), Recovery: dedupe.AtLeastOnce(),
+	}, consumer.Route{
+		Operation: "delete", Types: []string{"customers/deleted"},
+		Handler: consumer.Raw(remove), Recovery: dedupe.AtLeastOnce(), Key: position,
+	})
+	return cfg
+}
+
+func TestOneRoutingKeyServesTopicsAndTombstones(t *testing.T) {
+	t.Parallel()
+	position := consumer.KeyFunc(func(m *queue.Message) (string, bool, error) { return m.ID, false, nil })
+	onCluster(t, func(_ *testing.T, k *cluster) {
+		k.produceTwoLives()
+		k.produce("orders.eu", "order-17", []byte("{}"))
+		k.produce("orders.eu", "order-18", nil) // It must neither ship nor delete.
+		cfg := routedByTopicAndTombstone(k, position)
+		k.cfg.MoreTopics, k.cfg.Retry = []string{"orders.us", "returns", "customers"}, ""
+		cfg.Source = kafka.Topic("orders.eu", k.cfg)
+		k.work(cfg)
+		slices.Sort(k.effects) // Topics have no order among them.
+		k.wantEffects("delete ann", "delete ann", "save", "save", "ship order-17 for ann")
+	})
+}
