@@ -55,6 +55,9 @@ type Entry struct {
 // State returns the entry's state.
 func (e *Entry) State() State { return e.state }
 
+// Since returns when the entry entered its state. For a Hung entry, that is the start of its run.
+func (e *Entry) Since() time.Time { return e.since }
+
 // Refused reports whether the provider or the store has refused this delivery before.
 func (e *Entry) Refused() bool { return e.refusals > 0 }
 

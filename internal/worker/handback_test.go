@@ -132,3 +132,34 @@ func TestCopiesOfOneRefusedKeyDoNotStopTheWorker(t *testing.T) {
 		r.WantRuns("good0", 1)
 	})
 }
+
+func TestStopAfterALongOutageHidesNoGroupForLong(t *testing.T) {
+	for _, headRuns := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			log := r.logNacks(shared{r.Queue, 100})
+			r.Queue.Visibility = time.Hour
+			back := time.Now().Add(2 * time.Hour)
+			r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+				switch {
+				case op.Key().ID == "first":
+					return "done", nil
+				case time.Now().Before(back):
+					return "", errRefused
+				}
+				return "", wait(ctx, time.Hour)
+			}
+			// "last" takes the place of "first" among the held messages, so it is checked before its head.
+			r.Queue.Send(grouped("g", "first", "head", "last")...)
+			lasts := 2*time.Hour - time.Second
+			if headRuns {
+				lasts += 16 * time.Second
+			}
+			r.Work(lasts)
+			for _, d := range log.all(t) {
+				if d.Delay > time.Minute {
+					t.Errorf("head runs: %t; a message is hidden for %v", headRuns, d.Delay)
+				}
+			}
+		})
+	}
+}

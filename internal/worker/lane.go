@@ -73,6 +73,13 @@ func (w *Worker) skipIfSlowLocked(d *Delivery, now time.Time) {
 	if w.circuit.reasons&storeDown != 0 || w.finite || l.skipping != nil || l.head.entry.State() == flow.Settling {
 		return
 	}
+	if w.circuit.reasons&handBack != 0 {
+		head := &l.head.entry
+		if head.State() == flow.Ready || head.State() == flow.Delayed {
+			return // The head is about to be handed back, and takes its lane with it.
+		}
+		since = latest(since, head.Since()) // The hours of an outage do not show that this run is slow.
+	}
 	if !w.dueLocked(since.Add(laneWait), now) || w.staysBehindLocked(d) {
 		return
 	}
