@@ -51,7 +51,7 @@ type Config struct {
 	SkipTombstones bool
 
 	// MaxRecords and MaxBytes limit the running and waiting records in memory. One poll may exceed MaxBytes.
-	// If partitions are stuck, each may add one more record. The defaults are 4096 and 64 MiB.
+	// If partitions are stuck, each may add one more record. The defaults are 8192 and 64 MiB.
 	MaxRecords int
 	MaxBytes   int64
 	// Retention is how long the topics keep a record, for the window check. Set it only if the broker does not say.
@@ -68,7 +68,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	if c.MaxRecords == 0 {
-		c.MaxRecords = 4096
+		c.MaxRecords = 8192
 	}
 	if c.MaxBytes == 0 {
 		c.MaxBytes = 64 << 20

@@ -120,8 +120,8 @@ func TestTenThousandKeysThatWait(t *testing.T) {
 		time.Sleep(time.Minute)
 		x.jobs(1, 300)
 		x.await("the other partition is done", time.Minute, func() bool { return x.committed()[1] == 300 })
-		if n, _ := w.source.Held(); n > 4096+2 {
-			t.Errorf("%d records are in memory, want at most 4096, and one for each partition", n)
+		if n, _ := w.source.Held(); n > 8192+2 {
+			t.Errorf("%d records are in memory, want at most 8192, and one for each partition", n)
 		}
 		close(free)
 		x.await("all are done", time.Hour, func() bool { return x.committed()[0] == keys })

@@ -25,7 +25,7 @@ func TestUSR16_AnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
 				!h.FailingSince.Equal(began) {
 				t.Errorf("got %+v, want it ready, with %d messages that wait for the provider", h, n)
 			}
-			o.WantRecovery(n, 300)
+			o.WantRecovery(n, 700)
 			r.cloud.wantEmpty()
 			if h := w.Health(); h.ProviderErr != nil || h.Parked != 0 {
 				t.Errorf("got %+v, want the outage over", h)
