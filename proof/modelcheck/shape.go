@@ -100,12 +100,10 @@ func (s shape) plain() shape {
 			first: unset, keyExpires: unset, expires: unset,
 		}
 	}
-	if s.ended() && s.state != store.StateRetryable {
-		s.locked, s.wrote = unset, unset
-	}
-	if s.state == store.StateRetryable && s.first == unset {
-		// Only a late doubt makes it unknown, and counts from itself.
-		if s.wrote = unset; s.locked < 0 {
+	if s.ended() && s.state != store.StateRetryable || s.state == store.StateRetryable && s.first == unset {
+		// Only a late doubt makes it unknown. That counts from itself, or from the end of a lease that is not over yet.
+		s.wrote = unset
+		if s.locked < 0 {
 			s.locked = unset
 		}
 	}
@@ -113,7 +111,7 @@ func (s shape) plain() shape {
 	case s.wrote == unset || s.locked == unset:
 	case s.wrote <= s.locked:
 		s.wrote = unset
-	case s.state == store.StateUnknown:
+	case s.state == store.StateUnknown && s.locked < 0:
 		s.locked = unset
 	}
 	const waited, tomorrow = instant(askAfter), instant(attention)

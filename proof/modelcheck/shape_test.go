@@ -9,8 +9,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The seeds stay fixed in the second tier too. Rare other histories show a known imprecision of the model:
-// after an owner's late doubt, the shape starts the settle time one tick before the record does.
+// The seeds stay fixed in the second tier too. Rare other histories, such as that of seed 21242, show a known
+// imprecision of the model: a shape forgets the time of an old write, which counts again if a claim makes it unknown.
 func TestShapesKeepWhatCounts(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3000) {
