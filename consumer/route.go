@@ -168,7 +168,8 @@ func (c Config) routeProblems() (p setting.Problems) {
 			"the route %q: its Fingerprint replaces the consumer's, so it needs the Secret too", r.Operation)
 		all := cmp.Or(c.Workers, defaultWorkers)
 		p.If(r.Workers > all && all > 0,
-			"the route %q: Workers is %d, but the consumer has only %d; raise Config.Workers", r.Operation, r.Workers, all)
+			"the route %q: Workers is %d, but the consumer has only %d; raise Config.Workers",
+			r.Operation, r.Workers, all)
 	}
 	return p
 }
