@@ -11,18 +11,26 @@ import (
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
-// buildReconciler joins the runners of the routes that have finders, so that one scan serves them all.
+// buildReconciler joins the runners of all routes, so that one scan serves them all.
+// A runner without finders asks nobody, but still lists and counts the records that need a person.
 func (c *Consumer) buildReconciler() (err error) {
 	var runners []*reconcile.Runner
 	for _, r := range c.routes {
-		if r.reconciler != nil {
-			runners = append(runners, r.reconciler)
+		r.runner = r.reconciler
+		if r.runner == nil {
+			if r.runner, err = r.newRunner(); err != nil {
+				return err
+			}
 		}
+		runners = append(runners, r.runner)
 	}
-	if len(runners) > 0 {
-		c.reconciler, err = reconcile.NewGroup(runners...)
-	}
+	c.reconciler, err = reconcile.NewGroup(runners...)
 	return err
+}
+
+// asks reports whether any route has finders.
+func (c *Consumer) asks() bool {
+	return slices.ContainsFunc(c.routes, func(r *route) bool { return r.reconciler != nil })
 }
 
 func (c *Consumer) runReconciler(stop context.Context) {
@@ -39,33 +47,14 @@ func (c *Consumer) runReconciler(stop context.Context) {
 	}
 }
 
-// newSweepers makes a runner for each route. One without finders still lists its abandoned records.
-func (c *Consumer) newSweepers() (runners []*reconcile.Runner, _ error) {
-	for _, r := range c.routes {
-		runner, err := r.newRunner()
-		if err != nil {
-			return nil, err
-		}
-		runners = append(runners, runner)
-	}
-	return runners, nil
-}
-
 // Sweep does the reconciler's work once, for all operations. It is for a scheduled job beside [Consumer.Handle], which
 // runs no reconciler. [reconcile.Runner.Sweep] says what it costs, and how it uses the deadline of ctx.
+//
+// Afterwards [Consumer.Health] has the Backlog of each operation, under every recovery. Publish it only if it is Fresh.
 func (c *Consumer) Sweep(ctx context.Context) error {
-	runners, err := c.sweepers()
-	if err != nil {
-		return err
-	}
-	group, err := reconcile.NewGroup(runners...)
-	if err != nil {
-		return err
-	}
-	err = guard.Err(func() error { return group.Sweep(ctx) })
+	err := guard.Err(func() error { return c.reconciler.Sweep(ctx) })
 	if report := invocation.Of(ctx); report != nil {
-		hangs := func(r *reconcile.Runner) bool { return r.Backlog().HungQuestions > 0 }
-		report.LeftRunning = slices.ContainsFunc(runners, hangs)
+		report.LeftRunning = backlogOf(c.routes).HungQuestions > 0
 	}
 	return err
 }

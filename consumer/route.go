@@ -86,7 +86,8 @@ type route struct {
 
 	proven atomic.Bool // Its handler has succeeded in this process.
 
-	reconciler *reconcile.Runner // nil if the recovery has no finders
+	runner     *reconcile.Runner // lists and counts the operation's records, under every recovery
+	reconciler *reconcile.Runner // the same runner, or nil if the recovery has no finders
 }
 
 // newRoute returns a route even if a setting is wrong, so that the caller can look for more problems.

@@ -17,6 +17,9 @@ type Backlog struct {
 	Unknown     int
 	ListedSince time.Time // since when the oldest of them needs attention; zero if there is none
 	ListedAt    time.Time // when the list was last read to its end; zero: not yet
+	// Unsent counts the listed records whose outgoing messages are unsent. UnsentSince is when the oldest was listed.
+	Unsent      int
+	UnsentSince time.Time
 	// Abandoned counts the records in progress whose lease was over. InProgressSince is when the oldest of those leases
 	// ended, or zero.
 	Abandoned       int
@@ -25,6 +28,12 @@ type Backlog struct {
 	// HungQuestions counts this runner's questions that have ignored their timeout, and have still not returned.
 	HungQuestions int64
 }
+
+// staleAfter is more than a healthy process needs for a new count, even if the process that counted has crashed.
+const staleAfter = 10 * time.Minute
+
+// Fresh reports whether the list was counted in the last ten minutes. Otherwise a zero means nothing.
+func (b Backlog) Fresh() bool { return !b.ListedAt.IsZero() && time.Since(b.ListedAt) < staleAfter }
 
 // backlog is what Backlog reads.
 type backlog struct {

@@ -1,29 +1,38 @@
 package telemetry
 
 import (
+	"math"
 	"sync"
+	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
 // gauges export the health of one consumer. They cost nothing between collections.
 type gauges struct {
 	reconciles sync.Map // has the operations that have run a reconciler; the others must not report it as down
 
+	began time.Time
+
 	up, held, parked, running, hung, leftBehind, unwritten, unusable metric.Int64ObservableGauge
-	blocked, questions, listed, unknown, abandoned                   metric.Int64ObservableGauge
+	blocked, questions, listed, unknown, abandoned, unsent           metric.Int64ObservableGauge
 
 	receiveAge, runningAge, pausedAge, failingAge     metric.Float64ObservableGauge
 	unwrittenAge, blockedAge, listedAge, abandonedAge metric.Float64ObservableGauge
+
+	readAge, unsentAge metric.Float64ObservableGauge
 
 	extendFailures, settleFailures metric.Int64ObservableCounter
 }
 
 func newGauges(m *making) *gauges {
 	return &gauges{
+		began: time.Now(),
+
 		up:         m.gauge("claimonce.up", "{worker}", "1 if this part of the worker works, else 0."),
 		held:       m.gauge("claimonce.messages.held", "{message}", "Messages received and not yet settled."),
 		parked:     m.gauge("claimonce.messages.parked", "{message}", "Held messages that wait out an outage."),
@@ -37,6 +46,7 @@ func newGauges(m *making) *gauges {
 		listed:     m.gauge("claimonce.attention.records", "{record}", "Records that need attention."),
 		unknown:    m.gauge("claimonce.unknown.records", "{record}", "Listed records whose outcome is unknown."),
 		abandoned:  m.gauge("claimonce.abandoned.records", "{record}", "Records with expired leases in the last scan."),
+		unsent:     m.gauge("claimonce.unsent.records", "{record}", "Listed records with unsent outgoing messages."),
 
 		receiveAge:   m.seconds("claimonce.receive.age", "Time since the broker last answered."),
 		runningAge:   m.seconds("claimonce.handlers.running.age", "Time since the oldest running handler started."),
@@ -45,6 +55,8 @@ func newGauges(m *making) *gauges {
 		unwrittenAge: m.seconds("claimonce.outcomes.unwritten.age", "Age of the oldest unwritten outcome."),
 		blockedAge:   m.seconds("claimonce.groups.blocked.age", "Longest time that a group has waited for its head."),
 		listedAge:    m.seconds("claimonce.attention.age", "Longest time that a record has needed attention."),
+		readAge:      m.seconds("claimonce.attention.read.age", "Time since the attention list was last counted."),
+		unsentAge:    m.seconds("claimonce.unsent.age", "Longest time that a listed record's messages have waited."),
 		abandonedAge: m.seconds("claimonce.abandoned.age", "Time since the oldest abandoned record's lease ended."),
 
 		extendFailures: m.counter("claimonce.extend.failures", "{failure}", "Failed calls that keep a message hidden."),
@@ -112,14 +124,39 @@ func (g *gauges) observeReconciler(o metric.Observer, operation string, w *consu
 	}
 	all, b := with(operation), w.Backlog
 	o.ObserveInt64(g.questions, b.HungQuestions, all)
-	if !b.ListedAt.IsZero() { // Before anybody has looked, a zero would be a guess.
-		o.ObserveInt64(g.listed, int64(b.Listed-b.People), with(operation, leftToKey.String("reconciler")))
-		o.ObserveInt64(g.listed, int64(b.People), with(operation, leftToKey.String("people")))
-		o.ObserveInt64(g.unknown, int64(b.Unknown), all)
-		o.ObserveFloat64(g.listedAge, since(b.ListedSince), all)
-	}
+	o.ObserveFloat64(g.readAge, min(since(g.began), ageOfCount(&b)), all)
+	g.observeList(o, operation, &b)
 	if !b.ScannedAt.IsZero() {
 		o.ObserveInt64(g.abandoned, int64(b.Abandoned), all)
 		o.ObserveFloat64(g.abandonedAge, since(b.InProgressSince), all)
 	}
+}
+
+// ageOfCount is endless if the list has never been counted.
+func ageOfCount(b *reconcile.Backlog) float64 {
+	if b.ListedAt.IsZero() {
+		return math.Inf(1)
+	}
+	return since(b.ListedAt)
+}
+
+// observeList exports a zero only while the count is fresh. Any other number stays, so that its alert goes on.
+func (g *gauges) observeList(o metric.Observer, operation string, b *reconcile.Backlog) {
+	all, fresh := with(operation), b.Fresh()
+	count := func(gauge metric.Int64ObservableGauge, n int, labels metric.MeasurementOption) {
+		if fresh || n > 0 {
+			o.ObserveInt64(gauge, int64(n), labels)
+		}
+	}
+	age := func(gauge metric.Float64ObservableGauge, oldest time.Time) {
+		if fresh || !oldest.IsZero() {
+			o.ObserveFloat64(gauge, since(oldest), all)
+		}
+	}
+	count(g.listed, b.Listed-b.People, with(operation, leftToKey.String("reconciler")))
+	count(g.listed, b.People, with(operation, leftToKey.String("people")))
+	count(g.unknown, b.Unknown, all)
+	count(g.unsent, b.Unsent, all)
+	age(g.listedAge, b.ListedSince)
+	age(g.unsentAge, b.UnsentSince)
 }

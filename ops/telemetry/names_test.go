@@ -73,7 +73,11 @@ func everything(t *testing.T) exported {
 	if err != nil {
 		t.Fatal(err)
 	}
-	watched(t, tel, registry)
+	return watched(t, tel, registry)
+}
+
+func gathered(t *testing.T, registry *prometheus.Registry) exported {
+	t.Helper()
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -118,8 +122,8 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 	})
 }
 
-// watched adds a consumer whose reconciler has looked at everything once.
-func watched(t *testing.T, tel *telemetry.Telemetry, registry *prometheus.Registry) {
+// watched adds a consumer whose reconciler has looked at everything once, and gives what is exported then.
+func watched(t *testing.T, tel *telemetry.Telemetry, registry *prometheus.Registry) (all exported) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newConsumer(t, tel, memsource.New(memsource.Config{}).Source(), memory.New(), done, consumer.Config{
@@ -130,14 +134,13 @@ func watched(t *testing.T, tel *telemetry.Telemetry, registry *prometheus.Regist
 		ended := make(chan error, 1)
 		go func() { ended <- w.Run(ctx) }()
 		time.Sleep(10 * time.Minute)
-		if _, err := registry.Gather(); err != nil { // while it runs
-			t.Error(err)
-		}
+		all = gathered(t, registry) // Later the counts would be stale.
 		cancel()
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
 	})
+	return all
 }
 
 var (
