@@ -1,5 +1,8 @@
-# What AWS itself can see. What became of operations only the workers know: ops/deploy/prometheus has the alerts on that.
+# Alarms on what AWS itself can see. docs/operations.md lists the ways to be stuck, and proof/stuck plays each of them
+# against this file. Only the workers know what became of an operation: see ops/deploy/prometheus.
 locals {
+  ticket_actions = var.ticket_actions == null ? var.alarm_actions : var.ticket_actions
+
   # Of the table, and of its index: one that is throttled holds up the writes of the table.
   throttled = {
     reads  = { metric = "ReadThrottleEvents", dimensions = {} }
@@ -12,7 +15,7 @@ resource "aws_cloudwatch_metric_alarm" "throttled" {
   for_each = local.throttled
 
   alarm_name          = "${var.table_name}-throttled-${each.key}"
-  alarm_description   = "DynamoDB throttles the table of records: workers wait, and messages come again."
+  alarm_description   = "DynamoDB throttles the table of records: workers wait, and messages come again. Runbook: docs/operations.md#the-store-is-slow"
   namespace           = "AWS/DynamoDB"
   metric_name         = each.value.metric
   dimensions          = merge({ TableName = aws_dynamodb_table.records.name }, each.value.dimensions)
@@ -22,42 +25,154 @@ resource "aws_cloudwatch_metric_alarm" "throttled" {
   comparison_operator = "GreaterThanThreshold"
   threshold           = 0
   treat_missing_data  = "notBreaching"
+  alarm_actions       = local.ticket_actions
+  ok_actions          = local.ticket_actions
+}
+
+# This sees messages that nobody receives. A standard queue leaves a message out of the age after three receives.
+resource "aws_cloudwatch_metric_alarm" "oldest_message" {
+  for_each = var.queues
+
+  alarm_name          = "${var.table_name}-oldest-message-${each.key}"
+  alarm_description   = "Messages wait too long: no worker runs, too few run, or a FIFO group is blocked. Runbook: docs/operations.md#claimoncemessageswait"
+  namespace           = "AWS/SQS"
+  metric_name         = "ApproximateAgeOfOldestMessage"
+  dimensions          = { QueueName = aws_sqs_queue.work[each.key].name }
+  statistic           = "Maximum"
+  period              = 60
+  evaluation_periods  = 3
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = var.oldest_message_seconds
+  treat_missing_data  = "notBreaching"
   alarm_actions       = var.alarm_actions
   ok_actions          = var.alarm_actions
 }
 
+# This sees messages that are received again and again. It counts the messages in the queue and not the receives,
+# because a retry can be an hour away.
+resource "aws_cloudwatch_metric_alarm" "nothing_done" {
+  for_each = var.queues
+
+  alarm_name          = "${var.table_name}-nothing-done-${each.key}"
+  alarm_description   = "The queue has messages, and none is finished: the provider or the store is down, or every message fails. Runbook: docs/operations.md#claimonceoperationsfail"
+  evaluation_periods  = var.nothing_done_minutes
+  comparison_operator = "GreaterThanOrEqualToThreshold"
+  threshold           = var.nothing_done_messages
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+
+  metric_query {
+    id          = "stuck"
+    expression  = "IF(FILL(deleted, 0) > 0, 0, visible + hidden)"
+    return_data = true
+  }
+  metric_query {
+    id = "deleted"
+    metric {
+      namespace   = "AWS/SQS"
+      metric_name = "NumberOfMessagesDeleted"
+      dimensions  = { QueueName = aws_sqs_queue.work[each.key].name }
+      stat        = "Sum"
+      period      = 60
+    }
+  }
+  metric_query {
+    id = "visible"
+    metric {
+      namespace   = "AWS/SQS"
+      metric_name = "ApproximateNumberOfMessagesVisible"
+      dimensions  = { QueueName = aws_sqs_queue.work[each.key].name }
+      stat        = "Maximum"
+      period      = 60
+    }
+  }
+  metric_query {
+    id = "hidden"
+    metric {
+      namespace   = "AWS/SQS"
+      metric_name = "ApproximateNumberOfMessagesNotVisible"
+      dimensions  = { QueueName = aws_sqs_queue.work[each.key].name }
+      stat        = "Maximum"
+      period      = 60
+    }
+  }
+}
+
+# A message that waits for its retry is in flight. At about 120,000 of them, SQS delivers nothing more to any tenant,
+# and a long poll reports no error.
+resource "aws_cloudwatch_metric_alarm" "in_flight" {
+  for_each = var.queues
+
+  alarm_name          = "${var.table_name}-in-flight-${each.key}"
+  alarm_description   = "Half of SQS's limit of messages in flight is used. At the limit, all tenants stop. Runbook: docs/operations.md#too-many-messages-are-in-flight"
+  namespace           = "AWS/SQS"
+  metric_name         = "ApproximateNumberOfMessagesNotVisible"
+  dimensions          = { QueueName = aws_sqs_queue.work[each.key].name }
+  statistic           = "Maximum"
+  period              = 60
+  evaluation_periods  = 3
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = 60000
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+}
+
+# A worker sends each dead letter and then deletes its message. This fires even while old letters keep the next alarm on.
+resource "aws_cloudwatch_metric_alarm" "messages_rejected" {
+  for_each = var.queues
+
+  alarm_name          = "${var.table_name}-messages-rejected-${each.key}"
+  alarm_description   = "Most messages become dead letters. Runbook: docs/operations.md#claimoncemessagesrejected"
+  evaluation_periods  = 1
+  comparison_operator = "GreaterThanOrEqualToThreshold"
+  threshold           = 3
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+
+  metric_query {
+    id          = "rejected"
+    expression  = "IF(2 * letters > deleted, letters, 0)"
+    return_data = true
+  }
+  metric_query {
+    id = "letters"
+    metric {
+      namespace   = "AWS/SQS"
+      metric_name = "NumberOfMessagesSent"
+      dimensions  = { QueueName = aws_sqs_queue.dead_letters[each.key].name }
+      stat        = "Sum"
+      period      = 900
+    }
+  }
+  metric_query {
+    id = "deleted"
+    metric {
+      namespace   = "AWS/SQS"
+      metric_name = "NumberOfMessagesDeleted"
+      dimensions  = { QueueName = aws_sqs_queue.work[each.key].name }
+      stat        = "Sum"
+      period      = 900
+    }
+  }
+}
+
 resource "aws_cloudwatch_metric_alarm" "dead_letters" {
-  for_each = aws_sqs_queue.dead_letters
+  for_each = var.queues
 
   alarm_name          = "${var.table_name}-dead-letters-${each.key}"
-  alarm_description   = "Messages were set aside, each with its reason. claimonce redrive shows what would come of each."
+  alarm_description   = "Messages were dead-lettered, each with its reason. Runbook: docs/operations.md#claimoncedeadletters"
   namespace           = "AWS/SQS"
   metric_name         = "ApproximateNumberOfMessagesVisible"
-  dimensions          = { QueueName = each.value.name }
+  dimensions          = { QueueName = aws_sqs_queue.dead_letters[each.key].name }
   statistic           = "Maximum"
   period              = 300
   evaluation_periods  = 1
   comparison_operator = "GreaterThanThreshold"
   threshold           = 0
   treat_missing_data  = "notBreaching"
-  alarm_actions       = var.alarm_actions
-  ok_actions          = var.alarm_actions
-}
-
-resource "aws_cloudwatch_metric_alarm" "oldest_message" {
-  for_each = aws_sqs_queue.work
-
-  alarm_name          = "${var.table_name}-oldest-message-${each.key}"
-  alarm_description   = "Messages wait too long: too few workers run, the provider is unavailable, or an outcome is unknown."
-  namespace           = "AWS/SQS"
-  metric_name         = "ApproximateAgeOfOldestMessage"
-  dimensions          = { QueueName = each.value.name }
-  statistic           = "Maximum"
-  period              = 60
-  evaluation_periods  = 5
-  comparison_operator = "GreaterThanThreshold"
-  threshold           = var.oldest_message_seconds
-  treat_missing_data  = "notBreaching"
-  alarm_actions       = var.alarm_actions
-  ok_actions          = var.alarm_actions
+  alarm_actions       = local.ticket_actions
+  ok_actions          = local.ticket_actions
 }

@@ -81,9 +81,32 @@ variable "replica_regions" {
 }
 
 variable "alarm_actions" {
-  description = "ARNs that are told when an alarm begins and ends, for example an SNS topic."
+  description = "ARNs that page somebody when work is stuck, for example an SNS topic. They are also told when the alarm ends."
   type        = list(string)
-  default     = []
+  nullable    = false
+
+  validation {
+    condition     = length(var.alarm_actions) > 0
+    error_message = "Give alarm_actions at least one ARN, such as that of an SNS topic. Otherwise stuck payments page nobody."
+  }
+}
+
+variable "ticket_actions" {
+  description = "ARNs for the alarms that can wait for working hours: a dead letter, and throttling. By default, alarm_actions."
+  type        = list(string)
+  default     = null
+}
+
+variable "nothing_done_minutes" {
+  description = "How long a queue may have messages and finish none before the alarm. Raise it above your longest job."
+  type        = number
+  default     = 20
+}
+
+variable "nothing_done_messages" {
+  description = "How many messages must wait for that alarm. With 1, a single bad message on a quiet queue pages too."
+  type        = number
+  default     = 2
 }
 
 variable "oldest_message_seconds" {

@@ -24,9 +24,7 @@ func main() {
 		"aws_sqs_queue": resource(`name fifo_queue:bool max_message_size:int message_retention_seconds:int
 			receive_wait_time_seconds:int visibility_timeout_seconds:int
 			sqs_managed_sse_enabled:bool redrive_policy arn= url=`, nil),
-		"aws_cloudwatch_metric_alarm": resource(`alarm_name! alarm_description namespace metric_name dimensions:map
-			statistic period:int evaluation_periods:int!
-			comparison_operator! threshold:float treat_missing_data alarm_actions:set ok_actions:set`, nil),
+		"aws_cloudwatch_metric_alarm": alarm(),
 		"aws_lambda_function": resource(`function_name! role! filename source_code_hash runtime handler
 			architectures:set timeout:int memory_size:int arn=`, map[string]block{"environment": {1, "variables:map"}}),
 		"aws_lambda_event_source_mapping": resource(`function_name! event_source_arn batch_size:int
@@ -44,6 +42,18 @@ func main() {
 	plugin.Serve(&plugin.ServeOpts{ProviderFunc: func() *schema.Provider {
 		return &schema.Provider{ResourcesMap: resources}
 	}})
+}
+
+// alarm is the only resource with a block inside a block.
+func alarm() *schema.Resource {
+	r := resource(`alarm_name! alarm_description namespace metric_name dimensions:map
+		statistic period:int evaluation_periods:int! datapoints_to_alarm:int
+		comparison_operator! threshold:float treat_missing_data alarm_actions:set ok_actions:set`, nil)
+	query := resource("id! expression label return_data:bool", map[string]block{
+		"metric": {1, "namespace metric_name! dimensions:map stat! period:int!"},
+	})
+	r.Schema["metric_query"] = &schema.Schema{Type: schema.TypeSet, Optional: true, Elem: query}
+	return r
 }
 
 // block is one inside a resource.

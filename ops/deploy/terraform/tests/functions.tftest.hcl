@@ -18,6 +18,10 @@ variables {
   queues = ["refunds", "payouts.fifo", "mails"]
 }
 
+variables {
+  alarm_actions = ["arn:aws:sns:eu-central-1:123456789012:on-call"]
+}
+
 run "functions" {
   variables {
     workers = {

@@ -6,6 +6,10 @@ override_resource {
   values = { arn = "arn:aws:dynamodb:eu-central-1:123456789012:table/claimonce" }
 }
 
+variables {
+  alarm_actions = ["arn:aws:sns:eu-central-1:123456789012:on-call"]
+}
+
 run "table_alone" {
   variables {
     workers = { api = { operations = ["refund"] } }
@@ -142,4 +146,27 @@ run "key_of_another_region" {
     kms_key_arn     = "arn:aws:kms:eu-central-1:123456789012:key/12345678-1234-1234-1234-123456789012"
   }
   expect_failures = [aws_dynamodb_table.records]
+}
+
+run "alarms_that_tell_nobody" {
+  command = plan
+  variables {
+    alarm_actions = []
+  }
+  expect_failures = [var.alarm_actions]
+}
+
+run "tickets" {
+  variables {
+    queues         = ["refunds"]
+    ticket_actions = ["arn:aws:sns:eu-central-1:123456789012:tickets"]
+  }
+  assert {
+    condition     = aws_cloudwatch_metric_alarm.dead_letters["refunds"].alarm_actions == toset(var.ticket_actions)
+    error_message = "One dead letter wakes nobody."
+  }
+  assert {
+    condition     = aws_cloudwatch_metric_alarm.nothing_done["refunds"].alarm_actions == toset(var.alarm_actions)
+    error_message = "Stuck work pages."
+  }
 }

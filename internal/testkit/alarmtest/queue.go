@@ -1,0 +1,60 @@
+package alarmtest
+
+import (
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/localstack/awstest"
+)
+
+// DeadLetters stands before the names of a dead-letter queue's metrics.
+const DeadLetters = "dead letters: "
+
+// receivesOfPoison is the number of receives after which a standard queue leaves a message out of its age.
+const receivesOfPoison = 3
+
+// A Queue publishes the metrics of an SQS queue and of its dead-letter queue.
+type Queue struct {
+	Server            *awstest.Server
+	Name, DeadLetters string
+
+	sent, deleted, letters int // up to the last call of Publish
+}
+
+// Publish adds the metrics of one minute. Sent is the number of all messages that the queue has got so far.
+// The test must not delete dead letters.
+func (q *Queue) Publish(m Metrics, sent int) {
+	now := time.Now()
+	messages := q.Server.Messages(q.Name)
+	inFlight := 0
+	var oldest time.Duration
+	for _, message := range messages {
+		if message.InFlight {
+			inFlight++
+		}
+		if message.Receives < receivesOfPoison || strings.HasSuffix(q.Name, ".fifo") {
+			oldest = max(oldest, now.Sub(message.SentAt))
+		}
+	}
+	m.Add("ApproximateAgeOfOldestMessage", now, oldest.Seconds())
+	m.Add("ApproximateNumberOfMessagesNotVisible", now, float64(inFlight))
+	m.Add("ApproximateNumberOfMessagesVisible", now, float64(len(messages)-inFlight))
+	m.Add("NumberOfMessagesSent", now, float64(sent-q.sent))
+
+	// A message that SQS moves itself counts neither as deleted nor as sent.
+	dead := q.Server.Messages(q.DeadLetters)
+	moved := 0
+	for _, letter := range dead {
+		if letter.DeadLetterOf != "" {
+			moved++
+		}
+	}
+	deleted := sent - len(messages) - moved
+	letters := len(dead) - moved
+	m.Add("NumberOfMessagesDeleted", now, float64(deleted-q.deleted))
+	m.Add(DeadLetters+"NumberOfMessagesSent", now, float64(letters-q.letters))
+	m.Add(DeadLetters+"ApproximateNumberOfMessagesVisible", now, float64(len(dead)))
+	q.sent = sent
+	q.deleted = deleted
+	q.letters = letters
+}
