@@ -79,8 +79,7 @@ func TestTroubleOfOneRouteShowsUnderItsName(t *testing.T) {
 			{"claimonce.up", part("reconciler"), 1, -1},
 			{"claimonce.failing.age", nil, 600, 0},
 			{"claimonce.messages.held", nil, 1, 0},
-			// ClaimonceOutcomeUnknown fires only for an operation that lacks this gauge.
-			{"claimonce.attention.records", nil, 0, -1},
+			{"claimonce.attention.records", nil, 0, 0},
 			{"claimonce.incidents", []attribute.KeyValue{attribute.String("claimonce.kind", "contradicted")}, 0, 0},
 		} {
 			refund := find(all, want.name, append(want.labels, of("refund"))...)
