@@ -37,7 +37,7 @@ func bodyDigest(contentType string, body []byte) [sha256.Size]byte {
 	case kind == "application/x-www-form-urlencoded":
 		body = []byte(canonicalForm(string(body)))
 	case strings.HasPrefix(kind, "multipart/"):
-		body = canonicalParts(body, parameters["boundary"])
+		body = canonicalParts(body, parameters["boundary"], maxNesting)
 	}
 	return sha256.Sum256(body)
 }
@@ -62,23 +62,35 @@ func listName(field string) string {
 	return name
 }
 
+// maxNesting limits how often a body is parsed. A part of a form or of a batch can have parts of its own.
+const maxNesting = 2
+
 // canonicalParts leaves out the boundary, which many clients choose anew for each attempt.
-func canonicalParts(body []byte, boundary string) []byte {
+// It does the same inside parts, down to the given depth.
+func canonicalParts(body []byte, boundary string, depth int) []byte {
 	parts, fields := multipart.NewReader(bytes.NewReader(body), boundary), url.Values{}
 	for {
 		part, err := parts.NextRawPart()
-		if err == io.EOF && len(fields) > 0 { // A wrapped EOF means a missing last boundary.
+		if err == io.EOF { // A wrapped EOF means a missing last boundary.
 			return []byte(fields.Encode())
 		}
 		if err != nil {
 			return body
 		}
+		content, err := io.ReadAll(part)
+		if err != nil {
+			return body
+		}
+		kind, parameters, _ := mime.ParseMediaType(part.Header.Get("Content-Type"))
+		if depth > 0 && strings.HasPrefix(kind, "multipart/") {
+			content = canonicalParts(content, parameters["boundary"], depth-1)
+			delete(parameters, "boundary")
+			part.Header.Set("Content-Type", mime.FormatMediaType(kind, parameters))
+		}
 		digest := sha256.New()
 		// Package fmt sorts a map's keys. Without the plus, the text would depend on Go's version of Unicode.
 		fmt.Fprintf(digest, "%+q", part.Header)
-		if _, err := io.Copy(digest, part); err != nil {
-			return body
-		}
+		digest.Write(content)
 		fields.Add(listName(part.FormName()), string(digest.Sum(nil)))
 	}
 }

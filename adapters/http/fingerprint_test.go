@@ -90,3 +90,22 @@ func TestFieldsOfAListKeepTheirOrder(t *testing.T) {
 	r.Want("200", key("parts"), upload("p[][to] f ann", "p[][cents] f 900", "p[][to] f bob"))
 	r.Want(reuse, key("parts"), upload("p[][to] f ann", "p[][to] f bob", "p[][cents] f 900"))
 }
+
+func TestMultipartOfAnyShapeIsADuplicateOfItself(t *testing.T) {
+	t.Parallel()
+	const batch = "--@\r\nContent-Type: multipart/mixed; boundary=in-@\r\n\r\n" +
+		"--in-@\r\n\r\ncents=1\r\n--in-@--\r\n--@--\r\n"
+	spelled := func(form, boundary string) edit {
+		return func(r *http.Request) {
+			r.Header.Set("Content-Type", "multipart/form-data; boundary="+boundary)
+			body(strings.ReplaceAll(form, "@", boundary))(r)
+		}
+	}
+	for _, form := range []string{"--@--\r\n", "--@--", "\r\n--@--\r\n", "--@\r\n\r\n--@--\r\n", batch} {
+		r := newRig(t, memory.New())
+		r.Connect(r.Once(say(200, "")))
+		r.Want("200", spelled(form, "one"))
+		r.Want("200 replayed", spelled(form, "two"))
+		r.Want(reuse, spelled(strings.Replace(batch, "cents=1", "cents=2", 1), "one"))
+	}
+}

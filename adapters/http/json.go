@@ -29,6 +29,8 @@ import (
 //
 // Once a [dedupe.Step] has finished, no answer says that nothing happened. Permanent and a result with a 307, 308 or
 // 4xx then give outcome_pending, and a person decides. If f has undone its steps, return a value that says so.
+//
+// For a webhook, neither Fail nor a result without a 2xx ends the operation: see [WebhookConfig].
 func JSON[T, R any](
 	e *Edge, operation string, recovery dedupe.Recovery, status int,
 	f func(ctx context.Context, op *dedupe.Operation, v T) (R, error),
@@ -50,19 +52,33 @@ func JSON[T, R any](
 			refuse, err := x.refuseBody(ctx, err)
 			return req, refuse, err
 		}
-		return req, func(ctx context.Context, op *engine.Operation) (res dedupe.Result, _ error) {
+		return req, func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
 			value, err := f(context.WithValue(ctx, requestKey{}, x.r), (*dedupe.Operation)(op), v)
-			if failure, ok := errors.AsType[*failError](err); ok {
-				res = failure.result(&e.cfg)
-			} else if err == nil {
-				res = engine.JSONResult(value)
-				res.Status = cmp.Or(res.Status, status)
-				err = denial(op, res.Status)
+			if err != nil {
+				return x.failed(ctx, err)
 			}
-			return res, err
+			res := engine.JSONResult(value)
+			res.Status = cmp.Or(res.Status, status)
+			if e.cfg.Webhook != nil && res.Status >= http.StatusMultipleChoices {
+				return res, x.refuseEvent(ctx, res)
+			}
+			return res, denial(op, res.Status)
 		}, nil
 	}
 	return rt
+}
+
+// failed adds the response of a [Fail] to a function's error.
+func (x *exchange) failed(ctx context.Context, err error) (dedupe.Result, error) {
+	failure, ok := errors.AsType[*failError](err)
+	if !ok {
+		return dedupe.Result{}, err
+	}
+	res := failure.result(&x.cfg)
+	if x.cfg.Webhook != nil && engine.IsPermanent(err) { // Beside a doubt, a Fail proves nothing.
+		return res, x.refuseEvent(ctx, res)
+	}
+	return res, err
 }
 
 // denial keeps a result from being recorded if its status would deny a step that has, or may have, finished.
@@ -83,8 +99,12 @@ func (x *exchange) refuseBody(ctx context.Context, misfit error) (engine.Handler
 	if rec, err := x.ledger.Load(ctx, x.key); err == nil && rec.State == store.StateAbsent {
 		return nil, misfit
 	}
-	return func(context.Context, *engine.Operation) (dedupe.Result, error) {
-		return badBody(misfit).result(&x.cfg), dedupe.Permanent(misfit)
+	return func(ctx context.Context, _ *engine.Operation) (dedupe.Result, error) {
+		res := badBody(misfit).result(&x.cfg)
+		if x.cfg.Webhook != nil {
+			return res, x.refuseEvent(ctx, res)
+		}
+		return res, dedupe.Permanent(misfit)
 	}, nil
 }
 
@@ -100,6 +120,7 @@ func Request(ctx context.Context) *http.Request {
 // Fail returns a [dedupe.Permanent] error that [JSON] sends as a problem, to duplicates too.
 // A status outside 4xx becomes 422. If a step or an OnRejected callback returns it, the client gets only
 // operation_failed. So return it after the step, if the step's error matches [dedupe.ErrDeclined].
+// For a webhook, Fail refuses only this delivery, and the next one runs the function again.
 //
 //	return Receipt{}, edge.Fail(http.StatusPaymentRequired, "card_declined", "The card has expired.")
 func Fail(status int, code, detail string) error {

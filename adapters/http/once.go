@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path"
+	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
@@ -22,9 +24,11 @@ import (
 //   - Most 4xx say that there was no effect. The operation fails for good, and duplicates get the same response.
 //   - 307, 308, 401, 403, 404, 405, 407, 408, 413, 421, 425 and 429 release the key, so a retry runs again.
 //   - 5xx and panics prove nothing. The recovery decides whether a retry runs again or the outcome is unknown.
-//     The same goes for 499, for any other 4xx that asks for a retry, and for a handler that writes no response.
+//     The same goes for 499, and for any other 4xx that asks for a retry.
+//   - No response at all makes the outcome unknown under every recovery. So always write a status.
 //
 // A 307, 308 or 4xx must mean that nothing was charged. After a payment, redirect with 303.
+// For a webhook, only a 2xx ends the operation: see [WebhookConfig].
 //
 // Steps outweigh the response. After a step in doubt, it is dropped, even a 200. After a finished step, only a success
 // is passed on. The client gets outcome_pending or handler_failed instead.
@@ -75,13 +79,32 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 		return dedupe.Result{}, context.Cause(ctx) // Many handlers take a lost lease for a hang-up, and answer a 4xx.
 	case silent:
 		x.logError(ctx, errSilent.Error())
-		return dedupe.Result{}, errSilent
+		return dedupe.Result{}, dedupe.Unknown(errSilent)
 	}
 	res := x.response.result()
+	if x.cfg.Webhook != nil {
+		return res, x.eventVerdict(ctx)
+	}
+	if x.respellsPath() {
+		x.logWarning(ctx, "a 301 to another spelling of the path has completed the operation; "+
+			"if a router sent it, nothing has run: wrap each handler in the edge, not the router")
+	}
 	return res, verdict(m.Outcome, statusError(res.Status))
 }
 
+// respellsPath reports whether the response looks like a router's correction of slashes or case. The key cannot be
+// released for that, because a handler may answer POST /parcels/ with a redirect to the list /parcels after its effect.
+func (x *exchange) respellsPath() bool {
+	if x.response.status != http.StatusMovedPermanently {
+		return false
+	}
+	to, err := x.r.URL.Parse(x.response.written.Get("Location"))
+	from := x.r.URL.Path
+	return err == nil && to.Path != from && strings.EqualFold(path.Clean(to.Path), path.Clean(from))
+}
+
 // net/http would take silence for 200. But some routers write a handler's error later, or to another writer.
+// So a completion could lose the work, and a plain error would repeat it for every retry.
 var errSilent = errors.New("the handler wrote no response; call WriteHeader, or see docs/http.md for echo and gin")
 
 type operationKey struct{}

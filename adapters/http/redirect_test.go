@@ -2,6 +2,7 @@ package edge_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
@@ -91,4 +92,23 @@ func TestKeyFollowsARedirectUnderNewFingerprintSettings(t *testing.T) {
 	r.Want("201", target("/v2", ""))
 	r.Want("201 replayed", target("/v2", ""))
 	r.Want("201 replayed")
+}
+
+// A router that removes a slash answers just like a handler that creates a parcel and then shows the list of parcels.
+func TestRedirectThatMayBeARoutersIsLoggedAndNeverRunsAgain(t *testing.T) {
+	t.Parallel()
+	for location, wantAdvice := range map[string]bool{
+		"/parcels": true, "//shop.test/Parcels?page=1": true, "/parcels/5": false, "/parcels/": false,
+	} {
+		r := newRig(t, memory.New()).under(dedupe.AtMostOnce())
+		r.Connect(r.Once(set("Location", location), say(301, "")))
+		r.Client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+		r.Want("301", target("/parcels/", ""))
+		r.Want("301 replayed", target("/parcels/", ""))
+		r.Want(reuse, target("/parcels", ""))
+		if r.Runs.Load() != 1 || strings.Contains(r.Log.String(), "not the router") != wantAdvice {
+			t.Errorf("%s: got %d runs and the log %q, want one run and advice: %t",
+				location, r.Runs.Load(), &r.Log, wantAdvice)
+		}
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/edgetest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -23,19 +24,14 @@ import (
 // for gin, the handler writes to the router's own writer. In both cases the edge sees no response.
 func TestHandlerThatWroteNothingProvesNothing(t *testing.T) {
 	t.Parallel()
-	for want, recovery := range map[string]dedupe.Recovery{
-		crashed: dedupe.AtLeastOnce(), pending: dedupe.AtMostOnce(),
-	} {
+	for mode, recovery := range ledgertest.ByMode {
 		r := newRig(t, memory.New()).under(recovery)
 		r.Connect(r.Once())
-		r.Want(want)
-		r.Want(want)
-		rec, err := r.Load(t.Context(), r.Key())
-		if err != nil || !rec.MayHaveEffect && rec.State != store.StateUnknown {
-			t.Errorf("%v: got %v and %v, want a record that allows for an effect", want, rec.State, err)
-		}
+		r.Want(pending)
+		r.Want(pending)
+		r.WantRecord(store.StateUnknown, 1)
 		if !strings.Contains(r.Log.String(), "wrote no response") {
-			t.Errorf("%v: got the log %q, want the cause", want, &r.Log)
+			t.Errorf("%v: got the log %q, want the cause", mode, &r.Log)
 		}
 	}
 }

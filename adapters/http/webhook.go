@@ -10,7 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/httpstatus"
 	"github.com/claimonce/claimonce/internal/jsonvalue"
 	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/internal/setting"
@@ -18,6 +20,15 @@ import (
 
 // WebhookConfig makes an edge take requests from a sender that knows nothing of Idempotency-Key.
 // Its functions are called concurrently, and must not change the body. Each of them can also read r.Body.
+//
+// A sender repeats its event until it gets a 2xx, and cannot choose a new key. So only a 2xx completes an event:
+//
+//   - A 4xx or [Fail] says that nothing happened. It is logged, and the next delivery runs the handler again.
+//     That run skips the steps that have finished.
+//   - A 301, 302 or 303 may follow the work or replace it. The outcome is unknown under every recovery.
+//   - After a 5xx the recovery decides, as for any route.
+//
+// To drop an event, answer 2xx. A function behind [JSON] can also fail it for good, with [dedupe.Permanent].
 type WebhookConfig struct {
 	// Verify checks the sender's signature. It is required, and runs first for every request, even a GET.
 	// After an error the sender gets 401 signature_invalid, and nothing is read from the store or written to it.
@@ -146,4 +157,28 @@ func (x *exchange) webhookRequest(body []byte) (engine.Request, error) {
 	req, err := x.ledger.EdgeRequest(x.key, "", "", compared)
 	req.Encoded = true
 	return req, err
+}
+
+// eventVerdict is [verdict] for a webhook. A stored response without a 2xx would turn every redelivery away.
+func (x *exchange) eventVerdict(ctx context.Context) error {
+	status, outcome := x.response.status, x.response.meaning().Outcome
+	if status < http.StatusMultipleChoices {
+		return nil
+	}
+	if outcome == httpstatus.Done {
+		x.logError(ctx, "a webhook's handler redirected, so the outcome is unknown; make it answer 2xx, "+
+			"and keep routers and logins outside the edge", "status", status)
+		return dedupe.Unknown(statusError(status))
+	}
+	x.logWarning(ctx, "a webhook's handler did not accept its event", "status", status)
+	if outcome == httpstatus.Declined {
+		outcome = httpstatus.Refused
+	}
+	return verdict(outcome, statusError(status))
+}
+
+// refuseEvent treats a typed function's result as if a handler behind [Edge.Once] had written it.
+func (x *exchange) refuseEvent(ctx context.Context, res dedupe.Result) error {
+	x.write(&x.response, res)
+	return x.eventVerdict(ctx)
 }

@@ -105,6 +105,12 @@ func RetryAfter(err error, delay time.Duration) error {
 	return &retryError{err: err, delay: min(max(delay, 0), away.Longest)}
 }
 
+// IsPermanent reports whether err counts as [Permanent]. It does not if it also holds a doubt.
+func IsPermanent(err error) bool {
+	v, _ := classify(err)
+	return v == verdictPermanent
+}
+
 // AsksForRetry reports whether err is marked with [RetryAfter], [NotCommitted], [RetryWithNewKey] or [Unavailable],
 // and not with [Permanent] or [Unknown].
 func AsksForRetry(err error) bool {

@@ -23,6 +23,8 @@ func TestEdgeUnderChi(t *testing.T) {
 				fmt.Fprint(w, receipt)
 			case "empty":
 				w.WriteHeader(http.StatusNoContent)
+			case "bare":
+				w.WriteHeader(http.StatusOK)
 			case "declined":
 				http.Error(w, "declined", http.StatusPaymentRequired)
 			case "failed":

@@ -36,6 +36,8 @@ func TestEdgeUnderEcho(t *testing.T) {
 				return c.JSON(http.StatusCreated, map[string]string{"id": "ch_1"})
 			case "empty":
 				return c.NoContent(http.StatusNoContent)
+			case "bare":
+				return c.NoContent(http.StatusOK)
 			case "declined":
 				return echo.NewHTTPError(http.StatusPaymentRequired, "declined")
 			case "failed":

@@ -25,6 +25,8 @@ const (
 var answers = map[string][2]string{
 	"paid":        {"201", "201 replayed"},
 	"empty":       {"204", "204 replayed"},
+	"bare":        {"200", "200 replayed"},
+	"silent":      {pending, pending},
 	"declined":    {"402", "402 replayed"},
 	"failed":      {"502", pending},
 	"unanswered":  {pending, pending},

@@ -22,12 +22,25 @@ func onceGin(
 		writer, request := c.Writer, c.Request
 		defer func() { c.Writer, c.Request = writer, request }()
 		e.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			c.Writer, c.Request = gin.CreateTestContextOnly(w, router).Writer, r // Only this makes a gin writer.
-			if h(c); len(c.Errors) == 0 && c.Writer.Status() != http.StatusOK {
-				c.Writer.WriteHeaderNow() // gin delays a status without a body.
+			inner := &ginWriter{ResponseWriter: gin.CreateTestContextOnly(w, router).Writer} // gin has no other way.
+			c.Writer, c.Request = inner, r
+			if h(c); len(c.Errors) == 0 && inner.hasStatus {
+				inner.WriteHeaderNow() // gin delays a status without a body.
 			}
 		})).ServeHTTP(writer, request)
 	}
+}
+
+// A ginWriter tells c.Status(200) from no answer.
+type ginWriter struct {
+	gin.ResponseWriter
+
+	hasStatus bool
+}
+
+func (w *ginWriter) WriteHeader(status int) {
+	w.hasStatus = true
+	w.ResponseWriter.WriteHeader(status)
 }
 
 func TestEdgeUnderGin(t *testing.T) {
@@ -40,6 +53,8 @@ func TestEdgeUnderGin(t *testing.T) {
 				c.JSON(http.StatusCreated, gin.H{"id": "ch_1"})
 			case "empty":
 				c.Status(http.StatusNoContent)
+			case "bare":
+				c.Status(http.StatusOK)
 			case "declined":
 				c.AbortWithStatusJSON(http.StatusPaymentRequired, gin.H{"error": "declined"})
 			case "failed":

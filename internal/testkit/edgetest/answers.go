@@ -42,7 +42,7 @@ const (
 
 var outcomes = []outcome{
 	{"success", Steps{Charge, Say(201, Receipt)}, "201", "201 replayed", store.StateCompleted},
-	{"silence", nil, Crashed, "", store.StateRetryable},
+	{"silence", nil, Pending, Pending, store.StateUnknown},
 	{"silence in doubt", Steps{LoseAnswer}, Pending, Pending, store.StateUnknown},
 	{"no UTF-8", Steps{latin1}, "200", "200 replayed", store.StateCompleted},
 	{"3xx", Steps{Say(300, Receipt)}, "300", "300 replayed", store.StateCompleted},
