@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -62,6 +63,7 @@ func (f *function) handle(ctx context.Context, records []record) error {
 	}
 	ctx, report := invocation.Begin(ctx)
 	events, err := f.consumer.Handle(ctx, msgs)
+	f.metrics.batch(events, firstReceives(records))
 	if report.LeftRunning {
 		return errLeftRunning
 	}
@@ -84,6 +86,18 @@ func (f *function) adopt(ctx context.Context, records []record) ([]*queue.Messag
 	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
 	defer cancel()
 	return f.source.Adopt(ctx, arn, received)
+}
+
+// firstReceives says, by message id, when SQS first delivered each message.
+func firstReceives(records []record) map[string]time.Time {
+	times := make(map[string]time.Time, len(records))
+	for _, r := range records {
+		text := r.Attributes[string(types.MessageSystemAttributeNameApproximateFirstReceiveTimestamp)]
+		if ms, err := strconv.ParseInt(text, 10, 64); err == nil && r.MessageId != nil {
+			times[*r.MessageId] = time.UnixMilli(ms)
+		}
+	}
+	return times
 }
 
 // messagesLeft fails an invocation. After a success, Lambda would delete all messages of the batch.

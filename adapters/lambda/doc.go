@@ -13,7 +13,7 @@
 // the invocation if any message must come back. The error's type is then messagesLeft.
 //
 //   - Turn ReportBatchItemFailures on anyway. Without it, Lambda polls less after failed invocations.
-//   - Set alarms on the queue's age and on dead letters. Lambda's metric Errors also counts ordinary retries.
+//   - Set alarms on the metrics below. Lambda's metric Errors also counts ordinary retries.
 //   - Choose a batch size that fits into half of the timeout. Each message that has to wait uses up a receive.
 //     On a FIFO queue, keep maxReceiveCount above the batch size plus five, or a slow group can lose its order.
 //   - Set no filter. Lambda deletes the messages that do not match it.
@@ -26,6 +26,11 @@
 // A handler, step or finder that still runs at the end of an invocation ends the process. Otherwise Lambda would freeze
 // it, and it could pay during a later invocation, when its operation has run again. A step must wait for the goroutines
 // that it starts, because the function cannot see them.
+//
+// # Metrics
+//
+// Each invocation prints a few metrics to standard output, in CloudWatch's embedded metric format. docs/lambda.md lists
+// them, with their alarms and their price. The environment variable CLAIMONCE_METRICS=off turns them off.
 //
 // # Recovery
 //

@@ -63,11 +63,12 @@ type function struct {
 	consumer *consumer.Consumer
 	unfit    error // why no invocation can work
 	flush    []func(context.Context) error
+	metrics  metrics
 	exit     func(why error)
 }
 
 func newFunction(cfg consumer.Config, flush []func(context.Context) error) *function {
-	f := &function{flush: flush, exit: func(why error) {
+	f := &function{flush: flush, metrics: newMetrics(&cfg), exit: func(why error) {
 		fmt.Fprintln(os.Stderr, why)
 		os.Exit(1) // A panic could be recovered.
 	}}
@@ -141,6 +142,7 @@ func (f *function) flushAll(ctx context.Context, deadline time.Time) (errs error
 func (f *function) sweep(ctx context.Context) error {
 	ctx, report := invocation.Begin(ctx)
 	err := f.consumer.Sweep(ctx)
+	f.metrics.sweep(report.Backlog, err)
 	if report.LeftRunning {
 		return errors.Join(errLeftRunning, err)
 	}

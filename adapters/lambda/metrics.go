@@ -1,0 +1,141 @@
+package onlambda
+
+import (
+	"encoding/json"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/invocation"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// ops/deploy/terraform/function_alarms.tf relies on these names.
+const (
+	namespace   = "claimonce"
+	byFunction  = "FunctionName"
+	byOperation = "Operation"
+)
+
+// metrics prints what the alarms need, in CloudWatch's embedded metric format. Lambda takes it from standard output,
+// so it needs no call and no permission.
+// https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/CloudWatch_Embedded_Metric_Format_Specification.html
+//
+// CloudWatch bills each combination of dimensions. So their values come only from the settings, never from a message.
+type metrics struct {
+	out        io.Writer
+	function   string // If it is empty, nothing is printed.
+	operations []string
+}
+
+func newMetrics(cfg *consumer.Config) metrics {
+	m := metrics{out: os.Stdout}
+	if os.Getenv("CLAIMONCE_METRICS") != "off" {
+		m.function = os.Getenv("AWS_LAMBDA_FUNCTION_NAME")
+	}
+	if cfg.Operation != "" {
+		m.operations = append(m.operations, cfg.Operation)
+	}
+	for _, route := range cfg.Routes {
+		m.operations = append(m.operations, route.Operation)
+	}
+	return m
+}
+
+// A metric marshals as its definition. Its value stands at the root of the document.
+type metric struct {
+	Name, Unit string
+	value      int64
+}
+
+func count(name string, n int) metric { return metric{name, "Count", int64(n)} }
+
+// secondsSince is 0 for the zero time.
+func secondsSince(name string, since time.Time) metric {
+	m := metric{Name: name, Unit: "Seconds"}
+	if !since.IsZero() {
+		m.value = int64(max(time.Since(since), 0) / time.Second)
+	}
+	return m
+}
+
+// A tally says what became of one operation's messages in a batch.
+type tally struct {
+	succeeded, deadLettered int
+	retriedSince            time.Time // the earliest first receive of the messages that will come back
+}
+
+// batch prints a line for the function, and one for each operation in the batch. firstReceives has them by message id.
+func (m metrics) batch(events []consumer.Event, firstReceives map[string]time.Time) {
+	acked, tallies := 0, map[string]*tally{}
+	for _, e := range events {
+		if e.Disposition == queue.Acked {
+			acked++
+		}
+		operation := e.Key.Operation
+		if e.PathCheck || !slices.Contains(m.operations, operation) {
+			continue
+		}
+		if tallies[operation] == nil {
+			tallies[operation] = &tally{}
+		}
+		tallies[operation].add(e, firstReceives[e.MessageID])
+	}
+	m.print(nil, count("Acked", acked))
+	for _, operation := range slices.Sorted(maps.Keys(tallies)) {
+		t := tallies[operation]
+		m.print(map[string]string{byOperation: operation}, count("Succeeded", t.succeeded),
+			count("DeadLettered", t.deadLettered), secondsSince("RetryAge", t.retriedSince))
+	}
+}
+
+func (t *tally) add(e consumer.Event, firstReceive time.Time) {
+	switch {
+	case e.Disposition == queue.Acked:
+		if e.Ran { // Duplicates are acked during an outage too, and must not hide it.
+			t.succeeded++
+		}
+	case e.Disposition == queue.DeadLettered:
+		t.deadLettered++
+	case !firstReceive.IsZero() && (t.retriedSince.IsZero() || firstReceive.Before(t.retriedSince)):
+		t.retriedSince = firstReceive
+	}
+}
+
+// sweep prints no backlog that it has not counted, because a zero would end an alarm.
+func (m metrics) sweep(backlog *invocation.Backlog, err error) {
+	swept := 0
+	if err == nil && backlog != nil {
+		swept = 1
+	}
+	values := []metric{count("Swept", swept)}
+	if backlog != nil {
+		values = append(values, count("LeftToPeople", backlog.People), secondsSince("UnsentAge", backlog.UnsentSince))
+	}
+	m.print(nil, values...)
+}
+
+// print writes one document in one call, so that the lines of concurrent invocations don't mix.
+func (m metrics) print(dimensions map[string]string, values ...metric) {
+	if m.function == "" {
+		return
+	}
+	root, keys := map[string]any{byFunction: m.function}, []string{byFunction}
+	for key, value := range dimensions {
+		root[key] = value
+		keys = append(keys, key)
+	}
+	for _, v := range values {
+		root[v.Name] = v.value
+	}
+	directive := map[string]any{"Namespace": namespace, "Dimensions": [][]string{keys}, "Metrics": values}
+	root["_aws"] = map[string]any{
+		"Timestamp":         time.Now().UnixMilli(),
+		"CloudWatchMetrics": []any{directive},
+	}
+	// The alarms notice missing metrics. A failed invocation would only repeat the messages.
+	_ = json.NewEncoder(m.out).Encode(root) //nolint:errchkjson // The values are strings and integers.
+}
