@@ -142,7 +142,7 @@ func (f *function) flushAll(ctx context.Context, deadline time.Time) (errs error
 func (f *function) sweep(ctx context.Context) error {
 	ctx, report := invocation.Begin(ctx)
 	err := f.consumer.Sweep(ctx)
-	f.metrics.sweep(report.Backlog, err)
+	f.metrics.sweep(f.consumer.Health(), err)
 	if report.LeftRunning {
 		return errors.Join(errLeftRunning, err)
 	}

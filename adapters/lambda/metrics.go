@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/internal/invocation"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -68,13 +67,10 @@ type tally struct {
 	retriedSince            time.Time // the earliest first receive of the messages that will come back
 }
 
-// batch prints a line for the function, and one for each operation in the batch. firstReceives has them by message id.
+// batch prints a line for each operation in the batch. firstReceives has them by message id.
 func (m metrics) batch(events []consumer.Event, firstReceives map[string]time.Time) {
-	acked, tallies := 0, map[string]*tally{}
+	tallies := map[string]*tally{}
 	for _, e := range events {
-		if e.Disposition == queue.Acked {
-			acked++
-		}
 		operation := e.Key.Operation
 		if e.PathCheck || !slices.Contains(m.operations, operation) {
 			continue
@@ -84,7 +80,6 @@ func (m metrics) batch(events []consumer.Event, firstReceives map[string]time.Ti
 		}
 		tallies[operation].add(e, firstReceives[e.MessageID])
 	}
-	m.print(nil, count("Acked", acked))
 	for _, operation := range slices.Sorted(maps.Keys(tallies)) {
 		t := tallies[operation]
 		m.print(map[string]string{byOperation: operation}, count("Succeeded", t.succeeded),
@@ -105,17 +100,23 @@ func (t *tally) add(e consumer.Event, firstReceive time.Time) {
 	}
 }
 
-// sweep prints no backlog that it has not counted, because a zero would end an alarm.
-func (m metrics) sweep(backlog *invocation.Backlog, err error) {
-	swept := 0
-	if err == nil && backlog != nil {
-		swept = 1
+// sweep prints no stale count, because a zero would end an alarm. A sweep that yields no fresh count has failed.
+func (m metrics) sweep(health consumer.Health, err error) {
+	fresh := true
+	for _, operation := range m.operations {
+		fresh = fresh && health.Operations[operation].Backlog.Fresh()
 	}
-	values := []metric{count("Swept", swept)}
-	if backlog != nil {
-		values = append(values, count("LeftToPeople", backlog.People), secondsSince("UnsentAge", backlog.UnsentSince))
+	if !fresh {
+		m.print(nil, count("Swept", 0))
+		return
 	}
-	m.print(nil, values...)
+	swept := 1
+	if err != nil {
+		swept = 0
+	}
+	backlog := health.Backlog
+	m.print(nil, count("Swept", swept), count("LeftToPeople", backlog.People),
+		secondsSince("UnsentAge", backlog.UnsentSince))
 }
 
 // print writes one document in one call, so that the lines of concurrent invocations don't mix.

@@ -129,14 +129,14 @@ func TestABatchPrintsWhatBecameOfItsMessages(t *testing.T) {
 		r.send("paid", "refused", "declined", "")
 		r.deliver(mapping{}, f, r.receive(10))
 		r.wantMetrics(map[string]float64{
-			"Acked": 1, "refund/Succeeded": 1, "refund/DeadLettered": 2, "refund/RetryAge": 0,
+			"refund/Succeeded": 1, "refund/DeadLettered": 2, "refund/RetryAge": 0,
 		})
 
 		<-time.After(10 * time.Minute)
 		r.send("paid")
 		r.deliver(mapping{}, f, r.receive(10))
 		r.wantMetrics(map[string]float64{
-			"Acked": 1, "refund/Succeeded": 0, "refund/DeadLettered": 0, "refund/RetryAge": 600,
+			"refund/Succeeded": 0, "refund/DeadLettered": 0, "refund/RetryAge": 600,
 		})
 	})
 }
@@ -152,7 +152,7 @@ func TestAMessageCannotAddADimension(t *testing.T) {
 		r.send(append(numbered(9), "refund")...)
 		r.deliver(mapping{}, r.process(), r.receive(10))
 		r.wantMetrics(map[string]float64{
-			"Acked": 1, "refund/Succeeded": 1, "refund/DeadLettered": 0, "refund/RetryAge": 0,
+			"refund/Succeeded": 1, "refund/DeadLettered": 0, "refund/RetryAge": 0,
 		})
 	})
 }
@@ -164,7 +164,7 @@ func TestASweepPrintsOnlyWhatItHasCounted(t *testing.T) {
 		_ = r.invoke(f, schedule)
 		r.wantMetrics(map[string]float64{"Swept": 1, "LeftToPeople": 0, "UnsentAge": 0})
 
-		<-time.After(5 * time.Minute)
+		<-time.After(15 * time.Minute)
 		r.breakTable(awstest.FailBefore("", 500, "InternalServerError"), func() bool { return true })
 		_ = r.invoke(f, schedule)
 		r.wantMetrics(map[string]float64{"Swept": 0})

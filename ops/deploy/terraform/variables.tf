@@ -39,6 +39,14 @@ variable "workers" {
     error_message = "Give a function exactly one queue, a timeout of at least 10 seconds, and a batch_size of at most 10."
   }
 
+  validation {
+    condition = alltrue([
+      for w in var.workers : can(regex("^(|rate\\(1 minute\\)|rate\\([2-5] minutes\\))$", w.function.schedule))
+      if w.function != null
+    ])
+    error_message = "Give a function a schedule from rate(1 minute) to rate(5 minutes), because its alarms expect a sweep that often. To read the whole table less often, raise Reconciling.ScanEvery."
+  }
+
   # SQS gives a message to any worker of its queue. One worker may have more operations, as during a deploy.
   validation {
     condition = alltrue(flatten([

@@ -60,6 +60,28 @@ run "functions" {
     ] == ["operator"]
     error_message = "Only the operator runs claimonce doctor --function."
   }
+  assert {
+    condition = keys(aws_cloudwatch_metric_alarm.operation_fails) == ["payouts-payout", "refunds-refund"] && alltrue([
+      for metric in flatten([for query in aws_cloudwatch_metric_alarm.operation_fails["refunds-refund"].metric_query : tolist(query.metric)]) :
+      metric.namespace == "claimonce" && metric.dimensions == tomap({ FunctionName = "claimonce-refunds", Operation = "refund" })
+    ])
+    error_message = "Each operation of a function needs an alarm, on the dimensions that the function prints."
+  }
+  assert {
+    condition = alltrue([
+      for alarms in [aws_cloudwatch_metric_alarm.no_sweep, aws_cloudwatch_metric_alarm.needs_a_person, aws_cloudwatch_metric_alarm.outgoing_unsent] :
+      keys(alarms) == ["refunds"] && alarms["refunds"].namespace == "claimonce" && alarms["refunds"].dimensions == tomap({ FunctionName = "claimonce-refunds" })
+    ])
+    error_message = "Only a function with a schedule has the alarms of its sweep, on the dimension that it prints."
+  }
+}
+
+run "a_schedule_that_is_too_rare_for_the_alarms" {
+  command = plan
+  variables {
+    workers = { refunds = { operations = ["refund"], queues = ["refunds"], function = { zip = "table.json", schedule = "rate(1 hour)" } } }
+  }
+  expect_failures = [var.workers]
 }
 
 run "a_timeout_that_cannot_work" {

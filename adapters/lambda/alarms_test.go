@@ -1,0 +1,222 @@
+package onlambda_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/alarmtest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+)
+
+// A site is a function as the Terraform module deploys it: with a mapping, a schedule and all alarms.
+type site struct {
+	*rig
+
+	f       function
+	alarms  map[string]alarmtest.Alarm
+	metrics alarmtest.Metrics
+	queue   alarmtest.Queue
+	sent    int
+
+	traffic               func(minute int) []string // the refunds that are sent in each minute
+	noMapping, noSchedule bool
+}
+
+func newSite(t *testing.T, r *rig) *site {
+	t.Helper()
+	r.allowReceives("100")
+	r.change = func(c *consumer.Config) { c.Reconciling.ScanEvery = reconcile.NeverScan }
+	s := &site{
+		rig: r, metrics: alarmtest.Metrics{}, alarms: alarmtest.Read(t, "function_alarms.tf"),
+		queue:   alarmtest.Queue{Server: r.server, Name: r.name, DeadLetters: r.dead},
+		traffic: every(2),
+	}
+	for name, alarm := range alarmtest.Read(t, "alarms.tf", "throttled", "dead_letters") { // These two are tickets.
+		s.alarms[name] = alarm
+	}
+	s.f = r.process()
+	return s
+}
+
+// every sends a refund every few minutes, from the first minute on.
+func every(minutes int) func(int) []string {
+	return func(minute int) []string {
+		if minute%minutes != 0 {
+			return nil
+		}
+		return []string{fmt.Sprint("refund-", time.Now().Unix())}
+	}
+}
+
+// deploy starts a new process with further changes to the settings.
+func (s *site) deploy(change func(*consumer.Config)) {
+	before := s.change
+	s.change = func(c *consumer.Config) {
+		before(c)
+		change(c)
+	}
+	s.f = s.process()
+}
+
+// run returns the alarms that have fired in the given number of minutes.
+func (s *site) run(minutes int) (fired []string) {
+	began := time.Now()
+	for minute := range minutes {
+		ids := s.traffic(minute)
+		s.send(ids...)
+		s.sent += len(ids)
+		if minute%5 == 0 && !s.noSchedule {
+			_ = s.invoke(s.f, schedule)
+		}
+		s.serveUntil(began.Add(time.Duration(minute+1) * time.Minute))
+		s.queue.Publish(s.metrics, s.sent)
+		for _, sample := range s.samples() {
+			if operation := sample.dimensions["Operation"]; operation == "" || operation == "refund" {
+				s.metrics.Add(sample.name, sample.at, sample.value)
+			}
+		}
+		for name, alarm := range s.alarms {
+			if alarm.Fires(s.metrics, time.Now()) && !slices.Contains(fired, name) {
+				fired = append(fired, name)
+			}
+		}
+	}
+	return fired
+}
+
+func (s *site) serveUntil(end time.Time) {
+	visible := func(m awstest.Message) bool { return !m.VisibleAt.After(time.Now()) }
+	for time.Now().Before(end) {
+		if !s.noMapping && slices.ContainsFunc(s.server.Messages(s.name), visible) {
+			s.deliver(mapping{}, s.f, s.receive(10))
+		}
+		<-time.After(min(15*time.Second, time.Until(end)))
+	}
+}
+
+func failWith(err error) func(context.Context, string) error {
+	return func(context.Context, string) error { return err }
+}
+
+// sendsReceipts makes each refund send a message.
+func (s *site) sendsReceipts(c *consumer.Config) {
+	receipts, _ := s.makeQueue("receipts", nil)
+	c.Ledger.Sender = sqs.NewSender(sqs.SenderConfig{Client: s.client})
+	c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, in refund) (string, error) {
+		_ = outbox.Send(ctx, op, dedupe.Outgoing{To: receipts, Body: []byte(in.ID)})
+		return s.refund(ctx, op, in)
+	})
+}
+
+// An incident begins on a healthy site. Its alarms must page within 30 minutes.
+type incident struct {
+	begin  func(*site)
+	alarms string
+}
+
+func incidentsOfTheFunction() map[string]incident {
+	always := func() bool { return true }
+	return map[string]incident{
+		"the mapping is off":  {func(s *site) { s.noMapping = true }, "oldest_message"},
+		"the schedule is off": {func(s *site) { s.noSchedule = true }, "no_sweep"},
+		"the function dies at its start": {func(s *site) {
+			s.f = func(context.Context, json.RawMessage) error { return errBank }
+		}, "no_sweep nothing_done"},
+		"a setting is wrong": {func(s *site) {
+			s.deploy(func(c *consumer.Config) { c.Workers = -1 })
+		}, "no_sweep nothing_done"},
+		"the store is down": {func(s *site) {
+			s.breakTable(awstest.FailBefore("", 500, "InternalServerError"), always)
+		}, "operation_fails no_sweep"},
+		"IAM denies each write, and one refund waits": {func(s *site) {
+			s.traffic = every(1000)
+			s.server.Inject(awstest.FailBefore("PutItem", 400, "AccessDeniedException"))
+		}, "operation_fails"},
+		"IAM denies the sweep its list": {func(s *site) {
+			s.server.Inject(awstest.FailBefore("Query", 400, "AccessDeniedException"))
+		}, "no_sweep"},
+	}
+}
+
+func incidentsOfAnOperation() map[string]incident {
+	return map[string]incident{
+		"the provider is down, and one refund waits": {func(s *site) {
+			s.traffic = every(1000)
+			s.before = failWith(dedupe.Unavailable(errBank))
+		}, "operation_fails"},
+		"the provider is down, and duplicates are deleted": {func(s *site) {
+			paid := s.payments()[0]
+			s.traffic = func(minute int) []string { return append(every(10)(minute), paid) }
+			s.before = failWith(dedupe.Unavailable(errBank))
+		}, "operation_fails"},
+		"every message fails": {func(s *site) {
+			s.before = failWith(dedupe.NotCommitted(errBank))
+		}, "operation_fails"},
+		"every handler times out": {func(s *site) { s.before = takes(time.Hour) }, "operation_fails"},
+		"every message is malformed": {func(s *site) {
+			s.traffic = func(int) []string { return []string{""} }
+		}, "operation_fails messages_rejected"},
+		"one outcome is unknown, and nobody can be asked": {func(s *site) {
+			s.deploy(func(c *consumer.Config) { c.Recovery = dedupe.AtMostOnce() })
+			s.after = once("unanswered", errBank)
+			s.send("unanswered")
+			s.sent++
+		}, "needs_a_person"},
+		"outgoing messages cannot be sent": {func(s *site) {
+			s.deploy(s.sendsReceipts)
+			s.server.Inject(awstest.FailBefore("SendMessageBatch", 400, "AccessDenied"))
+		}, "operation_fails"},
+	}
+}
+
+func TestEachWayToBeStuckPagesWithinThirtyMinutes(t *testing.T) {
+	t.Parallel()
+	incidents := incidentsOfTheFunction()
+	maps.Copy(incidents, incidentsOfAnOperation())
+	for name, incident := range incidents {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, "refunds", func(t *testing.T, r *rig) {
+				s := newSite(t, r)
+				if fired := s.run(11); fired != nil {
+					t.Fatalf("got %q before the incident, want no alarm", fired)
+				}
+				incident.begin(s)
+				fired := s.run(30)
+				for alarm := range strings.FieldsSeq(incident.alarms) {
+					if !slices.Contains(fired, alarm) {
+						t.Errorf("got the alarms %q, want %s", fired, alarm)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestOrdinaryRetriesDeclinesAndQuietHoursPageNobody(t *testing.T) {
+	t.Parallel()
+	inBubble(t, "refunds", func(t *testing.T, r *rig) {
+		s := newSite(t, r)
+		fired := s.run(5)
+		s.before = failWith(dedupe.Unavailable(errBank))
+		fired = append(fired, s.run(5)...)
+
+		s.before = once("declined", dedupe.Permanent(errBank))
+		s.after = once("unanswered", errBank)
+		s.traffic = func(minute int) []string { return map[int][]string{20: {"declined"}, 40: {"unanswered"}}[minute] }
+		if fired = append(fired, s.run(80)...); fired != nil {
+			t.Errorf("got the alarms %q, want none", fired)
+		}
+	})
+}

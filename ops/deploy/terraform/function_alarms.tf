@@ -1,0 +1,118 @@
+# Alarms on the metrics that a function prints: see docs/lambda.md#alarms. Those of its queue are in alarms.tf.
+# None uses Lambda's metric Errors, because each ordinary retry fails its invocation.
+locals {
+  function_operations = merge([
+    for name in keys(local.functions) : {
+      for operation in var.workers[name].operations : "${name}-${operation}" => {
+        FunctionName = aws_lambda_function.worker[name].function_name
+        Operation    = operation
+      }
+    }
+  ]...)
+}
+
+# The queue's alarms miss this if other operations succeed, or if duplicates are deleted.
+# It reads the age of the retries and not their number, because a retry can be ten minutes away.
+resource "aws_cloudwatch_metric_alarm" "operation_fails" {
+  for_each = local.function_operations
+
+  alarm_name          = "${var.table_name}-operation-fails-${each.key}"
+  alarm_description   = "No ${each.value.Operation} has succeeded for 15 minutes, and its messages keep coming back or become dead letters. Runbook: docs/lambda.md#alarms"
+  evaluation_periods  = 1
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = 0
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+
+  metric_query {
+    id          = "fails"
+    expression  = "IF((succeeded == 0) AND ((age >= 600) OR (letters >= 3)), 1, 0)"
+    return_data = true
+  }
+  metric_query {
+    id = "succeeded"
+    metric {
+      namespace   = "claimonce"
+      metric_name = "Succeeded"
+      dimensions  = each.value
+      stat        = "Sum"
+      period      = 900
+    }
+  }
+  metric_query {
+    id = "age"
+    metric {
+      namespace   = "claimonce"
+      metric_name = "RetryAge"
+      dimensions  = each.value
+      stat        = "Maximum"
+      period      = 900
+    }
+  }
+  metric_query {
+    id = "letters"
+    metric {
+      namespace   = "claimonce"
+      metric_name = "DeadLettered"
+      dimensions  = each.value
+      stat        = "Sum"
+      period      = 900
+    }
+  }
+}
+
+# This is the function's heartbeat, so silence counts as failure. The next two alarms are blind while it fires.
+resource "aws_cloudwatch_metric_alarm" "no_sweep" {
+  for_each = local.scheduled
+
+  alarm_name          = "${var.table_name}-no-sweep-${each.key}"
+  alarm_description   = "No sweep has succeeded for 15 minutes: the function does not run, or cannot read the table. Runbook: docs/lambda.md#alarms"
+  namespace           = "claimonce"
+  metric_name         = "Swept"
+  dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
+  statistic           = "Sum"
+  period              = 300
+  evaluation_periods  = 3
+  comparison_operator = "LessThanThreshold"
+  threshold           = 1
+  treat_missing_data  = "breaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+}
+
+resource "aws_cloudwatch_metric_alarm" "needs_a_person" {
+  for_each = local.scheduled
+
+  alarm_name          = "${var.table_name}-needs-a-person-${each.key}"
+  alarm_description   = "An operation will not end unless a person decides. Runbook: docs/lambda.md#alarms"
+  namespace           = "claimonce"
+  metric_name         = "LeftToPeople"
+  dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
+  statistic           = "Maximum"
+  period              = 300
+  evaluation_periods  = 2
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = 0
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+}
+
+resource "aws_cloudwatch_metric_alarm" "outgoing_unsent" {
+  for_each = local.scheduled
+
+  alarm_name          = "${var.table_name}-outgoing-unsent-${each.key}"
+  alarm_description   = "An operation took effect, but its outgoing messages cannot be sent. Runbook: docs/lambda.md#alarms"
+  namespace           = "claimonce"
+  metric_name         = "UnsentAge"
+  dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
+  statistic           = "Maximum"
+  period              = 300
+  evaluation_periods  = 1
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = 600
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+}
