@@ -15,10 +15,7 @@ mock_provider "aws" {
 }
 
 variables {
-  queues = ["refunds", "payouts.fifo", "mails"]
-}
-
-variables {
+  queues        = ["refunds", "payouts.fifo", "mails"]
   alarm_actions = ["arn:aws:sns:eu-central-1:123456789012:on-call"]
 }
 
