@@ -20,7 +20,11 @@ type callOptions struct {
 func MessageID(id string) Option { return func(o *callOptions) { o.messageID = id } }
 
 // Labels describe the request to people and to finders, for example with its amount and account.
-// They are stored as plain text until the operation has an outcome. Do refuses more than 256 bytes of names and values.
+// They are stored as plain text until the operation has an outcome.
+//
+// A label may hold any text, and never stops an operation. The record has room for 256 bytes of names and values.
+// Beyond that, the longest labels are shortened or left out. Invalid UTF-8 and NUL become question marks.
+// A label that was changed has "…" after its name. A finder does not get it, so a person must answer in its place.
 func Labels(labels map[string]string) Option { return func(o *callOptions) { o.labels = labels } }
 
 // CreatedAt keeps an old operation from running again after its record has expired. If it has no record, and is older

@@ -19,7 +19,7 @@ import (
 // See [Edge.Once] for operation and recovery. JSON panics if one of them or status is invalid.
 //
 // If T has a method Labels() map[string]string, its labels are stored with the claim, for people and finders.
-// A body that does not fit T, or has more than 256 bytes of labels, gets 400. A new key then stays unused.
+// A body that does not fit T gets 400. A new key then stays unused.
 //
 // The errors of f mean what they mean on a queue, and clients never see their text:
 //
@@ -46,7 +46,7 @@ func JSON[T, R any](
 		}
 		v, err := decode(body)
 		if err == nil && labelsOf != nil {
-			err = req.SetLabels(labelsOf(v))
+			req.SetLabels(labelsOf(v))
 		}
 		if err != nil {
 			refuse, err := x.refuseBody(ctx, err)

@@ -10,7 +10,6 @@ const (
 	MissingTenant    = "tenant_missing"
 	UnknownOperation = "operation_unknown" // the message has no type, or one that the worker has no route for
 	MalformedBody    = "body_malformed"
-	MalformedLabels  = "labels_malformed"
 	KeyReuse         = "idempotency_key_reuse"
 	SharedName       = "operation_name_shared"
 	OlderThanWindow  = "older_than_window"

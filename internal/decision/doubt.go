@@ -29,8 +29,15 @@ func InDoubt(rec store.Record) bool {
 
 // CanPayAgain is false if the operation stays completed, because only a completion stops every repeat.
 // A failure does not: it expires, and it tells a client to use a new key.
+//
+// New keys count even if the record shows no effect. A handler may have marked an error wrongly, or the table may have
+// been restored. Then only the old key stops a second effect.
 func CanPayAgain(before, after store.Record) bool {
-	return after.State != store.StateCompleted && (InDoubt(before) || before.HalfDone() || Finished(before))
+	if after.State == store.StateCompleted {
+		return false
+	}
+	newKeys := after.KeyEpoch != before.KeyEpoch
+	return newKeys || InDoubt(before) || before.HalfDone() || Finished(before)
 }
 
 // queueTime is how long a redriven message is assumed to wait for a worker, at most.

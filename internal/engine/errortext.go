@@ -29,10 +29,16 @@ func (l *Ledger) ShowReason(text string) string {
 		return ""
 	case l.cfg.HideErrors:
 		return "hidden by HideErrors"
-	case strings.Contains(text, decoding): // Decoders tend to quote their input.
+	}
+	return WithoutDecoderError(text)
+}
+
+// WithoutDecoderError returns a record's reason for a reader who may not see bodies. Decoders often quote the body.
+func WithoutDecoderError(reason string) string {
+	if strings.Contains(reason, decoding) {
 		return "the decoder failed; claimonce inspect shows its error"
 	}
-	return text
+	return reason
 }
 
 // reason is the text that the record keeps of a handler's error.

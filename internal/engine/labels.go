@@ -1,42 +1,73 @@
 package engine
 
 import (
-	"errors"
-	"fmt"
+	"cmp"
+	"maps"
 	"reflect"
+	"slices"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 )
 
-// maxLabels keeps the record of two steps within one write unit of DynamoDB.
-const maxLabels = 256
+const (
+	// maxLabels keeps the record of two steps within one write unit of DynamoDB.
+	maxLabels = 256
 
-// ErrMalformedLabels means that labels cannot be stored.
-var ErrMalformedLabels = errors.New("malformed_labels")
+	// Shortened ends the name of a label whose text could not be stored exactly. People can still read that label.
+	// A finder does not get it under its own name, because it would search for the wrong thing.
+	Shortened = "…"
+)
 
-// SetLabels makes the claim store labels. It refuses them rather than cut one, because a finder would then search for
-// the wrong thing. Its errors wrap [ErrMalformedLabels], and quote no value.
-func (r *Request) SetLabels(labels map[string]string) error {
-	size := 0
+// SetLabels makes the claim store labels. It refuses nothing, because labels hold the texts of customers.
+func (r *Request) SetLabels(labels map[string]string) {
+	size, exact := 0, true
 	for name, value := range labels {
 		size += len(name) + len(value)
-		if name == "" || !plainText(name) || !plainText(value) {
-			return fmt.Errorf("%w: each label needs a name, and may hold only printable text", ErrMalformedLabels)
-		}
+		exact = exact && storable(name) && storable(value)
 	}
-	if size > maxLabels {
-		return fmt.Errorf("%w: their names and values have %d bytes, but at most %d fit; leave some out",
-			ErrMalformedLabels, size, maxLabels)
-	}
-	if r.labels = nil; size > 0 {
+	switch {
+	case size == 0:
+		r.labels = nil
+	case size <= maxLabels && exact:
 		r.labels = labels
+	default:
+		r.labels = fitLabels(labels)
 	}
-	return nil
 }
 
-func plainText(s string) bool {
-	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsGraphic(r) })
+// fitLabels keeps the shortest labels whole, so that a long note does not push out an account's number.
+// The others share the room that is left. A label is left out if its share does not even hold its name.
+func fitLabels(labels map[string]string) map[string]string {
+	sizeOf := func(name string) int { return len(name) + len(labels[name]) }
+	names := slices.SortedFunc(maps.Keys(labels), func(a, b string) int {
+		return cmp.Or(cmp.Compare(sizeOf(a), sizeOf(b)), cmp.Compare(a, b))
+	})
+	fitted := map[string]string{}
+	room := maxLabels
+	var others []string
+	for _, name := range names {
+		if sizeOf(name) > room || !storable(name) || !storable(labels[name]) {
+			others = append(others, name)
+			continue
+		}
+		fitted[name] = labels[name]
+		room -= sizeOf(name)
+	}
+	for _, name := range others {
+		marked := repaired(name) + Shortened
+		_, taken := fitted[marked]
+		if share := room/len(others) - len(marked); share >= 0 && !taken {
+			fitted[marked] = cut(repaired(labels[name]), share)
+		}
+	}
+	return fitted
+}
+
+// storable reports whether every store can keep a text. DynamoDB needs UTF-8, and PostgreSQL's JSON has no NUL.
+func storable(text string) bool { return utf8.ValidString(text) && !strings.Contains(text, "\x00") }
+
+func repaired(text string) string {
+	return strings.ReplaceAll(strings.ToValidUTF8(text, "?"), "\x00", "?")
 }
 
 // LabelsOf returns a function that calls the method Labels of a T or a *T, or nil if there is no such method.

@@ -153,7 +153,7 @@ func lacksRoute(m *queue.Message) bool {
 func refusedEarly(reason string) bool {
 	return slices.Contains([]string{
 		deadletter.MissingKey, deadletter.MalformedKey, deadletter.MissingTenant, deadletter.MalformedCreated,
-		deadletter.MalformedBody, deadletter.MalformedLabels, deadletter.UnknownOperation,
+		deadletter.MalformedBody, deadletter.UnknownOperation,
 	}, reason)
 }
 

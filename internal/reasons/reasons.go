@@ -9,8 +9,7 @@ func All() []string {
 		deadletter.MissingKey, deadletter.MalformedKey, deadletter.MissingTenant, deadletter.MalformedBody,
 		deadletter.KeyReuse, deadletter.OlderThanWindow, deadletter.MalformedCreated, deadletter.SharedName,
 		deadletter.Failed, deadletter.GivenUp, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
-		deadletter.OutgoingUnsent, deadletter.OutgoingLost, deadletter.UnknownScheme, deadletter.MalformedLabels,
-		deadletter.UnknownOperation,
+		deadletter.OutgoingUnsent, deadletter.OutgoingLost, deadletter.UnknownScheme, deadletter.UnknownOperation,
 	}
 }
 
@@ -52,8 +51,6 @@ func Advice(reason string) string {
 			"to its queue: it is replayed and they are sent"
 	case deadletter.MalformedBody:
 		return "correct the producer, or fix the handler's type and then redrive with --refused"
-	case deadletter.MalformedLabels:
-		return "make the method Labels return at most 256 bytes of printable text, then redrive with --refused"
 	case deadletter.MalformedKey:
 		return "let the worker accept the key (Ledger.KeyCharacters or Key) and then redrive with --refused; " +
 			"if the producer resends it under another key instead, delete this letter, or it runs twice"

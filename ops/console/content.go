@@ -62,6 +62,19 @@ func withoutBidi(page string) string {
 	return page
 }
 
+// visible spells out the invisible characters and line breaks of a label, so that two different names never look alike.
+func visible(label string) string {
+	var text strings.Builder
+	for _, r := range label {
+		if unicode.IsGraphic(r) {
+			text.WriteRune(r)
+		} else {
+			fmt.Fprintf(&text, `\u%04x`, r)
+		}
+	}
+	return text.String()
+}
+
 // excerptOf spells out invisible characters, which could reorder or hide the digits of an account.
 func excerptOf(data []byte, limit int) excerpt {
 	isSpace := func(r rune) bool { return r == '\n' || r == '\r' || r == '\t' }

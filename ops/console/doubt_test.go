@@ -47,6 +47,21 @@ func TestFailingAnUnknownOutcomeNeedsASecondPerson(t *testing.T) {
 	}, secondPerson)
 }
 
+// The record's "no effect" rests on a handler's mark. If that was wrong, only the old key stops a second payment.
+func TestNewKeysForTheProviderNeedASecondPerson(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Edit("order-17", func(r *store.Record) {
+			inDoubt(r)
+			r.MayHaveEffect, r.FirstAttemptAt = false, time.Now()
+		})
+		p := w.Open(operation("order-17")).Click("The provider says it replays a cached error").
+			Press("Propose", "reason=cached", "resend=me").Has("Proposed")
+		consoletest.Equal(t, "key epoch", w.Record("order-17").KeyEpoch, 0)
+		p.As("bob").Click("order-17").Press("Approve").Has("Done")
+		consoletest.Equal(t, "key epoch", w.Record("order-17").KeyEpoch, 1)
+	}, secondPerson)
+}
+
 func TestDismissingADoubtNeedsASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", inDoubt)

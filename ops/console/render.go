@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/ops/operator"
 )
 
@@ -39,6 +40,7 @@ type frame struct {
 	Scope                       operator.Scope
 	MayDecide, MayRedrive       bool
 	MaySeeResults, MaySeeBodies bool
+	HidesTableSize              bool
 }
 
 const themeCookie = "claimonce-theme"
@@ -58,6 +60,7 @@ func parsePages() (*template.Template, error) {
 		"ago": ago, "span": span, "number": number[int], "depth": number[int64], "sentence": sentence,
 		"state": stateLabel, "step": stepLabel, "item": itemOf, "link": linkTo,
 		"since": time.Since, "until": time.Until, "took": took, "spelled": spelled, "parts": keyParts,
+		"visible": visible, "reason": engine.WithoutDecoderError,
 		"seconds": func(d time.Duration) int { return int(d.Seconds()) },
 	}).ParseFS(files, "pages/*.html")
 }
@@ -74,6 +77,7 @@ func (c *Console) render(w http.ResponseWriter, r *http.Request, who Person, p p
 		page: p, Tab: p.template, Theme: "auto", Person: who.Name, Loaded: time.Now(),
 		MayDecide: who.may(Decide), MayRedrive: who.may(Redrive),
 		MaySeeResults: who.may(SeeResults), MaySeeBodies: who.may(SeeBodies),
+		HidesTableSize: c.hidesTableSize(),
 	}
 	if who.may(See) {
 		f.Scope = c.cfg.Scope

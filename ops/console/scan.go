@@ -33,13 +33,17 @@ type sizer interface {
 	Size(ctx context.Context) (int64, error)
 }
 
+// hidesTableSize is true if the table holds other people's records, whose number says how much business they do.
+// Without Hosts the console serves this machine, whose user can ask the store anyway.
+func (c *Console) hidesTableSize() bool { return c.cfg.Scope != operator.Scope{} && len(c.cfg.Hosts) > 0 }
+
 func (c *Console) offerScan(ctx context.Context) *scanOffer {
 	records, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Lister)
 	if !ok {
 		return nil
 	}
 	var size int64
-	if counter, ok := records.(sizer); ok {
+	if counter, ok := records.(sizer); ok && !c.hidesTableSize() {
 		size, _ = counter.Size(ctx) // The budget bounds the cost even without the estimate.
 	}
 	return &scanOffer{size, scanBudget, scanRate, scanBudget * dollarsPerRecord}

@@ -103,7 +103,7 @@ func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 		{nil, false, "[allow-retry forget]"},
 		{errDown, false, "[allow-retry fail]"},
 		{dedupe.Permanent(errDown), false, "[allow-retry forget]"},
-		{dedupe.NotCommitted(errDown), false, "[]"},
+		{dedupe.NotCommitted(errDown), false, "[allow-retry forget]"}, // Both give the provider new keys.
 		{dedupe.NotCommitted(errDown), true, "[fail dismiss]"}, // A record in doubt refuses forget.
 	} {
 		d, rec := newDesk(c.outcome)

@@ -18,7 +18,7 @@ type Plan struct {
 
 	// CanPayAgain means that the operation may have taken effect, and can run again after this decision, now or later.
 	// A finished step counts as an effect. A failed record counts too,
-	// because a person may have declared that failure.
+	// because a person may have declared that failure. So do new keys for the provider, whatever the record shows.
 	CanPayAgain bool
 
 	NeedsResend       bool // the message is gone, so the decision must say who sends it again
