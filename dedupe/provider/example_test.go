@@ -2,6 +2,7 @@ package provider_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -93,4 +94,52 @@ func ExampleReadOnly() {
 		})
 	fmt.Println(reply.Value, err)
 	// Output: the bank has served /transfers <nil>
+}
+
+func judgeBank(r provider.Response) provider.Mark {
+	var body struct{ Code string }
+	_ = json.Unmarshal(r.Body, &body) // A gateway's error page has no code.
+	switch body.Code {
+	case "CAPTURE_NOT_ALLOWED", "REFUSED":
+		return dedupe.Permanent
+	case "KEY_REUSED": // An earlier request with this key may have paid.
+		return provider.InDoubt
+	}
+	return nil // The status has its usual meaning.
+}
+
+func ExampleJudge() {
+	bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"code":"CAPTURE_NOT_ALLOWED"}`, http.StatusForbidden)
+	}))
+	defer bank.Close()
+
+	capture := func(ctx context.Context, key string) (string, error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL, nil)
+		if err != nil {
+			return "", dedupe.NotCommitted(err)
+		}
+		req.Header.Set("Idempotency-Key", key)
+		resp, err := bank.Client().Do(req)
+		if err == nil {
+			defer func() { _ = resp.Body.Close() }()
+		}
+		if err := provider.Judge(judgeBank).Error(ctx, resp, err); err != nil {
+			return "", err
+		}
+		return resp.Header.Get("Capture-Id"), nil
+	}
+
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	key := dedupe.Key{Operation: "capture", ID: "o-52"}
+	_, err = dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "capture", capture)
+		})
+	fmt.Println("declined:", errors.Is(err, dedupe.ErrDeclined))
+	// Output: declined: true
 }

@@ -44,9 +44,10 @@ func answered(ctx context.Context) {
 
 func TestStatuses(t *testing.T) {
 	t.Parallel()
-	own := provider.Table{404: dedupe.Permanent, 503: dedupe.Unavailable, 400: nil}
+	marks := map[int]provider.Mark{404: dedupe.Permanent, 503: dedupe.Unavailable, 400: provider.InDoubt}
+	own := provider.Judge(func(r provider.Response) provider.Mark { return marks[r.Status] })
 	for _, c := range []struct {
-		table    provider.Table
+		judge    provider.Judge
 		statuses []int
 		want     store.State
 	}{
@@ -61,7 +62,7 @@ func TestStatuses(t *testing.T) {
 		for _, status := range c.statuses {
 			r := inStep(t, func(ctx context.Context) error {
 				answered(ctx)
-				return c.table.Error(ctx, &http.Response{StatusCode: status}, nil)
+				return c.judge.Error(ctx, &http.Response{StatusCode: status}, nil)
 			})
 			if r.State != c.want || r.Unavailable != (c.want == notBegun) {
 				t.Errorf("%d: got %v and unavailable %t, want %v", status, r.State, r.Unavailable, c.want)

@@ -54,7 +54,8 @@ func TestNewKeysForTheProviderNeedASecondPerson(t *testing.T) {
 			inDoubt(r)
 			r.MayHaveEffect, r.FirstAttemptAt = false, time.Now()
 		})
-		p := w.Open(operation("order-17")).Click("The provider says it replays a cached error").
+		p := w.Open(operation("order-17")).
+			Click("The provider says it replays a cached error (a repeat is no proof)").
 			Press("Propose", "reason=cached", "resend=me").Has("Proposed")
 		consoletest.Equal(t, "key epoch", w.Record("order-17").KeyEpoch, 0)
 		p.As("bob").Click("order-17").Press("Approve").Has("Done")

@@ -35,7 +35,9 @@ type sizer interface {
 
 // hidesTableSize is true if the table holds other people's records, whose number says how much business they do.
 // Without Hosts the console serves this machine, whose user can ask the store anyway.
-func (c *Console) hidesTableSize() bool { return c.cfg.Scope != operator.Scope{} && len(c.cfg.Hosts) > 0 }
+func (c *Console) hidesTableSize() bool {
+	return c.cfg.Scope != operator.Scope{} && len(c.cfg.Hosts) > 0
+}
 
 func (c *Console) offerScan(ctx context.Context) *scanOffer {
 	records, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Lister)

@@ -43,5 +43,7 @@ func TestAScopedConsoleDoesNotTellTheSizeOfTheTable(t *testing.T) {
 		w.Open(search).Lacks("The table holds").Press("Start the scan")
 		pass(time.Minute)
 		w.Open("scan").Has("No record has this hash").Lacks("records read")
-	}, func(c *console.Config) { c.Scope.Operation, c.Hosts = consoletest.Key("").Operation, []string{"localhost"} })
+	}, func(c *console.Config) {
+		c.Scope.Operation, c.Hosts = consoletest.Key("").Operation, []string{"localhost"}
+	})
 }

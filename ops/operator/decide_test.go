@@ -104,7 +104,7 @@ func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 		{errDown, false, "[allow-retry fail]"},
 		{dedupe.Permanent(errDown), false, "[allow-retry forget]"},
 		{dedupe.NotCommitted(errDown), false, "[allow-retry forget]"}, // Both give the provider new keys.
-		{dedupe.NotCommitted(errDown), true, "[fail dismiss]"}, // A record in doubt refuses forget.
+		{dedupe.NotCommitted(errDown), true, "[fail dismiss]"},        // A record in doubt refuses forget.
 	} {
 		d, rec := newDesk(c.outcome)
 		rec.MayHaveEffect = c.doubt
