@@ -3,11 +3,14 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/audittrail"
 )
@@ -51,17 +54,28 @@ func (a *app) openPostgres(ctx context.Context) (backend, error) {
 }
 
 func (a *app) createPostgresTables(ctx context.Context, pool *pgxpool.Pool) (reports []tableReport, err error) {
-	reports = []tableReport{{Table: a.table}, {Table: a.auditTable}}
-	if reports[0].Created, err = postgres.CreateTable(ctx, pool); err != nil {
-		return nil, err
-	}
-	if reports[1].Created, err = audittrail.CreateTable(ctx, pool); err != nil {
-		return nil, err
-	}
-	for i, err := range []error{a.store.Check(ctx), a.audit.Check(ctx)} {
-		if err != nil {
-			reports[i].Problems = []string{err.Error()}
+	for _, table := range []struct {
+		name    string
+		migrate func(context.Context, *pgxpool.Pool) ([]string, error)
+		check   func(context.Context) error
+	}{
+		{a.table, postgres.Migrate, a.store.Check},
+		{a.auditTable, audittrail.Migrate, a.audit.Check},
+	} {
+		added, err := table.migrate(ctx, pool)
+		if err == nil {
+			err = table.check(ctx)
 		}
+		const firstMigration = "001_"
+		created := len(added) > 0 && strings.HasPrefix(added[0], firstMigration)
+		report := tableReport{Table: table.name, Created: created, Added: added}
+		switch {
+		case errors.Is(err, store.ErrSetup):
+			report.Problems = []string{err.Error()}
+		case err != nil:
+			return nil, err
+		}
+		reports = append(reports, report)
 	}
 	return reports, nil
 }

@@ -48,6 +48,23 @@ func TestPostgresDecidesNothingWithoutATrail(t *testing.T) {
 	r.does("table check", 0)
 }
 
+func TestPostgresTableCreateMendsWhatTableCheckFinds(t *testing.T) {
+	r, pool := onPostgres(t, pgtest.URL)
+	pgtest.Exec(t, pool, `DROP INDEX claimonce_records_attention`)
+	if out := r.does("table check", exitFailed); !strings.Contains(out, "claimonce_records_attention is missing") {
+		t.Errorf("got %q, want the missing index", out)
+	}
+	r.wantSays("table create", "table claimonce_records: added claimonce_records_attention\ntable claimonce_audit: ok")
+	r.does("table check", 0)
+
+	pgtest.Exec(t, pool, `ALTER TABLE claimonce_audit DROP outcome`)
+	for _, line := range []string{"table check", "table create"} {
+		if out := r.does(line, exitFailed); !strings.Contains(out, "outcome is missing: use ALTER TABLE") {
+			t.Errorf("%s: got %q, want the column and its remedy", line, out)
+		}
+	}
+}
+
 // The role has only the privileges that docs/postgres.md lists.
 func TestPostgresOperatorLooksAndDecides(t *testing.T) {
 	r, pool := onPostgres(t, pgtest.URL)

@@ -30,7 +30,8 @@ func (a *app) tables() *cobra.Command {
 		Long: `create makes an on-demand table with its index and TTL, and waits until it is ready. You can run it
 again at any time. It adds missing parts to an existing table, and only reports other differences.
 
-With --postgres it makes claimonce_records and claimonce_audit, unless they exist.`,
+With --postgres it makes claimonce_records and claimonce_audit, or applies the migrations that they
+lack. It builds missing and invalid indexes. Workers can keep running.`,
 		Example: "  claimonce table create --table claimonce --audit-table claimonce-audit",
 		RunE:    report(func(ctx context.Context) ([]tableReport, error) { return a.createTables(ctx) }),
 	}, &cobra.Command{

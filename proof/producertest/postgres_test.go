@@ -27,7 +27,10 @@ const insertPayout = `INSERT INTO payouts DEFAULT VALUES`
 
 func onPostgres(t *testing.T, address string) database {
 	ctx, pool := t.Context(), pgtest.Open(t, pgxpool.New, address)
-	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE IF NOT EXISTS payouts ()`)
+	if _, err := postgres.Migrate(ctx, pool); err != nil {
+		t.Fatal(err)
+	}
+	pgtest.Exec(t, pool, `CREATE TABLE IF NOT EXISTS payouts ()`)
 	return database{
 		store: postgres.New(pool),
 		produce: func(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing, commit bool) error {

@@ -97,8 +97,8 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 	})
 	wantErr(t, err, nil)
 	wantErr(t, pgx.BeginFunc(t.Context(), other, func(tx pgx.Tx) error {
-		_, err := tx.Exec(t.Context(), "CREATE SCHEMA "+schema+";"+postgres.Schema)
-		wantErr(t, err, nil)
+		pgtest.Exec(t, tx, "CREATE SCHEMA "+schema)
+		applyMigrations(t, tx)
 		if postgres.SendTx(t.Context(), ledger, tx, key, store.Outgoing{To: "entries"}) == nil {
 			t.Error("got no error for a message that no relay will find")
 		}

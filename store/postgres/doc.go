@@ -1,6 +1,6 @@
 // Package postgres keeps records in PostgreSQL, and commits them together with the application's own writes.
 //
-// Create the table once, with [CreateTable], with "claimonce table create", or with [Schema] in your migrations.
+// Create and upgrade the table with [Migrate], with "claimonce table create", or with [Migrations] in your own tool.
 // Then open the store, and let it delete expired records:
 //
 //	store := postgres.Database(url) // or postgres.New(pool)

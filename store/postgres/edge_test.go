@@ -23,7 +23,7 @@ import (
 func database(t *testing.T) *pgxpool.Pool {
 	t.Helper()
 	pool := pooltest.Pool(t)
-	if _, err := postgres.CreateTable(t.Context(), pool); err != nil {
+	if _, err := postgres.Migrate(t.Context(), pool); err != nil {
 		t.Fatal(err)
 	}
 	return pool

@@ -60,7 +60,7 @@ func (s *Store) Size(ctx context.Context) (rows int64, err error) {
 	name, err := s.table.FullName(ctx)
 	if err == nil {
 		const statement = `SELECT n_live_tup FROM pg_stat_user_tables WHERE relid = $1::text::regclass`
-		err = pgtable.Query(ctx, s.pool, statement, []any{name}, &rows)
+		err = pgtable.Query(ctx, s.table.Reader(), statement, []any{name}, &rows)
 	}
 	return rows, wrap("size", err)
 }
@@ -91,9 +91,8 @@ func (s *Store) read(ctx context.Context, p page) (found store.Listing, err erro
 	if err != nil {
 		return found, err
 	}
-	rows, _ := s.pool.Query(ctx, statement, append([]any{from, to, limit}, p.args...)...) // The rows carry the error.
 	var id, stored []byte
-	_, err = pgx.ForEachRow(rows, []any{&id, &stored}, func() error {
+	keep := func() error {
 		if found.Read++; stored == nil {
 			return nil
 		}
@@ -103,6 +102,10 @@ func (s *Store) read(ctx context.Context, p page) (found store.Listing, err erro
 			p.damaged(hex.EncodeToString(id), err)
 		}
 		return nil
+	}
+	err = s.table.Read(ctx, statement, append([]any{from, to, limit}, p.args...), func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&id, &stored}, keep)
+		return err
 	})
 	if err != nil {
 		return store.Listing{}, pgtable.Explain(ctx, err)

@@ -7,6 +7,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"io/fs"
 	"slices"
 	"strconv"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -45,10 +47,27 @@ func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
 
 func bankOn(t *testing.T, pool *pgxpool.Pool) bank {
 	t.Helper()
-	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE entries (id bigserial PRIMARY KEY, key text NOT NULL)`)
+	applyMigrations(t, pool)
+	pgtest.Exec(t, pool, `CREATE TABLE entries (id bigserial PRIMARY KEY, key text NOT NULL)`)
 	records := postgres.New(pool)
 	wantErr(t, records.Check(t.Context()), nil)
 	return bank{pool, records, ledgertest.NewLedger(t, records, dedupe.AtLeastOnce(), transactional)}
+}
+
+type execer interface {
+	Exec(ctx context.Context, statement string, args ...any) (pgconn.CommandTag, error)
+}
+
+// applyMigrations sends no COMMIT, which the proxy of some tests would cut.
+func applyMigrations(t *testing.T, db execer) {
+	t.Helper()
+	names, err := fs.Glob(postgres.Migrations(), "*")
+	wantErr(t, err, nil)
+	for _, name := range names {
+		statements, err := fs.ReadFile(postgres.Migrations(), name)
+		wantErr(t, err, nil)
+		pgtest.Exec(t, db, string(statements))
+	}
 }
 
 type handler = func(context.Context, *dedupe.Operation) (int64, error)

@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	_ "embed" // for schema.sql
 	"errors"
 	"fmt"
 	"time"
@@ -13,19 +12,6 @@ import (
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
-
-// Schema is the SQL that creates the table and its indexes.
-//
-//go:embed schema.sql
-var Schema string
-
-const tableName = "claimonce_records"
-
-// CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
-func CreateTable(ctx context.Context, pool *pgxpool.Pool) (created bool, err error) {
-	created, err = pgtable.Create(ctx, pool, tableName, Schema)
-	return created, wrap("create the table", err)
-}
 
 // A Store is a [store.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.
 type Store struct {
@@ -59,21 +45,32 @@ SELECT coalesce(string_agg(advice, '; '), '') FROM (VALUES
 		'grant SELECT, INSERT and UPDATE on claimonce_records')
 ) AS checks (wrong, advice) WHERE wrong`
 
-// Check verifies that the table exists and can be written durably. Otherwise the error wraps
-// [store.ErrSetup] and says what to do.
+// Check verifies that the table has the columns and indexes that this release needs, and can be written durably.
+// Otherwise the error wraps [store.ErrSetup] and says what to do.
 func (s *Store) Check(ctx context.Context) error {
-	var problems string
-	name, err := s.table.FullName(ctx)
+	err := s.checkWrites(ctx)
 	if err == nil {
-		err = pgtable.Query(ctx, s.pool, selectProblems, []any{name}, &problems)
-	}
-	if problems != "" {
-		err = fmt.Errorf("%w: %s", store.ErrSetup, problems)
+		err = s.table.Check(ctx, schema())
 	}
 	if err != nil && !errors.Is(err, store.ErrSetup) {
 		err = fmt.Errorf("%w; check that the server runs and can be reached, and the URL's host, port and sslmode", err)
 	}
 	return wrap("check", err)
+}
+
+func (s *Store) checkWrites(ctx context.Context) error {
+	name, err := s.table.FullName(ctx)
+	if err != nil {
+		return err
+	}
+	var problems string
+	if err := pgtable.Query(ctx, s.table.Reader(), selectProblems, []any{name}, &problems); err != nil {
+		return err
+	}
+	if problems != "" {
+		return fmt.Errorf("%w: %s", store.ErrSetup, problems)
+	}
+	return nil
 }
 
 // ClockSkew implements [store.SkewMeter].

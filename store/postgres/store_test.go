@@ -3,12 +3,14 @@
 package postgres_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"reflect"
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
@@ -17,19 +19,12 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
-func TestManyProcessesCreateTheTableAtOnce(t *testing.T) {
+func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 	t.Parallel()
-	pool, errs := pooltest.Pool(t), make(chan error, 8)
-	for range cap(errs) {
-		go func() {
-			_, err := postgres.CreateTable(t.Context(), pool)
-			errs <- err
-		}()
-	}
-	for range cap(errs) {
-		wantErr(t, <-errs, nil)
-	}
-	wantErr(t, postgres.New(pool).Check(t.Context()), nil)
+	pooltest.Migrations{
+		Table: "claimonce_records", Files: postgres.Migrations(), Migrate: postgres.Migrate,
+		Check: func(ctx context.Context, pool *pgxpool.Pool) error { return postgres.New(pool).Check(ctx) },
+	}.Run(t)
 }
 
 func TestStoreClosesOnlyItsOwnPool(t *testing.T) {
@@ -54,9 +49,10 @@ func TestCheckSaysWhatToFix(t *testing.T) {
 		`SET default_transaction_read_only = on`:     "connect to the primary",
 		`SET ROLE pg_read_all_data`:                  "grant SELECT, INSERT and UPDATE",
 	} {
-		b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
-		pgtest.Exec(t, b.pool, mistake)
-		err := postgres.New(b.pool).Check(t.Context())
+		mistaken := pooltest.Connect(t, newBank(t).pool.Config().ConnString(), func(cfg *pgxpool.Config) {
+			cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return errOf(conn.Exec(ctx, mistake)) }
+		})
+		err := postgres.New(mistaken).Check(t.Context())
 		if !errors.Is(err, store.ErrSetup) || !strings.Contains(err.Error(), advice) {
 			t.Errorf("%s: got %v, want ErrSetup with %q", mistake, err, advice)
 		}

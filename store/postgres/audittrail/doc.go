@@ -1,6 +1,6 @@
 // Package audittrail keeps an audit trail in PostgreSQL, in the table claimonce_audit.
 //
-// Create the table once, with [CreateTable], with "claimonce table create", or with [Schema] in your migrations.
+// Create and upgrade the table with [Migrate], with "claimonce table create", or with [Migrations] in your own tool.
 // The connection's search_path chooses its schema. Then give it to a trail:
 //
 //	trail, err := audit.New(audittrail.New(pool), audit.Config{})

@@ -2,7 +2,6 @@ package audittrail
 
 import (
 	"context"
-	_ "embed" // for schema.sql
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,34 +16,15 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// Schema is the SQL that creates the table and its indexes.
-//
-//go:embed schema.sql
-var Schema string
-
-const tableName = "claimonce_audit"
-
-// CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
-func CreateTable(ctx context.Context, pool *pgxpool.Pool) (created bool, err error) {
-	created, err = pgtable.Create(ctx, pool, tableName, Schema)
-	return created, wrap("create the table", err)
-}
-
 // A Table is an [audit.Sink] and an [audit.Reader]. It is safe for concurrent use.
 type Table struct{ table pgtable.Table }
 
 // New returns a table without calling the database. The table never closes the pool.
 func New(pool *pgxpool.Pool) *Table { return &Table{pgtable.Table{Pool: pool, Name: tableName}} }
 
-// Check looks for the table. If it is missing or lacks the column outcome, the error wraps [store.ErrSetup].
-func (t *Table) Check(ctx context.Context) error {
-	name, err := t.table.FullName(ctx)
-	if err == nil {
-		const probe = `SELECT has_column_privilege($1::text, 'outcome', 'INSERT')` // Any role may ask this.
-		err = pgtable.Query(ctx, t.table.Pool, probe, []any{name}, new(bool))
-	}
-	return wrap("check", err)
-}
+// Check verifies that the table has the columns and indexes that this release needs. Otherwise the error wraps
+// [store.ErrSetup] and says what to do. It needs no privilege on the table.
+func (t *Table) Check(ctx context.Context) error { return wrap("check", t.table.Check(ctx, schema())) }
 
 const insertEntry = `INSERT INTO claimonce_audit (time, id, key_hash, event, operator, outcome, entry)
 	VALUES ($1, $2, $3, $4, nullif($5, ''), $6, $7) ON CONFLICT DO NOTHING`

@@ -3,6 +3,7 @@
 package audittrail_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -24,7 +25,7 @@ func made(t *testing.T, pool *pgxpool.Pool) *audittrail.Table {
 	if err := table.Check(t.Context()); !errors.Is(err, store.ErrSetup) {
 		t.Fatalf("without a table: got %v, want ErrSetup", err)
 	}
-	_, createErr := audittrail.CreateTable(t.Context(), pool)
+	_, createErr := audittrail.Migrate(t.Context(), pool)
 	if err := errors.Join(createErr, table.Check(t.Context())); err != nil {
 		t.Fatal(err)
 	}
@@ -43,14 +44,12 @@ func TestTableKeepsTheContractBehindPgBouncer(t *testing.T) {
 	keepsEntriesForTheRetention(t, open(t))
 }
 
-func TestCheckNoticesATableWithoutOutcomes(t *testing.T) {
+func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 	t.Parallel()
-	pool := pooltest.Pool(t)
-	table := made(t, pool)
-	pgtest.Exec(t, pool, `ALTER TABLE claimonce_audit DROP COLUMN outcome`)
-	if err := table.Check(t.Context()); !errors.Is(err, store.ErrSetup) {
-		t.Errorf("got %v, want ErrSetup", err)
-	}
+	pooltest.Migrations{
+		Table: "claimonce_audit", Files: audittrail.Migrations(), Migrate: audittrail.Migrate,
+		Check: func(ctx context.Context, pool *pgxpool.Pool) error { return audittrail.New(pool).Check(ctx) },
+	}.Run(t)
 }
 
 func TestAppendNeedsOnlyInsert(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 // CallTimeout ends a call on a connection that went silent, in time for a retry within the default lease.
 const CallTimeout = 10 * time.Second
 
-// A Querier is the pool or a transaction.
+// A Querier is the pool, a [Table.Reader] or a transaction.
 type Querier interface {
 	QueryRow(ctx context.Context, statement string, args ...any) pgx.Row
 }
@@ -27,7 +27,11 @@ type Querier interface {
 func Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	_, autocommit := db.(*pgxpool.Pool)
+	autocommit := false
+	switch db.(type) {
+	case *pgxpool.Pool, reader:
+		autocommit = true
+	}
 	for {
 		// If the default isolation level is above READ COMMITTED, the loser of a race must repeat its statement.
 		const serializationFailure = "40001"
@@ -51,23 +55,6 @@ func Code(err error) string {
 	return ""
 }
 
-// Create runs a schema in one transaction. It takes a lock first, because concurrent runs of CREATE TABLE IF NOT EXISTS
-// can fail. It leaves an existing table alone, because even CREATE INDEX IF NOT EXISTS would block its writers.
-func Create(ctx context.Context, pool *pgxpool.Pool, table, schema string) (created bool, err error) {
-	err = pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
-		const claimonce = 0x636c61696d // any number that other programs are unlikely to lock
-		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, int64(claimonce)); err != nil {
-			return err
-		}
-		if err := tx.QueryRow(ctx, `SELECT to_regclass($1) IS NULL`, table).Scan(&created); err != nil || !created {
-			return err
-		}
-		_, err := tx.Exec(ctx, schema)
-		return err
-	})
-	return created && err == nil, Explain(ctx, err)
-}
-
 // Explain adds [store.ErrSetup] and advice to an error that only a person can fix.
 func Explain(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
@@ -76,9 +63,9 @@ func Explain(ctx context.Context, err error) error {
 	var advice string
 	switch Code(err) {
 	case "42P01": // undefined_table
-		advice = `run "claimonce table create --postgres URL", or correct the search_path`
+		advice = runCreate + ", apply the migrations with your own tool, or correct the search_path"
 	case "42703": // undefined_column
-		advice = "the table differs from schema.sql"
+		advice = `the table lacks a column: "claimonce table check" says how to add it`
 	case "3F000": // invalid_schema_name
 		advice = "create the schema that the search_path names"
 	case "42501": // insufficient_privilege
@@ -92,6 +79,10 @@ func Explain(ctx context.Context, err error) error {
 	default:
 		return err
 	}
+	return setupError(err, advice)
+}
+
+func setupError(err error, advice string) error {
 	return fmt.Errorf("%w: %w: %s", store.ErrSetup, err, advice)
 }
 

@@ -17,6 +17,7 @@ type Table struct {
 
 	fullName atomic.Pointer[string]
 	rounds   rounds
+	primary  primarySearch
 }
 
 const selectFullName = `SELECT format('%I.%s.%I', current_database(), relnamespace::regnamespace, relname)
@@ -29,7 +30,7 @@ func (t *Table) FullName(ctx context.Context) (string, error) {
 	}
 	if t.fullName.Load() == nil {
 		var name string
-		if err := Query(ctx, t.Pool, selectFullName, []any{t.Name}, &name); err != nil {
+		if err := Query(ctx, t.Reader(), selectFullName, []any{t.Name}, &name); err != nil {
 			return "", err
 		}
 		t.fullName.CompareAndSwap(nil, &name)
@@ -43,20 +44,15 @@ func (t *Table) Qualify(ctx context.Context, statement string) (string, error) {
 	return strings.ReplaceAll(statement, t.Name, name), err
 }
 
-// Query is [Query] for a statement that names the table.
+// Query is [Query] for a statement that names the table. On the pool, a SELECT goes through [Table.Read].
 func (t *Table) Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
+	if db == t.Pool && strings.HasPrefix(statement, "SELECT") {
+		db = t.Reader()
+	}
 	statement, err := t.Qualify(ctx, statement)
 	if err == nil {
 		err = Query(ctx, db, statement, args, into...)
 	}
 	t.ResetIfReadOnly(err)
 	return err
-}
-
-// ResetIfReadOnly closes the pool's connections if err says that the server cannot write. An old primary may keep its
-// connections open, and only a new connection looks for the new primary.
-func (t *Table) ResetIfReadOnly(err error) {
-	if Code(err) == "25006" { // read_only_sql_transaction
-		t.Pool.Reset()
-	}
 }

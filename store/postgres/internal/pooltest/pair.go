@@ -29,6 +29,7 @@ for name in standby primary; do "$bin/pg_ctl" -D "$dir/$name" -m immediate stop 
 // A Pair is a primary and its synchronous standby, for one test.
 type Pair struct {
 	Primary, Standby string // connection URLs; they already have a query
+	Either           string // leads to the server that can write
 
 	tb               testing.TB
 	dir              string
@@ -41,6 +42,7 @@ func NewPair(tb testing.TB) *Pair {
 	dir := pgtest.Start(tb, pgtest.Initdb, pairScript, "")
 	address := "postgres:///postgres?user=postgres&pool_max_conns=8&search_path=public&host=" + dir
 	p := &Pair{Primary: address + "/primary", Standby: address + "/standby", tb: tb, dir: dir}
+	p.Either = p.Primary + "," + dir + "/standby&target_session_attrs=read-write"
 	p.primary, p.standby = Connect(tb, p.Primary), Connect(tb, p.Standby)
 	p.Reconnect()
 	return p
@@ -56,6 +58,15 @@ func (p *Pair) Cut() {
 func (p *Pair) Reconnect() {
 	p.follow("user=postgres host=" + p.dir + "/primary")
 	p.Until(`SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'`)
+}
+
+// Demote turns the primary read-only, and leaves its connections open.
+func (p *Pair) Demote() {
+	pgtest.Exec(p.tb, p.primary, "ALTER SYSTEM SET default_transaction_read_only = on")
+	pgtest.Exec(p.tb, p.primary, "SELECT pg_reload_conf()")
+	p.Until(`SELECT current_setting('transaction_read_only')::boolean`)
+	p.primary.Reset() // The server accepts a new connection only after it has signalled all old ones.
+	p.Until(`SELECT true`)
 }
 
 // Promote makes the standby a primary without a standby. The old primary keeps running.

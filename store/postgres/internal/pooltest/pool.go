@@ -1,4 +1,5 @@
-// Package pooltest adds to package pgtest what needs pgx: pools, and a primary with a standby.
+// Package pooltest adds to package pgtest what needs pgx: pools, a primary with a standby, and tests of
+// migrations.
 package pooltest
 
 import (

@@ -1,5 +1,5 @@
--- The records of claimonce. Copy this file into your migrations, or run "claimonce table create --postgres URL".
-CREATE TABLE IF NOT EXISTS claimonce_records (
+-- Migration 1 of claimonce's records. Copy it into your migrations, or run "claimonce table create".
+CREATE TABLE claimonce_records (
     id              bytea PRIMARY KEY, -- SHA-256 of tenant, operation and key; logs show 8 bytes of it as key_hash
     tenant          text GENERATED ALWAYS AS (coalesce(record #>> '{key,tenant}', '')) STORED,
     operation       text GENERATED ALWAYS AS (record #>> '{key,operation}') STORED,
@@ -14,6 +14,6 @@ CREATE TABLE IF NOT EXISTS claimonce_records (
 ) WITH (fillfactor = 50);
 
 -- Do not index state or expires_at. They change with every completion, which would then write to every index.
-CREATE INDEX IF NOT EXISTS claimonce_records_sweep ON claimonce_records (sweep_after);
-CREATE INDEX IF NOT EXISTS claimonce_records_attention ON claimonce_records (id) WHERE needs_attention;
-CREATE INDEX IF NOT EXISTS claimonce_records_relay ON claimonce_records (id) WHERE awaits_relay;
+CREATE INDEX claimonce_records_sweep ON claimonce_records (sweep_after);
+CREATE INDEX claimonce_records_attention ON claimonce_records (id) WHERE needs_attention;
+CREATE INDEX claimonce_records_relay ON claimonce_records (id) WHERE awaits_relay;

@@ -1,0 +1,158 @@
+package pgtable
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/internal/retry"
+)
+
+// Migrate adds what the table lacks, and returns the names of the files and indexes that it has added.
+// If a difference remains that only a person can mend, the error is that of [Table.Check].
+func (s Schema) Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string, err error) {
+	found, err := ReadCatalog(ctx, pool, s.Table)
+	if err != nil || s.compare(found) == nil { // A complete table needs no lock and no privilege.
+		return nil, err
+	}
+	unlock, err := lockMigrations(ctx, pool)
+	if err != nil {
+		return nil, Explain(ctx, err)
+	}
+	defer unlock()
+	for _, m := range s.Migrations {
+		more, err := s.apply(ctx, pool, m)
+		added = append(added, more...)
+		if err != nil {
+			return added, fmt.Errorf("%s: %w", m.File, explainMigration(ctx, err))
+		}
+	}
+	if found, err = ReadCatalog(ctx, pool, s.Table); err != nil {
+		return added, err
+	}
+	return added, s.compare(found)
+}
+
+// apply runs a migration that has not run. Of one that has, it builds the indexes that are missing or invalid.
+func (s Schema) apply(ctx context.Context, pool *pgxpool.Pool, m Migration) (added []string, err error) {
+	found, err := ReadCatalog(ctx, pool, s.Table) // Another process may have had the lock before this one.
+	switch {
+	case err != nil:
+		return nil, err
+	case found.awaits(m):
+		if err := s.runFile(ctx, pool, m.File); err != nil {
+			return nil, err
+		}
+		return []string{m.File}, nil
+	case len(columnProblems(m, found)) > 0: // Its indexes may need these columns.
+		return nil, nil
+	}
+	for _, want := range m.Indexes {
+		old, exists := found.namesake(want)
+		if found.hasValid(want) || old.Valid { // A valid index is never dropped: it may be the user's.
+			continue
+		}
+		if exists { // A build was interrupted. IF NOT EXISTS would take its remains for the index.
+			if _, err := pool.Exec(ctx, "DROP INDEX CONCURRENTLY "+old.FullName); err != nil {
+				return added, err
+			}
+		}
+		if _, err := pool.Exec(ctx, s.createIndex(want)); err != nil {
+			return added, err
+		}
+		added = append(added, want.Name)
+	}
+	return added, nil
+}
+
+const (
+	// While ALTER TABLE waits for a long transaction, every worker waits behind it. So it soon gives up and pauses.
+	limitLockWait = `SET LOCAL lock_timeout = '500ms';`
+	lockPause     = time.Second
+	maxLockTries  = 40
+
+	lockNotAvailable = "55P03"
+)
+
+// runFile runs a file in one transaction.
+func (s Schema) runFile(ctx context.Context, pool *pgxpool.Pool, file string) error {
+	statements, err := fs.ReadFile(s.Files, file)
+	if err != nil {
+		return err
+	}
+	for try := 1; ; try++ {
+		err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, limitLockWait+string(statements))
+			return err
+		})
+		if Code(err) != lockNotAvailable || try == maxLockTries || !retry.Sleep(ctx, lockPause) {
+			return err
+		}
+	}
+}
+
+func explainMigration(ctx context.Context, err error) error {
+	switch Code(err) {
+	case lockNotAvailable:
+		return fmt.Errorf("%w: a long transaction is in the way: find it in pg_stat_activity, and migrate again", err)
+	case "42501": // insufficient_privilege
+		return setupError(err, "migrate as the table's owner, who needs CREATE on the schema")
+	}
+	return Explain(ctx, err)
+}
+
+// The lock belongs to a transaction, because a pooler would lose track of a session's lock. The transaction is idle for
+// as long as an index is built, so it lifts the limit on that.
+const tryLock = `SELECT pg_try_advisory_xact_lock(x'636c61696d'::bigint), -- "claim"; other programs lock other numbers
+	set_config('idle_in_transaction_session_timeout', '0', true)`
+
+// lockMigrations waits until no other process migrates in this database.
+//
+// CREATE INDEX CONCURRENTLY waits for every older snapshot in the database. So neither the lock's holder nor those who
+// wait for it may keep a snapshot, or they would wait for each other. That is why this function polls.
+func lockMigrations(ctx context.Context, pool *pgxpool.Pool) (unlock func(), err error) {
+	pooled, err := pool.Acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	conn := pooled.Hijack() // The work needs a connection too, and the pool may allow only one.
+	unlock = func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CallTimeout)
+		defer cancel()
+		_ = conn.Close(ctx) // The server rolls back, which frees the lock.
+	}
+	const pollEvery = 100 * time.Millisecond
+	for {
+		locked, err := beginWithLock(ctx, conn)
+		if locked {
+			return unlock, nil
+		}
+		if err == nil && !retry.Sleep(ctx, pollEvery) {
+			err = fmt.Errorf("another process is still migrating: %w", ctx.Err())
+		}
+		if err != nil {
+			unlock()
+			return nil, err
+		}
+	}
+}
+
+// beginWithLock leaves a transaction open if it gets the lock.
+func beginWithLock(ctx context.Context, conn *pgx.Conn) (locked bool, err error) {
+	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+	if err != nil {
+		return false, err
+	}
+	// With the extended protocol, the statement's portal would keep its snapshot until the transaction ends.
+	if err := tx.QueryRow(ctx, tryLock, pgx.QueryExecModeSimpleProtocol).Scan(&locked, nil); err != nil {
+		return false, err
+	}
+	if !locked {
+		return false, tx.Rollback(ctx)
+	}
+	return true, nil
+}

@@ -1,0 +1,38 @@
+package pgtable
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestReadsOfAReadOnlyServerReconnectOnceAMinute(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var search primarySearch
+		resets := 0
+		for range 180 {
+			for !search.accepts(true, search.resetCount(), func() { resets++ }) {
+				t.Log("the read is repeated")
+			}
+			time.Sleep(time.Second)
+		}
+		if resets != 3 {
+			t.Errorf("got %d resets in three minutes, want 3", resets)
+		}
+	})
+}
+
+func TestConcurrentReadsOfAnOldPrimaryShareAReset(t *testing.T) {
+	t.Parallel()
+	var search primarySearch
+	began, resets := search.resetCount(), 0
+	for range 3 {
+		if search.accepts(true, began, func() { resets++ }) {
+			t.Error("a read has used a connection from before the reset")
+		}
+	}
+	if resets != 1 {
+		t.Errorf("got %d resets, want 1", resets)
+	}
+}
