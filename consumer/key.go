@@ -39,6 +39,7 @@ func KeyAttribute(name string, older ...string) Key {
 }
 
 // KeyField reads the key from a JSON body. A pointer (RFC 6901), such as "/order/id", names a string or an integer.
+// The number 55.0, as some of AWS's events spell it, is the integer 55.
 // Several fields together make one key. With an envelope, pointers start at the body that the handler gets.
 //
 // Any id works, and different ids never share a key. Letters, digits and . : _ - / @ + = stay as they are, and other

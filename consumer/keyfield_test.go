@@ -22,6 +22,7 @@ func bare(id, body string) queue.Message { return queue.Message{ID: id, Body: []
 func TestKeyInTheBodyRunsOnce(t *testing.T) {
 	for key, body := range map[string]string{
 		"r-1,7":                   `{"order":{"id":"r-1"},"lines":[7]}`,
+		"55,-7":                   `{"order":{"id":55.0},"lines":[-7.0]}`,
 		"9007199254740993,-1":     `{"order":{"id":9007199254740993},"lines":[-1]}`,
 		"caf%C3%A9%20au/lait,%2C": ` {"order":{"id":"caf\u00e9 au/lait"},"lines":[","]}`,
 	} {
@@ -43,6 +44,7 @@ func TestBodyWithoutAClearKeyIsDeadLettered(t *testing.T) {
 		deadletter.MissingKey: {`{}`, `{"id":null}`, `{"id":" "}`, `{"ID":"secret"}`, `["secret"]`, `7`},
 		deadletter.MalformedKey: {
 			`{"id":1.5}`, `{"id":1e3}`, `{"id":true}`, `{"id":["secret"]}`, `{"id":"secret\ud800"}`,
+			`{"id":9007199254740992.0}`, // It may have been rounded.
 			`{"id":"secret","id":"b"}`, `{"id":"secret","Id":"b"}`, "{\"id\":\"secret\xff\"}",
 		},
 		deadletter.MalformedBody: {``, `{"id":"secret"`, `{"id":"secret"} x`},
@@ -116,12 +118,24 @@ func TestLongTenantsKeepTheirKeysApart(t *testing.T) {
 
 func TestCreationTimeInTheBody(t *testing.T) {
 	for value, reason := range map[string]string{ // Fake time starts in the year 2000.
-		`"1999-12-31T23:00:00Z"`: "",
-		`946684000`:              "",
-		`"1999-01-01T00:00:00Z"`: deadletter.OlderThanWindow,
-		`900000000`:              deadletter.OlderThanWindow,
-		`900000000000`:           deadletter.MalformedCreated,
-		`null`:                   deadletter.MalformedCreated,
+		`"1999-12-31T23:00:00Z"`:         "",
+		`946684000`:                      "",
+		`"1999-01-01T00:00:00Z"`:         deadletter.OlderThanWindow,
+		`900000000`:                      deadletter.OlderThanWindow,
+		`946684000.0`:                    "",
+		`9.46684000987E8`:                "",
+		`"946684000123"`:                 "",
+		`946684000123456`:                "",
+		`946684000123456789`:             "",
+		`900000000000`:                   deadletter.OlderThanWindow,
+		`900000000000000`:                deadletter.OlderThanWindow,
+		`900000000000000000`:             deadletter.OlderThanWindow,
+		`1e30`:                           deadletter.MalformedCreated,
+		`"NaN"`:                          deadletter.MalformedCreated,
+		`true`:                           deadletter.MalformedCreated,
+		`"1999-12-31T23:00:00.985+0000"`: "",
+		`"Dec 31, 1999 4:12:29 PM"`:      deadletter.MalformedCreated,
+		`null`:                           deadletter.MalformedCreated,
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			r.Config.CreatedAt = consumer.CreatedAtField("/at")
@@ -130,6 +144,42 @@ func TestCreationTimeInTheBody(t *testing.T) {
 			if e := r.First("m-k"); e.Reason != reason || e.Ran != (reason == "") {
 				t.Errorf("%s: got %+v, want the reason %q", value, e, reason)
 			}
+		})
+	}
+}
+
+func TestRefusalForAgeNamesItsClock(t *testing.T) {
+	const old = "1999-01-01T00:00:00Z"
+	byFunc := func(*queue.Message) (time.Time, error) { return time.Parse(time.RFC3339, old) }
+	for clock, createdAt := range map[string]consumer.CreatedAt{
+		"the field /at":               consumer.CreatedAtField("/at"),
+		"the attribute Made":          consumer.CreatedAtAttribute("Made"),
+		"the result of CreatedAtFunc": consumer.CreatedAtFunc(byFunc),
+	} {
+		for _, amount := range []string{`1`, `"malformed"`} {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.CreatedAt = createdAt
+				m := message("k", `{"amount":`+amount+`,"at":"`+old+`"}`)
+				m.Attributes = append(m.Attributes, queue.Attribute{Name: "Made", Value: []byte(old)})
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				if d := r.WantDead("m-k", deadletter.OlderThanWindow); !strings.HasSuffix(d.Detail, clock) {
+					t.Errorf("got the detail %q, want it to name %s", d.Detail, clock)
+				}
+			})
+		}
+	}
+}
+
+func TestRefusalForAgeNamesTheSourcesClockAndARemedy(t *testing.T) {
+	for given, want := range map[string]string{"": "when the broker got", "a sundial": "a sundial"} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			log := r.logged()
+			m := message("k", `{}`)
+			m.SentAt, m.Clock = time.Now().AddDate(0, -2, 0), given
+			r.Queue.Send(m)
+			r.Work(time.Second)
+			wantLines(t, log, `msg="dead letter".*that time is `+want+`.*CreatedAt`, 1)
 		})
 	}
 }

@@ -25,6 +25,8 @@ type Message struct {
 	// AskedAt is when the source asked the broker, if an earlier call of Receive did that. Only groups need it.
 	// Without it, the message could overtake one that was nacked in between.
 	AskedAt time.Time
+	// Clock says where SentAt comes from, unless that is simply the broker's clock. A refusal for age quotes it.
+	Clock string
 
 	// Topic is the Kafka topic that the message was sent to, even if it now comes from the retry topic.
 	// No header can change it. It is empty on SQS.

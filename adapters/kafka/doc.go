@@ -110,6 +110,9 @@
 // if it is older than the window or than 29 days. To read an older backlog for the first time, set the consumer's
 // AcceptOlderThanWindow.
 //
+// The age comes from the header Operation-Created-At, or else from the record's timestamp, which the producer sets.
+// If that is the time of a business event, new records can be refused: see docs/kafka.md.
+//
 // If you move a position back, the later messages come again as duplicates, and nothing runs twice.
 // To rerun them on purpose, give the consumer another operation name, such as refund-replay-1.
 //

@@ -44,6 +44,7 @@ func (r *record) message() *queue.Message {
 		return bytes[from:len(bytes):len(bytes)]
 	}
 	m := &queue.Message{ID: r.id(), Body: keep(r.value), SentAt: r.sentAt(), Receives: r.receives, Receipt: r}
+	m.Clock = recordClock
 	m.Topic, m.RecordKey = r.firstTopic(), keep(r.key)
 	if r.line != nil {
 		m.Group = r.line.group
@@ -69,3 +70,7 @@ func (r *record) message() *queue.Message {
 	m.HandedOver = r.part.gone
 	return m
 }
+
+// recordClock explains a refusal for age. A new record can be old, because its producer chooses the timestamp.
+const recordClock = "the Kafka record's timestamp, which its producer sets unless the topic has " +
+	"message.timestamp.type=LogAppendTime"

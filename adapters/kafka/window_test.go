@@ -2,6 +2,7 @@ package kafka_test
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -83,6 +84,27 @@ func TestReplayAfterALongerRetentionRunsNothingAgain(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOldTimestampOfANewRecordIsExplained(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		record := job("refund", "refund", 0)
+		record.Timestamp = time.Now().AddDate(0, -2, 0) // the time of the purchase
+		x.produce(record)
+		x.start()
+		x.await("the record is settled", time.Minute, func() bool { return x.committed()[0] == 1 })
+		dead := x.dead()
+		if len(dead) != 1 {
+			t.Fatalf("got %d dead letters, want 1", len(dead))
+		}
+		for _, want := range []string{"record's timestamp", "LogAppendTime", "CreatedAt"} {
+			if got := header(dead[0], kafka.HeaderDetail); !strings.Contains(got, want) {
+				t.Errorf("got the detail %q, want %q in it", got, want)
+			}
+		}
+	})
 }
 
 // retain sets the retention of the team's topic.

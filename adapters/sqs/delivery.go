@@ -174,9 +174,9 @@ func view(m *types.Message, d *delivery) *queue.Message {
 	if d.unreadable != nil {
 		v.Fault = fmt.Errorf("sqs: it was a dead letter: %w", d.unreadable)
 	}
-	v.SentAt = earlier(v.SentAt, d.past.sent)
+	backdate(v, d.past.sent, "when the message was first sent, before it became a dead letter")
 	if d.undated = d.past.sent.IsZero() && !arrived.IsZero() && v.SentAt.Equal(arrived); d.undated {
-		v.SentAt = arrived.Add(-d.source.cfg.KeptBefore)
+		backdate(v, arrived.Add(-d.source.cfg.KeptBefore), "when SQS got the message, less the source's KeptBefore")
 	}
 	v.DeadFor, v.Identity = d.past.reason, d.past.identity
 	d.sent = v.SentAt

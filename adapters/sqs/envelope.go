@@ -1,6 +1,10 @@
 package sqs
 
-import "github.com/claimonce/claimonce/queue"
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/queue"
+)
 
 // Envelope says what a message's body is wrapped in. The zero value means no envelope: the body is the request.
 type Envelope int
@@ -20,6 +24,7 @@ const SNS Envelope = 1
 //
 // The event's detail becomes the body, and its time becomes the time of sending if it is earlier. Four attributes tell
 // the rest: EventBridge-Id, EventBridge-Source, EventBridge-Detail-Type and EventBridge-Account.
+// A detail that is an object inside a string, as EventBridge Scheduler sends it, becomes that object.
 //
 // Take the key from the detail, with consumer.KeyField. A producer that retries PutEvents gets a new id and time, and
 // its event still counts as a duplicate. Under one key, another source or detail type is dead-lettered as key reuse.
@@ -41,5 +46,12 @@ func (e Envelope) unwrap(m *queue.Message, body string) {
 	if body = e.unwrapSNS(m, body); m.Fault == nil && m.Hint == "" {
 		e.unwrapEvent(m, body)
 		e.readS3(m, body)
+	}
+}
+
+// backdate makes sent the message's time of sending if it is earlier. clock says where it comes from.
+func backdate(m *queue.Message, sent time.Time, clock string) {
+	if !earlier(m.SentAt, sent).Equal(m.SentAt) {
+		m.SentAt, m.Clock = sent, clock
 	}
 }

@@ -1,6 +1,8 @@
 package sqs
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -55,10 +57,24 @@ func openEvent(m *queue.Message, event jsonvalue.Object) error {
 		if err != nil || sent.IsZero() {
 			return errors.New("its time is not a time such as 2026-01-31T12:00:00Z")
 		}
-		m.SentAt = earlier(m.SentAt, sent)
+		backdate(m, sent, "the EventBridge event's time, which its producer may set")
 	}
 	// "Requested" and "Cancelled" may carry the same detail. The second must not pass for a duplicate.
-	m.Body, m.Type = detail, strconv.Itoa(len(values["Source"]))+":"+values["Source"]+values["Detail-Type"]
+	m.Type = strconv.Itoa(len(values["Source"])) + ":" + values["Source"] + values["Detail-Type"]
+	m.Body = unquoted(event, detail)
 	m.Hint = "the body is the event's detail, so if your pointer starts with /detail, drop /detail"
 	return nil
+}
+
+// unquoted returns the object inside a detail that is a string. EventBridge Scheduler sends its detail as "{}".
+// Any other detail stays as it is.
+func unquoted(event jsonvalue.Object, detail []byte) []byte {
+	if !bytes.HasPrefix(detail, []byte(`"`)) {
+		return detail
+	}
+	text, err := event.Text("detail")
+	if err != nil || !strings.HasPrefix(strings.TrimSpace(text), "{") || !json.Valid([]byte(text)) {
+		return detail
+	}
+	return []byte(text)
 }

@@ -115,7 +115,8 @@ func (e Envelope) readS3(m *queue.Message, body string) {
 		return
 	}
 	for i, r := range records {
-		m.SentAt, records[i].EventTime = earlier(m.SentAt, r.EventTime), time.Time{}
+		backdate(m, r.EventTime, "the S3 event's eventTime")
+		records[i].EventTime = time.Time{}
 	}
 	m.Hint = "set the worker's Key to consumer.KeyFunc(sqs.S3Key)"
 	m.Stable, _ = json.Marshal(map[string]any{"Records": records}) // These types always encode.

@@ -50,7 +50,7 @@ func (e Envelope) unwrapSNS(m *queue.Message, body string) string {
 	}
 	m.Body = []byte(n.message)
 	m.Attributes = append(m.Attributes, n.attributes...)
-	m.SentAt = earlier(m.SentAt, n.sent)
+	backdate(m, n.sent, "the SNS notification's Timestamp")
 	return n.message
 }
 

@@ -54,29 +54,65 @@ func NewField(pointer string) (Field, error) {
 
 // Read returns the field's string, or the digits of its integer. Null and a blank string count as absent.
 func (f Field) Read(body []byte) (string, error) {
+	value, err := f.find(body)
+	if err != nil {
+		return "", err
+	}
+	if digits, ok := integer(string(value)); ok {
+		return digits, nil
+	}
+	if value[0] != '"' { // 1.7e1 may be a rounded id.
+		return "", fmt.Errorf("the value at %s is neither a string nor a plain integer", f.pointer)
+	}
+	return f.text(value)
+}
+
+// ReadAnyNumber is [Field.Read] for a time, where rounding does no harm. It returns a number as it is spelled.
+func (f Field) ReadAnyNumber(body []byte) (string, error) {
+	value, err := f.find(body)
+	switch {
+	case err != nil:
+		return "", err
+	case value[0] == '"':
+		return f.text(value)
+	case value[0] == '-' || '0' <= value[0] && value[0] <= '9':
+		return string(value), nil
+	}
+	return "", fmt.Errorf("the value at %s is neither a string nor a number", f.pointer)
+}
+
+func (f Field) find(body []byte) (json.RawMessage, error) {
 	if !json.Valid(body) {
-		return "", ErrNoJSON
+		return nil, ErrNoJSON
 	}
 	value := json.RawMessage(strings.TrimSpace(string(body)))
 	for _, token := range f.tokens {
 		var err error
 		if value, err = enter(value, token); err != nil {
-			return "", fmt.Errorf("%s is ambiguous: %w", f.pointer, err)
+			return nil, fmt.Errorf("%s is ambiguous: %w", f.pointer, err)
 		} else if value == nil || string(value) == "null" {
-			return "", fmt.Errorf("%w at %s", ErrAbsent, f.pointer)
+			return nil, fmt.Errorf("%w at %s", ErrAbsent, f.pointer)
 		}
 	}
-	if strings.Trim(strings.TrimPrefix(string(value), "-"), "0123456789") == "" {
-		return string(value), nil
-	}
-	if value[0] != '"' { // 1.7e1 may be a rounded id.
-		return "", fmt.Errorf("the value at %s is neither a string nor a plain integer", f.pointer)
-	}
+	return value, nil
+}
+
+func (f Field) text(value json.RawMessage) (string, error) {
 	s, err := text("value at "+f.pointer, value)
 	if err == nil && strings.TrimSpace(s) == "" {
 		err = fmt.Errorf("%w at %s, only a blank string", ErrAbsent, f.pointer)
 	}
 	return s, err
+}
+
+// exactDigits is how many digits a float64 always keeps. A longer id may have been rounded to another id.
+const exactDigits = 15
+
+// integer returns the digits of a valid value such as 55 or 55.0. CodeBuild's events spell integers the second way.
+func integer(value string) (digits string, ok bool) {
+	digits, wasFloat := strings.CutSuffix(value, ".0")
+	unsigned := strings.TrimPrefix(digits, "-")
+	return digits, strings.Trim(unsigned, "0123456789") == "" && (!wasFloat || len(unsigned) <= exactDigits)
 }
 
 // enter returns a member or element of a valid value, or nil.

@@ -3,12 +3,38 @@ package timetext
 
 import (
 	"fmt"
+	"math"
+	"strconv"
 	"time"
 )
+
+// offsetWithoutColon is how CloudWatch's alarms and many Java programs write a time.
+const offsetWithoutColon = "2006-01-02T15:04:05-0700"
+
+// maxSeconds is in the year 2514. As milliseconds, it is in July 1970.
+const maxSeconds = 1 << 34
+
+// Since1970 reads a number of seconds, milliseconds, microseconds or nanoseconds, and tells the unit by its size.
+// Milliseconds that were read as seconds would never grow old. A wrong guess here can only make a time older.
+func Since1970(text string) (_ time.Time, ok bool) {
+	n, err := strconv.ParseFloat(text, 64)
+	if err != nil {
+		return time.Time{}, false
+	}
+	for _, perSecond := range [...]float64{1, 1e3, 1e6, 1e9} {
+		if seconds := n / perSecond; math.Abs(seconds) < maxSeconds {
+			return time.UnixMilli(int64(math.Round(seconds * 1e3))), true
+		}
+	}
+	return time.Time{}, false
+}
 
 // Parse reads an RFC 3339 time. An error begins with place, says what is wrong, and never quotes the text.
 func Parse(place, text string) (time.Time, error) {
 	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		t, err = time.Parse(offsetWithoutColon, text)
+	}
 	switch {
 	case err != nil && lacksOnlyZone(text):
 		return t, fmt.Errorf("%s has no time zone; keep the key, and add Z for UTC or an offset such as +01:00", place)

@@ -122,7 +122,7 @@ func (c *checkup) checkAge(ctx context.Context, ledger *engine.Ledger, key dedup
 		return errAgeUnchecked
 	}
 	if rules.TooOld(&rec, created.Add(limits.MaxAge()), now) {
-		return tooOld
+		return fmt.Errorf("%w; that time is the attribute %s", tooOld, c.CreatedAtAttribute)
 	}
 	return nil
 }
