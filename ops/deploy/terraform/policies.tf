@@ -32,6 +32,9 @@ resource "aws_iam_policy" "role" {
         Action   = actions
         Resource = local.resources[on]
       } if length(local.resources[on]) > 0
-    ], [for statement in local.doctor_statements : statement if each.key == "operator"])
+      ],
+      [for statement in local.doctor_statements : statement if each.key == "operator"],
+      [for statement in [local.key_statement] : statement if var.kms_key_arn != null],
+    )
   })
 }

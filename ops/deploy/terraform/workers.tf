@@ -30,6 +30,13 @@ resource "aws_iam_policy" "worker" {
   name        = "${var.table_name}-worker-${each.key}"
   description = "The queues and keys of the claimonce worker ${each.key}"
 
+  lifecycle {
+    precondition {
+      condition     = local.policy_size[each.key] <= local.policy_limit
+      error_message = "The policy of the worker ${each.key} may exceed IAM's 6,144 characters. Leave out its tenants, or give it fewer operations or queues."
+    }
+  }
+
   policy = jsonencode({
     Version = "2012-10-17"
     Statement = [for statement in [
@@ -40,6 +47,8 @@ resource "aws_iam_policy" "worker" {
         # https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/specifying-conditions.html
         Condition = { "ForAllValues:StringLike" = { "dynamodb:LeadingKeys" = local.leading_keys[each.key] } }
       },
+      local.trail_statement[each.key],
+      local.key_statement,
       {
         Action   = local.roles.worker.queue
         Resource = [for queue in each.value.queues : aws_sqs_queue.work[queue].arn]

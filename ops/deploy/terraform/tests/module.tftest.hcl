@@ -59,7 +59,7 @@ run "SEC04_a_worker_gets_only_its_queues_and_keys" {
   }
   assert {
     condition = flatten(jsondecode(aws_iam_policy.worker["refunds"].policy).Statement[*].Resource) == [
-      aws_dynamodb_table.records.arn, aws_sqs_queue.work["refunds"].arn, aws_sqs_queue.dead_letters["refunds"].arn,
+      aws_dynamodb_table.records.arn, aws_dynamodb_table.audit.arn, aws_sqs_queue.work["refunds"].arn, aws_sqs_queue.dead_letters["refunds"].arn,
     ]
     error_message = "A worker must reach only its own queues."
   }

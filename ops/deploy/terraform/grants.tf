@@ -1,0 +1,40 @@
+# These statements depend on the module's settings, so they are not in policies/.
+locals {
+  # A worker writes the history of its own operations, and the copies that the console's Work page reads.
+  # It cannot write to the partition "decisions". Package ops/audit/dynamo defines these keys.
+  trail_keys = {
+    for name, worker in var.workers : name => concat(
+      [for operation in worker.operations : "*${length(operation)}:${operation}*"],
+      ["0:20:claimonce-path-check*", "outcomes-*", "dropped"],
+    )
+  }
+
+  trail_statement = {
+    for name, worker in var.workers : name => {
+      Action    = ["dynamodb:BatchWriteItem", "dynamodb:DescribeTable"]
+      Resource  = local.resources.audit
+      Condition = { "ForAllValues:StringLike" = { "dynamodb:LeadingKeys" = local.trail_keys[name] } }
+    }
+  }
+
+  # DynamoDB decrypts the table's key in the name of each caller, so every role needs this.
+  # https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/encryption.usagenotes.html#dynamodb-kms-authz
+  key_statement = {
+    Effect    = "Allow"
+    Action    = ["kms:Decrypt"]
+    Resource  = var.kms_key_arn == null ? [] : [var.kms_key_arn]
+    Condition = { StringLike = { "kms:ViaService" = "dynamodb.*.amazonaws.com" } }
+  }
+
+  # IAM allows a managed policy 6,144 characters. The ARNs are unknown before the first apply, so this is an upper bound.
+  # https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_iam-quotas.html
+  policy_limit = 6144
+  policy_size = {
+    for name, worker in var.workers : name => sum([
+      1500, # actions, conditions and the KMS key
+      length(jsonencode([local.leading_keys[name], local.trail_keys[name]])),
+      5 * (1 + length(var.replica_regions)) * (70 + length(var.table_name)), # five ARNs of tables in each region
+      2 * (60 * length(worker.queues) + length(join("", worker.queues))),    # two ARNs for each queue
+    ])
+  }
+}
