@@ -7,7 +7,7 @@ git:
 
 builds:
   - dir: cmd/claimonce
-    env: [CGO_ENABLED=0]
+    env: [CGO_ENABLED=0, GOWORK=off] # Without go.work, the libraries have the versions that go install takes.
     goos: [linux, darwin, windows]
     goarch: [amd64, arm64]
     flags: [-trimpath]

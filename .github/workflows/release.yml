@@ -1,4 +1,4 @@
-# Attaches the command line's archives to a draft release. See RELEASING.md.
+# Runs the gate, then attaches the command line's attested archives to a draft release. See RELEASING.md.
 name: release
 
 on:
@@ -8,11 +8,41 @@ on:
 permissions: {}
 
 jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 75
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0 # Some steps clone this checkout.
+          persist-credentials: false
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
+        with:
+          python-version: "3.11" # The lock files in proof/tools/python are made with this version.
+      # The gate needs the replace directives that the tagged commit removes. So it checks the commit before.
+      - name: Refuse a tag that .ci/release.sh has not made
+        run: |
+          test "$(git log -1 --format=%s)" = "all: release $GITHUB_REF_NAME"
+          git diff --exit-code --stat HEAD^ HEAD -- . ':!*go.mod' ':!*go.sum'
+          git switch --detach HEAD^
+      - run: bash .ci/run
+      - run: bash .ci/run govulncheck
+
   archives:
+    needs: gate
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     permissions:
       contents: write
+      id-token: write # This signs the attestation.
+      attestations: write
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -25,8 +55,13 @@ jobs:
           cache: false # Published programs must not come from a cache that other runs write.
       - uses: goreleaser/goreleaser-action@f06c13b6b1a9625abc9e6e439d9c05a8f2190e94 # v7.2.3
         with:
-          version: "~> v2"
+          version: v2.18.2 # Dependabot does not raise this version.
           args: release --clean
         env:
           GITHUB_TOKEN: ${{ github.token }}
           GORELEASER_CURRENT_TAG: ${{ github.ref_name }} # The commit has a tag for each module.
+      - uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-path: |
+            dist/*.tar.gz
+            dist/*.zip

@@ -19,6 +19,7 @@ spec:
           ports: [{name: http, containerPort: 9464}]
           env:
             - {name: LISTEN, value: ":9464"}
+            - {name: GOMEMLIMIT, value: 900MiB} # Go collects garbage before the container reaches its limit.
             - {name: KAFKA_BROKERS, value: "kafka:9092"}
             - {name: AWS_REGION, value: eu-west-1}
             - {name: OTEL_SERVICE_NAME, value: welcome-mail}
@@ -31,4 +32,10 @@ spec:
             httpGet: {path: /readyz, port: http}
           resources:
             requests: {cpu: 100m, memory: 256Mi}
-          securityContext: {runAsNonRoot: true, readOnlyRootFilesystem: true, allowPrivilegeEscalation: false}
+            limits: {memory: 1Gi} # A kill for memory interrupts handlers, so leave room for large batches.
+          securityContext: # A namespace with the Pod Security Standard "restricted" accepts this.
+            runAsNonRoot: true
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}

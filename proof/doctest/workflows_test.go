@@ -1,0 +1,52 @@
+package doctest_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func workflowFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// Whoever owns an action can move its tags.
+func TestWorkflowsPinEveryActionToACommit(t *testing.T) {
+	t.Parallel()
+	paths, err := filepath.Glob("../../.github/workflows/*.yml")
+	if len(paths) == 0 {
+		t.Fatalf("got no workflow, and the error %v", err)
+	}
+	pinned := regexp.MustCompile(`uses: \S+@[0-9a-f]{40} # v\d`)
+	for _, path := range paths {
+		for line := range strings.Lines(workflowFile(t, path)) {
+			if strings.Contains(line, "uses:") && !pinned.MatchString(line) {
+				t.Errorf("%s: got %q, want a commit and its version", path, line)
+			}
+		}
+	}
+}
+
+func TestReleaseIsGatedPinnedAndAttested(t *testing.T) {
+	t.Parallel()
+	const workflow = "../../.github/workflows/release.yml"
+	for _, c := range []struct{ path, pattern, promise string }{
+		{workflow, `run: bash \.ci/run\n`, "the gate runs"},
+		{workflow, `run: bash \.ci/run govulncheck\n`, "the scan runs"},
+		{workflow, `archives:\n +needs: gate\n`, "the archives wait for both"},
+		{workflow, ` version: v\d+\.\d+\.\d+\s`, "GoReleaser has one version"},
+		{workflow, `uses: actions/attest@`, "the archives are attested"},
+		{"../../.goreleaser.yaml", `env: .*GOWORK=off`, "the build ignores go.work"},
+	} {
+		if !regexp.MustCompile(c.pattern).MatchString(workflowFile(t, c.path)) {
+			t.Errorf("%s does not show that %s", c.path, c.promise)
+		}
+	}
+}
