@@ -17,7 +17,10 @@ func (r Record) Validate() error {
 		return nil
 	case r.Revision == "":
 		missing = "revision"
-	case r.Fingerprint == "" && (open || r.ReplyEpoch == 0): // An operator's forget drops it and raises the epoch.
+	case r.Imported() && r.State != StateCompleted: // It would run any request under the first one's keys.
+		return fmt.Errorf("%w: it is imported but %s; restore its state", ErrDamaged, r.State)
+	case r.Fingerprint == "" && !r.Imported() && (open || r.ReplyEpoch == 0):
+		// An operator's forget drops it and raises the epoch.
 		missing = "fingerprint"
 	case open && r.LockedUntil.IsZero():
 		missing = "locked_until"

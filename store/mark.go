@@ -65,5 +65,6 @@ func (r Record) AwaitsFinder() bool {
 // HalfDone reports whether a step has taken effect although the operation has not completed.
 // Never tell anybody that such an operation had no effect.
 func (r Record) HalfDone() bool {
-	return slices.ContainsFunc(r.Marks, func(m Mark) bool { return m.State == StepFinished })
+	finished := func(m Mark) bool { return m.State == StepFinished }
+	return r.State != StateCompleted && slices.ContainsFunc(r.Marks, finished)
 }

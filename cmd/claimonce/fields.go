@@ -39,6 +39,8 @@ func (f fields) record(v view) {
 	f.text("hash in logs", v.KeyHash)
 	f.text("fingerprint", v.Fingerprint)
 	f.text("state", v.status)
+	f.time("ended", v.EndedAt)
+	f.text("imported by", v.ImportedBy)
 	f.text("why", v.Reason)
 	f.text("source", v.Source)
 	f.time("refused since", v.RefusedSince)

@@ -29,7 +29,8 @@ With --audit-table it also shows the operation's history.`,
 	}
 	var scope operator.Scope
 	a.scopeFlags(cmd, &scope)
-	result := cmd.Flags().Bool("result", false, "also show the result and fingerprint, which may reveal personal data")
+	result := cmd.Flags().Bool("result", false,
+		"also show the result, the provider's ids and the fingerprint, which may reveal personal data")
 	scan := cmd.Flags().Bool("scan", false, "search the whole table for a hash, at half a read unit per 4 KiB")
 	cmd.RunE = a.connected(func(ctx context.Context, args []string) error {
 		rec, err := a.find(ctx, cmd, scope, args[0], *scan)
@@ -45,6 +46,7 @@ func (a *app) printRecord(ctx context.Context, rec store.Record, withResult bool
 	v := a.viewOf(rec)
 	if withResult {
 		v.Fingerprint = rec.Fingerprint
+		v.Steps = stepViews(a.desk.StepsWithIDs(rec))
 	}
 	if withResult && (rec.State == store.StateCompleted || rec.Result != nil) {
 		res, err := a.desk.Result(ctx, rec)

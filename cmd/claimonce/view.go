@@ -43,6 +43,8 @@ type view struct {
 	FirstAttemptAt time.Time `json:"first_attempt_at,omitzero"` // since the last answer of a finder or a person
 	RefusedSince   time.Time `json:"refused_since,omitzero"`
 	ClaimedAt      time.Time `json:"claimed_at,omitzero"`
+	EndedAt        time.Time `json:"ended_at,omitzero"`
+	ImportedBy     string    `json:"imported_by,omitempty"`
 	LockedUntil    time.Time `json:"locked_until,omitzero"`
 	TakenUntil     time.Time `json:"taken_until,omitzero"` // by a reconciler
 	Questions      int       `json:"questions,omitempty"`
@@ -87,7 +89,7 @@ func (a *app) viewOf(rec store.Record) view {
 		Exhausted:  rec.NeedsAttention&store.AttentionExhausted != 0,
 		WasUnknown: rec.NeedsAttention&store.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
 		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt,
-		FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt,
+		FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt, EndedAt: rec.EndedAt, ImportedBy: rec.ImportedBy,
 		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Questions: rec.Questions, ExpiresAt: rec.ExpiresAt,
 		Outgoing: rec.Outgoing, DispatchedAt: rec.DispatchedAt, Revision: decision.Revision(rec),
 		status: a.desk.Status(rec),
@@ -98,16 +100,21 @@ func (a *app) viewOf(rec store.Record) view {
 	if rec.Mode != 0 {
 		v.Mode = rec.Mode.String()
 	}
-	for _, s := range a.desk.Steps(rec) {
-		v.Steps = append(v.Steps, stepView{
-			Step: s.Step, At: s.At, State: s.State.String(), ProviderID: s.ProviderID, Refusal: s.Refusal, Keys: s.Keys,
-			status: s.Status,
-		})
-	}
+	v.Steps = stepViews(a.desk.Steps(rec))
 	if r := rec.Result; r != nil {
 		v.Result = &resultView{Status: r.Status, ContentType: r.ContentType, Missing: r.Omitted}
 	}
 	return v
+}
+
+func stepViews(steps []oncall.Step) (views []stepView) {
+	for _, s := range steps {
+		views = append(views, stepView{
+			Step: s.Step, At: s.At, State: s.State.String(), ProviderID: s.ProviderID, Refusal: s.Refusal, Keys: s.Keys,
+			status: s.Status,
+		})
+	}
+	return views
 }
 
 // print writes one line of JSON.

@@ -66,7 +66,7 @@ func age(ctx context.Context, records *memory.Store, rec store.Record, moment ti
 	rec.Marks = slices.Clone(rec.Marks)
 	times := []*time.Time{
 		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
-		&rec.FirstAttemptAt, &rec.RefusedSince, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt,
+		&rec.FirstAttemptAt, &rec.RefusedSince, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.EndedAt,
 	}
 	for i := range rec.Marks {
 		times = append(times, &rec.Marks[i].At)

@@ -19,7 +19,7 @@ import (
 //   - An attempt or a step has no outcome yet.
 //   - The outcome was once unknown. That attempt ran under a recovery that did not declare a repeat harmless.
 func InDoubt(rec store.Record) bool {
-	if Finished(rec) {
+	if rec.Finished() {
 		return false
 	}
 	_, interrupted := rec.Interrupted()
@@ -37,7 +37,7 @@ func CanPayAgain(before, after store.Record) bool {
 		return false
 	}
 	newKeys := after.KeyEpoch != before.KeyEpoch
-	return newKeys || InDoubt(before) || before.HalfDone() || Finished(before)
+	return newKeys || InDoubt(before) || before.HalfDone() || before.Finished()
 }
 
 // queueTime is how long a redriven message is assumed to wait for a worker, at most.
@@ -65,12 +65,7 @@ func RetryableWithoutEffect(rec store.Record) bool {
 }
 
 // OutcomeKnown reports whether the record says for certain what has taken effect.
-func OutcomeKnown(rec store.Record) bool { return Finished(rec) || RetryableWithoutEffect(rec) }
-
-// Finished reports whether the operation has ended for good.
-func Finished(rec store.Record) bool {
-	return rec.State == store.StateCompleted || rec.State == store.StateFailed
-}
+func OutcomeKnown(rec store.Record) bool { return rec.Finished() || RetryableWithoutEffect(rec) }
 
 // Dismissed reports whether a person has taken the record off the attention list. Any other retryable record has a time
 // at which it joins that list. An HTTP request that had no effect is the exception, so its dismissal does not show.

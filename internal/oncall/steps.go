@@ -16,8 +16,20 @@ type Step struct {
 	Keys        []string // the keys that the provider may know it by, the newest first
 }
 
-// Steps explains the steps of a record, in their order.
-func (d Desk) Steps(rec store.Record) (steps []Step) {
+// Steps explains the steps of a record, in their order. It leaves out the ids of a completed operation, because an id
+// is often the result itself.
+func (d Desk) Steps(rec store.Record) []Step {
+	steps := d.StepsWithIDs(rec)
+	if rec.State == store.StateCompleted {
+		for i := range steps {
+			steps[i].ProviderID, steps[i].Text = "", ""
+		}
+	}
+	return steps
+}
+
+// StepsWithIDs is [Desk.Steps] for a person who may see the result.
+func (d Desk) StepsWithIDs(rec store.Record) (steps []Step) {
 	running := rec.State == store.StateInProgress && d.Advise(rec).Cause != CauseAbandoned
 	for _, m := range rec.Marks {
 		s := Step{Mark: m, Status: m.State.String(), Refusal: m.Text, Keys: rec.DownstreamKeys(m.Step)}

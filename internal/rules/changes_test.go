@@ -74,6 +74,8 @@ func changed(field string, before, after store.Record, now time.Time) string {
 		return "" // the one is shown before, the other is the caller's
 	case "Schema", "CreatedAt", "ClaimedAt":
 		return changedByClaim(field, before, after, now)
+	case "EndedAt":
+		return "" // checkStory checks it for every event.
 	case "Fingerprint":
 		return orNone("fingerprint", after.Fingerprint)
 	case "Mode":
@@ -116,6 +118,10 @@ func changed(field string, before, after store.Record, now time.Time) string {
 		return map[bool]string{true: "doubtful", false: "not doubtful"}[after.MayHaveEffect]
 	case "NeedsAttention":
 		return "troubled " + troubles(after.NeedsAttention)
+	}
+	if after.State == store.StateCompleted && reflect.ValueOf(after).FieldByName(field).IsZero() &&
+		slices.Contains([]string{"LockedUntil", "OwnerWroteAt", "FirstAttemptAt"}, field) {
+		return "" // Every completion drops them, which checkStory checks.
 	}
 	return changedTime(field, after, now)
 }

@@ -115,7 +115,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 			KeyMemory: one(r, 0, 0, 5*time.Minute),
 		}
 	case 5:
-		return rules.Complete{Owner: owner, Result: one(r, res, nil)}
+		return rules.Complete{Owner: owner, Result: one(r, res, nil), Ends: ends}
 	case 6:
 		return rules.Fail{Owner: owner, Reason: "no", Ends: ends}
 	case 7, 8:
@@ -143,7 +143,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		}
 	}
 	return rules.Override{
-		Action:   one(r, rules.ActionAllowRetry, rules.ActionForget, rules.ActionDismiss),
+		Action:   one(r, rules.ActionAllowRetry, rules.ActionForget, rules.ActionDismiss, rules.ActionImport),
 		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""),
 	}
 }

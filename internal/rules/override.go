@@ -9,6 +9,8 @@ import (
 func (m *machine) override(e Override) Decision {
 	next := clone(m.rec)
 	switch {
+	case e.Action == ActionImport:
+		return m.imported(e)
 	case m.absent():
 		return m.refuse(whyAbsent)
 	case m.rec.State == store.StateInProgress && !m.leaseOver():
@@ -61,6 +63,7 @@ func (m *machine) correct(e Override) Decision {
 // overridden starts a new series of attempts. The old owner can no longer report.
 func (m *machine) overridden(next *store.Record, e Override) Decision {
 	endRefusals(next)
+	forgetRun(next)
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.NeedsAttention |= store.AttentionUnknown
 	}
@@ -85,6 +88,7 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 
 func (m *machine) sent(next *store.Record) *store.Record {
 	next.DispatchedAt, next.AttentionAt = m.now, time.Time{}
+	dropAttempt(next)
 	if next.ExpiresAt.IsZero() {
 		next.ExpiresAt = m.expiry(next)
 	}

@@ -38,6 +38,8 @@ func stepTopics() []stepTopic {
 		{"Age", ageCases()},
 		{"Refusals by the provider", refusalCases()},
 		{"Giving up", giveUpCases()},
+		{"What a finished record keeps", storyCases()},
+		{"Imports", importCases()},
 	}
 }
 

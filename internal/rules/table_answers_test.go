@@ -51,7 +51,7 @@ func answerCases() []stepCase {
 		},
 		{
 			"A person can, and the finished steps stay", paying, byPerson(store.StateFailed),
-			"applied → failed: marks hold finished (h1), troubled no more",
+			"applied → failed: marks hold finished (h1) + pay not_begun, troubled no more",
 		},
 		{
 			"No reconciler takes a step that was refused after a doubt", refused,
@@ -151,12 +151,12 @@ func labelCases() []stepCase {
 		{"A claim without labels keeps them", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
 		{"An unknown record keeps them", runs, rules.Suspect{Owner: "own"}, "applied → unknown: troubled unknown"},
 		{
-			"A completion drops them",
+			"A completion keeps them",
 			with(running(store.Rerun), labelled),
 			rules.Complete{Owner: "own"},
-			"applied → completed: no labels",
+			"applied → completed",
 		},
-		{"A failure drops them", runs, rules.Fail{Owner: "own"}, "applied → failed: no labels"},
+		{"A failure keeps them", runs, rules.Fail{Owner: "own"}, "applied → failed"},
 		{
 			"A forgotten request loses them", waiting, byOverride(rules.ActionForget),
 			"applied → retryable: attempt 0, key epoch 1, no labels, may expire",

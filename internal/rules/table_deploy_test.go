@@ -85,7 +85,7 @@ func handlerCases() []stepCase {
 		},
 		{
 			"A reconciler completes a Call", with(asked("refund open"), ofKind(store.HandlerCall)), found,
-			"applied → completed: marks cleared, troubled no more",
+			"applied → completed: marks refund finished, troubled no more",
 		},
 		{"It completes no other handler", with(asked("refund open"), ofKind(store.HandlerSteps)), found, onlyTheStep},
 		{

@@ -74,7 +74,7 @@ func endedCells() []row {
 		{
 			name: "completed by somebody who did not know its result", like: "completed",
 			cells: []cell{
-				{"complete", "applied → completed: result 201, heard now, expires +168h0m5s"},
+				{"complete", "applied → completed: result 201, expires +168h0m5s"},
 			},
 		},
 		{
@@ -97,7 +97,7 @@ func endedCells() []row {
 			name: "failed", like: "completed",
 			cells: []cell{
 				{"claim; claim own; claim older", "failed"},
-				{"complete", "applied → completed: result 201, no reason, heard now, expires +168h0m5s [contradicted]"},
+				{"complete", "applied → completed: result 201, no reason, expires +168h0m5s [contradicted]"},
 				{"failures", "repeated"},
 				{"dispatched before", "lost"},
 				{"given up, revision expected", "applied → failed"},

@@ -20,7 +20,7 @@ func giveUpCases() []stepCase {
 	return []stepCase{
 		{
 			"A handler gives up after a refusal", marked("pay open"),
-			givingUp(rules.CauseNotCommitted, "pay not_begun"), "applied → failed: marks cleared",
+			givingUp(rules.CauseNotCommitted, "pay not_begun"), "applied → failed: marks pay not_begun",
 		},
 		{"Or after any error outside its steps", marked(), plain, "applied → failed"},
 		{"Not while its step is open", marked("pay open"), refused, "applied → unknown: troubled unknown"},

@@ -23,8 +23,7 @@ func retryableCells() []row {
 				},
 				{
 					"complete",
-					"applied → completed: result 201, no reason, heard now, listed never, " +
-						"expires +168h0m5s [contradicted]",
+					"applied → completed: result 201, no reason, listed never, expires +168h0m5s [contradicted]",
 				},
 				{"complete stranger", "lost [effect by lost owner]"},
 				{"given up, revision expected", "applied → retryable"},
@@ -82,8 +81,8 @@ func retryableCells() []row {
 				},
 				{
 					"complete",
-					"applied → completed: result 201, no reason, heard now, not doubtful, listed never, " +
-						"expires +168h0m5s [contradicted]",
+					"applied → completed: result 201, no reason, not doubtful, listed never, expires +168h0m5s " +
+						"[contradicted]",
 				},
 				{
 					"operator completed",

@@ -11,14 +11,14 @@ func unknownCells() []row {
 				{"beats; former owners; given up, absence expected; given up, other revision", "lost"},
 				{
 					"complete",
-					"applied → completed: marks cleared, result 201, no reason, heard now, troubled no more, " +
-						"listed never, expires +168h0m5s",
+					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
+						"never, expires +168h0m5s",
 				},
 				{"complete stranger", "lost [effect by lost owner]"},
 				{
 					"fail declined",
-					"applied → failed: marks cleared, reason refused, heard now, troubled no more, listed never, " +
-						"expires +168h0m5s",
+					"applied → failed: marks charge declined (no), reason refused, heard now, troubled no more, " +
+						"listed never, expires +168h0m5s",
 				},
 				{
 					"fail; release error; release not committed; release drain; release drain not committed; " +
@@ -37,8 +37,8 @@ func unknownCells() []row {
 				{"answers; operator unknown; override forget; override dismiss", "refused"},
 				{
 					"operator completed",
-					"applied → completed: marks cleared, result 201, no reason, troubled no more, listed never, " +
-						"expires +168h0m5s",
+					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
+						"never, expires +168h0m5s",
 				},
 				{
 					"operator retryable",
@@ -47,7 +47,8 @@ func unknownCells() []row {
 				},
 				{
 					"operator failed",
-					"applied → failed: marks cleared, reason looked, troubled no more, listed never, expires +168h0m5s",
+					"applied → failed: marks charge not_begun, reason looked, troubled no more, listed never, " +
+						"expires +168h0m5s",
 				},
 				{
 					"override allow-retry",
@@ -61,22 +62,23 @@ func unknownCells() []row {
 			cells: []cell{
 				{
 					"complete",
-					"applied → completed: marks cleared, result 201, no reason, heard now, troubled no more, " +
-						"listed never, expires +336h0m5s",
+					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
+						"never, expires +336h0m5s",
 				},
 				{
 					"fail declined",
-					"applied → failed: marks cleared, reason refused, heard now, troubled no more, listed never, " +
-						"expires +336h0m5s",
+					"applied → failed: marks charge declined (no), reason refused, heard now, troubled no more, " +
+						"listed never, expires +336h0m5s",
 				},
 				{
 					"operator completed",
-					"applied → completed: marks cleared, result 201, no reason, troubled no more, listed never, " +
-						"expires +336h0m5s",
+					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
+						"never, expires +336h0m5s",
 				},
 				{
 					"operator failed",
-					"applied → failed: marks cleared, reason looked, troubled no more, listed never, expires +336h0m5s",
+					"applied → failed: marks charge not_begun, reason looked, troubled no more, listed never, " +
+						"expires +336h0m5s",
 				},
 			},
 		},
@@ -85,8 +87,8 @@ func unknownCells() []row {
 			cells: []cell{
 				{
 					"complete",
-					"applied → completed: marks cleared, result 201, no reason, heard now, not doubtful, " +
-						"troubled no more, listed never, expires +168h0m5s",
+					"applied → completed: marks charge finished, result 201, no reason, not doubtful, troubled no" +
+						" more, listed never, expires +168h0m5s",
 				},
 				{
 					"fail declined",
@@ -96,8 +98,8 @@ func unknownCells() []row {
 				},
 				{
 					"operator completed",
-					"applied → completed: marks cleared, result 201, no reason, not doubtful, troubled no more, " +
-						"listed never, expires +168h0m5s",
+					"applied → completed: marks charge finished, result 201, no reason, not doubtful, troubled no" +
+						" more, listed never, expires +168h0m5s",
 				},
 				{
 					"operator retryable",
@@ -105,8 +107,8 @@ func unknownCells() []row {
 				},
 				{
 					"operator failed",
-					"applied → failed: marks cleared, reason looked, not doubtful, troubled no more, listed never, " +
-						"expires +168h0m5s",
+					"applied → failed: marks charge not_begun, reason looked, not doubtful, troubled no more, " +
+						"listed never, expires +168h0m5s",
 				},
 				{
 					"override allow-retry",
@@ -125,8 +127,8 @@ func unknownCells() []row {
 			cells: []cell{
 				{
 					"complete",
-					"applied → completed: result 201, no reason, heard now, not doubtful, troubled no more, " +
-						"listed never, expires +168h0m5s",
+					"applied → completed: result 201, no reason, not doubtful, troubled no more, listed never, " +
+						"expires +168h0m5s",
 				},
 				{
 					"fail",
@@ -187,14 +189,19 @@ func unknownCells() []row {
 				},
 				{
 					"operator failed",
-					"applied → failed: marks reserve finished (h1), reason looked, troubled no more, listed never, " +
-						"expires +168h0m5s",
+					"applied → failed: marks reserve finished (h1) + charge not_begun, reason looked, troubled no" +
+						" more, listed never, expires +168h0m5s",
 				},
 				{
 					"override allow-retry",
 					"applied → retryable: owner ops, attempt 0, reply epoch 1, " +
 						"marks reserve finished (h1) + charge in_doubt, reason looked, doubtful, listed now, " +
 						"first attempt never",
+				},
+				{
+					"complete; operator completed",
+					"applied → completed: marks reserve finished (h1) + charge finished, result 201, no reason, " +
+						"troubled no more, listed never, expires +168h0m5s",
 				},
 			},
 		},
@@ -203,13 +210,18 @@ func unknownCells() []row {
 			cells: []cell{
 				{
 					"complete",
-					"applied → completed: result 201, no reason, heard now, no taken by, taken until never, " +
-						"asked no more, troubled no more, listed never, expires +168h0m5s",
+					"applied → completed: result 201, no reason, no taken by, taken until never, asked no more, " +
+						"troubled no more, listed never, expires +168h0m5s",
 				},
 				{
-					"failures",
+					"fail",
 					"applied → failed: reason refused, heard now, no taken by, taken until never, asked no more, " +
 						"troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"fail declined",
+					"applied → failed: marks charge declined (no), reason refused, heard now, no taken by, taken " +
+						"until never, asked no more, troubled no more, listed never, expires +168h0m5s",
 				},
 				{"release not begun", "applied → unknown: marks charge not_begun, heard now"},
 				{

@@ -69,6 +69,7 @@ func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
 	}
 	o := c.describeOperation(ctx, rec)
 	o.Shown = &result
+	copy(o.Steps, c.desk.StepsWithIDs(rec)) // The record's own steps come first.
 	return o.page(), nil
 }
 
@@ -81,9 +82,6 @@ func (c *Console) describeOperation(ctx context.Context, rec store.Record) opera
 	o.Attempt = max(o.Attempt, o.Story.Attempts) // The record's count starts again when a retry is allowed.
 	if i := slices.IndexFunc(o.Steps, func(s oncall.Step) bool { return s.Interrupted }); i >= 0 {
 		o.Open = &o.Steps[i]
-	}
-	if rec.State == store.StateCompleted || rec.State == store.StateFailed {
-		o.Labels = o.Story.Labels
 	}
 	if c.cfg.Links != nil {
 		o.Links = c.cfg.Links(rec)

@@ -14,9 +14,9 @@ import (
 
 // A story is an operation's timeline.
 type story struct {
+	Labels   map[string]string // of the last attempt, for a record that has expired
 	Events   []event
 	Chapters []chapter
-	Labels   map[string]string // of the last attempt; a finished record no longer has them
 	Attempts int
 	Missing  string // what the timeline lacks, and why
 }

@@ -51,7 +51,7 @@ func warning(dec Decision, rec store.Record) string {
 		return "Later steps get the id that you give, and you cannot correct it. Code outside steps runs again."
 	case verb == VerbAllowRetry && decision.RetryableWithoutEffect(rec):
 		return "The record says that it had " + noEffect + ". If that is wrong, new keys cause a second one."
-	case verb == VerbAllowRetry && !decision.Finished(rec):
+	case verb == VerbAllowRetry && !rec.Finished():
 		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
 	case verb == VerbFail:
 		return "Make sure that no request to the provider is still in flight. It could still take effect. " +

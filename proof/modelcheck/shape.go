@@ -100,6 +100,9 @@ func (s shape) plain() shape {
 			first: unset, keyExpires: unset, expires: unset,
 		}
 	}
+	if s.state == store.StateCompleted {
+		s.marks = marks{} // They are for people.
+	}
 	if s.ended() && s.state != store.StateRetryable || s.state == store.StateRetryable && s.first == unset {
 		// Only a late doubt makes it unknown. That counts from itself, or from the end of a lease that is not over yet.
 		s.wrote = unset

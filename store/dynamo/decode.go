@@ -125,7 +125,7 @@ func decode(key store.Key, it item) (rec store.Record, err error) {
 		RedirectedTo: d.text(attrRedirectedTo),
 		Handler:      store.HandlerKind(d.text(attrHandler)), Source: d.text(attrSource),
 		ReplyEpoch: int(d.number(attrReplyEpoch)), Marks: d.marks(), Labels: d.pairs(attrLabels),
-		Reason:      d.text(attrReason),
+		Reason: d.text(attrReason), ImportedBy: d.text(attrImportedBy),
 		LockedUntil: d.millis(attrLockedUntil), OwnerWroteAt: d.millis(attrOwnerWroteAt),
 		TakenBy: d.text(attrTakenBy), TakenUntil: d.millis(attrTakenUntil), Questions: int(d.number(attrAsks)),
 		Outgoing: int(d.number(attrOutgoing)), DispatchedAt: d.millis(attrDispatchedAt),
@@ -133,7 +133,8 @@ func decode(key store.Key, it item) (rec store.Record, err error) {
 		MayHaveEffect: d.flag(attrDoubtful), NeedsAttention: d.troubled(),
 		AttentionAt: d.millis(attrAttentionAt), FirstAttemptAt: d.millis(attrFirstAttempt),
 		RefusedSince: d.millis(attrRefusedSince), KeyExpiresAt: d.millis(attrKeyExpiresAt),
-		CreatedAt: d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), ExpiresAt: d.expiry(),
+		CreatedAt: d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), EndedAt: d.millis(attrEndedAt),
+		ExpiresAt: d.expiry(),
 	}
 	rec.Result = d.result()
 	if d.err != nil {
@@ -187,15 +188,25 @@ func (d *decoder) marks() []store.Mark {
 			d.fail(attrMarks, "holds something other than a map")
 			return nil
 		}
-		one := &decoder{item: m.Value}
-		state, known := store.ParseStepState(cmp.Or(one.text(markState), store.StepOpen.String()))
-		marks = append(marks, store.Mark{
-			Step: one.text(markStep), At: one.millis(markAt), State: state, Text: one.text(markText),
-			Epoch: int(one.number(markEpoch)),
-		})
-		if one.err != nil || !known {
+		mark, ok := decodeMark(m.Value)
+		if !ok {
 			d.fail(attrMarks, "holds a mark that cannot be read")
 		}
+		marks = append(marks, mark)
 	}
 	return marks
+}
+
+func decodeMark(it item) (mark store.Mark, ok bool) {
+	d := &decoder{item: it}
+	state, known := store.ParseStepState(cmp.Or(d.text(markState), store.StepOpen.String()))
+	mark = store.Mark{
+		Step: d.text(markStep), At: d.millis(markAt), State: state, Text: d.text(markText),
+		Epoch: int(d.number(markEpoch)),
+	}
+	if id := d.text(markID); id != "" {
+		known = it[markState] == nil && it[markText] == nil // Otherwise it would say two things.
+		mark.State, mark.Text = store.StepFinished, id
+	}
+	return mark, known && d.err == nil
 }

@@ -14,14 +14,19 @@ const (
 	itemLimit = 400 << 10
 	// idLimit of a partition key, in bytes: same page.
 	idLimit = 2048
-	// resultLimit leaves room for the other attributes at their largest. A completed record still grows, for example
-	// when its messages are marked as sent, and that write must fit too.
+	// resultLimit leaves room for the other attributes at their largest, unless the steps have many long ids.
 	resultLimit = itemLimit - 9<<10
+	// sentRoom is what a record can grow by when its messages are marked as sent. That write must fit too.
+	sentRoom = 64
 )
 
 // checkSize refuses an item that DynamoDB cannot hold. The ledger then completes the operation without the body.
 func checkSize(it item) error {
-	if n := itemSize(it); n > itemLimit {
+	n := itemSize(it)
+	if it[attrOutgoing] != nil && it[attrDispatchedAt] == nil {
+		n += sentRoom
+	}
+	if n > itemLimit {
 		return fmt.Errorf("%w: an item of %d bytes with its names, where DynamoDB holds %d",
 			store.ErrTooLarge, n, itemLimit)
 	}

@@ -92,7 +92,7 @@ func times(p *probe) {
 		rec := completed(newKey(), at.Truncate(time.Second))
 		rec.LockedUntil, rec.OwnerWroteAt, rec.TakenUntil, rec.AttentionAt = at, at, at, at
 		rec.FirstAttemptAt, rec.CreatedAt, rec.ClaimedAt, rec.Marks[0].At = at, at, at, at
-		rec.RefusedSince, rec.KeyExpiresAt = at, at
+		rec.RefusedSince, rec.KeyExpiresAt, rec.EndedAt = at, at, at
 		p.trip(at.Format(time.RFC3339Nano), hs, rec)
 	}
 }

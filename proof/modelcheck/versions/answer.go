@@ -86,9 +86,11 @@ func (m *model) finds(s state, v Version, asked step) bool {
 func (m *model) operate(s state) {
 	rec := m.entries[s.record]
 	unrecorded := func(e effect) bool {
-		return s.accounts[e].happened && !slices.ContainsFunc(rec.Marks, func(mark store.Mark) bool {
+		// The steps of a completed record do not count, because a retry drops them.
+		spared := rec.HalfDone() && slices.ContainsFunc(rec.Marks, func(mark store.Mark) bool {
 			return mark.State == store.StepFinished && stepNamed(mark.Step).effect() == e
 		})
+		return s.accounts[e].happened && !spared
 	}
 	hidden := unrecorded(refunding) || unrecorded(booking)
 	if !hidden {

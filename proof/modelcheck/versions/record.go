@@ -75,6 +75,7 @@ func (c *catalogue) number(rec store.Record) recordID {
 	rec = rec.Clone()
 	rec.Result = nil
 	rec.Fence, rec.Questions = 0, 0
+	rec.EndedAt = time.Time{}
 	rec.ReplyEpoch = 0             // It also lifts the age check, but no claim of this model has an age.
 	rec.OwnerWroteAt = time.Time{} // It says when to ask, and here no request is ever in flight.
 	if rec.State != store.StateInProgress {

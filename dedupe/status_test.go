@@ -1,0 +1,107 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+func (w *world) wantStatus(phase dedupe.Phase, ids map[string]string) dedupe.Status[string] {
+	w.t.Helper()
+	got, err := dedupe.StatusOf[string](w.t.Context(), w.ledger, key)
+	if err != nil || got.Phase != phase || !maps.Equal(got.ProviderIDs, ids) {
+		w.t.Errorf("got %+v and the error %v, want %s with the ids %v", got, err, phase, ids)
+	}
+	return got
+}
+
+func TestStatusTellsTheStoryForTheWholeWindow(t *testing.T) {
+	t.Parallel()
+	labels := map[string]string{"amount": "12 €"}
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.wantStatus(dedupe.PhaseNotSeen, nil)
+		started := time.Now()
+		w.faults["pay"] = []string{"down"}
+		_, _ = w.deliver(w.steps("reserve", "pay"), dedupe.Labels(labels))
+		got := w.wantStatus(dedupe.PhasePending, map[string]string{"reserve": "id-reserve"})
+		if got.HasValue || !got.EndedAt.IsZero() {
+			t.Errorf("got %+v, want neither a value nor an end", got)
+		}
+
+		ended := time.Now()
+		_, _ = w.deliver(w.steps("reserve", "pay"))
+		time.Sleep(28 * 24 * time.Hour)
+		got = w.wantStatus(dedupe.PhaseDone, map[string]string{"reserve": "id-reserve", "pay": "id-pay"})
+		if !got.HasValue || got.Value != "id-reserve id-pay" || !maps.Equal(got.Labels, labels) {
+			t.Errorf("got %+v, want the value and the labels", got)
+		}
+		if !got.StartedAt.Equal(started) || !got.EndedAt.Equal(ended) {
+			t.Errorf("got %v to %v, want %v to %v", got.StartedAt, got.EndedAt, started, ended)
+		}
+
+		time.Sleep(2 * 24 * time.Hour)
+		w.wantStatus(dedupe.PhaseNotSeen, nil)
+	})
+}
+
+func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(_ *testing.T, w *world) {
+		w.faults["pay"] = []string{"decline"}
+		_, _ = w.deliver(w.steps("pay"))
+		w.wantStatus(dedupe.PhaseFailed, nil)
+	})
+	inEachWorld(t, func(_ *testing.T, w *world) {
+		w.faults["pay"] = []string{"timeout"}
+		_, _ = w.deliver(w.steps("pay"))
+		w.wantStatus(dedupe.PhaseUnknown, nil)
+	})
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["pay"] = []string{"decline"}
+		_, _ = w.deliver(w.steps("reserve", "pay"))
+		reserved := map[string]string{"reserve": "id-reserve"}
+		w.wantStatus(dedupe.PhasePending, reserved)
+		ends := rules.Resolve{To: store.StateFailed, Operator: "ann", Reason: "paid by cheque", NewOwner: "ann"}
+		if _, err := ledgertest.Engine(w.ledger).Apply(t.Context(), w.record(), ends); err != nil {
+			t.Fatal(err)
+		}
+		if got := w.wantStatus(dedupe.PhasePartlyDone, reserved); got.Reason != "paid by cheque" {
+			t.Errorf("got the reason %q, want the person's", got.Reason)
+		}
+	})
+}
+
+func TestStatusHasNoIDsOfAResultThatMustNotBeStored(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, err := dedupe.Do(t.Context(), w.ledger, key, hundred, w.recovery,
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				token, err := w.step(ctx, op, "pay")
+				return dedupe.Result{Body: []byte(token), Replay: store.ReplayNever}, err
+			})
+		if got := w.wantStatus(dedupe.PhaseDone, map[string]string{"pay": ""}); err != nil || got.HasValue {
+			t.Errorf("got %+v and the error %v, want no value", got, err)
+		}
+	})
+}
+
+func TestStatusKeepsThePhaseIfTheValueHasAnotherType(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, _ = w.deliver(w.steps("pay"))
+		got, err := dedupe.StatusOf[int](t.Context(), w.ledger, key)
+		if !errors.Is(err, dedupe.ErrNoResult) || got.Phase != dedupe.PhaseDone || got.HasValue {
+			t.Errorf("got %+v and the error %v, want done without a value, and ErrNoResult", got, err)
+		}
+		if _, err = dedupe.StatusOf[int](t.Context(), w.ledger, dedupe.Key{Operation: "refund"}); err == nil {
+			t.Error("got no error for a key without an id")
+		}
+	}, "SameKey")
+}

@@ -1,0 +1,81 @@
+package rules_test
+
+import (
+	"github.com/claimonce/claimonce/internal/omit"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+func storyCases() []stepCase {
+	completes := func(res store.Result, ends ...string) rules.Complete {
+		return rules.Complete{Owner: "own", Result: &res, Ends: steps(ends...)}
+	}
+	found := rules.Resolve{Token: "rec", To: store.StateCompleted, ID: "r1"}
+	resolved := with(having(completed(), "pay finished"), func(r *store.Record) {
+		r.Result = &store.Result{Omitted: omit.NotKnown}
+	})
+	return []stepCase{
+		{
+			"A completion keeps each step's id", marked(held, "pay open"), completes(store.Result{}, "pay finished p1"),
+			"applied → completed: marks hold finished (h1) + pay finished (p1)",
+		},
+		{
+			"Also that of a step without a mark", running(store.Rerun), completes(store.Result{}, "pay finished p1"),
+			"applied → completed: marks pay finished (p1)",
+		},
+		{
+			"It keeps no id if the result may not be stored", marked(held, "pay open"),
+			completes(store.Result{Replay: store.ReplayNever}, "pay finished p1"),
+			"applied → completed: marks hold finished + pay finished",
+		},
+		{
+			"It keeps no refusal's text", marked("pay declined no", "backup open"),
+			completes(store.Result{}, "backup finished b1"),
+			"applied → completed: marks pay declined + backup finished (b1)",
+		},
+		{
+			"A reconciler stores the id that it found", with(asked("refund open"), ofKind(store.HandlerCall)), found,
+			"applied → completed: marks refund finished (r1), troubled no more",
+		},
+		{
+			"A person who completes it vouches for the interrupted step", asked(held, "pay open"),
+			byPerson(store.StateCompleted),
+			"applied → completed: marks hold finished (h1) + pay finished, troubled no more",
+		},
+		{
+			"The owner's late completion adds the id", resolved, completes(store.Result{Status: 201}, "pay finished p1"),
+			"applied → completed: marks pay finished (p1)",
+		},
+		{
+			"A completed operation runs again without its steps", having(completed(), held),
+			byOverride(rules.ActionAllowRetry), "applied → retryable: attempt 0, key epoch 1, marks cleared, doubtful",
+		},
+		{
+			"So does a failed one that had no effect", having(failed(), "pay declined no", "backup declined no"),
+			byOverride(rules.ActionAllowRetry),
+			"applied → retryable: attempt 0, key epoch 1, marks cleared, may expire",
+		},
+	}
+}
+
+func importCases() []stepCase {
+	imports := byOverride(rules.ActionImport)
+	imported := *startState{}.rules().Step(&store.Record{Key: key}, imports, ago(lease)).Next
+	anybody := imports
+	anybody.Operator = ""
+	const hasRecord = "refused: it has a record"
+	return []stepCase{
+		{"A key without a record is recorded as done", store.Record{Key: key}, imports, "applied → completed"},
+		{"So is one whose record has expired", expire(failed()), imports, "applied → completed: attempt 0"},
+		{"Not without a name", store.Record{Key: key}, anybody, "refused: an import must say who makes it"},
+		{"A record that may run again is left alone", retryable(), imports, hasRecord},
+		{"So is an unknown one", asked("pay open"), imports, hasRecord},
+		{"So is a failed one", failed(), imports, hasRecord},
+		{"A second import changes nothing", imported, imports, hasRecord},
+		{"Any request is a duplicate", imported, rules.Claim{Owner: "new", Fingerprint: requestB}, "replay"},
+		{
+			"A person can let it run", imported, byOverride(rules.ActionAllowRetry),
+			"applied → retryable: key epoch 1, doubtful",
+		},
+	}
+}
