@@ -32,6 +32,8 @@ type Outgoing struct {
 	Encoding  string    // as in [Result]; a sender never sees it
 	Size      int       // of Body before encoding
 	CreatedAt time.Time // when the handler added the message
+	// Accepted is set if the Sender has accepted this message while another of the record failed. Later tries skip it.
+	Accepted bool
 }
 
 // AwaitsRelay reports whether the record has unsent messages that no redelivery will send: see outbox.Relay.

@@ -17,7 +17,7 @@ type Sender interface {
 	Send(ctx context.Context, d Dispatch) error
 }
 
-// A Dispatch holds the messages of one operation, in order. When a relay retries, it holds one message at a time.
+// A Dispatch holds the messages of one operation, in order. A later try holds one message at a time.
 type Dispatch struct {
 	Key      Key  // of the operation that sends them
 	Replayed bool // they may have been sent before

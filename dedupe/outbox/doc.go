@@ -20,6 +20,7 @@
 //
 // If the worker dies or the Sender fails in step 3, the next duplicate or a reconciler repeats that step. The handler
 // does not run again. A message can therefore arrive twice, but always with the same id and idempotency key.
+// A repeat notes which messages were accepted, so a broken destination does not flood the others with copies.
 // A record with unsent messages does not expire.
 //
 // If the ledger has a Keeper from package results, the stored bodies are compressed and sealed like results.

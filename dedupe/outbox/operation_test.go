@@ -3,7 +3,9 @@ package outbox_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,8 +28,11 @@ func TestTheRelaySendsTheOperationThatWasStored(t *testing.T) {
 		s := newShop(t)
 		message := dedupe.Outgoing{To: "jobs", Operation: "mail", Key: "order-17", Body: []byte("hello")}
 		s.leave(t, "parcel-1", message, dedupe.Outgoing{To: "labels"})
+		var mu sync.Mutex
 		var got []string
 		sender := outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
+			mu.Lock()
+			defer mu.Unlock()
 			for _, o := range d.Messages {
 				got = append(got, o.To+":"+o.Operation)
 			}
@@ -39,6 +44,7 @@ func TestTheRelaySendsTheOperationThatWasStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.run(t, time.Minute)
+		slices.Sort(got) // Destinations go in parallel.
 		if want := "jobs:mail labels:"; strings.Join(got, " ") != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

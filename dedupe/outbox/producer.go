@@ -87,13 +87,10 @@ func claimFor(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (rul
 // It sends only committed messages, so it is safe after a rollback or a COMMIT without an answer.
 // It costs one read, one call of the Sender and one write. After an error, a [Relay] sends the messages.
 func Flush(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) error {
-	return flush(ctx, (*engine.Ledger)(l), key, false)
-}
-
-func flush(ctx context.Context, l *engine.Ledger, key dedupe.Key, replayed bool) error {
-	rec, err := l.Load(ctx, key)
+	ledger := (*engine.Ledger)(l)
+	rec, err := ledger.Load(ctx, key)
 	if err == nil {
-		_, err = l.Dispatch(ctx, rec, replayed)
+		_, err = ledger.Dispatch(ctx, rec, false)
 	}
 	return err
 }

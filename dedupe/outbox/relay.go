@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -21,18 +19,14 @@ import (
 // A Relay sends the messages that a producer or an HTTP handler stored but did not send, because it died or the broker
 // was down. It reads an index of just these records: one query on PostgreSQL, sixteen on DynamoDB.
 //
-// A Relay is safe for concurrent use, and any number of processes may run one. Two relays may send the same message,
-// with the same id and idempotency key. Messages of different keys can overtake each other, even in one group.
+// A Relay is safe for concurrent use, and any number of processes may run one. They share a backlog, but two may send
+// the same message, with the same id and idempotency key. Messages of different keys can overtake each other, even in
+// one group.
 type Relay struct {
 	ledger     *engine.Ledger
 	operations []string
 	tries      tries
 }
-
-const (
-	relayWorkers = 8
-	relayTimeout = 30 * time.Second // for one key
-)
 
 // NewRelay builds a relay for the operations whose messages the ledger's Sender can send.
 // Name at least one, because other services with other brokers may share the table. Its error lists every problem.
@@ -46,7 +40,7 @@ func NewRelay(l *dedupe.Ledger, operations ...string) (*Relay, error) {
 		return nil, fmt.Errorf("outbox: the relay cannot be built: %w", err)
 	}
 	return &Relay{
-		ledger: (*engine.Ledger)(l), operations: slices.Clone(operations), tries: tries{last: map[dedupe.Key]try{}},
+		ledger: (*engine.Ledger)(l), operations: slices.Clone(operations), tries: tries{last: map[dedupe.Key]*try{}},
 	}, nil
 }
 
@@ -71,9 +65,11 @@ func (r *Relay) Run(ctx context.Context) {
 	}
 }
 
-// Pass tries the waiting keys, oldest first, eight at a time and for up to 30 s each. A failing key does not stop the
-// others. If failures drag the pass out beyond 30 s, it goes on with the new keys, and retries others for 30 s more.
-// Give it at least two minutes. It leaves messages that are younger than 10 s to their producer.
+// Pass tries the waiting keys, eight at a time and for up to 30 s each. It starts with the oldest, and leaves messages
+// that are younger than 10 s to their producer. A failing key does not stop the others.
+//
+// Give it at least two minutes. A destination that never answers costs a pass about a minute, and each further one
+// up to 30 s.
 func (r *Relay) Pass(ctx context.Context) error {
 	keys, err := r.list(ctx)
 	return cmp.Or(errors.Join(err, r.sendAll(ctx, keys)), ctx.Err())
@@ -98,36 +94,4 @@ func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, err error) {
 		r.tries.keepOnly(since)
 	}
 	return slices.SortedFunc(maps.Keys(since), func(a, b dedupe.Key) int { return since[a].Compare(since[b]) }), err
-}
-
-func (r *Relay) sendAll(ctx context.Context, keys []dedupe.Key) error {
-	var workers sync.WaitGroup
-	var failed atomic.Int64
-	var first error
-	slots, start, rotated := make(chan struct{}, relayWorkers), time.Now(), false
-	for i := range keys {
-		slots <- struct{}{}
-		late := failed.Load() > 0 && time.Since(start) >= relayTimeout
-		if late && !rotated { // Otherwise old keys with a silent destination would starve all others.
-			r.tries.rotate(keys[i:])
-			start, rotated, late = time.Now(), true, false
-		}
-		accepted, ok := r.tries.take(keys[i], !late)
-		if ctx.Err() != nil || !ok {
-			break
-		}
-		workers.Go(func() {
-			ctx, cancel := context.WithTimeout(engine.WithAccepted(ctx, accepted), relayTimeout)
-			defer cancel()
-			if err := flush(ctx, r.ledger, keys[i], true); err != nil && failed.Add(1) == 1 {
-				first = err
-			}
-			<-slots
-		})
-	}
-	workers.Wait()
-	if first != nil {
-		return fmt.Errorf("outbox: failed keys: %d; the first: %w", failed.Load(), first)
-	}
-	return nil
 }

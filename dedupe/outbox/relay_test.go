@@ -104,10 +104,10 @@ func TestBrokenDestinationDoesNotFloodAnother(t *testing.T) {
 			dedupe.Outgoing{To: "tracking", Group: "g", Body: []byte("delivered")},
 			dedupe.Outgoing{To: "tracking", Body: []byte("weighed")})
 		s.run(t, time.Hour)
-		s.wantCopies(t, "map[label:2 packed:2 weighed:2]")
+		s.wantCopies(t, "map[label:1 packed:1 weighed:1]")
 		s.refused = ""
 		s.run(t, time.Minute)
-		s.wantCopies(t, "map[delivered:1 label:2 packed:2 shipped:1 weighed:2]")
+		s.wantCopies(t, "map[delivered:1 label:1 packed:1 shipped:1 weighed:1]")
 	})
 }
 
@@ -118,7 +118,7 @@ func TestReadOnlyStoreDoesNotFloodADestination(t *testing.T) {
 		s.leave(t, "parcel-3", dedupe.Outgoing{To: "labels", Body: []byte("label")})
 		s.readOnly = true
 		s.run(t, time.Hour)
-		s.wantCopies(t, "map[label:2]")
+		s.wantCopies(t, "map[label:1]")
 	})
 }
 

@@ -81,16 +81,17 @@ func TestWhatNoListHolds(t *testing.T) {
 func TestUnsentMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var sent, down atomic.Int64
+		var down atomic.Int64
 		down.Store(1)
+		sent := map[string]*atomic.Int64{"one": {}, "two": {}}
 		send := func(_ context.Context, d store.Dispatch) error {
 			if down.Load() > 0 {
 				return errors.New("no queue")
 			}
-			if !d.Replayed || len(d.Messages) != 2 || string(d.Messages[1].Body) != "two" {
+			if !d.Replayed || len(d.Messages) != 1 {
 				t.Errorf("got %+v", d)
 			}
-			sent.Add(1)
+			sent[string(d.Messages[0].Body)].Add(1)
 			return nil
 		}
 		l, w := ledgerWith(t, memory.New(), dedupe.AtLeastOnce(),
@@ -113,8 +114,9 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 		}
 		down.Store(0)
 		time.Sleep(time.Hour)
-		if sent.Load() != 1 || w.of(reconcile.KindDispatched) != 1 {
-			t.Errorf("sent %d times, told %d times; want once", sent.Load(), w.of(reconcile.KindDispatched))
+		one, two, told := sent["one"].Load(), sent["two"].Load(), w.of(reconcile.KindDispatched)
+		if one != 1 || two != 1 || told != 1 {
+			t.Errorf("sent %d and %d times, told %d times; want once", one, two, told)
 		}
 	})
 }

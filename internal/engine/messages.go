@@ -43,6 +43,7 @@ func (l *Ledger) Append(
 		}
 		o.ID, o.CreatedAt = messageID(rec, all, o), l.Now().UTC().Truncate(time.Millisecond)
 		o.Key, o.Encoding, o.Size = cmp.Or(o.Key, o.ID), "", 0
+		o.Accepted = false
 		all = append(all, cloneMessage(o))
 		if l.cfg.Results == nil {
 			continue

@@ -1,11 +1,10 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"slices"
-	"sync"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -28,41 +27,26 @@ func (l *Ledger) relayed(key store.Key) bool {
 	return false
 }
 
-type acceptedKey struct{}
+// A Courier stands between a relay and the Sender. It passes one message on by calling send, or answers without that.
+// It is called concurrently.
+type Courier func(ctx context.Context, o store.Outgoing, send func(context.Context) error) error
 
-// WithAccepted makes [Ledger.Dispatch] skip the messages whose ids are in accepted, and add those that the Sender
-// accepts. A relay uses it for its retries. accepted may be nil.
-func WithAccepted(ctx context.Context, accepted *sync.Map) context.Context {
-	return context.WithValue(ctx, acceptedKey{}, accepted)
-}
-
-// sendRest passes each message to the Sender alone, to learn which are accepted, and skips those in later tries.
-// Otherwise one broken destination would flood the others. Groups go in parallel, and each stops at its first failure.
-func (l *Ledger) sendRest(ctx context.Context, d store.Dispatch, accepted *sync.Map) error {
-	groups := map[[3]string][]int{}
-	for i, o := range d.Messages {
-		if _, done := accepted.Load(o.ID); !done {
-			name := [3]string{o.To, o.Group}
-			if o.Group == "" {
-				name = [3]string{o.To, o.Key, o.Operation}
-			}
-			groups[name] = append(groups[name], i)
-		}
+// Relay is [Ledger.Dispatch] for a relay. overtaken reports that somebody else has sent the messages, before or
+// meanwhile.
+func (l *Ledger) Relay(ctx context.Context, rec store.Record, courier Courier) (overtaken bool, err error) {
+	if !rec.Undispatched() {
+		return true, nil
 	}
-	errs := make([]error, len(d.Messages))
-	var tasks sync.WaitGroup
-	for _, group := range groups {
-		tasks.Go(func() {
-			for _, i := range group {
-				one := d
-				one.Messages = d.Messages[i : i+1 : i+1]
-				if errs[i] = l.send(ctx, one); errs[i] != nil {
-					return
-				}
-				accepted.Store(d.Messages[i].ID, true)
-			}
-		})
+	if err := l.sendUnsent(ctx, rec, true, courier); err != nil {
+		return false, err
 	}
-	tasks.Wait()
-	return cmp.Or(errs...)
+	ev := rules.Dispatched{Owner: rec.Owner, Epoch: rec.ReplyEpoch}
+	w, err := l.apply(ctx, rec, ev)
+	if err == nil {
+		err = w.Refusal()
+	}
+	if err != nil {
+		return false, &Error{Op: ev.Name(), Key: rec.Key, Err: err}
+	}
+	return w.Outcome == rules.OutcomeRepeated, nil
 }

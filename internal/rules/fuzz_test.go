@@ -126,7 +126,9 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 			Claim: one(r, nil, &claim), Expected: one(r, "", rec.Revision, "other"),
 		}
 	case 12:
-		return rules.Dispatched{Owner: owner, Epoch: one(r, rec.ReplyEpoch, rec.ReplyEpoch, 0)}
+		return rules.Dispatched{
+			Owner: owner, Epoch: one(r, rec.ReplyEpoch, rec.ReplyEpoch, 0), Only: one(r, nil, nil, []int{0}, []int{7}),
+		}
 	case 9:
 		return rules.Suspect{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, Ends: ends}
 	case 10:

@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/store"
@@ -102,6 +103,26 @@ func (m *machine) dispatched(e Dispatched) Decision {
 		return m.stay(OutcomeLost)
 	case !m.rec.Undispatched():
 		return m.stay(OutcomeRepeated)
+	case len(e.Only) > 0:
+		return m.accepted(e.Only)
 	}
 	return m.write(m.sent(clone(m.rec)), OutcomeApplied)
+}
+
+// accepted marks single messages, so that one broken destination does not flood the others with copies.
+func (m *machine) accepted(positions []int) Decision {
+	next, news := clone(m.rec), false
+	if next.Result == nil {
+		return m.stay(OutcomeLost)
+	}
+	for i, o := range next.Result.Outgoing {
+		if !o.Accepted && slices.Contains(positions, i) {
+			next.Result.Outgoing[i].Accepted = true
+			news = true
+		}
+	}
+	if !news {
+		return m.stay(OutcomeRepeated)
+	}
+	return m.write(next, OutcomeApplied)
 }

@@ -18,12 +18,13 @@ const (
 	outEncoding   = "encoding"   // S
 	outSize       = "size"       // N
 	outCreatedAt  = "created_at" // N, milliseconds
+	outAccepted   = "accepted"   // BOOL
 )
 
 // outMembers lists the members that this release knows.
 var outMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	outTo: true, outOperation: true, outKey: true, outGroup: true, outAttributes: true, outBody: true,
-	outID: true, outEncoding: true, outSize: true, outCreatedAt: true,
+	outID: true, outEncoding: true, outSize: true, outCreatedAt: true, outAccepted: true,
 }
 
 func (e *encoder) outgoing(name string, messages []store.Outgoing) {
@@ -43,6 +44,7 @@ func (e *encoder) outgoing(name string, messages []store.Outgoing) {
 		one.text(outEncoding, m.Encoding)
 		one.number(outSize, int64(m.Size))
 		one.millis(outCreatedAt, m.CreatedAt)
+		one.flag(outAccepted, m.Accepted)
 		list = append(list, &types.AttributeValueMemberM{Value: one.item})
 	}
 	e.item[name] = &types.AttributeValueMemberL{Value: list}
@@ -71,7 +73,7 @@ func (d *decoder) outgoing(name string) []store.Outgoing {
 			To: in.text(outTo), Operation: in.text(outOperation), Key: in.text(outKey), Group: in.text(outGroup),
 			Attributes: in.pairs(outAttributes), Body: in.bytes(outBody),
 			ID: in.text(outID), Encoding: in.text(outEncoding),
-			Size: int(in.number(outSize)), CreatedAt: in.millis(outCreatedAt),
+			Size: int(in.number(outSize)), CreatedAt: in.millis(outCreatedAt), Accepted: in.flag(outAccepted),
 		})
 		if d.under(name, in) {
 			return nil

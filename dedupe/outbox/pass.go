@@ -1,0 +1,161 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
+)
+
+const (
+	relayWorkers = 8
+	relayTimeout = 30 * time.Second // for reading and sending the messages of one key
+	writeTimeout = 10 * time.Second // on top of that, to record which of them were sent
+	stalledAfter = 20 * time.Second // in failed sends to one destination; a single timeout is enough
+)
+
+// An order says how a pass picks its next key. A pass only ever moves on to a later order.
+type order int
+
+const (
+	// oldestFirst is the order at the start.
+	oldestFirst order = iota
+	// shuffled follows once somebody else has sent one of the keys. Relays take no lease. In one common order, they
+	// would catch up with each other, and then all send the same keys.
+	shuffled
+	// leastTriedFirst follows once a pass with failures has lasted relayTimeout. From then on, the pass also skips
+	// the destinations that waste its time. Otherwise old keys with a silent destination would starve all others.
+	leastTriedFirst
+)
+
+// A pass is one try of a relay at the keys that it has listed.
+type pass struct {
+	relay *Relay
+	began time.Time
+
+	mu        sync.Mutex
+	overtaken bool                     // somebody else has sent one of the keys
+	wasted    map[string]time.Duration // in each destination's failed sends, since its last success
+	failed    int                      // keys
+	firstErr  error
+}
+
+var errSkipped = errors.New("the destination fails too slowly for another try in this pass")
+
+// sendAll makes a pass. It reorders keys.
+func (r *Relay) sendAll(ctx context.Context, keys []dedupe.Key) error {
+	p := &pass{relay: r, began: time.Now(), wasted: map[string]time.Duration{}}
+	var workers sync.WaitGroup
+	slots, current := make(chan struct{}, relayWorkers), oldestFirst
+	for i := range keys {
+		slots <- struct{}{}
+		if ctx.Err() != nil {
+			break
+		}
+		if next := p.order(); next > current {
+			current = next
+			p.reorder(keys[i:], current)
+		}
+		skips := current == leastTriedFirst
+		workers.Go(func() {
+			p.finish(p.sendKey(ctx, keys[i], skips))
+			<-slots
+		})
+	}
+	workers.Wait()
+	if p.firstErr != nil {
+		return fmt.Errorf("outbox: failed keys: %d; the first: %w", p.failed, p.firstErr)
+	}
+	return nil
+}
+
+func (p *pass) order() order {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case p.failed > 0 && time.Since(p.began) >= relayTimeout:
+		return leastTriedFirst
+	case p.overtaken:
+		return shuffled
+	}
+	return oldestFirst
+}
+
+func (p *pass) reorder(keys []dedupe.Key, o order) {
+	if o == leastTriedFirst {
+		p.relay.tries.rotate(keys)
+	} else {
+		shuffle(keys)
+	}
+}
+
+// finish notes how the try of a key has ended.
+func (p *pass) finish(overtaken bool, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.overtaken = p.overtaken || overtaken
+	if err == nil {
+		return
+	}
+	p.failed++
+	if p.firstErr == nil {
+		p.firstErr = err
+	}
+}
+
+// sendKey sends the messages of one key. If skips is set, it leaves out those whose destination has stalled.
+func (p *pass) sendKey(ctx context.Context, key dedupe.Key, skips bool) (overtaken bool, err error) {
+	deadline := time.Now().Add(relayTimeout)
+	ctx, cancel := context.WithDeadline(ctx, deadline.Add(writeTimeout))
+	defer cancel()
+	rec, err := p.relay.ledger.Load(ctx, key)
+	if err != nil {
+		return false, err
+	}
+	return p.relay.ledger.Relay(ctx, rec, p.courier(key, deadline, skips))
+}
+
+func (p *pass) courier(key dedupe.Key, deadline time.Time, skips bool) engine.Courier {
+	return func(ctx context.Context, o store.Outgoing, send func(context.Context) error) error {
+		if skips && p.hasStalled(o.To) {
+			return errSkipped // This is no try, so the key keeps its place in the next pass.
+		}
+		accepted := p.relay.tries.note(key)
+		if _, done := accepted.Load(o.ID); done {
+			return nil
+		}
+		ctx, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		began := time.Now()
+		err := send(ctx)
+		if err == nil {
+			accepted.Store(o.ID, true)
+		}
+		if skips { // Earlier sends don't count, so that each destination gets a round of the least tried keys.
+			p.account(o.To, time.Since(began), err)
+		}
+		return err
+	}
+}
+
+func (p *pass) hasStalled(destination string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.wasted[destination] >= stalledAfter
+}
+
+// account notes how a send to the destination has ended.
+func (p *pass) account(destination string, took time.Duration, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil {
+		delete(p.wasted, destination)
+	} else {
+		p.wasted[destination] += took
+	}
+}
