@@ -20,7 +20,7 @@ type callOptions struct {
 func MessageID(id string) Option { return func(o *callOptions) { o.messageID = id } }
 
 // Labels describe the request to people and to finders, for example with its amount and account.
-// They are stored as plain text until the operation has an outcome.
+// They are stored as plain text for as long as the record: see [StatusOf].
 //
 // A label may hold any text, and never stops an operation. The record has room for 256 bytes of names and values.
 // Beyond that, the longest labels are shortened or left out. Invalid UTF-8 and NUL become question marks.

@@ -31,6 +31,10 @@ run_page() {
     fi
   done
   [ "$rc" -eq 0 ] && return 0
+  # The summary names the tests, because a long log is often cut in the middle.
+  while IFS= read -r title; do
+    FAILURES+=("$page: $title")
+  done < <(grep -A 2 -E '^ *--- FAIL|^FAIL.+|^panic: ' "$work/output" | head -n 12 | cut -c 1-300)
   grep -A 5 -e '^--- FAIL' "$work/output" | head -n 60 | cut -c 1-400 | sed 's/^/      | /'
   printf '      exit %d; the end of the output:\n' "$rc"
   tail -n 60 "$work/output" | cut -c 1-400 | sed 's/^/      | /'

@@ -159,13 +159,9 @@ func (w *world) start(n int, cfg consumer.Config) (p process) {
 
 // complete fills in the settings that a case has left out. By default a job is one call under SameKey.
 func (w *world) complete(cfg consumer.Config, broker, records link) consumer.Config {
-	cfg.Operation = operation
 	cfg.Logger = slog.New(slog.DiscardHandler)
-	if reflect.ValueOf(cfg.Handler).IsZero() {
-		cfg.Handler = consumer.Call(w.callProvider)
-	}
-	if reflect.ValueOf(cfg.Recovery).IsZero() {
-		cfg.Recovery = dedupe.SameKey(72 * time.Hour)
+	if cfg.Routes == nil {
+		cfg = w.withOneOperation(cfg)
 	}
 	if w.tenants {
 		cfg.Tenant = consumer.TenantField("/Kind")
@@ -178,6 +174,17 @@ func (w *world) complete(cfg consumer.Config, broker, records link) consumer.Con
 	cfg.Store = w.records
 	if w.records == nil {
 		cfg.Store = must(dynamo.New(dynamodb.NewFromConfig(awsConfig(records)), "records", dynamo.Config{}))
+	}
+	return cfg
+}
+
+func (w *world) withOneOperation(cfg consumer.Config) consumer.Config {
+	cfg.Operation = operation
+	if reflect.ValueOf(cfg.Handler).IsZero() {
+		cfg.Handler = consumer.Call(w.callProvider)
+	}
+	if reflect.ValueOf(cfg.Recovery).IsZero() {
+		cfg.Recovery = dedupe.SameKey(72 * time.Hour)
 	}
 	return cfg
 }

@@ -96,10 +96,20 @@ func samples() map[string]store.Record {
 		Body:    []byte{},
 		Headers: map[string]string{"": "empty name", "X-Latin": "caf\xe9", "etag": "1", "ETag": "2", "\xff": ""},
 	}
+	finished := completed.Clone()
+	finished.LockedUntil, finished.OwnerWroteAt, finished.FirstAttemptAt = time.Time{}, time.Time{}, time.Time{}
+	finished.Labels, finished.EndedAt = map[string]string{"amount": "12.00"}, noon.Add(time.Second)
+	finished.Marks = []store.Mark{
+		{Step: "reserve", At: noon, State: store.StepFinished},
+		{Step: "pay", At: noon, State: store.StepFinished, Text: "re_1"},
+	}
+	imported := finished.Clone()
+	imported.Fingerprint, imported.Mode, imported.Attempt, imported.Result = "", 0, 0, nil
+	imported.Marks, imported.Labels, imported.ImportedBy, imported.Reason = nil, nil, "ann", "paid before the restore"
 	empty := completed.Clone()
 	empty.Result = &store.Result{Headers: map[string]string{}}
 	return map[string]store.Record{
-		"steps": halfDone(claimed), "call": call,
+		"steps": halfDone(claimed), "call": call, "finished": finished, "imported": imported,
 		"full": fullRecord(), "claimed": claimed, "windowed": windowed,
 		"completed": completed, "omitted": omitted, "failed": failed, "retryable": retryable, "refused": refused,
 		"large": large, "no_tenant": noTenant, "odd_result": odd, "empty_result": empty,

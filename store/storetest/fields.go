@@ -118,6 +118,7 @@ func texts(p *probe) {
 
 		rec := completed(newKey(), noon())
 		rec.Reason, rec.Result.ContentType, rec.Result.Body, rec.Marks[0].Step = s, s, []byte(s), s
+		rec.ImportedBy, rec.Marks[1].Text = s, s
 		rec.Result.Headers = map[string]string{s: s, "X": s, "etag": "1", "ETag": "2"}
 		p.trip("texts are "+short(reflect.ValueOf(s)), hs, rec)
 	}

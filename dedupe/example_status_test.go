@@ -1,0 +1,71 @@
+package dedupe_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+
+	"github.com/claimonce/claimonce/dedupe"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// refundStatus answers "is my refund done?" for the customer who is logged in.
+func refundStatus(ledger *dedupe.Ledger) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		key := dedupe.Key{Tenant: customerOf(r), Operation: "refund", ID: r.PathValue("order")}
+		status, err := dedupe.StatusOf[string](r.Context(), ledger, key)
+		switch {
+		case errors.Is(err, dedupe.ErrMalformedKey):
+			http.NotFound(w, r)
+		case err != nil:
+			slog.ErrorContext(r.Context(), "a refund's status cannot be read", "err", err)
+			http.Error(w, "please ask again later", http.StatusServiceUnavailable)
+		default:
+			w.Header().Set("Content-Type", "application/json")
+			_ = json.NewEncoder(w).Encode(map[string]string{
+				"phase": string(status.Phase), "amount": status.Labels["amount"], "id": status.ProviderIDs["refund"],
+			})
+		}
+	}
+}
+
+// customerOf stands for your own authentication.
+func customerOf(*http.Request) string { return "ann" }
+
+// An HTTP route tells a customer where a refund stands.
+func ExampleStatusOf() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /refunds/{order}", refundStatus(ledger))
+
+	// A worker has paid one refund, and has lost the bank's answer for another.
+	for order, answer := range map[string]error{"order-17": nil, "order-18": context.DeadlineExceeded} {
+		refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+				return "re_91", answer
+			})
+		}
+		key := dedupe.Key{Tenant: "ann", Operation: "refund", ID: order}
+		labels := dedupe.Labels(map[string]string{"amount": "12.00 EUR"})
+		_, _ = dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(), refund, labels)
+	}
+
+	for _, order := range []string{"order-17", "order-18", "order-19"} {
+		answer := httptest.NewRecorder()
+		request := httptest.NewRequestWithContext(context.Background(), http.MethodGet, "/refunds/"+order, nil)
+		mux.ServeHTTP(answer, request)
+		fmt.Print(answer.Body)
+	}
+	// Output:
+	// {"amount":"12.00 EUR","id":"re_91","phase":"done"}
+	// {"amount":"12.00 EUR","id":"","phase":"unknown"}
+	// {"amount":"","id":"","phase":"not_seen"}
+}
