@@ -20,6 +20,7 @@ func (s *Source) learnEnds(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		s.noticeRecreation(ctx)
 		within, cancel := context.WithTimeout(ctx, endsEvery)
 		// The next round asks again for missing offsets.
 		ends, _ := kadm.NewClient(s.side.client).ListEndOffsets(within, s.consumed()...)

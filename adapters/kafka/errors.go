@@ -43,6 +43,9 @@ func explain(what string, err error, own ...remedy) error {
 	if err == nil {
 		return nil
 	}
+	if isThrottledLogin(err) {
+		return fmt.Errorf("kafka: %s: the broker limits new connections for now: %w", what, err)
+	}
 	for _, r := range append(own,
 		remedy{kerr.ClusterAuthorizationFailed, "grant the worker WRITE on the topics for dead letters and retries"},
 		remedy{kerr.SaslAuthenticationFailed, "correct the user or the password in Options"},
@@ -63,6 +66,12 @@ func explain(what string, err error, own ...remedy) error {
 		}
 	}
 	return fmt.Errorf("kafka: %s: %w", what, err)
+}
+
+// isThrottledLogin tells Amazon MSK's limit of logins from a wrong password. Only the text differs.
+// https://docs.aws.amazon.com/msk/latest/developerguide/troubleshooting.html
+func isThrottledLogin(err error) bool {
+	return errors.Is(err, kerr.SaslAuthenticationFailed) && strings.Contains(err.Error(), "Too many connects")
 }
 
 // ended exposes the context's error, however the client has wrapped it.

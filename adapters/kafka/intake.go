@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/internal/away"
@@ -87,6 +88,9 @@ func (s *Source) fetchFailed(topic string, partition int32, err error) {
 	if p := s.parts[tp]; p != nil && p.tracker == nil { // The client drops a partition whose offset it cannot get.
 		p.fault = fmt.Errorf("its committed offset is unknown; fix the cause and restart the worker: %w", err)
 	}
+	if errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.InconsistentTopicID) {
+		s.idRefused = true
+	}
 	s.readFailed(tp, err)
 }
 
@@ -149,12 +153,14 @@ func (s *Source) track(r *record) bool {
 			s.forget(r)
 			return true
 		}
-		r.due = r.past.due
-		if r.isStray() {
+		r.due = credibleDue(r.past.due)
+		if r.isStray() { // This wait comes on top of the longest delay, so credibleDue must not see it.
 			r.due = r.due.Add(deployTime)
 		}
 	}
-	r.due = credibleDue(p.inherited.Due(r.offset, r.due))
+	if committed := credibleDue(p.inherited.Due(r.offset, time.Time{})); committed.After(r.due) {
+		r.due = committed
+	}
 	if r.line = p.lineOf(r); r.line != nil {
 		if r.line.queue = append(r.line.queue, r); len(r.line.queue) > 1 {
 			return true

@@ -63,3 +63,27 @@ func TestForgedDueTimeHidesNoRecord(t *testing.T) {
 		}
 	})
 }
+
+func TestStrayRetryWithTheLongestDelayStillWaitsForTheDeploy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Topic = "retry"
+		r := job("bob", "b", 0)
+		due := time.Now().Add(12 * time.Hour).UTC().Format("2006-01-02T15:04:05.000Z")
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: "Claimonce-Due", Value: []byte(due)},
+			kgo.RecordHeader{Key: kafka.HeaderSource, Value: []byte("more/0/0")})
+		x.produce(r)
+		x.kafka.Topic, x.kafka.Retry = "jobs", "retry"
+		first := x.start()
+		time.Sleep(time.Minute)
+		first.stop()
+		time.Sleep(12*time.Hour + 27*time.Minute)
+		x.start()
+		time.Sleep(time.Minute)
+		if got := len(x.dead()); got != 0 {
+			t.Errorf("got %d dead letters, want none until 30 minutes after the retry was due", got)
+		}
+		x.await("the retry is dead", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
+	})
+}

@@ -28,7 +28,9 @@ type partition struct {
 	gone    chan struct{} // closed on revocation; unstarted records then belong to the next owner
 	left    bool          // whether gone is closed
 	endedAt time.Time
-	fault   error // why the client has stopped reading the partition
+
+	assignedAt time.Time
+	fault      error // why the client has stopped reading the partition
 
 	delays    offsets.Delays // set by this assignment
 	inherited offsets.Delays // set by earlier owners
@@ -53,7 +55,7 @@ func (s *Source) newPartition(tp topicPartition) *partition {
 	return &partition{
 		topicPartition: tp, source: s, retries: tp.topic == s.cfg.Retry,
 		topicID: s.facts.ids[tp.topic], lines: map[string]*line{},
-		gone: make(chan struct{}), last: -1, committed: -1, movedAt: time.Now(),
+		gone: make(chan struct{}), last: -1, committed: -1, movedAt: time.Now(), assignedAt: time.Now(),
 	}
 }
 

@@ -1,10 +1,12 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -34,19 +36,22 @@ func (s *Source) assigned(ctx context.Context, _ *kgo.Client, added map[string][
 func (s *Source) fetchedOffsets(_ context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	var refusal error
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			s.begin(topicPartition{t.Topic, p.Partition}, p.ErrorCode, p.Offset, p.Metadata)
+			refusal = cmp.Or(refusal, kerr.ErrorForCode(p.ErrorCode))
 		}
 	}
 	for _, g := range resp.Groups {
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
 				s.begin(topicPartition{t.Topic, p.Partition}, p.ErrorCode, p.Offset, p.Metadata)
+				refusal = cmp.Or(refusal, kerr.ErrorForCode(p.ErrorCode))
 			}
 		}
 	}
-	return nil
+	return s.rejoinIfRefusedLocked(refusal)
 }
 
 // begin starts a partition's tracker from the committed map, and from this process's memory of a recent assignment.

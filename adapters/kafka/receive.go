@@ -63,6 +63,7 @@ func (s *Source) join(ctx context.Context) error {
 		"group", s.cfg.Group, "topics", s.topics)
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	s.client, s.ends = client, end
+	s.joinedIDs = s.facts.ids
 	s.tasks.Go(func() { s.poll(life) })
 	s.tasks.Go(func() { s.tick(life) })
 	s.tasks.Go(func() { s.learnEnds(life) })

@@ -55,6 +55,12 @@ type Source struct {
 	closing                chan struct{} // closed when Close starts
 	isClosed               chan struct{} // closed when Close has finished
 
+	// stuck.go explains these. mu guards them too.
+	offsetRefusals int                 // assignments in a row in which a committed offset was refused
+	joinedIDs      map[string][16]byte // the topics' ids when the client was made
+	idRefused      bool                // A fetch has failed because of a topic's id.
+	recreated      error
+
 	toggling turn // held while partitions are paused and resumed
 }
 
@@ -78,6 +84,7 @@ func Topic(name string, cfg Config) *Source {
 	s.traits = queue.Traits{
 		Name:         "the topic " + name + " in the group " + cfg.Group,
 		PendingBound: s.pendingBound(), Check: s.Check, MaxRedelivery: s.maxRedelivery, LastPoll: s.polledAt,
+		Stuck: s.stuck,
 	}
 	err := cfg.validate(topics)
 	if err == nil {

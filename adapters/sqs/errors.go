@@ -3,13 +3,12 @@ package sqs
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 
-	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 
+	"github.com/claimonce/claimonce/internal/awsenv"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -128,11 +127,12 @@ func advice(err error) string {
 		return "the credentials are not accepted: check AWS_PROFILE or the keys"
 	case "ExpiredToken", "ExpiredTokenException":
 		return "the session has expired: sign in again"
-	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound", "KmsOptInRequired":
+	}
+	if isKeyFault(err) {
 		return "the queue's encryption key cannot be used: " +
 			"allow kms:Decrypt, and kms:GenerateDataKey for dead letters"
 	}
-	if overloaded(err) {
+	if awsenv.Passing(err) {
 		return ""
 	}
 	text := err.Error()
@@ -143,14 +143,16 @@ func advice(err error) string {
 	return ""
 }
 
-// overloaded reports whether a service, such as the one that issues credentials, is throttling or failing.
-func overloaded(err error) bool {
-	if _, throttled := retry.DefaultThrottleErrorCodes[codeOf(err)]; throttled {
+// isKeyFault reports whether the queue's KMS key cannot be used until a person acts.
+// A call's error has the code of the older protocol, which AWS sends in a header. A batch entry's may have either.
+func isKeyFault(err error) bool {
+	switch codeOf(err) {
+	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound", "KmsOptInRequired",
+		"KMS.AccessDeniedException", "KMS.DisabledException", "KMS.InvalidKeyUsageException",
+		"KMS.InvalidStateException", "KMS.NotFoundException", "KMS.OptInRequired":
 		return true
 	}
-	var res interface{ HTTPStatusCode() int }
-	return errors.As(err, &res) &&
-		(res.HTTPStatusCode() == http.StatusTooManyRequests || res.HTTPStatusCode() >= http.StatusInternalServerError)
+	return false
 }
 
 // veil removes receipt handles from an error's text. A reader of the log could use one to delete the message.

@@ -55,7 +55,7 @@ func (s *Source) connect(ctx context.Context) error {
 // environment loads and checks the SDK's configuration. region is the fallback, and subject appears in errors.
 func environment(ctx context.Context, subject, region string) (aws.Config, error) {
 	env, _, err := awsenv.Load(ctx, "SQS", config.WithDefaultRegion(region))
-	if err != nil && ctx.Err() != nil { // a cancellation is not a set-up error
+	if err != nil && (ctx.Err() != nil || awsenv.Passing(err)) { // Neither needs a person.
 		return env, fmt.Errorf("sqs: open %s: %w", subject, err)
 	} else if err != nil {
 		return env, fmt.Errorf("sqs: open %s: %w: %w", subject, queue.ErrSetup, err)

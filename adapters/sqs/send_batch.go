@@ -67,8 +67,7 @@ func (s *Sender) explain(url string, err error) error {
 }
 
 func sendAdvice(err error) string {
-	code := codeOf(err)
-	switch code {
+	switch codeOf(err) {
 	case "AccessDenied", "AccessDeniedException":
 		return "access is denied: allow sqs:SendMessage on the queue"
 	case "BatchRequestTooLong":
@@ -80,12 +79,10 @@ func sendAdvice(err error) string {
 		return "the queue refuses the message, and would again: correct the handler that makes it; " +
 			"stored messages must be sent by hand"
 	}
-	hint := advice(err)
-	// Senders need one more permission. Transient faults, such as throttling, get no advice.
-	if hint != "" && strings.HasPrefix(code, "Kms") {
+	if isKeyFault(err) { // Senders need one more permission.
 		return "the queue's encryption key cannot be used: allow kms:GenerateDataKey and kms:Decrypt"
 	}
-	return hint
+	return advice(err)
 }
 
 const tooLarge = "the message is larger than the queue takes: raise its MaximumMessageSize to 1 MiB"

@@ -27,6 +27,7 @@ type Backlog struct {
 	ScannedAt       time.Time // when the last scan ended, in any process that shares it; zero: not yet
 	// HungQuestions counts this runner's questions that have ignored their timeout, and have still not returned.
 	HungQuestions int64
+	HungSince     time.Time // since when the oldest of them hangs; zero if there is none
 }
 
 // staleAfter is more than a healthy process needs for a new count, even if the process that counted has crashed.
@@ -52,7 +53,7 @@ func (r *Runner) Backlog() Backlog {
 	r.backlog.mu.Lock()
 	defer r.backlog.mu.Unlock()
 	now := r.backlog.now
-	now.HungQuestions = r.hung.Load()
+	now.HungQuestions, now.HungSince = r.hung.count()
 	return now
 }
 

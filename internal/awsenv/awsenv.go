@@ -20,6 +20,7 @@ var errNoCredentials = errors.New("no credentials: set AWS_PROFILE or sign in as
 // Load reads the profile, region, credentials and endpoint, and checks the region and credentials. service is spelled
 // as in AWS_ENDPOINT_URL_<service>. emulated means the endpoint has no TLS; AWS endpoints do, even in a VPC. The error
 // says what to fix. If ctx has ended, the error is only its cause, because the environment is not at fault.
+// Any other error needs a person, unless it is [Passing].
 func Load(
 	ctx context.Context, service string, opts ...func(*config.LoadOptions) error,
 ) (env aws.Config, emulated bool, err error) {
@@ -45,10 +46,14 @@ func usable(ctx context.Context, env aws.Config) error {
 	if env.Credentials == nil {
 		return errNoCredentials
 	}
-	if _, err := env.Credentials.Retrieve(ctx); err != nil && ctx.Err() != nil { // not the credentials' fault
+	_, err := env.Credentials.Retrieve(ctx)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil: // not the credentials' fault
 		return context.Cause(ctx)
-	} else if err != nil {
-		return fmt.Errorf("%w (region %s): %w", errNoCredentials, env.Region, err)
+	case Passing(err):
+		return fmt.Errorf("the service that issues credentials fails for now (region %s): %w", env.Region, err)
 	}
-	return nil
+	return fmt.Errorf("%w (region %s): %w", errNoCredentials, env.Region, err)
 }

@@ -100,5 +100,9 @@ func (op *Operation) notify(ctx context.Context, notice func(context.Context) er
 	defer stop()
 	ctx, cancel := context.WithTimeout(wiretap.Unwatched(ctx), noticeTimeout)
 	defer cancel()
+	if calls := op.conditions.Calls; calls != nil {
+		calls.StartCall(ctx)
+		defer calls.EndCall()
+	}
 	return guard.Err(func() error { return notice(ctx) })
 }

@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -78,14 +77,21 @@ type progress struct {
 	movedAt  time.Time                  // when a delivery last arrived, became due, finished or was settled
 	askedAt  time.Time                  // when the last receive began
 	failedAt time.Time                  // when a receive last failed
+
+	checkingSince time.Time // when the running check or ping began; zero if none runs
 }
 
 // snapshot also returns the delivery that has been running longest.
 func (w *Worker) snapshot() (h Health, oldest *Delivery) {
-	var lastPoll func() time.Time
+	var traits queue.Traits
+	w.locked(func() { traits = w.traits })
 	var polledAt time.Time
-	if w.locked(func() { lastPoll = w.traits.LastPoll }); lastPoll != nil {
-		polledAt = lastPoll()
+	if traits.LastPoll != nil {
+		polledAt = traits.LastPoll()
+	}
+	var sourceStuck error
+	if traits.Stuck != nil {
+		sourceStuck = traits.Stuck()
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -99,9 +105,7 @@ func (w *Worker) snapshot() (h Health, oldest *Delivery) {
 	if !h.PausedSince.IsZero() || w.receivingRecoveredLocked(h.LastReceive) {
 		h.ReceiveErr = nil
 	}
-	if w.health.Receiving && h.PausedSince.IsZero() && h.StoreErr == nil {
-		h.Stalled = w.stalledLocked(h, latest(w.movedAt, w.circuit.clearedAt))
-	}
+	h.Stalled = w.stalledLocked(h, sourceStuck)
 	return h, oldest
 }
 
@@ -160,62 +164,6 @@ func (w *Worker) receivingRecoveredLocked(lastAnswer time.Time) bool {
 	}
 	// An empty queue gives no other sign of life than a receive that lasts a while without failing.
 	return w.askedAt.After(w.failedAt) && time.Since(w.askedAt) >= 30*time.Second
-}
-
-func (w *Worker) stalledLocked(h Health, movedAt time.Time) error {
-	// The retries of one message, or one hanging call, can take minutes in a healthy worker.
-	patience := max(5*time.Minute, w.cfg.StoreTimeout+time.Minute)
-	// Messages may wait for the slot of a healthy handler as long as it takes.
-	busy := h.Running > h.HungHandlers && h.Running >= w.cfg.Workers
-	waits := slices.ContainsFunc(w.held, w.shouldMoveLocked)
-	if still := time.Since(movedAt); still >= patience && (waits && !busy || h.LeftBehind >= w.cfg.Workers) {
-		return fmt.Errorf("nothing has moved for %v: %d messages are held, %d handlers run, "+
-			"and %d of these go on although they were told to end",
-			still.Round(time.Second), h.Held, h.Running, h.HungHandlers)
-	}
-	if operation, ok := w.hungOperationLocked(patience); ok {
-		return fmt.Errorf("all handlers that the operation %q may have go on, "+
-			"although they were told to end over %v ago", operation, patience)
-	}
-	shouldPoll := w.traits.LastPoll != nil && h.ReceiveErr == nil && h.Held < w.cfg.Workers && w.circuit.reasons == 0
-	if silent := time.Since(latest(movedAt, latest(h.LastReceive, w.askedAt))); shouldPoll && silent >= patience {
-		return fmt.Errorf("the source has had neither an answer from the broker nor an error for %v",
-			silent.Round(time.Second))
-	}
-	return nil
-}
-
-// hungOperationLocked finds an operation whose limit is filled by handlers that have been hung for a time.
-// Other operations may still move, so nothing else would show that this one never starts again.
-func (w *Worker) hungOperationLocked(atLeast time.Duration) (operation string, ok bool) {
-	hung := map[string]int{}
-	for _, d := range w.held {
-		if d.entry.State() == flow.Hung && time.Since(d.hungSince) >= atLeast {
-			operation = d.Class.Operation
-			hung[operation]++
-			if hung[operation] == w.cfg.WorkersOf[operation] {
-				return operation, true
-			}
-		}
-	}
-	return "", false
-}
-
-// shouldMoveLocked reports whether a delivery waits for anything but its handler, its delay or an outage.
-func (w *Worker) shouldMoveLocked(d *Delivery) bool {
-	storeUp := w.circuit.reasons&storeDown == 0
-	switch d.entry.State() {
-	case flow.Behind:
-		return storeUp && !w.staysBehindLocked(d)
-	case flow.Ready:
-		return storeUp && !w.flow.HeldBack(&d.entry)
-	case flow.Running, flow.Hung:
-		return d.supervision.Load() == 0
-	case flow.Delayed:
-		return false
-	case flow.Settling:
-	}
-	return true
 }
 
 func latest(a, b time.Time) time.Time {

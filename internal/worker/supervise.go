@@ -65,7 +65,7 @@ func (w *Worker) detachLocked() (left [][]any) {
 type runningHandler struct {
 	mu     sync.Mutex
 	cancel context.CancelCauseFunc
-	ctx    context.Context //nolint:containedctx // It is nil unless the handler runs.
+	ctx    context.Context //nolint:containedctx // It is nil unless the handler or a later call runs.
 }
 
 // StartHandler announces that the application's handler is called with ctx. The delivery counts as started.
@@ -87,10 +87,22 @@ func (d *Delivery) StartHandler(ctx context.Context, cancel context.CancelCauseF
 // EndHandler must be deferred after StartHandler.
 func (d *Delivery) EndHandler() {
 	d.w.pool.inHandlers.Add(-1)
-	h := &d.handler
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.ctx = nil
+	d.EndCall()
+}
+
+// StartCall announces a call of the application that follows its handler, such as a notice or a sender's.
+// If the call goes on after ctx has ended, it counts as a hung handler. EndCall must be deferred.
+func (d *Delivery) StartCall(ctx context.Context) {
+	d.handler.mu.Lock()
+	defer d.handler.mu.Unlock()
+	d.handler.ctx = ctx
+}
+
+// EndCall ends what StartCall began.
+func (d *Delivery) EndCall() {
+	d.handler.mu.Lock()
+	defer d.handler.mu.Unlock()
+	d.handler.ctx = nil
 }
 
 func (h *runningHandler) interrupt(cause error) {

@@ -185,7 +185,8 @@ func (w *Worker) pingUntilUp(stop context.Context) {
 
 // pingFails pings once, and opens or closes the circuit.
 func (w *Worker) pingFails(stop context.Context) bool {
-	err := w.ping(stop)
+	var err error
+	w.checking(func() { err = w.ping(stop) })
 	down := err != nil && stop.Err() == nil
 	w.mu.Lock()
 	defer w.mu.Unlock()

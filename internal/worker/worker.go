@@ -102,7 +102,7 @@ func (w *Worker) Go(f func(stop context.Context)) { w.background.Go(func() { f(w
 func (w *Worker) check(ctx context.Context) error {
 	backoff := brokerBackoff()
 	for {
-		err := w.processor.Check(ctx)
+		err := w.checkOnce(ctx)
 		if err == nil || errors.Is(err, queue.ErrSetup) {
 			return err
 		}
@@ -114,6 +114,16 @@ func (w *Worker) check(ctx context.Context) error {
 		w.log.ErrorContext(ctx, "the set-up cannot be checked; trying again", "err", err, "in", wait)
 		retry.Sleep(ctx, wait)
 	}
+}
+
+// checkTimeout ends a check whose connection has died in silence.
+const checkTimeout = 2 * time.Minute
+
+func (w *Worker) checkOnce(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	w.checking(func() { err = w.processor.Check(ctx) })
+	return err
 }
 
 func (w *Worker) begin(stop context.Context) {

@@ -26,7 +26,7 @@ var errNoName = errors.New("the table has no name")
 
 func (s *Store) connect(ctx context.Context) error {
 	env, _, err := awsenv.Load(ctx, "DYNAMODB")
-	if err != nil && ctx.Err() != nil { // A cancellation is not a set-up error.
+	if err != nil && (ctx.Err() != nil || awsenv.Passing(err)) { // Neither needs a person.
 		return err
 	}
 	if s.table == "" {

@@ -27,7 +27,7 @@ func (s *Store) connect(ctx context.Context) error {
 	switch {
 	case err == nil:
 		err = s.use(s3.NewFromConfig(env, func(o *s3.Options) { o.UsePathStyle = emulated }))
-	case ctx.Err() != nil: // A cancellation is not a set-up error.
+	case ctx.Err() != nil || awsenv.Passing(err): // Neither needs a person.
 		return err
 	default:
 		err = errors.Join(s.cfg.validate(), err)

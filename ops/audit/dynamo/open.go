@@ -16,10 +16,14 @@ import (
 // the environment is read.
 //
 // Open checks the table's keys with one DescribeTable call, and its error says how to fix a problem. If that call is
-// denied, Open skips the check, because a worker only needs to write. The first append then reveals any problem. To
-// check TTL too, use [Table.Check].
+// denied, Open skips the check, because a worker only needs to write. The first append then reveals any problem.
+// Open also skips the check if DynamoDB or the service that issues credentials is overloaded.
+// To check TTL too, use [Table.Check].
 func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.LoadOptions) error) (*Table, error) {
 	env, _, err := awsenv.Load(ctx, "DYNAMODB", opts...)
+	if ctx.Err() == nil && awsenv.Passing(err) { // The first append asks for credentials again.
+		return New(dynamodb.NewFromConfig(env), table, cfg)
+	}
 	if err != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", dedupe.ErrSetup, err)
 	}
@@ -31,7 +35,7 @@ func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.Lo
 		return nil, err
 	}
 	d, err := t.describe(ctx)
-	if ddbtable.Forbidden(err) {
+	if ddbtable.Forbidden(err) || awsenv.Overloaded(err) {
 		return t, nil
 	}
 	if err != nil {

@@ -18,6 +18,12 @@ func queryCode(code string) string {
 		return "AWS.SimpleQueueService.NonExistentQueue"
 	case "QueueNameExists":
 		return "QueueAlreadyExists"
+	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound":
+		return "KMS." + strings.TrimPrefix(code, "Kms") + "Exception"
+	case "KmsOptInRequired":
+		return "KMS.OptInRequired"
+	case "KmsThrottled":
+		return "KMS.ThrottlingException"
 	case "MessageNotInflight", "TooManyEntriesInBatchRequest", "EmptyBatchRequest", "BatchEntryIdsNotDistinct",
 		"InvalidBatchEntryId", "BatchRequestTooLong", "UnsupportedOperation":
 		return "AWS.SimpleQueueService." + code

@@ -1,0 +1,49 @@
+package awsenv
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
+	"github.com/aws/smithy-go"
+)
+
+// Overloaded reports whether a service has answered that it is throttling or failing.
+func Overloaded(err error) bool {
+	if answer, ok := errors.AsType[smithy.APIError](err); ok {
+		if _, throttled := retry.DefaultThrottleErrorCodes[answer.ErrorCode()]; throttled {
+			return true
+		}
+		if answer.ErrorCode() == "IDPCommunicationError" { // STS could not reach the issuer of a web identity token.
+			return true
+		}
+	}
+	var res interface{ HTTPStatusCode() int }
+	return errors.As(err, &res) &&
+		(res.HTTPStatusCode() == http.StatusTooManyRequests || res.HTTPStatusCode() >= http.StatusInternalServerError)
+}
+
+// Passing reports whether an error of [Load] or of a credential provider may end without a person.
+//
+// An instance metadata service that cannot be reached doesn't count. The SDK asks it last, so that is how a machine
+// without any credentials looks.
+func Passing(err error) bool {
+	if Overloaded(err) {
+		return true
+	}
+	if fromMetadataService(err) {
+		return false
+	}
+	_, network := errors.AsType[*net.OpError](err)
+	var unsent interface{ ConnectionError() bool }
+	return network || errors.As(err, &unsent) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// fromMetadataService looks below the first call, because that may be the one that needed the credentials.
+func fromMetadataService(err error) bool {
+	call, ok := errors.AsType[*smithy.OperationError](err)
+	return ok && (call.ServiceID == imds.ServiceID || fromMetadataService(call.Err))
+}
