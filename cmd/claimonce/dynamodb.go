@@ -3,13 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
+	"github.com/claimonce/claimonce/internal/awsenv"
 	auditdynamo "github.com/claimonce/claimonce/ops/audit/dynamo"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -21,17 +21,13 @@ func (a *app) openDynamoDB(ctx context.Context) (backend, error) {
 		return backend{}, err
 	}
 	b := backend{dynamoDB: dynamodb.NewFromConfig(cfg), createTables: a.createDynamoTables}
-	if !emulated(aws.ToString(b.dynamoDB.Options().BaseEndpoint)) {
+	if !awsenv.Emulated(aws.ToString(b.dynamoDB.Options().BaseEndpoint)) {
 		b.identify = func(ctx context.Context) (string, error) { return callerARN(ctx, cfg) }
 	}
 	if b.store, err = dynamo.New(b.dynamoDB, a.table, dynamo.Config{}); err == nil && a.auditTable != "" {
 		b.audit, err = auditdynamo.New(b.dynamoDB, a.auditTable, auditdynamo.Config{})
 	}
 	return b, err
-}
-
-func emulated(endpoint string) bool {
-	return strings.HasPrefix(endpoint, "http://") && !strings.Contains(endpoint, ".amazonaws.com")
 }
 
 // callerARN needs no permission: https://docs.aws.amazon.com/STS/latest/APIReference/API_GetCallerIdentity.html

@@ -6,14 +6,16 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 func (a *app) tables() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "table", Short: "Create or check the tables", Args: noKey,
+		Use: "table", Short: "Create or check the tables, or switch their region", Args: noKey,
 		Long: "table creates or checks the table of records. With --audit-table it includes the audit table.",
 		RunE: func(*cobra.Command, []string) error {
-			return usage("say what to do with the table: create or check")
+			return usage("say what to do with the table: create, check or activate")
 		},
 	}
 	report := func(run func(context.Context) ([]tableReport, error)) func(*cobra.Command, []string) error {
@@ -29,6 +31,7 @@ func (a *app) tables() *cobra.Command {
 		Use: "create", Short: "Create the table, or add its missing parts", Args: noKey,
 		Long: `create makes an on-demand table with its index and TTL, and waits until it is ready. You can run it
 again at any time. It adds missing parts to an existing table, and only reports other differences.
+If the table names no active region, create names yours.
 
 With --postgres it makes claimonce_records and claimonce_audit, or applies the migrations that they
 lack. It builds missing and invalid indexes. Workers can keep running.`,
@@ -36,10 +39,11 @@ lack. It builds missing and invalid indexes. Workers can keep running.`,
 		RunE:    report(func(ctx context.Context) ([]tableReport, error) { return a.createTables(ctx) }),
 	}, &cobra.Command{
 		Use: "check", Short: "List the table's problems", Args: noKey,
-		Long:    "check lists the table's problems, and exits with 1 if there are any. It changes nothing.",
+		Long: `check lists the table's problems, and exits with 1 if there are any. It changes nothing.
+On DynamoDB, a note says what your credentials could not check, and whether they may not write.`,
 		Example: "  claimonce table check",
 		RunE:    report(a.checkTables),
-	})
+	}, a.activate())
 	return cmd
 }
 
@@ -53,7 +57,15 @@ type tableReport struct {
 
 func (a *app) checkTables(ctx context.Context) ([]tableReport, error) {
 	reports := []tableReport{{Table: a.table}}
-	if err := a.store.Check(ctx); err != nil || a.audit == nil {
+	var err error
+	if table, ok := a.store.(*dynamo.Store); ok {
+		var found dynamo.Report
+		found, err = table.Inspect(ctx)
+		reports[0].Problems, reports[0].Warnings = found.Problems, found.Warnings
+	} else {
+		err = a.store.Check(ctx)
+	}
+	if err != nil || a.audit == nil {
 		return reports, err
 	}
 	return append(reports, tableReport{Table: a.auditTable}), a.audit.Check(ctx)
@@ -77,6 +89,8 @@ func (a *app) printTables(all []tableReport) error {
 			what = "has problems"
 		case len(v.Added) > 0:
 			what = "added " + strings.Join(v.Added, ", ")
+		case len(v.Warnings) > 0:
+			what = "ok, with notes"
 		}
 		fmt.Fprintf(a.out, "table %s: %s\n", v.Table, what)
 		for _, p := range v.Problems {

@@ -57,3 +57,8 @@ func usable(ctx context.Context, env aws.Config) error {
 	}
 	return fmt.Errorf("%w (region %s): %w", errNoCredentials, env.Region, err)
 }
+
+// Emulated reports whether an endpoint belongs to a local server, and not to AWS.
+func Emulated(endpoint string) bool {
+	return strings.HasPrefix(endpoint, "http://") && !strings.Contains(endpoint, ".amazonaws.com")
+}

@@ -68,6 +68,12 @@ func Active(
 // Forbidden reports whether the credentials are good, but lack the permission.
 func Forbidden(err error) bool { return codeOf(err) == "AccessDeniedException" }
 
+// Throttled reports whether DynamoDB limits the rate of a call that describes or changes a table.
+func Throttled(err error) bool {
+	code := codeOf(err)
+	return code == "ThrottlingException" || code == "LimitExceededException"
+}
+
 // Incapable reports whether the server lacks the operation. Some local servers lack the TTL calls.
 func Incapable(err error) bool {
 	code := codeOf(err)

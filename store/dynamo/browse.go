@@ -41,11 +41,14 @@ func (s *Store) browse(ctx context.Context, q store.Query) (store.Listing, error
 	}
 	found := store.Listing{Read: int(out.ScannedCount), Next: next}
 	for _, it := range out.Items {
+		id, _ := textOf(it[attrID])
+		if id == regionID {
+			continue
+		}
 		rec, err := browsed(it)
 		if err == nil {
 			found.Records = append(found.Records, rec)
 		} else if q.Unreadable != nil {
-			id, _ := textOf(it[attrID])
 			q.Unreadable(id, err)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // A consumer calls [Store.Check] at its start. Elsewhere, call it yourself to learn of a wrong set-up before the first
 // request does. Either way, the error says what to do, and wraps [store.ErrSetup] if only a person can fix it.
 func Table(name string) *Store {
-	s := &Store{table: name, cfg: Config{}.withDefaults(), clock: &clock{}}
+	s := unconnected(name, Config{})
 	s.connected = awsenv.NewOnce(s.connect)
 	return s
 }

@@ -95,6 +95,9 @@ func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Tim
 
 // deleteIf deletes an item if the condition still holds.
 func (s *Store) deleteIf(ctx context.Context, id types.AttributeValue, c condition) (deleted bool, err error) {
+	if err := s.admit(ctx); err != nil { // A standby may not have heard yet that the key was claimed again.
+		return false, err
+	}
 	err = s.call(ctx, func(ctx context.Context) error {
 		_, err := s.client.DeleteItem(ctx, &dynamodb.DeleteItemInput{
 			TableName: &s.table, Key: item{attrID: id},

@@ -13,12 +13,12 @@ import (
 	"github.com/claimonce/claimonce/internal/ddbtable"
 )
 
-// A Report says what [Setup] found and did.
+// A Report says what [Setup] or [Store.Inspect] found and did.
 type Report struct {
 	Created  bool     // Setup created the table
 	Added    []string // parts added to an existing table
 	Problems []string // differences that Setup left unchanged
-	Warnings []string // features that the server lacks, such as TTL
+	Warnings []string // features that the server lacks, such as TTL, and what could not be checked
 }
 
 // Setup creates the table with on-demand billing, its index and TTL, and waits until it is usable. ctx bounds the wait.
@@ -26,6 +26,8 @@ type Report struct {
 //
 // Setup is safe to run again, for example after an interruption. It adds whatever an existing table lacks. It reports
 // other differences in Problems and does not change them.
+//
+// If the table names no active region, Setup names the client's. It never changes that: see [Store.Activate].
 func Setup(ctx context.Context, client *dynamodb.Client, table string) (Report, error) {
 	s, err := New(client, table, Config{})
 	if err != nil {
@@ -54,6 +56,13 @@ func (s *Store) setup(ctx context.Context) (Report, error) {
 	if ddbtable.KeysOf(t.KeySchema, t.AttributeDefinitions) != ourKeys {
 		rep.Problems = checkTable(t)
 		return rep, nil // somebody else's table: nothing is added to it
+	}
+	if isStrong(t) {
+		rep.Problems = []string{problemStrong}
+		return rep, nil
+	}
+	if err := s.addRegion(ctx, t, &rep); err != nil {
+		return rep, err
 	}
 	if err := s.addIndex(ctx, t, &rep); err != nil {
 		return rep, err

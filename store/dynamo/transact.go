@@ -36,7 +36,9 @@ func (s *Store) SwapWith(
 	if len(with) == 0 {
 		return s.Swap(ctx, key, expect, next)
 	}
-	current, err := s.swapWith(ctx, key, expect, &next, with)
+	current, err := s.fenced(ctx, &next, func() (*store.Record, error) {
+		return s.swapWith(ctx, key, expect, &next, with)
+	})
 	if err != nil {
 		return orAbsent(current), s.failed("transaction with", err)
 	}

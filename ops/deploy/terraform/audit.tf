@@ -5,6 +5,8 @@ resource "aws_dynamodb_table" "audit" {
   hash_key                    = "operation"
   range_key                   = "entry_at"
   deletion_protection_enabled = var.deletion_protection
+  stream_enabled              = length(var.replica_regions) > 0 # replicas are fed by it
+  stream_view_type            = length(var.replica_regions) > 0 ? "NEW_AND_OLD_IMAGES" : null
 
   attribute {
     name = "operation"
@@ -30,6 +32,15 @@ resource "aws_dynamodb_table" "audit" {
     content {
       enabled     = true
       kms_key_arn = server_side_encryption.value
+    }
+  }
+
+  # A failover is audited too, while the main region may be down. Entries never change, so replicas cannot disagree.
+  dynamic "replica" {
+    for_each = var.replica_regions
+    content {
+      region_name            = replica.value
+      point_in_time_recovery = true
     }
   }
 }

@@ -8,11 +8,14 @@ locals {
   tables = concat([aws_dynamodb_table.records.arn], [
     for region in var.replica_regions : replace(aws_dynamodb_table.records.arn, "/:dynamodb:[^:]+:/", ":dynamodb:${region}:")
   ])
+  audit_tables = concat([aws_dynamodb_table.audit.arn], [
+    for region in var.replica_regions : replace(aws_dynamodb_table.audit.arn, "/:dynamodb:[^:]+:/", ":dynamodb:${region}:")
+  ])
 
   resources = {
     table        = local.tables
     index        = [for arn in local.tables : "${arn}/index/${local.table.index.name}"]
-    audit        = [aws_dynamodb_table.audit.arn]
+    audit        = local.audit_tables
     queue        = [for queue in aws_sqs_queue.work : queue.arn]
     dead_letters = [for queue in aws_sqs_queue.dead_letters : queue.arn]
   }

@@ -83,7 +83,7 @@ variable "deletion_protection" {
 }
 
 variable "replica_regions" {
-  description = "Regions that have a copy of the table as a standby. A claim is exclusive within one region only: see docs/infrastructure.md."
+  description = "Regions that have a copy of both tables as a standby. Only the active region may write records: see docs/infrastructure.md."
   type        = set(string)
   default     = []
 }

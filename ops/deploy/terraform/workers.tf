@@ -65,6 +65,12 @@ resource "aws_iam_policy" "worker" {
         Action   = local.roles.reconciler.index
         Resource = local.scans[each.key] ? local.resources.index : []
       },
+      {
+        # A worker reads which region is active, but cannot switch it.
+        Action    = ["dynamodb:GetItem"]
+        Resource  = local.resources.table
+        Condition = { "ForAllValues:StringEquals" = { "dynamodb:LeadingKeys" = ["~region"] } }
+      },
     ] : merge(statement, { Effect = "Allow" }) if length(statement.Resource) > 0]
   })
 }

@@ -21,6 +21,7 @@ func main() {
 			"server_side_encryption": {1, "enabled:bool! kms_key_arn"},
 			"replica":                {many, "region_name! point_in_time_recovery:bool"},
 		}),
+		"aws_dynamodb_table_item": resource("table_name! hash_key! item!", nil),
 		"aws_sqs_queue": resource(`name fifo_queue:bool max_message_size:int message_retention_seconds:int
 			receive_wait_time_seconds:int visibility_timeout_seconds:int
 			sqs_managed_sse_enabled:bool redrive_policy arn= url=`, nil),

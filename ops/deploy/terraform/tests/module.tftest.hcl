@@ -60,6 +60,7 @@ run "SEC04_a_worker_gets_only_its_queues_and_keys" {
   assert {
     condition = flatten(jsondecode(aws_iam_policy.worker["refunds"].policy).Statement[*].Resource) == [
       aws_dynamodb_table.records.arn, aws_dynamodb_table.audit.arn, aws_sqs_queue.work["refunds"].arn, aws_sqs_queue.dead_letters["refunds"].arn,
+      aws_dynamodb_table.records.arn,
     ]
     error_message = "A worker must reach only its own queues."
   }
@@ -119,6 +120,31 @@ run "standby" {
   assert {
     condition     = aws_dynamodb_table.records.stream_view_type == "NEW_AND_OLD_IMAGES"
     error_message = "Replicas are fed by the table's stream."
+  }
+}
+
+run "a_failover_needs_only_the_switch" {
+  variables {
+    replica_regions = ["eu-west-1"]
+    workers         = { api = { operations = ["refund"] } }
+  }
+  assert {
+    condition     = jsondecode(aws_dynamodb_table_item.active_region.item).active_region.S == "eu-central-1"
+    error_message = "The main region must be the active one."
+  }
+  assert {
+    condition = flatten([
+      for s in jsondecode(aws_iam_policy.worker["api"].policy).Statement : s.Action
+      if strcontains(jsonencode(s), "~region")
+    ]) == ["dynamodb:GetItem"]
+    error_message = "A worker must read the active region, and must not switch it."
+  }
+  assert {
+    condition = length(aws_dynamodb_table.audit.replica) == 1 && alltrue([
+      for s in jsondecode(aws_iam_policy.role["operator"].policy).Statement : length(s.Resource) == 2
+      if contains(s.Action, "dynamodb:BatchWriteItem")
+    ])
+    error_message = "An operator needs the audit table in the standby region."
   }
 }
 

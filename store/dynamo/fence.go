@@ -1,0 +1,132 @@
+package dynamo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+const (
+	// verdictLasts is how soon a running process notices a failover. It costs one read in that time.
+	verdictLasts = time.Minute
+	// lookAgainAfter is the pause after a look that got no answer.
+	lookAgainAfter = 5 * time.Second
+)
+
+// A fence keeps a store from writing outside the table's active region. It sits in the store, because the HTTP edge,
+// dedupe.Do and operators write without a start's check.
+//
+//   - No write leaves before the first verdict. Only a local server is trusted without one.
+//   - A look that gets no answer keeps the last verdict. Otherwise a throttled read would stop all payments.
+//   - An attempt that was claimed here may write until it ends. Its effect happens anyway, and must be recorded.
+type fence struct {
+	last   atomic.Pointer[datedVerdict] // nil before the first
+	turn   chan struct{}                // lets one caller look for all
+	owners sync.Map                     // the tokens of this store's attempts that are in progress
+}
+
+type datedVerdict struct {
+	regionVerdict
+
+	until time.Time
+}
+
+func newFence() *fence { return &fence{turn: make(chan struct{}, 1)} }
+
+// keep stores a verdict. It uses the wall clock, because the monotonic one may stand still while Lambda is frozen.
+func (f *fence) keep(v regionVerdict, lasts time.Duration) {
+	f.last.Store(&datedVerdict{v, time.Now().Add(lasts).Round(0)})
+}
+
+// expire makes the next write look again.
+func (f *fence) expire() {
+	if last := f.last.Load(); last != nil {
+		f.keep(last.regionVerdict, 0)
+	}
+}
+
+func (v *datedVerdict) fresh() bool {
+	if v == nil {
+		return false
+	}
+	left := time.Until(v.until)
+	return left > 0 && left <= verdictLasts // More time is left only after the clock was set back.
+}
+
+// fenced makes the write of next, if this region may make it. write returns a record only with a conflict.
+func (s *Store) fenced(
+	ctx context.Context, next *store.Record, write func() (*store.Record, error),
+) (*store.Record, error) {
+	if _, running := s.fence.owners.Load(next.Owner); !running {
+		if err := s.admit(ctx); err != nil {
+			return nil, err
+		}
+	}
+	current, err := write()
+	switch {
+	case err == nil:
+		s.fence.noteStored(next.Owner, next)
+	case errors.Is(err, store.ErrConflict):
+		s.fence.noteStored(next.Owner, current)
+	}
+	return current, err
+}
+
+// noteStored follows an attempt by the record that the table holds now, which is nil if there is none.
+func (f *fence) noteStored(owner string, stored *store.Record) {
+	if owner != "" && stored != nil && stored.Owner == owner && stored.State == store.StateInProgress {
+		f.owners.Store(owner, nil)
+	} else {
+		f.owners.Delete(owner)
+	}
+}
+
+// admit returns an error unless the client's region may write.
+func (s *Store) admit(ctx context.Context) error {
+	if !s.fence.last.Load().fresh() {
+		if err := s.bare(ctx, s.lookAtRegion); err != nil && s.fence.last.Load() == nil {
+			return err
+		}
+	}
+	if v := s.fence.last.Load(); v != nil && v.refusal != nil {
+		return fmt.Errorf("%w: %w", store.ErrSetup, v.refusal)
+	}
+	return nil
+}
+
+// lookAtRegion renews the verdict, unless another caller has done so meanwhile.
+func (s *Store) lookAtRegion(ctx context.Context) error {
+	if s.emulated && s.fence.last.Load() == nil {
+		return nil
+	}
+	select {
+	case s.fence.turn <- struct{}{}:
+		defer func() { <-s.fence.turn }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	last := s.fence.last.Load()
+	if last.fresh() {
+		return nil
+	}
+	v, err := s.judgeRegion(ctx, s.describe)
+	if err != nil {
+		if last != nil {
+			s.fence.keep(last.regionVerdict, lookAgainAfter)
+		}
+		return err
+	}
+	if last != nil && last.refusal == nil && errors.Is(v.refusal, errNoRegion) {
+		v = regionVerdict{warning: warnNoRegion} // A replica was added. Its region is refused, so this one may go on.
+	}
+	if v.warning != "" && (last == nil || last.warning != v.warning) {
+		s.warn(ctx, v.warning)
+	}
+	s.fence.keep(v, verdictLasts)
+	return nil
+}

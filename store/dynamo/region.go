@@ -1,0 +1,138 @@
+package dynamo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/internal/ddbtable"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Each replica of a global table decides a conditional write alone, so two regions can both grant one claim.
+// One item therefore names the region that may write. This file reads and writes it, and fence.go enforces it.
+// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/V2globaltables_HowItWorks.html
+//
+// The item is no record. No key has its id, and it has neither a schema nor an expiry, so no command or TTL touches it.
+const (
+	regionID   = "~region"
+	attrRegion = "active_region"
+)
+
+const (
+	problemStrong = "it is strongly consistent across regions, so it has neither TTL nor transactions, " +
+		"and claimonce does not support that: use a table in one region, or an eventually consistent global table"
+	warnNoRegion = "it has replicas, but names no active region, so no new process can use it: " +
+		"run claimonce table activate in this region"
+	warnReplicasUnknown = "it names no active region, and these credentials may not ask whether it has replicas, " +
+		"so a second region would not be refused: allow dynamodb:DescribeTable, or run claimonce table activate"
+)
+
+var errNoRegion = errors.New("it has replicas, but names no active region, so two regions could pay one request: " +
+	"run claimonce table activate in the region of your workers")
+
+// ActiveRegion returns the region whose clients may write to the table, or "" if the table names none.
+func (s *Store) ActiveRegion(ctx context.Context) (string, error) {
+	region, err := s.activeRegion(ctx)
+	if err != nil {
+		return "", s.failed("read the active region of", err)
+	}
+	return region, nil
+}
+
+// Activate makes the client's region the only one that may write to the table. It is the switch of a failover.
+//
+// Stop the old region's workers first. A running one notices within a minute, but only if replication still works.
+// docs/infrastructure.md has all steps.
+func (s *Store) Activate(ctx context.Context) error {
+	if err := s.writeRegion(ctx, nil); err != nil {
+		return s.failed("activate", err)
+	}
+	s.fence.expire()
+	return nil
+}
+
+func (s *Store) activeRegion(ctx context.Context) (string, error) {
+	it, err := s.get(ctx, regionID)
+	region, _ := textOf(it[attrRegion])
+	return region, err
+}
+
+func (s *Store) writeRegion(ctx context.Context, condition *string) error {
+	return s.call(ctx, func(ctx context.Context) error {
+		_, err := s.client.PutItem(ctx, &dynamodb.PutItemInput{
+			TableName: &s.table, ConditionExpression: condition,
+			Item: item{attrID: textValue(regionID), attrRegion: textValue(s.client.Options().Region)},
+		})
+		return err
+	})
+}
+
+// addRegion names the client's region, unless the table names one. It does so before the table has replicas,
+// because the item must be there before a second region can ask.
+func (s *Store) addRegion(ctx context.Context, t *types.TableDescription, rep *Report) error {
+	if s.needsNoRegion(t) {
+		return nil
+	}
+	err := s.writeRegion(ctx, aws.String("attribute_not_exists("+attrID+")"))
+	if _, named := errors.AsType[*types.ConditionalCheckFailedException](err); named {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("naming its active region: %w", err)
+	}
+	if !rep.Created {
+		rep.Added = append(rep.Added, "active region "+s.client.Options().Region)
+	}
+	return nil
+}
+
+// needsNoRegion reports whether the table is on a local server, which will never have a second region.
+func (s *Store) needsNoRegion(t *types.TableDescription) bool {
+	return s.emulated && len(t.Replicas) == 0
+}
+
+func isStrong(t *types.TableDescription) bool {
+	return t.MultiRegionConsistency == types.MultiRegionConsistencyStrong
+}
+
+// A regionVerdict says whether the client's region may write.
+type regionVerdict struct {
+	refusal error // nil if it may
+	warning string
+}
+
+// judgeRegion returns an error only if it got no answer. It calls describe only if the table names no region.
+func (s *Store) judgeRegion(
+	ctx context.Context, describe func(context.Context) (*types.TableDescription, error),
+) (regionVerdict, error) {
+	active, readErr := s.activeRegion(ctx)
+	switch {
+	case readErr != nil && !ddbtable.Forbidden(readErr):
+		return regionVerdict{}, readErr
+	case active == s.client.Options().Region && active != "":
+		return regionVerdict{}, nil
+	case active != "":
+		return regionVerdict{refusal: fmt.Errorf("its active region is %s, and two regions could pay one request: "+
+			"use a client for %[1]s, or fail over as docs/infrastructure.md says", active)}, nil
+	}
+	t, err := describe(ctx)
+	switch {
+	case err != nil && !ddbtable.Forbidden(err):
+		return regionVerdict{}, err
+	case err == nil && len(t.Replicas) == 0:
+		return regionVerdict{}, nil
+	case readErr != nil:
+		return regionVerdict{}, fmt.Errorf("%w: reading the item %s, which names the active region: %w",
+			store.ErrSetup, regionID, readErr)
+	case err != nil:
+		return regionVerdict{warning: warnReplicasUnknown}, nil
+	case isStrong(t):
+		return regionVerdict{refusal: errors.New(problemStrong)}, nil
+	}
+	return regionVerdict{refusal: errNoRegion}, nil
+}

@@ -1,0 +1,288 @@
+package dynamo_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+const (
+	east, west = "us-east-1", "us-west-2"
+
+	replicated = `"Replicas":[{"RegionName":"us-east-1"},{"RegionName":"us-west-2"}],`
+)
+
+// A globe is a table on AWS. One server stands for replicas that have caught up.
+type globe struct {
+	*testing.T
+
+	server    *awstest.Server
+	described string // fields that DescribeTable adds
+	log       bytes.Buffer
+	paid      int
+}
+
+// onGlobe begins with a table that has no replicas, and that names no region.
+func onGlobe(t *testing.T, f func(*globe)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := &globe{T: t, server: awstest.New()}
+		if _, err := dynamo.Setup(t.Context(), clientOf(g.server), "claimonce"); err != nil {
+			t.Fatal(err)
+		}
+		f(g)
+	})
+}
+
+func (g *globe) client(region string) *dynamodb.Client {
+	describing := way(func(r *http.Request) (*http.Response, error) {
+		resp, err := g.server.Client().Do(r)
+		if err != nil {
+			return nil, err
+		}
+		body, err := io.ReadAll(resp.Body)
+		body = bytes.Replace(body, []byte(`"Table":{`), []byte(`"Table":{`+g.described), 1)
+		resp.Header.Del("X-Amz-Crc32")
+		resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+		return resp, err
+	})
+	return dynamodb.New(clientWith(describing).Options(), func(o *dynamodb.Options) {
+		o.Region, o.BaseEndpoint = region, nil
+	})
+}
+
+// process returns the store of a new process.
+func (g *globe) process(region string) *dynamo.Store {
+	g.Helper()
+	s, err := dynamo.New(g.client(region), "claimonce", dynamo.Config{})
+	if err != nil {
+		g.Fatal(err)
+	}
+	s.InheritLogger(slog.New(slog.NewTextHandler(&g.log, nil)))
+	return s
+}
+
+func (g *globe) create(region string) dynamo.Report {
+	g.Helper()
+	rep, err := dynamo.Setup(g.Context(), g.client(region), "claimonce")
+	if err != nil {
+		g.Fatal(err)
+	}
+	return rep
+}
+
+// pay makes the next payment as the HTTP edge does, without a check. meanwhile runs in its handler.
+func (g *globe) pay(s *dynamo.Store, meanwhile func()) error {
+	_, err := dedupe.Do(g.Context(), newLedger(g.T, s, dedupe.Config{}), keyAt(g.paid), []byte(`{}`),
+		dedupe.AtLeastOnce(), func(context.Context, *dedupe.Operation) (int, error) {
+			g.paid++
+			if meanwhile != nil {
+				meanwhile()
+			}
+			return 0, nil
+		})
+	return err
+}
+
+func (g *globe) pays(s *dynamo.Store) {
+	g.Helper()
+	if err := g.pay(s, nil); err != nil {
+		g.Errorf("got %v, want a payment", err)
+	}
+}
+
+// refuses fails unless a payment and the check are both refused, for this reason.
+func (g *globe) refuses(s *dynamo.Store, reason string) {
+	g.Helper()
+	before := g.paid
+	for _, err := range []error{g.pay(s, nil), s.Check(g.Context())} {
+		if !errors.Is(err, store.ErrSetup) || !strings.Contains(err.Error(), reason) || g.paid != before {
+			g.Errorf("got %v and %d payments, want ErrSetup that says %q", err, g.paid-before, reason)
+		}
+	}
+}
+
+func (g *globe) deny(operation string) {
+	g.server.Inject(awstest.FailBefore(operation, http.StatusBadRequest, "AccessDeniedException"))
+}
+
+func TestOnlyTheRegionThatMadeTheTableMayPay(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		g.described = replicated
+		if rep := g.create(west); len(rep.Problems) != 1 || len(rep.Added) != 0 {
+			g.Errorf("a second Setup: got %+v, want only the problem of its region", rep)
+		}
+		g.pays(g.process(east))
+		g.refuses(g.process(west), "its active region is us-east-1")
+		if rec, err := g.process(west).Load(g.Context(), keyAt(0)); rec.State != store.StateCompleted {
+			g.Errorf("a read in the standby: got %v and %v, want the record", rec.State, err)
+		}
+	})
+}
+
+// Otherwise two regions that start before replication would each name themselves.
+func TestGlobalTableThatNamesNoRegionIsRefusedEverywhere(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.described = replicated
+		g.refuses(g.process(east), "table activate")
+		g.refuses(g.process(west), "table activate")
+	})
+}
+
+func TestNewReplicaStopsNoRunningProcess(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		s := g.process(east)
+		g.pays(s)
+		g.described = replicated
+		pass(time.Hour)
+		g.pays(s)
+		if !strings.Contains(g.log.String(), "table activate") {
+			g.Errorf("got the log %q, want advice", &g.log)
+		}
+	})
+}
+
+func TestRunningProcessNoticesAFailoverButRecordsItsLastPayment(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		old, standby := g.process(east), g.process(west)
+		g.refuses(standby, east)
+		err := g.pay(old, func() {
+			if err := standby.Activate(g.Context()); err != nil {
+				g.Error(err)
+			}
+			pass(time.Minute)
+			g.refuses(old, west)
+			pass(time.Minute)
+		})
+		if rec, _ := standby.Load(g.Context(), keyAt(0)); err != nil || rec.State != store.StateCompleted {
+			g.Errorf("got %v and the state %v, want the running payment to be completed", err, rec.State)
+		}
+		g.pays(standby)
+	})
+}
+
+func TestStandbyChangesAndDeletesNoRecord(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		old, ctx := g.process(east), g.Context()
+		g.pays(old)
+		rec, err := old.Load(ctx, keyAt(0))
+		if err = errors.Join(err, g.process(west).Activate(ctx)); err != nil {
+			g.Fatal(err)
+		}
+		pass(1000 * time.Hour)
+		expect := store.AtRevision(rec.Revision)
+		_, swapErr := old.Swap(ctx, rec.Key, expect, rec)
+		_, withErr := old.SwapWith(ctx, rec.Key, expect, rec, make([]types.TransactWriteItem, 1))
+		_, removeErr := old.Remove(ctx, rec, time.Now())
+		_, purgeErr := old.Purge(ctx, store.Purge{ExpiredBy: time.Now()})
+		for i, err := range []error{swapErr, withErr, removeErr, purgeErr} {
+			if !errors.Is(err, store.ErrSetup) || !strings.Contains(err.Error(), west) {
+				g.Errorf("write %d: got %v, want a refusal that names the active region", i, err)
+			}
+		}
+	})
+}
+
+func TestRegionCostsOneReadAMinuteAndAFailedOneStopsNothing(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		s := g.process(east)
+		g.server.ResetCalls()
+		for range 30 {
+			g.pays(s)
+			pass(10 * time.Second)
+		}
+		if reads, all := g.server.Count("GetItem"), g.server.Count(""); reads != 5 || all != 65 {
+			g.Errorf("got %d reads among %d calls, want 5 among 65", reads, all)
+		}
+		g.server.Inject(awstest.Throttle("GetItem"))
+		g.pays(s)
+		if err := g.pay(g.process(east), nil); err == nil || errors.Is(err, store.ErrSetup) {
+			g.Errorf("a new process: got %v, want an error that passes", err)
+		}
+	})
+}
+
+func TestRoleThatMayNotDescribeIsStillGuardedOrWarned(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.described = replicated
+		g.deny("DescribeTable")
+		for _, use := range []func(*dynamo.Store){g.pays, func(s *dynamo.Store) { _ = s.Check(g.Context()) }} {
+			g.log.Reset()
+			use(g.process(west))
+			if !strings.Contains(g.log.String(), "a second region would not be refused") {
+				g.Errorf("got the log %q, want a warning", &g.log)
+			}
+		}
+		if err := g.process(east).Activate(g.Context()); err != nil {
+			g.Fatal(err)
+		}
+		g.refuses(g.process(west), east)
+		g.deny("GetItem")
+		g.refuses(g.process(west), "~region")
+	})
+}
+
+func TestStronglyConsistentTableIsRefusedForItsTrueReason(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.described = replicated + `"MultiRegionConsistency":"STRONG",`
+		if rep := g.create(east); len(rep.Problems) != 1 || len(rep.Added) != 0 {
+			g.Errorf("Setup: got %+v, want one problem and no change", rep)
+		}
+		g.refuses(g.process(east), "strongly consistent")
+	})
+}
+
+func TestScansAndPurgesLeaveTheActiveRegionAlone(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		pass(10_000 * time.Hour)
+		s, ctx := g.process(east), g.Context()
+		unreadable := func(id string, err error) { g.Errorf("%s was reported: %v", id, err) }
+		for _, q := range []store.Query{{Whole: true, Unreadable: unreadable}, {LockedBefore: time.Now()}} {
+			if found, err := s.List(ctx, q); err != nil || len(found.Records) != 0 {
+				g.Errorf("got %v and %v, want no record", found.Records, err)
+			}
+		}
+		_, purgeErr := s.Purge(ctx, store.Purge{ExpiredBy: time.Now()})
+		if region, err := s.ActiveRegion(ctx); region != east || errors.Join(err, purgeErr) != nil {
+			g.Errorf("got %q and %v, want %s", region, errors.Join(err, purgeErr), east)
+		}
+	})
+}
+
+// Each cold start of a function asks, and AWS allows about ten such calls a second.
+func TestThrottledDescriptionFailsNoStart(t *testing.T) {
+	for _, call := range []string{"DescribeTimeToLive", "DescribeTable"} {
+		t.Run(call, func(t *testing.T) {
+			onGlobe(t, func(g *globe) {
+				g.create(east)
+				g.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, "ThrottlingException"))
+				err := g.process(east).Check(g.Context())
+				if err != nil || !strings.Contains(g.log.String(), "throttled "+call) {
+					g.Errorf("got %v and the log %q, want only a warning", err, &g.log)
+				}
+				g.refuses(g.process(west), east)
+			})
+		})
+	}
+}
