@@ -33,7 +33,8 @@
 // The source ignores metadata from other clients. A recreated topic gets neither the old map nor the old position:
 // Kafka 4.2 refuses the commit, and older brokers are asked for the topic's id first. Before Kafka 3.1, stop the
 // workers before you delete a topic. Those brokers serve the new topic as if it were the old one. Before 2.8 nobody can
-// tell them apart, so new records may never run.
+// tell them apart, so new records may never run. With newer brokers, only a new process reads a recreated topic.
+// The source then reports that it is stuck, so its worker is no longer live.
 //
 // A partition without a position is read from its start. To begin elsewhere, set the group's offsets before its first
 // worker starts, for example with kafka-consumer-groups.sh --reset-offsets.

@@ -61,6 +61,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		}
 		const of = " -o refund -t acme --reason looked --yes"
 		does("table check", 0)
+		does("table activate --reason down --yes", 0)
 		does("list --attention", 0)
 		does("list --state unknown", 0)
 		does("inspect 4:acme6:refundpaid", 0)

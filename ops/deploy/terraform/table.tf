@@ -60,8 +60,8 @@ resource "aws_dynamodb_table" "records" {
   }
 }
 
-# Only clients of the region in this item may write. The item is there before any replica, so no second region can
-# start unnoticed. `claimonce table activate` changes it in a failover, and the next apply must not switch it back.
+# Only clients of the region in this item may write. It exists without replicas too, so that adding one stops no
+# worker. `claimonce table activate` changes it in a failover, and the next apply must not switch it back.
 resource "aws_dynamodb_table_item" "active_region" {
   table_name = aws_dynamodb_table.records.name
   hash_key   = local.table.hash_key
