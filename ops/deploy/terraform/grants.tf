@@ -31,7 +31,7 @@ locals {
   policy_limit = 6144
   policy_size = {
     for name, worker in var.workers : name => sum([
-      1500, # actions, conditions and the KMS key
+      1700, # actions, conditions and the KMS key
       length(jsonencode([local.leading_keys[name], local.trail_keys[name]])),
       5 * (1 + length(var.replica_regions)) * (70 + length(var.table_name)), # five ARNs of tables in each region
       2 * (60 * length(worker.queues) + length(join("", worker.queues))),    # two ARNs for each queue
