@@ -1,8 +1,10 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -24,11 +26,13 @@ const defaultBatchDrain = 25 * time.Second
 // If ctx has a deadline, no handler starts in the last third of the time, or in the last Drain if that is shorter.
 // Here Drain defaults to 25 s. Nor does a handler start if its route's slowest one would not fit.
 // The remaining messages are nacked.
-// [Config].Timeout applies only if it ends before that deadline.
+// The deadline also limits [Config].Timeout. A handler that it cuts off has used up an attempt, unless it started
+// in the second half of the time.
 //
 // If the store or the provider is down, messages are nacked for 15 s at first, and for an hour before their last
 // delivery. So five receives outlast an outage of an hour, and a hundred one of a day. The same happens if the check
 // fails for a passing reason. Any failed message waits that long before the last four deliveries that its queue allows.
+// If the head of a group fails at its last delivery, it is dead-lettered, so that the rest of its group can still run.
 //
 // The first call runs [Consumer.Check]. Handle runs no reconciler, ignores Pause and MaxHalfDone, and leaves the
 // source open. A message whose outcome is unknown lets the finders ask about it, if that is due.
@@ -44,36 +48,72 @@ func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Eve
 	}
 	settings := c.worker.Config()
 	settings.Drain = c.batchDrain
+	if report != nil {
+		settings.Settling = invocation.SettleTime
+	}
+	b.lastOfGroup = lastOfEachGroup(messages)
 	if err := worker.Handle(ctx, c.unrouted.cfg.Source, b, settings, messages); err != nil {
 		return nil, c.wrap(err)
 	}
-	events, hangs := make([]Event, len(b.jobs)), b.running.Load() > 0
+	if report != nil {
+		report.Check = b.outage
+		report.LeftRunning = cmp.Or(b.leftRunning(), c.hungFinder())
+	}
+	return b.events(ctx), nil
+}
+
+func (b *batch) events(ctx context.Context) []Event {
+	events := make([]Event, len(b.jobs))
 	for i, j := range b.jobs {
-		events[i] = Event{
+		if j.settled.Load() {
+			events[i] = j.Event
+			continue
+		}
+		events[i] = Event{ // A call still hangs, and the job's event may change.
 			Key: j.Event.Key, MessageID: j.Event.MessageID, Group: j.Event.Group,
 			Disposition: queue.Abandoned, Err: context.Cause(ctx),
 		}
-		if j.settled.Load() {
-			events[i], hangs = j.Event, hangs || j.op != nil && j.op.InStep()
-		} else { // A call still hangs, and the job's event may change.
-			hangs = true
+	}
+	return events
+}
+
+// leftRunning names the first thing of a finished batch that has not returned, or returns "".
+func (b *batch) leftRunning() (call string) {
+	for _, j := range b.jobs {
+		switch running := j.running.Load(); {
+		case running && j.Started():
+			return j.describe("a handler")
+		case running || !j.settled.Load(): // It may only wait behind a handler, which is the better answer.
+			call = cmp.Or(call, j.describe("a callback or a call"))
+		case j.op != nil && j.op.InStep():
+			return j.describe("a step")
 		}
 	}
-	if report != nil {
-		report.Check, report.LeftRunning = b.outage, hangs || backlogOf(c.routes).HungQuestions > 0
+	return call
+}
+
+func (j *batchJob) describe(what string) string {
+	return fmt.Sprintf("%s of %s (key hash %s)", what, j.route.cfg.Operation, j.KeyHash())
+}
+
+func lastOfEachGroup(messages []*queue.Message) map[string]*queue.Message {
+	last := map[string]*queue.Message{}
+	for _, m := range messages {
+		if m != nil {
+			last[m.Group] = m
+		}
 	}
-	return events, nil
+	return last
 }
 
 // A batch is a processor that remembers its jobs.
 type batch struct {
 	processor
 
-	jobs            []*job
+	jobs            []*batchJob
 	outage          error // why the check failed; then no job may run
 	began, deadline time.Time
-
-	running atomic.Int64
+	lastOfGroup     map[string]*queue.Message
 
 	// Only Accept uses these.
 	slowest  map[*route]*atomic.Int64
@@ -96,7 +136,9 @@ func (b *batch) check(ctx context.Context) error {
 
 func (b *batch) Accept(d *worker.Delivery) worker.Job {
 	j := b.c.newJob(d)
-	j.asks, j.batchEnds = true, b.deadline
-	b.jobs = append(b.jobs, j)
-	return &batchJob{job: j, b: b, slowest: b.slowestOf(j.route), portions: b.portionsOf(j.route)}
+	j.asks = true
+	j.batchBegan, j.batchEnds = b.began, b.deadline
+	inBatch := &batchJob{job: j, b: b, slowest: b.slowestOf(j.route), portions: b.portionsOf(j.route)}
+	b.jobs = append(b.jobs, inBatch)
+	return inBatch
 }

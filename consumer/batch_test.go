@@ -108,8 +108,8 @@ func TestHandleRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 			return "", ctx.Err()
 		}
 		r.Queue.Send(message("paid", `{}`), message("cut", `{}`), message("deaf", `{}`))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx, cancel := context.WithCancel(t.Context()) // A deadline would be the handlers' timeout.
+		defer time.AfterFunc(time.Second, cancel).Stop()
 		wantDispositions(t, r.handleAll(ctx, r.Consumer()), "acked nacked abandoned")
 		r.WantState("paid", store.StateCompleted)
 		if got := r.Store.Record(keyOf("cut")).Attempt; got != 0 {

@@ -5,9 +5,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A batchJob cannot hold its message until better times. Each nack uses up a delivery, so it chooses delays with care.
@@ -17,6 +19,7 @@ type batchJob struct {
 	b        *batch
 	slowest  *atomic.Int64 // the duration of its route's longest run in this batch
 	portions *portions
+	running  atomic.Bool
 }
 
 func (j *batchJob) Run() queue.Disposal {
@@ -31,15 +34,31 @@ func (j *batchJob) Run() queue.Disposal {
 		return worker.Nack(0)
 	}
 	j.portions.tried.Add(1)
-	b.running.Add(1)
-	defer b.running.Add(-1)
+	j.running.Store(true)
+	defer j.running.Store(false)
 	d := j.job.Run()
 	for took := int64(time.Since(began)); j.Started(); {
 		if old := j.slowest.Load(); took <= old || j.slowest.CompareAndSwap(old, took) {
 			break
 		}
 	}
-	return d
+	return j.spareFollowers(d)
+}
+
+// spareFollowers dead-letters a failed head that has no delivery left. Each of its returns has also cost the messages
+// behind it a delivery. After another nack, the broker would dead-letter them all, although they have never run.
+func (j *batchJob) spareFollowers(d queue.Disposal) queue.Disposal {
+	receives, group := j.Receives(), j.Message.Group
+	isLast := receives.Limit > 0 && receives.Used >= receives.Limit
+	hasFollowers := group != "" && j.b.lastOfGroup[group] != j.Message
+	failed := d.Disposition == queue.Nacked && j.Started() && j.history.State == store.StateRetryable
+	if !isLast || !hasFollowers || !failed || j.Interrupted() {
+		return d
+	}
+	letter := deadLetter(deadletter.Exhausted,
+		"its queue allows no further receive ("+j.stored+"); "+advice(deadletter.Exhausted, j.history))
+	letter.Attempts = d.Attempts
+	return letter
 }
 
 func (j *batchJob) Explain(d queue.Disposal) queue.Disposal {

@@ -54,7 +54,17 @@ func (c *Consumer) runReconciler(stop context.Context) {
 func (c *Consumer) Sweep(ctx context.Context) error {
 	err := guard.Err(func() error { return c.reconciler.Sweep(ctx) })
 	if report := invocation.Of(ctx); report != nil {
-		report.LeftRunning = backlogOf(c.routes).HungQuestions > 0
+		report.LeftRunning = c.hungFinder()
 	}
 	return err
+}
+
+// hungFinder names a finder that has ignored the end of its context and still runs, or returns "".
+func (c *Consumer) hungFinder() string {
+	for _, r := range c.routes {
+		if r.runner.Backlog().HungQuestions > 0 {
+			return "a finder of " + r.cfg.Operation
+		}
+	}
+	return ""
 }

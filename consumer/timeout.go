@@ -15,6 +15,8 @@ const (
 	// shortestTimeout catches a number without a unit. No request could end in time, so each would be left in doubt.
 	shortestTimeout = time.Millisecond
 	longestTimeout  = 100 * 366 * 24 * time.Hour
+	// beforeBatchEnds lets a timeout come before the stop, which would count no attempt.
+	beforeBatchEnds = 50 * time.Millisecond
 	// longRun is the latest time at which a running handler is first logged.
 	longRun = 10 * time.Minute
 )
@@ -34,7 +36,7 @@ func checkTimeout(d time.Duration) error {
 type timeoutError struct{ limit time.Duration }
 
 func (e *timeoutError) Error() string {
-	return fmt.Sprintf("the handler's Timeout of %v is over", e.limit)
+	return fmt.Sprintf("the handler's Timeout of %v is over", e.limit.Round(time.Millisecond))
 }
 
 func (*timeoutError) Is(target error) bool { return target == context.DeadlineExceeded }
@@ -58,10 +60,9 @@ func (j *job) limitTime(ctx context.Context, timeout time.Duration) *timeLimit {
 	if timeout != NoTimeout {
 		warnAfter = min(timeout/2, longRun)
 	}
-	// A batch may end before the Timeout does. A deadline would then promise the handler time that it doesn't have.
-	if timeout != NoTimeout && (j.batchEnds.IsZero() || began.Add(timeout).Before(j.batchEnds)) {
-		l.expired = &timeoutError{timeout}
-		limited, cancel := context.WithTimeoutCause(ctx, timeout, l.expired)
+	if limit := j.withinBatch(timeout, began); limit != NoTimeout {
+		l.expired = &timeoutError{limit}
+		limited, cancel := context.WithTimeoutCause(ctx, limit, l.expired)
 		_ = cancel // Operation.Finish ends ctx, but first it must see whether the handler has left a step running.
 		l.ctx = limited
 	}
@@ -73,6 +74,26 @@ func (j *job) limitTime(ctx context.Context, timeout time.Duration) *timeLimit {
 		}
 	})
 	return l
+}
+
+// withinBatch returns the time limit of a handler that begins now, if its batch may end before its Timeout does.
+//
+// A handler that gets most of the batch's time would get no more in the next batch, so the end is its timeout.
+// Otherwise it would run for ever without using up an attempt. A handler that starts late is only interrupted.
+func (j *job) withinBatch(timeout time.Duration, now time.Time) time.Duration {
+	left := j.batchEnds.Sub(now) - beforeBatchEnds
+	switch {
+	case j.batchEnds.IsZero(), timeout != NoTimeout && timeout <= left:
+		return timeout
+	case left >= now.Sub(j.batchBegan):
+		return left
+	}
+	return NoTimeout
+}
+
+// Interrupted reports whether the worker's stop has ended the run. In a batch, a timeout keeps its back-off.
+func (j *job) Interrupted() bool {
+	return j.Delivery.Interrupted() && (j.batchEnds.IsZero() || !j.timedOut)
 }
 
 // warnAgainAfter plans the next warning, and reports whether the present one is still needed.

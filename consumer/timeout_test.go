@@ -191,11 +191,12 @@ func TestStopAfterATimeoutDoesNotGiveTheAttemptBack(t *testing.T) {
 	})
 }
 
-func TestTimeoutAppliesInABatchOnlyIfItEndsFirst(t *testing.T) {
+func TestTheEndOfABatchShortensTheTimeout(t *testing.T) {
 	t.Parallel()
-	for timeout, want := range map[time.Duration]error{
-		time.Minute: context.DeadlineExceeded,
-		time.Hour:   dedupe.ErrDraining,
+	for timeout, want := range map[time.Duration]time.Duration{
+		time.Minute:        time.Minute,
+		time.Hour:          15 * time.Minute,
+		consumer.NoTimeout: 15 * time.Minute,
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
@@ -214,8 +215,14 @@ func TestTimeoutAppliesInABatchOnlyIfItEndsFirst(t *testing.T) {
 				t.Fatal(err)
 			}
 			events, err := r.Consumer().Handle(ctx, messages)
-			if err != nil || !errors.Is(events[0].Err, want) {
-				t.Errorf("Timeout %v: got %+v and %v, want an event with %v", timeout, events, err, want)
+			if err != nil {
+				t.Fatal(err)
+			}
+			e, attempts := events[0], r.Store.Record(keyOf("k")).Attempt
+			timedOut := errors.Is(e.Err, context.DeadlineExceeded) && e.Duration.Round(time.Second) == want
+			if !timedOut || e.Delay == 0 || attempts != 1 {
+				t.Errorf("Timeout %v: got %+v and %d attempts, want a timeout after %v, a back-off and 1 attempt",
+					timeout, e, attempts, want)
 			}
 		})
 	}

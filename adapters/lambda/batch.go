@@ -56,18 +56,14 @@ func (f *function) serve(ctx context.Context, payload json.RawMessage) error {
 func (f *function) handle(ctx context.Context, records []record) error {
 	msgs, err := f.adopt(ctx, records)
 	if err != nil {
-		return err
+		return withAdvice(err)
 	}
 	if msgs[0].Group == "" { // If the batch is too large, the messages with the fewest receives left must not wait.
 		slices.SortStableFunc(msgs, func(a, b *queue.Message) int { return cmp.Compare(b.Receives, a.Receives) })
 	}
-	ctx, report := invocation.Begin(ctx)
 	events, err := f.consumer.Handle(ctx, msgs)
 	f.metrics.batch(events, firstReceives(records))
-	if report.LeftRunning {
-		return errLeftRunning
-	}
-	return cmp.Or(err, report.Check, leftOf(events))
+	return cmp.Or(withAdvice(cmp.Or(err, invocation.Of(ctx).Check)), leftOf(events))
 }
 
 func (f *function) adopt(ctx context.Context, records []record) ([]*queue.Message, error) {
@@ -105,6 +101,7 @@ func firstReceives(records []record) map[string]time.Time {
 type messagesLeft struct { //nolint:errname // Lambda's log shows this name.
 	all, left, ran int
 	why            string // why a message did not start, if that is worth knowing
+	silent         bool   // SQS has not answered a call for one of them.
 }
 
 func leftOf(events []consumer.Event) error {
@@ -114,6 +111,7 @@ func leftOf(events []consumer.Event) error {
 			continue // If our delete has failed, Lambda's is welcome.
 		}
 		m.left++
+		m.silent = m.silent || errors.Is(e.Err, errSilent)
 		if e.Ran {
 			m.ran++
 		} else if err, ok := errors.AsType[*engine.Error](e.Err); ok {
@@ -129,6 +127,10 @@ func leftOf(events []consumer.Event) error {
 }
 
 func (m *messagesLeft) Error() string {
+	why := m.why
+	if m.silent {
+		why += "; " + errSilent.Error()
+	}
 	return fmt.Sprintf("onlambda: %d of %d messages will come back (%d ran, %d did not start); "+
-		"the invocation fails so that Lambda keeps them%s", m.left, m.all, m.ran, m.left-m.ran, m.why)
+		"the invocation fails so that Lambda keeps them%s", m.left, m.all, m.ran, m.left-m.ran, why)
 }

@@ -21,11 +21,13 @@
 // # The timeout
 //
 // Give the function 30 s or more. Less than 10 s is refused. The handlers' contexts end 7 s before the timeout, so that
-// outcomes can be recorded. [consumer.Consumer.Handle] says how long before that the last handler starts.
+// outcomes can be recorded. [consumer.Consumer.Handle] says how long before that the last handler starts,
+// and when their end counts as an attempt. Calls to SQS, the store, the sender and the blob store end in time too.
 //
 // A handler, step or finder that still runs at the end of an invocation ends the process. Otherwise Lambda would freeze
 // it, and it could pay during a later invocation, when its operation has run again. A step must wait for the goroutines
-// that it starts, because the function cannot see them.
+// that it starts, because the function cannot see them. If other invocations share the process, as on Lambda Managed
+// Instances, it ends only when none is running.
 //
 // # Metrics
 //

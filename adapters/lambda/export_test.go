@@ -14,7 +14,7 @@ func Exiting(
 	exit func(error), out io.Writer, cfg consumer.Config, flush ...func(context.Context) error,
 ) func(context.Context, json.RawMessage) error {
 	f := newFunction(cfg, flush)
-	f.exit = exit
+	f.process.exit = exit
 	f.metrics.out = out
 	f.metrics.function = "claimonce-refunds"
 	return f.serve

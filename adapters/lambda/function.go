@@ -2,33 +2,43 @@ package onlambda
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/invocation"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
+// An invocation ends in stages, so that each of our own calls returns in time, whichever service is silent:
+//
+//	7.0 s before the timeout   the contexts of handlers and finders end
+//	2.0 s                      calls to the store, the sender and the blob store end
+//	1.2 s                      calls to the queue end: see invocation.SettleTime
+//	1.0 s                      the function stops waiting, and flushes
+//	0.1 s                      it stops waiting for the flush
 const (
+	reserve     = 7 * time.Second
+	storeMargin = 2 * time.Second
+	lastSecond  = time.Second
+
 	leastTime = 9 * time.Second // A timeout of 10 s leaves a little less than that.
-	// reserve lies between the end of the handlers' contexts and the timeout: 5 s for outcomes, 1 s for nacks, and
-	// lastSecond for the flush.
-	reserve    = 7 * time.Second
-	lastSecond = time.Second
-	flushTime  = 5 * time.Second
+	flushTime = 5 * time.Second
 	// longestTime is Lambda's limit. It applies to a caller without a deadline.
 	longestTime = 15 * time.Minute
 )
 
-var errLeftRunning = errors.New("onlambda: ending the process, because a handler, step, finder or call has outlived " +
-	"its invocation and could take effect in a later one; make it return when its context ends, and leave no " +
-	"goroutine behind")
+var errLate = errors.New("onlambda: the invocation's time is over, and a call has ignored the end of its context")
+
+// vpcAdvice is for a service that does not answer.
+const vpcAdvice = "a function in a VPC needs a NAT gateway, or an endpoint for SQS, DynamoDB and each other service " +
+	"that it calls"
 
 // SQS returns a function for lambda.Start that handles the batches of an event source mapping. It makes no call.
 // If a setting is wrong, each invocation fails and says why. It is safe for concurrent invocations.
@@ -64,14 +74,11 @@ type function struct {
 	unfit    error // why no invocation can work
 	flush    []func(context.Context) error
 	metrics  metrics
-	exit     func(why error)
+	process  process
 }
 
 func newFunction(cfg consumer.Config, flush []func(context.Context) error) *function {
-	f := &function{flush: flush, metrics: newMetrics(&cfg), exit: func(why error) {
-		fmt.Fprintln(os.Stderr, why)
-		os.Exit(1) // A panic could be recovered.
-	}}
+	f := &function{flush: flush, metrics: newMetrics(&cfg), process: process{exit: exitNow}}
 	var ok bool
 	if f.source, ok = cfg.Source.(adopter); !ok {
 		f.unfit = fmt.Errorf("onlambda: %w: Source is %T; use sqs.Queue(url), or a wrapper that embeds it",
@@ -89,6 +96,7 @@ func newFunction(cfg consumer.Config, flush []func(context.Context) error) *func
 }
 
 // invoke gives work its share of the time, and makes sure that nothing is left for Lambda to freeze.
+// The context of work has an [invocation.Report].
 func (f *function) invoke(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, longestTime)
 	defer cancel()
@@ -103,18 +111,26 @@ func (f *function) invoke(ctx context.Context, work func(context.Context) error)
 	}
 	working, stop := context.WithDeadline(ctx, deadline.Add(-reserve))
 	defer stop()
+	working, report := invocation.Begin(retry.WithEnd(working, deadline.Add(-storeMargin)))
+
+	f.process.enter()
 	err := await(deadline.Add(-lastSecond), func() error { return work(working) })
-	err = errors.Join(err, await(deadline.Add(-lastSecond/10), func() error { return f.flushAll(ctx, deadline) }))
-	if errors.Is(err, errLeftRunning) {
-		f.exit(err)
+	leftRunning := "a callback, or a call to the store or the source,"
+	if !errors.Is(err, errLate) { // Otherwise work may still write the report.
+		leftRunning = report.LeftRunning
 	}
+	flushErr := await(deadline.Add(-lastSecond/10), func() error { return f.flushAll(ctx, deadline) })
+	if errors.Is(flushErr, errLate) {
+		leftRunning = cmp.Or(leftRunning, "a flush")
+	}
+	err = errors.Join(err, flushErr, f.process.leave(leftRunning))
 	if left, ok := errors.AsType[*messagesLeft](err); ok && left.Error() == err.Error() {
 		return left // Lambda reports the type of the outermost error.
 	}
 	return err
 }
 
-// await returns errLeftRunning if f has not returned by the deadline.
+// await returns errLate if f has not returned by the deadline.
 func await(deadline time.Time, f func() error) error {
 	done, late := make(chan error, 1), time.NewTimer(time.Until(deadline))
 	defer late.Stop()
@@ -123,7 +139,7 @@ func await(deadline time.Time, f func() error) error {
 	case err := <-done:
 		return err
 	case <-late.C:
-		return errLeftRunning
+		return errLate
 	}
 }
 
@@ -140,11 +156,15 @@ func (f *function) flushAll(ctx context.Context, deadline time.Time) (errs error
 }
 
 func (f *function) sweep(ctx context.Context) error {
-	ctx, report := invocation.Begin(ctx)
 	err := f.consumer.Sweep(ctx)
 	f.metrics.sweep(f.consumer.Health(), err)
-	if report.LeftRunning {
-		return errors.Join(errLeftRunning, err)
+	return withAdvice(err)
+}
+
+// withAdvice says what to check if err is that of a service that has not answered.
+func withAdvice(err error) error {
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return err
 	}
-	return err
+	return fmt.Errorf("%w; the service did not answer: %s", err, vpcAdvice)
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // batchLimit: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-batch-api-actions.html
@@ -37,6 +39,7 @@ type sender[T any] func(ctx context.Context, values []T, report func(i int, err 
 
 type entry[T any] struct {
 	value T
+	until time.Time // when its caller's invocation is over; zero outside a function
 	ended func(error)
 	done  chan error
 }
@@ -61,7 +64,7 @@ func (b *batcher[T]) do(ctx context.Context, v T, lingerUntil <-chan struct{}, e
 		lingerUntil = nil
 	default:
 	}
-	e := &entry[T]{v, ended, make(chan error, 1)}
+	e := &entry[T]{v, retry.End(ctx), ended, make(chan error, 1)}
 	if !b.add(e, lingerUntil != nil) {
 		ended(errClosed)
 		return errClosed
@@ -142,8 +145,19 @@ func (b *batcher[T]) flushLocked() {
 // callTime limits a batch and its retries. A batch has its own context, so one caller cannot cancel the others.
 const callTime = 30 * time.Second
 
+// timeFor ends a call with the last invocation that waits for it. Otherwise Lambda would freeze the call.
+func timeFor[T any](batch []*entry[T]) (longest time.Duration) {
+	for _, e := range batch {
+		if e.until.IsZero() {
+			return callTime
+		}
+		longest = max(longest, time.Until(e.until))
+	}
+	return min(longest, callTime)
+}
+
 func (b *batcher[T]) call(batch []*entry[T]) {
-	ctx, cancel := context.WithTimeout(b.parent, callTime)
+	ctx, cancel := context.WithTimeout(b.parent, timeFor(batch))
 	defer cancel()
 	values := make([]T, 0, len(batch))
 	for _, e := range batch {

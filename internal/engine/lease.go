@@ -145,7 +145,8 @@ func (h *heartbeat) run() {
 	every := h.op.ledger.cfg.RenewEvery
 	for !isClosed(h.abandon) {
 		began := time.Now()
-		err := h.op.renew(ctx, h.withinTrust(every))
+		// A step that returns waits for this renewal, so it must not outlast a function's invocation.
+		err := h.op.renew(ctx, retry.BeforeEnd(ctx, h.withinTrust(every)))
 		if errors.Is(err, ErrLeaseLost) {
 			h.interrupt(ErrLeaseLost)
 			return

@@ -1,15 +1,21 @@
 // Package invocation tells a consumer that it serves a function, whose process is frozen between two batches.
 package invocation
 
-import "context"
+import (
+	"context"
+	"time"
+)
+
+// SettleTime is how long messages may take to be settled, after the time for their outcomes is over.
+const SettleTime = 800 * time.Millisecond
 
 // A Report is what a function must know about a batch, beyond its events.
 type Report struct {
 	// Check says why no message could run. The messages were nacked even after a set-up error, which gives a person an
 	// hour to fix it.
 	Check error
-	// LeftRunning says that a handler, a step, a finder or a call has not returned.
-	LeftRunning bool
+	// LeftRunning names a handler, a step, a finder or a call that has not returned, or is "".
+	LeftRunning string
 }
 
 type key struct{}

@@ -66,7 +66,7 @@ func (w *Worker) drain(patience time.Duration) {
 	}
 	w.endWork(sentinel.ErrDraining)
 	defer time.AfterFunc(w.cfg.Grace, w.endGrace).Stop()
-	if w.awaitDrained(done, report, w.cfg.Grace+settleTime, "they are left behind") {
+	if w.awaitDrained(done, report, w.cfg.Grace+w.cfg.Settling, "they are left behind") {
 		return
 	}
 	var left [][]any

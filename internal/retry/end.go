@@ -1,0 +1,52 @@
+package retry
+
+import (
+	"context"
+	"time"
+)
+
+// Some calls must go on after their caller's context has ended, such as the write of an outcome. This file makes their
+// contexts. In a container they get the time that they ask for. In a function, none may pass the invocation's end.
+
+type endKey struct{}
+
+// WithEnd sets the time at which open contexts from [Detach] and [Outlive] end. It does not end ctx itself.
+func WithEnd(ctx context.Context, end time.Time) context.Context {
+	return context.WithValue(ctx, endKey{}, end)
+}
+
+// End returns the time that [WithEnd] has set, or the zero time.
+func End(ctx context.Context) time.Time {
+	end, _ := ctx.Value(endKey{}).(time.Time)
+	return end
+}
+
+// Detach returns a context that ends after d, whatever happens to ctx.
+func Detach(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), BeforeEnd(ctx, d))
+}
+
+// Outlive returns a context that ends d after ctx does, ignoring ctx's deadline.
+func Outlive(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	out, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(BeforeEnd(ctx, d), cancel) })
+	return out, func() {
+		stop()
+		cancel()
+	}
+}
+
+// afterEnd is how long after the end a function still waits for its work.
+const afterEnd = time.Second
+
+// BeforeEnd shortens the time for a call that begins now.
+//
+// A call keeps its time if nobody waits for it any more. Its handler has outlived the invocation in a process that
+// still runs, and a late outcome is better than none.
+func BeforeEnd(ctx context.Context, d time.Duration) time.Duration {
+	end := End(ctx)
+	if end.IsZero() || time.Since(end) > afterEnd {
+		return d
+	}
+	return min(d, time.Until(end))
+}
