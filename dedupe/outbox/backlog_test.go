@@ -110,32 +110,30 @@ func (d *depot) wantFirstWithin(t *testing.T, limit time.Duration) {
 	}
 }
 
+// Relays that start at the same moment are the worst case.
 func TestRelaysShareABacklog(t *testing.T) {
 	t.Parallel()
-	for _, apart := range []time.Duration{0, 500 * time.Millisecond} {
-		synctest.Test(t, func(t *testing.T) {
-			const backlog, relays = 3000, 12
-			d := newDepot(t)
-			for n := range backlog {
-				d.leave(t, n, dedupe.Outgoing{To: "billing"})
-			}
-			time.Sleep(15 * time.Second)
-			for range relays {
-				d.startRelay(t)
-				time.Sleep(apart)
-			}
-			time.Sleep(time.Minute)
-			sent := d.sent()
-			t.Logf("relays that start %v apart made %d sends", apart, len(sent))
-			if len(sent) > backlog*3/2 {
-				t.Errorf("got %d sends of %d messages, want at most 1.5 for each", len(sent), backlog)
-			}
-			slices.Sort(sent)
-			if got := len(slices.Compact(sent)); got != backlog {
-				t.Errorf("got %d different messages, want %d", got, backlog)
-			}
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const backlog, relays = 3000, 12
+		d := newDepot(t)
+		for n := range backlog {
+			d.leave(t, n, dedupe.Outgoing{To: "billing"})
+		}
+		time.Sleep(15 * time.Second)
+		for range relays {
+			d.startRelay(t)
+		}
+		time.Sleep(time.Minute)
+		sent := d.sent()
+		t.Logf("the relays made %d sends", len(sent))
+		if len(sent) > backlog*3/2 {
+			t.Errorf("got %d sends of %d messages, want at most 1.5 for each", len(sent), backlog)
+		}
+		slices.Sort(sent)
+		if got := len(slices.Compact(sent)); got != backlog {
+			t.Errorf("got %d different messages, want %d", got, backlog)
+		}
+	})
 }
 
 // Each pass has a new relay, as in a new process.
