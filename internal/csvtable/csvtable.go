@@ -1,0 +1,198 @@
+// Package csvtable reads named columns from CSV as banks and spreadsheets write it.
+//
+// It never skips a row that it cannot read, because a skipped row may be a payment.
+package csvtable
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+const (
+	// ByteOrderMark is what a spreadsheet puts before the first line of a file in UTF-8.
+	ByteOrderMark = "\uFEFF"
+
+	separators  = ",;\t|"
+	headerSpace = 64 << 10 // The header must end within so many bytes.
+	maxProblems = 20
+)
+
+// ErrNoHeader means that no line near the start has all the columns.
+var ErrNoHeader = errors.New("no header")
+
+// Read calls row for each row below the header, with its line number and the cells of the named columns.
+// The cells have no space around them. The slice is valid only during the call.
+//
+// The header is the first line that has all the columns, in any case and order. It also shows the separator: a comma,
+// a semicolon, a tab or a bar. Lines above it are a title. A later header starts another export that was appended.
+//
+// Read goes on after a malformed row, or an error of row. Its own error then lists those lines by their numbers.
+func Read(r io.Reader, columns []string, row func(number int, cells []string) error) error {
+	in := bufio.NewReaderSize(r, headerSpace)
+	start, err := in.Peek(headerSpace)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	if err := CheckEncoding(start); err != nil {
+		return err
+	}
+	header, err := findHeader(string(start), columns)
+	if err != nil {
+		return err
+	}
+	if _, err := in.Discard(header.offset); err != nil {
+		return err
+	}
+	t := table{columns: columns, linesAbove: header.linesAbove, row: row, cells: make([]string, len(columns))}
+	return t.read(newReader(in, header.separator))
+}
+
+// CheckEncoding refuses text whose lines would be misread without any other error. start is its first bytes.
+func CheckEncoding(start []byte) error {
+	if bytes.IndexByte(start, 0) >= 0 {
+		return errors.New("it is UTF-16, or no text at all; save it as CSV in UTF-8")
+	}
+	if bytes.IndexByte(start, '\n') < 0 && bytes.IndexByte(bytes.TrimSpace(start), '\r') >= 0 {
+		return errors.New("its lines end in a bare carriage return; save it with Unix or Windows line ends")
+	}
+	return nil
+}
+
+func newReader(r io.Reader, separator rune) *csv.Reader {
+	in := csv.NewReader(r)
+	in.Comma = separator
+	in.FieldsPerRecord = -1 // An appended export may have other columns.
+	in.ReuseRecord = true
+	in.TrimLeadingSpace = separator != '\t' // It would also swallow empty cells between tabs.
+	return in
+}
+
+// A header says where the table begins.
+type header struct {
+	offset     int // in bytes
+	linesAbove int
+	separator  rune
+}
+
+func findHeader(start string, columns []string) (header, error) {
+	text := strings.TrimPrefix(start, ByteOrderMark)
+	h := header{offset: len(start) - len(text)}
+	for line := range strings.Lines(text) {
+		for _, h.separator = range separators {
+			cells, err := newReader(strings.NewReader(line), h.separator).Read()
+			if err == nil && positions(cells, columns) != nil {
+				return h, nil
+			}
+		}
+		h.offset += len(line)
+		h.linesAbove++
+	}
+	first, _, _ := strings.Cut(text, "\n")
+	return h, fmt.Errorf("%w has the columns %q; the first line is %.200q",
+		ErrNoHeader, columns, strings.TrimSpace(first))
+}
+
+// positions returns where each column is among the cells, or nil if they are no header.
+func positions(cells, columns []string) (at []int) {
+	for _, column := range columns {
+		i := slices.IndexFunc(cells, func(cell string) bool { return names(cell, column) })
+		if i < 0 {
+			return nil
+		}
+		at = append(at, i)
+	}
+	return at
+}
+
+func names(cell, column string) bool {
+	return strings.EqualFold(strings.TrimSpace(strings.TrimPrefix(cell, ByteOrderMark)), column)
+}
+
+// A table is one run of [Read].
+type table struct {
+	columns    []string
+	linesAbove int
+	row        func(number int, cells []string) error
+
+	at    []int // the columns' positions under the latest header
+	width int   // of that header
+	cells []string
+}
+
+func (t *table) read(in *csv.Reader) error {
+	var problems Problems
+	for {
+		record, err := in.Read()
+		if errors.Is(err, io.EOF) {
+			return problems.Err()
+		}
+		if malformed, ok := errors.AsType[*csv.ParseError](err); ok {
+			problems.Add(t.linesAbove+malformed.StartLine, malformed.Err)
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		number, _ := in.FieldPos(0)
+		number += t.linesAbove
+		problems.Add(number, t.take(number, record))
+	}
+}
+
+func (t *table) take(number int, record []string) error {
+	if at := positions(record, t.columns); at != nil {
+		t.at = at
+		t.width = len(record)
+		return t.checkUnique(record)
+	}
+	if !slices.ContainsFunc(record, func(cell string) bool { return strings.TrimSpace(cell) != "" }) {
+		return nil // A spreadsheet writes an empty row as separators alone.
+	}
+	if len(record) != t.width { // An unquoted separator has shifted the cells, or the file was cut short.
+		return fmt.Errorf("it has %d cells, but the header has %d", len(record), t.width)
+	}
+	for i, at := range t.at {
+		t.cells[i] = strings.Clone(strings.TrimSpace(record[at])) // A kept cell must not keep its whole row in memory.
+	}
+	return t.row(number, t.cells)
+}
+
+func (t *table) checkUnique(header []string) error {
+	for i, column := range t.columns {
+		if slices.ContainsFunc(header[t.at[i]+1:], func(cell string) bool { return names(cell, column) }) {
+			return fmt.Errorf("two columns have the name %q; rename one", column)
+		}
+	}
+	return nil
+}
+
+// Problems collects the malformed lines of a file. The zero value is empty.
+type Problems struct {
+	first []error
+	count int
+}
+
+// Add notes what is wrong with a line, unless err is nil.
+func (p *Problems) Add(number int, err error) {
+	if err == nil {
+		return
+	}
+	p.count++
+	if len(p.first) < maxProblems {
+		p.first = append(p.first, fmt.Errorf("  line %d: %w", number, err))
+	}
+}
+
+// Err returns an error that counts the malformed lines and lists the first ones, or nil.
+func (p *Problems) Err() error {
+	if p.count == 0 {
+		return nil
+	}
+	return fmt.Errorf("correct or remove its malformed lines (%d in all):\n%w", p.count, errors.Join(p.first...))
+}

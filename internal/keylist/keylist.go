@@ -1,0 +1,137 @@
+// Package keylist reads and writes a list of one operation's keys.
+//
+// A list has one key in each line, or is CSV whose first line has the columns tenant and key. A column steps may name
+// more steps of each key, with spaces between them. Keys are spelled as on the command line: see docs/keys.md.
+package keylist
+
+import (
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Options complete the keys of a list.
+type Options struct {
+	Operation  string
+	Tenant     string // of each key that has none; if set, a key of another tenant is refused
+	Characters string // the worker's KeyCharacters
+}
+
+// An Entry is one key of a list.
+type Entry struct {
+	Key   store.Key
+	Steps []string
+}
+
+// Read returns each key once, in the order of the list. If a line is malformed, it returns no keys, and an error with
+// the line's number. A misread key would leave the real one unprotected.
+func Read(r io.Reader, o Options) ([]Entry, error) {
+	if err := store.ValidateCharacters(o.Characters); err != nil {
+		return nil, err
+	}
+	text, err := io.ReadAll(r)
+	if err != nil {
+		return nil, err
+	}
+	if err := csvtable.CheckEncoding(text); err != nil {
+		return nil, err
+	}
+	l := list{Options: o, index: map[store.Key]int{}}
+	if columns := columnsOf(text); columns != nil {
+		err = csvtable.Read(bytes.NewReader(text), columns, l.addRow)
+	} else {
+		err = l.addLines(string(text))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return l.entries, nil
+}
+
+// columnsOf returns the columns to read, or nil if the first line is no header.
+func columnsOf(text []byte) []string {
+	first, _, _ := bytes.Cut(text, []byte("\n"))
+	for _, columns := range [][]string{{"tenant", "key", "steps"}, {"tenant", "key"}} {
+		if !errors.Is(csvtable.Read(bytes.NewReader(first), columns, nil), csvtable.ErrNoHeader) {
+			return columns
+		}
+	}
+	return nil
+}
+
+type list struct {
+	Options
+
+	entries []Entry
+	index   map[store.Key]int
+}
+
+func (l *list) addLines(text string) error {
+	var problems csvtable.Problems
+	for i, line := range strings.Split(strings.TrimPrefix(text, csvtable.ByteOrderMark), "\n") {
+		switch id := strings.TrimSpace(line); {
+		case id == "":
+		case looksLikeRow(id):
+			problems.Add(i+1, errors.New("it looks like CSV; begin the file with the header tenant,key"))
+		default:
+			problems.Add(i+1, l.add("", id, nil))
+		}
+	}
+	return problems.Err()
+}
+
+// looksLikeRow is true of some valid keys too. Those need the CSV form, or "acme,order-17" could be read as one key.
+func looksLikeRow(line string) bool { return strings.ContainsAny(line, ",;\t|") }
+
+func (l *list) addRow(_ int, cells []string) error {
+	var steps []string
+	if len(cells) > 2 {
+		steps = strings.Fields(cells[2])
+	}
+	return l.add(cells[0], cells[1], steps)
+}
+
+func (l *list) add(tenant, id string, steps []string) error {
+	if tenant == "" {
+		tenant = l.Tenant
+	}
+	if l.Tenant != "" && tenant != l.Tenant {
+		return fmt.Errorf("its tenant is not %q; leave out --tenant, or split the list", l.Tenant)
+	}
+	key := store.Key{Tenant: tenant, Operation: l.Operation, ID: id}
+	if err := key.Validate(keytext.Characters + l.Characters); err != nil {
+		return err
+	}
+	if i, repeated := l.index[key]; repeated { // A producer may list each item of an order in its own row.
+		l.entries[i].Steps = append(l.entries[i].Steps, steps...)
+		return nil
+	}
+	l.index[key] = len(l.entries)
+	l.entries = append(l.entries, Entry{Key: key, Steps: steps})
+	return nil
+}
+
+// Write writes keys so that [Read] returns them. It uses CSV only if a key needs that.
+func Write(w io.Writer, keys []store.Key) error {
+	needsCSV := slices.ContainsFunc(keys, func(key store.Key) bool { return key.Tenant != "" || looksLikeRow(key.ID) })
+	var rows [][]string
+	if needsCSV {
+		rows = append(rows, []string{"tenant", "key"})
+	}
+	for _, key := range keys {
+		if needsCSV {
+			rows = append(rows, []string{key.Tenant, key.ID})
+		} else {
+			rows = append(rows, []string{key.ID})
+		}
+	}
+	return csv.NewWriter(w).WriteAll(rows)
+}
