@@ -19,6 +19,7 @@ const (
 	exitUsage   = 2   // the command was not understood; nothing was done
 	exitRefused = 3   // the record forbids it or has changed, or a batch has left some behind
 	exitNothing = 4   // nothing is stored under this key
+	exitDiffers = 5   // a statement and the records differ
 	exitStopped = 130 // interrupted; the shell convention for SIGINT
 )
 
@@ -27,6 +28,7 @@ const exitCodes = `  0    success, or a preview
   2    the command was not understood; nothing was done
   3    refused: the record does not allow it or has changed, or a batch has left some behind
   4    nothing is stored under this key
+  5    compare has found differences
   130  interrupted`
 
 // An exitError ends the program with its code.

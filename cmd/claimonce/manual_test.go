@@ -93,6 +93,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 		for _, name := range []string{
 			"list", "inspect", "finish-step", "resolve", "allow-retry", "fail", "forget", "dismiss", "redrive",
 			"purge", "archive", "estimate", "tail", "doctor", "table create", "table check", "console", "decisions",
+			"compare",
 		} {
 			out := r.does(name+" --help", 0)
 			for _, part := range []string{"Usage:", "Examples:", "Flags:"} {

@@ -78,6 +78,8 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("redrive -o refund -t acme --queue refunds --failed --reason open --yes", exitRefused)
 		does("send --queue refunds order-2 1", 0)
 		does("decisions", 0)
+		r.input = "reference,id\n"
+		does("compare -o refund -", 0)
 		does("estimate --rate 20", 0)
 		time.Sleep(30 * 24 * time.Hour)
 		does("archive --remove --to "+trail, 0)

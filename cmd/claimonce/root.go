@@ -54,6 +54,7 @@ Exit codes:
 		{"Decide", []*cobra.Command{
 			a.finishStep(), a.resolve(), a.allowRetry(), a.fail(), a.forget(), a.dismiss(), a.redrive(),
 		}},
+		{"Keep the books", []*cobra.Command{a.compare()}},
 		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.archive(), a.estimate(), a.send()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})

@@ -40,6 +40,15 @@
 //
 // Records that are half done, in doubt or running stay on the list. plan.Left and done.Left name them, and say why.
 //
+// # Compare a statement
+//
+// [Desk.Compare] checks what a provider has booked against the records, and reports each second payment:
+//
+//	lines, _, err := operator.ReadStatement("monday.csv", file, operator.Columns{Reference: "reference", ID: "id"})
+//	found, err := desk.Compare(ctx, operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
+//
+// After the records were lost, [FindPaid] says which of a producer's keys the statement has paid.
+//
 // # Dead letters
 //
 // With a [Queue] in Desk.Queues, the console counts and redrives an operation's dead letters.

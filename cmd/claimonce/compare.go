@@ -1,0 +1,214 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+const compareHelp = `compare checks a provider's statement against the records of one operation, and changes nothing.
+A statement is CSV with a header. One column holds the step's key that the provider got, and another
+the provider's id. Name several files if you like: they may overlap. The name - is standard input.
+
+It exits with 5 if it finds one of these differences:
+  twice       the step was booked more than once, or under another id than its record has
+  denied      the step was booked, but its record says that it had no effect
+  missing     the record says that the step took effect, but no line has it
+  no_record   no record has the line's key or id
+  unreadable  the record is damaged
+
+It scans the whole table, at half a read unit for each 4 KiB. docs/books.md says what it cannot see.
+
+With --keys it reads no records, as after a restore. It derives the steps' keys from a list of the
+producer's keys, and prints those whose steps were all booked. All else goes to standard error. The
+list has one key in each line, or is CSV with the columns tenant and key. A third column, steps, may
+name each key's own steps, such as "pay/line-1 pay/line-2".`
+
+// A comparison is one run of the compare command.
+type comparison struct {
+	*app
+
+	statement operator.Statement
+	columns   operator.Columns
+	only      []string
+	rate      float64
+	showIDs   bool
+
+	keys, keyCharacters string
+
+	files   []string
+	leftOut int // lines, by --only
+}
+
+func (a *app) compare() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "compare FILE...", Short: "Check a provider's statement against the records", Long: compareHelp,
+		Example: `  claimonce compare --operation refund statement.csv
+  claimonce compare -o refund --reference 'End to end' --id Booking --only Status=paid may.csv june.csv
+  claimonce compare -o refund --step refund --from 2026-06-01 --to 2026-06-03 monday.csv tuesday.csv
+  claimonce compare -o refund --step refund --keys sent.txt statement.csv > paid.txt`,
+	}
+	c := &comparison{app: a}
+	c.addFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, files []string) error {
+		c.files = files
+		if err := c.checkFlags(cmd); err != nil {
+			return err
+		}
+		if err := c.readStatements(); err != nil {
+			return err
+		}
+		if c.keys != "" {
+			return c.findPaid()
+		}
+		if err := a.connect(cmd.Context()); err != nil {
+			return err
+		}
+		return c.againstRecords(cmd.Context())
+	}
+	return cmd
+}
+
+func (c *comparison) addFlags(cmd *cobra.Command) {
+	f, s := cmd.Flags(), &c.statement
+	c.scopeFlags(cmd, &s.Scope)
+	f.StringVar(&c.columns.Reference, "reference", "reference", "`column` with the step's key; '' if there is none")
+	f.StringVar(&c.columns.ID, "id", "id", "`column` with the provider's id; '' if there is none")
+	f.StringArrayVar(&c.only, "only", nil, "read only lines with this `column=value`; repeat it for more")
+	f.StringSliceVar(&s.Steps, "step", nil,
+		"`name` of a step that the provider performs; repeat it for more (default: those booked)")
+	f.Var((*instant)(&s.From), "from", "the statement is complete from this time, or day in UTC (default: guessed)")
+	f.Var((*instant)(&s.To), "to", "and until before this time, or day in UTC (default: guessed)")
+	s.Settle = time.Hour
+	durationVar(f, &s.Settle, "settle", "how long a request can take to show in a statement")
+	f.BoolVar(&c.showIDs, "result", false, "also show the ids that the records hold, which may be their results")
+	numberVar(f, &c.rate, "rate", 5000, "read at most this `number` of records per second; 0 means no limit")
+	f.StringVar(&c.keys, "keys", "", "print the paid keys of this `file`, and read no records")
+	f.StringVar(&c.keyCharacters, "key-characters", "", "the worker's extra `characters` in keys, for --keys")
+}
+
+func (c *comparison) checkFlags(cmd *cobra.Command) error {
+	s := c.statement
+	switch {
+	case len(c.files) == 0:
+		return usage("name the statement's file, or - for standard input")
+	case s.Operation == "":
+		return usage("name the operation with --operation")
+	case c.columns.Reference == "" && c.columns.ID == "":
+		return usage("name a column with --reference or --id")
+	case c.columns.Reference == "" && c.keys != "":
+		return usage("--keys needs --reference, because only records know the provider's ids")
+	case !s.To.IsZero() && !s.From.Before(s.To):
+		return usage("--to must be after --from; for one day, give the next day as --to")
+	case s.Settle == 0:
+		return usage("--settle must be more than 0")
+	}
+	for _, name := range []string{"from", "to", "settle", "result", "rate"} {
+		if c.keys != "" && cmd.Flags().Changed(name) {
+			return usage("--%s has no use with --keys, which reads every line and no record", name)
+		}
+	}
+	c.columns.Only = map[string][]string{}
+	for _, only := range c.only {
+		column, value, ok := strings.Cut(only, "=")
+		if !ok || column == "" {
+			return usage("--only needs a column and a value, as in --only status=paid")
+		}
+		column = strings.ToLower(column)
+		c.columns.Only[column] = append(c.columns.Only[column], value)
+	}
+	return nil
+}
+
+func (c *comparison) readStatements() error {
+	for _, name := range c.files {
+		err := c.withFile(name, func(r io.Reader) error {
+			lines, leftOut, err := operator.ReadStatement(name, r, c.columns)
+			c.leftOut += leftOut
+			if c.statement.Lines == nil { // A copy of a million lines would take 56 MB.
+				c.statement.Lines = lines
+			} else {
+				c.statement.Lines = append(c.statement.Lines, lines...)
+			}
+			return err
+		})
+		if errors.Is(err, csvtable.ErrNoHeader) {
+			return usage("%w. Name the columns with --reference and --id", err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if c.leftOut > 0 && len(c.statement.Lines) == 0 { // A misspelled value must not look like books that agree.
+		return usage("--only leaves none of the %d lines; check its values", c.leftOut)
+	}
+	return nil
+}
+
+func (c *comparison) withFile(name string, read func(io.Reader) error) error {
+	if name == "-" {
+		return read(c.in)
+	}
+	file, err := os.Open(name) //nolint:gosec // The person has named it.
+	if err != nil {
+		return err
+	}
+	return errors.Join(read(file), file.Close())
+}
+
+func (c *comparison) againstRecords(ctx context.Context) error {
+	advance, finish := c.progress(ctx)
+	c.statement.Progress = func(read int) {
+		advance(read)
+		if c.rate > 0 {
+			retry.Sleep(ctx, time.Duration(float64(read)/c.rate*float64(time.Second)))
+		}
+	}
+	found, err := c.desk.Compare(ctx, c.statement)
+	finish()
+	if err != nil {
+		return err
+	}
+	if err := c.printComparison(found); err != nil {
+		return err
+	}
+	if n := len(found.Differences); n > 0 {
+		return exitError{exitDiffers, fmt.Errorf("found %s", counted(n, "difference"))}
+	}
+	return nil
+}
+
+// instant is a flag for a time, or for the beginning of a day in UTC.
+type instant time.Time
+
+// Set implements pflag.Value.
+func (i *instant) Set(text string) error {
+	for _, layout := range []string{time.DateOnly, time.RFC3339} {
+		if t, err := time.Parse(layout, text); err == nil {
+			*i = instant(t)
+			return nil
+		}
+	}
+	return usage("%q is not a time; write 2026-06-01 or 2026-06-01T00:00:00+02:00", text)
+}
+
+// Type implements pflag.Value.
+func (i *instant) Type() string { return "time" }
+
+// String implements pflag.Value.
+func (i *instant) String() string {
+	if time.Time(*i).IsZero() {
+		return ""
+	}
+	return time.Time(*i).Format(time.RFC3339)
+}

@@ -1,0 +1,146 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+// refund runs a refund whose step returns id and err, and gives the step's key.
+func (r *rig) refund(order, id string, err error) (stepKey string) {
+	_, _ = dedupe.Do(r.t.Context(), r.ledger(dedupe.Config{}), dedupe.Key{Operation: "refund", ID: order}, []byte(`{}`),
+		dedupe.AtMostOnce(), func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
+				stepKey = key
+				return id, err
+			})
+		})
+	return stepKey
+}
+
+func (r *rig) file(name, text string) (path string) {
+	r.t.Helper()
+	path = filepath.Join(r.env["XDG_STATE_HOME"], name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		r.t.Fatal(err)
+	}
+	return path
+}
+
+func TestCompareReportsADay(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		time.Sleep(9 * time.Hour)
+		clean := "reference,id\n" + r.refund("order-1", "re_1", nil) + ",re_1\n"
+		r.input = clean
+		r.does("compare --operation refund -", exitDone)
+
+		twice := r.refund("order-2", "re_3", nil)
+		r.refund("order-6", "re_secret", nil)
+		r.input = clean + twice + ",re_2\n" + twice + ",re_3\n" +
+			r.refund("order-3", "re_secret", nil) + ",re_4\n" +
+			r.refund("order-4", "", dedupe.Permanent(errReset)) + ",re_5\n" +
+			r.refund("order-5", "", errReset) + ",re_6\n" +
+			"0b0e8f2c-1111-4222-8333-444455556666,re_7\n,fee_1\n"
+		time.Sleep(24 * time.Hour)
+		before := r.standing()
+		const day = "compare -o refund --from 2000-01-01 --to 2000-01-02 -"
+		for _, line := range []string{day, day + " --json"} {
+			if out := r.does(line, exitDiffers); strings.Contains(out, "re_secret") {
+				t.Errorf("%s shows a record's id without --result:\n%s", line, out)
+			}
+		}
+		r.does(day+" --result", exitDiffers)
+		if r.standing() != before {
+			t.Error("compare has changed the table")
+		}
+		r.golden("compare")
+	})
+}
+
+func TestCompareReadsABanksOverlappingExports(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		const header = "\uFEFFKonto 4711\r\nBetrag;End to end;Buchung;Status\r\n"
+		key := strings.ToUpper(r.refund("order-1", "77", nil))
+		row := func(id, status string) string { return fmt.Sprintf("12,50;\"%s\";%s;%s\r\n", key, id, status) }
+		monday := r.file("monday.csv", header+row("76", "refused")+row("77", "Paid"))
+		tuesday := r.file("tuesday.csv", header+row("77", "settled"))
+		line := "compare -o refund --reference End~to~end --id buchung " + monday + " " + tuesday
+		out := r.does(line+" --only Status=paid --only status=settled", exitDone)
+		if want := "1 line that --only leaves out"; !strings.Contains(out, want) {
+			t.Errorf("got %s, want %q", out, want)
+		}
+		if out, want := r.does(line, exitDiffers), "76 (line 3 of "+monday; !strings.Contains(out, want) {
+			t.Errorf("got %s, want %q", out, want)
+		}
+	})
+}
+
+func TestCompareRefusesBadInputBeforeItScans(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		keys := " --keys " + r.file("keys.txt", "order-1\n")
+		r.input = "reference,id\na,1\n"
+		r.server.ResetCalls()
+		for _, c := range []struct {
+			flags, want string
+			code        int
+		}{
+			{"", "name the statement's file", exitUsage},
+			{"- --operation=", "--operation", exitUsage},
+			{"- --id booking", "Name the columns", exitUsage},
+			{"- --id= --reference=", "name a column", exitUsage},
+			{"- --from 2000-01-02 --to 2000-01-02", "the next day", exitUsage},
+			{"- --from 2000-01-02T10:00:00", "is not a time", exitUsage},
+			{"- --only id", "a column and a value", exitUsage},
+			{"- --only id=2", "leaves none", exitUsage},
+			{"-" + keys, "--step refund", exitUsage},
+			{"- --step refund --from 2000-01-02" + keys, "no use with --keys", exitUsage},
+			{"- --step refund --keys " + r.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
+			{r.file("cut.csv", "reference,id\na,1\nb\n"), "line 3: it has 1 cells", exitFailed},
+		} {
+			if out := r.does("compare -o refund "+c.flags, c.code); !strings.Contains(out, c.want) {
+				t.Errorf("%s: got %s, want %q", c.flags, out, c.want)
+			}
+		}
+		if calls := r.server.Calls(); len(calls) > 0 {
+			t.Errorf("got %d calls, want none", len(calls))
+		}
+	})
+}
+
+func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.server = nil
+		r.input = "reference,id\n"
+		book := func(tenant, id string, steps ...string) {
+			for _, step := range steps {
+				rec := store.Record{Key: dedupe.Key{Tenant: tenant, Operation: "refund", ID: id}}
+				r.input += rec.DownstreamKey(step, 0) + "," + id + step + "\n"
+			}
+		}
+		book("", "a", "hold", "pay")
+		const line = "compare -o refund --step hold - --keys "
+		code, out, errs := r.run(line + r.file("keys.txt", "a\nb\n") + " --step pay")
+		if code != exitDone || out != "a\n" {
+			t.Errorf("got exit %d and %q, want only a; %s", code, out, errs)
+		}
+
+		book("acme", "a", "hold", "pay/1")
+		book("acme", "b", "hold", "pay/1")
+		code, out, errs = r.run(line + r.file("keys.csv", "tenant,key,steps\nacme,a,pay/1\nacme,b,pay/1 pay/2\n"))
+		if code != exitDiffers || out != "tenant,key\nacme,a\n" {
+			t.Errorf("got exit %d and %q, want only acme's a; %s", code, out, errs)
+		}
+		for _, want := range []string{"4:acme6:refundb  hold, pay/1  pay/2", "ahold (line 2)", "1 paid, 1 partly paid"} {
+			if !strings.Contains(errs, want) {
+				t.Errorf("got %s, want %q", errs, want)
+			}
+		}
+	})
+}

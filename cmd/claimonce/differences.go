@@ -1,0 +1,170 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+// differenceView is a difference as --json prints it. Scripts depend on the JSON names.
+type differenceView struct {
+	Kind       operator.Kind   `json:"kind"`
+	ID         string          `json:"id,omitempty"` // the KEY argument of other commands
+	Tenant     string          `json:"tenant,omitempty"`
+	Key        string          `json:"key,omitempty"`
+	Step       string          `json:"step,omitempty"`
+	Lines      []operator.Line `json:"lines,omitempty"`
+	RecordedID string          `json:"recorded_id,omitempty"` // with --result
+}
+
+func (c *comparison) viewOfDifference(d operator.Difference) differenceView {
+	v := differenceView{Kind: d.Kind, Tenant: d.Key.Tenant, Key: d.Key.ID, Step: d.Step, Lines: d.Lines}
+	if d.Kind != operator.NoRecord {
+		v.ID = d.Key.StoreID()
+	}
+	if c.showIDs {
+		v.RecordedID = d.RecordedID
+	}
+	return v
+}
+
+// printComparison keeps standard output to the differences if a script reads it.
+func (c *comparison) printComparison(found operator.Comparison) error {
+	if c.asJSON {
+		c.printCoverage(c.err, found)
+		return printEach(c.app, found.Differences, c.viewOfDifference)
+	}
+	c.printDifferences(c.out, found.Differences)
+	c.printCoverage(c.out, found)
+	if len(found.Differences) == 0 {
+		fmt.Fprintln(c.out, "No differences.")
+		return nil
+	}
+	printMeanings(c.out, found)
+	return nil
+}
+
+func (c *comparison) printDifferences(w io.Writer, all []operator.Difference) {
+	if len(all) == 0 {
+		return
+	}
+	columns(w, func(line func(...string)) {
+		line("DIFFERENCE", "ID", "STEP", "BOOKED AS")
+		for _, d := range all {
+			v := c.viewOfDifference(d)
+			line(string(d.Kind), cmp.Or(v.ID, "-"), cmp.Or(d.Step, "-"), c.bookedAs(v))
+		}
+	})
+	fmt.Fprintln(w)
+}
+
+func (c *comparison) bookedAs(v differenceView) string {
+	var bookings []string
+	for _, line := range v.Lines {
+		bookings = append(bookings, fmt.Sprintf("%s (line %s)", cmp.Or(line.ID, "no id"), c.placeOf(line)))
+	}
+	text := cmp.Or(strings.Join(bookings, ", "), "-")
+	switch {
+	case v.RecordedID != "":
+		return text + "; the record has " + v.RecordedID
+	case v.Kind == operator.Twice && len(v.Lines) == 1:
+		return text + "; the record has another id"
+	}
+	return text
+}
+
+func (c *comparison) placeOf(line operator.Line) string {
+	if len(c.files) > 1 {
+		return fmt.Sprintf("%d of %s", line.Number, line.File)
+	}
+	return strconv.Itoa(line.Number)
+}
+
+// printCoverage says what was compared and what was not, so that "no differences" promises no more than it should.
+func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
+	fmt.Fprintf(w, "Read %s and %s. Booked once, as recorded: %s.\n",
+		counted(len(c.statement.Lines)+c.leftOut, "line"), counted(found.Read, "record"), counted(found.Agreed, "step"))
+	if found.Open > 0 {
+		fmt.Fprintf(w, "Booked once, and still running or in doubt: %s.\n", counted(found.Open, "step"))
+	}
+	var elsewhere []string
+	for scope, n := range found.Elsewhere {
+		whose := "the operation " + scope.Operation
+		if scope.Operation == c.statement.Operation {
+			whose = "the tenant " + strconv.Quote(scope.Tenant)
+		}
+		elsewhere = append(elsewhere, fmt.Sprintf("Not compared: %s of %s.", counted(n, "line"), whose))
+	}
+	for _, line := range slices.Sorted(slices.Values(elsewhere)) {
+		fmt.Fprintln(w, line)
+	}
+	c.printUncompared(w, found.Foreign)
+	if found.From.IsZero() {
+		fmt.Fprintln(w, "Did not look for missing effects. That needs --from and --to, more than --settle apart.")
+		return
+	}
+	fmt.Fprintf(w, "Looked for missing effects of %s from %s to %s.\n",
+		cmp.Or(strings.Join(found.Steps, ", "), "any step"),
+		found.From.UTC().Format(time.RFC3339), found.To.UTC().Format(time.RFC3339))
+}
+
+func (c *comparison) printUncompared(w io.Writer, foreign []operator.Line) {
+	if c.leftOut > 0 {
+		fmt.Fprintf(w, "Not compared: %s that --only leaves out.\n", counted(c.leftOut, "line"))
+	}
+	if len(foreign) == 0 {
+		return
+	}
+	const mostShown = 20
+	var places []string
+	for _, line := range foreign[:min(len(foreign), mostShown)] {
+		places = append(places, c.placeOf(line))
+	}
+	if len(foreign) > mostShown {
+		places = append(places, "…")
+	}
+	fmt.Fprintf(w, "Not compared: %s without a step's key, such as a fee or a payment by hand: line %s.\n",
+		counted(len(foreign), "line"), strings.Join(places, ", "))
+}
+
+// printMeanings never advises a new run: a statement that lacks a line does not prove that nothing was paid.
+func printMeanings(w io.Writer, found operator.Comparison) {
+	meanings := map[operator.Kind]string{
+		operator.Twice:      "It took effect more than once. Ask the provider to reverse all bookings but the record's.",
+		operator.Denied:     "It took effect, although its record denies that. Don't let it run again.",
+		operator.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
+		operator.NoRecord:   "Its record was lost or has expired, or the line is another system's.",
+		operator.Unreadable: "Its record is damaged, and was not compared.",
+	}
+	if found.Agreed == 0 {
+		meanings[operator.Twice] += " But nothing agrees, so check --id first."
+		meanings[operator.NoRecord] += " But nothing agrees, so check --reference and --table first."
+	}
+	if found.Imported > 0 {
+		meanings[operator.NoRecord] += " An imported record needs --step, and shows no rounds."
+	}
+	fmt.Fprintln(w)
+	for _, d := range found.Differences {
+		if meaning, first := meanings[d.Kind]; first {
+			fmt.Fprintf(w, "%s: %s\n", d.Kind, meaning)
+			delete(meanings, d.Kind)
+		}
+	}
+	if first := found.Differences[0]; first.Kind != operator.NoRecord {
+		fmt.Fprintf(w, "\nFor details, search for an ID in the console, or run: claimonce inspect %s --result\n",
+			shellID(first.Key))
+	}
+}
+
+func counted(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

@@ -1,0 +1,175 @@
+package operator
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// bookings finds the lines of a statement by their step keys and ids, and remembers which lines are explained.
+//
+// Lines are named by their index. The indexes are sorted slices, which need a third of the memory of maps.
+type bookings struct {
+	lines       []Line
+	byKey, byID index
+	keyed       []bool // The line's reference holds something that can be a step's key.
+	taken       []bool // A step has explained the line.
+	keyedLeft   int    // how many lines are keyed and not taken
+}
+
+// A tag is a step's key, or the digest of an id.
+type tag [16]byte
+
+type index []indexEntry
+
+type indexEntry struct {
+	tag  tag
+	line int32
+}
+
+func newBookings(lines []Line) *bookings {
+	b := &bookings{
+		lines: lines, keyed: make([]bool, len(lines)), taken: make([]bool, len(lines)),
+		byKey: make(index, 0, len(lines)), byID: make(index, 0, len(lines)),
+	}
+	for i, line := range lines {
+		at := int32(i) //nolint:gosec // Two billion lines would not fit into memory.
+		for _, key := range keysIn(line.Reference) {
+			b.byKey = append(b.byKey, indexEntry{key, at})
+			b.keyed[i] = true
+		}
+		if b.keyed[i] {
+			b.keyedLeft++
+		}
+		if line.ID != "" {
+			b.byID = append(b.byID, indexEntry{tagOfID(line.ID), at})
+		}
+	}
+	for _, x := range []index{b.byKey, b.byID} {
+		slices.SortFunc(x, func(a, b indexEntry) int { return bytes.Compare(a.tag[:], b.tag[:]) })
+	}
+	return b
+}
+
+func (x index) find(t tag) (lines []int32) {
+	i, _ := slices.BinarySearchFunc(x, t, func(e indexEntry, t tag) int { return bytes.Compare(e.tag[:], t[:]) })
+	for ; i < len(x) && x[i].tag == t; i++ {
+		lines = append(lines, x[i].line)
+	}
+	return lines
+}
+
+// tagOfID ignores case, because some exports write UUIDs in upper case.
+func tagOfID(id string) tag {
+	sum := sha256.Sum256([]byte(strings.ToLower(id)))
+	return tag(sum[:len(tag{})])
+}
+
+// keysIn returns each version 4 UUID in a text. A bank's field of 35 characters holds one only without its hyphens.
+func keysIn(text string) (keys []tag) {
+	const bare, hyphenated = 32, 36
+	for i := 0; i+bare <= len(text); i++ {
+		key, ok := parseKey(text[i : i+bare])
+		rest := text[i:]
+		if len(rest) >= hyphenated && rest[8] == '-' && rest[13] == '-' && rest[18] == '-' && rest[23] == '-' {
+			key, ok = parseKey(rest[:8] + rest[9:13] + rest[14:18] + rest[19:23] + rest[24:hyphenated])
+		}
+		if ok {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func parseKey(digits string) (key tag, ok bool) {
+	const version, variant = 12, 16 // positions of the digits that RFC 9562 fixes
+	if digits[version] != '4' || !strings.Contains("89abAB", digits[variant:variant+1]) {
+		return key, false
+	}
+	_, err := hex.Decode(key[:], []byte(digits))
+	return key, err == nil
+}
+
+// counters are the parts of a step's key that can rise.
+type counters struct{ generation, keyEpoch, stepEpoch int }
+
+// lostRaises is how often the counters may have risen beyond what a record shows. A lost or imported record shows
+// nothing, and a new run drops the epochs of the old steps. Each further raise would add many keys to derive.
+const lostRaises = 4
+
+// takeKeys takes the lines that carry any key of a step whose counters have reached most, or spare raises beyond that.
+func (b *bookings) takeKeys(key store.Key, step string, most counters, spare int) (lines []int32) {
+	rec := store.Record{Key: key, Marks: []store.Mark{{Step: step}}}
+	for generation := range most.generation + spare + 1 {
+		afterGeneration := spare - max(generation-most.generation, 0)
+		for keyEpoch := range most.keyEpoch + afterGeneration + 1 {
+			afterKeyEpoch := afterGeneration - max(keyEpoch-most.keyEpoch, 0)
+			for stepEpoch := range most.stepEpoch + afterKeyEpoch + 1 {
+				rec.KeyEpoch = keyEpoch
+				rec.Marks[0].Epoch = stepEpoch
+				stepKey := keysIn(rec.DownstreamKey(step, generation))[0]
+				lines = b.take(lines, b.byKey.find(stepKey))
+			}
+		}
+	}
+	return lines
+}
+
+// take adds the found lines to those of a step. A line may carry several keys, so another step may have it too.
+func (b *bookings) take(lines, found []int32) []int32 {
+	for _, i := range found {
+		if b.keyed[i] && !b.taken[i] {
+			b.keyedLeft--
+		}
+		b.taken[i] = true
+	}
+	return append(lines, found...)
+}
+
+// withID returns the lines that have an id, unless they carry a key and are taken. Steps may share a line without a
+// key, because a hold and its capture often return the same id.
+func (b *bookings) withID(id string) []int32 {
+	if id == "" {
+		return nil
+	}
+	return slices.DeleteFunc(b.byID.find(tagOfID(id)), func(i int32) bool { return b.keyed[i] && b.taken[i] })
+}
+
+// distinct returns one line for each booking, in the statement's order. Overlapping exports repeat a booking.
+func (b *bookings) distinct(found []int32) (lines []Line) {
+	slices.Sort(found)
+	seen := map[string]bool{}
+	for _, i := range slices.Compact(found) {
+		id := strings.ToLower(b.lines[i].ID)
+		if id == "" || !seen[id] {
+			lines = append(lines, b.lines[i])
+		}
+		seen[id] = true
+	}
+	return lines
+}
+
+// rest returns the lines that no step has taken. A line without a key is foreign: it may be a fee, or a payment by
+// hand. But if no line at all has a key, then the ids must explain every line, or the wrong column was read.
+func (b *bookings) rest() (unexplained []Difference, foreign []Line) {
+	type booking struct{ reference, id string }
+	seen := map[booking]bool{}
+	for i, line := range b.lines {
+		if b.taken[i] {
+			continue
+		}
+		this := booking{strings.ToLower(line.Reference), strings.ToLower(line.ID)}
+		switch {
+		case !b.keyed[i] && len(b.byKey) > 0:
+			foreign = append(foreign, line)
+		case line.ID == "" || !seen[this]:
+			seen[this] = true
+			unexplained = append(unexplained, Difference{Kind: NoRecord, Lines: b.lines[i : i+1 : i+1]})
+		}
+	}
+	return unexplained, foreign
+}

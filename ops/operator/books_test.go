@@ -1,0 +1,163 @@
+package operator_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+var errLost = errors.New("the answer is lost")
+
+// A day has a bank that ignores keys, and writes a statement. It lasts from midnight to midnight, in fake time.
+type day struct {
+	operator.Statement
+
+	t        *testing.T
+	desk     *operator.Desk
+	scope    operator.Scope // of the next deliveries
+	recovery dedupe.Recovery
+	blind    bool // The finder says "not found" to everything.
+	serial   int
+}
+
+type effect = func(ctx context.Context, key string) (string, error)
+
+// A step is one step of a handler.
+type step struct {
+	name string
+	do   effect
+}
+
+func onADay(t *testing.T, story func(d *day)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		d := &day{t: t, scope: operator.Scope{Operation: "refund"}}
+		d.Statement = operator.Statement{Scope: d.scope, From: time.Now(), To: time.Now().Add(24 * time.Hour)}
+		d.recovery = reconcile.LookUp(time.Minute, reconcile.Step("pay", d.find), reconcile.Step("hold", d.find))
+		d.use(memory.New())
+		time.Sleep(time.Hour)
+		story(d)
+	})
+}
+
+func (d *day) use(records store.Store) {
+	ledger := must(dedupe.NewLedger(records, dedupe.Config{AttemptBound: 20, Logger: slog.New(slog.DiscardHandler)}))
+	d.desk = &operator.Desk{Ledger: ledger, Trail: &audit.Memory{}}
+}
+
+func (d *day) key(id string) dedupe.Key {
+	return dedupe.Key{Tenant: d.scope.Tenant, Operation: d.scope.Operation, ID: id}
+}
+
+func (d *day) book(_ context.Context, key string) (string, error) {
+	d.serial++
+	id := fmt.Sprint("re_", d.serial)
+	d.Lines = append(d.Lines, operator.Line{Number: d.serial, Reference: key, ID: id})
+	return id, nil
+}
+
+// booksAnd books the refund, and then returns err.
+func (d *day) booksAnd(err error) effect {
+	return func(ctx context.Context, key string) (string, error) {
+		_, _ = d.book(ctx, key)
+		return "", err
+	}
+}
+
+// retries is an SDK that sends its request again.
+func (d *day) retries(ctx context.Context, key string) (string, error) {
+	_, _ = d.book(ctx, key)
+	return d.book(ctx, key)
+}
+
+func returns(id string, err error) effect {
+	return func(context.Context, string) (string, error) { return id, err }
+}
+
+func (d *day) find(_ context.Context, q reconcile.Question) (string, bool, error) {
+	i := slices.IndexFunc(d.Lines, func(l operator.Line) bool { return l.Reference == q.Key })
+	if i < 0 || d.blind {
+		return "", false, nil
+	}
+	return d.Lines[i].ID, true, nil
+}
+
+// deliver runs a handler with these steps, and then lets ten minutes pass.
+func (d *day) deliver(id string, steps ...step) {
+	_, _ = dedupe.Do(d.t.Context(), d.desk.Ledger, d.key(id), []byte(`{}`), d.recovery,
+		func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+			for _, s := range steps {
+				if id, err = dedupe.Step(ctx, op, s.name, s.do); err != nil {
+					return "", err
+				}
+			}
+			return id, nil
+		})
+	time.Sleep(10 * time.Minute)
+}
+
+// refund delivers a message once for each effect.
+func (d *day) refund(id string, effects ...effect) {
+	for _, pay := range effects {
+		d.deliver(id, step{"pay", pay})
+	}
+}
+
+func (d *day) decide(id string, verb operator.Verb) {
+	rec := must(d.desk.Ledger.Load(d.t.Context(), d.key(id)))
+	must(d.desk.Decide(d.t.Context(), rec, operator.Decision{
+		Verb: verb, By: ann, Revision: rec.Revision, Resend: "ann", SecondEffect: true, SkipSteps: true,
+	}))
+}
+
+// compare runs after the day's end.
+func (d *day) compare() operator.Comparison {
+	time.Sleep(24 * time.Hour)
+	return must(d.desk.Compare(d.t.Context(), d.Statement))
+}
+
+// inWords gives kind, key, step and the lines' ids of each difference.
+func inWords(all []operator.Difference) string {
+	var texts []string
+	for _, d := range all {
+		words := []string{string(d.Kind), d.Key.Tenant, d.Key.ID, d.Step}
+		for _, line := range d.Lines {
+			words = append(words, line.ID)
+		}
+		texts = append(texts, strings.Join(strings.Fields(strings.Join(words, " ")), " "))
+	}
+	return strings.Join(texts, "; ")
+}
+
+// A story is what happens on a day, and the differences that it must leave.
+type story struct {
+	name, want string
+	happen     func(d *day)
+}
+
+func tell(t *testing.T, stories []story) {
+	t.Helper()
+	for _, s := range stories {
+		t.Run(s.name, func(t *testing.T) {
+			onADay(t, func(d *day) {
+				s.happen(d)
+				if got := inWords(d.compare().Differences); got != s.want {
+					d.t.Errorf("got %q, want %q", got, s.want)
+				}
+			})
+		})
+	}
+}

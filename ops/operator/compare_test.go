@@ -1,0 +1,343 @@
+package operator_test
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+var (
+	newKey  = returns("", dedupe.RetryWithNewKey(errLost))
+	swallow = returns("", nil)
+)
+
+func TestCompareFindsEachSecondEffect(t *testing.T) {
+	t.Parallel()
+	const twice = "twice a pay re_1 re_2"
+	tell(t, []story{
+		{"an SDK retries", twice, func(d *day) { d.refund("a", d.retries) }},
+		{"a finder overlooks the payment", twice, func(d *day) {
+			d.blind = true
+			d.refund("a", d.booksAnd(errLost), d.book)
+		}},
+		{"the second booking is in the next statement", "twice a pay re_1", func(d *day) {
+			d.refund("a", d.retries)
+			d.Lines = d.Lines[:1]
+		}},
+		{"the record's booking lacks its reference", twice, func(d *day) {
+			d.refund("a", d.retries)
+			d.Lines[1].Reference = ""
+		}},
+		{"the statement has no ids", "twice a pay", func(d *day) {
+			d.refund("a", d.retries)
+			d.Lines[0].ID, d.Lines[1].ID = "", ""
+		}},
+		{"a wrong RetryWithNewKey", twice, func(d *day) {
+			d.refund("a", d.booksAnd(dedupe.RetryWithNewKey(errLost)), d.book)
+		}},
+		{"a provider pays a voided key", twice, func(d *day) {
+			d.blind = true
+			d.recovery = reconcile.Void(time.Minute, reconcile.Step("pay", d.find))
+			d.refund("a", d.booksAnd(errLost), d.book)
+		}},
+		{"a person lets it run again, and the old epoch is dropped", twice, func(d *day) {
+			d.refund("a", newKey, newKey, newKey, d.book)
+			d.decide("a", operator.VerbAllowRetry)
+			d.refund("a", d.book)
+		}},
+		{"the record is lost", twice, func(d *day) {
+			d.refund("a", d.book)
+			d.use(memory.New())
+			d.refund("a", d.book)
+		}},
+		{"it is still in doubt", twice, func(d *day) {
+			d.blind = true
+			d.refund("a", d.booksAnd(errLost), d.booksAnd(errLost))
+		}},
+		{"one round of a loop", "twice a pay/y re_2 re_3", func(d *day) {
+			d.deliver("a", step{"pay/x", d.book}, step{"pay/y", d.retries})
+		}},
+		{"a step that Steps leaves out", "twice a hold re_1 re_2", func(d *day) {
+			d.Steps = []string{"pay"}
+			d.deliver("a", step{"hold", d.retries}, step{"pay", d.book})
+		}},
+		{"one of two tenants", "twice acme a pay re_2 re_3", func(d *day) {
+			d.refund("a", d.book)
+			d.scope.Tenant = "acme"
+			d.refund("a", d.retries)
+		}},
+		{"the record was imported", twice, func(d *day) {
+			d.refund("a", d.retries)
+			d.use(memory.New())
+			d.importKey("a")
+			d.Steps = []string{"pay"}
+		}},
+	})
+}
+
+func (d *day) importKey(id string) {
+	ev := rules.Override{Action: rules.ActionImport, Operator: "ann", Reason: "a restore", NewOwner: "import"}
+	must((*engine.Ledger)(d.desk.Ledger).Apply(d.t.Context(), store.Record{Key: d.key(id)}, ev))
+}
+
+func TestCompareFindsOtherDifferences(t *testing.T) {
+	t.Parallel()
+	tell(t, []story{
+		{"a wrong decline", "denied a pay re_1", func(d *day) { d.refund("a", d.booksAnd(dedupe.Permanent(errLost))) }},
+		{"a wrong NotCommitted, whose mark is dropped", "denied a pay re_1", func(d *day) {
+			d.refund("a", d.booksAnd(dedupe.NotCommitted(errLost)))
+			d.refund("b", d.book) // Only this later record knows the step's name.
+		}},
+		{"a person fails a paid refund", "denied a pay re_1", func(d *day) {
+			d.refund("a", d.booksAnd(errLost))
+			d.decide("a", operator.VerbFail)
+		}},
+		{"a swallowed error", "missing a pay", func(d *day) { d.refund("a", swallow) }},
+		{"a swallowed error in a round", "missing a pay/y", func(d *day) {
+			d.deliver("a", step{"pay/x", d.book}, step{"pay/y", swallow})
+		}},
+		{"a swallowed error, half done", "missing a hold", func(d *day) {
+			d.Steps = []string{"hold"}
+			d.deliver("a", step{"hold", swallow}, step{"pay", newKey})
+		}},
+		{"a step returns a later payment's id", "missing a pay", func(d *day) {
+			d.refund("a", returns("re_1", nil))
+			d.refund("b", d.book)
+		}},
+		{"a lost record, in two exports", "no_record re_1", func(d *day) {
+			d.refund("a", d.book)
+			d.Lines = append(d.Lines, d.Lines...)
+			d.use(memory.New())
+		}},
+		{"no line has a key, and one has an unknown id", "no_record re_9", func(d *day) {
+			d.refund("a", d.book)
+			d.Lines = []operator.Line{{ID: "re_1"}, {ID: "re_9"}}
+		}},
+		{"the gravest comes first", "twice c pay re_1 re_2; missing a pay; missing b pay", func(d *day) {
+			d.refund("b", swallow)
+			d.refund("a", swallow)
+			d.refund("c", d.retries)
+		}},
+	})
+}
+
+func TestCompareRaisesNoFalseAlarm(t *testing.T) {
+	t.Parallel()
+	tell(t, []story{
+		{"a duplicate", "", func(d *day) { d.refund("a", d.book, d.book) }},
+		{"a lost answer is found", "", func(d *day) { d.refund("a", d.booksAnd(errLost), d.book) }},
+		{"a lost answer is still unknown", "", func(d *day) { d.refund("a", d.booksAnd(errLost)) }},
+		{"a lost request is still unknown", "", func(d *day) { d.refund("a", returns("", errLost)) }},
+		{"a decline", "", func(d *day) { d.refund("a", returns("", dedupe.Permanent(errLost))) }},
+		{"many new keys", "", func(d *day) { d.refund("a", append(slices.Repeat([]effect{newKey}, 9), d.book)...) }},
+		{"a person completes it", "", func(d *day) {
+			d.refund("a", d.booksAnd(errLost))
+			d.decide("a", operator.VerbResolve)
+		}},
+		{"a failed refund runs again", "", func(d *day) {
+			d.refund("a", returns("", dedupe.Permanent(errLost)))
+			d.decide("a", operator.VerbAllowRetry)
+			d.refund("a", d.book)
+		}},
+		{"imported records, with and without a line", "", func(d *day) {
+			d.refund("a", newKey, d.book)
+			d.use(memory.New())
+			d.importKey("a")
+			d.importKey("b")
+			d.refund("c", d.book)
+		}},
+		{"another provider's step, with the same id", "", func(d *day) {
+			d.deliver("a", step{"hold", returns("re_2", nil)}, step{"pay", d.book})
+			d.deliver("b", step{"hold", returns("h_2", nil)}, step{"pay", d.book})
+		}},
+		{"overlapping exports in other spellings", "", func(d *day) {
+			d.refund("a", d.book)
+			key := d.Lines[0].Reference
+			for _, reference := range []string{key, strings.ToUpper(key), ""} {
+				d.Lines = append(d.Lines, operator.Line{Reference: reference, ID: "RE_1"})
+			}
+		}},
+		{"the reference is another system's UUID", "", func(d *day) {
+			d.refund("a", d.book)
+			d.Lines[0].Reference = "0b0e8f2c-1111-4222-8333-444455556666"
+		}},
+	})
+}
+
+func TestCompareFindsAKeyInAnySpelling(t *testing.T) {
+	t.Parallel()
+	bare := func(key string) string { return strings.ReplaceAll(key, "-", "") }
+	for _, spell := range []func(string) string{
+		strings.ToUpper, bare,
+		func(key string) string { return "{" + key + "}" },
+		func(key string) string { return "EREF" + strings.ToUpper(bare(key)) + "ABC" },
+		func(key string) string { return "order 0b0e8f2c-1111-4222-8333-444455556666 refund-" + key },
+	} {
+		onADay(t, func(d *day) {
+			d.refund("a", d.book)
+			d.Lines[0] = operator.Line{Reference: spell(d.Lines[0].Reference)}
+			if found := d.compare(); found.Agreed != 1 || len(found.Differences) > 0 {
+				t.Errorf("%s: got %+v, want it to agree", d.Lines[0].Reference, found)
+			}
+		})
+	}
+}
+
+func TestARunningStepIsOpen(t *testing.T) {
+	t.Parallel()
+	for _, recovery := range []dedupe.Recovery{dedupe.AtMostOnce(), dedupe.AtLeastOnce()} { // with and without a mark
+		onADay(t, func(d *day) {
+			d.recovery = recovery
+			d.Steps = []string{"pay"}
+			var found operator.Comparison
+			d.refund("a", func(ctx context.Context, key string) (string, error) {
+				id, _ := d.book(ctx, key)
+				found = must(d.desk.Compare(ctx, d.Statement))
+				return id, nil
+			})
+			if found.Open != 1 || len(found.Differences) > 0 {
+				t.Errorf("got %+v, want one open step", found)
+			}
+		})
+	}
+}
+
+func TestOnlyAStepWellInsideThePeriodIsMissing(t *testing.T) {
+	t.Parallel()
+	swallowAt := func(d *day, t time.Time) {
+		time.Sleep(time.Until(t))
+		d.refund("a", swallow)
+	}
+	tell(t, []story{
+		{"yesterday", "", func(d *day) {
+			d.From = time.Now().Add(time.Minute)
+			d.refund("a", swallow)
+		}},
+		{"at midnight, by a clock that may be ahead", "", func(d *day) {
+			d.From = time.Now().Add(-time.Second)
+			d.refund("a", swallow)
+		}},
+		{"in the last hour", "", func(d *day) { swallowAt(d, d.To.Add(-59*time.Minute)) }},
+		{"before the last hour", "missing a pay", func(d *day) { swallowAt(d, d.To.Add(-70*time.Minute)) }},
+		{"begun today, and paid tomorrow", "", func(d *day) {
+			d.refund("a", returns("", errLost))
+			swallowAt(d, d.To)
+		}},
+		{"in a period that has not ended", "", func(d *day) {
+			d.To = d.To.Add(240 * time.Hour)
+			d.Settle = 25 * time.Hour
+			d.refund("a", swallow)
+		}},
+		{"in a guessed period", "missing inside pay", func(d *day) {
+			d.From, d.To = time.Time{}, time.Time{}
+			d.refund("before", swallow)
+			d.refund("first", d.book)
+			d.refund("early", swallow)
+			time.Sleep(2 * time.Hour)
+			d.refund("inside", swallow)
+			time.Sleep(2 * time.Hour)
+			d.refund("late", swallow)
+			d.refund("last", d.book)
+			d.refund("after", swallow)
+		}},
+		{"an old doubt does not stretch a guessed period", "", func(d *day) {
+			d.From, d.To = time.Time{}, time.Time{}
+			d.refund("old", returns("", errLost))
+			time.Sleep(3 * time.Hour)
+			d.refund("yesterday", swallow)
+			time.Sleep(3 * time.Hour)
+			d.refund("old", d.book)
+			d.refund("today", d.book)
+		}},
+	})
+}
+
+func TestCompareAccountsForLinesThatAreNotItsOwn(t *testing.T) {
+	t.Parallel()
+	onADay(t, func(d *day) {
+		d.Tenant = "acme"
+		for _, d.scope = range []operator.Scope{
+			{Tenant: "acme", Operation: "refund"}, {Tenant: "other", Operation: "refund"},
+			{Tenant: "acme", Operation: "charge"},
+		} {
+			d.refund("a", d.book)
+		}
+		fee := operator.Line{Number: 4, Reference: "monthly fee", ID: "fee_1"}
+		d.Lines = append(d.Lines, fee)
+		found := d.compare()
+		want := map[operator.Scope]int{{Tenant: "other", Operation: "refund"}: 1, {Operation: "charge"}: 1}
+		if len(found.Differences) > 0 || found.Agreed != 1 || found.Read != 3 ||
+			!maps.Equal(found.Elsewhere, want) || !slices.Equal(found.Foreign, []operator.Line{fee}) {
+			t.Errorf("got %+v, want one line that agrees, the fee, and %v", found, want)
+		}
+	})
+}
+
+// A troubled store lists one record at a time, and lets a test interfere.
+type troubled struct {
+	*memory.Store
+
+	before func(q store.Query) error
+}
+
+func (s troubled) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	if err := s.before(q); err != nil {
+		return store.Listing{}, err
+	}
+	q.Limit = 1
+	return s.Store.List(ctx, q)
+}
+
+func TestHalfAScanGivesNoVerdict(t *testing.T) {
+	t.Parallel()
+	onADay(t, func(d *day) {
+		d.use(troubled{memory.New(), func(q store.Query) error {
+			if q.Page != "" {
+				return errDown
+			}
+			return nil
+		}})
+		d.refund("a", d.book)
+		d.refund("b", d.book)
+		if found, err := d.desk.Compare(t.Context(), d.Statement); !errors.Is(err, errDown) || found.Differences != nil {
+			t.Errorf("got %+v and %v, want only the store's error", found, err)
+		}
+	})
+}
+
+func TestADamagedRecordIsADifference(t *testing.T) {
+	t.Parallel()
+	tell(t, []story{{"beside other items", "unreadable a", func(d *day) {
+		d.use(troubled{memory.New(), func(q store.Query) error {
+			for _, id := range []string{d.key("a").StoreID(), "0:6:chargea", "another program's"} {
+				q.Unreadable(id, store.ErrDamaged)
+			}
+			return nil
+		}})
+	}}})
+}
+
+func TestCompareRefusesAnImpossibleStatement(t *testing.T) {
+	t.Parallel()
+	onADay(t, func(d *day) {
+		for _, s := range []operator.Statement{
+			{}, {Scope: d.scope, Settle: -1}, {Scope: d.scope, From: d.To, To: d.To},
+		} {
+			if _, err := d.desk.Compare(t.Context(), s); err == nil {
+				t.Errorf("%+v: got no error", s)
+			}
+		}
+	})
+}

@@ -1,0 +1,48 @@
+package operator_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
+	t.Parallel()
+	onADay(t, func(d *day) {
+		hold := step{"hold", d.book}
+		d.deliver("paid", hold, step{"pay/x", d.book})
+		d.deliver("twice", hold, step{"pay/x", d.retries})
+		d.deliver("half", hold, step{"pay/x", newKey})
+		d.deliver("unlisted", hold)
+		for _, pay := range []effect{newKey, newKey, d.book} {
+			d.deliver("rekeyed", hold, step{"pay/x", pay})
+		}
+		var orders []operator.Order
+		for _, id := range []string{"paid", "twice", "half", "never", "rekeyed"} {
+			orders = append(orders, operator.Order{Key: d.key(id), Steps: []string{"hold", "pay/x", "pay/x"}})
+		}
+
+		got := must(operator.FindPaid(orders, append(d.Lines, d.Lines...)))
+		if want := []dedupe.Key{d.key("paid"), d.key("twice"), d.key("rekeyed")}; !slices.Equal(got.Paid, want) {
+			t.Errorf("got the paid keys %v, want %v", got.Paid, want)
+		}
+		if p := got.Partly; len(p) != 1 || p[0].Key != d.key("half") || !slices.Equal(p[0].Unbooked, []string{"pay/x"}) {
+			t.Errorf("got the partly paid %v, want half without pay/x", p)
+		}
+		if want := []dedupe.Key{d.key("never")}; !slices.Equal(got.Unpaid, want) {
+			t.Errorf("got the unpaid keys %v, want %v", got.Unpaid, want)
+		}
+		if got, want := inWords(got.Differences), "twice twice pay/x re_4 re_5; no_record re_7"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestAnOrderWithoutStepsIsRefused(t *testing.T) {
+	t.Parallel()
+	if got, err := operator.FindPaid([]operator.Order{{Key: key}}, nil); err == nil {
+		t.Errorf("got %+v, want an error", got)
+	}
+}
