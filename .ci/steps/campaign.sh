@@ -40,5 +40,6 @@ planted() {
   fi
   printf '%s\n' "$output"
   grep -qE 'campaign: [1-9][0-9]* double effects' <<<"$output" &&
+    grep -qE 'differences from the statement +[1-9]' <<<"$output" &&
     grep -qE 'double holds +[1-9]' <<<"$output" && grep -qE 'double payments +[1-9]' <<<"$output"
 }

@@ -17,6 +17,19 @@ import (
 )
 
 func openConsole(ctx context.Context, n *night, stdout io.Writer) error {
+	return serveConsole(ctx, n, func(url string) {
+		fmt.Fprintln(stdout, "Your payment provider had a bad night, and is back now. Get everybody paid once.")
+		fmt.Fprintln(stdout, "Bob's payout is a dead letter without a key, so it never ran. "+
+			"The worker's Key setting has been corrected since: read the letter, and redrive it.")
+		fmt.Fprintf(stdout, "\n  %s\n\nPress Ctrl-C when you are done, to see how you did.\n", url)
+		if term.IsTerminal(int(os.Stdout.Fd())) {
+			go openBrowser(context.WithoutCancel(ctx), url)
+		}
+	})
+}
+
+// serveConsole calls ready with the address, and serves until ctx ends.
+func serveConsole(ctx context.Context, n *night, ready func(url string)) error {
 	dashboard := httptest.NewServer(n.provider)
 	defer dashboard.Close()
 	you := console.Person{Name: "on-call", Rights: console.See | console.Decide | console.Redrive}
@@ -28,15 +41,7 @@ func openConsole(ctx context.Context, n *night, stdout io.Writer) error {
 			return []console.Link{{Text: "Open the provider's dashboard", URL: dashboard.URL}}
 		},
 	}
-	return console.Serve(ctx, "127.0.0.1:0", cfg, func(url string) {
-		fmt.Fprintln(stdout, "Your payment provider had a bad night, and is back now. Get everybody paid once.")
-		fmt.Fprintln(stdout, "Bob's payout is a dead letter without a key, so it never ran. "+
-			"The worker's Key setting has been corrected since: read the letter, and redrive it.")
-		fmt.Fprintf(stdout, "\n  %s\n\nPress Ctrl-C when you are done, to see how you did.\n", url)
-		if term.IsTerminal(int(os.Stdout.Fd())) {
-			go openBrowser(context.WithoutCancel(ctx), url)
-		}
-	})
+	return console.Serve(ctx, "127.0.0.1:0", cfg, ready)
 }
 
 // openBrowser may fail, because the address is printed too.

@@ -33,6 +33,7 @@ type night struct {
 	server  *awstest.Server
 	socket  *awstest.Listener
 	client  *awssqs.Client
+	refunds string // the queue's URL
 	stop    context.CancelFunc
 	workers sync.WaitGroup
 	failed  chan error
@@ -82,6 +83,7 @@ func begin(ctx context.Context, p *provider) (*night, error) {
 
 func (n *night) stage(ctx context.Context, p *provider) error {
 	url, err := n.work(ctx, queueName, consumer.Config{Operation: "refund", Handler: consumer.JSON(p.refund)})
+	n.refunds = url
 	for _, id := range p.orders {
 		err = errors.Join(err, order(ctx, n.client, url, id))
 	}
@@ -116,7 +118,7 @@ func (n *night) work(ctx context.Context, name string, cfg consumer.Config) (url
 	cfg.Ledger = dedupe.Config{AttemptBound: 2, Lease: 3 * time.Second, Observe: n.writer.Observe}
 	cfg.Backoff, cfg.BackoffMax = 10*time.Millisecond, 10*time.Millisecond
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
-		if e.Disposition != queue.Nacked || e.Key.ID == answerLost || e.Key.ID == requestLost {
+		if e.Disposition != queue.Nacked || getsNoAnswer(e.Key.ID) {
 			select {
 			case n.trouble <- e.Key.ID:
 			default: // it is known

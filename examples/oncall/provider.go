@@ -21,6 +21,7 @@ const (
 	refused     = "order-18"
 	requestLost = "order-19"
 	alsoRefused = "order-20"
+	overlooked  = "order-123" // Its answer is lost too, and a colleague then takes it for unpaid.
 )
 
 // A provider pays refunds and payouts. It does not recognise a repeated request, so a wrong decision pays twice.
@@ -61,17 +62,24 @@ func (p *provider) refund(ctx context.Context, op *dedupe.Operation, _ refund) (
 func (p *provider) pay(order, key string, outage bool) (id string, _ error) {
 	id = "re_" + strings.TrimPrefix(order, "order-")
 	if !outage || order != requestLost {
-		p.book(payment{id, "12.00", order, key})
+		id = p.book(payment{id, "12.00", order, key})
 	}
-	if outage && order != smooth {
+	if outage && getsNoAnswer(order) {
 		return "", errors.New("no answer from the provider")
 	}
 	return id, nil
 }
 
+func getsNoAnswer(order string) bool {
+	return order == answerLost || order == requestLost || order == overlooked
+}
+
 func (p *provider) book(paid payment) (id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if slices.ContainsFunc(p.paid, func(earlier payment) bool { return earlier.id == paid.id }) {
+		paid.id = fmt.Sprint("re_", 900+len(p.paid)) // A second payment has an id of its own.
+	}
 	p.paid = append(p.paid, paid)
 	return paid.id
 }

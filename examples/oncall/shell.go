@@ -13,7 +13,8 @@ import (
 	"golang.org/x/term"
 )
 
-func openShell(ctx context.Context, stdout, stderr io.Writer) (err error) {
+// openShell tells the story, and opens a shell in dir. first is the command to begin with.
+func openShell(ctx context.Context, dir, first string, stdout, stderr io.Writer, story ...string) (err error) {
 	bin, err := os.MkdirTemp("", "claimonce")
 	if err != nil {
 		return err
@@ -25,17 +26,18 @@ func openShell(ctx context.Context, stdout, stderr io.Writer) (err error) {
 	if build.Stdout, build.Stderr = stderr, stderr; build.Run() != nil {
 		return errors.New("the command line cannot be built: run this inside the repository")
 	}
-	fmt.Fprintln(stdout, "order-16 is refunded.")
-	fmt.Fprintln(stdout, "order-17 is unknown, because the provider did not answer.")
-	fmt.Fprintln(stdout, "order-18 is a dead letter, because the provider was down. It is back now.")
+	for _, line := range story {
+		fmt.Fprintln(stdout, line)
+	}
 	shell, args := "sh", []string{"-e"}
 	if term.IsTerminal(int(os.Stdin.Fd())) {
 		shell, args = cmp.Or(os.Getenv("SHELL"), "sh"), nil
-		fmt.Fprintf(stdout, "This shell has the command claimonce. Begin with: claimonce list --attention\n")
+		fmt.Fprintln(stdout, "This shell has the command claimonce. Begin with:", first)
 	}
 	sh := exec.CommandContext(ctx, shell, args...) //nolint:gosec // the person's own shell
 	sh.Env = append(os.Environ(),
 		"PATH="+bin+string(filepath.ListSeparator)+os.Getenv("PATH"), "XDG_STATE_HOME="+filepath.Join(bin, "state"))
+	sh.Dir = dir
 	sh.Stdin, sh.Stdout, sh.Stderr = os.Stdin, stdout, stderr
 	return sh.Run()
 }

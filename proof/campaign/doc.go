@@ -12,6 +12,10 @@
 // With -calls, each operation has one step. Most workers run it as a consumer.Call, which a reconciler can complete.
 // The others run a handler with steps, as in a rolling deploy, so both kinds go on with each other's records.
 //
+// At the end, the campaign compares the provider's statement with the records, and must find no difference. It then
+// plants five faults in the same table, and must find each: a swallowed error, an SDK's retry, a wrong decline, a lost
+// record and a wrong "not found".
+//
 // Two flags cause double effects, to show that the campaign can fail. -planted lets workers run every delivery. -pause
 // 60s breaks the one assumption for a provider without keys: that no pause outlasts the settle time.
 //

@@ -54,5 +54,10 @@ func (s *scene) judge(ctx context.Context, began time.Time, p *producer, c *crew
 		}
 	}
 	_, _, written, err := s.backlog(ctx)
-	return s.count(began, v, p, c, records, written), err
+	if err != nil {
+		return result{}, err
+	}
+	r := s.count(began, v, p, c, records, written)
+	r.Books, err = checkBooks(ctx, s.store, began, bank.Ledger())
+	return r, err
 }

@@ -61,6 +61,10 @@ func lines(all []result) []line {
 	add("… double payments", func(r result) int { return r.Double - r.DoubleHolds })
 	add("lost operations", func(r result) int { return r.Lost })
 	add("records that contradict the provider", func(r result) int { return r.Contradicted + r.Strange })
+	add("steps that agree with the provider's statement", func(r result) int { return r.Books.Agreed })
+	add("differences from the statement", func(r result) int { return r.Books.Differences })
+	add("faults planted afterwards", func(r result) int { return r.Books.Faults })
+	add("… that the statement showed", func(r result) int { return r.Books.Noticed })
 	return out
 }
 

@@ -21,6 +21,7 @@ type result struct {
 	Calling  bool          `json:"calling"` // most workers ran a consumer.Call
 	Workers  int           `json:"workers"`
 	Verdict
+	Books      Books          `json:"books"`
 	Messages   int            `json:"messages"` // accepted
 	Both       int            `json:"over_both_transports"`
 	Copies     int            `json:"copies"`  // sent later once more
@@ -65,11 +66,19 @@ func (s *scene) count(
 // verdict returns an error if a guarantee was broken.
 func (r result) verdict() error {
 	if r.Double+r.Lost+r.Contradicted+r.Strange == 0 {
-		return nil
+		return r.verdictOnBooks()
 	}
 	return fmt.Errorf("%d double effects, %d lost operations, %d records that contradict the provider, %d effects "+
 		"that nobody asked for; seed %d",
 		r.Double, r.Lost, r.Contradicted, r.Strange, r.Seed)
+}
+
+func (r result) verdictOnBooks() error {
+	if b := r.Books; b.Differences > 0 || b.Noticed < b.Faults {
+		return fmt.Errorf("the statement has %d differences that nobody planted, and shows %d of %d planted faults; "+
+			"seed %d", b.Differences, b.Noticed, b.Faults, r.Seed)
+	}
+	return nil
 }
 
 // keep appends to the results file and returns all results in it.

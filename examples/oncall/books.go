@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+)
+
+// busyDay returns the orders of the drill for finance. Only one of them meets trouble.
+func busyDay() (orders []string) {
+	for n := 101; n <= 140; n++ {
+		orders = append(orders, fmt.Sprint("order-", n))
+	}
+	return orders
+}
+
+// checkBooks lets a colleague make a mistake, and then opens a shell with the statement, and the console.
+func checkBooks(ctx context.Context, n *night, stdout, stderr io.Writer) (err error) {
+	if err := n.retryTooSoon(ctx); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "books")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if err := os.WriteFile(filepath.Join(dir, "statement.csv"), n.provider.statement(), 0o600); err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var shellErr error
+	err = serveConsole(ctx, n, func(url string) {
+		defer stop()
+		shellErr = openShell(ctx, dir, "claimonce compare --operation refund statement.csv", stdout, stderr,
+			"Every refund is completed, and nothing needs attention. But the provider has taken 12 EUR too much.",
+			"Find the refund in statement.csv. Then search for its ID in the console, to see how it happened:",
+			"\n  "+url+"\n")
+	})
+	return errors.Join(err, shellErr)
+}
+
+// retryTooSoon plays a colleague who overlooks a payment in the provider's dashboard, and lets the refund run again.
+func (n *night) retryTooSoon(ctx context.Context) error {
+	rec, err := n.desk.Ledger.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
+	if err != nil {
+		return err
+	}
+	_, err = n.desk.Decide(ctx, rec, operator.Decision{
+		Verb: operator.VerbAllowRetry, Revision: rec.Revision,
+		By: operator.Actor{Name: "sam", Reason: "I can't find it in the provider's dashboard"},
+	})
+	if err != nil {
+		return err
+	}
+	// A copy of the message spares the wait for its redelivery.
+	if err := order(ctx, n.client, n.refunds, overlooked); err != nil {
+		return err
+	}
+	for rec.State != store.StateCompleted {
+		select {
+		case <-n.trouble:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		if rec, err = n.desk.Ledger.Load(ctx, rec.Key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// statement is the provider's export. Like a real one, it knows our step's key, but not our order.
+func (p *provider) statement() []byte {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	text := []byte("ID;Type;Amount;Reference\n")
+	for _, paid := range p.paid {
+		amount := strings.Replace(paid.amount, ".", ",", 1)
+		text = fmt.Appendf(text, "%s;refund;-%s;%s\n", paid.id, amount, strings.ToUpper(paid.key))
+	}
+	return append(text, "fee_1;fee;-4,10;\n"...)
+}
