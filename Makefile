@@ -12,7 +12,7 @@ BENCH = GOWORK=off GOFLAGS=-mod=mod go -C proof/bench run .
 STEPS = lint long readme integration kafka kill second awsfacts localstack lambda alerts
 
 .PHONY: help check build test race stress fmt tidy golden fuzz cover gate ci $(STEPS) proof campaign verify-aws
-.PHONY: bench bench-flow bench-compare bench-scale bench-check soak up down kafka-up kafka-down
+.PHONY: bench bench-books bench-flow bench-compare bench-scale bench-check soak up down kafka-up kafka-down
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -86,6 +86,9 @@ verify-aws: ## check proof/docs/aws-facts.md on your AWS account; creates and de
 
 bench: ## compare the Kafka source with the bare client
 	go test ./adapters/kafka -run '^$$' -bench . -benchmem -benchtime 3x
+
+bench-books: ## compare a million records with a million lines; fails above 500 MiB
+	go test ./proof/costs -run '^$$' -bench CompareAMillion -benchtime 1x
 
 bench-flow: ## measure waits, throughput and the bill in fake time; fails on a missed target
 	go -C proof/flow test -tags proof -timeout 30m

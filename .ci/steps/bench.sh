@@ -8,6 +8,7 @@ step_bench() {
   fi
   check 'bench: go test' in_bench go test "${BENCH_PACKAGES[@]}"
   check 'what a message costs has not grown' in_bench timeout 600 go run . check
+  check 'a comparison of a million records fits into 500 MiB' make bench-books
   check 'a short soak finds a planted leak' finds_a_leak
 }
 

@@ -34,7 +34,7 @@ const (
 
 // A rig is a table and two queues in the process.
 type rig struct {
-	t              *testing.T
+	t              testing.TB
 	server         *awstest.Server
 	queues         *awssqs.Client
 	tables         *dynamodb.Client
@@ -55,7 +55,7 @@ func inBubble(t *testing.T, f func(t *testing.T, r *rig)) {
 	synctest.Test(t, func(t *testing.T) { f(t, newRig(t)) })
 }
 
-func newRig(t *testing.T) *rig {
+func newRig(t testing.TB) *rig {
 	t.Helper()
 	r := &rig{t: t, server: awstest.New(), recovery: lookUp(undecided)}
 	cfg := aws.Config{

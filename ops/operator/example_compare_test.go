@@ -1,0 +1,52 @@
+package operator_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"strings"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func checkRefunds(ctx context.Context, ledger *dedupe.Ledger, export io.Reader) error {
+	lines, _, err := operator.ReadStatement("export", export, operator.Columns{Reference: "reference", ID: "id"})
+	if err != nil {
+		return err
+	}
+	desk := &operator.Desk{Ledger: ledger}
+	found, err := desk.Compare(ctx, operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
+	if err != nil {
+		return err
+	}
+	for _, d := range found.Differences {
+		err = errors.Join(err, fmt.Errorf("%s: the step %s of %v", d.Kind, d.Step, d.Key))
+	}
+	return err
+}
+
+// A client that retries by itself has paid a refund twice. The nightly check notices.
+func ExampleDesk_Compare() {
+	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	export := "id,reference\n"
+	_, err = dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
+				export += "re_1," + key + "\nre_2," + key + "\n"
+				return "re_2", nil
+			})
+		})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(checkRefunds(ctx, ledger, strings.NewReader(export)))
+	// Output: twice: the step refund of ""/"refund"#a661dc06e7a2d517
+}
