@@ -136,7 +136,7 @@ func (c *comparison) printUncompared(w io.Writer, foreign []operator.Line) {
 // printMeanings never advises a new run: a statement that lacks a line does not prove that nothing was paid.
 func printMeanings(w io.Writer, found operator.Comparison) {
 	meanings := map[operator.Kind]string{
-		operator.Twice:      "It took effect more than once. Ask the provider to reverse all bookings but the record's.",
+		operator.Twice:      "It took effect more than once. Confirm that with the provider before you reverse one.",
 		operator.Denied:     "It took effect, although its record denies that. Don't let it run again.",
 		operator.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
 		operator.NoRecord:   "Its record was lost or has expired, or the line is another system's.",

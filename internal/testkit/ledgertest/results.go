@@ -118,7 +118,7 @@ func (Panicking) Put(context.Context, string, []byte, time.Time) error { panic("
 func (Panicking) Get(context.Context, string) ([]byte, error) { panic("get") }
 
 // Keeper is [results.New] for a valid config.
-func Keeper(t *testing.T, cfg results.Config) dedupe.Keeper {
+func Keeper(t testing.TB, cfg results.Config) dedupe.Keeper {
 	t.Helper()
 	k, err := results.New(cfg)
 	if err != nil {
