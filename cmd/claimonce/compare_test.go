@@ -137,7 +137,9 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 		if code != exitDiffers || out != "tenant,key\nacme,a\n" {
 			t.Errorf("got exit %d and %q, want only acme's a; %s", code, out, errs)
 		}
-		for _, want := range []string{"4:acme6:refundb  hold, pay/1  pay/2", "ahold (line 2)", "1 paid, 1 partly paid"} {
+		for _, want := range []string{
+			"4:acme6:refundb  hold, pay/1  pay/2", "ahold (line 2)", "1 paid, 1 partly paid",
+		} {
 			if !strings.Contains(errs, want) {
 				t.Errorf("got %s, want %q", errs, want)
 			}

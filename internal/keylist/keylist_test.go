@@ -64,7 +64,8 @@ func TestReadsWhatItWrites(t *testing.T) {
 		}
 		entries, err := keylist.Read(strings.NewReader(text.String()),
 			keylist.Options{Operation: "refund", Characters: "#"})
-		if err != nil || !slices.EqualFunc(entries, keys, func(e keylist.Entry, k store.Key) bool { return e.Key == k }) {
+		same := func(e keylist.Entry, k store.Key) bool { return e.Key == k }
+		if err != nil || !slices.EqualFunc(entries, keys, same) {
 			t.Errorf("%q: got %v and %v, want %v", text.String(), entries, err, keys)
 		}
 	}

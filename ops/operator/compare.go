@@ -70,6 +70,7 @@ type Comparison struct {
 
 	// Steps, From and To say where missing effects were looked for: in these steps, if they began and ended in this
 	// period. It is shorter than the statement's, whose edges are unsure. The times are zero if nothing is left of it.
+	// No Steps means all steps.
 	Steps    []string
 	From, To time.Time
 

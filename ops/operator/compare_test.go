@@ -311,7 +311,8 @@ func TestHalfAScanGivesNoVerdict(t *testing.T) {
 		}})
 		d.refund("a", d.book)
 		d.refund("b", d.book)
-		if found, err := d.desk.Compare(t.Context(), d.Statement); !errors.Is(err, errDown) || found.Differences != nil {
+		found, err := d.desk.Compare(t.Context(), d.Statement)
+		if !errors.Is(err, errDown) || found.Differences != nil {
 			t.Errorf("got %+v and %v, want only the store's error", found, err)
 		}
 	})

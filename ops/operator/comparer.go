@@ -23,10 +23,11 @@ type comparer struct {
 	bookings *bookings
 	found    Comparison
 
-	waiting []*effect
-	vague   []*vagueRecord
-	names   map[string]bool // of the operation's steps, without rounds
-	booked  map[string]bool // the steps that a line belongs to, without the ids of rounds
+	waiting  []*effect
+	vague    []*vagueRecord
+	unbooked []unbookedStep
+	names    map[string]bool // of the operation's steps, without rounds
+	booked   map[string]bool // the steps that a line belongs to, without the ids of rounds
 
 	// The earliest end and the latest beginning of an agreed step. The statement's period reaches at least that far.
 	firstEnd, lastBegin time.Time
@@ -162,9 +163,7 @@ func (c *comparer) judgeOrKeep(e *effect) {
 		c.waiting = append(c.waiting, e) // That line's key may belong to a record that comes later.
 		return
 	}
-	if !c.judge(e) && c.mayBeMissing(e) {
-		c.waiting = append(c.waiting, e)
-	}
+	c.judge(e)
 }
 
 func (c *comparer) linesWithID(e *effect) []int32 {
@@ -174,17 +173,11 @@ func (c *comparer) linesWithID(e *effect) []int32 {
 	return c.bookings.withID(e.id)
 }
 
-// mayBeMissing rules out what it can before the scan has shown the default steps and period.
-func (c *comparer) mayBeMissing(e *effect) bool {
-	return e.belief == tookEffect && (len(c.Steps) == 0 || covers(c.Steps, e.step)) &&
-		!e.begun.Before(c.From) && (c.To.IsZero() || e.ended.Before(c.To))
-}
-
-// judge gives the verdict on a step, unless it has no lines.
-func (c *comparer) judge(e *effect) (hasLines bool) {
+func (c *comparer) judge(e *effect) {
 	lines := c.bookings.distinct(c.bookings.take(e.lines, c.linesWithID(e)))
 	if len(lines) == 0 {
-		return false
+		c.noteUnbooked(e)
+		return
 	}
 	c.booked[withoutRound(e.step)] = true
 	otherID := e.id != "" && lines[0].ID != "" && !strings.EqualFold(e.id, lines[0].ID)
@@ -198,7 +191,6 @@ func (c *comparer) judge(e *effect) (hasLines bool) {
 	default:
 		c.agree(e)
 	}
-	return true
 }
 
 func (c *comparer) report(kind Kind, e *effect, lines []Line) {
@@ -230,8 +222,10 @@ func (c *comparer) finish() Comparison {
 	for _, v := range c.vague {
 		c.waiting = append(c.waiting, v.effects...)
 	}
-	unbooked := slices.DeleteFunc(c.waiting, c.judge)
-	c.reportMissing(unbooked)
+	for _, e := range c.waiting {
+		c.judge(e)
+	}
+	c.reportMissing()
 
 	unexplained, foreign := c.bookings.rest()
 	c.found.Differences = append(c.found.Differences, unexplained...)
@@ -253,46 +247,6 @@ func (c *comparer) search(v *vagueRecord, names []string, spare int) {
 			v.effects = append(v.effects, &effect{key: v.key, step: step, belief: v.unmarked, lines: lines})
 		}
 	}
-}
-
-func (c *comparer) reportMissing(unbooked []*effect) {
-	c.found.From, c.found.To = c.surePeriod()
-	steps := map[string]bool{}
-	maps.Copy(steps, c.booked)
-	for _, e := range unbooked {
-		expected := len(c.Steps) > 0 || len(c.booked) == 0 || c.booked[withoutRound(e.step)]
-		if expected && c.mayBeMissing(e) && !e.begun.Before(c.found.From) && e.ended.Before(c.found.To) {
-			steps[withoutRound(e.step)] = true
-			c.report(Missing, e, nil)
-		}
-	}
-	c.found.Steps = c.Steps
-	if len(c.Steps) == 0 {
-		c.found.Steps = slices.Sorted(maps.Keys(steps))
-	}
-}
-
-// surePeriod returns the period whose requests must all be in the statement, by the workers' clocks.
-func (c *comparer) surePeriod() (from, to time.Time) {
-	from, to = c.From, c.To
-	if from.IsZero() && !c.firstEnd.IsZero() {
-		from = c.firstEnd.Add(c.Settle) // The first line may be the late booking of an earlier period's request.
-	}
-	if to.IsZero() {
-		to = c.lastBegin
-	}
-	if from.IsZero() || to.IsZero() {
-		return time.Time{}, time.Time{}
-	}
-	if to.After(c.now) {
-		to = c.now
-	}
-	from = from.Add(c.skew)
-	to = to.Add(-c.Settle - c.skew)
-	if !from.Before(to) {
-		return time.Time{}, time.Time{}
-	}
-	return from, to
 }
 
 func covers(steps []string, step string) bool {

@@ -28,7 +28,8 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 		if want := []dedupe.Key{d.key("paid"), d.key("twice"), d.key("rekeyed")}; !slices.Equal(got.Paid, want) {
 			t.Errorf("got the paid keys %v, want %v", got.Paid, want)
 		}
-		if p := got.Partly; len(p) != 1 || p[0].Key != d.key("half") || !slices.Equal(p[0].Unbooked, []string{"pay/x"}) {
+		p := got.Partly
+		if len(p) != 1 || p[0].Key != d.key("half") || !slices.Equal(p[0].Unbooked, []string{"pay/x"}) {
 			t.Errorf("got the partly paid %v, want half without pay/x", p)
 		}
 		if want := []dedupe.Key{d.key("never")}; !slices.Equal(got.Unpaid, want) {

@@ -71,8 +71,8 @@ func (a accountant) findFaults(ctx context.Context, books Books, paid []psp.Rece
 	others := found.Differences
 	for _, f := range a.faults() {
 		books.Faults++
-		i := slices.IndexFunc(others, func(d operator.Difference) bool { return d.Key.ID == f.name && d.Kind == f.want })
-		if i >= 0 {
+		shows := func(d operator.Difference) bool { return d.Key.ID == f.name && d.Kind == f.want }
+		if i := slices.IndexFunc(others, shows); i >= 0 {
 			books.Noticed++
 			others = slices.Delete(others, i, i+1)
 		}

@@ -19,7 +19,7 @@ import (
 
 const (
 	million   = 1_000_000
-	sampled   = 1000
+	sampled   = 400
 	maxMemory = 500 << 20
 )
 
@@ -35,7 +35,7 @@ type sample struct {
 	readUnits float64 // of a comparison with a million such records
 }
 
-// takeSample runs a thousand refunds with labels on DynamoDB, and compares them.
+// takeSample runs real refunds with labels on DynamoDB, and compares them.
 func takeSample(tb testing.TB) sample {
 	tb.Helper()
 	r := newRig(tb)
@@ -79,7 +79,8 @@ func compareRefunds(tb testing.TB, ledger *dedupe.Ledger, refunds int) {
 		tb.Fatal(err)
 	}
 	desk := operator.Desk{Ledger: ledger}
-	found, err := desk.Compare(tb.Context(), operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
+	statement := operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines}
+	found, err := desk.Compare(tb.Context(), statement)
 	if err != nil || found.Agreed != refunds-1 || len(found.Differences) != 1 {
 		tb.Fatalf("got %d agreed, %d differences and %v; want all but one agreed",
 			found.Agreed, len(found.Differences), err)

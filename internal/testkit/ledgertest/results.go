@@ -118,11 +118,11 @@ func (Panicking) Put(context.Context, string, []byte, time.Time) error { panic("
 func (Panicking) Get(context.Context, string) ([]byte, error) { panic("get") }
 
 // Keeper is [results.New] for a valid config.
-func Keeper(t testing.TB, cfg results.Config) dedupe.Keeper {
-	t.Helper()
+func Keeper(tb testing.TB, cfg results.Config) dedupe.Keeper {
+	tb.Helper()
 	k, err := results.New(cfg)
 	if err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
 	return k
 }
