@@ -1,5 +1,8 @@
 # Any file can stand in for the zip. The ARNs are well-formed, in case the real provider checks them.
 mock_provider "aws" {
+  mock_resource "aws_dynamodb_table" {
+    defaults = { arn = "arn:aws:dynamodb:eu-central-1:123456789012:table/claimonce" }
+  }
   mock_resource "aws_iam_role" {
     defaults = { arn = "arn:aws:iam::123456789012:role/function" }
   }
