@@ -176,7 +176,16 @@ func incidentsOfAnOperation() map[string]incident {
 		"outgoing messages cannot be sent": {func(s *site) {
 			s.deploy(s.sendsReceipts)
 			s.server.Inject(awstest.FailBefore("SendMessageBatch", 400, "AccessDenied"))
-		}, "operation_fails"},
+		}, "operation_fails outgoing_unsent"},
+		"one operation under SameKey has used up its attempts": {func(s *site) {
+			s.deploy(func(c *consumer.Config) {
+				c.Recovery = dedupe.SameKey(24 * time.Hour)
+				c.Ledger.AttemptBound = 1
+			})
+			s.before = once("exhausted", errBank)
+			s.send("exhausted")
+			s.sent++
+		}, "needs_a_person"},
 	}
 }
 
