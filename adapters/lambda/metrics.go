@@ -85,6 +85,20 @@ func (m metrics) batch(events []consumer.Event, firstReceives map[string]time.Ti
 		m.print(map[string]string{byOperation: operation}, count("Succeeded", t.succeeded),
 			count("DeadLettered", t.deadLettered), secondsSince("RetryAge", t.retriedSince))
 	}
+	m.unsent(events, firstReceives)
+}
+
+// unsent reports outgoing messages that a batch could not send. A sweep would find their record only with its scan.
+func (m metrics) unsent(events []consumer.Event, firstReceives map[string]time.Time) {
+	var since []time.Time
+	for _, e := range events {
+		if first, known := firstReceives[e.MessageID]; known && e.Unsent {
+			since = append(since, first)
+		}
+	}
+	if len(since) > 0 {
+		m.print(nil, secondsSince("UnsentAge", slices.MinFunc(since, time.Time.Compare)))
+	}
 }
 
 func (t *tally) add(e consumer.Event, firstReceive time.Time) {
