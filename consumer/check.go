@@ -14,13 +14,13 @@ import (
 )
 
 // Check reports every problem that would keep [Consumer.Run] from starting. It receives nothing.
-// It covers the source, the store, the sender, the blob store and the window.
+// It covers the source, the store and its lists, the sender, the blob store and the window.
 // The error wraps [queue.ErrSetup] if only a person can fix it.
 func (c *Consumer) Check(ctx context.Context) error { return c.wrap(c.check(ctx)) }
 
 func (c *Consumer) check(ctx context.Context) error {
 	errs := c.unrouted.cfg.checkParts(ctx)
-	err := errors.Join(append(errs, c.checkWindow(ctx, errs[0]))...)
+	err := errors.Join(append(errs, c.checkWindow(ctx, errs[0]), c.checkLists(ctx, errs[1]))...)
 	if reason := c.unrouted.cfg.AcceptOlderThanWindow; reason != "" {
 		c.log.WarnContext(ctx, "messages older than the window are run: an effect may be repeated", "reason", reason)
 	}

@@ -103,7 +103,8 @@ type Advanced struct {
 	// If they have run before, they run again. Set it to your reason, which is logged.
 	AcceptOlderThanWindow string
 
-	// Reconciling tunes the reconciler, which runs if the Recovery is reconcile.LookUp or reconcile.Void.
+	// Reconciling tunes the reconciler, which lists and counts the records that need a person.
+	// Under reconcile.LookUp and reconcile.Void it also asks the provider.
 	Reconciling reconcile.Config
 	// MaxHalfDone limits the operations that an outage of the provider leaves between two steps, such as payouts whose
 	// money is reserved. It counts for each worker process, across tenants. At the limit, only those operations run.

@@ -23,7 +23,7 @@ func (p processor) Accept(d *worker.Delivery) worker.Job { return p.c.newJob(d) 
 func (p processor) Start(ctx context.Context) {
 	p.c.logStart(ctx)
 	p.c.warnOfSlowTakeover(ctx)
-	if p.c.asks() {
+	if p.c.lists() || p.c.asks() {
 		p.c.worker.Go(p.c.runReconciler)
 	}
 }

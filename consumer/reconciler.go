@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/invocation"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 )
 
 // buildReconciler joins the runners of all routes, so that one scan serves them all.
@@ -26,6 +27,25 @@ func (c *Consumer) buildReconciler() (err error) {
 	}
 	c.reconciler, err = reconcile.NewGroup(runners...)
 	return err
+}
+
+// lists reports whether the store can list its records.
+func (c *Consumer) lists() bool {
+	_, ok := c.unrouted.cfg.Store.(store.Lister)
+	return ok
+}
+
+// checkLists makes sure that the worker can count what waits for a person. A store that fails has said so already.
+func (c *Consumer) checkLists(ctx context.Context, storeErr error) error {
+	switch {
+	case !c.lists():
+		c.log.WarnContext(ctx, "the store cannot list its records, so nobody learns that an operation waits for a "+
+			"person; implement store.Lister")
+		return nil
+	case storeErr != nil:
+		return nil //nolint:nilerr // The caller reports it.
+	}
+	return c.reconciler.Check(ctx)
 }
 
 // asks reports whether any route has finders.

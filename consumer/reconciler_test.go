@@ -21,7 +21,7 @@ type scanned struct {
 }
 
 func (s *scanned) List(ctx context.Context, q store.Query) (store.Listing, error) {
-	if !q.Attention {
+	if !q.Attention && !q.Relay && q.Of > 0 { // The check at the start has no segments.
 		s.pages.Add(1)
 	}
 	return s.Store.List(ctx, q)

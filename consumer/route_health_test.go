@@ -158,8 +158,8 @@ func TestBacklogAndBlockedGroupsShowUnderTheirOperation(t *testing.T) {
 		if refund.Backlog.Unknown != 1 || !refund.Reconciling || h.Backlog.Unknown != 1 {
 			t.Errorf("got %+v and %+v in all, want one unknown refund", refund, h.Backlog)
 		}
-		if mail.Reconciling || !mail.Backlog.ListedAt.IsZero() {
-			t.Errorf("got %+v, want no reconciler for mails", mail)
+		if !mail.Reconciling || !mail.Backlog.Fresh() || mail.Backlog.Listed != 0 {
+			t.Errorf("got %+v, want a fresh count of no mails", mail)
 		}
 		got := []int{refund.BlockedGroups, mail.BlockedGroups, unrouted.BlockedGroups, h.BlockedGroups}
 		if want := []int{1, 0, 1, 2}; !slices.Equal(got, want) {

@@ -76,7 +76,8 @@ func (q Query) Finds(rec Record) bool {
 // A Listing is one page of records.
 type Listing struct {
 	// Unless the query is Whole, Records are partial and hold no result. The two lists promise only Key and
-	// AttentionAt. A scan also sets at least State, LockedUntil, NeedsAttention, Outgoing and DispatchedAt.
+	// AttentionAt, and the attention list sets State if it is StateUnknown. So records can be counted without a Load.
+	// A scan also sets at least State, LockedUntil, NeedsAttention, Outgoing and DispatchedAt.
 	Records []Record
 	Next    string // the next page, or "" after the last
 	Read    int    // how many records the store read, found or not

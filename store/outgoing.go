@@ -37,7 +37,8 @@ type Outgoing struct {
 }
 
 // AwaitsRelay reports whether the record has unsent messages that no redelivery will send: see outbox.Relay.
-// Stores index these records. A worker's records are left out, because the index would cost them two more writes.
+// Stores index these records. The index would cost a worker's record two more writes, so that joins only when a
+// reconciler has failed to send its messages.
 func (r Record) AwaitsRelay() bool {
 	return r.Undispatched() && r.NeedsAttention == 0 && !r.AttentionAt.IsZero()
 }

@@ -1,23 +1,29 @@
 package reconcile
 
 import (
+	"maps"
 	"sync"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store"
 )
 
 // A Backlog counts the operation's records in the last reading of the attention list and the last scan. It is meant for
-// metrics and may be stale. All runners of a table count the same records.
+// metrics. All runners of a table count the same records. Ask [Backlog.Fresh] before you trust a zero.
 type Backlog struct {
-	// Listed counts the records on the attention list. People counts those that this runner leaves to people.
-	// A record that waits for the finder of another source counts among them after an hour.
+	// Listed counts the records on the attention list. People counts all of them but the unknown outcomes that a
+	// reconciler is known to ask about. So People includes a record that the runner has not got to in five minutes,
+	// and one that has waited an hour for the finder of another source.
 	Listed, People int
-	// Unknown counts the listed records with an unknown outcome, once the runner has loaded them.
-	Unknown     int
-	ListedSince time.Time // since when the oldest of them needs attention; zero if there is none
-	ListedAt    time.Time // when the list was last read to its end; zero: not yet
-	// Unsent counts the listed records whose outgoing messages are unsent. UnsentSince is when the oldest was listed.
+	Unknown        int       // the listed records with an unknown outcome
+	ListedSince    time.Time // since when the oldest listed record needs attention; zero if there is none
+	// ListedAt is when the list was last read to its end, in any process that shares the reading; zero: not yet.
+	// It is on this machine's clock.
+	ListedAt time.Time
+	// Unsent counts the records that have been listed for a minute because their outgoing messages are unsent.
+	// A producer's record is listed at once, and a worker's when a reconciler fails to send its messages.
+	// UnsentSince is when the oldest was listed, or zero.
 	Unsent      int
 	UnsentSince time.Time
 	// Abandoned counts the records in progress whose lease was over. InProgressSince is when the oldest of those leases
@@ -57,31 +63,68 @@ func (r *Runner) Backlog() Backlog {
 	return now
 }
 
-// tally counts over the pages of one reading, which may be far apart.
+// A tally counts one operation's listed records. Its fields are those of [Backlog].
 type tally struct {
-	found, people, unknown int
-	oldest                 time.Time
+	Listed      int       `json:"listed,omitzero"`
+	People      int       `json:"people,omitzero"`
+	Unknown     int       `json:"unknown,omitzero"`
+	Since       time.Time `json:"since,omitzero"`
+	Unsent      int       `json:"unsent,omitzero"`
+	UnsentSince time.Time `json:"unsent_since,omitzero"`
 }
 
-func (t *tally) add(since time.Time, people, unknown bool) {
-	t.found++
-	if people {
-		t.people++
-	}
-	if unknown {
-		t.unknown++
-	}
-	if t.oldest.IsZero() || since.Before(t.oldest) {
-		t.oldest = since
+func (t tally) plus(u tally) tally {
+	return tally{
+		Listed: t.Listed + u.Listed, People: t.People + u.People, Unknown: t.Unknown + u.Unknown,
+		Since: earliest(t.Since, u.Since), Unsent: t.Unsent + u.Unsent,
+		UnsentSince: earliest(t.UnsentSince, u.UnsentSince),
 	}
 }
 
-func (r *Runner) listRead(t *tally) {
-	r.backlog.change(func(b *Backlog) {
-		b.Listed, b.People, b.Unknown = t.found, t.people, t.unknown
-		b.ListedSince, b.ListedAt = t.oldest, r.ledger.Now()
-	})
-	*t = tally{}
+// earliest ignores a zero time.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// A listCount is the result of a whole reading of the lists. A bookmark stores it for other processes.
+type listCount struct {
+	Count map[string]tally `json:"count"` // by operation
+	Ended time.Time        `json:"ended"` // on the ledger's clock; zero if there has been no reading
+}
+
+// show puts a count into each runner's backlog.
+func (g *Group) show(last listCount) {
+	if last.Ended.IsZero() {
+		return
+	}
+	at := local(g.first().ledger, last.Ended)
+	for _, r := range g.runners {
+		t := last.Count[r.operation]
+		r.backlog.change(func(b *Backlog) {
+			b.Listed, b.People, b.Unknown = t.Listed, t.People, t.Unknown
+			b.ListedSince, b.ListedAt = t.Since, at
+			b.Unsent, b.UnsentSince = t.Unsent, t.UnsentSince
+		})
+	}
+	others := map[string]Backlog{}
+	for operation, t := range last.Count {
+		if g.runnerOf(dedupe.Key{Operation: operation}) == nil {
+			others[operation] = Backlog{Unsent: t.Unsent, UnsentSince: t.UnsentSince, ListedAt: at}
+		}
+	}
+	g.others.Store(&others)
+}
+
+// OtherUnsent returns the table's other operations that have unsent messages, such as those of producers.
+// Their backlogs have only Unsent, UnsentSince and ListedAt.
+func (g *Group) OtherUnsent() map[string]Backlog {
+	if others := g.others.Load(); others != nil {
+		return maps.Clone(*others)
+	}
+	return nil
 }
 
 // abandoned counts one operation's records whose lease is over.
@@ -99,9 +142,7 @@ func (p *position) count(rec store.Record) {
 	}
 	sum := p.Count[rec.Key.Operation]
 	sum.Records++
-	if sum.Since.IsZero() || rec.LockedUntil.Before(sum.Since) {
-		sum.Since = rec.LockedUntil
-	}
+	sum.Since = earliest(sum.Since, rec.LockedUntil)
 	p.Count[rec.Key.Operation] = sum
 }
 

@@ -17,7 +17,7 @@ import (
 const keepBookmark = 30 * 24 * time.Hour
 
 // A bookmark is a record in which processes keep a common position of type T. It only saves reads: if it is lost,
-// a scan begins anew.
+// a scan or a reading begins anew.
 type bookmark[T any] struct {
 	ledger *engine.Ledger
 	rec    store.Record // as it was last read or written
@@ -31,8 +31,8 @@ func bookmarkOf[T any](g *Group, purpose string) *bookmark[T] {
 	first := g.first()
 	same := fmt.Appendf(nil, "%s %d %d %d", purpose, first.cfg.ScanEvery, first.cfg.ScanRate, first.tuning.ScanSegments)
 	for _, r := range g.runners {
-		asks, sends := len(r.finders.steps) > 0, r.ledger.Config().Sender != nil
-		same = fmt.Appendf(same, " %q %q %t %t", r.operation, r.source, asks, sends)
+		asks, sends := r.asks(), r.ledger.Config().Sender != nil
+		same = fmt.Appendf(same, " %q %q %t %t %d", r.operation, r.source, asks, sends, r.tuning.ListEvery)
 	}
 	sum := sha256.Sum256(same)
 	// A worker's permissions may cover only the keys of its own operations.

@@ -35,7 +35,7 @@ func newTable(t *testing.T) (open func() *dynamo.Store, server *awstest.Server) 
 	}, server
 }
 
-// What finished operations cost a reconciler: nothing. A pass over an empty list is sixteen queries of half a unit.
+// What finished operations cost a reconciler: nothing. A pass over the two empty lists is 32 queries of half a unit.
 func TestFinishedRecordsCostNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -54,8 +54,8 @@ func TestFinishedRecordsCostNothing(t *testing.T) {
 			t.Errorf("%+v, %v; want nothing found", c, err)
 		}
 		after := server.Usage("claimonce")
-		if n, read := server.Count(""), after.Read-before.Read; n != 16 || read > 8 {
-			t.Errorf("%d calls and %v read units, want 16 and at most 8", n, read)
+		if n, read := server.Count(""), after.Read-before.Read; n != 32 || read > 16 {
+			t.Errorf("%d calls and %v read units, want 32 and at most 16", n, read)
 		}
 	})
 }

@@ -8,17 +8,20 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Group runs the runners of several operations with one scan of their table. A consumer with routes makes its own.
-// It is safe for concurrent use.
+// A Group runs the runners of several operations with one scan of their table, and one reading of its attention list.
+// A consumer makes its own. It is safe for concurrent use.
 type Group struct {
 	// runners are sorted by operation, so that every process names the group alike. There is at least one.
 	runners []*Runner
+
+	others atomic.Pointer[map[string]Backlog] // see OtherUnsent
 }
 
 // NewGroup joins runners that have the same store, ScanEvery and ScanRate. Run the group in place of them.
@@ -26,7 +29,7 @@ func NewGroup(runners ...*Runner) (*Group, error) {
 	if len(runners) == 0 || slices.Contains(runners, nil) {
 		return nil, errors.New("reconcile: a group needs at least one runner, and none may be nil")
 	}
-	g := &Group{slices.SortedFunc(slices.Values(runners), func(a, b *Runner) int {
+	g := &Group{runners: slices.SortedFunc(slices.Values(runners), func(a, b *Runner) int {
 		return strings.Compare(a.operation, b.operation)
 	})}
 	var p setting.Problems
@@ -49,7 +52,7 @@ func differ(a, b store.Store) bool {
 	return reflect.TypeOf(a) != reflect.TypeOf(b) || reflect.ValueOf(a).Comparable() && a != b
 }
 
-func (r *Runner) alone() *Group { return &Group{[]*Runner{r}} }
+func (r *Runner) alone() *Group { return &Group{runners: []*Runner{r}} }
 
 // first is the runner whose store and settings the scan uses, and which reports the scan's troubles.
 func (g *Group) first() *Runner { return g.runners[0] }
@@ -70,6 +73,7 @@ func (g *Group) Run(ctx context.Context) error {
 	for _, r := range g.runners {
 		all.Go(func() { r.serve(ctx) })
 	}
+	all.Go(func() { g.newSharedList().run(ctx) })
 	if g.first().cfg.ScanEvery != NeverScan {
 		g.newSharedScan().run(ctx)
 	}

@@ -1,83 +1,238 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/store"
 )
 
 const (
-	// listPage is how many keys of the list are asked for at a time.
-	listPage = 100
-	// listLooks is roughly how many listed records one pass loads. A longer list takes several passes.
-	listLooks = 1000
-	// samePage is how often a failing page is tried before it is skipped.
+	// listPage is how many keys of a list are asked for at a time.
+	listPage = 1000
+	// unknownLooks is how many unknown outcomes a runner with finders loads after one reading.
+	unknownLooks = 1000
+	// otherLooks is that number for the records that need no question. They are counted without being loaded.
+	otherLooks = 100
+	// samePage is how often a failing page is tried before it is given up.
 	samePage = 3
 	// foreignPatience is how long a record may wait for another source before it counts as left to people.
 	// That source may have been renamed or shut down.
 	foreignPatience = time.Hour
+	// lookPatience is how long an unknown outcome may wait for its first look before it counts as left to people.
+	lookPatience = 5 * time.Minute
+	// sendPatience is how long a producer may take to send its own messages before they count as unsent.
+	sendPatience = time.Minute
 )
 
 // found is called for each record that may need work. An error ends the search.
 type found func(key dedupe.Key) error
 
-// list reads the attention list from page on, and passes this operation's due records to f. It returns the page to
-// continue with, or "" at the end.
-func (r *Runner) list(ctx context.Context, page string, looks int, f found, t *tally) (string, error) {
-	if page == "" {
-		*t = tally{}
+// A reader reads the attention list and then the list of unsent messages, once for all runners of a group.
+//
+// The lists hold the records of all operations in no useful order. So a reading always goes to the end: with a limit,
+// the records of one operation could hide those of another.
+type reader struct {
+	*Group
+	reading
+
+	// met has the attention list's records from the pages that were read since the last fold.
+	met map[*Runner]*candidates
+}
+
+// A reading says how far a reader has come. A sweep stores it for the next one.
+type reading struct {
+	Unsent bool             `json:"unsent"` // the attention list is read to its end
+	Page   string           `json:"page"`   // to be read next
+	Failed int              `json:"failed"` // tries of that page in a row
+	Read   int              `json:"read"`   // records so far, of all operations
+	Count  map[string]tally `json:"count"`  // by operation
+}
+
+// candidates are the listed records of one runner that it may have to load.
+type candidates struct {
+	unknown []listEntry // all of them, because the fold must say whom each waits for
+	others  []listEntry // those that the runner has not seen yet; only the newest are kept
+}
+
+// A listEntry is what a list promises of a record. It is far smaller than a record.
+type listEntry struct {
+	key dedupe.Key
+	at  time.Time
+}
+
+func (e listEntry) record() store.Record { return store.Record{Key: e.key, AttentionAt: e.at} }
+
+func (g *Group) newReader() *reader {
+	l := &reader{Group: g, met: map[*Runner]*candidates{}}
+	for _, r := range g.runners {
+		l.met[r] = &candidates{}
 	}
+	return l
+}
+
+// readAll reads the rest of both lists.
+func (l *reader) readAll(ctx context.Context) error {
 	for {
-		got, err := r.ledger.List(ctx, store.Query{Attention: true, Page: page, Limit: listPage})
-		if err != nil {
-			return page, err
-		}
-		for _, rec := range got.Records {
-			if rec.Key.Operation != r.operation {
-				continue
-			}
-			left := r.rest.has(listed(rec))
-			t.add(rec.AttentionAt, left && !r.mayGetItsAnswer(rec), r.rest.has(unknown(rec)))
-			if left || r.agenda.later(rec, time.Now()) {
-				continue
-			}
-			looks--
-			if err := f(rec.Key); err != nil {
-				return page, err
-			}
-		}
-		if page = got.Next; page == "" {
-			r.listRead(t)
-			return page, nil
-		}
-		if looks <= 0 {
-			return page, nil
+		if ended, err := l.advance(ctx); ended || err != nil {
+			return err
 		}
 	}
 }
 
-// mayGetItsAnswer reports whether a listed record is probably in the hands of another source's runner.
-func (r *Runner) mayGetItsAnswer(rec store.Record) bool {
-	return r.rest.has(foreign(rec)) && r.ledger.Now().Sub(rec.AttentionAt) < foreignPatience
+// advance reads one page, and reports whether the reading has ended. After an error, the next call retries the page.
+func (l *reader) advance(ctx context.Context) (ended bool, _ error) {
+	if l.Failed >= samePage { // The page itself may be at fault.
+		l.reading = reading{}
+	}
+	var page store.Listing
+	err := contained(func() (err error) {
+		q := store.Query{Attention: !l.Unsent, Relay: l.Unsent, Page: l.Page, Limit: listPage}
+		page, err = l.first().ledger.List(ctx, q)
+		return err
+	})
+	if err != nil {
+		if ctx.Err() == nil {
+			l.Failed++
+		}
+		return false, err
+	}
+	for _, rec := range page.Records {
+		l.note(rec)
+	}
+	l.Read += max(page.Read, len(page.Records))
+	l.Page, l.Failed = page.Next, 0
+	if l.Page != "" {
+		return false, nil
+	}
+	ended = l.Unsent
+	l.Unsent = true
+	return ended, nil
 }
 
-func (r *Runner) listLoop(ctx context.Context, f found) {
-	page, failed, count := "", 0, tally{}
-	r.repeat(ctx, 0, func() (time.Duration, error) {
-		err := contained(func() (err error) {
-			page, err = r.list(ctx, page, listLooks, f, &count)
-			return err
-		})
-		if failed++; err == nil {
-			failed = 0
+// note counts one record of a page.
+func (l *reader) note(rec store.Record) {
+	r, entry := l.runnerOf(rec.Key), listEntry{rec.Key, rec.AttentionAt}
+	switch {
+	case l.Unsent: // A producer exports no metrics, so its operations are counted too.
+		if l.first().ledger.Now().Sub(rec.AttentionAt) >= sendPatience {
+			l.add(rec.Key.Operation, tally{Unsent: 1, UnsentSince: rec.AttentionAt})
 		}
-		if failed >= samePage {
-			page, failed = "", 0
+	case r == nil:
+	case rec.State == store.StateUnknown:
+		l.met[r].unknown = append(l.met[r].unknown, entry)
+	default:
+		l.add(r.operation, tally{Listed: 1, People: 1, Since: rec.AttentionAt})
+		if !r.needsLook(entry) {
+			return
 		}
-		return r.tuning.ListEvery, err
-	})
+		met := l.met[r]
+		met.others = append(met.others, entry)
+		if len(met.others) >= listPage+otherLooks {
+			met.others = newest(met.others, otherLooks)
+		}
+	}
+}
+
+func (l *reader) add(operation string, t tally) {
+	if l.Count == nil {
+		l.Count = map[string]tally{}
+	}
+	l.Count[operation] = l.Count[operation].plus(t)
+}
+
+// fold counts the unknown outcomes that were met. Call it after the runners have had time to look at them.
+func (l *reader) fold() {
+	for r, met := range l.met {
+		for _, e := range met.unknown {
+			one := tally{Listed: 1, Unknown: 1, Since: e.at}
+			if !r.mayGetItsAnswer(e.record()) {
+				one.People = 1
+			}
+			l.add(r.operation, one)
+		}
+		*met = candidates{}
+	}
+}
+
+// finish ends a whole reading, and shows its result in each runner's backlog.
+func (l *reader) finish() listCount {
+	last := listCount{Count: l.Count, Ended: l.first().ledger.Now()}
+	l.reading = reading{}
+	l.show(last)
+	return last
+}
+
+// mayGetItsAnswer reports whether an unknown outcome is known to be in the hands of a reconciler.
+// In doubt a record counts for people. So a backlog that the runner cannot get through hides none of their records.
+func (r *Runner) mayGetItsAnswer(rec store.Record) bool {
+	waited := r.ledger.Now().Sub(rec.AttentionAt)
+	switch {
+	case r.rest.has(foreign(rec)):
+		return waited < foreignPatience
+	case !r.asks() || r.rest.has(listed(rec)):
+		return false
+	}
+	return r.rest.has(awaited(rec)) || waited < lookPatience
+}
+
+// needsLook is false if a listed record is left to others, or if the runner has planned when to look at it.
+func (r *Runner) needsLook(e listEntry) bool {
+	rec := e.record()
+	return !r.rest.has(listed(rec)) && !r.agenda.later(rec, time.Now())
+}
+
+// pick chooses the records to load: first up to limit unknown outcomes, then the newest of the others.
+// The unknown outcomes take turns in the order of their keys, beginning behind the key after.
+func (r *Runner) pick(met *candidates, after dedupe.Key, limit int) (unknown, others []dedupe.Key) {
+	for _, e := range met.unknown {
+		if r.needsLook(e) {
+			unknown = append(unknown, e.key)
+		}
+	}
+	slices.SortFunc(unknown, compareKeys)
+	first, known := slices.BinarySearchFunc(unknown, after, compareKeys)
+	if known {
+		first++
+	}
+	unknown = slices.Concat(unknown[first:], unknown[:first])
+	if !r.asks() { // It only wants to know whether another source will ask.
+		limit = otherLooks
+	}
+	for _, e := range newest(met.others, otherLooks) {
+		others = append(others, e.key)
+	}
+	return unknown[:min(limit, len(unknown))], others
+}
+
+func compareKeys(a, b dedupe.Key) int {
+	return cmp.Or(strings.Compare(a.Tenant, b.Tenant), strings.Compare(a.ID, b.ID))
+}
+
+func newest(all []listEntry, n int) []listEntry {
+	slices.SortFunc(all, func(a, b listEntry) int { return b.at.Compare(a.at) })
+	return all[:min(n, len(all))]
+}
+
+// lookAt works on the records, and waits for that work. It stops like [Runner.Run] when ctx ends.
+func (r *Runner) lookAt(ctx context.Context, keys []dedupe.Key) {
+	begun, end := retry.Outlive(ctx, r.tuning.AskDrain)
+	defer end()
+	var all sync.WaitGroup
+	defer all.Wait()
+	for _, key := range keys {
+		if r.work(ctx, begun, &all, key) != nil {
+			return
+		}
+	}
 }
 
 // repeat calls search until ctx ends, with the pauses that search returns. It reports errors and carries on.
@@ -90,7 +245,11 @@ func (r *Runner) repeat(ctx context.Context, first time.Duration, search func() 
 			return
 		case <-t.C:
 		}
-		pause, err := search()
+		var err error
+		pause := r.tuning.AskBackoff // if the store ends the goroutine
+		if fault := guard.Call(func() { pause, err = search() }); fault != nil {
+			err = fmt.Errorf("the store %w", fault)
+		}
 		if err != nil && ctx.Err() == nil {
 			r.report(ctx, Event{Kind: KindError, Key: dedupe.Key{Operation: r.operation}, Err: err})
 		}

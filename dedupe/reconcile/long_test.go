@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// A list that is longer than what a runner remembers is gone through in parts, and what is left to people is read once.
+// A long list is gone through in parts, and what is left to people is read once.
 func TestALongListOfWhatIsLeftToPeople(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -23,8 +23,8 @@ func TestALongListOfWhatIsLeftToPeople(t *testing.T) {
 		stop := running(t, r)
 		for minute := range 20 {
 			time.Sleep(time.Minute)
-			if n := store.loads.Swap(0); n > 2200 || minute > 14 && n != 0 {
-				t.Errorf("%d reads in minute %d, want no more than about 1,000, and none when all have been read",
+			if n := store.loads.Swap(0); n > 200 || minute > 14 && n != 0 {
+				t.Errorf("%d reads in minute %d, want no more than about 100, and none when all have been read",
 					n, minute)
 			}
 		}

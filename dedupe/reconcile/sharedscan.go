@@ -2,13 +2,12 @@ package reconcile
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -17,8 +16,6 @@ const (
 	savesPerScan = 12
 	// savesPerLease lets the holder be late with two saves.
 	savesPerLease = 3
-	// releaseTimeout bounds the last write of a stopping process.
-	releaseTimeout = 2 * time.Second
 )
 
 // A sharedScan is the endless scan of [Group.Run]. Of all processes with the same bookmark, the holder of its lease
@@ -29,39 +26,28 @@ const (
 type sharedScan struct {
 	*scanner
 
-	mark  *bookmark[leasedPosition]
-	token string
+	lease *lease[position]
 
 	share   time.Duration // of ScanEvery, for each segment
 	longest time.Duration // between two saves
 
-	holds     bool          // the last save has taken or renewed the lease
 	saveEvery time.Duration // doubles from share to longest, so that a process that soon dies has saved something
 	saveAt    time.Time     // by this machine's clock
 	began     time.Time     // when the present segment began, or zero
 	failures  int           // in a row
-}
-
-// A leasedPosition is what the bookmark of a shared scan stores.
-type leasedPosition struct {
-	position
-
-	Holder string    `json:"holder"`
-	Until  time.Time `json:"until"` // zero once the holder has released the lease
+	unshared  int           // failures of the bookmark in a row
 }
 
 func (g *Group) newSharedScan() *sharedScan {
 	every := g.first().cfg.ScanEvery
 	share := every / time.Duration(g.first().tuning.ScanSegments)
-	return &sharedScan{
-		scanner: g.newScanner(), mark: bookmarkOf[leasedPosition](g, "scan"), token: rand.Text(),
-		share: share, longest: max(every/savesPerScan, share), saveEvery: share,
-	}
+	s := &sharedScan{scanner: g.newScanner(), share: share, longest: max(every/savesPerScan, share), saveEvery: share}
+	s.lease = newLease(g, "scan", savesPerLease*s.longest, &s.position, s.goOnFrom)
+	return s
 }
 
 func (s *sharedScan) run(ctx context.Context) {
-	first := time.Duration(mathrand.Int64N(int64(s.share) + 1)) //nolint:gosec // spreads load, guards nothing
-	s.first().repeat(ctx, first, func() (time.Duration, error) { return s.step(ctx) })
+	s.first().repeat(ctx, retry.UpTo(s.share), func() (time.Duration, error) { return s.step(ctx) })
 	s.release(ctx)
 }
 
@@ -99,48 +85,43 @@ func (s *sharedScan) plan(key dedupe.Key) error {
 
 // takeTurn saves the position and takes or renews the lease. If another process holds it, it returns how long to wait.
 func (s *sharedScan) takeTurn(ctx context.Context) (wait time.Duration) {
-	wait, err := s.lease(ctx)
-	if errors.Is(err, store.ErrConflict) {
+	left, err := s.lease.take(ctx, savesPerLease*s.saveEvery)
+	switch {
+	case errors.Is(err, store.ErrConflict):
 		wait = s.share // Another process was quicker.
-	} else if err != nil && ctx.Err() == nil {
-		alone := fmt.Errorf("the scan's position cannot be shared, so this process scans alone: %w", err)
-		s.report(ctx, Event{Kind: KindError, Err: alone})
+	case err != nil:
+		wait = s.withoutBookmark(ctx, err)
+	case left > 0: // The jitter keeps the fleet from racing for a lease that ends.
+		s.unshared = 0
+		wait = min(left+retry.UpTo(s.share), s.longest)
+	default:
+		s.unshared = 0
 	}
 	if wait > 0 {
-		s.holds, s.saveEvery, s.began = false, s.share, time.Time{}
+		s.saveEvery, s.began = s.share, time.Time{}
 		return wait
 	}
-	s.holds = s.holds || err == nil
 	s.saveAt = time.Now().Add(s.saveEvery)
 	s.saveEvery = min(2*s.saveEvery, s.longest)
 	return 0
 }
 
-func (s *sharedScan) lease(ctx context.Context) (wait time.Duration, _ error) {
-	stored, changed, err := s.mark.load(ctx)
-	if err != nil {
-		return 0, err
+// withoutBookmark lets the holder go on. Any other process tries again before it scans alone: a throttled table fails
+// for all processes, and a scan by each would throttle it more.
+func (s *sharedScan) withoutBookmark(ctx context.Context, err error) (wait time.Duration) {
+	s.unshared++
+	if ctx.Err() != nil || !s.lease.holds && s.unshared < samePage {
+		return s.share
 	}
-	now := s.first().ledger.Now()
-	if stored.Holder != s.token {
-		if changed {
-			s.goOnFrom(stored.position)
-		}
-		// A lease that lasts much too long comes from a wrong clock, and must not stop the scan.
-		if left := stored.Until.Sub(now); left > 0 && left/2 <= savesPerLease*s.longest {
-			return min(left, s.longest), nil
-		}
-	}
-	return 0, s.mark.save(ctx, leasedPosition{s.position, s.token, now.Add(savesPerLease * s.saveEvery)})
+	alone := fmt.Errorf("the scan's position cannot be shared, so this process scans alone: %w", err)
+	s.report(ctx, Event{Kind: KindError, Err: alone})
+	return 0
 }
 
-// release saves the position and ends the lease, even if ctx has ended. If that fails, the lease runs out.
+// release saves the position and ends the lease.
 func (s *sharedScan) release(ctx context.Context) {
-	if !s.holds {
-		return
+	if s.lease.holds {
+		s.saveEvery, s.saveAt = s.share, time.Time{}
 	}
-	s.holds, s.saveEvery, s.saveAt = false, s.share, time.Time{}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(releaseTimeout, s.first().tuning.AskDrain))
-	defer cancel()
-	_ = s.mark.save(ctx, leasedPosition{position: s.position, Holder: s.token})
+	s.lease.release(ctx)
 }

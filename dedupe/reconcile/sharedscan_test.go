@@ -1,6 +1,7 @@
 package reconcile_test
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -30,6 +31,9 @@ type fleet struct {
 
 	pages, loads, saves atomic.Int64 // of scans, and of their bookmarks
 
+	readings, countLoads, countSaves atomic.Int64 // of the attention list, and of its bookmarks
+	counts                           sync.Map     // the keys of those bookmarks
+
 	mu   sync.Mutex
 	read []int // the segments, in the order of their reads
 }
@@ -49,13 +53,18 @@ type process struct {
 	sender store.Sender
 	find   reconcile.FindFunc
 
-	noScan, noLoad, noSave atomic.Bool
-	scans                  atomic.Int64
+	noList, noScan, noLoad, noSave atomic.Bool
+	scans                          atomic.Int64
 }
 
 func inFleet(t *testing.T, test func(t *testing.T, f *fleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { test(t, &fleet{t: t, table: memory.New()}) })
+}
+
+func (f *fleet) isCount(key dedupe.Key) bool {
+	_, is := f.counts.Load(key)
+	return is
 }
 
 func (f *fleet) process() *process { return &process{Store: f.table, f: f} }
@@ -65,7 +74,11 @@ func (p *process) Load(ctx context.Context, key dedupe.Key) (store.Record, error
 		if p.noLoad.Load() {
 			return store.Record{}, errDown
 		}
-		p.f.loads.Add(1)
+		if p.f.isCount(key) {
+			p.f.countLoads.Add(1)
+		} else {
+			p.f.loads.Add(1)
+		}
 	}
 	return p.Store.Load(ctx, key)
 }
@@ -75,13 +88,24 @@ func (p *process) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next
 		if p.noSave.Load() {
 			return store.Record{}, errDown
 		}
-		p.f.saves.Add(1)
+		if bytes.Contains(next.Result.Body, []byte(`"segment"`)) {
+			p.f.saves.Add(1)
+		} else {
+			p.f.counts.Store(key, true)
+			p.f.countSaves.Add(1)
+		}
 	}
 	return p.Store.Swap(ctx, key, e, next)
 }
 
 func (p *process) List(ctx context.Context, q store.Query) (store.Listing, error) {
-	if !q.Attention {
+	if q.Attention && p.noList.Load() {
+		return store.Listing{}, errDown
+	}
+	if q.Attention && q.Page == "" {
+		p.f.readings.Add(1)
+	}
+	if !q.Attention && !q.Relay {
 		if p.noScan.Load() {
 			return store.Listing{}, errDown
 		}
@@ -359,8 +383,8 @@ func TestListsShowNoBookmark(t *testing.T) {
 		f.process().serving("a").start()
 		time.Sleep(time.Minute)
 		got, err := ledgertest.Engine(newLedger(t, f.table, marked)).List(t.Context(), store.Query{Whole: true})
-		if err != nil || got.Read != 1 || len(got.Records) != 0 {
-			t.Errorf("got %+v and %v, want one record read and none listed", got, err)
+		if err != nil || got.Read != 2 || len(got.Records) != 0 {
+			t.Errorf("got %+v and %v, want two records read and none listed", got, err)
 		}
 	})
 }

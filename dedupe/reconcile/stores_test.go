@@ -56,7 +56,7 @@ func (s *counted) Swap(
 
 func (s *counted) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	call := "scan"
-	if q.Attention {
+	if q.Attention || q.Relay {
 		call, q.Limit = "troubled", min(q.Limit, 3) // short pages
 	}
 	if err := s.err(call); err != nil {
@@ -83,9 +83,12 @@ type longList struct {
 	at time.Time
 }
 
-const listedRecords = 12_500
+const listedRecords = 1250
 
-func (s longList) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
+func (s longList) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if strings.HasPrefix(key.ID, engine.Bookmark) {
+		return s.counted.Load(ctx, key)
+	}
 	s.loads.Add(1)
 	return store.Record{
 		Schema: store.SchemaVersion, Key: key, State: store.StateRetryable,
@@ -118,7 +121,7 @@ type faultySegment struct {
 }
 
 func (s *faultySegment) List(ctx context.Context, q store.Query) (store.Listing, error) {
-	if !q.Attention && q.Segment == s.segment {
+	if !q.Attention && !q.Relay && q.Segment == s.segment {
 		panic("a fault of the store")
 	}
 	return s.Store.List(ctx, q)

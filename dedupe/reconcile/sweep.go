@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,11 +16,18 @@ import (
 
 // A sweepPosition says where the last sweep stopped. Without it, short sweeps would never cover a large table.
 type sweepPosition struct {
-	Lists  []string  `json:"lists"`  // each runner's next page of the attention list
+	List  reading               `json:"list"`
+	Last  listCount             `json:"last"`  // of the last whole reading of the lists
+	After map[string]dedupe.Key `json:"after"` // each operation's last unknown outcome that a sweep has got to
+
 	Began  time.Time `json:"began"`  // when the last scan began
 	Left   int       `json:"left"`   // its remaining segments, which are the last ones; 0 if it is complete
 	Page   string    `json:"page"`   // the next page of the first of them
 	Failed int       `json:"failed"` // how many sweeps could not read that page
+
+	Count     map[string]abandoned `json:"count"` // these three are those of a position
+	LastCount map[string]abandoned `json:"last_count"`
+	LastEnded time.Time            `json:"last_ended"`
 }
 
 // Sweep is for a scheduled job with a deadline. It reads the attention list, and scans if ScanEvery has passed since
@@ -26,6 +35,7 @@ type sweepPosition struct {
 //
 // The next sweep goes on where this one stopped, in any process with the same operation, source and settings.
 // The position is kept in a record, so each sweep costs one read and one write more than [Runner.RunOnce].
+// Afterwards [Runner.Backlog] has the last whole count, of this sweep or an earlier one.
 func (r *Runner) Sweep(ctx context.Context) error { return r.alone().Sweep(ctx) }
 
 // Sweep is [Runner.Sweep] for all runners.
@@ -35,41 +45,90 @@ func (g *Group) Sweep(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("reconcile: reading where the last sweep stopped: %w", err)
 	}
-	if len(at.Lists) != len(g.runners) {
-		at = sweepPosition{Lists: make([]string, len(g.runners))}
-	}
-	starting := ctx
-	if deadline, ok := ctx.Deadline(); ok {
-		var cancel context.CancelFunc
-		starting, cancel = context.WithTimeout(ctx, time.Until(deadline)/3*2)
-		defer cancel()
-	}
-	var working, reading sync.WaitGroup
+	starting, cancel := shareOf(ctx, 2, 3)
+	defer cancel()
+	var working, listing sync.WaitGroup
 	defer working.Wait()
 	found := func(key dedupe.Key) error { return g.runnerOf(key).work(starting, ctx, &working, key) }
-	listErrs := make([]error, len(g.runners))
-	for i, r := range g.runners { // No list and no scan may use up the time of another.
-		reading.Go(func() { at.Lists[i], listErrs[i] = r.sweepList(starting, at.Lists[i], found) })
-	}
+	var listErr error
+	listing.Go(func() { listErr = g.sweepList(starting, ctx, &working, &at) }) // Neither may use up the other's time.
 	scanErr := g.sweepTable(starting, &at, found)
-	reading.Wait()
+	listing.Wait()
+	(&scanner{Group: g, position: position{LastCount: at.LastCount, LastEnded: at.LastEnded}}).publish()
 	var saveErr error
 	if err := mark.save(ctx, at); err != nil && !errors.Is(err, store.ErrConflict) {
 		saveErr = fmt.Errorf("reconcile: saving where the sweep stopped: %w", err)
 	}
-	return errors.Join(errors.Join(listErrs...), scanErr, saveErr)
+	return errors.Join(listErr, scanErr, saveErr)
 }
 
-// sweepList reads the attention list from page on, and returns the page for the next sweep.
-func (r *Runner) sweepList(ctx context.Context, page string, f found) (string, error) {
-	err := contained(func() (err error) {
-		page, err = r.list(ctx, page, math.MaxInt, f, &tally{})
-		return err
-	})
-	if err == nil || ctx.Err() != nil {
-		return page, nil //nolint:nilerr // The next sweep goes on from the bookmark.
+// sweepList reads the lists for up to half of its time. Then it works on their records, and counts them.
+// Work that has started runs on begun, and may outlast the call.
+func (g *Group) sweepList(ctx, begun context.Context, working *sync.WaitGroup, at *sweepPosition) error {
+	reading, cancel := shareOf(ctx, 1, 2)
+	defer cancel()
+	l := g.newReader()
+	l.reading = at.List
+	err := l.readAll(reading)
+	outOfTime := reading.Err() != nil
+	at.After = g.sweepRecords(ctx, begun, working, l, at.After)
+	l.fold()
+	if err == nil {
+		at.Last = l.finish()
+	} else {
+		g.show(at.Last)
 	}
-	return "", fmt.Errorf("reconcile: reading the attention list: %w", err) // The page itself may be at fault.
+	at.List = l.reading
+	if err == nil || outOfTime {
+		return nil //nolint:nilerr // The next sweep goes on from the bookmark.
+	}
+	return fmt.Errorf("reconcile: reading the attention list: %w", err)
+}
+
+// sweepRecords works on the records that l has met, until that is done or ctx ends.
+// after is each operation's last unknown outcome that has had its turn.
+func (g *Group) sweepRecords(
+	ctx, begun context.Context, working *sync.WaitGroup, l *reader, after map[string]dedupe.Key,
+) map[string]dedupe.Key {
+	var starting, looking sync.WaitGroup
+	last := make([]dedupe.Key, len(g.runners))
+	for i, r := range g.runners { // No operation may use up the time of another.
+		starting.Go(func() {
+			last[i] = after[r.operation]
+			unknown, others := r.pick(l.met[r], last[i], math.MaxInt)
+			for n, key := range slices.Concat(unknown, others) {
+				if r.work(ctx, begun, &looking, key) != nil {
+					return
+				}
+				if n < len(unknown) {
+					last[i] = key
+				}
+			}
+		})
+	}
+	starting.Wait()
+	looked, done := context.WithCancel(ctx)
+	working.Go(func() {
+		defer done()
+		looking.Wait()
+	})
+	<-looked.Done()
+	after = map[string]dedupe.Key{}
+	for i, r := range g.runners {
+		if last[i] != (dedupe.Key{}) {
+			after[r.operation] = last[i]
+		}
+	}
+	return after
+}
+
+// shareOf returns a context that ends after a share of the time that ctx has left.
+func shareOf(ctx context.Context, parts, of int) (context.Context, context.CancelFunc) {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(of)*time.Duration(parts))
 }
 
 func (g *Group) sweepTable(ctx context.Context, at *sweepPosition, f found) error {
@@ -80,6 +139,7 @@ func (g *Group) sweepTable(ctx context.Context, at *sweepPosition, f found) erro
 	// A schedule that has the same period may come a little early.
 	if at.Left <= 0 && now.Sub(at.Began) >= every-every/10 {
 		at.Began, at.Left, at.Page = now, of, ""
+		at.Count = nil
 	}
 	for at.Left > 0 && ctx.Err() == nil {
 		segment := of - at.Left
@@ -96,11 +156,12 @@ func (g *Group) sweepTable(ctx context.Context, at *sweepPosition, f found) erro
 
 // sweepPage reads one page and moves the position. It skips the rest of a segment whose page fails in several sweeps.
 func (g *Group) sweepPage(ctx context.Context, segment int, at *sweepPosition, f found) error {
-	l := &scanner{Group: g, position: position{Segment: segment, Page: at.Page}}
+	l := &scanner{Group: g, position: position{Segment: segment, Page: at.Page, Count: maps.Clone(at.Count)}}
 	page, err := l.readPage(ctx, f)
 	switch {
 	case err == nil:
 		at.Page, at.Failed = page.Next, 0
+		at.Count = l.Count
 		_ = g.first().paced(ctx, page) // The caller notices that the time is over.
 	case ctx.Err() != nil:
 		return nil //nolint:nilerr // The next sweep goes on from the bookmark.
@@ -109,6 +170,9 @@ func (g *Group) sweepPage(ctx context.Context, segment int, at *sweepPosition, f
 	}
 	if err == nil && page.Next == "" || at.Failed >= samePage {
 		at.Left, at.Page, at.Failed = at.Left-1, "", 0
+	}
+	if at.Left == 0 {
+		at.LastCount, at.LastEnded = at.Count, g.first().ledger.Now()
 	}
 	return err
 }

@@ -213,7 +213,7 @@ func (a *Advice) completed(rec store.Record) {
 		return
 	}
 	sender := "The next delivery"
-	if rec.AwaitsRelay() {
+	if rec.AwaitsRelay() && rec.Role == store.RoleAccept {
 		sender = "A relay"
 	}
 	a.say("It took effect, but its outgoing messages are not sent yet.", sender+" or a reconciler sends them.")

@@ -14,7 +14,7 @@ import (
 
 // gauges export the health of one consumer. They cost nothing between collections.
 type gauges struct {
-	reconciles sync.Map // has the operations that have run a reconciler; the others must not report it as down
+	reconciles sync.Map // has the operations that have run a reconciler; before its start it is not down
 
 	began time.Time
 
@@ -77,6 +77,10 @@ func (g *gauges) observe(o metric.Observer, h *consumer.Health) {
 			g.observeHandlers(o, operation, &work)
 			g.observeReconciler(o, operation, &work)
 		}
+	}
+	for operation, b := range h.OtherUnsent {
+		o.ObserveInt64(g.unsent, int64(b.Unsent), with(operation))
+		o.ObserveFloat64(g.unsentAge, since(b.UnsentSince), with(operation))
 	}
 }
 

@@ -34,7 +34,7 @@ func TestProviderOutageBlamesOnlyTheProvider(t *testing.T) {
 		r.wantAfter(during, "claimonce.failing.age", 607)
 		r.wantAfter(during+1, "claimonce.messages.parked", 2)
 		r.wantAfter(during+2, "claimonce.up", 0, provider)
-		r.wantAfter(during+3, "claimonce.up", 4) // receiving, source, store and progress
+		r.wantAfter(during+3, "claimonce.up", 5) // receiving, source, store, progress and reconciler
 		r.wantAfter(after, "claimonce.failing.age", 0)
 		r.wantAfter(after+1, "claimonce.messages.parked", 0)
 		r.wantAfter(after+2, "claimonce.up", 1, provider)

@@ -76,7 +76,7 @@ func TestTroubleOfOneRouteShowsUnderItsName(t *testing.T) {
 		}{
 			{"claimonce.up", part("provider"), 0, 1},
 			{"claimonce.up", part("store"), 1, 1},
-			{"claimonce.up", part("reconciler"), 1, -1},
+			{"claimonce.up", part("reconciler"), 1, 1},
 			{"claimonce.failing.age", nil, 600, 0},
 			{"claimonce.messages.held", nil, 1, 0},
 			{"claimonce.attention.records", nil, 0, 0},

@@ -37,9 +37,9 @@ func apart() []path {
 			cost{requests: 1, write: 1},
 		},
 		{
-			"reconciler: scan of 1,000 finished records of 0.5 KiB, plus the attention list",
+			"reconciler: scan of 1,000 finished records of 0.5 KiB, plus the two lists",
 			settled, scans,
-			cost{requests: 272, read: 136},
+			cost{requests: 288, read: 144},
 		},
 	}
 }

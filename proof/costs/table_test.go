@@ -40,6 +40,17 @@ func paths() []path {
 			cost{requests: 3, write: 3},
 		},
 		{
+			"first refusal in an outage: claim, release, index entry",
+			nil, runs(refused),
+			cost{requests: 2, write: 3, index: 1},
+		},
+		{"each further refusal", runs(refused), runs(refused), cost{requests: 3, write: 3}},
+		{
+			"success after refusals: claim in two requests, completion, index entry removed",
+			runs(refused), runs(small),
+			cost{requests: 3, write: 4, index: 1},
+		},
+		{
 			"outcome unknown: claim, step, outcome, index entry",
 			nil, runs(lost),
 			cost{requests: 3, write: 4, index: 1},
@@ -74,6 +85,10 @@ func declined(context.Context, *dedupe.Operation) (string, error) {
 
 func unreached(context.Context, *dedupe.Operation) (string, error) {
 	return "", dedupe.NotCommitted(errDeclined)
+}
+
+func refused(context.Context, *dedupe.Operation) (string, error) {
+	return "", dedupe.Unavailable(errDeclined)
 }
 
 func lost(ctx context.Context, op *dedupe.Operation) (string, error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/claimonce/claimonce/internal/ddbtable"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -36,6 +37,9 @@ func (s *Store) List(ctx context.Context, q store.Query) (found store.Listing, e
 		found, err = s.browse(ctx, q)
 	default:
 		found, err = s.scan(ctx, q)
+	}
+	if ddbtable.Forbidden(err) { // Permissions to list are not given by key, so this is no trouble of one tenant.
+		err = fmt.Errorf("%w: %w", store.ErrSetup, err)
 	}
 	if err != nil {
 		return store.Listing{}, s.failed(what, err)
@@ -70,20 +74,29 @@ func (s *Store) index(ctx context.Context, q store.Query) (store.Listing, error)
 	if err != nil {
 		return store.Listing{}, err
 	}
-	found := store.Listing{Read: int(out.ScannedCount)}
-	for _, it := range out.Items {
-		d := &decoder{item: it}
-		key, kerr := store.ParseStoreID(d.text(attrID))
-		at := d.millis(attrAttentionAt)
-		if kerr == nil && d.err == nil { // skip other programs' items
-			found.Records = append(found.Records, store.Record{Key: key, AttentionAt: at})
-		}
-	}
+	found := indexed(out, q.Attention && shard < unknownShards)
 	found.Next = nextTrouble(shard, out.LastEvaluatedKey)
 	if q.Attention && q.Unknown && found.Next == shardName(unknownShards) {
 		found.Next = ""
 	}
 	return found, nil
+}
+
+// indexed returns the records of one page of the index. unknown says that its shard holds the unknown outcomes.
+func indexed(out *dynamodb.QueryOutput, unknown bool) store.Listing {
+	found := store.Listing{Read: int(out.ScannedCount)}
+	for _, it := range out.Items {
+		d := &decoder{item: it}
+		key, err := store.ParseStoreID(d.text(attrID))
+		rec := store.Record{Key: key, AttentionAt: d.millis(attrAttentionAt)}
+		if unknown {
+			rec.State = store.StateUnknown
+		}
+		if err == nil && d.err == nil { // skip other programs' items
+			found.Records = append(found.Records, rec)
+		}
+	}
+	return found
 }
 
 func shardName(n uint32) string { return strconv.FormatUint(uint64(n), 16) }

@@ -39,7 +39,11 @@ func (s *Store) list(q store.Query) store.Listing {
 		if len(found.Records) == orDefault(q.Limit) {
 			return found
 		}
-		found.Records = append(found.Records, store.Record{Key: rec.Key, AttentionAt: rec.AttentionAt})
+		listed := store.Record{Key: rec.Key, AttentionAt: rec.AttentionAt}
+		if rec.State == store.StateUnknown { // It gives no more than any store must.
+			listed.State = rec.State
+		}
+		found.Records = append(found.Records, listed)
 		found.Read++
 		found.Next = e.id
 	}

@@ -147,6 +147,9 @@ func listsTroubled(p *probe) {
 					return fmt.Sprintf("%s: AttentionAt is %v, want %v",
 						what, rec.AttentionAt, own[rec.Key].AttentionAt)
 				}
+				if want := own[rec.Key].State; (rec.State == store.StateUnknown) != (want == store.StateUnknown) {
+					return fmt.Sprintf("%s: State is %v for a record that is %v", what, rec.State, want)
+				}
 			}
 			return differ(what, found, own, q.Finds)
 		}

@@ -2,17 +2,22 @@ package workertest
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 // Store is a store whose calls can be made to fail by script: before they do anything, or after, so that the answer
 // is lost.
 type Store struct {
 	journal *Journal
+	// bookmarks has the reconciler's own records. They are not scripted or counted, because no message causes them.
+	bookmarks *memory.Store
 
 	Asking   sync.Mutex // held while a script is asked
 	Mu       sync.Mutex
@@ -27,7 +32,9 @@ type Store struct {
 
 // NewStore returns an empty store.
 func NewStore() *Store {
-	return &Store{journal: &Journal{}, recs: map[string]store.Record{}, calls: map[string]int{}}
+	return &Store{
+		journal: &Journal{}, bookmarks: memory.New(), recs: map[string]store.Record{}, calls: map[string]int{},
+	}
 }
 
 // Check returns CheckErr.
@@ -50,6 +57,9 @@ func (s *Store) Script(before, after func(call, id string, next store.Record) er
 
 // Load implements [store.Store].
 func (s *Store) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if strings.HasPrefix(key.ID, engine.Bookmark) {
+		return s.bookmarks.Load(ctx, key)
+	}
 	if err := s.ask(ctx, "load", key, store.Record{}); err != nil {
 		return store.Record{}, err
 	}
@@ -62,6 +72,9 @@ func (s *Store) Load(ctx context.Context, key dedupe.Key) (store.Record, error) 
 func (s *Store) Swap(
 	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
 ) (store.Record, error) {
+	if engine.IsBookmark(next) {
+		return s.bookmarks.Swap(ctx, key, expect, next)
+	}
 	call := "swap " + next.State.String()
 	if err := s.ask(ctx, call, key, next); err != nil {
 		return store.Record{}, err

@@ -16,7 +16,7 @@ variable "workers" {
     operations = set(string)                  # its Operation, or that of each route; not their Types
     queues     = optional(set(string), [])    # names from var.queues
     tenants    = optional(set(string), ["*"]) # "*" is any tenant, "" is no tenant
-    reconciles = optional(bool, false)        # runs a Reconciler, which reads the whole table
+    scans      = optional(bool, true)         # may scan the whole table; false needs reconcile.NeverScan
 
     # The worker runs on Lambda: see docs/lambda.md.
     function = optional(object({

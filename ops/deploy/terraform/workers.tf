@@ -1,6 +1,7 @@
 # Each worker gets a policy for its own queues and its own keys.
 locals {
-  scans = { for name, worker in var.workers : name => worker.reconciles || contains(keys(local.scheduled), name) }
+  # IAM cannot limit a scan to some keys.
+  scan = ["dynamodb:Scan"]
 
   # A record's id starts with tenant and operation, each after its length: 4:acme6:refund.
   record_ids = {
@@ -17,7 +18,7 @@ locals {
       local.record_ids[name],
       # Workers use these ids to check the table and to answer claimonce doctor.
       [for operation in worker.operations : "0:${length(operation)}:${operation}~probe"],
-      # Scans and scheduled sweeps note here how far they have come.
+      # Scans and scheduled sweeps note here how far they have come, and what they have counted.
       [for operation in worker.operations : "0:${length(operation)}:${operation}~sweep-*"],
       ["~check", "0:20:claimonce-path-check*"],
     )
@@ -41,7 +42,7 @@ resource "aws_iam_policy" "worker" {
     Version = "2012-10-17"
     Statement = [for statement in [
       {
-        Action   = local.roles.worker.table
+        Action   = setsubtract(local.roles.worker.table, local.scan)
         Resource = local.resources.table
         # ForAllValues also admits calls that name no key, such as DescribeTable.
         # https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/specifying-conditions.html
@@ -58,12 +59,12 @@ resource "aws_iam_policy" "worker" {
         Resource = [for queue in each.value.queues : aws_sqs_queue.dead_letters[queue].arn]
       },
       {
-        Action   = setsubtract(local.roles.reconciler.table, local.roles.worker.table)
-        Resource = local.scans[each.key] ? local.resources.table : []
+        Action   = local.scan
+        Resource = each.value.scans ? local.resources.table : []
       },
       {
-        Action   = local.roles.reconciler.index
-        Resource = local.scans[each.key] ? local.resources.index : []
+        Action   = local.roles.worker.index
+        Resource = local.resources.index
       },
       {
         # A worker reads which region is active, but cannot switch it.

@@ -56,11 +56,11 @@ func (l Load) Bill() Bill {
 	b := Bill{Operations: l.Rate * month.Seconds()}
 	deliveries := b.Operations * (1 + l.Duplicates)
 	b.WriteUnits = b.Operations * (l.Writes() + l.Duplicates*l.units())
-	// A reconciler reads the attention list every minute and scans every hour.
+	// The workers together read the two lists every minute and scan every hour.
 	b.Items = l.Rate * l.Window.Seconds()
 	size := float64(recordBytes + l.Result)
 	scans := min(month.Hours(), month.Seconds()*100/max(b.Items, 1))
-	b.ReadUnits = 8*month.Minutes() + scans*max(128, b.Items*size/8192)
+	b.ReadUnits = 16*month.Minutes() + scans*max(128, b.Items*size/8192)
 	b.SQSRequests = deliveries*2/l.Batch + b.Operations*float64(l.Messages)
 	b.StorageGB = b.Items * size / 1e9
 	sqs := l.Prices.SQS

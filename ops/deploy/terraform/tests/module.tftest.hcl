@@ -53,14 +53,14 @@ run "SEC04_a_worker_gets_only_its_queues_and_keys" {
   variables {
     queues = ["refunds", "payouts.fifo"]
     workers = {
-      refunds = { operations = ["refund"], tenants = ["acme"], queues = ["refunds"] }
-      payouts = { operations = ["payout"], reconciles = true }
+      refunds = { operations = ["refund"], tenants = ["acme"], queues = ["refunds"], scans = false }
+      payouts = { operations = ["payout"] }
     }
   }
   assert {
     condition = flatten(jsondecode(aws_iam_policy.worker["refunds"].policy).Statement[*].Resource) == [
       aws_dynamodb_table.records.arn, aws_dynamodb_table.audit.arn, aws_sqs_queue.work["refunds"].arn, aws_sqs_queue.dead_letters["refunds"].arn,
-      aws_dynamodb_table.records.arn,
+      "${aws_dynamodb_table.records.arn}/index/attention", aws_dynamodb_table.records.arn,
     ]
     error_message = "A worker must reach only its own queues."
   }
@@ -76,7 +76,7 @@ run "SEC04_a_worker_gets_only_its_queues_and_keys" {
     condition = flatten([
       for s in jsondecode(aws_iam_policy.worker["payouts"].policy).Statement : s.Action if !can(s.Condition)
     ]) == ["dynamodb:Scan", "dynamodb:Query"]
-    error_message = "A worker that reconciles may read other keys, but must not write them."
+    error_message = "A worker that scans may read other keys, but must not write them."
   }
 }
 
@@ -151,7 +151,7 @@ run "a_failover_needs_only_the_switch" {
 run "policies_reach_the_standby_table" {
   variables {
     replica_regions = ["eu-west-1"]
-    workers         = { api = { operations = ["refund"], reconciles = true } }
+    workers         = { api = { operations = ["refund"] } }
   }
   assert {
     condition = alltrue([
