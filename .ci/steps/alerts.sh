@@ -7,6 +7,8 @@ step_alerts() {
   check "install promtool $PROMETHEUS_VERSION" need_promtool || return
   check 'promtool accepts the rules' "$(promtool_path)" check rules --lint=all --lint-fatal "$rules.rules.yml"
   check 'each alert fires when it should, and only then' "$(promtool_path)" test rules "$rules.test.yml"
+  check 'each way to be stuck pages in time, and ordinary life pages nobody' \
+    go test -tags long -count=1 ./proof/stuck -args -promtool "$(promtool_path)"
   check "Prometheus can evaluate the dashboard's queries" dashboard_queries
   check 'promtool accepts the metrics of examples/production' worker_metrics
 }

@@ -130,7 +130,7 @@ func (m metrics) sweep(health consumer.Health, err error) {
 	}
 	backlog := health.Backlog
 	m.print(nil, count("Swept", swept), count("LeftToPeople", backlog.People),
-		secondsSince("UnsentAge", backlog.UnsentSince))
+		secondsSince("ListedAge", backlog.ListedSince), secondsSince("UnsentAge", backlog.UnsentSince))
 }
 
 // print writes one document in one call, so that the lines of concurrent invocations don't mix.

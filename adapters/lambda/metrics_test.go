@@ -162,7 +162,7 @@ func TestASweepPrintsOnlyWhatItHasCounted(t *testing.T) {
 	inBubble(t, "refunds", func(_ *testing.T, r *rig) {
 		f := r.process()
 		_ = r.invoke(f, schedule)
-		r.wantMetrics(map[string]float64{"Swept": 1, "LeftToPeople": 0, "UnsentAge": 0})
+		r.wantMetrics(map[string]float64{"Swept": 1, "LeftToPeople": 0, "ListedAge": 0, "UnsentAge": 0})
 
 		<-time.After(15 * time.Minute)
 		r.breakTable(awstest.FailBefore("", 500, "InternalServerError"), func() bool { return true })

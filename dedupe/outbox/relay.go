@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -26,6 +27,7 @@ type Relay struct {
 	ledger     *engine.Ledger
 	operations []string
 	tries      tries
+	waiting    atomic.Pointer[map[string]Backlog] // from the last complete listing
 }
 
 // NewRelay builds a relay for the operations whose messages the ledger's Sender can send.
@@ -92,6 +94,7 @@ func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, err error) {
 	}
 	if err == nil {
 		r.tries.keepOnly(since)
+		r.count(since)
 	}
 	return slices.SortedFunc(maps.Keys(since), func(a, b dedupe.Key) int { return since[a].Compare(since[b]) }), err
 }

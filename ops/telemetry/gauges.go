@@ -126,10 +126,14 @@ func (g *gauges) observeReconciler(o metric.Observer, operation string, w *consu
 	if _, ok := g.reconciles.Load(operation); ok {
 		o.ObserveInt64(g.up, one(w.Reconciling), with(operation, partKey.String("reconciler")))
 	}
-	all, b := with(operation), w.Backlog
+	g.observeBacklog(o, operation, &w.Backlog)
+}
+
+func (g *gauges) observeBacklog(o metric.Observer, operation string, b *reconcile.Backlog) {
+	all := with(operation)
 	o.ObserveInt64(g.questions, b.HungQuestions, all)
-	o.ObserveFloat64(g.readAge, min(since(g.began), ageOfCount(&b)), all)
-	g.observeList(o, operation, &b)
+	o.ObserveFloat64(g.readAge, min(since(g.began), ageOfCount(b)), all)
+	g.observeList(o, operation, b)
 	if !b.ScannedAt.IsZero() {
 		o.ObserveInt64(g.abandoned, int64(b.Abandoned), all)
 		o.ObserveFloat64(g.abandonedAge, since(b.InProgressSince), all)

@@ -59,7 +59,7 @@ func (s noRenewals) Swap(
 	return s.Store.Swap(ctx, k, e, next)
 }
 
-// The alert ClaimonceHandlersHang relies on this.
+// The alert ClaimonceEffectsAtRisk relies on this.
 func TestHandlerLeftBehindStillCountsAsHung(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -117,6 +117,14 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 			Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err,
 		})
 	}
+	for _, o := range []dedupe.Observation{
+		{Key: key, Event: "claim", To: store.StateInProgress},
+		{Key: dedupe.Key{Operation: "mail"}, Event: "claim", To: store.StateInProgress},
+		{Key: key, Event: "complete", From: store.StateInProgress, To: store.StateCompleted},
+		{Key: key, Event: "fail", From: store.StateInProgress, To: store.StateFailed},
+	} {
+		cfg.Ledger.Observe(ctx, o)
+	}
 	cfg.Reconciling.Observe(ctx, reconcile.Event{
 		Kind: reconcile.KindResolved, Key: key, State: store.StateCompleted, Took: time.Second,
 	})
@@ -212,7 +220,7 @@ func checkSelector(t *testing.T, path string, labels map[string]map[string]bool,
 	t.Helper()
 	for _, m := range matcher.FindAllStringSubmatch(s[2], -1) {
 		name, value := m[1], m[3]
-		if name == "instance" || name == "job" || name == "le" ||
+		if name == "instance" || name == "job" || name == "le" || name == "scales_to_zero" ||
 			strings.HasPrefix(value, "$") || strings.HasPrefix(name, "messaging_") {
 			continue
 		}
@@ -256,6 +264,18 @@ func TestAlertsLinkToTheirRunbooks(t *testing.T) {
 		want := "runbook_url: " + strings.TrimPrefix(runbooks, "../../") + "#" + strings.ToLower(m[1]) + "\n"
 		if !strings.Contains(bodies[i], want) {
 			t.Errorf("%s lacks the line %q", m[1], want)
+		}
+	}
+}
+
+// The dashboard is where a person looks after a page.
+func TestDashboardHasARowForEachPageOfStuckWork(t *testing.T) {
+	t.Parallel()
+	pages, _, _ := strings.Cut(read(t, rules), "name: claimonce-tickets")
+	panels := read(t, dashboard)
+	for _, m := range alert.FindAllStringSubmatch(pages, -1) {
+		if m[1] != "ClaimonceEffectContradicted" && !strings.Contains(panels, m[1]) {
+			t.Errorf("%s has no row for %s", dashboard, m[1])
 		}
 	}
 }

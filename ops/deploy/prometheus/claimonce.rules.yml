@@ -1,4 +1,9 @@
-# Alerts and ratios for Prometheus. Each alert has a section in docs/operations.md; claimonce.test.yml says when each fires, and when not.
+# Alerts and ratios for Prometheus. An alert says what a customer suffers, and has a runbook in docs/operations.md.
+# If several rules raise one alert, the label "cause" says where in the runbook to begin.
+#
+# proof/stuck plays each way to be stuck against these rules, with the metrics of real workers.
+# claimonce.test.yml adds the cases that it cannot stage.
+#
 # Each runbook_url is a path from the repository's root. For clickable links, put the address of your copy in front.
 groups:
   - name: claimonce-ratios
@@ -6,282 +11,376 @@ groups:
       - record: claimonce:replay:ratio_rate15m
         expr: |
           sum by (job, claimonce_operation) (rate(claimonce_deliveries_total{claimonce_outcome="replay"}[15m]))
-            / sum by (job, claimonce_operation) (rate(claimonce_deliveries_total{claimonce_outcome!~"none|ignored|path_check"}[15m]))
+            / sum by (job, claimonce_operation) (
+              rate(claimonce_deliveries_total{claimonce_outcome!~"none|ignored|path_check"}[15m])
+            )
       - record: claimonce:busy:ratio_rate15m
         expr: |
           sum by (job, claimonce_operation) (rate(claimonce_deliveries_total{claimonce_outcome="busy"}[15m]))
-            / sum by (job, claimonce_operation) (rate(claimonce_deliveries_total{claimonce_outcome!~"none|ignored|path_check"}[15m]))
+            / sum by (job, claimonce_operation) (
+              rate(claimonce_deliveries_total{claimonce_outcome!~"none|ignored|path_check"}[15m])
+            )
       - record: claimonce:mismatch:ratio_rate15m
         expr: |
           sum by (job, claimonce_operation) (rate(claimonce_deliveries_total{claimonce_outcome="mismatch"}[15m]))
-            / sum by (job, claimonce_operation) (rate(claimonce_deliveries_total{claimonce_outcome!~"none|ignored|path_check"}[15m]))
+            / sum by (job, claimonce_operation) (
+              rate(claimonce_deliveries_total{claimonce_outcome!~"none|ignored|path_check"}[15m])
+            )
       - record: claimonce:keys_missing:ratio_rate15m
         expr: |
-          sum by (job, claimonce_operation) (rate(claimonce_dead_letters_total{claimonce_reason="idempotency_key_missing"}[15m]))
+          sum by (job, claimonce_operation) (
+            rate(claimonce_dead_letters_total{claimonce_reason="idempotency_key_missing"}[15m])
+          )
             / sum by (job, claimonce_operation) (rate(claimonce_deliveries_total{claimonce_outcome!="path_check"}[15m]))
 
-  - name: claimonce
+  - name: claimonce-pages
     rules:
+      # A dead worker reports nothing. So an operation counts as 0 for a day after its last worker was seen.
+      - record: claimonce:workers:working
+        expr: |
+          sum by (job, claimonce_operation) (
+            min by (job, instance, claimonce_operation) (claimonce_up{claimonce_part=~"receiving|source|progress"})
+              unless on (job, instance, claimonce_operation) claimonce_paused_age_seconds > 0
+          )
+          or 0 * max by (job, claimonce_operation) (
+            max_over_time(claimonce_up{claimonce_part="receiving", scales_to_zero!="true"}[1d])
+          )
+
+      # This counts minutes, because each short life of a crashing worker would restart a "for".
+      - alert: ClaimonceNoWorker
+        expr: |
+          count_over_time((claimonce:workers:working == 0)[15m:1m]) >= 10
+        labels: {severity: page}
+        annotations:
+          summary: No worker takes messages
+          description: >-
+            {{ $labels.claimonce_operation }} had no working worker in {{ $value }} of the last 15 minutes.
+          runbook_url: docs/operations.md#claimoncenoworker
+
       - record: claimonce:provider_outage:age_seconds
         expr: |
           claimonce_failing_age_seconds
             and on (job, instance, claimonce_operation) claimonce_up{claimonce_part="provider"} == 0
-      - alert: ClaimonceEffectContradicted
+
+      # This does not read the age above, which each success of another tenant sets back to 0.
+      - alert: ClaimonceOperationsFail
         expr: |
-          sum by (job, claimonce_operation, claimonce_kind) (increase(claimonce_incidents_total{claimonce_kind=~"effect_by_lost_owner|contradicted"}[15m])) > 0
+          min by (job, claimonce_operation) (claimonce_up{claimonce_part="provider"}) == 0
+        for: 10m
+        labels: {severity: page, cause: provider}
+        annotations:
+          summary: Operations fail, and wait for their retries
+          description: >-
+            The provider of {{ $labels.claimonce_operation }} is unavailable, for at least one tenant.
+            Don't restart the workers.
+          runbook_url: docs/operations.md#claimonceoperationsfail
+
+      - alert: ClaimonceOperationsFail
+        expr: |
+          min by (job, claimonce_operation) (claimonce_up{claimonce_part="store"}) == 0
+            or max by (job, claimonce_operation) (claimonce_outcomes_unwritten_age_seconds) > 120
+        for: 5m
+        labels: {severity: page, cause: store}
+        annotations:
+          summary: Operations fail, and wait for their retries
+          description: >-
+            A worker of {{ $labels.claimonce_operation }} cannot write to its store. Don't restart it.
+          runbook_url: docs/operations.md#claimonceoperationsfail
+
+      # One failed claim keeps the gauge up for a little over ten minutes, so "for" must be longer.
+      - alert: ClaimonceOperationsFail
+        expr: |
+          max by (job, claimonce_operation) (claimonce_unusable_records) > 0
+        for: 20m
+        labels: {severity: page, cause: records}
+        annotations:
+          summary: Operations fail, and wait for their retries
+          description: >-
+            {{ $value }} records of {{ $labels.claimonce_operation }} cannot be used, although the store works.
+          runbook_url: docs/operations.md#claimonceoperationsfail
+
+      # A new counter counts in full, because increase misses all that happened before the first scrape.
+      - record: claimonce:decisions:increase1h
+        expr: |
+          sum by (job, claimonce_operation, claimonce_from, claimonce_to) (
+            (claimonce_decisions_total unless claimonce_decisions_total offset 1h)
+              or increase(claimonce_decisions_total[1h])
+          )
+
+      # At least two operations must have begun and not ended, so one bad message on a quiet queue pages nobody.
+      - alert: ClaimonceOperationsFail
+        expr: |
+          max by (job, claimonce_operation) (claimonce_failing_age_seconds) > 900
+            and on (job, claimonce_operation) (
+              sum by (job, claimonce_operation) (
+                claimonce:decisions:increase1h{claimonce_from="absent", claimonce_to="in_progress"}
+              )
+                - (
+                  sum by (job, claimonce_operation) (
+                    claimonce:decisions:increase1h{claimonce_from="in_progress", claimonce_to=~"completed|failed"}
+                  )
+                  or 0 * max by (job, claimonce_operation) (claimonce_failing_age_seconds)
+                )
+            ) > 1.5
+            unless on (job, claimonce_operation)
+              increase(claimonce_decisions_total{claimonce_event="complete"}[15m]) > 0
+            unless on (job, claimonce_operation) claimonce_up{claimonce_part=~"provider|store"} == 0
+        labels: {severity: page, cause: handler}
+        annotations:
+          summary: Operations fail, and wait for their retries
+          description: >-
+            Messages of {{ $labels.claimonce_operation }} have failed for {{ $value | humanizeDuration }},
+            and none has succeeded.
+          runbook_url: docs/operations.md#claimonceoperationsfail
+
+      - record: claimonce:dead_letters:increase30m
+        expr: |
+          sum by (job, claimonce_operation) (increase(claimonce_dead_letters_total[30m]))
+
+      # A declined payment is a dead letter too, but some of those are normal.
+      - record: claimonce:rejected:increase30m
+        expr: |
+          sum by (job, claimonce_operation) (
+            increase(claimonce_dead_letters_total{claimonce_reason!~"operation_failed|given_up"}[30m])
+          )
+
+      - record: claimonce:done:increase30m
+        expr: |
+          sum by (job, claimonce_operation) (
+            increase(claimonce_deliveries_total{claimonce_outcome="claimed", claimonce_disposition="acked"}[30m])
+          )
+
+      # The three cases: most messages of a quiet queue, one in a hundred of a busy one, and mostly declines.
+      - alert: ClaimonceMessagesRejected
+        expr: |
+          (claimonce:rejected:increase30m > 2.5
+            unless claimonce:done:increase30m > claimonce:rejected:increase30m)
+          or (claimonce:rejected:increase30m > 10
+            unless claimonce:done:increase30m > 100 * claimonce:rejected:increase30m)
+          or (claimonce:dead_letters:increase30m > 10
+            unless claimonce:done:increase30m > claimonce:dead_letters:increase30m)
         labels: {severity: page}
         annotations:
-          summary: An effect may have happened twice
-          description: "Operation {{ $labels.claimonce_operation }}: {{ $labels.claimonce_kind }}. An effect may have happened twice."
-          runbook_url: docs/operations.md#claimonceeffectcontradicted
+          summary: Many messages are dead-lettered
+          description: >-
+            About {{ $value | humanize }} messages of {{ $labels.claimonce_operation }} were dead-lettered
+            in 30 minutes.
+          runbook_url: docs/operations.md#claimoncemessagesrejected
+
+      # A lag of 1 is a single message, or a transaction's marker. An outage of the same worker has paged already.
+      - record: claimonce:partition:waiting
+        expr: |
+          claimonce_partition_lag > 1
+            unless on (job, instance) claimonce:provider_outage:age_seconds > 300
+            unless on (job, instance) claimonce_up{claimonce_part="store"} == 0
+
+      # The lag is compared with the pace, so no threshold depends on the size of the topic.
+      - alert: ClaimonceMessagesWait
+        expr: |
+          max by (job) (
+            sum by (job, instance) (claimonce:partition:waiting) >= 10
+              unless sum by (job, instance) (
+                increase(claimonce_deliveries_total{claimonce_disposition=~"acked|dead-lettered"}[10m])
+              ) > sum by (job, instance) (claimonce:partition:waiting)
+          )
+        for: 10m
+        labels: {severity: page, cause: lag}
+        annotations:
+          summary: Messages wait in their topic
+          description: >-
+            A worker of {{ $labels.job }} is {{ $value }} messages behind, and needs over ten minutes for them.
+          runbook_url: docs/operations.md#claimoncemessageswait
+
+      - alert: ClaimonceMessagesWait
+        expr: |
+          max by (job, messaging_destination_name, messaging_destination_partition_id) (
+            claimonce_partition_stalled_age_seconds and claimonce:partition:waiting
+          ) > 900
+        for: 5m
+        labels: {severity: page, cause: partition}
+        annotations:
+          summary: Messages wait in their topic
+          description: >-
+            {{ $labels.messaging_destination_name }}/{{ $labels.messaging_destination_partition_id }} has not moved for
+            {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations.md#claimoncemessageswait
+
       - alert: ClaimonceNeedsAPerson
         expr: |
           max by (job, claimonce_operation) (claimonce_attention_records{claimonce_left_to="people"}) > 0
-            or (
-              sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="long_refused"}[1h])) > 0
-                unless on (job, claimonce_operation) claimonce_attention_records
-            )
         for: 5m
-        labels: {severity: page}
+        labels: {severity: page, cause: decision}
         annotations:
-          summary: Operations are waiting for a person
-          description: "{{ $value }} records of {{ $labels.claimonce_operation }} are resolved by nobody else."
+          summary: An operation waits for a person
+          description: >-
+            {{ $value }} operations of {{ $labels.claimonce_operation }} wait for a decision.
           runbook_url: docs/operations.md#claimonceneedsaperson
-      - alert: ClaimonceOutcomeUnknown # workers without a Reconciler look at no list, so that the alerts around this one cannot fire
+
+      # Raise the threshold if the settle time of your reconcile.LookUp or reconcile.Void is over 15 minutes.
+      - alert: ClaimonceNeedsAPerson
         expr: |
-          sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="outcome_unknown"}[1h])) > 0
-            unless on (job, claimonce_operation) claimonce_attention_records
-        for: 5m
+          max by (job, claimonce_operation) (claimonce_attention_age_seconds) > 1200
+            unless max by (job, claimonce_operation) (claimonce_attention_records{claimonce_left_to="people"}) > 0
+            unless max by (job, claimonce_operation) (claimonce_unsent_age_seconds) > 1140
+        labels: {severity: page, cause: unresolved}
+        annotations:
+          summary: An operation waits for a person
+          description: >-
+            The reconciler has not resolved an operation of {{ $labels.claimonce_operation }} for
+            {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations.md#claimonceneedsaperson
+
+      # One process with a fresh count is enough.
+      - alert: ClaimonceListUnreadable
+        expr: |
+          min by (job, claimonce_operation, claimonce_part) (claimonce_attention_read_age_seconds) > 900
+            unless on (job, claimonce_operation) claimonce_up{claimonce_part="store"} == 0
         labels: {severity: page}
         annotations:
-          summary: An outcome is unknown, and there is no reconciler
-          description: "Nobody but a person resolves what {{ $labels.claimonce_operation }} has left open in the last hour."
-          runbook_url: docs/operations.md#claimonceoutcomeunknown
-      - alert: ClaimonceOutcomeUnresolved
+          summary: Nobody can see which operations are stuck
+          description: >-
+            The list of {{ $labels.claimonce_operation }} has not been read for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations.md#claimoncelistunreadable
+
+      # A worker reports its own failures before the record is listed. One of them alone does not outlast "for".
+      - alert: ClaimonceOutgoingUnsent
         expr: |
-          max by (job, claimonce_operation) (claimonce_attention_age_seconds) > 3600
-        for: 10m
-        labels: {severity: ticket}
-        annotations:
-          summary: An operation has needed attention for over an hour
-          description: "The oldest record of {{ $labels.claimonce_operation }} has needed attention for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimonceoutcomeunresolved
-      - alert: ClaimonceAbandonedUnresolved
-        expr: |
-          max by (job, claimonce_operation) (claimonce_abandoned_age_seconds) > 3 * 3600
-        labels: {severity: ticket}
-        annotations:
-          summary: Operations of dead workers are still in progress
-          description: "Of {{ $labels.claimonce_operation }} one has been without a worker for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimonceabandonedunresolved
-      - alert: ClaimonceStoreUnreachable
-        expr: |
-          min by (job, claimonce_operation) (claimonce_up{claimonce_part="store"}) == 0
-        for: 2m
+          max by (job, claimonce_operation) (claimonce_unsent_age_seconds) > 60
+            or sum by (job, claimonce_operation) (
+              increase(claimonce_incidents_total{claimonce_kind="outgoing_unsent"}[10m])
+            ) > 0
+        for: 12m
         labels: {severity: page}
         annotations:
-          summary: A worker cannot reach its table
-          description: "Workers of {{ $labels.claimonce_operation }} start nothing and keep what they hold."
-          runbook_url: docs/operations.md#claimoncestoreunreachable
-      - alert: ClaimonceProviderUnavailable # The alerts on its side effects stay silent from the same age on.
+          summary: Outgoing messages are not sent
+          description: >-
+            Operations of {{ $labels.claimonce_operation }} took effect, but their messages cannot be sent.
+          runbook_url: docs/operations.md#claimonceoutgoingunsent
+
+      - alert: ClaimonceEffectContradicted
         expr: |
-          max by (job, claimonce_operation) (claimonce:provider_outage:age_seconds) > 300
+          sum by (job, claimonce_operation, claimonce_kind) (
+            increase(claimonce_incidents_total{claimonce_kind=~"effect_by_lost_owner|contradicted"}[15m])
+          ) > 0
         labels: {severity: page}
         annotations:
-          summary: The provider is unavailable
-          description: "Handlers of {{ $labels.claimonce_operation }} have found it unavailable for {{ $value | humanizeDuration }}. Don't restart the worker."
-          runbook_url: docs/operations.md#claimonceproviderunavailable
-      - alert: ClaimonceNothingSucceeds # The provider and the store have alerts of their own.
-        expr: |
-          max by (job, claimonce_operation) (claimonce_failing_age_seconds) > 1200
-            unless on (job, claimonce_operation) claimonce_up{claimonce_part=~"provider|store"} == 0
-        labels: {severity: ticket}
-        annotations:
-          summary: Messages fail, and none succeeds
-          description: "A worker of {{ $labels.claimonce_operation }} has had no success for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimoncenothingsucceeds
-      - alert: ClaimonceNotReceiving
-        expr: |
-          min by (job, claimonce_operation) (claimonce_up{claimonce_part=~"receiving|source"}) == 0
-        for: 5m
-        labels: {severity: page}
-        annotations:
-          summary: A worker cannot receive messages
-          description: "A worker of {{ $labels.claimonce_operation }} cannot receive, has not started, or has too many hung handlers."
-          runbook_url: docs/operations.md#claimoncenotreceiving
-      - alert: ClaimonceNothingMoves
-        expr: |
-          min by (job, claimonce_operation) (claimonce_up{claimonce_part="progress"}) == 0
-        for: 2m
-        labels: {severity: page}
-        annotations:
-          summary: A worker is stuck
-          description: "Nothing has become of what a worker of {{ $labels.claimonce_operation }} holds, or its source hears nothing of the broker."
-          runbook_url: docs/operations.md#claimoncenothingmoves
-      - alert: ClaimonceHandlersHang
-        expr: |
-          max by (job, claimonce_operation) (claimonce_handlers_hung) > 0
-        for: 10m
-        labels: {severity: ticket}
-        annotations:
-          summary: Handlers are ignoring cancellation
-          description: "{{ $value }} of {{ $labels.claimonce_operation }}: the worker has left them behind, and another worker may run their operations."
-          runbook_url: docs/operations.md#claimoncehandlershang
-      - alert: ClaimonceHandlerRunsLong # raise it where handlers rightly run for longer
-        expr: |
-          max by (job, claimonce_operation) (claimonce_handlers_running_age_seconds) > 3600
-        labels: {severity: ticket}
-        annotations:
-          summary: A handler has run for over an hour
-          description: "One of {{ $labels.claimonce_operation }}, for {{ $value | humanizeDuration }}: its lease is renewed, so that no probe can tell whether it works or hangs."
-          runbook_url: docs/operations.md#claimoncehandlerrunslong
-      - alert: ClaimoncePaused
-        expr: |
-          max by (job, claimonce_operation) (claimonce_paused_age_seconds) > 3600
-        labels: {severity: ticket}
-        annotations:
-          summary: A worker has been paused for over an hour
-          description: "Of {{ $labels.claimonce_operation }}, for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimoncepaused
-      - alert: ClaimonceTenantLimited
-        expr: |
-          sum by (job, claimonce_operation, claimonce_tenant) (rate(claimonce_deliveries_limited_total[5m])) > 0
-        for: 30m
-        labels: {severity: ticket}
-        annotations:
-          summary: A tenant is over its key limit
-          description: "Of {{ $labels.claimonce_operation }}, tenant {{ $labels.claimonce_tenant }}: its messages wait."
-          runbook_url: docs/operations.md#claimoncetenantlimited
-      - alert: ClaimonceStoreSlow
-        expr: |
-          histogram_quantile(0.99, sum by (job, claimonce_operation, le) (rate(claimonce_store_duration_seconds_bucket[5m]))) > 1
-        for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: The store is slow
-          description: "One decision in a hundred of {{ $labels.claimonce_operation }} waits for {{ $value | humanizeDuration }} or longer."
-          runbook_url: docs/operations.md#claimoncestoreslow
-      - alert: ClaimonceOutcomeUnwritten
-        expr: |
-          max by (job, claimonce_operation) (claimonce_outcomes_unwritten_age_seconds) > 120
-        for: 5m
-        labels: {severity: page}
-        annotations:
-          summary: A handler has returned and its outcome cannot be written
-          description: "Of {{ $labels.claimonce_operation }}, for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimonceoutcomeunwritten
+          summary: An effect may have happened twice
+          description: >-
+            {{ $labels.claimonce_operation }}: {{ $labels.claimonce_kind }}.
+          runbook_url: docs/operations.md#claimonceeffectcontradicted
+
+  - name: claimonce-tickets
+    rules:
       - alert: ClaimonceDeadLetters
         expr: |
           sum by (job, claimonce_operation, claimonce_reason) (increase(claimonce_dead_letters_total[15m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: Messages were dead-lettered
-          description: "{{ $labels.claimonce_operation }}: {{ $labels.claimonce_reason }}."
+          description: >-
+            {{ $labels.claimonce_operation }}: {{ $labels.claimonce_reason }}.
           runbook_url: docs/operations.md#claimoncedeadletters
-      - alert: ClaimonceKeysMissing
+
+      - alert: ClaimonceSomeWorkIsLate
         expr: |
-          claimonce:keys_missing:ratio_rate15m > 0.01 and on (job, claimonce_operation) sum by (job, claimonce_operation) (increase(claimonce_dead_letters_total{claimonce_reason="idempotency_key_missing"}[15m])) > 5
-        labels: {severity: page}
-        annotations:
-          summary: Messages are arriving without keys
-          description: "{{ $value | humanizePercentage }} of the deliveries of {{ $labels.claimonce_operation }} have none, and none of them runs."
-          runbook_url: docs/operations.md#claimoncekeysmissing
-      - alert: ClaimonceKeysReused
-        expr: |
-          claimonce:mismatch:ratio_rate15m > 0.01 and on (job, claimonce_operation) sum by (job, claimonce_operation) (increase(claimonce_dead_letters_total{claimonce_reason="idempotency_key_reuse"}[15m])) > 5
-        labels: {severity: ticket}
-        annotations:
-          summary: Producers use one key for several requests
-          description: "{{ $value | humanizePercentage }} of the claims of {{ $labels.claimonce_operation }} are refused for it."
-          runbook_url: docs/operations.md#claimoncekeysreused
-      - alert: ClaimonceConflicts
-        expr: |
-          claimonce:busy:ratio_rate15m > 0.2
-            unless on (job, claimonce_operation) claimonce:provider_outage:age_seconds > 300
+          sum by (job, claimonce_operation, claimonce_tenant) (rate(claimonce_deliveries_limited_total[5m])) > 0
         for: 30m
-        labels: {severity: ticket}
+        labels: {severity: ticket, cause: tenant}
         annotations:
-          summary: Many deliveries find their operation already running
-          description: "{{ $value | humanizePercentage }} of the claims of {{ $labels.claimonce_operation }} find the key busy."
-          runbook_url: docs/operations.md#claimonceconflicts
-      - alert: ClaimonceReplays
-        expr: |
-          claimonce:replay:ratio_rate15m > 0.5
-            unless on (job, claimonce_operation) claimonce:provider_outage:age_seconds > 300
-        for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: Most deliveries are duplicates
-          description: "{{ $value | humanizePercentage }} of the claims of {{ $labels.claimonce_operation }} are answered from the stored result."
-          runbook_url: docs/operations.md#claimoncereplays
-      - alert: ClaimonceWorkersDie
-        expr: |
-          sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind=~"lease_abandoned|lease_lost"}[30m])) > 5
-        labels: {severity: ticket}
-        annotations:
-          summary: Workers are dying or stalling mid-operation
-          description: "Leases of {{ $labels.claimonce_operation }} ended without an outcome."
-          runbook_url: docs/operations.md#claimonceworkersdie
-      - alert: ClaimonceHandlerPanics
-        expr: |
-          sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="handler_panicked"}[15m])) > 0
-        labels: {severity: ticket}
-        annotations:
-          summary: A handler panics
-          description: "Operation {{ $labels.claimonce_operation }}."
-          runbook_url: docs/operations.md#claimoncehandlerpanics
-      - alert: ClaimonceEffectsWithoutMarks
-        expr: |
-          sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="nothing_begun"}[1h])) > 0
-        labels: {severity: ticket}
-        annotations:
-          summary: A handler completes without a step
-          description: "A crash of {{ $labels.claimonce_operation }} can repeat effects that have no mark."
-          runbook_url: docs/operations.md#claimonceeffectswithoutmarks
-      - alert: ClaimonceGroupBlocked
+          summary: Some operations are late
+          description: >-
+            The tenant {{ $labels.claimonce_tenant }} of {{ $labels.claimonce_operation }} is over its key limit.
+          runbook_url: docs/operations.md#claimoncesomeworkislate
+
+      - alert: ClaimonceSomeWorkIsLate
         expr: |
           max by (job, claimonce_operation) (claimonce_groups_blocked_age_seconds) > 900
             unless on (job, claimonce_operation) claimonce:provider_outage:age_seconds > 300
         for: 10m
-        labels: {severity: ticket}
+        labels: {severity: ticket, cause: group}
         annotations:
-          summary: One message is blocking its group
-          description: "A group of {{ $labels.claimonce_operation }} has waited for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimoncegroupblocked
-      - alert: ClaimoncePartitionStalled
+          summary: Some operations are late
+          description: >-
+            A group of {{ $labels.claimonce_operation }} has waited for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations.md#claimoncesomeworkislate
+
+      # Raise the threshold where handlers rightly run for longer.
+      - alert: ClaimonceSomeWorkIsLate
         expr: |
-          max by (job, messaging_destination_name, messaging_destination_partition_id) (
-            claimonce_partition_stalled_age_seconds unless on (job, instance) claimonce:provider_outage:age_seconds > 300
-          ) > 900
-        for: 5m
-        labels: {severity: page}
+          max by (job, claimonce_operation) (claimonce_handlers_running_age_seconds) > 3600
+        labels: {severity: ticket, cause: handler}
         annotations:
-          summary: A partition's offset is not advancing
-          description: "{{ $labels.messaging_destination_name }}/{{ $labels.messaging_destination_partition_id }} has not moved for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimoncepartitionstalled
-      - alert: ClaimonceReconcilerHangs
+          summary: Some operations are late
+          description: >-
+            A handler of {{ $labels.claimonce_operation }} has run for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations.md#claimoncesomeworkislate
+
+      - alert: ClaimonceSomeWorkIsLate
         expr: |
-          max by (job, claimonce_operation) (claimonce_reconcile_questions_hung) > 0
-        for: 10m
-        labels: {severity: ticket}
-        annotations:
-          summary: The reconciler's calls to the provider hang
-          description: "{{ $value }} of {{ $labels.claimonce_operation }}; after five for each worker nothing more is asked."
-          runbook_url: docs/operations.md#claimoncereconcilerhangs
-      - alert: ClaimonceOutgoingUnsent
-        expr: |
-          sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="outgoing_unsent"}[15m])) > 0
+          (
+            min by (job, claimonce_operation) (claimonce_up{claimonce_part=~"receiving|source|progress"}) == 0
+              or max by (job, claimonce_operation) (claimonce_paused_age_seconds) > 2700
+          )
+          and claimonce:workers:working > 0
         for: 15m
-        labels: {severity: ticket}
+        labels: {severity: ticket, cause: worker}
         annotations:
-          summary: Outgoing messages cannot be sent
-          description: "Operations of {{ $labels.claimonce_operation }} took effect, and what they are to send is not sent."
-          runbook_url: docs/operations.md#claimonceoutgoingunsent
+          summary: Some operations are late
+          description: >-
+            A worker of {{ $labels.claimonce_operation }} is stuck, paused or cannot receive. Others still work.
+          runbook_url: docs/operations.md#claimoncesomeworkislate
+
+      - alert: ClaimonceSomeWorkIsLate
+        expr: |
+          max by (job, claimonce_operation) (claimonce_abandoned_age_seconds) > 3 * 3600
+        labels: {severity: ticket, cause: abandoned}
+        annotations:
+          summary: Some operations are late
+          description: >-
+            An operation of {{ $labels.claimonce_operation }} has had no worker for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations.md#claimoncesomeworkislate
+
+      - alert: ClaimonceEffectsAtRisk
+        expr: |
+          sum by (job, claimonce_operation) (
+            increase(claimonce_incidents_total{claimonce_kind="nothing_begun"}[1h])
+          ) > 0
+        labels: {severity: ticket, cause: no_step}
+        annotations:
+          summary: An effect could happen twice
+          description: >-
+            A handler of {{ $labels.claimonce_operation }} completes without a step.
+          runbook_url: docs/operations.md#claimonceeffectsatrisk
+
+      - alert: ClaimonceEffectsAtRisk
+        expr: |
+          max by (job, claimonce_operation) (claimonce_handlers_hung) > 0
+        for: 10m
+        labels: {severity: ticket, cause: hung}
+        annotations:
+          summary: An effect could happen twice
+          description: >-
+            {{ $value }} handlers of {{ $labels.claimonce_operation }} ignore cancellation.
+          runbook_url: docs/operations.md#claimonceeffectsatrisk
+
+      - alert: ClaimonceEffectsAtRisk
+        expr: |
+          sum by (job, claimonce_operation) (
+            increase(claimonce_incidents_total{claimonce_kind=~"lease_abandoned|lease_lost"}[30m])
+          ) > 5
+        labels: {severity: ticket, cause: crashes}
+        annotations:
+          summary: An effect could happen twice
+          description: >-
+            Workers of {{ $labels.claimonce_operation }} die or stall in the middle of operations.
+          runbook_url: docs/operations.md#claimonceeffectsatrisk
+
       - alert: ClaimonceAuditDropped
         expr: |
           sum by (job) (increase(claimonce_audit_entries_total{claimonce_kind=~"dropped|refused"}[15m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: The audit trail has dropped entries
-          description: "Entries found no room, or the sink refused them."
+          summary: The audit trail has gaps
+          description: >-
+            Entries found no room, or the sink refused them.
           runbook_url: docs/operations.md#claimonceauditdropped

@@ -17,7 +17,7 @@ resource "aws_cloudwatch_metric_alarm" "operation_fails" {
   for_each = local.function_operations
 
   alarm_name          = "${var.table_name}-operation-fails-${each.key}"
-  alarm_description   = "No ${each.value.Operation} has succeeded for 15 minutes, and its messages keep coming back or become dead letters. Runbook: docs/lambda.md#alarms"
+  alarm_description   = "No ${each.value.Operation} has succeeded for 15 minutes, and its messages keep coming back or become dead letters. Runbook: docs/operations.md#claimonceoperationsfail"
   evaluation_periods  = 1
   comparison_operator = "GreaterThanThreshold"
   threshold           = 0
@@ -62,12 +62,12 @@ resource "aws_cloudwatch_metric_alarm" "operation_fails" {
   }
 }
 
-# This is the function's heartbeat, so silence counts as failure. The next two alarms are blind while it fires.
+# This is the function's heartbeat, so silence counts as failure. The next three alarms are blind while it fires.
 resource "aws_cloudwatch_metric_alarm" "no_sweep" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-no-sweep-${each.key}"
-  alarm_description   = "No sweep has succeeded for 15 minutes: the function does not run, or cannot read the table. Runbook: docs/lambda.md#alarms"
+  alarm_description   = "No sweep has succeeded for 15 minutes: the function does not run, or cannot read the table. Runbook: docs/operations.md#claimoncelistunreadable"
   namespace           = "claimonce"
   metric_name         = "Swept"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
@@ -85,7 +85,7 @@ resource "aws_cloudwatch_metric_alarm" "needs_a_person" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-needs-a-person-${each.key}"
-  alarm_description   = "An operation will not end unless a person decides. Runbook: docs/lambda.md#alarms"
+  alarm_description   = "An operation will not end unless a person decides. Runbook: docs/operations.md#claimonceneedsaperson"
   namespace           = "claimonce"
   metric_name         = "LeftToPeople"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
@@ -99,11 +99,61 @@ resource "aws_cloudwatch_metric_alarm" "needs_a_person" {
   ok_actions          = var.alarm_actions
 }
 
+# A finder that keeps failing leaves its record to people only much later. This is silent if another alarm has the record.
+resource "aws_cloudwatch_metric_alarm" "unresolved" {
+  for_each = local.scheduled
+
+  alarm_name          = "${var.table_name}-unresolved-${each.key}"
+  alarm_description   = "The finder has not resolved an operation for 20 minutes. Runbook: docs/operations.md#the-reconciler-gets-no-answer"
+  evaluation_periods  = 1
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = 1200
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+
+  metric_query {
+    id          = "unresolved"
+    expression  = "IF((people > 0) OR (unsent >= listed), 0, listed)"
+    return_data = true
+  }
+  metric_query {
+    id = "listed"
+    metric {
+      namespace   = "claimonce"
+      metric_name = "ListedAge"
+      dimensions  = { FunctionName = aws_lambda_function.worker[each.key].function_name }
+      stat        = "Maximum"
+      period      = 300
+    }
+  }
+  metric_query {
+    id = "people"
+    metric {
+      namespace   = "claimonce"
+      metric_name = "LeftToPeople"
+      dimensions  = { FunctionName = aws_lambda_function.worker[each.key].function_name }
+      stat        = "Maximum"
+      period      = 300
+    }
+  }
+  metric_query {
+    id = "unsent"
+    metric {
+      namespace   = "claimonce"
+      metric_name = "UnsentAge"
+      dimensions  = { FunctionName = aws_lambda_function.worker[each.key].function_name }
+      stat        = "Maximum"
+      period      = 300
+    }
+  }
+}
+
 resource "aws_cloudwatch_metric_alarm" "outgoing_unsent" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-outgoing-unsent-${each.key}"
-  alarm_description   = "An operation took effect, but its outgoing messages cannot be sent. Runbook: docs/lambda.md#alarms"
+  alarm_description   = "An operation took effect, but its outgoing messages cannot be sent. Runbook: docs/operations.md#claimonceoutgoingunsent"
   namespace           = "claimonce"
   metric_name         = "UnsentAge"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }

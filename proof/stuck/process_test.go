@@ -1,0 +1,197 @@
+//go:build long
+
+package stuck_test
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	exporter "go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/sdk/metric"
+
+	onlambda "github.com/claimonce/claimonce/adapters/lambda"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/ops/telemetry"
+)
+
+// A process is a container, or a function with its triggers.
+type process struct {
+	instance string
+	worker   *consumer.Consumer   // of a container that has one
+	registry *prometheus.Registry // of a container
+	printed  *bufio.Reader        // the standard output of a function
+
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	stopped bool
+}
+
+func (w *world) newProcess() (*process, context.Context) {
+	ctx, cancel := context.WithCancel(w.t.Context())
+	p := &process{instance: fmt.Sprint("pod-", len(w.processes)), cancel: cancel}
+	w.processes = append(w.processes, p)
+	return p, ctx
+}
+
+func (p *process) stop() {
+	p.cancel()
+	p.running.Wait()
+	p.stopped = true
+}
+
+func (w *world) stopAll() {
+	for _, p := range w.processes {
+		p.stop()
+	}
+}
+
+func (p *process) newTelemetry() *telemetry.Telemetry {
+	p.registry = prometheus.NewRegistry()
+	reader := must(exporter.New(exporter.WithRegisterer(p.registry), exporter.WithoutScopeInfo()))
+	return must(telemetry.New(telemetry.Config{
+		System: telemetry.SQS, MeterProvider: metric.NewMeterProvider(metric.WithReader(reader)),
+	}))
+}
+
+// start starts a worker on the world's platform.
+func (w *world) start() *process {
+	p, ctx := w.newProcess()
+	if w.platform == onLambda {
+		w.startFunction(ctx, p)
+		return p
+	}
+	p.worker = must(p.newTelemetry().NewConsumer(w.config()))
+	p.running.Go(func() {
+		if err := p.worker.Run(ctx); err != nil {
+			w.t.Errorf("the worker has stopped: %v", err)
+		}
+	})
+	return p
+}
+
+// startService starts a service with a relay and a reconciler but no consumer, and returns its ledger.
+func (w *world) startService() *dedupe.Ledger {
+	p, ctx := w.newProcess()
+	tel := p.newTelemetry()
+	ledger := must(dedupe.NewLedger(w.records, tel.Ledger(dedupe.Config{
+		Sender: w.sender, Logger: slog.New(slog.DiscardHandler),
+	})))
+	relay := must(outbox.NewRelay(ledger, "order"))
+	must(0, tel.WatchRelay(relay))
+	p.running.Go(func() { relay.Run(ctx) })
+	runner := must(reconcile.New(ledger, "checkout", dedupe.AtMostOnce(), tel.Reconciler(reconcile.Config{})))
+	must(0, tel.WatchReconciler("checkout", runner))
+	p.running.Go(func() { _ = runner.Run(ctx) })
+	return ledger
+}
+
+// stdout guards os.Stdout, which a function takes for its metrics when it is built.
+var stdout sync.Mutex
+
+// startFunction uses the defaults of the Terraform module: a timeout of 30 s, and a sweep every five minutes.
+func (w *world) startFunction(ctx context.Context, p *process) {
+	path := filepath.Join(w.t.TempDir(), "stdout")
+	out, in := must(os.Create(path)), must(os.Open(path))
+	w.t.Cleanup(func() {
+		p.stop()
+		_ = out.Close()
+		_ = in.Close()
+	})
+	p.printed = bufio.NewReader(in)
+	stdout.Lock()
+	usual := os.Stdout
+	os.Stdout = out
+	function := onlambda.SQS(w.config())
+	os.Stdout = usual
+	stdout.Unlock()
+
+	invoke := func(event json.RawMessage) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+		defer cancel()
+		_ = function(ctx, event) // It deletes what it finishes.
+	}
+	p.running.Go(func() {
+		q, _ := w.broker.(*sqsQueue)
+		var sweepAt time.Time
+		for retry.Sleep(ctx, time.Second) {
+			if !time.Now().Before(sweepAt) {
+				sweepAt = time.Now().Add(5 * time.Minute)
+				invoke(json.RawMessage(`{"source":"aws.events","detail-type":"Scheduled Event"}`))
+			}
+			if event := q.poll(ctx, cmp.Or(w.handlers, 10)); event != nil {
+				invoke(event)
+			}
+		}
+	})
+}
+
+// report gives the process's metrics to the monitoring.
+func (p *process) report(w *world) {
+	if p.printed != nil {
+		p.readEmbedded(w)
+	}
+	if p.registry != nil && !p.stopped {
+		p.scrape(w)
+	}
+}
+
+func (p *process) scrape(w *world) {
+	for _, family := range must(p.registry.Gather()) {
+		for _, m := range family.GetMetric() {
+			if m.GetHistogram() != nil {
+				continue // No alert reads one.
+			}
+			labels := []string{`job="refunds"`, fmt.Sprintf("instance=%q", p.instance)}
+			if w.scalesToZero {
+				labels = append(labels, `scales_to_zero="true"`)
+			}
+			for _, l := range m.GetLabel() {
+				labels = append(labels, fmt.Sprintf("%s=%q", l.GetName(), l.GetValue()))
+			}
+			name := family.GetName() + "{" + strings.Join(labels, ",") + "}"
+			if w.series[name] == nil {
+				w.series[name] = map[int]float64{}
+			}
+			w.series[name][w.minute] = m.GetGauge().GetValue() + m.GetCounter().GetValue()
+		}
+	}
+}
+
+// readEmbedded publishes the lines in CloudWatch's embedded metric format.
+func (p *process) readEmbedded(w *world) {
+	for {
+		line, err := p.printed.ReadBytes('\n')
+		if err != nil {
+			return
+		}
+		var values map[string]any
+		var document struct {
+			AWS struct {
+				Timestamp         int64
+				CloudWatchMetrics []struct{ Metrics []struct{ Name string } }
+			} `json:"_aws"`
+		}
+		must(0, json.Unmarshal(line, &values))
+		must(0, json.Unmarshal(line, &document))
+		for _, directive := range document.AWS.CloudWatchMetrics {
+			for _, m := range directive.Metrics {
+				value, _ := values[m.Name].(float64)
+				w.cloudWatch.Add(m.Name, time.UnixMilli(document.AWS.Timestamp), value)
+			}
+		}
+	}
+}

@@ -1,0 +1,157 @@
+//go:build long
+
+package stuck_test
+
+import (
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/testkit/alarmtest"
+)
+
+const (
+	warmUp  = 20 // minutes before the trouble begins
+	lasting = 10 // minutes that the page must go on after its deadline
+)
+
+func TestMain(m *testing.M) {
+	must(0, os.Setenv("AWS_LAMBDA_FUNCTION_NAME", "claimonce-refunds")) // A function prints metrics only on Lambda.
+	os.Exit(m.Run())
+}
+
+// A recording is what the monitoring has seen of a play.
+type recording struct {
+	series  map[string]map[int]float64
+	alarms  map[string][]int // the minutes in which each alarm of CloudWatch has fired
+	from    int              // the minute from which a promise counts
+	minutes int
+}
+
+// record plays until a number of minutes after the trouble has begun, or after the operation was listed.
+func record(t *testing.T, on platform, p play, r row, minutes int) (rec recording) {
+	t.Helper()
+	alarms := pagingAlarms(t, on)
+	rec.alarms = map[string][]int{}
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, on)
+		run := func(part func(*world)) {
+			if part != nil {
+				part(w)
+			}
+		}
+		run(p.prepare)
+		w.start()
+		for range warmUp {
+			rec.tick(w, alarms)
+		}
+		run(p.begin)
+		for r.single && !w.listed() {
+			if w.minute >= warmUp+r.listedAfter {
+				t.Fatalf("the operation is not listed after %d minutes", r.listedAfter)
+			}
+			rec.tick(w, alarms)
+		}
+		rec.from = w.minute
+		for range minutes {
+			run(p.each)
+			rec.tick(w, alarms)
+		}
+		rec.series = w.series
+		rec.minutes = w.minute
+	})
+	return rec
+}
+
+func (rec *recording) tick(w *world, alarms map[string]alarmtest.Alarm) {
+	w.tick()
+	for name, a := range alarms {
+		// An alarm that takes silence for failure fires until its metric has some history.
+		if w.minute >= warmUp && a.Fires(w.cloudWatch, time.Now()) {
+			rec.alarms[name] = append(rec.alarms[name], w.minute)
+		}
+	}
+}
+
+func TestEachRowOfTheTableHasAPlay(t *testing.T) {
+	t.Parallel()
+	rows := table(t)
+	for name := range rows {
+		if _, ok := incidents[name]; !ok {
+			t.Errorf("the row %q has no play", name)
+		}
+	}
+	for name := range incidents {
+		if len(rows[name].promises) == 0 {
+			t.Errorf("the play %q has no row", name)
+		}
+	}
+}
+
+func TestEachWayToBeStuckPagesInTime(t *testing.T) {
+	t.Parallel()
+	for name, r := range table(t) {
+		for on, promise := range r.promises {
+			t.Run(name+"/"+platforms[on], func(t *testing.T) {
+				t.Parallel()
+				if promise.ofPrometheus() && *promtool == "" {
+					t.Skip("this needs the flag -promtool: run the step alerts")
+				}
+				rec := record(t, on, incidents[name], r, promise.minutes+lasting)
+				deadline := rec.from + promise.minutes
+				t.Logf("the promise counts from minute %d of the trouble", rec.from-warmUp)
+				if promise.ofPrometheus() {
+					evaluate(t, rec, noPageUntil(warmUp), pages(promise.alert, deadline, rec.minutes))
+					return
+				}
+				fired := rec.alarms[promise.alert]
+				for minute := deadline; minute <= rec.minutes; minute++ {
+					if !slices.Contains(fired, minute) || fired[0] <= warmUp {
+						t.Fatalf("got alarms in the minutes %v, want %s from %d", rec.alarms, promise.alert, deadline)
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestOrdinaryLifePagesNobody(t *testing.T) {
+	t.Parallel()
+	for name, p := range calm {
+		for on, platform := range platforms {
+			if on == onLambda && (name == scaleToZero || name == oneFailing) {
+				continue
+			}
+			t.Run(name+"/"+platform, func(t *testing.T) {
+				t.Parallel()
+				rec := record(t, on, p, row{}, 45)
+				if len(rec.alarms) > 0 {
+					t.Errorf("got alarms in the minutes %v, want none", rec.alarms)
+				}
+				if on != onLambda && *promtool != "" {
+					evaluate(t, rec, noPageUntil(rec.minutes))
+				}
+			})
+		}
+	}
+}
+
+// Nothing bounds the messages in flight, so the alarm on them is needed.
+func TestRefusedMessagesStayInFlight(t *testing.T) {
+	t.Parallel()
+	const backlog = 300
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, onSQS)
+		w.send(backlog, "globex", refused)
+		w.start()
+		for range 5 {
+			w.tick()
+		}
+		samples := w.cloudWatch[pagingAlarms(t, onSQS)["in-flight"].Queries["metric"].Metric]
+		if got := samples[len(samples)-1].Value; got < backlog*0.9 {
+			t.Errorf("the alarm sees %v messages in flight, want nearly all %d", got, backlog)
+		}
+	})
+}

@@ -1,0 +1,215 @@
+//go:build long
+
+package stuck_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/alarmtest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+const operation = "refund"
+
+var errBroken = errors.New("it is broken")
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// A refund says itself what goes wrong with it, so that one message can be bad among good ones.
+type refund struct {
+	ID     string `json:"id"`
+	Tenant string `json:"tenant"`
+	Fault  string `json:"fault"`
+}
+
+// The faults of a refund.
+const (
+	fails    = "fails"    // The bank rejects the request, and nothing is paid.
+	timesOut = "timeout"  // Nobody knows whether it was paid.
+	refused  = "refused"  // The bank is unavailable.
+	declined = "declined" // The bank says no, for good.
+	slow     = "slow"     // It takes 15 seconds.
+)
+
+// A world is one service with its broker, store and monitoring. It lives in a bubble.
+type world struct {
+	t        *testing.T
+	platform platform
+	broker   broker
+	records  *records
+	sender   *sender
+	bankDown atomic.Bool
+	recovery dedupe.Recovery
+	handlers int32 // if set, how many run at a time; also the size of a batch on Lambda
+
+	minute  int    // since the start
+	traffic int    // messages a minute
+	fault   string // of each of those messages
+	sent    int
+
+	processes    []*process
+	scalesToZero bool
+	series       map[string]map[int]float64 // what Prometheus has scraped, by minute
+	cloudWatch   alarmtest.Metrics
+}
+
+func newWorld(t *testing.T, p platform) *world {
+	t.Helper()
+	w := &world{
+		t: t, platform: p, records: &records{Store: memory.New()}, sender: &sender{},
+		recovery: dedupe.SameKey(24 * time.Hour), traffic: 2,
+		series: map[string]map[int]float64{}, cloudWatch: alarmtest.Metrics{},
+	}
+	if p == onKafka {
+		w.broker = newTopic(t)
+	} else {
+		w.broker = newQueue(t)
+	}
+	t.Cleanup(w.stopAll)
+	return w
+}
+
+func (w *world) config() consumer.Config {
+	return consumer.Config{
+		Operation: operation, Key: consumer.KeyField("/id"), Tenant: consumer.TenantField("/tenant"),
+		Source: w.broker.source(), Store: w.records, Handler: consumer.JSON(w.handle), Recovery: w.recovery,
+		Workers: int(w.handlers), Ledger: dedupe.Config{Sender: w.sender}, Logger: slog.New(slog.DiscardHandler),
+	}
+}
+
+func (w *world) handle(ctx context.Context, op *dedupe.Operation, r refund) (string, error) {
+	id, err := dedupe.Step(ctx, op, operation, func(context.Context, string) (string, error) {
+		if w.bankDown.Load() {
+			return "", dedupe.Unavailable(errBroken)
+		}
+		switch r.Fault {
+		case fails:
+			return "", dedupe.NotCommitted(errBroken)
+		case timesOut:
+			return "", context.DeadlineExceeded
+		case refused:
+			return "", dedupe.Unavailable(errBroken)
+		case declined:
+			return "", dedupe.Permanent(errBroken)
+		case slow:
+			time.Sleep(15 * time.Second)
+		}
+		return "re_" + r.ID, nil
+	})
+	if err == nil && w.sender.down.Load() {
+		err = outbox.Send(ctx, op, receipt)
+	}
+	return id, err
+}
+
+var receipt = dedupe.Outgoing{To: "receipts", Body: []byte("{}")}
+
+func (w *world) send(n int, tenant, fault string) {
+	for range n {
+		w.sendBody(fmt.Sprintf(`{"id":"r%d","tenant":%q,"fault":%q}`, w.sent, tenant, fault))
+	}
+}
+
+func (w *world) sendMalformed(n int) {
+	for range n {
+		w.sendBody(fmt.Sprintf(`{"id":"r%d","tenant":"acme","fault":17}`, w.sent))
+	}
+}
+
+func (w *world) sendBody(body string) {
+	w.broker.send(strconv.Itoa(w.sent), body)
+	w.sent++
+}
+
+// tick lets one minute pass, with its traffic. Then the monitoring reads the metrics.
+func (w *world) tick() {
+	w.send(w.traffic, "acme", w.fault)
+	time.Sleep(time.Minute)
+	w.minute++
+	for _, p := range w.processes {
+		p.report(w)
+	}
+	if q, ok := w.broker.(*sqsQueue); ok {
+		q.metrics.Publish(w.cloudWatch, w.sent)
+	}
+}
+
+// listed reports whether an operation is on the attention list, or waits for a relay.
+func (w *world) listed() bool {
+	for _, q := range []store.Query{{Attention: true}, {Relay: true}} {
+		for _, rec := range must(w.records.Store.List(w.t.Context(), q)).Records {
+			if !rec.AttentionAt.After(time.Now()) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// records is a store that can break in several ways.
+type records struct {
+	*memory.Store
+
+	down, cannotList atomic.Bool
+	unusable         sync.Map // by the id of the key
+}
+
+func (r *records) check(key store.Key) error {
+	if r.down.Load() {
+		return errBroken
+	}
+	if _, ok := r.unusable.Load(key.ID); ok {
+		return errors.New("a newer version has written this record")
+	}
+	return nil
+}
+
+func (r *records) Load(ctx context.Context, key store.Key) (store.Record, error) {
+	if err := r.check(key); err != nil {
+		return store.Record{}, err
+	}
+	return r.Store.Load(ctx, key)
+}
+
+func (r *records) Swap(ctx context.Context, key store.Key, e store.Expect, next store.Record) (store.Record, error) {
+	if err := r.check(key); err != nil {
+		return store.Record{}, err
+	}
+	return r.Store.Swap(ctx, key, e, next)
+}
+
+func (r *records) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	if r.down.Load() || r.cannotList.Load() {
+		return store.Listing{}, errBroken
+	}
+	return r.Store.List(ctx, q)
+}
+
+// sender is the destination of outgoing messages.
+type sender struct{ down atomic.Bool }
+
+func (*sender) Check(store.Dispatch) error { return nil }
+
+func (s *sender) Send(context.Context, store.Dispatch) error {
+	if s.down.Load() {
+		return errBroken
+	}
+	return nil
+}
