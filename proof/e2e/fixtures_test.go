@@ -48,7 +48,7 @@ func newRig(t *testing.T) *rig {
 		if r.cloud == nil {
 			return cmp.Or[queue.Source](r.Source, r.Queue), r.Store
 		}
-		return r.cloud.source(), r.cloud.records()
+		return r.cloud.source(), withOwnBookmarks(r.cloud.records())
 	}
 	return r
 }
