@@ -21,7 +21,7 @@ finds_a_leak() {
   grep -q 'grows with the messages' <<<"$said"
 }
 
-BENCH_PACKAGES=(. ./byhand ./contest ./contenders/... ./guard ./report ./server ./soak ./task)
+BENCH_PACKAGES=(. ./byhand ./contest ./contenders/... ./guard ./pgbill ./report ./server ./soak ./task)
 
 # -mod=mod lets this module's go.mod follow the root's.
 in_bench() (cd proof/bench && GOWORK=off GOFLAGS=-mod=mod "$@")

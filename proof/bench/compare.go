@@ -7,7 +7,9 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/claimonce/claimonce/proof/bench/contest"
@@ -18,7 +20,7 @@ import (
 func compare(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("compare", flag.ContinueOnError)
 	rounds := flags.Int("rounds", 5, "how often each contender runs; the medians count")
-	messages := flags.Int("messages", 10_000, "of each run over SQS")
+	messages := flags.Int("messages", 10_000, "of each run over SQS, and on PostgreSQL")
 	records := flags.Int("records", 100_000, "of each run over Kafka")
 	workers := flags.Int("workers", 64, "handlers at a time")
 	latency := flags.Duration("latency", 0, "added to each call of DynamoDB and SQS; AWS's take some milliseconds")
@@ -46,7 +48,12 @@ func compare(ctx context.Context, args []string) error {
 			return c.ApacheOnly
 		})
 	}
-	if all = contest.Select(all, *only); len(all) == 0 {
+	all = contest.Select(all, *only)
+	withPostgres := len(contest.Select([]contest.Contender{{Transport: "PostgreSQL"}}, *only)) > 0
+	switch {
+	case len(all) == 0 && withPostgres:
+		return comparePostgres(ctx, *messages, *out)
+	case len(all) == 0:
 		return fmt.Errorf("no contender is called %q", *only)
 	}
 	hall, err := contest.Open(ctx)
@@ -72,5 +79,19 @@ func compare(ctx context.Context, args []string) error {
 	if *out != "" {
 		errs = append(errs, page.Write(*out))
 	}
+	if withPostgres {
+		errs = append(errs, comparePostgres(ctx, *messages, *out))
+	}
 	return errors.Join(errs...)
+}
+
+// comparePostgres runs a program of its own, so that only a comparison compiles River.
+func comparePostgres(ctx context.Context, messages int, out string) error {
+	args := []string{"run", "./peers/postgres", "-messages", strconv.Itoa(messages), "-out", out}
+	cmd := exec.CommandContext(ctx, "go", args...) //nolint:gosec // our own program
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("comparing on PostgreSQL: %w", err)
+	}
+	return nil
 }

@@ -30,7 +30,7 @@ trap 'rm -rf "$dir"' EXIT
 `
 
 const postgresScript = `
-options="-h '' -k $dir -c fsync=off -c max_connections=500 -c shared_buffers=32MB"
+options="-h '' -k $dir -c fsync=off -c max_connections=500 -c shared_buffers=32MB $2"
 if { "$1/initdb" -D "$dir/data" -U postgres -A trust -E UTF8 --no-locale --no-sync &&
 	"$1/pg_ctl" -D "$dir/data" -o "$options" -t 300 -w start; } >>"$dir/log" 2>&1 </dev/null
 then
@@ -46,6 +46,16 @@ fi
 const Initdb = "/usr/lib/postgresql/*/bin/initdb"
 
 func startPostgres() (server, error) { return start(Initdb, postgresScript, "") }
+
+// Server starts a server for a program that is no test. options are further arguments of the server, such as
+// "-c name=value". The server and its files go away when stop is called or the program ends.
+func Server(options string) (address string, stop func(), err error) {
+	srv, err := start(Initdb, postgresScript, options)
+	if err != nil {
+		return "", nil, err
+	}
+	return "postgres:///postgres?user=postgres&host=" + srv.dir, func() { _ = srv.lifeline.Close() }, nil
+}
 
 // find looks for a program on the PATH first.
 func find(program string) (string, error) {

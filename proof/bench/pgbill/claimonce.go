@@ -1,0 +1,133 @@
+package pgbill
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+// Handlers is how many quick handlers run at a time.
+const Handlers = 16
+
+// With this many slow handlers, claims fill many pages before the first of them ends. That is the hard case for
+// heap-only updates, which need room on the row's own page.
+const slowHandlers = 400
+
+// A workload is a consumer without its source and store.
+type workload struct {
+	name   string
+	config consumer.Config
+}
+
+type entry struct {
+	Amount int `json:"amount"`
+}
+
+type refund entry
+
+func (r refund) Labels() map[string]string {
+	return map[string]string{"order": fmt.Sprintf("ord_%08d", r.Amount), "amount": strconv.Itoa(r.Amount) + " EUR"}
+}
+
+func transactions(name string, workers int, takes time.Duration) workload {
+	book := func(ctx context.Context, op *dedupe.Operation, e entry) (int64, error) {
+		wait(ctx, takes)
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) { return Book(ctx, tx, e.Amount) })
+	}
+	return workload{name, consumer.Config{
+		Operation: "book", Handler: consumer.JSON(book), Workers: workers,
+		Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{Transactional: true},
+	}}
+}
+
+func calls(name string, workers int, takes time.Duration) workload {
+	call := func(ctx context.Context, key string, _ refund) (string, error) { return provider(takes)(ctx, key) }
+	return workload{name, consumer.Config{
+		Operation: "refund", Handler: consumer.Call(call), Workers: workers, Recovery: dedupe.SameKey(24 * time.Hour),
+	}}
+}
+
+func steps(name string, workers int, takes time.Duration) workload {
+	handle := func(ctx context.Context, op *dedupe.Operation, _ refund) (id string, err error) {
+		for _, step := range []string{"refund", "book", "notify"} {
+			if id, err = dedupe.Step(ctx, op, step, provider(takes)); err != nil {
+				return "", err
+			}
+		}
+		return id, nil
+	}
+	return workload{name, consumer.Config{
+		Operation: "refund", Handler: consumer.JSON(handle), Workers: workers, Recovery: dedupe.SameKey(24 * time.Hour),
+	}}
+}
+
+// provider answers with an id as long as Stripe's.
+func provider(takes time.Duration) func(ctx context.Context, key string) (string, error) {
+	return func(ctx context.Context, key string) (string, error) {
+		wait(ctx, takes)
+		return "re_" + key[:24], ctx.Err()
+	}
+}
+
+func wait(ctx context.Context, about time.Duration) {
+	if about > 0 {
+		retry.Sleep(ctx, retry.Spread(about))
+	}
+}
+
+func workloads() []workload {
+	return []workload{
+		transactions("quick transaction", Handlers, 0),
+		transactions("slow transaction", slowHandlers, time.Second),
+		calls("quick call with labels", Handlers, 0),
+		calls("slow call with labels", slowHandlers, time.Second),
+		steps("three slow steps with labels", slowHandlers, time.Second/2),
+	}
+}
+
+// claimonce runs a workload. A fillfactor of 0 leaves the table as it is shipped.
+func claimonce(w workload, fillfactor int) Contender {
+	return Contender{
+		Name: "claimonce", Table: "claimonce_records", Run: w.run,
+		SetUp: func(ctx context.Context, pool *pgxpool.Pool) error {
+			if _, err := postgres.Migrate(ctx, pool); err != nil || fillfactor == 0 {
+				return err
+			}
+			_, err := pool.Exec(ctx, fmt.Sprintf(`ALTER TABLE claimonce_records SET (fillfactor = %d)`, fillfactor))
+			return err
+		},
+	}
+}
+
+func (w workload) run(ctx context.Context, pool *pgxpool.Pool, messages int) error {
+	queue := memory.New(memory.Config{Visibility: 10 * time.Minute})
+	for i := range messages {
+		body := fmt.Appendf(nil, `{"amount":%d}`, i)
+		queue.Send(memory.Message{Body: body, Attributes: map[string]string{"Idempotency-Key": Key(i)}})
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var done atomic.Int64
+	cfg := w.config
+	cfg.Source = queue.Source()
+	cfg.Store = postgres.New(pool)
+	cfg.Logger = slog.New(slog.DiscardHandler)
+	cfg.Observe = func(_ context.Context, e consumer.Event) {
+		if e.Ran && e.Err == nil && done.Add(1) == int64(messages) {
+			stop()
+		}
+	}
+	return consumer.Run(ctx, cfg)
+}
