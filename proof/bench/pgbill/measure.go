@@ -107,11 +107,12 @@ func (m meter) run(ctx context.Context, c Contender) (roundTrips int64, err erro
 	return trips.Load(), err
 }
 
-// The disk is the table with its indexes, less the empty pages after its last row. A busy server adds up to 4 MB of
-// these at once, which would blur the figure of a short run.
+// The disk is the table with its indexes, less the pages that hold no row. Later rows fill those, and a busy server
+// adds up to 4 MB of them at once, which would blur the figure of a short run.
 const selectTable = `SELECT live, n_tup_upd::float8 / live, n_tup_hot_upd::float8 / greatest(n_tup_upd, 1),
-	(pg_total_relation_size(relid) - pg_relation_size(relid) + pages * current_setting('block_size')::int) / live
-	FROM pg_stat_user_tables, (SELECT count(*) AS live, max((ctid::text::point)[0]) + 1 AS pages FROM %[1]s) AS heap
+	(pg_total_relation_size(relid) - pg_relation_size(relid) + pages * current_setting('block_size')::float8) / live
+	FROM pg_stat_user_tables,
+		(SELECT count(*) AS live, count(DISTINCT (ctid::text::point)[0]) AS pages FROM %[1]s) AS heap
 	WHERE relid = '%[1]s'::regclass`
 
 func (m meter) readTable(ctx context.Context, table string) (b Bill, err error) {
