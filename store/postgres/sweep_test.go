@@ -4,6 +4,7 @@ package postgres_test
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"slices"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -70,5 +72,24 @@ func TestCompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
 		FROM pg_stat_user_tables WHERE relid = 'claimonce_records'::regclass`)
 	if want := []int{operations, operations, operations}; !slices.Equal(got, want) {
 		t.Errorf("got %v inserts, updates and heap-only updates, want %v", got, want)
+	}
+}
+
+// The handler has no step. Steps leave old row versions, so their figure depends on when vacuum runs.
+func TestRecordWithLabelsNeedsLessThan1800BytesOfDisk(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	const refunds = 200
+	size := func() int { return pgtest.Value[int](t, b.pool, `SELECT pg_total_relation_size('claimonce_records')`) }
+	empty := size()
+	refund := func(context.Context, *dedupe.Operation) (string, error) { return "re_3MmlLrLkdIwHu7ix0snN0B15", nil }
+	labels := dedupe.Labels(map[string]string{"order": "ord_00001234", "amount": "1234 EUR"})
+	for i := range refunds {
+		key := store.Key{Operation: "refund", ID: fmt.Sprintf("%036d", i)}
+		_, err := ledgertest.Do(t.Context(), b.ledger, key, []byte(`{}`), refund, labels)
+		wantErr(t, err, nil)
+	}
+	if got := (size() - empty) / refunds; got >= 1800 {
+		t.Errorf("got %d bytes for each record, want less than 1800", got)
 	}
 }

@@ -11,7 +11,7 @@ CREATE TABLE claimonce_records (
     expires_at      timestamptz,
     sweep_after     timestamptz NOT NULL, -- when the sweeper looks at the row next
     record          jsonb NOT NULL        -- the whole record; the columns above are for queries
-) WITH (fillfactor = 50);
+) WITH (fillfactor = 80); -- An update writes to no index if it finds room on the same page.
 
 -- Do not index state or expires_at. They change with every completion, which would then write to every index.
 CREATE INDEX claimonce_records_sweep ON claimonce_records (sweep_after);
