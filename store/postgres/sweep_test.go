@@ -4,7 +4,6 @@ package postgres_test
 
 import (
 	"context"
-	"fmt"
 	"runtime"
 	"slices"
 	"testing"
@@ -75,21 +74,25 @@ func TestCompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
 	}
 }
 
-// The handler has no step. Steps leave old row versions, so their figure depends on when vacuum runs.
-func TestRecordWithLabelsNeedsLessThan1800BytesOfDisk(t *testing.T) {
+// This guards the figures of docs/postgres.md against a larger record or a lower fillfactor. It measures the row,
+// because the table's size depends on when vacuum runs. Indexes and partly filled pages add about 300 bytes.
+func TestRefundWithLabelsTakesLessThan1500BytesOfAPage(t *testing.T) {
 	t.Parallel()
-	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
-	const refunds = 200
-	size := func() int { return pgtest.Value[int](t, b.pool, `SELECT pg_total_relation_size('claimonce_records')`) }
-	empty := size()
-	refund := func(context.Context, *dedupe.Operation) (string, error) { return "re_3MmlLrLkdIwHu7ix0snN0B15", nil }
-	labels := dedupe.Labels(map[string]string{"order": "ord_00001234", "amount": "1234 EUR"})
-	for i := range refunds {
-		key := store.Key{Operation: "refund", ID: fmt.Sprintf("%036d", i)}
-		_, err := ledgertest.Do(t.Context(), b.ledger, key, []byte(`{}`), refund, labels)
-		wantErr(t, err, nil)
+	b := newBank(t)
+	ledger := ledgertest.NewLedger(t, b.store, dedupe.SameKey(24*time.Hour), dedupe.Config{})
+	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+			return "re_3MmlLrLkdIwHu7ix0snN0B15", nil
+		})
 	}
-	if got := (size() - empty) / refunds; got >= 1800 {
-		t.Errorf("got %d bytes for each record, want less than 1800", got)
+	key := store.Key{Operation: "refund", ID: "9e3779b1-6b0d-4c7e-9a51-2f3d8c7b1e90"}
+	labels := dedupe.Labels(map[string]string{"order": "ord_00001234", "amount": "1234 EUR"})
+	_, err := ledgertest.Do(t.Context(), ledger, key, []byte(`{}`), refund, labels)
+	wantErr(t, err, nil)
+	got := pgtest.Value[int](t, b.pool, `SELECT pg_column_size(r) * 100 / option_value::int
+		FROM claimonce_records r, pg_class c, pg_options_to_table(c.reloptions)
+		WHERE c.oid = r.tableoid AND option_name = 'fillfactor'`)
+	if got >= 1500 {
+		t.Errorf("got %d bytes with the row's share of free space, want less than 1500", got)
 	}
 }
