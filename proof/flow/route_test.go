@@ -11,12 +11,13 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A route may run two mails at a time, and has 10,000. Each one that a worker hands back loses one of its receives.
+// A route may run two mails at a time, and has thousands. Each one that a worker hands back loses one of its receives.
+// With a receive limit of 100, each may go back 25 times, which makes 10,000 too slow to play.
 func TestBacklogOfALimitedRouteMakesNoDeadLetter(t *testing.T) {
 	t.Parallel()
-	const mails, each = 10_000, time.Second
-	for _, limit := range []int{5, 100} {
-		title := fmt.Sprintf("10,000 jobs of a route with two handlers, receive limit %d", limit)
+	const each = time.Second
+	for limit, mails := range map[int]int{5: 10_000, 100: 1_000} {
+		title := fmt.Sprintf("%d jobs of a route with two handlers, receive limit %d", mails, limit)
 		inCase(t, title, setup{maxReceives: limit, secondTier: true}, func(w *world) {
 			route := func(name string, workers int) consumer.Route {
 				return consumer.Route{
@@ -29,7 +30,7 @@ func TestBacklogOfALimitedRouteMakesNoDeadLetter(t *testing.T) {
 			w.start(1, consumer.Config{
 				RoutingKey: consumer.KeyField("/Kind"), Routes: []consumer.Route{route("mail", 2), route("refund", 0)},
 			})
-			const ideal = mails * each / 2
+			ideal := time.Duration(mails) * each / 2
 			w.atMost("time against the ideal", float64(w.paidAt("mail", mails, 4*ideal))/float64(ideal), 1.5)
 			w.note("minutes that a refund behind them waits", w.paidAt("refund", 1, 4*ideal).Minutes())
 			w.atMost("dead letters", float64(w.deadLetters()), 0)
