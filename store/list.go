@@ -30,7 +30,7 @@ type Query struct {
 	// Relay asks for the records that await a relay: see [Record.AwaitsRelay]. The fields below are then ignored.
 	Relay bool
 
-	// Whole asks for complete records, with their results, for operators and archives. It includes expired records.
+	// Whole asks for complete records, with their results, for operators and exports. It includes expired records.
 	// Only the next three fields then apply.
 	Whole         bool
 	States        []State   // if set, only records in these states

@@ -21,7 +21,7 @@ type Result struct {
 	//	not_sealed     the codec failed
 	//	not_kept       the Keeper failed otherwise
 	//	not_known      a reconciler or an operator resolved the operation without a result
-	//	archived       an operator moved it to an archive
+	//	archived       an operator moved it to a file, with "claimonce export --remove"
 	//
 	// dedupe.Ledger.Result names three more.
 	Omitted string

@@ -61,9 +61,9 @@ func TestDoctorRefusesAnOldMessageOnlyWithoutARecord(t *testing.T) {
 	})
 }
 
-func TestPurgeAndArchiveLeaveOpenWork(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "archive")
-	for _, command := range []string{"purge --yes", "archive --remove --to " + file} {
+func TestPurgeAndExportLeaveOpenWork(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "all.jsonl")
+	for _, command := range []string{"purge --yes", "export --unfinished --result --remove " + file} {
 		onCall(t, func(t *testing.T, r *rig) {
 			payout := func(id string, recovery dedupe.Recovery, bank error) {
 				p := consoletest.Payout{Ledger: r.ledger(dedupe.Config{}), Key: keyOf(id), Recovery: recovery}

@@ -92,7 +92,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		for _, name := range []string{
 			"list", "inspect", "finish-step", "resolve", "allow-retry", "fail", "forget", "dismiss", "redrive",
-			"purge", "archive", "estimate", "tail", "doctor", "table create", "table check", "console", "decisions",
+			"purge", "export", "estimate", "tail", "doctor", "table create", "table check", "console", "decisions",
 			"compare",
 		} {
 			out := r.does(name+" --help", 0)

@@ -55,7 +55,7 @@ func TestMistakesAreExplained(t *testing.T) {
 			{"estimate --rate NaN", exitUsage, "not a number"},
 			{"estimate --rate 1 --price-write Inf", exitUsage, "not a number"},
 			{"purge --rate -1", exitUsage, "not a number"},
-			{"archive --to /dev/null --rate -1", exitUsage, "not a number"},
+			{"export all.csv --rate -1", exitUsage, "not a number"},
 			{"estimate --rate 1 --batch 11", exitUsage, "1 to 10"},
 			{"purge --apply", exitUsage, "--yes"},
 			{"console --queue a", exitUsage, "--operation"},

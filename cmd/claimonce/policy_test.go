@@ -26,7 +26,7 @@ var setUp = []string{"claimonce table create"}
 
 // The policy of the operator is what all commands call. A command that is not run here fails the test.
 func TestPolicyOfTheOperator(t *testing.T) {
-	trail := filepath.Join(t.TempDir(), "archive")
+	trail := filepath.Join(t.TempDir(), "all.jsonl")
 	onCall(t, func(t *testing.T, r *rig) {
 		s := &shop{
 			rig: r, queue: policytest.MakeQueues(t, sqs.NewFromConfig(r.aws()), "refunds"), runs: map[string]int{},
@@ -82,7 +82,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("compare -o refund -", 0)
 		does("estimate --rate 20", 0)
 		time.Sleep(30 * 24 * time.Hour)
-		does("archive --remove --to "+trail, 0)
+		does("export --result --remove "+trail, 0)
 		r.leave("late", false, nil)
 		time.Sleep(30 * 24 * time.Hour)
 		does("purge --yes", 0)

@@ -91,11 +91,11 @@ func TestPostgresOperatorLooksAndDecides(t *testing.T) {
 	r.wantSays("decisions", role)
 }
 
-func TestPostgresArchivesAndPurges(t *testing.T) { archivesAndPurges(t, pgtest.URL) }
+func TestPostgresExportsAndPurges(t *testing.T) { exportsAndPurges(t, pgtest.URL) }
 
-func TestArchivesAndPurgesBehindPgBouncer(t *testing.T) { archivesAndPurges(t, pgtest.BouncerURL) }
+func TestExportsAndPurgesBehindPgBouncer(t *testing.T) { exportsAndPurges(t, pgtest.BouncerURL) }
 
-func archivesAndPurges(t *testing.T, newURL func(testing.TB) string) {
+func exportsAndPurges(t *testing.T, newURL func(testing.TB) string) {
 	r, pool := onPostgres(t, newURL)
 	old := time.Now().AddDate(0, -2, 0)
 	for id, rec := range map[string]store.Record{
@@ -104,12 +104,15 @@ func archivesAndPurges(t *testing.T, newURL func(testing.TB) string) {
 		"voided":    {State: store.StateCompleted, Generation: 1, Result: &dedupe.Result{Body: []byte("1")}},
 	} {
 		rec.Schema, rec.Key, rec.Revision, rec.ClaimedAt = store.SchemaVersion, keyOf(id), "1", old
+		if rec.Finished() {
+			rec.EndedAt = old
+		}
 		if _, err := r.store.Swap(t.Context(), rec.Key, store.AbsentAt(old), rec); err != nil {
 			t.Fatal(err)
 		}
 	}
 	r.wantSays("purge", "2 expired")
-	r.wantSays("archive --remove --to "+filepath.Join(t.TempDir(), "archive"), "1 removed")
+	r.wantSays("export --result --remove "+filepath.Join(t.TempDir(), "all.jsonl"), "Removed 1 expired")
 	r.wantSays("purge --yes", "1 deleted")
 	got := pgtest.Value[string](t, pool, `SELECT string_agg(key || (record ->> 'result'), ',') FROM claimonce_records`)
 	if want := `voided{"omitted": "archived"}`; got != want {

@@ -54,8 +54,8 @@ Exit codes:
 		{"Decide", []*cobra.Command{
 			a.finishStep(), a.resolve(), a.allowRetry(), a.fail(), a.forget(), a.dismiss(), a.redrive(),
 		}},
-		{"Keep the books", []*cobra.Command{a.compare()}},
-		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.archive(), a.estimate(), a.send()}},
+		{"Keep the books", []*cobra.Command{a.export(), a.compare()}},
+		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.estimate(), a.send()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
 		for _, cmd := range g.commands {

@@ -23,41 +23,70 @@ func (s *scanFlags) add(cmd *cobra.Command, rate float64) {
 	numberVar(cmd.Flags(), &s.rate, "rate", rate, "handle at most this `number` per second; 0 means no limit")
 }
 
+// A pageFunc handles the page of the table that begins at a position. next is "" after the last page.
+type pageFunc func(at string) (next string, read int, err error)
+
 // scan calls page for each page of the table. If it stops part way, its error says how to continue.
-func (a *app) scan(ctx context.Context, from string, page func(at string) (next string, read int, err error)) error {
+func (a *app) scan(ctx context.Context, from string, page pageFunc) error {
+	at, err := a.eachPage(ctx, from, page)
+	if err != nil && at != from {
+		return fmt.Errorf("stopped: %w; continue with --from %s", err, shellQuote(at))
+	}
+	return err
+}
+
+// eachPage calls page for each page of the table, and shows the progress. After an error, at is the first page left.
+func (a *app) eachPage(ctx context.Context, from string, page pageFunc) (at string, _ error) {
 	advance, finish := a.progress(ctx)
 	defer finish()
-	for at := from; ; {
+	for at = from; ; {
 		next, read, err := page(at)
 		advance(read)
-		if err == nil && next != "" {
-			at, err = next, context.Cause(ctx)
-		}
-		if err != nil && at != from {
-			return fmt.Errorf("stopped: %w; continue with --from %s", err, shellQuote(at))
-		}
 		if err != nil || next == "" {
-			return err
+			return at, err
+		}
+		at = next
+		if ctx.Err() != nil {
+			return at, context.Cause(ctx)
 		}
 	}
 }
 
-// progress shows a progress bar if standard error is a terminal.
+// progress shows how far a scan of the table has come.
 func (a *app) progress(ctx context.Context) (advance func(n int), finish func()) {
+	return a.progressOf("items read", func() int64 {
+		size, _ := a.store.Size(ctx) // Without a size, the bar is a spinner.
+		return size
+	})
+}
+
+// progressOf shows a progress bar if standard error is a terminal. Otherwise it logs a line each minute.
+func (a *app) progressOf(what string, total func() int64) (advance func(n int), finish func()) {
 	if a.terminal == nil || a.asJSON || !term.IsTerminal(int(a.terminal.Fd())) {
-		return func(int) {}, func() {}
+		return a.logProgress(what), func() {}
 	}
-	size, err := a.store.Size(ctx)
-	if err != nil || size == 0 {
-		size = -1 // The count lags by hours, so show a spinner.
+	size := total()
+	if size <= 0 {
+		size = -1 // A table's count lags by hours, so show a spinner.
 	}
 	bar := progressbar.NewOptions64(size, progressbar.OptionSetWriter(a.terminal),
-		progressbar.OptionSetDescription("items read"),
+		progressbar.OptionSetDescription(what),
 		progressbar.OptionShowCount(), progressbar.OptionSetWidth(30), progressbar.OptionThrottle(time.Second/10))
 	advance = func(n int) { _ = bar.Add(n) } // Add fails only if the count was too low.
 	return advance, func() {
 		_ = bar.Exit()
 		fmt.Fprintln(a.terminal)
+	}
+}
+
+func (a *app) logProgress(what string) (advance func(n int)) {
+	count, logged := 0, time.Now()
+	return func(n int) {
+		count += n
+		if time.Since(logged) >= time.Minute {
+			logged = time.Now()
+			fmt.Fprintf(a.err, "%d %s so far\n", count, what)
+		}
 	}
 }
 

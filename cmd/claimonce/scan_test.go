@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -35,39 +33,43 @@ func TestPurgeTellsHowToGoOn(t *testing.T) {
 	})
 }
 
+// fillPages leaves eight records, which take three pages of a megabyte.
+func (r *rig) fillPages() {
+	r.t.Helper()
+	for i := range 8 {
+		_, err := ledgertest.Do(r.t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}),
+			keyOf(fmt.Sprint("k", i)), []byte("1"),
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{Body: bytetest.Noise(300 << 10)}, nil
+			})
+		if err != nil {
+			r.t.Fatal(err)
+		}
+	}
+}
+
+// failsHalfWay runs a command whose scan fails after the first page.
+func (r *rig) failsHalfWay(line string) string {
+	r.t.Helper()
+	second := awstest.FailBefore("Scan", 400, "AccessDeniedException")
+	second.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), "ExclusiveStartKey") }
+	defer r.server.Inject(second)()
+	return r.does(line, exitFailed)
+}
+
 // An interrupted run says where it was, and goes on there.
 func TestALongRunGoesOnWhereItStopped(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
-		for i := range 8 { // a page is a megabyte
-			_, err := ledgertest.Do(t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}),
-				keyOf(fmt.Sprint("k", i)), []byte("1"),
-				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					return dedupe.Result{Body: bytetest.Noise(300 << 10)}, nil
-				})
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
+		r.fillPages()
 		time.Sleep(30 * 24 * time.Hour)
-		for _, line := range []string{"archive --to " + file, "purge --yes"} {
-			second := awstest.FailBefore("Scan", 400, "AccessDeniedException")
-			second.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), "ExclusiveStartKey") }
-			remove := r.server.Inject(second)
-			out := r.does(line, exitFailed)
-			remove()
-			_, from, ok := strings.Cut(out, "continue with ")
-			if !ok {
-				t.Fatalf("%s: got %q, want it to say how to go on", line, out)
-			}
-			r.does(line+" "+strings.TrimSpace(from), 0)
+		out := r.failsHalfWay("purge --yes")
+		_, from, ok := strings.Cut(out, "continue with ")
+		if !ok {
+			t.Fatalf("got %q, want it to say how to go on", out)
 		}
+		r.does("purge --yes "+strings.TrimSpace(from), 0)
 		if n := len(r.server.Items("claimonce")); n != 0 {
 			t.Errorf("%d items are left, want none", n)
-		}
-		data, err := os.ReadFile(file)
-		if n := strings.Count(string(data), "\n"); err != nil || n != 8 {
-			t.Errorf("the archive has %d lines, %v, want 8", n, err)
 		}
 	})
 }

@@ -23,9 +23,9 @@ func TestSEC03_OnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
 			r.leave("k", true, errReset)
 			r.does("resolve k -o refund -t acme --skip-steps --reason paid --yes --audit-file "+
 				filepath.Join(dir, "trail"), 0)
-			r.does("archive --to "+filepath.Join(dir, "archive"), 0)
+			r.does("export --result "+filepath.Join(dir, "all.jsonl"), 0)
 			outputs := []string{r.does("inspect k -o refund -t acme", 0), r.does("list --state completed --json", 0)}
-			for _, name := range []string{"trail", "archive"} {
+			for _, name := range []string{"trail", "all.jsonl"} {
 				data, err := os.ReadFile(filepath.Join(dir, name))
 				if err != nil {
 					t.Fatal(err)

@@ -29,11 +29,11 @@ func (r *rig) poseAsAWS(request *http.Request) (*http.Response, error) {
 }
 
 func TestSEC06_EveryChangeIsAuditedFirst(t *testing.T) {
-	archive := filepath.Join(t.TempDir(), "archive")
+	file := filepath.Join(t.TempDir(), "all.jsonl")
 	for command, args := range map[string]string{
 		"resolve": "lost -o refund -t acme --skip-steps --yes",
 		"redrive": "-o refund -t acme --queue refunds --yes",
-		"purge":   "--yes", "archive": "--remove --to " + archive,
+		"purge":   "--yes", "export": "--result --remove " + file,
 	} {
 		onCall(t, func(t *testing.T, r *rig) {
 			r.leave("expired", false, nil)

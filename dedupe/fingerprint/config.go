@@ -40,7 +40,7 @@ type Config struct {
 
 	// Secret makes the digest an HMAC. Set it if bodies can be guessed: a plain
 	// hash and the digits on a receipt reveal a card number within a second.
-	// Without it, logs, audit entries and archives leave the digest out.
+	// Without it, logs, audit entries and exports leave the digest out.
 	// At least 16 random bytes, the same on all workers. Default: none.
 	Secret []byte `json:"-"`
 

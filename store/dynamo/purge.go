@@ -79,7 +79,7 @@ func (s *Store) purge(ctx context.Context, p store.Purge) (store.Purged, error) 
 	return done, failed
 }
 
-// Remove deletes a record that has expired by the given time. Call it after archiving the record. done is false if the
+// Remove deletes a record that has expired by the given time. Call it after exporting the record. done is false if the
 // record has not expired, has changed, or is already gone.
 func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (done bool, err error) {
 	c := condition{

@@ -30,17 +30,18 @@ func (s *Store) Purge(ctx context.Context, p store.Purge) (store.Purged, error) 
 	return done, nil
 }
 
-// Remove deletes a record that has expired by the given time. Call it after archiving the record.
+// Remove deletes a record that has expired by the given time. Call it after exporting the record.
 // done is false if the record has not expired, has changed, or is already gone.
 func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (done bool, err error) {
 	deleted, err := s.remove(ctx, store.Purge{ExpiredBy: expiredBy}, rec)
 	return deleted == 1, wrap("remove", err)
 }
 
-// Strip removes the result from a completed record that never expires because a reconciler voided some of its keys.
-// Call it after archiving the record. done is false for any other record, or if the record has changed.
+// Strip removes the result, the labels and the provider's ids from a finished record that never expires because a
+// reconciler voided some of its keys. A half-done record keeps its ids. Call Strip after exporting the record.
+// done is false for any other record, or if the record has changed.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
-	return strip.Result(ctx, s, rec)
+	return strip.Record(ctx, s, rec)
 }
 
 const deleteUnchanged = `WITH deleted AS (

@@ -1,29 +1,51 @@
-// Package strip removes the result of an archived record that never expires.
+// Package strip removes the result, the labels and the provider's ids of an exported record that never expires.
 package strip
 
 import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 
 	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/store"
 )
 
-// Allowed reports whether the record has a result that expiry would never remove and that no dispatch needs.
+// Allowed reports whether a finished record holds something that expiry would never remove and that nobody needs.
 func Allowed(rec store.Record) bool {
-	return rec.ExpiresAt.IsZero() && rec.Result != nil &&
-		rec.Result.Omitted != omit.Archived && !rec.Undispatched()
+	if !rec.Finished() || !rec.ExpiresAt.IsZero() || rec.Undispatched() {
+		return false
+	}
+	hasResult := rec.Result != nil && rec.Result.Omitted != omit.Archived
+	return hasResult || len(rec.Labels) > 0 || hasSpareIDs(rec)
 }
 
-// Result writes the record without its result. done is false if that is not [Allowed] or the record has changed.
-func Result(ctx context.Context, s store.Store, rec store.Record) (done bool, err error) {
+// hasSpareIDs is false for a half-done record. If a person lets it go on, its later steps need the earlier steps' ids.
+func hasSpareIDs(rec store.Record) bool {
+	hasID := func(m store.Mark) bool { return m.State == store.StepFinished && m.Text != "" }
+	return !rec.HalfDone() && slices.ContainsFunc(rec.Marks, hasID)
+}
+
+// Record writes the record without its result, labels and spare ids. The steps stay, so that a statement can still be
+// compared with them. done is false if that is not [Allowed] or the record has changed.
+func Record(ctx context.Context, s store.Store, rec store.Record) (done bool, err error) {
 	if !Allowed(rec) {
 		return false, nil
 	}
 	next := rec.Clone()
-	next.Revision, next.Outgoing = rand.Text(), 0
-	next.Result = &store.Result{Status: rec.Result.Status, Omitted: omit.Archived}
+	next.Revision = rand.Text()
+	next.Labels = nil
+	if rec.Result != nil {
+		next.Outgoing = 0
+		next.Result = &store.Result{Status: rec.Result.Status, Omitted: omit.Archived}
+	}
+	if hasSpareIDs(rec) {
+		for i, m := range next.Marks {
+			if m.State == store.StepFinished {
+				next.Marks[i].Text = ""
+			}
+		}
+	}
 	_, err = s.Swap(ctx, rec.Key, store.AtRevision(rec.Revision), next)
 	if errors.Is(err, store.ErrConflict) {
 		return false, nil

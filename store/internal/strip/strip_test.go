@@ -1,8 +1,12 @@
 package strip_test
 
 import (
+	"context"
+	"reflect"
 	"testing"
+	"time"
 
+	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/strip"
 )
@@ -11,5 +15,62 @@ func TestResponseOfAFailureIsNotKeptForEver(t *testing.T) {
 	t.Parallel()
 	if !strip.Allowed(store.Record{State: store.StateFailed, Result: &store.Result{Status: 402}}) {
 		t.Error("the result of a failure that never expires cannot be removed")
+	}
+}
+
+// lastWrite is a store that only remembers what was written.
+type lastWrite struct {
+	store.Store
+
+	rec store.Record
+}
+
+func (s *lastWrite) Swap(_ context.Context, _ store.Key, _ store.Condition, next store.Record) (store.Record, error) {
+	s.rec = next
+	return next, nil
+}
+
+func TestLabelsAndIDsAreNotKeptForEver(t *testing.T) {
+	t.Parallel()
+	labels := map[string]string{"customer": "ann"}
+	paid := func(id string) []store.Mark { return []store.Mark{{Step: "pay", State: store.StepFinished, Text: id}} }
+	const completed, failed = store.StateCompleted, store.StateFailed
+	for name, c := range map[string]struct{ rec, want store.Record }{
+		"completed": {
+			store.Record{State: completed, Labels: labels, Marks: paid("1"), Result: &store.Result{Body: []byte("1")}},
+			store.Record{State: completed, Marks: paid(""), Result: &store.Result{Omitted: omit.Archived}},
+		},
+		"completed without a result": {
+			store.Record{State: completed, Marks: paid("1")}, store.Record{State: completed, Marks: paid("")},
+		},
+		"failed": {store.Record{State: failed, Labels: labels}, store.Record{State: failed}},
+		"half done": {
+			store.Record{State: failed, Labels: labels, Marks: paid("1")},
+			store.Record{State: failed, Marks: paid("1")},
+		},
+	} {
+		s := &lastWrite{}
+		done, err := strip.Record(t.Context(), s, c.rec)
+		s.rec.Revision = ""
+		if err != nil || !done || !reflect.DeepEqual(s.rec, c.want) {
+			t.Errorf("%s: got %+v, %t, %v, want %+v", name, s.rec, done, err, c.want)
+		}
+		if strip.Allowed(s.rec) {
+			t.Errorf("%s: would be stripped again", name)
+		}
+	}
+}
+
+func TestWhatIsStillNeededStays(t *testing.T) {
+	t.Parallel()
+	for name, rec := range map[string]store.Record{
+		"unknown": {State: store.StateUnknown},
+		"unsent":  {State: store.StateCompleted, Outgoing: 1},
+		"expires": {State: store.StateCompleted, ExpiresAt: time.Unix(1, 0)},
+	} {
+		rec.Labels = map[string]string{"customer": "ann"}
+		if strip.Allowed(rec) {
+			t.Errorf("%s: got stripped, want it left alone", name)
+		}
 	}
 }

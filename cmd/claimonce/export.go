@@ -1,0 +1,295 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/omit"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+)
+
+const exportHelp = `export writes the records of a period to a new file. Name it NAME.csv for a spreadsheet, or NAME.jsonl
+for one JSON object per line. Without --operation, it writes the records of all operations.
+
+A record belongs to the period in which it was completed or failed. An unfinished record has no such
+time, so export only counts it. --unfinished adds all that began before the period's end.
+
+The file gets its name only when it is complete. Until then it is FILE.partial, and the same command
+with --resume continues it. If a record is damaged, export names it, writes the others and exits with 3.
+
+--remove then deletes the file's expired records from the table. The others stay, because they still
+answer duplicates. A record whose keys were voided at the provider never expires. One window after its
+end, --remove deletes its result, labels and ids. Duplicates are then answered without a result.
+
+A table's TTL deletes records within days of their expiry, so export at least once per window. It
+scans the whole table, at half a read unit for each 4 KiB. docs/books.md explains the columns.`
+
+// An exporter is one run of the export command.
+//
+// Invariants:
+//   - A file under the name that the person gave is complete, and is never overwritten.
+//   - Nothing leaves the table before that file is on disk. So nothing is lost with a partial file.
+type exporter struct {
+	*app
+	exportChoice
+
+	path   string
+	rate   float64
+	resume bool
+	remove bool
+	by     operator.Actor
+
+	done              exportPosition
+	removed, stripped int
+}
+
+// exportChoice holds the flags that decide what the file contains. A resumed run must repeat them.
+type exportChoice struct {
+	scope      operator.Scope
+	from, to   time.Time
+	olderThan  time.Duration
+	unfinished bool
+	withResult bool
+	labels     []string
+	perStep    bool
+}
+
+func (a *app) export() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "export FILE", Short: "Write the records of a period as CSV or JSON lines", Long: exportHelp,
+		Example: `  claimonce export -o refund --from 2026-06-01 --to 2026-06-02 --label amount --result monday.csv
+  claimonce export -o refund --from 2026-06-01 --to 2026-06-02 --unfinished monday.jsonl
+  claimonce export --older-than 7d --result --remove until-june.jsonl`,
+	}
+	e := &exporter{app: a}
+	e.addFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) != 1 {
+			return usage("name one file, such as refunds.csv or refunds.jsonl")
+		}
+		e.path = args[0]
+		if err := e.checkFlags(); err != nil {
+			return err
+		}
+		if err := a.connect(cmd.Context()); err != nil {
+			return err
+		}
+		return e.export(cmd.Context())
+	}
+	return cmd
+}
+
+func (e *exporter) addFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	e.scopeFlags(cmd, &e.scope)
+	f.Var((*instant)(&e.from), "from", "only records that ended at or after this time, or day in UTC")
+	f.Var((*instant)(&e.to), "to", "only records that ended before this time, or day in UTC")
+	durationVar(f, &e.olderThan, "older-than", "in place of --to: the period ends this long ago, as in 48h or 7d")
+	f.BoolVar(&e.unfinished, "unfinished", false, "also write unfinished records that began before the period's end")
+	f.BoolVar(&e.withResult, "result", false, "also write results and the provider's ids, which may be personal data")
+	f.StringSliceVar(&e.labels, "label", nil, "CSV: give the label of this `name` its own column; repeat it for more")
+	f.BoolVar(&e.perStep, "per-step", false, "CSV: write one row for each step or round, with its key")
+	f.BoolVar(&e.resume, "resume", false, "continue the partial file of an interrupted run")
+	f.BoolVar(&e.remove, "remove", false, "delete expired records once the file is complete; needs --result and .jsonl")
+	numberVar(f, &e.rate, "rate", 5000,
+		"read this `number` of records per second at most, and remove a tenth as many; 0 means no limit")
+	e.actorFlags(cmd, &e.by, "`text` for the audit trail of --remove")
+}
+
+func (e *exporter) isCSV() bool { return strings.EqualFold(filepath.Ext(e.path), ".csv") }
+
+func (e *exporter) checkFlags() error {
+	switch {
+	case !e.isCSV() && !strings.EqualFold(filepath.Ext(e.path), ".jsonl"):
+		return usage("the file's name must end in .csv or .jsonl, which chooses the format")
+	case !e.isCSV() && (len(e.labels) > 0 || e.perStep):
+		return usage("--label and --per-step are for CSV; a JSON line has all labels and steps")
+	case e.olderThan > 0 && !e.to.IsZero():
+		return usage("give either --to or --older-than")
+	case e.remove && (e.isCSV() || !e.withResult):
+		return usage("--remove needs --result and a .jsonl file, because any other export leaves something out")
+	}
+	return nil
+}
+
+func (e *exporter) export(ctx context.Context) error {
+	file, err := e.prepare(ctx)
+	if err != nil {
+		return err
+	}
+	if err := e.fill(ctx, file); err != nil {
+		return file.abandon(err)
+	}
+	if err := file.publish(); err != nil {
+		return err
+	}
+	if e.remove {
+		err = e.removeExported(ctx)
+	}
+	err = errors.Join(err, e.printSummary())
+	if err == nil && e.done.Damaged > 0 {
+		return refused("%s lacks %s; \"claimonce doctor\" and \"inspect\" say more", e.path,
+			counted(e.done.Damaged, "damaged record"))
+	}
+	return err
+}
+
+// prepare sets e.done to where the scan begins, and opens the partial file.
+func (e *exporter) prepare(ctx context.Context) (*partialFile, error) {
+	e.done = exportPosition{Choice: e.choice(), Began: e.now(), To: e.to}
+	if e.olderThan > 0 {
+		e.done.To = e.now().Add(-e.olderThan)
+	}
+	if !e.done.To.IsZero() && !e.from.Before(e.done.To) {
+		return nil, usage("the period must end after --from; for one day, give the next day as --to")
+	}
+	if err := mustBeNew(e.path); err != nil {
+		return nil, err
+	}
+	if e.remove {
+		if err := e.announceTable(ctx, e.by, "export"); err != nil {
+			return nil, err
+		}
+	}
+	if e.resume {
+		return resumePartial(e.path, &e.done)
+	}
+	return createPartial(e.path)
+}
+
+func (e *exporter) choice() string {
+	return fmt.Sprintf("%q %q %q %d %d %d %t %t %q %t", e.table, e.scope.Operation, e.scope.Tenant,
+		e.from.UnixMilli(), e.to.UnixMilli(), e.olderThan, e.unfinished, e.withResult, e.labels, e.perStep)
+}
+
+// fill scans the rest of the table, and appends each page's lines to the file.
+func (e *exporter) fill(ctx context.Context, file *partialFile) error {
+	if e.done.Scanned {
+		return nil
+	}
+	_, err := e.eachPage(ctx, e.done.Page, func(at string) (string, int, error) {
+		page, err := e.ledger().List(ctx, store.Query{Whole: true, Page: at, Unreadable: e.noteDamaged})
+		if err != nil {
+			return "", 0, err
+		}
+		lines, err := e.encode(ctx, page.Records, at == "")
+		if err != nil {
+			return "", page.Read, err
+		}
+		e.done.Page = page.Next
+		e.done.Scanned = page.Next == ""
+		err = file.append(lines, &e.done)
+		if e.rate > 0 && !e.done.Scanned {
+			retry.Sleep(ctx, time.Duration(float64(page.Read)/e.rate*float64(time.Second)))
+		}
+		return page.Next, page.Read, err
+	})
+	return err
+}
+
+func (e *exporter) ledger() *engine.Ledger { return (*engine.Ledger)(e.desk.Ledger) }
+
+// noteDamaged counts an unreadable item, unless its id shows that it is no record of this scope.
+func (e *exporter) noteDamaged(id string, cause error) {
+	if key, err := store.ParseStoreID(id); err == nil && e.scope.Has(key) {
+		e.done.Damaged++
+		e.warn(fmt.Errorf("left out %s: %w", shellQuote(id), cause))
+	}
+}
+
+// encode returns the lines for one page of the table.
+func (e *exporter) encode(ctx context.Context, recs []store.Record, first bool) ([]byte, error) {
+	var lines []exportLine
+	for _, rec := range recs {
+		if e.admit(rec) {
+			lines = append(lines, e.lineOf(ctx, rec))
+		}
+	}
+	if ctx.Err() != nil { // An interrupt must not pass for a result that cannot be read.
+		return nil, context.Cause(ctx)
+	}
+	e.done.Written += len(lines)
+	var out bytes.Buffer
+	var err error
+	if e.isCSV() {
+		err = e.writeCSV(&out, lines, first)
+	} else {
+		err = writeJSONLines(&out, lines)
+	}
+	return out.Bytes(), err
+}
+
+// admit reports whether the record belongs in the file, and notes what the summary needs to know about it.
+func (e *exporter) admit(rec store.Record) bool {
+	if !e.scope.Has(rec.Key) {
+		return false
+	}
+	if rec.Window > 0 {
+		e.done.Window = min(rec.Window, cmp.Or(e.done.Window, rec.Window))
+	}
+	beforeEnd := func(t time.Time) bool { return e.done.To.IsZero() || t.Before(e.done.To) }
+	if rec.Finished() {
+		// An earlier file has the whole record. A second, emptier line could replace that one in somebody's books.
+		stripped := rec.Result != nil && rec.Result.Omitted == omit.Archived
+		return !stripped && !rec.EndedAt.Before(e.from) && beforeEnd(rec.EndedAt)
+	}
+	if !beforeEnd(rec.CreatedAt) || e.ledger().Rules().ExpiredAt(rec, e.now()) {
+		return false
+	}
+	e.done.Unfinished++
+	return e.unfinished
+}
+
+func (e *exporter) printSummary() error {
+	for _, doubt := range e.doubts() {
+		e.warn(errors.New(doubt))
+	}
+	if e.asJSON {
+		return e.print(map[string]int{
+			"written": e.done.Written, "unfinished": e.done.Unfinished, "damaged": e.done.Damaged,
+			"removed": e.removed, "stripped": e.stripped,
+		})
+	}
+	of := cmp.Or(e.scope.Operation, "all operations")
+	if e.scope.Tenant != "" {
+		of += " for " + e.scope.Tenant
+	}
+	fmt.Fprintf(e.out, "Wrote %s of %s to %s.\n", counted(e.done.Written, "record"), of, e.path)
+	switch {
+	case e.unfinished:
+		fmt.Fprintf(e.out, "Unfinished among them: %d.\n", e.done.Unfinished)
+	case e.done.Unfinished > 0:
+		fmt.Fprintf(e.out, "Left out %s, which --unfinished adds.\n", counted(e.done.Unfinished, "unfinished record"))
+	}
+	if e.remove {
+		fmt.Fprintf(e.out, "Removed %s from the table.\n", counted(e.removed, "expired record"))
+	}
+	if e.stripped > 0 {
+		fmt.Fprintf(e.out, "Removed the result, labels and ids of %s without expiry.\n", counted(e.stripped, "record"))
+	}
+	return nil
+}
+
+// doubts lists the reasons why the table may not hold the whole period.
+func (e *exporter) doubts() (doubts []string) {
+	if e.done.To.After(e.done.Began) {
+		doubts = append(doubts, "the period is not over yet, so more records may end in it")
+	}
+	remembered := e.now().Add(-cmp.Or(e.done.Window, e.ledger().Rules().Window))
+	if !e.from.IsZero() && e.from.Before(remembered) {
+		doubts = append(doubts, "records that ended before "+remembered.UTC().Format(time.RFC3339)+
+			" may have expired, and be gone")
+	}
+	return doubts
+}

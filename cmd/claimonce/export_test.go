@@ -1,0 +1,251 @@
+package main
+
+import (
+	"context"
+	"encoding/csv"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+)
+
+// export runs the command with a new file of this name, and returns the file's text and what the command printed.
+func (r *rig) export(flags, name string) (text, printed string) {
+	r.t.Helper()
+	path := filepath.Join(r.t.TempDir(), name)
+	printed = r.does("export "+flags+" "+path, 0)
+	return readFile(r.t, path), printed
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	data, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(data)
+}
+
+func linesByKey(t *testing.T, text string) map[string]exportLine {
+	t.Helper()
+	lines := map[string]exportLine{}
+	for raw := range strings.Lines(text) {
+		var line exportLine
+		if err := json.Unmarshal([]byte(raw), &line); err != nil {
+			t.Fatal(err)
+		}
+		if _, twice := lines[line.Key]; twice {
+			t.Errorf("%s has two lines", line.Key)
+		}
+		lines[line.Key] = line
+	}
+	return lines
+}
+
+// returns completes an operation with this value.
+func returns[R any](r *rig, ledger *dedupe.Ledger, key dedupe.Key, value R) {
+	r.t.Helper()
+	_, err := ledgertest.Do(r.t.Context(), ledger, key, []byte("1"),
+		func(context.Context, *dedupe.Operation) (R, error) { return value, nil })
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rig) payOut(id string, bank error) {
+	p := consoletest.Payout{Ledger: r.ledger(dedupe.Config{}), Key: keyOf(id), Recovery: ledgertest.Marked()}
+	p.Deliver(r.t.Context(), bank)
+}
+
+func TestARecordBelongsToThePeriodInWhichItEnded(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("first", false, nil)
+		r.leave("late", true, errReset)
+		r.leave("open", true, errReset)
+		returns(r, r.ledger(dedupe.Config{}), dedupe.Key{Tenant: "acme", Operation: "mail", ID: "mail"}, 1)
+		returns(r, r.ledger(dedupe.Config{}), dedupe.Key{Tenant: "zeta", Operation: "refund", ID: "zeta"}, 1)
+		time.Sleep(day)
+		r.leave("midnight", false, nil)
+		r.leave("open2", true, errReset)
+		r.does("fail late -o refund -t acme --reason looked --yes", 0)
+		time.Sleep(day)
+
+		const first, second = "--from 2000-01-01 --to 2000-01-02", "--from 2000-01-02 --to 2000-01-03"
+		for flags, want := range map[string]struct{ keys, says string }{
+			first:                    {"first", "Left out 1 unfinished record,"},
+			second:                   {"late midnight", "Wrote 2 records of refund for acme"},
+			first + " --unfinished":  {"first open", "Unfinished among them: 1."},
+			second + " --unfinished": {"late midnight open open2", "Unfinished among them: 2."},
+			"--older-than 36h":       {"first", "Wrote 1 record "},
+			"--to 2000-01-04":        {"first late midnight", "the period is not over yet"},
+			"--from 1999-01-01":      {"first late midnight", "may have expired"},
+		} {
+			text, printed := r.export("-o refund -t acme "+flags, "refunds.jsonl")
+			var keys []string
+			for key := range linesByKey(t, text) {
+				keys = append(keys, key)
+			}
+			slices.Sort(keys)
+			consoletest.Equal(t, flags, strings.Join(keys, " "), want.keys)
+			if !strings.Contains(printed, want.says) {
+				t.Errorf("%s: got %q, want %q", flags, printed, want.says)
+			}
+		}
+	})
+}
+
+func TestExportForASpreadsheet(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.payOut("paid", nil)
+		r.payOut("-half", errReset)
+		var files []string
+		for _, flags := range []string{"--result --label amount", "--result --per-step", "--tenant acme"} {
+			text, _ := r.export("-o refund --unfinished "+flags, "refunds.csv")
+			text, marked := strings.CutPrefix(text, byteOrderMark)
+			consoletest.Equal(t, "byte order mark", marked, true)
+			if _, err := csv.NewReader(strings.NewReader(text)).ReadAll(); err != nil {
+				t.Error(err)
+			}
+			files = append(files, "# "+flags+"\n"+text)
+		}
+		r.log.Reset() // It names a temporary folder.
+		r.log.WriteString(strings.Join(files, "\n"))
+		r.golden("export")
+	})
+}
+
+func TestNoCellIsAFormula(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"=1+1": "'=1+1", "+A1": "'+A1", "-2+3": "'-2+3", "@SUM(A1)": "'@SUM(A1)", "＝1": "'＝1",
+		"\t=1": "' =1", "\r\n=1": "'  =1", "-1\n=1": "'-1 =1", `a;=1;"@b`: `a;'=1;'"@b`, "a\x1b[0m": "a?[0m",
+		"-12.50": "-12.50", "-1.200,50": "-1.200,50", "order-17": "order-17", "a=b": "a=b", "": "",
+	} {
+		consoletest.Equal(t, text, inertCell(text), want)
+	}
+}
+
+func TestIDsAndResultsAreExportedOnlyOnRequest(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.payOut("paid", nil)
+		for flags, name := range map[string]string{"": "a.csv", "--per-step": "a.csv", "-o refund": "a.jsonl"} {
+			without, _ := r.export(flags, name)
+			with, _ := r.export(flags+" --result", name)
+			for _, secret := range []string{"transfer_1", "notify_1"} {
+				if strings.Contains(without, secret) || !strings.Contains(with, secret) {
+					t.Errorf("want %s only with --result, got\n%s%s", secret, without, with)
+				}
+			}
+		}
+	})
+}
+
+func TestResultsAreExportedAsJSONOrText(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		l := r.ledger(dedupe.Config{})
+		returns(r, l, keyOf("json"), map[string]int64{"cents": 1<<53 + 1})
+		returns(r, l, keyOf("text"), dedupe.Result{ContentType: "text/plain", Body: []byte("12")})
+		returns(r, l, keyOf("bytes"), dedupe.Result{Body: []byte{0xff}})
+		returns(r, l, keyOf("long"), strings.Repeat("a", longestCell+1))
+		for name, wants := range map[string][]string{
+			"a.jsonl": {`"json":{"cents":9007199254740993}`, `"text":"12"`, `"base64":"/w=="`, `"json":"aaa`},
+			"a.csv":   {`,"{""cents"":9007199254740993}",`, ",12,", ",,not_text,", ",,too_long_for_a_cell,"},
+		} {
+			text, _ := r.export("--result", name)
+			for _, want := range wants {
+				if !strings.Contains(text, want) {
+					t.Errorf("%s: got no %s", name, want)
+				}
+			}
+		}
+	})
+}
+
+func TestAnInterruptedExportLeavesNoFileThatLooksComplete(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.fillPages()
+		time.Sleep(30 * day)
+		path := filepath.Join(t.TempDir(), "all.jsonl")
+		line := "export --result --remove " + path
+		if out := r.failsHalfWay(line); !strings.Contains(out, "add --resume") {
+			t.Errorf("got %q, want it to say how to go on", out)
+		}
+		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("got %v, want no file under the final name", err)
+		}
+		consoletest.Equal(t, "items after half a scan", len(r.server.Items("claimonce")), 8)
+
+		r.does(line, exitUsage)
+		r.does(line+" --resume --to 2000-01-02", exitUsage)
+		killed := readFile(t, path+partialSuffix) + `{"id":"half a li`
+		if err := os.WriteFile(path+partialSuffix, []byte(killed), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r.wantSays(line+" --resume", "Wrote 8 records", "Removed 8 expired")
+		consoletest.Equal(t, "lines", len(linesByKey(t, readFile(t, path))), 8)
+		left, _ := filepath.Glob(path + ".*")
+		consoletest.Equal(t, "files left beside it", len(left), 0)
+
+		r.does(line, exitUsage) // The file is now the only copy.
+		consoletest.Equal(t, "lines after another run", len(linesByKey(t, readFile(t, path))), 8)
+	})
+}
+
+func TestALongExportLogsItsProgress(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.fillPages()
+		text, printed := r.export("--rate 0.01", "all.csv")
+		if !strings.Contains(printed, "items read so far") {
+			t.Errorf("got %q, want progress", printed)
+		}
+		consoletest.Equal(t, "rows with the one header", strings.Count(text, "\n"), 9)
+	})
+}
+
+func TestExportNamesADamagedRecord(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("good", false, nil)
+		id := &types.AttributeValueMemberS{Value: keyOf("bad").StoreID()}
+		_, err := dynamodb.NewFromConfig(r.aws()).PutItem(t.Context(), &dynamodb.PutItemInput{
+			TableName: new("claimonce"), Item: map[string]types.AttributeValue{"id": id},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		path := filepath.Join(t.TempDir(), "all.jsonl")
+		if out := r.does("export -o refund "+path, exitRefused); !strings.Contains(out, "refundbad") {
+			t.Errorf("got %q, want the record's id", out)
+		}
+		consoletest.Equal(t, "lines", len(linesByKey(t, readFile(t, path))), 1)
+		r.export("-o mail", "mails.csv")
+	})
+}
+
+func TestExportRefusesFlagsThatMakeNoSense(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		t.Chdir(t.TempDir())
+		for _, args := range []string{
+			"", "a.xlsx", "a.csv b.csv", "a.jsonl --label amount", "a.jsonl --per-step", "a.csv --resume",
+			"a.csv --result --remove", "a.jsonl --remove", "a.csv --to 2000-01-01 --older-than 1d",
+			"a.csv --from 2000-01-01 --to 2000-01-01",
+		} {
+			r.does("export "+args, exitUsage)
+		}
+		r.silent = true
+		r.does("export a.csv", exitFailed)
+		left, _ := filepath.Glob("*")
+		consoletest.Equal(t, "files", len(left), 0)
+	})
+}

@@ -1,0 +1,148 @@
+package main
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/omit"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// prefixCodec stands for a codec that the command line does not have.
+type prefixCodec struct{}
+
+func (prefixCodec) Name() string { return "prefix" }
+
+func (prefixCodec) Seal(_ context.Context, _ dedupe.Key, plain, _ []byte) ([]byte, error) {
+	return slices.Concat([]byte("sealed"), plain), nil
+}
+
+func (prefixCodec) Open(_ context.Context, _ dedupe.Key, sealed, _ []byte) ([]byte, error) {
+	return sealed[len("sealed"):], nil
+}
+
+func (r *rig) keeping(cfg results.Config) *dedupe.Ledger {
+	r.t.Helper()
+	keeper, err := results.New(cfg)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return r.ledger(dedupe.Config{Results: keeper})
+}
+
+// The file has every result, and only its expired records leave the table.
+func TestExportCopiesBeforeItRemoves(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		big := strings.Repeat("0123456789abcdef", 1000)
+		returns(r, r.keeping(results.Config{}), keyOf("big"), big)
+		returns(r, r.keeping(results.Config{Codec: prefixCodec{}}), keyOf("sealed"), 7)
+		returns(r, r.ledger(dedupe.Config{}), dedupe.Key{Operation: "mail", ID: "other"}, 1)
+		r.wantSays("inspect big -o refund -t acme --result", big[:64])
+		time.Sleep(30 * day)
+		r.leave("young", false, nil)
+		r.leave("lost", true, errReset)
+
+		text, printed := r.export("-o refund --result --remove", "all.jsonl")
+		if !strings.Contains(printed, "Wrote 3 records") || !strings.Contains(printed, "Removed 2 expired") {
+			t.Errorf("got %q", printed)
+		}
+		consoletest.Equal(t, "items left: young, lost and other", len(r.server.Items("claimonce")), 3)
+		lines := linesByKey(t, text)
+		consoletest.Equal(t, "the compressed result", string(lines["big"].Result.JSON), `"`+big+`"`)
+		if got := lines["sealed"].Result; got.Stored == nil || string(got.Stored.Body) != "sealed7" {
+			t.Errorf("got %+v, want the sealed result as it was stored", got)
+		}
+	})
+}
+
+// After its export, the key ran again and that record expired too. Nobody has a copy of the second record.
+func TestRemovalLeavesARecordThatTheFileLacks(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.fillPages()
+		time.Sleep(30 * day)
+		path := filepath.Join(t.TempDir(), "all.jsonl")
+		r.failsHalfWay("export --result --remove " + path)
+		written := linesByKey(t, readFile(t, path+partialSuffix))
+		for id := range written {
+			r.leave(id, false, nil)
+		}
+		time.Sleep(30 * day)
+		r.does("export --result --remove --resume "+path, 0)
+		consoletest.Equal(t, "items left", len(r.server.Items("claimonce")), len(written))
+	})
+}
+
+func TestAFailedRemovalKeepsTheFile(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("old", false, nil)
+		time.Sleep(30 * day)
+		path := filepath.Join(t.TempDir(), "all.jsonl")
+		r.server.Inject(awstest.FailBefore("DeleteItem", 400, "AccessDeniedException"))
+		if out := r.does("export --result --remove "+path, exitFailed); !strings.Contains(out, "Keep that file") {
+			t.Errorf("got %q, want it to say that the file is complete", out)
+		}
+		consoletest.Equal(t, "lines", len(linesByKey(t, readFile(t, path))), 1)
+	})
+}
+
+// completeVoided leaves a record that never expires. A person completes it long after its last claim.
+func (r *rig) completeVoided(id string, size int) {
+	t, l := r.t, r.ledger(dedupe.Config{})
+	r.payOut(id, errReset)
+	c, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(id),
+		engine.TakeOptions{For: time.Minute, Voids: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateRetryable}); err != nil {
+		t.Fatal(err)
+	}
+	res := &dedupe.Result{Status: 200, Body: bytetest.Noise(size)}
+	time.Sleep(40 * day)
+	_, err = decision.Resolve(t.Context(), l, r.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
+		store.StateCompleted, res)
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A record with voided keys stays to answer duplicates. Its result, labels and ids are then only in the file.
+func TestExportStripsWhatNeverExpires(t *testing.T) {
+	for _, size := range []int{10, 5000} {
+		onCall(t, func(t *testing.T, r *rig) {
+			r.completeVoided("k", size)
+			if _, printed := r.export("--result --remove", "a.jsonl"); strings.Contains(printed, "without expiry") {
+				t.Errorf("got %q, want nothing taken out within a window of its end", printed)
+			}
+			time.Sleep(30 * day)
+			text, printed := r.export("--result --remove", "b.jsonl")
+			if !strings.Contains(printed, "of 1 record without expiry") || !strings.Contains(text, "reserve_1") {
+				t.Errorf("got %q and %s, want the record copied and stripped", printed, text)
+			}
+			text, _ = r.export("--result --remove", "c.jsonl")
+			consoletest.Equal(t, "a later export", text, "")
+
+			rec := r.wantState(keyOf("k"), store.StateCompleted)
+			res, err := r.ledger(dedupe.Config{}).Result(t.Context(), rec)
+			if err != nil || res.Omitted != omit.Archived || res.Status != 200 || rec.Generation != 1 {
+				t.Errorf("got generation %d, result %+v, %v", rec.Generation, res, err)
+			}
+			if len(rec.Labels) > 0 || rec.Marks[0].Text != "" {
+				t.Errorf("got %v and %+v, want neither labels nor ids", rec.Labels, rec.Marks)
+			}
+		})
+	}
+}
