@@ -19,8 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-const exportHelp = `export writes the records of a period to a new file. Name it NAME.csv for a spreadsheet, or NAME.jsonl
-for one JSON object per line. Without --operation, it writes the records of all operations.
+const exportHelp = `export writes the records of a period to a new file. Name it NAME.csv for a spreadsheet,
+or NAME.jsonl for one JSON object per line. Without --operation, it writes those of all operations.
 
 A record belongs to the period in which it was completed or failed. An unfinished record has no such
 time, so export only counts it. --unfinished adds all that began before the period's end.
