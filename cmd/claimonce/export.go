@@ -68,8 +68,8 @@ type exportChoice struct {
 func (a *app) export() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export FILE", Short: "Write the records of a period as CSV or JSON lines", Long: exportHelp,
-		Example: `  claimonce export -o refund --from 2026-06-01 --to 2026-06-02 --label amount --result monday.csv
-  claimonce export -o refund --from 2026-06-01 --to 2026-06-02 --unfinished monday.jsonl
+		Example: `  claimonce export -o refund --from 2026-06-01 --to 2026-06-02 --label amount --result june-1.csv
+  claimonce export -o refund --from 2026-06-01 --to 2026-06-02 --unfinished june-1.jsonl
   claimonce export --older-than 7d --result --remove until-june.jsonl`,
 	}
 	e := &exporter{app: a}

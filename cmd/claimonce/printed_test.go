@@ -116,7 +116,6 @@ func pages(t *testing.T) map[string]string {
 // Every command that a page prints is understood: its flags exist, and what it needs is there.
 func TestPrintedCommandsAreUnderstood(t *testing.T) {
 	all := pages(t)
-	t.Chdir(t.TempDir()) // some write files
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()
 		r.leave("order-17", true, errReset)
@@ -140,6 +139,7 @@ func TestPrintedCommandsAreUnderstood(t *testing.T) {
 						args[i] = "4:acme6:refundorder-17"
 					}
 				}
+				t.Chdir(t.TempDir()) // Some write a file, and refuse one that exists.
 				before, _, _ := strings.Cut(line, " | claimonce")
 				r.input = strings.Trim(strings.TrimPrefix(before, "echo "), "'")
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // some go on until they are stopped

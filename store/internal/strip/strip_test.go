@@ -25,7 +25,7 @@ type lastWrite struct {
 	rec store.Record
 }
 
-func (s *lastWrite) Swap(_ context.Context, _ store.Key, _ store.Condition, next store.Record) (store.Record, error) {
+func (s *lastWrite) Swap(_ context.Context, _ store.Key, _ store.Expect, next store.Record) (store.Record, error) {
 	s.rec = next
 	return next, nil
 }
