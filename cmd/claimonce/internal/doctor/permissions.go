@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -30,6 +31,11 @@ func (c *checkup) denied(err error, wrong bool, on, consequence string) bool {
 	}
 	c.Findings = append(c.Findings, Finding{wrong, what, fix})
 	return true
+}
+
+// deniesListing reports whether a line of a worker's start error says that it may not query or scan.
+func deniesListing(line string) bool {
+	return strings.HasPrefix(line, "reconcile: ") && strings.Contains(line, "AccessDenied")
 }
 
 // deniedRecords is denied for the table calls that every worker makes.

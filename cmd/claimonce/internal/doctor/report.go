@@ -54,6 +54,7 @@ func (c *checkup) errors(err error) {
 			cause = text[strings.LastIndex(text, ": ")+1:]
 		}
 		switch {
+		case deniesListing(text): // Doctor makes these calls itself, and then names the permission.
 		case c.reported(cause): // Two calls can fail for the same cause.
 		case strings.HasSuffix(text, ":"):
 			head = text + " "

@@ -50,8 +50,7 @@ func (c *checkup) tryRecord(ctx context.Context, operation string) bool {
 // waiting reports the operations that need a person.
 func (c *checkup) waiting(ctx context.Context, ledger *dedupe.Ledger, described bool) {
 	found, err := oncall.Desk{Desk: &operator.Desk{Ledger: ledger}}.Waiting(ctx, operator.Scope{})
-	if !c.denied(err, false, "the table's index",
-		"neither doctor nor a reconciler can read the attention list") &&
+	if !c.denied(err, true, "the table's index", neededByWorker) &&
 		(!described || !errors.Is(err, dedupe.ErrSetup)) { // The worker's own check reports a missing index.
 		c.errors(err)
 	}
@@ -87,7 +86,7 @@ func (c *checkup) sampleStore(ctx context.Context, records store.Lister) {
 	}
 	page, err := records.List(ctx, store.Query{Whole: true, Limit: sampledItems, Unreadable: note})
 	if err != nil && !c.denied(err, false, "the table "+c.Table,
-		"neither doctor nor a reconciler can scan the records") {
+		"doctor cannot sample the records, and a worker starts only with reconcile.NeverScan") {
 		c.errors(err)
 	}
 	for _, fault := range slices.Sorted(maps.Keys(faults)) {
