@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -97,4 +98,22 @@ func TestUSR27_EdgeRefusesAWorkersRecord(t *testing.T) {
 	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 202, r.pay))
 	r.Want("500 operation_name_shared")
 	r.WantRecord(store.StateCompleted, 2)
+}
+
+// An imported record has no role, because nobody knows who has served its request.
+func TestImportedKeyIsADuplicateForTheEdgeAndTheWorker(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 202, r.pay))
+	desk := &operator.Desk{Ledger: r.Edge.Ledger(), Trail: &audit.Memory{}}
+	plan := operator.Import{New: []dedupe.Key{r.Key()}}
+	by := operator.Actor{Name: "ann", Reason: "paid before the restore"}
+	if _, err := desk.Import(t.Context(), plan, by, operator.Pace{}); err != nil {
+		t.Fatal(err)
+	}
+	r.Want("200 result_omitted replayed")
+	if dead := r.deliver().DeadLetters(); len(dead) > 0 {
+		t.Errorf("got the dead letters %+v, want none", dead)
+	}
+	r.WantRecord(store.StateCompleted, 0)
 }

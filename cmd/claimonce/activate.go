@@ -16,7 +16,7 @@ func (a *app) activate() *cobra.Command {
 		Use: "activate", Short: "Make your region the only one that may write to the table", Args: noKey,
 		Long: `activate is the switch of a failover. Run it in the new region, after the old region's workers have
 stopped. Two regions of a global table can both grant a claim, so all but the active one are refused.
-docs/infrastructure.md has all steps.
+docs/restore.md has all steps.
 
 Without --apply or --yes it only shows what would change.`,
 		Example: `  AWS_REGION=eu-west-1 claimonce table activate

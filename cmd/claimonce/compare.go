@@ -155,9 +155,9 @@ func (c *comparison) readStatements() error {
 	return nil
 }
 
-func (c *comparison) withFile(name string, read func(io.Reader) error) error {
+func (a *app) withFile(name string, read func(io.Reader) error) error {
 	if name == "-" {
-		return read(c.in)
+		return read(a.in)
 	}
 	file, err := os.Open(name) //nolint:gosec // The person has named it.
 	if err != nil {

@@ -77,8 +77,10 @@ func (f fields) attempts(v view) {
 			f.line("  provider's key", key)
 		}
 	}
-	f.time("first claim", v.CreatedAt)
-	f.time("last claim", v.ClaimedAt)
+	if v.ImportedBy == "" { // Nobody has claimed an imported key.
+		f.time("first claim", v.CreatedAt)
+		f.time("last claim", v.ClaimedAt)
+	}
 	if v.State == store.StateInProgress.String() || v.State == store.StateUnknown.String() {
 		f.time("lease until", v.LockedUntil)
 	}

@@ -93,7 +93,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 		for _, name := range []string{
 			"list", "inspect", "finish-step", "resolve", "allow-retry", "fail", "forget", "dismiss", "redrive",
 			"purge", "export", "estimate", "tail", "doctor", "table create", "table check", "console", "decisions",
-			"compare",
+			"compare", "import",
 		} {
 			out := r.does(name+" --help", 0)
 			for _, part := range []string{"Usage:", "Examples:", "Flags:"} {

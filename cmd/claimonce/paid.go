@@ -89,6 +89,6 @@ func (c *comparison) printPartlyPaid(all []operator.PartlyPaid) {
 			line(p.Key.StoreID(), strings.Join(p.Booked, ", "), strings.Join(p.Unbooked, ", "))
 		}
 	})
-	fmt.Fprint(c.err, "\nA worker would repeat their booked steps, and an import would skip the others.\n"+
-		"Finish or undo each by hand, and import it before any worker starts.\n\n")
+	fmt.Fprint(c.err, "\nA worker may repeat their booked steps, and an import would skip the others.\n"+
+		"Those may be in an earlier statement. Answer each as docs/restore.md says, before any worker starts.\n\n")
 }

@@ -80,6 +80,8 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("decisions", 0)
 		r.input = "reference,id\n"
 		does("compare -o refund -", 0)
+		r.input = "settled\nrestored\n"
+		does("import -"+of, 0)
 		does("estimate --rate 20", 0)
 		time.Sleep(30 * 24 * time.Hour)
 		does("export --result --remove "+trail, 0)

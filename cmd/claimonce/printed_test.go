@@ -76,7 +76,7 @@ func words(line string) ([]string, error) {
 			quote, open = r, true
 		case r == '#' && !open:
 			return all, nil
-		case r == '|': // what comes after it reads what this prints
+		case r == '|', r == '>' && !open: // what comes after it gets what this prints
 			return all, nil
 		case r == ' ':
 			end()

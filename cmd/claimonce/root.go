@@ -28,7 +28,7 @@ func (a *app) root() *cobra.Command {
 letters back to their queue.
 
 Region, credentials and endpoint are the AWS SDK's usual ones: AWS_PROFILE, AWS_REGION, AWS_ENDPOINT_URL and so on.
-Commands that decide, redrive or purge show only a preview unless you add --apply or --yes.
+Commands that decide, import, redrive or purge show only a preview unless you add --apply or --yes.
 
 Exit codes:
 ` + exitCodes,
@@ -54,7 +54,7 @@ Exit codes:
 		{"Decide", []*cobra.Command{
 			a.finishStep(), a.resolve(), a.allowRetry(), a.fail(), a.forget(), a.dismiss(), a.redrive(),
 		}},
-		{"Keep the books", []*cobra.Command{a.export(), a.compare()}},
+		{"Keep the books", []*cobra.Command{a.export(), a.compare(), a.importKeys()}},
 		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.estimate(), a.send()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})

@@ -17,7 +17,8 @@ func (a *app) resolve() *cobra.Command {
 	cmd := a.decision(&cobra.Command{
 		Short: "Record that a whole operation is done",
 		Long: `resolve marks a whole operation as completed. Use it when the provider shows that all of it took
-effect. Its messages then count as duplicates, and its handler never runs again.
+effect. Its messages then count as duplicates, and its handler never runs again. That also
+overrules a failed record. For a key without a record, use import.
 
 If the handler may have steps left, resolve needs --skip-steps. To answer only for the interrupted
 step and let the handler go on, use finish-step.

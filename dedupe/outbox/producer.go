@@ -37,10 +37,10 @@ func Stage(
 		seen.Key = key
 		d := l.Rules().Step(&seen, claim, now)
 		switch {
+		case d.Outcome == dedupe.OutcomeReplay: // An imported record answers any role.
+			return ErrDuplicate
 		case d.Next.Role != claim.Role:
 			return dedupe.ErrOtherRole
-		case d.Outcome == dedupe.OutcomeReplay:
-			return ErrDuplicate
 		case d.Outcome != dedupe.OutcomeClaimed:
 			return dedupe.ErrKeyReuse
 		}

@@ -18,7 +18,8 @@ var (
 	errNoResend  = errors.New("say in Resend who sends the message again: nothing else will run it")
 )
 
-// Resolve records the outcome of an operation that is unknown, abandoned or retryable. It costs one write.
+// Resolve records the outcome of an operation that is unknown, abandoned or retryable, or completes a failed one.
+// It costs one write.
 // to is StateCompleted, StateFailed or StateRetryable. res may be nil; its Outgoing messages are stored to be sent.
 func Resolve(
 	ctx context.Context, l *dedupe.Ledger, seen store.Record, who, reason string, to store.State, res *dedupe.Result,
@@ -38,13 +39,13 @@ func resolve(ctx context.Context, l *dedupe.Ledger, seen store.Record, e rules.R
 	return (*engine.Ledger)(l).Apply(ctx, seen, e)
 }
 
-// Override allows a retry, or forgets, dismisses or corrects a record. It costs one write.
+// Override allows a retry, or forgets, dismisses, corrects or imports a record. It costs one write.
 // Operator and Reason are required. Allow-retry and forget also need Resend.
 func Override(ctx context.Context, l *dedupe.Ledger, seen store.Record, o rules.Override) (store.Record, error) {
 	o.NewOwner = rand.Text()
 	var err error
 	switch {
-	case o.Resend == "" && o.Action != rules.ActionDismiss && o.Action != rules.ActionCorrect:
+	case o.Resend == "" && (o.Action == rules.ActionAllowRetry || o.Action == rules.ActionForget):
 		err = errNoResend
 	case o.Operator == "" || o.Reason == "":
 		err = errAnonymous

@@ -33,6 +33,8 @@ const (
 	nothingToDo = "There is nothing to do."
 	// A record does not say where its message is. It may still be in its queue.
 	ifDeadLetter = "If its message is a dead letter"
+	// Nor can a record know that it comes from a backup, and that its operation went on afterwards.
+	ifRestored = "After a restore or a failover it may have been paid since, so follow docs/restore.md first."
 )
 
 // Advise says what a whole record means and what a person can do. It makes no call.
@@ -52,6 +54,9 @@ func (d Desk) Advise(rec store.Record) Advice {
 		a.failed(rec)
 	case store.StateAbsent:
 		a.say("Nothing is stored under this key.")
+	}
+	if len(a.Choices) > 0 && rec.State != store.StateCompleted {
+		a.say(ifRestored)
 	}
 	return a
 }
@@ -208,6 +213,11 @@ func (a *Advice) failed(rec store.Record) {
 }
 
 func (a *Advice) completed(rec store.Record) {
+	if rec.Imported() {
+		a.say("It was imported as done, so its record has neither steps nor a result.",
+			"Any message or request with its key is a duplicate, whatever its body.")
+		return
+	}
 	if a.Cause != CauseUnsent {
 		a.say("It took effect.", decision.ThenCompleted)
 		return

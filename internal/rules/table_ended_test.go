@@ -98,6 +98,7 @@ func endedCells() []row {
 			cells: []cell{
 				{"claim; claim own; claim older", "failed"},
 				{"complete", "applied → completed: result 201, no reason, expires +168h0m5s [contradicted]"},
+				{"operator completed", "applied → completed: owner ops, result 201, no reason, expires +168h0m5s"},
 				{"failures", "repeated"},
 				{"dispatched before", "lost"},
 				{"given up, revision expected", "applied → failed"},

@@ -71,6 +71,7 @@ func importCases() []stepCase {
 		{"A record that may run again is left alone", retryable(), imports, hasRecord},
 		{"So is an unknown one", asked("pay open"), imports, hasRecord},
 		{"So is a failed one", failed(), imports, hasRecord},
+		{"A person can complete a failed one", failed(), byPerson(store.StateCompleted), "applied → completed"},
 		{"A second import changes nothing", imported, imports, hasRecord},
 		{"Any request is a duplicate", imported, rules.Claim{Owner: "new", Fingerprint: requestB}, "replay"},
 		{

@@ -54,6 +54,7 @@ func describe(e audit.Entry) label {
 			eventPropose + "allow-retry": "Proposed to let it run again", "redrive": "Started a redrive",
 			eventPropose + "fail": "Proposed to mark it as failed", eventPropose + "redrive": "Proposed a redrive",
 			eventPropose + "dismiss": "Proposed to dismiss it", eventPropose + "resolve": "Proposed to complete it",
+			"import":                     "Started an import",
 			eventViewBody:                "Viewed a dead letter's body",
 			eventPropose + "finish-step": "Proposed that the step “" + e.Step + "” took effect",
 		}[e.Event], "Started “"+e.Event+"”; no outcome is recorded"), ""}
@@ -61,6 +62,8 @@ func describe(e audit.Entry) label {
 		return label{"Refused by the rules", ""}
 	case e.Answer != "":
 		return label{"Decided: " + describeAnswer(e, state), state.Tone}
+	case e.Operator != "" && e.From == store.StateAbsent.String():
+		return label{"Imported it as done", state.Tone}
 	case e.Operator != "" && e.From == e.To:
 		return label{"Dismissed or corrected it", ""}
 	case e.Operator != "" || e.Event == "resolve":

@@ -16,6 +16,8 @@ import (
 // defaultDismissLimit keeps a preview short enough to read.
 const defaultDismissLimit = 1000
 
+const whyUnreadable = "its record is damaged, or from a newer version"
+
 // Exhausted selects jobs for [Desk.PlanDismissal].
 type Exhausted struct {
 	Scope // Operation is required. An empty Tenant selects all tenants.
@@ -33,7 +35,7 @@ type Dismissal struct {
 	More bool // the limit was reached before the end of the list
 }
 
-// A Left record stays on the attention list, because a person must look at it alone.
+// A Left record is one that a batch has not changed, because a person must look at it alone.
 type Left struct {
 	Key dedupe.Key
 	Why string // for people, as in "it is half done"
@@ -67,7 +69,7 @@ func (d *Desk) PlanDismissal(ctx context.Context, which Exhausted) (Dismissal, e
 		rec, err := d.Ledger.Load(ctx, listed.Key)
 		switch {
 		case errors.Is(err, store.ErrDamaged), errors.Is(err, store.ErrNewerSchema):
-			plan.leave(listed.Key, "its record is damaged, or from a newer version")
+			plan.leave(listed.Key, whyUnreadable)
 		case err != nil:
 			return Dismissal{}, err
 		case !filter.admits(rec, d.ledger().Now()):

@@ -49,6 +49,15 @@
 //
 // After the records were lost, [FindPaid] says which of a producer's keys the statement has paid.
 //
+// # Import keys
+//
+// Record operations as done that have no record, as after a restore:
+//
+//	plan, err := desk.PlanImport(ctx, payments.Paid, operator.Pace{})
+//	done, err := desk.Import(ctx, plan, operator.Actor{Name: "ann", Reason: "restore of 3 June"}, operator.Pace{})
+//
+// An import never replaces a record. Resolve each record in done.Unfinished before any worker starts.
+//
 // # Dead letters
 //
 // With a [Queue] in Desk.Queues, the console counts and redrives an operation's dead letters.

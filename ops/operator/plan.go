@@ -37,7 +37,7 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 	}
 	dec.By.Name = "preview" // The rules treat a decision without a name as a reconciler's.
 	ev := dec.event(rec)
-	if _, ok := ev.(rules.Resolve); ok && rec.Finished() {
+	if e, ok := ev.(rules.Resolve); ok && rec.Finished() && !rules.OverrulesFailure(&rec, e) {
 		return Plan{}, fmt.Errorf("%w %s: its outcome is known; to correct a completed operation, resolve it with "+
 			"a result; only allow-retry or forget lets it run again",
 			dedupe.ErrRefused, rec.State)

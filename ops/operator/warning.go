@@ -58,6 +58,8 @@ func warning(dec Decision, rec store.Record) string {
 			"A client may now pay under a new key, and this key can run again once its record has expired."
 	case verb == VerbDismiss && decision.InDoubt(rec):
 		return "An earlier attempt may have taken effect. Once the record has expired, nothing shows that."
+	case verb == VerbResolve && rec.State == store.StateFailed:
+		return "The record says that it failed, and the customer may have been told so."
 	case verb == VerbResolve && dec.Result == nil:
 		return "Duplicates get no result, and the handler's outgoing messages are not sent."
 	case rules.GivenUp(&rec):

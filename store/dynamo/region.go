@@ -47,7 +47,7 @@ func (s *Store) ActiveRegion(ctx context.Context) (string, error) {
 // Activate makes the client's region the only one that may write to the table. It is the switch of a failover.
 //
 // Stop the old region's workers first. A running one notices within a minute, but only if replication still works.
-// docs/infrastructure.md has all steps.
+// docs/restore.md has all steps.
 func (s *Store) Activate(ctx context.Context) error {
 	if err := s.writeRegion(ctx, nil); err != nil {
 		return s.failed("activate", err)

@@ -4,8 +4,10 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"net/url"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -24,6 +26,27 @@ func URL(tb testing.TB) string {
 		tb.Fatalf("creating a schema: %v: %s", err, output)
 	}
 	return "postgres:///postgres?user=postgres&pool_max_conns=8&host=" + srv.dir + "&search_path=" + schema
+}
+
+// Backup dumps the schema of a [URL], which may be in use. restore puts the schema back as it was at that moment.
+func Backup(tb testing.TB, address string) (restore func()) {
+	tb.Helper()
+	parsed, err := url.Parse(address)
+	need(tb, err)
+	query := parsed.Query()
+	file := filepath.Join(tb.TempDir(), "backup")
+	run := func(name string, args ...string) {
+		tb.Helper()
+		program, err := find("/usr/lib/postgresql/*/bin/" + name)
+		need(tb, err)
+		args = append([]string{"-h", query.Get("host"), "-U", "postgres", "-d", "postgres"}, args...)
+		command := exec.CommandContext(tb.Context(), program, args...) //nolint:gosec // our own arguments
+		if output, err := command.CombinedOutput(); err != nil {
+			tb.Fatalf("%s: %v: %s", name, err, output)
+		}
+	}
+	run("pg_dump", "--format=custom", "--schema", query.Get("search_path"), "--file", file)
+	return func() { run("pg_restore", "--clean", "--single-transaction", file) }
 }
 
 func need(tb testing.TB, err error) {

@@ -26,6 +26,8 @@ locals {
     Condition = { StringLike = { "kms:ViaService" = "dynamodb.*.amazonaws.com" } }
   }
 
+  longest_table_name = max(length(var.table_name), length(coalesce(var.restored_table_name, var.table_name)))
+
   # IAM allows a managed policy 6,144 characters. The ARNs are unknown before the first apply, so this is an upper bound.
   # https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_iam-quotas.html
   policy_limit = 6144
@@ -33,8 +35,8 @@ locals {
     for name, worker in var.workers : name => sum([
       1700, # actions, conditions and the KMS key
       length(jsonencode([local.leading_keys[name], local.trail_keys[name]])),
-      5 * (1 + length(var.replica_regions)) * (70 + length(var.table_name)), # five ARNs of tables in each region
-      2 * (60 * length(worker.queues) + length(join("", worker.queues))),    # two ARNs for each queue
+      5 * (1 + length(var.replica_regions)) * (70 + local.longest_table_name), # five ARNs of tables in each region
+      2 * (60 * length(worker.queues) + length(join("", worker.queues))),      # two ARNs for each queue
     ])
   }
 }

@@ -4,7 +4,7 @@ locals {
 }
 
 resource "aws_dynamodb_table" "records" {
-  name                        = var.table_name
+  name                        = coalesce(var.restored_table_name, var.table_name)
   billing_mode                = local.table.billing_mode
   hash_key                    = local.table.hash_key
   deletion_protection_enabled = var.deletion_protection

@@ -4,6 +4,12 @@ variable "table_name" {
   default     = "claimonce"
 }
 
+variable "restored_table_name" {
+  description = "Name of a restored table of records, which replaces the first. All else keeps its name. Import the table first: see docs/restore.md."
+  type        = string
+  default     = null
+}
+
 variable "queues" {
   description = "Names of the queues that workers read. One that ends in .fifo is a FIFO queue. Each gets a queue for its dead letters."
   type        = set(string)

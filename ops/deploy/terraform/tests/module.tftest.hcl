@@ -24,6 +24,17 @@ run "table_alone" {
   }
 }
 
+run "a_restored_table_renames_nothing_else" {
+  command = plan
+  variables {
+    restored_table_name = "claimonce-restored"
+  }
+  assert {
+    condition     = output.table_name == "claimonce-restored" && output.audit_table_name == "claimonce-audit"
+    error_message = "Only the table of records gets the new name."
+  }
+}
+
 run "queues" {
   variables {
     queues = ["refunds", "payouts.fifo"]

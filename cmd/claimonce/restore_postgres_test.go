@@ -1,0 +1,308 @@
+//go:build integration
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
+	"github.com/claimonce/claimonce/store"
+)
+
+const (
+	noteStep = "credit-note"
+	payStep  = "pay-back"
+)
+
+// A carelessBank books every request, whatever its key.
+type carelessBank struct {
+	mu         sync.Mutex
+	statements map[string]string // by step
+	booked     map[string]int    // by order and step
+	sent       map[string]bool   // the producer's keys
+}
+
+func (b *carelessBank) book(order, step, key string) (id string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.booked[order+" "+step]++
+	id = fmt.Sprintf("%s/%s/%d", order, step, b.booked[order+" "+step])
+	b.statements[step] += key + "," + id + "\n"
+	return id
+}
+
+// find is truthful, and so it knows only the keys that it is asked about.
+func (b *carelessBank) find(_ context.Context, q reconcile.Question) (string, bool, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return "found", strings.Contains(b.statements[noteStep]+b.statements[payStep], q.Key), nil
+}
+
+// A restoreDrill is a service with its own queue loop, and the person who restores its database.
+type restoreDrill struct {
+	*rig
+
+	bank   *carelessBank
+	worker *dedupe.Ledger
+	dir    string
+}
+
+// stepFaults replace the bank's work for a step.
+type stepFaults map[string]func() error
+
+func failing(step string, err error) stepFaults {
+	return stepFaults{step: func() error { return err }}
+}
+
+func refundKey(order string) dedupe.Key { return dedupe.Key{Operation: "refund", ID: order} }
+
+func (d *restoreDrill) deliver(order string, faults stepFaults) {
+	d.bank.mu.Lock()
+	d.bank.sent[order] = true
+	d.bank.mu.Unlock()
+	recovery := reconcile.LookUp(time.Minute,
+		reconcile.Step(noteStep, d.bank.find), reconcile.Step(payStep, d.bank.find))
+	_, _ = dedupe.Do(d.t.Context(), d.worker, refundKey(order), []byte(`{}`), recovery,
+		func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+			for _, step := range []string{noteStep, payStep} {
+				id, err = dedupe.Step(ctx, op, step, func(_ context.Context, key string) (string, error) {
+					if fault := faults[step]; fault != nil {
+						if err := fault(); err != nil {
+							return "", err
+						}
+					}
+					return d.bank.book(order, step, key), nil
+				})
+				if err != nil {
+					return "", err
+				}
+			}
+			return id, nil
+		})
+}
+
+// traffic pays new orders until stop is called.
+func (d *restoreDrill) traffic() (stop func()) {
+	var workers sync.WaitGroup
+	var stopping atomic.Bool
+	for w := range 2 {
+		workers.Go(func() {
+			for i := 0; !stopping.Load(); i++ {
+				d.deliver(fmt.Sprintf("order-%d-%d", w, i), nil)
+			}
+		})
+	}
+	return func() {
+		stopping.Store(true)
+		workers.Wait()
+	}
+}
+
+// loseRecords leaves an operation in each state, takes a backup, lets them all go on, and restores the backup.
+func (d *restoreDrill) loseRecords() {
+	refused := dedupe.NotCommitted(errReset)
+	d.deliver("completed", nil)
+	d.deliver("retryable", failing(noteStep, refused))
+	d.deliver("new-keys", failing(noteStep, refused))
+	d.deliver("unpaid", failing(noteStep, refused))
+	d.deliver("half-done", failing(payStep, refused))
+	d.deliver("still-half-done", failing(payStep, refused))
+	d.deliver("in-doubt", failing(noteStep, errReset))
+	d.deliver("failed", failing(noteStep, dedupe.Permanent(errReset)))
+
+	var restore func()
+	stop := d.traffic()
+	d.deliver("running", stepFaults{noteStep: func() error {
+		restore = pgtest.Backup(d.t, d.env["CLAIMONCE_POSTGRES"])
+		return nil
+	}})
+	for _, order := range []string{"new-keys", "in-doubt", "failed"} {
+		d.does("allow-retry -o refund --reason mended --resend shop --yes "+order, exitDone)
+	}
+	for _, order := range []string{"retryable", "new-keys", "half-done", "in-doubt", "failed", "lost"} {
+		d.deliver(order, nil)
+	}
+	d.deliver("lost-half-done", failing(payStep, refused))
+	stop()
+	restore()
+	d.wantState(refundKey("lost"), store.StateAbsent)
+	d.wantState(refundKey("failed"), store.StateFailed)
+	d.endLeases()
+}
+
+// endLeases stands for the time that a real restore takes.
+func (d *restoreDrill) endLeases() {
+	d.wantState(refundKey("running"), store.StateInProgress)
+	for order := range d.bank.sent {
+		rec, err := d.worker.Load(d.t.Context(), refundKey(order))
+		if err == nil && rec.State == store.StateInProgress {
+			rec.LockedUntil = rec.ClaimedAt
+			_, err = d.store.Swap(d.t.Context(), rec.Key, store.AtRevision(rec.Revision), aged(rec, time.Hour))
+		}
+		if err != nil {
+			d.t.Fatal(err)
+		}
+	}
+}
+
+func aged(rec store.Record, by time.Duration) store.Record {
+	rec.Revision += "-aged"
+	for _, at := range []*time.Time{
+		&rec.CreatedAt, &rec.ClaimedAt, &rec.FirstAttemptAt, &rec.OwnerWroteAt, &rec.LockedUntil,
+	} {
+		*at = at.Add(-by)
+	}
+	return rec
+}
+
+func (d *restoreDrill) write(name, text string) {
+	if err := os.WriteFile(filepath.Join(d.dir, name), []byte(text), 0o600); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+func (d *restoreDrill) read(path string) string {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return string(text)
+}
+
+// guideCommands returns the lines of the guide's shell blocks, except those for AWS.
+func (d *restoreDrill) guideCommands() (lines []string) {
+	var forAWS, inBlock bool
+	for line := range strings.Lines(d.read("../../docs/restore.md")) {
+		switch line = strings.TrimSpace(line); {
+		case strings.HasPrefix(line, "```"):
+			inBlock = line == "```sh"
+		case strings.HasPrefix(line, "##"):
+			forAWS = strings.Contains(line, "DynamoDB") || strings.Contains(line, "Terraform")
+		case inBlock && !forAWS:
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+// shell runs one line of the guide in the drill's folder.
+func (d *restoreDrill) shell(line string) (code int, stderr string) {
+	if script, ok := strings.CutPrefix(line, "bash "); ok {
+		d.runScript(d.read(filepath.Join(d.dir, script)))
+		return exitDone, ""
+	}
+	args, err := words(line)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	for i, arg := range args {
+		if filepath.Ext(arg) != "" {
+			args[i] = filepath.Join(d.dir, arg)
+		}
+	}
+	code, stdout, stderr := d.runArgs(d.t.Context(), args)
+	if _, file, redirected := strings.Cut(line, " > "); redirected {
+		d.write(file, stdout)
+	}
+	return code, stderr
+}
+
+func (d *restoreDrill) followGuide() {
+	d.write("sent.txt", strings.Join(slices.Sorted(maps.Keys(d.bank.sent)), "\n"))
+	d.write("notes.csv", "reference,id\n"+d.bank.statements[noteStep])
+	d.write("bank.csv", "reference,id\n"+d.bank.statements[payStep])
+	var codes []int
+	commands := d.guideCommands()
+	for _, line := range append(commands, commands[len(commands)-2:]...) { // It says to repeat the last two.
+		code, stderr := d.shell(line)
+		codes = append(codes, code)
+		if code == exitDiffers {
+			d.answerPartlyPaid(stderr)
+		}
+	}
+	want := []int{exitDone, exitDiffers, exitRefused, exitRefused, exitDone, exitDone, exitDone}
+	if !slices.Equal(codes, want) {
+		d.t.Errorf("got the exit codes %v, want %v:\n%s", codes, want, d.log.String())
+	}
+}
+
+// answerPartlyPaid leaves a key to the worker only if its record shows the booked step as finished.
+func (d *restoreDrill) answerPartlyPaid(report string) {
+	for line := range strings.Lines(report) {
+		cells := strings.Fields(line) // the id, the booked step and the other step
+		if len(cells) != 3 || cells[1] != noteStep {
+			continue
+		}
+		if _, record, _ := d.run("inspect --json " + cells[0]); strings.Contains(record, `"finished"`) {
+			continue
+		}
+		order := strings.TrimPrefix(cells[0], "0:6:refund")
+		d.bank.book(order, cells[2], "by hand")
+		d.write("paid.txt", d.read(filepath.Join(d.dir, "paid.txt"))+order+"\n")
+	}
+}
+
+// resendAll does the worst that advice can lead to: it lets every open operation run, and sends every message again.
+func (d *restoreDrill) resendAll() {
+	for _, order := range slices.Sorted(maps.Keys(d.bank.sent)) {
+		rec, err := d.worker.Load(d.t.Context(), refundKey(order))
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		if rec.State != store.StateCompleted && rec.State != store.StateAbsent {
+			d.does("allow-retry -o refund --reason advised --resend shop --yes "+order, exitDone)
+		}
+		d.deliver(order, nil)
+	}
+}
+
+func newRestoreDrill(t *testing.T) *restoreDrill {
+	r, _ := onPostgres(t, pgtest.URL)
+	worker, err := dedupe.NewLedger(r.store, dedupe.Config{Source: "refunds", Lease: 10 * time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	bank := &carelessBank{statements: map[string]string{}, booked: map[string]int{}, sent: map[string]bool{}}
+	return &restoreDrill{rig: r, bank: bank, worker: worker, dir: t.TempDir()}
+}
+
+func TestPostgresRestoreByTheGuidePaysNothingTwice(t *testing.T) {
+	d := newRestoreDrill(t)
+	d.loseRecords()
+	d.followGuide()
+	d.resendAll()
+	for order := range d.bank.sent {
+		d.wantState(refundKey(order), store.StateCompleted)
+		for _, step := range []string{noteStep, payStep} {
+			if got := d.bank.booked[order+" "+step]; got != 1 {
+				t.Errorf("%s: got %d bookings of %s, want 1", order, got, step)
+			}
+		}
+	}
+}
+
+// This shows that each of the drill's cases is a danger.
+func TestPostgresRestoreWithoutTheGuidePaysTwice(t *testing.T) {
+	d := newRestoreDrill(t)
+	d.loseRecords()
+	d.resendAll()
+	for _, order := range []string{
+		"retryable", "new-keys", "half-done", "in-doubt", "failed", "running", "lost", "lost-half-done",
+	} {
+		if max(d.bank.booked[order+" "+noteStep], d.bank.booked[order+" "+payStep]) != 2 {
+			t.Errorf("%s: got no second booking, want one", order)
+		}
+	}
+}

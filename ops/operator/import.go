@@ -1,0 +1,244 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// importCalls is how many keys are read or written at a time. One at a time, a million keys would take half a day.
+const importCalls = 16
+
+// An Import sorts the keys of operations that are done by what the store knows about them. Lists keep their order.
+type Import struct {
+	New       []dedupe.Key // They have no record, or [Desk.Import] has given them one.
+	Completed int          // how many have a completed record already, from a run or from an earlier import
+
+	// Unfinished records deny an effect that has happened, so each can still pay twice. A failed record counts, because
+	// a redrive can run it. Close each with [VerbResolve] before any worker starts.
+	Unfinished []store.Record
+	Unreadable []Left // Their records are damaged, or from a newer version.
+}
+
+// Pace limits and shows the progress of a long run. The zero value does neither.
+type Pace struct {
+	PerSecond float64 // the most keys to handle in a second
+	Progress  func()  // is called after each key, by one goroutine at a time
+}
+
+// PlanImport reads the record of each key, and changes nothing. A repeated key counts once.
+// A malformed key is an error, because the record of a misspelled key would protect nothing.
+func (d *Desk) PlanImport(ctx context.Context, keys []dedupe.Key, pace Pace) (Import, error) {
+	keys, err := d.distinctKeys(keys)
+	if err != nil {
+		return Import{}, err
+	}
+	found, err := pace.each(ctx, keys, func(key dedupe.Key) (finding, error) { return d.lookUp(ctx, key) })
+	if err != nil {
+		return Import{}, err
+	}
+	return Import{}.with(keys, found), nil
+}
+
+// Import records the new keys of a plan as done. Their messages and requests are then duplicates, whatever their body,
+// and get no result. So import only operations whose steps have all happened. docs/restore.md is the guide.
+//
+// It never replaces a record. If a key has got one since the plan, the result sorts the key by that record. An imported
+// record expires after the ledger's window, but not before 29 days: a worker runs a message of up to that age.
+//
+// Import first stores one audit entry for each operation. Each key then costs one write and one more entry.
+// The result is also valid after an error, at which Import stops. To go on, make a new plan.
+func (d *Desk) Import(ctx context.Context, plan Import, by Actor, pace Pace) (Import, error) {
+	done := plan
+	done.New = nil
+	if blank(by.Reason) {
+		return done, fmt.Errorf("%w: give a reason", ErrIncomplete)
+	}
+	keys, err := d.distinctKeys(plan.New) // The caller may have made the plan by hand.
+	if err != nil {
+		return done, err
+	}
+	cfg := d.ledger().Config()
+	cfg.Window = max(cfg.Window, rules.DefaultWindow)
+	ledger, err := engine.New(d.ledger().Store(), cfg)
+	if err != nil {
+		return done, err
+	}
+	if err := d.announceImport(ctx, keys, by); err != nil {
+		return done, err
+	}
+	event := rules.Override{Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason}
+	found, err := pace.each(ctx, keys, func(key dedupe.Key) (finding, error) {
+		_, err := decision.Write(ctx, ledger, d.Trail, store.Record{Key: key}, event, by.Reason)
+		return d.afterWrite(ctx, key, err)
+	})
+	return done.with(keys, found), err
+}
+
+func (d *Desk) distinctKeys(keys []dedupe.Key) ([]dedupe.Key, error) {
+	seen := make(map[dedupe.Key]bool, len(keys))
+	distinct := make([]dedupe.Key, 0, len(keys))
+	for i, key := range keys {
+		if err := d.ledger().ValidateKey(key); err != nil {
+			return nil, fmt.Errorf("key number %d: %w", i+1, err)
+		}
+		if !seen[key] {
+			seen[key] = true
+			distinct = append(distinct, key)
+		}
+	}
+	return distinct, nil
+}
+
+// announceImport needs no entry for each key. If a key's own entry is lost, its record still says who and why.
+func (d *Desk) announceImport(ctx context.Context, keys []dedupe.Key, by Actor) error {
+	announced := map[string]bool{}
+	for _, key := range keys {
+		if announced[key.Operation] {
+			continue
+		}
+		announced[key.Operation] = true
+		all := store.Record{Key: dedupe.Key{Operation: key.Operation}}
+		if err := decision.Announce(ctx, d.Trail, by.Name, by.Reason, rules.ActionImport.String(), all); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// afterWrite says what has become of a key whose import returned err.
+func (d *Desk) afterWrite(ctx context.Context, key dedupe.Key, err error) (finding, error) {
+	if _, unaudited := errors.AsType[*UnauditedError](err); err == nil || unaudited {
+		return finding{kind: keyIsNew}, err
+	}
+	if !engine.IsAny(err, store.ErrConflict, store.ErrDamaged, store.ErrNewerSchema) {
+		return finding{}, err
+	}
+	found, loadErr := d.lookUp(ctx, key)
+	if found.kind == keyIsNew { // The record in the way has expired since, so the key is still unprotected.
+		return finding{}, err
+	}
+	return found, loadErr
+}
+
+// A finding is what is known about one key. It holds a record only if it must, because a list may have millions.
+type finding struct {
+	kind       keyKind
+	unfinished *store.Record
+}
+
+type keyKind uint8
+
+const (
+	keyNotHandled keyKind = iota
+	keyIsNew
+	keyIsCompleted
+	keyIsUnfinished
+	keyIsUnreadable
+)
+
+func (d *Desk) lookUp(ctx context.Context, key dedupe.Key) (finding, error) {
+	rec, err := d.Ledger.Load(ctx, key)
+	switch {
+	case engine.IsAny(err, store.ErrDamaged, store.ErrNewerSchema):
+		return finding{kind: keyIsUnreadable}, nil
+	case err != nil:
+		return finding{}, err
+	case rec.State == store.StateAbsent:
+		return finding{kind: keyIsNew}, nil
+	case rec.Validate() != nil:
+		return finding{kind: keyIsUnreadable}, nil
+	case rec.State == store.StateCompleted:
+		return finding{kind: keyIsCompleted}, nil
+	}
+	return finding{kind: keyIsUnfinished, unfinished: &rec}, nil
+}
+
+// with adds each key by its finding.
+func (im Import) with(keys []dedupe.Key, found []finding) Import {
+	im.Unfinished = slices.Clip(im.Unfinished) // The plan must keep its own lists.
+	im.Unreadable = slices.Clip(im.Unreadable)
+	for i, f := range found {
+		switch f.kind {
+		case keyIsNew:
+			im.New = append(im.New, keys[i])
+		case keyIsCompleted:
+			im.Completed++
+		case keyIsUnfinished:
+			im.Unfinished = append(im.Unfinished, *f.unfinished)
+		case keyIsUnreadable:
+			im.Unreadable = append(im.Unreadable, Left{keys[i], whyUnreadable})
+		case keyNotHandled:
+		}
+	}
+	return im
+}
+
+// each handles several keys at a time, and returns their findings in order. After an error it begins no further key.
+// It lets the running calls end, because a write that is cut off may land without its audit entry.
+func (p Pace) each(
+	ctx context.Context, keys []dedupe.Key, handle func(dedupe.Key) (finding, error),
+) ([]finding, error) {
+	var (
+		found   = make([]finding, len(keys))
+		slots   = make(chan struct{}, importCalls)
+		calls   sync.WaitGroup
+		ending  sync.Mutex // guards errs and the calls of Progress
+		errs    []error
+		stopped atomic.Bool
+	)
+	began := time.Now()
+	for i, key := range keys {
+		p.waitForTurn(ctx, began, i)
+		slots <- struct{}{}
+		if stopped.Load() || ctx.Err() != nil {
+			calls.Wait()
+			return found, firstOrUnaudited(append(errs, context.Cause(ctx)))
+		}
+		calls.Go(func() {
+			defer func() { <-slots }()
+			var err error
+			found[i], err = handle(key)
+			ending.Lock()
+			defer ending.Unlock()
+			if err != nil {
+				stopped.Store(true)
+				errs = append(errs, err)
+			} else if p.Progress != nil {
+				p.Progress()
+			}
+		})
+	}
+	calls.Wait()
+	return found, firstOrUnaudited(errs)
+}
+
+// waitForTurn counts from the beginning, because a sleep of a fraction of a millisecond takes much longer.
+func (p Pace) waitForTurn(ctx context.Context, began time.Time, turn int) {
+	if p.PerSecond > 0 {
+		due := began.Add(time.Duration(float64(turn) / p.PerSecond * float64(time.Second)))
+		retry.Sleep(ctx, time.Until(due))
+	}
+}
+
+// firstOrUnaudited leaves out the later errors, which repeat the first. It keeps those that hold a missing audit entry.
+func firstOrUnaudited(errs []error) error {
+	var kept []error
+	for i, err := range errs {
+		if _, unaudited := errors.AsType[*UnauditedError](err); i == 0 || unaudited {
+			kept = append(kept, err)
+		}
+	}
+	return errors.Join(kept...)
+}
