@@ -71,7 +71,7 @@ func canonicalParts(body []byte, boundary string, depth int) []byte {
 	parts, fields := multipart.NewReader(bytes.NewReader(body), boundary), url.Values{}
 	for {
 		part, err := parts.NextRawPart()
-		if err == io.EOF { // A wrapped EOF means a missing last boundary.
+		if err == io.EOF { //nolint:errorlint // A wrapped EOF means a missing last boundary.
 			return []byte(fields.Encode())
 		}
 		if err != nil {

@@ -42,9 +42,7 @@ func newSite(t *testing.T, r *rig) *site {
 		queue:   alarmtest.Queue{Server: r.server, Name: r.name, DeadLetters: r.dead},
 		traffic: every(2),
 	}
-	for name, alarm := range alarmtest.Read(t, "alarms.tf", "throttled", "dead_letters") { // These two are tickets.
-		s.alarms[name] = alarm
-	}
+	maps.Copy(s.alarms, alarmtest.Read(t, "alarms.tf", "throttled", "dead_letters")) // These two are tickets.
 	s.f = r.process()
 	return s
 }

@@ -48,7 +48,8 @@ func storyCases() []stepCase {
 		},
 		{
 			"A completed operation runs again without its steps", having(completed(), held),
-			byOverride(rules.ActionAllowRetry), "applied → retryable: attempt 0, key epoch 1, marks cleared, doubtful",
+			byOverride(rules.ActionAllowRetry),
+			"applied → retryable: attempt 0, key epoch 1, marks cleared, doubtful",
 		},
 		{
 			"So does a failed one that had no effect", having(failed(), "pay declined no", "backup declined no"),

@@ -25,7 +25,7 @@ func (w *Worker) stalledLocked(h Health, sourceStuck error) error {
 	case !w.checkingSince.IsZero() && time.Since(w.checkingSince) >= w.patience():
 		return fmt.Errorf("a check of the store or the source has ignored its context for over %v", w.patience())
 	case !w.health.Receiving || h.StoreErr != nil:
-		return nil
+		return nil //nolint:nilerr // A restart does not bring the store back.
 	case sourceStuck != nil:
 		return sourceStuck
 	}

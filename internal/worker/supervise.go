@@ -95,14 +95,14 @@ func (d *Delivery) EndHandler() {
 func (d *Delivery) StartCall(ctx context.Context) {
 	d.handler.mu.Lock()
 	defer d.handler.mu.Unlock()
-	d.handler.ctx = ctx
+	d.handler.ctx = ctx //nolint:fatcontext // It is only watched, and nothing is derived from it.
 }
 
 // EndCall ends what StartCall began.
 func (d *Delivery) EndCall() {
 	d.handler.mu.Lock()
 	defer d.handler.mu.Unlock()
-	d.handler.ctx = nil
+	d.handler.ctx = nil //nolint:fatcontext // as in StartCall
 }
 
 func (h *runningHandler) interrupt(cause error) {

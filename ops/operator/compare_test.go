@@ -269,7 +269,8 @@ func TestCompareAccountsForLinesThatAreNotItsOwn(t *testing.T) {
 	onADay(t, func(d *day) {
 		d.Tenant = "acme"
 		for _, d.scope = range []operator.Scope{
-			{Tenant: "acme", Operation: "refund"}, {Tenant: "other", Operation: "refund"},
+			{Tenant: "acme", Operation: "refund"},
+			{Tenant: "other", Operation: "refund"},
 			{Tenant: "acme", Operation: "charge"},
 		} {
 			d.refund("a", d.book)

@@ -75,7 +75,7 @@ var incidents = map[string]play{
 		begin:   func(w *world) { w.send(1, "acme", timesOut) },
 	},
 	"An outcome is unknown, and the finder fails": {
-		prepare: func(w *world) { w.recovery = reconcile.LookUp(time.Minute, reconcile.FindFunc(findsNothing)) },
+		prepare: func(w *world) { w.recovery = reconcile.LookUp(time.Minute, findsNothing) },
 		begin:   func(w *world) { w.send(1, "acme", timesOut) },
 	},
 	"An operation has used up its attempts": {begin: alone(fails)},

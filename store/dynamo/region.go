@@ -118,7 +118,7 @@ func (s *Store) judgeRegion(
 		return regionVerdict{}, nil
 	case active != "":
 		return regionVerdict{refusal: fmt.Errorf("its active region is %s, and two regions could pay one request: "+
-			"use a client for %[1]s, or fail over as docs/infrastructure.md says", active)}, nil
+			"use a client for %[1]s, or fail over as docs/restore.md says", active)}, nil
 	}
 	t, err := describe(ctx)
 	switch {
@@ -130,7 +130,7 @@ func (s *Store) judgeRegion(
 		return regionVerdict{}, fmt.Errorf("%w: reading the item %s, which names the active region: %w",
 			store.ErrSetup, regionID, readErr)
 	case err != nil:
-		return regionVerdict{warning: warnReplicasUnknown}, nil
+		return regionVerdict{warning: warnReplicasUnknown}, nil //nolint:nilerr // DescribeTable is optional.
 	case isStrong(t):
 		return regionVerdict{refusal: errors.New(problemStrong)}, nil
 	}

@@ -56,9 +56,11 @@ func combine(x point, op token.Token, y point) point {
 		return point{}
 	}
 	a, b := x.value, y.value
+	//nolint:exhaustive // Any other operator is refused below.
 	number, isNumber := map[token.Token]float64{
 		token.ADD: a + b, token.SUB: a - b, token.MUL: a * b, token.QUO: a / b,
 	}[op]
+	//nolint:exhaustive // as above
 	holds, isCondition := map[token.Token]bool{
 		token.EQL: a == b, token.NEQ: a != b, token.LSS: a < b, token.LEQ: a <= b, token.GTR: a > b, token.GEQ: a >= b,
 		token.LAND: a != 0 && b != 0, token.LOR: a != 0 || b != 0,
