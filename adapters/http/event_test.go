@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
@@ -170,4 +171,25 @@ func TestWebhooksHandlerThatJustReturnsRunsOnce(t *testing.T) {
 		r.Post()
 	}
 	r.WantRecord(store.StateUnknown, 1)
+}
+
+// A lost lease cuts the function's call short, and many functions answer any failed call with a 4xx.
+func TestWebhooksRefusalAfterALostLeaseProvesNothing(t *testing.T) {
+	t.Parallel()
+	for _, err := range []error{nil, edge.Fail(400, "not_paid", "")} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newWebhookRig(t, dedupe.AtMostOnce())
+			pay := func(ctx context.Context, _ *dedupe.Operation, _ order) (dedupe.Result, error) {
+				r.Runs.Add(1)
+				r.StoreDown.Store(true)
+				<-ctx.Done() // The payment has left, and its answer never comes.
+				r.StoreDown.Store(false)
+				return dedupe.Result{Status: http.StatusBadRequest}, err
+			}
+			r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 201, pay))
+			r.Want(pending)
+			r.Want(pending)
+			r.WantRecord(store.StateUnknown, 1)
+		})
+	}
 }

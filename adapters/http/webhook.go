@@ -26,7 +26,7 @@ import (
 //   - A 4xx or [Fail] says that nothing happened. It is logged, and the next delivery runs the handler again.
 //     That run skips the steps that have finished.
 //   - A 301, 302 or 303 may follow the work or replace it. The outcome is unknown under every recovery.
-//   - After a 5xx the recovery decides, as for any route.
+//   - After a 5xx the recovery decides, as for any route. So it does after a refusal that follows a lost lease.
 //
 // To drop an event, answer 2xx. A function behind [JSON] can also fail it for good, with [dedupe.Permanent].
 type WebhookConfig struct {
@@ -179,6 +179,9 @@ func (x *exchange) eventVerdict(ctx context.Context) error {
 
 // refuseEvent treats a typed function's result as if a handler behind [Edge.Once] had written it.
 func (x *exchange) refuseEvent(ctx context.Context, res dedupe.Result) error {
+	if ctx.Err() != nil { // A lost lease may have cut a payment short, so this refusal must not release the key.
+		return context.Cause(ctx)
+	}
 	x.write(&x.response, res)
 	return x.eventVerdict(ctx)
 }
