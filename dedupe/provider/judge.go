@@ -1,11 +1,9 @@
 package provider
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 
@@ -14,14 +12,11 @@ import (
 	"github.com/claimonce/claimonce/internal/wiretap"
 )
 
-// maxBody bounds the memory of a judged response.
-const maxBody = 1 << 20
-
 // A Response is the provider's answer, as a [Judge] sees it.
 type Response struct {
 	Status int
 	Header http.Header // nil if an SDK hides it
-	Body   []byte      // nil if an SDK hides it
+	Body   []byte      // without its gzip coding; nil if an SDK hides it
 	Err    error       // the SDK's error, or nil
 }
 
@@ -47,19 +42,25 @@ func InDoubt(err error) error { return err }
 type Judge func(Response) Mark
 
 // Error is the function [Error] with this judge. Call it before you read the body: it reads the body for the judge, and
-// puts it back for you. If the body breaks off or exceeds 1 MiB, the step is in doubt.
+// puts it back for you. It does so even if err is set, because many SDKs return an error beside a readable response.
+//
+// The step is in doubt if the judge cannot get the whole body. That is so if the body was read before, breaks off,
+// exceeds 1 MiB, or has another compression than gzip. If your client keeps the body to itself, use
+// [Judge.StatusError].
 func (j Judge) Error(ctx context.Context, resp *http.Response, err error) error {
 	if resp == nil {
 		return j.judge(ctx, Response{Err: err})
 	}
 	r := Response{Status: resp.StatusCode, Header: resp.Header, Err: err}
-	if j == nil || err != nil { // After an error, net/http has closed the body.
+	if j == nil {
 		return j.judge(ctx, r)
 	}
-	if r.Body, err = peek(resp); err != nil {
-		r.Err = fmt.Errorf("provider: status %d: %w", r.Status, err)
+	body, unread := peek(resp)
+	if unread != nil {
+		r.Err = errors.Join(fmt.Errorf("provider: status %d cannot be judged: %w", r.Status, unread), err)
 		j = func(Response) Mark { return InDoubt }
 	}
+	r.Body = body
 	return j.judge(ctx, r)
 }
 
@@ -126,24 +127,6 @@ func (j Judge) markFor(r Response) Mark {
 func asksForRetry(header http.Header) bool {
 	return header.Get("Retry-After") != "" ||
 		strings.EqualFold(header.Get("Stripe-Should-Retry"), "true") ||
+		strings.EqualFold(header.Get("X-Should-Retry"), "true") ||
 		strings.EqualFold(header.Get("Transient-Error"), "true")
-}
-
-// peek returns the body, and leaves it readable from its start.
-func peek(resp *http.Response) ([]byte, error) {
-	if resp.Body == nil {
-		return nil, nil
-	}
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody+1))
-	resp.Body = struct {
-		io.Reader
-		io.Closer
-	}{io.MultiReader(bytes.NewReader(body), resp.Body), resp.Body}
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("the body cannot be read, so it cannot be judged: %w", err)
-	case len(body) > maxBody:
-		return nil, errors.New("the body exceeds 1 MiB, so it cannot be judged")
-	}
-	return body, nil
 }

@@ -1,10 +1,13 @@
 package provider_test
 
 import (
+	"bytes"
+	"compress/gzip"
 	"context"
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -96,12 +99,121 @@ func TestMarkCannotTurnAnErrorIntoASuccess(t *testing.T) {
 
 func TestRefusalIsNotFinalIfAHeaderAsksForARetry(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"Stripe-Should-Retry", "Transient-Error"} {
+	for _, name := range []string{"Stripe-Should-Retry", "X-Should-Retry", "Transient-Error"} {
 		for value, want := range map[string]store.State{"true": inDoubt, "false": declined} {
 			resp := &http.Response{StatusCode: http.StatusUnprocessableEntity, Header: http.Header{name: {value}}}
 			if got := stateAfter(t, nil, resp); got != want {
 				t.Errorf("%s: %s: got %v, want %v", name, value, got, want)
 			}
+		}
+	}
+}
+
+// Clients that OpenAPI Generator makes read the body, put it back, and return the response together with an error.
+func TestJudgeSeesTheBodyBesideTheErrorOfAnSDK(t *testing.T) {
+	t.Parallel()
+	sdk := errors.New("400 Bad Request")
+	for name, c := range map[string]struct {
+		body io.Reader
+		want store.State
+	}{
+		"paid before": {strings.NewReader(`{"code":"KEY_REUSED"}`), inDoubt},
+		"declined":    {strings.NewReader(`{"code":"BAD_IBAN"}`), declined},
+		"closed":      {iotest.ErrReader(http.ErrBodyReadAfterClose), inDoubt},
+	} {
+		r := inStep(t, func(ctx context.Context) error {
+			answered(ctx)
+			resp := &http.Response{StatusCode: http.StatusBadRequest, Body: io.NopCloser(c.body)}
+			return provider.Judge(judgeBank).Error(ctx, resp, sdk)
+		})
+		if r.State != c.want || c.want == inDoubt && !errors.Is(r.HandlerErr, sdk) {
+			t.Errorf("%s: got %v and %v, want %v and the SDK's error", name, r.State, r.HandlerErr, c.want)
+		}
+	}
+}
+
+// stateAfterCall judges a real response. before gets it first.
+func stateAfterCall(t *testing.T, bank http.HandlerFunc, before func(*http.Response)) store.State {
+	t.Helper()
+	server := httptest.NewServer(bank)
+	defer server.Close()
+	return inStep(t, func(ctx context.Context) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL, nil)
+		if err != nil {
+			return err
+		}
+		req.Header.Set("Accept-Encoding", "gzip, br") // net/http then leaves the body compressed.
+		resp, err := server.Client().Do(req)
+		if err != nil {
+			t.Error(err)
+			return err
+		}
+		defer func() { _ = resp.Body.Close() }()
+		before(resp)
+		return provider.Judge(judgeBank).Error(ctx, resp, nil)
+	}).State
+}
+
+func TestBodyThatWasReadBeforeTheJudgeProvesNothing(t *testing.T) {
+	t.Parallel()
+	for status, code := range map[int]string{400: "KEY_REUSED", 200: "REFUSED"} {
+		for _, chunked := range []bool{false, true} {
+			bank := func(w http.ResponseWriter, _ *http.Request) {
+				w.WriteHeader(status)
+				if chunked {
+					_ = http.NewResponseController(w).Flush()
+				}
+				_, _ = io.WriteString(w, `{"code":"`+code+`"}`)
+			}
+			read := func(resp *http.Response) { _, _ = io.Copy(io.Discard, resp.Body) }
+			if got := stateAfterCall(t, bank, read); got != inDoubt {
+				t.Errorf("%d, chunked %t: got %v, want a doubt", status, chunked, got)
+			}
+		}
+	}
+}
+
+func TestEmptyBodyIsJudgedByItsStatus(t *testing.T) {
+	t.Parallel()
+	for status, want := range map[int]store.State{200: paid, 204: paid, 402: declined} {
+		bank := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
+		if got := stateAfterCall(t, bank, func(*http.Response) {}); got != want {
+			t.Errorf("%d: got %v, want %v", status, got, want)
+		}
+	}
+}
+
+func TestCompressionHidesNoCodeFromTheJudge(t *testing.T) {
+	t.Parallel()
+	zipped := func(text string) []byte {
+		var out bytes.Buffer
+		zip := gzip.NewWriter(&out)
+		_, _ = io.WriteString(zip, text)
+		_ = zip.Close()
+		return out.Bytes()
+	}
+	for i, c := range []struct {
+		coding string
+		status int
+		body   []byte
+		want   store.State
+	}{
+		{"gzip", 400, zipped(`{"code":"KEY_REUSED"}`), inDoubt},
+		{"gzip", 200, zipped(`{"code":"REFUSED"}`), declined},
+		{"gzip", 200, zipped(`{"id":"c_1"}`), paid},
+		{"gzip", 400, zipped(strings.Repeat("x", 2<<20)), inDoubt},
+		{"gzip", 400, []byte("damaged"), inDoubt},
+		{"gzip", 200, nil, paid},
+		{"br", 400, []byte("\x0b\x0a\x80"), inDoubt},
+		{"UTF-8", 200, []byte(`{"id":"c_1"}`), paid}, // Some servers name their charset here.
+	} {
+		bank := func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Encoding", c.coding)
+			w.WriteHeader(c.status)
+			_, _ = w.Write(c.body)
+		}
+		if got := stateAfterCall(t, bank, func(*http.Response) {}); got != c.want {
+			t.Errorf("case %d: got %v, want %v", i, got, c.want)
 		}
 	}
 }
