@@ -24,7 +24,8 @@ func MessageID(id string) Option { return func(o *callOptions) { o.messageID = i
 //
 // A label may hold any text, and never stops an operation. The record has room for 256 bytes of names and values.
 // Beyond that, the longest labels are shortened or left out. Invalid UTF-8 and NUL become question marks.
-// A label that was changed has "…" after its name. A finder does not get it, so a person must answer in its place.
+// A label that was changed has "…" after its name, and the name "…" alone stands for those that were left out.
+// A finder gets none of these labels, so a person must answer in its place.
 func Labels(labels map[string]string) Option { return func(o *callOptions) { o.labels = labels } }
 
 // CreatedAt keeps an old operation from running again after its record has expired. If it has no record, and is older

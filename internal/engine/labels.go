@@ -13,9 +13,13 @@ const (
 	// maxLabels keeps the record of two steps within one write unit of DynamoDB.
 	maxLabels = 256
 
-	// Shortened ends the name of a label whose text could not be stored exactly. People can still read that label.
+	// shortened ends the name of a label whose text could not be stored exactly. People can still read that label.
 	// A finder does not get it under its own name, because it would search for the wrong thing.
-	Shortened = "…"
+	shortened = "…"
+
+	// leftOut is the name of an empty label that stands for all labels of which not even the name could be stored.
+	// Its three bytes come on top of maxLabels.
+	leftOut = shortened
 )
 
 // SetLabels makes the claim store labels. It refuses nothing, because labels hold the texts of customers.
@@ -36,7 +40,7 @@ func (r *Request) SetLabels(labels map[string]string) {
 }
 
 // fitLabels keeps the shortest labels whole, so that a long note does not push out an account's number.
-// The others share the room that is left. A label is left out if its share does not even hold its name.
+// The others share the room that is left. If a label's share does not even hold its name, leftOut stands for it.
 func fitLabels(labels map[string]string) map[string]string {
 	sizeOf := func(name string) int { return len(name) + len(labels[name]) }
 	names := slices.SortedFunc(maps.Keys(labels), func(a, b string) int {
@@ -54,13 +58,23 @@ func fitLabels(labels map[string]string) map[string]string {
 		room -= sizeOf(name)
 	}
 	for _, name := range others {
-		marked := repaired(name) + Shortened
-		_, taken := fitted[marked]
-		if share := room/len(others) - len(marked); share >= 0 && !taken {
+		marked := repaired(name) + shortened
+		share := room/len(others) - len(marked)
+		if share < 0 {
+			marked, share = leftOut, 0
+		}
+		if _, taken := fitted[marked]; !taken {
 			fitted[marked] = cut(repaired(labels[name]), share)
 		}
 	}
 	return fitted
+}
+
+// MayHaveLost reports whether a label that the stored labels lack may have been given, but could not be stored whole.
+func MayHaveLost(stored map[string]string, name string) bool {
+	_, shortened := stored[repaired(name)+shortened]
+	_, leftOut := stored[leftOut]
+	return shortened || leftOut
 }
 
 // storable reports whether every store can keep a text. DynamoDB needs UTF-8, and PostgreSQL's JSON has no NUL.
