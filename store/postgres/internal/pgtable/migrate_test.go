@@ -5,6 +5,7 @@ package pgtable_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -191,6 +192,7 @@ func TestChangesByHandAreNamedAndLeftAlone(t *testing.T) {
 		pool := pooltest.Connect(t, pgtest.URL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 		migrate(t, pool, release(3), "001.sql", "002.sql", "notes_urgent")
 		pgtest.Exec(t, pool, change)
+		wantCheck(t, pool, release(3), advice) // Migrate may replace the connection, and so undo a SET.
 		added, err := release(3).Migrate(t.Context(), pool)
 		if len(added) > 0 || errors.Is(err, store.ErrSetup) != (advice != "") {
 			t.Errorf("%s: got %q and error %v", change, added, err)
@@ -208,5 +210,15 @@ func TestOnlyAChangeNeedsTheOwner(t *testing.T) {
 	_, err := release(2).Migrate(t.Context(), worker)
 	if !errors.Is(err, store.ErrSetup) || !strings.Contains(err.Error(), "as the table's owner") {
 		t.Errorf("got %v, want ErrSetup that asks for the owner", err)
+	}
+}
+
+// A second table would be empty, so every duplicate of a finished operation would run again.
+func TestAdviceForAMissingTableBeginsWithTheSearchPath(t *testing.T) {
+	t.Parallel()
+	err := (&pgtable.Table{Pool: pooltest.Pool(t), Name: "notes"}).Check(t.Context(), release(1))
+	before, _, _ := strings.Cut(fmt.Sprint(err), "claimonce table create")
+	if !strings.Contains(before, "search_path") {
+		t.Errorf("got %v, want the search_path named before a new table", err)
 	}
 }

@@ -63,7 +63,9 @@ func Explain(ctx context.Context, err error) error {
 	var advice string
 	switch Code(err) {
 	case "42P01": // undefined_table
-		advice = runCreate + ", apply the migrations with your own tool, or correct the search_path"
+		// A second table would be empty, so the search_path comes first.
+		advice = "if claimonce has run before, correct the search_path or the database: with a new table, " +
+			"finished operations would run again; for a first start, " + runCreate + ", or use your own migration tool"
 	case "42703": // undefined_column
 		advice = `the table lacks a column: "claimonce table check" says how to add it`
 	case "3F000": // invalid_schema_name

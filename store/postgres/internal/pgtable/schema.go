@@ -46,9 +46,14 @@ type Index struct {
 	Using  string // the rest of its CREATE INDEX after USING, as pg_get_indexdef spells it
 }
 
-// same ignores the names, because tools rename indexes. It ignores quotes, which depend on the server's settings.
+// same ignores the names, because tools rename indexes.
 func (i Index) same(other Index) bool {
-	return i.Unique == other.Unique && strings.ReplaceAll(i.Using, `"`, "") == strings.ReplaceAll(other.Using, `"`, "")
+	return i.Unique == other.Unique && sameSQL(i.Using, other.Using)
+}
+
+// sameSQL compares two texts of the catalog. It ignores quotes, which depend on the server's settings.
+func sameSQL(a, b string) bool {
+	return strings.ReplaceAll(a, `"`, "") == strings.ReplaceAll(b, `"`, "")
 }
 
 // A Catalog is a table as the server has it. It is empty if there is no such table.
@@ -173,7 +178,7 @@ func columnProblems(m Migration, found Catalog) (problems []string) {
 		case !exists:
 			problems = append(problems, fmt.Sprintf(
 				"the column %s is missing: use ALTER TABLE to add it as in %s, and keep the rows", want.Name, m.File))
-		case got.Type != want.Type:
+		case !sameSQL(got.Type, want.Type):
 			problems = append(problems, fmt.Sprintf(
 				"the column %s is %s, not %s: use ALTER TABLE to make it as in %s, and keep the rows",
 				want.Name, got.Type, want.Type, m.File))
