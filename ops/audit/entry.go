@@ -83,6 +83,14 @@ type Step struct {
 // IsOutcome reports whether the operation became completed, failed, retryable or unknown with this entry.
 func (e Entry) IsOutcome() bool { return e.From != e.To && e.To != store.StateInProgress.String() }
 
+// Unverified is for a [Reader] that finds a person's name in an entry that a worker may have written.
+// It returns the entry with that doubt in its Operator, and without a Caller.
+func (e Entry) Unverified() Entry {
+	e.Operator = "unverified: " + e.Operator
+	e.Caller = ""
+	return e
+}
+
 // maxText limits free text, in bytes, so that an entry fits into every sink.
 const maxText = 1024
 

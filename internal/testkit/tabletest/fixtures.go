@@ -3,6 +3,7 @@ package tabletest
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -79,5 +80,18 @@ func Append(t *testing.T, table Table, entries ...audit.Entry) {
 	t.Helper()
 	if err := table.Append(t.Context(), entries); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// WantOperators checks whom each entry in the history of operation 1 names, as its operator and its caller.
+func WantOperators(t *testing.T, table Table, want ...string) {
+	t.Helper()
+	entries, err := audit.History(t.Context(), table, Key(1))
+	var got []string
+	for _, e := range entries {
+		got = append(got, e.Operator+e.Caller)
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got the operators %q, %v, want %q", got, err, want)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"reflect"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -13,9 +14,39 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// HistoryByHash implements [audit.Reader]. It makes one consistent query per MB.
+// HistoryByHash implements [audit.Reader]. It makes one consistent query per MB, and one for each entry that names an
+// operator. Workers may write to a history, so such an entry is [audit.Entry.Unverified] unless the decisions have it.
 func (t *Table) HistoryByHash(ctx context.Context, tenant, operation, hash string) ([]audit.Entry, error) {
-	return t.query(ctx, partition(audit.Entry{Tenant: tenant, Operation: operation, KeyHash: hash}), time.Time{})
+	id := partition(audit.Entry{Tenant: tenant, Operation: operation, KeyHash: hash})
+	entries, err := t.query(ctx, id, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	if err := t.verify(ctx, entries); err != nil {
+		return nil, err
+	}
+	return entries, nil
+}
+
+// verify marks each operator's entry that differs from its copy among the decisions, where no worker may write.
+// It queries, because a viewer has no permission for GetItem.
+func (t *Table) verify(ctx context.Context, entries []audit.Entry) error {
+	for i, e := range entries {
+		if e.Operator == "" {
+			continue
+		}
+		in := t.queryInput(decisionsID, e.Time)
+		in.KeyConditionExpression = aws.String("#o = :o AND #a = :a")
+		in.ExpressionAttributeValues[":a"] = text(sortKey(e))
+		copies, err := t.decode(t.client.Query(ctx, in))
+		if err != nil {
+			return err
+		}
+		if len(copies) != 1 || !reflect.DeepEqual(copies[0], e) {
+			entries[i] = e.Unverified()
+		}
+	}
+	return nil
 }
 
 // Decisions implements [audit.Reader]. It makes one consistent query per MB.

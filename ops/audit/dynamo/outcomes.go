@@ -35,6 +35,7 @@ func (t *Table) outcomeCopy(e audit.Entry, it map[string]types.AttributeValue) m
 }
 
 // Outcomes implements [audit.Reader] with 16 consistent queries at once. Each reads a sixteenth of limit, rounded up.
+// An entry that names an operator costs one more, as in [Table.HistoryByHash].
 func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]audit.Entry, bool, error) {
 	var (
 		found   [shards][]audit.Entry
@@ -50,6 +51,9 @@ func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]aud
 			page, err := t.client.Query(ctx, in)
 			if found[n], errs[n] = t.decode(page, err); len(found[n]) > 0 && len(page.LastEvaluatedKey) > 0 {
 				stopped[n] = sortKey(found[n][len(found[n])-1])
+			}
+			if errs[n] == nil {
+				errs[n] = t.verify(ctx, found[n])
 			}
 		})
 	}

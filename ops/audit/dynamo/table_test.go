@@ -1,6 +1,7 @@
 package dynamo_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -227,3 +228,51 @@ func TestAnEntryThatCanNeverBeKeptIsRefused(t *testing.T) {
 		}
 	}
 }
+
+// A worker's policy lets it write to an operation's history, but not to the decisions.
+func TestHistoryMarksADecisionThatOnlyAWorkerCanHaveWritten(t *testing.T) {
+	t.Parallel()
+	client, list := clientOf(awstest.New()), tabletest.Entries(tabletest.Key(1), 3)
+	table := made(t, client, dynamo.Config{})
+	list[0].Operator, list[1].Operator = "kim", "kim"
+	tabletest.Append(t, table, list[:2]...)
+	for _, e := range list[1:] { // It replaces one decision, and invents another.
+		e.Operator, e.Caller, e.Reason = "kim", "arn:aws:iam::123456789012:user/kim", "pay it again"
+		data, _ := json.Marshal(e)
+		id := dedupe.Key{Tenant: e.Tenant, Operation: e.Operation, ID: e.KeyHash}.StoreID()
+		forged := map[string]types.AttributeValue{
+			"operation": &types.AttributeValueMemberS{Value: id},
+			"entry_at":  &types.AttributeValueMemberS{Value: sortKeyOf(e)},
+			"entry":     &types.AttributeValueMemberS{Value: string(data)},
+		}
+		_, err := client.PutItem(t.Context(), &dynamodb.PutItemInput{TableName: aws.String("audit"), Item: forged})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	tabletest.WantOperators(t, table, "kim", "unverified: kim", "unverified: kim")
+}
+
+func TestOutcomeThatIsNotAmongTheDecisionsIsUnverified(t *testing.T) {
+	t.Parallel()
+	client, list := clientOf(awstest.New()), tabletest.Entries(tabletest.Key(1), 2)
+	table := made(t, client, dynamo.Config{})
+	for i := range list {
+		list[i].From, list[i].To, list[i].Operator = "unknown", "completed", "kim"
+	}
+	tabletest.Append(t, table, list...)
+	decision := map[string]types.AttributeValue{
+		"operation": &types.AttributeValueMemberS{Value: "decisions"},
+		"entry_at":  &types.AttributeValueMemberS{Value: sortKeyOf(list[1])},
+	}
+	_, err := client.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{TableName: aws.String("audit"), Key: decision})
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, _, err := table.Outcomes(t.Context(), time.Time{}, 512)
+	if err != nil || len(got) != 2 || got[0].Operator != "kim" || got[1].Operator != "unverified: kim" {
+		t.Errorf("got %+v, %v, want only the second unverified", got, err)
+	}
+}
+
+func sortKeyOf(e audit.Entry) string { return e.Time.Format("2006-01-02T15:04:05.000000000Z ") + e.ID }

@@ -5,8 +5,12 @@
 //
 //	trail, err := audit.New(audittrail.New(pool), audit.Config{})
 //
-// Writers need only the privilege INSERT, so they cannot change or delete entries. Entries stay for ever, unless a
-// process runs [Table.RunSweeper]. Each call has a timeout of 10 s.
+// Writers need only the privilege INSERT, so they cannot change or delete entries. Leave the column operator out of a
+// worker's privilege, and it cannot forge a person's decision either:
+//
+//	GRANT INSERT (time, id, key_hash, event, outcome, entry) ON claimonce_audit TO worker
+//
+// Entries stay for ever, unless a process runs [Table.RunSweeper]. Each call has a timeout of 10 s.
 //
 // This package's API is not promised: any release may change it.
 package audittrail

@@ -34,9 +34,24 @@ func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, er
 	return t.read(ctx, `event = 'dropped' AND time >= $1`, since)
 }
 
+// read returns the entries of some rows. A worker may write any entry, but not the column operator. So an entry that
+// names an operator without that column is [audit.Entry.Unverified].
 func (t *Table) read(ctx context.Context, where string, args ...any) (entries []audit.Entry, err error) {
-	statement := `SELECT json_agg(entry ORDER BY time, id COLLATE "C")
-		FROM (SELECT time, id, entry FROM claimonce_audit WHERE ` + where + `) AS found`
-	err = t.table.Query(ctx, t.table.Pool, statement, args, &entries)
-	return entries, wrap("read", err)
+	statement := `SELECT json_agg(json_build_object('Entry', entry, 'Decided', operator IS NOT NULL)
+		ORDER BY time, id COLLATE "C")
+		FROM (SELECT time, id, operator, entry FROM claimonce_audit WHERE ` + where + `) AS found`
+	var rows []struct {
+		Entry   audit.Entry
+		Decided bool
+	}
+	if err := t.table.Query(ctx, t.table.Pool, statement, args, &rows); err != nil {
+		return nil, wrap("read", err)
+	}
+	for _, row := range rows {
+		if row.Entry.Operator != "" && !row.Decided {
+			row.Entry = row.Entry.Unverified()
+		}
+		entries = append(entries, row.Entry)
+	}
+	return entries, nil
 }

@@ -26,33 +26,29 @@ func New(pool *pgxpool.Pool) *Table { return &Table{pgtable.Table{Pool: pool, Na
 // [store.ErrSetup] and says what to do. It needs no privilege on the table.
 func (t *Table) Check(ctx context.Context) error { return wrap("check", t.table.Check(ctx, schema())) }
 
-const insertEntry = `INSERT INTO claimonce_audit (time, id, key_hash, event, operator, outcome, entry)
-	VALUES ($1, $2, $3, $4, nullif($5, ''), $6, $7) ON CONFLICT DO NOTHING`
+// Only a decision names the column operator. So a worker needs no privilege for it, and cannot forge a decision.
+const (
+	insertEntry = `INSERT INTO claimonce_audit (time, id, key_hash, event, outcome, entry)
+		VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING`
+	insertDecision = `INSERT INTO claimonce_audit (time, id, key_hash, event, outcome, entry, operator)
+		VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT DO NOTHING`
+)
 
 // Append implements [audit.Sink] with one round trip and one commit, and one more of each to wait for a synchronous
 // standby. A repeated entry is stored once.
 func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
-	insert, err := t.table.Qualify(ctx, insertEntry)
-	if err != nil {
-		return wrap("append", err)
-	}
 	var batch pgx.Batch
 	for _, e := range entries {
-		data, err := json.Marshal(e)
-		if err != nil {
-			return wrap("append", errors.Join(audit.ErrRefused, err))
+		if err := t.queue(ctx, &batch, e); err != nil {
+			return wrap("append", err)
 		}
-		var outcome *string
-		if e.IsOutcome() {
-			outcome = &e.To
-		}
-		batch.Queue(insert, e.Time, e.ID, e.KeyHash, e.Event, pgtable.Escape(e.Operator), outcome, string(data))
 	}
 	var server string
 	batch.Queue(`SELECT ` + pgtable.ServerWithoutWait).QueryRow(func(row pgx.Row) error { return row.Scan(&server) })
 	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
 	defer cancel()
-	if err = pgtable.Explain(ctx, t.table.Pool.SendBatch(ctx, &batch).Close()); err == nil {
+	err := pgtable.Explain(ctx, t.table.Pool.SendBatch(ctx, &batch).Close())
+	if err == nil {
 		err = t.table.Confirm(ctx, server)
 	}
 	t.table.ResetIfReadOnly(err)
@@ -60,6 +56,27 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 		err = errors.Join(audit.ErrRefused, err)
 	}
 	return wrap("append", err)
+}
+
+// queue adds an entry's INSERT to the batch.
+func (t *Table) queue(ctx context.Context, batch *pgx.Batch, e audit.Entry) error {
+	data, err := json.Marshal(e)
+	if err != nil {
+		return errors.Join(audit.ErrRefused, err)
+	}
+	var outcome *string
+	if e.IsOutcome() {
+		outcome = &e.To
+	}
+	insert, args := insertEntry, []any{e.Time, e.ID, e.KeyHash, e.Event, outcome, string(data)}
+	if e.Operator != "" {
+		insert, args = insertDecision, append(args, pgtable.Escape(e.Operator))
+	}
+	if insert, err = t.table.Qualify(ctx, insert); err != nil {
+		return err
+	}
+	batch.Queue(insert, args...)
+	return nil
 }
 
 const sweepBatch = `WITH deleted AS (

@@ -67,6 +67,32 @@ func TestAppendNeedsOnlyInsert(t *testing.T) {
 	}
 }
 
+func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
+	t.Parallel()
+	address, list := pgtest.URL(t), tabletest.Entries(tabletest.Key(1), 3)
+	table := made(t, pooltest.Connect(t, address))
+	list[0].Operator, list[2].Operator = "kim", "kim"
+	tabletest.Append(t, table, list[0])
+
+	worker := pooltest.Connect(t, address, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	pgtest.Exec(t, worker, fmt.Sprintf(`CREATE ROLE %[1]s; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;
+		GRANT INSERT (time, id, key_hash, event, outcome, entry) ON claimonce_audit TO %[1]s; SET ROLE %[1]s`,
+		pgtest.Value[string](t, worker, `SHOW search_path`)))
+	tabletest.Append(t, audittrail.New(worker), list[1])
+	if err := audittrail.New(worker).Append(t.Context(), list[2:]); !errors.Is(err, store.ErrSetup) {
+		t.Errorf("a worker appends a decision: got %v, want ErrSetup", err)
+	}
+	forged := list[2]
+	forged.Caller = "kim"
+	pgtest.Exec(t, worker, `INSERT INTO claimonce_audit (time, id, key_hash, event, entry) VALUES ($1, $2, $3, '', $4)`,
+		forged.Time, forged.ID, forged.KeyHash, forged)
+
+	tabletest.WantOperators(t, table, "kim", "", "unverified: kim")
+	if got, err := table.Decisions(t.Context(), time.Time{}); err != nil || len(got) != 1 {
+		t.Errorf("got the decisions %+v, %v, want only the true one", got, err)
+	}
+}
+
 func TestSweepKeepsEntriesForTheRetention(t *testing.T) {
 	t.Parallel()
 	keepsEntriesForTheRetention(t, made(t, pooltest.Pool(t)))
