@@ -62,7 +62,9 @@ func (s *Source) stuck() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.parts {
-		if p.fault != nil && time.Since(p.assignedAt) >= droppedFor {
+		// A partition that has its offset may wait for a batch's stub. That ends by itself, and not by a restart.
+		dropped := p.fault != nil && p.tracker == nil
+		if dropped && time.Since(p.assignedAt) >= droppedFor {
 			return fmt.Errorf("kafka: read %s: %w", p, p.fault)
 		}
 	}

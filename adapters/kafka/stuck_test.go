@@ -59,6 +59,23 @@ func TestPartitionThatStaysWithoutItsOffsetEndsLiveness(t *testing.T) {
 	})
 }
 
+// A new process would meet the same batch, and each restart would interrupt the other partitions.
+func TestBatchThatWaitsForItsStubLeavesTheWorkerLive(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
+		x.sendBatch(zeros(3, 1000), kgo.WithCompressor(damaged{}))
+		w := x.start()
+		time.Sleep(6 * time.Minute)
+		if h := w.worker.Health(); !h.Live() || h.Ready() {
+			t.Errorf("got %v and %v, want a worker that is live, but not ready", h.Stalled, h.ReceiveErr)
+		}
+	})
+}
+
 // A restart would fail while the topic is missing, and would stop the worker's other topics too.
 func TestRecreatedTopicEndsLivenessButADeletedOneDoesNot(t *testing.T) {
 	t.Parallel()
