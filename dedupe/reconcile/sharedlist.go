@@ -19,6 +19,7 @@ const (
 	leaseSlack   = 2 // by which the lease outlasts the pause
 	followEvery  = 2 // between two reads of the bookmark by a process that does not hold the lease
 	aloneAfter   = 3 // without a usable bookmark, before a process reads the lists itself
+	makeWayFor   = 3 // after a release, so that another process reads the bookmark first
 )
 
 const (
@@ -105,7 +106,17 @@ func (s *sharedList) step(ctx context.Context) (time.Duration, error) {
 	if ctx.Err() != nil {
 		return pause, nil //nolint:nilerr // The release saves the count.
 	}
+	if s.hangs() {
+		s.lease.release(ctx)
+		s.renewAt = time.Time{}
+		return max(pause, makeWayFor*s.every), nil
+	}
 	return max(pause, s.takeTurn(ctx, pause)), nil
+}
+
+// hangs reports whether a question of this process hangs. Only another process can then ask about its record.
+func (g *Group) hangs() bool {
+	return slices.ContainsFunc(g.runners, func(r *Runner) bool { return r.Backlog().HungQuestions > 0 })
 }
 
 // pace returns the pause after a page of so many records.

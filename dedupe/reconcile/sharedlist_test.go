@@ -159,6 +159,48 @@ func TestSlowProviderLeavesTheCountFresh(t *testing.T) {
 	})
 }
 
+// wedged returns a process whose finder ignores its context until the test ends.
+func (f *fleet) wedged() *process {
+	p := f.process()
+	p.find = func(context.Context, reconcile.Question) (string, bool, error) {
+		<-f.t.Context().Done()
+		return "", false, errDown
+	}
+	return p
+}
+
+// A process never asks about a record again while its question hangs, so another one must.
+func TestProcessWhoseFinderHangsLeavesTheListToAnother(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "asked", 1, askable)
+		holder, other := f.wedged().serving("a"), f.process().serving("a")
+		holder.start()
+		time.Sleep(20 * time.Second)
+		other.start()
+		time.Sleep(10 * time.Minute)
+		f.wantAnswered([]dedupe.Key{{Operation: "a", ID: "asked-0"}})
+		f.staysFresh(1, holder, other) // The answered record waits for its message.
+	})
+}
+
+func TestProcessWhoseQuestionsAllHangStillListsAndCounts(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "asked", 20, askable)
+		p := f.wedged().serving("a")
+		p.start()
+		time.Sleep(10 * time.Minute)
+		key := f.abandon(source, "a", 1)[0]
+		time.Sleep(70 * time.Minute)
+		rec, err := f.table.Load(t.Context(), key)
+		if b := p.runners[0].Backlog(); err != nil || !b.Fresh() || b.Listed != 21 || rec.Questions != 0 {
+			t.Errorf("got %+v, %d questions and %v, want the abandoned record listed and not asked about",
+				b, rec.Questions, err)
+		}
+	})
+}
+
 // The runner gets to eight records a minute, and the person's record is the last in its order.
 func TestRecordOfAPersonCannotHideBehindTheReconcilers(t *testing.T) {
 	t.Parallel()
