@@ -16,6 +16,8 @@ const (
 	verdictLasts = time.Minute
 	// lookAgainAfter is the pause after a look that got no answer.
 	lookAgainAfter = 5 * time.Second
+	// fairLook is how long a look must have lasted before the end of its context counts as no answer.
+	fairLook = 500 * time.Millisecond
 )
 
 // A fence keeps a store from writing outside the table's active region. It sits in the store, because the HTTP edge,
@@ -23,6 +25,7 @@ const (
 //
 //   - No write leaves before the first verdict. Only a local server is trusted without one.
 //   - A look that gets no answer keeps the last verdict. Otherwise a throttled read would stop all payments.
+//     Until a look succeeds again, only the write that looks waits for it.
 //   - An attempt that was claimed here may write until it ends. Its effect happens anyway, and must be recorded.
 type fence struct {
 	last   atomic.Pointer[datedVerdict] // nil before the first
@@ -33,14 +36,47 @@ type fence struct {
 type datedVerdict struct {
 	regionVerdict
 
-	until time.Time
+	until      time.Time
+	unanswered bool // The last look has failed, so the verdict is an older one.
 }
 
 func newFence() *fence { return &fence{turn: make(chan struct{}, 1)} }
 
 // keep stores a verdict. It uses the wall clock, because the monotonic one may stand still while Lambda is frozen.
 func (f *fence) keep(v regionVerdict, lasts time.Duration) {
-	f.last.Store(&datedVerdict{v, time.Now().Add(lasts).Round(0)})
+	f.last.Store(&datedVerdict{regionVerdict: v, until: time.Now().Add(lasts).Round(0)})
+}
+
+// prolong keeps the last verdict a little longer, after a look that got no answer.
+func (f *fence) prolong(last *datedVerdict) {
+	f.last.CompareAndSwap(last, &datedVerdict{last.regionVerdict, time.Now().Add(lookAgainAfter).Round(0), true})
+}
+
+// renew keeps the verdict of a look, and returns it as it applies to this process.
+func (f *fence) renew(v regionVerdict) regionVerdict {
+	if last := f.last.Load(); last != nil && last.refusal == nil && errors.Is(v.refusal, errNoRegion) {
+		v = regionVerdict{warning: warnNoRegion} // A replica was added. Its region is refused, so this one may go on.
+	}
+	f.keep(v, verdictLasts)
+	return v
+}
+
+// takeTurn waits until no other caller looks. It gives up at once if the other's look is likely to fail too.
+func (f *fence) takeTurn(ctx context.Context) (taken bool, _ error) {
+	if last := f.last.Load(); last != nil && last.unanswered {
+		select {
+		case f.turn <- struct{}{}:
+			return true, nil
+		default:
+			return false, nil
+		}
+	}
+	select {
+	case f.turn <- struct{}{}:
+		return true, nil
+	case <-ctx.Done():
+		return false, context.Cause(ctx)
+	}
 }
 
 // expire makes the next write look again.
@@ -89,7 +125,8 @@ func (f *fence) noteStored(owner string, stored *store.Record) {
 // admit returns an error unless the client's region may write.
 func (s *Store) admit(ctx context.Context) error {
 	if !s.fence.last.Load().fresh() {
-		if err := s.bare(ctx, s.lookAtRegion); err != nil && s.fence.last.Load() == nil {
+		err := s.bare(ctx, s.lookAtRegion)
+		if err != nil && (s.fence.last.Load() == nil || ctx.Err() != nil) {
 			return err
 		}
 	}
@@ -104,29 +141,26 @@ func (s *Store) lookAtRegion(ctx context.Context) error {
 	if s.emulated && s.fence.last.Load() == nil {
 		return nil
 	}
-	select {
-	case s.fence.turn <- struct{}{}:
-		defer func() { <-s.fence.turn }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	if taken, err := s.fence.takeTurn(ctx); !taken {
+		return err
 	}
-	last := s.fence.last.Load()
+	defer func() { <-s.fence.turn }()
+	last, began := s.fence.last.Load(), time.Now()
 	if last.fresh() {
 		return nil
 	}
 	v, err := s.judgeRegion(ctx, s.describe)
 	if err != nil {
-		if last != nil {
-			s.fence.keep(last.regionVerdict, lookAgainAfter)
+		// A caller that gives up early says nothing about the table, and must not let others write unchecked.
+		cutShort := ctx.Err() != nil && time.Since(began) < min(fairLook, s.cfg.CallTimeout/2)
+		if last != nil && !cutShort {
+			s.fence.prolong(last)
 		}
 		return err
 	}
-	if last != nil && last.refusal == nil && errors.Is(v.refusal, errNoRegion) {
-		v = regionVerdict{warning: warnNoRegion} // A replica was added. Its region is refused, so this one may go on.
-	}
+	v = s.fence.renew(v)
 	if v.warning != "" && (last == nil || last.warning != v.warning) {
 		s.warn(ctx, v.warning)
 	}
-	s.fence.keep(v, verdictLasts)
 	return nil
 }

@@ -35,6 +35,7 @@ type globe struct {
 	described string // fields that DescribeTable adds
 	log       bytes.Buffer
 	paid      int
+	paidAt    time.Time // of the last payment
 }
 
 // onGlobe begins with a table that has no replicas, and that names no region.
@@ -92,6 +93,7 @@ func (g *globe) pay(s *dynamo.Store, meanwhile func()) error {
 	_, err := dedupe.Do(g.Context(), newLedger(g.T, s, dedupe.Config{}), keyAt(g.paid), []byte(`{}`),
 		dedupe.AtLeastOnce(), func(context.Context, *dedupe.Operation) (int, error) {
 			g.paid++
+			g.paidAt = time.Now()
 			if meanwhile != nil {
 				meanwhile()
 			}
@@ -156,6 +158,10 @@ func TestNewReplicaStopsNoRunningProcess(t *testing.T) {
 		if !strings.Contains(g.log.String(), "table activate") {
 			g.Errorf("got the log %q, want advice", &g.log)
 		}
+		if err := s.Check(g.Context()); !errors.Is(err, store.ErrSetup) {
+			g.Errorf("a check: got %v, want the problem that a new process would have", err)
+		}
+		g.pays(s)
 	})
 }
 
@@ -219,6 +225,56 @@ func TestRegionCostsOneReadAMinuteAndAFailedOneStopsNothing(t *testing.T) {
 		if err := g.pay(g.process(east), nil); err == nil || errors.Is(err, store.ErrSetup) {
 			g.Errorf("a new process: got %v, want an error that passes", err)
 		}
+	})
+}
+
+// One silent partition of the table must not hold up the claims of all the others.
+func TestSilentRegionItemHoldsUpOnlyOneWriteAtATime(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		s := g.process(east)
+		g.pays(s)
+		g.server.Inject(awstest.Delay("GetItem", time.Hour, 0))
+		pass(time.Minute)
+		g.pays(s)
+		pass(5 * time.Second)
+		looked := g.claimAside(g.Context(), s)
+		began := time.Now()
+		g.pays(s)
+		if err, took := <-looked, g.paidAt.Sub(began); err != nil || took > 0 {
+			g.Errorf("got %v and a payment after %v, want no wait for the other write's look", err, took)
+		}
+	})
+}
+
+// claimAside begins a claim in the background, and returns when that waits.
+func (g *globe) claimAside(ctx context.Context, s *dynamo.Store) <-chan error {
+	done, ledger := make(chan error, 1), newLedger(g.T, s, dedupe.Config{})
+	go func() {
+		_, err := dedupe.Do(ctx, ledger, keyAt(1000), []byte(`{}`), dedupe.AtLeastOnce(),
+			func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
+		done <- err
+	}()
+	synctest.Wait()
+	return done
+}
+
+// An idle or frozen process may have missed the failover by hours.
+func TestCallerThatGivesUpLetsNoWriteIntoTheStandby(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		old := g.process(east)
+		g.pays(old)
+		if err := g.process(west).Activate(g.Context()); err != nil {
+			g.Fatal(err)
+		}
+		pass(time.Hour)
+		g.server.Inject(awstest.Delay("GetItem", 50*time.Millisecond, 0))
+		ctx, hangUp := context.WithCancel(g.Context())
+		gaveUp := g.claimAside(ctx, old)
+		hangUp()
+		<-gaveUp
+		g.refuses(old, west)
 	})
 }
 
