@@ -14,6 +14,8 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/sqsattr"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -292,6 +294,24 @@ func TestDoctorDoubtsTheOperationsName(t *testing.T) {
 			"the operation's name\noptional checks not run: messages (--sample)"
 		if out := r.does("doctor -o refund --queue refunds", 0); !strings.HasPrefix(out, want) {
 			t.Errorf("got %s, want %s", out, want)
+		}
+	})
+}
+
+// A new worker leaves bookmarks under the name of its first operation, before any message has come.
+func TestDoctorTakesNoBookmarkForARecord(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		newWard(r).open()
+		ledger := r.ledger(dedupe.Config{})
+		runner, err := reconcile.New(ledger, "mail", dedupe.AtLeastOnce(), reconcile.Config{ScanEvery: time.Second})
+		if err == nil {
+			err = runner.Sweep(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := findings(t, r.does("doctor --json -o refund --queue refunds", 0)); len(got) != 0 {
+			t.Errorf("got %+v, want no finding in a table without records", got)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/ddbtable"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -98,7 +99,7 @@ func (c *checkup) sampleStore(ctx context.Context, records store.Lister) {
 			"fix the program that writes them, then repair or delete them: "+
 				"an operation whose record cannot be read does not run, and TTL only understands seconds")
 	}
-	c.spelling(page.Records)
+	c.spelling(slices.DeleteFunc(page.Records, engine.IsBookmark))
 }
 
 // spelling warns of each operation that has no records. A misspelt name would otherwise pass every check.
