@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
 )
@@ -48,8 +49,13 @@ func (d refundDesk) worker(table store.Store, pay func() error) *consumer.Consum
 	if pay != nil {
 		q.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")})
 	}
+	return d.workerOf(q.Source(), table, pay)
+}
+
+func (d refundDesk) workerOf(source queue.Source, table store.Store, pay func() error) *consumer.Consumer {
+	d.t.Helper()
 	c, err := consumer.New(consumer.Config{
-		Operation: "refund", Source: q.Source(), Store: table, Recovery: d.recovery,
+		Operation: "refund", Source: source, Store: table, Recovery: d.recovery,
 		Handler: consumer.Call(func(context.Context, string, int) (string, error) { return "re_1", pay() }),
 		Ledger:  dedupe.Config{AttemptBound: 2}, Logger: slog.New(slog.DiscardHandler),
 		Advanced: consumer.Advanced{Reconciling: reconcile.Config{GiveUp: 2}},
@@ -148,6 +154,28 @@ func (s forbidding) List(ctx context.Context, q store.Query) (store.Listing, err
 		return store.Listing{}, fmt.Errorf("%w: access denied", store.ErrSetup)
 	}
 	return s.Store.List(ctx, q)
+}
+
+// A function that only handles batches never lists. Each refusal would use up a receive of healthy messages.
+func TestBatchNeedsNoPermissionToList(t *testing.T) {
+	t.Parallel()
+	underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+		q := memory.New(memory.Config{})
+		q.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")})
+		source := q.Source()
+		table := forbidding{d.table, func(store.Query) bool { return true }}
+		c := d.workerOf(source, table, func() error { return nil })
+		messages, err := source.Receive(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if events, err := c.Handle(t.Context(), messages); err != nil || events[0].Disposition != queue.Acked {
+			t.Errorf("got %v and %v, want an ack", events, err)
+		}
+		if err := c.Sweep(t.Context()); !errors.Is(err, dedupe.ErrSetup) {
+			t.Errorf("a sweep: got %v, want a set-up error", err)
+		}
+	})
 }
 
 func TestWorkerThatMayNotListDoesNotStart(t *testing.T) {

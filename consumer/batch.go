@@ -34,8 +34,8 @@ const defaultBatchDrain = 25 * time.Second
 // fails for a passing reason. Any failed message waits that long before the last four deliveries that its queue allows.
 // If the head of a group fails at its last delivery, it is dead-lettered, so that the rest of its group can still run.
 //
-// The first call runs [Consumer.Check]. Handle runs no reconciler, ignores Pause and MaxHalfDone, and leaves the
-// source open. A message whose outcome is unknown lets the finders ask about it, if that is due.
+// The first call runs [Consumer.Check], but reads no list. Handle runs no reconciler, ignores Pause and MaxHalfDone,
+// and leaves the source open. A message whose outcome is unknown lets the finders ask about it, if that is due.
 func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Event, error) {
 	report := invocation.Of(ctx)
 	b := &batch{processor: processor{c}, began: time.Now()}
@@ -131,7 +131,8 @@ func (b *batch) check(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(b.deadline)/2)
 		defer cancel()
 	}
-	return b.c.Check(ctx)
+	_, err := b.c.checkHandling(ctx) // A batch reads no list. A sweep that cannot read them fails by itself.
+	return b.c.wrap(err)
 }
 
 func (b *batch) Accept(d *worker.Delivery) worker.Job {

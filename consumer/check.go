@@ -19,13 +19,19 @@ import (
 func (c *Consumer) Check(ctx context.Context) error { return c.wrap(c.check(ctx)) }
 
 func (c *Consumer) check(ctx context.Context) error {
+	storeErr, err := c.checkHandling(ctx)
+	return errors.Join(err, c.checkLists(ctx, storeErr))
+}
+
+// checkHandling checks all that a message needs. err includes storeErr.
+func (c *Consumer) checkHandling(ctx context.Context) (storeErr, err error) {
 	errs := c.unrouted.cfg.checkParts(ctx)
-	err := errors.Join(append(errs, c.checkWindow(ctx, errs[0]), c.checkLists(ctx, errs[1]))...)
+	err = errors.Join(append(errs, c.checkWindow(ctx, errs[0]))...)
 	if reason := c.unrouted.cfg.AcceptOlderThanWindow; reason != "" {
 		c.log.WarnContext(ctx, "messages older than the window are run: an effect may be repeated", "reason", reason)
 	}
 	c.checked.Store(err == nil)
-	return err
+	return errs[1], err
 }
 
 // checkParts asks the source, the store, the sender and the blob store, and returns their answers in that order.

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -36,6 +37,8 @@ func (c *Consumer) lists() bool {
 }
 
 // checkLists makes sure that the worker can count what waits for a person. A store that fails has said so already.
+//
+// No message needs the lists, so a passing error stops no start. If it lasts, the count turns stale and pages.
 func (c *Consumer) checkLists(ctx context.Context, storeErr error) error {
 	switch {
 	case !c.lists():
@@ -45,8 +48,18 @@ func (c *Consumer) checkLists(ctx context.Context, storeErr error) error {
 	case storeErr != nil:
 		return nil //nolint:nilerr // The caller reports it.
 	}
-	return c.reconciler.Check(ctx)
+	limited, cancel := context.WithTimeout(ctx, listCheckTime)
+	defer cancel()
+	err := c.reconciler.Check(limited)
+	if err == nil || errors.Is(err, store.ErrSetup) || ctx.Err() != nil {
+		return err
+	}
+	c.log.WarnContext(ctx, "the store's lists cannot be read for now; messages are handled all the same", "err", err)
+	return nil
 }
+
+// listCheckTime keeps a silent index from using up the time of a function's first invocation.
+const listCheckTime = 3 * time.Second
 
 // asks reports whether any route has finders.
 func (c *Consumer) asks() bool {

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/claimonce/claimonce/store"
@@ -20,16 +21,17 @@ func (g *Group) Check(ctx context.Context) error {
 			return err
 		})
 	}
+	var listErr, scanErr error
 	if err := try(store.Query{Attention: true, Limit: 1}); err != nil {
-		return fmt.Errorf("reconcile: the attention list cannot be read, "+
+		listErr = fmt.Errorf("reconcile: the attention list cannot be read, "+
 			"so nobody would learn that an operation waits for a person: %w", err)
 	}
 	if first.cfg.ScanEvery == NeverScan {
-		return nil
+		return listErr
 	}
 	if err := try(store.Query{Undispatched: true, Limit: 1}); err != nil {
-		return fmt.Errorf("reconcile: the records cannot be scanned, "+
+		scanErr = fmt.Errorf("reconcile: the records cannot be scanned, "+
 			"so nobody would find an operation whose worker and message are gone: %w", err)
 	}
-	return nil
+	return errors.Join(listErr, scanErr)
 }
