@@ -49,10 +49,14 @@ run "functions" {
     error_message = "The mapping and the function must name the same queue."
   }
   assert {
-    condition = keys(aws_cloudwatch_event_target.sweep) == ["refunds"] && [
+    condition     = keys(aws_cloudwatch_event_target.sweep) == ["refunds"]
+    error_message = "Only a function with a schedule is swept."
+  }
+  assert {
+    condition = [
       for name, policy in aws_iam_policy.worker : name if can(regex("dynamodb:Scan", policy.policy))
-    ] == ["refunds"]
-    error_message = "Only a function with a schedule may scan."
+    ] == ["mails", "payouts", "refunds"]
+    error_message = "Every worker may scan by default, with or without a schedule."
   }
   assert {
     condition = [
