@@ -57,7 +57,7 @@ func (a *app) consentFlag() string {
 
 // suggestApply prints the command that applies the preview.
 func (a *app) suggestApply(flags ...string) {
-	a.suggest("Nothing was changed. To do it", append(flags, "--apply")...)
+	a.suggest("Nothing was changed. To do it", append(flags, a.consentFlag())...)
 }
 
 // suggest prints the running command without its consent, and with more flags.

@@ -110,7 +110,7 @@ func (a *app) dismissExhausted(ctx context.Context, d *dismissFlags, by operator
 	}
 	if !c.apply && !c.yes {
 		if len(plan.Jobs) > 0 {
-			a.suggest("Nothing was changed. To do it", a.consentFlag())
+			a.suggestApply()
 		}
 		return a.printDismissalIfJSON(plan, "goes")
 	}

@@ -59,17 +59,26 @@ func (a *app) find(
 
 func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (store.Record, error) {
 	var key dedupe.Key
+	damaged := func(id string, _ error) { // Load then says what is wrong with it.
+		if its, err := store.ParseStoreID(id); err == nil && its.Hash() == hash && s.Has(its) {
+			key = its
+		}
+	}
 	err := a.scan(ctx, "", func(from string) (string, int, error) {
-		page, err := a.store.List(ctx, store.Query{Whole: true, Page: from})
+		page, err := a.store.List(ctx, store.Query{Whole: true, Page: from, Unreadable: damaged})
 		for _, rec := range page.Records {
 			if rec.Key.Hash() == hash && s.Has(rec.Key) {
-				key, page.Next = rec.Key, ""
+				key = rec.Key
 			}
+		}
+		if key.ID != "" {
+			page.Next = ""
 		}
 		return page.Next, page.Read, err
 	})
 	if key.ID == "" {
-		return store.Record{}, cmp.Or(err, oncall.ErrNotFound)
+		return store.Record{}, cmp.Or(err, fmt.Errorf(
+			"%w. Or a newer version of claimonce wrote it, and only that version's scan finds it", oncall.ErrNotFound))
 	}
 	return a.desk.Load(ctx, key)
 }

@@ -20,8 +20,9 @@ func (a *app) list() *cobra.Command {
 		Long: `list --attention shows the operations that need a person. Their outcome is or was unknown, their
 attempts are used up, or no message came to retry them. Unknown outcomes come first, then the longest
 waiting. An operation that runs again is marked, and stays listed until it ends. SOURCE names the
-queue, topic or service whose finders may answer for it. This costs 24 index queries of half a read
-unit each, and one read for each operation shown.
+queue, topic or service whose finders may answer for it. Last come the operations whose outgoing
+messages are unsent: a relay's after a minute, and a worker's once its scan has found them. This
+costs 40 index queries of half a read unit each, and one read for each operation shown.
 
 list --state shows the operations in one state. For unknown, it needs 8 such queries. For any other
 state it scans the table until it has found --limit operations, at half a read unit for each 4 KiB.`,
@@ -50,6 +51,9 @@ state it scans the table until it has found --limit operations, at half a read u
 	}
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
 		recs, more, err := a.desk.List(ctx, filter)
+		if err == nil && *attention && !more {
+			recs, more, err = a.appendUnsent(ctx, recs, filter)
+		}
 		if err != nil {
 			return err
 		}
@@ -58,11 +62,35 @@ state it scans the table until it has found --limit operations, at half a read u
 	return cmd
 }
 
+// appendUnsent adds the operations whose outgoing messages are unsent. They page too, but have a list of their own.
+func (a *app) appendUnsent(
+	ctx context.Context, recs []store.Record, f operator.Filter,
+) (all []store.Record, more bool, err error) {
+	unsent, more, err := a.desk.Unsent(ctx, f.Scope)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, listed := range unsent {
+		if len(recs) == f.Limit {
+			return recs, true, nil
+		}
+		rec, err := a.desk.Ledger.Load(ctx, listed.Key)
+		if err != nil {
+			return nil, false, err
+		}
+		old := f.OlderThan == 0 || a.now().Sub(rec.ClaimedAt) >= f.OlderThan
+		if rec.AwaitsRelay() && old { // The list may lag behind the record.
+			recs = append(recs, rec)
+		}
+	}
+	return recs, more, nil
+}
+
 func (a *app) printList(recs []store.Record, more bool) error {
 	if a.asJSON {
 		return printEach(a, recs, a.viewOf)
 	}
-	if len(recs) == 0 {
+	if len(recs) == 0 && !more {
 		fmt.Fprintln(a.out, "nothing found")
 		return nil
 	}

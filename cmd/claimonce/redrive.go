@@ -132,7 +132,7 @@ func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *oncall.B
 		if ok {
 			err = a.sendBack(ctx, r, batch, going)
 		} else if err == nil {
-			a.suggest("Nothing was changed. To do it", a.consentFlag())
+			a.suggestApply()
 		}
 		if err != nil {
 			return err

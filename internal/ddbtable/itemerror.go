@@ -15,7 +15,8 @@ type ItemError struct {
 
 // Error implements error.
 func (e *ItemError) Error() string {
-	return fmt.Sprintf("attribute %s of the stored item %s; repair or delete the item", e.Attribute, e.Problem)
+	return fmt.Sprintf("attribute %s of the stored item %s; repair the item: "+
+		"an operation whose record is deleted can run again", e.Attribute, e.Problem)
 }
 
 // Is matches [store.ErrDamaged].

@@ -96,7 +96,7 @@ func (c *checkup) sampleStore(ctx context.Context, records store.Lister) {
 			u.count, page.Read, u.first, fault)
 		c.note(u.foreign, what, "give that program a table of its own")
 		c.wrong(!u.foreign, what,
-			"fix the program that writes them, then repair or delete them: "+
+			"fix the program that writes them, then repair them, as a deleted record allows a second run: "+
 				"an operation whose record cannot be read does not run, and TTL only understands seconds")
 	}
 	c.spelling(slices.DeleteFunc(page.Records, engine.IsBookmark))
