@@ -1,0 +1,405 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	ddb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/sqsattr"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// These are the incidents that TestRunbooksEndTheirIncidents plays, in the order of their runbooks.
+
+var (
+	errAnswerLost  = errors.New("the answer was lost")  // The provider has paid.
+	errRequestLost = errors.New("the request was lost") // It has not paid, but the worker cannot tell.
+	errNotSent     = dedupe.NotCommitted(errors.New("535 bad password"))
+	errForbidden   = dedupe.Unavailable(errors.New("403 forbidden"))
+)
+
+// meets sends the refund, which gets this answer until it leaves the queue. The provider then works again.
+func (d *drill) meets(answer error) {
+	d.t.Helper()
+	d.answer = answer
+	d.send(subject)
+	d.emptiesTheQueue()
+	d.answer = nil
+}
+
+// meetsBriefly is like meets, but leaves the refund in the queue.
+func (d *drill) meetsBriefly(answer error) {
+	d.t.Helper()
+	d.answer = answer
+	d.send(subject)
+	d.work(moment)
+	d.answer = nil
+}
+
+func (d *drill) denies(call string) (grant func()) {
+	return d.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, "AccessDeniedException"))
+}
+
+func (d *drill) wantNo(out, text string) {
+	d.t.Helper()
+	if strings.Contains(out, text) {
+		d.t.Errorf("got %s, want no %q", out, text)
+	}
+}
+
+// claims leaves an operation in progress, as a worker does that dies.
+func (d *drill) claims(id string, cfg dedupe.Config) {
+	ledgertest.ClaimKey(d.t, d.ledger(cfg), keyOf(id), "1")
+}
+
+func receivingIsDenied(d *drill) {
+	d.own["refunds"] = d.queue
+	grant := d.denies("ReceiveMessage")
+	wantTexts(d.t, d.types("doctor", exitFailed), "sqs:ReceiveMessage")
+	grant()
+	d.types("doctor", 0)
+}
+
+func writingIsDenied(d *drill) {
+	d.own["refunds"] = d.queue
+	grant := d.denies("PutItem")
+	wantTexts(d.t, d.types("doctor", exitFailed), "dynamodb:PutItem")
+	d.sees("table check", "note:", "dynamodb:PutItem")
+	grant()
+	d.types("doctor", 0)
+	d.sees("table check", ": ok\n")
+}
+
+func aNewerVersionWroteTheRecord(d *drill) {
+	d.meets(nil)
+	newWard(d.rig).spoil(d.own["KEY"], "schema", &ddb.AttributeValueMemberN{Value: "99"})
+	wantTexts(d.t, d.types("inspect", exitNothing), "newer version")
+}
+
+func theRecordIsDamaged(d *drill) {
+	d.meets(nil)
+	newWard(d.rig).spoil(d.own["KEY"], "state", &ddb.AttributeValueMemberS{Value: "DONE"})
+	wantTexts(d.t, d.types("inspect", exitFailed), "attribute state", "deleted can run again")
+}
+
+func everyMessageFails(d *drill) {
+	d.deploy(func(c *consumer.Config) { c.Ledger.AttemptBound = 0 }) // The default lasts for hours.
+	d.meetsBriefly(errNotSent)
+	d.sees("list", d.own["KEY"])
+	d.sees("inspect", "535 bad password")
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+// badDeploy dead-letters the refund, because the worker expects another type.
+func (d *drill) badDeploy() {
+	d.deploy(func(c *consumer.Config) { c.Handler = consumer.Job(func(context.Context, bool) error { return nil }) })
+	d.meets(nil)
+}
+
+func theReasonIsFound(d *drill) {
+	d.badDeploy()
+	d.sees("redrive", "body_malformed", subject, "--refused")
+	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
+}
+
+func theWorkerIsRolledBack(d *drill) {
+	d.badDeploy()
+	d.applies("redrive") // This is too early, and loses nothing.
+	d.work(moment)
+	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
+
+	d.deploy(func(*consumer.Config) {})
+	d.applies("redrive")
+	d.wantEnd(store.StateCompleted, 1)
+	consoletest.Equal(d.t, "dead letters", d.dead(), 0)
+}
+
+func theProducerSendsAgain(d *drill) {
+	d.put(d.queue, `"1"`, queue.DefaultKeyAttribute, subject)
+	d.work(moment)
+	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
+	d.send(subject)
+	d.wantEnd(store.StateCompleted, 1)
+
+	// Somebody later lets the handler accept both forms, and redrives the old letter too.
+	d.deploy(func(c *consumer.Config) {
+		c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ any) (string, error) {
+			return d.pay(ctx, op, 1)
+		})
+	})
+	d.applies("redrive")
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+func aKeyIsReused(d *drill) {
+	d.meets(nil)
+	d.put(d.queue, "2", queue.DefaultKeyAttribute, subject)
+	d.wantEnd(store.StateCompleted, 1)
+	d.sees("inspect", "completed", "pay: finished")
+}
+
+func theMappingIsDisabled(d *drill) {
+	attributes, err := sqsattr.Get(d.t.Context(), awssqs.NewFromConfig(d.aws()), d.queue)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	d.own["claimonce-refunds"] = "refunds"
+	mapping := `{"EventSourceArn":"` + attributes["QueueArn"] + `","FunctionResponseTypes":["ReportBatchItemFailures"]`
+	d.lambda = fakeLambda(30, mapping+`,"State":"Disabled"}`)
+	wantTexts(d.t, d.types("doctor", exitFailed), "enable the mapping")
+	d.lambda = fakeLambda(30, mapping+"}")
+	d.types("doctor", 0)
+}
+
+func oneTenantFails(d *drill) {
+	d.attempt(keyOf(subject), errForbidden)
+	d.attempt(dedupe.Key{Tenant: "globex", Operation: "refund", ID: subject}, nil)
+	d.wantNo(d.sees("list", "acme", "403"), "globex")
+}
+
+// inDoubt leaves the step's outcome unknown, and finds the operation. Its message is then a dead letter.
+func (d *drill) inDoubt(answer error) {
+	d.meets(answer)
+	d.sees("list --attention", d.own["KEY"], "unknown")
+	d.sees("inspect", "pay: in doubt", "provider's key", "until a person resolves it")
+}
+
+func itWasPaid(d *drill) {
+	d.inDoubt(errAnswerLost)
+	d.applies("finish-step")
+	d.sees("list --attention", "half done: redrive it")
+	d.applies("redrive")
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+func itWasNotPaid(d *drill) {
+	d.inDoubt(errRequestLost)
+	d.applies("allow-retry")
+	d.applies("redrive")
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+func itMustNotRun(d *drill) {
+	d.inDoubt(errRequestLost)
+	d.applies("fail KEY")
+	d.send(subject)
+	d.wantEnd(store.StateFailed, 0)
+}
+
+func allIsDone(d *drill) {
+	d.inDoubt(errAnswerLost)
+	d.applies("resolve")
+	d.send(subject)
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+func itIsUnwanted(d *drill) {
+	d.meets(errNotSent)
+	d.sees("list --attention", d.own["KEY"], "exhausted")
+	d.applies("dismiss")
+	d.wantEnd(store.StateRetryable, 0)
+}
+
+func itIsMended(d *drill) {
+	d.meets(errNotSent)
+	d.applies("redrive")
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+func unknownOutcomesAreCounted(d *drill) {
+	consoletest.Equal(d.t, "count", d.types("list", 0), "0")
+	d.leave("order-1", true, errReset)
+	d.leave("order-2", true, errReset)
+	d.leave("order-3", true, nil)
+	consoletest.Equal(d.t, "count", d.types("list", 0), "2")
+}
+
+func oneOrderIsRefused(d *drill) {
+	d.meetsBriefly(errForbidden)
+	time.Sleep(4 * time.Hour)
+	d.wantSays("list --attention", "refused for hours")
+	d.applies("fail")
+	d.wantEnd(store.StateFailed, 0)
+	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
+}
+
+func theQueueWasRenamed(d *drill) {
+	renamed := d.queue
+	old, _, err := stage.MakeQueues(d.t.Context(), awssqs.NewFromConfig(d.aws()), "old-refunds", "replies")
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	d.queue = old
+	d.deploy(func(c *consumer.Config) { c.Recovery = ledgertest.Marked() }) // It is shut down before it asks.
+	d.meets(errAnswerLost)
+
+	d.queue = renamed
+	find := func(context.Context, reconcile.Question) (string, bool, error) { return "re_91", true, nil }
+	d.deploy(func(c *consumer.Config) { c.Recovery = reconcile.LookUp(time.Minute, reconcile.Step("pay", find)) })
+	d.work(moment)
+	d.sees("list --attention", d.own["KEY"], "old-refunds")
+	d.sees("redrive", "the queue old-refunds", "goes to “refunds”")
+	d.applies("redrive")
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+func theOldSourceLeftAClaim(d *drill) {
+	d.claims(subject, dedupe.Config{Source: "the queue old-refunds"})
+	time.Sleep(10 * time.Minute)
+	d.sees("list --attention", "nothing found")
+	d.sees("in_progress", d.own["KEY"], "old-refunds")
+}
+
+func exhaustedJobsPileUp(d *drill) {
+	job := func(id string) dedupe.Key { return dedupe.Key{Operation: "thumbnail", ID: id} }
+	d.attempt(job("old-job"), errNotSent)
+	time.Sleep(15 * 24 * time.Hour)
+	d.attempt(job("new-job"), errNotSent)
+	d.applies("dismiss")
+	listed := d.does("list --attention", 0)
+	wantTexts(d.t, listed, "new-job")
+	d.wantNo(listed, "old-job")
+}
+
+func queryingIsDenied(d *drill) {
+	d.leave(subject, true, errReset)
+	grant := d.denies("Query")
+	d.types("table check", 0)
+	wantTexts(d.t, d.types("list", exitFailed), "Query on the index")
+	grant()
+	d.sees("list", d.own["KEY"])
+}
+
+func theIndexIsMissing(d *drill) {
+	d.env["CLAIMONCE_TABLE"] = "bare"
+	_, err := dynamodb.NewFromConfig(d.aws()).CreateTable(d.t.Context(), &dynamodb.CreateTableInput{
+		TableName: new("bare"), BillingMode: ddb.BillingModePayPerRequest,
+		KeySchema:            []ddb.KeySchemaElement{{AttributeName: new("id"), KeyType: ddb.KeyTypeHash}},
+		AttributeDefinitions: []ddb.AttributeDefinition{{AttributeName: new("id"), AttributeType: "S"}},
+	})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	wantTexts(d.t, d.types("table check", exitFailed), "attention")
+	d.types("list", exitFailed)
+	d.sees("table create", "added")
+	d.types("table check", 0)
+	d.types("list", 0)
+}
+
+// sendsReceipts deploys a worker that sends a receipt after each refund, to a queue that does not exist yet.
+// The refund becomes a dead letter after patience.
+func (d *drill) sendsReceipts(patience time.Duration) (createQueue func()) {
+	client := awssqs.NewFromConfig(d.aws())
+	receipt := dedupe.Outgoing{To: strings.TrimSuffix(d.queue, "refunds") + "receipts", Body: []byte("1")}
+	d.deploy(func(c *consumer.Config) {
+		c.Advanced.PendingBound = patience
+		c.Ledger.Sender = sqs.NewSender(sqs.SenderConfig{Client: client})
+		c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, cents int) (string, error) {
+			id, err := d.pay(ctx, op, cents)
+			if err != nil {
+				return "", err
+			}
+			return id, outbox.Send(ctx, op, receipt)
+		})
+	})
+	return func() {
+		_, err := client.CreateQueue(d.t.Context(), &awssqs.CreateQueueInput{QueueName: new("receipts")})
+		if err != nil {
+			d.t.Fatal(err)
+		}
+	}
+}
+
+func (d *drill) wantReceipts(want int) {
+	d.t.Helper()
+	d.wantEnd(store.StateCompleted, 1)
+	d.wantNo(d.sees("inspect", "completed"), "not sent")
+	consoletest.Equal(d.t, "receipts", len(d.server.Messages("receipts")), want)
+}
+
+func theDestinationIsMissing(d *drill) {
+	createQueue := d.sendsReceipts(24 * time.Hour)
+	d.meetsBriefly(nil)
+	time.Sleep(12 * time.Minute) // The alert fires now.
+	d.sees("inspect", "completed, messages not sent")
+	d.sees("list", "nothing found")
+	createQueue()
+	d.wantReceipts(1)
+}
+
+func theRefundBecameADeadLetter(d *drill) {
+	createQueue := d.sendsReceipts(time.Minute)
+	d.meets(nil)
+	createQueue()
+	d.applies("redrive")
+	d.wantReceipts(1)
+	consoletest.Equal(d.t, "dead letters", d.dead(), 0)
+}
+
+func theMessagesAreSentByHand(d *drill) {
+	createQueue := d.sendsReceipts(time.Minute)
+	d.meets(nil)
+	sending := d.change
+	d.change = func(c *consumer.Config) {
+		sending(c)
+		c.Reconciling.ScanEvery = time.Minute // Only a scan lists the operation.
+	}
+	d.work(4 * time.Minute)
+	d.change = sending
+	d.sees("list", d.own["KEY"], "messages not sent")
+	d.wantSays("list --attention --older-than 1d", "nothing found")
+	d.wantSays("list --attention --operation mail", "nothing found")
+	createQueue()
+	d.applies("dismiss")
+	d.send(subject)
+	d.wantReceipts(0)
+}
+
+// The operation has ended, so it is not listed, and the log gives only its hash.
+func theProvidersKeyIsFound(d *drill) {
+	d.meets(nil)
+	d.sees("inspect", d.own["KEY"], d.providerKey)
+}
+
+func theAccountIsOpenAgain(d *drill) {
+	d.meets(dedupe.Permanent(errors.New("the account is closed")))
+	d.sees("redrive --operation refund --queue refunds$", "operation_failed", "the account is closed")
+	d.applies("--failed")
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+func aStubsOperationIsChecked(d *drill) {
+	wantTexts(d.t, d.types("inspect", exitNothing), "nothing")
+	d.meets(nil)
+	d.sees("inspect", "completed")
+}
+
+// onlyTheOldClaimIsListed checks a list of operations that have been in progress for longer than age.
+func (d *drill) onlyTheOldClaimIsListed(age time.Duration) {
+	d.claims(subject, dedupe.Config{})
+	time.Sleep(2 * time.Minute)
+	d.claims("order-young", dedupe.Config{})
+	time.Sleep(age - time.Minute)
+	d.wantNo(d.sees("list", d.own["KEY"]), "order-young")
+}
+
+func aHandlerHangs(d *drill) { d.onlyTheOldClaimIsListed(time.Hour) }
+
+func aWorkerDiedHoursAgo(d *drill) { d.onlyTheOldClaimIsListed(3 * time.Hour) }

@@ -1,0 +1,248 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/store"
+)
+
+const (
+	runbookPage = "../../docs/operations.md"
+	exampleHash = "hash:60f7df2cb9284051" // stands for the hash from a log
+	subject     = "order-17"              // the operation that KEY stands for
+	moment      = 10 * time.Second        // a worker handles each visible message in this time
+)
+
+// drills returns the incidents of each runbook, by its heading. Together they must run each command of that runbook.
+func drills() map[string][]func(*drill) {
+	return map[string][]func(*drill){
+		"A worker cannot receive":         {receivingIsDenied},
+		"The store is down":               {writingIsDenied},
+		"Records are unusable":            {aNewerVersionWroteTheRecord, theRecordIsDamaged},
+		"Every message fails":             {everyMessageFails},
+		"ClaimonceMessagesRejected":       {theReasonIsFound},
+		"Bodies are malformed":            {theWorkerIsRolledBack, theProducerSendsAgain},
+		"Keys are reused":                 {aKeyIsReused},
+		"ClaimonceMessagesWait":           {theMappingIsDisabled},
+		"Too many messages are in flight": {oneTenantFails},
+		"ClaimonceNeedsAPerson": {
+			itWasPaid, itWasNotPaid, itMustNotRun, allIsDone, itIsUnwanted, itIsMended,
+		},
+		"The reconciler gets no answer":         {unknownOutcomesAreCounted},
+		"An operation is refused for hours":     {oneOrderIsRefused},
+		"An operation waits for another source": {theQueueWasRenamed, theOldSourceLeftAClaim},
+		"Dismiss exhausted jobs":                {exhaustedJobsPileUp},
+		"ClaimonceListUnreadable":               {queryingIsDenied, theIndexIsMissing},
+		"ClaimonceOutgoingUnsent": {
+			theDestinationIsMissing, theRefundBecameADeadLetter, theMessagesAreSentByHand,
+		},
+		"ClaimonceEffectContradicted": {theProvidersKeyIsFound},
+		"ClaimonceDeadLetters":        {theAccountIsOpenAgain, aStubsOperationIsChecked},
+		"A handler runs long":         {aHandlerHangs},
+		"Operations are abandoned":    {aWorkerDiedHoursAgo},
+	}
+}
+
+// The commands come from the page, so a runbook cannot gain or change a command that no drill runs.
+func TestRunbooksEndTheirIncidents(t *testing.T) {
+	t.Parallel()
+	books := runbooks(t, readFile(t, runbookPage))
+	for heading := range drills() {
+		if len(books[heading]) == 0 {
+			t.Errorf("%q has drills, but is no runbook with commands", heading)
+		}
+	}
+	for _, heading := range slices.Sorted(maps.Keys(books)) {
+		t.Run(heading, func(t *testing.T) {
+			t.Parallel()
+			ran := map[string]bool{}
+			for _, play := range drills()[heading] {
+				onCall(t, func(_ *testing.T, r *rig) { play(newDrill(r, books[heading], ran)) })
+			}
+			for _, command := range books[heading] {
+				if !ran[command] {
+					t.Errorf("no drill runs this command: %s", command)
+				}
+			}
+		})
+	}
+}
+
+var (
+	runbookHeading = regexp.MustCompile(`(?m)^#{2,} (.+)$`)
+	shellBlock     = regexp.MustCompile("(?s)```(?:sh|bash|shell)\n(.*?)```")
+)
+
+// runbooks returns the commands under each heading, from "Runbooks" on. It takes every line of a shell block, whatever
+// its program, and each claimonce command between backticks.
+func runbooks(t *testing.T, page string) map[string][]string {
+	t.Helper()
+	start := strings.Index(page, "\n## Runbooks\n")
+	if start < 0 {
+		t.Fatalf("%s has no section Runbooks", runbookPage)
+	}
+	headings := runbookHeading.FindAllStringSubmatch(page[start:], -1)
+	books := map[string][]string{}
+	for i, text := range runbookHeading.Split(page[start:], -1)[1:] {
+		heading := headings[i][1]
+		commands := append(books[heading], printed(runbookPage, text)...)
+		for _, block := range shellBlock.FindAllStringSubmatch(text, -1) {
+			for line := range strings.Lines(block[1]) {
+				commands = append(commands, strings.TrimSpace(line))
+			}
+		}
+		commands = slices.DeleteFunc(commands, func(line string) bool { return line == "" || line[0] == '#' })
+		slices.Sort(commands)
+		if len(commands) > 0 {
+			books[heading] = slices.Compact(commands)
+		}
+	}
+	return books
+}
+
+// A drill is one incident: a shop in trouble, and a person who types only what one runbook prints.
+type drill struct {
+	*shop
+
+	commands []string
+	ran      map[string]bool   // shared by the runbook's drills
+	own      map[string]string // what the person types in place of the runbook's examples
+
+	answer      error // of the provider, which pays unless it says that it has not
+	payments    int
+	providerKey string // of the last request
+}
+
+func newDrill(r *rig, commands []string, ran map[string]bool) *drill {
+	r.person, r.input = true, "yes\n"
+	key := keyOf(subject)
+	w := newWard(r)
+	w.queue["VisibilityTimeout"] = "180" // as the module sets it for a function
+	d := &drill{
+		shop: &shop{rig: r, queue: w.open(), runs: map[string]int{}}, commands: commands, ran: ran,
+		own: map[string]string{"KEY": key.StoreID(), exampleHash: "hash:" + key.Hash()},
+	}
+	d.deploy(func(*consumer.Config) {})
+	return d
+}
+
+// deploy replaces the worker by one that pays in one step under AtMostOnce, with this change.
+func (d *drill) deploy(change func(*consumer.Config)) {
+	d.change = func(c *consumer.Config) {
+		c.Handler, c.Recovery = consumer.JSON(d.pay), dedupe.AtMostOnce()
+		c.Reconciling.ScanEvery = reconcile.NeverScan // A scan at each start would take most of the test's time.
+		change(c)
+	}
+}
+
+func (d *drill) pay(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
+	return dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.providerKey = key
+		if d.answer == nil || errors.Is(d.answer, errAnswerLost) {
+			d.payments++
+		}
+		return "re_91", d.answer
+	})
+}
+
+// pick returns the runbook's only command that contains part. A $ stands for the command's end.
+func (d *drill) pick(part string) string {
+	d.t.Helper()
+	var found []string
+	for _, line := range d.commands {
+		command, _, _ := strings.Cut(line, " #")
+		if strings.Contains(command+"$", part) {
+			found = append(found, line)
+		}
+	}
+	if len(found) != 1 {
+		d.t.Fatalf("got the commands %q, want one with %q", found, part)
+	}
+	return found[0]
+}
+
+// types runs the command that contains part, checks its exit code, and returns what it printed.
+func (d *drill) types(part string, want int, more ...string) string {
+	d.t.Helper()
+	line := d.pick(part)
+	args, err := words(line)
+	if err != nil || !strings.HasPrefix(line, "claimonce ") {
+		d.t.Fatalf("%s: got %v, want a claimonce command", line, err)
+	}
+	for i, arg := range args {
+		args[i] = cmp.Or(d.own[arg], arg)
+	}
+	code, stdout, stderr := d.runArgs(d.t.Context(), append(args, more...))
+	if code != want {
+		d.t.Fatalf("%s %s: got exit %d, want %d\n%s%s", line, more, code, want, stdout, stderr)
+	}
+	d.ran[line] = true
+	switch _, pipe, _ := strings.Cut(line, " | "); pipe {
+	case "":
+		return stdout + stderr
+	case "wc -l":
+		return strconv.Itoa(strings.Count(stdout, "\n"))
+	default:
+		d.t.Fatalf("%s: a drill cannot run %q", line, pipe)
+		return ""
+	}
+}
+
+// sees runs a command that must succeed and print the texts.
+func (d *drill) sees(part string, texts ...string) string {
+	d.t.Helper()
+	out := d.types(part, 0)
+	wantTexts(d.t, out, texts...)
+	return out
+}
+
+// applies runs a command as it is printed, which must change nothing, and then with --apply.
+func (d *drill) applies(part string) {
+	d.t.Helper()
+	records, queued := d.server.Items("claimonce"), len(d.server.Messages("refunds"))
+	d.sees(part, "Nothing was changed")
+	if !reflect.DeepEqual(d.server.Items("claimonce"), records) || len(d.server.Messages("refunds")) != queued {
+		d.t.Errorf("the preview of %q has changed a record or the queue", part)
+	}
+	d.types(part, 0, "--apply")
+}
+
+// emptiesTheQueue runs the worker until each message is acked or dead-lettered. It skips the back-offs, because an idle
+// worker's polls are slow to emulate.
+func (d *drill) emptiesTheQueue() {
+	d.t.Helper()
+	for range 10 {
+		d.work(moment)
+		if len(d.server.Messages(path.Base(d.queue))) == 0 {
+			return
+		}
+		time.Sleep(10 * time.Minute)
+	}
+	d.t.Fatal("got a message that keeps coming back, want an empty queue")
+}
+
+// wantEnd lets the worker run, and checks that the incident is over: nothing is listed or queued any more.
+func (d *drill) wantEnd(state store.State, payments int) {
+	d.t.Helper()
+	d.emptiesTheQueue()
+	d.wantState(keyOf(subject), state)
+	d.wantSays("list --attention", "nothing found")
+	consoletest.Equal(d.t, "payments", d.payments, payments)
+}
