@@ -40,7 +40,7 @@ func (r *rig) returning(status int, err error) {
 
 func TestRefusedWebhookRunsWhenItIsSentAgain(t *testing.T) {
 	t.Parallel()
-	for _, recovery := range ledgertest.ByMode {
+	for _, recovery := range []dedupe.Recovery{dedupe.AtLeastOnce(), ledgertest.Marked()} {
 		for _, status := range []int{400, 402, 404, 409, 410, 422} {
 			r := newWebhookRig(t, recovery)
 			r.Connect(r.Once(say(status, "no such order")))
@@ -53,6 +53,18 @@ func TestRefusedWebhookRunsWhenItIsSentAgain(t *testing.T) {
 			r.Want("204 replayed")
 			r.WantRecord(store.StateCompleted, 2)
 		}
+	}
+}
+
+// Many handlers answer 400 to any error, also after their effect.
+func TestWebhookWithoutStepsRunsAtMostOnceAlthoughItIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{400, 402, 409, 410, 422} {
+		r := newWebhookRig(t, dedupe.AtMostOnce())
+		r.Connect(r.Once(say(status, "the mail could not be sent")))
+		r.Want(pending)
+		r.Want(pending)
+		r.WantRecord(store.StateUnknown, 1)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/httpstatus"
 	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Once protects any handler. operation names the work, such as "refund", and must differ from every worker's operation.
@@ -83,6 +84,11 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 	}
 	res := x.response.result()
 	if x.cfg.Webhook != nil {
+		if m.Outcome == httpstatus.Declined && x.unprotected((*engine.Operation)(op)) {
+			x.logError(ctx, "a webhook's handler refused its event under AtMostOnce, so a person must decide; "+
+				"put its effect into a dedupe.Step, and the next delivery will run it again", "status", res.Status)
+			return res, dedupe.Unknown(statusError(res.Status))
+		}
 		return res, x.eventVerdict(ctx)
 	}
 	if x.respellsPath() {
@@ -90,6 +96,12 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 			"if a router sent it, nothing has run: wrap each handler in the edge, not the router")
 	}
 	return res, verdict(m.Outcome, statusError(res.Status))
+}
+
+// unprotected reports whether only the handler's status says that it had no effect, where a repeat would do harm.
+// Many handlers answer 400 to any error, and a webhook's sender would then repeat their effect for days.
+func (x *exchange) unprotected(op *engine.Operation) bool {
+	return x.ledger.Config().Plan.Mode == store.Reconcile && !op.CalledAStep()
 }
 
 // respellsPath reports whether the response looks like a router's correction of slashes or case. The key cannot be
