@@ -31,10 +31,18 @@ var ErrNoHeader = errors.New("no header")
 //
 // The header is the first line that has all the columns, in any case and order. It also shows the separator: a comma,
 // a semicolon, a tab or a bar. Lines above it are a title. A later header starts another export that was appended.
+// The text may be in UTF-16, if it begins with a byte order mark.
 //
 // Read goes on after a malformed row, or an error of row. Its own error then lists those lines by their numbers.
 func Read(r io.Reader, columns []string, row func(number int, cells []string) error) error {
-	in := bufio.NewReaderSize(r, headerSpace)
+	return ReadWithTitle(r, columns, func(string) error { return nil }, row)
+}
+
+// ReadWithTitle is [Read] for a caller that can tell a row from a title. An error of title makes that line malformed.
+func ReadWithTitle(
+	r io.Reader, columns []string, title func(line string) error, row func(number int, cells []string) error,
+) error {
+	in := bufio.NewReaderSize(plainText(r), headerSpace)
 	start, err := in.Peek(headerSpace)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
@@ -46,10 +54,14 @@ func Read(r io.Reader, columns []string, row func(number int, cells []string) er
 	if err != nil {
 		return err
 	}
+	t := table{columns: columns, separator: string(header.separator), row: row, cells: make([]string, len(columns))}
+	for line := range strings.Lines(string(start[:header.offset])) {
+		t.linesAbove++
+		t.problems.Add(t.linesAbove, title(line))
+	}
 	if _, err := in.Discard(header.offset); err != nil {
 		return err
 	}
-	t := table{columns: columns, linesAbove: header.linesAbove, row: row, cells: make([]string, len(columns))}
 	return t.read(newReader(in, header.separator))
 }
 
@@ -75,14 +87,12 @@ func newReader(r io.Reader, separator rune) *csv.Reader {
 
 // A header says where the table begins.
 type header struct {
-	offset     int // in bytes
-	linesAbove int
-	separator  rune
+	offset    int // in bytes
+	separator rune
 }
 
-func findHeader(start string, columns []string) (header, error) {
-	text := strings.TrimPrefix(start, ByteOrderMark)
-	h := header{offset: len(start) - len(text)}
+func findHeader(text string, columns []string) (header, error) {
+	var h header
 	for line := range strings.Lines(text) {
 		for _, h.separator = range separators {
 			cells, err := newReader(strings.NewReader(line), h.separator).Read()
@@ -91,7 +101,6 @@ func findHeader(start string, columns []string) (header, error) {
 			}
 		}
 		h.offset += len(line)
-		h.linesAbove++
 	}
 	first, _, _ := strings.Cut(text, "\n")
 	return h, fmt.Errorf("%w has the columns %q; the first line is %.200q",
@@ -111,29 +120,31 @@ func positions(cells, columns []string) (at []int) {
 }
 
 func names(cell, column string) bool {
-	return strings.EqualFold(strings.TrimSpace(strings.TrimPrefix(cell, ByteOrderMark)), column)
+	return strings.EqualFold(strings.TrimSpace(cell), column)
 }
 
 // A table is one run of [Read].
 type table struct {
 	columns    []string
+	separator  string
 	linesAbove int
 	row        func(number int, cells []string) error
 
 	at    []int // the columns' positions under the latest header
 	width int   // of that header
 	cells []string
+
+	problems Problems
 }
 
 func (t *table) read(in *csv.Reader) error {
-	var problems Problems
 	for {
 		record, err := in.Read()
 		if errors.Is(err, io.EOF) {
-			return problems.Err()
+			return t.problems.Err()
 		}
 		if malformed, ok := errors.AsType[*csv.ParseError](err); ok {
-			problems.Add(t.linesAbove+malformed.StartLine, malformed.Err)
+			t.problems.Add(t.linesAbove+malformed.StartLine, malformed.Err)
 			continue
 		}
 		if err != nil {
@@ -141,7 +152,7 @@ func (t *table) read(in *csv.Reader) error {
 		}
 		number, _ := in.FieldPos(0)
 		number += t.linesAbove
-		problems.Add(number, t.take(number, record))
+		t.problems.Add(number, t.take(number, record))
 	}
 }
 
@@ -157,10 +168,29 @@ func (t *table) take(number int, record []string) error {
 	if len(record) != t.width { // An unquoted separator has shifted the cells, or the file was cut short.
 		return fmt.Errorf("it has %d cells, but the header has %d", len(record), t.width)
 	}
+	if t.swallowsRows(record) {
+		return errors.New("a stray quote joins it with the rows below")
+	}
 	for i, at := range t.at {
 		t.cells[i] = strings.Clone(strings.TrimSpace(record[at])) // A kept cell must not keep its whole row in memory.
 	}
 	return t.row(number, t.cells)
+}
+
+// swallowsRows reports whether a quoted cell holds the rest of its own row, and ends in the same column of a later one.
+// That happens if an export quotes nothing, and customers type quotes.
+func (t *table) swallowsRows(record []string) bool {
+	for column, cell := range record {
+		first, rest, broken := strings.Cut(cell, "\n")
+		if !broken {
+			continue
+		}
+		last := rest[strings.LastIndexByte(rest, '\n')+1:]
+		if strings.Count(first, t.separator) == t.width-1-column && strings.Count(last, t.separator) == column {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *table) checkUnique(header []string) error {

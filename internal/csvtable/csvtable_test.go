@@ -1,12 +1,14 @@
 package csvtable_test
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"testing"
 	"testing/iotest"
+	"unicode/utf16"
 
 	"github.com/claimonce/claimonce/internal/csvtable"
 )
@@ -18,6 +20,14 @@ func read(r io.Reader) (string, error) {
 		return nil
 	})
 	return strings.Join(rows, " "), err
+}
+
+func inUTF16(order binary.AppendByteOrder, text string) string {
+	var encoded []byte
+	for _, unit := range utf16.Encode([]rune(csvtable.ByteOrderMark + text)) {
+		encoded = order.AppendUint16(encoded, unit)
+	}
+	return string(encoded)
 }
 
 func TestReadsWhatBanksAndSpreadsheetsWrite(t *testing.T) {
@@ -34,6 +44,12 @@ func TestReadsWhatBanksAndSpreadsheetsWrite(t *testing.T) {
 		"empty rows":                 {"ref;id\n\n;\na;1\n", "4:a/1"},
 		"Latin-1":                    {"name,ref,id\nM\xfcller,a,1\n", "2:a/1"},
 		"an appended export":         {"ref,id\na,1\n\uFEFFid,fee,ref\n2,0,b\n", "2:a/1 4:b/2"},
+		"an appended one in quotes":  {"ref,id\na,1\n\uFEFF\"id\",\"ref\"\n\"2\",\"b\"\n", "2:a/1 4:b/2"},
+		"Python on Windows":          {"\"ref\",\"id\"\r\r\n\"a\",\"1\"\r\r\n", "2:a/1"},
+		"Excel for Macintosh":        {"ref,id,amount\ra,1,2\rb,2,3", "2:a/1 3:b/2"},
+		"the same, after an editor":  {"ref,id,amount\ra,1,2\rb,2,3\n", "2:a/1 3:b/2"},
+		"Excel's Unicode text":       {inUTF16(binary.LittleEndian, "ref\tid\r\n€𝄞\t1\r\n"), "2:€𝄞/1"},
+		"big-endian UTF-16":          {inUTF16(binary.BigEndian, "ref;id\na;1"), "2:a/1"},
 	} {
 		if got, err := read(strings.NewReader(c.text)); err != nil || got != c.want {
 			t.Errorf("%s: got %q and %v, want %q", name, got, err, c.want)
@@ -46,13 +62,15 @@ func TestRefusesWhatItCannotRead(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                              "no header",
 		"reference,id\na,1\n":           `the first line is "reference,id"`,
-		"\xff\xfer\x00e\x00f\x00":       "UTF-16",
-		"ref,id,amount\ra,1,2\r":        "carriage return",
+		"r\x00e\x00f\x00":               "UTF-16",
+		"\xff\xfer\x00e\x00f":           "in the middle of a character",
 		"ref,id,ID\na,1,2\n":            `line 1: two columns have the name "id"`,
 		"title\nref,id\na,1,50\nb\nc,3": "3: it has 3 cells, but the header has 2\n  line 4: it has 1",
 		"title\nref,id\n\"a,1\nb,2\n":   "line 3: extraneous or missing \"",
 
 		"ref,id\n" + strings.Repeat("a\n", 25): "25 in all",
+
+		"ref,note,id\na,\"5 inch,1\nb,disk 3\",2\n": "line 2: a stray quote",
 	} {
 		if _, err := read(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
