@@ -29,16 +29,16 @@ func Refused(rec store.Record) bool {
 // TheStep names a step in a sentence.
 func TheStep(m store.Mark) string { return "step “" + m.Step + "”" }
 
-// HalfDone returns a sentence that names the finished steps, or "" if there are none.
+// HalfDone returns a sentence that names the finished steps, or "" unless the operation is half done.
 func HalfDone(rec store.Record) string {
+	if !rec.HalfDone() {
+		return ""
+	}
 	var names []string
 	for _, m := range rec.Marks {
 		if m.State == store.StepFinished {
 			names = append(names, "“"+m.Step+"”")
 		}
-	}
-	if len(names) == 0 {
-		return ""
 	}
 	return "It is half done: " + strings.Join(names, ", ") + " took effect."
 }

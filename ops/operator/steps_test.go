@@ -2,6 +2,7 @@ package operator_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -72,5 +73,18 @@ func TestAllowRetryAnswersARefusedStepBeforeItVouchesForAHandler(t *testing.T) {
 	after := must(d.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})).After
 	if got := after.Marks[0].State; got != store.StepDeclined || after.Handler != store.HandlerSteps {
 		t.Errorf("got a step that is %v and the handler %q, want it declined and no vouching", got, after.Handler)
+	}
+}
+
+// A new run of a completed operation repeats its steps, so no preview may say that the handler builds on them.
+func TestNoPreviewCallsACompletedOperationHalfDone(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(nil)
+	rec.Marks = []store.Mark{{Step: "pay", At: rec.CreatedAt, State: store.StepFinished, Text: "re_1"}}
+	rec.Outgoing = 1
+	for _, verb := range []operator.Verb{operator.VerbAllowRetry, operator.VerbDismiss} {
+		if got := must(d.Plan(rec, operator.Decision{Verb: verb})).Warning; strings.Contains(got, "half done") {
+			t.Errorf("%s: got the warning %q", verb, got)
+		}
 	}
 }
