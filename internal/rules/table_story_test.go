@@ -47,6 +47,14 @@ func storyCases() []stepCase {
 			"applied → completed: marks pay finished (p1)",
 		},
 		{
+			"A former owner's other id shows a second effect", having(completed(), "pay finished p1"),
+			rules.Release{Owner: "former", Ends: steps("pay finished p2")}, "lost [effect by lost owner]",
+		},
+		{
+			"The same id shows none", having(completed(), "pay finished p1"),
+			rules.Release{Owner: "former", Ends: steps("pay finished p1")}, "lost",
+		},
+		{
 			"A completed operation runs again without its steps", having(completed(), held),
 			byOverride(rules.ActionAllowRetry),
 			"applied → retryable: attempt 0, key epoch 1, marks cleared, doubtful",
