@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -53,7 +54,8 @@ type Status[R any] struct {
 // bad key, and [ErrNoResult] if the stored value does not fit R. If only the value cannot be read, the rest of the
 // status is returned with the error.
 func StatusOf[R any](ctx context.Context, ledger *Ledger, key Key) (Status[R], error) {
-	if err := ledger.ValidateKey(key); err != nil {
+	// A worker that takes its keys from bodies allows more characters, without any setting.
+	if err := ledger.ValidateKey(key); err != nil && key.Validate(keytext.Characters) != nil {
 		return Status[R]{}, err
 	}
 	rec, err := ledger.Load(ctx, key)

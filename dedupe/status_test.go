@@ -105,3 +105,15 @@ func TestStatusKeepsThePhaseIfTheValueHasAnotherType(t *testing.T) {
 		}
 	}, "SameKey")
 }
+
+// A worker that takes its keys from bodies allows more characters, without any setting.
+func TestStatusReadsAKeyFromABody(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		fromBody := dedupe.Key{Operation: "refund", ID: "ann@example.com,caf%C3%A9"}
+		got, err := dedupe.StatusOf[string](t.Context(), w.ledger, fromBody)
+		if err != nil || got.Phase != dedupe.PhaseNotSeen {
+			t.Errorf("got %+v and the error %v, want a look at the record", got, err)
+		}
+	})
+}
