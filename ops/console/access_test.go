@@ -8,9 +8,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // fullForm would change something on any route that accepted it.
@@ -137,6 +139,23 @@ func TestAResultNeedsAClickAndAnAuditEntry(t *testing.T) {
 		p.Press("Show the result").Has("IBAN-DE89").Click("Decisions").Has("Viewed the stored result", "ann")
 		w.Trail.Before = func(audit.Entry) error { return consoletest.ErrDown }
 		p.Press("Show the result").Has("the server is down").Lacks("IBAN")
+	})
+}
+
+func TestTheIDsOfAnOperationWithoutAResultNeedAClickToo(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		desk := w.Config.Desk
+		payout := consoletest.Payout{Ledger: desk.Ledger, Key: consoletest.Key("p-1"), Recovery: dedupe.AtMostOnce()}
+		payout.Deliver(t.Context(), consoletest.ErrDown)
+		rec := w.Record("p-1")
+		_, err := desk.Decide(t.Context(), rec, operator.Decision{
+			Verb: operator.VerbResolve, SkipSteps: true, Revision: rec.Revision,
+			By: operator.Actor{Name: "sam", Reason: "done by hand"},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.Open(operation("p-1")).Lacks("reserve_1").Press("Show the result").Has("reserve_1")
 	})
 }
 

@@ -35,6 +35,7 @@ type Config struct {
 	// with the right Decide must approve it within an hour. SecondPerson needs Who.
 	SecondPerson bool
 	// Links returns links for an operation's page: to the provider, logs or a trace. It is called concurrently.
+	// Everybody who may see the page sees them, so keep the result and the steps' ids out of them.
 	Links func(store.Record) []Link
 	// Logger is told of failed requests. Default: [slog.Default].
 	Logger *slog.Logger

@@ -30,6 +30,12 @@ func (o operationPage) HalfDone() bool {
 	return o.Record.HalfDone() && o.Advice.Cause != oncall.CauseHalfDone
 }
 
+// HasResult says whether the page hides anything that needs [SeeResults]. A person's completion leaves only ids.
+func (o operationPage) HasResult() bool {
+	hasID := func(m store.Mark) bool { return m.Text != "" }
+	return o.Result != nil || o.State == store.StateCompleted && slices.ContainsFunc(o.Marks, hasID)
+}
+
 // load reads the record that a store id names.
 func (c *Console) load(ctx context.Context, id string) (store.Record, error) {
 	key, err := store.ParseStoreID(id)
