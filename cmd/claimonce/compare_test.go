@@ -73,8 +73,10 @@ func TestCompareReadsABanksOverlappingExports(t *testing.T) {
 		tuesday := r.file("tuesday.csv", header+row("77", "settled"))
 		line := "compare -o refund --reference End~to~end --id buchung " + monday + " " + tuesday
 		out := r.does(line+" --only Status=paid --only status=settled", exitDone)
-		if want := "1 line that --only leaves out"; !strings.Contains(out, want) {
-			t.Errorf("got %s, want %q", out, want)
+		for _, want := range []string{"1 line that --only leaves out", "1 line with the id of an earlier line"} {
+			if !strings.Contains(out, want) {
+				t.Errorf("got %s, want %q", out, want)
+			}
 		}
 		if out, want := r.does(line, exitDiffers), "76 (line 3 of "+monday; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
@@ -139,6 +141,7 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 		}
 		for _, want := range []string{
 			"4:acme6:refundb  hold, pay/1  pay/2", "ahold (line 2)", "1 paid, 1 partly paid",
+			"refused requests", "before you import the printed keys",
 		} {
 			if !strings.Contains(errs, want) {
 				t.Errorf("got %s, want %q", errs, want)

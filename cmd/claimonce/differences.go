@@ -88,8 +88,14 @@ func (c *comparison) placeOf(line operator.Line) string {
 
 // printCoverage says what was compared and what was not, so that "no differences" promises no more than it should.
 func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
-	fmt.Fprintf(w, "Read %s and %s. Booked once, as recorded: %s.\n",
-		counted(len(c.statement.Lines)+c.leftOut, "line"), counted(found.Read, "record"), counted(found.Agreed, "step"))
+	lines := counted(len(c.statement.Lines)+c.leftOut, "line")
+	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
+		lines, counted(found.Records, "record"), c.statement.Operation, counted(found.Agreed, "step"))
+	if found.Repeats > 0 {
+		fmt.Fprintf(w, "Not counted again: %s with the id of an earlier line. "+
+			"If your exports don't overlap, check that --id is unique to each booking.\n",
+			counted(found.Repeats, "line"))
+	}
 	if found.Open > 0 {
 		fmt.Fprintf(w, "Booked once, and still running or in doubt: %s.\n", counted(found.Open, "step"))
 	}
@@ -136,10 +142,10 @@ func (c *comparison) printUncompared(w io.Writer, foreign []operator.Line) {
 // printMeanings never advises a new run: a statement that lacks a line does not prove that nothing was paid.
 func printMeanings(w io.Writer, found operator.Comparison) {
 	meanings := map[operator.Kind]string{
-		operator.Twice:      "It took effect more than once. Confirm that with the provider before you reverse one.",
+		operator.Twice:      "It took effect more than once. If the provider agrees, reverse all but the record's id.",
 		operator.Denied:     "It took effect, although its record denies that. Don't let it run again.",
 		operator.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
-		operator.NoRecord:   "Its record was lost or has expired, or the line is another system's.",
+		operator.NoRecord:   "Its record was lost or has expired, or it is a second payment or another system's.",
 		operator.Unreadable: "Its record is damaged, and was not compared.",
 	}
 	if found.Agreed == 0 {
@@ -157,8 +163,8 @@ func printMeanings(w io.Writer, found operator.Comparison) {
 		}
 	}
 	if first := found.Differences[0]; first.Kind != operator.NoRecord {
-		fmt.Fprintf(w, "\nFor details, search for an ID in the console, or run: claimonce inspect %s --result\n",
-			shellID(first.Key))
+		fmt.Fprintf(w, "\nTo see the record's ids, run: claimonce inspect %s --result\n"+
+			"To see how it happened, search the console for %s\n", shellID(first.Key), sanitize(first.Key.StoreID()))
 	}
 }
 

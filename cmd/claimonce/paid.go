@@ -30,9 +30,14 @@ func (c *comparison) findPaid() error {
 	fmt.Fprintf(c.err, "Read %s: %d paid, %d partly paid, %d not in the statement.\n",
 		counted(len(orders), "key"), len(found.Paid), len(found.Partly), len(found.Unpaid))
 	c.printUncompared(c.err, found.Foreign)
+	if len(c.only) == 0 {
+		fmt.Fprintln(c.err, "Every line counts as paid. If some are refused requests, leave them out with --only.")
+	}
 	if slices.ContainsFunc(found.Differences, func(d operator.Difference) bool { return d.Kind == operator.NoRecord }) {
 		fmt.Fprintln(c.err, "no_record: The line fits no key of the list. Explain it before any worker starts: "+
-			"a wrong --step, tenant or spelling makes a paid key look unpaid.")
+			"a wrong --step, tenant or spelling makes a paid key look unpaid, "+
+			"and a forgotten step makes a partly paid key look paid.")
+		return exitError{exitDiffers, errors.New("explain the lines above before you import the printed keys")}
 	}
 	if len(found.Partly)+len(found.Differences) > 0 {
 		return exitError{exitDiffers, errors.New("the printed keys are paid, but the lines above need a person")}

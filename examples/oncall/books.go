@@ -42,7 +42,7 @@ func checkBooks(ctx context.Context, n *night, stdout, stderr io.Writer) (err er
 		defer stop()
 		shellErr = openShell(ctx, dir, "claimonce compare --operation refund statement.csv", stdout, stderr,
 			"Every refund is completed, and nothing needs attention. But the provider has taken 12 EUR too much.",
-			"Find the refund in statement.csv. Then search for its ID in the console, to see how it happened:",
+			"Compare statement.csv with the records. The report then says what to search for in the console:",
 			"\n  "+url+"\n")
 	})
 	return errors.Join(err, shellErr)

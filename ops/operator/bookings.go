@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/claimonce/claimonce/store"
 )
@@ -19,9 +20,10 @@ type bookings struct {
 	keyed       []bool // The line's reference holds something that can be a step's key.
 	taken       []bool // A step has explained the line.
 	keyedLeft   int    // how many lines are keyed and not taken
+	repeats     int    // how many lines distinct has left out
 }
 
-// A tag is a step's key, or the digest of an id.
+// A tag is the beginning of a step's key, or the digest of an id.
 type tag [16]byte
 
 type index []indexEntry
@@ -63,26 +65,47 @@ func (x index) find(t tag) (lines []int32) {
 	return lines
 }
 
-// tagOfID ignores case, because some exports write UUIDs in upper case.
 func tagOfID(id string) tag {
-	sum := sha256.Sum256([]byte(strings.ToLower(id)))
+	sum := sha256.Sum256([]byte(plainID(id)))
 	return tag(sum[:len(tag{})])
 }
 
-// keysIn returns each version 4 UUID in a text. A bank's field of 35 characters holds one only without its hyphens.
+// plainID undoes what exports do to an id: some write it in upper case, and a spreadsheet drops a number's first zeros.
+func plainID(id string) string {
+	if number := strings.TrimLeft(id, "0"); number != "" && strings.Trim(number, "0123456789") == "" {
+		return number
+	}
+	return strings.ToLower(id)
+}
+
+// keyDigits is how many digits of a key are compared. They hold 74 random bits, so two keys never meet by chance.
+const keyDigits = 20
+
+// keysIn returns each version 4 UUID in a text. A bank's field of 35 characters holds a whole one only without its
+// hyphens. With them, the first four groups are enough, and the bank may have wrapped the text.
 func keysIn(text string) (keys []tag) {
-	const bare, hyphenated = 32, 36
+	const bare, fourGroups = 32, 23
 	for i := 0; i+bare <= len(text); i++ {
-		key, ok := parseKey(text[i : i+bare])
-		rest := text[i:]
-		if len(rest) >= hyphenated && rest[8] == '-' && rest[13] == '-' && rest[18] == '-' && rest[23] == '-' {
-			key, ok = parseKey(rest[:8] + rest[9:13] + rest[14:18] + rest[19:23] + rest[24:hyphenated])
+		if key, ok := parseKey(text[i : i+bare]); ok {
+			keys = append(keys, key)
 		}
-		if ok {
+	}
+	for rest := strings.Map(dropSpace, text); len(rest) >= fourGroups; rest = rest[1:] {
+		if rest[8] != '-' || rest[13] != '-' || rest[18] != '-' {
+			continue
+		}
+		if key, ok := parseKey(rest[:8] + rest[9:13] + rest[14:18] + rest[19:fourGroups]); ok {
 			keys = append(keys, key)
 		}
 	}
 	return keys
+}
+
+func dropSpace(r rune) rune {
+	if unicode.IsSpace(r) {
+		return -1
+	}
+	return r
 }
 
 func parseKey(digits string) (key tag, ok bool) {
@@ -91,6 +114,7 @@ func parseKey(digits string) (key tag, ok bool) {
 		return key, false
 	}
 	_, err := hex.Decode(key[:], []byte(digits))
+	clear(key[keyDigits/2:])
 	return key, err == nil
 }
 
@@ -144,27 +168,36 @@ func (b *bookings) distinct(found []int32) (lines []Line) {
 	slices.Sort(found)
 	seen := map[string]bool{}
 	for _, i := range slices.Compact(found) {
-		id := strings.ToLower(b.lines[i].ID)
-		if id == "" || !seen[id] {
-			lines = append(lines, b.lines[i])
+		line := b.lines[i]
+		if id := plainID(line.ID); !seen[id] || !namesItsBooking(line) {
+			seen[id] = true
+			lines = append(lines, line)
+		} else {
+			b.repeats++
 		}
-		seen[id] = true
 	}
 	return lines
 }
 
+// namesItsBooking is false if the line's id is only our own key, because a second booking would have that id too.
+func namesItsBooking(line Line) bool {
+	isOurs := func(key tag) bool { return slices.Contains(keysIn(line.Reference), key) }
+	return line.ID != "" && !slices.ContainsFunc(keysIn(line.ID), isOurs)
+}
+
 // rest returns the lines that no step has taken. A line without a key is foreign: it may be a fee, or a payment by
-// hand. But if no line at all has a key, then the ids must explain every line, or the wrong column was read.
-func (b *bookings) rest() (unexplained []Difference, foreign []Line) {
+// hand. But that holds only for a file that shows the keys of our payments. In any other file, the ids must explain
+// every line, because a second payment has no key there either.
+func (b *bookings) rest(showsKeys func(file string) bool) (unexplained []Difference, foreign []Line) {
 	type booking struct{ reference, id string }
 	seen := map[booking]bool{}
 	for i, line := range b.lines {
 		if b.taken[i] {
 			continue
 		}
-		this := booking{strings.ToLower(line.Reference), strings.ToLower(line.ID)}
+		this := booking{strings.ToLower(line.Reference), plainID(line.ID)}
 		switch {
-		case !b.keyed[i] && len(b.byKey) > 0:
+		case !b.keyed[i] && showsKeys(line.File):
 			foreign = append(foreign, line)
 		case line.ID == "" || !seen[this]:
 			seen[this] = true
@@ -172,4 +205,15 @@ func (b *bookings) rest() (unexplained []Difference, foreign []Line) {
 		}
 	}
 	return unexplained, foreign
+}
+
+// filesWithKeys returns the files in which any line has a key.
+func (b *bookings) filesWithKeys() map[string]bool {
+	files := map[string]bool{}
+	for i, line := range b.lines {
+		if b.keyed[i] {
+			files[line.File] = true
+		}
+	}
+	return files
 }

@@ -135,7 +135,9 @@ func inWords(all []operator.Difference) string {
 	for _, d := range all {
 		words := []string{string(d.Kind), d.Key.Tenant, d.Key.ID, d.Step}
 		for _, line := range d.Lines {
-			words = append(words, line.ID)
+			if line.ID != line.Reference {
+				words = append(words, line.ID)
+			}
 		}
 		texts = append(texts, strings.Join(strings.Fields(strings.Join(words, " ")), " "))
 	}

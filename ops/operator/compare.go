@@ -65,8 +65,10 @@ type Comparison struct {
 	// Elsewhere counts the lines that belong to another operation or tenant. They are not compared.
 	Elsewhere map[Scope]int
 	// Foreign are the lines with neither a step's key nor a known id, such as fees and payments by hand.
-	// If no line has a key, such lines are differences instead.
+	// If no line has a key, or most payments in their file lack theirs, such lines are differences instead.
 	Foreign []Line
+	// Repeats counts the lines that have the id of an earlier line of their step. They count as the same booking.
+	Repeats int
 
 	// Steps, From and To say where missing effects were looked for: in these steps, if they began and ended in this
 	// period. It is shorter than the statement's, whose edges are unsure. The times are zero if nothing is left of it.
@@ -75,6 +77,7 @@ type Comparison struct {
 	From, To time.Time
 
 	Read     int // records of all operations
+	Records  int // records in the scope
 	Imported int // records in the scope that were imported. They have no steps, so their rounds cannot be found.
 }
 

@@ -44,6 +44,34 @@ func TestCompareFindsEachSecondEffect(t *testing.T) {
 			d.refund("a", d.retries)
 			d.Lines[0].ID, d.Lines[1].ID = "", ""
 		}},
+		{"a bank cuts the reference short", twice, func(d *day) {
+			d.refund("a", d.retries)
+			d.respell(func(key string) string { return key[:27] })
+		}},
+		{"a bank wraps the reference", twice, func(d *day) {
+			d.refund("a", d.retries)
+			d.respell(func(key string) string { return "Refund for you " + key[:12] + " " + key[12:] })
+		}},
+		{"the id is only our key again", "twice a pay", func(d *day) {
+			d.refund("a", func(ctx context.Context, key string) (string, error) {
+				_, err := d.retries(ctx, key)
+				return key, err
+			})
+			d.Lines[0].ID, d.Lines[1].ID = d.Lines[0].Reference, d.Lines[1].Reference
+		}},
+		{"only another operation sends its keys", "no_record re_1", func(d *day) {
+			d.refund("a", d.retries)
+			d.respell(func(string) string { return "Refund" })
+			d.scope.Operation = "charge"
+			d.refund("b", d.book)
+			d.refund("c", d.book)
+		}},
+		{"only one of two exports has keys", "no_record re_1", func(d *day) {
+			d.refund("a", d.retries)
+			d.Lines = []operator.Line{{File: "bank.csv", ID: "re_1"}, {File: "bank.csv", ID: "re_2"}}
+			d.refund("b", d.book)
+			d.refund("c", d.book)
+		}},
 		{"a wrong RetryWithNewKey", twice, func(d *day) {
 			d.refund("a", d.booksAnd(dedupe.RetryWithNewKey(errLost)), d.book)
 		}},
@@ -85,6 +113,12 @@ func TestCompareFindsEachSecondEffect(t *testing.T) {
 			d.Steps = []string{"pay"}
 		}},
 	})
+}
+
+func (d *day) respell(spell func(key string) string) {
+	for i := range d.Lines {
+		d.Lines[i].Reference = spell(d.Lines[i].Reference)
+	}
 }
 
 func (d *day) importKey(id string) {
@@ -168,6 +202,22 @@ func TestCompareRaisesNoFalseAlarm(t *testing.T) {
 			for _, reference := range []string{key, strings.ToUpper(key), ""} {
 				d.Lines = append(d.Lines, operator.Line{Reference: reference, ID: "RE_1"})
 			}
+		}},
+		{"a spreadsheet drops the zeros before an id", "", func(d *day) {
+			d.refund("a", func(ctx context.Context, key string) (string, error) {
+				_, err := d.book(ctx, key)
+				return "000417", err
+			})
+			d.Lines[0].ID = "417"
+		}},
+		{"Sunday's export has only a fee", "", func(d *day) {
+			d.refund("a", d.book)
+			d.Lines = append(d.Lines, operator.Line{File: "sunday.csv", ID: "fee_1"})
+		}},
+		{"a payment by hand and a fee", "", func(d *day) {
+			d.refund("a", d.book)
+			d.refund("b", returns("re_9", nil))
+			d.Lines = append(d.Lines, operator.Line{ID: "re_9"}, operator.Line{ID: "fee_1"})
 		}},
 		{"the reference is another system's UUID", "", func(d *day) {
 			d.refund("a", d.book)

@@ -29,6 +29,9 @@ type comparer struct {
 	names    map[string]bool // of the operation's steps, without rounds
 	booked   map[string]bool // the steps that a line belongs to, without the ids of rounds
 
+	// keysAhead says for each file how many more steps were found by a key than only by an id.
+	keysAhead map[string]int
+
 	// The earliest end and the latest beginning of an agreed step. The statement's period reaches at least that far.
 	firstEnd, lastBegin time.Time
 }
@@ -64,7 +67,7 @@ func newComparer(s Statement, now time.Time, skew time.Duration) *comparer {
 	c := &comparer{
 		Statement: s, now: now, skew: skew, bookings: newBookings(s.Lines),
 		found: Comparison{Elsewhere: map[Scope]int{}},
-		names: map[string]bool{s.Operation: true}, booked: map[string]bool{},
+		names: map[string]bool{s.Operation: true}, booked: map[string]bool{}, keysAhead: map[string]int{},
 	}
 	for _, step := range s.Steps {
 		c.names[step] = true
@@ -83,6 +86,7 @@ func (c *comparer) add(rec *store.Record) {
 		c.addElsewhere(rec)
 		return
 	}
+	c.found.Records++
 	if rec.Imported() {
 		c.found.Imported++
 	}
@@ -180,7 +184,12 @@ func (c *comparer) judge(e *effect) {
 		return
 	}
 	c.booked[withoutRound(e.step)] = true
-	otherID := e.id != "" && lines[0].ID != "" && !strings.EqualFold(e.id, lines[0].ID)
+	if len(e.lines) > 0 {
+		c.keysAhead[lines[0].File]++
+	} else {
+		c.keysAhead[lines[0].File]--
+	}
+	otherID := e.id != "" && lines[0].ID != "" && plainID(e.id) != plainID(lines[0].ID)
 	switch {
 	case len(lines) > 1, otherID: // With another id, the second booking is in an earlier or later statement.
 		c.report(Twice, e, lines)
@@ -227,11 +236,17 @@ func (c *comparer) finish() Comparison {
 	}
 	c.reportMissing()
 
-	unexplained, foreign := c.bookings.rest()
+	unexplained, foreign := c.bookings.rest(c.showsKeys)
 	c.found.Differences = append(c.found.Differences, unexplained...)
 	c.found.Foreign = foreign
+	c.found.Repeats = c.bookings.repeats
 	sortDifferences(c.found.Differences)
 	return c.found
+}
+
+// showsKeys goes by the majority, because a payment by hand has only an id in any file.
+func (c *comparer) showsKeys(file string) bool {
+	return len(c.bookings.byKey) > 0 && c.keysAhead[file] >= 0
 }
 
 // search tries the keys that a record does not show: those of the other records' steps, and those with spare raises.

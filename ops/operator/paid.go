@@ -56,7 +56,8 @@ func FindPaid(orders []Order, lines []Line) (Payments, error) {
 	for i, order := range orders {
 		p.add(order, booked[i], b)
 	}
-	unexplained, foreign := b.rest()
+	withKeys := b.filesWithKeys()
+	unexplained, foreign := b.rest(func(file string) bool { return withKeys[file] })
 	p.Differences = append(p.Differences, unexplained...)
 	p.Foreign = foreign
 	return p, nil

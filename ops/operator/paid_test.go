@@ -47,3 +47,18 @@ func TestAnOrderWithoutStepsIsRefused(t *testing.T) {
 		t.Errorf("got %+v, want an error", got)
 	}
 }
+
+// Otherwise its payments would pass for fees, and their orders would be paid again.
+func TestAnExportWithoutAnyKeyNeedsAPerson(t *testing.T) {
+	t.Parallel()
+	onADay(t, func(d *day) {
+		d.refund("a", d.book)
+		d.refund("b", d.book)
+		d.Lines[1] = operator.Line{File: "other-bank.csv", Reference: "Refund", ID: "re_2"}
+		steps := []string{"pay"}
+		orders := []operator.Order{{Key: d.key("a"), Steps: steps}, {Key: d.key("b"), Steps: steps}}
+		if got, want := inWords(must(operator.FindPaid(orders, d.Lines)).Differences), "no_record re_2"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -17,10 +18,10 @@ type Line struct {
 	Number int    `json:"number"` // of the line in its file
 
 	// Reference holds the step's key that the provider got. The key may be in upper case, lack its hyphens, or stand
-	// among other words.
+	// among other words. With its hyphens, it may also be wrapped, or cut off after 23 characters.
 	Reference string `json:"reference,omitempty"`
 	// ID is the provider's id, which the step has returned. Lines of one step with the same ID are one booking.
-	// Each line without an ID is a booking of its own.
+	// Each line without an ID is a booking of its own. So is a line whose ID only repeats its key.
 	ID string `json:"id,omitempty"`
 }
 
@@ -43,7 +44,7 @@ func ReadStatement(file string, r io.Reader, c Columns) (lines []Line, leftOut i
 	filters := slices.Sorted(maps.Keys(c.Only))
 	names := slices.Concat(filters, []string{c.Reference, c.ID})
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
-	err := csvtable.Read(r, names, func(number int, cells []string) error {
+	err := csvtable.ReadWithTitle(r, names, checkTitle, func(number int, cells []string) error {
 		cell := func(name string) string {
 			if name == "" {
 				return ""
@@ -56,6 +57,9 @@ func ReadStatement(file string, r io.Reader, c Columns) (lines []Line, leftOut i
 				return nil
 			}
 		}
+		if roundedID.MatchString(cell(c.ID)) {
+			return errors.New("a spreadsheet has rounded its id; use the provider's own file")
+		}
 		lines = append(lines, Line{File: file, Number: number, Reference: cell(c.Reference), ID: cell(c.ID)})
 		return nil
 	})
@@ -63,4 +67,15 @@ func ReadStatement(file string, r io.Reader, c Columns) (lines []Line, leftOut i
 		return nil, 0, fmt.Errorf("the statement %s: %w", file, err)
 	}
 	return lines, leftOut, nil
+}
+
+// roundedID matches a long number after a spreadsheet has saved it. Two bookings would then seem to be one.
+var roundedID = regexp.MustCompile(`^\d([.,]\d+)?[Ee]\+\d+$`)
+
+// checkTitle refuses the rows of an earlier export in the same file, whose columns have other names.
+func checkTitle(line string) error {
+	if len(keysIn(line)) > 0 {
+		return errors.New("it is above the header, but holds what may be a step's key")
+	}
+	return nil
 }
