@@ -92,7 +92,7 @@ func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
 		lines, counted(found.Records, "record"), c.statement.Operation, counted(found.Agreed, "step"))
 	if found.Repeats > 0 {
-		fmt.Fprintf(w, "Not counted again: %s with the id of an earlier line. "+
+		fmt.Fprintf(w, "Not counted again: %s with the id of an earlier line.\n"+
 			"If your exports don't overlap, check that --id is unique to each booking.\n",
 			counted(found.Repeats, "line"))
 	}
