@@ -33,6 +33,7 @@ const running = -1
 type next struct {
 	at     time.Time
 	unsent int // how often in a row its messages could not be sent
+	unread int // how often in a row it could not be loaded
 	// stage is the record's AttentionAt when this was planned, or zero. If AttentionAt changes, the plan is obsolete.
 	stage time.Time
 }

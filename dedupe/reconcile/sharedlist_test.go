@@ -201,6 +201,31 @@ func TestProcessWhoseQuestionsAllHangStillListsAndCounts(t *testing.T) {
 	})
 }
 
+// A role may cover only some tenants. The others' records would pile up in the agenda, and crowd out its own.
+func TestRecordThatCannotBeLoadedIsForgottenOnceItLeavesTheList(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "tired", 1, func(rec *store.Record) {
+			exhausted(rec)
+			rec.Key.Tenant = forbiddenTenant
+		})
+		p := f.process().serving("a")
+		p.start()
+		time.Sleep(time.Minute)
+		rec, err := f.table.Load(t.Context(), dedupe.Key{Tenant: forbiddenTenant, Operation: "a", ID: "tired-0"})
+		if err == nil {
+			rec.State, rec.NeedsAttention, rec.AttentionAt = store.StateCompleted, 0, time.Time{}
+			_, err = f.table.Swap(t.Context(), rec.Key, store.AtRevision(rec.Revision), rec)
+		}
+		time.Sleep(time.Hour)
+		before := p.denials.Load()
+		time.Sleep(time.Hour)
+		if more := p.denials.Load() - before; err != nil || before == 0 || more != 0 {
+			t.Errorf("got %d denied reads, then %d more, and %v; want some, and then none", before, more, err)
+		}
+	})
+}
+
 // The runner gets to eight records a minute, and the person's record is the last in its order.
 func TestRecordOfAPersonCannotHideBehindTheReconcilers(t *testing.T) {
 	t.Parallel()

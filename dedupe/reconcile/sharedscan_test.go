@@ -24,6 +24,9 @@ import (
 
 const segments = 256
 
+// forbiddenTenant has keys that no process may read, although the lists show them.
+const forbiddenTenant = "other"
+
 // A fleet is a table with the processes that reconcile it.
 type fleet struct {
 	t     *testing.T
@@ -54,7 +57,7 @@ type process struct {
 	find   reconcile.FindFunc
 
 	noList, noScan, noLoad, noSave atomic.Bool
-	scans                          atomic.Int64
+	scans, denials                 atomic.Int64
 }
 
 func inFleet(t *testing.T, test func(t *testing.T, f *fleet)) {
@@ -79,6 +82,10 @@ func (p *process) Load(ctx context.Context, key dedupe.Key) (store.Record, error
 		} else {
 			p.f.loads.Add(1)
 		}
+	}
+	if key.Tenant == forbiddenTenant {
+		p.denials.Add(1)
+		return store.Record{}, errDown
 	}
 	return p.Store.Load(ctx, key)
 }
