@@ -37,7 +37,9 @@ func Of(rec store.Record) History {
 	if step, ok := rec.Interrupted(); ok {
 		h.InDoubt = step.Step
 	}
-	h.Finished = listFinished(rec.Marks)
+	if rec.State != store.StateCompleted { // A completed record keeps its steps too, but is not half done.
+		h.Finished = listFinished(rec.Marks)
+	}
 	return h
 }
 
