@@ -69,9 +69,13 @@ func (w *Worker) Run(cfg consumer.Config, messages ...queue.Message) End {
 
 // follow delivers a message until it has left the queue.
 func (w *Worker) follow(cfg consumer.Config, m queue.Message, o *Outcome) error {
-	ctx, cancel := context.WithTimeoutCause(w.t.Context(), patience,
-		errors.New("it has not ended within a minute: the handler or a finder blocks"))
-	defer cancel()
+	// The context has no deadline, because Consumer.Handle would take that for the handler's timeout.
+	ctx, cancel := context.WithCancelCause(w.t.Context())
+	defer cancel(nil)
+	impatient := time.AfterFunc(patience, func() {
+		cancel(errors.New("it has not ended within a minute: the handler or a finder blocks"))
+	})
+	defer impatient.Stop()
 	for m.Receives = 1; m.Receives <= maxDeliveries; m.Receives++ {
 		p, err := w.start(cfg, w.records, o)
 		if err != nil {

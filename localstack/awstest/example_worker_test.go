@@ -2,6 +2,8 @@ package awstest_test
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -92,7 +94,11 @@ func TestRefundWorker(t *testing.T) {
 		if left := server.Messages("refunds"); len(left) != 0 {
 			t.Errorf("the queue still holds %d messages, want none", len(left))
 		}
-		if records := server.Items("claimonce"); len(records) != 1 {
+		// The worker also keeps its place in the table, in items whose keys begin with a tilde.
+		records := slices.DeleteFunc(server.Items("claimonce"), func(item map[string]any) bool {
+			return strings.HasPrefix(item["key"].(string), "~")
+		})
+		if len(records) != 1 {
 			t.Errorf("the table holds %d records, want one for both messages", len(records))
 		}
 	})
