@@ -35,8 +35,8 @@ type Query struct {
 	Whole         bool
 	States        []State   // if set, only records in these states
 	ClaimedBefore time.Time // if set, only records whose last claim was before this time
-	// Unreadable, if set, is called for each item that is skipped because it is damaged or another program wrote it.
-	// Items of a newer schema are skipped silently.
+	// Unreadable, if set, is called for each item that is skipped: it is damaged, has a newer schema, or belongs to
+	// another program. id is a record's [Key.StoreID], or "" if its key is lost too. Any other id is no record's.
 	Unreadable func(id string, err error)
 
 	// A reconciler's scan finds the records that meet any of these conditions. A zero value finds none.

@@ -25,7 +25,7 @@ type differenceView struct {
 
 func (c *comparison) viewOfDifference(d operator.Difference) differenceView {
 	v := differenceView{Kind: d.Kind, Tenant: d.Key.Tenant, Key: d.Key.ID, Step: d.Step, Lines: d.Lines}
-	if d.Kind != operator.NoRecord {
+	if d.Key.Operation != "" {
 		v.ID = d.Key.StoreID()
 	}
 	if c.showIDs {
@@ -146,7 +146,7 @@ func printMeanings(w io.Writer, found operator.Comparison) {
 		operator.Denied:     "It took effect, although its record denies that. Don't let it run again.",
 		operator.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
 		operator.NoRecord:   "Its record was lost or has expired, or it is a second payment or another system's.",
-		operator.Unreadable: "Its record is damaged, and was not compared.",
+		operator.Unreadable: "Its record is damaged or from a newer version, and was not compared.",
 	}
 	if found.Agreed == 0 {
 		meanings[operator.Twice] += " But nothing agrees, so check --id first."

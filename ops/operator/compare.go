@@ -41,7 +41,7 @@ const (
 	Denied     Kind = "denied"     // The step was booked, but its record says that it had no effect.
 	Missing    Kind = "missing"    // The record says that the step took effect, but no line has it.
 	NoRecord   Kind = "no_record"  // No record has the line's key or id.
-	Unreadable Kind = "unreadable" // The record is damaged, so it was not compared.
+	Unreadable Kind = "unreadable" // The record is damaged or newer, so it was not compared. Key may be zero.
 )
 
 // A Difference is one step, or one line, that a person must look at.

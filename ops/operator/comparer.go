@@ -76,7 +76,8 @@ func newComparer(s Statement, now time.Time, skew time.Duration) *comparer {
 }
 
 func (c *comparer) noteUnreadable(id string, _ error) {
-	if key, err := store.ParseStoreID(id); err == nil && c.Has(key) { // Other programs may share the table.
+	key, err := store.ParseStoreID(id)
+	if id == "" || err == nil && c.Has(key) { // Other programs may share the table. A lost key may be of any scope.
 		c.found.Differences = append(c.found.Differences, Difference{Kind: Unreadable, Key: key})
 	}
 }

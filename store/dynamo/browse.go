@@ -33,7 +33,7 @@ func (s *Store) browse(ctx context.Context, q store.Query) (store.Listing, error
 		c.values[":claimed"] = numberValue(millisUp(q.ClaimedBefore))
 	}
 	if q.Unreadable != nil {
-		c.expression += " OR attribute_not_exists(#schema)" // AND binds closer
+		c.expression += " OR attribute_not_exists(#schema) OR NOT #schema <= :schema" // AND binds closer
 	}
 	out, next, err := s.page(ctx, q.Page, q.Limit, c)
 	if err != nil {

@@ -27,11 +27,11 @@ func TestBrowseFiltersAndPages(t *testing.T) {
 	}
 	unknown := []store.State{store.StateUnknown}
 	for want, q := range map[string]store.Query{
-		"!abc": {Limit: 2}, "!bc": {States: unknown}, "!ab": {ClaimedBefore: now},
-		"!b": {States: unknown, ClaimedBefore: now, Limit: 1},
+		"!!abc": {Limit: 2}, "!!bc": {States: unknown}, "!!ab": {ClaimedBefore: now},
+		"!!b": {States: unknown, ClaimedBefore: now, Limit: 1},
 	} {
 		var got []string
-		q.Unreadable = func(string, error) { got = append(got, "!") }
+		q.Unreadable = func(string, error) { got = append(got, "!") } // the damaged one and the newer one
 		for more := true; more; more = q.Page != "" {
 			q.Whole = true
 			page, err := b.store.List(t.Context(), q)

@@ -34,6 +34,21 @@ func decode(stored []byte) (store.Record, error) {
 	return rec, nil
 }
 
+// storeIDOf returns the [store.Key.StoreID] of a row that cannot be decoded, or "" if its key is damaged too.
+func storeIDOf(rowID, stored []byte) string {
+	var document struct {
+		Key any `json:"key"`
+	}
+	var key store.Key
+	if json.Unmarshal(stored, &document) != nil || fromJSON(document.Key, reflect.ValueOf(&key).Elem()) != nil {
+		return ""
+	}
+	if !bytes.Equal(idOf(key), rowID) {
+		return ""
+	}
+	return key.StoreID()
+}
+
 var errValue = errors.New("invalid value")
 
 // fromJSON is the inverse of toJSON. It ignores members that it does not know.

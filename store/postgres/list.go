@@ -98,8 +98,12 @@ func (s *Store) read(ctx context.Context, p page) (found store.Listing, err erro
 		}
 		if rec, err := decode(stored); err == nil {
 			found.Records = append(found.Records, rec)
-		} else if p.damaged != nil && errors.Is(err, store.ErrDamaged) {
-			p.damaged(hex.EncodeToString(id), err)
+		} else if p.damaged != nil {
+			storeID := storeIDOf(id, stored)
+			if storeID == "" {
+				err = fmt.Errorf("the row %x: %w", id, err)
+			}
+			p.damaged(storeID, err)
 		}
 		return nil
 	}

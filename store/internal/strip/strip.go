@@ -35,9 +35,10 @@ func Record(ctx context.Context, s store.Store, rec store.Record) (done bool, er
 	next := rec.Clone()
 	next.Revision = rand.Text()
 	next.Labels = nil
+	next.Outgoing = 0
+	next.Result = &store.Result{Omitted: omit.Archived} // Even without a result, this tells later exports to skip it.
 	if rec.Result != nil {
-		next.Outgoing = 0
-		next.Result = &store.Result{Status: rec.Result.Status, Omitted: omit.Archived}
+		next.Result.Status = rec.Result.Status
 	}
 	if hasSpareIDs(rec) {
 		for i, m := range next.Marks {

@@ -34,19 +34,21 @@ func TestLabelsAndIDsAreNotKeptForEver(t *testing.T) {
 	t.Parallel()
 	labels := map[string]string{"customer": "ann"}
 	paid := func(id string) []store.Mark { return []store.Mark{{Step: "pay", State: store.StepFinished, Text: id}} }
+	archived := &store.Result{Omitted: omit.Archived}
 	const completed, failed = store.StateCompleted, store.StateFailed
 	for name, c := range map[string]struct{ rec, want store.Record }{
 		"completed": {
 			store.Record{State: completed, Labels: labels, Marks: paid("1"), Result: &store.Result{Body: []byte("1")}},
-			store.Record{State: completed, Marks: paid(""), Result: &store.Result{Omitted: omit.Archived}},
+			store.Record{State: completed, Marks: paid(""), Result: archived},
 		},
 		"completed without a result": {
-			store.Record{State: completed, Marks: paid("1")}, store.Record{State: completed, Marks: paid("")},
+			store.Record{State: completed, Marks: paid("1")},
+			store.Record{State: completed, Marks: paid(""), Result: archived},
 		},
-		"failed": {store.Record{State: failed, Labels: labels}, store.Record{State: failed}},
+		"failed": {store.Record{State: failed, Labels: labels}, store.Record{State: failed, Result: archived}},
 		"half done": {
 			store.Record{State: failed, Labels: labels, Marks: paid("1")},
-			store.Record{State: failed, Marks: paid("1")},
+			store.Record{State: failed, Marks: paid("1"), Result: archived},
 		},
 	} {
 		s := &lastWrite{}

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,6 +74,9 @@ type unreadable struct {
 func (c *checkup) sampleStore(ctx context.Context, records store.Lister) {
 	faults := map[string]unreadable{}
 	note := func(id string, err error) {
+		if errors.Is(err, store.ErrNewerSchema) { // That is normal during an upgrade.
+			return
+		}
 		fault := err.Error()
 		item, known := errors.AsType[*ddbtable.ItemError](err)
 		if known {
@@ -80,7 +84,7 @@ func (c *checkup) sampleStore(ctx context.Context, records store.Lister) {
 		}
 		u, seen := faults[fault]
 		if !seen {
-			u = unreadable{first: id, foreign: known && item.Attribute == "id"}
+			u = unreadable{first: cmp.Or(id, "one without a key"), foreign: known && item.Attribute == "id"}
 		}
 		u.count++
 		faults[fault] = u
