@@ -26,7 +26,7 @@ A record belongs to the period in which it was completed or failed. An unfinishe
 time, so export only counts it. --unfinished adds all that began before the period's end.
 
 The file gets its name only when it is complete. Until then it is FILE.partial, and the same command
-with --resume continues it. If a record is damaged, export names it, writes the others and exits with 3.
+with --resume continues it. If a record is unreadable, export names it, writes the others and exits with 3.
 
 --remove then deletes the file's expired records from the table. The others stay, because they still
 answer duplicates. A record whose keys were voided at the provider never expires. One window after its
@@ -140,7 +140,7 @@ func (e *exporter) export(ctx context.Context) error {
 	err = errors.Join(err, e.printSummary())
 	if err == nil && e.done.Damaged > 0 {
 		return refused("%s lacks %s; \"claimonce doctor\" and \"inspect\" say more", e.path,
-			counted(e.done.Damaged, "damaged record"))
+			counted(e.done.Damaged, "unreadable record"))
 	}
 	return err
 }
@@ -202,10 +202,15 @@ func (e *exporter) ledger() *engine.Ledger { return (*engine.Ledger)(e.desk.Ledg
 
 // noteDamaged counts an unreadable item, unless its id shows that it is no record of this scope.
 func (e *exporter) noteDamaged(id string, cause error) {
-	if key, err := store.ParseStoreID(id); err == nil && e.scope.Has(key) {
-		e.done.Damaged++
-		e.warn(fmt.Errorf("left out %s: %w", shellQuote(id), cause))
+	name := "a record whose key is lost"
+	if id != "" {
+		if key, err := store.ParseStoreID(id); err != nil || !e.scope.Has(key) {
+			return
+		}
+		name = shellQuote(id)
 	}
+	e.done.Damaged++
+	e.warn(fmt.Errorf("left out %s: %w", name, cause))
 }
 
 // encode returns the lines for one page of the table.
@@ -240,9 +245,13 @@ func (e *exporter) admit(rec store.Record) bool {
 	}
 	beforeEnd := func(t time.Time) bool { return e.done.To.IsZero() || t.Before(e.done.To) }
 	if rec.Finished() {
+		inPeriod := !rec.EndedAt.Before(e.from) && beforeEnd(rec.EndedAt)
 		// An earlier file has the whole record. A second, emptier line could replace that one in somebody's books.
-		stripped := rec.Result != nil && rec.Result.Omitted == omit.Archived
-		return !stripped && !rec.EndedAt.Before(e.from) && beforeEnd(rec.EndedAt)
+		if inPeriod && rec.Result != nil && rec.Result.Omitted == omit.Archived {
+			e.done.Archived++
+			return false
+		}
+		return inPeriod
 	}
 	if !beforeEnd(rec.CreatedAt) || e.ledger().Rules().ExpiredAt(rec, e.now()) {
 		return false
@@ -258,7 +267,7 @@ func (e *exporter) printSummary() error {
 	if e.asJSON {
 		return e.print(map[string]int{
 			"written": e.done.Written, "unfinished": e.done.Unfinished, "damaged": e.done.Damaged,
-			"removed": e.removed, "stripped": e.stripped,
+			"archived": e.done.Archived, "removed": e.removed, "stripped": e.stripped,
 		})
 	}
 	of := cmp.Or(e.scope.Operation, "all operations")
@@ -271,6 +280,10 @@ func (e *exporter) printSummary() error {
 		fmt.Fprintf(e.out, "Unfinished among them: %d.\n", e.done.Unfinished)
 	case e.done.Unfinished > 0:
 		fmt.Fprintf(e.out, "Left out %s, which --unfinished adds.\n", counted(e.done.Unfinished, "unfinished record"))
+	}
+	if e.done.Archived > 0 {
+		fmt.Fprintf(e.out, "Left out %s that an earlier export with --remove has moved to its file.\n",
+			counted(e.done.Archived, "record"))
 	}
 	if e.remove {
 		fmt.Fprintf(e.out, "Removed %s from the table.\n", counted(e.removed, "expired record"))

@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -248,4 +250,65 @@ func TestExportRefusesFlagsThatMakeNoSense(t *testing.T) {
 		left, _ := filepath.Glob("*")
 		consoletest.Equal(t, "files", len(left), 0)
 	})
+}
+
+// One such line would make jq stop, and the lines after it would be lost to the reader.
+func TestJSONThatJQCannotReadIsExportedAsText(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		asText := map[string]bool{
+			`"\ud83d"`: true, `{"\uD83Dx":1}`: true, `"\ud83d\u0041"`: true, `"\ude00"`: true,
+			strings.Repeat(`{"a":`, 200) + "1" + strings.Repeat("}", 200): true,
+			strings.Repeat("[", 10000) + strings.Repeat("]", 10000):       true, // --remove could not read it back.
+
+			`"\ud83d\ude00"`: false, `"\\ud83d"`: false, `"\"` + strings.Repeat("[", 300) + `"`: false,
+		}
+		bodies := slices.Collect(maps.Keys(asText))
+		for i, body := range bodies {
+			returns(r, r.ledger(dedupe.Config{}), keyOf(strconv.Itoa(i)), dedupe.Result{Body: []byte(body)})
+		}
+		text, _ := r.export("--result --remove", "a.jsonl")
+		lines := linesByKey(t, text)
+		for i, body := range bodies {
+			res := lines[strconv.Itoa(i)].Result
+			if res.Text+string(res.JSON) != body || (res.Text != "") != asText[body] {
+				t.Errorf("got the text %.30q and the JSON %.30q, want text: %t", res.Text, res.JSON, asText[body])
+			}
+		}
+	})
+}
+
+func TestExportNamesARecordOfANewerVersion(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		_, err := dynamodb.NewFromConfig(r.aws()).PutItem(t.Context(), &dynamodb.PutItemInput{
+			TableName: new("claimonce"), Item: map[string]types.AttributeValue{
+				"id":     &types.AttributeValueMemberS{Value: keyOf("newer").StoreID()},
+				"schema": &types.AttributeValueMemberN{Value: "99"},
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		out := r.does("export -o refund "+filepath.Join(t.TempDir(), "all.csv"), exitRefused)
+		if !strings.Contains(out, "refundnewer") {
+			t.Errorf("got %q, want the record's id", out)
+		}
+	})
+}
+
+// A scheduled job may resume an export that is only slow. Both runs would append the same records.
+func TestOnlyOneOfTwoRunsGoesOnWithAPartialFile(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "all.jsonl")
+	var slowAt, secondAt exportPosition
+	slow, err := createPartial(path)
+	consoletest.Must(t, err)
+	consoletest.Must(t, slow.append([]byte("1\n"), &slowAt))
+	second, err := resumePartial(path, &secondAt)
+	consoletest.Must(t, err)
+	consoletest.Must(t, second.append([]byte("2\n"), &secondAt))
+	if err := slow.append([]byte("2\n"), &slowAt); err == nil {
+		t.Error("both runs have written the second page")
+	}
+	consoletest.Must(t, errors.Join(slow.file.Close(), second.publish()))
+	consoletest.Equal(t, "the file", readFile(t, path), "1\n2\n")
 }

@@ -30,6 +30,7 @@ type exportPosition struct {
 	Written    int           `json:"written"`
 	Unfinished int           `json:"unfinished"`
 	Damaged    int           `json:"damaged"`
+	Archived   int           `json:"archived"`
 	Window     time.Duration `json:"window"` // the shortest among the records seen
 }
 
@@ -101,6 +102,13 @@ func resumePartial(path string, at *exportPosition) (*partialFile, error) {
 
 // append puts lines on disk before it saves the position, so a position never claims lines that a crash has lost.
 func (p *partialFile) append(lines []byte, at *exportPosition) error {
+	info, err := p.file.Stat()
+	if err != nil {
+		return err
+	}
+	if info.Size() != at.Size {
+		return errors.New("another export is writing the same file, so let that one end")
+	}
 	if _, err := p.file.Write(lines); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -79,11 +80,43 @@ func (r *exportedResult) setBody(body []byte) {
 	switch {
 	case !utf8.Valid(body):
 		r.Base64 = body
-	case mayBeJSON && json.Valid(body):
+	case mayBeJSON && json.Valid(body) && readableByJQ(body):
 		r.JSON = body
 	default:
 		r.Text = string(body)
 	}
+}
+
+// deepestJSON is safe for jq 1.6, which stops at 256 levels and counts an object as two.
+const deepestJSON = 100
+
+var (
+	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	// The alternatives are a surrogate pair, half of one, and any other escape.
+	jsonEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f])|\\.`)
+)
+
+// readableByJQ is false for valid JSON at which jq stops reading the whole file: deep nesting, or half a surrogate
+// pair. JavaScript writes such a half if it cuts a text inside an emoji.
+func readableByJQ(body []byte) bool {
+	for _, escape := range jsonEscape.FindAllSubmatch(body, -1) {
+		if half := escape[1]; half != nil {
+			return false
+		}
+	}
+	depth := 0
+	for _, b := range jsonString.ReplaceAll(body, nil) {
+		switch b {
+		case '[', '{':
+			depth++
+		case ']', '}':
+			depth--
+		}
+		if depth > deepestJSON {
+			return false
+		}
+	}
+	return true
 }
 
 func writeJSONLines(w io.Writer, lines []exportLine) error {

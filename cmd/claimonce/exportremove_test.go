@@ -98,8 +98,8 @@ func TestAFailedRemovalKeepsTheFile(t *testing.T) {
 	})
 }
 
-// completeVoided leaves a record that never expires. A person completes it long after its last claim.
-func (r *rig) completeVoided(id string, size int) {
+// void leaves a half-done record whose keys a reconciler has voided, so it never expires.
+func (r *rig) void(id string) {
 	t, l := r.t, r.ledger(dedupe.Config{})
 	r.payOut(id, errReset)
 	c, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(id),
@@ -110,9 +110,15 @@ func (r *rig) completeVoided(id string, size int) {
 	if _, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateRetryable}); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// completeVoided leaves a record that never expires. A person completes it long after its last claim.
+func (r *rig) completeVoided(id string, size int) {
+	t, l := r.t, r.ledger(dedupe.Config{})
+	r.void(id)
 	res := &dedupe.Result{Status: 200, Body: bytetest.Noise(size)}
 	time.Sleep(40 * day)
-	_, err = decision.Resolve(t.Context(), l, r.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
+	_, err := decision.Resolve(t.Context(), l, r.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
 		store.StateCompleted, res)
 	if err != nil {
 		t.Fatal(err)
@@ -142,6 +148,24 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 			}
 			if len(rec.Labels) > 0 || rec.Marks[0].Text != "" {
 				t.Errorf("got %v and %+v, want neither labels nor ids", rec.Labels, rec.Marks)
+			}
+		})
+	}
+}
+
+// A line without labels and ids could replace the whole one in somebody's books.
+func TestAStrippedRecordWithoutAResultIsNotExportedAgain(t *testing.T) {
+	for _, verb := range []string{"resolve --skip-steps", "fail"} {
+		onCall(t, func(t *testing.T, r *rig) {
+			r.void("k")
+			r.does(verb+" k -o refund -t acme --reason looked --yes", 0)
+			time.Sleep(30 * day)
+			if _, printed := r.export("--result --remove", "a.jsonl"); !strings.Contains(printed, "without expiry") {
+				t.Fatalf("%s: got %q, want the record stripped", verb, printed)
+			}
+			text, printed := r.export("--result", "b.jsonl")
+			if text != "" || !strings.Contains(printed, "Left out 1 record that an earlier export") {
+				t.Errorf("%s: got %q and %q, want the record counted, but not written", verb, text, printed)
 			}
 		})
 	}

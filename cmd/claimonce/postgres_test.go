@@ -163,3 +163,24 @@ func TestPostgresPasswordIsNeverPrinted(t *testing.T) {
 		}
 	}
 }
+
+func TestPostgresExportAndCompareNameEachUnreadableRecord(t *testing.T) {
+	r, pool := onPostgres(t, pgtest.URL)
+	for id, change := range map[string]string{
+		"torn": `{"state": "torn"}`, "newer": `{"schema": 99}`, "keyless": `{"key": 7}`,
+	} {
+		r.leave(id, false, nil)
+		pgtest.Exec(t, pool,
+			fmt.Sprintf(`UPDATE claimonce_records SET record = record || '%s' WHERE key = '%s'`, change, id))
+	}
+	out := r.does("export -o refund "+filepath.Join(t.TempDir(), "all.csv"), exitRefused)
+	for _, want := range []string{"refundtorn", "refundnewer", keyOf("keyless").Hash(), "lacks 3"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("got %q, want %q", out, want)
+		}
+	}
+	r.input = "reference,id\n"
+	if out := r.does("compare -o refund -", exitDiffers); !strings.Contains(out, "3 differences") {
+		t.Errorf("got %q, want each record as unreadable", out)
+	}
+}
