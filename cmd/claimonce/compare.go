@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/keylist"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/ops/operator"
 )
@@ -25,14 +26,15 @@ It exits with 5 if it finds one of these differences:
   denied      the step was booked, but its record says that it had no effect
   missing     the record says that the step took effect, but no line has it
   no_record   no record has the line's key or id
-  unreadable  the record is damaged
+  unreadable  the record is damaged, or from a newer version
 
 It scans the whole table, at half a read unit for each 4 KiB. docs/books.md says what it cannot see.
 
 With --keys it reads no records, as after a restore. It derives the steps' keys from a list of the
 producer's keys, and prints those whose steps were all booked. All else goes to standard error. The
 list has one key in each line, or is CSV with the columns tenant and key. A third column, steps, may
-name each key's own steps, such as "pay/line-1 pay/line-2".`
+name each key's own steps, such as "pay/line-1 pay/line-2". A key with a booked --compensation is
+never printed as paid.`
 
 // A comparison is one run of the compare command.
 type comparison struct {
@@ -44,7 +46,10 @@ type comparison struct {
 	rate      float64
 	showIDs   bool
 
-	keys, keyCharacters string
+	// These belong to --keys.
+	keys          string
+	compensations []string
+	spelling      keylist.Options
 
 	files   []string
 	leftOut int // lines, by --only
@@ -86,7 +91,7 @@ func (c *comparison) addFlags(cmd *cobra.Command) {
 	f.StringVar(&c.columns.ID, "id", "id", "`column` with the provider's id; '' if there is none")
 	f.StringArrayVar(&c.only, "only", nil, "read only lines with this `column=value`; repeat it for more")
 	f.StringSliceVar(&s.Steps, "step", nil,
-		"`name` of a step that the provider performs; repeat it for more (default: those booked)")
+		"`name` of a step that the provider performs; repeatable (default: those booked)")
 	f.Var((*instant)(&s.From), "from", "the statement is complete from this time, or day in UTC (default: guessed)")
 	f.Var((*instant)(&s.To), "to", "and until before this time, or day in UTC (default: guessed)")
 	s.Settle = time.Hour
@@ -94,7 +99,9 @@ func (c *comparison) addFlags(cmd *cobra.Command) {
 	f.BoolVar(&c.showIDs, "result", false, "also show the ids that the records hold, which may be their results")
 	numberVar(f, &c.rate, "rate", 5000, "read at most this `number` of records per second; 0 means no limit")
 	f.StringVar(&c.keys, "keys", "", "print the paid keys of this `file`, and read no records")
-	f.StringVar(&c.keyCharacters, "key-characters", "", "the worker's extra `characters` in keys, for --keys")
+	f.StringSliceVar(&c.compensations, "compensation", nil,
+		"with --keys: `name` of a step that runs only after a decline; repeat it for more")
+	spellingFlags(cmd, &c.spelling)
 }
 
 func (c *comparison) checkFlags(cmd *cobra.Command) error {
@@ -110,6 +117,8 @@ func (c *comparison) checkFlags(cmd *cobra.Command) error {
 		return usage("--keys needs --reference, because only records know the provider's ids")
 	case !s.To.IsZero() && !s.From.Before(s.To):
 		return usage("--to must be after --from; for one day, give the next day as --to")
+	case len(c.compensations) > 0 && c.keys == "":
+		return usage("--compensation needs --keys; records show their own steps")
 	case s.Settle == 0:
 		return usage("--settle must be more than 0")
 	}

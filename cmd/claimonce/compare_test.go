@@ -149,3 +149,23 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 		}
 	})
 }
+
+// As a --step, the release would make each paid key look partly paid. Left out, it would hide that a hold is gone.
+func TestCompareTellsACompensatedKeyFromAPartlyPaidOne(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.input = "reference,id\n"
+		for id, steps := range map[string]string{"paid": "hold pay", "undone": "hold release", "late": "release"} {
+			for step := range strings.FieldsSeq(steps) {
+				rec := store.Record{Key: dedupe.Key{Operation: "refund", ID: id}}
+				r.input += rec.DownstreamKey(step, 0) + "," + id + step + "\n"
+			}
+		}
+		line := "compare -o refund --step hold,pay --compensation release - --keys " +
+			r.file("keys.txt", "paid\nundone\nlate\nnew\n")
+		code, out, errs := r.run(line)
+		if code != exitDiffers || out != "paid\n" || !strings.Contains(errs, "0 partly paid, 2 compensated, 1 not") {
+			t.Errorf("got exit %d and %q, want one paid and two compensated keys; %s", code, out, errs)
+		}
+		r.does(line+" --step release", exitFailed)
+	})
+}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"slices"
 	"strings"
@@ -48,12 +47,12 @@ const readsPerWrite = 10
 type importer struct {
 	*app
 
-	scope         operator.Scope
-	by            operator.Actor
-	consent       *consent
-	window        time.Duration
-	rate          float64
-	keyCharacters string
+	scope    operator.Scope
+	by       operator.Actor
+	consent  *consent
+	window   time.Duration
+	rate     float64
+	spelling keylist.Options
 
 	target []string // the flags that a printed command needs to find the same record
 }
@@ -70,12 +69,15 @@ func (a *app) importKeys() *cobra.Command {
 	a.actorFlags(cmd, &im.by, "`text` for the records and the audit trail (required)")
 	durationVar(f, &im.window, "window", "keep the records this long, if your workers' window is longer")
 	numberVar(f, &im.rate, "rate", defaultImportRate, "write at most this `number` per second; 0 means no limit")
-	f.StringVar(&im.keyCharacters, "key-characters", "", "the worker's extra `characters` in keys")
+	spellingFlags(cmd, &im.spelling)
 	cmd.RunE = func(cmd *cobra.Command, files []string) error {
 		if err := im.checkFlags(files); err != nil {
 			return err
 		}
 		im.target = givenFlags(cmd, "table", "audit-table", "audit-file", "postgres", "tenant", "by")
+		if a.env("CLAIMONCE_OPERATION") != "" { // An id would then also be read as a key, which a customer can choose.
+			im.target = append(im.target, "--operation=")
+		}
 		keys, err := im.readKeys(files[0])
 		if err != nil {
 			return err
@@ -112,15 +114,10 @@ func givenFlags(cmd *cobra.Command, names ...string) (args []string) {
 }
 
 func (im *importer) readKeys(file string) ([]dedupe.Key, error) {
-	var entries []keylist.Entry
-	err := im.withFile(file, func(r io.Reader) (err error) {
-		entries, err = keylist.Read(r,
-			keylist.Options{Operation: im.scope.Operation, Tenant: im.scope.Tenant, Characters: im.keyCharacters})
-		return err
-	})
+	entries, err := im.readKeyList(file, im.scope, im.spelling)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("the keys in %s: %w", file, err)
+		return nil, err
 	case len(entries) == 0: // A command that has failed leaves an empty file, and that must not look like a success.
 		return nil, usage("%s has no keys; check that the command that wrote it has worked", file)
 	case slices.ContainsFunc(entries, func(e keylist.Entry) bool { return len(e.Steps) > 0 }):
@@ -138,8 +135,9 @@ func (im *importer) open(ctx context.Context) (err error) {
 	if err := im.connect(ctx); err != nil {
 		return err
 	}
-	im.desk.Ledger, err = dedupe.NewLedger(im.store,
-		dedupe.Config{Window: im.window, KeyCharacters: im.keyCharacters, Logger: slog.New(slog.DiscardHandler)})
+	im.desk.Ledger, err = dedupe.NewLedger(im.store, dedupe.Config{
+		Window: im.window, KeyCharacters: im.spelling.Characters, Logger: slog.New(slog.DiscardHandler),
+	})
 	return err
 }
 

@@ -77,8 +77,7 @@ func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (s
 		return page.Next, page.Read, err
 	})
 	if key.ID == "" {
-		return store.Record{}, cmp.Or(err, fmt.Errorf(
-			"%w. Or a newer version of claimonce wrote it, and only that version's scan finds it", oncall.ErrNotFound))
+		return store.Record{}, cmp.Or(err, oncall.ErrNotFound)
 	}
 	return a.desk.Load(ctx, key)
 }

@@ -25,10 +25,11 @@ func (c *comparison) findPaid() error {
 	if err := c.printPaid(found.Paid); err != nil {
 		return err
 	}
-	c.printPartlyPaid(found.Partly)
+	c.printOrders("COMPENSATED", found.Compensated, ifCompensated)
+	c.printOrders("PARTLY PAID", found.Partly, ifPartlyPaid)
 	c.printDifferences(c.err, found.Differences)
-	fmt.Fprintf(c.err, "Read %s: %d paid, %d partly paid, %d not in the statement.\n",
-		counted(len(orders), "key"), len(found.Paid), len(found.Partly), len(found.Unpaid))
+	fmt.Fprintf(c.err, "Read %s: %d paid, %d partly paid, %d compensated, %d not in the statement.\n",
+		counted(len(orders), "key"), len(found.Paid), len(found.Partly), len(found.Compensated), len(found.Unpaid))
 	c.printUncompared(c.err, found.Foreign)
 	if len(c.only) == 0 {
 		fmt.Fprintln(c.err, "Every line counts as paid. If some are refused requests, leave them out with --only.")
@@ -39,7 +40,7 @@ func (c *comparison) findPaid() error {
 			"and a forgotten step makes a partly paid key look paid.")
 		return exitError{exitDiffers, errors.New("explain the lines above before you import the printed keys")}
 	}
-	if len(found.Partly)+len(found.Differences) > 0 {
+	if len(found.Partly)+len(found.Compensated)+len(found.Differences) > 0 {
 		return exitError{exitDiffers, errors.New("the printed keys are paid, but the lines above need a person")}
 	}
 	return nil
@@ -47,14 +48,9 @@ func (c *comparison) findPaid() error {
 
 func (c *comparison) readOrders() (orders []operator.Order, _ error) {
 	s := c.statement
-	var entries []keylist.Entry
-	err := c.withFile(c.keys, func(r io.Reader) (err error) {
-		entries, err = keylist.Read(r,
-			keylist.Options{Operation: s.Operation, Tenant: s.Tenant, Characters: c.keyCharacters})
-		return err
-	})
+	entries, err := c.readKeyList(c.keys, s.Scope, c.spelling)
 	if err != nil {
-		return nil, fmt.Errorf("the keys in %s: %w", c.keys, err)
+		return nil, err
 	}
 	for _, e := range entries {
 		steps := append(slices.Clip(s.Steps), e.Steps...)
@@ -62,7 +58,7 @@ func (c *comparison) readOrders() (orders []operator.Order, _ error) {
 			return nil, usage("name every step of the handler with --step; the step of a Call is %s",
 				shellQuote("--step", s.Operation))
 		}
-		orders = append(orders, operator.Order{Key: e.Key, Steps: steps})
+		orders = append(orders, operator.Order{Key: e.Key, Steps: steps, Compensations: c.compensations})
 	}
 	return orders, nil
 }
@@ -84,16 +80,21 @@ func (c *comparison) printPaid(keys []dedupe.Key) error {
 	return err
 }
 
-func (c *comparison) printPartlyPaid(all []operator.PartlyPaid) {
+const (
+	ifCompensated = "Never do their other steps, by hand or by a worker: the earlier ones were taken back."
+	ifPartlyPaid  = "A worker may repeat their booked steps, and an import would skip the others.\n" +
+		"Those may be in an earlier statement, or were declined."
+)
+
+func (c *comparison) printOrders(title string, all []operator.PartlyPaid, warning string) {
 	if len(all) == 0 {
 		return
 	}
 	columns(c.err, func(line func(...string)) {
-		line("PARTLY PAID", "BOOKED", "NOT BOOKED")
+		line(title, "BOOKED", "NOT BOOKED")
 		for _, p := range all {
 			line(p.Key.StoreID(), strings.Join(p.Booked, ", "), strings.Join(p.Unbooked, ", "))
 		}
 	})
-	fmt.Fprint(c.err, "\nA worker may repeat their booked steps, and an import would skip the others.\n"+
-		"Those may be in an earlier statement. Answer each as docs/restore.md says, before any worker starts.\n\n")
+	fmt.Fprintf(c.err, "\n%s\nAnswer each as docs/restore.md says, before any worker starts.\n\n", warning)
 }

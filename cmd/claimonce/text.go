@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -106,14 +105,26 @@ func shellQuote(words ...string) string {
 	out := make([]string, len(words))
 	for i, w := range words {
 		if sanitize(w) != w {
-			escaped := strconv.Quote(w)
-			w = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\x27`) + "'"
+			w = "$'" + escapeBytes(w) + "'"
 		} else if w == "" || strings.ContainsFunc(w, func(r rune) bool { return !isSafe(r) }) {
 			w = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
 		}
 		out[i] = w
 	}
 	return strings.Join(out, " ")
+}
+
+// escapeBytes writes bytes, not characters. bash reads \u only in a UTF-8 locale, and the bash of macOS never does.
+func escapeBytes(s string) string {
+	var out strings.Builder
+	for _, b := range []byte(s) {
+		if b < ' ' || b > '~' || b == '\'' || b == '\\' {
+			fmt.Fprintf(&out, `\x%02x`, b)
+		} else {
+			out.WriteByte(b)
+		}
+	}
+	return out.String()
 }
 
 func isSafe(r rune) bool {

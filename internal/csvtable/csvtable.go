@@ -35,11 +35,29 @@ var ErrNoHeader = errors.New("no header")
 //
 // Read goes on after a malformed row, or an error of row. Its own error then lists those lines by their numbers.
 func Read(r io.Reader, columns []string, row func(number int, cells []string) error) error {
-	return ReadWithTitle(r, columns, func(string) error { return nil }, row)
+	return ReadWithTitle(r, columns, anyTitle, row)
 }
+
+func anyTitle(string) error { return nil }
 
 // ReadWithTitle is [Read] for a caller that can tell a row from a title. An error of title makes that line malformed.
 func ReadWithTitle(
+	r io.Reader, columns []string, title func(line string) error, row func(number int, cells []string) error,
+) error {
+	return read(r, columns, title, func(number int, cells []string) error {
+		for i := range cells {
+			cells[i] = strings.TrimSpace(cells[i])
+		}
+		return row(number, cells)
+	})
+}
+
+// ReadUntrimmed is [Read], but keeps the space at a cell's end, and inside its quotes.
+func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []string) error) error {
+	return read(r, columns, anyTitle, row)
+}
+
+func read(
 	r io.Reader, columns []string, title func(line string) error, row func(number int, cells []string) error,
 ) error {
 	in := bufio.NewReaderSize(plainText(r), headerSpace)
@@ -172,7 +190,7 @@ func (t *table) take(number int, record []string) error {
 		return errors.New("a stray quote joins it with the rows below")
 	}
 	for i, at := range t.at {
-		t.cells[i] = strings.Clone(strings.TrimSpace(record[at])) // A kept cell must not keep its whole row in memory.
+		t.cells[i] = strings.Clone(record[at]) // A kept cell must not keep its whole row in memory.
 	}
 	return t.row(number, t.cells)
 }

@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/csvtable"
-	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -23,6 +22,9 @@ type Options struct {
 	Operation  string
 	Tenant     string // of each key that has none; if set, a key of another tenant is refused
 	Characters string // the worker's KeyCharacters
+
+	// ExactTenants accepts a tenant that looks misspelled. A worker does not respell a fixed tenant, or an attribute's.
+	ExactTenants bool
 }
 
 // An Entry is one key of a list.
@@ -46,7 +48,7 @@ func Read(r io.Reader, o Options) ([]Entry, error) {
 	}
 	l := list{Options: o, index: map[store.Key]int{}}
 	if columns := columnsOf(text); columns != nil {
-		err = csvtable.Read(bytes.NewReader(text), columns, l.addRow)
+		err = csvtable.ReadUntrimmed(bytes.NewReader(text), columns, l.addRow)
 	} else {
 		err = l.addLines(string(text))
 	}
@@ -96,7 +98,11 @@ func (l *list) addRow(_ int, cells []string) error {
 	if len(cells) > 2 {
 		steps = strings.Fields(cells[2])
 	}
-	return l.add(cells[0], cells[1], steps)
+	tenant := cells[0]
+	if !l.ExactTenants && strings.TrimSpace(tenant) == "" {
+		tenant = ""
+	}
+	return l.add(tenant, strings.TrimSpace(cells[1]), steps)
 }
 
 func (l *list) add(tenant, id string, steps []string) error {
@@ -107,7 +113,7 @@ func (l *list) add(tenant, id string, steps []string) error {
 		return fmt.Errorf("its tenant is not %q; leave out --tenant, or split the list", l.Tenant)
 	}
 	key := store.Key{Tenant: tenant, Operation: l.Operation, ID: id}
-	if err := key.Validate(keytext.Characters + l.Characters); err != nil {
+	if err := l.check(key); err != nil {
 		return err
 	}
 	if i, repeated := l.index[key]; repeated { // A producer may list each item of an order in its own row.

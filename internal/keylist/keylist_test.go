@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/internal/keylist"
+	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -67,6 +68,23 @@ func TestReadsWhatItWrites(t *testing.T) {
 		same := func(e keylist.Entry, k store.Key) bool { return e.Key == k }
 		if err != nil || !slices.EqualFunc(entries, keys, same) {
 			t.Errorf("%q: got %v and %v, want %v", text.String(), entries, err, keys)
+		}
+	}
+}
+
+func TestAcceptsEachSpellingOfAWorker(t *testing.T) {
+	t.Parallel()
+	for _, id := range []string{"50%off", "a~b", "café 1", "a,b", "\xff", "شركة"} {
+		for _, long := range []string{"", strings.Repeat("#", 300), "x" + strings.Repeat("#", 300)} {
+			key := store.Key{Tenant: keytext.Tenant(id + long), Operation: "refund", ID: keytext.Key(id+long, "1")}
+			var text strings.Builder
+			if err := keylist.Write(&text, []store.Key{key}); err != nil {
+				t.Fatal(err)
+			}
+			got, err := keylist.Read(strings.NewReader(text.String()), keylist.Options{Operation: "refund"})
+			if err != nil || len(got) != 1 || got[0].Key != key {
+				t.Errorf("%q: got %v and %v, want the key", text.String(), got, err)
+			}
 		}
 	}
 }

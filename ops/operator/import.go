@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
@@ -87,10 +88,11 @@ func (d *Desk) Import(ctx context.Context, plan Import, by Actor, pace Pace) (Im
 }
 
 func (d *Desk) distinctKeys(keys []dedupe.Key) ([]dedupe.Key, error) {
+	characters := keytext.Characters + d.ledger().Config().KeyCharacters // A key from a body may hold the former.
 	seen := make(map[dedupe.Key]bool, len(keys))
 	distinct := make([]dedupe.Key, 0, len(keys))
 	for i, key := range keys {
-		if err := d.ledger().ValidateKey(key); err != nil {
+		if err := key.Validate(characters); err != nil {
 			return nil, fmt.Errorf("key number %d: %w", i+1, err)
 		}
 		if !seen[key] {

@@ -10,14 +10,24 @@ import (
 // An Order is an operation that a producer has asked for.
 type Order struct {
 	Key   dedupe.Key
-	Steps []string // every step that its handler performs; each round by its whole name, as in "pay/line-7"
+	Steps []string // every step of a successful run; each round by its whole name, as in "pay/line-7"
+
+	// Compensations are the steps that run only after a decline, such as the release of a hold.
+	Compensations []string
 }
+
+func (o Order) allSteps() []string { return append(slices.Clip(o.Steps), o.Compensations...) }
+
+func (o Order) isCompensation(step string) bool { return slices.Contains(o.Compensations, step) }
 
 // Payments sorts orders by what the providers have booked.
 type Payments struct {
 	Paid   []dedupe.Key // Every step was booked, so these are safe to import.
 	Partly []PartlyPaid // An import would skip their other steps, and a new run would repeat the booked ones.
 	Unpaid []dedupe.Key // No step was booked.
+
+	// Compensated orders have a booked compensation. Their other steps must never run: a hold, say, is gone.
+	Compensated []PartlyPaid
 
 	// Differences are the steps that were booked [Twice], and the lines that belong to no order, as [NoRecord].
 	// Explain each of those lines before you trust Unpaid: the order may lack a step, or have a misspelled key.
@@ -36,10 +46,13 @@ type PartlyPaid struct {
 func FindPaid(orders []Order, lines []Line) (Payments, error) {
 	booked := make([][][]int32, len(orders)) // the lines of each step of each order
 	for i, order := range orders {
+		if slices.ContainsFunc(order.Steps, order.isCompensation) {
+			return Payments{}, fmt.Errorf("operator: the order %v has a step that is a compensation too", order.Key)
+		}
 		if len(order.Steps) == 0 { // All of no steps would count as booked.
 			return Payments{}, fmt.Errorf("operator: the order %v has no steps; name them all", order.Key)
 		}
-		booked[i] = make([][]int32, len(order.Steps))
+		booked[i] = make([][]int32, len(order.allSteps()))
 	}
 	b := newBookings(lines)
 	for _, spare := range []int{0, lostRaises} {
@@ -47,7 +60,7 @@ func FindPaid(orders []Order, lines []Line) (Payments, error) {
 			break // The wider search derives many keys, and has nothing left to explain.
 		}
 		for i, order := range orders {
-			for j, step := range order.Steps {
+			for j, step := range order.allSteps() {
 				booked[i][j] = b.takeKeys(order.Key, step, counters{}, spare)
 			}
 		}
@@ -65,8 +78,9 @@ func FindPaid(orders []Order, lines []Line) (Payments, error) {
 
 func (p *Payments) add(order Order, booked [][]int32, b *bookings) {
 	partly := PartlyPaid{Key: order.Key}
-	for j, step := range order.Steps {
-		if slices.Contains(order.Steps[:j], step) {
+	steps := order.allSteps()
+	for j, step := range steps {
+		if slices.Contains(steps[:j], step) {
 			continue
 		}
 		lines := b.distinct(booked[j])
@@ -75,11 +89,13 @@ func (p *Payments) add(order Order, booked [][]int32, b *bookings) {
 		}
 		if len(lines) > 0 {
 			partly.Booked = append(partly.Booked, step)
-		} else {
+		} else if !order.isCompensation(step) {
 			partly.Unbooked = append(partly.Unbooked, step)
 		}
 	}
 	switch {
+	case slices.ContainsFunc(partly.Booked, order.isCompensation):
+		p.Compensated = append(p.Compensated, partly)
 	case len(partly.Unbooked) == 0:
 		p.Paid = append(p.Paid, order.Key)
 	case len(partly.Booked) == 0:
