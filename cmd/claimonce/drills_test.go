@@ -89,7 +89,7 @@ func writingIsDenied(d *drill) {
 func aNewerVersionWroteTheRecord(d *drill) {
 	d.meets(nil)
 	newWard(d.rig).spoil(d.own["KEY"], "schema", &ddb.AttributeValueMemberN{Value: "99"})
-	wantTexts(d.t, d.types("inspect", exitNothing), "newer version")
+	wantTexts(d.t, d.types("inspect", exitFailed), "newer version")
 }
 
 func theRecordIsDamaged(d *drill) {
