@@ -6,12 +6,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	records "github.com/claimonce/claimonce/store/memory"
 )
 
 // This file runs the refund handlers of docs/steps.md. Each wrong one must do the harm that the page says.
@@ -136,6 +139,89 @@ func TestGrownCallKeepsItsKeyAndBooksOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+// busyBooks refuses its first booking, and books nothing then.
+type busyBooks struct {
+	keyLog
+
+	asked bool
+}
+
+func (b *busyBooks) Book(_ context.Context, key, _ string) (string, error) {
+	if !b.asked {
+		b.asked = true
+		return "", dedupe.NotCommitted(errors.New("busy"))
+	}
+	return b.execute(key)
+}
+
+func TestDroppedErrorOfAStepLosesTheBooking(t *testing.T) {
+	t.Parallel()
+	bank, books := &keyLog{}, &busyBooks{}
+	cfg := grown(bank, &books.keyLog)
+	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
+		id, err := dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+			return bank.Refund(ctx, key, r)
+		})
+		if err != nil {
+			return "", err
+		}
+		_, _ = dedupe.Step(ctx, op, "book", func(ctx context.Context, key string) (string, error) {
+			return books.Book(ctx, key, id)
+		})
+		return id, nil // Wrong: the booking may have failed.
+	})
+	if end := consumertest.New(t).Run(cfg, refundMessage); end != consumertest.Completed || len(books.keys) != 0 {
+		t.Errorf("got %s with %d bookings, want completed with 0", end, len(books.keys))
+	}
+}
+
+// orderRow is the application's own note that an order is refunded.
+type orderRow struct{ refundID string }
+
+func (o *orderRow) RefundID(Refund) string { return o.refundID }
+
+func returnsEarly(bank *keyLog, books *busyBooks) consumer.Config {
+	cfg, db := grown(bank, &books.keyLog), &orderRow{}
+	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
+		if id := db.RefundID(r); id != "" { // Wrong: an earlier attempt may have saved this id.
+			return id, nil
+		}
+		id, err := dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+			return bank.Refund(ctx, key, r)
+		})
+		if err != nil {
+			return "", err
+		}
+		db.refundID = id
+		_, err = dedupe.Step(ctx, op, "book", func(ctx context.Context, key string) (string, error) {
+			return books.Book(ctx, key, id)
+		})
+		return id, err
+	})
+	return cfg
+}
+
+// Package consumertest would fail the test at the refusal, so this one runs a real worker.
+func TestEarlyReturnIsRefusedAndNeverBooks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		bank, books, q := &keyLog{}, &busyBooks{}, memory.New(memory.Config{})
+		q.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte(`{}`)})
+		cfg := returnsEarly(bank, books)
+		cfg.Source = q.Source()
+		cfg.Store = records.New()
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Hour)
+		defer cancel()
+		if err := consumer.Run(ctx, cfg); err != nil {
+			t.Fatal(err)
+		}
+		if dead := len(q.DeadLetters()); dead != 1 || len(bank.keys) != 1 || len(books.keys) != 0 {
+			t.Errorf("got %d dead letters, %d refunds and %d bookings, want 1, 1 and 0",
+				dead, len(bank.keys), len(books.keys))
+		}
+	})
 }
 
 // docs/using.md.
