@@ -25,7 +25,7 @@ const (
 //
 //   - No write leaves before the first verdict. Only a local server is trusted without one.
 //   - A look that gets no answer keeps the last verdict. Otherwise a throttled read would stop all payments.
-//     Until a look succeeds again, only the write that looks waits for it.
+//     While looks keep failing, only the write that looks waits for it.
 //   - An attempt that was claimed here may write until it ends. Its effect happens anyway, and must be recorded.
 type fence struct {
 	last   atomic.Pointer[datedVerdict] // nil before the first
@@ -63,7 +63,7 @@ func (f *fence) renew(v regionVerdict) regionVerdict {
 
 // takeTurn waits until no other caller looks. It gives up at once if the other's look is likely to fail too.
 func (f *fence) takeTurn(ctx context.Context) (taken bool, _ error) {
-	if last := f.last.Load(); last != nil && last.unanswered {
+	if f.last.Load().latelyUnanswered() {
 		select {
 		case f.turn <- struct{}{}:
 			return true, nil
@@ -92,6 +92,11 @@ func (v *datedVerdict) fresh() bool {
 	}
 	left := time.Until(v.until)
 	return left > 0 && left <= verdictLasts // More time is left only after the clock was set back.
+}
+
+// latelyUnanswered is false for an old failure, because an idle or frozen process may have missed a failover since.
+func (v *datedVerdict) latelyUnanswered() bool {
+	return v != nil && v.unanswered && time.Since(v.until).Abs() <= verdictLasts
 }
 
 // fenced makes the write of next, if this region may make it. write returns a record only with a conflict.

@@ -278,6 +278,27 @@ func TestCallerThatGivesUpLetsNoWriteIntoTheStandby(t *testing.T) {
 	})
 }
 
+// A region's outage fails a look, and is also the reason for a failover. The process may then be frozen for hours.
+func TestOldFailedLookLetsNoWriteIntoTheStandby(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		old := g.process(east)
+		g.pays(old)
+		pass(time.Minute)
+		endOutage := g.server.Inject(awstest.Delay("GetItem", time.Hour, 0))
+		g.pays(old)
+		endOutage()
+		if err := g.process(west).Activate(g.Context()); err != nil {
+			g.Fatal(err)
+		}
+		pass(time.Hour)
+		g.server.Inject(awstest.Delay("GetItem", 50*time.Millisecond, 0))
+		looked := g.claimAside(g.Context(), old)
+		g.refuses(old, west)
+		<-looked
+	})
+}
+
 func TestRoleThatMayNotDescribeIsStillGuardedOrWarned(t *testing.T) {
 	onGlobe(t, func(g *globe) {
 		g.described = replicated
