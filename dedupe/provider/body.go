@@ -21,7 +21,12 @@ var errConsumed = errors.New("the body is missing: call the judge before you rea
 
 // peek returns the body for a judge, and leaves it readable from its start.
 func peek(resp *http.Response) ([]byte, error) {
-	if resp.Body == nil {
+	switch {
+	case resp.StatusCode == http.StatusNoContent: // HTTP/2 may report an unknown length even here.
+		return nil, nil
+	case resp.Body == nil && resp.ContentLength != 0:
+		return nil, errConsumed
+	case resp.Body == nil:
 		return nil, nil
 	}
 	body, err := readLimited(resp.Body)

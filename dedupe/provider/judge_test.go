@@ -217,3 +217,19 @@ func TestCompressionHidesNoCodeFromTheJudge(t *testing.T) {
 		}
 	}
 }
+
+func TestJudgeTellsAMissingBodyFromAnEmptyOne(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		resp http.Response
+		want store.State
+	}{
+		// HTTP/2 reports no length if the headers arrive before the end of the stream.
+		"no content": {http.Response{StatusCode: 204, ContentLength: -1, Body: http.NoBody}, paid},
+		"taken away": {http.Response{StatusCode: 400, ContentLength: 21}, inDoubt},
+	} {
+		if got := stateAfter(t, judgeBank, &c.resp); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
