@@ -55,7 +55,7 @@ type Status[R any] struct {
 // status is returned with the error.
 func StatusOf[R any](ctx context.Context, ledger *Ledger, key Key) (Status[R], error) {
 	// A worker that takes its keys from bodies allows more characters, without any setting.
-	if err := ledger.ValidateKey(key); err != nil && key.Validate(keytext.Characters) != nil {
+	if err := ledger.ValidateKey(key); err != nil && !keytext.MayBeEncoded(key) {
 		return Status[R]{}, err
 	}
 	rec, err := ledger.Load(ctx, key)

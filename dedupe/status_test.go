@@ -117,3 +117,16 @@ func TestStatusReadsAKeyFromABody(t *testing.T) {
 		}
 	})
 }
+
+// A worker respells these ids. "Not seen" would be a wrong answer about a refund that it has paid.
+func TestStatusRefusesAnIDThatAWorkerWouldRespell(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		for _, id := range []string{"sale-50%", "order~17", "caf%c3%a9"} {
+			_, err := dedupe.StatusOf[string](t.Context(), w.ledger, dedupe.Key{Operation: "refund", ID: id})
+			if !errors.Is(err, store.ErrMalformedKey) {
+				t.Errorf("%s: got %v, want a malformed key", id, err)
+			}
+		}
+	})
+}

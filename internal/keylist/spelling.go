@@ -3,7 +3,6 @@ package keylist
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -13,10 +12,6 @@ import (
 
 // This file refuses the spellings that a worker may not use. A worker respells the ids that it takes from a body or a
 // function. A record under the id's own spelling would protect nothing, and nobody would notice.
-
-// respelled matches what [keytext] puts into a text: an escaped byte, or the digest at the end of a long one.
-// The cut before a digest may leave half an escape.
-var respelled = regexp.MustCompile(`%[0-9A-F]{2}|(%[0-9A-F]?)?~[\w-]{43}$`)
 
 func (o Options) check(key store.Key) error {
 	err := key.Validate(keytext.Characters + o.Characters)
@@ -46,7 +41,7 @@ func spellKey(id string) string { return keytext.Key(id) }
 
 // firstUnspelled returns the first character that spell would have changed and that is not allowed, or "".
 func firstUnspelled(text string, spell func(string) string, allowed string) (char, spelling string) {
-	for rest := respelled.ReplaceAllString(text, ""); rest != ""; rest = rest[len(char):] {
+	for rest := keytext.Literal(text); rest != ""; rest = rest[len(char):] {
 		_, size := utf8.DecodeRuneInString(rest)
 		char = rest[:size]
 		if spelling = spell(char); spelling != char && !strings.Contains(allowed, char) {

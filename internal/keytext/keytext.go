@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -26,6 +27,18 @@ func Key(parts ...string) string {
 		escaped[i] = escape(part, func(r rune) bool { return isUsual(r) || strings.ContainsRune("/@+=", r) })
 	}
 	return shorten(strings.Join(escaped, ","), store.MaxKeyLength)
+}
+
+// respelled matches what [Key] and [Tenant] put into a text: an escaped byte, or the digest at the end of a long one.
+// The cut before a digest may leave half an escape.
+var respelled = regexp.MustCompile(`%[0-9A-F]{2}|(%[0-9A-F]?)?~[\w-]{43}$`)
+
+// Literal returns a key or a tenant without its escapes and its digest.
+func Literal(text string) string { return respelled.ReplaceAllString(text, "") }
+
+// MayBeEncoded reports whether [Key] can have made a key's id.
+func MayBeEncoded(key store.Key) bool {
+	return key.Validate(Characters) == nil && !strings.ContainsAny(Literal(key.ID), "%~")
 }
 
 // digestMark stands before the digest at the end of a key that [Outgoing] has respelled.
