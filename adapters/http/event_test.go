@@ -68,6 +68,16 @@ func TestWebhookWithoutStepsRunsAtMostOnceAlthoughItIsRefused(t *testing.T) {
 	}
 }
 
+// An event may come before its order. The handler then refuses it before it has called its step.
+func TestWebhookUnderAtMostOnceCanAskForALaterDelivery(t *testing.T) {
+	t.Parallel()
+	r := newWebhookRig(t, dedupe.AtMostOnce())
+	r.Connect(r.Once(say(http.StatusTooEarly, "the order is not here yet")))
+	r.Want("425")
+	r.Connect(r.Once(say(http.StatusCreated, "done")))
+	r.Want("201")
+}
+
 func TestWebhookThatAFunctionRefusesRunsWhenItIsSentAgain(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -86,7 +86,8 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 	if x.cfg.Webhook != nil {
 		if m.Outcome == httpstatus.Declined && x.unprotected((*engine.Operation)(op)) {
 			x.logError(ctx, "a webhook's handler refused its event under AtMostOnce, so a person must decide; "+
-				"put its effect into a dedupe.Step, and the next delivery will run it again", "status", res.Status)
+				"put its effect into a dedupe.Step, and answer 425 to refuse an event before that step",
+				"status", res.Status)
 			return res, dedupe.Unknown(statusError(res.Status))
 		}
 		return res, x.eventVerdict(ctx)

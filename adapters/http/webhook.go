@@ -25,8 +25,8 @@ import (
 //
 //   - A 4xx or [Fail] says that nothing happened. It is logged, and the next delivery runs the handler again.
 //     That run skips the steps that have finished.
-//   - Under [dedupe.AtMostOnce], a handler behind [Edge.Once] needs a step for that. Without one, a 400, 409 or 422 may
-//     follow its effect, so the outcome is unknown.
+//   - Under [dedupe.AtMostOnce], a handler behind [Edge.Once] must have called a step for that. Otherwise a 400, 409
+//     or 422 may follow its effect, so the outcome is unknown. Answer 425 to refuse an event before the first step.
 //   - A 301, 302 or 303 may follow the work or replace it. The outcome is unknown under every recovery.
 //   - After a 5xx the recovery decides, as for any route. So it does after a refusal that follows a lost lease.
 //
