@@ -119,7 +119,8 @@ func (im *importer) readKeys(file string) ([]dedupe.Key, error) {
 	case err != nil:
 		return nil, err
 	case len(entries) == 0: // A command that has failed leaves an empty file, and that must not look like a success.
-		return nil, usage("%s has no keys; check that the command that wrote it has worked", file)
+		return nil, usage("%s has no keys; check that the command that wrote it has worked. "+
+			"If it has, and nothing was paid, you need no import", file)
 	case slices.ContainsFunc(entries, func(e keylist.Entry) bool { return len(e.Steps) > 0 }):
 		return nil, usage("%s names steps, so it is a list for compare --keys; import what compare prints", file)
 	}

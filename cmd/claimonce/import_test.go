@@ -66,6 +66,7 @@ func TestImportRefusesAListThatWouldProtectNothing(t *testing.T) {
 			{"-o refund", "a\n", "--reason", exitUsage},
 			{"-o refund --reason x --window 7d", "a\n", "29d", exitUsage},
 			{"-o refund --reason x", "\n", "has no keys", exitUsage},
+			{"-o refund --reason x", "", "nothing was paid, you need no import", exitUsage},
 			{"-o refund --reason x", "tenant,key,steps\nacme,a,pay\n", "compare --keys", exitUsage},
 			{"-o refund --reason x", "a\nacme,b\n", "line 2", exitFailed},
 			{"-o refund --reason x -t acme", "tenant,key\nacme,a\nother,b\n", "line 3", exitFailed},
