@@ -226,6 +226,8 @@ func (a *Advice) completed(rec store.Record) {
 	if rec.AwaitsRelay() && rec.Role == store.RoleAccept {
 		sender = "A relay"
 	}
-	a.say("It took effect, but its outgoing messages are not sent yet.", sender+" or a reconciler sends them.")
+	a.say("It took effect, but its outgoing messages are not sent yet.", sender+" or a reconciler sends them.",
+		"If that keeps failing, mend the destination or the permission that the sender's log names.",
+		"Don't send them by hand, unless they are lost or can never be sent.")
 	a.offer(operator.VerbDismiss, "You sent them by hand", decision.ThenDropped)
 }

@@ -62,6 +62,16 @@ func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 	})
 }
 
+// A person who is offered only a dismissal may drop messages that would still have left.
+func TestAdviceForUnsentMessagesSaysToMendTheirDestination(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(nil)
+	rec.Outgoing = 1
+	if text := (oncall.Desk{Desk: d}).Advise(rec).Text; !strings.Contains(strings.Join(text, " "), "destination") {
+		t.Errorf("got %q, want advice to mend the destination", text)
+	}
+}
+
 // An HTTP request that had no effect never joins the attention list, so its record looks like a dismissed one.
 func TestAdviceCallsOnlyADismissedRecordDismissed(t *testing.T) {
 	t.Parallel()
