@@ -41,7 +41,7 @@ func (c *Consumer) logStart(ctx context.Context) {
 	asks := slices.IndexFunc(c.routes, func(r *route) bool { return r.reconciler != nil })
 	attrs := []any{
 		"from", cmp.Or(shared.cfg.Source.Describe().Name, fmt.Sprintf("%T", shared.cfg.Source)),
-		"workers", c.worker.Config().Workers, "store", store, "reconciler", asks >= 0,
+		"workers", c.worker.Config().Workers, "store", store, "finders", asks >= 0,
 	}
 	if asks >= 0 { // Its finders answer only for this source.
 		attrs = append(attrs, "source", c.routes[asks].cfg.Ledger.Source)

@@ -90,11 +90,11 @@ func (named) Describe() queue.Traits { return queue.Traits{Name: "the queue refu
 // Even on an empty queue, a worker logs that it has started and who resolves unknown outcomes.
 func TestAWorkerSaysThatItReceives(t *testing.T) {
 	t.Parallel()
-	for _, by := range []string{"reconciler=false", "reconciler=true"} {
+	for _, by := range []string{"finders=false", "finders=true"} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			var log bytetest.Page
 			r.Source, r.Config.Logger = named{r.Queue}, slog.New(slog.NewTextHandler(&log, nil))
-			if by == "reconciler=true" {
+			if by == "finders=true" {
 				r.LookUp(workertest.Finds(false, nil))
 			}
 			r.Work(time.Minute)
