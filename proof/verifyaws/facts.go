@@ -59,6 +59,7 @@ func dynamoFacts() []fact {
 		{id: "A48", name: "index-follows", check: indexFollows},
 		{id: "A49", name: "delete-on-condition", check: deleteOnCondition},
 		{id: "A50", name: "batch-of-25", check: batchOf25},
+		{id: "A141", why: "adding an index to a table takes minutes"},
 	}
 	return allOnTable(list)
 }

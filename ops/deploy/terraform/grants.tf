@@ -2,6 +2,7 @@
 locals {
   # A worker writes the history of its own operations, and the copies that the console's Work page reads.
   # It cannot write to the partition "decisions". Package ops/audit/dynamo defines these keys.
+  # The keys name no tenants, because a second list of them would halve the tenants that fit into a policy.
   trail_keys = {
     for name, worker in var.workers : name => concat(
       [for operation in worker.operations : "*${length(operation)}:${operation}*"],
