@@ -46,7 +46,7 @@ func (c *Consumer) checkLists(ctx context.Context, storeErr error) error {
 			"person; implement store.Lister")
 		return nil
 	case storeErr != nil:
-		return nil //nolint:nilerr // The caller reports it.
+		return nil // The caller reports it.
 	}
 	limited, cancel := context.WithTimeout(ctx, listCheckTime)
 	defer cancel()

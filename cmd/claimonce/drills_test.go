@@ -309,7 +309,7 @@ func (d *drill) sendsReceipts(patience time.Duration) (createQueue func()) {
 	client := awssqs.NewFromConfig(d.aws())
 	receipt := dedupe.Outgoing{To: strings.TrimSuffix(d.queue, "refunds") + "receipts", Body: []byte("1")}
 	d.deploy(func(c *consumer.Config) {
-		c.Advanced.PendingBound = patience
+		c.PendingBound = patience
 		c.Ledger.Sender = sqs.NewSender(sqs.SenderConfig{Client: client})
 		c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, cents int) (string, error) {
 			id, err := d.pay(ctx, op, cents)

@@ -80,7 +80,7 @@ func (g *Group) sweepList(ctx, begun context.Context, working *sync.WaitGroup, a
 	}
 	at.List = l.reading
 	if err == nil || outOfTime {
-		return nil //nolint:nilerr // The next sweep goes on from the bookmark.
+		return nil // The next sweep goes on from the bookmark.
 	}
 	return fmt.Errorf("reconcile: reading the attention list: %w", err)
 }
@@ -164,7 +164,7 @@ func (g *Group) sweepPage(ctx context.Context, segment int, at *sweepPosition, f
 		at.Count = l.Count
 		_ = g.first().paced(ctx, page) // The caller notices that the time is over.
 	case ctx.Err() != nil:
-		return nil //nolint:nilerr // The next sweep goes on from the bookmark.
+		return nil // The next sweep goes on from the bookmark.
 	default:
 		at.Failed++
 	}

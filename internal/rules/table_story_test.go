@@ -43,16 +43,19 @@ func storyCases() []stepCase {
 			"applied → completed: marks hold finished (h1) + pay finished, troubled no more",
 		},
 		{
-			"The owner's late completion adds the id", resolved, completes(store.Result{Status: 201}, "pay finished p1"),
+			"The owner's late completion adds the id", resolved,
+			completes(store.Result{Status: 201}, "pay finished p1"),
 			"applied → completed: marks pay finished (p1)",
 		},
 		{
 			"A former owner's other id shows a second effect", having(completed(), "pay finished p1"),
-			rules.Release{Owner: "former", Ends: steps("pay finished p2")}, "lost [effect by lost owner]",
+			rules.Release{Owner: "former", Ends: steps("pay finished p2")},
+			"lost [effect by lost owner]",
 		},
 		{
 			"The same id shows none", having(completed(), "pay finished p1"),
-			rules.Release{Owner: "former", Ends: steps("pay finished p1")}, "lost",
+			rules.Release{Owner: "former", Ends: steps("pay finished p1")},
+			"lost",
 		},
 		{
 			"A completed operation runs again without its steps", having(completed(), held),

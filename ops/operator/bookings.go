@@ -39,7 +39,7 @@ func newBookings(lines []Line) *bookings {
 		byKey: make(index, 0, len(lines)), byID: make(index, 0, len(lines)),
 	}
 	for i, line := range lines {
-		at := int32(i) //nolint:gosec // Two billion lines would not fit into memory.
+		at := int32(i) // Two billion lines would not fit into memory.
 		for _, key := range keysIn(line.Reference) {
 			b.byKey = append(b.byKey, indexEntry{key, at})
 			b.keyed[i] = true

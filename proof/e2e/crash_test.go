@@ -88,7 +88,8 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 
 				r.Config.Recovery = b.lookUp(settle)
 				w = r.Start()
-				elapse(90 * time.Second) // The workers together read the list once a minute.
+				// The workers together read the list once a minute.
+				elapse(90 * time.Second)
 				if mode == store.Reconcile { // The record's own mode leaves it to a person.
 					seen := r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					_, err := decision.Resolve(t.Context(), w.Ledger(), seen, "ann", "paid", store.StateCompleted, nil)

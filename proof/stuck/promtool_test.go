@@ -53,7 +53,6 @@ func evaluate(t *testing.T, rec recording, wants ...object) {
 		"evaluation_interval": "1m",
 		"tests":               []object{{"interval": "1m", "input_series": input, "promql_expr_test": wants}},
 	})), 0o600))
-	//nolint:gosec // Whoever runs the test names the program.
 	if out, err := exec.CommandContext(t.Context(), *promtool, "test", "rules", path).CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)
 	}

@@ -273,7 +273,9 @@ func TestCallerThatGivesUpLetsNoWriteIntoTheStandby(t *testing.T) {
 		ctx, hangUp := context.WithCancel(g.Context())
 		gaveUp := g.claimAside(ctx, old)
 		hangUp()
-		<-gaveUp
+		if err := <-gaveUp; err == nil {
+			t.Error("got no error for the caller that hung up")
+		}
 		g.refuses(old, west)
 	})
 }
