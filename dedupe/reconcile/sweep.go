@@ -164,7 +164,7 @@ func (g *Group) sweepPage(ctx context.Context, segment int, at *sweepPosition, f
 		at.Count = l.Count
 		_ = g.first().paced(ctx, page) // The caller notices that the time is over.
 	case ctx.Err() != nil:
-		return nil // The next sweep goes on from the bookmark.
+		return nil //nolint:nilerr // The next sweep goes on from the bookmark.
 	default:
 		at.Failed++
 	}

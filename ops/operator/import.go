@@ -160,7 +160,7 @@ func (d *Desk) lookUp(ctx context.Context, key dedupe.Key) (finding, error) {
 	case rec.State == store.StateAbsent:
 		return finding{kind: keyIsNew}, nil
 	case rec.Validate() != nil:
-		return finding{kind: keyIsUnreadable}, nil
+		return finding{kind: keyIsUnreadable}, nil //nolint:nilerr // The report names the key.
 	case rec.State == store.StateCompleted:
 		return finding{kind: keyIsCompleted}, nil
 	}
