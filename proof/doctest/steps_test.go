@@ -224,6 +224,39 @@ func TestEarlyReturnIsRefusedAndNeverBooks(t *testing.T) {
 	})
 }
 
+func checksInsideTheStep(bank *keyLog, books *busyBooks, db *orderRow) consumer.Config {
+	cfg := grown(bank, &books.keyLog)
+	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
+		id, err := dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+			if id := db.RefundID(r); id != "" { // It was refunded before claimonce.
+				return id, nil
+			}
+			return bank.Refund(ctx, key, r)
+		})
+		if err != nil {
+			return "", err
+		}
+		db.refundID = id
+		_, err = dedupe.Step(ctx, op, "book", func(ctx context.Context, key string) (string, error) {
+			return books.Book(ctx, key, id)
+		})
+		return id, err
+	})
+	return cfg
+}
+
+func TestCheckInsideTheStepReachesTheBooking(t *testing.T) {
+	t.Parallel()
+	for oldID, want := range map[string]int{"": 1, "re_old": 0} {
+		bank, books := &keyLog{}, &busyBooks{}
+		end := consumertest.New(t).Run(checksInsideTheStep(bank, books, &orderRow{refundID: oldID}), refundMessage)
+		if end != consumertest.Completed || len(bank.keys) != want || len(books.keys) != 1 {
+			t.Errorf("with the old id %q: got %s with %d refunds and %d bookings, want completed, %d and 1",
+				oldID, end, len(bank.keys), len(books.keys), want)
+		}
+	}
+}
+
 // docs/using.md.
 func shortReference(key string) string { return strings.ReplaceAll(key, "-", "") }
 

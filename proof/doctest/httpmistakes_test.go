@@ -1,0 +1,66 @@
+package doctest_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// This file runs the wrong routes of docs/http.md. Each must do the harm that the page says.
+
+func userName(r *http.Request) string {
+	user, _, _ := r.BasicAuth()
+	return user
+}
+
+func postPayment(route http.Handler, user string) *httptest.ResponseRecorder {
+	req := httptest.NewRequest(http.MethodPost, "/payments", strings.NewReader(`{"cents":4200}`))
+	req.SetBasicAuth(user, "")
+	req.Header.Set("Idempotency-Key", "order-2")
+	answer := httptest.NewRecorder()
+	route.ServeHTTP(answer, req)
+	return answer
+}
+
+func TestOneTenantGivesACustomerAnothersReceipt(t *testing.T) {
+	t.Parallel()
+	store := records.New()
+	e, err := edge.New(store, edge.Config{OneTenant: true}) // Wrong: this API has many customers.
+	if err != nil {
+		t.Fatal(err)
+	}
+	route := e.Once("pay", dedupe.AtMostOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, "receipt for ", map[string]string{"ann": "Ann", "bob": "Bob"}[userName(r)])
+	}))
+	postPayment(route, "ann")
+	if got := postPayment(route, "bob").Body.String(); got != "receipt for Ann" {
+		t.Errorf("Bob got %q, want Ann's receipt", got)
+	}
+}
+
+func TestClientErrorAfterATimeoutHidesACharge(t *testing.T) {
+	t.Parallel()
+	e, err := edge.New(records.New(), edge.Config{Tenant: userName})
+	if err != nil {
+		t.Fatal(err)
+	}
+	bank := &keyLog{loses: 1}
+	route := e.Once("pay", dedupe.AtMostOnce(), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, err := bank.execute("")
+		if err != nil {
+			http.Error(w, "the payment failed", http.StatusPaymentRequired) // Wrong: this error may be a timeout.
+			return
+		}
+		w.WriteHeader(http.StatusCreated)
+	}))
+	postPayment(route, "ann")
+	if got := postPayment(route, "ann").Code; got != http.StatusPaymentRequired || len(bank.keys) != 1 {
+		t.Errorf("the retry: got status %d after %d charges, want 402 after 1", got, len(bank.keys))
+	}
+}
