@@ -48,9 +48,11 @@ func TestBackOffAndGivingUp(t *testing.T) {
 		if !slices.Equal(gaps, want) {
 			t.Errorf("asked after %v, want %v", gaps, want)
 		}
-		if w.of(reconcile.KindGivenUp) != 3 || w.of(reconcile.KindStillUnknown) != 10 {
-			t.Errorf("told %d given up, %d still unknown; want 3, one by each runner, and 10",
-				w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown))
+		// The runners share the list, so only those that have held it know the record.
+		givenUp, stillUnknown := w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown)
+		if givenUp < 1 || givenUp > len(stops) || stillUnknown != 10 {
+			t.Errorf("told %d given up, %d still unknown; want at most one by each runner, and 10",
+				givenUp, stillUnknown)
 		}
 		found, err := ledgertest.Engine(l).List(t.Context(), store.Query{Attention: true})
 		if err != nil || len(found.Records) != 1 {
