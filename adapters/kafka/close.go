@@ -18,7 +18,7 @@ func (s *Source) Close(ctx context.Context) error {
 	s.mu.Unlock()
 	if first {
 		close(s.closing)
-		go s.closeNow(context.WithoutCancel(ctx))
+		go s.closeNow(context.WithoutCancel(ctx), leaveBy(ctx))
 	}
 	select {
 	case <-s.isClosed:
@@ -31,11 +31,22 @@ func (s *Source) Close(ctx context.Context) error {
 const (
 	// leaveTime limits the last commit and the leave request. After a timeout, the session's end frees the partitions.
 	leaveTime = 8 * time.Second
+	// leastLeaveTime is what they get even if the caller waits for less.
+	leastLeaveTime = 3 * time.Second
 	// quickLeave is the time allowed for leaving if no rebalance is under way.
 	quickLeave = time.Second
 )
 
-func (s *Source) closeNow(ctx context.Context) {
+// leaveBy returns when the last commit must be given up, so that Close still ends before ctx does.
+// A lost commit only costs duplicates, and is no reason for a stop to fail.
+func leaveBy(ctx context.Context) time.Time {
+	if end, ok := ctx.Deadline(); ok {
+		return end.Add(-quickLeave - quickLeave/2)
+	}
+	return time.Now().Add(2 * leaveTime)
+}
+
+func (s *Source) closeNow(ctx context.Context, by time.Time) {
 	defer close(s.isClosed)
 	s.mu.Lock()
 	client, end := s.client, s.ends
@@ -43,7 +54,7 @@ func (s *Source) closeNow(ctx context.Context) {
 	if client != nil {
 		end()
 		s.tasks.Wait()
-		ctx, cancel := context.WithTimeout(ctx, leaveTime)
+		ctx, cancel := context.WithTimeout(ctx, min(max(time.Until(by), leastLeaveTime), leaveTime))
 		defer cancel()
 		s.giveUpAll(ctx)
 		s.leaveGroup(ctx, client)

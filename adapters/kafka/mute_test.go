@@ -61,6 +61,30 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 	}
 }
 
+// The drain has used most of the stop's time, so the last commit must not wait for as long as it usually may.
+func TestStopEndsWellAfterALongDrainBesideAMuteBroker(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x, free := newTeam(t, 2), make(chan struct{})
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Key().ID == "p1-0" {
+				<-free
+			}
+			return nil
+		}
+		w := x.start()
+		x.jobs(1, 1)
+		time.Sleep(time.Minute)
+		x.mute(kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup)
+		x.jobs(0, 10)
+		time.Sleep(time.Second)
+		w.cancel()
+		<-w.over // The test fails if Run returns an error.
+		close(free)
+		time.Sleep(time.Minute)
+	})
+}
+
 // A position that stands still is told of, again after as long, and no longer when it moves.
 func TestPositionThatStandsStill(t *testing.T) {
 	t.Parallel()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -50,7 +51,8 @@ func (n narrator) tell(ctx context.Context, key, tone, title, text string) {
 	if n == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	// The demo's bank has the same host, and a step would take this for a second payment.
+	ctx, cancel := context.WithTimeout(provider.ReadOnly(context.WithoutCancel(ctx)), time.Second)
 	defer cancel()
 	body, _ := json.Marshal(scene{time.Now(), tone, title, text})
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, string(n)+url.PathEscape(key), bytes.NewReader(body))
