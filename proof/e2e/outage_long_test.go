@@ -50,7 +50,7 @@ func TestOutageSurvivesARestartAndMoreWorkers(t *testing.T) {
 		defer r.Start().Stop()
 		defer r.Start().Stop()
 		r.cloud.sendMany("late", 30)
-		o.WantRecovery(60, 450)
+		o.WantRecovery(60, 1000) // A process may make 700 calls in an hour, and these run for 80 minutes in all.
 		r.cloud.wantEmpty()
 	})
 }
