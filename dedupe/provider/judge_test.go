@@ -225,8 +225,8 @@ func TestJudgeTellsAMissingBodyFromAnEmptyOne(t *testing.T) {
 		want store.State
 	}{
 		// HTTP/2 reports no length if the headers arrive before the end of the stream.
-		"no content": {http.Response{StatusCode: 204, ContentLength: -1, Body: http.NoBody}, paid},
-		"taken away": {http.Response{StatusCode: 400, ContentLength: 21}, inDoubt},
+		"no content": {http.Response{StatusCode: http.StatusNoContent, ContentLength: -1, Body: http.NoBody}, paid},
+		"taken away": {http.Response{StatusCode: http.StatusBadRequest, ContentLength: 21}, inDoubt},
 	} {
 		if got := stateAfter(t, judgeBank, &c.resp); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)

@@ -32,12 +32,22 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 				}
 			})
 		}
+		var dollars float64
+		var took time.Duration
 		inWorld(t, s, func(w *world) {
 			w.start(1, cfg)
 			w.send(job{Work: 302 * time.Second})
 			w.await(1)
-			idle := float64(w.server.Count("ReceiveMessage")-1) * sqsPrice
-			w.atMost(c.name+"dollars for a million jobs of five minutes", w.bill(1)-idle, c.dollars)
+			idlePolls := float64(w.server.Count("ReceiveMessage")-1) * sqsPrice
+			dollars, took = w.bill(1)-idlePolls, w.now()
+		})
+		// The reconciler saves its place with or without jobs, so those writes are no job's cost.
+		inWorld(t, s, func(w *world) {
+			w.start(1, cfg)
+			time.Sleep(took - w.now())
+			idleWrites := w.server.Usage("records").Write
+			w.note(c.name+"write units of an idle worker in a minute", idleWrites/took.Minutes())
+			w.atMost(c.name+"dollars for a million jobs of five minutes", dollars-idleWrites*writePrice, c.dollars)
 		})
 		inWorld(t, s, func(w *world) {
 			w.atLeast(c.name+"seconds of a store outage that no handler notices", w.unnoticed(cfg).Seconds(), c.outage)

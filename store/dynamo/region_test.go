@@ -297,7 +297,7 @@ func TestOldFailedLookLetsNoWriteIntoTheStandby(t *testing.T) {
 		g.server.Inject(awstest.Delay("GetItem", 50*time.Millisecond, 0))
 		looked := g.claimAside(g.Context(), old)
 		g.refuses(old, west)
-		<-looked
+		<-looked //nolint:errcheck // Only the writes after it count.
 	})
 }
 
