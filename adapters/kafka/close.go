@@ -31,7 +31,7 @@ func (s *Source) Close(ctx context.Context) error {
 const (
 	// leaveTime limits the last commit and the leave request. After a timeout, the session's end frees the partitions.
 	leaveTime = 8 * time.Second
-	// leastLeaveTime is what they get even if the caller waits for less.
+	// leastLeaveTime gives the last commit a chance even if the caller stops waiting sooner.
 	leastLeaveTime = 3 * time.Second
 	// quickLeave is the time allowed for leaving if no rebalance is under way.
 	quickLeave = time.Second
@@ -41,9 +41,10 @@ const (
 // A lost commit only costs duplicates, and is no reason for a stop to fail.
 func leaveBy(ctx context.Context) time.Time {
 	if end, ok := ctx.Deadline(); ok {
+		// After the commit, leaveGroup may wait for quickLeave. The other half is for closing the clients.
 		return end.Add(-quickLeave - quickLeave/2)
 	}
-	return time.Now().Add(2 * leaveTime)
+	return time.Now().Add(2 * leaveTime) // This is so late that only leaveTime limits the commit.
 }
 
 func (s *Source) closeNow(ctx context.Context, by time.Time) {

@@ -12,7 +12,6 @@ import (
 // droppedSteps returns the steps that only the audit trail still knows. The trail may lag or lose entries. So it is
 // believed only about a step that has ended for good, or where the record itself rules out an effect.
 func droppedSteps(rec store.Record, events []event) []oncall.Step {
-	over := rec.State == store.StateCompleted || rec.State == store.StateFailed
 	return slices.DeleteFunc(lastSteps(events), func(s oncall.Step) bool {
 		switch {
 		case slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.Step == s.Step }):
@@ -20,7 +19,7 @@ func droppedSteps(rec store.Record, events []event) []oncall.Step {
 		case s.Status == oncall.NoEffect:
 			return rec.State != store.StateRetryable || rec.MayHaveEffect
 		}
-		return !over || s.Status == "in doubt"
+		return !rec.Finished() || s.Status == "in doubt"
 	})
 }
 

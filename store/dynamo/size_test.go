@@ -67,3 +67,14 @@ func TestDDB12_SizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
 		t.Errorf("a record without a result: got %v, want ErrTooLarge", err)
 	}
 }
+
+// Otherwise a record could complete, but never say that its messages are sent.
+func TestRecordWithUnsentMessagesKeepsRoomToMarkThemSent(t *testing.T) {
+	t.Parallel()
+	rec := samples()["sending_much"]
+	rec.Reason = "x"
+	rec.Reason += strings.Repeat("x", dynamo.ItemLimit-dynamo.ItemSize(mustEncode(t, rec)))
+	if _, err := dynamo.Encode(&rec); !errors.Is(err, store.ErrTooLarge) {
+		t.Errorf("a full item with unsent messages: got %v, want ErrTooLarge", err)
+	}
+}
