@@ -4,13 +4,13 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
 type (
 	order = workertest.Order
-	page  = bytetest.Page
+	page  = basetest.Page
 )
 
 const (

@@ -3,10 +3,10 @@ package consumer_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/gctest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func TestMain(m *testing.M) {
-	gctest.CollectLess()
+	basetest.CollectLess()
 	m.Run()
 }

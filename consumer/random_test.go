@@ -10,10 +10,10 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	db "github.com/claimonce/claimonce/store/memory"
@@ -94,7 +94,7 @@ func (s flakySource) Extend(ctx context.Context, m *queue.Message) error {
 // effect once, and the queue is empty in the end.
 func TestRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range seedtest.Range(t, seedtest.Count(4, 12)) {
+		for seed := range basetest.Seeds(t, basetest.SeedCount(4, 12)) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { randomFaults(t, seed, groups) })
 			})
@@ -121,7 +121,7 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 			flakyStore{records, d}, consumer.JSON(w.Handle), consumer.Config{
 				Recovery: dedupe.AtLeastOnce(), Workers: 4, Drain: 5 * time.Second,
 				Ledger: ledgertest.Tuned(dedupe.Config{AttemptBound: 1000},
-					tuning.Values{StopTimeout: workertest.LongSettle}),
+					engine.Tuning{StopTimeout: workertest.LongSettle}),
 			})
 		if err != nil {
 			t.Fatal(err)

@@ -13,10 +13,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 	db "github.com/claimonce/claimonce/store/memory"
 )
@@ -25,7 +25,7 @@ import (
 // messages, so that each key is paid once, answers its customer once, and leaves neither a message nor an open record.
 func TestRandomFaultsOfAProvider(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range seedtest.Range(t, seedtest.Count(2, 6)) {
+		for seed := range basetest.Seeds(t, basetest.SeedCount(2, 6)) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { randomProvider(t, seed, groups) })
 			})
@@ -51,7 +51,7 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 			flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
 				Recovery: reconcile.LookUp(mostMoody, reconcile.Step("pay", b.find)), Workers: 4,
 				Drain: 5 * time.Second, Ledger: ledgertest.Tuned(
-					dedupe.Config{AttemptBound: 1000, Sender: outbox.SendFunc(b.send)}, tuning.Values{ScanSegments: 4}),
+					dedupe.Config{AttemptBound: 1000, Sender: outbox.SendFunc(b.send)}, engine.Tuning{ScanSegments: 4}),
 				Advanced: consumer.Advanced{Reconciling: reconcile.Config{ScanEvery: 10 * time.Minute}},
 			})
 		if err != nil {

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -16,7 +16,7 @@ func TestUSR16_ShortestBackoffsAddUpToAnHour(t *testing.T) {
 		r.Handle = workertest.Fails(errPlain)
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(3 * time.Hour)
-		r.WantRuns("k", tuning.AttemptBound)
+		r.WantRuns("k", engine.DefaultAttemptBound)
 		var shortest time.Duration
 		for i, got := range r.Queue.Entry("m-k").Delays {
 			most := min(time.Second<<i, 10*time.Minute)

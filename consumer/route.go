@@ -14,7 +14,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/setting"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -81,7 +80,7 @@ type route struct {
 	cfg    Config // with its defaults, and without Routes
 	log    *slog.Logger
 	ledger *engine.Ledger
-	tuning tuning.Values
+	tuning engine.Tuning
 	limit  int // of its handlers; 0 means none
 
 	proven atomic.Bool // Its handler has succeeded in this process.

@@ -12,7 +12,6 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/setting"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -81,7 +80,7 @@ type Config struct {
 	// SkewMargin is how far the clocks of two workers may differ. At least 2 s, default 5 s.
 	SkewMargin time.Duration
 
-	tuning tuning.Values
+	tuning engine.Tuning
 }
 
 // A Keeper is the value for [Config].Results. Make it with results.New. Its methods are only for the ledger.
@@ -93,7 +92,7 @@ const Forever time.Duration = 100 * 366 * 24 * time.Hour
 
 func (c Config) withDefaults() Config {
 	c.Window = cmp.Or(c.Window, rules.DefaultWindow)
-	c.AttemptBound = cmp.Or(c.AttemptBound, tuning.AttemptBound)
+	c.AttemptBound = cmp.Or(c.AttemptBound, engine.DefaultAttemptBound)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.MaxResult = cmp.Or(c.MaxResult, 256<<10)
 	c.ReplayHeaders = slices.Clone(c.ReplayHeaders)
@@ -110,7 +109,7 @@ func (c Config) forEngine() engine.Config {
 		},
 		Source: c.Source, Transactional: c.Transactional, Fingerprint: c.Fingerprint,
 		KeyCharacters: c.KeyCharacters, MaxResult: c.MaxResult, ReplayHeaders: c.ReplayHeaders, Results: c.Results,
-		Sender: c.Sender, Logger: c.Logger, HideErrors: c.HideErrors, Trace: c.Trace, Values: c.tuning.Derive(c.Lease),
+		Sender: c.Sender, Logger: c.Logger, HideErrors: c.HideErrors, Trace: c.Trace, Tuning: c.tuning.Derive(c.Lease),
 	}
 	if observe := c.Observe; observe != nil {
 		e.Observe = func(ctx context.Context, o engine.Observation) { observe(ctx, Observation(o)) }

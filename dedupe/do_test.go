@@ -13,7 +13,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -183,7 +182,7 @@ func TestDoOmitsWhatCannotBeStored(t *testing.T) {
 func TestDoReplaysWithoutABody(t *testing.T) {
 	t.Parallel()
 	for name, res := range map[string]*dedupe.Result{
-		"none": nil, "status only": {Status: 200}, "omitted": {Omitted: omit.TooLarge},
+		"none": nil, "status only": {Status: 200}, "omitted": {Omitted: store.OmittedTooLarge},
 	} {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})

@@ -8,7 +8,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -51,7 +50,7 @@ func (angry) MarshalJSON() ([]byte, error) { panic("no") }
 // The effect has happened: a result that cannot be encoded is left out, whatever way it fails.
 func TestResultWhoseEncodingPanicsIsOmitted(t *testing.T) {
 	t.Parallel()
-	if res := engine.JSONResult(angry{}); res.Omitted != omit.NotEncodable || res.Body != nil {
+	if res := engine.JSONResult(angry{}); res.Omitted != store.OmittedNotEncodable || res.Body != nil {
 		t.Errorf("got %+v, want an omitted result", res)
 	}
 }

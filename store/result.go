@@ -14,16 +14,8 @@ type Result struct {
 	ContentType string
 	Headers     map[string]string // by allow list; never Set-Cookie, Date or hop-by-hop ones
 	Body        []byte            // kept byte for byte
-	// Omitted says why Body was not stored. The operation is completed anyway. The values are:
-	//
-	//	too_large      the body exceeds the ledger's MaxResult or the store's limit
-	//	not_encodable  the handler's value cannot be encoded as JSON
-	//	not_sealed     the codec failed
-	//	not_kept       the Keeper failed otherwise
-	//	not_known      a reconciler or an operator resolved the operation without a result
-	//	archived       an operator moved it to a file, with "claimonce export --remove"
-	//
-	// dedupe.Ledger.Result names three more.
+	// Omitted says why Body was not stored: see [OmittedTooLarge] and its siblings. The operation is completed anyway.
+	// dedupe.Ledger.Result names three more reasons, which are never stored.
 	Omitted string
 	// Replay says whether duplicates get this Body.
 	Replay Replay
@@ -69,3 +61,13 @@ func (r *Result) Clone() *Result {
 	}
 	return &c
 }
+
+// The stored values of [Result.Omitted].
+const (
+	OmittedTooLarge     = "too_large"     // the body exceeds the ledger's MaxResult or the store's limit
+	OmittedNotEncodable = "not_encodable" // the handler's value cannot be encoded as JSON
+	OmittedNotSealed    = "not_sealed"    // the codec failed
+	OmittedNotKept      = "not_kept"      // the Keeper failed otherwise
+	OmittedNotKnown     = "not_known"     // a reconciler or an operator resolved the operation without a result
+	OmittedArchived     = "archived"      // an operator moved the body to a file, with "claimonce export --remove"
+)

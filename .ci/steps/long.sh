@@ -6,6 +6,6 @@ step_long() {
   local packages
   # TestRunInAnotherProcess is the child process of other tests.
   EXCEPT=TestRunInAnotherProcess tagged_run 'processes and real time' long .
-  mapfile -t packages < <(packages_matching '/seedtest"' '*_test.go')
+  mapfile -t packages < <(packages_matching 'basetest\.(FirstSeed|SeedCount|Seeds)\(' '*_test.go')
   tests 'other seeds' -- "${GO_TEST_RACE[@]}" -timeout 20m "${packages[@]}"
 }

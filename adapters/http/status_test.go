@@ -13,9 +13,9 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/edgetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -92,10 +92,10 @@ func TestRequestsWithoutAnEffectNeedNoPerson(t *testing.T) {
 	for _, status := range []int{307, 308, 401, 403, 404, 405, 407, 408, 413, 421, 425, 429, 500} {
 		r := newRig(t, memory.New())
 		r.Connect(r.Once(say(status, "")))
-		for range tuning.AttemptBound {
+		for range engine.DefaultAttemptBound {
 			r.Post()
 		}
-		rec := r.WantRecord(store.StateRetryable, tuning.AttemptBound)
+		rec := r.WantRecord(store.StateRetryable, engine.DefaultAttemptBound)
 		overdue := store.Query{WaitingSince: time.Now().AddDate(1, 0, 0)} // A reconciler would list such a record.
 		if rec.NeedsAttention != 0 || overdue.Finds(rec) || rec.ExpiresAt.IsZero() {
 			t.Errorf("%d: got %+v, want a record that expires without attention", status, rec)

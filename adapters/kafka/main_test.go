@@ -4,11 +4,11 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/gctest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	gctest.CollectLess()
+	basetest.CollectLess()
 	m.Run()
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -40,7 +40,7 @@ func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
 				id = "late" + id
 			}
 			all[i] = job(id, id, 0)
-			all[i].Value = bytetest.Noise(size)
+			all[i].Value = basetest.Noise(size)
 		}
 		x.produce(all...)
 		clear(all)

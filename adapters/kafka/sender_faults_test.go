@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -200,7 +200,7 @@ func TestSenderTellsARefusedMessageFromItsCompany(t *testing.T) {
 		for n := range results {
 			o := outgoing("small", "", n)
 			if n == 2 {
-				o.Body = bytetest.Noise(5000)
+				o.Body = basetest.Noise(5000)
 			}
 			results[n] = make(chan error, 1)
 			go func() { results[n] <- x.Send(t.Context(), dispatch(o)) }()

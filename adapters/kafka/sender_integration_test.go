@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -71,7 +71,7 @@ func TestServerTakesOutgoingMessages(t *testing.T) {
 	defer func() { _ = s.Close(context.WithoutCancel(t.Context())) }()
 
 	large := outgoing(topic, "g", 1)
-	large.Body = bytetest.Noise(990_000)
+	large.Body = basetest.Noise(990_000)
 	err = s.Send(t.Context(),
 		dispatch(outgoing(topic, "g", 0), large, outgoing(topic, "", 2), outgoing(topic+"-small", "", 3)))
 	if err != nil {

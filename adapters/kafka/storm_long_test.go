@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func TestRebalanceStormWithOtherProtocols(t *testing.T) {
@@ -18,7 +18,7 @@ func TestRebalanceStormWithOtherProtocols(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { storm(t, seedtest.First(t), options) })
+			synctest.Test(t, func(t *testing.T) { storm(t, basetest.FirstSeed(t), options) })
 		})
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -26,7 +26,7 @@ import (
 // the end nothing is left.
 func TestRebalanceStorm(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) { storm(t, seedtest.First(t), nil) })
+	synctest.Test(t, func(t *testing.T) { storm(t, basetest.FirstSeed(t), nil) })
 }
 
 func storm(t *testing.T, seed uint64, options []kgo.Opt) {

@@ -10,14 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.sendBatch([]*kgo.Record{{Key: []byte("k"), Value: bytetest.Noise(1_048_400)}},
+		x.sendBatch([]*kgo.Record{{Key: []byte("k"), Value: basetest.Noise(1_048_400)}},
 			kgo.ProducerBatchCompression(kgo.NoCompression()))
 		x.start()
 		x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 1 })
@@ -29,7 +29,7 @@ func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
 
 func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 	t.Parallel()
-	large := bytetest.Noise(10_000)
+	large := basetest.Noise(10_000)
 	position := append([]byte("jobs/"), large...) // A position in another topic would not be copied.
 	for name, r := range map[string]*kgo.Record{
 		"value":         {Value: large},

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/tuning"
+	"github.com/claimonce/claimonce/internal/engine"
 )
 
 func (s *Source) knownVisibility() time.Duration {
@@ -31,7 +31,7 @@ func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
 
 // fewReceives is the maxReceiveCount below which the source warns. Busy keys and stopping workers use up receives
 // without an attempt.
-const fewReceives = 2 * tuning.AttemptBound
+const fewReceives = 2 * engine.DefaultAttemptBound
 
 // Check verifies the settings and the SDK's environment. It also verifies that the queue and its dead-letter queue
 // exist, and that the worker may read their attributes.

@@ -8,7 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -132,7 +132,7 @@ func advice(err error) string {
 		return "the queue's encryption key cannot be used: " +
 			"allow kms:Decrypt, and kms:GenerateDataKey for dead letters"
 	}
-	if awsenv.Passing(err) {
+	if awsclient.Passing(err) {
 		return ""
 	}
 	text := err.Error()

@@ -17,7 +17,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -95,7 +95,7 @@ func serverClient(t *testing.T) *sqs.Client {
 		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: name an SQS server, for example http://127.0.0.1:4566")
 	}
 	return sqs.New(sqs.Options{
-		Region: "us-east-1", BaseEndpoint: aws.String(endpoint), HTTPClient: awshttp.Wrap(nil),
+		Region: "us-east-1", BaseEndpoint: aws.String(endpoint), HTTPClient: awsclient.WrapHTTP(nil),
 		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -30,7 +30,7 @@ func Queue(queueURL string, options ...Option) *Source {
 		o.apply(&cfg)
 	}
 	s := newSource(queueURL, cfg)
-	s.connected = awsenv.NewOnce(s.connect)
+	s.connected = awsclient.NewOnce(s.connect)
 	return s
 }
 
@@ -54,8 +54,8 @@ func (s *Source) connect(ctx context.Context) error {
 
 // environment loads and checks the SDK's configuration. region is the fallback, and subject appears in errors.
 func environment(ctx context.Context, subject, region string) (aws.Config, error) {
-	env, _, err := awsenv.Load(ctx, "SQS", config.WithDefaultRegion(region))
-	if err != nil && (ctx.Err() != nil || awsenv.Passing(err)) { // Neither needs a person.
+	env, _, err := awsclient.Load(ctx, "SQS", config.WithDefaultRegion(region))
+	if err != nil && (ctx.Err() != nil || awsclient.Passing(err)) { // Neither needs a person.
 		return env, fmt.Errorf("sqs: open %s: %w", subject, err)
 	} else if err != nil {
 		return env, fmt.Errorf("sqs: open %s: %w: %w", subject, queue.ErrSetup, err)

@@ -9,13 +9,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/testkit/envtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
 // A consumer takes the source of its records from the traits, before anything has read the environment.
 func TestQueueKnowsItsTraitsBeforeItIsUsed(t *testing.T) {
-	envtest.AWS(t, nil)
+	basetest.SetAWSEnv(t, nil)
 	for url, want := range map[string]string{
 		goodURL:           "the queue work of the account 000000000000",
 		goodURL + ".fifo": "the queue work.fifo of the account 000000000000",
@@ -35,7 +35,7 @@ func TestQueueKnowsItsTraitsBeforeItIsUsed(t *testing.T) {
 
 func TestQueueReceivesWithoutACheck(t *testing.T) {
 	endpoint, url := listen(t)
-	envtest.AWS(t, map[string]string{
+	basetest.SetAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	})
 	client := sqs.New(sqs.Options{

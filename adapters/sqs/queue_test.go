@@ -16,8 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
-	"github.com/claimonce/claimonce/internal/testkit/envtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -42,14 +41,14 @@ func listen(t *testing.T) (endpoint, queue string) {
 }
 
 func TestQueueNeedsARegion(t *testing.T) {
-	envtest.AWS(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
+	basetest.SetAWSEnv(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
 	err := adapter.Queue("https://queues.example.com/1/work").Check(t.Context())
 	wantError(t, err, true, "work", "no region", "set AWS_REGION", "AWS_PROFILE")
 }
 
 func TestQueueNeedsCredentials(t *testing.T) {
 	endpoint, queue := listen(t)
-	envtest.AWS(t, map[string]string{"AWS_ENDPOINT_URL": endpoint})
+	basetest.SetAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL": endpoint})
 	err := adapter.Queue(queue).Check(t.Context())
 	wantError(t, err, true, "work", "no credentials", "AWS_PROFILE", "AWS_ACCESS_KEY_ID=test")
 }
@@ -63,7 +62,7 @@ func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 		w.WriteHeader(http.StatusNotFound)
 	}))
 	defer metadata.Close()
-	envtest.AWS(t, map[string]string{
+	basetest.SetAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_EC2_METADATA_DISABLED": "",
 		"AWS_EC2_METADATA_SERVICE_ENDPOINT": metadata.URL,
 	})
@@ -77,7 +76,7 @@ func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 }
 
 func TestQueueNeedsAProfileThatExists(t *testing.T) {
-	envtest.AWS(t, map[string]string{"AWS_PROFILE": "missing"})
+	basetest.SetAWSEnv(t, map[string]string{"AWS_PROFILE": "missing"})
 	err := adapter.Queue(goodURL).Check(t.Context())
 	wantError(t, err, true, "work", "the AWS configuration does not load", "missing")
 }
@@ -85,7 +84,7 @@ func TestQueueNeedsAProfileThatExists(t *testing.T) {
 func TestQueueChecksTheQueue(t *testing.T) {
 	endpoint, queue := listen(t)
 	for _, name := range []string{"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_SQS"} {
-		envtest.AWS(t, map[string]string{name: endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
+		basetest.SetAWSEnv(t, map[string]string{name: endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
 		s := adapter.Queue(queue)
 		err := s.Check(t.Context())
 		if err != nil {
@@ -105,12 +104,12 @@ func TestQueueTakesTheRegionOfTheURL(t *testing.T) {
 	keys := map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	}
-	envtest.AWS(t, keys)
+	basetest.SetAWSEnv(t, keys)
 	const url = "https://sqs.ap-south-1.amazonaws.com/123456789012/missing"
 	err := adapter.Queue(url).Check(t.Context())
 	wantError(t, err, true, "in region ap-south-1")
 	keys["AWS_REGION"] = "eu-central-1"
-	envtest.AWS(t, keys)
+	basetest.SetAWSEnv(t, keys)
 	err = adapter.Queue(url).Check(t.Context())
 	// What is set counts, and a server that is not AWS has no regions in its URLs.
 	wantError(t, err, true, "in region eu-central-1")
@@ -118,10 +117,10 @@ func TestQueueTakesTheRegionOfTheURL(t *testing.T) {
 
 func TestQueueWithSettings(t *testing.T) {
 	endpoint, queue := listen(t)
-	envtest.AWS(t, map[string]string{
+	basetest.SetAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	})
-	var out bytetest.Page
+	var out basetest.Page
 	settings := adapter.Config{
 		Visibility: 7 * time.Minute, Envelope: adapter.SNS, Logger: slog.New(slog.NewTextHandler(&out, nil)),
 	}

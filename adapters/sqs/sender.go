@@ -8,7 +8,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/internal/sqsclient"
@@ -55,7 +55,7 @@ import (
 // A Sender starts no goroutine and needs no closing. It is safe for concurrent use.
 type Sender struct {
 	log       *slog.Logger
-	connected *awsenv.Once
+	connected *awsclient.Once
 	client    *sqs.Client // nil until connected
 }
 
@@ -63,11 +63,11 @@ type Sender struct {
 func NewSender(cfg SenderConfig) *Sender {
 	s := &Sender{log: latelog.New()}
 	if cfg.Client == nil {
-		s.connected = awsenv.NewOnce(s.connect)
+		s.connected = awsclient.NewOnce(s.connect)
 		return s
 	}
 	s.use(cfg.Client)
-	s.connected = awsenv.NewOnce(nil)
+	s.connected = awsclient.NewOnce(nil)
 	return s
 }
 

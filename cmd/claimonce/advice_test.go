@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -27,7 +27,7 @@ func (r *rig) wantSays(line string, want ...string) {
 func TestARetryNeedsNoPerson(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		const underWay, list, inspect = "running again", "list --attention", "inspect 4:acme6:refundorder-1"
-		for range tuning.AttemptBound {
+		for range engine.DefaultAttemptBound {
 			r.leave("order-1", false, errors.New("the provider is down"))
 		}
 		r.wantSays(list, "the provider is down")

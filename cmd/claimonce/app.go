@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/term"
 
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/console"
 )
@@ -47,7 +47,7 @@ func newApp() *app {
 		serve:       console.Serve,
 		interactive: term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stderr.Fd())),
 		aws: func(ctx context.Context, service string) (aws.Config, error) {
-			cfg, _, err := awsenv.Load(ctx, service)
+			cfg, _, err := awsclient.Load(ctx, service)
 			return cfg, err
 		},
 	}

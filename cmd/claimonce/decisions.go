@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall/audited"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 )
@@ -62,8 +62,8 @@ func entryLine(e audit.Entry) string {
 	if e.From != e.To {
 		words = append(words, e.From+" → "+e.To)
 	}
-	if e.Outcome == audited.Intended {
-		words = append(words, audited.Intended)
+	if e.Outcome == decision.OutcomeIntended {
+		words = append(words, decision.OutcomeIntended)
 	}
 	if e.Answer != "" {
 		words = append(words, "step "+e.Step+": "+e.Answer, e.ProviderID)

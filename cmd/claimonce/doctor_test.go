@@ -16,7 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/sqsattr"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -50,7 +50,7 @@ func (w *ward) open() string {
 		return *out.QueueUrl
 	}
 	if w.receives != "" {
-		dead, err := sqsattr.Get(w.t.Context(), client, create("refunds-dlq"+w.suffix, w.dead))
+		dead, err := sqsclient.GetAttributes(w.t.Context(), client, create("refunds-dlq"+w.suffix, w.dead))
 		if err != nil {
 			w.t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/sqsattr"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
@@ -155,7 +155,7 @@ func aKeyIsReused(d *drill) {
 }
 
 func theMappingIsDisabled(d *drill) {
-	attributes, err := sqsattr.Get(d.t.Context(), awssqs.NewFromConfig(d.aws()), d.queue)
+	attributes, err := sqsclient.GetAttributes(d.t.Context(), awssqs.NewFromConfig(d.aws()), d.queue)
 	if err != nil {
 		d.t.Fatal(err)
 	}

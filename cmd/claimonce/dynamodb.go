@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	auditdynamo "github.com/claimonce/claimonce/ops/audit/dynamo"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -21,7 +21,7 @@ func (a *app) openDynamoDB(ctx context.Context) (backend, error) {
 		return backend{}, err
 	}
 	b := backend{dynamoDB: dynamodb.NewFromConfig(cfg), createTables: a.createDynamoTables}
-	if !awsenv.Emulated(aws.ToString(b.dynamoDB.Options().BaseEndpoint)) {
+	if !awsclient.Emulated(aws.ToString(b.dynamoDB.Options().BaseEndpoint)) {
 		b.identify = func(ctx context.Context) (string, error) { return callerARN(ctx, cfg) }
 	}
 	if b.store, err = dynamo.New(b.dynamoDB, a.table, dynamo.Config{}); err == nil && a.auditTable != "" {

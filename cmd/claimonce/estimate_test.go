@@ -7,7 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/cost"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
@@ -29,7 +29,7 @@ func TestEstimateIsWhatIsBilled(t *testing.T) {
 			s := ledgertest.Run(t.Context(), a.Operation,
 				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 					return ledgertest.InStep(ctx, op, "charge", func(context.Context, string) (dedupe.Result, error) {
-						return dedupe.Result{Body: bytetest.Noise(size)}, nil
+						return dedupe.Result{Body: basetest.Noise(size)}, nil
 					})
 				})
 			if s.Err != nil {

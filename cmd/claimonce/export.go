@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -247,7 +246,7 @@ func (e *exporter) admit(rec store.Record) bool {
 	if rec.Finished() {
 		inPeriod := !rec.EndedAt.Before(e.from) && beforeEnd(rec.EndedAt)
 		// An earlier file has the whole record. A second, emptier line could replace that one in somebody's books.
-		if inPeriod && rec.Result != nil && rec.Result.Omitted == omit.Archived {
+		if inPeriod && rec.Result != nil && rec.Result.Omitted == store.OmittedArchived {
 			e.done.Archived++
 			return false
 		}

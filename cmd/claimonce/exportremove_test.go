@@ -12,9 +12,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -116,7 +115,7 @@ func (r *rig) void(id string) {
 func (r *rig) completeVoided(id string, size int) {
 	t, l := r.t, r.ledger(dedupe.Config{})
 	r.void(id)
-	res := &dedupe.Result{Status: 200, Body: bytetest.Noise(size)}
+	res := &dedupe.Result{Status: 200, Body: basetest.Noise(size)}
 	time.Sleep(40 * day)
 	_, err := decision.Resolve(t.Context(), l, r.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
 		store.StateCompleted, res)
@@ -143,7 +142,7 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 
 			rec := r.wantState(keyOf("k"), store.StateCompleted)
 			res, err := r.ledger(dedupe.Config{}).Result(t.Context(), rec)
-			if err != nil || res.Omitted != omit.Archived || res.Status != 200 || rec.Generation != 1 {
+			if err != nil || res.Omitted != store.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
 				t.Errorf("got generation %d, result %+v, %v", rec.Generation, res, err)
 			}
 			if len(rec.Labels) > 0 || rec.Marks[0].Text != "" {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
@@ -40,7 +40,7 @@ func (r *rig) fillPages() {
 		_, err := ledgertest.Do(r.t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}),
 			keyOf(fmt.Sprint("k", i)), []byte("1"),
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				return dedupe.Result{Body: bytetest.Noise(300 << 10)}, nil
+				return dedupe.Result{Body: basetest.Noise(300 << 10)}, nil
 			})
 		if err != nil {
 			r.t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/oncall/audited"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -74,7 +74,7 @@ func (r *rig) wantOneIntent(command string) {
 		if err != nil || e.Caller != r.arn || e.Operator != "auditor" || e.Event != command || e.Reason != "why" {
 			r.t.Errorf("got %+v, %v, want %s with name, identity and reason", e, err, command)
 		}
-		if e.Outcome == audited.Intended && item["operation"] != "decisions" {
+		if e.Outcome == decision.OutcomeIntended && item["operation"] != "decisions" {
 			intents++
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/setting"
-	"github.com/claimonce/claimonce/internal/tuning"
 )
 
 // NeverScan as [Config].ScanEvery turns the scan off, for example in a test.
@@ -39,7 +39,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.AskTimeout = cmp.Or(c.AskTimeout, 30*time.Second)
-	c.GiveUp = cmp.Or(c.GiveUp, tuning.GiveUp)
+	c.GiveUp = cmp.Or(c.GiveUp, engine.DefaultGiveUp)
 	c.ScanEvery = cmp.Or(c.ScanEvery, time.Hour)
 	c.ScanRate = cmp.Or(c.ScanRate, 100)
 	return c

@@ -13,13 +13,13 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-var storms = flag.Uint64("storms", seedtest.Count(5, 15), "how many storms of each kind; a thousand take a few minutes")
+var storms = flag.Uint64("storms", basetest.SeedCount(5, 15), "how many storms of each kind; a thousand take a few minutes")
 
 const stormOperations = 6
 
@@ -35,7 +35,7 @@ func TestStorms(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for seed := range seedtest.Range(t, *storms) {
+			for seed := range basetest.Seeds(t, *storms) {
 				synctest.Test(t, func(t *testing.T) { newStorm(t, k, seed).blow(seed) })
 			}
 		})

@@ -9,7 +9,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -125,7 +124,7 @@ func TestFaultyKeeperStoresNothingInClear(t *testing.T) {
 	cfg.Results = struct{ engine.Keeper }{}
 	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, l, dedupe.Result{Body: []byte("secret")}, func(*dedupe.Operation) {})
-	if rec.Result.Omitted != omit.NotKept || rec.Result.Body != nil {
+	if rec.Result.Omitted != store.OmittedNotKept || rec.Result.Body != nil {
 		t.Errorf("got %+v, want the body left out", rec.Result)
 	}
 }

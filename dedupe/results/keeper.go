@@ -10,7 +10,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -70,7 +69,7 @@ func (k *keeping) encodeResult(ctx context.Context, key dedupe.Key, res dedupe.R
 	}
 	e, err := k.encode(ctx, key, res.Body, resultEnvelope(res))
 	if err != nil {
-		return dedupe.Result{Omitted: omit.NotSealed}, err
+		return dedupe.Result{Omitted: store.OmittedNotSealed}, err
 	}
 	res.Body, res.Encoding, res.Size = e.body, e.encoding, e.size
 	return res, nil

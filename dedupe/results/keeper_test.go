@@ -12,9 +12,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/omit"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -76,20 +75,20 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 		body []byte
 		want string
 	}{
-		"no blob store": {dedupe.Config{}, big, omit.TooLarge},
+		"no blob store": {dedupe.Config{}, big, store.OmittedTooLarge},
 		"blob store down": {
-			dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{Down: broken}})}, big, omit.NotKept,
+			dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{Down: broken}})}, big, store.OmittedNotKept,
 		},
 		"blob store panics": {
-			dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, omit.NotKept,
+			dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, store.OmittedNotKept,
 		},
 		"codec fails": {
 			dedupe.Config{Results: keeper(t, results.Config{Codec: xor{Fail: broken}})},
-			[]byte("secret"), omit.NotSealed,
+			[]byte("secret"), store.OmittedNotSealed,
 		},
 		"codec panics": {
 			dedupe.Config{Results: keeper(t, results.Config{Codec: panicking{}})},
-			[]byte("secret"), omit.NotSealed,
+			[]byte("secret"), store.OmittedNotSealed,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -146,14 +145,14 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 		},
 		"throttled for a time": {20 * time.Second, errStore, false, "", 30 * time.Second},
 		"refused for good": {
-			time.Hour, fmt.Errorf("%w: AccessDenied", dedupe.ErrSetup), false, omit.NotKept, 30 * time.Second,
+			time.Hour, fmt.Errorf("%w: AccessDenied", dedupe.ErrSetup), false, store.OmittedNotKept, 30 * time.Second,
 		},
 		"throttled while it stops": {300 * time.Millisecond, errStore, true, "", 2500 * time.Millisecond},
 		"throttled, and the end came": {
-			20 * time.Second, errStore, true, omit.NotKept, 2500 * time.Millisecond,
+			20 * time.Second, errStore, true, store.OmittedNotKept, 2500 * time.Millisecond,
 		},
 		"too large for it": {
-			time.Hour, fmt.Errorf("%w: EntityTooLarge", store.ErrTooLarge), false, omit.TooLarge, 0,
+			time.Hour, fmt.Errorf("%w: EntityTooLarge", store.ErrTooLarge), false, store.OmittedTooLarge, 0,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -166,7 +165,7 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				// OutcomeTimeout as a consumer has it.
 				l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), ledgertest.Tuned(dedupe.Config{
 					MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
-				}, tuning.Values{OutcomeTimeout: 5 * time.Second}))
+				}, engine.Tuning{OutcomeTimeout: 5 * time.Second}))
 				ctx, stop := context.WithCancel(t.Context())
 				defer stop()
 				started := time.Now()

@@ -14,7 +14,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -93,7 +92,7 @@ func TestWhatHangsIsBounded(t *testing.T) {
 			return s.Record.Result.Omitted
 		}
 		for i := range 200 {
-			if got := omitted(fmt.Sprint("large-", i), "a body of more than ten bytes"); got != omit.NotKept {
+			if got := omitted(fmt.Sprint("large-", i), "a body of more than ten bytes"); got != store.OmittedNotKept {
 				t.Fatalf("%d: omitted %q, want it not kept", i, got)
 			}
 		}

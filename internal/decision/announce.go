@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall/audited"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
@@ -34,7 +33,7 @@ func Announce(ctx context.Context, trail audit.Sink, name, reason, event string,
 	e := audit.EntryOf(dedupe.Observation{
 		Key: rec.Key, Event: event, From: rec.State, To: rec.State, Operator: name, Reason: reason,
 	})
-	e.ID, e.Outcome = AnnouncementID+rand.Text(), audited.Intended
+	e.ID, e.Outcome = AnnouncementID+rand.Text(), OutcomeIntended
 	if step, ok := rec.Interrupted(); ok {
 		e.Step = step.Step
 	}

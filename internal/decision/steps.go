@@ -3,7 +3,6 @@ package decision
 import (
 	"strings"
 
-	"github.com/claimonce/claimonce/internal/oncall/audited"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -50,10 +49,10 @@ func noteAnswer(e *audit.Entry, before store.Record, ev rules.Event) {
 	if !ok || !interrupted || answer.To == store.StateCompleted {
 		return
 	}
-	e.Step, e.Answer = step.Step, audited.NoEffect
+	e.Step, e.Answer = step.Step, AnswerNoEffect
 	if answer.Happened {
-		e.Answer, e.ProviderID = audited.Finished, strings.ToValidUTF8(answer.ID, "")
+		e.Answer, e.ProviderID = AnswerFinished, strings.ToValidUTF8(answer.ID, "")
 	} else if answer.To == store.StateRetryable && Refused(before) {
-		e.Answer = audited.Declined
+		e.Answer = AnswerDeclined
 	}
 }

@@ -3,7 +3,6 @@ package engine
 import (
 	"encoding/json"
 
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -14,12 +13,12 @@ func JSONResult(v any) (res store.Result) {
 	}
 	defer func() {
 		if recover() != nil { // A MarshalJSON method panicked.
-			res = store.Result{Omitted: omit.NotEncodable}
+			res = store.Result{Omitted: store.OmittedNotEncodable}
 		}
 	}()
 	body, err := json.Marshal(v)
 	if err != nil {
-		return store.Result{Omitted: omit.NotEncodable}
+		return store.Result{Omitted: store.OmittedNotEncodable}
 	}
 	return store.Result{ContentType: "application/json", Body: body}
 }

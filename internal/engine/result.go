@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/wiretap"
 	"github.com/claimonce/claimonce/store"
@@ -71,9 +70,9 @@ func (l *Ledger) callKeeper(
 // dropBody logs why a body cannot be stored, and returns a result that fits any store.
 // Outgoing messages stay, because they are effects. Package outbox limits their size.
 func (l *Ledger) dropBody(ctx context.Context, key store.Key, res store.Result, err error) store.Result {
-	log, why := l.logFor(key).ErrorContext, cmp.Or(res.Omitted, omit.NotKept)
+	log, why := l.logFor(key).ErrorContext, cmp.Or(res.Omitted, store.OmittedNotKept)
 	if errors.Is(err, store.ErrTooLarge) {
-		log, why = l.logFor(key).WarnContext, omit.TooLarge
+		log, why = l.logFor(key).WarnContext, store.OmittedTooLarge
 		err = fmt.Errorf("%w; adjust Config.MaxResult, or give Config.Results a blob store", err)
 	}
 	// A logger that panics must not cost the completion.
@@ -147,7 +146,7 @@ func (l *Ledger) storedResult(rec store.Record) (store.Result, error) {
 	case rec.State != store.StateCompleted && (rec.State != store.StateFailed || res == nil):
 		return store.Result{}, fmt.Errorf("%w %s: only a completed operation has a result", rules.ErrRefused, rec.State)
 	case res == nil:
-		return store.Result{Omitted: omit.NotKnown}, nil
+		return store.Result{Omitted: store.OmittedNotKnown}, nil
 	case res.Replay == store.ReplayRegenerated:
 		return withoutBody(*res, "not_regenerated"), nil
 	case res.Replay != store.ReplayStored:

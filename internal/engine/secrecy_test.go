@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/digester"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -129,7 +129,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 	}
 }
 
-type collector struct{ bytetest.Page }
+type collector struct{ basetest.Page }
 
 func (c *collector) print(vs ...any) {
 	for _, v := range vs {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // The write that marks messages as sent is retried after a lost response. Of two concurrent writes, one applies.
@@ -47,7 +47,7 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 	ln := &line{Register: newRegister()}
 	l := newLedger(t, bounded{ln}, dedupe.AtLeastOnce(), office.Config())
 	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(3000))}, sendingTo(t, "mails"))
-	if rec.Result.Omitted != omit.TooLarge || !rec.Undispatched() {
+	if rec.Result.Omitted != store.OmittedTooLarge || !rec.Undispatched() {
 		t.Fatalf("got %+v, %d to send", rec.Result, rec.Outgoing)
 	}
 	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err != nil || len(office.Sent) != 1 {

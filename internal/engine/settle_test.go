@@ -12,7 +12,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -197,7 +196,7 @@ func TestResultTooLargeForTheStore(t *testing.T) {
 				})
 			rec := ln.Get(key)
 			if s.State != store.StateCompleted || rec.Result == nil ||
-				rec.Result.Omitted != omit.TooLarge || rec.Result.Status != 200 {
+				rec.Result.Omitted != store.OmittedTooLarge || rec.Result.Status != 200 {
 				t.Errorf("got %v, %v, stored %+v; want completed without what was too large",
 					s.State, s.Err, rec.Result)
 			}

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // The world checks the invariants after every event. This test adds two things that take time to show: the limit of
 // half-done entries holds, and every entry ends once the troubles are over.
 func TestRandomEventsKeepTheInvariants(t *testing.T) {
 	t.Parallel()
-	for seed := range seedtest.Range(t, 100) {
+	for seed := range basetest.Seeds(t, 100) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			c := chaos{world: world{t: t}, dice: rand.New(rand.NewPCG(seed, 0))}

@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 var topic = [16]byte{1, 2, 3}
@@ -25,7 +25,7 @@ func (m *model) advance() {
 // once, and what a commit's metadata says is true.
 func TestTrackerAgainstAModel(t *testing.T) {
 	t.Parallel()
-	for seed := range seedtest.Range(t, seedtest.Count(60, 300)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(60, 300)) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		start := rnd.Int64N(1 << 40)
 		tr, m := New(start, nil), &model{base: start, next: start, open: map[int64]bool{}}
@@ -104,7 +104,7 @@ func (m *model) wantRestored(t *testing.T, tr *Tracker, rnd *rand.Rand) {
 // However far the others run ahead of a stuck record, what is admitted fits into a commit's metadata.
 func TestMetadataNeverOverflows(t *testing.T) {
 	t.Parallel()
-	for seed := range seedtest.Range(t, 60) {
+	for seed := range basetest.Seeds(t, 60) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		tr := New(0, nil)
 		keep := rnd.IntN(100) + 2 // One of so many stays open. If all did, there would be no map.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -34,7 +34,7 @@ func finderHasStopped(rec store.Record, now time.Time) bool {
 	if rec.Questions == 0 || now.Before(rec.TakenUntil) {
 		return false
 	}
-	return rec.Questions >= tuning.GiveUp || rec.Source != "" && now.Sub(rec.TakenUntil) > askingPause
+	return rec.Questions >= engine.DefaultGiveUp || rec.Source != "" && now.Sub(rec.TakenUntil) > askingPause
 }
 
 // whoResolves says whom an unknown outcome waits for.
@@ -63,7 +63,7 @@ func nextQuestion(rec store.Record) string {
 		asked = "The finder has asked once"
 	}
 	switch {
-	case rec.Questions >= tuning.GiveUp:
+	case rec.Questions >= engine.DefaultGiveUp:
 		return asked + ", and does not ask again."
 	case rec.Source == "":
 		return asked + ", and asks again when a request comes after " + moment(rec.TakenUntil) + "."

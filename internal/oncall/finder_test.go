@@ -11,9 +11,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -120,10 +120,10 @@ func TestAdviceSaysWhoCanResolveAnUnknownOutcome(t *testing.T) {
 	}{
 		"a finder":                {"payouts", lookUp(), asked(0, -time.Hour), finder + renamed},
 		"a finder that is asking": {"payouts", lookUp(), asked(1, time.Minute), finder},
-		"a finder that gave up":   {"payouts", lookUp(), asked(tuning.GiveUp, -time.Second), person},
+		"a finder that gave up":   {"payouts", lookUp(), asked(engine.DefaultGiveUp, -time.Second), person},
 		"a finder that is silent": {"payouts", lookUp(), asked(3, -time.Hour), person},
 		"no source":               {"", lookUp(), asked(3, -time.Hour), request},
-		"no source, given up":     {"", lookUp(), asked(tuning.GiveUp, -time.Second), person},
+		"no source, given up":     {"", lookUp(), asked(engine.DefaultGiveUp, -time.Second), person},
 		"declined after a doubt":  {"payouts", lookUp(), declined, person},
 		"no finders":              {"payouts", dedupe.AtMostOnce(), thenUnder(0), person},
 		"a key among finders":     {"payouts", keyed, thenUnder(0), finder + renamed},
@@ -233,9 +233,9 @@ func TestAdviceSaysWhenAFinderAsksAgain(t *testing.T) {
 		rec := p.record()
 		rec.TakenUntil = time.Now().Add(time.Hour)
 		for questions, want := range map[int]string{
-			1:             "has asked once, and asks again at about 2000-01-01T01:00:00Z",
-			3:             "has asked 3 times, and asks again at about 2000-01-01T01:00:00Z",
-			tuning.GiveUp: "does not ask again",
+			1:                    "has asked once, and asks again at about 2000-01-01T01:00:00Z",
+			3:                    "has asked 3 times, and asks again at about 2000-01-01T01:00:00Z",
+			engine.DefaultGiveUp: "does not ask again",
 		} {
 			rec.Questions = questions
 			p.wantAdvice(rec, want)

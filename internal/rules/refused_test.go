@@ -14,7 +14,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -178,7 +177,7 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 					t.Fatalf("got %v, %v, want completed", rec.State, err)
 				}
 				res := ln.Get(key).Result
-				if res.Omitted != omit.TooLarge || res.Status != 201 || len(res.Body) > 0 {
+				if res.Omitted != store.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
 					t.Errorf("stored %+v, want the status and that the body is omitted", res)
 				}
 			})

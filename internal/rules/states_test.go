@@ -3,7 +3,6 @@ package rules_test
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -177,7 +176,7 @@ func startStates() []startState {
 		{
 			name: "completed by somebody who did not know its result",
 			rec: with(completed(), func(r *store.Record) {
-				r.Result = &store.Result{Omitted: omit.NotKnown}
+				r.Result = &store.Result{Omitted: store.OmittedNotKnown}
 			}),
 		},
 		{name: "completed, messages to send", rec: sending()},

@@ -1,7 +1,6 @@
 package rules_test
 
 import (
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -12,7 +11,7 @@ func storyCases() []stepCase {
 	}
 	found := rules.Resolve{Token: "rec", To: store.StateCompleted, ID: "r1"}
 	resolved := with(having(completed(), "pay finished"), func(r *store.Record) {
-		r.Result = &store.Result{Omitted: omit.NotKnown}
+		r.Result = &store.Result{Omitted: store.OmittedNotKnown}
 	})
 	return []stepCase{
 		{

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -18,7 +18,7 @@ import (
 // A stopping worker logs what it is waiting for.
 func TestDrainTellsItsProgress(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var log bytetest.Page
+		var log basetest.Page
 		r.Config.Logger, r.Config.Workers, r.Config.Drain = slog.New(slog.NewTextHandler(&log, nil)), 3, 23*time.Second
 		r.Handle = func(ctx context.Context, _ *dedupe.Operation, o order) (string, error) {
 			return "done", wait(ctx, time.Duration(o.Amount)*time.Second)
@@ -56,7 +56,7 @@ func TestDrainTellsItsProgress(t *testing.T) {
 
 func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var log bytetest.Page
+		var log basetest.Page
 		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		release := make(chan struct{})
 		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -92,7 +92,7 @@ func TestAWorkerSaysThatItReceives(t *testing.T) {
 	t.Parallel()
 	for _, by := range []string{"finders=false", "finders=true"} {
 		inBubble(t, func(t *testing.T, r *rig) {
-			var log bytetest.Page
+			var log basetest.Page
 			r.Source, r.Config.Logger = named{r.Queue}, slog.New(slog.NewTextHandler(&log, nil))
 			if by == "finders=true" {
 				r.LookUp(workertest.Finds(false, nil))

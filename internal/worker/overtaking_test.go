@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -37,7 +37,7 @@ func (s *slow) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (
 // Slow calls, pauses and failing heads neither reorder a group nor cause endless nacks. An eager source breaks the
 // contract by delivering past a delayed message, so it is tested without failures.
 func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
-	for seed := range seedtest.Range(t, seedtest.Count(40, 200)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(40, 200)) {
 		eager := seed%2 == 0
 		t.Run(fmt.Sprintf("eager %v seed %d", eager, seed), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -79,7 +79,7 @@ func (s nils) Receive(ctx context.Context, limit int) ([]*queue.Message, error) 
 
 func TestSourceThatHandsOutNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var log bytetest.Page
+		var log basetest.Page
 		r.Source, r.Config.Logger = nils{r.Queue}, slog.New(slog.NewTextHandler(&log, nil))
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Minute)

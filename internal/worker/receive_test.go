@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -31,7 +31,7 @@ func TestOPS03_ReceiveThatFailsAtOnce(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				var log bytetest.Page
+				var log basetest.Page
 				r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				var failing atomic.Bool
 				failing.Store(true)

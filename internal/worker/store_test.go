@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -59,7 +59,7 @@ func TestPanicOfTheStoreAtTheProbe(t *testing.T) {
 // reported once, and the worker is not ready until it ends.
 func TestWritesAloneFailingIsOneFault(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var log bytetest.Page
+		var log basetest.Page
 		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		r.SendMany("k", 20)
 		r.Store.Script(func(call, _ string, _ store.Record) error {

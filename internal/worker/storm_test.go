@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -26,7 +26,7 @@ var seeds = flag.Uint64("seeds", 6, "how many storms")
 
 // The invariants hold for any order of goroutines. The bubble also fails the test if a goroutine is left.
 func TestInvariantsHoldWhenEverythingFailsAtOnce(t *testing.T) {
-	for seed := range seedtest.Range(t, *seeds) {
+	for seed := range basetest.Seeds(t, *seeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &storm{t: t, seed: seed, throws: map[string]uint64{}}

@@ -17,8 +17,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/awsclient"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // The same random calls go to awstest and to a server by other people, and each answer of one is compared with the
@@ -68,7 +68,7 @@ func configAt(url string) aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &url, RetryMaxAttempts: 1,
-		HTTPClient: awshttp.Wrap(nil), // the SDK's own loses answers now and then
+		HTTPClient: awsclient.WrapHTTP(nil), // the SDK's own loses answers now and then
 	}
 }
 
@@ -85,7 +85,7 @@ type pair struct {
 
 func newPair(t *testing.T, other string, known known) *pair {
 	t.Helper()
-	n := 1 + seedtest.First(t)
+	n := 1 + basetest.FirstSeed(t)
 	t.Logf("against %s", other)
 	return &pair{T: t, Rand: rand.New(rand.NewPCG(n, 0)), other: other, known: known, met: map[string]bool{}}
 }

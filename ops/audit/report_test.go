@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -19,7 +19,7 @@ import (
 func TestLastDropsAreLoggedAtClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		said, gate := &bytetest.Page{}, make(chan struct{})
+		said, gate := &basetest.Page{}, make(chan struct{})
 		trail := start(t, &kept{before: func([]audit.Entry) error { <-gate; return nil }},
 			audit.Config{Buffer: 1, Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{Batch: 1, Wait: time.Nanosecond})
@@ -57,7 +57,7 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 func TestATrailWithoutDropsAndFailuresLogsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		said := &bytetest.Page{}
+		said := &basetest.Page{}
 		trail := start(t, &kept{}, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))})
 		for i := range 300 {
 			trail.Observe(t.Context(), settled(fmt.Sprint("k", i)))
@@ -72,7 +72,7 @@ func TestATrailWithoutDropsAndFailuresLogsNothing(t *testing.T) {
 func TestASinkThatHangsIsLoggedOnceItIsLateAndThenEachLogEvery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		said := &bytetest.Page{}
+		said := &basetest.Page{}
 		sink, release := stuck()
 		trail := start(t, sink, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{Linger: time.Nanosecond, AppendTimeout: 5 * time.Second})

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/internal/oncall/audited"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
@@ -68,7 +68,7 @@ func TestADecisionNeedsAReasonAndAnAuditEntry(t *testing.T) {
 		wantUntouched(t, w)
 
 		w.Trail.Before = func(e audit.Entry) error {
-			if e.Outcome == audited.Intended {
+			if e.Outcome == decision.OutcomeIntended {
 				return nil
 			}
 			return consoletest.ErrDown

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/internal/oncall/audited"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -36,7 +36,7 @@ func lastSteps(events []event) (steps []oncall.Step) {
 		for _, step := range e.Steps {
 			note(step.Name, stepStatus(step), "")
 		}
-		if e.Error == "" && e.Outcome == dedupe.OutcomeApplied.String() && e.Answer == audited.Finished {
+		if e.Error == "" && e.Outcome == dedupe.OutcomeApplied.String() && e.Answer == decision.AnswerFinished {
 			note(e.Step, "finished", e.ProviderID)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/internal/oncall/audited"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
@@ -31,7 +31,7 @@ func eventsOf(entries []audit.Entry) (events []event) {
 	type author struct{ hash, name, reason string }
 	answered := map[author]bool{}
 	for _, e := range slices.Backward(entries) {
-		by, announced := author{e.KeyHash, e.Operator, e.Reason}, e.Outcome == audited.Intended
+		by, announced := author{e.KeyHash, e.Operator, e.Reason}, e.Outcome == decision.OutcomeIntended
 		if !announced || !answered[by] || e.Event == string(oncall.VerbRedrive) {
 			events = append(events, event{Entry: e, label: describe(e)})
 		}
@@ -48,7 +48,7 @@ func describe(e audit.Entry) label {
 		return label{"Not written: the record had changed", ""}
 	case e.Error != "":
 		return label{"The store did not confirm a write (" + e.Error + ")", toneBad}
-	case e.Outcome == audited.Intended:
+	case e.Outcome == decision.OutcomeIntended:
 		return label{cmp.Or(map[string]string{
 			eventViewResult: "Viewed the stored result", eventReject: "Rejected a proposal",
 			eventPropose + "allow-retry": "Proposed to let it run again", "redrive": "Started a redrive",
@@ -76,9 +76,9 @@ func describe(e audit.Entry) label {
 func describeAnswer(e audit.Entry, state label) string {
 	step := "the step “" + e.Step + "” "
 	switch e.Answer {
-	case audited.Finished:
+	case decision.AnswerFinished:
 		return step + "took effect (" + cmp.Or(e.ProviderID, "no id") + ")"
-	case audited.Declined:
+	case decision.AnswerDeclined:
 		return step + "is declined"
 	}
 	return step + "had no effect · " + strings.ToLower(state.Text)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/oncall/audited"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -76,7 +75,7 @@ func TestAnOutcomeEntryIsRetriedAndThenReturned(t *testing.T) {
 			ctx, leave := context.WithCancel(t.Context())
 			defer leave()
 			d.Trail = sink(func(ctx context.Context, e audit.Entry) error {
-				if e.Outcome == audited.Intended || failures == 0 {
+				if e.Outcome == decision.OutcomeIntended || failures == 0 {
 					return ctx.Err()
 				}
 				leave()

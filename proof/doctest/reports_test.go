@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/prooftest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // A report is a line of a table of reports.md. Its test carries its id, or the line says why it does not apply.
@@ -44,5 +44,5 @@ func TestEveryReportHasItsTest(t *testing.T) {
 		}
 		carry += min(len(ids), 1)
 	}
-	prooftest.Line(t, "reports: %d of what went wrong elsewhere, %d tests that carry their ids", len(listed), carry)
+	basetest.ProofLine(t, "reports: %d of what went wrong elsewhere, %d tests that carry their ids", len(listed), carry)
 }

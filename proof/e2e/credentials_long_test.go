@@ -11,7 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/envtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	auditdynamo "github.com/claimonce/claimonce/ops/audit/dynamo"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/s3blob"
@@ -44,7 +44,7 @@ func TestOnlyMissingOrRefusedCredentialsEndAStart(t *testing.T) {
 		"a machine outside AWS":     {instance, 0, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			envtest.AWS(t, map[string]string{
+			basetest.SetAWSEnv(t, map[string]string{
 				"AWS_REGION": "eu-west-1", "AWS_EC2_METADATA_DISABLED": "false", c.service: issuer(t, c.status),
 			})
 			for part, check := range map[string]func(context.Context) error{

@@ -12,7 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
@@ -60,7 +60,7 @@ func (m *mortal) kill() {
 // Workers die at random, with claims and deletes in flight. Each group's effects stay in order. Under AtLeastOnce,
 // an effect may repeat only if its worker died before recording it, and only before the group's next effect.
 func TestFIFORandomCrashes(t *testing.T) {
-	for seed := range seedtest.Range(t, 2) {
+	for seed := range basetest.Seeds(t, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
 				o := &ordered{d: workertest.NewDice(seed), effects: map[string][]string{}, running: map[string]int{}}

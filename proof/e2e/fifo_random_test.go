@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
@@ -59,7 +59,7 @@ func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (st
 // Groups, faults of every call, handlers that fail, and deployments, on the real adapter and store: the effects of each
 // group are in the order of its messages, each once, and only what can never succeed is a dead letter.
 func TestFIFORandomFaults(t *testing.T) {
-	for seed := range seedtest.Range(t, seedtest.Count(1, 3)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(1, 3)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) { fifoRandomFaults(t, r, seed) })
 		})

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -14,7 +14,7 @@ import (
 
 type (
 	order  = workertest.Order
-	page   = bytetest.Page
+	page   = basetest.Page
 	worker = workertest.Worker
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -263,7 +263,7 @@ func TestLIF18_StalledWorkerWakesAfterATakeover(t *testing.T) {
 
 // Three workers suffer every kind of fault on the real adapter and store. Each key still takes effect once.
 func TestCloudRandomFaults(t *testing.T) {
-	for seed := range seedtest.Range(t, seedtest.Count(1, 4)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(1, 4)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				const keys = 30

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/testkit/bytetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -51,7 +51,7 @@ func TestDDB15_NumbersOfAResultComeBackAsTheyWere(t *testing.T) {
 	for name, pad := range map[string]int{"small": 0, "large": 5000} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
-				want := fmt.Sprintf(numbers, strings.Repeat("x", pad/2)+fmt.Sprintf("%x", bytetest.Noise(pad)))
+				want := fmt.Sprintf(numbers, strings.Repeat("x", pad/2)+fmt.Sprintf("%x", basetest.Noise(pad)))
 				r.returns("k", []byte(want))
 				another := r.Consumer().Ledger()
 				rec, err := another.Load(t.Context(), keyOf("k"))
@@ -81,7 +81,7 @@ func TestDDB12_ResultThatNoItemHolds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				r.Config.Ledger.MaxResult = c.bound
-				id, body := strings.Repeat("k", 255), bytetest.Noise(c.size)
+				id, body := strings.Repeat("k", 255), basetest.Noise(c.size)
 				r.returns(id, body)
 				rec := r.cloud.wantState(keyOf(id), store.StateCompleted)
 				got, err := r.Consumer().Ledger().Result(t.Context(), rec)

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/envtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -47,7 +47,7 @@ func TestWorkerReportsEachProblemOfQueueAndTableOnce(t *testing.T) {
 // pointSDKAt replaces the machine's AWS settings.
 func pointSDKAt(t *testing.T, endpoint, secret string) {
 	t.Helper()
-	envtest.AWS(t, map[string]string{
+	basetest.SetAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": secret, "AWS_SECRET_ACCESS_KEY": secret,
 	})
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/prooftest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -129,7 +129,7 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 	}
 	j.verdict(t)
 	bounded(t, len(j.shots), sent, int(allocated()-before), int(j.most)-int(atFirst))
-	prooftest.Line(t,
+	basetest.ProofLine(t,
 		"hostile input over %s: %d messages of %d kinds, %d of them malformed; "+
 			"%d dead-lettered with the right reason, %d operations took effect once each; at most %d MiB more in use",
 		transport, len(j.shots), j.kinds(), j.malformed(), j.dead, len(j.effects), (int(j.most)-int(atFirst))>>20)

@@ -22,7 +22,7 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
@@ -64,7 +64,7 @@ func (p place) config(endpoint string) aws.Config {
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &endpoint,
 		// The SDK's own loses answers now and then, and what it then receives or sends again would be counted.
-		HTTPClient: awshttp.Wrap(nil),
+		HTTPClient: awsclient.WrapHTTP(nil),
 	}
 }
 

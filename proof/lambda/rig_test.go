@@ -19,7 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/internal/sqsattr"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -90,7 +90,7 @@ func (r *rig) createQueue(name string, attributes map[string]string) (url, arn s
 	}
 	in := &sqs.CreateQueueInput{QueueName: &name, Attributes: attributes}
 	url = *must(r.queues.CreateQueue(r.Context(), in)).QueueUrl
-	return url, must(sqsattr.Get(r.Context(), r.queues, url))["QueueArn"]
+	return url, must(sqsclient.GetAttributes(r.Context(), r.queues, url))["QueueArn"]
 }
 
 // bootstrap is the function's program. The shell becomes the example, so $$ is the example's process id.
@@ -127,7 +127,7 @@ func (r *rig) receive(url string) []types.Message {
 }
 
 func (r *rig) isEmpty() bool {
-	a := must(sqsattr.Get(r.Context(), r.queues, r.url))
+	a := must(sqsclient.GetAttributes(r.Context(), r.queues, r.url))
 	return a.Int("ApproximateNumberOfMessages")+a.Int("ApproximateNumberOfMessagesNotVisible") == 0
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/testkit/prooftest"
 	"github.com/claimonce/claimonce/proof/modelcheck"
 	"github.com/claimonce/claimonce/store"
 )
@@ -52,7 +52,7 @@ func TestLedgerUnderEveryFault(t *testing.T) {
 				}
 				return !t.Failed()
 			})
-			prooftest.Table(t, fmt.Sprintf("%11d  lives of %s with the real ledger, %s: once each\n", runs, s, r.name))
+			basetest.ProofTable(t, fmt.Sprintf("%11d  lives of %s with the real ledger, %s: once each\n", runs, s, r.name))
 		}
 	}
 }

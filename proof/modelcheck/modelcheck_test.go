@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/prooftest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/proof/modelcheck"
 	"github.com/claimonce/claimonce/store"
 )
@@ -22,7 +22,7 @@ func TestGuarantees(t *testing.T) {
 		for _, n := range states {
 			total += n
 		}
-		prooftest.Table(t, fmt.Sprintf("%s\n%11d  states in all, in %v\n",
+		basetest.ProofTable(t, fmt.Sprintf("%s\n%11d  states in all, in %v\n",
 			strings.Join(lines, "\n"), total, time.Since(began).Round(time.Second)))
 	})
 	for i, r := range rows {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/internal/testkit/prooftest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/proof/modelcheck"
 	"github.com/claimonce/claimonce/store"
 )
@@ -57,7 +57,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	all := mutants()
 	t.Cleanup(func() {
 		if !t.Failed() {
-			prooftest.Table(t, fmt.Sprintf("%11d  mutants of Step, all caught\n", len(all)))
+			basetest.ProofTable(t, fmt.Sprintf("%11d  mutants of Step, all caught\n", len(all)))
 		}
 	})
 	for _, m := range all {

@@ -12,9 +12,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -65,7 +65,7 @@ func (db database) want(t *testing.T, b *broker, rows, messages int) {
 
 func newRelay(t *testing.T, l *dedupe.Ledger, every time.Duration) *outbox.Relay {
 	t.Helper()
-	tuned := ledgertest.Engine(l).Tuned(tuning.Values{RelayEvery: every}.Derive(time.Minute))
+	tuned := ledgertest.Engine(l).Tuned(engine.Tuning{RelayEvery: every}.Derive(time.Minute))
 	r, err := outbox.NewRelay((*dedupe.Ledger)(tuned), key.Operation)
 	wantErr(t, err, nil)
 	return r

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 var mixes = flag.Uint64("mixes", defaultMixes, "how many mixes of troubled classes")
@@ -15,7 +15,7 @@ var mixes = flag.Uint64("mixes", defaultMixes, "how many mixes of troubled class
 // Whatever is refused, the promises F1 to F6 of docs/guarantees.md hold. promises_test.go has a check for each.
 func TestFlow(t *testing.T) {
 	t.Parallel()
-	for seed := range seedtest.Range(t, *mixes) {
+	for seed := range basetest.Seeds(t, *mixes) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			play(t, seed, newPlan(seed))

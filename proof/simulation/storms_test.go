@@ -10,8 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/prooftest"
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 var (
@@ -35,11 +34,11 @@ func TestStorms(t *testing.T) {
 	t.Parallel()
 	all := rows()
 	totals := make([]tally, len(all))
-	chosen := seedtest.Range(t, *seeds)
+	chosen := basetest.Seeds(t, *seeds)
 	if *oneSeed >= 0 {
 		chosen = slices.Values([]uint64{uint64(*oneSeed)})
 	} else {
-		t.Cleanup(func() { prooftest.Table(t, "\n"+table(all, totals)) }) // when all of them are done
+		t.Cleanup(func() { basetest.ProofTable(t, "\n"+table(all, totals)) }) // when all of them are done
 	}
 	for i, r := range all {
 		t.Run(r.name, func(t *testing.T) {

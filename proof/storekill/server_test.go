@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 // variable names dynalite's program, cli.js, which node runs. It keeps its tables on the disk, and so over its death.
@@ -85,6 +85,6 @@ func config(endpoint string) aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &endpoint,
-		HTTPClient:   awshttp.Wrap(nil), // the SDK's own loses answers now and then, and would send a message twice
+		HTTPClient:   awsclient.WrapHTTP(nil), // the SDK's own loses answers now and then, and would send a message twice
 	}
 }

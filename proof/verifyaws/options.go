@@ -15,7 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 type options struct {
@@ -98,13 +98,13 @@ const patience = 6
 // They use the same HTTP clients as the adapter and the store.
 func (o options) clients(cfg aws.Config) (*sqs.Client, *dynamodb.Client) {
 	s := sqs.NewFromConfig(cfg, func(client *sqs.Options) {
-		client.HTTPClient, client.RetryMaxAttempts = awshttp.Wrap(client.HTTPClient), patience
+		client.HTTPClient, client.RetryMaxAttempts = awsclient.WrapHTTP(client.HTTPClient), patience
 		if o.endpoint != "" {
 			client.BaseEndpoint = &o.endpoint
 		}
 	})
 	d := dynamodb.NewFromConfig(cfg, func(client *dynamodb.Options) {
-		client.HTTPClient, client.RetryMaxAttempts = awshttp.Wrap(client.HTTPClient), patience
+		client.HTTPClient, client.RetryMaxAttempts = awsclient.WrapHTTP(client.HTTPClient), patience
 		if o.endpoint != "" {
 			client.BaseEndpoint = &o.endpoint
 		}

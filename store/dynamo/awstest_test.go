@@ -37,7 +37,7 @@ func TestStoreWhereRefusalsBringNoItem(t *testing.T) {
 	}
 }
 
-// The user's HTTP client sees bodies whose end is no error, not even after they were closed: see package awshttp. A
+// The user's HTTP client sees bodies whose end is no error, not even after they were closed: see awsclient. A
 // repeat that the user's client does not want is not made either.
 func TestUsersClientIsWrappedAndObeyed(t *testing.T) {
 	t.Parallel()

@@ -6,7 +6,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/internal/skew"
 )
 
@@ -14,7 +14,7 @@ import (
 type clock struct {
 	skew.Meter
 
-	dates awshttp.Dates
+	dates awsclient.Dates
 }
 
 func (c *clock) sample(start, end time.Time, h http.Header) {

@@ -15,7 +15,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -125,7 +124,7 @@ func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 		if err != nil || rec.State != store.StateCompleted || rec.Undispatched() || sent != len(message.Body) {
 			t.Fatalf("a body of %d bytes: got %v, %v and %d bytes sent, want all sent", size, rec.State, err, sent)
 		}
-		omitted := rec.Result.Omitted == omit.TooLarge
+		omitted := rec.Result.Omitted == store.OmittedTooLarge
 		if got := len(rec.Result.Body); omitted && got != 0 || !omitted && got != size {
 			t.Fatalf("a body of %d bytes: got %d stored, want all, or none and the reason", size, got)
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -18,15 +18,15 @@ import (
 // request does. Either way, the error says what to do, and wraps [store.ErrSetup] if only a person can fix it.
 func Table(name string) *Store {
 	s := unconnected(name, Config{})
-	s.connected = awsenv.NewOnce(s.connect)
+	s.connected = awsclient.NewOnce(s.connect)
 	return s
 }
 
 var errNoName = errors.New("the table has no name")
 
 func (s *Store) connect(ctx context.Context) error {
-	env, _, err := awsenv.Load(ctx, "DYNAMODB")
-	if err != nil && (ctx.Err() != nil || awsenv.Passing(err)) { // Neither needs a person.
+	env, _, err := awsclient.Load(ctx, "DYNAMODB")
+	if err != nil && (ctx.Err() != nil || awsclient.Passing(err)) { // Neither needs a person.
 		return err
 	}
 	if s.table == "" {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/envtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -31,7 +31,7 @@ func local(url string) map[string]string {
 
 func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New()
-	envtest.AWS(t, local(serve(t, server)))
+	basetest.SetAWSEnv(t, local(serve(t, server)))
 	if _, err := dynamo.Setup(t.Context(), clientOf(server), "records"); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			envtest.AWS(t, c.vars)
+			basetest.SetAWSEnv(t, c.vars)
 			err := dynamo.Table(c.table).Check(t.Context())
 			for _, part := range c.says {
 				if err == nil || !strings.Contains(err.Error(), part) {

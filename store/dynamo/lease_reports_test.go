@@ -13,7 +13,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -116,7 +115,7 @@ func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 				r, told := newRig(t), &tally{}
 				cfg := ledgertest.Tuned(
 					dedupe.Config{Lease: 8 * time.Second, SkewMargin: c.margin, Observe: told.observe},
-					tuning.Values{RenewEvery: 2 * time.Second, OwnerMargin: time.Second})
+					engine.Tuning{RenewEvery: 2 * time.Second, OwnerMargin: time.Second})
 				contender := store.Store(fast{r.again(t), 10 * time.Second})
 				if c.measured {
 					contender = measuring{fast{r.again(t), 10 * time.Second}}
@@ -243,7 +242,7 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 		}
 		r.server.Inject(hang)
 		cfg := ledgertest.Tuned(dedupe.Config{Lease: 10 * time.Second, Observe: told.observe},
-			tuning.Values{RenewEvery: 2 * time.Second, OwnerMargin: 2 * time.Second})
+			engine.Tuning{RenewEvery: 2 * time.Second, OwnerMargin: 2 * time.Second})
 		l, other, key := newLedger(t, r.store, cfg), newLedger(t, r.again(t), cfg), keyOf(t)
 		op, settled := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, make(chan engine.Report, 1)
 		go func() {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -101,7 +100,7 @@ func checkCompletionTooLarge(t *testing.T, e env) {
 			}
 			a := want(t, l, key, `{}`, dedupe.OutcomeReplay)
 			res := a.Record.Result
-			if res == nil || res.Omitted != omit.TooLarge || res.Status != 201 || len(res.Body) > 0 {
+			if res == nil || res.Omitted != store.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
 				t.Errorf("replayed %+v, want the status and that the body is omitted", res)
 			}
 		})

@@ -5,11 +5,11 @@ import (
 	"os"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/gctest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	gctest.CollectLess()
+	basetest.CollectLess()
 	os.Exit(m.Run())
 }

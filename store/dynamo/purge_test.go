@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -212,7 +211,7 @@ func TestStripLeavesTheRecord(t *testing.T) {
 		left := r.load(t, rec.Key)
 		n := len(r.server.Items(r.table))
 		if n != 1 || left.Generation != 2 || left.State != store.StateCompleted ||
-			left.Result.Omitted != omit.Archived {
+			left.Result.Omitted != store.OmittedArchived {
 			t.Errorf("left are %d items and %+v, want the record alone, without its result", n, left)
 		}
 	})

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -52,7 +51,7 @@ func samples() map[string]store.Record {
 		Status: 200, ContentType: "application/json", Body: []byte("{\"n\":9007199254740993}\x00\xff"),
 	}
 	omitted := completed.Clone()
-	omitted.Result = &store.Result{Omitted: omit.TooLarge}
+	omitted.Result = &store.Result{Omitted: store.OmittedTooLarge}
 	failed := completed.Clone()
 	failed.State, failed.Result, failed.Reason = store.StateFailed, nil, "declined: \xffbytes"
 	retryable := claimed.Clone()

@@ -12,7 +12,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -22,7 +22,7 @@ import (
 // nothing else has any.
 func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 	t.Parallel()
-	for seed := range seedtest.Range(t, 8) {
+	for seed := range basetest.Seeds(t, 8) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

@@ -12,10 +12,10 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/edgetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
@@ -41,7 +41,7 @@ func TestOnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
 	store := postgres.New(pool)
 	e, err := edge.New(store, edge.Config{
 		OneTenant: true,
-		Ledger:    ledgertest.Tuned(dedupe.Config{Transactional: true}, tuning.Values{EdgeTimeout: time.Hour}),
+		Ledger:    ledgertest.Tuned(dedupe.Config{Transactional: true}, engine.Tuning{EdgeTimeout: time.Hour}),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
@@ -56,7 +56,7 @@ func (o outage) endAfterOutcome(t *testing.T, run func()) {
 
 func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
 	t.Parallel()
-	cfg := ledgertest.Tuned(dedupe.Config{}, tuning.Values{RenewEvery: time.Second})
+	cfg := ledgertest.Tuned(dedupe.Config{}, engine.Tuning{RenewEvery: time.Second})
 	o, provider := newOutage(t, dedupe.AtMostOnce(), cfg), payer{}
 	revision := func() string {
 		return pgtest.Value[string](t, o.observer.pool, `SELECT record ->> 'revision' FROM claimonce_records`)

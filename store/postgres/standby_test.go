@@ -16,10 +16,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
@@ -161,7 +161,7 @@ func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	}
 	b.pool.Reset()
 	stop = pair.Repeat(pooltest.Cancel)
-	eager := ledgertest.Engine(b.ledger).Tuned(tuning.Values{RelayEvery: 1}.Derive(time.Minute))
+	eager := ledgertest.Engine(b.ledger).Tuned(engine.Tuning{RelayEvery: 1}.Derive(time.Minute))
 	relay, err := outbox.NewRelay((*dedupe.Ledger)(eager), key.Operation)
 	wantErr(t, err, nil)
 	if flushErr, passErr := outbox.Flush(t.Context(), b.ledger, key), relay.Pass(t.Context()); sent != 0 {

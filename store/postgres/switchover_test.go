@@ -11,9 +11,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/audittrail"
@@ -67,7 +67,7 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 	pair, sent := pooltest.NewPair(t), 0
 	cfg := dedupe.Config{Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil })}
 	b := process(t, bankOn(t, pooltest.Connect(t, pair.Either)).pool, dedupe.AtLeastOnce(), cfg)
-	eager := ledgertest.Engine(b.ledger).Tuned(tuning.Values{RelayEvery: 1}.Derive(time.Minute))
+	eager := ledgertest.Engine(b.ledger).Tuned(engine.Tuning{RelayEvery: 1}.Derive(time.Minute))
 	relay, err := outbox.NewRelay((*dedupe.Ledger)(eager), key.Operation)
 	wantErr(t, err, nil)
 	wantErr(t, relay.Pass(t.Context()), nil)

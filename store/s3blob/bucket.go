@@ -8,7 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -18,16 +18,16 @@ import (
 // A consumer calls [Store.CheckSetup] at its start.
 func Bucket(name string, cfg Config) *Store {
 	s := &Store{bucket: name, cfg: cfg.withDefaults()}
-	s.connected = awsenv.NewOnce(s.connect)
+	s.connected = awsclient.NewOnce(s.connect)
 	return s
 }
 
 func (s *Store) connect(ctx context.Context) error {
-	env, emulated, err := awsenv.Load(ctx, "S3")
+	env, emulated, err := awsclient.Load(ctx, "S3")
 	switch {
 	case err == nil:
 		err = s.use(s3.NewFromConfig(env, func(o *s3.Options) { o.UsePathStyle = emulated }))
-	case ctx.Err() != nil || awsenv.Passing(err): // Neither needs a person.
+	case ctx.Err() != nil || awsclient.Passing(err): // Neither needs a person.
 		return err
 	default:
 		err = errors.Join(s.cfg.validate(), err)

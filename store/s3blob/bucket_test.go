@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/envtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/s3blob"
 )
@@ -18,7 +18,7 @@ func TestBucket(t *testing.T) {
 	b := &bucketDouble{objects: map[string][]byte{}}
 	server := httptest.NewServer(b)
 	defer server.Close()
-	envtest.AWS(t, map[string]string{
+	basetest.SetAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL_S3": server.URL, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	})
 	s := s3blob.Bucket("results", s3blob.Config{})
@@ -63,7 +63,7 @@ func TestBucketSaysWhatIsMissing(t *testing.T) {
 		"no server": {env: local, says: "results"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			envtest.AWS(t, c.env)
+			basetest.SetAWSEnv(t, c.env)
 			if c.fault != nil {
 				b := &bucketDouble{faults: []func(http.ResponseWriter, func()){c.fault}}
 				server := httptest.NewServer(b)

@@ -14,13 +14,12 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/awsenv"
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 // Store keeps blobs in a bucket. It is safe for concurrent use.
 type Store struct {
-	connected *awsenv.Once
+	connected *awsclient.Once
 	client    *s3.Client // nil until connected
 	bucket    string
 	cfg       Config
@@ -29,7 +28,7 @@ type Store struct {
 // New returns a store for a bucket. It copies the client's options and leaves the client itself to the caller. The copy
 // has an HTTP client that never returns a partial response. New makes no call; see [Store.Check].
 func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
-	s := &Store{bucket: bucket, cfg: cfg.withDefaults(), connected: awsenv.NewOnce(nil)}
+	s := &Store{bucket: bucket, cfg: cfg.withDefaults(), connected: awsclient.NewOnce(nil)}
 	if err := s.use(client); err != nil {
 		return nil, fmt.Errorf("s3blob: the store cannot be built: %w", err)
 	}
@@ -51,7 +50,7 @@ func (s *Store) use(client *s3.Client) error {
 		return err
 	}
 	s.client = s3.New(client.Options(), func(o *s3.Options) {
-		o.HTTPClient = awshttp.Wrap(o.HTTPClient)
+		o.HTTPClient = awsclient.WrapHTTP(o.HTTPClient)
 		o.RetryMaxAttempts = maxAttempts
 	})
 	return nil

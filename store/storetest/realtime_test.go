@@ -5,7 +5,7 @@ package storetest_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -14,7 +14,7 @@ import (
 func TestCheckFindsNothingWrongWithMemory(t *testing.T) {
 	t.Parallel()
 	rig := storetest.Rig{Open: shared(memory.New())}
-	for rig.Seed = range seedtest.Range(t, 2) {
+	for rig.Seed = range basetest.Seeds(t, 2) {
 		if err := storetest.CheckAll(t.Context(), rig); err != nil {
 			t.Error(err)
 		}

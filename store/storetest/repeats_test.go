@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -28,7 +28,7 @@ func TestRepeatsOfCallsThatLandedAreNoFault(t *testing.T) {
 			}
 			return m.Store.Swap(ctx, key, expect, next)
 		}
-		for seed := range seedtest.Range(t, 20) {
+		for seed := range basetest.Seeds(t, 20) {
 			rig := storetest.Rig{Open: shared(m), Repeats: true, Seed: seed}
 			if err := ruleNamed(t, "linearizable").Check(t.Context(), rig); err != nil {
 				t.Error(err)

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -96,7 +96,7 @@ func TestCheckEndsWithItsContext(t *testing.T) {
 func TestLostAnswersAreNoFault(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		for seed := range seedtest.Range(t, 5) {
+		for seed := range basetest.Seeds(t, 5) {
 			rig := storetest.Rig{Open: shared(&lossy{Store: memory.New()}), Seed: seed}
 			if err := ruleNamed(t, "linearizable").Check(t.Context(), rig); err != nil {
 				t.Error(err)
@@ -125,7 +125,7 @@ func TestReadsAfterRefusals(t *testing.T) {
 			}
 			return shared(m)
 		}
-		for seed := range seedtest.Range(t, 5) {
+		for seed := range basetest.Seeds(t, 5) {
 			rig := storetest.Rig{Open: late(), ReadsAfterRefusal: true, Seed: seed}
 			if err := ruleNamed(t, "linearizable").Check(t.Context(), rig); err != nil {
 				t.Error(err)

@@ -16,8 +16,8 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -58,7 +58,7 @@ func New(t *testing.T, store store.Store, edits ...func(*edge.Config)) *Rig {
 			Lease: time.Hour, Sender: outbox.SendFunc(r.Send), Logger: slog.New(slog.NewTextHandler(&r.Log, nil)),
 		},
 	}
-	*ledgertest.Tuning(&cfg.Ledger) = tuning.Values{EdgeTimeout: time.Hour, OutcomeTimeout: time.Hour}
+	*ledgertest.Tuning(&cfg.Ledger) = engine.Tuning{EdgeTimeout: time.Hour, OutcomeTimeout: time.Hour}
 	for _, edit := range edits {
 		edit(&cfg)
 	}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/internal/tuning"
 )
 
 // Quick shortens a worker's minutes to seconds.
@@ -23,7 +23,7 @@ func Quick(cfg consumer.Config) consumer.Config {
 // QuickLedger shortens the lease to seconds.
 func QuickLedger(l dedupe.Config) dedupe.Config {
 	l.Lease, l.SkewMargin = 3*time.Second, 2*time.Second
-	return ledgertest.Tuned(l, tuning.Values{
+	return ledgertest.Tuned(l, engine.Tuning{
 		OwnerMargin: 500 * time.Millisecond, OutcomeTimeout: 25 * time.Second, StopTimeout: 5 * time.Second,
 		PendingBackoff: 500 * time.Millisecond, PendingBackoffMax: time.Second,
 		ListEvery: time.Second, AskBackoff: time.Second, AskBackoffMax: 5 * time.Second,

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall/audited"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -53,7 +53,7 @@ func whole(t *testing.T, table Table) {
 	e.Time, e.Duration = e.Time.Add(123456789), time.Minute
 	e.Notes, e.From, e.To = []string{"abandoned"}, "in_progress", "unknown"
 	e.Operator, e.Reason = "kim\x00", "späte Zahlung\x00"
-	e.Step, e.Answer, e.ProviderID = "transfer", audited.Finished, "tr_91"
+	e.Step, e.Answer, e.ProviderID = "transfer", decision.AnswerFinished, "tr_91"
 	e.Key, e.Labels, e.Failure = Key(1).ID, map[string]string{"amount": "12 €"}, "no answer\x00"
 	e.Steps = []audit.Step{{Name: "transfer", Began: e.Time, State: "open"}}
 	Append(t, table, e)

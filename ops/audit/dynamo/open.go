@@ -8,7 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/internal/ddbtable"
 )
 
@@ -20,8 +20,8 @@ import (
 // Open also skips the check if DynamoDB or the service that issues credentials is overloaded.
 // To check TTL too, use [Table.Check].
 func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.LoadOptions) error) (*Table, error) {
-	env, _, err := awsenv.Load(ctx, "DYNAMODB", opts...)
-	if ctx.Err() == nil && awsenv.Passing(err) { // The first append asks for credentials again.
+	env, _, err := awsclient.Load(ctx, "DYNAMODB", opts...)
+	if ctx.Err() == nil && awsclient.Passing(err) { // The first append asks for credentials again.
 		return New(dynamodb.NewFromConfig(env), table, cfg)
 	}
 	if err != nil && ctx.Err() == nil {
@@ -35,7 +35,7 @@ func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.Lo
 		return nil, err
 	}
 	d, err := t.describe(ctx)
-	if ddbtable.Forbidden(err) || awsenv.Overloaded(err) {
+	if ddbtable.Forbidden(err) || awsclient.Overloaded(err) {
 		return t, nil
 	}
 	if err != nil {

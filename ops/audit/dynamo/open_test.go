@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/envtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/tabletest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -55,7 +55,7 @@ func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the e
 		"options": {local("http://127.0.0.1:1"), []func(*config.LoadOptions) error{config.WithBaseEndpoint(url)}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			envtest.AWS(t, c.vars)
+			basetest.SetAWSEnv(t, c.vars)
 			server.ResetCalls()
 			table, err := dynamo.Open(t.Context(), "audit", dynamo.Config{Retention: dynamo.KeepForever}, c.opts...)
 			if err != nil || server.Count("") != 1 || server.Count("DescribeTable") != 1 {
@@ -125,7 +125,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			envtest.AWS(t, c.vars)
+			basetest.SetAWSEnv(t, c.vars)
 			_, err := dynamo.Open(t.Context(), c.table, c.cfg)
 			for _, part := range c.says {
 				if !strings.Contains(fmt.Sprint(err), part) {
@@ -144,7 +144,7 @@ func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest
 	server := awstest.New()
 	made(t, clientOf(server), dynamo.Config{})
 	server.Inject(awstest.FailBefore("DescribeTable", 400, "AccessDeniedException"))
-	envtest.AWS(t, local(serve(t, server)))
+	basetest.SetAWSEnv(t, local(serve(t, server)))
 	table, err := dynamo.Open(t.Context(), "audit", dynamo.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -156,7 +156,7 @@ func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest
 
 // A worker that is told to stop while it starts has no fault of its set-up.
 func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) { //nolint:paralleltest // sets the environment
-	envtest.AWS(t, local("http://127.0.0.1:1"))
+	basetest.SetAWSEnv(t, local("http://127.0.0.1:1"))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := dynamo.Open(ctx, "audit", dynamo.Config{})

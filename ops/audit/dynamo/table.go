@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -67,7 +67,7 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	if cfg.Retention == 0 {
 		cfg.Retention = 400 * 24 * time.Hour
 	}
-	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) { o.HTTPClient = awshttp.Wrap(o.HTTPClient) })
+	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) { o.HTTPClient = awsclient.WrapHTTP(o.HTTPClient) })
 	return &Table{client: own, table: table, cfg: cfg}, nil
 }
 

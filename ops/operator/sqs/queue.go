@@ -13,8 +13,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/awsenv"
-	"github.com/claimonce/claimonce/internal/sqsattr"
+	"github.com/claimonce/claimonce/internal/awsclient"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -45,8 +45,8 @@ func (q Queue) Depth(ctx context.Context) (operator.Depth, error) {
 	if err != nil {
 		return operator.Depth{}, err
 	}
-	home, err := sqsattr.Get(ctx, q.Client, q.URL)
-	dead, deadErr := sqsattr.Get(ctx, q.Client, deadURL)
+	home, err := sqsclient.GetAttributes(ctx, q.Client, q.URL)
+	dead, deadErr := sqsclient.GetAttributes(ctx, q.Client, deadURL)
 	if err = cmp.Or(err, deadErr); err != nil {
 		return operator.Depth{}, fmt.Errorf("operator/sqs: count the messages of %s: %w", path.Base(q.URL), err)
 	}
@@ -67,8 +67,8 @@ func (q Queue) Open(ctx context.Context) (*operator.Route, error) {
 	cfg := sqs.Config{Envelope: sqs.SNS, Visibility: holdTime, WaitTime: pollTime}
 	fifo := strings.HasSuffix(q.URL, ".fifo")
 	if fifo { // SQS gave these dead letters a new time, so assume the greatest age that they can have.
-		home, err := sqsattr.Get(ctx, q.Client, q.URL)
-		if err != nil && awsenv.MissingPermission(err) == "" {
+		home, err := sqsclient.GetAttributes(ctx, q.Client, q.URL)
+		if err != nil && awsclient.MissingPermission(err) == "" {
 			return nil, fmt.Errorf("operator/sqs: read the retention of %s: %w", path.Base(q.URL), err)
 		}
 		cfg.KeptBefore = cmp.Or(home.Duration(types.QueueAttributeNameMessageRetentionPeriod), longestRetention)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/internal/testkit/prooftest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	model "github.com/claimonce/claimonce/proof/modelcheck/versions"
 	"github.com/claimonce/claimonce/store"
 )
@@ -25,7 +25,9 @@ func TestMutantsAreCaught(t *testing.T) {
 	all := slices.Concat(callMutants(), sourceMutants(), keyMutants(), keyDateMutants(), crashMutants(),
 		errorMutants(), firstStepMutants(), begunStepMutants(), vouchMutants(), forgetMutants(), expiryMutants(),
 		giveUpMutants())
-	t.Cleanup(func() { prooftest.Line(t, "%11d  mutants of the rules for versions and sources, all caught", len(all)) })
+	t.Cleanup(func() {
+		basetest.ProofLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
+	})
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()

@@ -3,7 +3,7 @@ package versions_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/prooftest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	model "github.com/claimonce/claimonce/proof/modelcheck/versions"
 )
 
@@ -56,7 +56,7 @@ func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
 			if found.Broken != 0 {
 				t.Fatalf("\n%s", found.Story)
 			}
-			prooftest.Line(t, "%11d  states of %d versions, %s: holds", found.States, len(w.Versions), name)
+			basetest.ProofLine(t, "%11d  states of %d versions, %s: holds", found.States, len(w.Versions), name)
 			t.Logf("%d states", found.States)
 		})
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -16,7 +15,7 @@ func Allowed(rec store.Record) bool {
 	if !rec.Finished() || !rec.ExpiresAt.IsZero() || rec.Undispatched() {
 		return false
 	}
-	hasResult := rec.Result != nil && rec.Result.Omitted != omit.Archived
+	hasResult := rec.Result != nil && rec.Result.Omitted != store.OmittedArchived
 	return hasResult || len(rec.Labels) > 0 || hasSpareIDs(rec)
 }
 
@@ -36,7 +35,7 @@ func Record(ctx context.Context, s store.Store, rec store.Record) (done bool, er
 	next.Revision = rand.Text()
 	next.Labels = nil
 	next.Outgoing = 0
-	next.Result = &store.Result{Omitted: omit.Archived} // Even without a result, this tells later exports to skip it.
+	next.Result = &store.Result{Omitted: store.OmittedArchived} // Even without a result, this tells later exports to skip it.
 	if rec.Result != nil {
 		next.Result.Status = rec.Result.Status
 	}

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/omit"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/strip"
 )
@@ -34,7 +33,7 @@ func TestLabelsAndIDsAreNotKeptForEver(t *testing.T) {
 	t.Parallel()
 	labels := map[string]string{"customer": "ann"}
 	paid := func(id string) []store.Mark { return []store.Mark{{Step: "pay", State: store.StepFinished, Text: id}} }
-	archived := &store.Result{Omitted: omit.Archived}
+	archived := &store.Result{Omitted: store.OmittedArchived}
 	const completed, failed = store.StateCompleted, store.StateFailed
 	for name, c := range map[string]struct{ rec, want store.Record }{
 		"completed": {

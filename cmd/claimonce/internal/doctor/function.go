@@ -11,11 +11,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/lambda/types"
 	sqstypes "github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/internal/sqsattr"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 )
 
 // function compares a Lambda function's timeout and its event source mappings with the queue.
-func (c *checkup) function(ctx context.Context, queue sqsattr.Attributes) {
+func (c *checkup) function(ctx context.Context, queue sqsclient.Attributes) {
 	timeout, mappings, err := c.readFunction(ctx)
 	if err != nil {
 		c.wrong(true, fmt.Sprintf("the function %s cannot be checked: %v", c.Function, err), "check its name and "+

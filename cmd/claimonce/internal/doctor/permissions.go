@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 // callTimeout is needed because the SDK waits forever on a dead connection.
@@ -20,7 +20,7 @@ const neededByWorker = "a worker cannot run without it"
 
 // denied reports whether a call lacked a permission, and adds one finding per permission.
 func (c *checkup) denied(err error, wrong bool, on, consequence string) bool {
-	permission := awsenv.MissingPermission(err)
+	permission := awsclient.MissingPermission(err)
 	what := fmt.Sprintf("%s is denied on %s: %s", permission, on, consequence)
 	if permission == "" || c.reported(what) {
 		return permission != ""

@@ -11,13 +11,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/sqsattr"
-	"github.com/claimonce/claimonce/internal/tuning"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 )
 
 // queues compares the queue, its dead-letter queue and the worker. It skips what the worker's own check finds.
 func (c *checkup) queues(ctx context.Context, url string, home *sqs.Source) {
-	queue, err := sqsattr.Get(ctx, c.Worker.SQS, url)
+	queue, err := sqsclient.GetAttributes(ctx, c.Worker.SQS, url)
 	if err != nil {
 		c.wrong(true, c.Worker.QueueError(c.Worker.Queue, err).Error(), "")
 		return
@@ -37,7 +37,7 @@ func (c *checkup) queues(ctx context.Context, url string, home *sqs.Source) {
 	if deadURL == "" {
 		return
 	}
-	dead, err := sqsattr.Get(ctx, c.Worker.SQS, deadURL)
+	dead, err := sqsclient.GetAttributes(ctx, c.Worker.SQS, deadURL)
 	if err != nil { // The worker's own check reports all but a missing permission.
 		c.denied(err, false, "the dead-letter queue", "its settings were not checked")
 		return
@@ -49,8 +49,8 @@ func (c *checkup) queues(ctx context.Context, url string, home *sqs.Source) {
 // maxInFlight: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
 const maxInFlight = 120_000
 
-func (c *checkup) receiveCount(q sqsattr.Attributes) {
-	attempts := cmp.Or(c.Ledger.AttemptBound, tuning.AttemptBound)
+func (c *checkup) receiveCount(q sqsclient.Attributes) {
+	attempts := cmp.Or(c.Ledger.AttemptBound, engine.DefaultAttemptBound)
 	var policy struct {
 		Max json.Number `json:"maxReceiveCount"`
 	}
@@ -69,7 +69,7 @@ func (c *checkup) receiveCount(q sqsattr.Attributes) {
 	}
 }
 
-func (c *checkup) queue(q sqsattr.Attributes) {
+func (c *checkup) queue(q sqsclient.Attributes) {
 	c.receiveCount(q)
 	kept := q.Duration(types.QueueAttributeNameMessageRetentionPeriod)
 	c.wrong(kept > 0 && kept < 24*time.Hour,
@@ -96,7 +96,7 @@ func (c *checkup) queue(q sqsattr.Attributes) {
 		"look for consumers that hold messages for a long time")
 }
 
-func (c *checkup) deadLetters(queue, dead sqsattr.Attributes) {
+func (c *checkup) deadLetters(queue, dead sqsclient.Attributes) {
 	size := queue.Int(types.QueueAttributeNameMaximumMessageSize)
 	room := dead.Int(types.QueueAttributeNameMaximumMessageSize)
 	c.wrong(room > 0 && room < size,

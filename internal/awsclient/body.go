@@ -1,4 +1,4 @@
-package awshttp
+package awsclient
 
 import (
 	"bytes"

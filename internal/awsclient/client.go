@@ -1,4 +1,4 @@
-package awshttp
+package awsclient
 
 import (
 	"bytes"
@@ -11,25 +11,34 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 )
 
-// Wrap makes the user's client safe. If base is nil or the SDK's default, Wrap replaces it with a client that keeps
+// WrapHTTP returns an [HTTPClient] around the user's. If base is nil or the SDK's default, the result also keeps
 // enough idle connections for concurrent calls.
-func Wrap(base aws.HTTPClient) aws.HTTPClient {
+func WrapHTTP(base aws.HTTPClient) aws.HTTPClient {
 	switch c := base.(type) {
 	case nil:
-		return Client{own()}
+		return HTTPClient{own()}
 	case *awshttp.BuildableClient:
-		return Client{c.WithTransportOptions(idle)}
-	case Client:
+		return HTTPClient{c.WithTransportOptions(idle)}
+	case HTTPClient:
 		return c
 	}
-	return Client{base}
+	return HTTPClient{base}
 }
 
-// Client exposes only Read and Close of a request body, and returns only complete responses.
-type Client struct{ base aws.HTTPClient }
+// HTTPClient exposes only Read and Close of a request body, and returns only complete responses.
+//
+// The SDK closes the request body once the response headers arrive. The transport may still be checking that nothing is
+// left to send, and now gets io.EOF from the body's WriteTo. It treats that as a failed write and closes the connection
+// while the response is being read. The SDK retries silently. For a ReceiveMessage, the first response's messages stay
+// hidden until their visibility timeout. This hit 1 to 2.4 in 100 receives from fast loopback servers, with
+// aws-sdk-go-v2 1.48.0 and smithy-go 1.28.9.
+//
+// A body that has only Read and Close avoids the problem. A small body is copied instead, so that it is also sent in
+// one piece with its headers.
+type HTTPClient struct{ base aws.HTTPClient }
 
 // Do implements [aws.HTTPClient].
-func (c Client) Do(r *http.Request) (*http.Response, error) {
+func (c HTTPClient) Do(r *http.Request) (*http.Response, error) {
 	if r.Body != nil && r.Body != http.NoBody {
 		plain := *r
 		var err error

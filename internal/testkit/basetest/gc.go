@@ -1,5 +1,4 @@
-// Package gctest tunes the garbage collector for tests.
-package gctest
+package basetest
 
 import (
 	"flag"

@@ -1,4 +1,4 @@
-package awshttp_test
+package awsclient_test
 
 import (
 	"errors"
@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 type answering struct{ body io.Reader }
@@ -26,7 +26,7 @@ func TestHalfAnAnswerIsNone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return awshttp.Wrap(answering{body}).Do(req)
+		return awsclient.WrapHTTP(answering{body}).Do(req)
 	}
 	cut := io.MultiReader(strings.NewReader("half an answ"), iotest.ErrReader(io.ErrUnexpectedEOF))
 	resp, err := get(cut)

@@ -1,5 +1,4 @@
-// Package bytetest makes and collects bytes for tests.
-package bytetest
+package basetest
 
 import (
 	"bytes"

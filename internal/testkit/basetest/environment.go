@@ -1,5 +1,4 @@
-// Package envtest keeps the machine's settings out of a test.
-package envtest
+package basetest
 
 import (
 	"os"
@@ -8,8 +7,8 @@ import (
 	"testing"
 )
 
-// AWS leaves the SDK nothing but vars: no profile, no files and no metadata service.
-func AWS(t *testing.T, vars map[string]string) {
+// SetAWSEnv leaves the SDK nothing but vars: no profile, no files and no metadata service.
+func SetAWSEnv(t *testing.T, vars map[string]string) {
 	t.Helper()
 	for _, pair := range os.Environ() {
 		if name, _, _ := strings.Cut(pair, "="); strings.HasPrefix(name, "AWS_") {

@@ -1,4 +1,4 @@
-// Package sqsclient holds the options that each of our SQS clients needs.
+// Package sqsclient holds what our SQS clients share: their options, and the reading of a queue's attributes.
 package sqsclient
 
 import (
@@ -6,12 +6,12 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
-// Options gives a client the HTTP client of package awshttp, and lets it work in FIPS mode.
+// Options gives a client the HTTP client of package awsclient, and lets it work in FIPS mode.
 func Options(o *sqs.Options) {
-	o.HTTPClient = awshttp.Wrap(o.HTTPClient)
+	o.HTTPClient = awsclient.WrapHTTP(o.HTTPClient)
 	// The SDK checks the MD5 of each message that it sends or receives. With GODEBUG=fips140=only, MD5 panics.
 	if fips140.Enforced() {
 		o.DisableMessageChecksumValidation = true

@@ -1,5 +1,4 @@
-// Package awsenv reads the AWS SDK's usual environment. It reports problems before the SDK does.
-package awsenv
+package awsclient
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package awshttp_test
+package awsclient_test
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 // closedBody is what the SDK's request body is at the worst moment: when the transport looks for surplus bytes through
@@ -88,7 +88,7 @@ func TestWithWrapNoAnswerIsLost(t *testing.T) {
 		"own client":    nil,
 		"user's client": &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone()},
 	} {
-		got, err := call(t, awshttp.Wrap(base), release)
+		got, err := call(t, awsclient.WrapHTTP(base), release)
 		if want := "first half, second half"; err != nil || got != want {
 			t.Errorf("%s: got %q, %v, want %q", name, got, err, want)
 		}

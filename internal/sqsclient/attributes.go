@@ -1,5 +1,4 @@
-// Package sqsattr reads the attributes of an SQS queue.
-package sqsattr
+package sqsclient
 
 import (
 	"context"
@@ -13,8 +12,8 @@ import (
 // Attributes are a queue's attributes by name.
 type Attributes map[string]string
 
-// Get reads all attributes with one call.
-func Get(ctx context.Context, client *sqs.Client, url string) (Attributes, error) {
+// GetAttributes reads all attributes with one call.
+func GetAttributes(ctx context.Context, client *sqs.Client, url string) (Attributes, error) {
 	out, err := client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
 		QueueUrl: &url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
 	})

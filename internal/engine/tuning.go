@@ -1,20 +1,20 @@
-// Package tuning derives the library's own waits and timeouts from the lease, so that users have one setting for all.
-package tuning
+package engine
 
 import (
 	"cmp"
 	"time"
 )
 
-// AttemptBound is the default of dedupe.Config.AttemptBound. With the consumer's default back-off, these attempts
+// DefaultAttemptBound is the default of dedupe.Config.AttemptBound. With the consumer's default back-off, these attempts
 // outlast a provider outage of an hour.
-const AttemptBound = 25
+const DefaultAttemptBound = 25
 
-// GiveUp is the default of reconcile.Config.GiveUp.
-const GiveUp = 30
+// DefaultGiveUp is the default of reconcile.Config.GiveUp.
+const DefaultGiveUp = 30
 
-// Values are the waits and timeouts of a ledger, and of the parts that are built on it.
-type Values struct {
+// Tuning holds the waits and timeouts of a ledger, and of the parts that are built on it. They derive from the lease,
+// so that users have one setting for all.
+type Tuning struct {
 	RenewEvery     time.Duration // between two renewals of a lease; two of them may fail
 	OwnerMargin    time.Duration // how long before its lease ends an owner stops trusting it
 	OutcomeTimeout time.Duration // how long a run tries to record its outcome after its context has ended
@@ -35,7 +35,7 @@ type Values struct {
 //
 // Waits shrink in proportion to a lease below one minute. Timeouts only shrink to the lease, because a store gets no
 // faster. Neither grows with a longer lease: long handlers are no reason to stop or to recover slowly.
-func (v Values) Derive(lease time.Duration) Values {
+func (v Tuning) Derive(lease time.Duration) Tuning {
 	short := min(lease, time.Minute)
 	wait := func(usual time.Duration) time.Duration { return time.Duration(usual.Seconds()) * short / 60 }
 
@@ -45,7 +45,7 @@ func (v Values) Derive(lease time.Duration) Values {
 	v.StopTimeout = cmp.Or(v.StopTimeout, min(lease, 5*time.Second))
 	v.EdgeTimeout = cmp.Or(v.EdgeTimeout, min(lease, 10*time.Second))
 	v.PendingBackoff = cmp.Or(v.PendingBackoff, wait(30*time.Second))
-	// This one shrinks twice, so that a demo's message returns within seconds of a person's decision.
+	// This scales with the square of the lease, so that a demo's message returns soon after a person's decision.
 	v.PendingBackoffMax = cmp.Or(v.PendingBackoffMax, wait(wait(time.Hour)))
 	v.RelayEvery = cmp.Or(v.RelayEvery, wait(10*time.Second))
 	v.ListEvery = cmp.Or(v.ListEvery, wait(time.Minute))

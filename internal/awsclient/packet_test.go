@@ -1,4 +1,4 @@
-package awshttp_test
+package awsclient_test
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 // counting counts the system calls by which a connection sends.
@@ -40,7 +40,7 @@ func TestASmallRequestIsSentAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	req.ContentLength = int64(len("request"))
-	resp, err := awshttp.Wrap(&http.Client{Transport: transport}).Do(req)
+	resp, err := awsclient.WrapHTTP(&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}

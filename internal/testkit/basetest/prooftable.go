@@ -1,5 +1,4 @@
-// Package prooftest lets tests add lines to the table that `make proof` prints at its end.
-package prooftest
+package basetest
 
 import (
 	"fmt"
@@ -7,16 +6,16 @@ import (
 	"testing"
 )
 
-// Line adds a line to the file named by CLAIMONCE_PROOF_TABLE. It does nothing if that is unset or the test has failed.
-func Line(tb testing.TB, format string, args ...any) {
+// ProofLine adds a line to the file named by CLAIMONCE_PROOF_TABLE. It does nothing if that is unset or the test has failed.
+func ProofLine(tb testing.TB, format string, args ...any) {
 	tb.Helper()
 	if !tb.Failed() {
 		add(tb, fmt.Sprintf(format+"\n", args...))
 	}
 }
 
-// Table logs whole lines for people, and adds them to that file even if the test has failed.
-func Table(tb testing.TB, text string) {
+// ProofTable logs whole lines for people, and adds them to that file even if the test has failed.
+func ProofTable(tb testing.TB, text string) {
 	tb.Helper()
 	tb.Log("\n" + text)
 	add(tb, text)

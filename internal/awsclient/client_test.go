@@ -1,4 +1,4 @@
-package awshttp_test
+package awsclient_test
 
 import (
 	"bytes"
@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 type spy struct{ body io.ReadCloser }
@@ -28,7 +28,7 @@ func TestTheTransportSeesOnlyReadAndClose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := awshttp.Wrap(s).Do(req)
+	resp, err := awsclient.WrapHTTP(s).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,8 +46,8 @@ func TestTheTransportSeesOnlyReadAndClose(t *testing.T) {
 
 func TestWrappingTwiceIsWrappingOnce(t *testing.T) {
 	t.Parallel()
-	once := awshttp.Wrap(&spy{})
-	if twice := awshttp.Wrap(once); twice != once {
+	once := awsclient.WrapHTTP(&spy{})
+	if twice := awsclient.WrapHTTP(once); twice != once {
 		t.Errorf("got another wrapper around the wrapper")
 	}
 }

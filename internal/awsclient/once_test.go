@@ -1,4 +1,4 @@
-package awsenv_test
+package awsclient_test
 
 import (
 	"context"
@@ -8,14 +8,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/awsclient"
 )
 
 func TestOnceTriesAgainUntilItSucceeds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		calls, failure := 0, errors.New("no credentials")
-		once := awsenv.NewOnce(func(context.Context) error {
+		once := awsclient.NewOnce(func(context.Context) error {
 			calls++
 			time.Sleep(time.Second)
 			return failure
