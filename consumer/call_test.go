@@ -140,7 +140,7 @@ func TestCallWithoutAFinderIsRefusedAtTheStart(t *testing.T) {
 	inBubble(t, func(_ *testing.T, r *rig) {
 		b := &fakeBank{}
 		r.Config.Recovery = reconcile.LookUp(time.Minute, reconcile.Step("another", b.find))
-		r.wantRefused(callOf(b.withReference), "the Call has no finder", "reconcile.LookUp(settle, find)")
+		r.wantRefused(callOf(b.withReference), "the Call has no finder", "reconcile.LookUp(maxLatency, find)")
 	})
 }
 

@@ -28,7 +28,7 @@
 // If a handler fails after it may have charged, the route's [dedupe.Recovery] decides. Unless it allows another run,
 // duplicates get 409 outcome_pending until the record is resolved.
 //
-// Under reconcile.LookUp or Void, a retry asks the provider itself, once the lease and the time to settle have passed.
+// Under reconcile.LookUp or Void, a retry asks the provider itself, once the lease and the maximum latency have passed.
 // That question may take 30 s. If no retry comes, only a reconciler asks: pass [Edge.Ledger] to reconcile.New.
 //
 // # Standards

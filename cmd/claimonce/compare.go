@@ -94,8 +94,8 @@ func (c *comparison) addFlags(cmd *cobra.Command) {
 		"`name` of a step that the provider performs; repeatable (default: those booked)")
 	f.Var((*instant)(&s.From), "from", "the statement is complete from this time, or day in UTC (default: guessed)")
 	f.Var((*instant)(&s.To), "to", "and until before this time, or day in UTC (default: guessed)")
-	s.Settle = time.Hour
-	durationVar(f, &s.Settle, "settle", "how long a request can take to show in a statement")
+	s.MaxLatency = time.Hour
+	durationVar(f, &s.MaxLatency, "max-latency", "how long a request can take to show in a statement")
 	f.BoolVar(&c.showIDs, "result", false, "also show the ids that the records hold, which may be their results")
 	numberVar(f, &c.rate, "rate", 5000, "read at most this `number` of records per second; 0 means no limit")
 	f.StringVar(&c.keys, "keys", "", "print the paid keys of this `file`, and read no records")
@@ -119,10 +119,10 @@ func (c *comparison) checkFlags(cmd *cobra.Command) error {
 		return usage("--to must be after --from; for one day, give the next day as --to")
 	case len(c.compensations) > 0 && c.keys == "":
 		return usage("--compensation needs --keys; records show their own steps")
-	case s.Settle == 0:
-		return usage("--settle must be more than 0")
+	case s.MaxLatency == 0:
+		return usage("--max-latency must be more than 0")
 	}
-	for _, name := range []string{"from", "to", "settle", "result", "rate"} {
+	for _, name := range []string{"from", "to", "max-latency", "result", "rate"} {
 		if c.keys != "" && cmd.Flags().Changed(name) {
 			return usage("--%s has no use with --keys, which reads every line and no record", name)
 		}

@@ -112,7 +112,7 @@ func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
 	}
 	c.printUncompared(w, found.Foreign)
 	if found.From.IsZero() {
-		fmt.Fprintln(w, "Did not look for missing effects. That needs --from and --to, more than --settle apart.")
+		fmt.Fprintln(w, "Did not look for missing effects. That needs --from and --to, more than --max-latency apart.")
 		return
 	}
 	fmt.Fprintf(w, "Looked for missing effects of %s from %s to %s.\n",

@@ -51,7 +51,7 @@ import (
 // # Mistakes that it cannot see
 //
 //   - An effect after the last step under dedupe.AtMostOnce. It repeats only when a person allows a retry.
-//   - A settle time or a memory that is too short, or any other way in which the provider differs from your fake.
+//   - A maximum latency or a memory that is too short, or any other way in which the provider differs from your fake.
 //   - A fault that needs two crashes, two workers, a deploy or a lost record.
 //   - A reliance on deferred calls, or on variables outside the handler. The crash is a [runtime.Goexit], so both
 //     outlast it.

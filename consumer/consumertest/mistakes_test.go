@@ -376,7 +376,7 @@ func TestEveryCrashCannotSeeSomeMistakes(t *testing.T) {
 	}
 	try(t, map[string]trial{
 		"an effect after the last step": {under: atMostOnce, handler: inOrder("pay", "book"), want: "book pay"},
-		"a settle time that is too short": {
+		"a maximum latency that is too short": {
 			under: lookUp, handler: inOrder("pay"), want: "pay",
 			change: recovering(func(s *shop) dedupe.Recovery {
 				return reconcile.LookUp(time.Second, reconcile.Step("pay", s.find))

@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// Times of records are of the ledger's clock: where this machine's is known to be wrong, the settle time is neither cut
+// Times of records are of the ledger's clock: where this machine's is known to be wrong, the maximum latency is neither cut
 // short nor drawn out.
-func TestTheSettleTimeOnAClockThatIsWrong(t *testing.T) {
+func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
 	t.Parallel()
 	for name, ahead := range map[string]time.Duration{"ahead": 10 * time.Minute, "behind": -10 * time.Minute} {
 		t.Run(name, func(t *testing.T) {

@@ -49,7 +49,7 @@ func TestLookingAgainInTime(t *testing.T) {
 	})
 }
 
-// The owner's last word lands between the read and the take: the settle time counts from it.
+// The owner's last word lands between the read and the take: the maximum latency counts from it.
 func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -124,7 +124,7 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 		if b.questions() != 1 {
 			t.Errorf("%d questions, want one", b.questions())
 		}
-		if n := store.loads.Load(); n > 10 { // before and after the settle time, and now and again
+		if n := store.loads.Load(); n > 10 { // before and after the maximum latency, and now and again
 			t.Errorf("%d reads in two hours and a half, want at most 10", n)
 		}
 	})

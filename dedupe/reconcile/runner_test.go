@@ -128,7 +128,7 @@ func TestOPS11_SettingsThatCannotBeRight(t *testing.T) {
 		"the ledger is nil":         {nil, "pay", by, settings},
 		"the operation has no name": {l, "", by, settings},
 		"Recovery is required":      {l, "pay", dedupe.Recovery{}, settings},
-		"needs a function":          {l, "pay", reconcile.Void(settle, reconcile.Step("pay", nil)), settings},
+		"needs a function":          {l, "pay", reconcile.Void(maxLatency, reconcile.Step("pay", nil)), settings},
 		"AskTimeout is -1s":         {l, "pay", by, with(func(c *config) { c.AskTimeout = -time.Second })},
 		"ScanEvery is -2ns":         {l, "pay", by, with(func(c *config) { c.ScanEvery = -2 })},
 		"at most a hundred years": {

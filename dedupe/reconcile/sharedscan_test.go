@@ -141,7 +141,7 @@ func (p *process) serving(operations ...string) *process {
 		t.Fatal(err)
 	}
 	for _, operation := range operations {
-		r, err := reconcile.New(ledger, operation, reconcile.LookUp(settle, reconcile.Step(step, find)), p.cfg)
+		r, err := reconcile.New(ledger, operation, reconcile.LookUp(maxLatency, reconcile.Step(step, find)), p.cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -67,14 +67,14 @@ func newStorm(t *testing.T, k provider, seed uint64) *storm {
 		t: t, kind: k, dice: d,
 		store: &weather{Store: memory.New(), dice: d}, bank: newBank(), sent: map[string]map[string]int{},
 	}
-	s.recovery = reconcile.LookUp(settle, reconcile.Step(step, s.find))
+	s.recovery = reconcile.LookUp(maxLatency, reconcile.Step(step, s.find))
 	switch {
 	case k.voids:
-		s.recovery = reconcile.Void(settle, reconcile.Step(step, s.find))
+		s.recovery = reconcile.Void(maxLatency, reconcile.Step(step, s.find))
 	case k.recognises && seed%3 == 0:
 		s.recovery = dedupe.SameKey(dedupe.Forever)
 	case k.recognises && seed%3 == 1:
-		s.recovery = reconcile.LookUp(settle, reconcile.SameKey(step, dedupe.Forever))
+		s.recovery = reconcile.LookUp(maxLatency, reconcile.SameKey(step, dedupe.Forever))
 	}
 	return s
 }

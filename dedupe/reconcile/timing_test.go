@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// The question waits for the settle time from the end of the lease, or from the owner's last write if that came later.
-func TestTheQuestionWaitsForTheSettleTime(t *testing.T) {
+// The question waits for the maximum latency from the end of the lease, or from the owner's last write if that came later.
+func TestTheQuestionWaitsForTheMaxLatency(t *testing.T) {
 	t.Parallel()
 	for name, late := range map[string]time.Duration{"crash": 0, "its owner wrote after its lease": 61 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestHint(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if got := stateOf(t, l, 1); got != store.StateUnknown {
-			t.Fatalf("%v before the settle time is over", got)
+			t.Fatalf("%v before the maximum latency is over", got)
 		}
 		if n := records.loads.Load(); n > 2 { // this test's own, and at most one
 			t.Errorf("%d reads for 90 hints", n)

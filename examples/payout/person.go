@@ -42,7 +42,7 @@ func (w *world) playPerson(ctx context.Context) error {
 // needsPerson reports whether the finders are done with a record, and no request can still be on its way.
 func needsPerson(rec store.Record) bool {
 	declinedInDoubt := rec.NeedsAttention&store.AttentionDeclined != 0
-	return (declinedInDoubt || rec.Questions >= giveUp) && time.Now().After(rec.AskFrom(settle+skew+time.Second))
+	return (declinedInDoubt || rec.Questions >= giveUp) && time.Now().After(rec.AskFrom(maxLatency+skew+time.Second))
 }
 
 // answer looks the interrupted step up in the provider's books, and says whether it happened.

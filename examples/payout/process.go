@@ -24,7 +24,7 @@ var errDead = errors.New("the process is dead")
 
 func (p *process) service() *pay.Service {
 	return &pay.Service{
-		Wallet: providers{p}, Bank: providers{p}, WatchQueue: "watches", Settle: settle, FirstPause: firstPause,
+		Wallet: providers{p}, Bank: providers{p}, WatchQueue: "watches", MaxLatency: maxLatency, FirstPause: firstPause,
 	}
 }
 

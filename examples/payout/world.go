@@ -24,7 +24,7 @@ import (
 const (
 	lease        = 3 * time.Second
 	skew         = 2 * time.Second
-	settle       = time.Second
+	maxLatency   = time.Second
 	firstPause   = time.Second
 	pendingFor   = 2 * time.Second // how long the bank needs for a transfer
 	longestDelay = 2 * time.Second // of a message that a worker hands back

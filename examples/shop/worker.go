@@ -26,15 +26,15 @@ func config(jobs queue.Source, records store.Store, bank Bank, mailer Mailer, pd
 		Source: jobs,    // such as sqs.Queue(url)
 		Store:  records, // such as dynamo.Table("claimonce")
 		Routes: []consumer.Route{
-			{Operation: "refund", Handler: consumer.Call(bank.Refund), Recovery: reconcile.LookUp(settle, bank.Find)},
+			{Operation: "refund", Handler: consumer.Call(bank.Refund), Recovery: reconcile.LookUp(maxLatency, bank.Find)},
 			{Operation: "mail", Handler: consumer.Call(mailer.Send), Recovery: dedupe.SameKey(24 * time.Hour)},
 			{Operation: "invoice", Handler: consumer.Job(pdf.Render), Recovery: dedupe.AtLeastOnce(), Workers: 2},
 		},
 	}
 }
 
-// settle is how long a request can be on its way to the bank. A real bank needs minutes.
-const settle = time.Second
+// maxLatency is how long a request can be on its way to the bank. A real bank needs minutes.
+const maxLatency = time.Second
 
 // voucherRoute is what the worker's next version adds.
 func voucherRoute(mailer Mailer) consumer.Route {

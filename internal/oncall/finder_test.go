@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-const settle = time.Minute
+const maxLatency = time.Minute
 
 // A payout has the steps hold and pay. Each delivery can come to a worker with another recovery.
 type payout struct {
@@ -87,7 +87,7 @@ func (p *payout) wantCompleted(calls string) {
 func findsNothing(context.Context, reconcile.Question) (string, bool, error) { return "", false, nil }
 
 func lookUp() dedupe.Recovery {
-	return reconcile.LookUp(settle, reconcile.Step("hold", findsNothing), reconcile.Step("pay", findsNothing))
+	return reconcile.LookUp(maxLatency, reconcile.Step("hold", findsNothing), reconcile.Step("pay", findsNothing))
 }
 
 func TestAdviceSaysWhoCanResolveAnUnknownOutcome(t *testing.T) {
@@ -98,7 +98,7 @@ func TestAdviceSaysWhoCanResolveAnUnknownOutcome(t *testing.T) {
 		request = "when its next request comes"
 		person  = "waits until a person resolves it"
 	)
-	keyed := reconcile.LookUp(settle, reconcile.Step("hold", findsNothing), reconcile.SameKey("pay", time.Hour))
+	keyed := reconcile.LookUp(maxLatency, reconcile.Step("hold", findsNothing), reconcile.SameKey("pay", time.Hour))
 	asked := func(questions int, until time.Duration) func(*payout, *store.Record) {
 		return func(_ *payout, rec *store.Record) { rec.Questions, rec.TakenUntil = questions, time.Now().Add(until) }
 	}
@@ -265,7 +265,7 @@ func TestAdviceNamesTheSourceOfAKilledWorker(t *testing.T) {
 func TestADoubtOutlastsTheAnswerOfASameKeyFinder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		keyed := reconcile.LookUp(settle, reconcile.Step("hold", findsNothing), reconcile.SameKey("pay", 24*time.Hour))
+		keyed := reconcile.LookUp(maxLatency, reconcile.Step("hold", findsNothing), reconcile.SameKey("pay", 24*time.Hour))
 		p := newPayout(t, "payouts")
 		p.deliver(keyed, errDown)
 		<-time.After(time.Hour)

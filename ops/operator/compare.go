@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// defaultSettle suits a provider that books a request as it answers.
-const defaultSettle = time.Hour
+// defaultMaxLatency suits a provider that books a request as it answers.
+const defaultMaxLatency = time.Hour
 
 // A Statement is what providers have booked, for [Desk.Compare]. Leave out the requests that they have refused.
 type Statement struct {
@@ -25,8 +25,8 @@ type Statement struct {
 	// From and To say that the lines are complete from From until before To. Only a step in that period can be missing.
 	// Default: the period that the lines' records prove.
 	From, To time.Time
-	// Settle is how long a request can take to show in a statement. Default: one hour.
-	Settle time.Duration
+	// MaxLatency is how long a request can take to show in a statement. Default: one hour.
+	MaxLatency time.Duration
 
 	// Progress, if set, is told how many records each page of the scan has read. It may wait, to slow the scan down.
 	Progress func(read int)
@@ -91,7 +91,7 @@ func (d *Desk) Compare(ctx context.Context, s Statement) (Comparison, error) {
 	if err := s.validate(); err != nil {
 		return Comparison{}, err
 	}
-	s.Settle = cmp.Or(s.Settle, defaultSettle)
+	s.MaxLatency = cmp.Or(s.MaxLatency, defaultMaxLatency)
 	c := newComparer(s, d.ledger().Now(), d.ledger().Rules().SkewMargin)
 	for q := (store.Query{Whole: true, Unreadable: c.noteUnreadable}); ; {
 		page, err := d.ledger().List(ctx, q)
@@ -116,8 +116,8 @@ func (s Statement) validate() error {
 	switch {
 	case s.Operation == "":
 		return errors.New("operator: name the operation whose records to compare")
-	case s.Settle < 0:
-		return errors.New("operator: Settle must not be negative")
+	case s.MaxLatency < 0:
+		return errors.New("operator: MaxLatency must not be negative")
 	case !s.To.IsZero() && !s.From.Before(s.To):
 		return errors.New("operator: the period must begin before it ends")
 	}

@@ -287,7 +287,7 @@ func TestOnlyAStepWellInsideThePeriodIsMissing(t *testing.T) {
 		}},
 		{"in a period that has not ended", "", func(d *day) {
 			d.To = d.To.Add(240 * time.Hour)
-			d.Settle = 25 * time.Hour
+			d.MaxLatency = 25 * time.Hour
 			d.refund("a", swallow)
 		}},
 		{"in a guessed period", "missing inside pay", func(d *day) {
@@ -385,7 +385,7 @@ func TestCompareRefusesAnImpossibleStatement(t *testing.T) {
 	t.Parallel()
 	onADay(t, func(d *day) {
 		for _, s := range []operator.Statement{
-			{}, {Scope: d.scope, Settle: -1}, {Scope: d.scope, From: d.To, To: d.To},
+			{}, {Scope: d.scope, MaxLatency: -1}, {Scope: d.scope, From: d.To, To: d.To},
 		} {
 			if _, err := d.desk.Compare(t.Context(), s); err == nil {
 				t.Errorf("%+v: got no error", s)

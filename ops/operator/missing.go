@@ -54,7 +54,7 @@ func (c *comparer) reportMissing() {
 func (c *comparer) surePeriod() (from, to time.Time) {
 	from, to = c.From, c.To
 	if from.IsZero() && !c.firstEnd.IsZero() {
-		from = c.firstEnd.Add(c.Settle) // The first line may be the late booking of an earlier period's request.
+		from = c.firstEnd.Add(c.MaxLatency) // The first line may be the late booking of an earlier period's request.
 	}
 	if to.IsZero() {
 		to = c.lastBegin
@@ -66,7 +66,7 @@ func (c *comparer) surePeriod() (from, to time.Time) {
 		to = c.now
 	}
 	from = from.Add(c.skew)
-	to = to.Add(-c.Settle - c.skew)
+	to = to.Add(-c.MaxLatency - c.skew)
 	if !from.Before(to) {
 		return time.Time{}, time.Time{}
 	}

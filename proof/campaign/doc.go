@@ -17,7 +17,7 @@
 // record and a wrong "not found".
 //
 // Two flags cause double effects, to show that the campaign can fail. -planted lets workers run every delivery. -pause
-// 60s breaks the one assumption for a provider without keys: that no pause outlasts the settle time.
+// 60s breaks the one assumption for a provider without keys: that no pause outlasts the maximum latency.
 //
 // make campaign starts the third-party servers and then this program. A seed fixes the random choices, but not the
 // timing of the processes.

@@ -100,7 +100,7 @@ func (a accountant) compare(ctx context.Context, paid []psp.Receipt) (operator.C
 	desk := operator.Desk{Ledger: a.ledger}
 	return desk.Compare(ctx, operator.Statement{
 		Scope: operator.Scope{Operation: operation}, Steps: []string{stepHold, stepPay}, Lines: lines,
-		From: a.from, To: time.Now(), Settle: time.Millisecond, // The provider books before it answers.
+		From: a.from, To: time.Now(), MaxLatency: time.Millisecond, // The provider books before it answers.
 	})
 }
 

@@ -69,7 +69,7 @@ func orderWorker(bank *sellers, loop func(context.Context, *dedupe.Operation, Or
 	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, order Order) (string, error) {
 		return "paid", loop(ctx, op, order)
 	})
-	cfg.Recovery = reconcile.LookUp(settle, reconcile.Step("pay", bank.Find))
+	cfg.Recovery = reconcile.LookUp(maxLatency, reconcile.Step("pay", bank.Find))
 	return cfg
 }
 
@@ -162,7 +162,7 @@ func lineWorker(bank *sellers) consumer.Config {
 	cfg.Key = consumer.KeyField("/order", "/id")
 	cfg.CreatedAt = consumer.CreatedAtField("/created")
 	cfg.Handler = consumer.Call(bank.Pay)
-	cfg.Recovery = reconcile.LookUp(settle, bank.Find)
+	cfg.Recovery = reconcile.LookUp(maxLatency, bank.Find)
 	return cfg
 }
 

@@ -44,14 +44,14 @@ func (l *keyLog) Find(_ context.Context, q reconcile.Question) (id string, found
 	return "id-" + q.Key, slices.Contains(l.keys, q.Key), nil
 }
 
-const settle = 2 * time.Minute
+const maxLatency = 2 * time.Minute
 
 var refundMessage = consumertest.Message("order-17", Refund{Cents: 4200})
 
 func oneCall(bank *keyLog) consumer.Config {
 	cfg := consumer.Config{Operation: "refund"}
 	cfg.Handler = consumer.Call(bank.Refund)
-	cfg.Recovery = reconcile.LookUp(settle, bank.Find)
+	cfg.Recovery = reconcile.LookUp(maxLatency, bank.Find)
 	return cfg
 }
 
@@ -83,7 +83,7 @@ func grown(bank, books *keyLog) consumer.Config {
 		})
 		return id, err
 	})
-	cfg.Recovery = reconcile.LookUp(settle, reconcile.Step("refund", bank.Find), reconcile.Step("book", books.Find))
+	cfg.Recovery = reconcile.LookUp(maxLatency, reconcile.Step("refund", bank.Find), reconcile.Step("book", books.Find))
 	return cfg
 }
 

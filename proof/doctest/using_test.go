@@ -121,7 +121,7 @@ func TestFinderThatDropsItsErrorPaysTwice(t *testing.T) {
 		return id, id != "", nil
 	}
 	cfg := refundWorker(bank)
-	cfg.Recovery = reconcile.LookUp(settle, find)
+	cfg.Recovery = reconcile.LookUp(maxLatency, find)
 	wantRefunds(t, cfg, bank, consumertest.Completed, 2)
 }
 

@@ -86,7 +86,7 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 					t.Errorf("listed %v, want the unknown one", got)
 				}
 
-				r.Config.Recovery = b.lookUp(settle)
+				r.Config.Recovery = b.lookUp(maxLatency)
 				w = r.Start()
 				// The workers together read the list once a minute.
 				elapse(90 * time.Second)

@@ -91,11 +91,11 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 				})
 				defer r.killed(c.at, 3*c.n, 5*time.Second)()
 
-				c.settle(t, r)
+				c.recoverAll(t, r)
 				c.check(t, r, told)
 				questions := map[string]int{}
 				c.all(func(id string, _, known bool) { questions[id] = c.bank.questions(id) })
-				c.settle(t, r) // once more: what is settled stays as it is
+				c.recoverAll(t, r) // once more: what is settled stays as it is
 				c.check(t, r, told)
 				c.all(func(id string, _, known bool) {
 					if got := c.bank.questions(id); known && got != questions[id] {
@@ -104,7 +104,7 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 				})
 
 				c.all(func(id string, _, _ bool) { c.bank.silence(id, false) })
-				c.settle(t, r)
+				c.recoverAll(t, r)
 				c.all(func(id string, paid, _ bool) { r.cloud.wantState(keyOf(id), store.StateCompleted) })
 				c.all(func(id string, _, _ bool) { c.bank.wantEffects(t, id, 1) })
 				r.cloud.wantEmpty()
@@ -113,8 +113,8 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 	}
 }
 
-// settle runs two workers at once, each over connections of its own, whose reconcilers find all by the list as well.
-func (c *crashes) settle(t *testing.T, r *rig) {
+// recoverAll runs two workers at once, each over connections of its own, whose reconcilers find all by the list as well.
+func (c *crashes) recoverAll(t *testing.T, r *rig) {
 	t.Helper()
 	one, _ := r.startPlugged()
 	two, _ := r.startPlugged()

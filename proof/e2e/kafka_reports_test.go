@@ -187,7 +187,7 @@ func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 	onTopic(t, func(t *testing.T, r *rig, k *topic) {
 		b := newBank()
-		r.Config.Recovery, r.Handle = b.lookUp(settle), b.pay
+		r.Config.Recovery, r.Handle = b.lookUp(maxLatency), b.pay
 		r.Source = kafka.Topic("work", k.cfg) // The worker that died has read the same topic.
 		// Nobody records how these steps end.
 		_, _ = chargeEnds(t.Context(), r.claimed("unpaid"), errPlain)

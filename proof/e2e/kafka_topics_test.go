@@ -27,7 +27,7 @@ func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
 					t.Fatal(err)
 				}
 				b := newBank()
-				r.Config.Recovery, r.Handle = b.lookUp(settle), b.pay
+				r.Config.Recovery, r.Handle = b.lookUp(maxLatency), b.pay
 				r.Config.Reconciling.ScanEvery = 5 * time.Minute
 				records := memory.New() // The rig's own store cannot be scanned.
 				r.Open = func() (queue.Source, store.Store) { return r.Source, records }

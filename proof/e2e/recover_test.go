@@ -37,7 +37,7 @@ func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
 func TestLIF01_KilledWorkerIsReconciled(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()
-		r.Config.Recovery, r.Handle = b.lookUp(settle), b.pay
+		r.Config.Recovery, r.Handle = b.lookUp(maxLatency), b.pay
 		_, _ = b.payThen(t.Context(), r.claimed("k"), func() error { return errPlain }) // Nobody records this end.
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.Work(time.Hour)

@@ -24,7 +24,7 @@ import (
 func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()
-		r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.PendingBound = b.lookUp(settle), 3, time.Hour
+		r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.PendingBound = b.lookUp(maxLatency), 3, time.Hour
 		var mended atomic.Bool
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
 			switch id := op.Key().ID; {
@@ -106,7 +106,7 @@ func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()
 		b.silence("k", true)
-		r.Config.Recovery, r.Config.PendingBound = b.lookUp(settle), time.Hour
+		r.Config.Recovery, r.Config.PendingBound = b.lookUp(maxLatency), time.Hour
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			return chargeEnds(ctx, op, errPlain)
 		}

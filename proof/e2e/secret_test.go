@@ -27,7 +27,7 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 		r.Config.Logger = logger
 		r.cloud.access.Logger, r.Config.Ledger.Logger, r.Config.Ledger.KeyCharacters = logger, logger, "@."
 		b, d := newBank(), workertest.NewDice(1)
-		r.Config.Recovery = reconcile.Void(settle, reconcile.Step(charge, b.finder(true)))
+		r.Config.Recovery = reconcile.Void(maxLatency, reconcile.Step(charge, b.finder(true)))
 		r.Config.PendingBound = time.Hour
 		r.Config.Reconciling.Observe = func(_ context.Context, e reconcile.Event) {
 			fmt.Fprintf(&out, "reconciler %+v %#v\n", e, e)

@@ -24,7 +24,7 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				const n = 20
 				b := newBank()
-				r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.Workers = b.lookUp(settle), 1, n
+				r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.Workers = b.lookUp(maxLatency), 1, n
 				r.Call(func(ctx context.Context, key string, o order) (string, error) {
 					cancelled := func() error { <-ctx.Done(); return ctx.Err() }
 					switch {

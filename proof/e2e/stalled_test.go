@@ -43,9 +43,9 @@ type stalled struct {
 
 func (s *stalled) recovery() dedupe.Recovery {
 	if find := s.bank.finder(true); s.wakes.another {
-		return reconcile.Void(settle, reconcile.Step(charge, find), reconcile.Step("another", find))
+		return reconcile.Void(maxLatency, reconcile.Step(charge, find), reconcile.Step("another", find))
 	}
-	return s.bank.voids(settle)
+	return s.bank.voids(maxLatency)
 }
 
 func (s *stalled) handle(r *rig) func(context.Context, *dedupe.Operation, order) (string, error) {

@@ -74,7 +74,7 @@ func block() string {
 }
 
 // The table has every point and every fault. A step takes effect twice only at a plain provider, and only under
-// AtLeastOnce or if the settle time was too short.
+// AtLeastOnce or if the maximum latency was too short.
 func TestTable(t *testing.T) {
 	t.Parallel()
 	points, faults, names := map[killpoint.Point]bool{}, map[fault]bool{}, map[string]bool{}

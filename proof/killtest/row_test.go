@@ -33,7 +33,7 @@ type fault int
 
 const (
 	timeout fault = iota + 1 // it has paid, and the answer comes when the client has given up
-	late                     // the request comes when the client has given up, and within the settle time
+	late                     // the request comes when the client has given up, and within the maximum latency
 	tooLate                  // the request comes after the reconciler has asked
 )
 
@@ -84,7 +84,7 @@ func (r row) where() string {
 	case r.fault == timeout:
 		return "nowhere: the payment is made, and its answer comes after the client's time-out"
 	case r.fault == late:
-		return "nowhere: the request arrives and pays after the client's time-out, within the settle time"
+		return "nowhere: the request arrives and pays after the client's time-out, within the maximum latency"
 	case r.fault == tooLate:
 		return "nowhere: the request arrives after the reconciler has asked"
 	case r.then.point != 0:

@@ -29,7 +29,7 @@ const (
 	declinedNo  = "The reconciler voids the key. The provider declines the rerun"
 	doubtful    = "An earlier request may still pay, so the declined rerun goes to a person"
 	tooLateOnce = "The reconciler asks too early, and the step reruns. The provider recognises the late request"
-	tooLatePaid = "The reconciler asks too early, and the step reruns. **Both requests pay**: raise the settle time"
+	tooLatePaid = "The reconciler asks too early, and the step reruns. **Both requests pay**: raise the maximum latency"
 	tooLateVoid = "The reconciler voids the key, and the step reruns. The provider refuses the late request"
 	askedTwice  = "Another reconciler asks after the lease, with the same result"
 	answerKept  = "The next delivery finds the answer in the record"

@@ -94,7 +94,7 @@ func (l *life) reconcile() {
 	ctx := context.Background()
 	ledger := ledgertest.Engine(l.ledger(&process{life: l, name: "reconciler", end: func() {}}))
 	c, err := engine.Take(ctx, ledger, key, engine.TakeOptions{Voids: l.psp == modelcheck.Voids})
-	if err != nil || ledger.Now().Before(c.Record.AskFrom(settle)) {
+	if err != nil || ledger.Now().Before(c.Record.AskFrom(maxLatency)) {
 		return
 	}
 	mark, _ := c.Record.Interrupted()

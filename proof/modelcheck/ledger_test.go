@@ -19,8 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// settle is how long a reconciler waits: longer than any time-out here.
-const settle = time.Minute
+// maxLatency is how long a reconciler waits: longer than any time-out here.
+const maxLatency = time.Minute
 
 var key = store.Key{Tenant: "t", Operation: "refund", ID: "k"}
 
@@ -106,7 +106,7 @@ func (l *life) lead() {
 		if l.store.rec.State == store.StateCompleted {
 			return
 		}
-		time.Sleep(l.rules.Lease + settle)
+		time.Sleep(l.rules.Lease + maxLatency)
 		l.reconcile()
 		l.confirmDecline()
 	}

@@ -145,7 +145,7 @@ func (p *process) standsStill(trouble int) {
 	case othersBefore:
 		p.life.deliver()
 	case askedBefore:
-		time.Sleep(p.life.rules.Lease + settle)
+		time.Sleep(p.life.rules.Lease + maxLatency)
 		p.life.reconcile()
 		p.life.deliver()
 	}

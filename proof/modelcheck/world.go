@@ -23,7 +23,7 @@ type Pause uint8
 // Pauses.
 const (
 	Timely Pause = iota // it acts while it may trust its lease, or is dead
-	Short               // it may be late, by less than a reconciler's settle time
+	Short               // it may be late, by less than a reconciler's maximum latency
 	Any
 )
 

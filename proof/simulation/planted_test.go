@@ -75,7 +75,7 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 		"at least once taken for once": {
 			row: "AtLeastOnce, plain", want: "took effect more than once", bend: func(r *row) { r.once = true },
 		},
-		"pauses longer than the settle time, and a provider that only looks up": {
+		"pauses longer than the maximum latency, and a provider that only looks up": {
 			row: "LookUp, plain", want: "took effect more than once",
 			bend: func(r *row) { r.pause = anyPause }, first: 5,
 		},

@@ -16,17 +16,17 @@ type row struct {
 	once     bool     // at most one effect is promised
 	over     string   // the transport: "" is SQS
 	// pause is for how long a worker may stand still between its last check and its effect. What is promised only if
-	// timing holds is promised up to this one; the others are tried with more than any lease, settle time and
+	// timing holds is promised up to this one; the others are tried with more than any lease, maximum latency and
 	// visibility together.
 	pause time.Duration
 }
 
 const (
 	anyPause = 20 * time.Minute
-	// One of the worker and one of the handler, and the request's life, are below the settle time.
+	// One of the worker and one of the handler, and the request's life, are below the maximum latency.
 	shortPause = 50 * time.Second
 
-	settle          = 175 * time.Second // three minutes with the ledger's margin
+	maxLatency      = 175 * time.Second // three minutes with the ledger's margin
 	providerTimeout = 45 * time.Second
 	clientTimeout   = 5 * time.Second
 	onItsWay        = 20 * time.Second // for as long a request to the provider can be late

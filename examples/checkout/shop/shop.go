@@ -27,8 +27,8 @@ type Shop struct {
 	// Customer returns the authenticated account, or "".
 	Customer func(*http.Request) string
 	Provider Provider
-	// Settle must outlast any request to the provider. With a real provider, that takes minutes.
-	Settle time.Duration
+	// MaxLatency must outlast any request to the provider. With a real provider, that takes minutes.
+	MaxLatency time.Duration
 }
 
 // A Provider charges every time it is asked, even for a key that it has seen. It can only look keys up.

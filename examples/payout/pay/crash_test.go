@@ -47,7 +47,7 @@ func TestEveryCrashPaysOrReversesOnce(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		b := &books{}
-		s := &pay.Service{Wallet: b, Bank: b, Settle: 2 * time.Minute, WatchQueue: "watches"}
+		s := &pay.Service{Wallet: b, Bank: b, MaxLatency: 2 * time.Minute, WatchQueue: "watches"}
 		w.Run(s.PayoutWorker(nil, nil, nil),
 			consumertest.Message("p-1", pay.Payout{Account: "open", Cents: 1200}),
 			consumertest.Message("p-2", pay.Payout{Account: "closed", Cents: 1200}))

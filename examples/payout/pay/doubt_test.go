@@ -39,7 +39,7 @@ func TestFailedTransfersWebhookLeavesTheHoldToThePaidOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, q := &doubter{}, memory.New(memory.Config{})
-		s := &pay.Service{Wallet: d, Bank: d, Settle: 2 * time.Minute}
+		s := &pay.Service{Wallet: d, Bank: d, MaxLatency: 2 * time.Minute}
 		send(q, "p", `{"account":"a","cents":1}`)
 		ledger := runFor(t, time.Hour, s.PayoutWorker(q.Source(), memstore.New(), nil))
 		failed, paid := notify(s, ledger, `{"transfer":"failed"}`), notify(s, ledger, `{"transfer":"paid"}`)
@@ -68,7 +68,7 @@ func TestHoldWithoutAnIDIsLeftToAPersonBeforeTheTransfer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, q := &nameless{}, memory.New(memory.Config{})
-		s := &pay.Service{Wallet: n, Bank: n, Settle: 2 * time.Minute, WatchQueue: "watches"}
+		s := &pay.Service{Wallet: n, Bank: n, MaxLatency: 2 * time.Minute, WatchQueue: "watches"}
 		send(q, "p", `{"account":"a","cents":1}`)
 		ledger := runFor(t, time.Hour, s.PayoutWorker(q.Source(), memstore.New(), nil))
 		if !slices.Equal(n.entries, []string{"reserve"}) || len(q.DeadLetters()) != 1 {

@@ -39,7 +39,7 @@ func (k *keeper) Get(context.Context, string) (pay.Transfer, error) { return k.k
 func payOut(t *testing.T, key consumer.Key, body string, end pay.Status, want ...string) {
 	t.Helper()
 	k := &keeper{kept: pay.Transfer{ID: "tr-1", Status: end, CreatedAt: bubbleStart}}
-	s := &pay.Service{Wallet: k, Bank: k, Settle: 2 * time.Minute, WatchQueue: "watches"}
+	s := &pay.Service{Wallet: k, Bank: k, MaxLatency: 2 * time.Minute, WatchQueue: "watches"}
 	cfg, w := s.PayoutWorker(nil, nil, nil), consumertest.New(t)
 	cfg.Key = key
 	if got := w.Run(cfg, consumertest.Message("p", body)); got != consumertest.Completed {

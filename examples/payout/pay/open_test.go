@@ -37,7 +37,7 @@ func (r *refusing) Transfer(ctx context.Context, key string, o pay.Order) (strin
 }
 
 func (r *refusing) worker(q *memory.Queue, records store.Store) consumer.Config {
-	s := &pay.Service{Wallet: r, Bank: r, Settle: 2 * time.Minute, WatchQueue: "watches"}
+	s := &pay.Service{Wallet: r, Bank: r, MaxLatency: 2 * time.Minute, WatchQueue: "watches"}
 	return s.PayoutWorker(q.Source(), records, sink{})
 }
 

@@ -62,7 +62,7 @@ func (s *stub) Get(context.Context, string) (pay.Transfer, error) {
 }
 
 func (s *stub) service() *pay.Service {
-	return &pay.Service{Wallet: s, Bank: s, Settle: 2 * time.Minute, FirstPause: 5 * time.Minute}
+	return &pay.Service{Wallet: s, Bank: s, MaxLatency: 2 * time.Minute, FirstPause: 5 * time.Minute}
 }
 
 func send(q *memory.Queue, key, body string) {

@@ -30,8 +30,8 @@ type Service struct {
 	// WatchQueue is the URL of the queue for watch messages. It must keep messages for 14 days, and deliver each at
 	// least 50 times.
 	WatchQueue string
-	// Settle is the longest time that a request can need to take effect and to show up in Find.
-	Settle time.Duration
+	// MaxLatency is the longest time that a request can need to take effect and to show up in Find.
+	MaxLatency time.Duration
 	// FirstPause is the pause after the first poll. It doubles up to 12 hours.
 	FirstPause time.Duration
 }

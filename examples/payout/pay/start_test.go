@@ -18,7 +18,7 @@ import (
 func _(ctx context.Context, wallet pay.Wallet, bank pay.Bank, mux *http.ServeMux, logger *slog.Logger) error {
 	s := &pay.Service{
 		Wallet: wallet, Bank: bank, WatchQueue: os.Getenv("WATCH_QUEUE_URL"),
-		Settle: 2 * time.Minute, FirstPause: 5 * time.Minute,
+		MaxLatency: 2 * time.Minute, FirstPause: 5 * time.Minute,
 	}
 	sender := sqs.NewSender(sqs.SenderConfig{})
 	records := dynamo.Table("claimonce")

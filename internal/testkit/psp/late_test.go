@@ -97,7 +97,7 @@ func TestLateChargeOfAVoidedKey(t *testing.T) {
 	})
 }
 
-// What a look-up saw too early does not stay true: it is what the settle time is for.
+// What a look-up saw too early does not stay true: it is what the maximum latency is for.
 func TestLateChargeAfterALookUp(t *testing.T) {
 	t.Parallel()
 	inBubble(t, psp.Plain, func(t *testing.T, p *psp.Provider, c *psp.Client) {

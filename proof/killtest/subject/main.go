@@ -26,8 +26,8 @@ import (
 // clientTimeout is long enough for a busy machine, and well below the delay of a late request.
 const clientTimeout = time.Second
 
-// settle is the client's timeout, the provider's longest delay and a margin.
-const settle = clientTimeout + psp.DefaultHold + time.Second
+// maxLatency is the client's timeout, the provider's longest delay and a margin.
+const maxLatency = clientTimeout + psp.DefaultHold + time.Second
 
 func main() { stage.Main("subject", run) }
 

@@ -51,7 +51,7 @@ func runChild(ctx context.Context, settings string) error {
 		return fmt.Errorf("%s: %w", childVariable, err)
 	}
 	s := shop.Shop{
-		Queue: c.Queue, Table: table, Customer: Customer, Settle: 4 * time.Second,
+		Queue: c.Queue, Table: table, Customer: Customer, MaxLatency: 4 * time.Second,
 		Provider: bank{psp.NewClient(c.Provider, time.Second, nil), c.Narrator},
 	}
 	// Warnings would flood the terminal, because most kills earn one.
