@@ -2,14 +2,18 @@ package consumer_test
 
 import (
 	"context"
+	"encoding/json"
 	"log/slog"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -66,5 +70,105 @@ func TestPanicWhileComparedDataIsWrittenIsARefusal(t *testing.T) {
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Second)
 		r.WantDead("m-k", deadletter.MalformedBody)
+	})
+}
+
+// deploy runs a worker with this handler for a second.
+func (r *rig) deploy(h consumer.Handler) {
+	r.T.Helper()
+	c, err := workertest.New(operation, r.Queue, r.Store, h, r.Config)
+	if err != nil {
+		r.T.Fatal(err)
+	}
+	defer workertest.StartWorker(r.T, c).Stop()
+	elapse(time.Second)
+}
+
+func TestUSR08_RecordsSurviveAChangeOfHandlerOrRules(t *testing.T) {
+	type release struct {
+		decodes bool
+		rules   fingerprint.Config
+	}
+	keyed := fingerprint.Config{Secret: []byte("0123456789abcdef"), Version: "1"}
+	volatile := fingerprint.Config{Volatile: []string{"/at"}, Previous: []fingerprint.Config{{}}}
+	for name, releases := range map[string][]release{
+		"JSON to Decode":     {{}, {decodes: true}},
+		"Decode to JSON":     {{true, keyed}, {false, keyed}},
+		"Previous as it was": {{decodes: true}, {true, volatile}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				var h consumer.Handler
+				for _, rel := range releases {
+					if h = consumer.JSON(r.Run); rel.decodes {
+						h = consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, r.Run)
+					}
+					r.Config.Ledger.Fingerprint = rel.rules
+					r.Queue.Send(message("k", `{"amount":1}`))
+					r.deploy(h)
+					r.WantEmpty()
+				}
+				r.Queue.Send(message("k", `{"amount":2}`))
+				r.deploy(h)
+				r.WantDead("m-k", deadletter.KeyReuse)
+				r.WantRuns("k", 1)
+			})
+		})
+	}
+}
+
+func TestUSR08_UnknownSchemeIsDeadLetteredAfterAWait(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		log := &page{}
+		r.Config.Logger = slog.New(slog.NewTextHandler(log, nil))
+		for _, version := range []string{"1", "2"} {
+			r.Config.Ledger.Fingerprint.Version = version
+			r.Queue.Send(message("k", `{"amount":1}`))
+			r.Work(15 * time.Minute)
+		}
+		if n := r.Queue.Left(); n != 1 {
+			t.Fatalf("got %d queued messages, want 1 that waits for the end of a deploy", n)
+		}
+		r.Work(time.Hour)
+		r.WantDead("m-k", deadletter.UnknownScheme)
+		r.WantRuns("k", 1)
+		if !strings.Contains(log.String(), "Previous") {
+			t.Errorf("got the log %s, want it to name Previous", log)
+		}
+	})
+}
+
+func TestUSR12_BodyWithTwoAmountsIsDeadLettered(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Send(message("k", `{"amount":1,"Amount":900}`))
+		r.Work(time.Second)
+		r.WantDead("m-k", deadletter.MalformedBody)
+		r.WantRuns("k", 0)
+	})
+}
+
+func TestUSR02_HandlerGetsExactNumbers(t *testing.T) {
+	type tree struct {
+		Left *tree `json:",omitempty"`
+		IDs  *[1]any
+	}
+	t.Run("any", wantExactNumber[any])
+	t.Run("map", wantExactNumber[map[string][]any])
+	t.Run("recursive struct", wantExactNumber[tree])
+	t.Run("embedded struct", wantExactNumber[struct{ tree }])
+}
+
+func wantExactNumber[T any](t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		const body = `{"IDs":[1234567890123456789]}`
+		var got []byte
+		r.Queue.Send(message("k", body))
+		r.deploy(consumer.JSON(func(_ context.Context, _ *dedupe.Operation, v T) (_ int, err error) {
+			got, err = json.Marshal(v)
+			return 0, err
+		}))
+		if string(got) != body {
+			t.Errorf("got %s, want %s", got, body)
+		}
 	})
 }

@@ -1,12 +1,18 @@
 package consumer
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -106,4 +112,104 @@ func (r *route) unknownFor(rec store.Record) time.Duration {
 		return 0
 	}
 	return r.ledger.Now().Sub(rec.AttentionAt)
+}
+
+const (
+	sendTimeout   = 30 * time.Second
+	unsentWarning = "the operation took effect, but its outgoing messages could not be sent"
+)
+
+// sendOutgoing sends the messages of a completed operation, even during a stop.
+// If it fails, the next delivery finds the completed record and sends them without running the handler.
+func (j *job) sendOutgoing(rec store.Record) (d queue.Disposal) {
+	ctx, cancel := context.WithTimeout(j.SendContext(), sendTimeout)
+	defer cancel()
+	e, cfg := &j.Event, &j.route.cfg
+	j.StartCall(ctx)
+	defer j.EndCall()
+	_, err := j.route.ledger.Dispatch(ctx, rec, e.Replayed)
+	if err == nil {
+		e.Sent = rec.Outgoing
+		return queue.Disposal{Disposition: queue.Acked}
+	}
+	e.Unsent, e.Err = true, errors.Join(e.Err, err)
+	switch waited := j.route.ledger.Now().Sub(rec.EndedAt); {
+	case j.Lost() != nil:
+		d.Disposition = queue.Abandoned
+	case errors.Is(err, dedupe.ErrNoResult):
+		d = deadLetter(deadletter.OutgoingLost,
+			"the operation took effect, but its outgoing messages are gone; send them by hand, and do not run it again")
+	case waited >= cfg.PendingBound && j.Message.Receives != 1: // A redriven message gets one more delivery.
+		d = deadLetter(deadletter.OutgoingUnsent, "the operation took effect, but its outgoing messages cannot be sent")
+	default:
+		d = worker.Nack(away.WhileUnsent(waited, cfg.Backoff, j.route.tuning.PendingBackoffMax))
+	}
+	d.Attempts = rec.Attempt
+	j.route.log.WarnContext(ctx, unsentWarning,
+		"key_hash", j.KeyHash(), "messages", rec.Outgoing, "replayed", e.Replayed, "in", d.Delay, "err", err)
+	return d
+}
+
+// sendIfAbandoned sends the messages of a handler that succeeded after its worker had stopped waiting for it.
+// The job ends here, and no further delivery may come: another worker may have dead-lettered the message meanwhile.
+func (j *job) sendIfAbandoned(s worker.Signals, r *engine.Report) {
+	select {
+	case <-s.Abandon:
+	default:
+		return
+	}
+	if r.Err != nil || j.route.cfg.Ledger.Sender == nil {
+		return
+	}
+	ctx, cancel := retry.Detach(s.Context, sendTimeout)
+	defer cancel()
+	backoff := retry.Backoff{Base: 200 * time.Millisecond, Top: 5 * time.Second}
+	_, err := j.route.ledger.Dispatch(ctx, r.Record, false)
+	for err != nil && retry.Sleep(ctx, backoff.Next()) {
+		_, err = j.route.ledger.Dispatch(ctx, r.Record, true)
+	}
+	if err != nil {
+		j.route.log.WarnContext(ctx, unsentWarning, "key_hash", j.KeyHash(), "messages", r.Record.Outgoing, "err", err)
+	}
+}
+
+// setupWatch stops the worker if a handler's run shows a wrong set-up.
+type setupWatch struct {
+	stop  atomic.Pointer[context.CancelFunc] // nil outside Run
+	cause atomic.Pointer[error]
+}
+
+// during calls run with a context that a wrong set-up ends too, and then returns that cause with run's error.
+func (w *setupWatch) during(ctx context.Context, run func(context.Context) error) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	w.stop.CompareAndSwap(nil, &stop) // The worker refuses a second Run.
+	err := run(ctx)
+	if cause := w.cause.Load(); cause != nil {
+		return errors.Join(*cause, err)
+	}
+	return err
+}
+
+// watchSetup looks at the end of a run, and may lengthen the message's delay.
+func (j *job) watchSetup(r *engine.Report, d *queue.Disposal) {
+	w, f := &j.c.setup, r.Setup
+	if r.HandlerErr == nil && !j.route.proven.Load() {
+		j.route.proven.Store(true)
+	}
+	if f == nil {
+		return
+	}
+	if d.Disposition == queue.Nacked && r.State == store.StateRetryable && !j.Interrupted() {
+		d.Delay = away.AfterSetupFault(d.Delay, f.Age)
+	}
+	// A bad message may be the cause. It stops one worker at most, and never one whose handler works for others.
+	if !f.Certain && (f.Age > 0 || j.route.proven.Load()) {
+		return
+	}
+	cause := fmt.Errorf("the worker has stopped, because its set-up is wrong: %w", f.Err)
+	if stop := w.stop.Load(); stop != nil && w.cause.CompareAndSwap(nil, &cause) {
+		j.route.log.ErrorContext(j.Context(), "the set-up is wrong, so the worker stops", "key_hash", j.KeyHash())
+		(*stop)()
+	}
 }

@@ -1,14 +1,22 @@
 package consumer_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // MessageIDAsKey recognises a redelivery, but treats a message that is sent again as a new operation.
@@ -80,4 +88,324 @@ func TestFaultOfAMessageIsARefusal(t *testing.T) {
 			})
 		})
 	}
+}
+
+func bare(id, body string) queue.Message { return queue.Message{ID: id, Body: []byte(body)} }
+
+func TestKeyInTheBodyRunsOnce(t *testing.T) {
+	for key, body := range map[string]string{
+		"r-1,7":                   `{"order":{"id":"r-1"},"lines":[7]}`,
+		"55,-7":                   `{"order":{"id":55.0},"lines":[-7.0]}`,
+		"9007199254740993,-1":     `{"order":{"id":9007199254740993},"lines":[-1]}`,
+		"caf%C3%A9%20au/lait,%2C": ` {"order":{"id":"caf\u00e9 au/lait"},"lines":[","]}`,
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Config.Key = consumer.KeyField("/order/id", "/lines/0")
+			r.Queue.Send(bare("first", body), bare("again", body))
+			r.Work(time.Minute)
+			r.WantRuns(key, 1)
+			r.WantEmpty()
+			if letters := r.Queue.Letters(); len(letters) > 0 {
+				t.Errorf("got the dead letters %v", letters)
+			}
+		})
+	}
+}
+
+func TestBodyWithoutAClearKeyIsDeadLettered(t *testing.T) {
+	for reason, bodies := range map[string][]string{
+		deadletter.MissingKey: {`{}`, `{"id":null}`, `{"id":" "}`, `{"ID":"secret"}`, `["secret"]`, `7`},
+		deadletter.MalformedKey: {
+			`{"id":1.5}`, `{"id":1e3}`, `{"id":true}`, `{"id":["secret"]}`, `{"id":"secret\ud800"}`,
+			`{"id":9007199254740992.0}`, // It may have been rounded.
+			`{"id":"secret","id":"b"}`, `{"id":"secret","Id":"b"}`, "{\"id\":\"secret\xff\"}",
+		},
+		deadletter.MalformedBody: {``, `{"id":"secret"`, `{"id":"secret"} x`},
+	} {
+		for _, body := range bodies {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Key = consumer.KeyField("/id")
+				r.Queue.Send(bare(body, body))
+				r.Work(time.Second)
+				r.WantNothingRan()
+				if d := r.WantDead(body, reason); strings.Contains(d.Detail, "secret") {
+					t.Errorf("the detail %q quotes the body", d.Detail)
+				}
+			})
+		}
+	}
+}
+
+func TestOnlyAKeyFuncWithoutAnErrorCanIgnoreAMessage(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Tenant = consumer.TenantFunc(func(m *queue.Message) (string, error) {
+			return strings.TrimPrefix(m.ID, "ping"), nil
+		})
+		r.Config.Key = consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
+			clear(m.Body) // The worker's copy stays whole.
+			switch m.ID {
+			case "ping":
+				return "", true, nil
+			case "error":
+				return "k", true, errors.New("no")
+			case "panic":
+				panic("no")
+			case "blank":
+				return " ", false, nil
+			}
+			return "a b", false, nil
+		})
+		for _, id := range []string{"ping", "error", "panic", "blank", "work"} {
+			r.Queue.Send(bare(id, `{"amount":1}`))
+		}
+		var log page
+		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		r.Work(90 * time.Second)
+		if !strings.Contains(log.String(), "duplicates=0") || !strings.Contains(log.String(), "ignored=1") {
+			t.Errorf("want the ping counted as ignored, not as a duplicate:\n%s", &log)
+		}
+		r.WantDead("error", deadletter.MalformedBody)
+		r.WantDead("panic", deadletter.MalformedBody)
+		r.WantDead("blank", deadletter.MissingKey)
+		if e := r.First("ping"); !e.Ignored || e.Ran || e.Disposition != queue.Acked {
+			t.Errorf("the ping ended as %+v", e)
+		}
+		if e := r.First("work"); e.Ignored || !e.Ran || e.Key.ID != "a%20b" {
+			t.Errorf("the work ended as %+v", e)
+		}
+	})
+}
+
+func TestLongTenantsKeepTheirKeysApart(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Key, r.Config.Tenant = consumer.KeyField("/id"), consumer.TenantField("/source")
+		for i, end := range []string{"a", "b", "a"} {
+			r.Queue.Send(bare(fmt.Sprint(i), `{"id":5,"source":"`+strings.Repeat("regions/north/", 10)+end+`"}`))
+		}
+		r.Queue.Send(bare("none", `{"id":5}`))
+		r.Work(time.Minute)
+		r.WantRuns("5", 2)
+		r.WantDead("none", deadletter.MissingTenant)
+	})
+}
+
+func TestCreationTimeInTheBody(t *testing.T) {
+	for value, reason := range map[string]string{ // Fake time starts in the year 2000.
+		`"1999-12-31T23:00:00Z"`:         "",
+		`946684000`:                      "",
+		`"1999-01-01T00:00:00Z"`:         deadletter.OlderThanWindow,
+		`900000000`:                      deadletter.OlderThanWindow,
+		`946684000.0`:                    "",
+		`9.46684000987E8`:                "",
+		`"946684000123"`:                 "",
+		`946684000123456`:                "",
+		`946684000123456789`:             "",
+		`900000000000`:                   deadletter.OlderThanWindow,
+		`900000000000000`:                deadletter.OlderThanWindow,
+		`900000000000000000`:             deadletter.OlderThanWindow,
+		`1e30`:                           deadletter.MalformedCreated,
+		`"NaN"`:                          deadletter.MalformedCreated,
+		`true`:                           deadletter.MalformedCreated,
+		`"1999-12-31T23:00:00.985+0000"`: "",
+		`"Dec 31, 1999 4:12:29 PM"`:      deadletter.MalformedCreated,
+		`null`:                           deadletter.MalformedCreated,
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Config.CreatedAt = consumer.CreatedAtField("/at")
+			r.Queue.Send(message("k", `{"at":`+value+`}`))
+			r.Work(time.Second)
+			if e := r.First("m-k"); e.Reason != reason || e.Ran != (reason == "") {
+				t.Errorf("%s: got %+v, want the reason %q", value, e, reason)
+			}
+		})
+	}
+}
+
+func TestRefusalForAgeNamesItsClock(t *testing.T) {
+	const old = "1999-01-01T00:00:00Z"
+	byFunc := func(*queue.Message) (time.Time, error) { return time.Parse(time.RFC3339, old) }
+	for clock, createdAt := range map[string]consumer.CreatedAt{
+		"the field /at":               consumer.CreatedAtField("/at"),
+		"the attribute Made":          consumer.CreatedAtAttribute("Made"),
+		"the result of CreatedAtFunc": consumer.CreatedAtFunc(byFunc),
+	} {
+		for _, amount := range []string{`1`, `"malformed"`} {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.CreatedAt = createdAt
+				m := message("k", `{"amount":`+amount+`,"at":"`+old+`"}`)
+				m.Attributes = append(m.Attributes, queue.Attribute{Name: "Made", Value: []byte(old)})
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				if d := r.WantDead("m-k", deadletter.OlderThanWindow); !strings.HasSuffix(d.Detail, clock) {
+					t.Errorf("got the detail %q, want it to name %s", d.Detail, clock)
+				}
+			})
+		}
+	}
+}
+
+func TestRefusalForAgeNamesTheSourcesClockAndARemedy(t *testing.T) {
+	for given, want := range map[string]string{"": "when the broker got", "a sundial": "a sundial"} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			log := r.logged()
+			m := message("k", `{}`)
+			m.SentAt, m.Clock = time.Now().AddDate(0, -2, 0), given
+			r.Queue.Send(m)
+			r.Work(time.Second)
+			wantLines(t, log, `msg="dead letter".*that time is `+want+`.*CreatedAt`, 1)
+		})
+	}
+}
+
+func TestCreationTimeFromAFunction(t *testing.T) {
+	for _, c := range []struct {
+		at     time.Time
+		err    error
+		reason string
+	}{
+		{}, // The broker's time counts.
+		{at: time.Unix(900000000, 0), reason: deadletter.OlderThanWindow},
+		{err: errors.New("no time"), reason: deadletter.MalformedBody},
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Config.CreatedAt = consumer.CreatedAtFunc(func(*queue.Message) (time.Time, error) { return c.at, c.err })
+			r.Queue.Send(message("k", `{}`))
+			r.Work(time.Second)
+			if e := r.First("m-k"); e.Reason != c.reason || e.Ran != (c.reason == "") {
+				t.Errorf("got %+v, want the reason %q", e, c.reason)
+			}
+		})
+	}
+}
+
+func TestRetryOfAPointerIsADuplicate(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		objects, down := map[string]string{"a": "1250", "b": "1250", "c": "8000"}, true
+		r.Config.Compare = func(_ context.Context, m *queue.Message) (any, error) {
+			object, ok := objects[m.ID]
+			if down {
+				down = false
+				return nil, dedupe.RetryAfter(errors.New("timeout"), 0)
+			} else if !ok {
+				return nil, errors.New("no such object")
+			}
+			return []byte(object), nil
+		}
+		for _, id := range []string{"a", "b", "c", "gone"} {
+			m := message("batch-9", `{"s3Key":"`+id+`"}`)
+			m.ID = id
+			r.Queue.Send(m)
+			r.Work(time.Minute)
+		}
+		r.WantRuns("batch-9", 1)
+		r.WantDead("c", deadletter.KeyReuse)
+		r.WantDead("gone", deadletter.MalformedBody)
+		if len(r.Told("a")) != 2 || !r.First("b").Replayed {
+			t.Errorf("got %+v, want a retry of a, and b as its duplicate", r.Events)
+		}
+	})
+}
+
+func TestWrongPlacesOfTheIdentityAreAllReported(t *testing.T) {
+	for want, cfg := range map[string]consumer.Config{
+		"starts with a slash": {Key: consumer.KeyField("id"), Tenant: consumer.TenantField("t")},
+		"name a field":        {Key: consumer.KeyField(), Tenant: consumer.TenantField("")},
+		"Func is nil":         {Key: consumer.KeyFunc(nil), Tenant: consumer.TenantFunc(nil)},
+		"empty":               {Key: consumer.KeyAttribute(""), Tenant: consumer.FixedTenant("")},
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			_, err := workertest.New("refund", r.Queue, r.Store, consumer.JSON(r.Run), cfg)
+			if strings.Count(fmt.Sprint(err), want) < 2 {
+				t.Errorf("got %v, want %q for both settings", err, want)
+			}
+		})
+	}
+}
+
+func idle[T any]() consumer.Handler {
+	return consumer.Job(func(context.Context, T) error { return nil })
+}
+
+type wholeEvent struct {
+	Payload order `json:"detail"`
+}
+
+type ownDecoder struct{}
+
+// UnmarshalJSON implements [encoding/json.Unmarshaler].
+func (*ownDecoder) UnmarshalJSON([]byte) error { return nil }
+
+func TestHandlerMayTakeAWholeEnvelope(t *testing.T) {
+	for _, h := range []consumer.Handler{
+		idle[wholeEvent](), idle[*struct{ wholeEvent }](), idle[struct{ Detail any }](), idle[map[string]any](),
+		idle[ownDecoder](),
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Config.Key, r.Config.Handler = consumer.KeyField("/detail/id"), h
+			r.Config.Recovery = dedupe.AtLeastOnce()
+			for _, id := range []string{"1", "2"} {
+				m := bare(id, `{"id":`+id+`,"detail":{"id":"k"}}`)
+				m.Unopened, m.Hint = "detail", hint
+				r.Queue.Send(m)
+				r.Work(time.Second)
+			}
+			r.WantState("k", store.StateCompleted)
+			if d := r.WantDead("2", deadletter.KeyReuse); !strings.Contains(d.Detail, hint) {
+				t.Errorf("got %q, want the source's hint", d.Detail)
+			}
+		})
+	}
+}
+
+func TestBodyThatIsNoJSONGetsAPlainDetail(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Send(message("k", "hello"))
+		r.Work(time.Second)
+		const want = "malformed body at byte 0: not a JSON value"
+		if d := r.WantDead("m-k", deadletter.MalformedBody); d.Detail != want {
+			t.Errorf("got %q, want %q", d.Detail, want)
+		}
+	})
+}
+
+func TestAMessageKeepsItsKeyAfterManyRefusedRedrives(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Key = consumer.MessageIDAsKey()
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			return "", dedupe.Permanent(errPlain)
+		}
+		identity, sent := "", 0
+		redrive := func(body, reason string) {
+			sent++
+			m := bare(strconv.Itoa(sent), body)
+			m.Identity = identity
+			r.Queue.Send(m)
+			r.Work(time.Second)
+			identity = r.WantDead(m.ID, reason).Identity
+		}
+		for round := range 2 {
+			for range 10 {
+				redrive(`[]`, deadletter.MalformedBody)
+			}
+			redrive(`{"amount":1}`, deadletter.Failed)
+			if e := r.First(strconv.Itoa(sent)); e.Key.ID != "11" || e.Ran != (round == 0) {
+				t.Errorf("message %d: key %s, ran %v; want one run, under the key 11", sent, e.Key.ID, e.Ran)
+			}
+		}
+	})
+}
+
+// If not even a stub fits into the dead-letter queue, the message blocks its group for good.
+func TestAForgedIdentityDoesNotBloatTheDeadLetter(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Key = consumer.MessageIDAsKey()
+		m := bare("m", `[]`)
+		m.Identity = `{"message_ids":["` + strings.Repeat("<", 200_000) + `"]}`
+		r.Queue.Send(m)
+		r.Work(time.Second)
+		text := r.WantDead("m", deadletter.MalformedBody).Identity
+		if ids := letterid.Parse(text).MessageIDs; len(text) > 1<<10 || len(ids) != 1 {
+			t.Errorf("got an identity of %d bytes with %d ids, want only the message's own id", len(text), len(ids))
+		}
+	})
 }

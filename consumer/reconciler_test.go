@@ -2,61 +2,365 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/memory"
+	records "github.com/claimonce/claimonce/store/memory"
 )
 
-// scanned counts the pages of scans.
-type scanned struct {
-	*memory.Store
-
-	pages atomic.Int64
-}
-
-func (s *scanned) List(ctx context.Context, q store.Query) (store.Listing, error) {
-	if !q.Attention && !q.Relay && q.Of > 0 { // The check at the start has no segments.
-		s.pages.Add(1)
-	}
-	return s.Store.List(ctx, q)
-}
-
-func TestOneScanServesAllRoutes(t *testing.T) {
-	for name, work := range map[string]func(*testing.T, *consumer.Consumer){
-		"Run": func(t *testing.T, c *consumer.Consumer) {
-			t.Helper()
-			defer workertest.StartWorker(t, c).Stop()
-			elapse(time.Hour)
-		},
-		"Sweep": func(t *testing.T, c *consumer.Consumer) {
-			t.Helper()
-			if err := c.Sweep(t.Context()); err != nil {
-				t.Error(err)
-			}
-		},
+// A message that waits for its outcome is received once for each question, not more: it comes back when the answer is
+// there, and soon after.
+func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
+	for _, c := range []struct {
+		lease, maxLatency, takes time.Duration // takes: each question
+		unknown                  int           // so many questions
+	}{
+		{time.Minute, 30 * time.Second, 0, 0},
+		{time.Minute, 30 * time.Second, 0, 8},
+		{time.Minute, 30 * time.Second, 4 * time.Second, 5},
+		{20 * time.Second, 2 * time.Hour, time.Second, 0}, // longer than a pending message stays away by itself
 	} {
-		t.Run(name, func(t *testing.T) {
-			inShop(t, func(t *testing.T, s *shop) {
-				table, refund := &scanned{Store: memory.New()}, &s.cfg.Routes[refundRoute]
-				refund.Recovery = reconcile.LookUp(time.Minute, workertest.Finds(true, nil))
-				payout := *refund
-				payout.Operation = "payout"
-				s.cfg.Store, s.cfg.Routes = table, append(s.cfg.Routes, payout)
-				c, err := consumer.New(s.cfg)
-				if err != nil {
-					t.Fatal(err)
+		t.Run(fmt.Sprintf("maxLatency %v, %v each, %d unknown", c.maxLatency, c.takes, c.unknown), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				var asked []time.Time
+				find := func(ctx context.Context, _ reconcile.Question) (string, bool, error) {
+					asked = append(asked, time.Now())
+					if err := wait(ctx, c.takes); err != nil {
+						return "", false, err
+					}
+					if len(asked) <= c.unknown {
+						return "", false, errBroken
+					}
+					return "found", true, nil
 				}
-				work(t, c)
-				if got := table.pages.Load(); got < 256 || got > 257 {
-					t.Errorf("got %d pages, want the 256 of one scan", got)
+				r.Config.Ledger.Lease = c.lease
+				r.Config.Recovery = reconcile.LookUp(c.maxLatency, find)
+				r.Queue.Send(message("k", `{"amount":1}`))
+				r.runFor(12*time.Hour, consumer.Call(func(context.Context, string, order) (string, error) {
+					return "", errPlain // A second call would never complete the operation.
+				}))
+				r.WantState("k", store.StateCompleted)
+				r.WantEmpty()
+				got := r.Queue.Entry("m-k").Receives
+				if len(got) != len(asked)+1 || len(asked) != c.unknown+1 {
+					t.Fatalf("%d receives for the run and %d questions, want one each: received %v, asked %v",
+						len(got), len(asked), got, asked)
+				}
+				before := got[0]
+				for i, at := range asked {
+					late, step := got[i+1].Sub(at.Add(c.takes)), at.Sub(before)
+					if late < 0 || late > max(step/4, 10*time.Second) {
+						t.Errorf("received %v after the answer to question %d, which came after %v; want it soon after",
+							late, i+1, step)
+					}
+					before = at
 				}
 			})
 		})
 	}
+}
+
+// A redelivery that meets what a dead worker left tells the reconciler at once, however rarely that reads its list.
+func TestRedeliveryTellsTheReconciler(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		dead := r.abandoned("k", store.RerunUnlessBegun, 1)
+		dead.ClaimedAt, dead.OwnerWroteAt, dead.LockedUntil = time.Now(), time.Now(), time.Now().Add(time.Minute)
+		dead.Marks = []store.Mark{{Step: "pay", At: dead.ClaimedAt, State: store.StepOpen}}
+		dead.Handler, dead.Source = store.HandlerCall, r.Queue.Describe().Name
+		r.Store.Put(dead)
+		r.LookUp(workertest.Finds(true, nil))
+		ledgertest.Tuning(&r.Config.Ledger).ListEvery = 24 * time.Hour
+		r.Config.Reconciling.ScanEvery = reconcile.NeverScan
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.runFor(10*time.Minute, consumer.Call(func(context.Context, string, order) (string, error) {
+			t.Error("the payment was requested again")
+			return "", nil
+		}))
+		r.WantState("k", store.StateCompleted)
+		r.WantEmpty()
+	})
+}
+
+// When the reconciler has given up, or does not come to ask, the message waits as it would without one.
+func TestPendingBacksOffWhereNobodyAsks(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Reconciling.GiveUp = 1
+		var asked atomic.Int32
+		r.LookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+			asked.Add(1)
+			return "", false, errBroken
+		})
+		r.Handle = workertest.InStep(workertest.Fails(errPlain))
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(23 * time.Hour)
+		if n := len(r.Queue.Entry("m-k").Receives); n < 20 || n > 40 || asked.Load() != 1 {
+			t.Errorf("%d receives in a day, %d questions; want the doubling back-off and one question", n, asked.Load())
+		}
+		elapse(3 * time.Hour)
+		w.Stop()
+		r.WantDead("m-k", deadletter.Pending)
+		r.WantState("k", store.StateUnknown)
+	})
+}
+
+// The reconciler's work shows in its events and in Health.
+func TestReconcilerInCountsAndHealth(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		release, count := make(chan struct{}), r.reconciled()
+		r.LookUp(func(_ context.Context, q reconcile.Question) (string, bool, error) {
+			if q.Operation.ID == "hangs" {
+				<-release
+			}
+			return "found", true, nil
+		})
+		r.Handle = workertest.InStep(workertest.Fails(errPlain))
+		r.Queue.Send(message("k", `{"amount":1}`), message("hangs", `{"amount":1}`))
+		if h := r.Consumer().Health(); h.Reconciling {
+			t.Error("it runs before the start")
+		}
+		w := r.Start()
+		elapse(3 * time.Minute)
+		if h := w.Health(); !h.Reconciling || h.Backlog.HungQuestions != 1 || !h.Ready() {
+			t.Errorf("health %+v, want it reconciling, with one question that hangs", h)
+		}
+		if done, hung := count(reconcile.KindResolved), count(reconcile.KindHung); done != 1 || hung != 1 {
+			t.Errorf("%d resolved and %d hung, want one of each", done, hung)
+		}
+		r.WantState("k", store.StateCompleted)
+		close(release)
+		elapse(time.Minute)
+		if h := w.Health(); h.Backlog.HungQuestions != 0 {
+			t.Errorf("%d questions hang, want none", h.Backlog.HungQuestions)
+		}
+		w.Stop()
+		if w.Health().Reconciling {
+			t.Error("it runs after the stop")
+		}
+	})
+}
+
+// What is completed costs the reconciler nothing: no read for a run that ended, nor for a duplicate of it.
+func TestFinishedOperationsCostTheReconcilerNothing(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.LookUp(workertest.Finds(false, nil))
+		copied := message("k", `{"amount":1}`)
+		copied.ID = "copy"
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		r.Queue.Send(copied)
+		elapse(10 * time.Minute)
+		w.Stop()
+		if n := r.Store.CallsFor("k"); n != 3 {
+			t.Errorf("%d calls for the record, want claim, completion and the duplicate's claim", n)
+		}
+		r.WantEmpty()
+	})
+}
+
+// reconciled returns a function that counts the reconciler's events of a kind.
+func (r *rig) reconciled() func(reconcile.Kind) int {
+	var mu sync.Mutex
+	counts := map[reconcile.Kind]int{}
+	r.Config.Reconciling.Observe = func(_ context.Context, e reconcile.Event) {
+		mu.Lock()
+		defer mu.Unlock()
+		counts[e.Kind]++
+	}
+	return func(k reconcile.Kind) int {
+		mu.Lock()
+		defer mu.Unlock()
+		return counts[k]
+	}
+}
+
+// A refundDesk is a table, and the settings of the workers that pay its one refund.
+type refundDesk struct {
+	t        *testing.T
+	table    *records.Store
+	recovery dedupe.Recovery
+}
+
+func underEveryRecovery(t *testing.T, test func(t *testing.T, d refundDesk)) {
+	t.Helper()
+	for name, recovery := range map[string]dedupe.Recovery{
+		"SameKey": dedupe.SameKey(24 * time.Hour), "AtMostOnce": dedupe.AtMostOnce(),
+		"AtLeastOnce": dedupe.AtLeastOnce(), "LookUp": reconcile.LookUp(time.Minute, workertest.Finds(false, errPlain)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { test(t, refundDesk{t, records.New(), recovery}) })
+		})
+	}
+}
+
+// worker has a queue of its own. That holds the refund's message, unless pay is nil.
+func (d refundDesk) worker(table store.Store, pay func() error) *consumer.Consumer {
+	d.t.Helper()
+	q := memory.New(memory.Config{})
+	if pay != nil {
+		q.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")})
+	}
+	return d.workerOf(q.Source(), table, pay)
+}
+
+func (d refundDesk) workerOf(source queue.Source, table store.Store, pay func() error) *consumer.Consumer {
+	d.t.Helper()
+	c, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: source, Store: table, Recovery: d.recovery,
+		Handler: consumer.Call(func(context.Context, string, int) (string, error) { return "re_1", pay() }),
+		Ledger:  dedupe.Config{AttemptBound: 2}, Logger: slog.New(slog.DiscardHandler),
+		Advanced: consumer.Advanced{Reconciling: reconcile.Config{GiveUp: 2}},
+	})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return c
+}
+
+// wantCountedUntilResolved lets a process that has never seen the message count the refund, and then a sweep.
+func (d refundDesk) wantCountedUntilResolved(within time.Duration) {
+	d.t.Helper()
+	want := func(when string, c *consumer.Consumer, people int) {
+		d.t.Helper()
+		if b := c.Health().Backlog; !b.Fresh() || b.People != people || b.ListedSince.IsZero() != (people == 0) {
+			d.t.Errorf("%s: got %+v, want a fresh count of %d for people", when, b, people)
+		}
+	}
+	w := workertest.StartWorker(d.t, d.worker(d.table, nil))
+	defer w.Stop()
+	elapse(within)
+	want("at first", w.Consumer, 1)
+	elapse(3 * time.Hour)
+	want("three hours later", w.Consumer, 1)
+	function := d.worker(d.table, nil)
+	if err := function.Sweep(d.t.Context()); err != nil {
+		d.t.Fatal(err)
+	}
+	want("after a sweep", function, 1)
+	rec, err := w.Ledger().Load(d.t.Context(), dedupe.Key{Operation: "refund", ID: "order-17"})
+	if err == nil {
+		_, err = decision.Resolve(d.t.Context(), w.Ledger(), rec, "ann", "paid by hand", store.StateCompleted, nil)
+	}
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	elapse(2 * time.Minute)
+	want("after the decision", w.Consumer, 0)
+}
+
+func TestWhatWaitsForAPersonIsCountedUntilItIsResolved(t *testing.T) {
+	t.Parallel()
+	for name, answer := range map[string]error{
+		"no answer": errors.New("timed out"), "refused for hours": dedupe.Unavailable(errors.New("403")),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+				first := workertest.StartWorker(t, d.worker(d.table, func() error { return answer }))
+				elapse(30 * time.Minute)
+				first.Stop()
+				d.wantCountedUntilResolved(4 * time.Hour)
+			})
+		})
+	}
+}
+
+// cutOff is a table that its process can no longer write to.
+type cutOff struct {
+	*records.Store
+
+	cut atomic.Bool
+}
+
+func (s *cutOff) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next store.Record) (store.Record, error) {
+	if s.cut.Load() {
+		return store.Record{}, errPlain
+	}
+	return s.Store.Swap(ctx, key, e, next)
+}
+
+func TestOneProcessListsAnOperationWhoseWorkerAndMessageAreGone(t *testing.T) {
+	t.Parallel()
+	underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+		table := &cutOff{Store: d.table}
+		dying := workertest.StartWorker(t, d.worker(table, func() error {
+			table.cut.Store(true)
+			return nil
+		}))
+		elapse(time.Second)
+		dying.Stop()
+		d.wantCountedUntilResolved(26 * time.Hour) // An operation that may run again waits a day for its message.
+	})
+}
+
+// forbidding refuses some queries, as a role does that lacks a permission.
+type forbidding struct {
+	*records.Store
+
+	refuses func(store.Query) bool
+}
+
+func (s forbidding) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	if s.refuses(q) {
+		return store.Listing{}, fmt.Errorf("%w: access denied", store.ErrSetup)
+	}
+	return s.Store.List(ctx, q)
+}
+
+// A function that only handles batches never lists. Each refusal would use up a receive of healthy messages.
+func TestBatchNeedsNoPermissionToList(t *testing.T) {
+	t.Parallel()
+	underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+		q := memory.New(memory.Config{})
+		q.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")})
+		source := q.Source()
+		table := forbidding{d.table, func(store.Query) bool { return true }}
+		c := d.workerOf(source, table, func() error { return nil })
+		messages, err := source.Receive(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if events, err := c.Handle(t.Context(), messages); err != nil || events[0].Disposition != queue.Acked {
+			t.Errorf("got %v and %v, want an ack", events, err)
+		}
+		if err := c.Sweep(t.Context()); !errors.Is(err, dedupe.ErrSetup) {
+			t.Errorf("a sweep: got %v, want a set-up error", err)
+		}
+	})
+}
+
+func TestWorkerThatMayNotListDoesNotStart(t *testing.T) {
+	t.Parallel()
+	underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+		for want, refuses := range map[string]func(store.Query) bool{
+			"the attention list cannot be read": func(q store.Query) bool { return q.Attention },
+			"the records cannot be scanned":     func(q store.Query) bool { return !q.Attention },
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			err := d.worker(forbidding{d.table, refuses}, nil).Run(ctx)
+			cancel()
+			if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want a set-up error that says %q", err, want)
+			}
+		}
+	})
 }

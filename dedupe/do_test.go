@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,8 +15,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 var hundred = []byte(`{"amount":100}`)
@@ -214,5 +218,170 @@ func TestDoWithAResult(t *testing.T) {
 			res.Headers["Location"] != "/1" || res.ContentType != "text/plain" {
 			t.Errorf("got %+v, %v", res, err)
 		}
+	}
+}
+
+// besideAWinner gives a ledger in which another call runs its handler for a while.
+func besideAWinner(t *testing.T, runs time.Duration, werr error) *dedupe.Ledger {
+	t.Helper()
+	l := newLedger(t, newRegister(), byMode["rerun"], dedupe.Config{})
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	ctx := context.WithoutCancel(t.Context())
+	wg.Go(func() {
+		_, err := ledgertest.Do(ctx, l, key, hundred, func(context.Context, *dedupe.Operation) (receipt, error) {
+			time.Sleep(runs)
+			return receipt{"winner"}, werr
+		})
+		if !errors.Is(err, werr) {
+			t.Errorf("the winner: got %v, want %v", err, werr)
+		}
+	})
+	synctest.Wait()
+	return l
+}
+
+func TestLoserWaitsForTheWinnersResult(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := besideAWinner(t, 990*time.Millisecond, nil)
+		reply, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.Wait(0))
+		if err != nil || !reply.Replayed || reply.Value.ID != "winner" {
+			t.Errorf("got %+v, %v; want the winner's result", reply, err)
+		}
+	})
+}
+
+// An attempt that had no effect leaves the operation to whoever waits.
+func TestLoserThatWaitsRunsWhatWasRetryable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := besideAWinner(t, 500*time.Millisecond, dedupe.NotCommitted(errors.New("busy")))
+		reply, err := ledgertest.Do(t.Context(), l, key, hundred, give(receipt{"loser"}, nil), dedupe.Wait(0))
+		if err != nil || reply.Replayed || reply.Value.ID != "loser" {
+			t.Errorf("got %+v, %v; want a run of its own", reply, err)
+		}
+	})
+}
+
+func TestLoserNeverWaitsForLongerThanItSaid(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		opts []dedupe.Option
+		want time.Duration
+	}{
+		"not asked to":  {nil, 0},
+		"no time left":  {[]dedupe.Option{dedupe.Wait(-1)}, 0},
+		"default":       {[]dedupe.Option{dedupe.Wait(0)}, time.Second},
+		"longer":        {[]dedupe.Option{dedupe.Wait(20 * time.Second)}, 20 * time.Second},
+		"context ended": {[]dedupe.Option{dedupe.Wait(time.Minute)}, 30 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l := besideAWinner(t, time.Hour, nil)
+				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+				defer cancel()
+				start := time.Now()
+				_, err := ledgertest.Do(ctx, l, key, hundred, neverRun(t), c.opts...)
+				if took := time.Since(start); !errors.Is(err, dedupe.ErrInProgress) || took != c.want {
+					t.Errorf("got %v after %v, want %v after %v", err, took, dedupe.ErrInProgress, c.want)
+				}
+			})
+		})
+	}
+}
+
+// The error of a nested operation says nothing about the outer handler's effect. The outer operation must neither rerun
+// nor fail.
+func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
+	for name, verdict := range map[string]func(error) error{
+		"not committed": dedupe.NotCommitted, "permanent": dedupe.Permanent,
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+				inner := dedupe.Key{Operation: "mail", ID: "inner"}
+				_, err := ledgertest.Do(t.Context(), l, key, hundred,
+					func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
+						return ledgertest.InStep(ctx, op, "pay", func(ctx context.Context, _ string) (receipt, error) {
+							_, err := ledgertest.Do(ctx, l, inner, []byte(`{"amount":1}`),
+								func(context.Context, *dedupe.Operation) (receipt, error) {
+									return receipt{}, verdict(errors.New("mail server says no"))
+								})
+							return receipt{}, err
+						})
+					})
+				if !errors.Is(err, dedupe.ErrOutcomePending) {
+					t.Errorf("got %v, want the outer outcome to be pending", err)
+				}
+				if rec, _ := l.Load(t.Context(), key); rec.State != store.StateUnknown {
+					t.Errorf("the outer operation is %v, want unknown: it had begun", rec.State)
+				}
+			})
+		})
+	}
+}
+
+type angry struct{}
+
+func (angry) MarshalJSON() ([]byte, error) { panic("no") }
+
+// The effect has happened: a result that cannot be encoded is left out, whatever way it fails.
+func TestResultWhoseEncodingPanicsIsOmitted(t *testing.T) {
+	t.Parallel()
+	if res := engine.JSONResult(angry{}); res.Omitted != store.OmittedNotEncodable || res.Body != nil {
+		t.Errorf("got %+v, want an omitted result", res)
+	}
+}
+
+// An operator's decision is refused if the record has changed since the operator read it.
+func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
+	ledgertest.InBubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		ctx := t.Context()
+		charge := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
+			return ledgertest.InStep(ctx, op, "charge", func(context.Context, string) (receipt, error) {
+				return receipt{}, errors.New("no answer")
+			})
+		}
+		_, _ = ledgertest.Do(ctx, l, key, hundred, charge)
+		old := lookedAt(ctx, l, key)
+		if _, err := decision.Resolve(ctx, l, old, "ann", "looked", store.StateRetryable, nil); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = ledgertest.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
+		for name, err := range map[string]error{
+			"resolve": second(decision.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateRetryable, nil)),
+			"override": second(decision.Override(ctx, l, old, rules.Override{
+				Action: rules.ActionAllowRetry, Operator: "bob", Reason: "old", Resend: "bob",
+			})),
+		} {
+			if !errors.Is(err, store.ErrConflict) {
+				t.Errorf("%s on an old view: got %v, want ErrConflict", name, err)
+			}
+		}
+		if rec := lookedAt(ctx, l, key); rec.State != store.StateUnknown {
+			t.Errorf("the record is %v, want unknown", rec.State)
+		}
+	})
+}
+
+func second(_ store.Record, err error) error { return err }
+
+// An errgroup ends its context with the error of another goroutine, and net/http then returns that error.
+func TestRequestThatItsCallerCutsShortStaysInDoubt(t *testing.T) {
+	t.Parallel()
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	_, err = dedupe.Do(ctx, ledger, key, hundred, dedupe.AtMostOnce(),
+		func(ctx context.Context, _ *dedupe.Operation) (string, error) {
+			cancel(errors.New("another goroutine has failed"))
+			return "", dedupe.Unavailable(&url.Error{Op: "Post", URL: "https://bank.example", Err: context.Cause(ctx)})
+		})
+	if !errors.Is(err, dedupe.ErrOutcomePending) {
+		t.Errorf("got %v, want the outcome to be pending", err)
 	}
 }

@@ -1,6 +1,9 @@
 package dedupe
 
 import (
+	"context"
+	"fmt"
+
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
@@ -34,4 +37,65 @@ func (op *Operation) OnRejected(f func(err error) error) { op.engine().OnRejecte
 // so far (nil at first), and returns the transaction to use. If the handler fails, the transaction is discarded.
 func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (store.Transaction, error)) error {
 	return op.engine().CompleteWith(join)
+}
+
+// Step performs one effect of an operation, such as a transfer, and stores the id that it returns.
+// Pass key to the provider, as the idempotency key or as a reference that a finder can search for.
+//
+//	id, err := dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+//		return provider.Refund(ctx, key, request)
+//	})
+//
+// A handler that has a step must put every effect in one. The code around its steps runs again in each attempt.
+//
+// The return of effect decides what the step is:
+//
+//	an id of up to 256 bytes    finished    every later attempt gets that id, and effect does not run
+//	Permanent                   declined    every attempt gets an error with its text that matches ErrDeclined
+//	NotCommitted, Unavailable   not begun   Step returns the error, and the step may run again
+//	RetryWithNewKey             not begun   the same, but the step gets a new key
+//	any other error, a panic    in doubt    the attempt is over, and the Recovery decides what follows
+//
+// When the attempt is over, later steps refuse to run, and the handler's return is ignored.
+// If an earlier attempt of the step may have taken effect, every error ends the attempt. [Permanent] is then no
+// decline, and a person decides.
+//
+// Make one request in a step, with the step's context, which ends when effect returns. Many clients repeat a request
+// by themselves. So unless a key protects the step, or the Recovery is [AtLeastOnce], a second request to the same host
+// is stopped before it leaves. The step is then in doubt, whatever it returns. Fetch tokens with provider.ReadOnly.
+//
+// An error proves that nothing happened only if no earlier request of the step has left, and the last one was answered
+// or never left. Step sees only the requests that net/http makes with its context: turn off the retries of any other
+// client. docs/providers.md has the details.
+//
+// The name is part of the key, so never change it. It has 1 to 64 characters of A-Z a-z 0-9 _ - and dots.
+// A step's input must come only from the request and from the ids of earlier steps, because nothing else is the same
+// in every attempt.
+//
+// In a loop, add a slash and the item's own id, never its position. The finder of "pay" serves every round.
+//
+//	for _, line := range order.Lines {
+//		if _, err := dedupe.Step(ctx, op, "pay/"+line.ID, pay(line)); err != nil {
+//
+// That id has 1 to 128 printable ASCII characters and no space. It is stored and logged. A first round with the id 0
+// is refused, because that is usually a position. An operation has at most 32 steps, so send one message for each item
+// of a longer list.
+//
+// If a handler falls back to another step after an error, a later attempt may get [ErrSkipped] for the first one.
+// Fall back then too. A handler that returns nil must have called every step that an earlier attempt may have finished.
+//
+// Run steps one at a time, and in the same order in every attempt. Otherwise Step refuses before the effect with an
+// error that matches [ErrSetup], and the attempt is over. Call outbox.Send and transactions outside steps.
+// The id is stored as plain text, so it must hold no secret.
+//
+// A step costs one write, which also saves the end of the step before. A replayed step costs none. Neither does the
+// first step under [AtLeastOnce], or a consumer.Call under [SameKey].
+// If the store refuses the write, Step keeps trying until ctx or the lease ends. An HTTP route gives up sooner.
+func Step(
+	ctx context.Context, op *Operation, name string, effect func(ctx context.Context, key string) (string, error),
+) (id string, err error) {
+	if op == nil {
+		return "", fmt.Errorf("dedupe: step %s: %w: there is no operation; call it in a handler", name, ErrSetup)
+	}
+	return op.engine().Step(ctx, name, effect)
 }

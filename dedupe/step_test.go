@@ -3,6 +3,7 @@ package dedupe_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestFinishedStepNeverRunsAgain(t *testing.T) {
@@ -208,4 +210,126 @@ func TestReplayedStepCostsNoCall(t *testing.T) {
 			return id, err
 		})
 	})
+}
+
+// The list changes between two attempts, as the rows of a query or the keys of a map do.
+func TestLoopPaysEachItemOnceOrIsRefused(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ later, effects, end string }{
+		"the same list":        {"b c d", "pay/b pay/c pay/d", "completed"},
+		"an item at the end":   {"b c d e", "pay/b pay/c pay/d pay/e", "completed"},
+		"an unpaid item goes":  {"b c", "pay/b pay/c", "completed"},
+		"an item at the start": {"a b c d", "pay/b pay/c", "listed"},
+		"another order":        {"d c b", "pay/b pay/c", "listed"},
+		"a paid item goes":     {"c d", "pay/b pay/c", "listed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inEachWorld(t, func(t *testing.T, w *world) {
+				rounds := func(items string) payout {
+					return w.steps(strings.Fields("pay/" + strings.ReplaceAll(items, " ", " pay/"))...)
+				}
+				w.faults["pay/c"] = []string{"timeout"}
+				_, _ = w.deliver(rounds("b c d"))
+				w.finish(rounds(c.later))
+				w.wantEnd(c.effects, c.end)
+			}, "SameKey", "LookUp", "Void", "AtMostOnce")
+		})
+	}
+}
+
+func TestItemWithTheIDZeroMayFollowAnother(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.finish(w.steps("pay/7", "pay/0"))
+		w.wantEnd("pay/7 pay/0", "completed")
+	})
+}
+
+func TestRefusedRoundSaysWhereItemsMustComeFrom(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["pay/c"] = []string{"down"}
+		_, _ = w.deliver(w.steps("pay/b", "pay/c"))
+		_, err := w.deliver(w.steps("pay/c"))
+		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "from the message") {
+			t.Errorf("got %v, want ErrSetup with advice about the loop's items", err)
+		}
+	}, "LookUp")
+}
+
+func TestDoWarnsOfAFunctionWithoutSteps(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		var log strings.Builder
+		w.ledger = newLedger(t, w.line, w.recovery, dedupe.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		_, err := w.deliver(func(context.Context, *dedupe.Operation) (string, error) { return w.request("pay", "") })
+		if got := strings.Contains(log.String(), "completed without a step"); err != nil || got != w.plan.NeedsSteps {
+			t.Errorf("got %v and the log %q, want a success, and a warning: %t", err, &log, w.plan.NeedsSteps)
+		}
+	})
+}
+
+// A check before the steps sees the first attempt's debit, and answers with a value.
+func TestSuccessCannotLeaveOutAnEarlierStep(t *testing.T) {
+	t.Parallel()
+	for name, faults := range map[string]map[string][]string{
+		"finished": {"pay": {"down"}}, "in doubt": {"debit": {"timeout"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inEachWorld(t, func(t *testing.T, w *world) {
+				w.faults = map[string][]string{"pay": faults["pay"], "debit": faults["debit"]}
+				h := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+					if len(w.effects) > 0 { // the balance is too low now
+						return "rejected: no funds", nil
+					}
+					return w.steps("debit", "pay")(ctx, op)
+				}
+				_, _ = w.deliver(h)
+				reply, _ := w.deliver(h)
+				if rec := w.record(); rec.State == store.StateCompleted {
+					t.Errorf("completed as %q with the effects %v; marks %v, attention %v", reply.Value, w.effects,
+						rec.Marks, rec.NeedsAttention)
+				}
+			}, "SameKey", "LookUp")
+		})
+	}
+}
+
+var errBankDown = errors.New("bank down")
+
+func TestFallbackIsRepeatedAfterErrSkipped(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["backup"] = []string{"timeout"}
+		w.finish(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			id, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+				return "", dedupe.Unavailable(errBankDown)
+			})
+			if errors.Is(err, errBankDown) || errors.Is(err, dedupe.ErrSkipped) {
+				return w.step(ctx, op, "backup")
+			}
+			return id, err
+		})
+		w.wantEnd("backup", "completed")
+	}, "SameKey", "LookUp")
+}
+
+func TestSuccessAfterAStepThatDidNotHappenIsLogged(t *testing.T) {
+	t.Parallel()
+	for fallback, want := range map[bool]int{false: 1, true: 0} {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			var log strings.Builder
+			w.ledger = newLedger(t, w.line, w.recovery, dedupe.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			w.faults["pay"] = []string{"down"}
+			_, err := w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				if _, _ = w.step(ctx, op, "pay"); fallback {
+					return w.step(ctx, op, "backup")
+				}
+				return "paid", nil
+			})
+			if got := strings.Count(log.String(), "last step did not happen"); err != nil || got != want {
+				t.Errorf("fallback %t: got %v and %d warnings, want a success and %d", fallback, err, got, want)
+			}
+		}, "LookUp")
+	}
 }

@@ -2,7 +2,12 @@ package store
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // A Store keeps records. It is a compare-and-swap register for each key; the rules are in the ledger.
@@ -77,4 +82,125 @@ type Transaction interface {
 	// Discard rolls back whatever Swap has not committed, even if ctx has ended. It is called once, however the run
 	// ends, and Swap is not called afterwards.
 	Discard(ctx context.Context)
+}
+
+// Errors that a store wraps. Match them with [errors.Is].
+var (
+	// ErrSetup ("set-up cannot work"): a person must fix something, such as a missing table, queue or permission.
+	ErrSetup = sentinel.ErrSetup
+	// ErrConflict: [Store.Swap] did not find the expected record.
+	ErrConflict = errors.New("record is not as expected")
+	// ErrTooLarge: the store can never hold this record. A retry cannot help.
+	ErrTooLarge = errors.New("record too large for the store")
+	// ErrRejected: one of the application's writes in a [Transaction] was refused, so this try wrote nothing.
+	// An earlier, delayed try can still be committed until the record changes.
+	ErrRejected = errors.New("a write in the transaction was refused")
+	// ErrAborted: a [Transaction] was rolled back through no fault of its writes, as after a deadlock or a restart.
+	// It wraps [ErrRejected], but the handler's OnRejected does not see it.
+	ErrAborted = fmt.Errorf("%w for now", ErrRejected)
+	// ErrNewerSchema: the record has a newer schema or an unknown fingerprint scheme. It is left to a newer worker.
+	ErrNewerSchema = errors.New("record was written by a newer version")
+	// ErrDamaged: this one record is invalid, for example because another program changed it. The store works.
+	ErrDamaged = errors.New("the stored record is damaged")
+)
+
+// Errors of [Key.Validate].
+var (
+	// ErrMissingKey: the key's ID is empty or blank.
+	ErrMissingKey = errors.New("idempotency_key_missing")
+	// ErrMalformedKey: the key or its scope cannot be accepted.
+	ErrMalformedKey = errors.New("idempotency_key_malformed")
+)
+
+// A Lister is a [Store] that can find records without their keys. Reconcilers and operators need one.
+//
+// The simplest Lister reads a page of all records and returns those that [Query.Finds]. Unless Whole is set, it leaves
+// out their results. Finds ignores segments, so it returns nothing unless Segment is 0.
+// A large store needs indexes for the two lists.
+type Lister interface {
+	// List returns one page of the records that q finds, of all tenants and operations, in any order. Any page may be
+	// short or empty. A page may lag behind recent writes, so load a record before you act on it.
+	List(ctx context.Context, q Query) (Listing, error)
+}
+
+// A Query asks for one of two lists, which is cheap, or for one of two scans, which read every record.
+type Query struct {
+	Page  string // "" for the first page, then the Next of the last Listing
+	Limit int    // the most records to read; 0 leaves it to the store
+
+	// Attention asks for the records that [Record.MayNeedAttention]. Unknown narrows them to [StateUnknown], so that
+	// no backlog can hide those. DueBy, if set, leaves out those with a later AttentionAt.
+	// The fields below are then ignored.
+	Attention, Unknown bool
+	DueBy              time.Time
+	// Relay asks for the records that await a relay: see [Record.AwaitsRelay]. The fields below are then ignored.
+	Relay bool
+
+	// Whole asks for complete records, with their results, for operators and exports. It includes expired records.
+	// Only the next three fields then apply.
+	Whole         bool
+	States        []State   // if set, only records in these states
+	ClaimedBefore time.Time // if set, only records whose last claim was before this time
+	// Unreadable, if set, is called for each item that is skipped: it is damaged, has a newer schema, or belongs to
+	// another program. id is a record's [Key.StoreID], or "" if its key is lost too. Any other id is no record's.
+	Unreadable func(id string, err error)
+
+	// A reconciler's scan finds the records that meet any of these conditions. A zero value finds none.
+	LockedBefore time.Time // in progress, with LockedUntil before this time
+	WaitingSince time.Time // retryable, not on the attention list, with AttentionAt set and before this time
+	Undispatched bool      // see [Record.Undispatched]
+
+	// Segment limits that scan to one of Of parts of the store, counted from 0. If Of is 0, there is one part.
+	Segment, Of int
+}
+
+// Finds reports whether the query asks for a record. A store's filter must agree with it.
+func (q Query) Finds(rec Record) bool {
+	if q.Attention {
+		due := q.DueBy.IsZero() || !rec.AttentionAt.After(q.DueBy)
+		return rec.MayNeedAttention() && due && (!q.Unknown || rec.State == StateUnknown)
+	}
+	if q.Relay {
+		return rec.AwaitsRelay()
+	}
+	if q.Whole {
+		return (len(q.States) == 0 || slices.Contains(q.States, rec.State)) &&
+			(q.ClaimedBefore.IsZero() || rec.ClaimedAt.Before(q.ClaimedBefore))
+	}
+	switch rec.State {
+	case StateInProgress:
+		return rec.LockedUntil.Before(q.LockedBefore)
+	case StateRetryable:
+		return rec.NeedsAttention == 0 && !rec.AttentionAt.IsZero() && rec.AttentionAt.Before(q.WaitingSince)
+	case StateCompleted:
+		return q.Undispatched && rec.Undispatched()
+	case StateAbsent, StateFailed, StateUnknown:
+	}
+	return false
+}
+
+// A Listing is one page of records.
+type Listing struct {
+	// Unless the query is Whole, Records are partial and hold no result. The two lists promise only Key and
+	// AttentionAt, and the attention list sets State if it is StateUnknown. So records can be counted without a Load.
+	// A scan also sets at least State, LockedUntil, NeedsAttention, Outgoing and DispatchedAt.
+	Records []Record
+	Next    string // the next page, or "" after the last
+	Read    int    // how many records the store read, found or not
+}
+
+// A Purge asks a store to delete one page of expired records.
+type Purge struct {
+	Page      string    // "" for the first page, then Purged.Next
+	Limit     int       // the most items to read; 0 leaves it to the store
+	ExpiredBy time.Time // required: now minus the ledger's SkewMargin, or earlier
+	DryRun    bool      // only count
+	// Wait, if set, is called before each delete, to limit the rate. An error ends the purge.
+	Wait func(context.Context) error
+}
+
+// Purged is the result of a [Purge].
+type Purged struct {
+	Next          string // the next page, or "" after the last
+	Read, Deleted int
 }

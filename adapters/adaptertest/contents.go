@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/claimonce/claimonce/queue"
 )
@@ -156,4 +158,135 @@ func (t *probe) wantUntouched(m *queue.Message, by string) {
 	if len(m.Attributes) != 1 || string(m.Body) != "body" || string(m.Attributes[0].Value) != "value" {
 		t.Fatalf("got %q with %+v after %s changed its copy, want what was sent", m.Body, m.Attributes, by)
 	}
+}
+
+func sizes() []promise {
+	return []promise{
+		{"large body", "a body of the broker's maximum size arrives intact", largeBody},
+		{"long values", "attribute values of the broker's maximum length arrive intact", longValues},
+	}
+}
+
+func largeBody(t *probe) {
+	w := t.worker()
+	body := countUp(t.rig.bodyBytes())
+	t.sendMessage(queue.Message{Body: body})
+	m := w.one()
+	t.whole("the body", m.Body, body)
+	w.ack(m)
+}
+
+func longValues(t *probe) {
+	w := t.worker()
+	value := countUp(t.rig.valueBytes())
+	sent := []queue.Attribute{{Name: "Text", Value: value}, {Name: "Bytes", Value: value, Binary: true}}
+	t.sendMessage(queue.Message{Body: []byte("body"), Attributes: sent})
+	m := w.one()
+	if len(m.Attributes) != len(sent) {
+		t.Errorf("got %d attributes, want %d", len(m.Attributes), len(sent))
+	}
+	for _, a := range m.Attributes {
+		t.whole("the value of "+a.Name, a.Value, value)
+	}
+	w.ack(m)
+}
+
+// countUp returns n bytes of non-repeating text, which reveals missing or swapped parts.
+func countUp(n int) []byte {
+	out := make([]byte, 0, n+20)
+	for i := 0; len(out) < n; i++ {
+		out = append(strconv.AppendInt(out, int64(i), 10), ' ')
+	}
+	return out[:n]
+}
+
+// whole compares long values without printing them.
+func (t *probe) whole(what string, got, want []byte) {
+	if bytes.Equal(got, want) {
+		return
+	}
+	same := 0
+	for same < min(len(got), len(want)) && got[same] == want[same] {
+		same++
+	}
+	t.Errorf("got %d bytes as %s, the first %d as they were sent, want all %d", len(got), what, same, len(want))
+}
+
+func identity() []promise {
+	return []promise{
+		{"same message", "a message keeps its id, group, time and contents over redelivery", sameMessage},
+		{"receives", "Receives counts the deliveries of a message, or is always 0", receives},
+		{"sent at", "SentAt is when the message was sent, or is always zero", sentAt},
+	}
+}
+
+func sameMessage(t *probe) {
+	w, other := t.pair()
+	attrs := []queue.Attribute{
+		{Name: "Idempotency-Key", Value: []byte("k")}, {Name: "Bytes", Value: []byte{0, 0xff}, Binary: true},
+	}
+	sent := queue.Message{Body: []byte("body"), Attributes: attrs}
+	if t.rig.Groups {
+		sent.Group = "g"
+	}
+	id := t.sendMessage(sent)
+	first := w.one()
+	if t.rig.Groups {
+		t.ofGroup("g", first)
+	}
+	w.nack(first, 0)
+	second := other.one()
+	if first.ID != id || second.ID != id || id == "" {
+		t.Errorf("got ids %q and %q, want %q twice", first.ID, second.ID, id)
+	}
+	if first.Group != second.Group || !first.SentAt.Equal(second.SentAt) {
+		t.Errorf("got group %q and time %v, then %q and %v, want the same again",
+			first.Group, first.SentAt, second.Group, second.SentAt)
+	}
+	if string(second.Body) != "body" {
+		t.Errorf("got body %q the second time", second.Body)
+	}
+	t.sameAttributes(second.Attributes, attrs)
+	other.ack(second)
+}
+
+func receives(t *probe) {
+	w, other := t.pair()
+	t.send("body")
+	for i := range 4 {
+		m := w.one()
+		if want := i + 1; m.Receives != want && m.Receives != 0 {
+			t.Errorf("got %d receives at delivery %d", m.Receives, want)
+		}
+		if i < 3 {
+			w.nack(m, 0)
+		} else {
+			w.ack(m)
+		}
+		w, other = other, w
+	}
+}
+
+// drift is the tolerance for the broker's clock.
+func (t *probe) drift() time.Duration {
+	if t.rig.FakeTime {
+		return t.rig.Grain
+	}
+	return time.Minute
+}
+
+func sentAt(t *probe) {
+	w := t.worker()
+	before := time.Now()
+	t.send("body")
+	after := time.Now()
+	elapse(time.Second + 2*t.rig.Grain)
+	m := w.one()
+	if m.SentAt.IsZero() {
+		t.Skipf("the broker does not say when a message was sent")
+	}
+	if m.SentAt.Before(before.Add(-t.drift())) || m.SentAt.After(after.Add(t.drift())) {
+		t.Errorf("got sent at %v, want between %v and %v", m.SentAt, before, after)
+	}
+	w.ack(m)
 }

@@ -2,10 +2,13 @@ package adaptertest
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"runtime/pprof"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -165,4 +168,30 @@ func (t *probe) sendMessage(m queue.Message) string {
 		t.Fatalf("the rig cannot send %.60q with %d attributes: %v", m.Body, len(m.Attributes), err)
 	}
 	return id
+}
+
+const markLabel = "adaptertest"
+
+// A mark is a profiler label. Goroutines inherit it, so it tells one check's goroutines from all others.
+type mark string
+
+func newMark() mark { return mark(rand.Text()) }
+
+// on applies the mark only while f runs.
+func (m mark) on(ctx context.Context, f func()) {
+	pprof.Do(ctx, pprof.Labels(markLabel, string(m)), func(context.Context) { f() })
+}
+
+// left returns the stacks of the marked goroutines. It skips idle HTTP connections, which the application owns.
+func (m mark) left() (stacks []string) {
+	var all strings.Builder
+	if err := pprof.Lookup("goroutine").WriteTo(&all, 1); err != nil {
+		return []string{err.Error()}
+	}
+	for stack := range strings.SplitSeq(all.String(), "\n\n") {
+		if strings.Contains(stack, string(m)) && !strings.Contains(stack, "net/http.(*persistConn)") {
+			stacks = append(stacks, stack)
+		}
+	}
+	return stacks
 }

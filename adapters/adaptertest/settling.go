@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"sync"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -182,4 +184,188 @@ func invalidDisposition(t *probe) {
 	}
 	w.nack(m, 0)
 	other.ack(other.one())
+}
+
+func losing() []promise {
+	return []promise{
+		{
+			"taken away",
+			"once another worker has the message, the old delivery is not held and cannot disturb that worker",
+			takenAway,
+		},
+		{
+			"acked not held",
+			"a delivery that was acked is not held, and a nack of it brings nothing back",
+			ackedIsNotHeld,
+		},
+		{
+			"nacked not held",
+			"a delivery that was nacked is not held: a second nack and an ack of it change nothing",
+			nackedIsNotHeld,
+		},
+		{"revoked", "Revoked is closed soon after the broker took a message back", revoked},
+	}
+}
+
+func (t *probe) notHeld(what string, err error) {
+	if !errors.Is(err, queue.ErrNotHeld) {
+		t.Errorf("%s: got %v, want queue.ErrNotHeld", what, err)
+	}
+}
+
+// harmless allows success too, because a broker may silently ignore a late call.
+func (t *probe) harmless(what string, err error) {
+	if err != nil {
+		t.notHeld(what, err)
+	}
+}
+
+func takenAway(t *probe) {
+	w, other := t.competing()
+	w.needExtend()
+	t.send("body")
+	old := w.one()
+	current := other.one() // after the visibility
+	taken := time.Now()
+	t.notHeld("extend", w.extend(old))
+	t.notHeld("nack", w.Nack(t.ctx, old, 0))
+	// A broker may honour or silently ignore a delete from an old delivery.
+	t.harmless("ack", w.Ack(t.ctx, old))
+	if left := t.rig.Visibility - time.Since(taken) - t.rig.Grain; left > 0 {
+		w.nothingFor(left / 2)
+	}
+	other.ack(current)
+	w.nothingFor(t.rig.Visibility + t.rig.Grain)
+}
+
+func ackedIsNotHeld(t *probe) {
+	w := t.worker()
+	t.send("body")
+	m := w.one()
+	w.ack(m)
+	if w.extends() {
+		t.notHeld("extend", w.extend(m))
+	}
+	t.harmless("nack", w.Nack(t.ctx, m, 0))
+	w.nothingFor(t.rig.Visibility + t.rig.Grain)
+}
+
+func nackedIsNotHeld(t *probe) {
+	w := t.worker()
+	t.send("body")
+	m := w.one()
+	before := time.Now()
+	w.nack(m, 2*time.Second)
+	if w.extends() {
+		t.notHeld("extend", w.extend(m))
+	}
+	t.harmless("nack", w.Nack(t.ctx, m, 0))
+	t.harmless("ack", w.Ack(t.ctx, m))
+	again := w.one()
+	t.due(before, 2*time.Second) // the late calls changed nothing
+	w.ack(again)
+}
+
+func revoked(t *probe) {
+	t.need(t.queue.Revoke != nil, "the rig cannot revoke")
+	w := t.worker()
+	id := t.send("body")[0]
+	m := w.one()
+	if m.Revoked == nil {
+		t.Fatalf("Revoked is nil, although the broker can take messages back")
+	}
+	select {
+	case <-m.Revoked:
+		t.Fatalf("Revoked is closed although the message is held")
+	default:
+	}
+	if err := t.queue.Revoke(t.ctx, m); err != nil {
+		t.Fatalf("the rig cannot revoke: %v", err)
+	}
+	select {
+	case <-m.Revoked:
+	case <-time.After(soon):
+		t.Fatalf("Revoked is not closed %v after the broker took the message back", soon)
+	}
+	if again := w.one(); again.ID != id {
+		t.Errorf("got %s, want %s, which was taken back", again.ID, id)
+	} else {
+		w.ack(again)
+	}
+}
+
+func deadLetters() []promise {
+	return []promise{
+		{
+			"dead letter",
+			"a dead letter holds the body, the attributes, the reason and the identity, and the original is removed",
+			deadLetter,
+		},
+		{
+			"dead letter fails",
+			"a message stays if it cannot be copied to the dead letters, and the error says so",
+			deadLetterFails,
+		},
+	}
+}
+
+func (t *probe) deadLetterer() *worker {
+	t.need(t.queue.DeadLetters != nil, "the source has no dead-letter queue")
+	return t.worker()
+}
+
+func deadLetter(t *probe) {
+	w := t.deadLetterer()
+	attrs := []queue.Attribute{
+		{Name: "Idempotency-Key", Value: []byte("k")}, {Name: "Bytes", Value: []byte{0, 0xff}, Binary: true},
+	}
+	t.sendMessage(queue.Message{Body: []byte("ключ 鍵"), Attributes: attrs})
+	m := w.one()
+	letter := queue.Disposal{Reason: deadletter.MalformedBody, Detail: "why", Identity: `{"key":"鍵"}`, Attempts: 3}
+	err := w.call("dead letter", func(ctx context.Context) error { return w.DeadLetter(ctx, m, letter) })
+	if err != nil {
+		t.Fatalf("dead letter: %v", err)
+	}
+	dead := t.deadNow()
+	if len(dead) != 1 {
+		t.Fatalf("got %d dead letters, want the one message", len(dead))
+	}
+	dead[0].Letter.Disposition = 0 // A copy need not say it.
+	if got := dead[0]; string(got.Message.Body) != "ключ 鍵" || !reflect.DeepEqual(got.Letter, letter) {
+		t.Errorf("got dead letter %q, %+v, want what was sent with %+v", got.Message.Body, got.Letter, letter)
+	}
+	for _, a := range attrs {
+		t.hasAttribute(dead[0].Message.Attributes, a)
+	}
+	w.nothingFor(t.rig.Visibility + t.rig.Grain)
+}
+
+func (t *probe) deadNow() []Dead {
+	dead, err := t.queue.DeadLetters(t.ctx)
+	if err != nil {
+		t.Fatalf("the rig cannot list dead letters: %v", err)
+	}
+	return dead
+}
+
+func deadLetterFails(t *probe) {
+	w := t.deadLetterer()
+	t.need(t.queue.BreakDeadLetters != nil, "the rig cannot make a copy fail")
+	id := t.send("body")[0]
+	m := w.one()
+	if err := t.queue.BreakDeadLetters(t.ctx); err != nil {
+		t.Fatalf("the rig cannot make a copy fail: %v", err)
+	}
+	err := w.call("dead letter", func(ctx context.Context) error {
+		return w.DeadLetter(ctx, m, queue.Disposal{Reason: deadletter.MalformedBody})
+	})
+	if err == nil {
+		t.Errorf("dead-lettering returned nil, although the copy failed")
+	}
+	w.nack(m, 0)
+	if again := w.one(); again.ID != id || string(again.Body) != "body" {
+		t.Errorf("got %s with %q, want %s, which was not copied", again.ID, again.Body, id)
+	} else {
+		w.ack(again)
+	}
 }

@@ -1,19 +1,23 @@
 package kafka_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
@@ -168,5 +172,182 @@ func TestTheLastCommitAddsTheMapThatWasLeftOut(t *testing.T) {
 				t.Errorf("got %d messages, %d idle commits, %v; want %d and none", len(messages), idle, err, want)
 			}
 		}
+	})
+}
+
+// A compacted topic has gaps, also wider ones than the source can count over while a record before them is not done.
+func TestCompactedTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		if err := x.CreateTopic("latest", 1, map[string]string{"cleanup.policy": "compact"}); err != nil {
+			t.Fatal(err)
+		}
+		x.kafka.Topic, x.cfg.AcceptShortWindow = "latest", "test"
+		const most = 70_000
+		all := make([]*kgo.Record, most)
+		for i := range all {
+			all[i] = &kgo.Record{Key: []byte("often")}
+		}
+		for _, i := range []int{0, 10, 11, 20, most - 1} {
+			all[i] = job(fmt.Sprint(i), fmt.Sprint(i), 0)
+		}
+		all[most-2] = job("often", "last", 0)
+		x.produce(all[:most-1]...)
+		x.produce(all[most-1])
+		x.Compact()
+		free := make(chan struct{})
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Key().ID == "0" {
+				return first(ctx, free, time.Hour)
+			}
+			return nil
+		}
+		w := x.start()
+		x.await("what can be counted is done", time.Minute, func() bool { return len(x.ran()) == 3 })
+		time.Sleep(time.Minute)
+		if p := w.source.Partitions()[0]; !p.Paused || p.Open != 3 {
+			t.Errorf("got %+v, want it paused with the stuck one and the two that are too far ahead", p)
+		}
+		close(free)
+		x.await("all are done", time.Minute, func() bool { return x.committed()[0] == most })
+		x.once(6)
+	})
+}
+
+// Positions that people or the broker have moved: what is there is run, and nothing twice.
+func TestPositionsThatMoved(t *testing.T) {
+	t.Parallel()
+	commit := func(x *team, offset int64) {
+		x.ask(func(admin *kadm.Client) {
+			var all kadm.Offsets
+			all.AddOffset("jobs", 0, offset, -1)
+			if err := admin.CommitAllOffsets(x.t.Context(), "g", all); err != nil {
+				x.t.Fatal(err)
+			}
+		})
+	}
+	for name, c := range map[string]struct {
+		move func(*team)
+		says string // the log
+	}{
+		"back":                 {func(x *team) { commit(x, 10) }, ""},
+		"beyond the log's end": {func(x *team) { commit(x, 1000) }, "moved back"},
+		"by expired records":   {func(x *team) { commit(x, 10); x.expire(50) }, "from=10 to=50"},
+		"all records are gone": {func(x *team) { x.expire(100) }, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newTeam(t, 1)
+				w := x.start()
+				x.jobs(0, 100)
+				x.await("the first are done", time.Minute, func() bool { return x.committed()[0] == 100 })
+				w.stop()
+				var log bytes.Buffer
+				x.kafka.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+				c.move(x)
+				x.batch(0, 1, 50)
+				w = x.start()
+				x.await("all are done", time.Minute, func() bool { return x.committed()[0] == 150 })
+				x.once(150)
+				w.stop()
+				if got := log.String(); c.says == "" && got != "" || !strings.Contains(got, c.says) {
+					t.Errorf("got the log %q, want %q", got, c.says)
+				}
+			})
+		})
+	}
+}
+
+func (x *team) expire(offset int64) {
+	if err := x.DeleteRecords("jobs", 0, offset); err != nil {
+		x.t.Fatal(err)
+	}
+}
+
+// A topic is deleted and made anew under a worker that still has records of the old one to do. Brokers before Kafka 4.2
+// would take their position for one of the new topic.
+func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
+	t.Parallel()
+	for name, version := range map[string]*kversion.Versions{"3.9": kversion.V3_9_0(), "latest": kversion.Stable()} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newTeam(t, 1, kfake.MaxVersions(version))
+				x.cfg.Workers = 1
+				x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
+					return first(ctx, nil, 50*time.Millisecond)
+				}
+				w := x.start()
+				x.jobs(0, 1000)
+				x.await("some are done", time.Minute, func() bool { return x.committed()[0] > 100 })
+				if err := errors.Join(x.DeleteTopic("jobs"), x.CreateTopic("jobs", 1, nil)); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(10 * time.Second)
+				w.stop()
+				before := len(x.ran())
+				x.batch(0, 1, 200)
+				x.start()
+				x.await("the new ones are done", time.Minute, func() bool { return x.committed()[0] == 200 })
+				x.once(before + 200)
+			})
+		})
+	}
+}
+
+// Before Kafka 3.1 a fetch names a topic by its name, so that the worker reads on in the new one: what it does there
+// counts.
+func TestTopicMadeAnewIsReadOnByOldBrokers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2, kfake.MaxVersions(kversion.V2_8_0()))
+		x.start()
+		both := func(n int64) func() bool {
+			return func() bool { return x.committed()[0] == n && x.committed()[1] == n }
+		}
+		x.jobs(0, 300)
+		x.jobs(1, 300)
+		x.await("all are done", time.Minute, both(300))
+		if err := errors.Join(x.DeleteTopic("jobs"), x.CreateTopic("jobs", 2, nil)); err != nil {
+			t.Fatal(err)
+		}
+		x.batch(0, 1, 200)
+		x.batch(1, 1, 200)
+		x.await("the new ones are done", time.Minute, both(200))
+		second := x.start() // partitions change their owner, and come back
+		time.Sleep(time.Minute)
+		second.stop()
+		x.batch(0, 2, 100)
+		x.batch(1, 2, 100)
+		x.await("and those after a rebalance", time.Minute, both(300))
+	})
+}
+
+// A broker that does not speak of a topic for a while does not make it another one.
+func TestTopicThatTheBrokerIsSilentAboutIsStillThere(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1, kfake.MaxVersions(kversion.V3_9_0()))
+		x.start()
+		x.jobs(0, 100)
+		x.await("all are done", time.Minute, func() bool { return x.committed()[0] == 100 })
+		x.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			x.KeepControl()
+			asked, ok := req.(*kmsg.MetadataRequest)
+			if !ok || !asked.IncludeTopicAuthorizedOperations {
+				return nil, nil, false
+			}
+			resp := asked.ResponseKind().(*kmsg.MetadataResponse) //nolint:forcetypeassert // it is
+			for _, topic := range asked.Topics {
+				one := kmsg.NewMetadataResponseTopic()
+				one.Topic, one.ErrorCode = topic.Topic, kerr.TopicAuthorizationFailed.Code
+				resp.Topics = append(resp.Topics, one)
+			}
+			return resp, nil, true
+		})
+		x.batch(0, 1, 100)
+		x.await("the others are done", time.Minute, func() bool { return x.committed()[0] == 200 })
 	})
 }

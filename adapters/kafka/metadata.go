@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -144,4 +147,139 @@ func (s *Source) checkGroup(ctx context.Context) error {
 		}
 	}
 	return nil // the group does not exist yet, or uses another protocol
+}
+
+// topicConfig is how long a topic keeps its records.
+type topicConfig struct {
+	compacted bool
+	retention time.Duration
+	told      bool // the broker reported the settings
+}
+
+func (s *Source) configs(ctx context.Context, topics ...string) (all map[string]topicConfig, err error) {
+	whileNew(ctx, func() error {
+		all, err = s.askConfigs(ctx, topics)
+		return err
+	})
+	return all, err
+}
+
+func (s *Source) askConfigs(ctx context.Context, topics []string) (map[string]topicConfig, error) {
+	all, err := kadm.NewClient(s.side.client).DescribeTopicConfigs(ctx, topics...)
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return map[string]topicConfig{}, nil // not fatal here; see maxRedelivery
+	}
+	if err != nil && len(all) == 0 {
+		return nil, s.explain("ask how long the topics keep records", ended(ctx, err))
+	}
+	out := map[string]topicConfig{}
+	for _, r := range all {
+		if kerr.IsRetriable(r.Err) { // the broker is not ready, or does not know a new topic yet
+			return nil, fmt.Errorf("kafka: ask how long the topic %s keeps records: %w", r.Name, r.Err)
+		}
+		c := topicConfig{told: r.Err == nil}
+		for _, x := range r.Configs {
+			switch x.Key {
+			case "cleanup.policy":
+				c.compacted = strings.Contains(x.MaybeValue(), "compact")
+			case "retention.ms":
+				c.retention = retentionOf(x.MaybeValue())
+			}
+		}
+		out[r.Name] = c
+	}
+	return out, nil
+}
+
+func retentionOf(text string) time.Duration {
+	ms, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || ms < 0 || ms > int64(queue.Forever/time.Millisecond) {
+		return queue.Forever
+	}
+	return time.Duration(ms) * time.Millisecond
+}
+
+// maxRedelivery ignores the Retry topic, because a record keeps its age there.
+func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
+	if s.unfit != nil || s.cfg.Retention > 0 {
+		return s.cfg.Retention, s.unfit
+	}
+	configs, err := s.configs(ctx, s.topics...)
+	if err != nil {
+		return 0, err
+	}
+	longest, err := s.longestOf(configs)
+	s.noteLongest(longest)
+	return longest, err
+}
+
+// longestOf returns how long any of the source's topics can keep a record.
+func (s *Source) longestOf(configs map[string]topicConfig) (longest time.Duration, _ error) {
+	for _, topic := range s.topics {
+		switch c := configs[topic]; {
+		case !c.told:
+			return 0, fmt.Errorf("kafka: the topic %s: %w: the broker does not say how long it keeps records; "+
+				"grant the worker DESCRIBE_CONFIGS on the topic, or set Config.Retention", topic, queue.ErrSetup)
+		case c.compacted:
+			longest = queue.Forever
+		default:
+			longest = max(longest, c.retention)
+		}
+	}
+	return longest, nil
+}
+
+const (
+	day = 24 * time.Hour
+	// usualRetention is the broker's default, log.retention.hours.
+	usualRetention = 7 * day
+)
+
+func (s *Source) window() time.Duration {
+	if s.cfg.Retention > 0 {
+		return s.cfg.Retention + day
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.longest > 0 && s.longest < queue.Forever {
+		return s.longest + day
+	}
+	return usualRetention + day
+}
+
+func (s *Source) pendingBound() time.Duration {
+	if s.cfg.Retry != "" {
+		return day
+	}
+	return 15 * time.Minute
+}
+
+// checkConfigs rejects settings that would lose dead letters or retries, and learns how long the topics keep records.
+func (s *Source) checkConfigs(ctx context.Context) error {
+	configs, err := s.configs(ctx, s.allTopics()...)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, topic := range []string{s.cfg.DeadLetter, s.cfg.Retry} {
+		if configs[topic].compacted {
+			errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: "+
+				"it is compacted, so of messages with one key all but the last would be lost; "+
+				"set its cleanup.policy to delete", topic, queue.ErrSetup))
+		}
+	}
+	longest, _ := s.longestOf(configs) // maxRedelivery reports the error.
+	if retry := configs[s.cfg.Retry]; retry.told && !retry.compacted && retry.retention < min(longest, usualRetention) {
+		errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: "+
+			"it keeps records for %v, so those that wait there could be lost; raise its retention.ms to that of "+
+			"the consumed topic, or a week", s.cfg.Retry, queue.ErrSetup, retry.retention))
+	}
+	s.noteLongest(longest)
+	return errors.Join(errs...)
+}
+
+func (s *Source) noteLongest(longest time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.longest = longest
 }

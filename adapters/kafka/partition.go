@@ -1,8 +1,11 @@
 package kafka
 
 import (
+	"context"
 	"fmt"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/claimonce/claimonce/internal/offsets"
 )
@@ -111,4 +114,173 @@ func (s *Source) Partitions() []Partition {
 		all = append(all, p.status())
 	}
 	return sorted(all)
+}
+
+// endsEvery is how often the source asks for end offsets.
+// Fetches are not enough: they can be old, and an empty one, such as behind an open transaction, tells nothing.
+const endsEvery = 10 * time.Second
+
+func (s *Source) learnEnds(ctx context.Context) {
+	t := time.NewTicker(endsEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			return
+		}
+		s.noticeRecreation(ctx)
+		within, cancel := context.WithTimeout(ctx, endsEvery)
+		// The next round asks again for missing offsets.
+		ends, _ := kadm.NewClient(s.side.client).ListEndOffsets(within, s.consumed()...)
+		cancel()
+		s.mu.Lock()
+		for tp, p := range s.parts {
+			if end, ok := ends.Lookup(tp.topic, tp.partition); ok && end.Err == nil {
+				p.end = end.Offset
+			}
+		}
+		s.mu.Unlock()
+	}
+}
+
+// tick runs the source's periodic work. After a crash, messages finished since the last commit come again.
+func (s *Source) tick(ctx context.Context) {
+	t := time.NewTicker(time.Second)
+	defer t.Stop()
+	measured := time.Now()
+	for {
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			return
+		}
+		s.commitAll(ctx)
+		if now := time.Now(); now.Sub(measured) >= time.Second {
+			measured = now
+			s.measure()
+			s.repeatFaults()
+		}
+		s.balance()
+		for _, p := range s.standing(time.Now()) {
+			s.cfg.Logger.Warn("a partition stands still: its oldest record is not done; "+
+				"look at what its operation waits for: a handler, its next attempt, or an unknown outcome",
+				"topic", p.Topic, "partition", p.Partition, "offset", p.Position,
+				"since", p.Since, "open", p.Open, "lag", p.End-p.Position)
+		}
+	}
+}
+
+func (s *Source) commitAll(ctx context.Context) {
+	s.committing.take()
+	defer s.committing.give()
+	s.commit(ctx, s.owned(), false)
+}
+
+// owned returns the currently assigned partitions.
+func (s *Source) owned() (all []*partition) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.parts {
+		all = append(all, p)
+	}
+	return all
+}
+
+// breathes exceeds a consumer's longest back-off after a failed Receive.
+const breathes = time.Minute
+
+// standing returns the partitions that have neither moved nor been reported for stallAfter.
+// It returns none while the consumer pauses.
+func (s *Source) standing(now time.Time) (all []Partition) {
+	paused := s.asking.Load() == 0 && s.running(s.owned()) == 0 // nobody asks for a record, or has one
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cool(now)
+	if paused && now.Sub(s.askedAt) > breathes {
+		for _, p := range s.parts {
+			p.movedAt = now
+		}
+	}
+	for _, r := range s.parked { // waiting in the Retry topic is not a stall
+		if first, _, _ := r.part.tracker.Base(); r.part.retries && r.receives == 0 && r.offset == first {
+			r.part.movedAt = now
+		}
+	}
+	for _, p := range s.parts {
+		since := p.movedAt
+		if p.toldAt.After(since) {
+			since = p.toldAt
+		}
+		if st := p.status(); st.Open > 0 && now.Sub(since) >= s.stallAfter {
+			p.toldAt = now
+			all = append(all, st)
+		}
+	}
+	return sorted(all)
+}
+
+// This file finds the states in which the client never reads a partition again, although the broker would let it.
+
+const (
+	// offsetTries is how often in a row the source joins its group again because a committed offset was refused.
+	// Each try stops all its partitions, so a lasting refusal must not go on costing them.
+	offsetTries = 5
+	// droppedFor is how long a partition stays without its offset before the source asks for a restart.
+	// A rebalance may bring the offset meanwhile, and the other partitions get time to work between restarts.
+	droppedFor = 5 * time.Minute
+)
+
+// rejoinIfRefusedLocked returns the error that makes the client join again. It is the only way to repeat the
+// question, because the client drops a partition whose offset was refused. refusal is nil if all offsets came.
+func (s *Source) rejoinIfRefusedLocked(refusal error) error {
+	if refusal == nil {
+		s.offsetRefusals = 0
+		return nil
+	}
+	s.offsetRefusals++
+	if s.offsetRefusals > offsetTries {
+		return nil
+	}
+	return refusal
+}
+
+// noticeRecreation asks whether a topic has another id than when the source joined. The client keeps the old id for
+// ever. A fetch alone cannot tell that from a deleted topic, or from a broker that has not heard of the topic yet.
+func (s *Source) noticeRecreation(ctx context.Context) {
+	s.mu.Lock()
+	suspect := s.idRefused
+	s.idRefused = false
+	s.mu.Unlock()
+	if !suspect {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	now, err := s.ask(ctx)
+	if err != nil {
+		return // The next refused fetch asks again.
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, topic := range s.consumed() {
+		before, id, unknown := s.joinedIDs[topic], now.ids[topic], [16]byte{}
+		if before != unknown && id != unknown && id != before {
+			s.recreated = fmt.Errorf("kafka: the topic %s was recreated, and only a new process reads it", topic)
+		}
+	}
+}
+
+// stuck is [queue.Traits].Stuck.
+func (s *Source) stuck() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.parts {
+		// A partition that has its offset may wait for a batch's stub. That ends by itself, and not by a restart.
+		dropped := p.fault != nil && p.tracker == nil
+		if dropped && time.Since(p.assignedAt) >= droppedFor {
+			return fmt.Errorf("kafka: read %s: %w", p, p.fault)
+		}
+	}
+	return s.recreated
 }

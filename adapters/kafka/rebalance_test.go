@@ -2,11 +2,22 @@ package kafka_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -70,4 +81,137 @@ func TestRebalanceWhileHandlersRunKAF01KAF04(t *testing.T) {
 			t.Errorf("got group %+v, want a partition for each", g)
 		}
 	})
+}
+
+// A storm: members join, stop and die under load, partitions move all the time, brokers answer with errors, handlers
+// fail, and there is little room. Each operation takes effect once, the position of a partition never goes back, and in
+// the end nothing is left.
+func TestRebalanceStorm(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) { storm(t, basetest.FirstSeed(t), nil) })
+}
+
+func storm(t *testing.T, seed uint64, options []kgo.Opt) {
+	t.Helper()
+	const partitions, batches, each = 6, 30, 10
+	x := newTeam(t, partitions)
+	x.kafka.Options = append(append(x.kafka.Options, kgo.SessionTimeout(3*time.Second),
+		kgo.RebalanceTimeout(3*time.Second), kgo.HeartbeatInterval(time.Second)), options...)
+	x.kafka.Drain = 2 * time.Second
+	rnd := rand.New(rand.NewPCG(seed, 1))
+	x.kafka.MaxRecords, x.kafka.MaxBytes = []int{5, 50, 4096}[rnd.IntN(3)], []int64{5000, 1 << 20}[rnd.IntN(2)]
+	x.kafka.Retry = []string{"", "retry"}[rnd.IntN(2)]
+	x.cfg.Ledger.AttemptBound = 50
+	x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
+		h := int(crc32.ChecksumIEEE([]byte(op.Key().ID)))
+		if err := first(ctx, nil, time.Duration(h%200)*time.Millisecond); err != nil {
+			return err
+		}
+		if h%13 == 1 && op.Attempt() < 3 {
+			return dedupe.RetryAfter(errors.New("later"), time.Duration(h%60)*time.Second)
+		}
+		return nil
+	}
+	commits := x.watchOwners()
+	live := []*member{x.start(), x.start()}
+	went := map[int32]int64{}
+	for i := range batches {
+		for p := range int32(partitions) {
+			x.batch(p, i, each)
+		}
+		fault := x.Fault(kfake.Fault{
+			Keys: stormy()[rnd.IntN(len(stormy())):][:1],
+			Err:  errorsOf()[rnd.IntN(len(errorsOf()))], Count: 1 + rnd.IntN(3),
+		})
+		time.Sleep(time.Duration(rnd.IntN(3000)) * time.Millisecond)
+		fault.Remove()
+		switch k := rnd.IntN(len(live)); rnd.IntN(6) {
+		case 0:
+			live[k].kill()
+			live[k] = x.start()
+		case 1:
+			live[k].stop()
+			live[k] = x.start()
+		case 2:
+			if len(live) < 5 {
+				live = append(live, x.start())
+			}
+		case 3:
+			if len(live) > 1 {
+				live[k].stop()
+				live = append(live[:k], live[k+1:]...)
+			}
+		}
+		now := x.committed()
+		for p, offset := range now {
+			if offset < went[p] {
+				t.Errorf("seed %d: the position of partition %d went back from %d to %d", seed, p, went[p], offset)
+			}
+		}
+		maps.Copy(went, now)
+	}
+	time.Sleep(time.Minute)
+	x.bury()
+	x.await("all are done", time.Hour, func() bool {
+		if len(x.ran()) < partitions*batches*each { // some wait in the Retry topic
+			return false
+		}
+		c := x.committed()
+		for p := range int32(partitions) {
+			if c[p] != batches*each {
+				return false
+			}
+		}
+		return true
+	})
+	x.once(partitions * batches * each)
+	if commits() == 0 {
+		t.Error("no commit was seen: whose they are was not looked at")
+	}
+}
+
+// bury tells kfake who is dead: it never forgets a member that died after it had joined and before it asked for its
+// part, as Kafka does when its session ends.
+func (x *team) bury() {
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
+	if err != nil {
+		x.t.Fatal(err)
+	}
+	defer client.Close()
+	for _, m := range x.members {
+		id := m.source.MemberID()
+		if !m.dead.Load() || id == "" {
+			continue
+		}
+		req, who := kmsg.NewPtrLeaveGroupRequest(), kmsg.NewLeaveGroupRequestMember()
+		who.MemberID = id
+		req.Group, req.Members = x.kafka.Group, append(req.Members, who)
+		if _, err := req.RequestWith(x.t.Context(), client); err != nil {
+			x.t.Error(err)
+		}
+	}
+}
+
+func stormy() []kmsg.Key {
+	return []kmsg.Key{
+		kmsg.Fetch, kmsg.OffsetCommit, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.SyncGroup,
+		kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat, kmsg.FindCoordinator, kmsg.LeaveGroup,
+	}
+}
+
+func errorsOf() []*kerr.Error {
+	return []*kerr.Error{
+		kerr.NotCoordinator, kerr.CoordinatorLoadInProgress, kerr.UnknownMemberID,
+		kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.NotLeaderForPartition,
+		kerr.UnknownServerError, kerr.RequestTimedOut, kerr.OffsetMetadataTooLarge,
+		kerr.FencedMemberEpoch, kerr.StaleMemberEpoch,
+	}
+}
+
+func (x *team) batch(partition int32, batch, n int) {
+	all := make([]*kgo.Record, n)
+	for i := range all {
+		all[i] = job(fmt.Sprintf("k%d", i%4), fmt.Sprintf("p%d-%d-%d", partition, batch, i), partition)
+	}
+	x.produce(all...)
 }

@@ -3,11 +3,17 @@ package kafka
 import (
 	"container/heap"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/internal/away"
+	"github.com/claimonce/claimonce/internal/offsets"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -113,4 +119,215 @@ func (s *Source) await(ctx context.Context, next time.Time) {
 	case <-s.closing:
 	case <-ctx.Done():
 	}
+}
+
+// poll fetches records while there is room. A full source stops polling but stays in its group.
+func (s *Source) poll(ctx context.Context) {
+	for {
+		n := s.awaitRoom(ctx)
+		if n == 0 {
+			return
+		}
+		fetches := s.client.PollRecords(ctx, n)
+		// Take the records in before AllowRebalance, or they could count for their partition's next assignment.
+		s.takeIn(fetches)
+		s.client.AllowRebalance()
+		s.balance()
+	}
+}
+
+func (s *Source) takeIn(fetches kgo.Fetches) {
+	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
+		if f.Err != nil {
+			s.fetchFailed(f.Topic, f.Partition, f.Err)
+		}
+		if len(f.Records) == 0 {
+			return
+		}
+		copies := make([]*content, len(f.Records))
+		for i, r := range f.Records {
+			copies[i] = copyOf(r)
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		p := s.parts[topicPartition{f.Topic, f.Partition}]
+		if p == nil {
+			s.cfg.Logger.Error("records arrived from a partition that is not assigned; they are left to its owner",
+				"topic", f.Topic, "partition", f.Partition)
+			return
+		}
+		if next := p.next(); next >= 0 && next < f.LogStartOffset {
+			s.cfg.Logger.Error("records were deleted before this group read them: "+
+				"the topic's retention ended, or somebody deleted them",
+				"topic", f.Topic, "partition", f.Partition, "from", next, "to", f.LogStartOffset)
+		}
+		for _, c := range copies {
+			p = s.admit(p, c)
+		}
+		p.end = max(p.end, f.HighWatermark) // the fetch may be an old one
+	})
+}
+
+func (s *Source) fetchFailed(topic string, partition int32, err error) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || errors.Is(err, errFetchAgain) {
+		return
+	}
+	if batch, ok := errors.AsType[*kgo.ErrDecompressTooLarge](err); ok {
+		s.admitUnreadable(batch)
+		return
+	}
+	if lost, ok := errors.AsType[*kgo.ErrDataLoss](err); ok { // reading goes on, from before the loss
+		s.cfg.Logger.Error("the broker has lost the end of a partition; "+
+			"lost records that were read may still take effect, and their replacements are read too",
+			"topic", lost.Topic, "partition", lost.Partition, "err", err)
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if topic == "" {
+		s.fault = s.explain("join the group "+s.cfg.Group, err)
+		signal(s.wake)
+		return
+	}
+	tp := topicPartition{topic, partition}
+	if p := s.parts[tp]; p != nil && p.tracker == nil { // The client drops a partition whose offset it cannot get.
+		p.fault = fmt.Errorf("its committed offset is unknown; fix the cause and restart the worker: %w", err)
+	}
+	if errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.InconsistentTopicID) {
+		s.idRefused = true
+	}
+	s.readFailed(tp, err)
+}
+
+// readFailed passes the error to Receive and holds LastPoll back. The caller holds mu.
+func (s *Source) readFailed(tp topicPartition, err error) {
+	now := time.Now()
+	if now.Sub(s.failedAt) > faultStands {
+		s.failingSince = now
+	}
+	s.failedAt, s.fault = now, s.explain("read "+tp.String(), err)
+	signal(s.wake)
+}
+
+// admit takes a record in. It returns a new partition if the position moved back, because the log was truncated or a
+// commit lay beyond its end. Other records may now have the same offsets, so the old state is void.
+func (s *Source) admit(p *partition, c *content) *partition {
+	if p.tracker == nil {
+		p.tracker, p.fault = offsets.New(-1, nil), nil
+	}
+	if c.offset < p.next() {
+		s.cfg.Logger.Warn("the position of a partition was moved back; reread messages count as duplicates",
+			"topic", p.topic, "partition", p.partition, "to", c.offset, "from", p.next())
+		s.leave(p)
+		before := p
+		p = s.newPartition(p.topicPartition)
+		p.tracker, p.paused, p.pausedAt = offsets.New(-1, nil), before.paused, before.pausedAt
+		// Before Kafka 3.1 a recreated topic looks like the old one, so the next commit must ask for its id.
+		p.topicID = [16]byte{}
+		s.parts[p.topicPartition] = p
+	}
+	p.last = c.offset
+	r := &record{content: c, part: p}
+	s.hold(r)
+	if len(p.late) > 0 || !s.track(r) {
+		p.late = append(p.late, r)
+	}
+	return p
+}
+
+// track reports false if the partition's tracker has no room for the record yet.
+func (s *Source) track(r *record) bool {
+	p := r.part
+	idle := p.tracker.Open() == 0
+	switch p.tracker.Add(r.offset, r.epoch) {
+	case offsets.Full:
+		return false
+	case offsets.Skip: // done in an earlier assignment
+		p.dirty = true
+		s.forget(r)
+		return true
+	case offsets.Take:
+	}
+	if idle {
+		p.movedAt = time.Now()
+	}
+	if p.retries && r.past != nil {
+		if r.past.group != "" && r.past.group != s.cfg.Group { // another group shares the topic
+			p.tracker.Done(r.offset)
+			p.dirty = true
+			s.forget(r)
+			return true
+		}
+		r.due = credibleDue(r.past.due)
+		if r.isStray() { // This wait comes on top of the longest delay, so credibleDue must not see it.
+			r.due = r.due.Add(deployTime)
+		}
+	}
+	if committed := credibleDue(p.inherited.Due(r.offset, time.Time{})); committed.After(r.due) {
+		r.due = committed
+	}
+	if r.line = p.lineOf(r); r.line != nil {
+		if r.line.queue = append(r.line.queue, r); len(r.line.queue) > 1 {
+			return true
+		}
+	}
+	s.place(r)
+	return true
+}
+
+// credibleDue limits a due time that was read from a header or a commit. Any producer can write such a header.
+//
+// A time that no worker can have written is ignored. If it were only cut, each restart would begin the wait anew.
+func credibleDue(due time.Time) time.Time {
+	const clocksDiffer = 5 * time.Minute
+	if due.IsZero() {
+		return due
+	}
+	latest := time.Now().Add(away.Longest)
+	switch {
+	case due.After(latest.Add(clocksDiffer)):
+		return time.Time{}
+	case due.After(latest):
+		return latest
+	}
+	return due
+}
+
+// lineOf returns the line in which a record must wait, or nil if it is unordered.
+func (p *partition) lineOf(r *record) *line {
+	key := r.key
+	switch order := p.source.cfg.Order; {
+	case p.retries || order == OrderNone: // in the Retry topic, a long delay would hold up other records
+		return nil
+	case order == OrderPartition:
+		key = nil
+	case key == nil:
+		return nil
+	}
+	l := p.lines[string(key)] // allocates nothing
+	if l == nil {
+		group := p.topic + "/" + strconv.Itoa(int(p.partition)) + "/" + string(key)
+		l = &line{key: group[len(group)-len(key):], group: group}
+		p.lines[l.key] = l
+	}
+	return l
+}
+
+// place queues a record for delivery when it is due.
+func (s *Source) place(r *record) {
+	if !r.due.IsZero() && r.due.After(time.Now()) {
+		heap.Push(&s.parked, r)
+	} else {
+		s.ready.push(r)
+	}
+	signal(s.wake)
+}
+
+// catchUp admits the records that arrived while the tracker was full.
+func (s *Source) catchUp(p *partition) {
+	n := 0
+	for n < len(p.late) && s.track(p.late[n]) {
+		n++
+	}
+	p.late = slices.Delete(p.late, 0, n)
 }

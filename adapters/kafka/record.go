@@ -1,9 +1,16 @@
 package kafka
 
 import (
+	"cmp"
+	"container/heap"
+	"slices"
+	"strconv"
 	"time"
+	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A record is one delivery of a Kafka record, and its message's receipt. The content never changes, and the source's
@@ -76,4 +83,135 @@ type line struct {
 	key   string // "" for a whole partition or an empty key; an empty key differs from none
 	group string // the message's Group, which includes the partition
 	queue []*record
+}
+
+// id returns a record's location. A record in the Retry topic keeps its original location.
+func (r *record) id() string {
+	if r.isRetry() {
+		return r.past.source
+	}
+	return r.position()
+}
+
+func (r *record) position() string {
+	b := make([]byte, 0, 128) // A constant size stays on the stack.
+	b = append(append(b, r.part.topic...), '/')
+	b = append(strconv.AppendInt(b, int64(r.part.partition), 10), '/')
+	return string(strconv.AppendInt(b, r.offset, 10))
+}
+
+// isTombstone reports whether the record says that its key was deleted. An empty value is not a null one.
+func (c *content) isTombstone() bool { return c.key != nil && c.value == nil }
+
+const tombstoneHint = "it is a tombstone: set SkipTombstones in kafka.Config, or handle it as docs/kafka.md shows"
+
+// message returns a copy, so that a handler's changes cannot reach a later delivery.
+func (r *record) message() *queue.Message {
+	headers := r.originalHeaders()
+	n := len(r.key) + len(r.value)
+	for _, h := range headers {
+		n += len(h.Value)
+	}
+	bytes := make([]byte, 0, n)
+	keep := func(b []byte) []byte {
+		if b == nil {
+			return nil
+		}
+		from := len(bytes)
+		bytes = append(bytes, b...)
+		return bytes[from:len(bytes):len(bytes)]
+	}
+	m := &queue.Message{ID: r.id(), Body: keep(r.value), SentAt: r.sentAt(), Receives: r.receives, Receipt: r}
+	m.Clock = recordClock
+	m.Topic, m.RecordKey = r.firstTopic(), keep(r.key)
+	if r.line != nil {
+		m.Group = r.line.group
+	}
+	if r.past != nil {
+		m.Fault, m.Identity = r.past.fault, r.past.identity
+		if !r.part.retries { // in the Retry topic, the reason only explains the delay
+			m.DeadFor = r.past.reason
+		}
+	}
+	if m.Fault == nil && r.isStray() {
+		m.Fault = r.strayFault()
+	}
+	if m.Fault == nil && r.isTombstone() { // A stub has no value either.
+		m.Ignore, m.Hint = r.part.source.cfg.SkipTombstones, tombstoneHint
+	}
+	if len(headers) > 0 {
+		m.Attributes = make([]queue.Attribute, len(headers))
+		for i, h := range headers {
+			m.Attributes[i] = queue.Attribute{Name: h.Key, Value: keep(h.Value), Binary: !utf8.Valid(h.Value)}
+		}
+	}
+	m.HandedOver = r.part.gone
+	return m
+}
+
+// recordClock explains a refusal for age. A new record can be old, because its producer chooses the timestamp.
+const recordClock = "the Kafka record's timestamp, which its producer sets unless the topic has " +
+	"message.timestamp.type=LogAppendTime"
+
+// fifo hands records out in the order in which they became ready.
+type fifo struct {
+	all  []*record
+	head int
+}
+
+func (f *fifo) empty() bool { return f.head == len(f.all) }
+
+func (f *fifo) size() int { return len(f.all) - f.head }
+
+func (f *fifo) push(r *record) { f.all = append(f.all, r) }
+
+// pop removes the first record. There must be one.
+func (f *fifo) pop() *record {
+	r := f.all[f.head]
+	f.all[f.head] = nil
+	if f.head++; f.empty() {
+		f.all, f.head = f.all[:0], 0
+	} else if f.head > 1024 && f.head > len(f.all)/2 {
+		f.all, f.head = slices.Delete(f.all, 0, f.head), 0
+	}
+	return r
+}
+
+// dueHeap is a min-heap of records by due time.
+type dueHeap []*record
+
+func (h dueHeap) Len() int { return len(h) }
+
+func (h dueHeap) Less(i, j int) bool { return h[i].due.Before(h[j].due) }
+
+func (h dueHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+
+// Push implements [heap.Interface].
+func (h *dueHeap) Push(x any) { *h = append(*h, x.(*record)) } //nolint:forcetypeassert // nothing else is pushed
+
+// Pop implements [heap.Interface].
+func (h *dueHeap) Pop() any {
+	old := *h
+	r := old[len(old)-1]
+	old[len(old)-1] = nil
+	*h = old[:len(old)-1]
+	return r
+}
+
+// drop forgets the records of a partition.
+func (h *dueHeap) drop(p *partition) {
+	*h = slices.DeleteFunc(*h, func(r *record) bool { return r.part == p })
+	heap.Init(h)
+}
+
+func (f *fifo) drop(p *partition) {
+	f.all = slices.DeleteFunc(f.all[f.head:], func(r *record) bool { return r.part == p })
+	f.head = 0
+}
+
+func sorted(all []Partition) []Partition {
+	slices.SortFunc(all, func(a, b Partition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return all
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -275,5 +278,155 @@ func TestRecordFromTheFutureDoesNotWaitForADeployForEver(t *testing.T) {
 		if letters := x.PartitionInfo("dead", 0).HighWatermark; letters != 1 {
 			t.Errorf("got %d dead letters, want 1", letters)
 		}
+	})
+}
+
+// Each unknown record waits until it is 30 minutes old. So the waits of one key's records do not add up.
+func TestUnknownTypesHoldTheirKeyForHalfAnHourInAll(t *testing.T) {
+	t.Parallel()
+	const unknown = 3
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Options = append(x.kafka.Options, kgo.FetchMaxWait(time.Minute))
+		for i := range unknown {
+			r := job("ann", fmt.Sprint("view-", i), 0)
+			r.Headers = append(r.Headers, kgo.RecordHeader{Key: queue.DefaultOperationAttribute, Value: []byte("view")})
+			x.produce(r)
+		}
+		x.produce(job("ann", "behind", 0), job("bob", "beside", 0))
+		x.start()
+
+		<-time.After(29 * time.Minute)
+		if ran := x.ran(); len(ran) != 1 || ran["beside"] != 1 || len(x.dead()) > 0 {
+			t.Errorf("after 29 minutes: got the effects %v and %d dead letters, want only the other key's job",
+				ran, len(x.dead()))
+		}
+		x.await("the key goes on", 2*time.Minute, func() bool { return x.ran()["behind"] == 1 })
+		x.once(2)
+		letters := x.dead()
+		if len(letters) != unknown {
+			t.Errorf("got %d dead letters, want %d", len(letters), unknown)
+		}
+		for _, letter := range letters {
+			if got := header(letter, kafka.HeaderReason); got != deadletter.UnknownOperation {
+				t.Errorf("got the reason %q, want %q", got, deadletter.UnknownOperation)
+			}
+		}
+	})
+}
+
+func TestUSR13_DelaySurvivesItsWorker(t *testing.T) {
+	t.Parallel()
+	for name, replace := range map[string]func(*team, *member) *member{
+		"restart": func(x *team, old *member) *member { old.stop(); return x.start() },
+		"crash":   func(x *team, old *member) *member { old.kill(); return x.start() },
+		"rolling": func(x *team, old *member) *member {
+			defer old.stop()
+			defer time.Sleep(5 * time.Second)
+			return x.start()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x, opens := newTeam(t, 2), time.Now().Add(2*time.Minute)
+				x.kafka.Options = append(x.kafka.Options, kgo.SessionTimeout(6*time.Second))
+				var early atomic.Int32
+				x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
+					if left := time.Until(opens); left > 0 && op.Key().ID != "other" {
+						early.Add(1)
+						return dedupe.RetryAfter(errors.New("closed"), left)
+					}
+					return nil
+				}
+				x.jobs(0, 2)
+				x.jobs(1, 2)
+				w := x.start()
+				for range 3 {
+					time.Sleep(15 * time.Second)
+					w = replace(x, w)
+				}
+				x.produce(job("other", "other", 0))
+				x.await("another key runs meanwhile", 30*time.Second, func() bool { return x.ran()["other"] == 1 })
+				time.Sleep(time.Until(opens) + 2*time.Second)
+				x.once(5)
+				if got := early.Load(); got != 4 {
+					t.Errorf("got %d attempts before the delay ended, want the first of each of 4 jobs", got)
+				}
+			})
+		})
+	}
+}
+
+// One response has a Unix time in Retry-After, where seconds belong. The commit carries the delay to the next worker.
+func TestRetryAfterOfYearsBlocksAKeyForTwelveHours(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Key().ID == "first" && op.Attempt() == 1 {
+				return provider.StatusError(ctx, 503, http.Header{"Retry-After": {"1798310000"}}, nil)
+			}
+			return nil
+		}
+		x.produce(job("account", "first", 0), job("account", "second", 0))
+		w := x.start()
+		time.Sleep(time.Minute)
+		w.stop()
+		time.Sleep(12*time.Hour - 2*time.Minute)
+		x.start()
+		time.Sleep(30 * time.Second)
+		if got := x.ran(); len(got) != 0 {
+			t.Errorf("got the runs %v before 12 hours, want none", got)
+		}
+		x.await("the key goes on", time.Minute, func() bool { return len(x.ran()) == 2 })
+	})
+}
+
+func TestForgedDueTimeHidesNoRecord(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Topic = "retry" // The producer writes to the Retry topic itself.
+		dueIn := map[string]time.Duration{"forged": 13 * time.Hour, "fast-clock": 12*time.Hour + 4*time.Minute}
+		for id, in := range dueIn {
+			r := job(id, id, 0)
+			due := time.Now().Add(in).UTC().Format("2006-01-02T15:04:05.000Z")
+			r.Headers = append(r.Headers, kgo.RecordHeader{Key: "Claimonce-Due", Value: []byte(due)})
+			x.produce(r)
+		}
+		x.kafka.Topic, x.kafka.Retry = "jobs", "retry"
+		x.start()
+		time.Sleep(time.Minute)
+		if got := x.ran(); got["forged"] != 1 || got["fast-clock"] != 0 {
+			t.Errorf("got the runs %v, want only that of the forged record", got)
+		}
+		if got := time.Until(kafka.CredibleDue(time.Now().Add(dueIn["fast-clock"]))); got != 12*time.Hour {
+			t.Errorf("a fast clock's record: got a wait of %v, want 12h", got)
+		}
+	})
+}
+
+func TestStrayRetryWithTheLongestDelayStillWaitsForTheDeploy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Topic = "retry"
+		r := job("bob", "b", 0)
+		due := time.Now().Add(12 * time.Hour).UTC().Format("2006-01-02T15:04:05.000Z")
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: "Claimonce-Due", Value: []byte(due)},
+			kgo.RecordHeader{Key: kafka.HeaderSource, Value: []byte("more/0/0")})
+		x.produce(r)
+		x.kafka.Topic, x.kafka.Retry = "jobs", "retry"
+		first := x.start()
+		time.Sleep(time.Minute)
+		first.stop()
+		time.Sleep(12*time.Hour + 27*time.Minute)
+		x.start()
+		time.Sleep(time.Minute)
+		if got := len(x.dead()); got != 0 {
+			t.Errorf("got %d dead letters, want none until 30 minutes after the retry was due", got)
+		}
+		x.await("the retry is dead", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
 	})
 }

@@ -2,12 +2,15 @@ package kafka_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -16,8 +19,17 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
+
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	basetest.CollectLess()
+	m.Run()
+}
 
 // A site is a Kafka as tests reach it, real or not.
 type site struct {
@@ -202,4 +214,79 @@ func (b *site) letters(ctx context.Context, topic string) (all []adaptertest.Dea
 		all = append(all, d)
 	}
 	return all, err
+}
+
+// A setup describes a source, with the timing that only tests can change.
+type setup struct {
+	kafka.Config
+
+	Topic             string
+	Drain, StallAfter time.Duration
+}
+
+func (c setup) source() *kafka.Source {
+	s := kafka.Topic(c.Topic, c.Config)
+	s.Tune(c.Drain, c.StallAfter)
+	return s
+}
+
+// checked returns a source that has passed its check.
+func (c setup) checked(ctx context.Context) (*kafka.Source, error) {
+	s := c.source()
+	if err := s.Check(ctx); err != nil {
+		return nil, errors.Join(err, s.Close(ctx))
+	}
+	return s, nil
+}
+
+// A stall is the log line about a partition that stands still.
+type stall struct {
+	Msg       string `json:"msg"`
+	Topic     string `json:"topic"`
+	Partition int    `json:"partition"`
+	Position  int    `json:"offset"`
+	Open      int    `json:"open"`
+}
+
+// onStall returns a logger that calls f for each stall.
+func onStall(f stallWriter) *slog.Logger { return slog.New(slog.NewJSONHandler(f, nil)) }
+
+type stallWriter func(stall)
+
+// Write implements [io.Writer].
+func (f stallWriter) Write(line []byte) (int, error) {
+	var s stall
+	if json.Unmarshal(line, &s) == nil && strings.HasPrefix(s.Msg, "a partition stands still") {
+		f(s)
+	}
+	return len(line), nil
+}
+
+// register is the plainest store: adapters know none.
+type register struct {
+	mu  sync.Mutex
+	all map[string]store.Record
+}
+
+func newRegister() *register { return &register{all: map[string]store.Record{}} }
+
+// Load implements [store.Store].
+func (s *register) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.all[key.StoreID()].Clone(), nil
+}
+
+// Swap implements [store.Store].
+func (s *register) Swap(
+	_ context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stored := s.all[key.StoreID()]
+	if !expect.Met(stored) {
+		return stored.Clone(), fmt.Errorf("register: %w", store.ErrConflict)
+	}
+	s.all[key.StoreID()] = next.Clone()
+	return next, nil
 }

@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
@@ -145,3 +146,43 @@ func (s *Source) park(r *record, m *queue.Message, d queue.Disposal) error {
 	s.place(again)
 	return nil
 }
+
+// goesToRetry reports whether a record should move to the Retry topic, because its delay is long or too many wait.
+func (s *Source) goesToRetry(r *record, delay time.Duration) bool {
+	if s.cfg.Retry == "" || delay < time.Second || r.isBatch() {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return r.state == out && !r.part.left && !s.closed && (delay > parkFor || s.waitHere() > s.cfg.MaxRecords/4)
+}
+
+// waitHere counts the delayed messages in memory, except those from the Retry topic.
+func (s *Source) waitHere() (n int) {
+	for _, r := range s.parked {
+		if !r.part.retries {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *Source) copyToRetry(ctx context.Context, r *record, d queue.Disposal) error {
+	c := s.copyOf(r, s.cfg.Retry)
+	c.Headers = appendHeader(c.Headers, headerDue, time.Now().Add(d.Delay).UTC().Format(timeLayout))
+	c.Headers = appendHeader(c.Headers, headerReason, d.Reason)
+	if r.past != nil { // It may hold the first id of a redriven record.
+		c.Headers = appendHeader(c.Headers, headerIdentity, r.past.identity)
+	}
+	if d.Attempts > 0 {
+		c.Headers = appendHeader(c.Headers, headerAttempts, strconv.Itoa(d.Attempts))
+	}
+	if err := s.side.produce(ctx, c); err != nil {
+		return s.explain("write to the Retry topic "+s.cfg.Retry, err)
+	}
+	s.copied(r)
+	return nil
+}
+
+// parkFor is how long a message may wait in memory if there is a Retry topic.
+const parkFor = 30 * time.Second

@@ -2,8 +2,11 @@ package sqs
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -89,4 +92,136 @@ func (s *Source) stillHeld(ctx context.Context, m *queue.Message, d *delivery) e
 		return s.explain("dead-letter a message of", errTwelveHours)
 	}
 	return s.Extend(ctx, m)
+}
+
+const (
+	// largestStub also suits an older dead-letter queue whose settings the worker may not read.
+	largestStub = 256 << 10
+	// stubRoom is kept for a stub's attributes other than the identity.
+	stubRoom = 640
+	// maxStubs keeps one message from flooding a very small dead-letter queue.
+	maxStubs = 16
+)
+
+// refusesContent reports whether SQS refused a message for its size, its characters or its attributes.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessage.html
+func refusesContent(err error) bool {
+	code := codeOf(err)
+	return strings.HasPrefix(code, "InvalidParameterValue") || code == "InvalidMessageContents"
+}
+
+// sendStubs dead-letters a message that cannot be copied. SQS keeps no original, so the stubs carry it in parts.
+func (s *Source) sendStubs(ctx context.Context, f facts, id string, d *delivery, letter sheet) error {
+	text, err := d.asJSON()
+	if err != nil {
+		return err
+	}
+	room := stubRoom + len(letter.letter.Identity)
+	parts := splitText(text, max(min(f.deadLetterSize, largestStub)-room, utf8.UTFMax))
+	if len(parts) > maxStubs {
+		return fmt.Errorf("%w: the message is kept: raise the dead-letter queue's MaximumMessageSize from %d to 1 MiB",
+			queue.ErrNoDeadLetter, f.deadLetterSize)
+	}
+	for i, part := range parts {
+		label := fmt.Sprintf("%s %d/%d", id, i+1, len(parts))
+		letter.original = map[string]types.MessageAttributeValue{
+			attributeStub: {DataType: aws.String(stringType), StringValue: &label},
+		}
+		attrs, err := letter.attributes(room)
+		if err != nil {
+			return err
+		}
+		if _, err := s.client.SendMessage(ctx, d.input(f.deadLetterURL, part, attrs)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// asJSON is the message as it was received, with the field names of SendMessage.
+func (d *delivery) asJSON() (string, error) {
+	attrs := map[string]map[string]any{}
+	for name, a := range d.attributes {
+		attrs[name] = map[string]any{"DataType": a.DataType}
+		if isBinary(aws.ToString(a.DataType)) {
+			attrs[name]["BinaryValue"] = a.BinaryValue
+		} else {
+			attrs[name]["StringValue"] = a.StringValue
+		}
+	}
+	return compactJSON(map[string]any{"MessageBody": d.body, "MessageAttributes": attrs})
+}
+
+func compactJSON(v any) (string, error) {
+	var out strings.Builder
+	e := json.NewEncoder(&out)
+	e.SetEscapeHTML(false) // Each escape takes five bytes more.
+	if err := e.Encode(v); err != nil {
+		return "", fmt.Errorf("write the dead letter as JSON: %w", err)
+	}
+	return strings.TrimSuffix(out.String(), "\n"), nil
+}
+
+// splitText cuts valid UTF-8 between characters, into parts of at most size bytes.
+func splitText(text string, size int) (parts []string) {
+	for len(text) > size {
+		cut := size
+		for !utf8.RuneStart(text[cut]) {
+			cut--
+		}
+		parts, text = append(parts, text[:cut]), text[cut:]
+	}
+	return append(parts, text)
+}
+
+// DeadLetterURL returns the URL of the queue's dead-letter queue, or "" if it has none.
+func (s *Source) DeadLetterURL(ctx context.Context) (string, error) {
+	f, err := s.known(ctx)
+	return f.deadLetterURL, err
+}
+
+// Redrive sends a dead letter to queueURL and then deletes it here. The source must receive from a dead-letter queue.
+//
+// The message gets its original attributes back, plus Claimonce-Sent, so that it does not look new. It also
+// carries m.Identity, unless you clear that. If that makes more than ten, some are folded into Claimonce-Dead-Letter.
+// On a FIFO queue the message becomes the last of its group. See also [Config].KeptBefore.
+func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string) error {
+	const what = "redrive a message of"
+	d, err := s.deliveryOf(what, m)
+	if err != nil {
+		return err
+	}
+	if err := d.now().over(); err != nil { // another receiver may hold it now
+		return s.explain(what, err)
+	}
+	if err := sameKind(queueURL, s.url); err != nil {
+		return s.explain(what, err)
+	}
+	if err := s.stillHeld(ctx, m, d); err != nil {
+		return err
+	}
+	in := d.input(queueURL, d.body, d.first(s.sentAtEarliest(d), m.Identity))
+	in.MessageSystemAttributes = d.trace()
+	if _, err := s.client.SendMessage(ctx, in); err != nil {
+		return s.explainOf("redrive a message to", nameOf(queueURL), err)
+	}
+	return s.ack(ctx, m, nil)
+}
+
+// sentAtEarliest is when a dead letter was first sent, as far as that is known.
+func (s *Source) sentAtEarliest(d *delivery) time.Time {
+	if d.undated && s.cfg.KeptBefore == 0 && isFIFO(s.url) {
+		return d.sent.Add(-longestRetention)
+	}
+	return d.sent
+}
+
+// first returns the message's original attributes, plus the time of its sending and the identity.
+func (d *delivery) first(sent time.Time, identity string) map[string]types.MessageAttributeValue {
+	s := sheet{letter: queue.Disposal{Identity: identity}, sent: sent, original: d.past.original}
+	all, err := s.with(s.own())
+	if _, unread := s.original[attributeSent]; unread || err != nil { // The message must be refused again.
+		return s.original
+	}
+	return all
 }

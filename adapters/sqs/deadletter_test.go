@@ -19,8 +19,10 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/history"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func letter() queue.Disposal {
@@ -336,5 +338,126 @@ func TestHandedBackIsNoDeadLetter(t *testing.T) {
 			t.Errorf("got %v, want ErrNotHeld", err)
 		}
 		r.wantKept(0)
+	})
+}
+
+// The history is there where it has room, and never the reason why other attributes are put together.
+func TestDeadLetterTellsItsHistory(t *testing.T) {
+	t.Parallel()
+	past := history.History{
+		State:          store.StateUnknown,
+		FirstAttemptAt: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC), Redrive: "settle the record",
+		InDoubt: "charge", Finished: "reserve",
+	}
+	letter := queue.Disposal{
+		Reason: deadletter.Pending, Detail: "why", Identity: "hash", Attempts: 2, History: past.String(),
+	}
+	want := `{"state":"unknown","first_attempt_at":"2026-01-31T12:00:00.000Z","in_doubt":"charge",` +
+		`"finished":"reserve","redrive":"settle the record"}`
+	// Five of the letter's without it; no time of sending here.
+	for own, history := range map[int]string{0: want, 4: want, 5: ""} {
+		original := map[string]types.MessageAttributeValue{}
+		for i := range own {
+			original[fmt.Sprint("a", i)] = types.MessageAttributeValue{
+				DataType: aws.String("String"), StringValue: aws.String("v"),
+			}
+		}
+		got, err := adapter.Letter(original, letter, 4096)
+		if err != nil {
+			t.Fatal(err)
+		}
+		h := aws.ToString(got[adapter.AttributeHistory].StringValue)
+		if h != history || aws.ToString(got[adapter.AttributeReason].StringValue) != letter.Reason {
+			t.Errorf("beside %d attributes: got history %q in %d, want %q", own, h, len(got), history)
+		}
+	}
+	past.State = store.StateAbsent
+	letter.History = past.String()
+	if got, err := adapter.Letter(nil, letter, 4096); err != nil || got[adapter.AttributeHistory].StringValue != nil {
+		t.Errorf("got %v, %v, want no history where no record was looked at", got, err)
+	}
+}
+
+// Two operations with equal bodies, on queues that take the deduplication id from the body: with SQS's id the second
+// dead letter would be swallowed, and its original be deleted.
+func TestFIFODeadLettersAreNeverDeduplicated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFIFORig(t, nil)
+		r.dead = r.makeQueue("by-content.fifo",
+			map[string]string{"FifoQueue": "true", "ContentBasedDeduplication": "true"})
+		s := r.open(adapter.Config{DeadLetterURL: r.dead})
+		r.sendTo("a", "same", "same")
+		for _, m := range r.take(s, 2) {
+			if err := s.DeadLetter(t.Context(), m, queue.Disposal{Reason: "test"}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		letters := r.letters()
+		if len(letters) != 2 {
+			t.Fatalf("got %d dead letters, want 2", len(letters))
+		}
+		seen := map[string]bool{}
+		for _, m := range letters {
+			id := m.Attributes["MessageDeduplicationId"]
+			if m.Attributes["MessageGroupId"] != "a" || len(id) < 26 || seen[id] {
+				t.Errorf("dead letter in group %q with id %q, want group a and an id of its own",
+					m.Attributes["MessageGroupId"], id)
+			}
+			seen[id] = true
+		}
+		if left := r.inFIFO(); len(left) != 0 {
+			t.Errorf("left %+v", left)
+		}
+	})
+}
+
+// A redriven message that is dead-lettered again within five minutes.
+func TestFIFODeadLetterAfterARedrive(t *testing.T) {
+	inFIFO(t, func(t *testing.T, r *rig) {
+		s := r.open(adapter.Config{})
+		r.sendTo("a", "a0")
+		for i := range 2 {
+			if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], queue.Disposal{Reason: "test"}); err != nil {
+				t.Fatal(err)
+			}
+			list := r.letters()
+			if len(list) != 1 {
+				t.Fatalf("round %d: got %d dead letters, want 1", i, len(list))
+			}
+			r.sendTo("a", aws.ToString(list[0].Body))
+			elapse(time.Second)
+			if _, err := r.client.DeleteMessage(t.Context(), deleteOf(r.dead, list[0].ReceiptHandle)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
+// A redrive policy to a queue of the other kind, which SQS refuses and other servers take.
+func TestFIFODeadLetterQueueOfTheOtherKind(t *testing.T) {
+	inFIFO(t, func(t *testing.T, r *rig) {
+		r.answer(func(body string) string { return strings.ReplaceAll(body, "work-dead.fifo", "work-dead") })
+		wantError(t, r.open(adapter.Config{}).Check(t.Context()), true,
+			"work.fifo is a FIFO queue", "work-dead is not", "name a FIFO queue")
+	})
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.makeQueue("work-dead.fifo", map[string]string{"FifoQueue": "true"})
+		r.answer(func(body string) string { return strings.ReplaceAll(body, ":work-dead", ":work-dead.fifo") })
+		wantError(t, r.open(adapter.Config{}).Check(t.Context()),
+			true, "work is a standard queue", "name a standard queue")
+	})
+}
+
+// SQS gives a message that it moves to a FIFO dead-letter queue a new time, so the retentions add up.
+func TestFIFOLongestRedelivery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFIFORig(t, map[string]string{"MessageRetentionPeriod": "345600"})
+		s := r.open(adapter.Config{})
+		if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != 18*24*time.Hour {
+			t.Errorf("got %v, %v, want 4 + 14 days", got, err)
+		}
+		if got := s.Describe().Window; got != 0 {
+			t.Errorf("got the window %v, want none, because the default covers every queue", got)
+		}
 	})
 }

@@ -1,8 +1,16 @@
 package sqs
 
 import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/jsonvalue"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -54,4 +62,307 @@ func backdate(m *queue.Message, sent time.Time, clock string) {
 	if !earlier(m.SentAt, sent).Equal(m.SentAt) {
 		m.SentAt, m.Clock = sent, clock
 	}
+}
+
+// These hints explain why an SNS message seems to have no key.
+const (
+	hintNotification = "the message looks like an SNS envelope: " +
+		"open the queue with sqs.Queue(url, sqs.SNS), or switch raw message delivery of the subscription on"
+	hintSubscription = "the message looks like SNS asking to confirm a subscription of this queue: " +
+		"confirm it as SNS documents, then delete the message"
+)
+
+// mayBeSNS is a cheap test that rules out most messages.
+func mayBeSNS(body string) bool {
+	return strings.Contains(body, `"TopicArn"`) && strings.HasPrefix(strings.TrimLeft(body, " \t\r\n"), "{")
+}
+
+// unwrapSNS returns the new body.
+func (e Envelope) unwrapSNS(m *queue.Message, body string) string {
+	if !mayBeSNS(body) {
+		return body
+	}
+	object, err := jsonvalue.ReadObject(body)
+	kind := snsKind(object)
+	switch {
+	case kind == kindSubscription:
+		m.Unopened, m.Hint = "Message", hintSubscription
+		return body
+	case kind != kindNotification:
+		return body
+	case e == 0:
+		m.Unopened, m.Hint = "Message", hintNotification
+		return body
+	}
+	var n notification
+	if err == nil {
+		n, err = readNotification(object)
+	}
+	if err != nil {
+		m.Fault = fmt.Errorf("sqs: it looks like an SNS envelope that cannot be opened: %w", err)
+		return body
+	}
+	m.Body = []byte(n.message)
+	m.Attributes = append(m.Attributes, n.attributes...)
+	backdate(m, n.sent, "the SNS notification's Timestamp")
+	return n.message
+}
+
+const (
+	kindNotification = "Notification"
+	kindSubscription = "SubscriptionConfirmation"
+)
+
+// snsKind returns the kind of an SNS message, or "".
+// Every value of a repeated member counts, so a body that could be read as a notification never runs as something else.
+func snsKind(o jsonvalue.Object) string {
+	if !o.AnyText("TopicArn", "") || !o.AnyText("MessageId", "") {
+		return ""
+	}
+	for _, kind := range []string{kindNotification, kindSubscription} {
+		if o.AnyText("Type", kind) {
+			return kind
+		}
+	}
+	return ""
+}
+
+type notification struct {
+	message    string
+	attributes []queue.Attribute
+	sent       time.Time // zero if absent
+}
+
+func readNotification(o jsonvalue.Object) (n notification, err error) {
+	for _, name := range []string{"Type", "TopicArn", "MessageId"} {
+		if _, err := o.Text(name); err != nil {
+			return n, err
+		}
+	}
+	if n.message, err = o.Text("Message"); err != nil {
+		return n, err
+	}
+	if o.Has("Timestamp") {
+		stamp, err := o.Text("Timestamp")
+		if err != nil {
+			return n, err
+		}
+		if n.sent, err = time.Parse(time.RFC3339, stamp); err != nil || n.sent.IsZero() {
+			return n, errors.New("its Timestamp is not a time such as 2026-01-31T12:00:00.000Z")
+		}
+	}
+	if o.Has("MessageAttributes") {
+		n.attributes, err = readAttributes(o)
+	}
+	return n, err
+}
+
+func readAttributes(o jsonvalue.Object) ([]queue.Attribute, error) {
+	raw, err := o.One("MessageAttributes")
+	if err != nil {
+		return nil, err
+	}
+	list, err := jsonvalue.ReadObject(string(raw))
+	if err != nil {
+		return nil, fmt.Errorf("its MessageAttributes: %w", err)
+	}
+	// There can be tens of thousands, so searching the list would take seconds.
+	seen := make(map[string]bool, len(list))
+	var out []queue.Attribute
+	for _, m := range list {
+		a, err := readAttribute(m, seen[m.Name])
+		if err != nil {
+			// Leave the name out, because a sender can put anything into it.
+			return nil, fmt.Errorf("an attribute in it: %w", err)
+		}
+		seen[m.Name] = true
+		out = append(out, a)
+	}
+	return out, nil
+}
+
+// readAttribute decodes one SNS attribute. A String.Array stays JSON text.
+func readAttribute(m jsonvalue.Member, twice bool) (a queue.Attribute, err error) {
+	if twice {
+		return a, errors.New("its name stands twice")
+	}
+	v, err := readValue(m.Value)
+	return attributeOf(m.Name, v), err
+}
+
+const hintEventBridge = "the message looks like an EventBridge event: " +
+	`open the queue with sqs.Queue(url, sqs.EventBridge), and set the worker's Key to consumer.KeyField("/your_id")`
+
+func (e Envelope) unwrapEvent(m *queue.Message, body string) {
+	if !strings.Contains(body, `"detail-type"`) {
+		return
+	}
+	event, err := jsonvalue.ReadObject(body)
+	switch {
+	case !event.Has("detail-type") || !event.Has("source") || !event.Has("id"):
+		return
+	case e != EventBridge:
+		m.Unopened, m.Hint = "detail", hintEventBridge
+		return
+	case err == nil:
+		err = openEvent(m, event)
+	}
+	if err != nil {
+		m.Fault = fmt.Errorf("sqs: it looks like an EventBridge event that cannot be opened: %w", err)
+	}
+}
+
+func openEvent(m *queue.Message, event jsonvalue.Object) error {
+	detail, err := event.One("detail")
+	if err != nil {
+		return err
+	}
+	values := map[string]string{}
+	for _, name := range [...]string{"Id", "Source", "Detail-Type", "Account"} {
+		member := strings.ToLower(name)
+		if !event.Has(member) {
+			continue
+		}
+		if values[name], err = event.Text(member); err != nil {
+			return err
+		}
+		m.Attributes = append(m.Attributes, queue.Attribute{Name: "EventBridge-" + name, Value: []byte(values[name])})
+	}
+	if event.Has("time") {
+		text, _ := event.Text("time")
+		sent, err := time.Parse(time.RFC3339, text)
+		if err != nil || sent.IsZero() {
+			return errors.New("its time is not a time such as 2026-01-31T12:00:00Z")
+		}
+		backdate(m, sent, "the EventBridge event's time, which its producer may set")
+	}
+	// "Requested" and "Cancelled" may carry the same detail. The second must not pass for a duplicate.
+	m.Type = strconv.Itoa(len(values["Source"])) + ":" + values["Source"] + values["Detail-Type"]
+	m.Body = unquoted(event, detail)
+	m.Hint = "the body is the event's detail, so if your pointer starts with /detail, drop /detail"
+	return nil
+}
+
+// unquoted returns the object inside a detail that is a string. EventBridge Scheduler sends its detail as "{}".
+// Any other detail stays as it is.
+func unquoted(event jsonvalue.Object, detail []byte) []byte {
+	if !bytes.HasPrefix(detail, []byte(`"`)) {
+		return detail
+	}
+	text, err := event.Text("detail")
+	if err != nil || !strings.HasPrefix(strings.TrimSpace(text), "{") || !json.Valid([]byte(text)) {
+		return detail
+	}
+	return []byte(text)
+}
+
+const hintS3 = "the message looks like an S3 event: " +
+	"open the queue with sqs.Queue(url, sqs.S3), and set the worker's Key to consumer.KeyFunc(sqs.S3Key)"
+
+// S3Key is the key of an S3 event, for consumer.KeyFunc. It names the bucket, the object, the kind of event and S3's
+// sequencer, as in "photos/cat.jpg@ObjectCreated:Put@0066DA1CBF104C0D51". So each upload of an object is an operation.
+//
+// An event with several records has one key for all of them. If S3 repeated one of them alone, it would run again.
+func S3Key(m *queue.Message) (key string, ignore bool, err error) {
+	if isS3Test(string(m.Body)) {
+		return "", true, nil
+	}
+	records, err := readS3Records(m.Body)
+	ids := make([]string, len(records))
+	for i, r := range records {
+		ids[i] = r.id()
+	}
+	return strings.Join(ids, " "), false, err
+}
+
+// An s3Record has the members that a repeat has too.
+type s3Record struct {
+	EventName string    `json:"eventName"`
+	EventTime time.Time `json:"eventTime,omitzero"`
+	S3        struct {
+		Bucket struct {
+			Name string `json:"name"`
+		} `json:"bucket"`
+		Object struct {
+			Key       string `json:"key"`
+			Size      int64  `json:"size"`
+			ETag      string `json:"eTag"`
+			VersionID string `json:"versionId"`
+			Sequencer string `json:"sequencer"`
+		} `json:"object"`
+	} `json:"s3"`
+	Replication struct {
+		Rule string `json:"replicationRuleId"`
+	} `json:"replicationEventData,omitzero"`
+}
+
+func (r s3Record) id() string {
+	parts := []string{r.S3.Bucket.Name + "/" + r.S3.Object.Key, r.EventName, r.S3.Object.Sequencer}
+	if !r.sequenced() {
+		parts = append(parts, r.EventTime.UTC().Format(time.RFC3339Nano), r.S3.Object.VersionID, r.Replication.Rule)
+	}
+	// This keeps the parts apart. S3 has URL-encoded the object's key, so none of its own changes.
+	separators := strings.NewReplacer("@", "%40", " ", "+")
+	for i, part := range parts {
+		parts[i] = separators.Replace(part)
+	}
+	return strings.TrimRight(strings.Join(parts, "@"), "@")
+}
+
+// sampleSequencer is the one in AWS's documentation. LocalStack gives it to every event.
+const sampleSequencer = "0055AED6DCD90281E5"
+
+// sequenced reports whether the sequencer tells events apart. S3 promises that only for puts and deletes.
+func (r s3Record) sequenced() bool {
+	return r.S3.Object.Sequencer != "" && r.S3.Object.Sequencer != sampleSequencer &&
+		(strings.HasPrefix(r.EventName, "ObjectCreated:") || strings.HasPrefix(r.EventName, "ObjectRemoved:"))
+}
+
+// readS3Records sorts the records by their ids.
+func readS3Records(body []byte) ([]s3Record, error) {
+	var event struct{ Records []s3Record }
+	if json.Unmarshal(body, &event) != nil || len(event.Records) == 0 {
+		return nil, errors.New("the body is not an S3 event with Records; if it comes through SNS, set sqs.S3")
+	}
+	for _, r := range event.Records {
+		name := r.S3.Object.Key // encoding/json makes different invalid texts equal.
+		if r.S3.Bucket.Name == "" || name == "" || strings.ContainsRune(name, '\ufffd') ||
+			!r.sequenced() && r.EventTime.IsZero() {
+			return nil, errors.New("a record of the S3 event lacks its bucket, its object, or both sequencer and time")
+		}
+	}
+	slices.SortFunc(event.Records, func(a, b s3Record) int { return strings.Compare(a.id(), b.id()) })
+	return event.Records, nil
+}
+
+func isS3Test(body string) bool {
+	if !strings.Contains(body, `"s3:TestEvent"`) {
+		return false
+	}
+	o, err := jsonvalue.ReadObject(body)
+	return err == nil && o.AnyText("Service", "Amazon S3") && o.AnyText("Event", "s3:TestEvent") && !o.Has("Records")
+}
+
+func (e Envelope) readS3(m *queue.Message, body string) {
+	test := isS3Test(body)
+	switch {
+	case e != S3:
+		if test || strings.Contains(body, `"aws:s3"`) {
+			m.Hint = hintS3
+		}
+		return
+	case test:
+		m.Ignore = true
+		return
+	}
+	records, err := readS3Records(m.Body)
+	if err != nil {
+		return
+	}
+	for i, r := range records {
+		backdate(m, r.EventTime, "the S3 event's eventTime")
+		records[i].EventTime = time.Time{}
+	}
+	m.Hint = "set the worker's Key to consumer.KeyFunc(sqs.S3Key)"
+	m.Stable, _ = json.Marshal(map[string]any{"Records": records}) // These types always encode.
 }

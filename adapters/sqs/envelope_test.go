@@ -2,6 +2,7 @@ package sqs_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -248,4 +249,101 @@ func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
 			t.Errorf("got key %q, %v, %v and body %q of the message that came back", id, ok, err, m.Body)
 		}
 	})
+}
+
+func TestDetailThatIsAnObjectInAStringIsOpened(t *testing.T) {
+	for detail, want := range map[string]string{
+		`"{}"`:                `{}`,
+		`"{\"dryRun\":true}"`: `{"dryRun":true}`,
+		`{"dryRun":true}`:     `{"dryRun":true}`,
+		`"{no JSON"`:          `"{no JSON"`,
+		`"17"`:                `"17"`,
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			event := `{"id":"77aa-01","source":"aws.scheduler","detail-type":"Scheduled Event","detail":` + detail + `}`
+			m := r.takeOf(r.open(adapter.Config{Envelope: adapter.EventBridge}), event)
+			if string(m.Body) != want || m.Fault != nil {
+				t.Errorf("%s: got the body %s and the fault %v, want %s", detail, m.Body, m.Fault, want)
+			}
+		})
+	}
+}
+
+func TestMessageNamesTheClockOfItsEnvelope(t *testing.T) {
+	const old = `"1999-03-01T08:00:00Z"` // Fake time starts in the year 2000.
+	const event = `{"id":"e1","source":"shop","detail-type":"Paid","detail":{},"time":`
+	const upload = `{"Records":[{"eventName":"ObjectCreated:Put","eventTime":` + old +
+		`,"s3":{"bucket":{"name":"scans"},"object":{"key":"a.pdf","sequencer":"0A"}}}]}`
+	for _, c := range []struct {
+		envelope    adapter.Envelope
+		body, clock string
+	}{
+		{adapter.SNS, notification(`"Message":"{}","Timestamp":` + old), "SNS"},
+		{adapter.EventBridge, event + old + `}`, "EventBridge"},
+		{adapter.EventBridge, event + `"2001-03-01T08:00:00Z"}`, ""}, // The queue's own time is earlier.
+		{adapter.S3, upload, "S3"},
+		{0, `{}`, ""},
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			m := r.takeOf(r.open(adapter.Config{Envelope: c.envelope}), c.body)
+			if !strings.Contains(m.Clock, c.clock) || (m.Clock == "") != (c.clock == "") {
+				t.Errorf("%s: got the clock %q, want %q in it", c.body, m.Clock, c.clock)
+			}
+		})
+	}
+}
+
+func TestDifferentS3EventsHaveDifferentKeys(t *testing.T) {
+	t.Parallel()
+	const event = `{"Records":[{"eventName":"NAME","eventTime":"2026-01-31T12:00:00.100Z",` +
+		`"replicationEventData":{"replicationRuleId":"east"},"s3":{"bucket":{"name":"in"},` +
+		`"object":{"key":"a","versionId":"v1","sequencer":"0055AED6DCD90281E5"}}}]}`
+	for name, change := range map[string][2]string{
+		"ObjectCreated:Put":                    {".100Z", ".200Z"}, // LocalStack has this one sequencer only.
+		"ObjectTagging:Put":                    {"v1", "v2"},
+		"Replication:OperationMissedThreshold": {"east", "west"},
+	} {
+		one := strings.Replace(event, "NAME", name, 1)
+		a, _, errA := adapter.S3Key(&queue.Message{Body: []byte(one)})
+		b, _, errB := adapter.S3Key(&queue.Message{Body: []byte(strings.Replace(one, change[0], change[1], 1))})
+		if a == b || errA != nil || errB != nil {
+			t.Errorf("%s and %s: got the keys %s (%v) and %s (%v)", change[0], change[1], a, errA, b, errB)
+		}
+	}
+}
+
+// crowded is a notification with n attributes. The largest body that SQS takes has room for 32,000.
+func crowded(n int) string {
+	var b strings.Builder
+	for i := range n {
+		if i > 0 {
+			b.WriteByte(',')
+		}
+		fmt.Fprintf(&b, `"%05d":{"Type":"S","Value":""}`, i)
+	}
+	return `{` + topic + `,"Message":"x","MessageAttributes":{` + b.String() + `}}`
+}
+
+// Every attribute of a full body is read.
+func TestManyAttributesInANotification(t *testing.T) {
+	t.Parallel()
+	const n = 16_000
+	body := crowded(n)
+	if m := adapter.Unwrap(adapter.SNS, body); m.Fault != nil || len(m.Attributes) != n {
+		t.Errorf("got %d attributes, fault %v, want %d", len(m.Attributes), m.Fault, n)
+	}
+}
+
+// The cost of an attribute must not grow with their number: a poll of such messages would outlast its visibility before
+// any of them is held. Compare ns/attribute of the two.
+func BenchmarkAttributesOfANotification(b *testing.B) {
+	for _, n := range []int{100, 16_000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			body := crowded(n)
+			for b.Loop() {
+				adapter.Unwrap(adapter.SNS, body)
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*n), "ns/attribute")
+		})
+	}
 }

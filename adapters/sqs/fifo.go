@@ -4,13 +4,10 @@ import (
 	"crypto/rand"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
-
-	"github.com/claimonce/claimonce/queue"
 )
 
 const fifoSuffix = ".fifo"
@@ -55,27 +52,4 @@ func fifoFields(in *sqs.SendMessageInput, group string) {
 	if isFIFO(aws.ToString(in.QueueUrl)) {
 		in.MessageDeduplicationId = aws.String(rand.Text())
 	}
-}
-
-// nameAttempt gives a FIFO poll an id, so that a retry after a lost answer gets the same messages and handles.
-// Otherwise their groups would stand still until the visibility timeout ends.
-// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
-func nameAttempt(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = aws.String(rand.Text()) }
-
-// maxRedelivery is how long after its sending a message can come back from the queue or its dead-letter queue.
-// On FIFO queues the retentions add up, because SQS resets a message's time when it moves it.
-// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
-func (f facts) maxRedelivery(queueURL string) time.Duration {
-	if isFIFO(queueURL) {
-		return f.retention + f.deadLetterRetention
-	}
-	return max(f.retention, f.deadLetterRetention)
-}
-
-// checkKind applies sameKind to the dead-letter queue of the redrive policy.
-func (s *Source) checkKind(f *facts) error {
-	if err := sameKind(s.url, f.deadLetterURL); err != nil {
-		return fmt.Errorf("sqs: %w: %w", queue.ErrSetup, err)
-	}
-	return nil
 }

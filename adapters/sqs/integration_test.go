@@ -6,7 +6,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,8 +18,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/adapters/adaptertest"
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -159,4 +164,191 @@ func TestServerCheck(t *testing.T) {
 	wantError(t, missing.Check(t.Context()), true, "does not exist")
 	_, err := r.open(adapter.Config{Visibility: 30 * time.Second}).Receive(t.Context(), 1)
 	wantError(t, err, true, "does not exist")
+}
+
+// shortPolls keeps the checks quick, because Close waits for a running poll.
+var shortPolls = adapter.Config{WaitTime: 2 * time.Second}
+
+func TestServerContract(t *testing.T) {
+	t.Parallel()
+	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, shortPolls, false, patience(t))
+	rig.Known = knownOf(t, false)
+	adaptertest.Run(t, rig)
+}
+
+func TestServerContractOfAFIFOQueue(t *testing.T) {
+	t.Parallel()
+	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, shortPolls, true, patience(t))
+	rig.Known = knownOf(t, true)
+	adaptertest.Run(t, rig)
+}
+
+// patience is the visibility that the promises are checked with. Calls to moto wait for each other's long polls, so
+// that an extension can come late: there it is longer than it need be.
+func patience(t *testing.T) time.Duration {
+	t.Helper()
+	if serverName(t) == "moto" {
+		return 2 * serverVisibility
+	}
+	return serverVisibility
+}
+
+// knownOf is what the server breaks by itself, by its name.
+func knownOf(t *testing.T, fifo bool) map[string]adaptertest.Known {
+	t.Helper()
+	list, err := os.ReadFile("testdata/servers.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, queue, known := serverName(t), "standard", map[string]adaptertest.Known{}
+	if fifo {
+		queue = "fifo"
+	}
+	for line := range strings.Lines(string(list)) {
+		cells := strings.Split(strings.TrimSpace(line), " | ")
+		if len(cells) == 4 && cells[0] == server && cells[1] == queue {
+			known[cells[2]] = adaptertest.Known{
+				Why: server + " " + cells[3], Flaky: strings.HasPrefix(cells[3], "sometimes "),
+			}
+		}
+	}
+	return known
+}
+
+func drain(t *testing.T, client *sqs.Client, queue string) []queue.Message {
+	t.Helper()
+	all, err := drainQueue(t.Context(), client, queue)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// deviates is what is known of servers by other people: the rules that they break. A server that breaks one more, or
+// one less, fails, so that the list stays true.
+func deviates() map[string][]string {
+	return map[string][]string{
+		"localstack": {
+			"an id is recognised in its group only, if the queue says so",
+			"a receive is repeated by its attempt id",
+		},
+		"ministack": {"a receive is repeated by its attempt id"},
+		"moto": {
+			"an id is recognised for five minutes, though its message is deleted",
+			"an id is recognised in its group only, if the queue says so",
+			"a receive is repeated by its attempt id",
+		},
+	}
+}
+
+// SQS-13: what the server does with deduplication is told, whatever it is.
+func TestSQS13_ServerDeviations(t *testing.T) {
+	t.Parallel()
+	server := serverName(t)
+	expected, known := deviates()[server]
+	for _, d := range deviations() {
+		t.Run(d.name, func(t *testing.T) {
+			t.Parallel()
+			err := d.ask(t.Context(), serverClient(t))
+			listed := slices.Contains(expected, d.name)
+			switch {
+			case err == nil && listed:
+				t.Errorf("%s keeps this rule now: take it from the list of what it breaks", server)
+			case err == nil:
+			case listed:
+				t.Logf("%s does not do as SQS does, as is known: %v", server, err)
+			case known:
+				t.Errorf("%s does not do as SQS does, which is not known of it: %v", server, err)
+			default:
+				t.Skipf("this server does not do as SQS does, so nothing can be learnt from it here: %v", err)
+			}
+		})
+	}
+}
+
+// serverName tells the servers apart by pages that only they have.
+func serverName(t *testing.T) string {
+	t.Helper()
+	for name, path := range map[string]string{
+		"ministack": "/_ministack/health", "moto": "/moto-api/", "localstack": "/_localstack/info",
+	} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet,
+			strings.TrimSuffix(os.Getenv("CLAIMONCE_SQS_ENDPOINT"), "/")+path, http.NoBody)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = resp.Body.Close()
+		if resp.StatusCode == http.StatusOK {
+			return name
+		}
+	}
+	return "unknown"
+}
+
+// SQS-17 on a server by other people: ten attributes in, ten out, and after a move back they are what they were.
+func TestServerSQS17_DeadLetterOfTenAttributes(t *testing.T) {
+	t.Parallel()
+	r := onServer(t)
+	s := r.open(adapter.Config{})
+	sent := ten("X", value("Binary.png", "\x00\xff"))
+	r.put(r.queue, "body", sent)
+	m := r.take(s, 1)[0]
+	first := m.SentAt
+	if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+		t.Fatal(err)
+	}
+	out, err := r.client.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{
+		QueueUrl: &r.dead, WaitTimeSeconds: 5, MessageAttributeNames: []string{"All"},
+	})
+	if err != nil || len(out.Messages) != 1 {
+		t.Fatalf("got %+v, %v, want one dead letter", out, err)
+	}
+	dead := out.Messages[0]
+	if _, there := dead.MessageAttributes["X"]; there || len(dead.MessageAttributes) != 10 {
+		t.Errorf("got\n%s\nwant ten attributes without X", told(dead.MessageAttributes))
+	}
+	if got, err := adapter.Restore(dead.MessageAttributes); err != nil || told(got) != told(sent) {
+		t.Errorf("got %v and\n%s\nwant\n%s", err, told(got), told(sent))
+	}
+	r.put(r.queue, *dead.Body, dead.MessageAttributes)
+	if m := r.take(s, 1)[0]; !m.SentAt.Equal(first) || m.Fault != nil {
+		t.Errorf("got sent at %v, fault %v of the message that came back, want %v", m.SentAt, m.Fault, first)
+	}
+}
+
+func TestServerTakesOutgoingMessages(t *testing.T) {
+	t.Parallel()
+	r := onServer(t)
+	fifo := r.makeQueue("t-"+rand.Text()+".fifo", map[string]string{"FifoQueue": "true"})
+	for _, queue := range []string{r.queue, fifo} {
+		var all []dedupe.Outgoing
+		var want []string
+		for i := range 11 {
+			o := outgoing(queue, i)
+			o.Group = "g"
+			all, want = append(all, o), append(want, string(o.Body))
+		}
+		sender := adapter.NewSender(adapter.SenderConfig{Client: r.client})
+		if err := sender.Send(t.Context(), dispatch(all...)); err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, m := range drain(t, r.client, queue) {
+			got = append(got, string(m.Body))
+			if key, ok, err := m.Attribute("Idempotency-Key"); !ok || err != nil || key == "" {
+				t.Errorf("%s has no key", m.Body)
+			}
+		}
+		if queue == r.queue {
+			slices.Sort(got)
+			slices.Sort(want)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }

@@ -2,9 +2,17 @@ package sqs
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
+	"slices"
+	"strconv"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -121,3 +129,179 @@ func (s *Source) collect(ctx context.Context, p *poll, limit int) ([]*queue.Mess
 	}
 	return s.atMost(ctx, limit, p.msgs), nil
 }
+
+// A poll is one ReceiveMessage call. It outlives the Receive that started it, because SQS may still hand it messages,
+// which would then stay hidden. A later Receive collects its answer. If none does, its messages are handed back.
+type poll struct {
+	size             int
+	wait, visibility time.Duration
+	started          time.Time
+	cut              context.CancelFunc
+	inherited        bool // An earlier call of Receive started it.
+
+	msgs    []*queue.Message
+	err     error
+	expires time.Time // when the answer is too old to collect
+}
+
+func (s *Source) startLocked(ctx context.Context, p *poll) {
+	// Without a timeout, a silent network would stop all receiving.
+	ctx, cut := context.WithTimeout(context.WithoutCancel(ctx), p.wait+callTime)
+	p.started, p.cut = time.Now(), cut
+	s.polls = append(s.polls, p)
+	s.tasks.Go(func() { s.run(ctx, p) })
+}
+
+func (s *Source) fetching() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.polls {
+		n += p.size
+	}
+	return n
+}
+
+// forget removes a poll and returns how many are left.
+func (s *Source) forget(p *poll) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.polls = slices.DeleteFunc(s.polls, func(other *poll) bool { return other == p })
+	return len(s.polls)
+}
+
+func (s *Source) run(ctx context.Context, p *poll) {
+	defer p.cut()
+	out, err := s.receive(ctx, p)
+	answered := time.Now()
+	var got []*delivery
+	if p.err = err; err == nil {
+		got, p.msgs = make([]*delivery, len(out.Messages)), make([]*queue.Message, len(out.Messages))
+		for i := range out.Messages { // not under the lock: an envelope can be a megabyte of JSON
+			m := &out.Messages[i]
+			got[i] = s.newDelivery(m, p.started, answered.Add(p.visibility))
+			p.msgs[i] = view(m, got[i])
+			p.msgs[i].Group = groupOf(s.url, m)
+		}
+	}
+	s.mu.Lock()
+	if err == nil {
+		s.lastPoll = time.Now()
+	}
+	s.adaptLocked(p, answered.Sub(p.started))
+	s.holdLocked(got)
+	receiving := s.receiving
+	s.mu.Unlock()
+	if receiving != nil && s.offer(p, receiving) {
+		return
+	}
+	s.forget(p)
+	select {
+	case s.pollGone <- struct{}{}:
+	default:
+	}
+	s.giveBack(context.WithoutCancel(ctx), got)
+}
+
+// offer reports whether a Receive took the answer in time. The worker counts the visibility timeout from Receive's
+// return and keeps a tenth in reserve, so an answer may wait for half of that.
+func (s *Source) offer(p *poll, stopped <-chan struct{}) bool {
+	keep := min(p.visibility/20, time.Second)
+	p.expires = time.Now().Add(keep)
+	select {
+	case s.answers <- p:
+		return true
+	case <-time.After(keep):
+	case <-stopped:
+	}
+	return false
+}
+
+func (s *Source) receive(ctx context.Context, p *poll) (*sqs.ReceiveMessageOutput, error) {
+	in := s.receiveInput(p)
+	if isFIFO(s.url) {
+		nameAttempt(in) // A retry then gets the messages of the attempt that it repeats.
+		return s.client.ReceiveMessage(ctx, in)
+	}
+	// A retry after a lost response would leave that response's messages hidden, and nobody would notice.
+	return s.client.ReceiveMessage(ctx, in, func(o *sqs.Options) { o.Retryer = aws.NopRetryer{} })
+}
+
+// receiveInput always sets the visibility timeout, so that Extend stays right if somebody changes the queue's.
+func (s *Source) receiveInput(p *poll) *sqs.ReceiveMessageInput {
+	return &sqs.ReceiveMessageInput{
+		QueueUrl: &s.url, MaxNumberOfMessages: int32(p.size), //nolint:gosec // at most ten
+		WaitTimeSeconds:   int32(p.wait / time.Second),       //nolint:gosec // at most twenty
+		VisibilityTimeout: int32(p.visibility / time.Second), //nolint:gosec // at most twelve hours
+		// SQS returns only the requested attributes, and the key may be in any of them.
+		MessageAttributeNames:       []string{"All"},
+		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
+	}
+}
+
+// atMost hands back the messages beyond the caller's limit, since an inherited poll may have asked for more.
+// This keeps FIFO order: SQS delivers nothing of a group while an earlier message is in flight.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagegroupid-property.html
+func (s *Source) atMost(ctx context.Context, limit int, msgs []*queue.Message) []*queue.Message {
+	if len(msgs) <= limit {
+		return msgs
+	}
+	var more []*delivery
+	for _, m := range msgs[limit:] {
+		more = append(more, m.Receipt.(*delivery)) //nolint:forcetypeassert // made by view
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.closed { // else Close does it
+		s.tasks.Go(func() { s.giveBack(context.WithoutCancel(ctx), more) })
+	}
+	return msgs[:limit]
+}
+
+// handBackDelay is one delay for all of ds, so that no message returns before an earlier one of its group.
+func (s *Source) handBackDelay(ds []*delivery) (delay time.Duration) {
+	limit := s.Describe().MaxReceives
+	for _, d := range ds {
+		used, _ := strconv.Atoi(d.system[string(types.MessageSystemAttributeNameApproximateReceiveCount)])
+		delay = max(delay, away.Receives{Used: used, Limit: limit}.AfterHandBack())
+	}
+	return delay
+}
+
+// giveBack returns messages that no worker has run, in order. If that fails, they return after their visibility
+// timeout.
+func (s *Source) giveBack(ctx context.Context, ds []*delivery) {
+	delay := s.handBackDelay(ds)
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	for len(ds) > 0 {
+		n := min(len(ds), batchLimit)
+		var batch []*delivery
+		var hides []hide
+		for _, d := range ds[:n] {
+			if d.enter(ctx) == nil {
+				batch, hides = append(batch, d), append(hides, hide{d.handle, wholeSeconds(delay)})
+			}
+		}
+		ds = ds[n:]
+		if len(batch) == 0 {
+			continue
+		}
+		var failed error
+		s.hideBatch(ctx, hides, func(i int, err error) {
+			batch[i].leave(settledBy(err))
+			if err != nil {
+				failed = err
+			}
+		})
+		s.drop(batch...)
+		if failed != nil {
+			s.cfg.Logger.WarnContext(ctx, "messages could not be given back; they come back when their visibility ends",
+				"queue", nameOf(s.url), "err", failed)
+		}
+	}
+}
+
+// nameAttempt gives a FIFO poll an id, so that a retry after a lost answer gets the same messages and handles.
+// Otherwise their groups would stand still until the visibility timeout ends.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
+func nameAttempt(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = aws.String(rand.Text()) }

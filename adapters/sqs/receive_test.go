@@ -3,7 +3,12 @@ package sqs_test
 import (
 	"context"
 	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -12,6 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -219,4 +225,222 @@ func (r *rig) sendAtOnce(n int) {
 	if _, err := r.client.SendMessageBatch(r.t.Context(), in); err != nil {
 		r.t.Error(err)
 	}
+}
+
+const receiveTime = 10 * time.Millisecond
+
+func (r *rig) slowReceives() { r.server.Inject(awstest.Delay("ReceiveMessage", 0, receiveTime)) }
+
+// receiveTimes calls Receive n times with the same limit, and returns how many messages came.
+func (r *rig) receiveTimes(s *adapter.Source, n, limit int) (got int) {
+	r.t.Helper()
+	for range n {
+		msgs, err := s.Receive(r.t.Context(), limit)
+		if err != nil || len(msgs) > limit {
+			r.t.Fatalf("got %d messages and %v, want at most %d", len(msgs), err, limit)
+		}
+		got += len(msgs)
+		synctest.Wait()
+	}
+	return got
+}
+
+func (r *rig) hidden() (n int) {
+	synctest.Wait()
+	for _, m := range r.left() {
+		if m.InFlight {
+			n++
+		}
+	}
+	return n
+}
+
+// ahead returns a source that has delivered 20 messages of a backlog and keeps ten for the next Receive.
+func (r *rig) ahead(cfg adapter.Config) *adapter.Source {
+	r.t.Helper()
+	r.sendMany(100)
+	r.slowReceives()
+	s := r.open(cfg)
+	if got := r.receiveTimes(s, 2, 74); got != 20 || r.hidden() != 30 {
+		r.t.Fatalf("got %d messages while %d are hidden, want 20 and 30", got, r.hidden())
+	}
+	return s
+}
+
+func TestPollsStayWithinTheLimit(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		s, got, most := r.ahead(adapter.Config{}), 20, 0
+		for got < 100 {
+			n := r.receiveTimes(s, 1, 25)
+			most = max(most, r.hidden()-got)
+			got += n
+		}
+		if most != 20 {
+			t.Errorf("up to %d messages were asked for at a time, want the two full batches that fit into 25", most)
+		}
+	})
+}
+
+func TestUncollectedMessagesGoBack(t *testing.T) {
+	for visibility, kept := range map[time.Duration]time.Duration{
+		3 * time.Second: 150 * time.Millisecond, time.Hour: time.Second,
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.ahead(adapter.Config{Visibility: visibility})
+			elapse(kept - 1)
+			before := r.hidden()
+			elapse(1)
+			if after := r.hidden(); before != 30 || after != 20 {
+				t.Errorf("%d messages are hidden just before %v and %d then, want 30 and 20", before, kept, after)
+			}
+		})
+	}
+}
+
+func TestCloseHandsUncollectedMessagesBackAtOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		s := r.ahead(adapter.Config{})
+		start := time.Now()
+		closed(t, s)
+		if took := time.Since(start); took != 0 || r.hidden() != 0 {
+			t.Errorf("Close took %v and left %d messages hidden", took, r.hidden())
+		}
+	})
+}
+
+func TestCloseWaitsOnceForAllPolls(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		s := r.ahead(adapter.Config{})
+		r.receiveTimes(s, 8, 74)
+		start := time.Now()
+		closed(t, s)
+		if took := time.Since(start); took > pollTime {
+			t.Errorf("Close took %v, want at most %v", took, pollTime)
+		}
+	})
+}
+
+func TestOneLongPollAfterABurst(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		s := r.ahead(adapter.Config{Visibility: time.Hour})
+		r.receiveTimes(s, 8, 74)
+		time.AfterFunc(2*time.Second, func() { r.send("body") })
+		r.receiveTimes(s, 1, 74)
+		for _, n := range []int{1, 10, 10, 1} {
+			r.server.ResetCalls()
+			time.AfterFunc(2*time.Second, func() { r.sendAtOnce(n) })
+			r.receiveTimes(s, 1, 74)
+			if calls := r.calls("ReceiveMessage"); len(calls) != 1 || calls[0]["WaitTimeSeconds"] != 20.0 {
+				t.Errorf("got the polls %v for %d messages, want one long poll", calls, n)
+			}
+		}
+	})
+}
+
+// An error would make the worker back off, and the other polls' messages would go back meanwhile.
+func TestOneFailedPollAmongOthersIsOnlyLogged(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.sendMany(20)
+		s := r.open(adapter.Config{})
+		r.receiveTimes(s, 1, 74)
+		r.server.Inject(awstest.FailBefore("ReceiveMessage", 500, "InternalError").Once())
+		r.slowReceives()
+		r.receiveTimes(s, 1, 74)
+		if !strings.Contains(r.log.String(), "InternalError") {
+			t.Errorf("got the log %q, want the error", r.log.String())
+		}
+	})
+}
+
+func TestFIFOAnswerOfAnEarlierPollSaysWhenItWasAsked(t *testing.T) {
+	inFIFO(t, func(t *testing.T, r *rig) {
+		for _, group := range numbered("g", 50) {
+			r.sendTo(group, "body")
+		}
+		r.slowReceives()
+		s := r.open(adapter.Config{})
+		r.receiveTimes(s, 1, 74)
+		asked := time.Now()
+		r.receiveTimes(s, 1, 74)
+		if n := s.Describe().Fetching(); n != 10 {
+			t.Errorf("got %d messages on their way, want 10", n)
+		}
+		if msgs, err := s.Receive(t.Context(), 10); err != nil || !msgs[0].AskedAt.Equal(asked) {
+			t.Errorf("got %+v and %v, want messages that were asked for at %v", msgs, err, asked)
+		}
+	})
+}
+
+// cutter breaks the connection in the middle of the next answer to an action.
+type cutter struct {
+	base   aws.HTTPClient
+	action atomic.Pointer[string]
+}
+
+func (c *cutter) next(action string) { c.action.Store(&action) }
+
+func (c *cutter) Do(r *http.Request) (*http.Response, error) {
+	resp, err := c.base.Do(r)
+	a := c.action.Load()
+	if err == nil && a != nil && r.Header.Get("X-Amz-Target") == "AmazonSQS."+*a && c.action.CompareAndSwap(a, nil) {
+		resp.Body = struct {
+			io.Reader
+			io.Closer
+		}{io.MultiReader(io.LimitReader(resp.Body, 20), iotest.ErrReader(io.ErrUnexpectedEOF)), resp.Body}
+	}
+	return resp, err
+}
+
+func (r *rig) openCut(cfg adapter.Config) (*adapter.Source, *cutter) {
+	c := &cutter{base: r.server.Client()}
+	r.client = sqs.New(r.client.Options(), func(o *sqs.Options) { o.HTTPClient = c })
+	return r.open(cfg), c
+}
+
+// An answer that is cut in its body is repeated like one that never came: the poll of a FIFO queue gets the same
+// messages, and what was done is not told as having failed.
+func TestCutAnswersAreAskedForAgain(t *testing.T) {
+	t.Parallel()
+	inFIFO(t, func(t *testing.T, r *rig) {
+		s, c := r.openCut(adapter.Config{WaitTime: time.Second})
+		r.sendTo("g", "first")
+		c.next("ReceiveMessage")
+		started := time.Now()
+		m := r.take(s, 1)[0]
+		if waited := time.Since(started); waited >= 30*time.Second || m.Receives != 1 {
+			t.Errorf("got it after %v at receive %d, want the repeat to bring it", waited, m.Receives)
+		}
+		c.next("ChangeMessageVisibilityBatch")
+		if err := s.Extend(t.Context(), m); err != nil {
+			t.Errorf("extend: %v", err)
+		}
+		c.next("DeleteMessageBatch")
+		if err := s.Ack(t.Context(), m); err != nil {
+			t.Errorf("ack: %v", err)
+		}
+		r.sendTo("g", "second")
+		c.next("SendMessage")
+		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], queue.Disposal{Reason: deadletter.Failed}); err != nil {
+			t.Errorf("dead letter: %v", err)
+		}
+		if dead := r.letters(); len(dead) != 1 {
+			t.Errorf("got %d dead letters, want one: its repeat has the same deduplication id", len(dead))
+		}
+	})
+}
+
+// On a standard queue a repeat would hide what the first answer brought.
+func TestCutReceiveOfAStandardQueueIsNotRepeated(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		s, c := r.openCut(adapter.Config{WaitTime: time.Second})
+		r.send("body")
+		c.next("ReceiveMessage")
+		if msgs, err := s.Receive(t.Context(), 10); !errors.Is(err, io.ErrUnexpectedEOF) || len(msgs) > 0 {
+			t.Errorf("got %d messages and %v, want the error of the answer that broke off", len(msgs), err)
+		}
+		if m := r.take(s, 1)[0]; m.Receives != 2 {
+			t.Errorf("receive %d, want the second", m.Receives)
+		}
+	})
 }

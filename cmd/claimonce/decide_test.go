@@ -5,11 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -125,5 +130,193 @@ func TestUSR20_ResolveCorrectsAStoredResult(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// The story of a payout: its hold has finished, its transfer is in doubt, and a person finds that transfer.
+func TestAPersonAnswersForTheInterruptedStep(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.does("table create --audit-table trail", 0)
+		r.log.Reset()
+		const id = " 4:acme6:refundp-1 "
+		const finish = "finish-step" + id + "--reason listed --yes --audit-table trail"
+		payout := consoletest.Payout{
+			Ledger: r.ledger(dedupe.Config{}), Key: keyOf("p-1"), Recovery: dedupe.AtMostOnce(),
+		}
+		payout.Deliver(t.Context(), errReset)
+		time.Sleep(10 * time.Minute)
+		r.does("list --attention", 0)
+		r.does("inspect"+id, 0)
+		r.does("resolve"+id+"--reason listed --yes", exitRefused)
+		r.does("fail"+id+"--reason closed", 0)
+		r.does(finish+" --provider-id tr_9", exitUsage)
+		r.does(finish+" --step transfer", exitUsage)
+		r.does(finish+" --step transfer --provider-id …", exitUsage)
+		r.does(finish+" --step reserve --provider-id tr_9", exitRefused)
+		r.does(finish+" --step transfer --provider-id tr_9", 0)
+		r.does(finish+" --step transfer --provider-id tr_9", exitRefused)
+		r.does("list --attention", 0)
+		r.does("inspect"+id+"--audit-table trail", 0)
+		r.does("dismiss"+id+"--reason old", 0)
+		r.does("forget"+id+"--reason wrong --resend me", exitRefused)
+		r.golden("payout")
+
+		r.wantSays("inspect --json"+id, `"labels":{"amount":"12.50`, `"half_done":true`, `"provider_id":"tr_9"`)
+		ctx, stop := context.WithTimeout(t.Context(), time.Second)
+		defer stop()
+		_, tail, _ := r.runIn(ctx, "tail --json")
+		logs := tail + r.does("decisions --json --audit-table trail", 0)
+		if tail == "" || strings.Contains(logs, "EUR") {
+			t.Errorf("got %s, want the operation without its labels", logs)
+		}
+		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "notify(tr_9)")
+		r.wantState(payout.Key, store.StateCompleted)
+	})
+}
+
+// The customer may have ordered again, so no redrive of all failed letters may pay this one too.
+func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
+	onCall(t, func(_ *testing.T, r *rig) {
+		const redrive = "redrive -o refund --queue refunds --failed --reason mended --yes"
+		s := openShop(r)
+		s.change = func(cfg *consumer.Config) {
+			cfg.Handler = consumer.JSON(func(context.Context, *dedupe.Operation, any) (string, error) {
+				return "", dedupe.GiveUp(dedupe.NotCommitted(errors.New("the account is locked")), nil)
+			})
+		}
+		s.send("order-1")
+		s.work(time.Minute)
+		r.wantSays("inspect order-1 -o refund -t acme",
+			"failed, given up", "it had no effect", "may have ordered again")
+		wantTexts(r.t, r.does(redrive, exitRefused), "claimonce allow-retry")
+		r.wantState(keyOf("order-1"), store.StateFailed)
+
+		r.wantSays("allow-retry order-1 -o refund -t acme --reason asked --resend me --yes",
+			"Both would then take effect")
+		r.does(redrive, 0)
+		s.change = nil
+		s.work(time.Minute)
+		r.wantState(keyOf("order-1"), store.StateCompleted)
+	})
+}
+
+// The story of a renamed queue: an unknown refund names the old source, and each remedy of the advice resolves it.
+func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
+	const old = "the queue old-refunds"
+	for name, remedy := range map[string]func(*shop, *string){
+		"redrive": func(s *shop, _ *string) {
+			s.does("redrive --yes "+onSQS, exitRefused)
+			s.wantSays("redrive "+onSQS, "waits for the finder of “"+old+"”", "asks the same provider")
+			for _, format := range []string{"", " --json"} { // This is the preview that the person confirms.
+				s.wantSays("redrive --refused "+onSQS+format, "the finder of “"+old+"” goes to “refunds”",
+					"only if the finder of “refunds” asks the same provider")
+			}
+			s.does("redrive --refused --yes "+onSQS, 0)
+		},
+		"send again": func(s *shop, _ *string) { s.send("order-1") },
+		"the pasted line": func(s *shop, source *string) {
+			_, line, _ := strings.Cut(s.does("inspect order-1 -o refund -t acme", 0), "\n  Source: ")
+			if _, err := fmt.Sscanf(line, "%q,", source); err != nil {
+				s.t.Fatalf("got %q and %v, want a line of Go", line, err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onCall(t, func(t *testing.T, r *rig) {
+				s, source, payments := openShop(r), old, 0
+				pay := func(context.Context, string, any) (string, error) {
+					payments++
+					return "", errReset
+				}
+				find := func(context.Context, reconcile.Question) (string, bool, error) { return "re_1", true, nil }
+				recovery := ledgertest.Marked() // The old worker is shut down before it asks.
+				s.change = func(c *consumer.Config) {
+					c.Handler, c.Recovery, c.Ledger.Source = consumer.Call(pay), recovery, source
+				}
+				s.send("order-1")
+				s.work(10 * time.Minute)
+				consoletest.Equal(t, "dead letters", s.dead(), 1)
+
+				source = "" // The new worker takes its queue's name.
+				recovery = reconcile.LookUp(time.Minute, find)
+				s.work(10 * time.Minute)
+				s.wantState(keyOf("order-1"), store.StateUnknown)
+				s.wantSays("list --attention", "SOURCE", old)
+				s.wantSays("list --attention --json", `"source":"`+old+`"`)
+				s.wantSays("inspect order-1 -o refund -t acme", "source  ", "waits for the finder of “"+old+"”")
+
+				remedy(s, &source)
+				s.work(10 * time.Minute)
+				s.wantState(keyOf("order-1"), store.StateCompleted)
+				consoletest.Equal(t, "payments", payments, 1)
+			})
+		})
+	}
+}
+
+func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
+	onEachBroker(t, func(s *shop, flags string, send func(string)) {
+		last := errReset
+		s.longLoop(&last)
+		send(order("p-1"))
+		s.work(10 * time.Minute)
+		s.wantSays("redrive "+flags, "p-1", "half done")
+
+		_, command, _ := strings.Cut(s.does("inspect p-1 -o refund -t acme", 0), "\n  claimonce finish-step ")
+		command, _, _ = strings.Cut(command, "\n")
+		args, err := words("claimonce finish-step " + strings.ReplaceAll(command, "…", "tr_9") + " --yes")
+		consoletest.Must(s.t, err)
+		if code, out, errs := s.runArgs(s.t.Context(), args); code != 0 {
+			s.t.Fatalf("%q: got exit %d and %s%s, want 0", args, code, out, errs)
+		}
+		s.does("redrive --yes "+flags, 0)
+		s.work(time.Minute)
+		s.wantState(keyOf("p-1"), store.StateCompleted)
+		for i := range rules.MaxSteps {
+			consoletest.Equal(s.t, fmt.Sprint("runs of round ", i), s.runs[consoletest.Round(i)], 1)
+		}
+	})
+}
+
+// longLoop makes the shop's handler a loop with the most rounds and the longest names. Its last round ends with *last.
+func (s *shop) longLoop(last *error) {
+	handle := func(ctx context.Context, op *dedupe.Operation, _ any) (id string, err error) {
+		for i := 0; i < rules.MaxSteps && err == nil; i++ {
+			id, err = dedupe.Step(ctx, op, consoletest.Round(i), func(context.Context, string) (string, error) {
+				s.runs[consoletest.Round(i)]++
+				if i == rules.MaxSteps-1 {
+					return "", *last
+				}
+				return fmt.Sprint("tr_", i), nil
+			})
+		}
+		return id, err
+	}
+	s.change = func(c *consumer.Config) {
+		fromTheBody(c)
+		c.Handler = consumer.JSON(handle)
+	}
+}
+
+func TestTimeAloneListsARefusedOperationAndAPersonCanFailItBetweenRetries(t *testing.T) {
+	t.Parallel()
+	onCall(t, func(t *testing.T, r *rig) {
+		key, forbidden := dedupe.Key{Operation: "capture", ID: "o-52"}, dedupe.Unavailable(errors.New("403"))
+		r.attempt(key, forbidden)
+		time.Sleep(4*time.Hour - time.Minute)
+		wantTexts(t, r.does("list --attention", 0), "nothing found")
+		time.Sleep(time.Minute)
+		wantTexts(t, r.does("list --attention", 0), "retryable, refused for hours", "403", "o-52")
+		wantTexts(t, r.does("inspect o-52 --operation capture", 0),
+			"refused since", "Do nothing by hand", "claimonce fail")
+		wantTexts(t, r.does("inspect o-52 --operation capture --json", 0), `"long_refused":true`, `"refused_since"`)
+
+		const fail = "fail o-52 --operation capture --reason cancelled"
+		suggested := regexp.MustCompile(`--if-revision \w+`).FindString(r.does(fail, 0))
+		wantTexts(t, suggested, "--if-revision")
+		r.attempt(key, forbidden)
+		r.does(fail+" --yes "+suggested, 0)
+		r.wantState(key, store.StateFailed)
+		wantTexts(t, r.does("list --attention", 0), "nothing found")
 	})
 }

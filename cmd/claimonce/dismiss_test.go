@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -131,6 +132,20 @@ func TestARedriveDoesNotMarkAHarmlessJob(t *testing.T) {
 		s.work(time.Hour)
 		if out := r.does("redrive "+onSQS, 0); !strings.Contains(out, "1 to send back") || strings.Contains(out, "!") {
 			t.Errorf("got %s, want one letter without a mark", out)
+		}
+	})
+}
+
+func TestBulkDismissalLeavesAnExhaustedJobThatIsRefusedAfterItsRedrive(t *testing.T) {
+	t.Parallel()
+	onCall(t, func(t *testing.T, r *rig) {
+		key := dedupe.Key{Operation: "mail", ID: "m-1"}
+		r.attempt(key, dedupe.NotCommitted(errors.New("bad template")))
+		r.attempt(key, dedupe.Unavailable(errors.New("503")))
+		for _, status := range []string{"running again", "refused for hours"} {
+			wantTexts(t, r.does("dismiss --exhausted --operation mail --reason old --yes", 3), "refuses it")
+			wantTexts(t, r.does("list --attention", 0), status)
+			time.Sleep(4 * time.Hour)
 		}
 	})
 }

@@ -1,13 +1,18 @@
 package main
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // runScript runs the commands that import has printed.
@@ -111,6 +116,122 @@ func TestAdviceToRunAgainWarnsOfARestore(t *testing.T) {
 		r.does("allow-retry allowed -o refund -t acme --reason unpaid --yes", exitDone)
 		for _, id := range []string{"unknown", "declined", "allowed"} {
 			r.wantSays("inspect -o refund -t acme "+id, "docs/restore.md")
+		}
+	})
+}
+
+// With a default operation, resolve would take an id for a key too. A customer can choose such a key.
+func TestAKeyThatLooksLikeAnIDDoesNotBlockTheClosingCommand(t *testing.T) {
+	onCall(t, func(_ *testing.T, r *rig) {
+		r.leave("unknown", true, errReset)
+		r.leave(keyOf("unknown").StoreID(), true, nil)
+		r.env["CLAIMONCE_OPERATION"], r.env["CLAIMONCE_TENANT"] = "refund", "acme"
+		r.input = "unknown\n"
+		_, script, _ := r.run("import --reason restored --yes -")
+		r.runScript(script)
+		r.does("import --reason restored -", exitDone)
+	})
+}
+
+// A worker spells the id 50%off of a body as 50%25off, and would not find a record under the first spelling.
+func TestImportRefusesASpellingThatTheWorkerMayNotUse(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		for list, says := range map[string]string{
+			"50%off\n":                  "%25",
+			"a~b\n":                     "%7E",
+			"order#17\n":                "%23",
+			"tenant,key\nشركة,a\n":      "%D8%B4",
+			"tenant,key\n\"acme \",a\n": "space",
+		} {
+			r.input = list
+			if code, _, errs := r.run("import -o refund --reason old -"); code != exitFailed ||
+				!strings.Contains(errs, says) {
+				t.Errorf("%q: got exit %d and %q, want a refusal with %q", list, code, errs, says)
+			}
+		}
+		r.input = "tenant,key\n\"acme \",50%off\n"
+		r.wantSays("import -o refund --reason old --exact-tenants --key-characters % -", `"50%off"`, `"acme "`)
+	})
+}
+
+// fullLimit lets no tenant make a key.
+type fullLimit struct{ made int }
+
+func (*fullLimit) Free(string) bool { return false }
+
+func (l *fullLimit) Made(string) { l.made++ }
+
+func (*fullLimit) Reserve(string, time.Duration) (time.Duration, bool) { return time.Hour, false }
+
+func TestAnImportedKeyIsADuplicateUnderEachSettingOfTheClaim(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		readFirst, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{ReadFirst: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, limit := openShop(r), &fullLimit{}
+		r.input = "order-1\n"
+		r.does("import -o refund -t acme --reason restored --yes -", exitDone)
+		for name, change := range map[string]func(*consumer.Config){
+			"ReadFirst": func(cfg *consumer.Config) { cfg.Store = readFirst },
+			"KeyLimit":  func(cfg *consumer.Config) { cfg.KeyLimit = limit },
+			"Secret":    func(cfg *consumer.Config) { cfg.Ledger.Fingerprint.Secret = []byte(strings.Repeat("s", 32)) },
+		} {
+			s.change = change
+			s.send("order-1")
+			s.work(time.Minute)
+			consoletest.Equal(t, name+": runs", s.runs["order-1"], 0)
+			consoletest.Equal(t, name+": messages", len(s.server.Messages("refunds"))+s.dead(), 0)
+		}
+		consoletest.Equal(t, "keys counted as new", limit.made, 0)
+	})
+}
+
+// docs/keys.md says that the command line needs no flags for such keys.
+func TestKeysFromABodyAreImportedWithoutFlags(t *testing.T) {
+	onEachBroker(t, func(s *shop, flags string, send func(string)) {
+		s.change = fromTheBody
+		s.input = "ann@example.com/1\ncaf%C3%A9%201\n"
+		s.does("import -o refund -t acme --reason restored --yes -", exitDone)
+		for _, id := range []string{"ann@example.com/1", "café 1", "new"} {
+			send(order(id))
+		}
+		s.work(time.Minute)
+		if len(s.runs) != 1 || s.runs["new"] != 1 {
+			s.t.Errorf("got the runs %v, want only that of the new key", s.runs)
+		}
+		if _, out, errs := s.run("redrive --json " + flags); out != "" {
+			s.t.Errorf("got %s%s, want no dead letter", out, errs)
+		}
+	})
+}
+
+func TestImportWritesOnlyInTheActiveRegion(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		old := r.aws()
+		old.Region = "eu-central-1"
+		table, err := dynamo.New(dynamodb.NewFromConfig(old), "claimonce", dynamo.Config{})
+		if err = errors.Join(err, table.Activate(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		r.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
+		r.does("table create", exitDone)
+		r.arn = "arn:aws:sts::123456789012:assumed-role/operator/ann" // A local server has no fence.
+		r.input = "order-1\n"
+		const line = "import -o refund -t acme --reason failover --yes -"
+		if out := r.does(line, exitFailed); !strings.Contains(out, "start no worker yet") {
+			t.Errorf("got %q, want the import stopped", out)
+		}
+		r.does("table activate --yes --reason down", exitDone)
+		r.does(line, exitDone)
+		r.arn = ""
+		s := openShop(r)
+		s.send("order-1")
+		s.work(time.Minute)
+		consoletest.Equal(t, "runs and messages", s.runs["order-1"]+len(s.server.Messages("refunds"))+s.dead(), 0)
+		_, printed := r.export("--result --remove", "all.jsonl")
+		if !strings.Contains(printed, "Wrote 1 record ") {
+			t.Errorf("got %q, want the record without the region's item", printed)
 		}
 	})
 }

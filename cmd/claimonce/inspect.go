@@ -3,9 +3,16 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -72,4 +79,151 @@ func (a *app) printRecord(ctx context.Context, rec store.Record, withResult bool
 	}
 	a.printAdvice(rec)
 	return nil
+}
+
+// fields prints the fields of a record that are set, the most useful first.
+type fields struct {
+	line func(cells ...string)
+	now  time.Time
+}
+
+func (f fields) text(name, value string) {
+	if value != "" {
+		f.line(name, value)
+	}
+}
+
+func (f fields) time(name string, t time.Time) {
+	if !t.IsZero() {
+		f.line(name, timestamp(f.now, t))
+	}
+}
+
+func (f fields) record(v view) {
+	f.text("operation", v.Operation)
+	f.text("role", v.Role)
+	f.text("tenant", v.Tenant)
+	f.text("key", v.Key)
+	f.text("labels", labelsText(v.Labels))
+	f.text("hash in logs", v.KeyHash)
+	f.text("fingerprint", v.Fingerprint)
+	f.text("state", v.status)
+	f.time("ended", v.EndedAt)
+	f.text("imported by", v.ImportedBy)
+	f.text("why", v.Reason)
+	f.text("source", v.Source)
+	f.time("refused since", v.RefusedSince)
+	if (v.Exhausted || v.WasUnknown || v.LongRefused) && !v.UnderWay {
+		f.time("waiting since", v.AttentionAt)
+	}
+	f.attempts(v)
+	f.time("reconciler until", v.TakenUntil)
+	if v.Outgoing > 0 {
+		sent := "not sent yet"
+		if !v.DispatchedAt.IsZero() {
+			sent = "sent " + timestamp(f.now, v.DispatchedAt)
+		}
+		f.line("messages", fmt.Sprintf("%d, %s", v.Outgoing, sent))
+	}
+	if v.Result != nil {
+		f.text("result", strings.TrimSpace(string(v.Result.Body)))
+		f.text("no result", v.Result.Missing)
+	}
+	f.time("expires", v.ExpiresAt)
+	f.text("id", v.ID)
+}
+
+func (f fields) attempts(v view) {
+	if v.Attempt > 0 {
+		f.line("attempts", strconv.Itoa(v.Attempt))
+	}
+	for _, s := range v.Steps {
+		f.line("step", s.Step+": "+s.status)
+		f.time("  begun", s.At)
+		f.text("  provider's id", s.ProviderID)
+		f.text("  refusal", s.Refusal)
+		for _, key := range s.Keys {
+			f.line("  provider's key", key)
+		}
+	}
+	if v.ImportedBy == "" { // Nobody has claimed an imported key.
+		f.time("first claim", v.CreatedAt)
+		f.time("last claim", v.ClaimedAt)
+	}
+	if v.State == store.StateInProgress.String() || v.State == store.StateUnknown.String() {
+		f.time("lease until", v.LockedUntil)
+	}
+}
+
+// labelsText quotes names and values, so that a value cannot pose as another label.
+func labelsText(labels map[string]string) string {
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(labels)) {
+		pairs = append(pairs, shellQuote(name)+"="+shellQuote(labels[name]))
+	}
+	return strings.Join(pairs, " ")
+}
+
+func stepStatus(s oncall.Step) string {
+	if s.State == store.StepFinished {
+		return s.Status + " with the id " + shellQuote(s.ProviderID)
+	}
+	return s.Status
+}
+
+// printAdvice prints each choice as a command that the user can copy.
+func (a *app) printAdvice(rec store.Record) {
+	advice := a.desk.Advise(rec)
+	fmt.Fprintln(a.out)
+	for _, sentence := range advice.Text {
+		fmt.Fprintln(a.out, sanitize(sentence))
+	}
+	if advice.Setting != "" {
+		fmt.Fprintf(a.out, "\n  %s\n", advice.Setting) // Its quoting has escaped what could steer a terminal.
+	}
+	for _, c := range advice.Choices {
+		fmt.Fprintf(a.out, "\n%s:\n  %s\n", sanitize(c.When), a.commandFor(rec, c.Verb))
+	}
+	if advice.InBulk {
+		fmt.Fprintf(a.out, "\nTo preview the dismissal of all such jobs:\n  %s\n", dismissAllCommand(rec.Key))
+	}
+}
+
+func dismissAllCommand(key dedupe.Key) string {
+	args := []string{"claimonce", "dismiss", "--exhausted", "--operation", key.Operation}
+	if key.Tenant != "" {
+		args = append(args, "--tenant", key.Tenant)
+	}
+	return shellQuote(args...) + " --reason '…'"
+}
+
+func (a *app) commandFor(rec store.Record, verb operator.Verb) string {
+	if verb == oncall.VerbRedrive {
+		command := redriveCommand(rec.Key)
+		if rec.State == store.StateFailed {
+			command += " --failed --reason '…'"
+		}
+		// A record does not say which broker its message came from.
+		return command + "\n  (on Kafka with --brokers, --topic and --dead-letters instead of --queue)"
+	}
+	command := fmt.Sprintf("claimonce %s %s --reason '…'", verb, shellID(rec.Key))
+	step, _ := rec.Interrupted()
+	switch plan, _ := a.desk.Plan(rec, operator.Decision{Verb: verb}); { // The command itself reports a refusal.
+	case verb == operator.VerbFinishStep:
+		command += " --step " + shellQuote(step.Step) + " --provider-id '…'"
+	case plan.NeedsSkipSteps:
+		command += " --skip-steps"
+	case plan.NeedsResend:
+		command += " --resend 'who sends it'"
+	}
+	return command
+}
+
+// redriveCommand returns the command that previews an operation's redrive. The user must fill in the queue.
+func redriveCommand(key dedupe.Key) string {
+	args := []string{"claimonce", "redrive", key.StoreID(), "--operation", key.Operation}
+	if key.Tenant != "" { // A letter that SQS moved may not name it.
+		args = append(args, "--tenant", key.Tenant)
+	}
+	return shellQuote(args...) + " --queue QUEUE"
 }

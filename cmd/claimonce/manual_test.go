@@ -3,15 +3,23 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"net"
+	"net/http"
 	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const manual = "../../docs/cli.md"
@@ -101,6 +109,146 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 					t.Errorf("%s --help has no %s", name, part)
 				}
 			}
+		}
+	})
+}
+
+var (
+	codeSpan    = regexp.MustCompile("`((?:go run \\./cmd/)?claimonce [^`]+)`")
+	commandLine = regexp.MustCompile(`^(?:.*\| )?(?:go run \./cmd/)?claimonce [a-z].*`)
+	usageLine   = regexp.MustCompile(`\[flags\]$`)
+	bareName    = regexp.MustCompile(`^claimonce [a-z-]+( [a-z]+)?$`)
+)
+
+// printed are the commands that a page tells its reader to type. Between backticks a command without arguments is a
+// name, but not in the runbooks: what stands there is copied at night.
+func printed(page, text string) []string {
+	var found []string
+	for _, m := range codeSpan.FindAllStringSubmatch(text, -1) {
+		line := strings.ReplaceAll(m[1], "\n", " ")
+		if filepath.Base(page) == "operations.md" || !bareName.MatchString(line) {
+			found = append(found, line)
+		}
+	}
+	fenced := false
+	for line := range strings.Lines(text) {
+		if strings.HasPrefix(strings.TrimSpace(line), "```") {
+			fenced = !fenced
+		}
+		if !fenced && !strings.HasPrefix(line, "    ") {
+			continue // prose
+		}
+		if line = strings.TrimSpace(line); commandLine.MatchString(line) && !usageLine.MatchString(line) {
+			found = append(found, line)
+		}
+	}
+	return found
+}
+
+// words are the arguments that a shell gives to claimonce.
+func words(line string) ([]string, error) {
+	_, line, _ = strings.Cut(" "+line, "claimonce ")
+	var all []string
+	var word strings.Builder
+	quote, open, escaped := rune(0), false, false
+	end := func() {
+		if open {
+			all = append(all, word.String())
+		}
+		word.Reset()
+		open = false
+	}
+	for _, r := range line + " " {
+		switch {
+		case escaped:
+			word.WriteRune(r)
+			escaped = false
+		case quote == 0 && r == '\\' && open: // as in 'it'\''s'
+			escaped = true
+		case quote != 0 && r == quote:
+			quote = 0
+		case quote != 0:
+			word.WriteRune(r)
+		case r == '\'' || r == '"':
+			quote, open = r, true
+		case r == '#' && !open:
+			return all, nil
+		case r == '|', r == '>' && !open: // what comes after it gets what this prints
+			return all, nil
+		case r == ' ':
+			end()
+		default:
+			word.WriteRune(r)
+			open = true
+		}
+	}
+	if quote != 0 {
+		return nil, errors.New("a quote is left open")
+	}
+	return all, nil
+}
+
+func pages(t *testing.T) map[string]string {
+	t.Helper()
+	found := map[string]string{}
+	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && (d.Name() == ".git" || d.Name() == "node_modules"):
+			return filepath.SkipDir
+		case filepath.Ext(path) != ".md":
+			return nil
+		}
+		text, err := os.ReadFile(path)
+		found[path] = string(text)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return found
+}
+
+// Every command that a page prints is understood: its flags exist, and what it needs is there.
+func TestPrintedCommandsAreUnderstood(t *testing.T) {
+	all := pages(t)
+	onCall(t, func(t *testing.T, r *rig) {
+		newWard(r).open()
+		r.leave("order-17", true, errReset)
+		r.lambda = http.NotFoundHandler()
+		r.kafka = []kgo.Opt{
+			kgo.Dialer(func(context.Context, string, string) (net.Conn, error) {
+				return nil, errors.New("there is none")
+			}),
+		}
+		r.lambda = http.NotFoundHandler()
+		tried := 0
+		for page, text := range all {
+			for _, line := range printed(page, text) {
+				args, err := words(line)
+				if err != nil {
+					t.Errorf("%s: %s: %v", page, line, err)
+					continue
+				}
+				for i, arg := range args {
+					if arg == "KEY" {
+						args[i] = "4:acme6:refundorder-17"
+					}
+				}
+				t.Chdir(t.TempDir()) // Some write a file, and refuse one that exists.
+				before, _, _ := strings.Cut(line, " | claimonce")
+				r.input = strings.Trim(strings.TrimPrefix(before, "echo "), "'")
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // some go on until they are stopped
+				code, _, errs := r.runArgs(ctx, args)
+				cancel()
+				if tried++; code == exitUsage {
+					t.Errorf("%s: %s\n\t%s", page, line, errs)
+				}
+			}
+		}
+		if tried < 40 {
+			t.Errorf("only %d commands were found", tried)
 		}
 	})
 }

@@ -18,8 +18,12 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/queue"
@@ -257,4 +261,148 @@ func TestARedriveThatOutlastsItsHoldIsNoSuccess(t *testing.T) {
 		r.does("redrive -o refund --queue refunds --rate 0.001 --yes", exitRefused)
 		r.wantSays("redrive -o refund --queue refunds --yes", "sent back to refunds: 1")
 	})
+}
+
+func TestARedriveMarksTheLettersThatCanPayAgain(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.queue += "-dlq"
+		s.send("order-1")
+		r.wantSays("redrive "+onlyRefunds, "goes!", "not found", "1 marked with ! can take effect twice")
+		if out := r.does("redrive -o refund --queue refunds --json", 0); !strings.Contains(out, "can_pay_again") {
+			t.Errorf("got %s, want can_pay_again", out)
+		}
+	})
+}
+
+// nextCommand returns the last command that the output suggests, as [rig.does] takes it.
+func nextCommand(t *testing.T, out string) string {
+	t.Helper()
+	all := strings.Split(out, "\n  claimonce ")
+	line, _, _ := strings.Cut(all[len(all)-1], "\n")
+	args, err := words("claimonce " + line)
+	if err != nil || len(all) == 1 {
+		t.Fatalf("got %s and %v, want a next command", out, err)
+	}
+	for i := range args {
+		args[i] = strings.ReplaceAll(args[i], " ", "~")
+	}
+	return strings.Join(args, " ")
+}
+
+func TestOneRedriveNamesTheNextAndRaisesNoFalseAlarm(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.down = true
+		s.send("order-declined")
+		s.send("")
+		s.work(time.Minute)
+		out := r.does(nextCommand(t, r.does("redrive -o refund --queue refunds", 0)), 0)
+		if s.dead() != 0 {
+			t.Errorf("got %s, want both letters sent back", out)
+		}
+		for _, part := range []string{"!", "redrive with --refused", "4:acme"} {
+			if strings.Contains(out, part) {
+				t.Errorf("got %s, want it without %q", out, part)
+			}
+		}
+	})
+}
+
+// A person may fail an operation without knowing its outcome. Its next run has new downstream keys.
+func TestAFailureThatAPersonDecidedKeepsItsWarning(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.send("order-lost")
+		s.work(time.Hour)
+		r.does("fail 4:acme6:refundorder-lost --reason closed --yes", 0)
+		s.send("order-lost")
+		s.work(time.Minute)
+		out := r.does(nextCommand(t, r.does("redrive -o refund --queue refunds --yes", exitRefused)), 0)
+		if !strings.Contains(out, "2 marked with !") || s.dead() != 2 {
+			t.Errorf("got %s, want a preview that marks both letters", out)
+		}
+	})
+}
+
+// A script could take "absent" to mean that the operation never ran.
+func TestAnUnreadableRecordIsNotPrintedAsAbsent(t *testing.T) {
+	t.Parallel()
+	letter := oncall.Letter{Message: &queue.Message{}, Unreadable: true}
+	if got := viewOfLetter(letter, oncall.Include{}).State; got != "unreadable" {
+		t.Errorf("got %s, want unreadable", got)
+	}
+}
+
+// The window is a day, so that the brokers still have the letters when it is over.
+func TestAnOldLetterGoesBackOnlyWhileItHasARecord(t *testing.T) {
+	onEachBroker(t, func(s *shop, flags string, send func(string)) {
+		s.down = true
+		s.change = func(c *consumer.Config) {
+			fromTheBody(c)
+			c.Ledger.Window, c.AcceptShortWindow = day, "a test"
+		}
+		send(order("order-kept"))
+		send(order("order-declined"))
+		s.work(time.Hour)
+		<-time.After(2 * day) // The failure expires. The exhausted refund is listed, so its record stays.
+
+		s.down, s.runs = false, map[string]int{}
+		s.wantSays("redrive "+flags, "1 to send back", "older than the window")
+		s.does("redrive --refused --yes "+flags, 0)
+		s.work(time.Minute)
+		s.wantState(keyOf("order-kept"), store.StateCompleted)
+		consoletest.Equal(s.t, "runs with a record", s.runs["order-kept"], 1)
+		// The redrive has carried the time of the first sending, or this message would have looked new.
+		consoletest.Equal(s.t, "runs without a record", s.runs["order-declined"], 0)
+		s.wantSays("redrive "+flags, "order-declined", deadletter.OlderThanWindow)
+	})
+}
+
+func TestRedriveSaysIfARetryOnlyAddsNulls(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.change = func(cfg *consumer.Config) {
+			cfg.Handler = consumer.JSON(func(context.Context, *dedupe.Operation, any) (string, error) {
+				return "paid", nil
+			})
+		}
+		for _, body := range []string{`{"cents":1}`, `{"cents":1,"note":null}`, `{"cents":2}`} {
+			r.does("send --queue refunds order-1 "+body, 0)
+			s.work(time.Minute)
+		}
+		out := r.does("redrive -o refund --queue refunds", 0)
+		if strings.Count(out, "only adds null fields") != 1 || strings.Count(out, "compare it with") != 1 {
+			t.Errorf("got %s, want one letter with each advice", out)
+		}
+	})
+}
+
+// SQS cuts a letter's detail, and the record's reason comes first in it.
+func TestTheLetterOfALongLoopKeepsItsWarningAndItsIdentity(t *testing.T) {
+	long := errors.New(strings.Repeat("no ", rules.MaxReason))
+	for _, last := range []error{dedupe.NotCommitted(long), dedupe.Permanent(long), long} {
+		onCall(t, func(t *testing.T, r *rig) {
+			s := openShop(r)
+			s.longLoop(&last)
+			s.put(s.queue, order("p-1"))
+			s.work(time.Hour)
+			in := &awssqs.ReceiveMessageInput{QueueUrl: new(s.queue + "-dlq"), MessageAttributeNames: []string{"All"}}
+			out, err := awssqs.NewFromConfig(s.aws()).ReceiveMessage(t.Context(), in)
+			if err != nil || len(out.Messages) != 1 {
+				t.Fatalf("got %v and %v, want one dead letter", out, err)
+			}
+			for name, parts := range map[string][]string{
+				"Claimonce-Detail":   {"half done", "31 in all", "never resend it under another key"},
+				"Claimonce-Identity": {`"key":"p-1"`},
+			} {
+				got := aws.ToString(out.Messages[0].MessageAttributes[name].StringValue)
+				for _, part := range parts {
+					if !strings.Contains(got, part) {
+						t.Errorf("%s: got %s, want %q", name, got, part)
+					}
+				}
+			}
+		})
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
@@ -29,6 +31,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
+
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	m.Run()
+}
 
 var rewrite = flag.Bool("rewrite", false, "write golden files anew")
 
@@ -200,3 +207,20 @@ func (r *rig) golden(name string) {
 		r.t.Errorf("the session is not %s any more (make golden writes it anew):\n%s", path, got)
 	}
 }
+
+// attempt runs the operation once, with this outcome.
+func (r *rig) attempt(key dedupe.Key, outcome error) {
+	_, _ = dedupe.Do(r.t.Context(), r.ledger(dedupe.Config{AttemptBound: 1}), key, []byte(`{}`), dedupe.AtLeastOnce(),
+		func(context.Context, *dedupe.Operation) (string, error) { return "", outcome })
+}
+
+func wantTexts(t *testing.T, got string, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if !strings.Contains(got, text) {
+			t.Errorf("got no %q in:\n%s", text, got)
+		}
+	}
+}
+
+const day = 24 * time.Hour

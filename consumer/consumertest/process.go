@@ -5,13 +5,19 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net/http/httptrace"
 	"runtime"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/wiretap"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -110,9 +116,11 @@ func (p *process) Write(line []byte) (int, error) {
 // A source only notes how a delivery ends, because the Worker hands each message over itself.
 type source struct{ disposal *queue.Disposal }
 
-func (source) Describe() queue.Traits                       { return queue.Traits{Name: "consumertest"} }
+func (source) Describe() queue.Traits { return queue.Traits{Name: "consumertest"} }
+
 func (source) Extend(context.Context, *queue.Message) error { return nil }
-func (source) Close(context.Context) error                  { return nil }
+
+func (source) Close(context.Context) error { return nil }
 
 func (source) Receive(context.Context, int) ([]*queue.Message, error) {
 	return nil, errors.ErrUnsupported
@@ -121,4 +129,125 @@ func (source) Receive(context.Context, int) ([]*queue.Message, error) {
 func (s source) Settle(_ context.Context, _ *queue.Message, d queue.Disposal) (moved bool, _ error) {
 	*s.disposal = d
 	return false, nil
+}
+
+// maxRepeats limits the points of one kind in one step, because a step may poll.
+const maxRepeats = 8
+
+var (
+	errOutage  = errors.New("consumertest: the provider is down for one try")
+	errCrashed = errors.New("consumertest: the worker has crashed")
+)
+
+var _ engine.StepWatcher = (*process)(nil)
+
+// WatchStep checks the context of a step's requests, and adds the points that lie inside the step.
+func (p *process) WatchStep(ctx context.Context, step string) (_ context.Context, after func(), _ error) {
+	ctx, judgeRequests := p.watchRequests(ctx, step)
+	if p.w.crashes == nil {
+		return ctx, judgeRequests, nil
+	}
+	if p.reach(point{fault: outage, where: "in step " + step}) {
+		return nil, nil, dedupe.Unavailable(errOutage)
+	}
+	s := &stepContext{process: p, step: step, returned: make(chan struct{}), attemptEnded: ctx.Done()}
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: s.answerArrives})
+	s.Context, s.cancel = context.WithCancelCause(ctx)
+	return s, func() {
+		close(s.returned)
+		judgeRequests()
+		p.pass("in step " + step + " after its request")
+	}, nil
+}
+
+// A stepContext finds the points between two effects of one step. The step's function is the user's own code, so it
+// shows its progress only when it gets an HTTP answer, or checks its context.
+//
+// Both can happen on a library's goroutine, which must not be ended. So a crash here cancels the context, to keep the
+// step from its next effect. The handler's goroutine ends when the step's function returns.
+type stepContext struct {
+	context.Context //nolint:containedctx // It is a context.
+
+	process      *process
+	step         string
+	cancel       context.CancelCauseFunc
+	returned     chan struct{} // closed when the step's function has returned
+	attemptEnded <-chan struct{}
+
+	answers, checks atomic.Int32
+	firstDone       sync.Once
+}
+
+// answerArrives loses the answer to a request that the provider has executed.
+func (s *stepContext) answerArrives() {
+	if !s.crashesAt("before HTTP answer %d", &s.answers) {
+		return
+	}
+	// Hold the answer back. Otherwise net/http would choose by chance between the answer and the cancellation.
+	select {
+	case <-s.returned:
+	case <-s.attemptEnded:
+	}
+}
+
+// Err is how a fake checks its context.
+func (s *stepContext) Err() error {
+	s.check()
+	return s.Context.Err()
+}
+
+// Done is how a database's driver checks its context. Only the first call is a point. Later ones may come from the
+// background while a request is on its way, and that request would then arrive after the finder's answer.
+func (s *stepContext) Done() <-chan struct{} {
+	s.firstDone.Do(s.check)
+	return s.Context.Done()
+}
+
+func (s *stepContext) check() { s.crashesAt("at check %d of its context", &s.checks) }
+
+// crashesAt passes the next point of one kind, and reports whether the process has crashed there.
+func (s *stepContext) crashesAt(format string, passed *atomic.Int32) bool {
+	select {
+	case <-s.returned:
+		return false
+	default:
+	}
+	n := passed.Add(1)
+	where := "in step " + s.step + " " + fmt.Sprintf(format, n)
+	if n > maxRepeats || !s.process.reach(point{fault: crash, where: where, mayVary: true}) {
+		return false
+	}
+	s.process.crashed.Store(true)
+	s.cancel(errCrashed)
+	return true
+}
+
+// This file finds a step whose function uses the handler's context in place of its own. Such a step cannot stop its
+// client's retry. No crash shows that, because a fake provider gives the client no reason to retry.
+
+// countRequests counts the HTTP requests that leave with the returned context, or with one that is derived from it.
+func countRequests(ctx context.Context, count *atomic.Int64) context.Context {
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { count.Add(1) },
+	})
+}
+
+// watchRequests returns the step's context, and a function that judges the step's requests after it has returned.
+func (p *process) watchRequests(ctx context.Context, step string) (_ context.Context, judge func()) {
+	operation := *p.operation.Load()
+	if !engine.PlanOf(recoveryOf(operation, p.cfg)).StopsRepeats(operation, step) {
+		return ctx, func() {}
+	}
+	var own atomic.Int64
+	before := p.requests.Load()
+	return countRequests(ctx, &own), func() {
+		// The handler's count includes the step's requests. It is read first, because it is raised last.
+		all := p.requests.Load() - before
+		readOnly := int64(wiretap.From(ctx).Counts().ReadOnly)
+		if own.Load() == 0 && all > readOnly {
+			p.mistake.Store(new(fmt.Errorf("the step %s made its HTTP request with the handler's context, "+
+				"so it cannot stop a retry that pays twice; use the context that the step's function gets, "+
+				"as in func(ctx context.Context, key string)", step)))
+		}
+	}
 }

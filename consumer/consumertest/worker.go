@@ -3,13 +3,20 @@ package consumertest
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -106,4 +113,207 @@ func (w *Worker) follow(cfg consumer.Config, m queue.Message, o *Outcome) error 
 func (w *Worker) load(key store.Key) store.Record {
 	rec, _ := w.records.Load(context.Background(), key) // In memory, only the context could fail.
 	return rec
+}
+
+// An End says what became of a message.
+type End string
+
+// The ends of a message.
+const (
+	Completed    End = "completed"     // Its operation is done, by this message or by an earlier one with its key.
+	Ignored      End = "ignored"       // It was acked without a run, as consumer.KeyFunc can ask.
+	DeadLettered End = "dead-lettered" // It was refused, or its operation failed. Some steps may have taken effect.
+	Unknown      End = "unknown"       // It was dead-lettered, and a person must find out whether it took effect.
+	Waiting      End = "still waiting" // It is in the queue after 100 deliveries, as in an outage of the provider.
+)
+
+// An Outcome holds the details of a message's end.
+type Outcome struct {
+	End    End
+	Runs   int              // how often the handler was called for this message
+	Result string           // the stored result; JSON if the handler was made with consumer.JSON
+	Sent   []store.Outgoing // from outbox.Send; a message that is sent again after a crash appears once
+	Err    error            // the last error of the handler, the decoder or a finder; nil if the message was acked
+	Reason string           // the dead letter's code, such as "permanent": see package deadletter
+	Detail string           // the dead letter's explanation
+}
+
+// note adds a delivery to the outcome, and reports whether the message has left the queue.
+func (o *Outcome) note(e consumer.Event, d queue.Disposal, rec store.Record) (left bool) {
+	if e.Err != nil {
+		o.Err = e.Err
+	}
+	switch acked := d.Disposition == queue.Acked; {
+	case acked && rec.State == store.StateCompleted:
+		o.End, o.Err = Completed, nil
+		if rec.Result != nil {
+			o.Result = string(rec.Result.Body)
+		}
+	case acked:
+		o.End, o.Err = Ignored, nil
+	case d.Disposition != queue.DeadLettered:
+		return false
+	case rec.State == store.StateUnknown:
+		o.End, o.Reason, o.Detail = Unknown, d.Reason, d.Detail
+	default:
+		o.End, o.Reason, o.Detail = DeadLettered, d.Reason, d.Detail
+	}
+	return true
+}
+
+// Message makes a message with the key in the attribute Idempotency-Key. Pass "" if the key is elsewhere.
+// A body of type string or []byte is sent as it is, and any other as JSON. Attributes come as pairs of name and value:
+//
+//	consumertest.Message("p-1", Payout{Amount: "12.00"}, "Tenant", "acme")
+//	consumertest.Message("", `{"payout_id": "p-1"}`)
+//
+// It panics if the body cannot be encoded, or if an attribute has no value.
+func Message(key string, body any, attributes ...string) queue.Message {
+	if len(attributes)%2 != 0 {
+		panic("consumertest: pass each attribute as a name and a value")
+	}
+	m := queue.Message{Body: encode(body)}
+	if key != "" {
+		attributes = append([]string{queue.DefaultKeyAttribute, key}, attributes...)
+	}
+	for pair := range slices.Chunk(attributes, 2) {
+		m.Attributes = append(m.Attributes, queue.Attribute{Name: pair[0], Value: []byte(pair[1])})
+	}
+	return m
+}
+
+// MessageOfType is [Message] for a consumer with routes. It puts the type in the attribute Operation-Name:
+//
+//	consumertest.MessageOfType("refund", "order-17", Refund{Amount: "12.00"})
+//
+// If your RoutingKey looks elsewhere, use [Message] and put the type there.
+func MessageOfType(name, key string, body any, attributes ...string) queue.Message {
+	return Message(key, body, append([]string{queue.DefaultOperationAttribute, name}, attributes...)...)
+}
+
+func encode(body any) []byte {
+	switch raw := body.(type) {
+	case string:
+		return []byte(raw)
+	case []byte:
+		return raw
+	}
+	text, err := json.Marshal(body)
+	if err != nil {
+		panic("consumertest: the body cannot be sent as JSON: " + err.Error())
+	}
+	return text
+}
+
+// only leaves out the routes of other operations. The consumer's Ledger is then that of the remaining route.
+func only(operation string, cfg consumer.Config) consumer.Config {
+	for _, r := range cfg.Routes {
+		if r.Operation == operation {
+			cfg.Routes = []consumer.Route{r}
+		}
+	}
+	return cfg
+}
+
+// recoveryOf returns the recovery of one of the config's operations.
+func recoveryOf(operation string, cfg consumer.Config) dedupe.Recovery {
+	if len(cfg.Routes) == 0 {
+		return cfg.Recovery
+	}
+	return only(operation, cfg).Routes[0].Recovery
+}
+
+// passTime does what time would do before the next delivery: a dead worker's lease ends, and the finders are asked.
+// It skips the back-off, whose jitter would make two runs of a test differ.
+func (w *Worker) passTime(ctx context.Context, last *process, rec store.Record) error {
+	if rec.State == store.StateInProgress {
+		margin := (*engine.Ledger)(last.consumer.Ledger()).Rules().SkewMargin
+		return age(ctx, w.records, rec, rec.LockedUntil.Add(margin))
+	}
+	for rec.State == store.StateUnknown {
+		p, err := w.start(only(rec.Key.Operation, last.cfg), w.records, last.outcome)
+		if err != nil {
+			return err
+		}
+		found, err := p.ask(ctx, rec)
+		for part := range strings.SplitSeq(rec.Key.ID, ",") {
+			if err == nil && found && w.crashes != nil {
+				err = w.askAboutAnother(ctx, p, rec, part)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		asked := rec
+		if rec = w.load(rec.Key); rec.Revision == asked.Revision && !p.crashed.Load() {
+			return age(ctx, w.records, rec, time.Now().AddDate(1, 0, 0)) // Nobody asks, so the message's wait runs out.
+		}
+	}
+	return nil
+}
+
+// ask lets the reconciler ask its next question about a record. The process must have only that record's operation.
+func (p *process) ask(ctx context.Context, rec store.Record) (found bool, _ error) {
+	cfg := p.cfg.Reconciling
+	cfg.ScanEvery = reconcile.NeverScan
+	cfg.Observe = func(_ context.Context, e reconcile.Event) {
+		found, p.outcome.Err = found || e.Found, cmp.Or(e.Err, p.outcome.Err)
+	}
+	operation := rec.Key.Operation
+	r, err := reconcile.New(p.consumer.Ledger(), operation, recoveryOf(operation, p.cfg), cfg)
+	if err == nil {
+		err = age(ctx, p.Store, rec, r.AskFrom(rec))
+	}
+	if err == nil {
+		err = r.RunOnce(ctx)
+	}
+	return found, cmp.Or(context.Cause(ctx), err)
+}
+
+// age makes a record so much older that the moment is just over.
+func age(ctx context.Context, records *memory.Store, rec store.Record, moment time.Time) error {
+	by := max(time.Until(moment)+time.Second, 0).Truncate(time.Millisecond)
+	rec.Marks = slices.Clone(rec.Marks)
+	times := []*time.Time{
+		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
+		&rec.FirstAttemptAt, &rec.RefusedSince, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.EndedAt,
+	}
+	for i := range rec.Marks {
+		times = append(times, &rec.Marks[i].At)
+	}
+	for _, t := range times {
+		if !t.IsZero() {
+			*t = t.Add(-by)
+		}
+	}
+	_, err := records.Swap(ctx, rec.Key, store.AtRevision(rec.Revision), rec)
+	return err
+}
+
+// askAboutAnother checks a finder that has just found rec's step. It asks about an operation that looks the same, but
+// has never reached the provider. A finder that finds that one too would leave a customer's second payout unpaid.
+// The two operations differ in one part of the key, because a key of several fields needs all of them.
+func (w *Worker) askAboutAnother(ctx context.Context, last *process, rec store.Record, part string) error {
+	const id = "never-sent"
+	other := rec.Clone()
+	other.Key.ID = id
+	for name, value := range other.Labels {
+		if value == rec.Key.ID || keytext.Key(value) == part {
+			other.Labels[name] = id
+		}
+	}
+	p, err := w.start(last.cfg, memory.New(), &Outcome{})
+	if err != nil {
+		return err
+	}
+	if _, err := p.Store.Swap(ctx, other.Key, store.AbsentAt(time.Now()), other); err != nil {
+		return err
+	}
+	found, err := p.ask(ctx, other)
+	if mark, _ := rec.Interrupted(); found {
+		w.t.Errorf("consumertest: the finder of the step %s also finds a key that was never sent, so it would take "+
+			"one operation for another; make it look for Question.Key. "+
+			"If it looks for a label that is unique, use that label's value as the message's key", mark.Step)
+	}
+	return err
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
@@ -12,6 +13,16 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
+
+var elapse = workertest.Elapse
+
+type rig struct{ *workertest.Rig }
+
+// inBubble runs a test with a rig in a synctest bubble, which ends only when no goroutine is left.
+func inBubble(t *testing.T, f func(t *testing.T, r *rig)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { f(t, &rig{workertest.NewRig(t)}) })
+}
 
 func limited(t *testing.T, r *rig, perSecond float64) {
 	t.Helper()
@@ -131,7 +142,8 @@ type rashLimit struct {
 }
 
 func (*rashLimit) Free(string) bool { return false }
-func (*rashLimit) Made(string)      {}
+
+func (*rashLimit) Made(string) {}
 
 func (c *rashLimit) Reserve(string, time.Duration) (time.Duration, bool) {
 	if c.calls.Add(1) <= c.fails {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -143,5 +144,206 @@ func TestRelaySendsTheOldestFirst(t *testing.T) {
 				t.Fatalf("message %d came before message %d", n, n-1)
 			}
 		}
+	})
+}
+
+// A depot has a store and a broker, for any number of relays. The broker needs about 30 ms for a message.
+// A destination's name says how it fails.
+type depot struct {
+	records *memory.Store
+	ledger  *dedupe.Ledger
+
+	mu  sync.Mutex
+	got []string // the bodies that the broker has accepted
+}
+
+func newDepot(t *testing.T) *depot {
+	t.Helper()
+	d := &depot{records: memory.New()}
+	d.ledger = newLedger(t, d.records, dedupe.AtLeastOnce(), dedupe.Config{Sender: outbox.SendFunc(d.send)})
+	return d
+}
+
+func (d *depot) send(ctx context.Context, dispatch store.Dispatch) (err error) {
+	for _, m := range dispatch.Messages {
+		time.Sleep(time.Duration(30+m.ID[0]%5) * time.Millisecond)
+		switch {
+		case m.To == "frozen", m.Group == "frozen":
+			<-ctx.Done()
+			return ctx.Err()
+		case m.To == "sluggish":
+			time.Sleep(10 * time.Second)
+			return errors.New("no connection")
+		case m.To == "deleted":
+			err = errors.New("no such queue")
+		default:
+			d.mu.Lock()
+			d.got = append(d.got, string(m.Body))
+			d.mu.Unlock()
+		}
+	}
+	return err
+}
+
+func (d *depot) sent() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Clone(d.got)
+}
+
+func invoice(n int) dedupe.Key { return dedupe.Key{Operation: "invoice", ID: strconv.Itoa(n)} }
+
+// leave stores messages as a producer does that then dies. Their body is n.
+func (d *depot) leave(t *testing.T, n int, messages ...dedupe.Outgoing) {
+	t.Helper()
+	for i := range messages {
+		messages[i].Body = fmt.Append(nil, n)
+	}
+	swap := func(e store.Expect, next store.Record) (store.Record, error) {
+		return d.records.Swap(t.Context(), invoice(n), e, next)
+	}
+	if err := outbox.Stage(t.Context(), d.ledger, invoice(n), messages, swap); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(time.Millisecond)
+}
+
+func (d *depot) newRelay(t *testing.T) *outbox.Relay {
+	t.Helper()
+	relay, err := outbox.NewRelay(d.ledger, "invoice")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return relay
+}
+
+// startRelay runs a relay until the test ends.
+func (d *depot) startRelay(t *testing.T) {
+	t.Helper()
+	var running sync.WaitGroup
+	relay := d.newRelay(t)
+	running.Go(func() { relay.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+}
+
+// wantFirstWithin waits for the first message that the broker accepts.
+func (d *depot) wantFirstWithin(t *testing.T, limit time.Duration) {
+	t.Helper()
+	start := time.Now()
+	for len(d.sent()) == 0 && time.Since(start) < time.Hour {
+		time.Sleep(time.Second)
+	}
+	t.Logf("the healthy message waited %v", time.Since(start))
+	if time.Since(start) > limit {
+		t.Errorf("got a wait of %v, want at most %v", time.Since(start), limit)
+	}
+}
+
+// Relays that start at the same moment are the worst case.
+func TestRelaysShareABacklog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const backlog, relays = 3000, 12
+		d := newDepot(t)
+		for n := range backlog {
+			d.leave(t, n, dedupe.Outgoing{To: "billing"})
+		}
+		time.Sleep(15 * time.Second)
+		for range relays {
+			d.startRelay(t)
+		}
+		time.Sleep(time.Minute)
+		sent := d.sent()
+		t.Logf("the relays made %d sends", len(sent))
+		if len(sent) > backlog*3/2 {
+			t.Errorf("got %d sends of %d messages, want at most 1.5 for each", len(sent), backlog)
+		}
+		slices.Sort(sent)
+		if got := len(slices.Compact(sent)); got != backlog {
+			t.Errorf("got %d different messages, want %d", got, backlog)
+		}
+	})
+}
+
+// Each pass has a new relay, as in a new process.
+func TestScheduledPassDoesNotFlood(t *testing.T) {
+	t.Parallel()
+	for _, broken := range []string{"deleted", "frozen"} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDepot(t)
+			d.leave(t, 1, dedupe.Outgoing{To: "billing"}, dedupe.Outgoing{To: broken})
+			for range 2 * 24 * 12 {
+				time.Sleep(5 * time.Minute)
+				if d.newRelay(t).Pass(t.Context()) == nil {
+					t.Fatalf("%s: got nil from a pass, want the failure", broken)
+				}
+			}
+			if got := len(d.sent()); got != 1 {
+				t.Errorf("%s: got %d copies at the healthy destination, want 1", broken, got)
+			}
+		})
+	}
+}
+
+// Duplicates and reconcilers send a record's messages this way.
+func TestReplaysDoNotFlood(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDepot(t)
+		d.leave(t, 1, dedupe.Outgoing{To: "billing"}, dedupe.Outgoing{To: "deleted"})
+		for range 20 {
+			rec, err := d.records.Load(t.Context(), invoice(1))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := ledgertest.Engine(d.ledger).Dispatch(t.Context(), rec, true); err == nil {
+				t.Fatal("got nil, want the refusal")
+			}
+		}
+		if err := outbox.Flush(t.Context(), d.ledger, invoice(1)); err == nil || len(d.sent()) != 1 {
+			t.Errorf("got %v and %d copies at the healthy destination, want the refusal and 1", err, len(d.sent()))
+		}
+	})
+}
+
+// A caller may pass on a message that it has read from a record.
+func TestNewMessageNeverCountsAsAccepted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDepot(t)
+		d.leave(t, 1, dedupe.Outgoing{To: "billing", Accepted: true})
+		if err := outbox.Flush(t.Context(), d.ledger, invoice(1)); err != nil || len(d.sent()) != 1 {
+			t.Errorf("got %v and %d copies, want nil and 1", err, len(d.sent()))
+		}
+	})
+}
+
+func TestFrozenDestinationDoesNotDelayAnother(t *testing.T) {
+	t.Parallel()
+	for _, broken := range []string{"frozen", "sluggish"} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDepot(t)
+			d.startRelay(t)
+			for n := range 900 {
+				d.leave(t, n, dedupe.Outgoing{To: broken})
+				time.Sleep(time.Second)
+			}
+			d.leave(t, 999, dedupe.Outgoing{To: "billing"})
+			d.wantFirstWithin(t, 3*time.Minute)
+		})
+	}
+}
+
+// On Kafka, one partition of a topic can hang.
+func TestFrozenMessagesDoNotStarveTheirDestination(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDepot(t)
+		for n := range 40 {
+			d.leave(t, n, dedupe.Outgoing{To: "billing", Group: "frozen"})
+		}
+		d.leave(t, 999, dedupe.Outgoing{To: "billing"})
+		d.startRelay(t)
+		d.wantFirstWithin(t, 10*time.Minute)
 	})
 }

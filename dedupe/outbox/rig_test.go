@@ -7,6 +7,28 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+type (
+	postOffice = ledgertest.PostOffice
+	xor        = ledgertest.XOR
+)
+
+var (
+	byMode         = ledgertest.ByMode
+	claim          = ledgertest.Claim
+	completing     = ledgertest.Completing
+	errStore       = ledgertest.ErrStore
+	inHandler      = ledgertest.InHandler
+	incompressible = ledgertest.Incompressible
+	keeper         = ledgertest.Keeper
+	key            = ledgertest.Key
+	lookedAt       = ledgertest.LookedAt
+	newLedger      = ledgertest.NewLedger
+	newRegister    = ledgertest.NewRegister
+	random         = ledgertest.Random
+	sendingTo      = ledgertest.SendingTo
+	wantOutcome    = ledgertest.WantOutcome
+)
+
 const bodyA = ledgertest.Body
 
 // picky is a sender that refuses what its destination would.

@@ -1,11 +1,17 @@
 package provider_test
 
 import (
+	"bytes"
+	"compress/gzip"
 	"context"
 	"errors"
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httptrace"
+	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -122,6 +128,223 @@ func TestRetryAfter(t *testing.T) {
 		})
 		if r.State != c.want || r.Delay != c.delay {
 			t.Errorf("%d with %q: got %v and %v, want %v and %v", c.status, c.header, r.State, r.Delay, c.want, c.delay)
+		}
+	}
+}
+
+// stateAfter returns what one answered request makes of an operation.
+func stateAfter(t *testing.T, judge provider.Judge, resp *http.Response) store.State {
+	t.Helper()
+	return inStep(t, func(ctx context.Context) error {
+		answered(ctx)
+		return judge.Error(ctx, resp, nil)
+	}).State
+}
+
+func always(mark provider.Mark) provider.Judge {
+	return func(provider.Response) provider.Mark { return mark }
+}
+
+func TestJudgeTellsTheMeaningsOfAStatusApartByTheBody(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		status int
+		body   string
+		want   store.State
+	}{
+		{403, `{"code":"CAPTURE_NOT_ALLOWED"}`, declined},
+		{403, `<html>Forbidden</html>`, notBegun},
+		{400, `{"code":"KEY_REUSED"}`, inDoubt},
+		{400, `{"code":"BAD_IBAN"}`, declined},
+		{200, `{"code":"REFUSED"}`, declined},
+		{200, `{"code":"KEY_REUSED"}`, inDoubt},
+		{200, `{"id":"c_1"}`, paid},
+	} {
+		resp := &http.Response{StatusCode: c.status, Body: io.NopCloser(strings.NewReader(c.body))}
+		if got := stateAfter(t, judgeBank, resp); got != c.want {
+			t.Errorf("%d %s: got %v, want %v", c.status, c.body, got, c.want)
+		}
+		if left, err := io.ReadAll(resp.Body); string(left) != c.body || err != nil {
+			t.Errorf("got %q and %v from the judged body, want %q", left, err, c.body)
+		}
+	}
+}
+
+func TestJudgeSeesTheHeaderAndTheErrorOfAnSDK(t *testing.T) {
+	t.Parallel()
+	sdk := errors.New("the order was cancelled")
+	judge := provider.Judge(func(r provider.Response) provider.Mark {
+		if errors.Is(r.Err, sdk) && r.Header.Get("Final") != "" {
+			return dedupe.Permanent
+		}
+		return nil
+	})
+	for status, want := range map[int]store.State{403: declined, 0: inDoubt} { // Without an answer, nobody is asked.
+		r := inStep(t, func(ctx context.Context) error {
+			answered(ctx)
+			return judge.StatusError(ctx, status, http.Header{"Final": {"1"}}, sdk)
+		})
+		if r.State != want {
+			t.Errorf("%d: got %v, want %v", status, r.State, want)
+		}
+	}
+}
+
+// The missing part may hold the code that says "paid before", or "refused".
+func TestBodyThatCannotBeJudgedProvesNothing(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{200, 400, 429} {
+		broken, huge := iotest.ErrReader(errors.New("cut")), strings.NewReader(strings.Repeat("x", 2<<20))
+		for _, body := range []io.Reader{broken, huge} {
+			resp := &http.Response{StatusCode: status, Body: io.NopCloser(body)}
+			if got := stateAfter(t, always(nil), resp); got != inDoubt {
+				t.Errorf("%d: got %v, want a doubt", status, got)
+			}
+		}
+	}
+}
+
+func TestMarkCannotTurnAnErrorIntoASuccess(t *testing.T) {
+	t.Parallel()
+	judge := always(func(error) error { return nil })
+	if got := stateAfter(t, judge, &http.Response{StatusCode: http.StatusConflict}); got != inDoubt {
+		t.Errorf("got %v, want a doubt", got)
+	}
+}
+
+func TestRefusalIsNotFinalIfAHeaderAsksForARetry(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"Stripe-Should-Retry", "X-Should-Retry", "Transient-Error"} {
+		for value, want := range map[string]store.State{"true": inDoubt, "false": declined} {
+			resp := &http.Response{StatusCode: http.StatusUnprocessableEntity, Header: http.Header{name: {value}}}
+			if got := stateAfter(t, nil, resp); got != want {
+				t.Errorf("%s: %s: got %v, want %v", name, value, got, want)
+			}
+		}
+	}
+}
+
+// Clients that OpenAPI Generator makes read the body, put it back, and return the response together with an error.
+func TestJudgeSeesTheBodyBesideTheErrorOfAnSDK(t *testing.T) {
+	t.Parallel()
+	sdk := errors.New("400 Bad Request")
+	for name, c := range map[string]struct {
+		body io.Reader
+		want store.State
+	}{
+		"paid before": {strings.NewReader(`{"code":"KEY_REUSED"}`), inDoubt},
+		"declined":    {strings.NewReader(`{"code":"BAD_IBAN"}`), declined},
+		"closed":      {iotest.ErrReader(http.ErrBodyReadAfterClose), inDoubt},
+	} {
+		r := inStep(t, func(ctx context.Context) error {
+			answered(ctx)
+			resp := &http.Response{StatusCode: http.StatusBadRequest, Body: io.NopCloser(c.body)}
+			return provider.Judge(judgeBank).Error(ctx, resp, sdk)
+		})
+		if r.State != c.want || c.want == inDoubt && !errors.Is(r.HandlerErr, sdk) {
+			t.Errorf("%s: got %v and %v, want %v and the SDK's error", name, r.State, r.HandlerErr, c.want)
+		}
+	}
+}
+
+// stateAfterCall judges a real response. before gets it first.
+func stateAfterCall(t *testing.T, bank http.HandlerFunc, before func(*http.Response)) store.State {
+	t.Helper()
+	server := httptest.NewServer(bank)
+	defer server.Close()
+	return inStep(t, func(ctx context.Context) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL, nil)
+		if err != nil {
+			return err
+		}
+		req.Header.Set("Accept-Encoding", "gzip, br") // net/http then leaves the body compressed.
+		resp, err := server.Client().Do(req)
+		if err != nil {
+			t.Error(err)
+			return err
+		}
+		defer func() { _ = resp.Body.Close() }()
+		before(resp)
+		return provider.Judge(judgeBank).Error(ctx, resp, nil)
+	}).State
+}
+
+func TestBodyThatWasReadBeforeTheJudgeProvesNothing(t *testing.T) {
+	t.Parallel()
+	for status, code := range map[int]string{400: "KEY_REUSED", 200: "REFUSED"} {
+		for _, chunked := range []bool{false, true} {
+			bank := func(w http.ResponseWriter, _ *http.Request) {
+				w.WriteHeader(status)
+				if chunked {
+					_ = http.NewResponseController(w).Flush()
+				}
+				_, _ = io.WriteString(w, `{"code":"`+code+`"}`)
+			}
+			read := func(resp *http.Response) { _, _ = io.Copy(io.Discard, resp.Body) }
+			if got := stateAfterCall(t, bank, read); got != inDoubt {
+				t.Errorf("%d, chunked %t: got %v, want a doubt", status, chunked, got)
+			}
+		}
+	}
+}
+
+func TestEmptyBodyIsJudgedByItsStatus(t *testing.T) {
+	t.Parallel()
+	for status, want := range map[int]store.State{200: paid, 204: paid, 402: declined} {
+		bank := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
+		if got := stateAfterCall(t, bank, func(*http.Response) {}); got != want {
+			t.Errorf("%d: got %v, want %v", status, got, want)
+		}
+	}
+}
+
+func TestCompressionHidesNoCodeFromTheJudge(t *testing.T) {
+	t.Parallel()
+	zipped := func(text string) []byte {
+		var out bytes.Buffer
+		zip := gzip.NewWriter(&out)
+		_, _ = io.WriteString(zip, text)
+		_ = zip.Close()
+		return out.Bytes()
+	}
+	for i, c := range []struct {
+		coding string
+		status int
+		body   []byte
+		want   store.State
+	}{
+		{"gzip", 400, zipped(`{"code":"KEY_REUSED"}`), inDoubt},
+		{"gzip", 200, zipped(`{"code":"REFUSED"}`), declined},
+		{"gzip", 200, zipped(`{"id":"c_1"}`), paid},
+		{"gzip", 400, zipped(strings.Repeat("x", 2<<20)), inDoubt},
+		{"gzip", 400, []byte("damaged"), inDoubt},
+		{"gzip", 200, nil, paid},
+		{"br", 400, []byte("\x0b\x0a\x80"), inDoubt},
+		{"UTF-8", 200, []byte(`{"id":"c_1"}`), paid}, // Some servers name their charset here.
+	} {
+		bank := func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Encoding", c.coding)
+			w.WriteHeader(c.status)
+			_, _ = w.Write(c.body)
+		}
+		if got := stateAfterCall(t, bank, func(*http.Response) {}); got != c.want {
+			t.Errorf("case %d: got %v, want %v", i, got, c.want)
+		}
+	}
+}
+
+func TestJudgeTellsAMissingBodyFromAnEmptyOne(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		resp http.Response
+		want store.State
+	}{
+		// HTTP/2 reports no length if the headers arrive before the end of the stream.
+		"no content": {http.Response{StatusCode: http.StatusNoContent, ContentLength: -1, Body: http.NoBody}, paid},
+		"taken away": {http.Response{StatusCode: http.StatusBadRequest, ContentLength: 21}, inDoubt},
+	} {
+		if got := stateAfter(t, judgeBank, &c.resp); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }

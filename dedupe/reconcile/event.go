@@ -1,6 +1,9 @@
 package reconcile
 
 import (
+	"context"
+	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -35,4 +38,64 @@ type Event struct {
 	Questions int           // how often it was asked about, this time included
 	Took      time.Duration // how long the question or the scan took
 	Err       error         // may come from a finder and quote a payload
+}
+
+func (r *Runner) log(ctx context.Context, e Event) {
+	level, text := slog.LevelInfo, ""
+	switch e.Kind {
+	case KindResolved:
+		text = "an unknown outcome was resolved"
+		if e.Found && e.State == store.StateRetryable {
+			text += ": the step took effect, and the next delivery does the rest"
+		}
+	case KindDispatched:
+		text = "messages of a completed operation were sent by the reconciler"
+	case KindStillUnknown:
+		level, text = slog.LevelWarn, "an outcome is still unknown; it is asked about again"
+	case KindDiscarded:
+		level, text = slog.LevelWarn, "a record changed while it was asked about; the answer was thrown away"
+	case KindNotSent:
+		level, text = slog.LevelWarn, "messages of a completed operation could not be sent; retrying"
+		if errors.Is(e.Err, dedupe.ErrNoResult) || errors.Is(e.Err, dedupe.ErrSetup) {
+			level, text = slog.LevelError, "a completed operation's messages can never be sent; a person must look"
+		}
+	case KindScanLate:
+		level, text = slog.LevelWarn, "the scan takes longer than ScanEvery: raise ScanRate or ScanEvery"
+	case KindError:
+		level, text = storeProblem(e.Err)
+	case KindHung:
+		level, text = slog.LevelError, "a question did not return when its context ended; it is left behind"
+	case KindGivenUp:
+		level, text = slog.LevelError, "an outcome is still unknown after the last question; a person must resolve it"
+	case KindListed:
+		level, text = slog.LevelError, "no message came to retry an operation; send it again, or look at its steps"
+		if e.State == store.StateUnknown {
+			text = "an outcome is unknown, and no finder can ask about it; a person must resolve it"
+		}
+	}
+	attrs := []slog.Attr{slog.String("operation", e.Key.Operation)}
+	if e.Key.ID != "" {
+		attrs = append(attrs, slog.String("tenant", e.Key.Tenant), slog.String("key_hash", e.Key.Hash()),
+			slog.String("state", e.State.String()), slog.Int("asks", e.Questions))
+	}
+	if e.Took != 0 {
+		attrs = append(attrs, slog.Duration("took", e.Took))
+	}
+	if finder, ok := errors.AsType[*askError](e.Err); ok {
+		attrs = append(attrs, slog.String("err", r.ledger.Show(finder)))
+	} else if e.Err != nil {
+		attrs = append(attrs, slog.String("err", e.Err.Error()))
+	}
+	r.ledger.Config().Logger.LogAttrs(ctx, level, text, attrs...)
+}
+
+// storeProblem tells one unusable record from a store that fails.
+func storeProblem(err error) (slog.Level, string) {
+	switch {
+	case errors.Is(err, store.ErrDamaged):
+		return slog.LevelError, "a record is damaged; a person must repair it"
+	case errors.Is(err, store.ErrNewerSchema):
+		return slog.LevelWarn, "a record was written by a newer version; it is left to a newer reconciler"
+	}
+	return slog.LevelWarn, "the reconciler's call to the store failed; retrying"
 }

@@ -1,15 +1,20 @@
 package reconcile_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"math"
+	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -255,4 +260,187 @@ func TestAnswersThatSettleNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A stop gives questions under way their time, and takes nothing new.
+func TestQuestionsAreDrained(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		needs, want time.Duration
+		state       store.State
+	}{
+		"in time": {4 * time.Second, 4 * time.Second, store.StateCompleted},
+		"cut off": {time.Hour, 15 * time.Second, store.StateUnknown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l, b := newLedger(t, memory.New(), marked), newBank()
+				for _, id := range []int{1, 2, 3} {
+					dies(t, l, id, begins(t, b, true))
+				}
+				time.Sleep(5 * time.Minute)
+				asked := make(chan dedupe.Key, 10)
+				by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+					asked <- q.Operation
+					select {
+					case <-time.After(c.needs):
+						return b.lookUp(ctx, q)
+					case <-ctx.Done():
+						return "", false, ctx.Err()
+					}
+				})
+				stop := running(t, newRunner(t, l, by, with(func(cfg *config) {
+					cfg.AskWorkers, cfg.ScanEvery, cfg.ScanSegments, cfg.AskDrain = 1, time.Second, 1, 15*time.Second
+				})))
+				key, start := <-asked, time.Now()
+				stop()
+				if took := time.Since(start); took != c.want || len(asked) != 0 {
+					t.Errorf("stopped after %v with %d more questions, want %v and none", took, len(asked), c.want)
+				}
+				if rec, err := l.Load(t.Context(), key); err != nil || rec.State != c.state {
+					t.Errorf("%v, %v, want %v", rec.State, err, c.state)
+				}
+			})
+		})
+	}
+}
+
+// A run once that was stopped between two segments has not looked at everything, and says so.
+func TestARunOnceThatIsStoppedSaysSo(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := &counted{Store: memory.New()}
+		l := newLedger(t, store, marked)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		calls := 0
+		store.failing(func(call string) error {
+			if call == "scan" {
+				if calls++; calls == 2 {
+					cancel()
+				}
+			}
+			return nil
+		})
+		r := newRunner(t, l, lookUp(newBank().lookUp), with(func(c *config) { c.ScanSegments = 4 }))
+		if _, err := r.RunOnce(ctx); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v after %d calls, want %v", err, calls, context.Canceled)
+		}
+	})
+}
+
+// A callback or a store that ends its goroutine, as a test's FailNow does, strands nothing.
+func TestAGoroutineThatEnds(t *testing.T) {
+	t.Parallel()
+	for _, where := range []string{"observe", "load", "list"} {
+		t.Run(where, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				records, b := &counted{Store: memory.New()}, newBank()
+				l := newLedger(t, records, marked)
+				suspects(t, l, 1)
+				time.Sleep(5 * time.Minute)
+				var ended atomic.Bool // by whichever goroutine of the runner comes first
+				silent := true
+				records.failing(func(call string) error {
+					if call == "load" && where == "load" && ended.CompareAndSwap(false, true) {
+						runtime.Goexit()
+					}
+					if call == "troubled" && where == "list" && !ended.Load() {
+						return errDown // told to Observe
+					}
+					return nil
+				})
+				by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+					if silent && where == "observe" {
+						silent = false
+						return "", false, errClosed
+					}
+					return b.lookUp(ctx, q)
+				})
+				stop := running(t, newRunner(t, l, by, with(func(c *config) {
+					c.ScanEvery = reconcile.NeverScan
+					c.Observe = func(context.Context, reconcile.Event) {
+						if ended.CompareAndSwap(false, true) {
+							runtime.Goexit()
+						}
+					}
+				})))
+				time.Sleep(10 * time.Minute)
+				stop()
+				if got := stateOf(t, l, 1); got != store.StateRetryable || !ended.Load() {
+					t.Errorf("%v (ended: %t), want retryable", got, ended.Load())
+				}
+			})
+		})
+	}
+}
+
+// With HideErrors the log quotes no error of the application, and still names the record of each incident.
+func TestTheLogQuotesNoPayload(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var b bytes.Buffer
+		logger := slog.New(slog.NewTextHandler(&b, nil))
+		secret := errors.New("no such card of Jane Roe")
+		l := ledgerWith(t, memory.New(), marked, dedupe.Config{
+			HideErrors: true,
+			Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error {
+				return secret
+			}),
+		})
+		suspects(t, l, 1)
+		ledgertest.Run(t.Context(), claim(t, l, 2).Operation,
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
+			})
+		time.Sleep(5 * time.Minute)
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+			return "", false, secret
+		})
+		w := &watch{}
+		r := newRunner(t, l, by,
+			with(func(c *config) { c.GiveUp, c.Logger, c.Observe = 1, logger, w.observe }))
+		c, err := r.RunOnce(t.Context())
+		if err != nil || c.StillUnknown != 1 || c.GivenUp != 1 || c.NotSent != 1 {
+			t.Fatalf("%+v, %v", c, err)
+		}
+		lines := strings.Split(strings.TrimSpace(b.String()), "\n")
+		if len(lines) != 3 || strings.Contains(b.String(), "Jane") ||
+			strings.Contains(b.String(), "error=") || strings.Count(b.String(), " err=") != 2 {
+			t.Errorf("logged\n%s", b.String())
+		}
+		for _, line := range lines {
+			if !strings.Contains(line, "tenant=") || !strings.Contains(line, "key_hash=") ||
+				!strings.Contains(line, "operation=pay") {
+				t.Errorf("%q names no record", line)
+			}
+		}
+		for _, e := range w.events {
+			if e.Err != nil && !errors.Is(e.Err, secret) {
+				t.Errorf("Observe got %v, want the error itself", e.Err)
+			}
+		}
+	})
+}
+
+func TestAFindersErrorIsInTheLedgersLog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var b bytes.Buffer
+		cfg := dedupe.Config{Logger: slog.New(slog.NewTextHandler(&b, nil))}
+		l := ledgerWith(t, memory.New(), marked, cfg)
+		suspects(t, l, 1)
+		time.Sleep(5 * time.Minute)
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+			return "", false, errors.New("401 bad token")
+		})
+		if _, err := newRunner(t, l, by, with(func(*config) {})).RunOnce(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if want := `err="401 bad token"`; !strings.Contains(b.String(), want) {
+			t.Errorf("got %s, want %s", &b, want)
+		}
+	})
 }

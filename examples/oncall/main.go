@@ -10,15 +10,27 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"io"
 	"log"
+	"net/http"
+	"net/http/httptest"
 	"os"
+	"os/exec"
 	"os/signal"
+	"path/filepath"
+	"runtime"
 	"syscall"
 	"time"
+
+	"golang.org/x/term"
+
+	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/store"
 )
 
 func main() {
@@ -64,4 +76,73 @@ func runBooks(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	return errors.Join(checkBooks(ctx, n, stdout, stderr), n.end(ctx))
+}
+
+func openConsole(ctx context.Context, n *night, stdout io.Writer) error {
+	return serveConsole(ctx, n, func(url string) {
+		fmt.Fprintln(stdout, "Your payment provider had a bad night, and is back now. Get everybody paid once.")
+		fmt.Fprintln(stdout, "Bob's payout is a dead letter without a key, so it never ran. "+
+			"The worker's Key setting has been corrected since: read the letter, and redrive it.")
+		fmt.Fprintf(stdout, "\n  %s\n\nPress Ctrl-C when you are done, to see how you did.\n", url)
+		if term.IsTerminal(int(os.Stdout.Fd())) {
+			go openBrowser(context.WithoutCancel(ctx), url)
+		}
+	})
+}
+
+// serveConsole calls ready with the address, and serves until ctx ends.
+func serveConsole(ctx context.Context, n *night, ready func(url string)) error {
+	dashboard := httptest.NewServer(n.provider)
+	defer dashboard.Close()
+	you := console.Person{Name: "on-call", Rights: console.See | console.Decide | console.Redrive}
+	you.Rights |= console.SeeResults | console.SeeBodies
+	cfg := console.Config{
+		Desk: n.desk,
+		Who:  func(*http.Request) (console.Person, error) { return you, nil }, // Serve's token keeps others out.
+		Links: func(store.Record) []console.Link {
+			return []console.Link{{Text: "Open the provider's dashboard", URL: dashboard.URL}}
+		},
+	}
+	return console.Serve(ctx, "127.0.0.1:0", cfg, ready)
+}
+
+// openBrowser may fail, because the address is printed too.
+func openBrowser(ctx context.Context, url string) {
+	command := []string{"xdg-open", url}
+	switch runtime.GOOS {
+	case "darwin":
+		command = []string{"open", url}
+	case "windows":
+		command = []string{"rundll32", "url.dll,FileProtocolHandler", url}
+	}
+	_ = exec.CommandContext(ctx, command[0], command[1:]...).Run() //nolint:gosec // The address is our own.
+}
+
+// openShell tells the story, and opens a shell in dir. first is the command to begin with.
+func openShell(ctx context.Context, dir, first string, stdout, stderr io.Writer, story ...string) (err error) {
+	bin, err := os.MkdirTemp("", "claimonce")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(bin)) }()
+	//nolint:gosec // The folder is our own.
+	build := exec.CommandContext(ctx, "go", "build", "-o", bin+string(filepath.Separator),
+		"github.com/claimonce/claimonce/cmd/claimonce")
+	if build.Stdout, build.Stderr = stderr, stderr; build.Run() != nil {
+		return errors.New("the command line cannot be built: run this inside the repository")
+	}
+	for _, line := range story {
+		fmt.Fprintln(stdout, line)
+	}
+	shell, args := "sh", []string{"-e"}
+	if term.IsTerminal(int(os.Stdin.Fd())) {
+		shell, args = cmp.Or(os.Getenv("SHELL"), "sh"), nil
+		fmt.Fprintln(stdout, "This shell has the command claimonce. Begin with:", first)
+	}
+	sh := exec.CommandContext(ctx, shell, args...) //nolint:gosec // the person's own shell
+	sh.Env = append(os.Environ(),
+		"PATH="+bin+string(filepath.ListSeparator)+os.Getenv("PATH"), "XDG_STATE_HOME="+filepath.Join(bin, "state"))
+	sh.Dir = dir
+	sh.Stdin, sh.Stdout, sh.Stderr = os.Stdin, stdout, stderr
+	return sh.Run()
 }

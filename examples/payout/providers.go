@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
+	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -77,4 +80,91 @@ func (p providers) Find(_ context.Context, account, key string) (id string, foun
 	e, found := p.books.byKey(account, key)
 	p.books.tell(account, "finder: found=%t %s", found, e.id)
 	return e.id, found, nil
+}
+
+// books hold what the wallet and the bank have done. Both ignore keys: each request that arrives has an effect.
+type books struct {
+	scripts map[string]script // by account; never changed
+	story   io.Writer
+	began   time.Time
+
+	mu      sync.Mutex
+	faults  map[string]map[call]fault // by account; those that have not struck yet
+	effects []effect
+}
+
+// An effect is one entry in the books.
+type effect struct {
+	id, key, account string
+	call             call
+	order            pay.Order // of a transfer
+	createdAt        time.Time
+	endsAt           time.Time // of a transfer
+}
+
+func newBooks(scripts []script, story io.Writer) *books {
+	b := &books{scripts: map[string]script{}, faults: map[string]map[call]fault{}, story: story, began: time.Now()}
+	for _, s := range scripts {
+		b.scripts[s.name], b.faults[s.name] = s, maps.Clone(s.faults)
+	}
+	return b
+}
+
+// add enters an effect, and returns its id.
+func (b *books) add(e effect) string {
+	b.mu.Lock()
+	e.id = fmt.Sprintf("%s-%d", e.call, len(b.effects)+1)
+	e.createdAt = time.Now()
+	b.effects = append(b.effects, e)
+	b.mu.Unlock()
+	b.tell(e.account, "%s: done as %s", e.call, e.id)
+	return e.id
+}
+
+func (b *books) first(matches func(effect) bool) (e effect, found bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, e := range b.effects {
+		if matches(e) {
+			return e, true
+		}
+	}
+	return e, false
+}
+
+func (b *books) byID(id string) (e effect, found bool) {
+	return b.first(func(e effect) bool { return e.id == id })
+}
+
+func (b *books) byKey(account, key string) (e effect, found bool) {
+	return b.first(func(e effect) bool { return e.account == account && e.key == key })
+}
+
+// counts returns how often each call has taken effect, by account.
+func (b *books) counts() map[string]map[call]int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	counts := map[string]map[call]int{}
+	for account := range b.scripts {
+		counts[account] = make(map[call]int)
+	}
+	for _, e := range b.effects {
+		counts[e.account][e.call]++
+	}
+	return counts
+}
+
+// takeFault returns the fault of a call, or "" if it has none or has had it.
+func (b *books) takeFault(account string, c call) fault {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f := b.faults[account][c]
+	delete(b.faults[account], c)
+	return f
+}
+
+func (b *books) tell(account, format string, args ...any) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	fmt.Fprintf(b.story, "%3.0fs  %-17s %s\n", time.Since(b.began).Seconds(), account, fmt.Sprintf(format, args...))
 }

@@ -1,9 +1,14 @@
 package decision
 
 import (
+	"context"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -88,4 +93,105 @@ func WaitingSince(rec store.Record, now time.Time) time.Time {
 		return rec.AttentionAt
 	}
 	return rec.ClaimedAt
+}
+
+// MayHaveStepsLeft reports whether completing the operation by hand could skip a step.
+//
+// A handler of steps, or a Call, has steps even before its first mark. A plain handler under AtLeastOnce does not mark
+// its first step, so there a record without marks proves nothing.
+func MayHaveStepsLeft(rec store.Record) bool {
+	hasSteps := len(rec.Marks) > 0 || rec.Handler != store.HandlerPlain
+	mayHideAStep := rec.Mode == store.Rerun && !rec.Transactional
+	return rec.State != store.StateCompleted && (hasSteps || mayHideAStep)
+}
+
+// Refused reports whether the provider has refused the interrupted step after a doubt.
+// A person who allows a retry then makes that refusal a decline.
+func Refused(rec store.Record) bool {
+	step, _ := rec.Interrupted()
+	return step.Text != ""
+}
+
+// TheStep names a step in a sentence.
+func TheStep(m store.Mark) string { return "step “" + m.Step + "”" }
+
+// HalfDone returns a sentence that names the finished steps, or "" unless the operation is half done.
+func HalfDone(rec store.Record) string {
+	if !rec.HalfDone() {
+		return ""
+	}
+	var names []string
+	for _, m := range rec.Marks {
+		if m.State == store.StepFinished {
+			names = append(names, "“"+m.Step+"”")
+		}
+	}
+	return "It is half done: " + strings.Join(names, ", ") + " took effect."
+}
+
+// noteAnswer adds to an entry what a decision says about the interrupted step.
+func noteAnswer(e *audit.Entry, before store.Record, ev rules.Event) {
+	step, interrupted := before.Interrupted()
+	answer, ok := ev.(rules.Resolve)
+	if !ok || !interrupted || answer.To == store.StateCompleted {
+		return
+	}
+	e.Step, e.Answer = step.Step, AnswerNoEffect
+	if answer.Happened {
+		e.Answer, e.ProviderID = AnswerFinished, strings.ToValidUTF8(answer.ID, "")
+	} else if answer.To == store.StateRetryable && Refused(before) {
+		e.Answer = AnswerDeclined
+	}
+}
+
+// This file judges which records may be dismissed together. A dismissed record expires, and then nothing shows what the
+// operation did. Nobody reads each record of a batch, so a batch takes only those that have nothing to show.
+
+// WhyNotInBulk says why a person must look at a listed record alone. It returns "" for a plain exhausted job.
+func WhyNotInBulk(rec store.Record, r rules.Rules, now time.Time) string {
+	switch {
+	case rec.State == store.StateUnknown:
+		return "its outcome is unknown"
+	case rec.State == store.StateInProgress:
+		return "it is in progress"
+	case rec.Undispatched():
+		return "its outgoing messages are not sent"
+	case rec.HalfDone():
+		return "it is half done"
+	case InDoubt(rec):
+		return "an attempt may have taken effect"
+	case !rec.RefusedSince.IsZero(): // Also after a redrive, which leaves AttentionExhausted set.
+		return "the provider refuses it"
+	case rec.State != store.StateRetryable || rec.NeedsAttention&store.AttentionExhausted == 0:
+		return "its attempts are not used up"
+	case AwaitsNextAttempt(rec, r, now):
+		return "it is running again"
+	case rec.FirstAttemptAt.IsZero():
+		return "its retry has not run yet"
+	}
+	return ""
+}
+
+// AwaitsNextAttempt reports whether the record's own worker gave it back for a retry that is not yet overdue.
+// An exhausted record has no counted attempts, and a resolved one was last written by somebody else.
+func AwaitsNextAttempt(rec store.Record, r rules.Rules, now time.Time) bool {
+	givenBack := rec.Attempt > 0 && !rec.FirstAttemptAt.IsZero() && rec.AttentionAt.Equal(rec.OwnerWroteAt)
+	return givenBack && now.Sub(rec.AttentionAt) <= r.AttentionAfter
+}
+
+// Listed returns the wanted records of all pages, the longest waiting first. After an error the list is partial.
+func Listed(ctx context.Context, l *engine.Ledger, q store.Query, wanted func(store.Key) bool) ([]store.Record, error) {
+	var found []store.Record
+	for {
+		page, err := l.List(ctx, q)
+		for _, rec := range page.Records {
+			if wanted(rec.Key) {
+				found = append(found, rec)
+			}
+		}
+		if q.Page = page.Next; err != nil || q.Page == "" {
+			slices.SortStableFunc(found, func(a, b store.Record) int { return a.AttentionAt.Compare(b.AttentionAt) })
+			return found, err
+		}
+	}
 }

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -80,4 +82,91 @@ func auditOutcome(ctx context.Context, trail audit.Sink, e audit.Entry) error {
 			return &UnauditedError{e, err}
 		}
 	}
+}
+
+var (
+	// ErrNoTrail means that the desk is read-only.
+	ErrNoTrail = errors.New("a change needs an audit trail: set Desk.Trail")
+	// ErrIncomplete means that a required field is empty.
+	ErrIncomplete = errors.New("the decision is incomplete")
+	// ErrChanged means that the record is no longer the one that the person saw.
+	ErrChanged = fmt.Errorf("%w: the record has changed since it was shown", store.ErrConflict)
+)
+
+// Announce stores an audit entry that says what a person is about to do with rec. Do not act if it fails.
+// It waits up to 10 s.
+func Announce(ctx context.Context, trail audit.Sink, name, reason, event string, rec store.Record) error {
+	switch {
+	case trail == nil:
+		return ErrNoTrail
+	case strings.TrimSpace(name) == "":
+		return fmt.Errorf("%w: say who decides", ErrIncomplete)
+	}
+	e := audit.EntryOf(dedupe.Observation{
+		Key: rec.Key, Event: event, From: rec.State, To: rec.State, Operator: name, Reason: reason,
+	})
+	e.ID, e.Outcome = AnnouncementID+rand.Text(), OutcomeIntended
+	if step, ok := rec.Interrupted(); ok {
+		e.Step = step.Step
+	}
+	// A dead letter can name any tenant, and the entry must still fit.
+	e.Tenant = strings.ToValidUTF8(e.Tenant[:min(len(e.Tenant), store.MaxScopeLength)], "")
+	if rec.Key.ID == "" || rec.Key.Operation == "" { // A dead letter may name no record.
+		e.KeyHash, e.From, e.To = "", "", ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	if err := trail.Append(ctx, []audit.Entry{e}); err != nil {
+		return fmt.Errorf("stopped before the change, because the audit trail did not store its entry: %w", err)
+	}
+	return nil
+}
+
+// OutcomeIntended is the Outcome of an audit entry that is stored before an operator acts.
+const OutcomeIntended = "intended"
+
+// The stored values of an audit entry's Answer. The comments of audit.Entry explain them.
+const (
+	AnswerFinished = "finished"
+	AnswerNoEffect = "no_effect"
+	AnswerDeclined = "declined"
+)
+
+// This file says when a record is still the one that a person saw. Usually any write makes it another one.
+//
+// But a worker rewrites a refused operation every few seconds, so no person could ever confirm a decision about it.
+// Those writes say nothing new. An attempt that says more does one of two things: it leaves a doubt, or it stops the
+// clock of refusals. So does every decision.
+
+// Revision names what a person sees of a record. It is the record's own revision, unless the operation is only being
+// refused. A decision holds for as long as this value stays the same.
+func Revision(rec store.Record) string {
+	if !onlyRefused(rec) {
+		return rec.Revision
+	}
+	// The clock may start again at the same millisecond, so the steps and the count of overrides are facts too.
+	facts := fmt.Appendln(nil, rec.Key.StoreID(), rec.RefusedSince.UnixMilli(), rec.MayHaveEffect, rec.ReplyEpoch)
+	for _, mark := range rec.Marks {
+		facts = fmt.Appendln(facts, mark.Step, mark.State)
+	}
+	return fmt.Sprintf("%.16x", sha256.Sum256(facts))
+}
+
+// onlyRefused is false for a record in doubt. Each of its attempts may be the one that takes effect, and would make the
+// provider's answer to the person wrong.
+func onlyRefused(rec store.Record) bool {
+	return rec.State == store.StateRetryable && !rec.RefusedSince.IsZero() && !InDoubt(rec)
+}
+
+// CatchUp returns the record to write a decision on. That is seen, unless further refusals have rewritten it.
+// After any other change it is seen too, so that the write fails.
+func CatchUp(ctx context.Context, l *engine.Ledger, seen store.Record) (store.Record, error) {
+	if !onlyRefused(seen) {
+		return seen, nil
+	}
+	stored, err := l.Load(ctx, seen.Key)
+	if err != nil || Revision(stored) != Revision(seen) {
+		return seen, err
+	}
+	return stored, nil
 }

@@ -2,8 +2,12 @@ package digester
 
 import (
 	"bytes"
+	"cmp"
+	"hash"
 	"slices"
 	"strconv"
+	"unicode"
+	"unicode/utf8"
 )
 
 // parser writes a body's canonical form in a single pass. It sorts an object's members at the closing brace, so it
@@ -282,4 +286,77 @@ func (p *parser) arrange(first int, members []member) error {
 		p.out = append(p.out, p.spare[m.from-first:m.to-first]...)
 	}
 	return nil
+}
+
+// checkCase refuses names that differ only in case. encoding/json decodes them into one field and keeps the last,
+// while the canonical form ignores their order. Names that are both left out don't matter.
+// checkCase reorders members.
+func (p *parser) checkCase(members []member) error {
+	byName := func(a, b member) int {
+		return compareFolded(p.names[a.nameFrom:a.nameTo], p.names[b.nameFrom:b.nameTo])
+	}
+	slices.SortFunc(members, byName)
+	for i, m := range members[1:] {
+		if byName(members[i], m) == 0 && (!members[i].dropped || !m.dropped) {
+			return p.fail(max(members[i].at, m.at), reasonCase)
+		}
+	}
+	return nil
+}
+
+// compareFolded orders names, treating two as equal exactly if bytes.EqualFold does.
+func compareFolded(a, b []byte) int {
+	for len(a) > 0 && len(b) > 0 {
+		x, n := utf8.DecodeRune(a)
+		y, m := utf8.DecodeRune(b)
+		if x != y {
+			if c := cmp.Compare(fold(x), fold(y)); c != 0 {
+				return c
+			}
+		}
+		a, b = a[n:], b[m:]
+	}
+	return len(a) - len(b)
+}
+
+// fold returns the smallest rune that equals r, ignoring case.
+func fold(r rune) rune {
+	for {
+		next := unicode.SimpleFold(r)
+		if next <= r {
+			return next
+		}
+		r = next
+	}
+}
+
+// scratch holds buffers that digests reuse. They have a fixed size, so a large body leaves no large buffer behind.
+type scratch struct {
+	hash    hash.Hash
+	head    [256]byte
+	space   [1024]byte
+	members [16]member
+}
+
+func (r *rules) scratch() *scratch {
+	if s, ok := r.spare.Get().(*scratch); ok {
+		return s
+	}
+	return &scratch{hash: r.newHash()}
+}
+
+// putBack clears the buffers and returns them to the pool.
+func (r *rules) putBack(s *scratch) {
+	clear(s.head[:])
+	clear(s.space[:])
+	s.hash.Reset()
+	r.spare.Put(s)
+}
+
+// room returns n uninitialised bytes.
+func (s *scratch) room(n int) []byte {
+	if n > len(s.space) {
+		return make([]byte, n)
+	}
+	return s.space[:n]
 }

@@ -12,7 +12,7 @@
 //   - A [Class] is an operation and a tenant. No class learns from another.
 //   - A class has two lines, for first tries and for retries. A start takes one credit of its line, and a success
 //     returns two. A line without credit starts a message now and then (class.go).
-//   - Classes share the slots equally (turn.go). An operation can have limits of its own (operation.go).
+//   - Classes share the slots equally (turn.go). An operation can have limits of its own (turn.go).
 //   - A message that waits for its class sits in the waiting room, so that the worker can receive past it.
 //     If that room is full, the largest class gives a message back (room.go).
 //   - Apart from that, the worker holds only what it can start soon (prefetch.go).

@@ -2,6 +2,7 @@ package oncall
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/decision"
@@ -230,4 +231,100 @@ func (a *Advice) completed(rec store.Record) {
 		"If that keeps failing, mend the destination or the permission that the sender's log names.",
 		"Don't send them by hand, unless they are lost or can never be sent.")
 	a.offer(operator.VerbDismiss, "You sent them by hand", decision.ThenDropped)
+}
+
+// This file words the answers to a doubt. Each names its subject, because finished steps have had an effect.
+
+// inQuestion names what may have taken effect.
+func inQuestion(rec store.Record) string {
+	if step, ok := rec.Interrupted(); ok {
+		return "the " + decision.TheStep(step)
+	}
+	if rec.HalfDone() {
+		return "the rest of it"
+	}
+	return "it"
+}
+
+func (a *Advice) askProvider(rec store.Record) {
+	if _, ok := rec.Interrupted(); ok {
+		a.say("To resolve it yourself, look it up at the provider by the provider's key.")
+	} else {
+		a.say("To resolve it yourself, ask the provider what happened.")
+	}
+	if !rec.KeyExpiresAt.IsZero() {
+		a.say("A provider may not list idempotency keys, or may forget them. So also search for the request itself.")
+	}
+	a.offerAnswers(rec)
+}
+
+// offerAnswers puts the completion last if a step was interrupted, because it skips the later steps.
+func (a *Advice) offerAnswers(rec store.Record) {
+	subject := inQuestion(rec)
+	subject = strings.ToUpper(subject[:1]) + subject[1:]
+	_, interrupted := rec.Interrupted()
+	if interrupted {
+		a.offer(operator.VerbFinishStep, subject+" took effect", decision.ThenFinished)
+	} else {
+		a.offerCompletion(rec)
+	}
+	switch {
+	case decision.Refused(rec):
+		a.offer(operator.VerbAllowRetry, subject+" had no effect, so its refusal stands", decision.ThenRetryable(rec))
+	case rules.RefusedPlain(&rec):
+		a.offer(operator.VerbAllowRetry, subject+" had no effect, and the deployed handler still calls the same steps",
+			decision.ThenRetryable(rec))
+	case rec.State != store.StateRetryable:
+		a.offer(operator.VerbAllowRetry, subject+" had no effect and should run again", decision.ThenRetryable(rec))
+	}
+	a.offer(operator.VerbFail, subject+" had no effect and must never run", decision.ThenFailed)
+	if interrupted {
+		a.offerCompletion(rec)
+	}
+}
+
+func (a *Advice) offerCompletion(rec store.Record) {
+	when := "It took effect"
+	if decision.MayHaveStepsLeft(rec) {
+		when = "The whole operation is done, so skip any further steps"
+	}
+	a.offer(operator.VerbResolve, when, decision.ThenResolved(rec))
+}
+
+// This file advises on an operation that has been refused for hours. It differs from all others that need a person,
+// because it can still succeed at any moment. So no advice may lead to doing its work by hand before it has failed.
+
+func refusedSince(rec store.Record) string {
+	return "It has been refused since " + moment(rec.RefusedSince) + "."
+}
+
+func (a *Advice) refused(rec store.Record) {
+	a.say(refusedSince(rec), decision.HalfDone(rec))
+	if decision.HasMessage(rec) {
+		a.say("It is still retried, unless its message is gone.", "Later messages of its group may wait for it.")
+	} else {
+		a.say("It runs again when its HTTP client repeats the request.")
+	}
+	a.say("If the provider is down, wait or fix the cause. It leaves the list when it succeeds.")
+	if decision.DoubtIsUnanswered(rec) {
+		a.refusedInDoubt(rec)
+		return
+	}
+	a.say("If the provider refuses only this operation, fail it.",
+		"Do nothing by hand until it has failed, because a retry could do the same.")
+	a.offer(operator.VerbFail, "The provider will never accept it", decision.ThenFailed)
+	a.offerRedrive(rec)
+	if decision.RetryableWithoutEffect(rec) {
+		a.offerNewKey(rec)
+	}
+	if !rec.HalfDone() {
+		a.offer(operator.VerbDismiss, "Nothing retries it, and nobody needs it any more", decision.ThenDismissed)
+	}
+}
+
+func (a *Advice) refusedInDoubt(rec store.Record) {
+	a.say("An earlier attempt may have taken effect, and so may the next.",
+		"To decide it yourself, first stop its workers.", "Then ask the provider.")
+	a.offerAnswers(rec)
+	a.offerRedrive(rec)
 }

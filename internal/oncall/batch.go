@@ -5,13 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -92,4 +95,152 @@ func (b *Batch) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), decision.CallTimeout)
 	defer cancel()
 	return b.route.Dead.Close(ctx)
+}
+
+// A Selection says which dead letters [Desk.Look] returns.
+type Selection struct {
+	Routing operator.Routing // only letters of its operations; required
+	Scope   operator.Scope   // only letters in this scope
+	Limit   int              // the most letters to return; default 50
+	Idle    time.Duration    // stop when no letter has arrived for this long; default 5 s
+	Reasons []string         // only letters with one of these reasons
+	Keys    []string         // only letters with one of these bare keys or whole ids; what looks like an id is an id
+
+	// OnlyPlaced leaves out each letter whose operation is not known. Set it for a person who may not see them all.
+	OnlyPlaced bool
+}
+
+func (s Selection) has(key dedupe.Key, m *queue.Message) bool {
+	if key.Operation == "" {
+		return s.hasUnplaced(key, m)
+	}
+	_, err := store.ParseStoreID(key.ID)
+	return s.Scope.Has(key) && slices.Contains(s.Routing.Operations, key.Operation) &&
+		(len(s.Reasons) == 0 || slices.Contains(s.Reasons, m.DeadFor)) &&
+		(len(s.Keys) == 0 || slices.Contains(s.Keys, key.StoreID()) || err != nil && slices.Contains(s.Keys, key.ID))
+}
+
+// hasUnplaced selects a letter that may belong to one of the operations. A type that Routing lacks most likely asks for
+// another. But if the worker lacked it too, the letter is nobody's, and no selection would ever find it.
+func (s Selection) hasUnplaced(key dedupe.Key, m *queue.Message) bool {
+	if s.OnlyPlaced || isTyped(m) && !lacksRoute(m) {
+		return false
+	}
+	return slices.ContainsFunc(s.Routing.Operations, func(operation string) bool {
+		key.Operation = operation
+		return operation != "" && s.has(key, m)
+	})
+}
+
+func isTyped(m *queue.Message) bool {
+	name, _, _ := m.Attribute(queue.DefaultOperationAttribute)
+	return name != ""
+}
+
+// Look receives dead letters and previews the redrive of the selected ones, at one read each. Those stay hidden from
+// others until you close the batch. The rest are handed back, unless the route has no Hold. The batch outlives ctx.
+// If ctx has a deadline, Look receives for only half of that time, so a long queue leaves time to hand the rest back.
+func (d Desk) Look(ctx context.Context, q operator.Queue, s Selection) (*Batch, error) {
+	s.Limit, s.Idle = cmp.Or(max(s.Limit, 0), 50), cmp.Or(max(s.Idle, 0), 5*time.Second)
+	route, err := q.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	b := &Batch{Queue: route.Name, FIFO: route.FIFO, desk: d, route: route}
+	if route.Hold > 0 {
+		b.Until = time.Now().Add(route.Hold)
+	}
+	if err = b.receive(ctx, s); err != nil {
+		return nil, errors.Join(err, b.Close(ctx))
+	}
+	// Sorting restores each group's order. On a FIFO queue it would break it: SQS resets the time of a moved message.
+	if !route.FIFO {
+		slices.SortStableFunc(b.Letters, func(x, y Letter) int { return x.Message.SentAt.Compare(y.Message.SentAt) })
+	}
+	return b, nil
+}
+
+func (b *Batch) receive(ctx context.Context, s Selection) error {
+	r := b.route
+	var others []*queue.Message // They stay hidden until the end, or they would arrive again and again.
+	seen := map[string]bool{}
+	deadline, limited := ctx.Deadline()
+	halfway := deadline.Add(-time.Until(deadline) / 2)
+	for end := time.Now().Add(r.Join + s.Idle); len(b.Letters) < s.Limit && time.Now().Before(end); {
+		if limited && time.Now().After(halfway) {
+			break
+		}
+		waiting, cancel := context.WithDeadline(ctx, end)
+		messages, err := r.Dead.Receive(waiting, min(10, s.Limit-len(b.Letters)))
+		if waiting.Err() != nil {
+			err = context.Cause(ctx) // nil if the queue is merely idle
+		}
+		cancel()
+		if err != nil {
+			return err
+		}
+		for _, m := range messages {
+			if seen[m.ID] {
+				continue
+			}
+			switch selected, err := b.add(ctx, s, m); {
+			case err != nil:
+				return err
+			case !selected:
+				others = append(others, m)
+			}
+			seen[m.ID], end = true, time.Now().Add(s.Idle)
+		}
+	}
+	if r.Hold > 0 { // Otherwise nobody else can receive from this source before it is closed.
+		handBack(ctx, r, others)
+	}
+	b.Others = len(others)
+	return nil
+}
+
+// add previews a letter if it is selected. It reads no record for a letter that cannot be.
+func (b *Batch) add(ctx context.Context, s Selection, m *queue.Message) (selected bool, err error) {
+	has := func(key dedupe.Key) bool { return s.has(key, m) }
+	lead := leadOf(s, m)
+	if lead.known.Operation == "" && m.DeadFor == "" && !isTyped(m) {
+		b.Untyped++
+	}
+	if !has(lead.known) && !slices.ContainsFunc(lead.keys, has) {
+		return false, nil
+	}
+	l, err := b.desk.Preview(ctx, s, m)
+	if err != nil || !has(l.Record.Key) { // Only a record shows that a letter without a tenant is this tenant's.
+		return false, err
+	}
+	b.Letters = append(b.Letters, b.addressed(l))
+	return true, nil
+}
+
+// addressed gives a letter its destination. A letter without one stays, whatever its record allows.
+func (b *Batch) addressed(l Letter) Letter {
+	to, err := b.Queue, error(nil)
+	if b.route.To != nil {
+		to, err = b.route.To(l.Message)
+	}
+	switch {
+	case err == nil:
+		l.To = to
+		l.Condition = conditionOf(l.Record, to, b.desk.ledger().Now())
+	case l.Fate != FateStays: // A stub's own reason says more.
+		l.Fate, l.Why = FateStays, err.Error()
+	}
+	return l
+}
+
+// handBack nacks many letters at once, so that the source can batch them.
+func handBack(ctx context.Context, r *operator.Route, messages []*queue.Message) {
+	for some := range slices.Chunk(messages, 100) {
+		var calls sync.WaitGroup
+		for _, m := range some {
+			// After an error the letter stays hidden, and closing the batch tries again.
+			calls.Go(func() { _, _ = r.Dead.Settle(ctx, m, queue.Disposal{Disposition: queue.Nacked}) })
+		}
+		calls.Wait()
+	}
 }

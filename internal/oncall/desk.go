@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -79,3 +81,153 @@ func (d Desk) Unsent(ctx context.Context, s operator.Scope) (found []store.Recor
 		}
 	}
 }
+
+var (
+	// ErrNoOperation means that a bare key was given without the name of its operation.
+	ErrNoOperation = errors.New("the key needs an operation")
+	// ErrAmbiguous means that a text names two records: see [Parse].
+	ErrAmbiguous = errors.New("this is the key of one operation, and the id or hash of another")
+)
+
+// Parse returns everything that text can mean in the scope: a bare key, a whole [dedupe.Key.StoreID], or "hash:" and a
+// [dedupe.Key.Hash]. There can be two meanings, because a client may choose a key that looks like an id or a hash.
+func Parse(s operator.Scope, text string) (keys []dedupe.Key, hash string) {
+	if s.Operation != "" {
+		keys = append(keys, dedupe.Key{Tenant: s.Tenant, Operation: s.Operation, ID: text})
+	}
+	if key, err := store.ParseStoreID(text); err == nil && s.Has(key) {
+		keys = append(keys, key)
+	}
+	if rest, ok := strings.CutPrefix(text, "hash:"); ok {
+		hash = rest
+	}
+	return keys, hash
+}
+
+// Find loads the one record that text names in the scope. It costs one read for each meaning, plus the attention list
+// for a hash. It never scans, so a hash that is not on that list gives [ErrNotFound].
+func (d Desk) Find(ctx context.Context, s operator.Scope, text string) (store.Record, error) {
+	keys, hash := Parse(s, text)
+	if hash != "" {
+		waiting, err := d.Waiting(ctx, s)
+		if i := slices.IndexFunc(waiting, func(rec store.Record) bool { return rec.Key.Hash() == hash }); i >= 0 {
+			keys = append(keys, waiting[i].Key)
+		} else if err != nil {
+			return store.Record{}, err
+		}
+	} else if len(keys) == 0 {
+		return store.Record{}, ErrNoOperation
+	}
+	found, missing := store.Record{}, ErrNotFound
+	for _, key := range keys {
+		switch rec, err := d.Load(ctx, key); {
+		case errors.Is(err, ErrNotFound):
+		case err != nil:
+			return store.Record{}, err
+		case missing == nil:
+			return store.Record{}, ErrAmbiguous
+		default:
+			found, missing = rec, nil
+		}
+	}
+	return found, missing
+}
+
+// This file names the states for the console and the command line. docs/glossary.md lists the same names.
+
+// StateName is the stored name of a state, as words.
+func StateName(s store.State) string { return strings.ReplaceAll(s.String(), "_", " ") }
+
+// Status is the name of a record's state, followed by the cause if that says more: "retryable, attempts exhausted".
+func (d Desk) Status(rec store.Record) string {
+	if rules.GivenUp(&rec) {
+		return StateName(rec.State) + ", given up"
+	}
+	return StateName(rec.State) + [...]string{
+		CauseUnknown:   "",
+		CauseAbandoned: ", worker gone",
+		CauseHalfDone:  ", half done: redrive it",
+		CauseExhausted: ", attempts exhausted",
+		CauseRefused:   ", refused for hours",
+		CauseUnsent:    ", messages not sent",
+		CauseRetryable: ", waiting for its message",
+		CauseAsking:    ", reconciler asking",
+		CauseRetrying:  ", running again",
+		CauseNone:      "",
+	}[causeOf(rec, d.ledger().Rules(), d.ledger().Now())]
+}
+
+// NoEffect is the status of a step in [store.StepNotBegun]. Its request may have been sent, and turned away.
+const NoEffect = "tried, no effect"
+
+// A Step is a [store.Mark] as a person sees it.
+type Step struct {
+	store.Mark
+
+	Status      string // finished, declined, in doubt, running or NoEffect
+	Interrupted bool
+	ProviderID  string
+	Refusal     string
+	Keys        []string // the keys that the provider may know it by, the newest first
+}
+
+// Steps explains the steps of a record, in their order. It leaves out the ids of a completed operation, because an id
+// is often the result itself.
+func (d Desk) Steps(rec store.Record) []Step {
+	steps := d.StepsWithIDs(rec)
+	if rec.State == store.StateCompleted {
+		for i := range steps {
+			steps[i].ProviderID, steps[i].Text = "", ""
+		}
+	}
+	return steps
+}
+
+// StepsWithIDs is [Desk.Steps] for a person who may see the result.
+func (d Desk) StepsWithIDs(rec store.Record) (steps []Step) {
+	running := rec.State == store.StateInProgress && d.Advise(rec).Cause != CauseAbandoned
+	for _, m := range rec.Marks {
+		s := Step{Mark: m, Status: m.State.String(), Refusal: m.Text, Keys: rec.DownstreamKeys(m.Step)}
+		switch m.State {
+		case store.StepNotBegun:
+			s.Status = NoEffect
+		case store.StepOpen, store.StepInDoubt:
+			if s.Status, s.Interrupted = "in doubt", true; running && m.State == store.StepOpen {
+				s.Status = "running"
+			}
+		case store.StepFinished:
+			s.ProviderID, s.Refusal = m.Text, ""
+			fallthrough
+		case store.StepDeclined:
+			s.Keys = append(s.Keys, earlierKeys(rec, m.Step)...)
+		}
+		steps = append(steps, s)
+	}
+	return steps
+}
+
+// earlierKeys returns a step's keys from before a person gave the operation new ones. The step may have ended then.
+func earlierKeys(rec store.Record, step string) (keys []string) {
+	for rec.KeyEpoch > 0 {
+		rec.KeyEpoch--
+		keys = append(keys, rec.DownstreamKeys(step)...)
+	}
+	return keys
+}
+
+// This file passes facts on to the console, which must not reach the functions that write without an audit entry.
+
+// MaxProviderID is the longest id of a step, in bytes.
+const MaxProviderID = rules.MaxStepID
+
+// Refused is [decision.Refused].
+func Refused(rec store.Record) bool { return decision.Refused(rec) }
+
+// DoubtIsUnanswered is [decision.DoubtIsUnanswered].
+func DoubtIsUnanswered(rec store.Record) bool { return decision.DoubtIsUnanswered(rec) }
+
+// InDoubt is [decision.InDoubt].
+func InDoubt(rec store.Record) bool { return decision.InDoubt(rec) }
+
+// Revision is [decision.Revision].
+func Revision(rec store.Record) string { return decision.Revision(rec) }

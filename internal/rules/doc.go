@@ -3,7 +3,7 @@
 // [Rules.Step] holds every rule. It is a pure function from a record, an [Event] and the time to a [Decision].
 // Package engine writes the decision if the record is unchanged, and otherwise asks Step again. Stores know no rules.
 //
-// Read event.go first, then step.go. The rules for each kind of caller are in claim.go, owner.go, resolve.go
+// Read event.go first, then rules.go. The rules for each kind of caller are in claim.go, owner.go, resolve.go
 // and override.go. The rules for steps are in steps.go. deploy.go says who may go on with another worker's work.
 //
 // To change a rule, edit its file and the matching row in a table_*_test.go file. "make golden" then rewrites

@@ -62,7 +62,8 @@ var ErrStopped error = stoppedError{}
 
 type stoppedError struct{}
 
-func (stoppedError) Error() string        { return "a second request to one host was stopped" }
+func (stoppedError) Error() string { return "a second request to one host was stopped" }
+
 func (stoppedError) Is(target error) bool { return target == context.Canceled }
 
 // Watch returns a context whose requests are counted. If guarded is set, a second request to one host is stopped, and
@@ -122,6 +123,7 @@ func (c Counts) NeverLeft() bool { return c.tried > 0 && c.Left == 0 }
 type NeverLeftError struct{ Err error }
 
 func (e *NeverLeftError) Error() string { return e.Err.Error() }
+
 func (e *NeverLeftError) Unwrap() error { return e.Err }
 
 // Doubt says why the error of the last try cannot prove that nothing happened, or returns "".
@@ -272,4 +274,53 @@ func servesCredentials(host string) bool {
 // The debug log of the AWS SDK does so before each request. If Go renames the type, a dump counts as a request.
 func isDump(conn net.Conn) bool {
 	return conn != nil && reflect.TypeOf(conn).String() == "*httputil.dumpConn"
+}
+
+type tapKey struct{}
+
+// From returns the tap of a context, or nil.
+func From(ctx context.Context) *Tap {
+	t, _ := ctx.Value(tapKey{}).(*Tap)
+	return t
+}
+
+// Unwatched returns a context whose requests no step counts or stops. The ledger makes its own calls with it, because
+// an operation may run inside another operation's step.
+//
+// A trace that the application has added inside the step is lost, because httptrace has merged it with the tap's.
+func Unwatched(ctx context.Context) context.Context {
+	t := From(ctx)
+	if t == nil {
+		return ctx
+	}
+	return unwatched{ctx, t.foreign}
+}
+
+// ReadOnly is [Unwatched] for the application's requests that have no effect. They count only in [Counts].ReadOnly.
+func ReadOnly(ctx context.Context) context.Context {
+	t := From(ctx)
+	if t == nil {
+		return ctx
+	}
+	return httptrace.WithClientTrace(Unwatched(ctx), &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { t.count(func(c *Counts) { c.ReadOnly++ }) },
+	})
+}
+
+type unwatched struct {
+	context.Context //nolint:containedctx // It is a context.
+
+	foreign *httptrace.ClientTrace
+}
+
+// Value knows the trace by its type, because httptrace keeps its key private.
+func (u unwatched) Value(key any) any {
+	switch v := u.Context.Value(key).(type) {
+	case *httptrace.ClientTrace:
+		return u.foreign
+	case *Tap:
+		return nil
+	default:
+		return v
+	}
 }

@@ -7,12 +7,12 @@
 //  2. Each message becomes a [Delivery], and the [Processor] makes a [Job] for it (processor.go).
 //  3. The delivery joins a lane, a waiting line for its group or, without a group, for its key (order.go).
 //  4. At the head of its lane, it waits for one of [Config].Workers slots (schedule.go).
-//  5. A goroutine of the pool runs the job, which returns a [queue.Disposal] (pool.go).
+//  5. A goroutine of the pool runs the job, which returns a [queue.Disposal] (schedule.go).
 //  6. The same goroutine frees the slot and settles the message with the source (settle.go).
 //
 // [Handle] does steps 2 to 6 for one batch that the caller has received.
 //
-// One timer watches all held messages and has their visibility timeouts extended (monitor.go, heartbeat.go).
+// One timer watches all held messages and has their visibility timeouts extended (monitor.go, monitor.go).
 // One mutex guards all scheduling. Callers of a method named ...Locked must hold it.
 //
 // # Flow control
@@ -22,7 +22,7 @@
 //
 // A job reports that the provider or the store has refused its message (refusal.go). The worker holds that message,
 // so it uses up no receives, and its class slows down. If the store fails a ping too, nothing is received or started
-// until it answers (trouble.go, circuit.go).
+// until it answers (outage.go, outage.go).
 //
 // # Order
 //
@@ -37,7 +37,7 @@
 //
 //   - If Receive fails, the worker retries with a back-off.
 //   - If the broker takes a message back, the handler's context ends (delivery.go).
-//   - A handler that ignores its ended context is left behind. Other messages get its slot and its room (pool.go).
+//   - A handler that ignores its ended context is left behind. Other messages get its slot and its room (schedule.go).
 //   - A panic in a job or a source costs only that call.
 //   - A message that cannot be dead-lettered is nacked. It is never deleted.
 //

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -310,4 +313,160 @@ func TestStopNeverFreesTheRecordOfAHandlerThatStillRuns(t *testing.T) {
 		r.WantState("k", store.StateCompleted)
 		r.WantEmpty()
 	})
+}
+
+// LIF-12: in each mode, a stop interrupts the handler, and the next worker finishes the operation.
+func TestLIF12_StopInEachMode(t *testing.T) {
+	lookUp := reconcile.LookUp(10*time.Second, reconcile.Step("pay", workertest.Finds(true, nil)))
+	for name, c := range map[string]struct {
+		recovery dedupe.Recovery
+		begins   bool
+		state    store.State
+		runs     int // of the effect, in all
+	}{
+		"rerun":                {dedupe.AtLeastOnce(), false, store.StateRetryable, 2},
+		"same key":             {dedupe.SameKey(24 * time.Hour), true, store.StateRetryable, 2},
+		"rerun, nothing begun": {lookUp, false, store.StateRetryable, 2},
+		"rerun unless, begun":  {lookUp, true, store.StateUnknown, 1},
+		"reconcile":            {dedupe.AtMostOnce(), false, store.StateUnknown, 1},
+		"unknown, it says":     {lookUp, true, store.StateUnknown, 1},
+		"not committed":        {lookUp, true, store.StateRetryable, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Recovery, r.Config.Ledger.AttemptBound = c.recovery, 1
+				var runs atomic.Int32 // After a found step, the handler runs again, but the step does not.
+				r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+					if runs.Add(1) > 1 {
+						return "done", nil
+					}
+					<-ctx.Done()
+					switch name {
+					case "unknown, it says":
+						return "", dedupe.Unknown(ctx.Err())
+					case "not committed":
+						return "", dedupe.NotCommitted(ctx.Err())
+					}
+					return "", ctx.Err()
+				}
+				if c.begins {
+					r.Handle = workertest.InStep(r.Handle)
+				}
+				r.Queue.Send(message("k", `{"amount":1}`))
+				w := r.Start()
+				elapse(time.Second)
+				w.Stop()
+				r.WantState("k", c.state)
+				if rec := r.Store.Record(keyOf("k")); rec.Attempt != 0 {
+					t.Errorf("attempt %d, want it given back", rec.Attempt)
+				}
+				e := r.First("m-k")
+				if e.Disposition != queue.Nacked || (e.Delay == 0) != (c.state == store.StateRetryable) {
+					t.Errorf("told %+v", e)
+				}
+				r.Work(time.Hour)
+				if got := int(runs.Load()); got != c.runs {
+					t.Errorf("got %d runs of the effect, want %d", got, c.runs)
+				}
+				if name == "reconcile" { // It asks nobody, so it waits for a person.
+					r.WantState("k", store.StateUnknown)
+					return
+				}
+				r.WantState("k", store.StateCompleted)
+				r.WantEmpty()
+			})
+		})
+	}
+}
+
+// A stopping worker logs what it is waiting for.
+func TestDrainTellsItsProgress(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var log basetest.Page
+		r.Config.Logger, r.Config.Workers, r.Config.Drain = slog.New(slog.NewTextHandler(&log, nil)), 3, 23*time.Second
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, o order) (string, error) {
+			return "done", wait(ctx, time.Duration(o.Amount)*time.Second)
+		}
+		for i, amount := range []int{60, 8, 13} {
+			r.Queue.Send(message(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, amount)))
+		}
+		w := r.Start()
+		elapse(time.Second)
+		r.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`)) // which wait
+		elapse(time.Microsecond)
+		w.Stop()
+		text := log.String()
+		for _, want := range []string{
+			`msg="stopping: nothing more is received or started" operation=pay`,
+			`msg="stopping: waiting for handlers" operation=pay running=3 held=3 left=18s then="their contexts end" ` +
+				`oldest_runs_for=6s oldest_key_hash=`,
+			`running=2 held=2 left=13s`,
+			`running=1 held=1 left=8s`,
+			`running=1 held=1 left=3s`,
+			`msg=stopped operation=pay took=23s held=0 received=5 acked=2 nacked=3 abandoned=0 dead_lettered=0`,
+		} {
+			if !strings.Contains(text, want) {
+				t.Errorf("the log does not say %s:\n%s", want, text)
+			}
+		}
+		if strings.Contains(text, "is left behind") {
+			t.Errorf("the log warns of a handler that has returned:\n%s", text)
+		}
+		if n := strings.Count(text, "waiting for handlers"); n != 4 {
+			t.Errorf("told %d times, want 4:\n%s", n, text)
+		}
+	})
+}
+
+func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var log basetest.Page
+		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		release := make(chan struct{})
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			<-release
+			return "too late", nil
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		w.Stop()
+		for _, want := range []string{
+			`left=2s then="they are left behind"`,
+			`WARN msg="stopping: a running handler is left behind, and its effect may still happen" operation=pay ` +
+				`key_hash=`,
+			`msg=stopped operation=pay took=22s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`,
+		} {
+			if !strings.Contains(log.String(), want) {
+				t.Errorf("the log does not say %s:\n%s", want, log.String())
+			}
+		}
+		r.WantState("k", store.StateInProgress)
+		close(release)
+	})
+}
+
+// named is a source that can say what it is.
+type named struct{ queue.Source }
+
+func (named) Describe() queue.Traits { return queue.Traits{Name: "the queue refunds"} }
+
+// Even on an empty queue, a worker logs that it has started and who resolves unknown outcomes.
+func TestAWorkerSaysThatItReceives(t *testing.T) {
+	t.Parallel()
+	for _, by := range []string{"finders=false", "finders=true"} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			var log basetest.Page
+			r.Source, r.Config.Logger = named{r.Queue}, slog.New(slog.NewTextHandler(&log, nil))
+			if by == "finders=true" {
+				r.LookUp(workertest.Finds(false, nil))
+			}
+			r.Work(time.Minute)
+			want := `level=INFO msg=receiving operation=pay from="the queue refunds" workers=`
+			got := log.String()
+			if strings.Count(got, "msg=receiving") != 1 || !strings.Contains(got, want) || !strings.Contains(got, by) {
+				t.Errorf("got %s, want once %s and %q", got, want, by)
+			}
+		})
+	}
 }

@@ -1,17 +1,21 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/flow"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -153,4 +157,88 @@ func (w *Worker) locked(f func()) {
 // logLater is for callers that hold mu. The application's logger may be slow, panic or call Health.
 func (w *Worker) logLater(level slog.Level, text string, args ...any) {
 	w.background.Go(func() { _ = guard.Call(func() { w.log.Log(w.work, level, text, args...) }) })
+}
+
+// Config holds the settings of a [Worker]. A zero value means the default.
+type Config struct {
+	// Workers is how many jobs run at a time. Default 16.
+	Workers int
+	// MaxHalfDone is how many refused, half-done operations may wait before no other starts. Default: no limit.
+	MaxHalfDone int
+	// WorkersOf is how many jobs of an operation run at a time. Default: Workers.
+	WorkersOf map[string]int
+	// SeveralTenants and SeveralOperations say how the classes of deliveries can differ.
+	SeveralTenants, SeveralOperations bool
+	// Drain is how long handlers may go on after a stop, before their contexts end. Default [DefaultDrain].
+	Drain time.Duration
+	// Grace is how long jobs may then take to record what happened. Default 5 s.
+	Grace time.Duration
+	// Settling is how long their messages may then take to be settled. Default 2 s.
+	Settling time.Duration
+	// StoreTimeout limits calls made with [Delivery.StoreContext]. Default 1 min.
+	StoreTimeout time.Duration
+	// Backoff delays a message whose dead letter could not be written. The default doubles from 1 s to 10 min.
+	Backoff away.Backoff
+	// Logger gets failures and the progress of a stop. Default: none.
+	Logger *slog.Logger
+}
+
+func (c Config) withDefaults() Config {
+	c.Workers = cmp.Or(c.Workers, 16)
+	c.Drain = cmp.Or(c.Drain, DefaultDrain)
+	c.Grace = cmp.Or(c.Grace, 5*time.Second)
+	c.Settling = cmp.Or(c.Settling, settleTime)
+	c.StoreTimeout = cmp.Or(c.StoreTimeout, time.Minute)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.Backoff = cmp.Or(c.Backoff, away.Backoff{First: time.Second, Max: 10 * time.Minute})
+	return c
+}
+
+func (c Config) problems() (p setting.Problems) {
+	const maxWorkers = 100_000
+	p.If(c.Workers < 0, "Workers is %d; it must be positive (0 means the default)", c.Workers)
+	p.If(c.Workers > maxWorkers, "Workers is %d; it must be at most %d: start more processes", c.Workers, maxWorkers)
+	p.If(c.MaxHalfDone < 0, "MaxHalfDone is %d; it must be positive (0 means no limit)", c.MaxHalfDone)
+	p.Duration("Drain", c.Drain)
+	p.Duration("Grace", c.Grace)
+	p.Duration("StoreTimeout", c.StoreTimeout)
+	return p
+}
+
+// Handle runs and settles one batch that the caller has received from source. It differs from [Worker.Run] as follows:
+//
+//   - It neither receives from the source nor closes it. It calls only the processor's Accept method.
+//   - It does not wait for a store or provider that is down. It nacks the message for 15 s to an hour, so that
+//     five receives outlast an outage of an hour, and a hundred one of a day.
+//   - When ctx ends, the handlers' contexts end at once. If ctx has a deadline, the stop comes Drain before that, or
+//     after two thirds of the time if that is later.
+//
+// No goroutine outlives the call, unless a handler, store or source still hangs after ctx has ended and Grace is over.
+// After an error, no message was touched.
+func Handle(ctx context.Context, source queue.Source, p Processor, cfg Config, messages []*queue.Message) error {
+	if i := slices.Index(messages, nil); i >= 0 {
+		return fmt.Errorf("message %d of the batch is nil", i)
+	}
+	w, err := New(source, p, cfg)
+	if err != nil {
+		return err
+	}
+	w.finite = true
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	starting := ctx
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		starting, cancel = context.WithDeadline(ctx, deadline.Add(-min(w.cfg.Drain, time.Until(deadline)/3)))
+		defer cancel()
+	}
+	w.begin(starting)
+	w.accept(messages, 0)
+	w.background.Go(func() {
+		w.unsettled.Wait()
+		stop()
+	})
+	<-ctx.Done()
+	w.drain(0)
+	return nil
 }

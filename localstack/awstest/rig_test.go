@@ -2,6 +2,9 @@ package awstest_test
 
 import (
 	"context"
+	"crypto/md5"
+	"encoding/hex"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -14,6 +17,7 @@ import (
 	ddbtypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
@@ -252,3 +256,26 @@ func (r *rig) has(table, pk string, consistent bool) bool {
 
 // queueName is the last part of a queue's URL.
 func queueName(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
+
+// typed checks that an error is the SDK's own type E.
+func typed[E error](t *testing.T, err error) {
+	t.Helper()
+	if _, ok := errors.AsType[E](err); !ok {
+		var want E
+		t.Errorf("got error %T %v, want a %T", err, err, want)
+	}
+}
+
+// coded checks an error's code, and part of its message.
+func coded(t *testing.T, err error, code, message string) {
+	t.Helper()
+	e, ok := errors.AsType[smithy.APIError](err)
+	if !ok || e.ErrorCode() != code || !strings.Contains(e.ErrorMessage(), message) {
+		t.Errorf("got error %v, want %s: …%s…", err, code, message)
+	}
+}
+
+func md5Of(s string) string {
+	sum := md5.Sum([]byte(s))
+	return hex.EncodeToString(sum[:])
+}

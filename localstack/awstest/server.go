@@ -1,10 +1,20 @@
 package awstest
 
 import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
 	"io"
+	"maps"
+	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd"
@@ -80,3 +90,158 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	out, refusal := s.faults.around(r.Context(), svc, call)
 	s.answer(w, service, out, refusal)
 }
+
+// answer writes a result or an error in AWS's JSON protocol.
+func (s *Server) answer(w http.ResponseWriter, service string, out any, refusal *wire.Error) {
+	status := http.StatusOK
+	if refusal != nil {
+		status = refusal.Status
+		fields := map[string]any{"__type": refusal.Code, "message": refusal.Message}
+		maps.Copy(fields, refusal.Fields)
+		out = fields
+		if code, ok := sqsd.QueryError(refusal.Code); ok && service == serviceSQS {
+			w.Header().Set("X-Amzn-Query-Error", code)
+		}
+	}
+	body := []byte("{}")
+	if out != nil {
+		var err error
+		if body, err = json.Marshal(out); err != nil {
+			status = http.StatusInternalServerError
+			body = []byte(`{"__type":"InternalFailure","message":"the answer cannot be encoded"}`)
+		}
+	}
+	h := w.Header()
+	h.Set("Content-Type", "application/x-amz-json-1.0")
+	h.Set("X-Amzn-Requestid", "awstest-"+strconv.FormatInt(s.serial.Add(1), 10))
+	h.Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(body)), 10))
+	h.Set("Content-Length", strconv.Itoa(len(body)))
+	s.date(h)
+	w.WriteHeader(status)
+	_, _ = w.Write(body)
+}
+
+// date sets the Date header, which clients use to measure clock skew. net/http would not set it for the in-memory
+// client.
+func (s *Server) date(h http.Header) {
+	h.Set("Date", time.Now().UTC().Format(http.TimeFormat))
+}
+
+// health answers like LocalStack, so that scripts which wait for it work.
+func (s *Server) health(w http.ResponseWriter, path string) {
+	h := w.Header()
+	h.Set("Content-Type", "application/json")
+	s.date(h)
+	if strings.TrimSuffix(path, "/") != "/_localstack/health" {
+		w.WriteHeader(http.StatusNotFound)
+		_, _ = io.WriteString(w, `{"message":"awstest answers POST of SQS and DynamoDB, and GET /_localstack/health"}`)
+		return
+	}
+	_, _ = io.WriteString(w, `{"services":{"sqs":"running","dynamodb":"running"},"edition":"awstest"}`)
+}
+
+// A Listener serves a [Server] on a socket.
+type Listener struct {
+	server *http.Server
+	url    string
+	done   chan struct{}
+}
+
+// Listen serves on an address, such as 127.0.0.1:0 for any free port. An address without a host, such as :4566, means
+// loopback only, because there is no access control. A server can have several listeners.
+func (s *Server) Listen(addr string) (*Listener, error) {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, fmt.Errorf("awstest: listen: %w; give host and port, for example 127.0.0.1:0", err)
+	}
+	if host == "" {
+		host = "127.0.0.1"
+	}
+	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", net.JoinHostPort(host, port))
+	if err != nil {
+		return nil, fmt.Errorf("awstest: listen: %w", err)
+	}
+	out := &Listener{
+		server: &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second},
+		url:    "http://" + l.Addr().String(), done: make(chan struct{}),
+	}
+	go func() {
+		defer close(out.done)
+		_ = out.server.Serve(l) // ends with Close
+	}()
+	return out, nil
+}
+
+// URL is the endpoint for clients.
+func (l *Listener) URL() string { return l.url }
+
+// Close closes the listener and all its connections. The server keeps its data. Close may be called more than once.
+func (l *Listener) Close() error {
+	err := l.server.Close()
+	<-l.done
+	return err
+}
+
+// Client returns an HTTP client whose requests are served in the caller's goroutine, without a socket: it works in a
+// testing/synctest bubble. The request's context ends a call early, as a broken connection would.
+func (s *Server) Client() *http.Client { return &http.Client{Transport: memoryTransport{s}} }
+
+type memoryTransport struct{ handler http.Handler }
+
+// RoundTrip implements [http.RoundTripper].
+func (t memoryTransport) RoundTrip(r *http.Request) (resp *http.Response, err error) {
+	body := io.NopCloser(bytes.NewReader(nil))
+	if r.Body != nil {
+		data, err := io.ReadAll(r.Body)
+		if err := errors.Join(err, r.Body.Close()); err != nil {
+			return nil, err
+		}
+		body = io.NopCloser(bytes.NewReader(data))
+	}
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	in := r.Clone(r.Context())
+	in.Body = body
+	if in.Host == "" {
+		in.Host = in.URL.Host
+	}
+	in.RequestURI = in.URL.RequestURI()
+	rec := &recorder{header: http.Header{}, status: http.StatusOK}
+	defer func() {
+		if v := recover(); v != nil {
+			if v != http.ErrAbortHandler { //nolint:errorlint // net/http compares it so too
+				panic(v)
+			}
+			if resp, err = nil, r.Context().Err(); err == nil {
+				err = dropped()
+			}
+		}
+	}()
+	t.handler.ServeHTTP(rec, in)
+	if err := r.Context().Err(); err != nil {
+		return nil, err // the caller is gone: the answer never reaches it
+	}
+	return &http.Response{
+		Status: fmt.Sprintf("%d %s", rec.status, http.StatusText(rec.status)), StatusCode: rec.status,
+		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: rec.header,
+		Body: io.NopCloser(&rec.body), ContentLength: int64(rec.body.Len()), Request: r,
+	}, nil
+}
+
+// dropped returns the error that a client sees when its connection is cut.
+func dropped() error {
+	return &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
+}
+
+type recorder struct {
+	header http.Header
+	status int
+	body   bytes.Buffer
+}
+
+func (r *recorder) Header() http.Header { return r.header }
+
+func (r *recorder) WriteHeader(status int) { r.status = status }
+
+func (r *recorder) Write(p []byte) (int, error) { return r.body.Write(p) }

@@ -8,10 +8,14 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // patience limits the whole setup. AWS needs seconds to create a table, but a dead endpoint must not hang.
@@ -72,4 +76,71 @@ func ensure(ctx context.Context, cfg aws.Config, opts options, found *report) er
 		return ensureTable(ctx, opts.dynamo(cfg), opts.table, found)
 	}
 	return nil
+}
+
+// ensureTable lets the store create or check its table.
+func ensureTable(ctx context.Context, client *dynamodb.Client, table string, found *report) error {
+	got, err := dynamo.Setup(ctx, client, table)
+	if err != nil {
+		return err
+	}
+	resource := "table " + table
+	found.add(resource, "", got.Created, got.Problems)
+	found.warn(resource, got.Warnings)
+	for _, what := range got.Added {
+		found.lines = append(found.lines, resource+": added "+what+", which an interrupted run had left out")
+	}
+	return nil
+}
+
+// report collects the state of each resource and the settings that differ.
+type report struct {
+	queueURL    string
+	lines       []string
+	differences []string
+}
+
+// add reports one resource.
+func (r *report) add(resource, where string, created bool, differences []string) {
+	state := "exists as wanted"
+	switch {
+	case created:
+		state = "created"
+	case len(differences) > 0:
+		state = "exists, differs"
+	}
+	line := resource + ": " + state
+	if where != "" {
+		line += ", " + where
+	}
+	r.lines = append(r.lines, line)
+	r.differ(resource, differences...)
+}
+
+func (r *report) differ(resource string, differences ...string) {
+	for _, difference := range differences {
+		r.differences = append(r.differences, resource+": "+difference)
+	}
+}
+
+// warn reports features that the server lacks. They do not fail the run.
+func (r *report) warn(resource string, warnings []string) {
+	for _, warning := range warnings {
+		r.lines = append(r.lines, resource+": warning: "+warning)
+	}
+}
+
+func (r *report) print(w io.Writer) {
+	for _, line := range r.lines {
+		fmt.Fprintln(w, line)
+	}
+}
+
+func (r *report) err() error {
+	if len(r.differences) == 0 {
+		return nil
+	}
+	return errors.New("existing resources have other settings, and were not changed:\n  " +
+		strings.Join(r.differences, "\n  ") +
+		"\nchange them yourself, or choose other names or values with flags")
 }

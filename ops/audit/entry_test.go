@@ -12,6 +12,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
@@ -162,4 +164,31 @@ func TestEntryHasTheTimeInUTCAndWhatTheRecordSays(t *testing.T) {
 		e.Key != "" || e.From != "in_progress" || e.To != "completed" {
 		t.Errorf("got %+v", e)
 	}
+}
+
+func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sink := &kept{}
+		trail := start(t, sink, audit.Config{Details: true})
+		l := ledger(t, trail)
+		run(t, l, "K1")
+		key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "K1"}
+		rec, err := l.Load(t.Context(), key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		o := rules.Override{Action: rules.ActionAllowRetry, Operator: "kim", Reason: "paid back", Resend: "ops"}
+		if _, err := decision.Override(t.Context(), l, rec, o); err != nil {
+			t.Fatal(err)
+		}
+		if err := trail.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		last := sink.entries[len(sink.entries)-1]
+		if last.Operator != "kim" || last.Reason != "paid back" ||
+			last.From != "completed" || last.To != "retryable" || last.Key != "K1" {
+			t.Errorf("got %+v", last)
+		}
+	})
 }

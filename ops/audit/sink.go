@@ -2,7 +2,14 @@ package audit
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"sync"
+	"syscall"
 )
 
 // ErrRefused marks a sink error that no retry can fix, for example because an entry is too large. When a sink's error
@@ -16,4 +23,202 @@ type Sink interface {
 	// trail retries the same entries, so some may be stored twice under one ID. The error is logged and must not quote
 	// entries. Append must return promptly when ctx ends, and must not change entries or keep the slice.
 	Append(ctx context.Context, entries []Entry) error
+}
+
+// JSONLines returns a sink that writes one JSON line per entry, with one Write call per batch. After a partial Write,
+// the next entry starts on a new line. Readers should skip lines that are not valid JSON.
+func JSONLines(w io.Writer) Sink { return &lines{w: w} }
+
+type lines struct {
+	mu   sync.Mutex
+	w    io.Writer
+	torn bool // the last line has no end
+}
+
+// Append implements [Sink].
+func (l *lines) Append(_ context.Context, entries []Entry) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.w == nil {
+		return errors.New("there is nothing to write to")
+	}
+	var data []byte
+	if l.torn {
+		data = append(data, '\n')
+	}
+	for _, e := range entries {
+		line, err := json.Marshal(e)
+		if err != nil {
+			return fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+		data = append(append(data, line...), '\n')
+	}
+	n, err := l.w.Write(data)
+	if n > 0 {
+		l.torn = n < len(data)
+	}
+	if err == nil && n < len(data) {
+		err = io.ErrShortWrite
+	}
+	return err
+}
+
+// A File is a sink of JSON lines in a file that is only ever appended to. It is safe for concurrent use.
+type File struct {
+	path string
+
+	mu    sync.Mutex
+	file  *os.File // nil after Close
+	lines *lines
+}
+
+// OpenFile opens a file, or creates it with the permissions 0600. Each append waits for the disk.
+// If a crash cut the last line short, the next entry starts a new line.
+func OpenFile(path string) (*File, error) {
+	f := &File{path: path}
+	if err := f.Reopen(); err != nil {
+		return nil, err
+	}
+	return f, nil
+}
+
+// Reopen opens the path again after the file was renamed. If that fails, the old file stays in use.
+func (f *File) Reopen() error {
+	file, torn, err := openTorn(f.path)
+	if err != nil {
+		return fmt.Errorf("audit: %w", err)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.file != nil {
+		_ = f.file.Close() // Nothing is buffered.
+	}
+	f.file, f.lines = file, &lines{w: file, torn: torn}
+	return nil
+}
+
+func openTorn(path string) (file *os.File, torn bool, err error) {
+	//nolint:gosec // the path is the application's own setting
+	file, err = os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, false, err
+	}
+	info, err := file.Stat()
+	if err == nil && info.Mode().IsRegular() && info.Size() > 0 {
+		last := make([]byte, 1)
+		_, err = file.ReadAt(last, info.Size()-1)
+		torn = last[0] != '\n'
+	}
+	if err != nil {
+		_ = file.Close()
+		return nil, false, err
+	}
+	return file, torn, nil
+}
+
+// Append implements [Sink].
+func (f *File) Append(ctx context.Context, entries []Entry) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.file == nil {
+		return os.ErrClosed
+	}
+	err := f.lines.Append(ctx, entries)
+	if err != nil {
+		return err
+	}
+	if err := f.file.Sync(); !errors.Is(err, syscall.EINVAL) { // A pipe or a terminal has no disk to wait for.
+		return err
+	}
+	return nil
+}
+
+// Close closes the file; appends after it fail. Close the trail first.
+func (f *File) Close() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.file == nil {
+		return nil
+	}
+	err := f.file.Close()
+	f.file = nil
+	return err
+}
+
+// Log returns a sink that logs each entry at level Info, even if the logger disables that level. The log record has the
+// entry's time and the message "audit". Every other non-empty JSON field becomes an attribute of the same name, after
+// the logger's own attributes and groups. A nil logger means [slog.Default].
+func Log(logger *slog.Logger) Sink {
+	if logger == nil {
+		logger = slog.Default()
+	}
+	return logSink{logger.Handler()}
+}
+
+type logSink struct{ handler slog.Handler }
+
+// Append implements [Sink].
+func (s logSink) Append(ctx context.Context, entries []Entry) error {
+	for _, e := range entries {
+		r := slog.NewRecord(e.Time, slog.LevelInfo, "audit", 0)
+		r.AddAttrs(e.attrs()...)
+		if err := s.handler.Handle(ctx, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// attrs returns the entry's JSON fields, except the time.
+func (e Entry) attrs() []slog.Attr {
+	as := attrs{slog.String("id", e.ID)}
+	as.text("tenant", e.Tenant)
+	as.text("operation", e.Operation)
+	as.text("key_hash", e.KeyHash)
+	as.text("key", e.Key)
+	if len(e.Labels) > 0 {
+		as = append(as, slog.Any("labels", e.Labels))
+	}
+	as.text("failure", e.Failure)
+	as.text("fingerprint", e.Fingerprint)
+	as = append(as, slog.String("event", e.Event))
+	as.text("from", e.From)
+	as.text("to", e.To)
+	as.text("outcome", e.Outcome)
+	if len(e.Notes) > 0 {
+		as = append(as, slog.Any("notes", e.Notes))
+	}
+	as.number("attempt", int64(e.Attempt))
+	as.number("status", int64(e.Status))
+	as.number("duration_ns", e.Duration.Nanoseconds())
+	if len(e.Steps) > 0 {
+		as = append(as, slog.Any("steps", e.Steps))
+	}
+	as.text("operator", e.Operator)
+	as.text("caller", e.Caller)
+	as.text("reason", e.Reason)
+	as.text("resend", e.Resend)
+	as.text("step", e.Step)
+	as.text("answer", e.Answer)
+	as.text("provider_id", e.ProviderID)
+	as.text("error", e.Error)
+	as.number("dropped", e.Dropped)
+	if !e.DroppedSince.IsZero() {
+		as = append(as, slog.Time("dropped_since", e.DroppedSince))
+	}
+	return as
+}
+
+type attrs []slog.Attr
+
+func (as *attrs) text(name, value string) {
+	if value != "" {
+		*as = append(*as, slog.String(name, value))
+	}
+}
+
+func (as *attrs) number(name string, value int64) {
+	if value != 0 {
+		*as = append(*as, slog.Int64(name, value))
+	}
 }

@@ -3,249 +3,188 @@ package audit_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
-	"runtime"
+	"os"
+	"path/filepath"
+	"reflect"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/store"
 )
 
-// settled is what the ledger tells of an operation that has been completed.
-func settled(id string) dedupe.Observation {
-	return dedupe.Observation{
-		Key:   dedupe.Key{Tenant: "acme", Operation: "refund", ID: id},
-		Event: "complete", From: store.StateInProgress,
-		To: store.StateCompleted, Outcome: dedupe.OutcomeApplied, Attempt: 1,
+// full writes the first bytes of its first call only.
+type full struct {
+	bytes.Buffer
+
+	calls int
+}
+
+func (f *full) Write(p []byte) (int, error) {
+	if f.calls++; f.calls == 1 {
+		n, _ := f.Buffer.Write(p[:5])
+		return n, errors.New("full")
+	}
+	return f.Buffer.Write(p)
+}
+
+func TestJSONLinesGoOnAfterATornWrite(t *testing.T) {
+	t.Parallel()
+	w := &full{}
+	sink, batch := audit.JSONLines(w), []audit.Entry{{ID: "a", Event: "claim"}, {ID: "b", Event: "complete"}}
+	if err := sink.Append(t.Context(), batch); err == nil {
+		t.Fatal("a write that failed is no error")
+	}
+	if err := sink.Append(t.Context(), batch); err != nil {
+		t.Fatal(err)
+	}
+	lines := strings.Split(w.String(), "\n")
+	if len(lines) != 4 || !strings.HasPrefix(lines[1], `{"id":"a"`) || !strings.HasPrefix(lines[2], `{"id":"b"`) {
+		t.Errorf("got %q", lines)
 	}
 }
 
-// stuck is a sink that does not care for its context.
-func stuck() (sink *kept, release func()) {
-	gate := make(chan struct{})
-	return &kept{before: func([]audit.Entry) error { <-gate; return nil }}, func() { close(gate) }
+// A write of which nothing arrived tears no line.
+func TestJSONLinesLeaveNoEmptyLine(t *testing.T) {
+	t.Parallel()
+	var w bytes.Buffer
+	down := true
+	sink := audit.JSONLines(writerFunc(func(p []byte) (int, error) {
+		if down {
+			return 0, errors.New("full")
+		}
+		return w.Write(p)
+	}))
+	if err := sink.Append(t.Context(), []audit.Entry{{ID: "a"}}); err == nil {
+		t.Fatal("a write that failed is no error")
+	}
+	down = false
+	if err := sink.Append(t.Context(), []audit.Entry{{ID: "a"}}); err != nil || !strings.HasPrefix(w.String(), "{") {
+		t.Errorf("got %q, %v", w.String(), err)
+	}
 }
 
-func TestSinkThatEndsItsGoroutineIsCalledAgain(t *testing.T) {
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+// JSON has no such year; no repeat would help.
+func TestJSONLinesRefuseWhatIsNoJSON(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		said, calls := &bytes.Buffer{}, 0
-		sink := &kept{before: func([]audit.Entry) error {
-			if calls++; calls <= 2 {
-				runtime.Goexit()
-			}
-			return nil
-		}}
-		trail := start(t, sink, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))})
-		trail.Observe(t.Context(), settled("k"))
-		time.Sleep(time.Second)
-		synctest.Wait()
-		if c := trail.Counts(); c.Failures != 2 || c.Appended != 1 || len(sink.entries) != 1 {
-			t.Errorf("got %+v", c)
-		}
-		if !strings.Contains(said.String(), "ended its goroutine") {
-			t.Errorf("logged %q", said)
-		}
-		if err := trail.Close(t.Context()); err != nil {
-			t.Error(err)
-		}
+	var w bytes.Buffer
+	err := audit.JSONLines(&w).Append(t.Context(), []audit.Entry{
+		{ID: "a"}, {Time: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)},
 	})
+	if !errors.Is(err, audit.ErrRefused) || w.Len() > 0 {
+		t.Errorf("got %q, %v", w.String(), err)
+	}
 }
 
-// Each has its own bound: that of the caller, or where there is none AppendTimeout.
-func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
+func TestReopenFollowsARename(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		bound time.Duration // 0: none
-		want  time.Duration
-	}{
-		"deadline": {3 * time.Second, 3 * time.Second}, "none": {0, 20 * time.Second},
+	path := filepath.Join(t.TempDir(), "audit.jsonl")
+	f, err := audit.OpenFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(path, path+".1"); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.Reopen(); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.Append(t.Context(), []audit.Entry{{ID: "a"}}); err != nil {
+		t.Fatal(err)
+	}
+	if data, err := os.ReadFile(path); err != nil || len(data) == 0 {
+		t.Errorf("got %q, %v, want the entry under the new name", data, err)
+	}
+	if err := f.Close(); err != nil || !errors.Is(f.Append(t.Context(), nil), os.ErrClosed) {
+		t.Errorf("got %v, and an append after Close", err)
+	}
+}
+
+// whole has something in every field, also in one that is added after this test.
+func whole(t *testing.T) audit.Entry {
+	t.Helper()
+	var e audit.Entry
+	for i, v := 0, reflect.ValueOf(&e).Elem(); i < v.NumField(); i++ {
+		switch f := v.Field(i); f.Interface().(type) {
+		case string:
+			f.SetString(v.Type().Field(i).Name)
+		case int, int64, time.Duration:
+			f.SetInt(int64(100 + i))
+		case time.Time:
+			f.Set(reflect.ValueOf(time.Unix(int64(i), 5).UTC()))
+		case []string:
+			f.Set(reflect.ValueOf([]string{"forsaken", "other"}))
+		case map[string]string:
+			f.Set(reflect.ValueOf(map[string]string{"amount": "12.00"}))
+		case []audit.Step:
+			f.Set(reflect.ValueOf([]audit.Step{{Name: "pay", Began: time.Unix(1, 5).UTC(), State: "finished"}}))
+		default:
+			t.Fatalf("%s: this test cannot fill a field of the type %s", v.Type().Field(i).Name, f.Type())
+		}
+	}
+	return e
+}
+
+func fieldsOf(t *testing.T, line []byte) map[string]any {
+	t.Helper()
+	var fields map[string]any
+	if err := json.Unmarshal(line, &fields); err != nil {
+		t.Fatalf("%s: %v", line, err)
+	}
+	return fields
+}
+
+func TestLogHasEachFieldOfTheJSONAsAnAttribute(t *testing.T) {
+	t.Parallel()
+	for name, e := range map[string]audit.Entry{
+		"all": whole(t), "none": {ID: "i", Event: "claim", Time: time.Unix(1, 0).UTC()},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				sink, release := stuck()
-				trail := start(t, sink, audit.Config{},
-					audit.Timing{Batch: 2, AppendTimeout: 20 * time.Second})
-				for i := range 5 {
-					trail.Observe(t.Context(), settled(fmt.Sprint("k", i)))
-				}
-				synctest.Wait() // the first two are at the sink
-				ctx := t.Context()
-				if c.bound > 0 {
-					var cancel context.CancelFunc
-					ctx, cancel = context.WithTimeout(ctx, c.bound)
-					defer cancel()
-				}
-				began := time.Now()
-				err := trail.Close(ctx)
-				took := time.Since(began)
-				if took != c.want || err == nil || !strings.Contains(err.Error(), "5 entries were not appended") {
-					t.Errorf("got %v after %v", err, took)
-				}
-				if !errors.Is(err, context.DeadlineExceeded) && c.bound > 0 {
-					t.Errorf("got %v, want it to wrap the context's error", err)
-				}
-				release()
-				synctest.Wait()
-				if c := trail.Counts(); c.Appended != 2 || c.Waiting != 3 {
-					t.Errorf("after Close has said what is left, the sink gets more: %+v", c)
-				}
-				if err := trail.Close(t.Context()); err == nil || !strings.Contains(err.Error(), "3 entries") {
-					t.Errorf("again: got %v", err)
-				}
-			})
-		})
+		var logged, lines bytes.Buffer
+		logger := slog.New(slog.NewJSONHandler(&logged, nil)).With("service", "payouts")
+		for _, sink := range []audit.Sink{audit.Log(logger), audit.JSONLines(&lines)} {
+			if err := sink.Append(t.Context(), []audit.Entry{e}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		want := fieldsOf(t, lines.Bytes())
+		want["level"], want["msg"], want["service"] = "INFO", "audit", "payouts"
+		if got := fieldsOf(t, logged.Bytes()); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v\nwant %v", name, got, want)
+		}
 	}
 }
 
-// What Close has said stays true: nobody can be told any more of what is dropped after it.
-func TestDropsAfterCloseAreCountedOnly(t *testing.T) {
+func TestLogWritesWhereTheLoggerLeavesItsLevelOut(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		trail := start(t, &kept{before: func([]audit.Entry) error { return errors.New("down") }}, audit.Config{})
-		trail.Observe(t.Context(), settled("k"))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := trail.Close(ctx); err == nil {
-			t.Error("Close says nothing of what was not appended")
-		}
-		synctest.Wait()
-		trail.Observe(t.Context(), settled("k"))
-		if c := trail.Counts(); c.Waiting != 1 || c.Dropped != 1 {
-			t.Errorf("got %+v", c)
-		}
-	})
+	var logged bytes.Buffer
+	logger := slog.New(slog.NewJSONHandler(&logged, &slog.HandlerOptions{Level: slog.LevelError}))
+	if err := audit.Log(logger).Append(t.Context(), []audit.Entry{{Event: "claim"}}); err != nil || logged.Len() == 0 {
+		t.Errorf("got %q, %v", logged.String(), err)
+	}
+	if err := audit.Log(nil).Append(t.Context(), []audit.Entry{{Event: "claim"}}); err != nil {
+		t.Errorf("without a logger: %v", err)
+	}
 }
 
-// While Close still appends, the trail can say so.
-func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
+var errFull = errors.New("full")
+
+type fullHandler struct{ slog.Handler }
+
+func (fullHandler) Handle(context.Context, slog.Record) error { return errFull }
+
+// A trail repeats what a handler did not take, and only that is known to be missing.
+func TestLogTellsOfAHandlerThatFails(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		gate := make(chan struct{})
-		sink := &kept{before: func([]audit.Entry) error { <-gate; return nil }}
-		trail := start(t, sink, audit.Config{}, audit.Timing{Batch: 1, Linger: time.Nanosecond})
-		for range 2 {
-			trail.Observe(t.Context(), settled("k"))
-			time.Sleep(time.Millisecond)
-		}
-		closed := make(chan error)
-		go func() { closed <- trail.Close(t.Context()) }()
-		synctest.Wait()
-		gate <- struct{}{}
-		synctest.Wait() // the last one is at the sink
-		trail.Observe(t.Context(), settled("k"))
-		close(gate)
-		if err := <-closed; err != nil {
-			t.Fatal(err)
-		}
-		n := len(sink.entries)
-		if n != 3 || sink.entries[2].Event != audit.EventDropped || sink.entries[2].Dropped != 1 {
-			t.Errorf("got %+v", sink.entries)
-		}
-	})
-}
-
-// The context of the call is for the sink to end by: at its timeout, and when Close has timed out.
-func TestSinkIsToldToEnd(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		began, ended := time.Now(), []time.Duration{}
-		sink := sinkFunc(func(ctx context.Context, _ []audit.Entry) error {
-			<-ctx.Done()
-			ended = append(ended, time.Since(began))
-			return ctx.Err()
-		})
-		trail := start(t, sink, audit.Config{},
-			audit.Timing{Linger: time.Nanosecond, AppendTimeout: 10 * time.Second, MinBackoff: time.Second})
-		trail.Observe(t.Context(), settled("k"))
-		time.Sleep(12 * time.Second)
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
-		if err := trail.Close(ctx); err == nil {
-			t.Error("Close says nothing of what was not appended")
-		}
-		synctest.Wait()
-		for i := range ended {
-			ended[i] = ended[i].Round(time.Second)
-		}
-		if fmt.Sprint(ended) != "[10s 14s]" {
-			t.Errorf("the calls' contexts ended after %v", ended)
-		}
-	})
-}
-
-type sinkFunc func(context.Context, []audit.Entry) error
-
-func (f sinkFunc) Append(ctx context.Context, entries []audit.Entry) error { return f(ctx, entries) }
-
-// The gap that stands for it says when and which, so that the numbers have no hole, and nothing else.
-func TestGapOfARefusedEntryKeepsItsIDAndTime(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var refused audit.Entry
-		sink := &kept{before: func(entries []audit.Entry) error {
-			for _, e := range entries {
-				if e.Event == "fail" {
-					refused = e
-					return fmt.Errorf("no: %w", audit.ErrRefused)
-				}
-			}
-			return nil
-		}}
-		trail := start(t, sink, audit.Config{})
-		for i := range 3 {
-			o := settled(fmt.Sprint("k", i))
-			if i == 1 {
-				o.Event = "fail"
-			}
-			trail.Observe(t.Context(), o)
-			time.Sleep(time.Millisecond)
-		}
-		if err := trail.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if len(sink.entries) != 3 || sink.entries[0].Event != "complete" || sink.entries[2].Event != "complete" {
-			t.Fatalf("got %+v", sink.entries)
-		}
-		gap, want := sink.entries[1], audit.Entry{
-			ID: refused.ID, Time: refused.Time, Event: audit.EventDropped, Dropped: 1, DroppedSince: refused.Time,
-		}
-		if fmt.Sprint(gap) != fmt.Sprint(want) {
-			t.Errorf("got %+v\nwant %+v", gap, want)
-		}
-		if c := trail.Counts(); c.Refused != 1 || c.Dropped != 0 || c.Appended != 3 {
-			t.Errorf("got %+v", c)
-		}
-	})
-}
-
-// What a sink refuses is tried again only where it may be the fault of another entry.
-func TestASinkThatRefusesEverythingIsPausedFor(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var calls atomic.Int32
-		trail := start(t, sinkFunc(func(context.Context, []audit.Entry) error {
-			calls.Add(1)
-			return audit.ErrRefused
-		}), audit.Config{},
-			audit.Timing{MinBackoff: time.Second, MaxBackoff: 4 * time.Second})
-		trail.Observe(t.Context(), settled("k"))
-		time.Sleep(20 * time.Second) // refused, its gap is: 1, 2, 4, 4, 4, 4 s
-		if c, n := trail.Counts(), calls.Load(); n < 5 || n > 8 || c.Refused != 1 || c.Waiting != 1 {
-			t.Errorf("%d calls in 20 s, %+v", n, c)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := trail.Close(ctx); err == nil {
-			t.Error("Close says nothing of what was not appended")
-		}
-	})
+	sink := audit.Log(slog.New(fullHandler{slog.DiscardHandler}))
+	err := sink.Append(t.Context(), []audit.Entry{{Event: "claim"}})
+	if !errors.Is(err, errFull) || errors.Is(err, audit.ErrRefused) {
+		t.Errorf("got %v", err)
+	}
 }

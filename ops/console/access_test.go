@@ -2,17 +2,31 @@ package console_test
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"net/http"
+	"net/http/cookiejar"
 	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/ops/operator"
+	operatorsqs "github.com/claimonce/claimonce/ops/operator/sqs"
 )
 
 // fullForm would change something on any route that accepted it.
@@ -167,4 +181,99 @@ func TestOnlyAssetsAreServedWithoutSigningIn(t *testing.T) {
 			consoletest.Equal(t, path, stranger.Get("assets/"+path).Lacks("{{").Status, http.StatusNotFound)
 		}
 	})
+}
+
+// sharedQueue returns acme's console for an SQS queue. Its dead letters are 77 of another tenant, then one of acme.
+func sharedQueue(t *testing.T) (*world, *awstest.Server) {
+	t.Helper()
+	server := awstest.New()
+	client := awssqs.NewFromConfig(aws.Config{
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
+	})
+	url, _, err := stage.MakeQueues(t.Context(), client, "refunds", "replies")
+	consoletest.Must(t, err)
+	for i := range 78 {
+		tenant := "other"
+		if i == 77 {
+			tenant = "acme"
+		}
+		_, err := client.SendMessage(t.Context(), &awssqs.SendMessageInput{
+			QueueUrl: new(url + "-dlq"), MessageBody: new("{}"),
+			MessageAttributes: map[string]types.MessageAttributeValue{
+				"Idempotency-Key": {DataType: new("String"), StringValue: new(tenant + "-" + strconv.Itoa(i))},
+				"Tenant":          {DataType: new("String"), StringValue: &tenant},
+			},
+		})
+		consoletest.Must(t, err)
+	}
+	return consoletest.New(t, func(c *console.Config) {
+		c.Scope.Tenant, c.Hosts = "acme", []string{"localhost"}
+		c.Desk.Queues = map[string]operator.Queue{
+			"refund": operatorsqs.Queue{Client: client, URL: url},
+		}
+		c.Desk.Routing = map[string]operator.Routing{"refund": {Untyped: "refund"}}
+	}), server
+}
+
+func TestATenantsConsoleFindsAndHoldsOnlyItsOwnLetters(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, server := sharedQueue(t)
+		p := look(w)
+		pass(time.Minute)
+		hidden := slices.DeleteFunc(server.Messages("refunds-dlq"), func(m awstest.Message) bool { return !m.InFlight })
+		consoletest.Equal(t, "hidden letters", len(hidden), 1)
+		consoletest.Equal(t, "records read", w.Store.Loads.Load(), 1)
+		p.Has("acme-77").Lacks("other-")
+	})
+}
+
+func TestATenantsConsoleShowsNoCountsOfASharedQueue(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := sharedQueue(t)
+		w.Open("").Lacks(">78<").Has("Cannot count the dead letters", "by tenant").
+			Click("Dead letters").Lacks(">78<")
+	})
+}
+
+func TestTheTokenSignsInOneBrowser(t *testing.T) {
+	t.Parallel()
+	cfg := consoletest.New(t).Config
+	cfg.Who = nil
+	jar, err := cookiejar.New(nil)
+	consoletest.Must(t, err)
+	status := func(jar http.CookieJar, address string) int {
+		response, err := (&http.Client{Jar: jar}).Get(address)
+		consoletest.Must(t, err)
+		consoletest.Must(t, response.Body.Close())
+		return response.StatusCode
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	consoletest.Must(t, console.Serve(ctx, "127.0.0.1:0", cfg, func(address string) {
+		defer stop()
+		home, _, _ := strings.Cut(address, "?")
+		consoletest.Equal(t, "no cookie", status(jar, home), http.StatusUnauthorized)
+		consoletest.Equal(t, "wrong token", status(jar, address+"A"), http.StatusUnauthorized)
+		consoletest.Equal(t, "token", status(jar, address), http.StatusOK)
+		consoletest.Equal(t, "cookie", status(jar, home), http.StatusOK)
+		stranger, _ := cookiejar.New(nil)
+		consoletest.Equal(t, "used token", status(stranger, address), http.StatusUnauthorized)
+		neighbour := &url.URL{Scheme: "http", Host: "127.0.0.1:1", Path: "/"}
+		consoletest.Equal(t, "cookies for another port", len(jar.Cookies(neighbour)), 0)
+		stranger.SetCookies(neighbour, []*http.Cookie{{Name: "claimonce-session", Value: "guess"}})
+		consoletest.Equal(t, "wrong cookie", status(stranger, home), http.StatusUnauthorized)
+	}))
+}
+
+func TestServeRefusesTheNetwork(t *testing.T) {
+	t.Parallel()
+	for _, addr := range []string{"", ":0", "0.0.0.0:0", "[::]:0", "example.com:0"} {
+		err := console.Serve(t.Context(), addr, console.Config{}, nil)
+		if !strings.Contains(fmt.Sprint(err), "not a loopback address") {
+			t.Errorf("%q: got %v, want a refusal", addr, err)
+		}
+	}
 }

@@ -4,10 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -61,4 +65,141 @@ func (s *searchPage) match(waiting []store.Record, fits func(dedupe.Key) bool) {
 			s.Matches = append(s.Matches, key)
 		}
 	}
+}
+
+const (
+	scanBudget = 1_000_000 // records
+	scanRate   = 2000      // records a second
+	scanPage   = 1000      // records
+
+	// DynamoDB on demand costs $0.125 for a million read units. A unit scans eight records of 1 KiB:
+	// https://aws.amazon.com/dynamodb/pricing/on-demand/
+	dollarsPerRecord = 0.125 / 1e6 / 8
+)
+
+// A scanOffer tells the cost of a scan before it starts.
+type scanOffer struct {
+	Size, Budget, Rate int64
+	Dollars            float64
+}
+
+type sizer interface {
+	Size(ctx context.Context) (int64, error)
+}
+
+// hidesTableSize is true if the table holds other people's records, whose number says how much business they do.
+// Without Hosts the console serves this machine, whose user can ask the store anyway.
+func (c *Console) hidesTableSize() bool {
+	return c.cfg.Scope != operator.Scope{} && len(c.cfg.Hosts) > 0
+}
+
+func (c *Console) offerScan(ctx context.Context) *scanOffer {
+	records, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Lister)
+	if !ok {
+		return nil
+	}
+	var size int64
+	if counter, ok := records.(sizer); ok && !c.hidesTableSize() {
+		size, _ = counter.Size(ctx) // The budget bounds the cost even without the estimate.
+	}
+	return &scanOffer{size, scanBudget, scanRate, scanBudget * dollarsPerRecord}
+}
+
+// A scanner searches the table for a hash, one scan at a time.
+type scanner struct {
+	mu     sync.Mutex
+	state  scanState
+	cancel context.CancelFunc
+}
+
+type scanState struct {
+	Hash    string
+	Read    int
+	Running bool
+	Found   dedupe.Key
+	Err     error
+	next    string // the page that a stopped scan continues at
+}
+
+func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
+	store, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Lister)
+	hash := v.field("hash")
+	if !ok || hash == "" {
+		return page{}, statusError{http.StatusBadRequest, "A scan needs a hash, and a store that can be scanned."}
+	}
+	s := &c.scanner
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.state.Running {
+		return page{location: "scan"}, nil
+	}
+	if s.state.Hash != hash || s.state.Err == nil {
+		s.state = scanState{Hash: hash}
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	s.cancel, s.state.Running, s.state.Err = cancel, true, nil
+	go func(state scanState) {
+		defer cancel()
+		state.Err = s.run(ctx, store, c.cfg.Scope, &state)
+		if ctx.Err() != nil {
+			state.Err = errors.New("it was stopped")
+		}
+		state.Running = false
+		s.publish(state)
+	}(s.state)
+	return page{location: "scan"}, nil
+}
+
+func (s *scanner) run(ctx context.Context, records store.Lister, scope operator.Scope, state *scanState) error {
+	for limit := state.Read + scanBudget; state.Read < limit; {
+		got, err := records.List(ctx, store.Query{Whole: true, Page: state.next, Limit: scanPage})
+		if err != nil {
+			return err
+		}
+		state.Read, state.next = state.Read+got.Read, got.Next
+		for _, rec := range got.Records {
+			if rec.Key.Hash() == state.Hash && scope.Has(rec.Key) {
+				state.Found = rec.Key
+				return nil
+			}
+		}
+		if got.Next == "" {
+			return nil
+		}
+		s.publish(*state)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second * scanPage / scanRate):
+		}
+	}
+	return errors.New("it has used up its budget")
+}
+
+func (s *scanner) publish(state scanState) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.state = state
+}
+
+func (s *scanner) stop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.state.Running {
+		s.cancel()
+	}
+}
+
+func (c *Console) stopScan(context.Context, visit) (page, error) {
+	c.scanner.stop()
+	return page{location: "scan"}, nil
+}
+
+func (c *Console) showScan(context.Context, visit) (page, error) {
+	c.scanner.mu.Lock()
+	defer c.scanner.mu.Unlock()
+	if c.scanner.state.Hash == "" {
+		return page{location: "./"}, nil
+	}
+	return page{template: "scan", Title: "Scan", Data: c.scanner.state}, nil
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -133,4 +135,133 @@ func (s *story) arrange() {
 			last.Took = e.Duration
 		}
 	}
+}
+
+// The audit events that only the console writes.
+const (
+	eventViewResult = "view_result"
+	eventViewBody   = "view_body"
+	eventPropose    = "propose_" // followed by the verb
+	eventReject     = "reject_proposal"
+)
+
+// An event is an audit entry in words.
+type event struct {
+	audit.Entry
+	label
+}
+
+// eventsOf leaves out the announcement of a decision whose outcome follows.
+func eventsOf(entries []audit.Entry) (events []event) {
+	type author struct{ hash, name, reason string }
+	answered := map[author]bool{}
+	for _, e := range slices.Backward(entries) {
+		by, announced := author{e.KeyHash, e.Operator, e.Reason}, e.Outcome == decision.OutcomeIntended
+		if !announced || !answered[by] || e.Event == string(oncall.VerbRedrive) {
+			events = append(events, event{Entry: e, label: describe(e)})
+		}
+		answered[by] = !announced
+	}
+	slices.Reverse(events)
+	return events
+}
+
+func describe(e audit.Entry) label {
+	to, _ := store.ParseState(e.To)
+	switch state := stateLabel(to); {
+	case e.Error == "conflict":
+		return label{"Not written: the record had changed", ""}
+	case e.Error != "":
+		return label{"The store did not confirm a write (" + e.Error + ")", toneBad}
+	case e.Outcome == decision.OutcomeIntended:
+		return label{cmp.Or(map[string]string{
+			eventViewResult: "Viewed the stored result", eventReject: "Rejected a proposal",
+			eventPropose + "allow-retry": "Proposed to let it run again", "redrive": "Started a redrive",
+			eventPropose + "fail": "Proposed to mark it as failed", eventPropose + "redrive": "Proposed a redrive",
+			eventPropose + "dismiss": "Proposed to dismiss it", eventPropose + "resolve": "Proposed to complete it",
+			"import":                     "Started an import",
+			eventViewBody:                "Viewed a dead letter's body",
+			eventPropose + "finish-step": "Proposed that the step “" + e.Step + "” took effect",
+		}[e.Event], "Started “"+e.Event+"”; no outcome is recorded"), ""}
+	case e.Operator != "" && e.Outcome != dedupe.OutcomeApplied.String():
+		return label{"Refused by the rules", ""}
+	case e.Answer != "":
+		return label{"Decided: " + describeAnswer(e, state), state.Tone}
+	case e.Operator != "" && e.From == store.StateAbsent.String():
+		return label{"Imported it as done", state.Tone}
+	case e.Operator != "" && e.From == e.To:
+		return label{"Dismissed or corrected it", ""}
+	case e.Operator != "" || e.Event == "resolve":
+		return label{"Decided: " + strings.ToLower(state.Text), state.Tone}
+	default:
+		return label{describeWork(e), state.Tone}
+	}
+}
+
+func describeAnswer(e audit.Entry, state label) string {
+	step := "the step “" + e.Step + "” "
+	switch e.Answer {
+	case decision.AnswerFinished:
+		return step + "took effect (" + cmp.Or(e.ProviderID, "no id") + ")"
+	case decision.AnswerDeclined:
+		return step + "is declined"
+	}
+	return step + "had no effect · " + strings.ToLower(state.Text)
+}
+
+// describeWork words what a worker or a reconciler did.
+func describeWork(e audit.Entry) string {
+	text := cmp.Or(map[string]string{
+		"take": "Took it up to ask the provider", "claim": "A message or request arrived", "begin": "Recorded a step",
+		"renew": "The lease was renewed", "dispatched": "Its outgoing messages were sent",
+	}[e.Event], spelled(e.Event))
+	if e.From != e.To {
+		text = cmp.Or(map[string]string{
+			"in_progress": "A worker claimed it", "completed": "It took effect", "failed": "It failed for good",
+			"retryable": "It did not succeed, and may run again", "unknown": "Its outcome became unknown",
+		}[e.To], text)
+	}
+	parts := []string{text}
+	for _, note := range e.Notes {
+		parts = append(parts, cmp.Or(map[string]string{
+			"abandoned": "The previous lease had expired", "forsaken": "No message came for it",
+			"contradicted": "This contradicts how it was resolved",
+			"long_refused": "It has been refused for four hours",
+		}[note], spelled(note)))
+	}
+	return strings.Join(parts, " · ")
+}
+
+// droppedSteps returns the steps that only the audit trail still knows. The trail may lag or lose entries. So it is
+// believed only about a step that has ended for good, or where the record itself rules out an effect.
+func droppedSteps(rec store.Record, events []event) []oncall.Step {
+	return slices.DeleteFunc(lastSteps(events), func(s oncall.Step) bool {
+		switch {
+		case slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.Step == s.Step }):
+			return true
+		case s.Status == oncall.NoEffect:
+			return rec.State != store.StateRetryable || rec.MayHaveEffect
+		}
+		return !rec.Finished() || s.Status == "in doubt"
+	})
+}
+
+// lastSteps returns the last report of each step. The trail has a provider's id only if a person gave it.
+func lastSteps(events []event) (steps []oncall.Step) {
+	note := func(name, status, id string) {
+		steps = slices.DeleteFunc(steps, func(s oncall.Step) bool { return s.Step == name })
+		steps = append(steps, oncall.Step{Mark: store.Mark{Step: name}, Status: status, ProviderID: id})
+	}
+	for _, e := range events {
+		if e.beginsAttempt() && e.From == store.StateAbsent.String() {
+			steps = nil // They belong to an earlier record with this key.
+		}
+		for _, step := range e.Steps {
+			note(step.Name, stepStatus(step), "")
+		}
+		if e.Error == "" && e.Outcome == dedupe.OutcomeApplied.String() && e.Answer == decision.AnswerFinished {
+			note(e.Step, "finished", e.ProviderID)
+		}
+	}
+	return steps
 }

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
@@ -140,4 +142,150 @@ func (dec Decision) event(rec store.Record) rules.Event {
 // A step that the provider has refused needs its answer first.
 func vouchesForSteps(rec store.Record) bool {
 	return rules.RefusedPlain(&rec) && !decision.Refused(rec)
+}
+
+// A Plan is the preview of a [Decision].
+type Plan struct {
+	Before, After store.Record
+	Then          string // the consequence, as a sentence
+	Warning       string // what to consider first; may be empty
+
+	// CanPayAgain means that the operation may have taken effect, and can run again after this decision, now or later.
+	// A finished step counts as an effect. A failed record counts too,
+	// because a person may have declared that failure. So do new keys for the provider, whatever the record shows.
+	CanPayAgain bool
+
+	NeedsResend       bool // the message is gone, so the decision must say who sends it again
+	NeedsSecondEffect bool // the operation took effect, so the decision must confirm a second effect
+	NeedsSkipSteps    bool // the handler may have steps left, so the decision must confirm that they never run
+
+	// Redelivery estimates the longest wait for the message, unless it is a dead letter. It is 0 if none is expected.
+	Redelivery time.Duration
+}
+
+// Plan previews a decision. It makes no call, and only the Verb is required.
+// Its error wraps [dedupe.ErrRefused] if the rules forbid the decision, or [store.ErrConflict] for another Revision.
+func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
+	if dec.Revision != "" && dec.Revision != rec.Revision {
+		return Plan{}, decision.ErrChanged
+	}
+	dec.By.Name = "preview" // The rules treat a decision without a name as a reconciler's.
+	ev := dec.event(rec)
+	if e, ok := ev.(rules.Resolve); ok && rec.Finished() && !rules.OverrulesFailure(&rec, e) {
+		return Plan{}, fmt.Errorf("%w %s: its outcome is known; to correct a completed operation, resolve it with "+
+			"a result; only allow-retry or forget lets it run again",
+			dedupe.ErrRefused, rec.State)
+	}
+	if dec.Verb == VerbForget && rec.InDoubt() { // The rules refuse it too, but cannot name the way out.
+		return Plan{}, fmt.Errorf("%w %s: it is in doubt, so a corrected request could pay a second time. "+
+			"Ask the provider. If it took effect, use finish-step or resolve. If not, use fail and then forget",
+			dedupe.ErrRefused, rec.State)
+	}
+	next, err := decision.Preview(d.Ledger, rec, ev)
+	if err != nil {
+		return Plan{}, err
+	}
+	p := Plan{
+		Before: rec, After: next, Then: consequence(dec.Verb, rec),
+		Warning:     warnings(dec, rec),
+		CanPayAgain: decision.CanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
+		NeedsSkipSteps: dec.Verb == VerbResolve && decision.MayHaveStepsLeft(rec),
+	}
+	if dec.Verb == VerbAllowRetry {
+		p.NeedsResend, p.NeedsSecondEffect = decision.OutcomeKnown(rec), rec.State == store.StateCompleted
+	}
+	if dec.Verb == VerbAllowRetry || dec.Verb == VerbFinishStep {
+		p.Redelivery = redelivery(rec, d.ledger().Now())
+	}
+	return p, nil
+}
+
+func consequence(verb Verb, rec store.Record) string {
+	if verb == VerbDismiss && rec.Undispatched() {
+		return decision.ThenDropped
+	}
+	return map[Verb]string{
+		VerbFinishStep: decision.ThenFinished, VerbResolve: decision.ThenResolved(rec),
+		VerbAllowRetry: decision.ThenRetryable(rec), VerbFail: decision.ThenFailed, VerbForget: decision.ThenForgotten,
+		VerbDismiss: decision.ThenDismissed,
+	}[verb]
+}
+
+// redelivery assumes a consumer's default back-off: a message waits as long again as it has waited so far.
+func redelivery(rec store.Record, now time.Time) time.Duration {
+	if decision.OutcomeKnown(rec) || !decision.HasMessage(rec) {
+		return 0
+	}
+	since := rec.ClaimedAt
+	if rec.State == store.StateUnknown {
+		since = decision.WaitingSince(rec, now)
+	}
+	wait := min(max(now.Sub(since), 30*time.Second), time.Hour)
+	return (wait + wait/10).Round(time.Second)
+}
+
+// stepsWarning says what a decision means for the steps that have finished, and for those that have not run.
+func stepsWarning(verb Verb, rec store.Record) string {
+	switch halfDone := decision.HalfDone(rec); {
+	case verb == VerbResolve && decision.MayHaveStepsLeft(rec):
+		return "Make sure that every step of the handler took effect, or was done by hand."
+	case halfDone == "":
+		return ""
+	case verb == VerbFail:
+		return halfDone + " Nothing undoes that, and a new key repeats it."
+	case verb == VerbDismiss:
+		return halfDone + " Once the record has expired, nothing shows that, and it can repeat."
+	case verb == VerbAllowRetry:
+		return halfDone + " The handler builds on that, so make sure that nobody has undone it."
+	}
+	return ""
+}
+
+// handlerWarning is for the one retry that lets a refused handler run over the steps of another.
+func handlerWarning(verb Verb, rec store.Record) string {
+	if verb != VerbAllowRetry || !vouchesForSteps(rec) {
+		return ""
+	}
+	return "You vouch that the deployed handler still calls the same steps. If it does not, it repeats their effects."
+}
+
+// warnings joins all that a person should consider before a decision.
+func warnings(dec Decision, rec store.Record) string {
+	all := []string{stepsWarning(dec.Verb, rec), handlerWarning(dec.Verb, rec), warning(dec, rec)}
+	return strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), " ")
+}
+
+func warning(dec Decision, rec store.Record) string {
+	noEffect := "no effect"
+	if rec.HalfDone() {
+		noEffect = "no further effect"
+	}
+	switch verb := dec.Verb; {
+	case verb == VerbFinishStep:
+		return "Later steps get the id that you give, and you cannot correct it. Code outside steps runs again."
+	case verb == VerbAllowRetry && decision.RetryableWithoutEffect(rec):
+		return "The record says that it had " + noEffect + ". If that is wrong, new keys cause a second one."
+	case verb == VerbAllowRetry && !rec.Finished():
+		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
+	case verb == VerbFail:
+		return "Make sure that no request to the provider is still in flight. It could still take effect. " +
+			"A client may now pay under a new key, and this key can run again once its record has expired."
+	case verb == VerbDismiss && decision.InDoubt(rec):
+		return "An earlier attempt may have taken effect. Once the record has expired, nothing shows that."
+	case verb == VerbResolve && rec.State == store.StateFailed:
+		return "The record says that it failed, and the customer may have been told so."
+	case verb == VerbResolve && dec.Result == nil:
+		return "Duplicates get no result, and the handler's outgoing messages are not sent."
+	case rules.GivenUp(&rec):
+		return "Its handler gave it up. " + decision.MayBeReordered + " Both would then take effect."
+	case rec.State == store.StateFailed:
+		return "A failed operation runs again with new provider keys. Make sure that it had " + noEffect + "."
+	case rec.State != store.StateCompleted:
+		return ""
+	case verb == VerbResolve:
+		return "This replaces the stored result and drops its headers."
+	case verb == VerbDismiss:
+		return fmt.Sprintf("This drops its unsent messages (%d).", rec.Outgoing)
+	}
+	return "IT TOOK EFFECT ALREADY. The next run causes a second effect."
 }

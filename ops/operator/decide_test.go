@@ -8,12 +8,15 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 func TestTheEntryPrecedesTheDecision(t *testing.T) {
@@ -166,4 +169,119 @@ func TestAllowRetryGivesNewKeysOnlyIfNoAttemptHadAnEffect(t *testing.T) {
 	if err != nil || after.DownstreamKey("pay", 0) == rec.DownstreamKey("pay", 0) {
 		t.Errorf("got %v and the key epoch %d, want a new key", err, after.KeyEpoch)
 	}
+}
+
+func TestNoAnswerSkipsAStepOrGivesAnEmptyIDByAccident(t *testing.T) {
+	t.Parallel()
+	const finish, incomplete = operator.VerbFinishStep, "incomplete"
+	for i, c := range []struct {
+		dec  operator.Decision
+		want string // the calls of the next delivery
+	}{
+		{operator.Decision{Verb: finish, ProviderID: "tr_9"}, "notify(tr_9)"},
+		{operator.Decision{Verb: finish, NoProviderID: true}, "notify()"},
+		{operator.Decision{Verb: finish}, incomplete},
+		{operator.Decision{Verb: finish, ProviderID: "tr_9", NoProviderID: true}, incomplete},
+		{operator.Decision{Verb: operator.VerbResolve}, incomplete},
+		{operator.Decision{Verb: operator.VerbResolve, SkipSteps: true}, ""},
+		{operator.Decision{Verb: operator.VerbAllowRetry}, "transfer(reserve_1) notify(transfer_1)"},
+	} {
+		d, _ := newDesk(nil)
+		d.Ledger = must(dedupe.NewLedger(memory.New(), dedupe.Config{})) // The handler needs a second attempt.
+		payout := consoletest.Payout{Ledger: d.Ledger, Key: consoletest.Key("p-1"), Recovery: dedupe.AtMostOnce()}
+		payout.Deliver(t.Context(), errDown)
+		rec := must(d.Ledger.Load(t.Context(), payout.Key))
+		c.dec.By, c.dec.Revision = ann, rec.Revision
+		_, err := d.Decide(t.Context(), rec, c.dec)
+		got := payout.Deliver(t.Context(), nil)
+		if errors.Is(err, operator.ErrIncomplete) {
+			got, err = got+incomplete, nil
+		}
+		if got != c.want || err != nil {
+			t.Errorf("case %d: got %q, %v, want %q", i, got, err, c.want)
+		}
+	}
+}
+
+// AtLeastOnce does not mark the first step, so its crash looks like that of a handler without steps.
+func TestCompletingAnUnmarkedRerunCanSkipSteps(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(errDown)
+	rec.Mode = store.Rerun
+	if !must(d.Plan(rec, operator.Decision{Verb: operator.VerbResolve})).NeedsSkipSteps {
+		t.Error("got a plan without NeedsSkipSteps")
+	}
+}
+
+func TestCompletingAHandlerOfStepsBeforeItsFirstMarkSkipsThem(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(errDown)
+	rec.Mode, rec.Handler, rec.Marks = store.RerunUnlessBegun, store.HandlerSteps, nil
+	if !must(d.Plan(rec, operator.Decision{Verb: operator.VerbResolve})).NeedsSkipSteps {
+		t.Error("got a plan without NeedsSkipSteps")
+	}
+}
+
+// Vouching alone would keep the doubt, so the provider's refusal could never become a decline.
+func TestAllowRetryAnswersARefusedStepBeforeItVouchesForAHandler(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(errDown)
+	rec.State, rec.Handler, rec.MayHaveEffect = store.StateRetryable, store.HandlerSteps, true
+	rec.Reason = "steps_not_vouched_for: other words"
+	rec.Marks = []store.Mark{{Step: "pay", At: rec.CreatedAt, State: store.StepInDoubt, Text: "the card is closed"}}
+	after := must(d.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})).After
+	if got := after.Marks[0].State; got != store.StepDeclined || after.Handler != store.HandlerSteps {
+		t.Errorf("got a step that is %v and the handler %q, want it declined and no vouching", got, after.Handler)
+	}
+}
+
+// A new run of a completed operation repeats its steps, so no preview may say that the handler builds on them.
+func TestNoPreviewCallsACompletedOperationHalfDone(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(nil)
+	rec.Marks = []store.Mark{{Step: "pay", At: rec.CreatedAt, State: store.StepFinished, Text: "re_1"}}
+	rec.Outgoing = 1
+	for _, verb := range []operator.Verb{operator.VerbAllowRetry, operator.VerbDismiss} {
+		if got := must(d.Plan(rec, operator.Decision{Verb: verb})).Warning; strings.Contains(got, "half done") {
+			t.Errorf("%s: got the warning %q", verb, got)
+		}
+	}
+}
+
+func TestDecisionSurvivesOnlyRetriesThatSayNothingNew(t *testing.T) {
+	t.Parallel()
+	refused, timedOut := dedupe.Unavailable(errDown), dedupe.Unavailable(context.DeadlineExceeded)
+	for name, c := range map[string]struct {
+		before, after []error // what the steps return, before and after the person has looked
+		want          error
+	}{
+		"another refusal":           {[]error{refused}, []error{refused}, nil},
+		"half done, and refused":    {[]error{nil, refused}, []error{nil, refused}, nil},
+		"a step has finished":       {[]error{refused}, []error{nil, refused}, store.ErrConflict},
+		"a success":                 {[]error{refused}, []error{nil}, store.ErrConflict},
+		"a first doubt":             {[]error{refused}, []error{timedOut}, store.ErrConflict},
+		"a doubt after the inquiry": {[]error{timedOut}, []error{timedOut}, store.ErrConflict},
+	} {
+		d := &operator.Desk{Ledger: must(dedupe.NewLedger(memory.New(), dedupe.Config{})), Trail: &audit.Memory{}}
+		attemptSteps(t, d, c.before)
+		seen := must(d.Ledger.Load(t.Context(), key))
+		attemptSteps(t, d, c.after)
+		fail := operator.Decision{Verb: operator.VerbFail, By: ann, Revision: seen.Revision}
+		if _, err := d.Decide(t.Context(), seen, fail); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
+}
+
+// attemptSteps runs an attempt with one step for each outcome.
+func attemptSteps(t *testing.T, d *operator.Desk, outcomes []error) {
+	t.Helper()
+	_, _ = dedupe.Do(t.Context(), d.Ledger, key, []byte(`{}`), dedupe.SameKey(24*time.Hour),
+		func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+			for i, outcome := range outcomes {
+				id, err = dedupe.Step(ctx, op, []string{"hold", "pay"}[i],
+					func(context.Context, string) (string, error) { return "id", outcome })
+			}
+			return id, err
+		})
 }

@@ -3,6 +3,7 @@ package operator_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -11,6 +12,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
+
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	m.Run()
+}
 
 var (
 	key     = dedupe.Key{Operation: "refund", ID: "order-17"}

@@ -3,16 +3,21 @@ package telemetry_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 
+	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/ops/telemetry"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 // wantAfter checks a metric while the worker runs.
@@ -75,4 +80,84 @@ func TestHandlerLeftBehindStillCountsAsHung(t *testing.T) {
 			return "paid", nil
 		}, consumer.Config{})
 	})
+}
+
+// unlistable loses its lists when it is told to.
+type unlistable struct {
+	*memory.Store
+
+	lost atomic.Bool
+}
+
+func (s *unlistable) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	if s.lost.Load() {
+		return store.Listing{}, errors.New("access denied")
+	}
+	return s.Store.List(ctx, q)
+}
+
+func TestStaleCountNeverLooksLikeZero(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, table := newRig(t, telemetry.Config{}), &unlistable{Store: memory.New()}
+		at, key := time.Now().UTC().Add(-time.Hour), dedupe.Key{Operation: "order", ID: "unsent"}
+		_, err := table.Swap(t.Context(), key, store.AbsentAt(at), store.Record{
+			Schema: store.SchemaVersion, Key: key, Revision: "r",
+			State: store.StateCompleted, Outgoing: 1, AttentionAt: at,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := newConsumer(t, r.Telemetry, r.queue.Source(), table, done, consumer.Config{Recovery: dedupe.AtLeastOnce()})
+		want := func(when string, people, unsent, leastAge, mostAge int) {
+			t.Helper()
+			all := r.collect()
+			gotPeople := find(all, "claimonce.attention.records", attribute.String("claimonce.left_to", "people"))
+			gotUnsent := find(all, "claimonce.unsent.records", of("order"))
+			age := find(all, "claimonce.attention.read.age")
+			if gotPeople != people || gotUnsent != unsent || age < leastAge || age > mostAge {
+				t.Errorf("%s: got %d for people, %d unsent and an age of %d s, want %d, %d and %d to %d s",
+					when, gotPeople, gotUnsent, age, people, unsent, leastAge, mostAge)
+			}
+		}
+		const absent = -1
+		workertest.Elapse(time.Hour)
+		want("before the first count", absent, absent, 3600, 3600)
+		defer workertest.StartWorker(t, c).Stop()
+		workertest.Elapse(5 * time.Minute)
+		want("while the list can be read", 0, 1, 0, 61)
+		table.lost.Store(true)
+		workertest.Elapse(time.Hour)
+		want("an hour after that ended", absent, 1, 3600, 3661)
+	})
+}
+
+// partitioned and batching have the methods of the Kafka source and of the SQS source.
+type (
+	partitioned struct {
+		queue.Source
+
+		all []kafka.Partition
+	}
+	batching struct{ queue.Source }
+)
+
+func (s partitioned) Partitions() []kafka.Partition { return s.all }
+
+func (batching) Batches() (calls, messages int64) { return 1, 10 }
+
+func TestPartitions(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, telemetry.Config{System: telemetry.Kafka})
+	newConsumer(t, r.Telemetry, partitioned{r.queue.Source(), []kafka.Partition{
+		{Topic: "refunds", Position: 90, End: 100, Open: 3, Since: time.Now().Add(-time.Hour)},
+		{Topic: "refunds", Partition: 1, Position: -1, End: 100},
+	}}, r.store, done, consumer.Config{})
+	first := attribute.String("messaging.destination.partition.id", "0")
+	if lag, open := r.sum("claimonce.partition.lag"), r.sum("claimonce.partition.open", first); lag != 10 || open != 3 {
+		t.Errorf("a lag of %v and %v open, want 10 and 3", lag, open)
+	}
+	if still := r.sum("claimonce.partition.stalled.age", first); still < 3600 {
+		t.Errorf("it has stood still for %v s, want an hour", still)
+	}
 }

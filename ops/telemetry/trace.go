@@ -4,17 +4,23 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 type deliveryKey struct{}
@@ -142,4 +148,45 @@ func (c carrier) Keys() []string {
 		names[i] = a.Name
 	}
 	return names
+}
+
+// sender adds the delivery's trace to outgoing messages. It does not change their keys.
+type sender struct {
+	store.Sender
+
+	trace propagation.TextMapPropagator
+}
+
+func (t *Telemetry) sender(s store.Sender) store.Sender {
+	if s == nil {
+		return nil
+	}
+	return sender{s, t.cfg.Propagator}
+}
+
+// Send implements [store.Sender]. It omits the trace if that would break a limit, such as the ten attributes of SQS.
+func (s sender) Send(ctx context.Context, d store.Dispatch) error {
+	found := propagation.MapCarrier{}
+	s.trace.Inject(ctx, found)
+	if len(found) == 0 {
+		return s.Sender.Send(ctx, d)
+	}
+	traced := d
+	traced.Messages = slices.Clone(d.Messages)
+	for i, m := range traced.Messages {
+		all := maps.Clone(map[string]string(found))
+		maps.Copy(all, m.Attributes) // the handler's attributes win
+		traced.Messages[i].Attributes = all
+	}
+	if s.Check(traced) != nil {
+		traced = d
+	}
+	return s.Sender.Send(ctx, traced)
+}
+
+// InheritLogger passes the logger on to the wrapped sender.
+func (s sender) InheritLogger(l *slog.Logger) {
+	if inner, ok := s.Sender.(latelog.Inheritor); ok {
+		inner.InheritLogger(l)
+	}
 }

@@ -3,11 +3,14 @@ package telemetry_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
@@ -16,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/store"
 )
@@ -237,4 +241,46 @@ func TestOutgoingMessagesCarryTheTrace(t *testing.T) {
 			t.Errorf("the third one has %d attributes, want its ten", got)
 		}
 	})
+}
+
+func TestUSR17_SpanOfAReplayedFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{})
+		for range 2 {
+			r.queue.Send(message("k", `{"amount":1}`))
+			r.work(time.Minute, func(context.Context, *dedupe.Operation, refund) (string, error) {
+				return "", dedupe.Permanent(errors.New("declined"))
+			}, consumer.Config{})
+		}
+		for i, want := range []bool{false, true} {
+			got := r.spans.Ended()[i].Attributes()
+			if !slices.Contains(got, attribute.Bool("claimonce.replayed", want)) {
+				t.Errorf("got %v, want claimonce.replayed=%v", got, want)
+			}
+		}
+	})
+}
+
+type loggingSender struct {
+	store.Sender
+
+	logger *slog.Logger
+}
+
+func (s *loggingSender) InheritLogger(l *slog.Logger) { s.logger = l }
+
+func TestUSR23_TracedSenderInheritsTheLogger(t *testing.T) {
+	t.Parallel()
+	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var s loggingSender
+	traced, ok := tel.Consumer(consumer.Config{Ledger: dedupe.Config{Sender: &s}}).Ledger.Sender.(latelog.Inheritor)
+	if ok {
+		traced.InheritLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))
+	}
+	if s.logger == nil {
+		t.Error("got no logger, want the consumer's")
+	}
 }

@@ -4,12 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"sync"
 	"time"
 
 	"go.opentelemetry.io/otel/metric"
+	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -109,6 +113,86 @@ func (t *Telemetry) WatchAudit(trail *audit.Trail) error {
 		o.ObserveInt64(entries, c.Dropped, dropped)
 		o.ObserveInt64(entries, c.Refused, refused)
 		o.ObserveInt64(waiting, int64(c.Waiting))
+		return nil
+	})
+}
+
+// WatchReconciler exports the backlog of a runner that has no consumer, such as that of an HTTP route.
+// Without it, no alert tells you that one of the operation's records waits for a person.
+func (t *Telemetry) WatchReconciler(operation string, runner *reconcile.Runner) error {
+	m := &making{meter: t.meter}
+	g := newGauges(m)
+	t.beginOperationAtZero(context.Background(), operation)
+	return m.register(func(_ context.Context, o metric.Observer) error {
+		g.observeBacklog(o, operation, new(runner.Backlog()))
+		return nil
+	})
+}
+
+// WatchRelay exports how many records have unsent messages, and when the relay last read its list.
+// The series have the label claimonce.part "relay", because a reconciler of the same process counts too.
+func (t *Telemetry) WatchRelay(relay *outbox.Relay) error {
+	m := &making{meter: t.meter}
+	g := newGauges(m)
+	began := time.Now()
+	return m.register(func(_ context.Context, o metric.Observer) error {
+		for operation, b := range relay.Backlogs() {
+			labels := with(operation, partKey.String("relay"))
+			if b.ListedAt.IsZero() { // Before the relay has looked, a zero would be a guess.
+				o.ObserveFloat64(g.readAge, since(began), labels)
+				continue
+			}
+			o.ObserveFloat64(g.readAge, since(b.ListedAt), labels)
+			o.ObserveInt64(g.unsent, int64(b.Unsent), labels)
+			o.ObserveFloat64(g.unsentAge, since(b.UnsentSince), labels)
+		}
+		return nil
+	})
+}
+
+// partition is the same type as kafka.Partition, although neither package imports the other.
+type partition = struct {
+	Topic     string
+	Partition int32
+	Position  int64
+	End       int64
+	Open      int
+	Since     time.Time
+	Paused    bool
+}
+
+// watchPartitions exports the lag of each Kafka partition, and how long its offset has stood still.
+func (t *Telemetry) watchPartitions(from func() []partition) error {
+	m := &making{meter: t.meter}
+	lag := m.gauge("claimonce.partition.lag", "{message}", "Messages of the partition that are not done.")
+	open := m.gauge("claimonce.partition.open", "{message}", "Messages that were read and are not done.")
+	still := m.seconds("claimonce.partition.stalled.age", "Time that the offset has stood still despite open work.")
+	return m.register(func(_ context.Context, o metric.Observer) error {
+		for _, p := range from() {
+			of := metric.WithAttributes(
+				semconv.MessagingDestinationName(p.Topic),
+				semconv.MessagingDestinationPartitionID(strconv.Itoa(int(p.Partition))),
+			)
+			if p.Position >= 0 {
+				o.ObserveInt64(lag, max(p.End-p.Position, 0), of)
+			}
+			o.ObserveInt64(open, int64(p.Open), of)
+			o.ObserveFloat64(still, since(p.Since), of)
+		}
+		return nil
+	})
+}
+
+// watchBatches counts the batch calls of an SQS source, and their entries.
+func (t *Telemetry) watchBatches(from func() (calls, entries int64)) error {
+	m := &making{meter: t.meter}
+	calls := m.counter("claimonce.batch.calls", "{call}", "Calls that carry several messages.")
+	entries := m.counter("claimonce.batch.entries", "{entry}", "Messages carried by batch calls.")
+	of := metric.WithAttributes(kindKey.String("sqs"))
+	return m.register(func(_ context.Context, o metric.Observer) error {
+		c, e := from()
+		o.ObserveInt64(calls, c, of)
+		o.ObserveInt64(entries, e, of)
 		return nil
 	})
 }

@@ -1,13 +1,23 @@
 package main
 
 import (
+	"bufio"
 	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
 
 func main() {
@@ -59,4 +69,117 @@ func report(o options, r result) error {
 		return err
 	}
 	return r.verdict()
+}
+
+type options struct {
+	operations int
+	duration   time.Duration
+	workers    int
+	seed       uint64
+	trouble    time.Duration
+	pause      time.Duration // the longest
+	provider   psp.Kind
+	calls      bool
+	planted    bool
+	own        bool
+	page       string
+	results    string
+	dir        string
+
+	sqs, dynamo string   // endpoints of the servers themselves
+	brokers     []string // of one Kafka node
+	servers     string   // what they are, for the page
+	bank        string   // program of the provider
+}
+
+func parse(args []string, stderr io.Writer) (options, error) {
+	var kind string
+	o := options{
+		sqs: os.Getenv("CLAIMONCE_SQS_ENDPOINT"), dynamo: os.Getenv("CLAIMONCE_DYNAMO_ENDPOINT"),
+		servers: os.Getenv("CLAIMONCE_CAMPAIGN_SERVERS"),
+		brokers: strings.Split(os.Getenv("CLAIMONCE_KAFKA_BROKERS"), ","),
+		bank:    os.Getenv("CLAIMONCE_CAMPAIGN_PROVIDER"),
+	}
+	fs := flag.NewFlagSet("campaign", flag.ContinueOnError)
+	fs.SetOutput(stderr)
+	fs.IntVar(&o.operations, "operations", 4000,
+		"how many operations are asked for; 0: none, only the page is written from -results")
+	fs.DurationVar(&o.duration, "duration", 2*time.Minute,
+		"over how long a time; where servers or machine are too slow for that, twice that at most")
+	fs.IntVar(&o.workers, "workers", 6, "worker processes, half of them on SQS and half on Kafka")
+	fs.Uint64Var(&o.seed, "seed", 0, "what happens when is drawn from it; 0: a fresh one")
+	fs.DurationVar(&o.trouble, "trouble", 2*time.Second, "mean time between two kills, pauses or stops of a worker")
+	fs.DurationVar(&o.pause, "pause", 0, "longest pause of a worker; default 13 s with a plain provider, "+
+		"so that what a paused worker does late comes before anybody asks "+
+		"about it, and 36 s with one that voids. Longer with a plain one, double effects are found, "+
+		"as docs/guarantees.md says")
+	fs.StringVar(&kind, "provider", string(psp.Plain), "plain pays each time it is asked, "+
+		"and is asked what it has paid; voids can promise never to execute a key, and pauses are longer then")
+	fs.BoolVar(&o.calls, "calls", false,
+		"each operation has one step, and two workers in three run it as a consumer.Call, as in a rolling deploy")
+	fs.BoolVar(&o.planted, "planted", false,
+		"workers keep no records, so they run every delivery: the campaign must fail")
+	fs.BoolVar(&o.own, "own", false,
+		"SQS and DynamoDB of package awstest instead of servers by other people: for many operations on a slow machine")
+	fs.StringVar(&o.page, "page", "", "write a page about this run, and those in -results, to this file")
+	fs.StringVar(&o.results, "results", "", "file that keeps what came of each run, so that several can be added up")
+	fs.StringVar(&o.dir, "dir", "", "folder for logs, the provider's journal and the list of unknown outcomes; "+
+		"default: a temporary one, in memory where Linux has that")
+	if err := fs.Parse(args); err != nil {
+		return o, err
+	}
+	var p setting.Problems
+	o.provider = psp.Kind(kind)
+	if o.pause == 0 {
+		o.pause = 13 * time.Second
+		if o.provider == psp.Voids {
+			o.pause = 2 * askAfter
+		}
+	}
+	p.If(fs.NArg() > 0, "unexpected argument %q", fs.Arg(0))
+	p.If(o.operations < 0 || o.duration <= 0 || o.trouble <= 0, "-operations, -duration and -trouble must be positive")
+	p.If(o.pause <= shortest, "-pause is %v; a pause is to be longer than a lease and its margin, %v", o.pause,
+		shortest)
+	p.If(o.workers < 2, "-workers is %d; at least one for SQS and one for Kafka are needed", o.workers)
+	p.If(o.provider != psp.Plain && o.provider != psp.Voids, "-provider is %q; use plain or voids", kind)
+	p.If(o.operations == 0 && (o.results == "" || o.page == ""), "without operations, -results and -page are needed")
+	p.If(o.operations > 0 && (o.sqs == "" || o.dynamo == "" || o.brokers[0] == "" || o.bank == ""),
+		"the servers are not known: run this by make campaign, which starts them")
+	p.If(len(o.brokers) > 1, "one Kafka node is expected, since one proxy stands before it")
+	if o.seed == 0 {
+		var b [4]byte
+		_, _ = rand.Read(b[:]) // it never fails
+		o.seed = uint64(binary.BigEndian.Uint32(b[:]))
+	}
+	return o, errors.Join(p...)
+}
+
+// keep appends to the results file and returns all results in it.
+func (o options) keep(news ...result) ([]result, error) {
+	if o.results == "" {
+		return news, nil
+	}
+	f, err := os.OpenFile(o.results, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	var all []result
+	for lines := json.NewDecoder(bufio.NewReader(f)); lines.More(); {
+		var old result
+		if err := lines.Decode(&old); err != nil {
+			return nil, fmt.Errorf("%s: %w", o.results, err)
+		}
+		all = append(all, old)
+	}
+	for _, r := range news {
+		line, err := json.Marshal(r)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := f.Write(append(line, '\n')); err != nil {
+			return nil, err
+		}
+	}
+	return append(all, news...), f.Sync()
 }

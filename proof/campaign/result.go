@@ -1,10 +1,7 @@
 package main
 
 import (
-	"bufio"
-	"encoding/json"
 	"fmt"
-	"os"
 	"time"
 )
 
@@ -79,34 +76,4 @@ func (r result) verdictOnBooks() error {
 			"seed %d", b.Differences, b.Noticed, b.Faults, r.Seed)
 	}
 	return nil
-}
-
-// keep appends to the results file and returns all results in it.
-func (o options) keep(news ...result) ([]result, error) {
-	if o.results == "" {
-		return news, nil
-	}
-	f, err := os.OpenFile(o.results, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = f.Close() }()
-	var all []result
-	for lines := json.NewDecoder(bufio.NewReader(f)); lines.More(); {
-		var old result
-		if err := lines.Decode(&old); err != nil {
-			return nil, fmt.Errorf("%s: %w", o.results, err)
-		}
-		all = append(all, old)
-	}
-	for _, r := range news {
-		line, err := json.Marshal(r)
-		if err != nil {
-			return nil, err
-		}
-		if _, err := f.Write(append(line, '\n')); err != nil {
-			return nil, err
-		}
-	}
-	return append(all, news...), f.Sync()
 }

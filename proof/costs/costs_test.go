@@ -1,12 +1,29 @@
 package costs_test
 
 import (
+	"context"
 	"flag"
+	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
+
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	m.Run()
+}
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the table of docs/costs.md")
 
@@ -62,4 +79,139 @@ func TestCostsDocument(t *testing.T) {
 	if b.String() != string(page) {
 		t.Errorf("the table of %s is not that of this package; write it anew with -rewrite", file)
 	}
+}
+
+// The worked examples are made of the numbers of the table, which are counted.
+func TestWorkedExamples(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "costs.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	of := map[string]cost{}
+	for _, p := range paths() {
+		of[p.name] = p.want
+	}
+	for name, e := range map[string]struct {
+		operations, duplicates float64
+		run, again             string
+	}{
+		"refunds, one step": {
+			1_000_000, 10_000, "the same with one step", "duplicate after completion",
+		},
+		"payouts, results of 10 KiB": {
+			100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read",
+		},
+		"events, no steps, small resu": {
+			100_000_000, 30_000_000, "operation with a small result: claim, completion",
+			"duplicate after completion",
+		},
+	} {
+		run, ok := of[e.run]
+		again, also := of[e.again]
+		if !ok || !also {
+			t.Fatalf("%s: the table has no such path", name)
+		}
+		_, line, found := strings.Cut(string(page), "| "+name)
+		line, _, _ = strings.Cut(line, "\n")
+		want := []string{
+			grouped(e.operations*run.write + e.duplicates*again.write), grouped(e.operations + e.duplicates),
+		}
+		for _, n := range want {
+			if !found || !strings.Contains(line, " "+n) {
+				t.Errorf("%s: the line is %q, want it to say %s", name, line, n)
+			}
+		}
+	}
+}
+
+// grouped writes a number with commas.
+func grouped(n float64) string {
+	s := fmt.Sprintf("%.0f", n)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// A worker's outgoing messages are another worker's operations: sent twice, each runs once, with key, tenant and time
+// by default settings.
+func TestOutgoingMessagesAreNextWorkersOperations(t *testing.T) {
+	t.Parallel()
+	for _, fifo := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			to := r.standard
+			if fifo {
+				to = r.fifo
+			}
+			sender := sqs.NewSender(sqs.SenderConfig{Client: r.queues})
+			var sent store.Dispatch
+			r.send = func(ctx context.Context, d store.Dispatch) error {
+				sent = d
+				return sender.Send(ctx, d)
+			}
+			if err := r.do(1, sends(to)); err != nil {
+				t.Fatal(err)
+			}
+			<-time.After(6 * time.Minute) // past what a FIFO queue remembers: the copies are delivered
+			sent.Replayed = true
+			if err := sender.Send(t.Context(), sent); err != nil {
+				t.Fatal(err)
+			}
+			got := r.receive(to, 2*len(sent.Messages))
+			var want []string
+			for _, m := range sent.Messages {
+				want = append(want, m.Key)
+			}
+			slices.Sort(got)
+			slices.Sort(want)
+			if !slices.Equal(got, want) {
+				t.Errorf("got runs of %v, want one of each of %v", got, want)
+			}
+		})
+	}
+}
+
+// receive runs a worker with default settings until it has settled that many deliveries, and returns the keys that
+// it ran.
+func (r *rig) receive(url string, deliveries int) (ran []string) {
+	r.t.Helper()
+	source, err := sqs.New(r.queues, url, sqs.Config{})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(r.t.Context())
+	defer stop()
+	var mu sync.Mutex
+	handle := func(_ context.Context, op *dedupe.Operation, _ string) (string, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if op.Key().Tenant != "acme" {
+			r.t.Errorf("got tenant %q, want that of the operation that sent it", op.Key().Tenant)
+		}
+		ran = append(ran, op.Key().ID)
+		return "ok", nil
+	}
+	c, err := consumer.New(consumer.Config{
+		Operation: "book", Source: source, Store: r.store, Handler: consumer.JSON(handle),
+		Recovery: dedupe.AtLeastOnce(), Tenant: consumer.TenantAttribute("Tenant"),
+		Observe: func(_ context.Context, e consumer.Event) {
+			mu.Lock()
+			defer mu.Unlock()
+			if e.Disposition != queue.Acked {
+				r.t.Errorf("got %v, want each acked", e.Disposition)
+			}
+			if deliveries--; deliveries == 0 {
+				stop()
+			}
+		},
+		Advanced: consumer.Advanced{AcceptShortWindow: "the queue has no dead-letter queue"},
+	})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	if err := c.Run(ctx); err != nil {
+		r.t.Fatal(err)
+	}
+	return ran
 }

@@ -2,12 +2,20 @@ package doctest_test
 
 import (
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
+
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	m.Run()
+}
 
 // A block must be whole lines of a Go file, apart from their indentation. So a comment cannot stand in for code.
 // If no example has the lines, put them into a function in this package.
@@ -105,4 +113,83 @@ func read(t *testing.T, path string) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+func TestModulePageShowsCompiledCodeAndRealPackages(t *testing.T) {
+	t.Parallel()
+	page := read(t, "../../doc.go")
+	block := regexp.MustCompile(`(?m)(^//\t.*\n)+`).FindString(page)
+	code := strings.ReplaceAll(strings.ReplaceAll(block, "//\t", ""), "\t", "")
+	if code == "" || !strings.Contains(readCode(t, "refund_test.go"), code) {
+		t.Errorf("no compiled file has this block of doc.go:\n%s", code)
+	}
+	module := regexp.MustCompile(`(?m)^module (.+)`).FindStringSubmatch(read(t, "../../go.mod"))[1]
+	for _, link := range regexp.MustCompile(`\[(\S+)\]`).FindAllStringSubmatch(page, -1) {
+		if _, err := os.Stat("../.." + strings.TrimPrefix(link[1], module)); err != nil {
+			t.Errorf("doc.go links to %s: %v", link[1], err)
+		}
+	}
+}
+
+// Every test and story that docs/guarantees.md cites must exist.
+func TestGuaranteesNameWhatExists(t *testing.T) {
+	t.Parallel()
+	page, there := read(t, "../../docs/guarantees.md"), tests(t)
+	named := 0
+	for _, quoted := range regexp.MustCompile("`[^`]+`").FindAllString(page, -1) {
+		name := strings.Trim(quoted, "`")
+		switch {
+		case strings.HasPrefix(name, "Test"):
+			if !there[name] {
+				t.Errorf("there is no test %s", name)
+			}
+			named++
+		case regexp.MustCompile(`^[a-z]+(_[a-z]+)+$`).MatchString(name):
+			if _, err := os.Stat("../../internal/rules/testdata/stories/" + name + ".txt"); err != nil {
+				t.Errorf("there is no story %s", name)
+			}
+			named++
+		}
+	}
+	if named < 50 {
+		t.Errorf("only %d tests and stories are named", named)
+	}
+}
+
+// A report is a line of a table of reports.md. Its test carries its id, or the line says why it does not apply.
+func TestEveryReportHasItsTest(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../docs/reports.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	listed := map[string]bool{}
+	for _, row := range regexp.MustCompile(
+		`(?m)^\| \[([A-Z]{3})-(\d\d)\]\(https://\S+\) \| .+ \| .+ \| (.+) \|$`).FindAllStringSubmatch(string(page),
+		-1) {
+		id, shown := row[1]+row[2], row[3]
+		if listed[id] {
+			t.Errorf("%s is listed twice", id)
+		}
+		listed[id] = true
+		if !strings.Contains(shown, id) && !strings.HasPrefix(shown, "does not apply: ") {
+			t.Errorf("%s is shown by %s, want a test that carries its id", id, shown)
+		}
+	}
+	lines := strings.Count(string(page), "\n| [")
+	if len(listed) != lines || !strings.Contains(string(page), "\n77 failures") || lines != 77 {
+		t.Errorf("%d reports on %d lines, want the 77 that the page speaks of", len(listed), lines)
+	}
+	carry := 0
+	for name := range tests(t) {
+		// .ci/steps/proof.sh runs them by the same pattern.
+		ids := regexp.MustCompile(`(SQS|DDB|KAF|FPR|KEY|LIF|OPS)\d\d`).FindAllString(name, -1)
+		for _, id := range ids {
+			if !listed[id] {
+				t.Errorf("%s is of a report that the page does not list", name)
+			}
+		}
+		carry += min(len(ids), 1)
+	}
+	basetest.ProofLine(t, "reports: %d of what went wrong elsewhere, %d tests that carry their ids", len(listed), carry)
 }

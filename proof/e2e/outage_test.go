@@ -3,12 +3,15 @@ package e2e_test
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
@@ -64,4 +67,134 @@ func TestUSR16_DefaultsOutlastAnHourOfProviderOutage(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A stopping process still has a poll under way, which hands back what it gets.
+func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
+	inCloud(t, func(_ *testing.T, r *rig) {
+		r.cloud.maxReceives(5)
+		for range 8 {
+			w := r.Start()
+			defer w.Stop()
+			elapse(time.Millisecond)
+			w.Cancel()
+		}
+		elapse(time.Second)
+		r.cloud.keyed("k", `{}`)
+		elapse(time.Second)
+		r.Work(30 * time.Second)
+		r.cloud.wantEmpty()
+	})
+}
+
+// Each process passes its refused messages on to the next one that stops.
+func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
+	for maxReceives, restarts := range map[int]int{2: 1, 5: 8} {
+		inCloud(t, func(_ *testing.T, r *rig) {
+			r.cloud.maxReceives(maxReceives)
+			r.Outage(10 * time.Minute)
+			r.cloud.sendMany("k", 3)
+			for range restarts {
+				r.Work(10 * time.Second)
+			}
+			r.Work(30 * time.Minute)
+			r.cloud.wantEmpty()
+		})
+	}
+}
+
+// The provider refuses one message for a while, and serves all others. A queue with receives to spare must neither hide
+// that message for long after a short outage, nor use up its attempts in three hours. Crashes have raised its count.
+func TestMessageThatIsRefusedAloneReturnsInTime(t *testing.T) {
+	for outage, grace := range map[time.Duration]time.Duration{
+		3 * time.Minute: 2 * time.Minute, 3 * time.Hour: 70 * time.Minute,
+	} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			r.cloud.maxReceives(100)
+			r.Config.Ledger.AttemptBound = 25
+			id := r.cloud.keyed("k", `{}`)
+			for range 20 {
+				r.cloud.hide(t, id, time.Second)
+				elapse(2 * time.Second)
+			}
+			back := time.Now().Add(outage)
+			r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+				if op.Key().ID == "k" && time.Now().Before(back) {
+					return "", dedupe.Unavailable(workertest.ErrPlain)
+				}
+				return "paid", nil
+			}
+			w := r.Start()
+			for i := 0; time.Since(back) < grace; i++ {
+				r.cloud.keyed(fmt.Sprint("other", i), `{}`)
+				elapse(15 * time.Second)
+			}
+			w.Stop()
+			r.cloud.wantEmpty()
+		})
+	}
+}
+
+func TestOutageBehindCompareCostsNoDelivery(t *testing.T) {
+	inCloud(t, func(_ *testing.T, r *rig) {
+		r.cloud.maxReceives(1)
+		back := time.Now().Add(10 * time.Minute)
+		r.Config.Compare = func(context.Context, *queue.Message) (any, error) {
+			if time.Now().Before(back) {
+				return nil, dedupe.Unavailable(workertest.ErrPlain)
+			}
+			return "payload", nil
+		}
+		r.cloud.sendMany("k", 3)
+		r.Work(10*time.Minute + 20*time.Second)
+		r.cloud.wantEmpty()
+	})
+}
+
+func TestCompareIsRetriedAfterItsOwnDelay(t *testing.T) {
+	inCloud(t, func(_ *testing.T, r *rig) {
+		r.cloud.maxReceives(2)
+		back := time.Now().Add(time.Minute)
+		r.Config.Compare = func(context.Context, *queue.Message) (any, error) {
+			if wait := time.Until(back); wait > 0 {
+				return nil, dedupe.RetryAfter(workertest.ErrPlain, wait)
+			}
+			return "payload", nil
+		}
+		r.cloud.keyed("k", `{}`)
+		r.Work(70 * time.Second)
+		r.cloud.wantEmpty()
+	})
+}
+
+// While retries fail, a worker sets redelivered messages aside. These are the long jobs of a process that has died.
+func TestOldFailureDoesNotMakeAWorkerHoardRedeliveries(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.maxReceives(5)
+		r.Config.Workers, r.Config.Ledger.AttemptBound = 1, 2
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if strings.HasPrefix(op.Key().ID, "bad") {
+				return "", workertest.ErrPlain
+			}
+			return "done", wait(ctx, 5*time.Minute)
+		}
+		r.cloud.keyed("bad", `{}`)
+		w := r.Start()
+		defer w.Stop()
+		elapse(5 * time.Minute)
+		w.Pause()
+		elapse(time.Minute)
+		for i := range 6 {
+			r.cloud.keyed(fmt.Sprint("slow", i), `{}`)
+		}
+		other := r.cloud.source()
+		if _, err := other.Receive(t.Context(), 6); err != nil || other.Close(t.Context()) != nil {
+			t.Fatal("the other process has failed:", err)
+		}
+		w.Resume()
+		if elapse(3 * time.Minute); w.Health().Held != 1 {
+			t.Errorf("one handler holds %d messages", w.Health().Held)
+		}
+		elapse(30 * time.Minute)
+	})
 }

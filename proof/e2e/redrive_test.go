@@ -1,132 +1,283 @@
-//go:build long
-
 package e2e_test
 
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
-// OPS-01: dead letters of each kind are redriven after a fix. Failed attempts run again, completed operations are
-// replayed, and unknown ones are reconciled. Nothing is lost or paid twice.
-func TestOPS01_RedriveWithAReconciler(t *testing.T) {
+// redrive moves all dead letters back to the work queue, as the console's button does.
+func (c *cloud) redrive() {
+	c.t.Helper()
+	_, err := c.sqs.StartMessageMoveTask(c.t.Context(), &sqs.StartMessageMoveTaskInput{
+		SourceArn: aws.String(c.arn(c.dead)), DestinationArn: aws.String(c.arn(c.queue)),
+	})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// told finds the events of a key.
+func (r *rig) toldOf(key string) []consumer.Event {
+	r.Mu.Lock()
+	defer r.Mu.Unlock()
+	var es []consumer.Event
+	for _, e := range r.Events {
+		if e.Key.ID == key {
+			es = append(es, e)
+		}
+	}
+	return es
+}
+
+// OPS-01: what a redrive of dead letters comes to after the fault is mended. Nothing is swallowed as a duplicate of its
+// own failed attempt, and nothing vanishes.
+func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		b := newBank()
-		r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.PendingBound = b.lookUp(maxLatency), 3, time.Hour
+		r.Config.Recovery, r.Config.Ledger.AttemptBound = ledgertest.Marked(), 3
+		r.Config.PendingBound = time.Hour
 		var mended atomic.Bool
-		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
-			switch id := op.Key().ID; {
-			case mended.Load():
-				return b.pay(ctx, op, o)
-			case id == "paid":
-				return b.payThen(ctx, op, func() error { return errPlain })
-			case id == "declined":
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			id := op.Key().ID
+			if id == "declined" && !mended.Load() {
 				return "", dedupe.Permanent(errors.New("no such account"))
-			case id == "unpaid":
+			}
+			if mended.Load() {
+				return chargeEnds(ctx, op, nil)
+			}
+			if id == "unknown" {
 				return chargeEnds(ctx, op, errPlain)
 			}
 			return "", errPlain
 		}
-		ids := []string{"exhausted", "settled", "declined", "paid", "unpaid"}
-		for _, id := range ids {
-			b.silence(id, true) // the bank is down
+		for _, id := range []string{"exhausted", "settled", "declined", "unknown"} {
 			r.cloud.keyed(id, `{"amount":1}`)
 		}
 		w := r.Start()
 		defer w.Stop()
-		elapse(4 * time.Hour)
-		last := func(id string) consumer.Event { es := r.toldOf(id); return es[len(es)-1] }
-		for id, reason := range map[string]string{
-			"exhausted": deadletter.Exhausted, "settled": deadletter.Exhausted, "declined": deadletter.Failed,
-			"paid": deadletter.Pending, "unpaid": deadletter.Pending,
-		} {
-			if e := last(id); e.Disposition != queue.DeadLettered || e.Reason != reason {
-				t.Errorf("%s: told %+v, want a dead letter with the reason %s", id, e, reason)
-			}
+		elapse(2 * time.Hour)
+		reasons := map[string]int{}
+		for _, e := range []string{"exhausted", "settled", "declined", "unknown"} {
+			es := r.toldOf(e)
+			reasons[es[len(es)-1].Reason]++
 		}
-		if n := len(r.cloud.letters()); n != len(ids) {
-			t.Fatalf("%d dead letters, want %d", n, len(ids))
+		if reasons[deadletter.Exhausted] != 2 || reasons[deadletter.Failed] != 1 ||
+			reasons[deadletter.Pending] != 1 || len(r.cloud.letters()) != 4 {
+			t.Fatalf("dead letters %v, want two exhausted, one failed, one pending", reasons)
+		}
+		r.WantRuns("exhausted", 3)
+		rec := r.cloud.wantState(keyOf("exhausted"), store.StateRetryable)
+		if rec.NeedsAttention&store.AttentionExhausted == 0 {
+			t.Error("the exhausted one is not on the operators' list")
 		}
 
 		mended.Store(true)
-		for _, id := range ids {
-			b.silence(id, false)
-		}
 		r.cloud.keyed("settled", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
 		r.cloud.wantState(keyOf("settled"), store.StateCompleted)
-		_, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("declined")),
-			rules.Override{
-				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
-			})
+		r.WantRuns("settled", 4)
+
+		r.cloud.redrive()
+		elapse(time.Minute)
+		last := func(id string) consumer.Event { es := r.toldOf(id); return es[len(es)-1] }
+		if e := last("exhausted"); e.Disposition != queue.Acked || !e.Ran || e.Replayed {
+			t.Errorf("exhausted: told %+v, want it run and acked", e)
+		}
+		if rec := r.cloud.wantState(keyOf("exhausted"), store.StateCompleted); rec.NeedsAttention != 0 {
+			t.Error("the completed one is still on the operators' list")
+		}
+		r.WantRuns("exhausted", 4)
+		if e := last("settled"); e.Disposition != queue.Acked || !e.Replayed || e.Ran {
+			t.Errorf("settled: told %+v, want it replayed and acked", e)
+		}
+		r.WantRuns("settled", 4)
+		// What failed for good says so again, until an operator decides otherwise.
+		if e := last("declined"); e.Disposition != queue.DeadLettered || e.Reason != deadletter.Failed || e.Ran {
+			t.Errorf("declined: told %+v, want its stored failure", e)
+		}
+		r.WantRuns("declined", 1)
+		if e := last("unknown"); e.Outcome != dedupe.OutcomePending || e.Disposition == queue.Acked {
+			t.Errorf("unknown: told %+v, want it to wait for its outcome", e)
+		}
+		r.WantRuns("unknown", 1)
+		if n := len(r.cloud.left()) + len(r.cloud.letters()); n != 2 {
+			t.Errorf("%d messages are there, want the failed and the unknown one", n)
+		}
+
+		l := w.Ledger()
+		if _, err := decision.Override(t.Context(), l, workertest.Seen(t, l, keyOf("declined")), rules.Override{
+			Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
+		}); err != nil {
+			t.Fatal(err)
+		}
+		_, err := decision.Resolve(t.Context(), l, workertest.Seen(t, l, keyOf("unknown")),
+			"ops", "charged, says the provider", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, id := range []string{"paid", "unpaid"} {
-			r.cloud.wantState(keyOf(id), store.StateUnknown)
-		}
-
 		r.cloud.redrive()
-		elapse(3 * time.Hour)
-		for id, c := range map[string]struct {
-			runs     int
-			replayed bool
+		elapse(2 * time.Hour)
+		r.WantRuns("declined", 2)
+		r.cloud.wantState(keyOf("declined"), store.StateCompleted)
+		if e := last("unknown"); !e.Replayed || e.Disposition != queue.Acked {
+			t.Errorf("unknown: told %+v, want the outcome replayed", e)
+		}
+		r.WantRuns("unknown", 1)
+		r.cloud.wantEmpty()
+	})
+}
+
+// For each kind of dead letter, the preview matches what a redrive really does.
+func TestRedriveForeseesWhatHappens(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.PendingBound = ledgertest.Marked(), 2, time.Minute
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			switch op.Key().ID {
+			case "declined":
+				return "", dedupe.Permanent(errors.New("no such account"))
+			case "unknown", "settled":
+				return chargeEnds(ctx, op, errPlain)
+			case "reused":
+				return "done", nil
+			}
+			return "", errPlain
+		}
+		want := map[string]struct {
+			fate oncall.Fate
+			runs int // more
+			dead string
 		}{
-			"exhausted": {4, false}, "settled": {4, true},
-			"declined": {2, false}, "paid": {2, false}, "unpaid": {2, false},
-		} {
-			r.WantRuns(id, c.runs)
-			b.wantEffects(t, id, 1)
-			r.cloud.wantState(keyOf(id), store.StateCompleted)
-			if e := last(id); e.Disposition != queue.Acked || e.Replayed != c.replayed {
-				t.Errorf("%s: told %+v, want it acked, replayed %v", id, e, c.replayed)
+			"exhausted": {oncall.FateRuns, 2, deadletter.Exhausted},
+			"declined":  {oncall.FateFailed, 0, deadletter.Failed},
+			"unknown":   {oncall.FateRefused, 0, deadletter.Pending}, // It waits for the finder of its source.
+			"settled":   {oncall.FateAnswered, 0, ""},
+			"reused":    {oncall.FateRefused, 0, deadletter.KeyReuse},
+			"garbled":   {oncall.FateRefused, 0, deadletter.MalformedBody},
+			"no key":    {oncall.FateRefused, 0, deadletter.MissingKey},
+		}
+		for id := range want {
+			switch id {
+			case "garbled":
+				r.cloud.keyed(id, `{"amount":`)
+			case "no key":
+				r.cloud.send(`{"amount":1}`, nil)
+			default:
+				r.cloud.keyed(id, `{"amount":1}`)
 			}
 		}
-		r.cloud.wantEmpty()
-		if got := listed(t, w.Ledger()); len(got) != 0 {
-			t.Errorf("listed %v, want nobody alarmed any more", got)
+		w := r.Start()
+		elapse(time.Minute)
+		r.cloud.keyed("reused", `{"amount":2}`)
+		elapse(3 * time.Hour)
+		w.Stop()
+		if _, err := decision.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("settled")),
+			"ann", "paid", store.StateCompleted, nil); err != nil {
+			t.Fatal(err)
+		}
+		if n := len(r.cloud.letters()); n != len(want) {
+			t.Fatalf("%d dead letters, want %d", n, len(want))
+		}
+
+		next := r.Consumer()
+		dead, err := adapter.New(r.cloud.sqs, r.cloud.dead, adapter.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ran := map[string]int{}
+		for left := len(want); left > 0; {
+			ms, err := dead.Receive(t.Context(), 10)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range ms {
+				left--
+				id, ok, _ := m.Attribute(queue.DefaultKeyAttribute)
+				if !ok {
+					id = "no key"
+				}
+				d, err := preview(t, next, m)
+				if err != nil || d.Fate != want[id].fate || d.Why == "" {
+					t.Errorf("%s: got %+v, %v, want the fate %d", id, d, err, want[id].fate)
+				}
+				ran[id] = r.Ran(id)
+				if err := dead.Redrive(t.Context(), m, r.cloud.queue); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		if err := dead.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w = r.Start()
+		elapse(3 * time.Hour)
+		w.Stop()
+		still := map[string]bool{}
+		for _, m := range r.cloud.letters() {
+			id := m.Attributes[queue.DefaultKeyAttribute]
+			if id == "" {
+				id = "no key"
+			}
+			still[id] = true
+			if got := m.Attributes["Claimonce-Reason"]; got != want[id].dead {
+				t.Errorf("%s: dead again for %q, want %q", id, got, want[id].dead)
+			}
+		}
+		for id, c := range want {
+			if still[id] != (c.dead != "") || r.Ran(id)-ran[id] != c.runs {
+				t.Errorf("%s: dead again %v, %d more runs; want %+v", id, still[id], r.Ran(id)-ran[id], c)
+			}
 		}
 	})
 }
 
-// A redriven message whose outcome is still unknown waits for one more answer before it is dead-lettered again.
-func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
+func preview(t *testing.T, c *consumer.Consumer, m *queue.Message) (oncall.Letter, error) {
+	desk := oncall.Desk{Desk: &operator.Desk{Ledger: c.Ledger()}}
+	return desk.Preview(t.Context(), oncall.Selection{Routing: operator.Routing{Untyped: keyOf("").Operation}}, m)
+}
+
+// The preview has none of the worker's settings. The letter says when it becomes too old.
+func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		b := newBank()
-		b.silence("k", true)
-		r.Config.Recovery, r.Config.PendingBound = b.lookUp(maxLatency), time.Hour
-		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-			return chargeEnds(ctx, op, errPlain)
+		id := letterid.Of(keyOf("k"), "")
+		id.RunBy = time.Now().Add(time.Hour)
+		c, m := r.Consumer(), &queue.Message{Identity: id.String(), DeadFor: deadletter.Exhausted}
+		d, err := preview(t, c, m)
+		if err != nil || d.Fate != oncall.FateRuns || !strings.Contains(d.Why, "another name") {
+			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
 		}
-		r.cloud.keyed("k", `{"amount":1}`)
-		w := r.Start()
-		defer w.Stop()
-		elapse(4 * time.Hour)
-		r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
-		before, told := b.questions("k"), len(r.toldOf("k"))
-		r.cloud.redrive()
-		elapse(3 * time.Hour)
-		r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
-		es := r.toldOf("k")[told:]
-		if len(es) != 2 || es[0].Disposition != queue.Nacked || es[1].Disposition != queue.DeadLettered {
-			t.Errorf("told %+v, want it to wait once", es)
+		elapse(2 * time.Hour)
+		if d, err := preview(t, c, m); err != nil || d.Fate != oncall.FateRefused || !strings.Contains(d.Why, "older") {
+			t.Errorf("got %+v, %v, want it refused for its age", d, err)
 		}
-		if b.questions("k") == before {
-			t.Error("nothing was asked meanwhile")
+	})
+}
+
+func TestRedriveDoesNotPromiseARunWithoutTheTenant(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		m := &queue.Message{Identity: letterid.Of(keyOf(""), "").String(), DeadFor: deadletter.MissingTenant}
+		d, err := preview(t, r.Consumer(), m)
+		if err != nil || d.Fate != oncall.FateRefused || !strings.Contains(d.Why, "Tenant setting") {
+			t.Errorf("got %+v, %v, want it refused with a word about the setting", d, err)
 		}
-		r.WantRuns("k", 1)
-		r.cloud.wantState(keyOf("k"), store.StateUnknown)
 	})
 }

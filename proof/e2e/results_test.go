@@ -10,7 +10,9 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
@@ -138,4 +140,79 @@ func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 			})
 		})
 	}
+}
+
+// elsewhere is another process on the same table: it claims an operation and runs it when it is told how it ends.
+func (r *rig) elsewhere(id string) (end func(error)) {
+	r.T.Helper()
+	op := (*engine.Operation)(r.claimed(id))
+	return func(how error) {
+		ledgertest.Run(r.T.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return engine.JSONResult("elsewhere"), how
+		})
+	}
+}
+
+// LIF-20: a worker caches no records. Each delivery follows the table's current state, including after an operator's
+// decision and after the window.
+func TestLIF20_NothingStaleIsServed(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.Config.Recovery = dedupe.AtMostOnce()
+		r.Config.Ledger.Window, r.Config.AcceptShortWindow = time.Hour, "a test"
+		w := r.Start()
+		defer w.Stop()
+		key := keyOf("k")
+		// step delivers a copy, and says what its first delivery is to come to.
+		step := func(when string, want dedupe.Outcome, disposition queue.Disposition, runs int) {
+			t.Helper()
+			id := r.cloud.keyed("k", `{"amount":1}`)
+			elapse(2 * time.Second)
+			if e := r.First(id); e.Outcome != want || e.Disposition != disposition {
+				t.Errorf("%s: told %v and %v, want %v and %v", when, e.Outcome, e.Disposition, want, disposition)
+			}
+			r.WantRuns("k", runs)
+		}
+		decide := func(o rules.Override) {
+			t.Helper()
+			o.Operator, o.Reason, o.Resend = "ops", "a test", "ops"
+			if _, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
+				o); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		end := r.elsewhere("k")
+		step("in progress elsewhere", dedupe.OutcomeBusy, queue.Nacked, 0)
+		end(nil)
+		step("completed elsewhere", dedupe.OutcomeReplay, queue.Acked, 0)
+		elapse(2 * time.Minute) // the copy that met it in progress comes back
+		r.cloud.wantEmpty()
+
+		decide(rules.Override{Action: rules.ActionAllowRetry})
+		step("retry allowed by an operator", dedupe.OutcomeClaimed, queue.Acked, 1)
+		step("completed here", dedupe.OutcomeReplay, queue.Acked, 1)
+
+		decide(rules.Override{Action: rules.ActionAllowRetry})
+		end = r.elsewhere("k")
+		end(errPlain)
+		r.cloud.wantState(key, store.StateUnknown)
+		step("unknown", dedupe.OutcomePending, queue.Nacked, 1)
+		_, err := decision.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
+			"ops", "asked the provider", store.StateCompleted, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		step("resolved", dedupe.OutcomeReplay, queue.Acked, 1)
+		elapse(2 * time.Minute)
+		r.cloud.wantEmpty()
+
+		// expires_at is obeyed when it is read, whatever was served before, and whether or not the table has deleted
+		// the record.
+		rec := r.cloud.record(key)
+		elapse(time.Until(rec.ExpiresAt) - time.Minute)
+		step("a minute before it expires", dedupe.OutcomeReplay, queue.Acked, 1)
+		elapse(time.Minute + 2*ledgertest.Engine(w.Ledger()).Rules().SkewMargin)
+		step("after it expired", dedupe.OutcomeClaimed, queue.Acked, 2)
+		r.cloud.wantEmpty()
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -14,11 +15,15 @@ import (
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
+	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/postgres"
 )
 
 func TestUSR07_OnlyASetupFaultEndsTheStart(t *testing.T) {
@@ -102,4 +107,68 @@ func TestUSR07_TableBeingCreatedIsNoSetupFault(t *testing.T) {
 			t.Errorf("got %v, want a passing error that names the status", err)
 		}
 	})
+}
+
+func TestWorkerReportsEachProblemOfQueueAndTableOnce(t *testing.T) {
+	server, err := awstest.New().Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = server.Close() })
+	missing := server.URL() + "/000000000000/work-missing"
+	for _, c := range []struct {
+		url, secret string
+		says        map[string]int
+	}{
+		{missing, "test", map[string]int{"work-missing in region": 1, "there is no such table": 1}},
+		{"", "", map[string]int{"names no queue": 1, "no credentials: set": 2, "table claimonce": 1}},
+	} {
+		pointSDKAt(t, server.URL(), c.secret)
+		err := consumer.Run(t.Context(), consumer.Config{
+			Operation: "mail", Source: sqs.Queue(c.url), Store: dynamo.Table("claimonce"),
+			Handler: consumer.Job(func(context.Context, int) error { return nil }), Recovery: dedupe.AtLeastOnce(),
+		})
+		if !errors.Is(err, dedupe.ErrSetup) {
+			t.Fatalf("got %v, want ErrSetup", err)
+		}
+		for part, want := range c.says {
+			if got := strings.Count(err.Error(), part); got != want {
+				t.Errorf("got %v\nwhich says %q %d times, want %d", err, part, got, want)
+			}
+		}
+	}
+}
+
+// pointSDKAt replaces the machine's AWS settings.
+func pointSDKAt(t *testing.T, endpoint, secret string) {
+	t.Helper()
+	basetest.SetAWSEnv(t, map[string]string{
+		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": secret, "AWS_SECRET_ACCESS_KEY": secret,
+	})
+}
+
+func TestTransactionOnAnotherStoreStopsEveryWorker(t *testing.T) {
+	t.Parallel()
+	for _, join := range []func(context.Context, *dedupe.Operation) (string, error){
+		func(_ context.Context, op *dedupe.Operation) (string, error) { return "", dynamo.Together(op) },
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return postgres.Tx[string](ctx, op, nil)
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := workertest.NewRig(t)
+			r.Handle = func(ctx context.Context, op *dedupe.Operation, _ workertest.Order) (string, error) {
+				return join(ctx, op)
+			}
+			r.Queue.Send(workertest.Message("k", `{}`))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			for range 2 {
+				err := r.Consumer().Run(ctx)
+				if n := r.Store.Record(workertest.KeyOf("k")).Attempt; !errors.Is(err, dedupe.ErrSetup) || n != 0 {
+					t.Errorf("got %v after %d attempts, want ErrSetup and none", err, n)
+				}
+			}
+		})
+	}
 }

@@ -3,10 +3,12 @@ package e2e_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -135,5 +137,97 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				r.cloud.wantEmpty()
 			})
 		})
+	}
+}
+
+// LIF-10: the queue answers a long poll with ten messages 200 ms after the stop. They are given back at once, whatever
+// the visibility, so that another worker has them within seconds, and no record is left behind.
+func TestLIF10_PollThatIsAnsweredAfterTheStop(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.access.Visibility = 10 * time.Minute
+		r.Config.Drain = 5 * time.Second
+		one := r.Start()
+		elapse(5 * time.Second) // in the middle of a poll
+		stopped := make(chan time.Duration, 1)
+		go func() { stopped <- one.Stop() }()
+		elapse(200 * time.Millisecond)
+		var keys []string
+		for i := range 10 {
+			keys = append(keys, fmt.Sprint("k", i))
+			r.cloud.keyed(keys[i], `{"amount":1}`)
+		}
+		if took := <-stopped; took > 5*time.Second {
+			t.Errorf("the stop took %v", took)
+		}
+		r.WantNothingRan()
+		for _, k := range keys {
+			r.cloud.wantState(keyOf(k), store.StateAbsent)
+		}
+		two := r.Start()
+		elapse(2 * time.Second)
+		for _, k := range keys {
+			r.WantRuns(k, 1)
+		}
+		two.Stop()
+		r.cloud.wantEmpty()
+	})
+}
+
+// LIF-12: twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which
+// nothing says that there was an effect: the next worker runs and completes all of them.
+func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
+	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun} {
+		for name, answer := range map[string]func(context.Context) error{
+			"its context's error": func(ctx context.Context) error { return ctx.Err() },
+			"the cause":           context.Cause,
+			"an error of its own": func(context.Context) error { return errPlain },
+		} {
+			t.Run(mode.String()+", "+name, func(t *testing.T) {
+				inCloud(t, func(t *testing.T, r *rig) {
+					const n = 20
+					r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.Workers = inMode(mode), 1, n
+					var again atomic.Bool
+					r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+						if again.Load() {
+							if op.Attempt() != 1 {
+								t.Errorf("attempt %d after the stop, want the first given back", op.Attempt())
+							}
+							return chargeEnds(ctx, op, nil)
+						}
+						<-ctx.Done()
+						return "", answer(ctx)
+					}
+					for i := range n {
+						r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+					}
+					w := r.Start()
+					elapse(10 * time.Second)
+					if got := w.Health().Running; got != n {
+						t.Fatalf("%d handlers run before the stop, want %d", got, n)
+					}
+					w.Stop()
+					for i := range n {
+						rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateRetryable)
+						if rec.Attempt != 0 || rec.NeedsAttention != 0 {
+							t.Errorf(
+								"record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed",
+								rec.Key.ID, rec.Attempt, rec.NeedsAttention)
+						}
+					}
+					if len(r.cloud.letters()) != 0 || len(r.cloud.left()) != n {
+						t.Errorf("%d dead letters and %d messages after the stop, want none and %d",
+							len(r.cloud.letters()), len(r.cloud.left()), n)
+					}
+					again.Store(true)
+					r.Work(10 * time.Second)
+					for i := range n {
+						id := fmt.Sprint("k", i)
+						r.cloud.wantState(keyOf(id), store.StateCompleted)
+						r.WantRuns(id, 2)
+					}
+					r.cloud.wantEmpty()
+				})
+			})
+		}
 	}
 }

@@ -3,6 +3,9 @@
 package flow_test
 
 import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -48,4 +51,129 @@ func (w *world) busy() float64 {
 		needed += r.Work + 2*call
 	}
 	return needed.Seconds() / middle[len(middle)-1].ended.Sub(middle[0].ended).Seconds()
+}
+
+// Each process has one handler. A process that has just run quick jobs expects more of them.
+func TestLongJobsSpreadOverProcesses(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name               string
+		quick, maxReceives int
+	}{
+		{"new processes, `maxReceiveCount` 1", 0, 1},
+		{"right after quick jobs", 400, 100},
+		{"right after quick jobs, `maxReceiveCount` 1", 400, 1},
+	} {
+		inWorld(t, setup{maxReceives: c.maxReceives}, func(w *world) {
+			w.start(10, consumer.Config{Workers: 1})
+			jobs := arrivals(c.quick+10, 200, about(5*time.Millisecond))
+			w.feed(jobs[:c.quick])
+			w.await(c.quick)
+			for i := range 10 {
+				jobs[c.quick+i].Work = 20 * time.Minute
+			}
+			w.send(jobs[c.quick:]...)
+			w.await(len(jobs))
+			last := w.runs[len(jobs)-1]
+			w.atMost("wait: minutes for ten jobs of 20 minutes on ten processes; "+c.name,
+				last.ended.Sub(last.Sent).Minutes(), 22)
+		})
+	}
+}
+
+// One job in twenty takes a minute, on four processes with four handlers each.
+func TestQuickJobsDoNotWaitBehindSlowOnes(t *testing.T) {
+	t.Parallel()
+	mixed := func(r *rand.Rand) time.Duration {
+		if r.IntN(20) == 0 {
+			return time.Minute
+		}
+		return 20 * time.Millisecond
+	}
+	for _, rate := range []float64{3, 4} {
+		inWorld(t, setup{}, func(w *world) {
+			jobs := arrivals(2000, rate, mixed)
+			w.start(4, consumer.Config{Workers: 4})
+			w.feed(jobs)
+			w.await(len(jobs))
+			var waits []time.Duration
+			for _, r := range w.runs {
+				waits = append(waits, r.began.Sub(r.Sent))
+			}
+			name := fmt.Sprintf("wait: seconds of p99 above a central queue's; mixed jobs, %.0f %% busy", rate*19)
+			w.atMost(name, (p99(waits) - p99(centralQueue(jobs, 16))).Seconds(), 1.5)
+		})
+	}
+}
+
+// centralQueue returns the waits if each job, in the order of arrival, gets the first free handler of any process.
+func centralQueue(jobs []job, handlers int) (waits []time.Duration) {
+	free := make([]time.Duration, handlers)
+	for _, j := range jobs {
+		i := slices.Index(free, slices.Min(free))
+		claim := max(j.at+call/2, free[i])
+		free[i] = claim + j.Work + 2*call
+		waits = append(waits, claim+call-j.at)
+	}
+	return waits
+}
+
+func p99(d []time.Duration) time.Duration { return slices.Sorted(slices.Values(d))[(len(d)-1)*99/100] }
+
+func TestKafkaBacklogKeepsHandlersBusy(t *testing.T) {
+	t.Parallel()
+	inWorld(t, setup{kafka: true, partitions: 4}, func(w *world) {
+		jobs := arrivals(2000, 1, about(50*time.Millisecond))
+		for i := range jobs {
+			jobs[i].Group = strconv.Itoa(i % 200)
+		}
+		w.send(jobs...)
+		w.start(1, consumer.Config{Workers: 64})
+		w.await(len(jobs))
+		w.atLeast("speed against the limit: Kafka, 200 keys of 10, 64 workers", w.busy()/64, 0.98)
+	})
+}
+
+// A message that moves to the retry topic loses its place, so an outage must move none.
+// More keys wait than the worker has room for, and each key's second message is already in the topic.
+func TestRetryTopicKeepsTheOrderInAnOutage(t *testing.T) {
+	t.Parallel()
+	const n, keys, lasts = 7200, 3600, time.Minute
+	for _, c := range []struct {
+		name string
+		setup
+		kinds []string
+	}{
+		{"no tenants", setup{secondTier: true}, []string{"away"}},
+		{"one tenant", setup{tenants: true}, []string{"away"}},
+		{"three tenants down", setup{tenants: true, secondTier: true}, kinds("away", 3)},
+		{"one of three tenants down", setup{tenants: true, secondTier: true}, []string{"away", "healthy0", "healthy1"}},
+	} {
+		c.kafka, c.retryTopic = true, true
+		inCase(t, "outage of a minute with a retry topic, "+c.name, c.setup, func(w *world) {
+			jobs := w.newJobs(n, payment, c.kinds...)
+			for i := range jobs {
+				jobs[i].Group = strconv.Itoa(i % keys)
+			}
+			w.downUntil(lasts)
+			w.send(jobs...)
+			w.start(1, consumer.Config{})
+			w.until(func() bool { return len(w.runs) == n })
+			w.atMost("messages that are overtaken within their key", float64(w.overtaken()), 0)
+		})
+	}
+}
+
+// overtaken counts the jobs that ended after a later job of their group.
+func (w *world) overtaken() (n int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	latest := map[string]int{}
+	for _, r := range w.runs {
+		if r.N < latest[r.Group] {
+			n++
+		}
+		latest[r.Group] = max(latest[r.Group], r.N)
+	}
+	return n
 }

@@ -3,6 +3,7 @@
 package killtest_test
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -12,7 +13,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
+	"github.com/claimonce/claimonce/store"
 )
 
 // effects returns the ids of each step's effects. They come from the provider's journal, which survives its kill, or
@@ -93,4 +97,26 @@ func text(v types.AttributeValue) string {
 		return s.Value
 	}
 	return ""
+}
+
+// answer plays the person on call, who looks the interrupted step up at the provider and answers for it.
+func (w *world) answer(ctx context.Context, t *testing.T, rec store.Record) {
+	t.Helper()
+	if rec.Questions > 0 {
+		t.Errorf("a reconciler has asked %d times, want only a person", rec.Questions)
+	}
+	w.arrived(ctx, t)
+	mark, _ := rec.Interrupted()
+	paid, err := w.client().Find(ctx, rec.DownstreamKey(cmp.Or(mark.Step, "pay"), rec.Generation))
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer := rules.Resolve{To: store.StateRetryable, Operator: "on call", Reason: "looked it up", NewOwner: "on call"}
+	if len(paid) > 0 {
+		answer.Happened, answer.ID = true, paid[0].ID
+	}
+	if _, err := (*engine.Ledger)(w.ledger).Apply(ctx, rec, answer); err != nil {
+		t.Fatalf("the person's answer: %v", err)
+	}
+	w.answers++
 }

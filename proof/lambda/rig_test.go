@@ -3,12 +3,24 @@
 package lambda_test
 
 import (
+	"archive/zip"
+	"bytes"
+	"context"
 	"crypto/rand"
+	"encoding/json"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -20,6 +32,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/sqsclient"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -153,4 +166,190 @@ func (r *rig) until(what string, done func() bool) {
 		retry.Sleep(r.Context(), 500*time.Millisecond)
 	}
 	r.Logf("waited %v for %s", time.Since(began).Round(time.Second), what)
+}
+
+// The first request for each of these orders meets a fault.
+const (
+	refusedOnce        = "refused-once"
+	killedAfterPaying  = "killed-after-paying"
+	killedBeforePaying = "killed-before-paying"
+	neverAnswered      = "never-answered"      // The bank pays, and the handler's context ends.
+	frozenAfterPaying  = "frozen-after-paying" // The process stops, and the function times out.
+)
+
+// A bank is a provider that ignores keys. Each path begins with the caller's process id, so that it can be killed.
+type bank struct {
+	t        *testing.T
+	url      string
+	provider *psp.Provider
+	seen     sync.Map // by order
+	injected sync.Map // by fault
+}
+
+func newBank(t *testing.T) *bank {
+	t.Helper()
+	b := &bank{t: t, provider: must(psp.Open(psp.Config{Kind: psp.Plain}))}
+	server := httptest.NewServer(b)
+	t.Cleanup(func() { server.CloseClientConnections(); server.Close() })
+	b.url = server.URL
+	return b
+}
+
+func (b *bank) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	pid, path, _ := strings.Cut(r.URL.Path[1:], "/")
+	body, _ := io.ReadAll(r.Body) // The provider refuses half a body.
+	r.URL.Path, r.Body = "/"+path, io.NopCloser(bytes.NewReader(body))
+	var p psp.Payment
+	_ = json.Unmarshal(body, &p) // A finder's request has no body.
+	fault := p.Reference
+	if _, again := b.seen.LoadOrStore(p.Reference, true); again {
+		fault = ""
+	}
+	switch fault {
+	case refusedOnce:
+		w.WriteHeader(http.StatusTooManyRequests)
+		b.injected.Store(fault, true)
+		return
+	case killedBeforePaying:
+		b.signal(pid, syscall.SIGKILL)
+	case killedAfterPaying:
+		b.provider.ServeHTTP(httptest.NewRecorder(), r)
+		b.signal(pid, syscall.SIGKILL)
+	case frozenAfterPaying:
+		b.provider.ServeHTTP(httptest.NewRecorder(), r)
+		b.signal(pid, syscall.SIGSTOP)
+	case neverAnswered:
+		b.provider.ServeHTTP(httptest.NewRecorder(), r)
+	default:
+		b.provider.ServeHTTP(w, r)
+		return
+	}
+	<-r.Context().Done() // The caller has died or given up.
+	b.injected.Store(fault, true)
+}
+
+func (b *bank) signal(pid string, s syscall.Signal) {
+	p := must(os.FindProcess(must(strconv.Atoi(pid))))
+	b.t.Cleanup(func() { _ = p.Kill() }) // A failed test must leave no stopped process.
+	if err := p.Signal(s); err != nil {
+		b.t.Errorf("signal %q: %v", s, err)
+	}
+}
+
+func (b *bank) hasInjected(fault string) bool {
+	_, ok := b.injected.Load(fault)
+	return ok
+}
+
+func (b *bank) paid() (orders []string) {
+	for _, receipt := range b.provider.Ledger() {
+		orders = append(orders, receipt.Reference)
+	}
+	return orders
+}
+
+// call sends JSON to Lambda's API. The SDK for it would be a large dependency for three calls.
+func call(ctx context.Context, method, url string, in any) (status int, body []byte) {
+	req := must(http.NewRequestWithContext(ctx, method, url, bytes.NewReader(must(json.Marshal(in)))))
+	resp := must(http.DefaultClient.Do(req)) //nolint:bodyclose // The next line closes it.
+	defer func() { _ = resp.Body.Close() }()
+	return resp.StatusCode, must(io.ReadAll(resp.Body))
+}
+
+// deploy creates the function and its event source mapping on ministack.
+func (r *rig) deploy(reports bool) {
+	var code bytes.Buffer
+	archive, header := zip.NewWriter(&code), &zip.FileHeader{Name: "bootstrap"}
+	header.SetMode(0o755)
+	must(io.WriteString(must(archive.CreateHeader(header)), r.bootstrap()))
+	must(0, archive.Close())
+	api, responses := r.endpoint+"/2015-03-31/", []string{}
+	if reports {
+		responses = append(responses, "ReportBatchItemFailures")
+	}
+	create := func(what string, in object) {
+		if status, body := call(r.Context(), http.MethodPost, api+what, in); status >= 300 {
+			r.Fatalf("creating %s: got %d %s", what, status, body)
+		}
+	}
+	create("functions", object{
+		"FunctionName": r.name, "Runtime": "provided.al2023", "Handler": "bootstrap", "Timeout": timeout,
+		"Role": "arn:aws:iam::000000000000:role/refunds", "Code": object{"ZipFile": code.Bytes()},
+	})
+	r.Cleanup(func() { call(context.WithoutCancel(r.Context()), http.MethodDelete, api+"functions/"+r.name, nil) })
+	create("event-source-mappings",
+		object{"FunctionName": r.name, "EventSourceArn": r.arn, "BatchSize": 10, "FunctionResponseTypes": responses})
+}
+
+// An emulator is AWS's runtime interface emulator. It has no event source mapping, so poll stands in for one.
+type emulator struct {
+	*rig
+
+	address string
+}
+
+func (r *rig) startEmulator() emulator {
+	bootstrap := filepath.Join(r.TempDir(), "bootstrap")
+	must(0, os.WriteFile(bootstrap, []byte(r.bootstrap()), 0o600))
+	e, runtimeAPI := emulator{r, freeAddress()}, freeAddress()
+	cmd := exec.CommandContext(r.Context(), need(r.T, "CLAIMONCE_LAMBDA_RIE"),
+		"--runtime-interface-emulator-address", e.address, "--runtime-api-address", runtimeAPI, "/bin/sh", bootstrap)
+	cmd.Env = []string{
+		"AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
+		fmt.Sprint("AWS_LAMBDA_FUNCTION_TIMEOUT=", timeout),
+	}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // It then ends the function's process.
+	cmd.WaitDelay = 5 * time.Second
+	must(0, cmd.Start())
+	r.Cleanup(func() { _ = cmd.Wait() })
+	for _, address := range []string{e.address, runtimeAPI} {
+		r.until("the emulator to listen", func() bool { return listens(address) })
+		// Its default is all interfaces. On Linux, that includes 127.0.0.2.
+		if listens(strings.Replace(address, "127.0.0.1", "127.0.0.2", 1)) {
+			r.Fatalf("the emulator listens beyond %s", address)
+		}
+	}
+	return e
+}
+
+func freeAddress() string {
+	l := must(new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0"))
+	defer func() { _ = l.Close() }()
+	return l.Addr().String()
+}
+
+func listens(address string) bool {
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(context.Background(), "tcp", address)
+	return err == nil && conn.Close() == nil
+}
+
+// invoke reports success. The emulator answers an error or a timeout with status 200 too, but not with null.
+func (e emulator) invoke(event object) bool {
+	url := "http://" + e.address + "/2015-03-31/functions/function/invocations"
+	status, body := call(e.Context(), http.MethodPost, url, event)
+	e.Logf("invocation: %d %s", status, body)
+	return status == http.StatusOK && string(body) == "null"
+}
+
+// poll delivers one batch. After a success it deletes all of its messages, as Lambda does.
+func (e emulator) poll() {
+	batch := e.receive(e.url)
+	var records []object
+	for _, m := range batch {
+		attributes := object{}
+		for name, a := range m.MessageAttributes {
+			attributes[name] = object{"dataType": a.DataType, "stringValue": a.StringValue}
+		}
+		records = append(records, object{
+			"messageId": m.MessageId, "receiptHandle": m.ReceiptHandle, "body": m.Body, "attributes": m.Attributes,
+			"messageAttributes": attributes, "eventSource": "aws:sqs", "eventSourceARN": e.arn,
+		})
+	}
+	if len(batch) == 0 || !e.invoke(object{"Records": records}) {
+		return
+	}
+	for _, m := range batch { // The function has deleted it already, unless it is at fault.
+		_, _ = e.queues.DeleteMessage(e.Context(),
+			&sqs.DeleteMessageInput{QueueUrl: &e.url, ReceiptHandle: m.ReceiptHandle})
+	}
 }

@@ -2,10 +2,14 @@ package modelcheck_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -136,4 +140,325 @@ func (l *life) deliver() {
 	ledgertest.Run(ctx, a.Operation, func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 		return store.Result{Status: 200}, l.handle(ctx, p, op)
 	})
+}
+
+// A script says which steps the real ledger's handler has, and how the bank answers.
+type script string
+
+const (
+	oneStep          script = "a Call"
+	twoSteps         script = "a payout"
+	declinedTransfer script = "a declined payout"
+)
+
+// effects returns how often each step must take effect.
+func (s script) effects() map[string]int {
+	return map[script]map[string]int{
+		oneStep:          {key.Operation: 1},
+		twoSteps:         {"reserve": 1, "transfer": 1},
+		declinedTransfer: {"reserve": 1, "release": 1},
+	}[s]
+}
+
+func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) error {
+	step := func(name string) error {
+		_, err := dedupe.Step(ctx, op, name, func(_ context.Context, key string) (string, error) {
+			return "id", l.request(p, name, key)
+		})
+		return err
+	}
+	if l.script == oneStep {
+		return step(key.Operation)
+	}
+	if err := step("reserve"); err != nil {
+		return err
+	}
+	if err := step("transfer"); !errors.Is(err, dedupe.ErrDeclined) {
+		return err
+	}
+	return step("release")
+}
+
+var errTimeout = errors.New("time-out")
+
+func (l *life) request(p *process, step, key string) error {
+	if !p.reaches() {
+		return errCut
+	}
+	answers := 5 // the last one is not for a plain provider: nothing is promised there of a pause after the last check
+	if l.psp == modelcheck.Plain {
+		answers = 4
+	}
+	switch l.choice.pick(answers) {
+	case 1:
+		_ = l.pay(p, step, key)
+		return errTimeout
+	case 2:
+		return errTimeout
+	case 3:
+		return dedupe.NotCommitted(errors.New("try again"))
+	case 4:
+		p.standsStill(askedBefore)
+	}
+	return l.pay(p, step, key)
+}
+
+func (l *life) pay(p *process, step, key string) error {
+	l.say(p, "requests "+step)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.void[key]:
+		return dedupe.NotCommitted(errors.New("the key is void"))
+	case l.script == declinedTransfer && step == "transfer":
+		return dedupe.Permanent(errors.New("the account is closed"))
+	case l.psp != modelcheck.Recognises || !l.known[key]:
+		l.effects[step]++
+	}
+	l.known[key] = true
+	return nil
+}
+
+// reconcile resolves an unknown record by looking at the provider.
+func (l *life) reconcile() {
+	ctx := context.Background()
+	ledger := ledgertest.Engine(l.ledger(&process{life: l, name: "reconciler", end: func() {}}))
+	c, err := engine.Take(ctx, ledger, key, engine.TakeOptions{Voids: l.psp == modelcheck.Voids})
+	if err != nil || ledger.Now().Before(c.Record.AskFrom(maxLatency)) {
+		return
+	}
+	mark, _ := c.Record.Interrupted()
+	if l.psp == modelcheck.Voids {
+		for _, older := range c.Record.DownstreamKeys(mark.Step)[1:] {
+			l.void[older] = true
+		}
+	}
+	answer := rules.Resolve{To: store.StateRetryable, Reason: "looked", Happened: l.effects[mark.Step] > 0}
+	if answer.Happened && rules.IsCall(&c.Record) {
+		answer = rules.Resolve{To: store.StateCompleted, Result: &store.Result{Status: 200}}
+	}
+	_, _ = c.Resolve(ctx, answer) // a conflict is an answer that came too late
+}
+
+// confirmDecline is the person who decides if the bank has refused a step after a doubt.
+func (l *life) confirmDecline() {
+	ctx := context.Background()
+	rec, _ := l.store.Load(ctx, key)
+	if mark, _ := rec.Interrupted(); mark.Text != "" {
+		ledger := ledgertest.Engine(l.ledger(&process{life: l, name: "operator", end: func() {}}))
+		_, _ = ledger.Apply(ctx, rec, rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "looked"})
+	}
+}
+
+var errCut = errors.New("connection reset")
+
+// A register is what a store must be and no more.
+type register struct {
+	mu  sync.Mutex
+	rec store.Record
+}
+
+func (r *register) Load(context.Context, store.Key) (store.Record, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.rec.Clone(), nil
+}
+
+func (r *register) Swap(
+	_ context.Context, _ store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !expect.Met(r.rec) {
+		return r.rec.Clone(), store.ErrConflict
+	}
+	r.rec = next.Clone()
+	return next.Clone(), nil
+}
+
+// A process is a worker with the real ledger, and with trouble at each of its calls.
+type process struct {
+	life *life
+	name string
+
+	mu     sync.Mutex
+	paused bool // or dead: nothing that it does arrives
+	dead   bool
+	end    context.CancelFunc
+}
+
+// dies ends all that it tries, as a process that is gone does; the ledger's own patience ends a while after.
+func (p *process) dies() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.paused, p.dead = true, true
+	p.end()
+}
+
+func (p *process) pause(on bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.paused = on || p.dead
+}
+
+func (p *process) reaches() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.paused
+}
+
+func (p *process) Load(ctx context.Context, key store.Key) (store.Record, error) {
+	if !p.reaches() {
+		return store.Record{}, errCut
+	}
+	return p.life.store.Load(ctx, key)
+}
+
+// What can happen to a write, beside nothing.
+const (
+	answerLost = iota + 1
+	neverSent
+	stoppedBefore // the process stands still until its lease is over for all
+	stoppedAfter
+	othersBefore // another delivery comes, and what it can do it does
+	othersAfter
+	askedBefore // long after, a reconciler settles what is unknown or abandoned
+	askedAfter
+	diesBefore
+	diesAfter
+	troubles
+)
+
+func (p *process) Swap(
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if !p.reaches() {
+		return store.Record{}, errCut
+	}
+	trouble := 0
+	if !p.life.renews(next) { // whose order among the others' calls is nobody's choice
+		trouble = p.life.choice.pick(troubles)
+	}
+	switch trouble {
+	case neverSent:
+		p.life.say(p, "call is lost")
+		return store.Record{}, errCut
+	case diesBefore:
+		p.life.say(p, "dies before its write")
+		p.dies()
+		return store.Record{}, errCut
+	case stoppedBefore, othersBefore, askedBefore:
+		p.standsStill(trouble)
+	}
+	current, err := p.life.store.Swap(ctx, key, expect, next)
+	how := "writes"
+	if err != nil {
+		how = "finds that the record changed, and does not write"
+	}
+	p.life.say(p, fmt.Sprintf("%s %v, attempt %d", how, next.State, next.Attempt))
+	switch trouble {
+	case answerLost:
+		p.life.say(p, "gets no answer")
+		return store.Record{}, errCut
+	case diesAfter:
+		p.life.say(p, "dies after its write")
+		p.dies()
+		return store.Record{}, errCut
+	case stoppedAfter, othersAfter, askedAfter:
+		p.standsStill(trouble - 1)
+	}
+	return current, err
+}
+
+// standsStill is a process that is stopped while the world goes on.
+func (p *process) standsStill(trouble int) {
+	p.pause(true)
+	defer p.pause(false)
+	p.life.say(p, "stands still")
+	switch trouble {
+	case stoppedBefore:
+		time.Sleep(p.life.rules.Lease + 2*p.life.rules.SkewMargin)
+	case othersBefore:
+		p.life.deliver()
+	case askedBefore:
+		time.Sleep(p.life.rules.Lease + maxLatency)
+		p.life.reconcile()
+		p.life.deliver()
+	}
+	p.life.say(p, "goes on")
+}
+
+// renews reports whether the write is a renewal: it begins no step, and records no outcome.
+func (l *life) renews(next store.Record) bool {
+	now, _ := l.store.Load(context.Background(), next.Key)
+	begins := slices.ContainsFunc(next.Marks, func(m store.Mark) bool {
+		return m.State == store.StepOpen && !slices.Contains(now.Marks, m)
+	})
+	return now.State == store.StateInProgress && next.State == now.State && next.Owner == now.Owner && !begins
+}
+
+func (l *life) say(p *process, what string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	fmt.Fprintf(&l.log, "%9s  %s %s\n", time.Since(l.began).Round(time.Second), p.name, what)
+}
+
+// A life is that of one operation.
+type life struct {
+	mode   store.Mode
+	psp    modelcheck.Provider
+	script script
+	choice *chooser
+	store  *register
+	rules  rules.Rules
+	began  time.Time
+
+	mu      sync.Mutex
+	log     strings.Builder
+	workers int
+	depth   int
+	known   map[string]bool // keys that were executed
+	void    map[string]bool // and those that never will be
+	effects map[string]int  // by step
+}
+
+// A chooser answers each question of a run from a script, and the default, 0, after its end. Going through all scripts
+// with up to so many answers other than the default tries everything that many troubles can do, at any place.
+type chooser struct {
+	script []int
+	asked  []int // how many answers each question had
+}
+
+func (c *chooser) pick(answers int) int {
+	n := len(c.asked)
+	c.asked = append(c.asked, answers)
+	// The ledger's pauses are random, so that the same place can hold another question.
+	if n < len(c.script) && c.script[n] < answers {
+		return c.script[n]
+	}
+	return 0
+}
+
+// everyScript runs all scripts with up to so many troubles, until run is false, and says how many there were.
+func everyScript(troubles int, run func(*chooser) bool) (runs int) {
+	goesOn := true
+	var extend func(script []int, left int)
+	extend = func(script []int, left int) {
+		c := &chooser{script: script}
+		goesOn = run(c)
+		runs++
+		if left == 0 {
+			return
+		}
+		for at := len(script); at < len(c.asked); at++ { // later than the last trouble, so that each script comes once
+			for answer := 1; goesOn && answer < c.asked[at]; answer++ {
+				next := make([]int, at+1)
+				copy(next, script)
+				next[at] = answer
+				extend(next, left-1)
+			}
+		}
+	}
+	extend(nil, troubles)
+	return runs
 }

@@ -68,3 +68,92 @@ func TestVoidAfterVoidHolds(t *testing.T) {
 		Workers: 2, Deliveries: 1, Attempts: 2, BadRequests: 1, Reconcilers: 2, Takes: 3,
 	}))
 }
+
+// A row is a line of docs/guarantees.md, "By mode and provider": what holds, and where it says not, a promise that must
+// be seen broken.
+type row struct {
+	name   string
+	mode   store.Mode
+	psp    modelcheck.Provider
+	pause  modelcheck.Pause
+	with   func(*modelcheck.World)
+	breaks modelcheck.Promise // each of these, and no others
+	beside modelcheck.Promise // is not looked at
+}
+
+func (r row) world(w modelcheck.World) modelcheck.World {
+	w.Mode, w.Provider, w.Pause = r.mode, r.psp, r.pause
+	if r.with != nil {
+		r.with(&w)
+	}
+	return w
+}
+
+// withPeople is world for a search in which people decide, or the window ends.
+func (r row) withPeople(w modelcheck.World) modelcheck.World {
+	w = r.world(w)
+	w.Clock = 0                              // nothing is promised of a window's end by a clock that is wrong
+	w.Pause = min(w.Pause, modelcheck.Short) // a person knows no more than a reconciler that looks up
+	return w
+}
+
+func table() []row {
+	twice := modelcheck.Once | modelcheck.NoFalseNothing
+	rows := []row{
+		{name: "rerun, plain: at least once", mode: store.Rerun, psp: modelcheck.Plain, breaks: twice},
+		{name: "rerun, voids: at least once", mode: store.Rerun, psp: modelcheck.Voids, breaks: twice},
+		{name: "rerun, plain: all else", mode: store.Rerun, psp: modelcheck.Plain, beside: twice},
+		{name: "rerun, recognises", mode: store.Rerun, psp: modelcheck.Recognises, pause: modelcheck.Any},
+		{name: "rerun, forgets", mode: store.Rerun, psp: modelcheck.Forgets, pause: modelcheck.Short},
+		{
+			name: "rerun, forgets, a pause of any length", mode: store.Rerun,
+			psp: modelcheck.Forgets, pause: modelcheck.Any, breaks: twice,
+		},
+		{name: "rerun, transaction", mode: store.Rerun, psp: modelcheck.Transaction, pause: modelcheck.Any},
+	}
+	own := len(rows)
+	for _, mode := range []store.Mode{store.RerunUnlessBegun, store.Reconcile} {
+		rows = append(rows, []row{
+			{
+				name: "plain, nobody answers: at most once, with any clock",
+				mode: mode, psp: modelcheck.Plain, pause: modelcheck.Any,
+				with: func(w *modelcheck.World) {
+					w.Reconcilers, w.Takes, w.People, w.Clock = 0, 0, 0, 1
+				}, beside: modelcheck.OneRuns,
+			}, // the late one's Begin is refused,
+			{name: "plain, looks up, timing holds", mode: mode, psp: modelcheck.Plain, pause: modelcheck.Short},
+			{
+				name: "plain, looks up, a pause of any length", mode: mode,
+				psp: modelcheck.Plain, pause: modelcheck.Any, breaks: twice,
+			},
+			{name: "recognises", mode: mode, psp: modelcheck.Recognises, pause: modelcheck.Any},
+			{name: "forgets, timing holds", mode: mode, psp: modelcheck.Forgets, pause: modelcheck.Short},
+			{
+				name: "forgets, a pause of any length", mode: mode,
+				psp: modelcheck.Forgets, pause: modelcheck.Any, breaks: twice,
+			},
+			{name: "voids", mode: mode, psp: modelcheck.Voids, pause: modelcheck.Any},
+		}...)
+	}
+	for i := range rows[own:] {
+		rows[own+i].name = fmt.Sprintf("%s, %s", rows[own+i].mode, rows[own+i].name)
+	}
+	return rows
+}
+
+// small is what go test tries: two workers with two deliveries each, and one of each fault.
+func small(mode store.Mode, p modelcheck.Provider) modelcheck.World {
+	return modelcheck.World{
+		Mode: mode, Provider: p, Workers: 2, Deliveries: 2, Attempts: 2,
+		Crashes: 1, LostCalls: 1, BadRequests: 1, Reconcilers: 1, Takes: 1,
+	}
+}
+
+// faults are the budgets of a world, without its workers.
+type faults = modelcheck.World
+
+// payout is a world whose handler has two steps and a compensation.
+func payout(workers, deliveries uint8, w faults) modelcheck.World {
+	w.Payout, w.Workers, w.Deliveries, w.Attempts, w.Reconcilers = true, workers, deliveries, 2, w.Takes
+	return w
+}

@@ -2,6 +2,7 @@ package modelcheck_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -80,4 +81,175 @@ func TestMutantsAreCaught(t *testing.T) {
 func is[E rules.Event](ev rules.Event) bool {
 	_, ok := ev.(E)
 	return ok
+}
+
+type (
+	limits = rules.Rules
+	record = store.Record
+	event  = rules.Event
+)
+
+func mutants() []mutant {
+	return slices.Concat(claimMutants(), ownerMutants(), settlingMutants(),
+		finishedMutants(), stepMutants(), answerMutants(), giveUpMutants())
+}
+
+func claimMutants() []mutant {
+	return []mutant{
+		{
+			name: "a takeover does not wait for the margin", breaks: modelcheck.OneRuns,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			with: func(w *modelcheck.World) { w.FastOnes = true },
+			before: func(r *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Claim](*ev) && rec.State == store.StateInProgress {
+					r.SkewMargin = 0
+				}
+			},
+		},
+		{
+			name: "a claim runs what is unknown", breaks: modelcheck.Once,
+			mode: store.Reconcile, psp: modelcheck.Plain,
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Claim](*ev) && rec.State == store.StateUnknown {
+					rec.State = store.StateRetryable
+				}
+			},
+		},
+		{
+			name: "what was begun is taken over", breaks: modelcheck.Once,
+			mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Claim](*ev) {
+					rec.Marks = nil
+				}
+			},
+		},
+		{
+			name: "a record in progress expires", breaks: modelcheck.NoFalseNothing,
+			mode: store.Reconcile, psp: modelcheck.Plain,
+			with: func(w *modelcheck.World) { w.Windows = 1 },
+			after: func(_ record, ev event, now time.Time, d *rules.Decision) {
+				if is[rules.Claim](ev) && d.Outcome == rules.OutcomeClaimed {
+					d.Next.ExpiresAt = now.Add(8 * 24 * time.Hour).Truncate(time.Second)
+				}
+			},
+		},
+		{
+			name:   "another request may use a retryable key",
+			breaks: modelcheck.OneRequest, mode: store.Rerun, psp: modelcheck.Recognises,
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if rec.State == store.StateRetryable {
+					rec.Fingerprint = ""
+				}
+			},
+		},
+		{
+			name: "the fence starts anew after a takeover", breaks: modelcheck.FenceRises,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			after: func(_ record, ev event, now time.Time, d *rules.Decision) {
+				if is[rules.Claim](ev) && d.Next.Attempt > 1 {
+					d.Next.Fence = now.UnixMilli()
+				}
+			},
+		},
+		{
+			name: "an outcome expires without the margin", breaks: modelcheck.CompletedStays,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			with: func(w *modelcheck.World) { w.Windows, w.FastOnes = 1, true },
+			before: func(r *limits, rec *record, ev *event, now *time.Time) {
+				if is[rules.Claim](*ev) && rec.State == store.StateCompleted {
+					r.SkewMargin = 0
+				}
+			},
+		},
+		{
+			name: "a takeover leaves no doubt", breaks: modelcheck.NoFalseNothing,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			with: func(w *modelcheck.World) { w.Errors = 1 },
+			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Claim](ev) {
+					d.Next.MayHaveEffect = rec.MayHaveEffect
+				}
+			},
+		},
+		{
+			name: "what is exhausted is on no list", breaks: modelcheck.NoneStranded,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			after: func(_ record, _ event, _ time.Time, d *rules.Decision) {
+				d.Next.NeedsAttention &^= store.AttentionExhausted
+			},
+		},
+	}
+}
+
+func ownerMutants() []mutant {
+	return []mutant{
+		{
+			name: "Begin leaves no mark", breaks: modelcheck.Once, mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
+			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Begin](ev) {
+					d.Next.Marks = nil
+				}
+			},
+		},
+		{
+			name: "Begin does not ask whose the record is", breaks: modelcheck.Once,
+			mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if b, ok := (*ev).(rules.Begin); ok {
+					b.Owner = rec.Owner
+					*ev = b
+				}
+			},
+		},
+		{
+			name: "a former owner may complete", breaks: modelcheck.OwnersOnly,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if c, ok := (*ev).(rules.Complete); ok {
+					c.Owner = rec.Owner
+					*ev = c
+				}
+			},
+		},
+		{
+			name: "a plain error releases what was begun", breaks: modelcheck.Once,
+			mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if r, ok := (*ev).(rules.Release); ok {
+					r.Ends, rec.Marks = nil, nil
+					*ev = r
+				}
+			},
+		},
+		{
+			name: "Permanent fails it whatever came before", breaks: modelcheck.NoFalseNothing,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			with: func(w *modelcheck.World) { w.Errors = 1 },
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Fail](*ev) {
+					rec.MayHaveEffect = false
+				}
+			},
+		},
+		{
+			name:   "a late completion is refused after a settlement",
+			breaks: modelcheck.OwnerHeard, mode: store.Reconcile, psp: modelcheck.Plain,
+			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
+			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Complete](ev) && rec.State == store.StateRetryable {
+					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeLost}
+				}
+			},
+		},
+		{
+			name:   "a late doubt overwrites what was settled as completed",
+			breaks: modelcheck.CompletedStays, mode: store.Reconcile, psp: modelcheck.Plain,
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Suspect](*ev) && rec.State == store.StateCompleted {
+					rec.State = store.StateInProgress
+				}
+			},
+		},
+	}
 }

@@ -1,6 +1,8 @@
 package modelcheck
 
 import (
+	"time"
+
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -152,3 +154,132 @@ func (m *model) clocks(s *state) []skew {
 var allClocks = [...]skew{right, fast, broken} //nolint:gochecknoglobals // a table
 
 func (m *model) shape(s *state) *shape { return &m.book.shapes[s.record] }
+
+// A Result is what a search found.
+type Result struct {
+	States int             // that were explored
+	Depth  int             // steps to the last of them
+	Broken map[Promise]int // the fewest steps that break each promise
+}
+
+// Real is the function that is checked.
+func Real(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+	return r.Step(&rec, ev, now)
+}
+
+// Search explores all states, breadth first. If until is not 0, it stops once all those promises are broken.
+func Search(w World, step Step, until Promise) Result {
+	m := newModel(w, step)
+	r := Result{Broken: make(map[Promise]int)}
+	seen := newSet()
+	start := m.start()
+	seen.add(start.hash())
+	level, next := []state{start}, []state(nil)
+	m.tell = func(d deed, s state) {
+		s.sorted()
+		if !seen.visit(&s) {
+			r.note(d.broken)
+			return
+		}
+		r.note(d.broken | m.broken(&s))
+		next = append(next, s)
+		r.States++
+	}
+	for ; len(level) > 0 && (w.Steps == 0 || r.Depth < w.Steps); r.Depth++ {
+		for i := range level {
+			m.moves(&level[i])
+			if until != 0 && r.All()&until == until {
+				return r
+			}
+		}
+		level, next = next, level[:0]
+	}
+	return r
+}
+
+func (r Result) note(p Promise) {
+	for one := Promise(1); p != 0 && one < promises; one <<= 1 {
+		if _, known := r.Broken[one]; p&one != 0 && !known {
+			r.Broken[one] = r.Depth + 1
+		}
+	}
+}
+
+// All returns the union of the broken promises.
+func (r Result) All() (p Promise) {
+	for one := range r.Broken {
+		p |= one
+	}
+	return p
+}
+
+// visit reports whether the search must go on from a sorted state.
+//
+// It need not if it has seen the same state with one more fault or delivery to spare. Everything that can follow this
+// state can follow that one too. TestSkippedStatesHideNothing checks this.
+func (s *set) visit(next *state) bool {
+	rest := next.hashWithoutBudget()
+	if !s.add(next.spent.hash(rest)) {
+		return false
+	}
+	b := next.spent
+	for _, spent := range [...]*uint8{
+		&b.crashes, &b.calls, &b.requests, &b.errors, &b.takes, &b.people, &b.windows, &b.clocks,
+	} {
+		if *spent == 0 {
+			continue
+		}
+		if *spent--; s.has(b.hash(rest)) {
+			return false
+		}
+		*spent++
+	}
+	for i := range next.workers {
+		richer := *next
+		richer.workers[i].left++
+		if richer.sorted(); s.has(richer.hash()) {
+			return false
+		}
+	}
+	return true
+}
+
+// A set of hashes, a quarter to three quarters full.
+type set struct {
+	slots []uint64
+	n     int
+}
+
+func newSet() *set { return &set{slots: make([]uint64, 1<<12)} }
+
+// add reports whether h is new.
+func (s *set) add(h uint64) bool {
+	if s.n*4 > len(s.slots)*3 {
+		old := s.slots
+		s.slots, s.n = make([]uint64, 2*len(old)), 0
+		for _, h := range old {
+			if h != 0 {
+				s.add(h)
+			}
+		}
+	}
+	at := s.slot(h)
+	if s.slots[at] == h {
+		return false
+	}
+	s.slots[at] = h
+	s.n++
+	return true
+}
+
+func (s *set) has(h uint64) bool { return s.slots[s.slot(h)] == h }
+
+// slot returns the place where h is, or where it belongs.
+func (s *set) slot(h uint64) uint64 {
+	last := uint64(len(s.slots)) - 1
+	at := h & last
+	for s.slots[at] != h && s.slots[at] != 0 {
+		at = (at + 1) & last
+	}
+	return at
+}

@@ -137,3 +137,114 @@ func (m *mix) fatalf(format string, args ...any) {
 	})
 	m.t.Fatalf(format, args...)
 }
+
+// A plan is all that a seed of TestFlow decides before its mix runs.
+type plan struct {
+	over       string
+	retryTopic bool
+	receives   int  // SQS's maxReceiveCount
+	heavy      bool // Each message counts as 512 KiB, so 64 fill the room.
+
+	processes, workers, maxHalfDone int
+	tenants                         bool // Without tenants there is one class, and no healthy one.
+	work                            time.Duration
+
+	writeRate int           // If it is set, the store first takes only so many writes a second.
+	lead      time.Duration // how long the workers have the backlog before the trouble begins
+	lasts     time.Duration // how long the classes have their troubles
+	restarts  int           // in that time
+	storeDown time.Duration // how long the whole store then fails, before all trouble ends
+	readable  bool          // In that time only writes fail.
+
+	troubles []trouble // one for each class
+}
+
+// A trouble is what happens to one class.
+type trouble struct {
+	kind    troubleKind
+	backlog int
+	// Before the backlog comes a run of messages that are always refused. Then come some of which half are.
+	badRun, halfBad int
+
+	byStore           bool // The store refuses the class's writes. Otherwise the bank refuses its transfers.
+	takes, retryAfter time.Duration
+}
+
+type troubleKind string
+
+const (
+	untroubled troubleKind = "untroubled"
+	down       troubleKind = "down"
+	limited    troubleKind = "limited" // to one call a second
+	flaky      troubleKind = "flaky"   // One call in three is refused.
+)
+
+func pick[T any](c chances, from ...T) T { return from[c.IntN(len(from))] }
+
+func newPlan(seed uint64) plan {
+	c := newDice(seed).about("the plan")
+	p := plan{
+		over: []string{"", overFIFO, overKafka, ""}[seed%4], receives: pick(c, 5, 100), heavy: c.one(3),
+		processes: pick(c, 1, 1, 2, 3), workers: pick(c, 1, 4, 16, 64), maxHalfDone: pick(c, 0, 0, 0, 5),
+		work: pick(c, 50*time.Millisecond, 2*time.Second), lead: pick(c, 0, c.upTo(3*time.Second)),
+		lasts: pick(c, 30*time.Second, 2*time.Minute, 6*time.Minute), restarts: pick(c, 0, 0, 1, 2),
+	}
+	p.retryTopic = p.over == overKafka && c.one(2)
+	if c.one(4) {
+		p.storeDown = c.upTo(10 * time.Minute)
+		p.readable = c.one(2)
+	}
+	if c.one(8) {
+		p.writeRate = 4 + c.IntN(20)
+	}
+	classes, messages := pick(c, 1, 2, 5, 1+c.IntN(40), 40), 160
+	if c.one(16) { // Few messages make the hours cheap.
+		p.lasts = listedAfter + 30*time.Minute
+		classes, messages = min(classes, 2), 10
+	}
+	p.tenants = classes > 1 || c.one(2)
+	storeRefuses := c.one(4)
+	for range classes {
+		p.troubles = append(p.troubles, p.newTrouble(c, messages/classes, storeRefuses && c.one(2)))
+	}
+	return p
+}
+
+func (p plan) newTrouble(c chances, most int, byStore bool) trouble {
+	t := trouble{kind: pick(c, down, down, down, limited, flaky), backlog: most/2 + c.IntN(most), byStore: byStore}
+	if !t.byStore {
+		t.takes = pick(c, 0, 0, 20*time.Millisecond, pick(c, 20*time.Millisecond, 5*time.Second))
+		t.retryAfter = pick(c, 0, 0, time.Second, time.Minute)
+	}
+	// With MaxHalfDone, payouts that stay half done for ever would stop all others, as they should.
+	if p.maxHalfDone == 0 && most >= 30 && c.one(4) {
+		t.badRun = c.IntN(most / 4)
+		t.halfBad = c.IntN(most / 4)
+	}
+	return t
+}
+
+// pastFailures are mixes that once broke a promise. A number is the seed that found the mix.
+func pastFailures() map[string]plan {
+	return map[string]plan{
+		// The worker took its only tenant for one among others, and held its whole backlog.
+		"344090636": {
+			receives: 5, processes: 1, workers: 4, tenants: true, work: 2 * time.Second, writeRate: 7,
+			lead: 13130 * time.Millisecond, storeDown: 372 * time.Second, readable: true,
+			troubles: []trouble{
+				{kind: untroubled, backlog: 28, badRun: 373, halfBad: 150, takes: 100 * time.Millisecond},
+			},
+		},
+		// Healthy heads that an outage had refused once waited among the heads that are always refused.
+		"344090725": {
+			over: overFIFO, receives: 5, processes: 1, workers: 4, tenants: true, work: 100 * time.Millisecond,
+			lead: 116 * time.Millisecond, lasts: 854 * time.Second,
+			troubles: []trouble{{kind: down, backlog: 19, badRun: 621, halfBad: 150}},
+		},
+		// A partition with messages that are always refused stayed paused, although the source had memory again.
+		"paused": {
+			over: overKafka, heavy: true, processes: 1, workers: 64, work: 2 * time.Second, lasts: 2 * time.Minute,
+			troubles: []trouble{{kind: down, backlog: 120, badRun: 45}},
+		},
+	}
+}

@@ -2,6 +2,11 @@ package simulation_test
 
 import (
 	"context"
+	"fmt"
+	"hash/fnv"
+	"math/rand/v2"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -209,4 +214,115 @@ func (s *simulation) storm(fleet []*process) {
 			}
 		}
 	}
+}
+
+// history is what happened, for whoever has to understand it.
+type history struct {
+	began time.Time
+
+	mu    sync.Mutex
+	lines []line
+	wrong []line // what must not have happened
+	tally tally
+}
+
+// tally is what a storm was made of.
+type tally struct{ asked, runs, troubles, deaths, pauses, clocks int }
+
+func (t *tally) add(o tally) {
+	t.asked += o.asked
+	t.runs += o.runs
+	t.troubles += o.troubles
+	t.deaths += o.deaths
+	t.pauses += o.pauses
+	t.clocks += o.clocks
+}
+
+func (h *history) count(n tally) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.tally.add(n)
+}
+
+// A line is of an operation, or of no one.
+type line struct {
+	at             time.Duration
+	who, key, text string
+}
+
+func (h *history) note(who, key, format string, args ...any) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.lines = append(h.lines, line{time.Since(h.began), who, key, fmt.Sprintf(format, args...)})
+}
+
+// complain notes something that must not have happened.
+func (h *history) complain(key, format string, args ...any) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	l := line{time.Since(h.began), "WRONG", key, fmt.Sprintf(format, args...)}
+	h.lines, h.wrong = append(h.lines, l), append(h.wrong, l)
+}
+
+// failed: nothing that happens from now on matters.
+func (h *history) failed() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.wrong) > 0
+}
+
+// complaints are all, in a text each.
+func (h *history) complaints() (all []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, l := range h.wrong {
+		all = append(all, strings.TrimSpace(l.key+" "+l.text))
+	}
+	return all
+}
+
+// of tells what concerns the operations of which something is wrong, or everything.
+func (h *history) of(everything bool) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var b strings.Builder
+	for _, l := range h.lines {
+		concerns := func(w line) bool { return w.key == l.key || w.key == "" }
+		if everything || l.key == "" || slices.ContainsFunc(h.wrong, concerns) {
+			fmt.Fprintf(&b, "%12s  %-8s  %-5s  %s\n", l.at.Round(time.Millisecond), l.who, l.key, l.text)
+		}
+	}
+	return b.String()
+}
+
+// dice decide everything that is left to chance. Each throw depends on the seed, on what it is about, and on how often
+// it was thrown for that: so the third write of a key meets the same fate on every run of a seed, whatever else the
+// scheduler let happen in between.
+type dice struct {
+	seed uint64
+
+	mu     sync.Mutex
+	throws map[string]uint64
+}
+
+func newDice(seed uint64) *dice { return &dice{seed: seed, throws: map[string]uint64{}} }
+
+// about gives the chances of the next thing that happens to what is named.
+func (d *dice) about(what string) chances {
+	d.mu.Lock()
+	n := d.throws[what]
+	d.throws[what]++
+	d.mu.Unlock()
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(what))
+	return chances{rand.New(rand.NewPCG(d.seed, h.Sum64()^(n+1)*0x9e3779b97f4a7c15))}
+}
+
+// chances are of one thing, and are used by one goroutine.
+type chances struct{ *rand.Rand }
+
+func (c chances) one(in int) bool { return c.IntN(in) == 0 }
+
+func (c chances) upTo(most time.Duration) time.Duration {
+	return time.Duration(c.Int64N(int64(most/time.Millisecond)+1)) * time.Millisecond
 }

@@ -6,15 +6,27 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/awsclient"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -161,4 +173,147 @@ func until(ctx context.Context, t *testing.T, ok func() bool) {
 			t.Fatal(context.Cause(ctx))
 		}
 	}
+}
+
+// variable names dynalite's program, cli.js, which node runs. It keeps its tables on the disk, and so over its death.
+const variable = "CLAIMONCE_DYNALITE"
+
+type server struct {
+	script, dir, port, url string
+	process                *exec.Cmd
+}
+
+func newServer(t *testing.T) *server {
+	t.Helper()
+	s := &server{script: os.Getenv(variable), dir: t.TempDir()}
+	switch {
+	case s.script != "":
+	case os.Getenv("CI") == "true":
+		t.Fatalf("%s is not set, and CI may not skip", variable)
+	default:
+		t.Skipf("%s is not set", variable)
+	}
+	var lc net.ListenConfig
+	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0") // a port that is free, and the same each time
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, s.port, _ = net.SplitHostPort(l.Addr().String())
+	s.url = "http://" + l.Addr().String()
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.kill)
+	return s
+}
+
+// start returns when it answers.
+func (s *server) start(ctx context.Context, t *testing.T) {
+	t.Helper()
+	s.process = exec.CommandContext(context.WithoutCancel(ctx), "node", s.script,
+		"--host", "127.0.0.1", "--port", s.port, "--path", s.dir, "--createTableMs", "0", "--updateTableMs", "0")
+	s.process.Stderr = t.Output()
+	if err := s.process.Start(); err != nil {
+		t.Fatal(err)
+	}
+	until(ctx, t, func() bool {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url, http.NoBody)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			return false
+		}
+		_ = resp.Body.Close()
+		return resp.StatusCode == http.StatusOK
+	})
+}
+
+// kill is SIGKILL: it answers nothing that is on its way.
+func (s *server) kill() {
+	if s.process == nil {
+		return
+	}
+	_ = s.process.Process.Kill()
+	_ = s.process.Wait()
+	s.process = nil
+}
+
+func config(endpoint string) aws.Config {
+	return aws.Config{
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &endpoint,
+		HTTPClient:   awsclient.WrapHTTP(nil), // the SDK's own loses answers now and then, and would send a message twice
+	}
+}
+
+// sqsQueue moves a message to its dead letters that is received a fourth time: an outage that burned receives would
+// show there.
+type sqsQueue struct {
+	client    *awssqs.Client
+	source    *sqs.Source
+	url, dead string
+}
+
+func newQueue(ctx context.Context, t *testing.T) *sqsQueue {
+	t.Helper()
+	l, err := awstest.New().Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	q := &sqsQueue{client: awssqs.NewFromConfig(config(l.URL()))}
+	q.dead = q.create(ctx, t, "dead", nil)
+	q.url = q.create(ctx, t, "work", map[string]string{
+		"VisibilityTimeout": strconv.Itoa(int(visibility.Seconds())),
+		"RedrivePolicy":     `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:000000000000:dead","maxReceiveCount":"3"}`,
+	})
+	for i := range messages {
+		_, err := q.client.SendMessage(ctx, &awssqs.SendMessageInput{
+			QueueUrl: &q.url, MessageBody: aws.String("{}"),
+			MessageAttributes: map[string]types.MessageAttributeValue{
+				queue.DefaultKeyAttribute: {
+					DataType: aws.String("String"), StringValue: aws.String(fmt.Sprint("k", i)),
+				},
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if q.source, err = sqs.New(q.client, q.url, sqs.Config{WaitTime: time.Second}); err != nil {
+		t.Fatal(err)
+	}
+	return q
+}
+
+func (q *sqsQueue) create(ctx context.Context, t *testing.T, name string, attributes map[string]string) string {
+	t.Helper()
+	out, err := q.client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return aws.ToString(out.QueueUrl)
+}
+
+// left is how many messages a queue has, hidden ones too.
+func (q *sqsQueue) left(ctx context.Context, t *testing.T, url string) (n int) {
+	t.Helper()
+	names := []types.QueueAttributeName{
+		types.QueueAttributeNameApproximateNumberOfMessages,
+		types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
+	}
+	out, err := q.client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &url, AttributeNames: names})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range names {
+		some, err := strconv.Atoi(out.Attributes[string(name)])
+		if err != nil {
+			t.Fatal(err)
+		}
+		n += some
+	}
+	return n
 }

@@ -1,10 +1,15 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"strings"
+	"sync"
+	"time"
 )
 
 // A fact is an AWS behaviour that this module relies on. proof/docs/aws-facts.md describes it under the same id.
@@ -91,4 +96,163 @@ func judge(f fact, err error, reason string, listed bool) verdict {
 		v.kind, v.seen = broken, err.Error()
 	}
 	return v
+}
+
+const (
+	// checkTime bounds one check. The longest waits out two long polls and a few visibilities.
+	checkTime = 100 * time.Second
+	// cleanTime bounds the clean-up, which goes on after an interrupt.
+	cleanTime = time.Minute
+	// atOnce limits parallel checks. They mostly wait, but a new account is throttled early.
+	atOnce = 16
+)
+
+// runAll returns the verdicts in the order of the facts. SQS checks mostly wait, so they run in parallel. Table checks
+// run one by one: some servers undo a cancelled transaction by restoring all tables, which loses concurrent writes.
+func runAll(ctx context.Context, w *world, p plan) []verdict {
+	var running sync.WaitGroup
+	running.Go(func() { w.table.create(ctx, w) }) // what it may create must be known before the clean-up
+	verdicts := make([]verdict, len(p.facts))
+	running.Go(func() {
+		for i, f := range p.facts {
+			if f.table {
+				verdicts[i] = one(ctx, w, f, p.known)
+			}
+		}
+	})
+	slots := make(chan struct{}, atOnce)
+	for i, f := range p.facts {
+		if f.table {
+			continue
+		}
+		running.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			verdicts[i] = one(ctx, w, f, p.known)
+		})
+	}
+	running.Wait()
+	return verdicts
+}
+
+func one(ctx context.Context, w *world, f fact, list differences) verdict {
+	if f.check == nil {
+		return verdict{fact: f, kind: unchecked, seen: f.why}
+	}
+	tooSlow := fmt.Errorf("the check was not over after %v", checkTime)
+	limited, cancel := context.WithTimeoutCause(ctx, checkTime, tooSlow)
+	defer cancel()
+	reason, listed := list[f.id]
+	err := protect(limited, w, f.check)
+	if ctx.Err() != nil {
+		return verdict{fact: f, kind: broken, seen: "interrupted"}
+	}
+	return judge(f, err, reason, listed)
+}
+
+// protect turns a check's panic into an error, so that the clean-up still runs.
+func protect(ctx context.Context, w *world, c check) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = errors.Join(err, fmt.Errorf("the check met an answer that it cannot read: %v", p))
+		}
+	}()
+	return c(ctx, w)
+}
+
+// printReport prints a line for each fact, then the counts.
+func printReport(w io.Writer, verdicts []verdict) {
+	for _, v := range verdicts {
+		line := fmt.Sprintf("%-5s %s", v.fact.id, v.kind)
+		if v.fact.name != "" {
+			line += ": " + v.fact.name
+		}
+		if v.seen != "" {
+			line += ": " + strings.Join(strings.Fields(v.seen), " ")
+		}
+		fmt.Fprintln(w, line)
+	}
+	fmt.Fprintln(w, tally(verdicts))
+}
+
+// tally is the closing line.
+func tally(verdicts []verdict) string {
+	n := make([]int, unexpected+1)
+	for _, v := range verdicts {
+		n[v.kind]++
+	}
+	text := fmt.Sprintf("%d facts: %d hold, %d do not hold, %d gave no answer, %d not checked",
+		len(verdicts), n[holds], n[fails], n[broken], n[unchecked])
+	if n[known] > 0 {
+		text += fmt.Sprintf(", %d known differences", n[known])
+	}
+	if n[unexpected] > 0 {
+		text += fmt.Sprintf(", %d hold although listed as differences", n[unexpected])
+	}
+	return text
+}
+
+// acceptable reports whether no verdict needs attention.
+func acceptable(verdicts []verdict) bool {
+	for _, v := range verdicts {
+		if v.kind == fails || v.kind == broken || v.kind == unexpected {
+			return false
+		}
+	}
+	return true
+}
+
+// differences are ids of facts that a server is known to fail, with the reason.
+type differences map[string]string
+
+// loadKnown reads a file of known differences; no name means none.
+func loadKnown(path string) (differences, error) {
+	if path == "" {
+		return differences{}, nil
+	}
+	file, err := os.Open(path) //nolint:gosec // the file that the person names
+	if err != nil {
+		return nil, fmt.Errorf("known differences: %w", err)
+	}
+	defer func() { _ = file.Close() }() // it was only read
+	list, err := readKnown(file, facts())
+	if err != nil {
+		return nil, fmt.Errorf("known differences in %s: %w", path, err)
+	}
+	return list, nil
+}
+
+// readKnown takes lines of an id and a reason. Empty lines and those that begin with # are comments.
+func readKnown(r io.Reader, all []fact) (differences, error) {
+	checked := map[string]bool{}
+	for _, f := range all {
+		checked[f.id] = f.check != nil
+	}
+	list := differences{}
+	var errs []error
+	lines := bufio.NewScanner(r)
+	for n := 1; lines.Scan(); n++ {
+		line := strings.TrimSpace(lines.Text())
+		if line == "" || strings.HasPrefix(line, "#") {
+			continue
+		}
+		id := strings.Fields(line)[0]
+		reason := strings.TrimSpace(strings.TrimPrefix(line, id))
+		is, exists := checked[id]
+		_, twice := list[id]
+		switch {
+		case !exists:
+			errs = append(errs, fmt.Errorf("line %d: there is no fact %q in proof/docs/aws-facts.md", n, id))
+		case !is:
+			errs = append(errs, fmt.Errorf("line %d: %s is not checked, so that it cannot fail; take it off", n, id))
+		case twice:
+			errs = append(errs, fmt.Errorf("line %d: %s is listed twice", n, id))
+		case reason == "":
+			errs = append(errs, fmt.Errorf("line %d: %s has no reason; say after the id what this server does instead",
+				n, id))
+		default:
+			list[id] = reason
+		}
+	}
+	return list, errors.Join(append(errs, lines.Err())...)
 }

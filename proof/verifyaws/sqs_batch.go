@@ -2,7 +2,10 @@ package main
 
 import (
 	"context"
+	"slices"
 	"strconv"
+	"strings"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -93,4 +96,85 @@ func batchRules(ctx context.Context, w *world) error {
 		},
 	})
 	return refused("a batch with one id twice", err, "BatchEntryIdsNotDistinct")
+}
+
+// sendBatch numbers its entries, and gives each message its number as the attribute "entry".
+func (q *queue) sendBatch(ctx context.Context, bodies []string) (*sqs.SendMessageBatchOutput, error) {
+	in := &sqs.SendMessageBatchInput{QueueUrl: &q.url}
+	for i, body := range bodies {
+		id := strconv.Itoa(i)
+		in.Entries = append(in.Entries, types.SendMessageBatchRequestEntry{
+			Id: &id, MessageBody: &body,
+			MessageAttributes: map[string]types.MessageAttributeValue{"entry": stringValue(id)},
+		})
+	}
+	return q.w.sqs.SendMessageBatch(ctx, in)
+}
+
+// sendsTen: a batch confirms each of ten entries by its id, and each message arrives with its own attributes.
+func sendsTen(ctx context.Context, w *world) error {
+	q, err := w.queue(ctx)
+	if err != nil {
+		return err
+	}
+	digits := strings.Split("0123456789", "")
+	out, err := q.sendBatch(ctx, digits)
+	if err != nil {
+		return err
+	}
+	var confirmed []string
+	for _, e := range out.Successful {
+		confirmed = append(confirmed, aws.ToString(e.Id))
+	}
+	if err := eachOnce("the batch", confirmed, digits); err != nil {
+		return err
+	}
+	ms, err := q.several(ctx, len(digits), 60)
+	if err != nil {
+		return err
+	}
+	for _, m := range ms {
+		if entry := aws.ToString(m.MessageAttributes["entry"].StringValue); entry != aws.ToString(m.Body) {
+			return seen("message %s arrived with the attribute %q", aws.ToString(m.Body), entry)
+		}
+	}
+	return eachOnce("the queue", bodies(ms), digits)
+}
+
+// batchTooLong: a batch of more than 1 MiB fails as a whole, although each of its messages would fit.
+func batchTooLong(ctx context.Context, w *world) error {
+	q, err := w.queue(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = q.sendBatch(ctx, slices.Repeat([]string{strings.Repeat("x", 150<<10)}, 8))
+	if err := refused("a batch of 1,200 KiB", err, "BatchRequestTooLong"); err != nil {
+		return err
+	}
+	return q.none(ctx, "after a refused batch", 2)
+}
+
+// countTime is how long to wait for a queue's counts. AWS documents that they may lag by a minute.
+const countTime = 75 * time.Second
+
+// messagesAreCounted: a queue counts its visible, in-flight and delayed messages separately.
+func messagesAreCounted(ctx context.Context, w *world) error {
+	q, _, err := w.received(ctx, 600)
+	if err != nil {
+		return err
+	}
+	for _, delay := range []int32{0, 0, 600, 600, 600} {
+		if _, err := q.send(ctx, "x", func(in *sqs.SendMessageInput) { in.DelaySeconds = delay }); err != nil {
+			return err
+		}
+	}
+	return within(ctx, countTime, func() error {
+		a, err := q.attributes(ctx)
+		const count = "ApproximateNumberOfMessages"
+		got := []string{a[count+"NotVisible"], a[count], a[count+"Delayed"]}
+		if err == nil && !slices.Equal(got, []string{"1", "2", "3"}) {
+			return seen("1 message in flight, 2 visible and 3 delayed are counted as %q", got)
+		}
+		return err
+	})
 }

@@ -3,14 +3,21 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	dtypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/internal/retry"
 )
@@ -84,4 +91,138 @@ func within(ctx context.Context, limit time.Duration, look func() error) error {
 			return err
 		}
 	}
+}
+
+// cleanUp deletes every resource that may have been created. Its error names those that remain.
+func (w *world) cleanUp(ctx context.Context) error {
+	queues, tables := w.created()
+	return errors.Join(eachGone("queue", queues, func(name string) error { return w.deleteQueue(ctx, name) }),
+		eachGone("table", tables, func(name string) error { return w.deleteTable(ctx, name) }))
+}
+
+// eachGone removes the named resources. It reports all that remain but only one cause, which they usually share.
+func eachGone(what string, names []string, remove func(string) error) error {
+	var left []string
+	var first error
+	for _, name := range names {
+		if err := remove(name); err != nil {
+			left = append(left, what+" "+name)
+			if first == nil {
+				first = err
+			}
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	return fmt.Errorf("%s may be left: %w", strings.Join(left, ", "), first)
+}
+
+func (w *world) deleteQueue(ctx context.Context, name string) error {
+	found, err := w.sqs.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &name})
+	if err == nil {
+		_, err = w.sqs.DeleteQueue(ctx, &sqs.DeleteQueueInput{QueueUrl: found.QueueUrl})
+	}
+	if codeOf(err) == "QueueDoesNotExist" || codeOf(err) == "NonExistentQueue" {
+		return nil
+	}
+	return err
+}
+
+// deleteTable waits while the table is still being created: until then it cannot be deleted.
+// https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_DeleteTable.html
+func (w *world) deleteTable(ctx context.Context, name string) error {
+	return within(ctx, cleanTime, func() error {
+		_, err := w.dynamo.DeleteTable(ctx, &dynamodb.DeleteTableInput{TableName: &name})
+		if _, missing := errors.AsType[*dtypes.ResourceNotFoundException](err); missing {
+			return nil
+		}
+		return err
+	})
+}
+
+// codeOf is an error's code without the prefixes of the older protocol; "" if it has none.
+func codeOf(err error) string {
+	api, ok := errors.AsType[smithy.APIError](err)
+	if !ok {
+		return ""
+	}
+	return strings.TrimPrefix(strings.TrimPrefix(api.ErrorCode(), "com.amazonaws.sqs#"), "AWS.SimpleQueueService.")
+}
+
+// refused checks that a call failed with one of the codes.
+func refused(what string, err error, codes ...string) error {
+	if err == nil {
+		return seen("%s was accepted, instead of %s", what, strings.Join(codes, " or "))
+	}
+	got := codeOf(err)
+	switch {
+	case slices.Contains(codes, got):
+		return nil
+	case got == "":
+		return err
+	}
+	return seen("%s was refused with %s, instead of %s", what, got, strings.Join(codes, " or "))
+}
+
+// loser loses the first answer: the call is made, and the connection is gone before it is answered.
+type loser struct {
+	base aws.HTTPClient
+	once sync.Once
+}
+
+// Do implements [aws.HTTPClient].
+func (l *loser) Do(r *http.Request) (*http.Response, error) {
+	resp, err := l.base.Do(r)
+	l.once.Do(func() {
+		if err == nil {
+			_, _ = io.Copy(io.Discard, resp.Body) // to its end, or the SDK warns of a wrong checksum
+			_ = resp.Body.Close()                 // nobody reads it
+			resp, err = nil, &lostError{}
+		}
+	})
+	return resp, err
+}
+
+// lostError is an error that the SDK retries.
+type lostError struct{}
+
+// Error implements error.
+func (*lostError) Error() string {
+	return "connection reset by peer: the answer was dropped on purpose"
+}
+
+// Timeout makes it a timeout to the SDK.
+func (*lostError) Timeout() bool { return true }
+
+// Temporary is what the SDK's retryer asks for too.
+func (*lostError) Temporary() bool { return true }
+
+// recorder keeps the headers of answers.
+type recorder struct {
+	base aws.HTTPClient
+	mu   sync.Mutex
+	got  []http.Header
+}
+
+// Do implements [aws.HTTPClient].
+func (c *recorder) Do(r *http.Request) (*http.Response, error) {
+	resp, err := c.base.Do(r)
+	if err == nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.got = append(c.got, resp.Header.Clone())
+	}
+	return resp, err
+}
+
+func (c *recorder) headers() []http.Header {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.got
+}
+
+// through is the world's DynamoDB client with another HTTP client around its own.
+func (w *world) through(wrap func(base aws.HTTPClient) aws.HTTPClient) *dynamodb.Client {
+	return dynamodb.New(w.dynamo.Options(), func(o *dynamodb.Options) { o.HTTPClient = wrap(o.HTTPClient) })
 }

@@ -1,6 +1,7 @@
 package dynamo_test
 
 import (
+	"encoding/json"
 	"errors"
 	"maps"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
@@ -195,5 +197,217 @@ func TestExpiryThatNoItemCanHoldIsRefused(t *testing.T) {
 		if _, err := dynamo.Encode(&rec); err == nil {
 			t.Errorf("ExpiresAt %v was written, although it cannot be read back", at)
 		}
+	}
+}
+
+// The rules are those of "DynamoDB item sizes and formats".
+func TestSizesFollowTheDocumentedRules(t *testing.T) {
+	t.Parallel()
+	number := func(s string) types.AttributeValue { return &types.AttributeValueMemberN{Value: s} }
+	for name, c := range map[string]struct {
+		value types.AttributeValue
+		want  int
+	}{
+		"text counts bytes":          {&types.AttributeValueMemberS{Value: "aü"}, 3},
+		"raw bytes":                  {&types.AttributeValueMemberB{Value: []byte{0, 1, 2}}, 3},
+		"boolean":                    {&types.AttributeValueMemberBOOL{Value: true}, 1},
+		"one digit":                  {number("7"), 2},
+		"two digits":                 {number("42"), 2},
+		"three digits":               {number("123"), 3},
+		"trailing zeros are trimmed": {number("1000000"), 2},
+		"pairs begin at the point":   {number("120"), 3},
+		"milliseconds":               {number("1796126400123"), 8},
+		"zero":                       {number("0"), 1},
+		"a sign":                     {number("-42"), 3},
+		"empty list":                 {&types.AttributeValueMemberL{}, 3},
+		"list": {&types.AttributeValueMemberL{Value: []types.AttributeValue{
+			number("7"), &types.AttributeValueMemberS{Value: "ab"},
+		}}, 3 + (1 + 2) + (1 + 2)},
+		"map": {&types.AttributeValueMemberM{Value: dynamo.Item{"abc": number("7")}}, 3 + 1 + 3 + 2},
+	} {
+		if got := dynamo.SizeOf(c.value); got != c.want {
+			t.Errorf("%s: got %d bytes, want %d", name, got, c.want)
+		}
+	}
+	got, want := dynamo.ItemSize(dynamo.Item{"id": &types.AttributeValueMemberS{Value: "abc"}, "n": number("7")}),
+		2+3+1+2
+	if got != want {
+		t.Errorf("item: got %d bytes, want names and values: %d", got, want)
+	}
+}
+
+func TestDDB12_SizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
+	t.Parallel()
+	rec := samples()["completed"]
+	rec.Key.ID = strings.Repeat("k", 255)
+	rec.Result = &store.Result{Body: []byte(strings.Repeat("x", 390<<10))}
+	rec.Reason = "x"
+	rec.Reason += strings.Repeat("x", dynamo.ItemLimit-dynamo.ItemSize(mustEncode(t, rec)))
+	if _, err := dynamo.Encode(&rec); err != nil {
+		t.Errorf("an item of exactly the limit: %v", err)
+	}
+	rec.Result.Body = append(rec.Result.Body, 'x')
+	if _, err := dynamo.Encode(&rec); !errors.Is(err, store.ErrTooLarge) {
+		t.Errorf("one byte more than the limit: got %v, want ErrTooLarge", err)
+	}
+	rec = samples()["claimed"]
+	rec.Reason = strings.Repeat("x", dynamo.ItemLimit)
+	if _, err := dynamo.Encode(&rec); !errors.Is(err, store.ErrTooLarge) {
+		t.Errorf("a record without a result: got %v, want ErrTooLarge", err)
+	}
+}
+
+// Otherwise a record could complete, but never say that its messages are sent.
+func TestRecordWithUnsentMessagesKeepsRoomToMarkThemSent(t *testing.T) {
+	t.Parallel()
+	rec := samples()["sending_much"]
+	rec.Reason = "x"
+	rec.Reason += strings.Repeat("x", dynamo.ItemLimit-dynamo.ItemSize(mustEncode(t, rec)))
+	if _, err := dynamo.Encode(&rec); !errors.Is(err, store.ErrTooLarge) {
+		t.Errorf("a full item with unsent messages: got %v, want ErrTooLarge", err)
+	}
+}
+
+// FuzzRoundTrip: whatever a record holds comes back exactly, over the form that goes over the wire.
+func FuzzRoundTrip(f *testing.F) {
+	for _, rec := range samples() {
+		var body []byte
+		header, has := "", false
+		if rec.Result != nil {
+			body, has, header = rec.Result.Body, true, rec.Result.Headers["ETag"]
+		}
+		f.Add(rec.Key.Tenant, rec.Key.Operation, rec.Key.ID, rec.Revision,
+			rec.Owner, rec.Reason, uint8(rec.State), uint8(rec.Mode),
+			rec.Fence, rec.Attempt, rec.LockedUntil.UnixMilli(), rec.ExpiresAt.Unix(), header, body, has)
+	}
+	f.Fuzz(func(t *testing.T, tenant, operation, id, revision, owner, reason string, state, mode uint8,
+		fence int64, attempt int, millis, expires int64, header string, body []byte, has bool,
+	) {
+		if !utf8.ValidString(tenant + operation + id) {
+			t.Skip("refused before it is encoded")
+		}
+		rec := store.Record{
+			Schema: 1, Key: store.Key{Tenant: tenant, Operation: operation, ID: id},
+			Revision: revision, Owner: owner, Reason: reason,
+			Fingerprint: reason, TakenBy: owner, State: store.State(state%5) + 1,
+			Mode: store.Mode(mode % 4), Fence: fence, Attempt: attempt,
+			Generation: attempt / 2, ReplyEpoch: -attempt / 2, Transactional: has,
+			MayHaveEffect: !has, NeedsAttention: store.Attention(state),
+			Marks: []store.Mark{
+				{Step: header, At: time.UnixMilli(millis).UTC(), State: store.StepState(state % 5), Text: reason},
+				{Step: owner, Epoch: attempt},
+			},
+			Labels: map[string]string{header: reason},
+		}
+		for _, at := range []*time.Time{
+			&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
+			&rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt,
+		} {
+			*at = time.UnixMilli(millis).UTC()
+			millis++
+		}
+		if expires > 0 && expires < 100_000_000_000 {
+			rec.ExpiresAt = time.Unix(expires, 0).UTC()
+		}
+		if has {
+			rec.Result = &store.Result{
+				Status: attempt, ContentType: reason, Omitted: owner,
+				Headers: map[string]string{header: reason, owner: id}, Body: body,
+			}
+		}
+		record, err := dynamo.Encode(&rec)
+		if err != nil {
+			t.Skip("refused: ", err)
+		}
+		got, err := dynamo.Decode(rec.Key, unwire(t, wire(t, record)))
+		if err != nil {
+			t.Fatalf("what was written cannot be read: %v", err)
+		}
+		if !reflect.DeepEqual(got, rec) {
+			t.Errorf("got\n%+v, result %+v\nwant\n%+v, result %+v", got, got.Result, rec, rec.Result)
+		}
+	})
+}
+
+// FuzzDecode: no item makes the decoder panic, and one that is read is written back to an equal record.
+func FuzzDecode(f *testing.F) {
+	for _, rec := range samples() {
+		record, err := dynamo.Encode(&rec)
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(wire(f, record))
+	}
+	golden, err := filepath.Glob("../../proof/compat/v*/dynamo/*.json")
+	if err != nil || len(golden) == 0 {
+		f.Fatalf("no items of older releases: %v", err)
+	}
+	for _, name := range golden {
+		file, err := os.ReadFile(name)
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(file)
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var raw map[string]json.RawMessage
+		if json.Unmarshal(data, &raw) != nil {
+			t.Skip("no item")
+		}
+		it := dynamo.Item{}
+		for name, r := range raw {
+			v, err := unwireValue(r)
+			if err != nil {
+				t.Skip("no item")
+			}
+			it[name] = v
+		}
+		key := fullRecord().Key
+		rec, err := dynamo.Decode(key, it)
+		if err != nil {
+			return
+		}
+		record, err := dynamo.Encode(&rec)
+		if err != nil {
+			return
+		}
+		again, err := dynamo.Decode(key, record)
+		if err != nil || !reflect.DeepEqual(again, rec) {
+			t.Errorf("read %+v, written and read again %+v, %v", rec, again, err)
+		}
+	})
+}
+
+// A later release may keep a result in another way, for example enciphered. Replayed without knowing how, it would be
+// wrong.
+func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
+	t.Parallel()
+	rec := store.Record{
+		Schema: 1, Key: store.Key{Operation: "pay", ID: "k"}, State: store.StateCompleted, Revision: "r", Owner: "o",
+		Result: &store.Result{Body: []byte("body")},
+	}
+	record := mustEncode(t, rec)
+	if _, err := dynamo.Decode(rec.Key, record); err != nil {
+		t.Fatalf("as it is: %v", err)
+	}
+	record["result"].(*types.AttributeValueMemberM).Value["shredded"] = &types.AttributeValueMemberS{Value: "yes"}
+	if _, err := dynamo.Decode(rec.Key, record); !errors.Is(err, store.ErrNewerSchema) {
+		t.Errorf("with a member that is not known: got %v, want ErrNewerSchema", err)
+	}
+}
+
+// Two releases of one schema share a table. What a later one adds to an item is passed over, and gone with the next
+// write: an attribute that must not be lost takes a new schema.
+func TestAttributeOfALaterReleaseIsPassedOver(t *testing.T) {
+	t.Parallel()
+	rec := samples()["claimed"]
+	record := mustEncode(t, rec)
+	record["colour"] = &types.AttributeValueMemberS{Value: "blue"}
+	read, err := dynamo.Decode(rec.Key, record)
+	if err != nil || !reflect.DeepEqual(read, rec) {
+		t.Fatalf("got %+v, %v, want the record", read, err)
+	}
+	if again := mustEncode(t, read); again["colour"] != nil {
+		t.Error("it is written back, although a record has no place for it")
 	}
 }

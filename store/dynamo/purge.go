@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/internal/strip"
 )
 
 // purgers is the number of concurrent deletes.
@@ -109,4 +110,12 @@ func (s *Store) deleteIf(ctx context.Context, id types.AttributeValue, c conditi
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// Strip removes the result, the labels and the provider's ids from a finished record that never expires because a
+// reconciler voided some of its keys. A half-done record keeps its ids. Call Strip after exporting the record.
+// Duplicates then find the body "archived". The record stays, because a new record would start with the voided keys.
+// done is false if there is nothing to remove, the result may still be needed, or the record has changed.
+func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
+	return strip.Record(ctx, s, rec)
 }

@@ -250,3 +250,27 @@ func TestDDB22_MissingTableMidRunIsSaidAndOver(t *testing.T) {
 		}
 	})
 }
+
+// A worker's role needs to read and write items. That it may not describe the table is no reason not to start.
+func TestCheckNeedsNoPermissionToDescribe(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		defer r.server.Inject(awstest.FailBefore("DescribeTable", 400, "AccessDeniedException"))()
+		if err := r.store.Check(t.Context()); err != nil {
+			t.Errorf("got %v, want nil", err)
+		}
+	})
+}
+
+// Credentials that may do nothing are told at the start (DDB-22), not when the first message comes.
+func TestDDB22_CheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		defer r.server.Inject(awstest.FailBefore("", 400, "AccessDeniedException"))()
+		if err := r.store.Check(t.Context()); !errors.Is(err, store.ErrSetup) {
+			t.Errorf("got %v, want an error that only a person can mend", err)
+		}
+	})
+}

@@ -1,9 +1,12 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
+	"embed"
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -81,4 +84,91 @@ func wrap(what string, err error) error {
 		return nil
 	}
 	return fmt.Errorf("postgres: %s: %w", what, err)
+}
+
+// Database returns a store with a pool of its own. It waits for no connection. To share your pool, use [New].
+// The URL may set the pool's size, as in postgres://app@db:5432/shop?pool_max_conns=20.
+//
+// A consumer calls [Store.Check] at its start. Elsewhere, call it yourself to learn of a wrong set-up before the first
+// request does. PostgreSQL has no TTL, so let at least one process call [Store.RunSweeper].
+func Database(url string) *Store {
+	const form = "write postgres://user@host:5432/database"
+	if url == "" { // pgx would use the local server, but an unset variable is more likely.
+		return unfit("the URL is empty; " + form)
+	}
+	cfg, err := pgxpool.ParseConfig(url)
+	if err != nil { // pgx cannot always hide the password of a malformed URL.
+		return unfit("the URL is invalid, or names a file that cannot be read; " + form)
+	}
+	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, pgtable.CallTimeout)
+	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
+	if err != nil {
+		return unfit(err.Error())
+	}
+	s := New(pool)
+	s.ownsPool = true
+	return s
+}
+
+// unfit returns a store whose calls all fail.
+func unfit(why string) *Store {
+	return &Store{table: &pgtable.Table{Name: tableName, Unfit: fmt.Errorf("%w: %s", store.ErrSetup, why)}}
+}
+
+// Close closes the pool that [Database] has made, and waits for its calls. A process that ends need not call it.
+// No consumer closes its store, because others may share it.
+func (s *Store) Close() {
+	if s.ownsPool {
+		s.pool.Close()
+	}
+}
+
+const tableName = "claimonce_records"
+
+//go:embed migrations/*.sql
+var migrationFiles embed.FS
+
+// Migrations returns the numbered SQL files that create and upgrade the table, for your own migration tool.
+// Apply each once, in the order of their names. A released file never changes.
+func Migrations() fs.FS {
+	files, _ := fs.Sub(migrationFiles, "migrations") // It fails only for a malformed name.
+	return files
+}
+
+// Migrate creates the table, or adds the columns and indexes that it lacks. It returns the names of the files and
+// indexes that it has added. If a difference remains that a person must mend, the error wraps
+// [github.com/claimonce/claimonce/store.ErrSetup].
+//
+// Several processes may call it at once, beside running workers of this or an older release. To change the table, the
+// pool's role must own it, and Migrate opens one connection beyond the pool's size. An index of a large table takes
+// long to build, and only ctx limits that. If Migrate is interrupted, call it again.
+func Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string, err error) {
+	added, err = schema().Migrate(ctx, pool)
+	return added, wrap("migrate", err)
+}
+
+// schema lists what each file adds. Read the rules of [pgtable.Schema] before you add a migration.
+func schema() pgtable.Schema {
+	return pgtable.Schema{Table: tableName, Files: Migrations(), Migrations: []pgtable.Migration{{
+		File: "001_create_claimonce_records.sql",
+		Columns: []pgtable.Column{
+			{Name: "id", Type: "bytea NOT NULL"},
+			{Name: "tenant", Type: "text GENERATED"},
+			{Name: "operation", Type: "text GENERATED"},
+			{Name: "key", Type: "text GENERATED"},
+			{Name: "state", Type: "text GENERATED"},
+			{Name: "needs_attention", Type: "boolean NOT NULL"},
+			{Name: "awaits_relay", Type: "boolean NOT NULL"},
+			{Name: "claimed_at", Type: "timestamp with time zone"},
+			{Name: "expires_at", Type: "timestamp with time zone"},
+			{Name: "sweep_after", Type: "timestamp with time zone NOT NULL"},
+			{Name: "record", Type: "jsonb NOT NULL"},
+		},
+		Indexes: []pgtable.Index{
+			{Name: "claimonce_records_pkey", Unique: true, Using: "btree (id)"},
+			{Name: "claimonce_records_sweep", Using: "btree (sweep_after)"},
+			{Name: "claimonce_records_attention", Using: "btree (id) WHERE needs_attention"},
+			{Name: "claimonce_records_relay", Using: "btree (id) WHERE awaits_relay"},
+		},
+	}}}
 }

@@ -5,18 +5,26 @@ package postgres_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"reflect"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
+	"github.com/claimonce/claimonce/store/storetest"
 )
 
 func TestMigrationsAgreeWithTheCheck(t *testing.T) {
@@ -103,5 +111,210 @@ func TestDamagedRecordNeverLooksAbsent(t *testing.T) {
 			t.Errorf("%s: got %v, want ErrDamaged without the value", damage, err)
 		}
 		pgtest.Exec(t, b.pool, `DELETE FROM claimonce_records`)
+	}
+}
+
+func TestStoreKeepsTheContract(t *testing.T) {
+	b := newBank(t)
+	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return postgres.New(b.pool), nil }})
+}
+
+func TestStoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
+	p := &proxy{marker: aRecord, faults: []fault{3: loseAnswer, 10: loseRequest}}
+	b := newBank(t, p.install)
+	storetest.Run(t, storetest.Rig{
+		Repeats: true, Open: func() (store.Store, error) { return repeating{b.store}, nil },
+	})
+	if p.seen.Load() == 0 {
+		t.Error("the proxy saw no write")
+	}
+}
+
+// repeating treats a lost call as the ledger does: it repeats the call, and takes its own revision for a success.
+type repeating struct{ *postgres.Store }
+
+func (s repeating) Swap(
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	before, _ := s.Load(ctx, key)
+	current, err := s.Store.Swap(ctx, key, expect, next)
+	for errors.Is(err, errCut) {
+		current, err = s.Store.Swap(ctx, key, expect, next)
+		unreadable := next.Schema > store.SchemaVersion && errors.Is(err, store.ErrNewerSchema)
+		if unreadable || current.Revision == next.Revision && before.Revision != next.Revision {
+			return next, nil
+		}
+	}
+	return current, err
+}
+
+// If one of its processes is killed, PostgreSQL ends all others and recovers from its log. So the test runs alone.
+func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
+	onBothDrivers(t, func(t *testing.T, book booker) {
+		b := newBank(t)
+		// Three COMMITs kill their own process. A folder remembers each, because the database will not.
+		b.atCommit(t, `IF NEW.key IN ('10', '30', '50') THEN EXECUTE format(
+			$q$COPY (SELECT WHERE false) TO PROGRAM '! mkdir ../%s.%s || kill -9 %s'$q$,
+			current_schema, NEW.key, pg_backend_pid()); END IF`)
+		b.bookEach(t, 60, book(b, succeed), func(error) bool { return retry.Sleep(t.Context(), time.Second/4) })
+		const crashes = `SELECT count(*) FROM pg_ls_dir('..') AS name WHERE starts_with(name, current_schema)`
+		if got := pgtest.Value[int](t, b.pool, crashes); got != 3 {
+			t.Errorf("got %d crashes, want 3", got)
+		}
+	})
+}
+
+func TestStoreKeepsTheContractBehindPgBouncer(t *testing.T) {
+	b := bankOn(t, pooltest.Connect(t, pgtest.BouncerURL(t)))
+	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return b.store, nil }})
+}
+
+func TestLostCommitsBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	booksOnceWhenCommitsAreLost(t, pgtest.BouncerURL)
+}
+
+func TestLostPreparedStatementIsExplained(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	pgtest.Exec(t, b.pool, `DEALLOCATE ALL`) // as if a pooler had switched connections
+	if err := b.store.Check(t.Context()); !strings.Contains(fmt.Sprint(err), "default_query_exec_mode=exec") {
+		t.Errorf("got %v, want the setting for poolers", err)
+	}
+}
+
+func TestBrowseFiltersAndPages(t *testing.T) {
+	t.Parallel()
+	b, now := newBank(t), time.Now()
+	for id, rec := range map[string]store.Record{
+		"a":       {State: store.StateCompleted, ClaimedAt: now.Add(-time.Hour)},
+		"b":       {State: store.StateUnknown, ClaimedAt: now.Add(-time.Hour)},
+		"c":       {State: store.StateUnknown, ClaimedAt: now},
+		"newer":   {State: store.StateUnknown, Schema: store.SchemaVersion + 1},
+		"damaged": {},
+	} {
+		rec.Key = store.Key{Operation: "book", ID: id}
+		b.put(t, rec)
+	}
+	unknown := []store.State{store.StateUnknown}
+	for want, q := range map[string]store.Query{
+		"!!abc": {Limit: 2}, "!!bc": {States: unknown}, "!!ab": {ClaimedBefore: now},
+		"!!b": {States: unknown, ClaimedBefore: now, Limit: 1},
+	} {
+		var got []string
+		q.Unreadable = func(string, error) { got = append(got, "!") } // the damaged one and the newer one
+		for more := true; more; more = q.Page != "" {
+			q.Whole = true
+			page, err := b.store.List(t.Context(), q)
+			wantErr(t, err, nil)
+			for _, rec := range page.Records {
+				got = append(got, rec.Key.ID)
+			}
+			q.Page = page.Next
+		}
+		if slices.Sort(got); strings.Join(got, "") != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+	_, err := b.store.Size(t.Context())
+	wantErr(t, err, nil)
+}
+
+func TestPurgeSparesAKeyThatIsClaimedMeanwhile(t *testing.T) {
+	t.Parallel()
+	b, now := newBank(t), time.Now()
+	for id, days := range map[string]int{key.ID: -1, "expired": -1, "alive": 1} {
+		k := store.Key{Tenant: key.Tenant, Operation: key.Operation, ID: id}
+		b.put(t, store.Record{Key: k, State: store.StateCompleted, ExpiresAt: now.AddDate(0, 0, days)})
+	}
+	claimAgain := func(context.Context) error {
+		_, err := b.do(t, key, bookWithPgx(b, succeed))
+		return err
+	}
+	for i, want := range []store.Purged{{Read: 3, Deleted: 2}, {Read: 3, Deleted: 1}, {Read: 2}} {
+		got, err := b.store.Purge(t.Context(), store.Purge{ExpiredBy: now, DryRun: i == 0, Wait: claimAgain})
+		if got != want || err != nil {
+			t.Errorf("purge %d: got %+v and error %v, want %+v", i, got, err, want)
+		}
+	}
+}
+
+func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {
+	t.Parallel()
+	b, now := newBank(t), time.Now()
+	old := now.AddDate(0, 0, -30)
+	for id, rec := range map[string]store.Record{
+		"expired":      {State: store.StateCompleted, ExpiresAt: old},
+		"just expired": {State: store.StateCompleted, ExpiresAt: now},
+		"later":        {State: store.StateCompleted, ExpiresAt: now.AddDate(0, 0, 1)},
+		"newer":        {State: store.StateCompleted, ExpiresAt: old, Schema: store.SchemaVersion + 1},
+		"unknown":      {State: store.StateUnknown},
+	} {
+		rec.Key = store.Key{Operation: "book", ID: id}
+		b.put(t, rec)
+	}
+	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET sweep_after = $1`, old)
+	// The rows that must stay fill more than one batch, so a sweeper that did not postpone them would never end.
+	pgtest.Exec(t, b.pool, `INSERT INTO claimonce_records
+		(id, record, needs_attention, awaits_relay, expires_at, sweep_after)
+		SELECT sha256(id || int4send(n)), record, false, false, expires_at, sweep_after
+		FROM claimonce_records, generate_series(2, 1100) n WHERE key IN ('expired', 'unknown')`)
+
+	if deleted, err := b.store.Sweep(t.Context()); deleted != 1100 || err != nil {
+		t.Errorf("got %d deleted and error %v, want 1100", deleted, err)
+	}
+	got := pgtest.Value[string](t, b.pool, `SELECT string_agg(DISTINCT key, ', ' ORDER BY key) FROM claimonce_records`)
+	if want := "just expired, later, newer, unknown"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSweeperFindsARecordByItsClaim(t *testing.T) {
+	t.Parallel()
+	b, old := newBank(t), time.Now().AddDate(0, 0, -30)
+	b.put(t, store.Record{Key: key, State: store.StateInProgress, ClaimedAt: old, Window: time.Hour})
+	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET expires_at = $1`, old.Add(time.Hour))
+	go b.store.RunSweeper(t.Context(), nil)
+	for pgtest.Value[bool](t, b.pool, `SELECT EXISTS (TABLE claimonce_records)`) {
+		runtime.Gosched()
+	}
+}
+
+func TestCompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	const operations = 200
+	for i := range 2 * operations {
+		_, err := b.do(t, numbered(i/2), func(context.Context, *dedupe.Operation) (int64, error) { return 1, nil })
+		wantErr(t, err, nil)
+	}
+	pgtest.Exec(t, b.pool, `SELECT pg_stat_force_next_flush()`)
+	got := pgtest.Value[[]int](t, b.pool, `SELECT ARRAY[n_tup_ins, n_tup_upd, n_tup_hot_upd]
+		FROM pg_stat_user_tables WHERE relid = 'claimonce_records'::regclass`)
+	if want := []int{operations, operations, operations}; !slices.Equal(got, want) {
+		t.Errorf("got %v inserts, updates and heap-only updates, want %v", got, want)
+	}
+}
+
+// This guards the figures of docs/postgres.md against a larger record or a lower fillfactor. It measures the row,
+// because the table's size depends on when vacuum runs. Indexes and partly filled pages add about 300 bytes.
+func TestRefundWithLabelsTakesLessThan1500BytesOfAPage(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	ledger := ledgertest.NewLedger(t, b.store, dedupe.SameKey(24*time.Hour), dedupe.Config{})
+	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+			return "re_3MmlLrLkdIwHu7ix0snN0B15", nil
+		})
+	}
+	key := store.Key{Operation: "refund", ID: "9e3779b1-6b0d-4c7e-9a51-2f3d8c7b1e90"}
+	labels := dedupe.Labels(map[string]string{"order": "ord_00001234", "amount": "1234 EUR"})
+	_, err := ledgertest.Do(t.Context(), ledger, key, []byte(`{}`), refund, labels)
+	wantErr(t, err, nil)
+	got := pgtest.Value[int](t, b.pool, `SELECT pg_column_size(r) * 100 / option_value::int
+		FROM claimonce_records r, pg_class c, pg_options_to_table(c.reloptions)
+		WHERE c.oid = r.tableoid AND option_name = 'fillfactor'`)
+	if got >= 1500 {
+		t.Errorf("got %d bytes with the row's share of free space, want less than 1500", got)
 	}
 }

@@ -1,15 +1,19 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // Tx runs f in a transaction that is committed after the handler has returned, together with the operation's result and
@@ -46,7 +50,8 @@ type borrowed struct{ pgx.Tx }
 
 var errBorrowed = errors.New("postgres: do not end the transaction: return nil to commit, or an error to roll back")
 
-func (borrowed) Commit(context.Context) error   { return errBorrowed }
+func (borrowed) Commit(context.Context) error { return errBorrowed }
+
 func (borrowed) Rollback(context.Context) error { return errBorrowed }
 
 // endedEarly prevents a retry, because the handler may have committed its writes.
@@ -109,3 +114,105 @@ func storeOf(l *engine.Ledger) (*Store, error) {
 
 // self lets storeOf see through a wrapper that embeds the store.
 func (s *Store) self() *Store { return s }
+
+// SQLTx is [Tx] for database/sql and the libraries built on it. db must reach the store's database, as
+// stdlib.OpenDBFromPool of pgx does. It costs one more round trip than Tx.
+//
+// OnRejected needs the error codes of pgx, lib/pq or bun's pgdriver. With another driver, every failed commit is
+// [store.ErrAborted].
+func SQLTx[R any](ctx context.Context, op *dedupe.Operation, db *sql.DB, f func(tx *sql.Tx) (R, error)) (R, error) {
+	var lock string
+	begin := func(ctx context.Context, s *Store) (_ sqlTx, err error) {
+		if lock, err = s.table.Qualify(ctx, "LOCK claimonce_records IN ACCESS SHARE MODE"); err != nil {
+			return sqlTx{}, err
+		}
+		return beginSQL(ctx, db)
+	}
+	return join(ctx, op, begin, func(t sqlTx) (R, error) {
+		result, err := f(t.tx)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pgtable.CallTimeout)
+		defer cancel()
+		// Every read takes this lock, but the statement fails outside a transaction.
+		_, lockErr := t.tx.ExecContext(ctx, lock)
+		if lockErr != nil && t.endedBefore(ctx, lockErr) {
+			return result, endedEarly(err)
+		}
+		return result, cmp.Or(err, wrap("transaction", pgtable.Explain(ctx, lockErr)))
+	})
+}
+
+// endedBefore reports whether a statement failed outside the transaction. Inside, its failure makes all further
+// statements fail. That test also works with a driver whose error codes cannot be read.
+func (t sqlTx) endedBefore(ctx context.Context, failure error) bool {
+	const noTransaction = "25P01"
+	if code := pgtable.Code(failure); code != "" {
+		return code == noTransaction
+	}
+	_, err := t.tx.ExecContext(ctx, "SELECT 1")
+	return err == nil || errors.Is(failure, sql.ErrTxDone)
+}
+
+// sqlTx gives an *sql.Tx the methods of a pgx.Tx.
+type sqlTx struct {
+	tx     *sql.Tx
+	cancel context.CancelFunc
+}
+
+// beginSQL gives the transaction a context of its own. database/sql rolls back when that context ends, and the
+// handler's context ends before the commit.
+func beginSQL(ctx context.Context, db *sql.DB) (sqlTx, error) {
+	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, cancel)
+	tx, err := db.BeginTx(own, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if !stop() || err != nil {
+		cancel()
+		return sqlTx{}, cmp.Or(err, ctx.Err())
+	}
+	return sqlTx{tx, cancel}, nil
+}
+
+func (t sqlTx) QueryRow(ctx context.Context, statement string, args ...any) pgx.Row {
+	return t.tx.QueryRowContext(ctx, statement, args...)
+}
+
+func (t sqlTx) Commit(ctx context.Context) error { return t.end(ctx, t.tx.Commit) }
+
+func (t sqlTx) Rollback(ctx context.Context) error { return t.end(ctx, t.tx.Rollback) }
+
+func (t sqlTx) end(ctx context.Context, how func() error) error {
+	defer t.cancel()
+	defer context.AfterFunc(ctx, t.cancel)()
+	return how()
+}
+
+// SendTx stores messages in your own transaction, with one statement. They are sent if, and only if, you commit.
+// Call [outbox.Flush] after the commit to send them at once, and run an [outbox.Relay] in case the process dies first.
+// Inside a handler, use [outbox.Send] instead.
+//
+// tx must reach the store's database, with any search_path. key names this piece of work. If it was used within the
+// ledger's window, the error wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ.
+// With a synchronous standby, both errors need a free connection of the store's pool.
+// SendTx waits up to 10 s for an open transaction with the same key. Roll back after any error.
+func SendTx(ctx context.Context, l *dedupe.Ledger, tx pgx.Tx, key store.Key, messages ...store.Outgoing) error {
+	return send(ctx, l, tx, key, messages)
+}
+
+// SendSQLTx is [SendTx] for database/sql and the libraries built on it.
+func SendSQLTx(ctx context.Context, l *dedupe.Ledger, tx *sql.Tx, key store.Key, messages ...store.Outgoing) error {
+	return send(ctx, l, sqlTx{tx: tx}, key, messages)
+}
+
+func send(ctx context.Context, l *dedupe.Ledger, tx pgtable.Querier, key store.Key, messages []store.Outgoing) error {
+	s, err := storeOf((*engine.Ledger)(l))
+	if err != nil {
+		return wrap("send", err)
+	}
+	err = outbox.Stage(ctx, l, key, messages, func(expect store.Expect, next store.Record) (store.Record, error) {
+		a, err := s.swap(ctx, tx, key, expect, next)
+		if a.written { // The caller commits it, and the load before the send waits for the standby.
+			return a.record, nil
+		}
+		return s.durable(ctx, a, err)
+	})
+	return wrap("send", err)
+}

@@ -2,6 +2,7 @@ package s3blob
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,10 +13,44 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/awsclient"
+	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/store"
 )
+
+// Config holds the settings of a [Store]. A zero field means its default.
+type Config struct {
+	// Owner is the id of the AWS account that owns the bucket: 12 digits. S3 refuses every call if another account
+	// holds the bucket's name. It is required unless the client has an endpoint of its own.
+	// https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-owner-condition.html
+	Owner string
+	// Prefix begins the key of each object; a slash follows it. Default "claimonce".
+	Prefix string
+	// Window is the longest window of any operation that stores results here. [Store.Check] compares the bucket's
+	// life-cycle rule with it. Default 29 days, like the window of a ledger.
+	Window time.Duration
+	// KMSKey is the id or ARN of the KMS key that encrypts the objects. Default: the bucket's own encryption.
+	KMSKey string
+}
+
+func (c Config) withDefaults() Config {
+	c.Prefix = cmp.Or(c.Prefix, "claimonce")
+	c.Window = cmp.Or(c.Window, 29*24*time.Hour)
+	return c
+}
+
+func (c Config) validate() error {
+	var p setting.Problems
+	p.If(c.Owner != "" && (len(c.Owner) != 12 || strings.Trim(c.Owner, "0123456789") != ""),
+		"Owner is %q; it must be the 12 digits of an AWS account", c.Owner)
+	p.If(c.Window < 0, "Window is %v; it must be positive (0 means the default)", c.Window)
+	p.If(strings.HasPrefix(c.Prefix, "/"), "Prefix is %q; it must not begin with a slash", c.Prefix)
+	p.If(len(c.Prefix) > 512, "Prefix has %d bytes; at most 512 are possible", len(c.Prefix))
+	return errors.Join(p...)
+}
 
 // Store keeps blobs in a bucket. It is safe for concurrent use.
 type Store struct {
@@ -123,8 +158,97 @@ func (s *Store) object(id string, expires bool) string {
 }
 
 func (s *Store) expiring() string { return strings.TrimSuffix(s.cfg.Prefix, "/") + "/expires/" }
-func (s *Store) keeping() string  { return strings.TrimSuffix(s.cfg.Prefix, "/") + "/keep/" }
+
+func (s *Store) keeping() string { return strings.TrimSuffix(s.cfg.Prefix, "/") + "/keep/" }
 
 func (s *Store) failed(what string, err error) error {
 	return fmt.Errorf("s3blob: %s bucket %s: %w", what, s.bucket, err)
+}
+
+// Bucket returns a store for a bucket. It makes no call. The store reads the SDK's usual environment (profile, region,
+// AWS_ENDPOINT_URL and so on) when it first needs it. For your own client, use [New].
+//
+// A consumer calls [Store.CheckSetup] at its start.
+func Bucket(name string, cfg Config) *Store {
+	s := &Store{bucket: name, cfg: cfg.withDefaults()}
+	s.connected = awsclient.NewOnce(s.connect)
+	return s
+}
+
+func (s *Store) connect(ctx context.Context) error {
+	env, emulated, err := awsclient.Load(ctx, "S3")
+	switch {
+	case err == nil:
+		err = s.use(s3.NewFromConfig(env, func(o *s3.Options) { o.UsePathStyle = emulated }))
+	case ctx.Err() != nil || awsclient.Passing(err): // Neither needs a person.
+		return err
+	default:
+		err = errors.Join(s.cfg.validate(), err)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", store.ErrSetup, err)
+	}
+	return nil
+}
+
+// CheckSetup verifies the settings, and looks up one blob to test access. Its error says what is missing and what to
+// do. [Store.Check] covers the life-cycle rules, which a worker has no permission to read.
+func (s *Store) CheckSetup(ctx context.Context) error {
+	if _, err := s.get(ctx, s.keeping()+"~check"); err != nil && !errors.Is(err, results.ErrNoBlob) {
+		return s.failed("check", err)
+	}
+	return nil
+}
+
+const (
+	maxAttempts = 3                // of the SDK, counting the first try
+	callTimeout = 30 * time.Second // of one call, including the SDK's retries
+)
+
+func (s *Store) call(ctx context.Context, do func(context.Context) error) error {
+	if err := s.connected.Do(ctx); err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	err := do(limited)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
+		return fmt.Errorf("%w: %w", ctx.Err(), err)
+	case ctx.Err() == nil && limited.Err() != nil:
+		// Do not wrap err, because the caller's own context has not ended.
+		return fmt.Errorf("no answer within %v: %v", callTimeout, err)
+	}
+	return explained(err)
+}
+
+// explained adds advice to errors that a retry cannot fix.
+func explained(err error) error {
+	coded, ok := errors.AsType[smithy.APIError](err)
+	if !ok {
+		return err
+	}
+	switch coded.ErrorCode() {
+	case "NoSuchKey":
+		return fmt.Errorf("%w: %w", results.ErrNoBlob, err)
+	case "NoSuchBucket":
+		return fmt.Errorf("%w: there is no such bucket: check the name and the region, or make it: %w",
+			store.ErrSetup, err)
+	case "PermanentRedirect", "AuthorizationHeaderMalformed":
+		return fmt.Errorf("%w: the bucket is in another region: set AWS_REGION to that one: %w", store.ErrSetup, err)
+	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken":
+		return fmt.Errorf("%w: the credentials are not accepted, "+
+			"or lack a permission (a store needs s3:PutObject and s3:GetObject on the objects, "+
+			"and s3:ListBucket on the bucket, without which S3 hides that an object is missing), "+
+			"or Config.Owner does not own the bucket: %w", store.ErrSetup, err)
+	case "InvalidObjectState":
+		return fmt.Errorf("%w: the object was moved to an archive, "+
+			"by a life-cycle rule or an archive tier of Intelligent-Tiering: restore it with "+
+			"aws s3api restore-object, and change the rule, which Check names: %w", store.ErrSetup, err)
+	case "EntityTooLarge":
+		return fmt.Errorf("%w: %w", store.ErrTooLarge, err)
+	}
+	return err
 }

@@ -1,12 +1,17 @@
 package storetest
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe/results"
 )
@@ -76,5 +81,304 @@ func RunBlobs(t *testing.T, rig BlobRig) {
 				t.Skipf("known: %s\n\t%s", rig.Known[rule.Name].Why, strings.Join(problems, "\n\t"))
 			}
 		})
+	}
+}
+
+// A blobProbe runs one rule and records what is wrong.
+type blobProbe struct {
+	*probe
+
+	rig BlobRig
+}
+
+// A blobHandle adds assertions to a blob store.
+type blobHandle struct {
+	results.BlobStore
+
+	p *blobProbe
+}
+
+func (p *blobProbe) open() blobHandle {
+	s, err := p.rig.Open()
+	if err != nil || s == nil {
+		p.fatalf("Open: got blob store %v and error %v, want a blob store", s, err)
+	}
+	return blobHandle{s, p}
+}
+
+// put ends the rule on any error.
+func (h blobHandle) put(id string, data []byte, expires time.Time) {
+	if err := h.Put(h.p.ctx, id, data, expires); err != nil {
+		h.p.fatalf("Put %s of %d bytes: got error %q, want success", id, len(data), err)
+	}
+}
+
+// holds checks that the blob under id equals want.
+func (h blobHandle) holds(what, id string, want []byte) {
+	got, err := h.Get(h.p.ctx, id)
+	switch {
+	case err != nil:
+		h.p.errorf("%s: Get: got error %q, want %d bytes", what, err, len(want))
+	case !bytes.Equal(got, want):
+		h.p.errorf("%s: Get differs from what was put: %s", what, unlike(got, want))
+	}
+}
+
+// lacks checks that no blob exists under id.
+func (h blobHandle) lacks(what, id string) {
+	if got, err := h.Get(h.p.ctx, id); !errors.Is(err, results.ErrNoBlob) {
+		h.p.errorf("%s: Get: got %d bytes and error %v, want an error that wraps ErrNoBlob", what, len(got), err)
+	}
+}
+
+func unlike(got, want []byte) string {
+	at := 0
+	for at < min(len(got), len(want)) && got[at] == want[at] {
+		at++
+	}
+	return fmt.Sprintf("got %d bytes, want %d; the first difference is at byte %d", len(got), len(want), at)
+}
+
+// newBlobID returns a random id in the ledger's format.
+func newBlobID() string {
+	var b [32]byte
+	_, _ = rand.Read(b[:]) // never fails: see its documentation
+	name := hex.EncodeToString(b[:])
+	return name[:2] + "/" + name
+}
+
+// blobRules lists all rules for blob stores in the order in which they are run.
+func blobRules() []blobRule {
+	return []blobRule{
+		{
+			"blobs come back",
+			"Get returns exactly the bytes that were put, at any size and to every worker.",
+			blobsComeBack,
+		},
+		{
+			"an empty blob is a blob",
+			"An empty blob comes back empty, not as ErrNoBlob.",
+			emptyBlob,
+		},
+		{"no such blob", "Get of a missing blob returns an error that wraps ErrNoBlob.", noSuchBlob},
+		{
+			"the same blob again",
+			"Put is idempotent, because callers retry it after a lost response.",
+			sameBlobAgain,
+		},
+		{"ids are told apart", "A blob is found only under its full id, including the slash.", blobIDs},
+		{
+			"blobs are kept",
+			"A blob must not be deleted before it expires. A zero time means that it never expires.",
+			blobsAreKept,
+		},
+		{
+			"keeps no slice of a blob",
+			"Put and Get share no memory with their caller.",
+			blobCopies,
+		},
+		{"concurrent blobs", "Both methods are safe for concurrent use.", concurrentBlobs},
+		{
+			"ended context of a blob",
+			"Both methods end promptly with an error when the context has ended.",
+			endedBlobContext,
+		},
+		{
+			"context ends during a blob",
+			"Put keeps data whole or not at all, and both methods end promptly when the context ends.",
+			endingBlobContext,
+		},
+	}
+}
+
+// largeBlob exceeds usual response buffers and fills one part of a multipart upload.
+const largeBlob = 5 << 20
+
+func blobsComeBack(p *blobProbe) {
+	a, b := p.open(), p.open()
+	every := make([]byte, 256)
+	for i := range every {
+		every[i] = byte(i)
+	}
+	for what, data := range map[string][]byte{
+		"one byte": {0}, "every byte": every, "lines": []byte("a\r\nb\n\n\r"),
+		"what is gzip": {0x1f, 0x8b, 0x08, 0}, "text": []byte("zwölf Euro"),
+		"some KiB": noise(70_000), "5 MiB and a byte": noise(largeBlob + 1),
+	} {
+		id := newBlobID()
+		a.put(id, data, time.Time{})
+		a.holds(what, id, data)
+		b.holds(what+", another worker", id, data)
+	}
+}
+
+func emptyBlob(p *blobProbe) {
+	h := p.open()
+	for what, data := range map[string][]byte{"an empty slice": {}, "a nil slice": nil} {
+		id := newBlobID()
+		h.put(id, data, time.Time{})
+		h.holds(what, id, nil)
+	}
+}
+
+func noSuchBlob(p *blobProbe) {
+	h := p.open()
+	h.lacks("an id that was never put", newBlobID())
+	id := newBlobID()
+	h.put(id, []byte("there"), time.Time{})
+	h.lacks("an id similar to a stored one", id[:len(id)-1]+other(id[len(id)-1]))
+}
+
+// other returns a different hexadecimal digit.
+func other(digit byte) string {
+	if digit == '0' {
+		return "1"
+	}
+	return "0"
+}
+
+func sameBlobAgain(p *blobProbe) {
+	a, b := p.open(), p.open()
+	id, data := newBlobID(), noise(10_000)
+	for i, h := range []blobHandle{a, b, a} {
+		h.put(id, data, soon().Add(time.Duration(i)*time.Hour))
+		b.holds(fmt.Sprintf("after Put %d of the same blob", i+1), id, data)
+	}
+}
+
+func blobIDs(p *blobProbe) {
+	h := p.open()
+	id := newBlobID()
+	swapped := other(id[0]) + id[1:] // only the folder differs
+	last := id[:len(id)-1] + other(id[len(id)-1])
+	for i, id := range []string{id, swapped, last} {
+		h.put(id, fmt.Append(nil, "blob ", i), time.Time{})
+	}
+	for i, id := range []string{id, swapped, last} {
+		h.holds("an id that differs in one digit from another", id, fmt.Append(nil, "blob ", i))
+	}
+	if got, err := h.Get(p.ctx, id[3:]); err == nil { // no ledger makes such an id
+		p.errorf("an id without its folder: Get: got %d bytes, want an error", len(got))
+	}
+}
+
+// soon returns an expiry that outlasts every rule.
+func soon() time.Time { return time.Now().Add(time.Hour).Truncate(time.Second) }
+
+func blobsAreKept(p *blobProbe) {
+	h := p.open()
+	data := noise(1000)
+	for what, expires := range map[string]time.Time{
+		"no expiry": {}, "in an hour": soon(), "in 16 days": soon().Add(16 * 24 * time.Hour),
+		"in 90 years": soon().AddDate(90, 0, 0),
+	} {
+		id := newBlobID()
+		h.put(id, data, expires)
+		p.open().holds("a blob that expires: "+what, id, data)
+	}
+}
+
+func blobCopies(p *blobProbe) {
+	h := p.open()
+	id, data := newBlobID(), noise(1000)
+	given := bytes.Clone(data)
+	h.put(id, given, time.Time{})
+	if !bytes.Equal(given, data) {
+		p.errorf("Put modified its argument")
+	}
+	clear(given)
+	h.holds("the caller changed the slice after Put", id, data)
+	got, err := h.Get(p.ctx, id)
+	if err != nil {
+		p.fatalf("Get: got error %q, want %d bytes", err, len(data))
+	}
+	clear(got)
+	_ = append(got, 1)
+	h.holds("the caller changed the slice that Get gave", id, data)
+}
+
+// concurrentBlobs puts a few blobs from many workers at the same time, each several times, while others read them.
+func concurrentBlobs(p *blobProbe) {
+	hs := []blobHandle{p.open(), p.open(), p.open()}
+	ids, data := make([]string, 6), make([][]byte, 6)
+	for i := range ids {
+		ids[i], data[i] = newBlobID(), noise(20_000+i)
+	}
+	var all sync.WaitGroup
+	for n := range 4 * len(ids) {
+		h, i := hs[n%len(hs)], n%len(ids)
+		all.Go(func() {
+			if err := h.Put(p.ctx, ids[i], data[i], soon()); err != nil {
+				p.errorf("concurrent Put: got error %q, want success", err)
+				return
+			}
+			h.holds("after a concurrent Put", ids[i], data[i])
+		})
+		all.Go(func() {
+			got, err := h.Get(p.ctx, ids[i])
+			if !errors.Is(err, results.ErrNoBlob) && (err != nil || !bytes.Equal(got, data[i])) {
+				p.errorf("concurrent Get: got %s and error %v, want it whole, or ErrNoBlob",
+					unlike(got, data[i]), err)
+			}
+		})
+	}
+	all.Wait()
+}
+
+func endedBlobContext(p *blobProbe) {
+	h := p.open()
+	canceled, cancel := context.WithCancel(p.ctx)
+	cancel()
+	late, stop := context.WithDeadline(p.ctx, time.Now().Add(-time.Second))
+	defer stop()
+	there := newBlobID()
+	h.put(there, []byte("there"), time.Time{})
+	for _, ctx := range []context.Context{canceled, late} {
+		what, id := ctx.Err().Error(), newBlobID()
+		p.promptly(what, func() {
+			p.wantEndedBlob(what+": Put", h.Put(ctx, id, noise(1000), time.Time{}), ctx.Err())
+			_, err := h.Get(ctx, there)
+			p.wantEndedBlob(what+": Get", err, ctx.Err())
+			_, err = h.Get(ctx, newBlobID())
+			p.wantEndedBlob(what+": Get of a missing blob", err, ctx.Err())
+		})
+		h.lacks("a Put with "+what, id)
+	}
+}
+
+// wantEndedBlob checks for a context's error. It must not wrap ErrNoBlob, or callers would give the result up as lost.
+func (p *blobProbe) wantEndedBlob(what string, err, want error) {
+	if !errors.Is(err, want) || errors.Is(err, results.ErrNoBlob) {
+		p.errorf("%s: got error %v, want one that wraps %q and is not ErrNoBlob", what, err, want)
+	}
+}
+
+// endingBlobContext cancels puts in flight. Each may or may not be stored, but never in part.
+func endingBlobContext(p *blobProbe) {
+	a, b := p.open(), p.open()
+	const tries = 20
+	data, random := noise(300_000), p.random(0)
+	for i := range tries {
+		id := newBlobID()
+		ctx, cancel := context.WithCancel(p.ctx)
+		timer := time.AfterFunc(time.Duration(random.IntN(200*(i+1)))*time.Microsecond, cancel)
+		var err error
+		p.promptly("a context that ends during Put", func() { err = a.Put(ctx, id, data, soon()) })
+		timer.Stop()
+		cancel()
+		if err != nil {
+			p.wantEndedBlob("a context that ends during Put", err, context.Canceled)
+		}
+		got, gone := b.Get(p.ctx, id)
+		switch absent := errors.Is(gone, results.ErrNoBlob); {
+		case gone != nil && !absent:
+			p.errorf("after a context that ended during Put: Get: got error %q, want the blob or ErrNoBlob", gone)
+		case err == nil && absent:
+			p.errorf("Put succeeded although its context ended, but stored nothing")
+		case !absent && !slices.Equal(got, data):
+			p.errorf("a context that ended during Put left a partial blob: %s", unlike(got, data))
+		}
+		a.put(id, data, soon()) // retry, as after a lost response
+		b.holds("a retry of a cancelled Put", id, data)
 	}
 }

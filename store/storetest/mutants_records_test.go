@@ -296,3 +296,120 @@ func resultsByOwner() breakage {
 		}
 	})
 }
+
+func copyMutants() map[string]breakage {
+	keepBody := func(rec store.Record) store.Record {
+		c := rec.Clone()
+		if rec.Result != nil {
+			c.Result.Body = rec.Result.Body
+		}
+		return c
+	}
+	keepHeaders := func(rec store.Record) store.Record {
+		c := rec.Clone()
+		if rec.Result != nil {
+			c.Result.Headers = rec.Result.Headers
+		}
+		return c
+	}
+	keepMarks := func(rec store.Record) store.Record {
+		c := rec.Clone()
+		c.Marks = rec.Marks
+		return c
+	}
+	keepLabels := func(rec store.Record) store.Record {
+		c := rec.Clone()
+		c.Labels = rec.Labels
+		return c
+	}
+	keepResult := func(rec store.Record) store.Record {
+		c := rec.Clone()
+		c.Result = rec.Result
+		return c
+	}
+	list := map[string]breakage{
+		"compresses a body in its place": bareOf("leaves what it is given", func(b *bare) {
+			b.in = func(rec store.Record) store.Record {
+				kept := rec.Clone()
+				if rec.Result != nil {
+					clear(rec.Result.Body)
+				}
+				return kept
+			}
+		}),
+		"takes headers out": answering("leaves what it is given",
+			func(current store.Record, err error, next store.Record) (store.Record, error) {
+				if err != nil && next.Result != nil {
+					delete(next.Result.Headers, "ETag")
+				}
+				return current, err
+			}),
+	}
+	for what, keep := range map[string]func(store.Record) store.Record{
+		"body": keepBody, "headers": keepHeaders, "marks": keepMarks, "labels": keepLabels, "result": keepResult,
+	} {
+		list["keeps the "+what+" that it is given"] = bareOf("copies what it is given", func(b *bare) { b.in = keep })
+		list["keeps the "+what+" that it returns"] = bareOf("copies what it returns", func(b *bare) { b.out = keep })
+	}
+	return list
+}
+
+func idMutants() map[string]breakage {
+	idOf := func(rule string, id func(k store.Key) string) breakage {
+		return bareOf(rule, func(b *bare) { b.id = id })
+	}
+	join := func(sep string) func(store.Key) string {
+		return func(k store.Key) string { return k.Tenant + sep + k.Operation + sep + k.ID }
+	}
+	changed := func(change func(string) string) breakage {
+		return idOf("ids", func(k store.Key) string { return change(k.StoreID()) })
+	}
+	escape := strings.NewReplacer("/", "%2F") // and leaves % as it is
+	short := func(s string, n int) string { return s[:min(len(s), n)] }
+	list := map[string]breakage{
+		"ids without a separator":   idOf("ids at random", join("")),
+		"ids without the tenant":    idOf("ids", func(k store.Key) string { return k.Operation + "\x00\x00" + k.ID }),
+		"ids without the operation": idOf("ids", func(k store.Key) string { return k.Tenant + "\x00\x00" + k.ID }),
+		"ids of the operation's length": idOf("ids at random", func(k store.Key) string {
+			return strings.Repeat("x", len(k.Operation)) + k.Tenant + k.Operation + k.ID
+		}),
+		"ids with / escaped by half": idOf("ids", func(k store.Key) string {
+			return escape.Replace(k.Tenant) + "/" + escape.Replace(k.Operation) + "/" + escape.Replace(k.ID)
+		}),
+		"ids without case":        changed(strings.ToLower),
+		"ids with blanks trimmed": changed(strings.TrimSpace),
+		"ids that end at NUL":     changed(func(s string) string { s, _, _ = strings.Cut(s, "\x00"); return s }),
+		"ids composed": changed(func(s string) string {
+			return strings.NewReplacer("e\u0301", "é", "a\u0301", "á").Replace(s)
+		}),
+		"ids of 255 bytes": changed(func(s string) string { return short(s, 255) }),
+		"tenants of 64 bytes": idOf("ids", func(k store.Key) string {
+			k.Tenant = short(k.Tenant, 64)
+			return k.StoreID()
+		}),
+		"no tenant is the default one": idOf("ids", func(k store.Key) string {
+			if k.Tenant == "" {
+				k.Tenant = "default"
+			}
+			return k.StoreID()
+		}),
+		"ids made UTF-8": idOf("keys that are no UTF-8", func(k store.Key) string {
+			return strings.ToValidUTF8(k.StoreID(), "\ufffd")
+		}),
+		"no UTF-8 is another error": broken("keys that are no UTF-8", func(m *mutant) {
+			m.swap = func(
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
+				if strings.ToValidUTF8(key.StoreID(), "") != key.StoreID() {
+					return store.Record{}, errors.New("invalid byte sequence")
+				}
+				return m.Store.Swap(ctx, key, expect, next)
+			}
+		}),
+		"a record under any key": bareOf("key of another", func(*bare) {}),
+	}
+	for _, sep := range []string{"/", ":", "#", "|", ",", "\x00", "\x1f", "_", "-", "."} {
+		list["ids joined by "+strings.ToValidUTF8(sep, "")] = idOf("ids", join(sep))
+	}
+	return list
+}

@@ -5,8 +5,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	mathrand "math/rand/v2"
+	"reflect"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -141,4 +145,116 @@ func newRevision() string { return rand.Text() }
 // random returns one of the sequences that the rig's seed stands for. Each goroutine needs its own stream.
 func (p *probe) random(stream int) *mathrand.Rand {
 	return mathrand.New(mathrand.NewPCG(p.rig.Seed, uint64(stream))) //nolint:gosec // repeatable on purpose
+}
+
+// noon is far from the present, which exposes a store that reads the clock.
+func noon() time.Time { return time.Date(2087, 12, 1, 12, 0, 0, 0, time.UTC) }
+
+// claimed returns a freshly claimed record, which never expires.
+func claimed(key store.Key) store.Record {
+	now := noon()
+	return store.Record{
+		Schema: store.SchemaVersion, Key: key, Fingerprint: "j1:0123456789abcdef",
+		State: store.StateInProgress, Mode: store.Reconcile,
+		Revision: newRevision(), Owner: newRevision(), Fence: now.UnixMilli(), Attempt: 1,
+		LockedUntil: now.Add(time.Minute), OwnerWroteAt: now, FirstAttemptAt: now, CreatedAt: now, ClaimedAt: now,
+	}
+}
+
+// completed returns a record with a result and the given expiry.
+func completed(key store.Key, expires time.Time) store.Record {
+	rec := claimed(key)
+	rec.State, rec.ExpiresAt, rec.LockedUntil = store.StateCompleted, expires, time.Time{}
+	rec.Marks = []store.Mark{
+		{Step: "charge", At: noon()},
+		{Step: "mail", At: noon().Add(time.Millisecond), State: store.StepFinished, Text: "m_1", Epoch: 2},
+	}
+	rec.Labels = map[string]string{"amount": "12.00"}
+	rec.Result = &store.Result{
+		Status: 201, ContentType: "application/json",
+		Headers: map[string]string{"ETag": `"1"`, "Location": "/refunds/1"},
+		Body:    []byte(`{"id":9007199254740993}`),
+	}
+	return rec
+}
+
+// next returns a record that another worker could write over rec.
+func next(rec store.Record) store.Record {
+	n := claimed(rec.Key)
+	n.State, n.Reason, n.Attempt = store.StateRetryable, "timeout", 2
+	return n
+}
+
+// diff names the fields in which got differs from want, with both values, or returns "". The comparison is strict: nil
+// differs from empty, and the same instant differs between time zones.
+func diff(got, want store.Record) string {
+	if reflect.DeepEqual(got, want) {
+		return ""
+	}
+	if want.State == store.StateAbsent && got.State != store.StateAbsent {
+		return fmt.Sprintf("got a record of revision %q in state %v, want none", got.Revision, got.State)
+	}
+	if got.State == store.StateAbsent && want.State != store.StateAbsent {
+		return fmt.Sprintf("got none, want the record of revision %q", want.Revision)
+	}
+	return strings.Join(differences("", reflect.ValueOf(got), reflect.ValueOf(want)), "; ")
+}
+
+func differences(path string, got, want reflect.Value) []string {
+	switch {
+	case got.Type() == reflect.TypeFor[time.Time]() || got.Type() == reflect.TypeFor[store.Key]():
+	case got.Kind() == reflect.Struct:
+		var all []string
+		for _, f := range reflect.VisibleFields(got.Type()) {
+			all = append(all, differences(strings.TrimPrefix(path+"."+f.Name, "."),
+				got.FieldByIndex(f.Index), want.FieldByIndex(f.Index))...)
+		}
+		return all
+	case got.Kind() == reflect.Pointer && !got.IsNil() && !want.IsNil():
+		return differences(path, got.Elem(), want.Elem())
+	case got.Kind() == reflect.Slice && got.Type().Elem().Kind() == reflect.Struct &&
+		got.Len() == want.Len() && got.Len() > 0:
+		var all []string
+		for i := range got.Len() {
+			all = append(all, differences(fmt.Sprintf("%s[%d]", path, i), got.Index(i), want.Index(i))...)
+		}
+		return all
+	}
+	if reflect.DeepEqual(got.Interface(), want.Interface()) {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s: got %s, want %s", path, short(got), short(want))}
+}
+
+// short formats a value for a failure message. It sorts maps and truncates long values.
+func short(v reflect.Value) string {
+	var s string
+	switch x := v.Interface().(type) {
+	case []byte:
+		if s = fmt.Sprintf("%q", x[:min(len(x), 40)]); x == nil {
+			s = "no bytes"
+		}
+		return fmt.Sprintf("%s (%d bytes)", s, len(x))
+	case store.StepState:
+		return x.String()
+	case map[string]string:
+		if x == nil {
+			return "no map"
+		}
+		var pairs []string
+		for _, name := range slices.Sorted(maps.Keys(x)) {
+			pairs = append(pairs, fmt.Sprintf("%q: %q", name, x[name]))
+		}
+		s = "{" + strings.Join(pairs, ", ") + "}"
+	default:
+		s = fmt.Sprintf("%#v", x)
+	}
+	if t, ok := reflect.TypeAssert[time.Time](v); ok {
+		s = t.Format(time.RFC3339Nano)
+	}
+	const enough = 200
+	if len(s) > enough {
+		return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(s[:enough], ""), len(s))
+	}
+	return s
 }

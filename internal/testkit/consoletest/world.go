@@ -4,13 +4,18 @@ package consoletest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
@@ -165,4 +170,107 @@ func (t *Trail) Outcomes(ctx context.Context, since time.Time, limit int) ([]aud
 		return nil, false, ErrDown
 	}
 	return t.Memory.Outcomes(ctx, since, limit)
+}
+
+// A Store counts calls, and fails them on demand.
+type Store struct {
+	*memory.Store
+	Loads, Writes, Looks, Scans atomic.Int64
+	RelayLooks                  atomic.Int64
+	LoadErr, ListErr, RelayErr  error
+	ListTime                    time.Duration // how long each page of a list takes
+	EmptyPages                  int           // how many pages a scan reads before it reaches the records
+}
+
+// Load implements [store.Store].
+func (s *Store) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if s.Loads.Add(1); s.LoadErr != nil {
+		return store.Record{}, s.LoadErr
+	}
+	return s.Store.Load(ctx, key)
+}
+
+// Swap counts the writes that succeed.
+func (s *Store) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next store.Record) (store.Record, error) {
+	rec, err := s.Store.Swap(ctx, key, e, next)
+	if err == nil {
+		s.Writes.Add(1)
+	}
+	return rec, err
+}
+
+// List implements [store.Lister].
+func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	switch {
+	case q.Whole:
+		return s.whole(q), nil
+	case !q.Attention && !q.Relay:
+		s.Scans.Add(1)
+	case q.Page == "" && q.Attention && !q.Unknown:
+		s.Looks.Add(1)
+	case q.Page == "" && q.Relay:
+		s.RelayLooks.Add(1)
+	}
+	if s.ListTime > 0 && !retry.Sleep(ctx, s.ListTime) {
+		return store.Listing{}, ctx.Err()
+	}
+	if s.ListErr != nil {
+		return store.Listing{}, s.ListErr
+	}
+	if q.Relay && s.RelayErr != nil {
+		return store.Listing{}, s.RelayErr
+	}
+	return s.Store.List(ctx, q)
+}
+
+func (s *Store) whole(q store.Query) store.Listing {
+	s.Scans.Add(1)
+	if page, _ := strconv.Atoi(q.Page); page < s.EmptyPages {
+		return store.Listing{Next: strconv.Itoa(page + 1), Read: q.Limit}
+	}
+	return store.Listing{Records: slices.Collect(s.All())}
+}
+
+// Size pretends that the table is large.
+func (*Store) Size(context.Context) (int64, error) { return 100_000_000, nil }
+
+// A Payout has the steps reserve, transfer and notify. After a declined transfer, it has the step unreserve.
+type Payout struct {
+	Ledger   *dedupe.Ledger
+	Key      dedupe.Key
+	Recovery dedupe.Recovery
+}
+
+// Deliver runs the payout once, and returns its calls of providers. The transfer ends with bank.
+// A step's id is its name with "_1". The amount is a label that needs escaping.
+func (p Payout) Deliver(ctx context.Context, bank error) string {
+	var calls []string
+	handler := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		step := func(name, with string, err error) (string, error) {
+			return dedupe.Step(ctx, op, name, func(context.Context, string) (string, error) {
+				calls = append(calls, name+"("+with+")")
+				return name + "_1", err
+			})
+		}
+		hold, err := step("reserve", "", nil)
+		if err != nil {
+			return "", err
+		}
+		transfer, err := step("transfer", hold, bank)
+		if errors.Is(err, dedupe.ErrDeclined) {
+			return step("unreserve", hold, nil)
+		} else if err != nil {
+			return "", err
+		}
+		return step("notify", transfer, nil)
+	}
+	labels := dedupe.Labels(map[string]string{"amount": "12.50 <b>EUR"})
+	_, _ = dedupe.Do(ctx, p.Ledger, p.Key, []byte("{}"), p.Recovery, handler, labels) // The record has the outcome.
+	return strings.Join(calls, " ")
+}
+
+// Round returns the longest name that a round of a loop can have. It needs escaping in a shell, in HTML and in JSON.
+func Round(n int) string {
+	item := fmt.Sprintf(`%02d,"a"/'b'<i>&$x\`, n)
+	return strings.Repeat("p", 64) + "/" + item + strings.Repeat("9", 128-len(item))
 }

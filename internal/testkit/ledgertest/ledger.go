@@ -2,7 +2,11 @@
 package ledgertest
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"log/slog"
+	"reflect"
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -94,4 +98,112 @@ func Twin(t testing.TB, l *dedupe.Ledger, s store.Store) *dedupe.Ledger {
 		t.Fatal(err)
 	}
 	return (*dedupe.Ledger)(twin)
+}
+
+// Tuning returns the config's unexported values, so that a test can set one that would be derived from the lease.
+func Tuning(cfg *dedupe.Config) *engine.Tuning {
+	return (*engine.Tuning)(reflect.ValueOf(cfg).Elem().FieldByName("tuning").Addr().UnsafePointer())
+}
+
+// Tuned returns cfg with these values. The zero ones are derived.
+func Tuned(cfg dedupe.Config, v engine.Tuning) dedupe.Config {
+	*Tuning(&cfg) = v
+	return cfg
+}
+
+// Marked is a recovery that marks every step, and makes an interrupted one unknown. It has no finders, so it accepts
+// any step and asks nobody.
+func Marked() dedupe.Recovery {
+	return engine.NewRecovery(engine.Plan{Name: "Marked", Mode: store.RerunUnlessBegun, NeedsSteps: true})
+}
+
+// ByMode has one recovery for each mode.
+var ByMode = map[string]dedupe.Recovery{
+	"rerun": dedupe.AtLeastOnce(), "marked": Marked(), "reconcile": dedupe.AtMostOnce(),
+}
+
+// NewLedger returns a ledger that claims under a recovery, as a consumer's does.
+func NewLedger(t testing.TB, s store.Store, recovery dedupe.Recovery, cfg dedupe.Config) *dedupe.Ledger {
+	t.Helper()
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	l, err := dedupe.NewLedger(s, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	with, err := Engine(l).With(recovery)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return (*dedupe.Ledger)(with)
+}
+
+// Do is [dedupe.Do] under the recovery that l got from [NewLedger].
+func Do[R any](
+	ctx context.Context, l *dedupe.Ledger, key dedupe.Key, request []byte,
+	fn func(context.Context, *dedupe.Operation) (R, error), opts ...dedupe.Option,
+) (dedupe.Reply[R], error) {
+	return dedupe.Do(ctx, l, key, request, engine.NewRecovery(Engine(l).Config().Plan), fn, opts...)
+}
+
+// InStep runs f as the only step of a handler, and returns what f returned. The step's id is "done".
+func InStep[R any](
+	ctx context.Context, op *dedupe.Operation, name string, f func(ctx context.Context, key string) (R, error),
+) (r R, err error) {
+	_, err = dedupe.Step(ctx, op, name, func(ctx context.Context, key string) (_ string, err error) {
+		r, err = f(ctx, key)
+		return "done", err
+	})
+	return r, err
+}
+
+// Engine gives access to the calls that applications do not see.
+func Engine(l *dedupe.Ledger) *engine.Ledger { return (*engine.Ledger)(l) }
+
+// A Handler is a handler as applications write it.
+type Handler func(context.Context, *dedupe.Operation) (dedupe.Result, error)
+
+// Call is h as an [engine.Handler].
+func (h Handler) Call(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
+	return h(ctx, (*dedupe.Operation)(op))
+}
+
+// Run runs h and records its outcome.
+func Run(ctx context.Context, op *engine.Operation, h Handler) engine.Report {
+	return op.Run(ctx, h.Call)
+}
+
+// RunWith is [Run] as a worker does it: on the caller's goroutine, and with conditions.
+func RunWith(ctx context.Context, op *engine.Operation, h Handler, c engine.Conditions) (r engine.Report) {
+	if handlerCtx, _ := op.Start(ctx, nil); handlerCtx != nil {
+		op.Call(handlerCtx, h.Call)
+	}
+	op.Finish(ctx, c, &r)
+	return r
+}
+
+// RunUntil is [Run] in a process that dies when died is closed. Then no lease is renewed and no outcome is recorded.
+func RunUntil(ctx context.Context, op *engine.Operation, h Handler, died <-chan struct{}) (r engine.Report) {
+	if handlerCtx, cancel := op.Start(ctx, died); handlerCtx != nil {
+		defer cancel(nil)
+		returned := make(chan struct{})
+		go func() {
+			defer close(returned)
+			op.Call(handlerCtx, h.Call)
+		}()
+		select {
+		case <-returned:
+		case <-died:
+			err := errors.New("handler did not return in time")
+			return engine.Report{State: store.StateInProgress, Outcome: dedupe.OutcomeLost, HandlerErr: err, Err: err}
+		}
+	}
+	op.Finish(ctx, engine.Conditions{}, &r)
+	return r
+}
+
+// Returning is a handler that returns at once.
+func Returning(err error) Handler {
+	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		return dedupe.Result{Status: 200, Body: []byte(`"done"`)}, err
+	}
 }

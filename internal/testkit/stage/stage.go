@@ -2,14 +2,29 @@
 package stage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	ddb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Running is printed once a worker runs and can shut down cleanly on SIGTERM.
@@ -26,4 +41,89 @@ func Main(name string, run func(ctx context.Context, args []string, stdout, stde
 		fmt.Fprintln(os.Stderr, name+":", err)
 		os.Exit(1)
 	}
+}
+
+// MakeQueues makes a queue with dead letters and short visibility, and one for outgoing messages.
+func MakeQueues(
+	ctx context.Context, client *awssqs.Client, name, replies string,
+) (queueURL, repliesURL string, err error) {
+	make1 := func(name string, attrs map[string]string) (string, error) {
+		out, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name, Attributes: attrs})
+		if err != nil {
+			return "", fmt.Errorf("making the queue %s: %w", name, err)
+		}
+		return aws.ToString(out.QueueUrl), nil
+	}
+	dead, err := make1(name+"-dlq", nil)
+	if err != nil {
+		return "", "", err
+	}
+	arn, err := client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{
+		QueueUrl: &dead, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
+	})
+	if err != nil {
+		return "", "", err
+	}
+	queueURL, err = make1(name, map[string]string{
+		"VisibilityTimeout": "4",
+		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"1000"}`,
+			arn.Attributes["QueueArn"]),
+	})
+	if err != nil {
+		return "", "", err
+	}
+	repliesURL, err = make1(replies, nil)
+	return queueURL, repliesURL, err
+}
+
+// MakeTable makes a table of the application's own, with a key named id.
+func MakeTable(ctx context.Context, client *dynamodb.Client, name string) error {
+	_, err := client.CreateTable(ctx, &dynamodb.CreateTableInput{
+		TableName: &name, BillingMode: ddb.BillingModePayPerRequest,
+		AttributeDefinitions: []ddb.AttributeDefinition{
+			{AttributeName: aws.String("id"), AttributeType: ddb.ScalarAttributeTypeS},
+		},
+		KeySchema: []ddb.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: ddb.KeyTypeHash}},
+	})
+	if err != nil {
+		return fmt.Errorf("making the table %s: %w", name, err)
+	}
+	return nil
+}
+
+// Message is a request as a producer would send it.
+type Message struct{ Key, Body string }
+
+// Send sends as a producer would.
+func Send(ctx context.Context, client *awssqs.Client, url string, m Message) error {
+	text := func(s string) types.MessageAttributeValue {
+		return types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(s)}
+	}
+	_, err := client.SendMessage(ctx, &awssqs.SendMessageInput{
+		QueueUrl: &url, MessageBody: &m.Body,
+		MessageAttributes: map[string]types.MessageAttributeValue{
+			queue.DefaultKeyAttribute:       text(m.Key),
+			queue.DefaultCreatedAtAttribute: text(time.Now().UTC().Format(time.RFC3339)),
+		},
+	})
+	return err
+}
+
+// Quick shortens a worker's minutes to seconds.
+func Quick(cfg consumer.Config) consumer.Config {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Backoff, cfg.BackoffMax = 200*time.Millisecond, time.Second
+	cfg.Ledger = QuickLedger(cfg.Ledger)
+	cfg.Reconciling.AskTimeout, cfg.Reconciling.ScanEvery = 2*time.Second, 5*time.Second
+	return cfg
+}
+
+// QuickLedger shortens the lease to seconds.
+func QuickLedger(l dedupe.Config) dedupe.Config {
+	l.Lease, l.SkewMargin = 3*time.Second, 2*time.Second
+	return ledgertest.Tuned(l, engine.Tuning{
+		OwnerMargin: 500 * time.Millisecond, OutcomeTimeout: 25 * time.Second, StopTimeout: 5 * time.Second,
+		PendingBackoff: 500 * time.Millisecond, PendingBackoffMax: time.Second,
+		ListEvery: time.Second, AskBackoff: time.Second, AskBackoffMax: 5 * time.Second,
+	})
 }

@@ -3,7 +3,9 @@ package tabletest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 // A Table is the table under test.
@@ -105,5 +108,129 @@ func refused(t *testing.T, table Table) {
 		if err := table.Append(t.Context(), list[i:i+1]); !errors.Is(err, audit.ErrRefused) {
 			t.Errorf("entry %d: got %v, want ErrRefused", i, err)
 		}
+	}
+}
+
+// WantOutcomes fills an empty table, and checks its query by time.
+func WantOutcomes(t *testing.T, table interface {
+	audit.Sink
+	audit.Reader
+},
+) {
+	t.Helper()
+	list, outcomes := Entries(Key(1), 240), []audit.Entry{}
+	for i := range list {
+		e := &list[i]
+		e.Time = time.Now().UTC().Truncate(time.Hour).Add(time.Duration(i/3-100) * time.Second) // Some times are equal.
+		e.From, e.To = "retryable", []string{"in_progress", "completed", "retryable", "unknown"}[i%4]
+		if e.Reason = "\x00"; i%2 == 1 {
+			outcomes = append(outcomes, *e)
+		}
+	}
+	if err := table.Append(t.Context(), list); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		since        time.Time
+		limit, least int
+		more         bool
+	}{
+		{time.Time{}, 2000, 120, false},
+		{list[180].Time, 2000, 30, false},
+		{time.Now().Add(time.Hour), 2000, 0, false},
+		{time.Time{}, 64, 16, true},
+		{time.Time{}, 1, 1, true},
+	} {
+		got, more, err := table.Outcomes(t.Context(), c.since, c.limit)
+		if err != nil || more != c.more || len(got) < c.least || len(got) > c.limit || !more && len(got) != c.least {
+			t.Fatalf("%+v: got %d entries, more %v, %v", c, len(got), more, err)
+		}
+		if want := outcomes[len(outcomes)-len(got):]; len(got) > 0 && !reflect.DeepEqual(got, want) {
+			t.Errorf("%+v: got %+v\nwant %+v", c, got, want)
+		}
+	}
+}
+
+// Key returns the key of operation i.
+func Key(i int) dedupe.Key {
+	return dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("jane-", i)}
+}
+
+// Entries returns n entries of one operation, a second apart.
+func Entries(key dedupe.Key, n int) []audit.Entry {
+	list := make([]audit.Entry, n)
+	for i := range list {
+		list[i] = audit.Entry{
+			ID: fmt.Sprintf("trail-%012d", i), Time: time.Date(2026, 3, 1, 12, 0, i, 0, time.UTC), Event: "claim",
+			Tenant: key.Tenant, Operation: key.Operation, KeyHash: key.Hash(), Attempt: i + 1,
+		}
+	}
+	return list
+}
+
+// Work runs operations whose trail goes into a table, and closes the trail.
+func Work(t *testing.T, table Table, operations int) {
+	t.Helper()
+	trail, err := audit.New(table, audit.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := dedupe.NewLedger(memory.New(), dedupe.Config{Observe: trail.Observe})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range operations {
+		_, err := dedupe.Do(t.Context(), l, Key(i), []byte("1"), dedupe.AtLeastOnce(),
+			func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := trail.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// WantHistory checks the history of an operation that [Work] ran.
+func WantHistory(t *testing.T, table Table, key dedupe.Key) {
+	t.Helper()
+	got, err := audit.History(t.Context(), table, key)
+	if err != nil || len(got) != 2 || got[0].Event != "claim" ||
+		got[1].Event != "complete" || got[1].KeyHash != key.Hash() {
+		t.Errorf("got %+v, %v, want the claim and the completion", got, err)
+	}
+}
+
+// WantOrder checks that got holds the first n of [Entries].
+func WantOrder(t *testing.T, got []audit.Entry, err error, n int) {
+	t.Helper()
+	if err != nil || len(got) != n {
+		t.Fatalf("got %d entries, %v, want %d", len(got), err, n)
+	}
+	for i, e := range got {
+		if e.Attempt != i+1 {
+			t.Fatalf("entry %d is number %d", i+1, e.Attempt)
+		}
+	}
+}
+
+// Append stores entries or fails the test.
+func Append(t *testing.T, table Table, entries ...audit.Entry) {
+	t.Helper()
+	if err := table.Append(t.Context(), entries); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// WantOperators checks whom each entry in the history of operation 1 names, as its operator and its caller.
+func WantOperators(t *testing.T, table Table, want ...string) {
+	t.Helper()
+	entries, err := audit.History(t.Context(), table, Key(1))
+	var got []string
+	for _, e := range entries {
+		got = append(got, e.Operator+e.Caller)
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got the operators %q, %v, want %q", got, err, want)
 	}
 }

@@ -1,6 +1,8 @@
 package workertest
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -125,4 +127,205 @@ func (q *Queue) Entry(id string) Entry {
 		}
 	}
 	return Entry{}
+}
+
+// Revoking is a source whose messages can be taken back.
+type Revoking struct {
+	*Queue
+
+	Revoked chan struct{}
+}
+
+// Receive implements [queue.Source].
+func (s Revoking) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	ms, err := s.Queue.Receive(ctx, limit)
+	for _, m := range ms {
+		m.Revoked = s.Revoked
+	}
+	return ms, err
+}
+
+type receipt struct {
+	e      *Entry
+	handle int
+}
+
+// Receive implements [queue.Source].
+func (q *Queue) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	q.Mu.Lock()
+	q.calls["receive"]++
+	call, fault := q.calls["receive"], q.Faults.Receive
+	q.Mu.Unlock()
+	if fault != nil {
+		if err := fault(call); err != nil {
+			return nil, err
+		}
+	}
+	for {
+		msgs, changed, next := q.Take(limit)
+		if len(msgs) > 0 {
+			return msgs, nil
+		}
+		timer := time.NewTimer(next)
+		select {
+		case <-changed:
+			// A stop that handed a message back may not have reached ctx yet. Wait until it has, or until all others
+			// rest.
+			_ = Wait(ctx, time.Nanosecond)
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+		timer.Stop()
+		if ctx.Err() != nil { // also if something came at the same moment
+			if late := q.Faults.Late; late != nil {
+				return late(), ctx.Err()
+			}
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// Take hands out what is visible. A message of a group whose predecessor is in flight or delayed is not.
+func (q *Queue) Take(limit int) (msgs []*queue.Message, changed <-chan struct{}, next time.Duration) {
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	now, blocked := time.Now(), map[string]bool{}
+	next = time.Hour
+	for _, e := range q.Entries {
+		switch wait := e.VisibleAt.Sub(now); {
+		case e.Gone || e.Message.Group != "" && blocked[e.Message.Group]:
+		case wait > 0:
+			next = min(next, wait)
+			blocked[e.Message.Group] = !q.Eager
+		case len(msgs) < limit:
+			msgs = append(msgs, q.handOut(e, now))
+		}
+	}
+	return msgs, q.changed, next
+}
+
+func (q *Queue) handOut(e *Entry, now time.Time) *queue.Message {
+	if !e.inFlight {
+		q.held++
+	}
+	q.MaxHeld = max(q.MaxHeld, q.held)
+	e.handle++
+	e.inFlight, e.VisibleAt, e.Receives = true, now.Add(q.Visibility), append(e.Receives, now)
+	m := e.Message
+	m.Receives, m.Receipt = len(e.Receives), receipt{e, e.handle}
+	return &m
+}
+
+// under runs f on the delivery's entry if it is still the current delivery.
+func (q *Queue) under(call string, m *queue.Message, fault func(*queue.Message) error, f func(*Entry)) error {
+	q.Mu.Lock()
+	q.calls[call]++
+	q.Mu.Unlock()
+	if fault != nil {
+		if err := fault(m); err != nil {
+			return err
+		}
+	}
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	r, ok := m.Receipt.(receipt)
+	if !ok || r.handle != r.e.handle || r.e.Gone || !time.Now().Before(r.e.VisibleAt) {
+		return fmt.Errorf("%s of %s: %w", call, m.ID, queue.ErrNotHeld)
+	}
+	f(r.e)
+	return nil
+}
+
+func (q *Queue) ack(m *queue.Message) error {
+	return q.under("ack", m, q.Faults.Ack, func(e *Entry) {
+		q.Journal.Add("ack %s", m.ID)
+		q.Done(e)
+	})
+}
+
+// Done removes an entry. The caller holds Mu.
+func (q *Queue) Done(e *Entry) {
+	e.Gone, e.inFlight = true, false
+	q.held--
+	q.wake()
+}
+
+// Nack makes a message visible after delay.
+func (q *Queue) Nack(m *queue.Message, delay time.Duration) error {
+	defer Elapse(q.Faults.NackTakes)
+	return q.under("nack", m, q.Faults.Nack, func(e *Entry) {
+		q.Journal.Add("nack %s", m.ID)
+		e.inFlight, e.VisibleAt, e.Delays = false, time.Now().Add(delay), append(e.Delays, delay)
+		q.held--
+		q.wake()
+	})
+}
+
+// Extend implements [queue.Source].
+func (q *Queue) Extend(ctx context.Context, m *queue.Message) error {
+	if q.Faults.ExtendHangs != nil && q.Faults.ExtendHangs() {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	if d := q.Faults.ExtendTime; d > 0 {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return q.under("extend", m, q.Faults.Extend, func(e *Entry) { e.VisibleAt = time.Now().Add(q.Visibility) })
+}
+
+// Describe implements [queue.Source].
+func (q *Queue) Describe() queue.Traits {
+	return queue.Traits{Name: "a test queue", Visibility: q.Visibility}
+}
+
+// Settle implements [queue.Source].
+func (q *Queue) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	switch d.Disposition {
+	case queue.Acked:
+		return false, q.ack(m)
+	case queue.Nacked:
+		return false, q.Nack(m, d.Delay)
+	case queue.DeadLettered:
+		return false, q.deadLetter(m, d)
+	case queue.Abandoned: // The message returns after its visibility timeout.
+	}
+	return false, nil
+}
+
+func (q *Queue) deadLetter(m *queue.Message, d queue.Disposal) error {
+	return q.under("dead-letter", m, q.Faults.DeadLetter, func(e *Entry) {
+		q.Journal.Add("dead %s %s", m.ID, d.Reason)
+		q.dead = append(q.dead, DeadLetter{m.ID, string(m.Body), d, parseHistory(d.History)})
+		q.Done(e)
+	})
+}
+
+// Close implements [queue.Source].
+func (q *Queue) Close(context.Context) error {
+	q.Mu.Lock()
+	q.Closed = true
+	q.Mu.Unlock()
+	q.Journal.Add("close")
+	if q.Faults.Closing != nil {
+		return q.Faults.Closing()
+	}
+	return nil
+}
+
+// Bare is a source without traits, extensions and dead letters.
+type Bare struct{ queue.Source }
+
+// Describe implements [queue.Source].
+func (Bare) Describe() queue.Traits { return queue.Traits{} }
+
+// Settle implements [queue.Source].
+func (s Bare) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition == queue.DeadLettered {
+		return false, queue.ErrNoDeadLetter
+	}
+	return s.Source.Settle(ctx, m, d)
 }

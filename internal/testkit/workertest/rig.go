@@ -183,3 +183,115 @@ func (r *Rig) First(id string) consumer.Event {
 	}
 	return es[0]
 }
+
+// Worker is a running consumer.
+type Worker struct {
+	*consumer.Consumer
+	*Tally // set by Rig.Start
+
+	t      *testing.T
+	Cancel context.CancelFunc
+	Done   chan error
+	ended  time.Time
+}
+
+// Start runs a new worker until [Worker.Stop].
+func (r *Rig) Start() *Worker {
+	r.T.Helper()
+	w := StartWorker(r.T, r.Consumer())
+	r.Mu.Lock()
+	defer r.Mu.Unlock()
+	w.Tally = r.tallies[w.Consumer]
+	return w
+}
+
+// StartWorker runs c until [Worker.Stop].
+func StartWorker(t *testing.T, c *consumer.Consumer) *Worker {
+	t.Helper()
+	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
+	w := &Worker{Consumer: c, t: t, Cancel: cancel, Done: make(chan error, 1)}
+	go func() {
+		err := w.Run(ctx)
+		w.ended = time.Now()
+		w.Done <- err
+	}()
+	return w
+}
+
+// Stop stops the worker, and returns how long that took.
+func (w *Worker) Stop() time.Duration {
+	w.t.Helper()
+	asked := time.Now()
+	w.Cancel()
+	if err := <-w.Done; err != nil {
+		w.t.Errorf("Run returned %v, want nil", err)
+	}
+	return w.ended.Sub(asked)
+}
+
+// Work runs one worker for a time.
+func (r *Rig) Work(d time.Duration) {
+	r.T.Helper()
+	w := r.Start()
+	Elapse(d)
+	w.Stop()
+}
+
+// WantNoHandler checks that no handler ran.
+func (r *Rig) WantNoHandler() {
+	r.T.Helper()
+	if ids := r.Order(); len(ids) != 0 {
+		r.T.Errorf("handlers ran for %q, want none", ids)
+	}
+}
+
+// WantNothingRan checks that no handler ran, and that the store got no call.
+func (r *Rig) WantNothingRan() {
+	r.T.Helper()
+	r.WantNoHandler()
+	if r.Store.Asked() != 0 {
+		r.T.Errorf("%d calls to the store, want none", r.Store.Asked())
+	}
+}
+
+// WantRuns checks how often the handler ran for an id.
+func (r *Rig) WantRuns(id string, want int) {
+	r.T.Helper()
+	if got := r.Ran(id); got != want {
+		r.T.Errorf("the handler ran %d times for %s, want %d", got, id, want)
+	}
+}
+
+// WantState checks a record's state.
+func (r *Rig) WantState(id string, want store.State) {
+	r.T.Helper()
+	if got := r.Store.Record(KeyOf(id)).State; got != want {
+		r.T.Errorf("record %s is %s, want %s", id, got, want)
+	}
+}
+
+// WantEmpty checks that every message was acked.
+func (r *Rig) WantEmpty() {
+	r.T.Helper()
+	if n := r.Queue.Left(); n != 0 {
+		r.T.Errorf("%d messages are left in the queue, want none", n)
+	}
+	if dead := r.Queue.Letters(); len(dead) != 0 {
+		r.T.Errorf("dead letters: %+v, want none", dead)
+	}
+}
+
+// WantDead checks that a message is a dead letter with this reason.
+func (r *Rig) WantDead(id, reason string) DeadLetter {
+	r.T.Helper()
+	for _, d := range r.Queue.Letters() {
+		if d.id == id {
+			if d.Reason != reason {
+				r.T.Errorf("dead letter %s has the reason %q, want %q", id, d.Reason, reason)
+			}
+			return d
+		}
+	}
+	r.T.Errorf("message %s is no dead letter, want reason %q; journal: %q", id, reason, r.Queue.Journal.All())
+	return DeadLetter{}
+}

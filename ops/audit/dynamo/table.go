@@ -8,13 +8,17 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awsclient"
+	"github.com/claimonce/claimonce/internal/ddbtable"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -149,3 +153,63 @@ func partition(e audit.Entry) string {
 }
 
 func text(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
+
+// Open opens a table using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
+// the environment is read.
+//
+// Open checks the table's keys with one DescribeTable call, and its error says how to fix a problem. If that call is
+// denied, Open skips the check, because a worker only needs to write. The first append then reveals any problem.
+// Open also skips the check if DynamoDB or the service that issues credentials is overloaded.
+// To check TTL too, use [Table.Check].
+func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.LoadOptions) error) (*Table, error) {
+	env, _, err := awsclient.Load(ctx, "DYNAMODB", opts...)
+	if ctx.Err() == nil && awsclient.Passing(err) { // The first append asks for credentials again.
+		return New(dynamodb.NewFromConfig(env), table, cfg)
+	}
+	if err != nil && ctx.Err() == nil {
+		err = fmt.Errorf("%w: %w", dedupe.ErrSetup, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("audit/dynamo: open table %s: %w", table, err)
+	}
+	t, err := New(dynamodb.NewFromConfig(env), table, cfg)
+	if err != nil {
+		return nil, err
+	}
+	d, err := t.describe(ctx)
+	if ddbtable.Forbidden(err) || awsclient.Overloaded(err) {
+		return t, nil
+	}
+	if err != nil {
+		return nil, t.failed("open", causeOf(err))
+	}
+	if err := t.unfit(checkTable(d)); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+func (t *Table) failed(what string, err error) error {
+	return fmt.Errorf("audit/dynamo: %s table %s in region %s: %w", what, t.table, t.client.Options().Region, err)
+}
+
+// causeOf classifies a read or write error: a broken setup, entries that can never be stored, or neither.
+func causeOf(err error) error {
+	coded, ok := errors.AsType[smithy.APIError](err)
+	if !ok {
+		return err
+	}
+	switch coded.ErrorCode() {
+	case "ResourceNotFoundException":
+		return fmt.Errorf("%w: there is no such table, Setup makes it: %w", dedupe.ErrSetup, err)
+	case "AccessDeniedException", "UnrecognizedClientException":
+		return fmt.Errorf("%w: the credentials are not accepted or lack the permission: %w", dedupe.ErrSetup, err)
+	case "ValidationException":
+		if strings.Contains(coded.ErrorMessage(), "size") {
+			return fmt.Errorf("%w: %w", audit.ErrRefused, err)
+		}
+		return fmt.Errorf("%w: perhaps the table has other keys than Setup gives it, see Check: %w",
+			dedupe.ErrSetup, err)
+	}
+	return err
+}

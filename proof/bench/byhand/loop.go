@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"sync"
-	"time"
 )
 
 // Loop receives and handles messages until ctx ends. A message that fails stays hidden and is delivered again.
@@ -39,31 +38,4 @@ func Loop[M any](
 	polling.Wait()
 	close(received)
 	working.Wait()
-}
-
-// DeleteInBatches passes receipt handles to remove, up to ten at a time, until the channel is closed. Batches overlap,
-// so that slow calls do not limit the throughput.
-func DeleteInBatches(handles <-chan string, remove func([]string)) {
-	var calls sync.WaitGroup
-	defer calls.Wait()
-	tick := time.NewTicker(flush)
-	defer tick.Stop()
-	var waiting []string
-	for open := true; open; {
-		var handle string
-		select {
-		case handle, open = <-handles:
-			if !open {
-				break
-			}
-			if waiting = append(waiting, handle); len(waiting) < batch {
-				continue
-			}
-		case <-tick.C:
-		}
-		if full := waiting; len(full) > 0 {
-			calls.Go(func() { remove(full) })
-			waiting = nil
-		}
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -73,4 +74,31 @@ func (q *Queue) delete(handles []string) {
 	}
 	_, _ = q.client.DeleteMessageBatch(context.Background(),
 		&sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries})
+}
+
+// DeleteInBatches passes receipt handles to remove, up to ten at a time, until the channel is closed. Batches overlap,
+// so that slow calls do not limit the throughput.
+func DeleteInBatches(handles <-chan string, remove func([]string)) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	tick := time.NewTicker(flush)
+	defer tick.Stop()
+	var waiting []string
+	for open := true; open; {
+		var handle string
+		select {
+		case handle, open = <-handles:
+			if !open {
+				break
+			}
+			if waiting = append(waiting, handle); len(waiting) < batch {
+				continue
+			}
+		case <-tick.C:
+		}
+		if full := waiting; len(full) > 0 {
+			calls.Go(func() { remove(full) })
+			waiting = nil
+		}
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/proof/bench/server"
@@ -163,4 +164,105 @@ func start(ctx context.Context, program string, t task.Task, stdin io.Reader) (t
 		return r, fmt.Errorf("its report: %w", err)
 	}
 	return r, nil
+}
+
+// Rounds runs the contenders in turn, several times, so that other load on the machine affects them all. Each round
+// starts with a different contender. A contender that fails is dropped, and its error is returned.
+func (h *Hall) Rounds(
+	ctx context.Context, all []Contender, rounds int, plan func(Contender) Plan, progress io.Writer,
+) ([]Figures, []error) {
+	runs, out := make([][]Run, len(all)), make([]error, len(all))
+	for i, c := range all {
+		out[i] = h.Build(ctx, c)
+	}
+	for round := range rounds {
+		for k := range all {
+			i := (k + round) % len(all)
+			if out[i] != nil || ctx.Err() != nil {
+				continue
+			}
+			r, err := h.Run(ctx, all[i], plan(all[i]))
+			if err != nil {
+				out[i] = err
+				continue
+			}
+			runs[i] = append(runs[i], r)
+			fmt.Fprintf(progress, "round %d of %d: %-5s %-32s %7.1f µs CPU a message\n",
+				round+1, rounds, all[i].Transport, all[i].Name, r.CPU*1e6/float64(r.Plan.Messages))
+		}
+	}
+	var figures []Figures
+	var errs []error
+	for i, c := range all {
+		if out[i] != nil {
+			errs = append(errs, out[i])
+		} else if len(runs[i]) > 0 {
+			figures = append(figures, Sum(c, runs[i]))
+		}
+	}
+	if ctx.Err() != nil {
+		errs = append(errs, ctx.Err())
+	}
+	return figures, errs
+}
+
+// together lets several processes share the messages. It polls the server for the backlog; these polls are not counted.
+func (h *Hall) together(ctx context.Context, c Contender, t task.Task, processes int) (task.Report, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	t.Shared = true
+	var mu sync.Mutex
+	var sum task.Report
+	var errs []error
+	var running sync.WaitGroup
+	var ends []io.Closer
+	for range processes {
+		r, w := io.Pipe()
+		ends = append(ends, w)
+		running.Go(func() {
+			one, err := start(ctx, h.program(c), t, r)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				errs = append(errs, err)
+				cancel() // the others would wait for what it has received
+				return
+			}
+			sum = add(sum, one)
+		})
+	}
+	if err := h.emptied(ctx); err != nil {
+		errs = append(errs, err)
+		cancel()
+	}
+	for _, e := range ends {
+		_ = e.Close()
+	}
+	running.Wait()
+	return sum, errors.Join(errs...)
+}
+
+func (h *Hall) emptied(ctx context.Context) error {
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		a, err := h.Ask(server.Order{Tally: true, Left: true})
+		if err != nil || a.Tally.Left == 0 {
+			return err
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// add: of times that pass side by side the longest counts.
+func add(a, b task.Report) task.Report {
+	return task.Report{
+		CPU: a.CPU + b.CPU, Mallocs: a.Mallocs + b.Mallocs, Bytes: a.Bytes + b.Bytes,
+		Peak: a.Peak + b.Peak, Handled: a.Handled + b.Handled,
+		Wall: max(a.Wall, b.Wall), StartUp: max(a.StartUp, b.StartUp),
+	}
 }

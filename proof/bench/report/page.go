@@ -6,8 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/claimonce/claimonce/proof/bench/contest"
@@ -81,4 +84,75 @@ func save(file string, text []byte) error {
 		return fmt.Errorf("writing the report: %w", err)
 	}
 	return nil
+}
+
+// table: the first contender is what the others are compared with.
+func table(w io.Writer, figures []contest.Figures) error {
+	var b strings.Builder
+	b.WriteString("| | CPU µs a message (range) | of the first | messages/s | allocations | peak MiB | " +
+		"calls for 1,000 messages | write units | does not guarantee |\n" +
+		"|---|---|---|---|---|---|---|---|---|\n")
+	for _, f := range figures {
+		fmt.Fprintf(&b, "| %s | %.1f (%.1f to %.1f) | %.2f | %.0f | %s | %.0f | %s | %s | %s |\n",
+			f.Name, f.CPU, f.CPUMin, f.CPUMax, f.CPU/figures[0].CPU, f.Throughput,
+			known("%.0f", f.Mallocs), f.Peak, calls(f), known("%.2f", f.Units), f.Lacks)
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// known: the JVM does not count allocations, a Kafka elsewhere no calls, and Kafka has no write units.
+func known(format string, v float64) string {
+	if v == 0 {
+		return "–"
+	}
+	return fmt.Sprintf(format, v)
+}
+
+func calls(f contest.Figures) string {
+	if f.AllCalls() == 0 {
+		return "–"
+	}
+	parts := []string{fmt.Sprintf("%.1f:", 1000*f.AllCalls())}
+	for _, name := range slices.Sorted(maps.Keys(f.Calls)) {
+		if n := 1000 * f.Calls[name]; n >= 0.05 {
+			parts = append(parts, fmt.Sprintf("%s %.1f", name, n))
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
+// ratios compares claimonce over SQS with each other contender that does the same work.
+func ratios(figures []contest.Figures) string {
+	byName := map[string]contest.Figures{}
+	for _, f := range figures {
+		byName[f.Name] = f
+	}
+	own, ok := byName["claimonce"]
+	if !ok {
+		return ""
+	}
+	var b strings.Builder
+	b.WriteString("\n| claimonce against | CPU a message | messages/s |\n|---|--:|--:|\n")
+	for _, name := range []string{"loop by hand", "Benthos, completion by hand", "Watermill, completion by hand"} {
+		if other, ok := byName[name]; ok {
+			fmt.Fprintf(&b, "| %s | %.2f | %.2f |\n", name, own.CPU/other.CPU, own.Throughput/other.Throughput)
+		}
+	}
+	return b.String()
+}
+
+// ThisMachine is what a reader has to know of it.
+func ThisMachine() string {
+	model := "an unknown processor"
+	if info, err := os.ReadFile("/proc/cpuinfo"); err == nil {
+		for line := range strings.Lines(string(info)) {
+			if name, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(name) == "model name" {
+				model = strings.TrimSpace(value)
+				break
+			}
+		}
+	}
+	return fmt.Sprintf("%d processors (%s), %s/%s, %s",
+		runtime.NumCPU(), model, runtime.GOOS, runtime.GOARCH, runtime.Version())
 }

@@ -1,10 +1,19 @@
 package soak
 
 import (
+	"context"
 	"fmt"
+	"strconv"
 	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/proof/bench/task"
 )
 
 // A Request is what each message asks for.
@@ -63,4 +72,91 @@ func handle(op *dedupe.Operation, r Request) (string, error) {
 		return strings.Repeat("large ", 1000), nil
 	}
 	return "done", nil
+}
+
+// A sender sends the load, and keeps account of what has to take effect.
+type sender struct {
+	queue   *sqs.Client
+	url     string
+	topic   *kgo.Client
+	next    int
+	records int // sent to the topic
+	want    Sum
+}
+
+func newSender(queue, topic task.Task) (*sender, error) {
+	client, err := kgo.NewClient(kgo.SeedBrokers(topic.Brokers...), kgo.DefaultProduceTopic(topic.Topic))
+	if err != nil {
+		return nil, fmt.Errorf("the topic's client: %w", err)
+	}
+	return &sender{queue: sqs.NewFromConfig(queue.AWS()), url: queue.QueueURL, topic: client}, nil
+}
+
+// steadily sends at a rate until the context ends. What was meant to be sent while a call took long is sent afterwards.
+func (s *sender) steadily(ctx context.Context, rate int) error {
+	// The odd interval avoids running in step with the samples, which would always find the worker busy or always idle.
+	start, tick := time.Now(), time.NewTicker(97*time.Millisecond)
+	defer tick.Stop()
+	for sent := 0; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		for due := int(time.Since(start).Seconds() * float64(rate)); sent < due; sent += 10 {
+			if err := s.ten(context.WithoutCancel(ctx)); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// ten sends five messages to the queue and five to the topic, copies not counted.
+func (s *sender) ten(ctx context.Context) error {
+	var entries []types.SendMessageBatchRequestEntry
+	var records []*kgo.Record
+	for range 10 {
+		m := load(s.next)
+		s.next++
+		if m.effective() {
+			s.want.add(m.request.Number)
+		}
+		for range m.copies {
+			if m.request.Number%2 == 0 {
+				entries = append(entries, m.entry(len(entries)))
+			} else {
+				records = append(records, m.record())
+			}
+		}
+	}
+	out, err := s.queue.SendMessageBatch(ctx, &sqs.SendMessageBatchInput{QueueUrl: &s.url, Entries: entries})
+	if err != nil {
+		return fmt.Errorf("sending to the queue: %w", err)
+	}
+	if len(out.Failed) > 0 {
+		return fmt.Errorf("the queue refused %d messages", len(out.Failed))
+	}
+	if err := s.topic.ProduceSync(ctx, records...).FirstErr(); err != nil {
+		return fmt.Errorf("sending to the topic: %w", err)
+	}
+	s.records += len(records)
+	return nil
+}
+
+func (m message) entry(id int) types.SendMessageBatchRequestEntry {
+	e := types.SendMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(id)), MessageBody: aws.String(m.body())}
+	if m.key != "" {
+		e.MessageAttributes = map[string]types.MessageAttributeValue{
+			task.KeyAttribute: {DataType: aws.String("String"), StringValue: &m.key},
+		}
+	}
+	return e
+}
+
+func (m message) record() *kgo.Record {
+	r := &kgo.Record{Key: []byte(strconv.Itoa(m.request.Number % 1000)), Value: []byte(m.body())}
+	if m.key != "" {
+		r.Headers = []kgo.RecordHeader{{Key: task.KeyAttribute, Value: []byte(m.key)}}
+	}
+	return r
 }

@@ -78,3 +78,28 @@ func after[E rules.Event](change func(rec, next *store.Record, now time.Time)) m
 func without(marks []store.Mark, states ...store.StepState) []store.Mark {
 	return slices.DeleteFunc(marks, func(m store.Mark) bool { return slices.Contains(states, m.State) })
 }
+
+// giveUpMutants break the rule that a handler cannot give up after a possible effect.
+func giveUpMutants() []mutant {
+	job := among(version(model.AtLeastOnce, model.Job))
+	return []mutant{
+		{
+			name: "a Job gives up after an attempt in doubt", breaks: model.NoticeIsTrue, world: job,
+			step: before(func(rec *store.Record, e *rules.Release) {
+				rec.MayHaveEffect = rec.MayHaveEffect && !e.GivesUp
+			}),
+		},
+		{
+			name: "a Job gives up after its own timeout", breaks: model.NoticeIsTrue, world: job,
+			step: before(func(_ *store.Record, e *rules.Release) {
+				if e.GivesUp {
+					e.Cause = rules.CauseNotCommitted
+				}
+			}),
+		},
+		{
+			name: "a Job's doubt matters as little to GiveUp as to Permanent", breaks: model.NoticeIsTrue, world: job,
+			step: before(func(_ *store.Record, e *rules.Fail) { e.GivesUp = false }),
+		},
+	}
+}

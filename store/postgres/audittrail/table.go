@@ -2,10 +2,13 @@ package audittrail
 
 import (
 	"context"
+	"embed"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -104,4 +107,94 @@ func wrap(what string, err error) error {
 		return nil
 	}
 	return fmt.Errorf("audittrail: %s: %w", what, err)
+}
+
+// HistoryByHash implements [audit.Reader] with one indexed query.
+func (t *Table) HistoryByHash(ctx context.Context, tenant, operation, hash string) ([]audit.Entry, error) {
+	entries, err := t.read(ctx, `key_hash = $1`, hash)
+	// The hash has only 64 bits. A collision must not show another tenant's entries.
+	return slices.DeleteFunc(entries, func(e audit.Entry) bool {
+		return e.Tenant != tenant || e.Operation != operation
+	}), err
+}
+
+// Outcomes implements [audit.Reader] with one indexed query.
+func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]audit.Entry, bool, error) {
+	all, err := t.read(ctx, `outcome IS NOT NULL AND time >= $1 ORDER BY time DESC, id COLLATE "C" DESC LIMIT $2`,
+		since, limit+1)
+	return all[max(0, len(all)-limit):], len(all) > limit, err
+}
+
+// Decisions implements [audit.Reader] with one indexed query.
+func (t *Table) Decisions(ctx context.Context, since time.Time) ([]audit.Entry, error) {
+	return t.read(ctx, `operator IS NOT NULL AND time >= $1`, since)
+}
+
+// Dropped returns the entries that mark missing entries, from since on.
+func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, error) {
+	return t.read(ctx, `event = 'dropped' AND time >= $1`, since)
+}
+
+// read returns the entries of some rows. A worker may write any entry, but not the column operator. So an entry that
+// names an operator without that column is [audit.Entry.Unverified].
+func (t *Table) read(ctx context.Context, where string, args ...any) (entries []audit.Entry, err error) {
+	statement := `SELECT json_agg(json_build_object('Entry', entry, 'Decided', operator IS NOT NULL)
+		ORDER BY time, id COLLATE "C")
+		FROM (SELECT time, id, operator, entry FROM claimonce_audit WHERE ` + where + `) AS found`
+	var rows []struct {
+		Entry   audit.Entry
+		Decided bool
+	}
+	if err := t.table.Query(ctx, t.table.Pool, statement, args, &rows); err != nil {
+		return nil, wrap("read", err)
+	}
+	for _, row := range rows {
+		if row.Entry.Operator != "" && !row.Decided {
+			row.Entry = row.Entry.Unverified()
+		}
+		entries = append(entries, row.Entry)
+	}
+	return entries, nil
+}
+
+const tableName = "claimonce_audit"
+
+//go:embed migrations/*.sql
+var migrationFiles embed.FS
+
+// Migrations returns the numbered SQL files that create and upgrade the table, for your own migration tool.
+// Apply each once, in the order of their names. A released file never changes.
+func Migrations() fs.FS {
+	files, _ := fs.Sub(migrationFiles, "migrations") // It fails only for a malformed name.
+	return files
+}
+
+// Migrate creates the table, or adds the columns and indexes that it lacks.
+// It works as [github.com/claimonce/claimonce/store/postgres.Migrate] does.
+func Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string, err error) {
+	added, err = schema().Migrate(ctx, pool)
+	return added, wrap("migrate", err)
+}
+
+// schema lists what each file adds. Read the rules of [pgtable.Schema] before you add a migration.
+func schema() pgtable.Schema {
+	return pgtable.Schema{Table: tableName, Files: Migrations(), Migrations: []pgtable.Migration{{
+		File: "001_create_claimonce_audit.sql",
+		Columns: []pgtable.Column{
+			{Name: "time", Type: "timestamp with time zone NOT NULL"},
+			{Name: "id", Type: "text NOT NULL"},
+			{Name: "key_hash", Type: "text NOT NULL"},
+			{Name: "event", Type: "text NOT NULL"},
+			{Name: "operator", Type: "text"},
+			{Name: "outcome", Type: "text"},
+			{Name: "entry", Type: "json NOT NULL"},
+		},
+		Indexes: []pgtable.Index{
+			{Name: "claimonce_audit_pkey", Unique: true, Using: `btree ("time", id)`},
+			{Name: "claimonce_audit_history", Using: "btree (key_hash)"},
+			{Name: "claimonce_audit_outcomes", Using: `btree ("time", id COLLATE "C") WHERE (outcome IS NOT NULL)`},
+			{Name: "claimonce_audit_decisions", Using: `btree ("time") WHERE (operator IS NOT NULL)`},
+			{Name: "claimonce_audit_dropped", Using: `btree ("time") WHERE (event = 'dropped'::text)`},
+		},
+	}}}
 }

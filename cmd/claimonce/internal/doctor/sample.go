@@ -9,12 +9,19 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/pathbody"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/timetext"
+	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -125,4 +132,136 @@ func (c *checkup) checkAge(ctx context.Context, ledger *engine.Ledger, key dedup
 		return fmt.Errorf("%w; that time is the attribute %s", tooOld, c.CreatedAtAttribute)
 	}
 	return nil
+}
+
+// sampleTopic reads the latest records without a group, so it causes no rebalance and commits no offset.
+func (c *checkup) sampleTopic(ctx context.Context, topic string, ledger *dedupe.Ledger) {
+	client, err := c.Worker.Kafka.Client()
+	if err != nil {
+		c.errors(err)
+		return
+	}
+	defer client.Close()
+	waiting, cancel := context.WithTimeout(ctx, sampleTimeout)
+	defer cancel()
+	ends, err := latestOffsets(waiting, client, topic)
+	var got []*queue.Message
+	if err == nil && len(ends) > 0 {
+		client.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: ends})
+		fetches := client.PollRecords(waiting, sampleSize)
+		for _, r := range fetches.Records() {
+			got = append(got, messageOf(r))
+		}
+		err = fetches.Err()
+	}
+	switch {
+	case len(got) > 0:
+		c.messages(ctx, ledger, got)
+	case errors.Is(err, kerr.UnknownTopicOrPartition): // The worker's own check reports this.
+	case err != nil && waiting.Err() == nil:
+		c.errors(fmt.Errorf("the records of the topic %s cannot be read: %w", topic, err))
+	case err == nil && len(ends) == 0:
+		c.note(true, "the topic "+topic+" is empty, so no message was checked", "")
+	default: // The broker is slow, or an open transaction hides the latest records.
+		c.note(true, "no record of "+topic+" could be read in five seconds, so no message was checked", "")
+	}
+}
+
+// latestOffsets returns the offsets of the latest records in each non-empty partition.
+func latestOffsets(ctx context.Context, client *kgo.Client, topic string) (map[int32]kgo.Offset, error) {
+	admin := kadm.NewClient(client)
+	starts, err := admin.ListStartOffsets(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	ends, err := admin.ListEndOffsets(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	found := map[int32]kgo.Offset{}
+	ends.Each(func(end kadm.ListedOffset) {
+		if start, ok := starts.Lookup(topic, end.Partition); ok && start.Offset < end.Offset {
+			found[end.Partition] = kgo.NewOffset().At(max(start.Offset, end.Offset-sampleSize))
+		}
+	})
+	return found, ends.Error()
+}
+
+// messageOf converts the parts of a record that determine its key and age.
+func messageOf(r *kgo.Record) *queue.Message {
+	m := &queue.Message{ID: fmt.Sprintf("%s/%d/%d", r.Topic, r.Partition, r.Offset), Body: r.Value, SentAt: r.Timestamp}
+	m.Topic, m.RecordKey = r.Topic, r.Key
+	for _, h := range r.Headers {
+		m.Attributes = append(m.Attributes, queue.Attribute{Name: h.Key, Value: h.Value, Binary: !utf8.Valid(h.Value)})
+	}
+	return m
+}
+
+// operationOf returns the operation of a sampled message, or "" if that is not known.
+// Unlike redrive, doctor checks a whole worker. So a single --operation says that the worker has no other.
+func (c *checkup) operationOf(m *queue.Message) string {
+	routing := c.Worker.Routing
+	if len(routing.Operations) == 1 {
+		routing.Untyped = routing.Operations[0]
+	}
+	return routing.OperationOf(m)
+}
+
+// typeOf says which operation a sampled message asks for. It says nothing if that is the worker's only one.
+func (c *checkup) typeOf(m *queue.Message) []Finding {
+	const attribute = queue.DefaultOperationAttribute
+	const refused = "dead-letters them as " + deadletter.UnknownOperation
+	name, _, err := m.Attribute(attribute)
+	switch operation := c.operationOf(m); {
+	case err != nil:
+		return []Finding{{true, "would be refused: " + err.Error(), ""}}
+	case operation != "" && len(c.Worker.Operations) == 1:
+		return nil
+	case operation != "":
+		return []Finding{{false, fmt.Sprintf("ask for the operation %q", operation), ""}}
+	case name == "":
+		return []Finding{{
+			false, "have no attribute " + attribute,
+			`that is fine if the worker has a RoutingKey, or a route with the type ""; otherwise it ` + refused,
+		}}
+	}
+	return []Finding{{
+		false, fmt.Sprintf("have the type %.100q, which no flag names", name),
+		"if the worker has a route for it, add --operation or --type; otherwise it " + refused,
+	}}
+}
+
+// routes reports the routes of a worker that has answered a probe, and the flags that contradict them.
+func (c *checkup) routes(a pathbody.Arrival) {
+	actual := operator.Routing{Operations: a.Serves(), Types: map[string]string{}, Untyped: a.Types[""]}
+	for name, operation := range a.Types {
+		if name != "" && name != operation {
+			actual.Types[name] = operation
+		}
+	}
+	fix := "give doctor, redrive and console these flags: " + flagsOf(actual)
+	if what := fmt.Sprintf("the worker has routes for %q", a.Routes); !c.reported(what) {
+		c.note(len(a.Routes) > 0, what, fix)
+	}
+	claimed := map[string]string{"": c.Worker.Untyped}
+	maps.Copy(claimed, c.Worker.Types)
+	for _, name := range slices.Sorted(maps.Keys(claimed)) {
+		what := fmt.Sprintf("the flags give the type %q to %q, but the worker does not: "+
+			"redrive could read another operation's record", name, claimed[name])
+		c.wrong(claimed[name] != "" && claimed[name] != a.Types[name] && !c.reported(what), what, fix)
+	}
+}
+
+func flagsOf(r operator.Routing) string {
+	var flags []string
+	for _, operation := range r.Operations {
+		flags = append(flags, fmt.Sprintf("--operation %q", operation))
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.Types)) {
+		flags = append(flags, fmt.Sprintf("--type %q", name+"="+r.Types[name]))
+	}
+	if r.Untyped != "" {
+		flags = append(flags, fmt.Sprintf("--untyped %q", r.Untyped))
+	}
+	return strings.Join(flags, " ")
 }

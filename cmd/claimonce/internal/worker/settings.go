@@ -1,14 +1,20 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
+	"time"
 
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/smithy-go"
 
+	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/ops/operator"
+	operatorsqs "github.com/claimonce/claimonce/ops/operator/sqs"
 )
 
 // Settings describe a worker. It receives from SQS if Queue is set, and otherwise from Kafka.
@@ -60,4 +66,64 @@ func (s *Settings) OpenQueue(ctx context.Context, logger *slog.Logger) (operator
 		return s.kafkaQueue(logger), nil
 	}
 	return s.sqsQueue(ctx)
+}
+
+// ErrNoDeadLetters means that neither the queue nor a flag names a dead-letter queue.
+var ErrNoDeadLetters = errors.New("the queue has no redrive policy: name its dead-letter queue with --dead-letters")
+
+// SQSConfig returns the queue's URL and its source's configuration.
+func (s *Settings) SQSConfig(ctx context.Context) (url string, cfg sqs.Config, err error) {
+	cfg = sqs.Config{WaitTime: 2 * time.Second, Envelope: sqs.SNS} // Other bodies pass through the envelope.
+	if url, err = s.QueueURL(ctx, s.Queue); err == nil && s.DeadLetters != "" {
+		cfg.DeadLetterURL, err = s.QueueURL(ctx, s.DeadLetters)
+	}
+	return url, cfg, err
+}
+
+func (s *Settings) sqsQueue(ctx context.Context) (operator.Queue, error) {
+	url, cfg, err := s.SQSConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	source, err := sqs.New(s.SQS, url, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = source.Close(ctx) }() // It holds no messages.
+	if cfg.DeadLetterURL == "" {
+		if cfg.DeadLetterURL, err = source.DeadLetterURL(ctx); err != nil || cfg.DeadLetterURL == "" {
+			return nil, cmp.Or(err, ErrNoDeadLetters)
+		}
+	}
+	return operatorsqs.Queue{Client: s.SQS, URL: url, DeadLetterURL: cfg.DeadLetterURL}, nil
+}
+
+// QueueURL looks up a queue's name. It returns a URL unchanged.
+func (s *Settings) QueueURL(ctx context.Context, name string) (string, error) {
+	if strings.Contains(name, "://") {
+		return name, nil
+	}
+	out, err := s.SQS.GetQueueUrl(ctx, &awssqs.GetQueueUrlInput{QueueName: &name})
+	if err != nil {
+		return "", s.QueueError(name, err)
+	}
+	return *out.QueueUrl, nil
+}
+
+// QueueError tells an unreachable server from an unknown queue, because their fixes differ.
+func (s *Settings) QueueError(name string, err error) error {
+	api, answered := errors.AsType[smithy.APIError](err)
+	at := "in region " + s.SQS.Options().Region
+	if url := s.SQS.Options().BaseEndpoint; url != nil {
+		at = "at " + *url
+	}
+	switch {
+	case !answered:
+		return fmt.Errorf("SQS %s does not answer; check the network, and AWS_ENDPOINT_URL if it is set: %w", at, err)
+	case strings.Contains(api.ErrorCode(), "NonExistentQueue"), strings.Contains(api.ErrorCode(), "QueueDoesNotExist"):
+		return fmt.Errorf("there is no queue %s %s, or these credentials may not see it; "+
+			"check name, region and account: %w", name, at, err)
+	}
+	return fmt.Errorf("SQS %s answers, but not about the queue %s; "+
+		"check credentials, and that they allow sqs:GetQueueUrl and sqs:GetQueueAttributes: %w", at, name, err)
 }

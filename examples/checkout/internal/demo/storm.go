@@ -8,11 +8,17 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // storm plays n payments and n kills, lets the shop recover, and prints the report.
@@ -93,6 +99,112 @@ func (s *system) awaitRecovery(ctx context.Context, c *customers) error {
 		hopeless := dead > 0 || compare(nil, charges).DoubleCharges > 0
 		if hopeless || time.Now().After(deadline) || !retry.Sleep(ctx, time.Second) {
 			return fmt.Errorf("gave up: %d customers waiting, %d messages queued, %d dead", waiting, queued, dead)
+		}
+	}
+}
+
+// customers do with package client what the page does with pay.js.
+type customers struct {
+	url     string
+	http    http.Client
+	visits  sync.WaitGroup
+	waiting atomic.Int64
+
+	mu       sync.Mutex
+	receipts map[string][]string // by key: the id that each visit saw, or ""
+	err      error               // why the first visit without a receipt ended
+}
+
+type payment struct {
+	Status  string
+	Receipt string
+}
+
+// visit pays in the background, after a delay.
+func (c *customers) visit(ctx context.Context, delay time.Duration, key, card string) {
+	c.waiting.Add(1)
+	c.visits.Go(func() {
+		defer c.waiting.Add(-1)
+		retry.Sleep(ctx, delay)
+		p, err := c.call(ctx, http.MethodPost, "/payments", key, fmt.Sprintf(`{"item":"coffee","card":%q}`, card))
+		for err == nil && p.Status != "paid" && p.Status != "failed" && retry.Sleep(ctx, 2*time.Second) {
+			p, err = c.call(ctx, http.MethodGet, "/payments/"+key, key, "")
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.receipts[key] = append(c.receipts[key], p.Receipt)
+		if c.err == nil && ctx.Err() == nil {
+			c.err = err
+		}
+	})
+}
+
+func (c *customers) call(ctx context.Context, method, path, key, body string) (p payment, _ error) {
+	req, err := http.NewRequestWithContext(ctx, method, c.url+path, strings.NewReader(body))
+	if err != nil {
+		return p, err
+	}
+	req.Header.Set("Idempotency-Key", key)
+	req.Header.Set("Cookie", customerCookie+"=buyer-of-"+key)
+	resp, err := c.http.Do(req)
+	if errors.Is(err, client.ErrUnknown) && retry.Sleep(ctx, time.Second) {
+		return c.call(ctx, method, path, key, body)
+	} else if err != nil {
+		return p, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode/100 != 2 {
+		return p, fmt.Errorf("%s %s: %s", method, path, resp.Status)
+	}
+	err = json.NewDecoder(resp.Body).Decode(&p)
+	return p, err
+}
+
+// The example's README explains the fields of a report.
+type report struct {
+	Payments      int     `json:"payments"`
+	Charges       int     `json:"charges"`
+	DoubleCharges int     `json:"double_charges"`
+	Lost          int     `json:"lost"`
+	Replayed      int64   `json:"replayed"`
+	Unknown       int     `json:"unknown"`
+	Seconds       float64 `json:"seconds"`
+}
+
+// compare checks the receipts that customers saw against the provider's. It believes nothing that claimonce stored.
+func compare(seen, charged map[string][]string) report {
+	r := report{Payments: len(seen)}
+	for _, ids := range charged {
+		r.Charges += len(ids)
+		r.DoubleCharges += len(ids) - 1
+	}
+	for key, ids := range seen {
+		if slices.ContainsFunc(ids, func(id string) bool { return !slices.Contains(charged[key], id) }) {
+			r.Lost++
+		}
+	}
+	return r
+}
+
+func (r report) verdict() error {
+	if r.Charges != r.Payments || r.DoubleCharges+r.Lost+r.Unknown > 0 {
+		return errors.New("not every payment was charged once and resolved")
+	}
+	return nil
+}
+
+// countUnresolved counts the records of the API and the worker that still need work.
+func countUnresolved(ctx context.Context) (unresolved int, _ error) {
+	records := dynamo.Table(table)
+	for q := (store.Query{Whole: true}); ; {
+		page, err := records.List(ctx, q)
+		for _, rec := range page.Records {
+			if rec.State != store.StateCompleted || rec.Undispatched() {
+				unresolved++
+			}
+		}
+		if q.Page = page.Next; q.Page == "" {
+			return unresolved, err
 		}
 	}
 }

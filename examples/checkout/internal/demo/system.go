@@ -2,16 +2,28 @@ package demo
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+
 	"github.com/claimonce/claimonce/examples/checkout/shop"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 const (
@@ -83,4 +95,81 @@ func (s *system) charges(ctx context.Context) (map[string][]string, error) {
 		byKey[receipt.Operation] = append(byKey[receipt.Operation], receipt.ID)
 	}
 	return byKey, err
+}
+
+const queueName = "work"
+
+// openAWS serves a queue and a table from memory. It points the SDK of this process and of its children at them.
+func (s *system) openAWS(ctx context.Context) (queueURL string, err error) {
+	socket, err := s.aws.Listen("127.0.0.1:0") //nolint:contextcheck // It serves until the process ends.
+	if err != nil {
+		return "", err
+	}
+	for name, value := range map[string]string{
+		"AWS_ENDPOINT_URL": socket.URL(), "AWS_ENDPOINT_URL_SQS": socket.URL(),
+		"AWS_ENDPOINT_URL_DYNAMODB": socket.URL(), "AWS_REGION": "us-east-1",
+		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "", "AWS_PROFILE": "",
+		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_SESSION_TOKEN": "",
+	} {
+		if err := os.Setenv(name, value); err != nil {
+			return "", err
+		}
+	}
+	env, err := config.LoadDefaultConfig(ctx)
+	if err != nil {
+		return "", err
+	}
+	queueURL, _, queueErr := stage.MakeQueues(ctx, sqs.NewFromConfig(env), queueName, "replies")
+	_, tableErr := dynamo.Setup(ctx, dynamodb.NewFromConfig(env), table)
+	return queueURL, errors.Join(queueErr, tableErr)
+}
+
+// backlog counts the messages in the queue, and in its dead-letter queue.
+func (s *system) backlog() (queued, dead int) {
+	return len(s.aws.Messages(queueName)), len(s.aws.Messages(queueName + "-dlq"))
+}
+
+// The network lies between the customers and the API. It loses responses after the API has done its work.
+type network struct {
+	api         http.Handler
+	lossPercent atomic.Int64
+	replayed    atomic.Int64
+
+	mu        sync.Mutex
+	responses map[string][]string // by key
+}
+
+func (n *network) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	response := httptest.NewRecorder()
+	n.api.ServeHTTP(response, r)
+	lost := rand.Int64N(100) < n.lossPercent.Load()
+	if key := r.Header.Get("Idempotency-Key"); key != "" {
+		n.note(key, response, lost)
+	}
+	if lost {
+		panic(http.ErrAbortHandler)
+	}
+	maps.Copy(w.Header(), response.Header())
+	w.WriteHeader(response.Code)
+	_, _ = response.Body.WriteTo(w)
+}
+
+func (n *network) note(key string, response *httptest.ResponseRecorder, lost bool) {
+	text := fmt.Sprint(response.Code, " ", http.StatusText(response.Code))
+	if response.Header().Get("Idempotent-Replayed") == "true" {
+		n.replayed.Add(1)
+		text += ", replayed"
+	}
+	if lost {
+		text += ", dropped"
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.responses[key] = append(n.responses[key], text)
+}
+
+func (n *network) log(key string) []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.responses[key]
 }

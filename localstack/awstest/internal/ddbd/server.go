@@ -3,9 +3,17 @@ package ddbd
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
+	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/expr"
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
@@ -102,4 +110,183 @@ func run[I any](s *Server, body []byte, f func(*I) (any, error)) (any, *wire.Err
 		return nil, wireError(err)
 	}
 	return out, nil
+}
+
+// Items returns a table's items as plain Go values in scan order, or nil if there is no such table. It is not billed.
+func (s *Server) Items(table string) []map[string]any {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t := s.tables[table]
+	if t == nil {
+		return nil
+	}
+	items := []map[string]any{}
+	for row := range t.rows.from(rowKey{}) {
+		items = append(items, row.item.Plain())
+	}
+	return items
+}
+
+// valueMap is ExpressionAttributeValues: a bad value's message names its placeholder.
+type valueMap map[string]attr.Value
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (m *valueMap) UnmarshalJSON(b []byte) error {
+	var raw map[string]json.RawMessage
+	if err := json.Unmarshal(b, &raw); err != nil || raw == nil {
+		return err
+	}
+	*m = make(valueMap, len(raw))
+	for _, key := range slices.Sorted(maps.Keys(raw)) {
+		var v attr.Value
+		if err := v.UnmarshalJSON(raw[key]); err != nil {
+			if e, ok := err.(*attr.Error); ok {
+				return &attr.Error{
+					Message: "ExpressionAttributeValues contains invalid value: " + e.Message + " for key " + key,
+				}
+			}
+			return err
+		}
+		(*m)[key] = v
+	}
+	return nil
+}
+
+// placeholders is the part that all requests with expressions share.
+type placeholders struct {
+	ExpressionAttributeNames  map[string]string
+	ExpressionAttributeValues valueMap
+}
+
+// expression is an expression parameter by name; Text is nil where it was not given.
+type expression struct {
+	name string
+	text *string
+}
+
+// params checks that placeholders come with an expression that can use them.
+func (p placeholders) params(expressions ...expression) (*expr.Params, error) {
+	given, withValues := false, []string{}
+	for _, e := range expressions {
+		given = given || e.text != nil
+		if e.name == "ProjectionExpression" {
+			continue
+		}
+		if e.text != nil {
+			withValues = nil
+		} else if withValues != nil {
+			withValues = append(withValues, e.name)
+		}
+	}
+	if p.ExpressionAttributeNames != nil && !given {
+		return nil, invalid("ExpressionAttributeNames can only be specified when using expressions")
+	}
+	if p.ExpressionAttributeValues != nil && withValues != nil {
+		verb := " is null"
+		if len(withValues) > 1 {
+			verb = " are null"
+		}
+		return nil, invalid("ExpressionAttributeValues can only be specified when using expressions: %s%s",
+			strings.Join(withValues, " and "), verb)
+	}
+	return expr.NewParams(p.ExpressionAttributeNames, p.ExpressionAttributeValues)
+}
+
+// legacy catches the parameters that predate expressions, so that a client still using them gets an error and not a
+// write without its condition.
+type legacy struct {
+	Expected, AttributeUpdates, AttributesToGet, ConditionalOperator json.RawMessage
+	KeyConditions, QueryFilter, ScanFilter                           json.RawMessage
+}
+
+func (l legacy) check() error {
+	for name, given := range map[string]json.RawMessage{
+		"Expected": l.Expected, "AttributeUpdates": l.AttributeUpdates, "AttributesToGet": l.AttributesToGet,
+		"ConditionalOperator": l.ConditionalOperator, "KeyConditions": l.KeyConditions,
+		"QueryFilter": l.QueryFilter, "ScanFilter": l.ScanFilter,
+	} {
+		if given != nil && string(given) != "null" {
+			return unsupported("the legacy parameter " + name + " (use an expression)")
+		}
+	}
+	return nil
+}
+
+const (
+	codePrefix       = "com.amazonaws.dynamodb.v20120810#"
+	codeValidation   = "com.amazon.coral.validate#ValidationException"
+	codeSerial       = "com.amazon.coral.service#SerializationException"
+	codeUnknown      = "com.amazon.coral.service#UnknownOperationException"
+	codeConditional  = codePrefix + "ConditionalCheckFailedException"
+	codeCancelled    = codePrefix + "TransactionCanceledException"
+	codeMismatch     = codePrefix + "IdempotentParameterMismatchException"
+	codeNotFound     = codePrefix + "ResourceNotFoundException"
+	codeInUse        = codePrefix + "ResourceInUseException"
+	conditionMessage = "The conditional request failed"
+)
+
+func refuse(code, format string, args ...any) *wire.Error {
+	return &wire.Error{Status: http.StatusBadRequest, Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+func invalid(format string, args ...any) *wire.Error {
+	return refuse(codeValidation, format, args...)
+}
+
+// badValue returns the service's validation error for one parameter.
+func badValue(value, member, constraint string) *wire.Error {
+	return invalid("1 validation error detected: Value %s at '%s' failed to satisfy constraint: %s",
+		value, member, constraint)
+}
+
+func missingMember(member string) *wire.Error {
+	return badValue("null", member, "Member must not be null")
+}
+
+// oneOf refuses a value that is given and not in the set.
+func oneOf(value, member string, set ...string) error {
+	if value == "" || slices.Contains(set, value) {
+		return nil
+	}
+	return badValue("'"+value+"'", member, "Member must satisfy enum value set: ["+strings.Join(set, ", ")+"]")
+}
+
+func unsupported(what string) *wire.Error {
+	return invalid("%s is not supported by awstest", what)
+}
+
+// wireError turns what handlers and parsers return into what the client sees.
+func wireError(err error) *wire.Error {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
+		return e
+	}
+	if e, ok := errors.AsType[*attr.Error](err); ok {
+		return invalid("%s", e.Message)
+	}
+	if e, ok := errors.AsType[*expr.Error](err); ok {
+		return invalid("%s", e.Message)
+	}
+	return &wire.Error{
+		Status: http.StatusInternalServerError, Code: codePrefix + "InternalServerError", Message: err.Error(),
+	}
+}
+
+// decodeError distinguishes an invalid value from JSON of the wrong shape, as the service does.
+func decodeError(err error) *wire.Error {
+	if _, ok := errors.AsType[*attr.Error](err); ok {
+		return wireError(err)
+	}
+	return refuse(codeSerial, "%s", err.Error())
+}
+
+// checkRange rejects a number out of bounds. A negative bound means no bound.
+func checkRange(n int, member string, low, high int) error {
+	value := fmt.Sprintf("'%d'", n)
+	if n < low {
+		return badValue(value, member, fmt.Sprintf("Member must have value greater than or equal to %d", low))
+	}
+	if high >= 0 && n > high {
+		return badValue(value, member, fmt.Sprintf("Member must have value less than or equal to %d", high))
+	}
+	return nil
 }

@@ -163,3 +163,173 @@ func (x *index) replace(t *table, old, item attr.Item) {
 		x.rows.put(newKey, newEntry)
 	}
 }
+
+const (
+	maxHashKey = 2048
+	maxSortKey = 1024
+)
+
+// checkKey validates a Key parameter: the key's attributes and nothing else.
+func (t *table) checkKey(key attr.Item) error {
+	return t.keys.check(key)
+}
+
+func (k keySchema) check(key attr.Item) error {
+	attrs := k.attrs()
+	if len(key) != len(attrs) {
+		return invalid("The provided key element does not match the schema")
+	}
+	for i, a := range attrs {
+		v := key[a.name]
+		if v.Kind != a.kind {
+			return invalid("The provided key element does not match the schema")
+		}
+		if emptyKey(v) {
+			return emptyKeyError(a, v)
+		}
+		if err := checkKeySize(v, i == 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func emptyKey(v attr.Value) bool { return v.Kind != attr.KindN && v.Str == "" }
+
+func emptyKeyError(a keyAttr, v attr.Value) error {
+	return invalid("One or more parameter values are not valid. "+
+		"The AttributeValue for a key attribute cannot contain an empty %s value. Key: %s", kindWord(v.Kind), a.name)
+}
+
+func kindWord(k attr.Kind) string {
+	if k == attr.KindB {
+		return "binary"
+	}
+	return "string"
+}
+
+func checkKeySize(v attr.Value, hash bool) error {
+	switch {
+	case v.Kind == attr.KindN:
+		return nil
+	case hash && len(v.Str) > maxHashKey:
+		// The service's message lacks the blank too.
+		return invalid("One or more parameter values were invalid: "+
+			"Size of hashkey has exceeded the maximum size limit of%d bytes", maxHashKey)
+	case !hash && len(v.Str) > maxSortKey:
+		return invalid("One or more parameter values were invalid: "+
+			"Aggregated size of all range keys has exceeded the size limit of %d bytes", maxSortKey)
+	}
+	return nil
+}
+
+// checkItem validates an item about to be put: the table's keys and those of its indexes.
+func (t *table) checkItem(item attr.Item) error {
+	for i, a := range t.keys.attrs() {
+		v, ok := item[a.name]
+		switch {
+		case !ok:
+			return invalid("One or more parameter values were invalid: Missing the key %s in the item", a.name)
+		case v.Kind != a.kind:
+			return invalid("One or more parameter values were invalid: "+
+				"Type mismatch for key %s expected: %s actual: %s", a.name, a.kind, v.Kind)
+		}
+		if err := checkKeySize(v, i == 0); err != nil {
+			return err
+		}
+	}
+	return t.checkIndexKeys(nil, item)
+}
+
+// checkIndexKeys refuses values that an index could not hold. An absent attribute is fine: the item then stays out of
+// the index. A value that is unchanged from old is fine too, because it may predate the index.
+func (t *table) checkIndexKeys(old, item attr.Item) error {
+	for _, x := range t.indexes {
+		for i, a := range x.keys.attrs() {
+			v, ok := item[a.name]
+			switch {
+			case !ok || v.Equal(old[a.name]):
+				continue
+			case v.Kind != a.kind:
+				return invalid("One or more parameter values were invalid: "+
+					"Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s",
+					a.name, a.kind, v.Kind, x.name)
+			case emptyKey(v):
+				return invalid("One or more parameter values are not valid. "+
+					"A value specified for a secondary index key is not supported. "+
+					"The AttributeValue for a key attribute cannot contain an empty %s value. "+
+					"IndexName: %s, IndexKey: %s", kindWord(v.Kind), x.name, a.name)
+			}
+			if err := checkKeySize(v, i == 0); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// change remembers what a write replaced, so that a stale read can undo it.
+type change struct {
+	at  time.Time
+	key rowKey
+	old attr.Item
+}
+
+// record notes a write for stale reads and forgets what is too old for any.
+func (t *table) record(k rowKey, old attr.Item, lag time.Duration) {
+	if lag <= 0 {
+		t.journal = nil
+		return
+	}
+	now := time.Now()
+	keep := 0
+	for keep < len(t.journal) && now.Sub(t.journal[keep].at) > lag {
+		keep++
+	}
+	t.journal = append(t.journal[keep:], change{now, k, old})
+}
+
+// staleItem is the item as it was when the lag began.
+func (t *table) staleItem(k rowKey, lag time.Duration) attr.Item {
+	since := time.Now().Add(-lag)
+	for _, c := range t.journal {
+		if c.at.After(since) && c.key == k {
+			return c.old
+		}
+	}
+	return t.rows.get(k)
+}
+
+// staleCopy is the whole table as it was when the lag began; the table itself while
+// nothing was written since.
+func (t *table) staleCopy(lag time.Duration) *table {
+	since := time.Now().Add(-lag)
+	first := len(t.journal)
+	for first > 0 && t.journal[first-1].at.After(since) {
+		first--
+	}
+	if lag <= 0 || first == len(t.journal) {
+		return t
+	}
+	past := *t
+	for i, bucket := range t.rows.buckets {
+		past.rows.buckets[i] = append([]row(nil), bucket...)
+	}
+	for i := len(t.journal) - 1; i >= first; i-- {
+		past.rows.put(t.journal[i].key, t.journal[i].old)
+	}
+	past.indexes = make([]*index, len(t.indexes))
+	for i, x := range t.indexes {
+		copied := &index{name: x.name, keys: x.keys, projection: x.projection}
+		copied.fill(&past)
+		past.indexes[i] = copied
+	}
+	return &past
+}
+
+// fill builds the index from the table's items.
+func (x *index) fill(t *table) {
+	for r := range t.rows.from(rowKey{}) {
+		x.replace(t, nil, r.item)
+	}
+}

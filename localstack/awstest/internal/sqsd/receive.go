@@ -1,7 +1,12 @@
 package sqsd
 
 import (
+	"container/heap"
 	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
@@ -125,3 +130,142 @@ func (p *poll) start(q *queue, now time.Time) {
 // nothing.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
 const maxInFlight = 120_000
+
+// take hands out up to limit messages; called with mu held, after settle.
+func (s *Server) take(q *queue, limit int, visibility time.Duration, now time.Time) []*message {
+	var got []*message
+	if q.fifo {
+		got = s.takeGroups(q, limit, visibility, now)
+	} else {
+		for len(got) < limit && q.ready.Len() > 0 {
+			m := heap.Pop(&q.ready).(*message) //nolint:forcetypeassert // a pile holds nothing else
+			if s.handOut(q, m, visibility, now) {
+				got = append(got, m)
+			}
+		}
+	}
+	for _, m := range got { // only now: with a visibility of 0 a message would be taken again and again
+		q.place(m, now)
+	}
+	return got
+}
+
+// takeGroups takes as many messages of one group as it can before the next group's.
+func (s *Server) takeGroups(q *queue, limit int, visibility time.Duration, now time.Time) []*message {
+	var got []*message
+	for _, g := range q.open(now) {
+		for _, m := range slices.Clone(g.list) {
+			if len(got) == limit {
+				return got
+			}
+			if m.visible.After(now) {
+				break // delayed; what was sent later must not overtake it
+			}
+			if s.handOut(q, m, visibility, now) {
+				got = append(got, m)
+			}
+		}
+	}
+	return got
+}
+
+// handOut marks a message as received, unless it is too old or has to go to the dead-letter queue instead.
+func (s *Server) handOut(q *queue, m *message, visibility time.Duration, now time.Time) bool {
+	if q.expired(m, now) {
+		q.remove(m)
+		return false
+	}
+	if s.bury(q, m, now) {
+		return false
+	}
+	if m.receives == 0 {
+		m.firstSeen = now
+	}
+	m.receives++
+	m.received, m.visible = now, now.Add(visibility)
+	m.handle = s.newHandle(q, m)
+	q.launch(m)
+	return true
+}
+
+type receiveOutput struct {
+	Messages []received `json:",omitempty"`
+}
+
+// received is a message as it is handed out.
+type received struct {
+	MessageID              string `json:"MessageId"`
+	ReceiptHandle          string
+	Body                   string
+	MD5OfBody              string
+	Attributes             map[string]string    `json:",omitempty"`
+	MessageAttributes      map[string]attribute `json:",omitempty"`
+	MD5OfMessageAttributes string               `json:",omitempty"` // of those that are returned
+}
+
+// view is the message as a receive answers it: attributes only if they were asked for.
+func (m *message) view(q *queue, in receiveInput, account string) received {
+	out := received{
+		MessageID:         m.id,
+		ReceiptHandle:     m.handle,
+		Body:              m.body,
+		MD5OfBody:         md5Hex(m.body),
+		MessageAttributes: map[string]attribute{},
+	}
+	for name, a := range m.attributes {
+		if asked(in.MessageAttributeNames, name) {
+			out.MessageAttributes[name] = a
+		}
+	}
+	out.MD5OfMessageAttributes = attributesMD5(out.MessageAttributes)
+	names := slices.Concat(in.AttributeNames, in.MessageSystemAttributeNames)
+	out.Attributes = m.systemAttributes(q, account)
+	maps.DeleteFunc(out.Attributes, func(name, _ string) bool {
+		return !slices.Contains(names, name) && !slices.Contains(names, "All")
+	})
+	return out
+}
+
+func (m *message) systemAttributes(q *queue, account string) map[string]string {
+	all := map[string]string{
+		"SenderId": account, "SentTimestamp": millis(m.sent), "ApproximateReceiveCount": strconv.Itoa(m.receives),
+		"ApproximateFirstReceiveTimestamp": millis(m.firstSeen),
+	}
+	if q.fifo {
+		all["MessageDeduplicationId"], all["SequenceNumber"] = m.dedup, m.sequence()
+	}
+	if m.group != "" {
+		all["MessageGroupId"] = m.group
+	}
+	if m.source != "" {
+		all["DeadLetterQueueSourceArn"] = m.source
+	}
+	for name, a := range m.system {
+		all[name] = a.text()
+	}
+	return all
+}
+
+// checkNames refuses unknown attribute names. The older parameter AttributeNames may also name queue attributes.
+func (in receiveInput) checkNames() *wire.Error {
+	known := []string{
+		"All", "SenderId", "SentTimestamp", "ApproximateReceiveCount",
+		"ApproximateFirstReceiveTimestamp", "SequenceNumber",
+		"MessageDeduplicationId", "MessageGroupId", "AWSTraceHeader", "DeadLetterQueueSourceArn",
+	}
+	for _, name := range in.MessageSystemAttributeNames {
+		if !slices.Contains(known, name) {
+			return refuse("InvalidAttributeName", "Unknown Attribute %s.", name)
+		}
+	}
+	return nil
+}
+
+// asked reports whether names select an attribute: by its name, by a prefix followed by .*, or by asking for all.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html#SQS-ReceiveMessage-request-MessageAttributeNames
+func asked(names []string, name string) bool {
+	return slices.ContainsFunc(names, func(n string) bool {
+		prefix, wild := strings.CutSuffix(n, ".*")
+		return n == "All" || n == name || wild && strings.HasPrefix(name, prefix)
+	})
+}

@@ -3,8 +3,11 @@ package sqsd
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"net/http"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
@@ -105,4 +108,147 @@ func (s *Server) find(url string) (*queue, *wire.Error) {
 func cutLast(s string, sep byte) (before, after string) {
 	i := strings.LastIndexByte(s, sep)
 	return s[:max(i, 0)], s[i+1:]
+}
+
+// codePrefix stands before the codes of errors that the SDK's model knows.
+const codePrefix = "com.amazonaws.sqs#"
+
+// queryCode is what a modelled error was called in the older query protocol; "": the model does not know the error.
+func queryCode(code string) string {
+	switch code {
+	case "QueueDoesNotExist":
+		return "AWS.SimpleQueueService.NonExistentQueue"
+	case "QueueNameExists":
+		return "QueueAlreadyExists"
+	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound":
+		return "KMS." + strings.TrimPrefix(code, "Kms") + "Exception"
+	case "KmsOptInRequired":
+		return "KMS.OptInRequired"
+	case "KmsThrottled":
+		return "KMS.ThrottlingException"
+	case "MessageNotInflight", "TooManyEntriesInBatchRequest", "EmptyBatchRequest", "BatchEntryIdsNotDistinct",
+		"InvalidBatchEntryId", "BatchRequestTooLong", "UnsupportedOperation":
+		return "AWS.SimpleQueueService." + code
+	case "ReceiptHandleIsInvalid", "OverLimit", "InvalidMessageContents",
+		"InvalidAttributeName", "InvalidAttributeValue",
+		"InvalidAddress", "ResourceNotFoundException", "RequestThrottled":
+		return code
+	}
+	return ""
+}
+
+// QueryError returns the x-amzn-query-error header for an error code. ok is false if the code has none. SDKs report the
+// header's code instead of the body's.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-json-faqs.html
+func QueryError(code string) (value string, ok bool) {
+	q := queryCode(plain(code))
+	return q + ";Sender", q != ""
+}
+
+func plain(code string) string { return strings.TrimPrefix(code, codePrefix) }
+
+func refuse(code, format string, args ...any) *wire.Error {
+	if queryCode(code) != "" {
+		code = codePrefix + code
+	}
+	return &wire.Error{Status: http.StatusBadRequest, Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+func missing(parameter string) *wire.Error {
+	return refuse("MissingParameter", "The request must contain the parameter %s.", parameter)
+}
+
+// badValue returns SQS's validation error for one parameter.
+func badValue(value any, parameter, reason string, args ...any) *wire.Error {
+	return refuse("InvalidParameterValue", "Value %v for parameter %s is invalid. Reason: %s",
+		value, parameter, fmt.Sprintf(reason, args...))
+}
+
+func noQueue() *wire.Error {
+	return refuse("QueueDoesNotExist", "The specified queue does not exist.")
+}
+
+type batchInput[T any] struct {
+	QueueUrl string
+	Entries  []T
+}
+
+// checkBatch holds the rules that all batches share.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessageBatch.html#API_SendMessageBatch_Errors
+func checkBatch(ids []string) *wire.Error {
+	if len(ids) == 0 {
+		return refuse("EmptyBatchRequest", "There should be at least one entry in the request.")
+	}
+	if len(ids) > 10 {
+		return refuse("TooManyEntriesInBatchRequest", "Maximum number of entries per request are 10. You have sent %d.",
+			len(ids))
+	}
+	seen := map[string]bool{}
+	for _, id := range ids {
+		if !madeOf(id, 80, "_-") {
+			return refuse("InvalidBatchEntryId", "A batch entry id can only contain alphanumeric characters, "+
+				"hyphens and underscores. It can be at most 80 letters long.")
+		}
+		if seen[id] {
+			return refuse("BatchEntryIdsNotDistinct", "Id %s repeated.", id)
+		}
+		seen[id] = true
+	}
+	return nil
+}
+
+// results of a batch, as they are answered.
+type results struct {
+	Successful []any
+	Failed     []failure `json:",omitempty"`
+}
+
+type failure struct {
+	ID            string `json:"Id"`
+	SenderFault   bool
+	Code, Message string
+}
+
+type accepted struct {
+	ID string `json:"Id"`
+}
+
+func (r *results) ok(entry any) { r.Successful = append(r.Successful, entry) }
+
+// fail reports an entry as the sender's fault. Only injected faults blame the service.
+func (r *results) fail(id string, err *wire.Error) {
+	r.Failed = append(r.Failed, failure{ID: id, SenderFault: true, Code: plain(err.Code), Message: err.Message})
+}
+
+// Message is a snapshot of one queued message.
+type Message struct {
+	ID, Body          string
+	Attributes        map[string]string // binary values as base64
+	SentAt, VisibleAt time.Time
+	Receives          int
+	InFlight          bool
+	Group             string // MessageGroupId
+	DeadLetterOf      string // ARN of the queue that dead-lettered it
+}
+
+// Messages returns a snapshot of a queue in arrival order, or nil if there is no such queue.
+func (s *Server) Messages(name string) []Message {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	q := s.queues[name]
+	if q == nil {
+		return nil
+	}
+	out := []Message{}
+	for _, m := range q.all(time.Now()) {
+		attrs := map[string]string{}
+		for n, v := range m.attributes {
+			attrs[n] = v.text()
+		}
+		out = append(out, Message{
+			ID: m.id, Body: m.body, Attributes: attrs, SentAt: m.sent, VisibleAt: m.visible, Receives: m.receives,
+			InFlight: m.flying, Group: m.group, DeadLetterOf: m.source,
+		})
+	}
+	return out
 }

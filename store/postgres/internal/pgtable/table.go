@@ -1,11 +1,22 @@
 package pgtable
 
 import (
+	"cmp"
 	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"log/slog"
 	"strings"
 	"sync/atomic"
+	"time"
+	"unicode/utf8"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Table is the table that its name meant on the pool at the first call. A transaction with another search_path
@@ -55,4 +66,127 @@ func (t *Table) Query(ctx context.Context, db Querier, statement string, args []
 	}
 	t.ResetIfReadOnly(err)
 	return err
+}
+
+// CallTimeout ends a call on a connection that went silent, in time for a retry within the default lease.
+const CallTimeout = 10 * time.Second
+
+// A Querier is the pool, a [Table.Reader] or a transaction.
+type Querier interface {
+	QueryRow(ctx context.Context, statement string, args ...any) pgx.Row
+}
+
+// Query runs a statement that returns one row.
+func Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	autocommit := false
+	switch db.(type) {
+	case *pgxpool.Pool, reader:
+		autocommit = true
+	}
+	for {
+		// If the default isolation level is above READ COMMITTED, the loser of a race must repeat its statement.
+		const serializationFailure = "40001"
+		if err := db.QueryRow(ctx, statement, args...).Scan(into...); !autocommit || Code(err) != serializationFailure {
+			return Explain(ctx, err)
+		}
+	}
+}
+
+// Code returns the SQLSTATE of a server's error, or "". The codes are listed at
+// https://www.postgresql.org/docs/current/errcodes-appendix.html
+func Code(err error) string {
+	var refusal interface{ SQLState() string } // pgx and lib/pq
+	if errors.As(err, &refusal) {
+		return refusal.SQLState()
+	}
+	var fields interface{ Field(name byte) string } // bun's pgdriver
+	if errors.As(err, &fields) {
+		return fields.Field('C')
+	}
+	return ""
+}
+
+// Explain adds [store.ErrSetup] and advice to an error that only a person can fix.
+func Explain(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("%w: %w", ctx.Err(), err)
+	}
+	var advice string
+	switch Code(err) {
+	case "42P01": // undefined_table
+		// A second table would be empty, so the search_path comes first.
+		advice = "if claimonce has run before, correct the search_path or the database: with a new table, " +
+			"finished operations would run again; for a first start, " + runCreate + ", or use your own migration tool"
+	case "42703": // undefined_column
+		advice = `the table lacks a column: "claimonce table check" says how to add it`
+	case "3F000": // invalid_schema_name
+		advice = "create the schema that the search_path names"
+	case "42501": // insufficient_privilege
+		advice = "grant the privileges that docs/postgres.md lists"
+	case "28000", "28P01", "3D000": // invalid authorization, password or database
+		advice = "correct the user, password or database of the connection"
+	case "26000", "42P05": // a prepared statement is missing, or exists already
+		advice = "behind a connection pooler, add default_query_exec_mode=exec to the URL"
+	case "54000": // program_limit_exceeded
+		return fmt.Errorf("%w: %w", store.ErrTooLarge, err)
+	default:
+		return err
+	}
+	return setupError(err, advice)
+}
+
+func setupError(err error, advice string) error {
+	return fmt.Errorf("%w: %w: %s", store.ErrSetup, err, advice)
+}
+
+const escaped = "base64:"
+
+// Escape makes any bytes fit into text and jsonb, which refuse NUL and invalid UTF-8. Ordinary text stays readable.
+func Escape(s string) string {
+	if utf8.ValidString(s) && !strings.Contains(s, "\x00") && !strings.HasPrefix(s, escaped) {
+		return s
+	}
+	return escaped + base64.StdEncoding.EncodeToString([]byte(s))
+}
+
+// Unescape is the inverse of [Escape].
+func Unescape(s string) (string, error) {
+	encoded, ok := strings.CutPrefix(s, escaped)
+	if !ok {
+		return s, nil
+	}
+	raw, err := base64.StdEncoding.DecodeString(encoded)
+	return string(raw), err
+}
+
+// BatchSize is how many rows a statement handles by default.
+const BatchSize = 1000
+
+// Sweep repeats a statement until it finds less than a full batch. The statement gets arg as $1 and the batch size as
+// $2. It returns how many rows it found and how many it deleted.
+func (t *Table) Sweep(ctx context.Context, statement string, arg any) (total int, err error) {
+	for {
+		var found, deleted int
+		if err := t.Query(ctx, t.Pool, statement, []any{arg, BatchSize}, &found, &deleted); err != nil {
+			return total, err
+		}
+		if total += deleted; found < BatchSize {
+			return total, nil
+		}
+	}
+}
+
+// RunSweeper calls sweep now and about once a minute, until ctx ends. A nil logger means [slog.Default].
+func RunSweeper(ctx context.Context, logger *slog.Logger, sweep func(context.Context) (int, error)) {
+	logger = cmp.Or(logger, slog.Default())
+	for {
+		if _, err := sweep(ctx); err != nil && ctx.Err() == nil {
+			logger.ErrorContext(ctx, "expired rows were not deleted; the next try is in a minute", "err", err)
+		}
+		if !retry.Sleep(ctx, retry.Spread(time.Minute)) {
+			return
+		}
+	}
 }

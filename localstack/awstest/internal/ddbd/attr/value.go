@@ -1,6 +1,7 @@
 package attr
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -180,4 +181,169 @@ func (v Value) SortKey() string {
 		return v.Num.sortKey()
 	}
 	return v.Str
+}
+
+// Union returns the set v with the members of o added; both are sets of one type.
+func (v Value) Union(o Value) Value {
+	u := Value{
+		Kind: v.Kind,
+		Strs: slices.Concat(v.Strs, o.Strs),
+		Nums: slices.Concat(v.Nums, o.Nums),
+	}
+	u.normaliseSet()
+	return u
+}
+
+// Minus returns the set v without the members of o; ok is false when nothing is left,
+// since an empty set cannot be stored.
+func (v Value) Minus(o Value) (rest Value, ok bool) {
+	rest = v.Clone()
+	rest.Strs = slices.DeleteFunc(rest.Strs, func(s string) bool { return slices.Contains(o.Strs, s) })
+	rest.Nums = slices.DeleteFunc(rest.Nums, func(n Number) bool { return slices.Contains(o.Nums, n) })
+	return rest, len(rest.Strs)+len(rest.Nums) > 0
+}
+
+// Plain returns the value as a string, [json.Number], []byte, bool, nil, []string, []json.Number, [][]byte, []any or
+// map[string]any.
+func (v Value) Plain() any {
+	switch v.Kind {
+	case KindS:
+		return v.Str
+	case KindN:
+		return json.Number(v.Num.String())
+	case KindB:
+		return []byte(v.Str)
+	case KindBOOL:
+		return v.Bool
+	case KindSS:
+		return append([]string{}, v.Strs...)
+	case KindNS:
+		return each(v.Nums, func(n Number) json.Number { return json.Number(n.String()) })
+	case KindBS:
+		return each(v.Strs, func(s string) []byte { return []byte(s) })
+	case KindL:
+		return each(v.List, Value.Plain)
+	case KindM:
+		return v.Map.Plain()
+	default:
+		return nil
+	}
+}
+
+// Plain returns a copy of the item in plain Go types.
+func (i Item) Plain() map[string]any {
+	out := make(map[string]any, len(i))
+	for name, v := range i {
+		out[name] = v.Plain()
+	}
+	return out
+}
+
+func each[X, Y any](list []X, f func(X) Y) []Y {
+	out := make([]Y, len(list))
+	for i, x := range list {
+		out[i] = f(x)
+	}
+	return out
+}
+
+// MaxItemSize is the largest item in bytes, names included.
+const MaxItemSize = 400 << 10
+
+// MaxDepth is how many levels of lists and maps an attribute may nest.
+const MaxDepth = 32
+
+// Sizes follow
+// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/CapacityUnitCalculations.html
+const (
+	containerOverhead = 3
+	elementOverhead   = 1
+)
+
+// Size is the number of bytes the value is billed for.
+func (v Value) Size() int {
+	size := 0
+	switch v.Kind {
+	case KindN:
+		return v.Num.size()
+	case KindBOOL, KindNULL:
+		return 1
+	case KindSS, KindBS:
+		for _, s := range v.Strs {
+			size += len(s)
+		}
+	case KindNS:
+		for _, n := range v.Nums {
+			size += n.size()
+		}
+	case KindL:
+		size = containerOverhead
+		for _, e := range v.List {
+			size += elementOverhead + e.Size()
+		}
+	case KindM:
+		size = containerOverhead + elementOverhead*len(v.Map) + v.Map.Size()
+	default:
+		size = len(v.Str)
+	}
+	return size
+}
+
+// Size is the number of bytes the item is billed for: names and values.
+func (i Item) Size() int {
+	size := 0
+	for name, v := range i {
+		size += len(name) + v.Size()
+	}
+	return size
+}
+
+// Length is the size function of expressions: characters' bytes, elements or entries.
+// ok is false where the function does not apply.
+func (v Value) Length() (n int, ok bool) {
+	switch v.Kind {
+	case KindS, KindB:
+		return len(v.Str), true
+	case KindSS, KindBS:
+		return len(v.Strs), true
+	case KindNS:
+		return len(v.Nums), true
+	case KindL:
+		return len(v.List), true
+	case KindM:
+		return len(v.Map), true
+	default:
+		return 0, false
+	}
+}
+
+func (v Value) depth() int {
+	deepest := 0
+	switch v.Kind {
+	case KindL:
+		for _, e := range v.List {
+			deepest = max(deepest, e.depth())
+		}
+	case KindM:
+		for _, e := range v.Map {
+			deepest = max(deepest, e.depth())
+		}
+	default:
+		return 0
+	}
+	return deepest + 1
+}
+
+func tooDeep() error {
+	return errorf("Nesting Levels have exceeded supported limits: attributes can be nested up to %d levels", MaxDepth)
+}
+
+// CheckDepth rejects an item that nests lists and maps too deeply.
+func (i Item) CheckDepth() error {
+	for _, v := range i {
+		if v.depth() > MaxDepth {
+			return tooDeep()
+		}
+	}
+	return nil
 }

@@ -1,6 +1,8 @@
 package expr
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -208,4 +210,156 @@ func (p *parser) literal() Literal {
 // uses them; other reserved words are refused by name.
 func grammarWord(t token) bool {
 	return slices.ContainsFunc([]string{"AND", "OR", "NOT", "IN", "BETWEEN"}, t.keyword)
+}
+
+type tokenKind uint8
+
+const (
+	tokEOF tokenKind = iota
+	tokWord
+	tokName  // #name
+	tokValue // :value
+	tokIndex
+	tokPunct
+	tokBad
+)
+
+// token knows where it stands in the text, since errors quote the text around it.
+type token struct {
+	kind       tokenKind
+	text       string
+	start, end int
+}
+
+func (t token) punct(s string) bool { return t.kind == tokPunct && t.text == s }
+
+// keyword compares a bare word with an upper-case keyword.
+func (t token) keyword(s string) bool { return t.kind == tokWord && strings.EqualFold(t.text, s) }
+
+func tokenize(text string) []token {
+	var tokens []token
+	for pos := 0; ; {
+		for pos < len(text) && strings.IndexByte(" \t\r\n", text[pos]) >= 0 {
+			pos++
+		}
+		if pos == len(text) {
+			return append(tokens, token{tokEOF, "<EOF>", pos, pos})
+		}
+		kind, n := scan(text[pos:])
+		tokens = append(tokens, token{kind, text[pos : pos+n], pos, pos + n})
+		pos += n
+	}
+}
+
+// scan returns the kind and length of the token at the start of s. A bare word may not
+// begin with an underscore or a digit; after # and : both may.
+func scan(s string) (tokenKind, int) {
+	switch c := s[0]; {
+	case isLetter(c):
+		return tokWord, 1 + span(s[1:], isWordPart)
+	case isDigit(c):
+		return tokIndex, span(s, isDigit)
+	case c == '#' || c == ':':
+		n := span(s[1:], isWordPart)
+		if n == 0 {
+			return tokBad, 1
+		}
+		if c == '#' {
+			return tokName, n + 1
+		}
+		return tokValue, n + 1
+	case strings.HasPrefix(s, "<>"), strings.HasPrefix(s, "<="), strings.HasPrefix(s, ">="):
+		return tokPunct, 2
+	case strings.IndexByte("()[],.=<>+-", c) >= 0:
+		return tokPunct, 1
+	default:
+		return tokBad, 1
+	}
+}
+
+func span(s string, ok func(byte) bool) int {
+	n := 0
+	for n < len(s) && ok(s[n]) {
+		n++
+	}
+	return n
+}
+
+func isLetter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' }
+
+func isDigit(c byte) bool { return c >= '0' && c <= '9' }
+
+func isWordPart(c byte) bool { return isLetter(c) || isDigit(c) || c == '_' }
+
+// Error is a ValidationException's message.
+type Error struct{ Message string }
+
+// Error returns the message alone: clients see it word for word.
+func (e *Error) Error() string { return e.Message }
+
+func errorf(format string, args ...any) error {
+	return &Error{Message: fmt.Sprintf(format, args...)}
+}
+
+// Params holds the placeholders of one request. Its parse methods mark what they use, so
+// that [Params.Unused] can refuse the rest. It serves one request and is not safe for
+// concurrent use.
+type Params struct {
+	names      map[string]string
+	values     map[string]attr.Value
+	usedNames  map[string]bool
+	usedValues map[string]bool
+}
+
+// NewParams checks the placeholders' spelling. A nil map means "not given"; an empty one
+// is refused, as the service does.
+func NewParams(names map[string]string, values map[string]attr.Value) (*Params, error) {
+	if names != nil && len(names) == 0 {
+		return nil, errorf("ExpressionAttributeNames must not be empty")
+	}
+	if values != nil && len(values) == 0 {
+		return nil, errorf("ExpressionAttributeValues must not be empty")
+	}
+	for _, key := range slices.Sorted(maps.Keys(names)) {
+		if !placeholder(key, '#') {
+			return nil, errorf("ExpressionAttributeNames contains invalid key: Syntax error; key: %q", key)
+		}
+		if names[key] == "" {
+			return nil, errorf("ExpressionAttributeNames contains invalid value: Empty attribute name for key %s", key)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		if !placeholder(key, ':') {
+			return nil, errorf("ExpressionAttributeValues contains invalid key: Syntax error; key: %q", key)
+		}
+	}
+	return &Params{
+		names: names, values: values,
+		usedNames: map[string]bool{}, usedValues: map[string]bool{},
+	}, nil
+}
+
+func placeholder(key string, mark byte) bool {
+	return len(key) > 1 && key[0] == mark && span(key[1:], isWordPart) == len(key)-1
+}
+
+// Unused refuses placeholders that no parsed expression used.
+func (p *Params) Unused() error {
+	if keys := missing(p.names, p.usedNames); keys != "" {
+		return errorf("Value provided in ExpressionAttributeNames unused in expressions: keys: {%s}", keys)
+	}
+	if keys := missing(p.values, p.usedValues); keys != "" {
+		return errorf("Value provided in ExpressionAttributeValues unused in expressions: keys: {%s}", keys)
+	}
+	return nil
+}
+
+func missing[V any](given map[string]V, used map[string]bool) string {
+	var keys []string
+	for _, key := range slices.Sorted(maps.Keys(given)) {
+		if !used[key] {
+			keys = append(keys, key)
+		}
+	}
+	return strings.Join(keys, ", ")
 }

@@ -1,0 +1,219 @@
+package adaptertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
+)
+
+func givingUp() []promise {
+	return []promise{
+		{
+			"calls given up",
+			"every call returns soon after its context ended, and its message is not lost",
+			callsGivenUp,
+		},
+		{"asking given up", "Check and MaxRedelivery return soon after their context ended", askingGivenUp},
+	}
+}
+
+func callsGivenUp(t *probe) {
+	w := t.worker()
+	msgs := w.sent(5) // one for each call
+	_ = w.giveUp("ack", msgs[0], w.Ack)
+	_ = w.giveUp("nack", msgs[1], func(ctx context.Context, m *queue.Message) error { return w.Nack(ctx, m, 0) })
+	if w.extends() {
+		_ = w.giveUp("extend", msgs[2], w.Extend)
+	}
+	_ = w.giveUp("abandon", msgs[3], w.Abandon)
+	copied := errors.New("there are no dead letters")
+	if t.queue.DeadLetters != nil {
+		copied = w.giveUp("dead letter", msgs[4], func(ctx context.Context, m *queue.Message) error {
+			return w.DeadLetter(ctx, m, queue.Disposal{Reason: deadletter.Permanent})
+		})
+	}
+	w.close()
+	want := map[string]bool{}
+	for _, m := range msgs {
+		want[m.ID] = true
+	}
+	delete(want, msgs[0].ID) // the call may or may not have taken effect
+	if t.queue.DeadLetters != nil && t.hasDead(msgs[4]) {
+		delete(want, msgs[4].ID)
+	} else if copied == nil {
+		t.Errorf("a cancelled dead-letter call returned nil, but wrote no dead letter")
+	}
+	t.comeBack(want)
+}
+
+func (t *probe) comeBack(want map[string]bool) {
+	other := t.worker()
+	for end := time.Now().Add(t.rig.Visibility + slack); len(want) > 0; {
+		msgs, err := other.receive(t.ctx, 10, time.Until(end))
+		if err != nil {
+			t.Errorf("%v was lost after a cancelled call", slices.Sorted(maps.Keys(want)))
+			return
+		}
+		for _, m := range msgs {
+			delete(want, m.ID)
+		}
+		other.ack(msgs...)
+	}
+}
+
+// giveUp makes a call with a cancelled context. The call may still take effect.
+func (w *worker) giveUp(what string, m *queue.Message, call func(context.Context, *queue.Message) error) error {
+	w.keep(m) // the calls before may have used the visibility up
+	ctx, cancel := context.WithCancel(w.t.ctx)
+	cancel()
+	err := inTime(w.t, what+" with a cancelled context", soon, func() error { return call(ctx, m) })
+	if err != nil && !errors.Is(err, context.Canceled) {
+		w.t.Errorf("got %v from the cancelled %s, want nil or context.Canceled", err, what)
+	}
+	return err
+}
+
+func (t *probe) hasDead(m *queue.Message) bool {
+	for _, d := range t.deadNow() {
+		if string(d.Message.Body) == string(m.Body) {
+			return true
+		}
+	}
+	return false
+}
+
+func askingGivenUp(t *probe) {
+	w := t.worker()
+	traits := w.Describe()
+	checks, knows := traits.Check != nil, traits.MaxRedelivery != nil
+	t.need(checks || knows, "the source has neither Check nor MaxRedelivery")
+	ctx, cancel := context.WithCancel(t.ctx)
+	cancel()
+	ask := func(what string, call func() error) { // the answer may be cached
+		_ = inTime(t, what+" with a cancelled context", soon, call)
+	}
+	if checks {
+		ask("check", func() error { return traits.Check(ctx) })
+	}
+	if knows {
+		ask("max redelivery", func() error {
+			_, err := traits.MaxRedelivery(ctx)
+			return err
+		})
+	}
+}
+
+func crashing() []promise {
+	return []promise{
+		{
+			"crash",
+			"after a crash exactly the unacked messages come back, whatever the order of the acks",
+			crashLosesNothing,
+		},
+		{"crash with acks", "a successful ack survives an immediate crash", crashAfterAcks},
+		{
+			"crash in receive",
+			"if a process dies in Receive, others get its messages within the visibility timeout",
+			crashInReceive,
+		},
+	}
+}
+
+// crash ends a worker without Close.
+func (w *worker) crash() {
+	w.gone = true
+	if w.t.queue.Crash == nil {
+		return
+	}
+	if err := w.t.queue.Crash(w.t.ctx, w.Source); err != nil {
+		w.t.Fatalf("the rig cannot crash a source: %v", err)
+	}
+}
+
+func crashLosesNothing(t *probe) {
+	w := t.worker()
+	sent := make([]string, 0, 8)
+	for i := range cap(sent) {
+		sent = append(sent, t.send(fmt.Sprint("body ", i))...)
+	}
+	unacked := map[string]bool{}
+	for _, m := range w.take(len(sent)) {
+		unacked[m.ID] = true
+		if m.ID == sent[6] || m.ID == sent[1] || m.ID == sent[4] {
+			w.ack(m)
+			delete(unacked, m.ID)
+		}
+	}
+	w.crash()
+	back := map[string]int{}
+	for _, m := range t.worker().takeBack(len(unacked)) {
+		back[m]++
+	}
+	for _, id := range sent {
+		switch {
+		case unacked[id] && back[id] == 0:
+			t.Errorf("%s is lost: it was not acked when the process died, and did not come back", id)
+		case !unacked[id] && back[id] > 0 && !t.rig.ByPosition:
+			t.Errorf("%s came back, although it was acked", id)
+		case back[id] > 1:
+			t.Errorf("%s came back %d times at once", id, back[id])
+		}
+	}
+}
+
+// takeBack receives and acks the expected messages, and then waits briefly for unexpected ones.
+func (w *worker) takeBack(expected int) (ids []string) {
+	end := time.Now().Add(w.t.rig.Visibility + slack)
+	for {
+		if len(ids) == expected {
+			end = time.Now().Add(2 * time.Second)
+		}
+		msgs, err := w.receive(w.t.ctx, 10, time.Until(end))
+		if err != nil {
+			return ids
+		}
+		for _, m := range msgs {
+			ids = append(ids, m.ID)
+		}
+		w.ack(msgs...)
+	}
+}
+
+func crashAfterAcks(t *probe) {
+	t.need(!t.rig.ByPosition, "acks are committed later")
+	w := t.worker()
+	w.ack(w.sent(3)...)
+	w.crash()
+	t.worker().nothingFor(t.rig.Visibility + 2*t.rig.Grain)
+}
+
+func crashInReceive(t *probe) {
+	t.need(t.queue.Crash != nil, "the rig cannot crash a source in the middle of a call")
+	w := t.worker()
+	over := make(chan struct{})
+	go func() {
+		defer close(over)
+		_, _ = w.receive(t.ctx, 10, t.rig.Visibility+slack) // the process dies before it sees the result
+	}()
+	elapse(time.Second)
+	sent := t.send("first")
+	elapse(time.Second / 10) // give this message time to be in flight
+	sent = append(sent, t.send("second")...)
+	w.crash()
+	back := map[string]bool{}
+	for _, id := range t.worker().takeBack(len(sent)) {
+		back[id] = true
+	}
+	for _, id := range sent {
+		if !back[id] {
+			t.Errorf("%s is lost: it arrived as the process died", id)
+		}
+	}
+	<-over
+}

@@ -1,0 +1,298 @@
+package kafka_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// hot fills a partition with n records of some keys.
+func (x *team) hot(partition int32, n, keys int) {
+	all := make([]*kgo.Record, n)
+	for i := range all {
+		all[i] = job(fmt.Sprintf("hot%d", i%keys), fmt.Sprintf("p%d-%d", partition, i), partition)
+	}
+	x.produce(all...)
+}
+
+// first waits for what comes first.
+func first(ctx context.Context, free <-chan struct{}, limit time.Duration) error {
+	select {
+	case <-free:
+	case <-time.After(limit):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+// later fails until it is free.
+func later(_ context.Context, free <-chan struct{}) error {
+	select {
+	case <-free:
+		return nil
+	default:
+		return dedupe.RetryAfter(errors.New("later"), 5*time.Minute)
+	}
+}
+
+// Whatever a partition has that cannot be run for now, others go on, and memory stays bounded.
+func TestStuckPartitionsLeaveRoomForOthers(t *testing.T) {
+	t.Parallel()
+	const most = 200
+	for name, c := range map[string]struct {
+		keys  int // of the stuck partitions
+		stuck func(ctx context.Context, free <-chan struct{}) error
+	}{
+		"a handler that runs for long": {
+			1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, time.Hour) },
+		},
+		"slow handlers of one key": {
+			1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, 4*time.Second) },
+		},
+		"a key that waits":    {1, later},
+		"many keys that wait": {1000, later},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newTeam(t, 4)
+				x.kafka.MaxRecords = most
+				x.cfg.Ledger.AttemptBound = 1000
+				free := make(chan struct{})
+				x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
+					if id := op.Key().ID; id[:2] == "p3" {
+						return nil
+					}
+					return c.stuck(ctx, free)
+				}
+				w := x.start()
+				for p := range int32(3) {
+					x.hot(p, 1000, c.keys)
+				}
+				time.Sleep(time.Minute)
+				x.jobs(3, 300)
+				x.await("the partition that could go on did", 30*time.Second, func() bool {
+					return x.committed()[3] == 300
+				})
+				if n, _ := w.source.Held(); n > most+4 {
+					t.Errorf("%d records are in memory, want at most %d, and one for each partition", n, most)
+				}
+				close(free)
+				x.await("all are done", time.Hour, func() bool {
+					c := x.committed()
+					return c[0] == 1000 && c[1] == 1000 && c[2] == 1000
+				})
+				x.once(3300)
+				if n, bytes := w.source.Held(); n != 0 || bytes != 0 {
+					t.Errorf("%d records of %d bytes are counted as in memory, want none", n, bytes)
+				}
+			})
+		})
+	}
+}
+
+// Ten thousand keys wait, more than there is room for: memory stays bounded, and another partition goes on.
+func TestTenThousandKeysThatWait(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 10_000
+		x := newTeam(t, 2)
+		x.cfg.Ledger.AttemptBound = 1000
+		free := make(chan struct{})
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Key().ID[:2] == "p1" {
+				return nil
+			}
+			return later(ctx, free)
+		}
+		w := x.start()
+		x.hot(0, keys, keys)
+		time.Sleep(time.Minute)
+		x.jobs(1, 300)
+		x.await("the other partition is done", time.Minute, func() bool { return x.committed()[1] == 300 })
+		if n, _ := w.source.Held(); n > 8192+2 {
+			t.Errorf("%d records are in memory, want at most 8192, and one for each partition", n)
+		}
+		close(free)
+		x.await("all are done", time.Hour, func() bool { return x.committed()[0] == keys })
+		x.once(keys + 300)
+	})
+}
+
+// kgo.ServerSideBalancer alone is enough to speak the newer protocol, although the client's own documentation asks for
+// another balancer, too.
+func TestServerSideBalancerNeedsNoOther(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Options = append(x.kafka.Options, kgo.ServerSideBalancer())
+		joins := x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ConsumerGroupHeartbeat}, Observe: true, Count: -1})
+		x.start()
+		x.jobs(0, 3)
+		x.await("they are done", time.Minute, func() bool { return x.committed()[0] == 3 })
+		if joins.Hits() == 0 {
+			t.Error("the member joined by the older protocol")
+		}
+	})
+}
+
+// A pause does not outlive the assignment, although the client's own does.
+func TestPausedPartitionsComeBack(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		x.kafka.MaxRecords, x.kafka.Drain = 100, time.Second
+		x.kafka.Options = append(x.kafka.Options, kgo.Balancers(kgo.RangeBalancer())) // takes all away with each change
+		free := make(chan struct{})
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
+			return first(ctx, free, time.Hour)
+		}
+		paused := func(w *member) (n int) {
+			for _, p := range w.source.Partitions() {
+				if p.Paused {
+					n++
+				}
+			}
+			return n
+		}
+		w := x.start()
+		x.hot(0, 500, 1)
+		x.hot(1, 500, 1)
+		x.await("they are paused", time.Minute, func() bool { return paused(w) == 2 })
+		other := x.start()
+		x.await("the other has one", time.Minute, func() bool { return len(other.source.Partitions()) == 1 })
+		close(free)
+		other.stop()
+		x.await("all are done", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 500 && c[1] == 500 })
+		x.once(1000)
+	})
+}
+
+// A paused worker keeps its partitions, for longer than any session, and does them when it is resumed. Others go on.
+func TestPauseKeepsPartitions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		x.kafka.Logger = onStall(func(p stall) { t.Errorf("told of %+v, want nothing: a pause is wanted", p) })
+		a, b := x.start(), x.start()
+		x.await("each has one partition", 5*time.Minute, func() bool {
+			return len(a.source.Partitions()) == 1 && len(b.source.Partitions()) == 1
+		})
+		mine := a.source.Partitions()[0].Partition
+		a.worker.Pause()
+		x.jobs(0, 50)
+		x.jobs(1, 50)
+		time.Sleep(20 * time.Minute)
+		if got := x.committed(); got[mine] != 0 || got[1-mine] != 50 {
+			t.Errorf("committed %v in the pause of who has partition %d, want the other one done, and it alone",
+				got, mine)
+		}
+		if p := a.source.Partitions()[0]; p.Open != 50 || time.Since(p.Since) > time.Minute {
+			t.Errorf("got %+v, want 50 open, and a metric that pages nobody", p)
+		}
+		h := a.worker.Health()
+		if len(a.source.Partitions()) != 1 || !h.Live() || !h.Ready() || time.Since(h.LastReceive) > time.Minute {
+			t.Errorf("health %+v with the partitions %+v, want a member that is well", h, a.source.Partitions())
+		}
+		a.worker.Resume()
+		x.await("all are done", time.Minute, func() bool { return x.committed()[mine] == 50 })
+		x.once(100)
+	})
+}
+
+// A message that waits keeps its own bytes, not all that came with it from the broker. Not parallel: it measures the
+// process.
+//
+//nolint:paralleltest // see above
+func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, of, each = 10 << 10, 4000, 40
+		x := newTeam(t, 1)
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if strings.HasPrefix(op.Key().ID, "late") && op.Attempt() == 1 {
+				return dedupe.RetryAfter(errors.New("later"), time.Hour)
+			}
+			return nil
+		}
+		all := make([]*kgo.Record, of)
+		for i := range all {
+			id := fmt.Sprint(i)
+			if i%each == 0 {
+				id = "late" + id
+			}
+			all[i] = job(id, id, 0)
+			all[i].Value = basetest.Noise(size)
+		}
+		x.produce(all...)
+		clear(all)
+		before := heap()
+		x.start()
+		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == of-of/each })
+		time.Sleep(time.Minute)
+		// The store is in this process too, but the size of its records says nothing about the source.
+		if records, ok := x.store.(*register); ok {
+			records.mu.Lock()
+			records.all = map[string]store.Record{}
+			records.mu.Unlock()
+		}
+		if grown, payload := heap()-before, int64(size*of/each); grown > 9*payload/2 {
+			t.Errorf("the process has %d KiB more for %d KiB that wait", grown>>10, payload>>10)
+		}
+	})
+}
+
+func heap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// fetched counts what the client reads from the broker.
+type fetched struct{ records atomic.Int64 }
+
+// OnFetchBatchRead implements [kgo.HookFetchBatchRead].
+func (f *fetched) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
+	f.records.Add(int64(m.NumRecords))
+}
+
+// A source that is full reads nothing twice.
+func TestNothingIsFetchedTwiceUnderLoad(t *testing.T) {
+	t.Parallel()
+	for name, keys := range map[string]int{"few keys": 4, "many keys": 10_000} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x, read := newTeam(t, 4), &fetched{}
+				x.kafka.MaxRecords, x.kafka.Hooks = 300, []kgo.Hook{read}
+				x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
+					return first(ctx, nil, 10*time.Millisecond)
+				}
+				for p := range int32(4) {
+					x.hot(p, 1500, keys)
+				}
+				x.start()
+				x.await("all are done", 10*time.Minute, func() bool { return len(x.ran()) == 6000 })
+				if n := read.records.Load(); n > 6600 {
+					t.Errorf("%d records were fetched for 6000", n)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,414 @@
+//go:build integration
+
+package kafka_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/claimonce/claimonce/adapters/adaptertest"
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// server is Apache Kafka, with an administrator.
+type server struct {
+	site
+
+	admin *kadm.Client
+}
+
+func newServer(t *testing.T) *server {
+	t.Helper()
+	var d net.Dialer
+	x := &server{
+		site: site{
+			addresses(t, "CLAIMONCE_KAFKA_BROKERS"), d.DialContext,
+			[]kgo.Opt{kgo.MetadataMinAge(100 * time.Millisecond), kgo.DisableClientMetrics()},
+		},
+	}
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(client.Close)
+	x.admin = kadm.NewClient(client)
+	return x
+}
+
+// protocols are the two in which a member can belong to a group, with a session of one to two seconds.
+func protocols() map[string][]kgo.Opt {
+	return map[string][]kgo.Opt{
+		"classic": {
+			kgo.SessionTimeout(2 * time.Second), kgo.HeartbeatInterval(300 * time.Millisecond),
+			kgo.RebalanceTimeout(5 * time.Second),
+		},
+		"consumer": {kgo.ServerSideBalancer(), kgo.RebalanceTimeout(5 * time.Second)},
+	}
+}
+
+// fresh is a group of its own on topics of its own. The session of the newer protocol is a setting of the group.
+func (x *server) fresh(t *testing.T, partitions int32, options []kgo.Opt) setup {
+	t.Helper()
+	id := rand.Text()
+	cfg := setup{Topic: "work-" + id, Config: kafka.Config{
+		Brokers: x.brokers, Group: "g-" + id,
+		DeadLetter: "dead-" + id, Retry: "retry-" + id,
+		Options: append(append([]kgo.Opt{}, x.options...), options...),
+	}}
+	for _, topic := range []string{cfg.Topic, cfg.DeadLetter, cfg.Retry} {
+		n := partitions
+		if topic != cfg.Topic {
+			n = 1
+		}
+		newTopics(t, x.admin, topic, n, nil)
+	}
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	r := kmsg.NewIncrementalAlterConfigsRequestResource()
+	r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, cfg.Group
+	for name, v := range map[string]string{
+		"consumer.session.timeout.ms": "2000", "consumer.heartbeat.interval.ms": "300",
+	} {
+		c := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
+		c.Name, c.Value = name, &v
+		r.Configs = append(r.Configs, c)
+	}
+	req.Resources = append(req.Resources, r)
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if _, err := req.RequestWith(t.Context(), client); err != nil {
+		t.Fatal(err)
+	}
+	return cfg
+}
+
+func TestServerContract(t *testing.T) {
+	t.Parallel()
+	for name, options := range protocols() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			x := newServer(t)
+			adaptertest.Run(t, adaptertest.Rig{
+				New: func(context.Context) (*adaptertest.Queue, error) {
+					return x.queue(x.fresh(t, 1, options)), nil
+				},
+				Visibility: 5 * time.Second, Grain: time.Second,
+				Groups: true, AnyBytes: true, EmptyValues: true, Untyped: true,
+				ByPosition: true, Attributes: 50, ValueBytes: 10 << 10,
+				MaxRedelivery: 7 * 24 * time.Hour,
+			})
+		})
+	}
+}
+
+func serverTeam(t *testing.T, partitions int32, options []kgo.Opt) (*team, *server) {
+	t.Helper()
+	x := newServer(t)
+	return teamOn(t, &broker{site: x.site}, x.fresh(t, partitions, options)), x
+}
+
+// The broker takes the largest map that the source writes: two thirds of 14,000 records, above one that is stuck.
+func TestServerTakesTheMap(t *testing.T) {
+	t.Parallel()
+	x, _ := serverTeam(t, 1, protocols()["classic"])
+	x.cfg.Workers = 64
+	x.kafka.MaxRecords = 20_000
+	end := make(chan struct{})
+	x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
+		if id := op.Key().ID; strings.HasSuffix(id, "-0") {
+			select {
+			case <-end:
+			case <-ctx.Done():
+			}
+		}
+		return ctx.Err()
+	}
+	x.start()
+	// Keys of one in three are behind the stuck one's, so that what is done has gaps all over.
+	all := make([]*kgo.Record, 14_000)
+	for i := range all {
+		key := "stuck"
+		if i%3 > 0 {
+			key = ""
+		}
+		all[i] = job(key, "j-"+strconv.Itoa(i), 0)
+	}
+	x.produce(all...)
+	x.await("two thirds are done", time.Minute, func() bool { return len(x.ran()) == 9333 })
+	var metadata string
+	x.await("the map is committed", time.Minute, func() bool {
+		x.ask(func(admin *kadm.Client) {
+			offsets, err := admin.FetchOffsets(t.Context(), x.kafka.Group)
+			if err != nil {
+				t.Fatal(err)
+			}
+			o, _ := offsets.Lookup(x.kafka.Topic, 0)
+			metadata = o.Metadata
+		})
+		return len(metadata) > 2000
+	})
+	close(end)
+	x.await("all are done", time.Minute, func() bool { return x.committed()[0] == 14_000 })
+	x.once(14_000)
+}
+
+// What an aborted transaction wrote is not run, and the position passes it.
+func TestServerAbortedRecordsAreNotRun(t *testing.T) {
+	t.Parallel()
+	x, _ := serverTeam(t, 1, protocols()["classic"])
+	x.start()
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...), kgo.TransactionalID(x.kafka.Group)},
+		x.options...)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	for i, outcome := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort, kgo.TryCommit} {
+		if err := client.BeginTransaction(); err != nil {
+			t.Fatal(err)
+		}
+		for j := range 3 {
+			r := job("k", "t-"+strconv.Itoa(i)+strconv.Itoa(j), 0)
+			r.Topic = x.kafka.Topic
+			if err := client.ProduceSync(t.Context(), r).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := client.EndTransaction(t.Context(), outcome); err != nil {
+			t.Fatal(err)
+		}
+	}
+	x.await("the position is behind the last", time.Minute, func() bool { return x.committed()[0] >= 11 })
+	x.once(6)
+	if ran := x.ran(); ran["t-10"] > 0 {
+		t.Errorf("got %v, want nothing of the aborted transaction", ran)
+	}
+}
+
+// A topic that was deleted and made anew has other records at the same offsets. The worker says so, and after a restart
+// it runs them all.
+func TestServerTopicMadeAnew(t *testing.T) {
+	t.Parallel()
+	x, srv := serverTeam(t, 1, protocols()["classic"])
+	w := x.start()
+	x.jobs(0, 50)
+	x.await("they are done", time.Minute, func() bool { return x.committed()[0] == 50 })
+	topic := x.kafka.Topic
+	if _, err := srv.admin.DeleteTopic(t.Context(), topic); err != nil {
+		t.Fatal(err)
+	}
+	newTopics(t, srv.admin, topic, 1, nil)
+	x.await("the worker says what happened", 2*time.Minute, func() bool {
+		err := w.worker.Health().ReceiveErr
+		return errors.Is(err, queue.ErrSetup) && strings.Contains(err.Error(), "restart the worker")
+	})
+	w.stop()
+	x.start()
+	x.produce(job("a", "new-1", 0), job("b", "new-2", 0))
+	x.await("the new ones are done", time.Minute, func() bool { return x.committed()[0] == 2 })
+	x.once(52)
+}
+
+// Missing rights are named at the start, one after the other.
+func TestServerRights(t *testing.T) {
+	t.Parallel()
+	x := newServer(t)
+	cfg := x.fresh(t, 1, nil)
+	cfg.Retry = ""
+	cfg.Brokers = addresses(t, "CLAIMONCE_KAFKA_SASL_BROKERS")
+	cfg.Options = append(cfg.Options, kgo.SASL(plain.Auth{User: "restricted", Pass: "restricted-secret"}.AsMechanism()))
+	grant := func(b *kadm.ACLBuilder, ops ...kadm.ACLOperation) {
+		t.Helper()
+		b = b.Allow("User:restricted").AllowHosts("*").ResourcePatternType(kadm.ACLPatternLiteral).Operations(ops...)
+		if _, err := x.admin.CreateACLs(t.Context(), b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	work := kadm.NewACLs().Topics(cfg.Topic)
+	dead, group := kadm.NewACLs().Topics(cfg.DeadLetter), kadm.NewACLs().Groups(cfg.Group)
+	for _, step := range []struct {
+		says string
+		then func()
+	}{
+		{"the topic " + cfg.Topic, func() { grant(work, kadm.OpRead) }},
+		{"the topic " + cfg.DeadLetter, func() { grant(dead, kadm.OpDescribe) }},
+		{"the worker may not WRITE", func() { grant(dead, kadm.OpWrite) }},
+		{"READ on the group " + cfg.Group, func() { grant(group, kadm.OpRead) }},
+	} {
+		var err error
+		for range 50 { // rights need a moment
+			var src *kafka.Source
+			if src, err = cfg.checked(t.Context()); err == nil {
+				_ = src.Close(t.Context())
+			} else if strings.Contains(err.Error(), step.says) {
+				break
+			}
+			<-time.After(100 * time.Millisecond)
+		}
+		if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), step.says) {
+			t.Errorf("got %v, want it to say %q", err, step.says)
+		}
+		step.then()
+	}
+	var src *kafka.Source
+	var err error
+	for try := 0; try < 50 && src == nil; try++ {
+		if src, err = cfg.checked(t.Context()); err != nil {
+			<-time.After(100 * time.Millisecond)
+		}
+	}
+	if src == nil {
+		t.Fatalf("got %v with all rights", err)
+	}
+	_ = src.Close(t.Context())
+}
+
+// node runs the script that started the brokers.
+func node(t *testing.T, args ...string) {
+	t.Helper()
+	script, err := filepath.Abs(filepath.Join("..", "..", "proof", "tools", "kafka", "kafka.sh"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if os.Getenv("CLAIMONCE_KAFKA_DIR") == "" {
+		t.Skip("CLAIMONCE_KAFKA_DIR is not set: these brokers are not ours to stop")
+	}
+	out, err := exec.CommandContext(t.Context(), "bash", append([]string{script}, args...)...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %v\n%s", args, err, out)
+	}
+}
+
+// A broker dies and comes back while handlers run. Not parallel: all tests have the same brokers.
+//
+//nolint:paralleltest // see above
+func TestServerDiesAndComesBack(t *testing.T) {
+	for name, options := range protocols() {
+		t.Run(name, func(t *testing.T) {
+			x, _ := serverTeam(t, 4, options)
+			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
+				<-time.After(5 * time.Millisecond)
+				return ctx.Err()
+			}
+			x.start()
+			x.start()
+			for p := range int32(4) {
+				x.jobs(p, 1500)
+			}
+			x.await("it is under way", time.Minute, func() bool { return len(x.ran()) > 500 })
+			node(t, "kill", "1")
+			node(t, "start", "1")
+			x.await("all are done", 3*time.Minute, func() bool {
+				c := x.committed()
+				return c[0] == 1500 && c[1] == 1500 && c[2] == 1500 && c[3] == 1500
+			})
+			x.once(6000)
+		})
+	}
+}
+
+// During the deploy, the group's members subscribe to different topics. A record of the new topic goes through the
+// Retry topic to the dead letters, and from there back to its own topic.
+func TestServerAddsATopicInARollingDeploy(t *testing.T) {
+	t.Parallel()
+	for name, options := range protocols() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			x, server := serverTeam(t, 2, options)
+			more := "more-" + x.kafka.Topic
+			newTopics(t, server.admin, more, 2, nil)
+			topics := make(chan string, 10) // of each attempt of the job "slow"
+			x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
+				if op.Key().ID != "slow" {
+					return nil
+				}
+				topics <- m.Topic
+				if op.Attempt() == 1 {
+					return dedupe.RetryAfter(errors.New("later"), 31*time.Second)
+				}
+				return dedupe.Permanent(errors.New("no"))
+			}
+			old := x.start()
+			x.produce(job("", "first", 0))
+			x.await("the old worker runs", time.Minute, func() bool { return len(x.ran()) == 1 })
+
+			x.kafka.MoreTopics, x.kafka.SkipTombstones = []string{more}, true
+			x.start()
+			tombstone := &kgo.Record{Key: []byte("ann")}
+			x.produceTo(more, tombstone, job("ann", "second", 0), job("", "third", 1), job("bob", "slow", 1))
+			x.await("the new topic is read", time.Minute, func() bool { return len(x.ran()) == 3 && len(topics) == 1 })
+			old.stop()
+			x.await("the retry is dead", 2*time.Minute, func() bool { return len(x.dead()) == 1 })
+			x.once(3)
+			if got := []string{<-topics, <-topics}; !slices.Equal(got, []string{more, more}) {
+				t.Errorf("got the topics %q, want %s twice", got, more)
+			}
+			x.redriveOnlyTo(more)
+		})
+	}
+}
+
+// redriveOnlyTo sends the only dead letter back, after the first topic has been refused.
+func (x *team) redriveOnlyTo(topic string) {
+	x.t.Helper()
+	ctx, cancel := context.WithTimeout(x.t.Context(), time.Minute)
+	defer cancel()
+	dead := kafka.Topic(x.kafka.DeadLetter, kafka.Config{
+		Brokers: x.brokers, Options: x.options, Group: x.kafka.Group + "-redrive", DeadLetter: topic,
+	})
+	defer func() { _ = dead.Close(ctx) }()
+	letters, err := dead.Receive(ctx, 1)
+	if err != nil {
+		x.t.Fatal(err)
+	}
+	if err := dead.Redrive(ctx, letters[0], x.kafka.Topic); !errors.Is(err, queue.ErrSetup) {
+		x.t.Errorf("a redrive to the first topic: got %v, want it refused", err)
+	}
+	if err := dead.Redrive(ctx, letters[0], topic); err != nil {
+		x.t.Errorf("a redrive to its own topic: %v", err)
+	}
+}
+
+// A broker with default settings accepts both kinds of batch.
+func TestServerSEC01_UnreadableBatchBecomesAStub(t *testing.T) {
+	x, _ := serverTeam(t, 1, nil)
+	x.passesUnreadable(22<<20, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
+	x, _ = serverTeam(t, 1, nil)
+	x.passesUnreadable(1000, kgo.WithCompressor(wideWindow{}))
+}
+
+// wideWindow writes a valid zstd frame (RFC 8878) that asks for a window of 128 MiB, as level 22 does.
+type wideWindow struct{}
+
+// Compress implements [kgo.Compressor] with one run-length block for each run of equal bytes.
+func (wideWindow) Compress(_ *bytes.Buffer, src []byte, _ ...kgo.CompressFlag) ([]byte, kgo.CompressionCodecType) {
+	out := []byte{0x28, 0xb5, 0x2f, 0xfd, 0, 17 << 3}
+	for len(src) > 0 {
+		n := byte(1)
+		for int(n) < min(len(src), 31) && src[n] == src[0] {
+			n++
+		}
+		out, src = append(out, n<<3|2, 0, 0, src[0]), src[n:]
+	}
+	return append(out, 1, 0, 0), kgo.CodecZstd
+}

@@ -1,0 +1,382 @@
+package kafka_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// No restart mends a broker, and none is needed by a worker that rightly waits: whatever of these lasts for half an
+// hour, liveness checks are content.
+func TestLiveWhateverTheBrokerDoes(t *testing.T) {
+	t.Parallel()
+	group := []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.FindCoordinator}
+	for name, begins := range map[string]func(*team, *member){
+		"cut off":            func(_ *team, m *member) { m.cable.Cut() },
+		"fetches unanswered": func(x *team, _ *member) { x.mute(kmsg.Fetch) },
+		"group unanswered":   func(x *team, _ *member) { x.mute(group...) },
+		"nothing is answered": func(x *team, _ *member) {
+			x.mute(append(group, kmsg.Fetch, kmsg.Metadata, kmsg.OffsetCommit, kmsg.ApiVersions)...)
+		},
+		"no partition left": func(x *team, _ *member) { x.start() },
+		"long handlers": func(x *team, _ *member) {
+			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
+				return first(ctx, nil, 40*time.Minute)
+			}
+			x.jobs(0, 100)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newTeam(t, 1)
+				w := x.start()
+				x.jobs(0, 10)
+				x.await("the first are done", time.Minute, func() bool { return x.committed()[0] == 10 })
+				begins(x, w)
+				for minute := range 30 {
+					time.Sleep(time.Minute)
+					for _, m := range x.members {
+						if h := m.worker.Health(); !h.Live() {
+							t.Fatalf("minute %d: %v", minute, h.Stalled)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+// A partition that cannot be read makes a worker unready for as long as that lasts, although the broker goes on
+// answering for the others.
+func TestUnreadablePartitionStaysInHealth(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		w := x.start()
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Fetch}, Topic: "jobs", Partitions: []int32{1},
+			Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
+		time.Sleep(time.Minute)
+		for second := range 600 {
+			time.Sleep(time.Second)
+			if h := w.worker.Health(); h.Ready() || !errors.Is(h.ReceiveErr, kerr.TopicAuthorizationFailed) {
+				t.Fatalf("after %d s: ready %v, %v; want what is wrong with the partition",
+					second, h.Ready(), h.ReceiveErr)
+			}
+		}
+	})
+}
+
+// Where the machine's clock is set back, the last answer must not seem older than what came before: an idle worker
+// would look as if it stood still, and be killed for it. Times without a monotonic reading are compared by the wall
+// clock.
+func TestLastPollOutlivesTheWallClock(t *testing.T) {
+	t.Parallel()
+	b, err := newBroker(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := b.config().checked(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = s.Close(t.Context()) }()
+	if _, err := b.send(t.Context(), "work", queue.Message{Body: []byte("x")}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Receive(t.Context(), 1); err != nil {
+		t.Fatal(err)
+	}
+	if at := s.Describe().LastPoll(); !strings.Contains(at.String(), " m=") {
+		t.Errorf("the last answer was at %v, which has no monotonic reading", at)
+	}
+}
+
+// refuseOffset makes the broker refuse the committed offset of the first partition. A count of -1 means always.
+func (x *team) refuseOffset(count int) {
+	x.Fault(kfake.Fault{
+		Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "jobs", Partitions: []int32{0},
+		Err: kerr.TopicAuthorizationFailed, Count: count,
+	})
+}
+
+func TestPartitionResumesAfterAShortRefusalOfItsOffset(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.refuseOffset(3)
+		x.jobs(0, 1)
+		w := x.start()
+		x.await("the record has run", time.Minute, func() bool { return x.committed()[0] == 1 })
+		time.Sleep(10 * time.Minute)
+		if h := w.worker.Health(); !h.Ready() {
+			t.Errorf("got %v and %v, want a worker that is ready", h.ReceiveErr, h.Stalled)
+		}
+	})
+}
+
+func TestPartitionThatStaysWithoutItsOffsetEndsLiveness(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		x.refuseOffset(-1)
+		x.jobs(1, 1)
+		w := x.start()
+		time.Sleep(4 * time.Minute)
+		if h := w.worker.Health(); !h.Live() || x.committed()[1] != 1 {
+			t.Errorf("got %v and the commits %v, want the other partition to go on", h.Stalled, x.committed())
+		}
+		time.Sleep(2 * time.Minute)
+		if h := w.worker.Health(); !errors.Is(h.Stalled, kerr.TopicAuthorizationFailed) {
+			t.Errorf("got %v, want a stall that names the refusal", h.Stalled)
+		}
+	})
+}
+
+// A new process would meet the same batch, and each restart would interrupt the other partitions.
+func TestBatchThatWaitsForItsStubLeavesTheWorkerLive(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
+		x.sendBatch(zeros(3, 1000), kgo.WithCompressor(damaged{}))
+		w := x.start()
+		time.Sleep(6 * time.Minute)
+		if h := w.worker.Health(); !h.Live() || h.Ready() {
+			t.Errorf("got %v and %v, want a worker that is live, but not ready", h.Stalled, h.ReceiveErr)
+		}
+	})
+}
+
+// A restart would fail while the topic is missing, and would stop the worker's other topics too.
+func TestRecreatedTopicEndsLivenessButADeletedOneDoesNot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		w := x.start()
+		x.jobs(0, 1)
+		x.await("the record has run", time.Minute, func() bool { return x.committed()[0] == 1 })
+		if err := x.DeleteTopic("jobs"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(7 * time.Minute)
+		if h := w.worker.Health(); !h.Live() {
+			t.Errorf("without the topic: got %v, want a live worker", h.Stalled)
+		}
+		if err := x.CreateTopic("jobs", 1, nil); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute)
+		if h := w.worker.Health(); h.Live() || !strings.Contains(h.Stalled.Error(), "recreated") {
+			t.Errorf("with the new topic: got %v, want a stall that says why", h.Stalled)
+		}
+	})
+}
+
+func TestThrottledLoginIsNoSetupFault(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1, kfake.EnableSASL(), kfake.Superuser("PLAIN", "me", "right"))
+		x.kafka.Options = append(x.kafka.Options, kgo.SASL(plain.Auth{User: "me", Pass: "right"}.AsMechanism()))
+		end := time.Now().Add(time.Minute)
+		x.ControlKey(int16(kmsg.SASLAuthenticate), func(r kmsg.Request) (kmsg.Response, error, bool) {
+			x.KeepControl()
+			resp := r.ResponseKind().(*kmsg.SASLAuthenticateResponse)
+			resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, new("[1a]: Too many connects")
+			return resp, nil, time.Now().Before(end)
+		})
+		source := x.kafka.source()
+		sender := kafka.NewSender(kafka.SenderConfig{Brokers: x.brokers, Options: x.kafka.Options})
+		checks := map[string]func(context.Context) error{"source": source.Check, "sender": sender.CheckSetup}
+		for name, check := range checks {
+			if err := check(t.Context()); err == nil || errors.Is(err, queue.ErrSetup) {
+				t.Errorf("%s: got %v, want an error that passes", name, err)
+			}
+		}
+		time.Sleep(time.Minute)
+		ctx := t.Context()
+		if err := errors.Join(source.Check(ctx), source.Close(ctx), sender.Close(ctx)); err != nil {
+			t.Errorf("a minute later: %v", err)
+		}
+	})
+}
+
+// The lag of a partition is known although its records are fetched long before they are run.
+func TestLagOfASlowWorker(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
+			return first(ctx, nil, time.Second)
+		}
+		w := x.start()
+		x.jobs(0, 10_000)
+		time.Sleep(30 * time.Second)
+		x.jobs(0, 10_000)
+		time.Sleep(30 * time.Second)
+		if p := w.source.Partitions()[0]; p.End != 20_000 {
+			t.Errorf("got %+v, want it to end at 20000", p)
+		}
+	})
+}
+
+// mute makes the broker read requests and never answer them, until the end of the test.
+func (b *broker) mute(keys ...kmsg.Key) {
+	for _, key := range keys {
+		b.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
+			b.KeepControl()
+			return nil, nil, true
+		})
+	}
+}
+
+// A broker that takes requests and never answers holds up neither the other keys, nor a worker that is to end; what it
+// had not done is done by the next.
+func TestMuteBrokerHoldsUpNothing(t *testing.T) {
+	t.Parallel()
+	for name, keys := range map[string][]kmsg.Key{
+		"produce": {kmsg.Produce}, "commit": {kmsg.OffsetCommit},
+		"all of the group": {kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.JoinGroup},
+		"all": {
+			kmsg.Produce, kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup,
+			kmsg.JoinGroup, kmsg.Fetch, kmsg.Metadata, kmsg.FindCoordinator,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newTeam(t, 1)
+				w := x.start()
+				x.jobs(0, 10)
+				x.await("the first are done", time.Minute, func() bool { return x.committed()[0] == 10 })
+				bad := job("b", "bad", 0)
+				bad.Headers = nil
+				x.produce(bad, job("c", "good", 0))
+				x.mute(keys...)
+				x.await("the other key is done", time.Minute, func() bool {
+					return x.ran()["good"] == 1 || name == "all"
+				})
+				start := time.Now()
+				w.stop()
+				if took := time.Since(start); took > 35*time.Second {
+					t.Errorf("the worker took %v to end, want at most 35 s", took)
+				}
+			})
+		})
+	}
+}
+
+// The drain has used most of the stop's time, so the last commit must not wait for as long as it usually may.
+func TestStopEndsWellAfterALongDrainBesideAMuteBroker(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x, free := newTeam(t, 2), make(chan struct{})
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Key().ID == "p1-0" {
+				<-free
+			}
+			return nil
+		}
+		w := x.start()
+		x.jobs(1, 1)
+		time.Sleep(time.Minute)
+		x.mute(kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup)
+		x.jobs(0, 10)
+		time.Sleep(time.Second)
+		w.cancel()
+		<-w.over // The test fails if Run returns an error.
+		close(free)
+		time.Sleep(time.Minute)
+	})
+}
+
+// A position that stands still is told of, again after as long, and no longer when it moves.
+func TestPositionThatStandsStill(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		var told []stall
+		x.kafka.Logger = onStall(func(p stall) { told = append(told, p) })
+		free := make(chan struct{})
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Key().ID == "p1-3" {
+				return first(ctx, free, time.Hour)
+			}
+			return nil
+		}
+		w := x.start()
+		x.jobs(0, 10)
+		x.jobs(1, 10)
+		time.Sleep(10*time.Minute + 5*time.Second)
+		close(free)
+		time.Sleep(11 * time.Minute)
+		w.stop() // it tells no more
+		if len(told) != 2 || told[0].Topic != "jobs" || told[0].Partition != 1 ||
+			told[0].Position != 3 || told[0].Open != 1 {
+			t.Errorf("got %+v, want to be told twice of partition 1 at 3", told)
+		}
+	})
+}
+
+// Topics for dead letters are deleted and made anew too.
+func TestDeadLetterTopicMadeAnew(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.start()
+		for i := range int64(2) {
+			bad := job("b", "bad", 0)
+			bad.Headers = nil
+			x.produce(bad)
+			x.await("it is dead-lettered", 5*time.Minute, func() bool {
+				return x.committed()[0] == i+1 && x.PartitionInfo("dead", 0).HighWatermark == 1
+			})
+			if err := errors.Join(x.DeleteTopic("dead"), x.CreateTopic("dead", 1, nil)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
+// A consumer that waits after a failed Receive is not paused: what stands still is told of although another partition
+// cannot be read.
+func TestPositionThatStandsStillBesideAFault(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		told := 0
+		x.kafka.Logger = onStall(func(stall) { told++ })
+		x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error {
+			return dedupe.RetryAfter(errors.New("later"), 3*time.Hour)
+		}
+		w := x.start()
+		x.jobs(0, 1)
+		time.Sleep(10 * time.Second)
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Fetch}, Topic: "jobs", Partitions: []int32{1},
+			Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
+		time.Sleep(31 * time.Minute)
+		w.stop() // it tells no more
+		if told < 5 {
+			t.Errorf("told %d times in half an hour, want each 5 minutes", told)
+		}
+	})
+}

@@ -1,0 +1,199 @@
+package kafka_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// How long messages can come back is asked of the consumed topics alone: claimonce doctor knows it where the dead
+// letters' topic is what is wrong.
+func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, err := newBroker(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		if err := b.CreateTopic("kept", 1, map[string]string{"retention.ms": "3600000"}); err != nil {
+			t.Fatal(err)
+		}
+		cfg := b.config()
+		cfg.Topic, cfg.DeadLetter = "kept", "none"
+		s := cfg.source()
+		defer func() { _ = s.Close(t.Context()) }()
+		if got, err := s.Describe().MaxRedelivery(t.Context()); got != time.Hour || err != nil {
+			t.Errorf("got %v, %v, want an hour", got, err)
+		}
+	})
+}
+
+// The default window follows the topic's retention, but old records keep the window that they were written with.
+func TestReplayAfterALongerRetentionRunsNothingAgain(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct {
+		retention, replayAfter time.Duration
+		letters                int
+	}{
+		"the record answers":     {21 * day, 6 * day, 0},
+		"the record has expired": {90 * day, 40 * day, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newTeam(t, 1)
+				x.cfg.Recovery = dedupe.AtMostOnce()
+				x.retain(3 * day)
+				first := x.start()
+				x.jobs(0, 1)
+				atTheEnd := func() bool { return x.committed()[0] == 1 }
+				x.await("the job is done", time.Minute, atTheEnd)
+				first.stop()
+
+				x.retain(c.retention)
+				<-time.After(c.replayAfter)
+				x.ask(func(admin *kadm.Client) {
+					var start kadm.Offsets
+					start.AddOffset(x.kafka.Topic, 0, 0, -1)
+					if err := admin.CommitAllOffsets(t.Context(), x.kafka.Group, start); err != nil {
+						t.Fatal(err)
+					}
+				})
+				x.start()
+				x.await("the job is read again", time.Minute, atTheEnd)
+				x.once(1)
+				dead := x.dead()
+				if len(dead) != c.letters {
+					t.Errorf("got %d dead letters, want %d", len(dead), c.letters)
+				}
+				for _, letter := range dead {
+					if got := header(letter, kafka.HeaderReason); got != deadletter.OlderThanWindow {
+						t.Errorf("got the reason %q, want %q", got, deadletter.OlderThanWindow)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestOldTimestampOfANewRecordIsExplained(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		record := job("refund", "refund", 0)
+		record.Timestamp = time.Now().AddDate(0, -2, 0) // the time of the purchase
+		x.produce(record)
+		x.start()
+		x.await("the record is settled", time.Minute, func() bool { return x.committed()[0] == 1 })
+		dead := x.dead()
+		if len(dead) != 1 {
+			t.Fatalf("got %d dead letters, want 1", len(dead))
+		}
+		for _, want := range []string{"record's timestamp", "LogAppendTime", "CreatedAt"} {
+			if got := header(dead[0], kafka.HeaderDetail); !strings.Contains(got, want) {
+				t.Errorf("got the detail %q, want %q in it", got, want)
+			}
+		}
+	})
+}
+
+// retain sets the retention of the team's topic.
+func (x *team) retain(d time.Duration) {
+	x.t.Helper()
+	x.ask(func(admin *kadm.Client) {
+		change := []kadm.AlterConfig{{Name: "retention.ms", Value: new(strconv.FormatInt(d.Milliseconds(), 10))}}
+		if _, err := admin.AlterTopicConfigs(x.t.Context(), change, x.kafka.Topic); err != nil {
+			x.t.Fatal(err)
+		}
+	})
+}
+
+// KAF-07: a group whose positions are gone reads all again, and runs nothing again.
+func TestForgottenPositionsRunNothingAgainKAF07(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		w := x.start()
+		x.jobs(0, 500)
+		x.jobs(1, 500)
+		end := func() bool { c := x.committed(); return c[0] == 500 && c[1] == 500 }
+		x.await("all are done", time.Minute, end)
+		w.stop()
+		x.ask(func(admin *kadm.Client) {
+			if _, err := admin.DeleteGroup(t.Context(), "g"); err != nil {
+				t.Fatal(err)
+			}
+		})
+		time.Sleep(6 * 24 * time.Hour)
+		x.start()
+		x.await("all are read again", time.Minute, end)
+		x.once(1000)
+	})
+}
+
+// KAF-07: a window shorter than the topic keeps its records is refused at the start.
+func TestWindowMustOutliveTheTopicKAF07(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		topic  map[string]string
+		window time.Duration
+		says   string // "": it starts
+	}{
+		"longer":  {map[string]string{"retention.ms": "3600000"}, 2 * time.Hour, ""},
+		"default": {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days
+		"shorter": {
+			map[string]string{"retention.ms": "864000000"},
+			24 * time.Hour,
+			"must exceed the longest redelivery of 10 days",
+		},
+		"unlimited": {map[string]string{"retention.ms": "-1"}, 0, "messages can come back for ever"},
+		"compacted": {map[string]string{"cleanup.policy": "compact"}, 0, "messages can come back for ever"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				b, err := newBroker(ctx)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := b.CreateTopic("kept", 1, c.topic); err != nil {
+					t.Fatal(err)
+				}
+				cfg := b.config()
+				cfg.Topic = "kept"
+				src := cfg.source()
+				w, err := workertest.New("job", src, newRegister(), consumer.Raw(nothing), consumer.Config{
+					Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{Window: c.window},
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+				run, stop := context.WithTimeout(ctx, time.Second)
+				defer stop()
+				err = w.Run(run)
+				if c.says == "" && err != nil || c.says != "" &&
+					(err == nil || !strings.Contains(err.Error(), c.says) || !errors.Is(err, queue.ErrSetup)) {
+					t.Errorf("got %v, want %q", err, c.says)
+				}
+				_ = src.Close(ctx)
+			})
+		})
+	}
+}

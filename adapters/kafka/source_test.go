@@ -1,0 +1,278 @@
+package kafka_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// LIF-10 and LIF-12: a worker is told to stop while it polls and handlers run that honour their context. No attempt is
+// burnt, and the next worker has all at once.
+func TestStopBurnsNoAttemptsLIF10LIF12(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.cfg.Ledger.AttemptBound, x.cfg.Drain, x.cfg.Workers = 1, time.Second, 20
+		var stopped atomic.Bool
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
+			if stopped.Load() {
+				return nil
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		w := x.start()
+		x.jobs(0, 100)
+		time.Sleep(5 * time.Second)
+		w.stop()
+		stopped.Store(true)
+		x.start()
+		x.await("the next worker has done all", 10*time.Second, func() bool { return x.committed()[0] == 100 })
+		x.once(100)
+		if dead := x.dead(); len(dead) > 0 {
+			t.Errorf("got %d dead letters, want none", len(dead))
+		}
+	})
+}
+
+// LIF-11: a stop gives handlers their time, and what they did is committed.
+func TestStopLetsHandlersEndLIF11(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.cfg.Drain = 10 * time.Second
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
+			return first(ctx, nil, 3*time.Second)
+		}
+		w := x.start()
+		x.jobs(0, 10)
+		time.Sleep(2 * time.Second)
+		w.stop()
+		if got := x.committed()[0]; got != 10 {
+			t.Errorf("%d is committed, want all 10 that ran", got)
+		}
+		x.once(10)
+	})
+}
+
+// LIF-15: a handler that panics ends neither the worker nor the others, and is bounded like any other.
+func TestPanicsAreBoundedLIF15(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.cfg.Ledger.AttemptBound = 2
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Key().ID == "p0-2" {
+				panic("no such thing")
+			}
+			return nil
+		}
+		x.start()
+		x.jobs(0, 5)
+		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 5 })
+		x.once(4)
+		if dead := x.dead(); len(dead) != 1 || header(dead[0], kafka.HeaderReason) != deadletter.Exhausted {
+			t.Errorf("got %d dead letters, want the one as %s", len(dead), deadletter.Exhausted)
+		}
+	})
+}
+
+// forgetful writes, and then loses every third answer.
+type forgetful struct {
+	store.Store
+
+	n atomic.Int32
+}
+
+var errTimeout = errors.New("no answer in time")
+
+// Swap implements [store.Store].
+func (s *forgetful) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	r, err := s.Store.Swap(ctx, key, expect, next)
+	if s.n.Add(1)%3 == 0 {
+		return store.Record{}, errTimeout
+	}
+	return r, err
+}
+
+// DDB-01: an answer of the store that is lost makes no message a duplicate of itself.
+func TestLostAnswersOfTheStoreDDB01(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.store = &forgetful{Store: x.store}
+		x.start()
+		x.jobs(0, 50)
+		x.await("all are done", 5*time.Minute, func() bool { return x.committed()[0] == 50 })
+		x.once(50)
+	})
+}
+
+// Order holds over attempts that fail, and over workers that come and go.
+func TestOrder(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		order kafka.Order
+		keys  int // that are in order, each by itself; 0: none is
+	}{"key": {kafka.OrderKey, 3}, "partition": {kafka.OrderPartition, 1}, "none": {kafka.OrderNone, 0}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newTeam(t, 2)
+				x.kafka.Order, x.kafka.Drain = c.order, time.Second
+				var mu sync.Mutex
+				last, running, most, mixed := map[string]int{}, 0, 0, 0
+				x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
+					var p, n int
+					if _, err := fmt.Sscanf(op.Key().ID, "p%d-%d", &p, &n); err != nil {
+						return err
+					}
+					mu.Lock()
+					running++
+					most = max(most, running)
+					mu.Unlock()
+					err := first(ctx, nil, time.Duration(n*37%200)*time.Millisecond)
+					mu.Lock()
+					defer mu.Unlock()
+					running--
+					if err != nil {
+						return err
+					}
+					if n%7 == 3 && op.Attempt() == 1 {
+						return dedupe.RetryAfter(errors.New("later"), 5*time.Second)
+					}
+					line := fmt.Sprint(p, n%max(c.keys, 1))
+					if n < last[line] {
+						mixed++
+					}
+					last[line] = n
+					return nil
+				}
+				w := x.start()
+				x.hot(0, 60, 3)
+				x.hot(1, 60, 3)
+				for range 5 {
+					next := x.start()
+					time.Sleep(3 * time.Second)
+					w.stop()
+					w = next
+				}
+				x.await("all are done", 10*time.Minute, func() bool { return len(x.ran()) == 120 })
+				x.once(120)
+				if (mixed == 0) != (c.keys > 0) {
+					t.Errorf("%d came before an earlier one", mixed)
+				}
+				if limit := 2 * c.keys; c.keys > 0 && most > limit || c.keys == 0 && most < 10 {
+					t.Errorf("%d ran at a time", most)
+				}
+			})
+		})
+	}
+}
+
+func nothing(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
+	return dedupe.Result{}, nil
+}
+
+// KAF-10: a value that is null is neither empty nor the text null, to handlers, fingerprints and dead letters.
+func TestNullValuesKAF10(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
+			if (m.Body == nil) != (op.Key().ID == "null") {
+				t.Errorf("%s: got body %#v", op.Key().ID, m.Body)
+			}
+			return nil
+		}
+		x.start()
+		null, empty, text := job("", "null", 0), job("", "empty", 0), job("", "text", 0)
+		null.Value, empty.Value, text.Value = nil, []byte{}, []byte("null")
+		x.produce(null, empty, text)
+		x.await("they are done", time.Minute, func() bool { return x.committed()[0] == 3 })
+		x.once(3)
+		// The same keys with each other's values are other requests.
+		again := []*kgo.Record{job("", "null", 0), job("", "empty", 0), job("", "text", 0)}
+		again[0].Value, again[1].Value, again[2].Value = []byte{}, []byte("null"), nil
+		x.produce(again...)
+		x.await("they are refused", time.Minute, func() bool { return x.committed()[0] == 6 })
+		dead := x.dead()
+		if len(dead) != 3 {
+			t.Fatalf("got %d dead letters, want 3: a value that was changed is another request", len(dead))
+		}
+		for _, r := range dead {
+			if header(r, kafka.HeaderReason) != deadletter.KeyReuse ||
+				(r.Value == nil) != (header(r, keyHeader) == "text") {
+				t.Errorf("got a dead letter of %s with value %#v as %s",
+					header(r, keyHeader), r.Value, header(r, kafka.HeaderReason))
+			}
+		}
+	})
+}
+
+// KAF-14: attempts are bounded, over restarts too, and meanwhile other keys go on.
+func TestAttemptsAreBoundedKAF14(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		x.cfg.Ledger.AttemptBound = 4
+		x.cfg.Backoff = 10 * time.Second
+		var attempts atomic.Int32
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Key().ID == "bad" {
+				attempts.Add(1)
+				return errors.New("try again")
+			}
+			return nil
+		}
+		w := x.start()
+		x.produce(job("b", "bad", 0), job("b", "behind", 0), job("c", "other", 0), job("d", "else", 1))
+		x.await("two attempts are made", time.Minute, func() bool { return attempts.Load() == 2 && len(x.ran()) == 2 })
+		w.stop()
+		x.start()
+		x.await("it is given up", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 3 && c[1] == 1 })
+		dead := x.dead()
+		if attempts.Load() != 4 || len(dead) != 1 || header(dead[0], kafka.HeaderReason) != deadletter.Exhausted {
+			t.Errorf("got %d attempts and %d dead letters, want 4 and 1", attempts.Load(), len(dead))
+		}
+		x.once(3)
+	})
+}
+
+// An empty value, a record without a key, and a stub that was moved back all look a little like a tombstone.
+func TestOnlyATombstoneIsSkipped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.SkipTombstones = true
+		tombstone, empty, keyless, stub := job("a", "tombstone", 0), job("b", "empty", 0), job("", "keyless", 0),
+			job("c", "stub", 0)
+		tombstone.Value, empty.Value, keyless.Value, stub.Value = nil, []byte{}, nil, nil
+		stub.Headers = append(stub.Headers, kgo.RecordHeader{Key: kafka.HeaderStub, Value: []byte("2000000")})
+		x.produce(tombstone, empty, keyless, stub)
+		x.start()
+		x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 4 })
+		if got, want := x.ran(), map[string]int{"empty": 1, "keyless": 1}; !maps.Equal(got, want) {
+			t.Errorf("got the effects %v, want %v", got, want)
+		}
+		if dead := x.dead(); len(dead) != 1 || header(dead[0], keyHeader) != "stub" {
+			t.Errorf("got %d dead letters, want only the stub", len(dead))
+		}
+	})
+}

@@ -1,0 +1,240 @@
+package sqs
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// facts are a queue's own settings.
+type facts struct {
+	visibility, retention time.Duration
+	maxReceives           int // after which SQS itself moves a message; 0: never
+	deadLetterURL         string
+	deadLetterRetention   time.Duration
+	deadLetterSize        int // the dead-letter queue's size limit in bytes
+}
+
+// The source assumes these limits of SQS if it cannot read a queue's settings.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
+const (
+	defaultVisibility = 30 * time.Second
+	longestRetention  = 14 * 24 * time.Hour
+	largestMessage    = 1 << 20
+)
+
+// known reads the facts once. After a failure the next caller tries again.
+// Close cancels the call, so that a slow server cannot hold up a stopping worker.
+func (s *Source) known(ctx context.Context) (facts, error) {
+	s.mu.Lock()
+	f := s.facts
+	s.mu.Unlock()
+	if f != nil {
+		return *f, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	defer context.AfterFunc(s.open, cancel)() //nolint:contextcheck // of the source, not of the call
+	found, err := s.ask(ctx)
+	if err != nil && s.open.Err() != nil {
+		return facts{}, s.explain("ask for the attributes of", errClosed) // Close cancelled the call
+	}
+	if err != nil {
+		return facts{}, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.facts = &found
+	return found, nil
+}
+
+func (s *Source) ask(ctx context.Context) (facts, error) {
+	if err := s.connected.Do(ctx); err != nil {
+		return facts{}, err
+	}
+	attrs, err := s.attributes(ctx, s.url)
+	if err != nil {
+		return facts{}, err
+	}
+	f := facts{
+		visibility: seconds(attrs, types.QueueAttributeNameVisibilityTimeout, defaultVisibility),
+		retention:  seconds(attrs, types.QueueAttributeNameMessageRetentionPeriod, longestRetention),
+	}
+	if f.visibility < minVisibility && s.cfg.Visibility == 0 {
+		return facts{}, fmt.Errorf("sqs: %w: %s hides a received message for %v only; "+
+			"set its visibility timeout, or Config.Visibility, to at least %v",
+			queue.ErrSetup, nameOf(s.url), f.visibility, minVisibility)
+	}
+	err = s.askDeadLetters(ctx, &f, attrs[string(types.QueueAttributeNameRedrivePolicy)])
+	return f, err
+}
+
+func (s *Source) attributes(ctx context.Context, url string) (map[string]string, error) {
+	out, err := s.client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
+		QueueUrl: &url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
+	})
+	if err != nil {
+		return nil, s.explainOf("ask for the attributes of", nameOf(url), err)
+	}
+	return out.Attributes, nil
+}
+
+// seconds reads a duration attribute. A missing attribute yields the default, never zero.
+func seconds(attrs map[string]string, name types.QueueAttributeName, unknown time.Duration) time.Duration {
+	n, err := strconv.Atoi(attrs[string(name)])
+	if err != nil {
+		return unknown
+	}
+	return time.Duration(n) * time.Second
+}
+
+// askDeadLetters finds the dead-letter queue. A missing queue is an error, but unreadable settings are not.
+func (s *Source) askDeadLetters(ctx context.Context, f *facts, policy string) error {
+	target, err := s.readPolicy(f, policy)
+	if f.deadLetterURL = s.cfg.DeadLetterURL; f.deadLetterURL == "" {
+		if err == nil && target != "" {
+			f.deadLetterURL, err = s.urlOf(ctx, target)
+		}
+		if err != nil || f.deadLetterURL == "" {
+			return err
+		}
+	}
+	if err := s.checkKind(f); err != nil {
+		return err
+	}
+	dead, err := s.attributes(ctx, f.deadLetterURL)
+	if strings.HasPrefix(codeOf(err), "AccessDenied") {
+		s.cfg.Logger.WarnContext(ctx, "the dead-letter queue's settings cannot be read, "+
+			"so the longest retention is assumed; allow sqs:GetQueueAttributes on it",
+			"queue", nameOf(f.deadLetterURL), "err", err)
+		dead, err = nil, nil
+	}
+	if err != nil {
+		return fmt.Errorf("the dead-letter queue of %s: %w", nameOf(s.url), err)
+	}
+	f.deadLetterRetention = seconds(dead, types.QueueAttributeNameMessageRetentionPeriod, longestRetention)
+	if f.deadLetterSize, err = strconv.Atoi(dead[string(types.QueueAttributeNameMaximumMessageSize)]); err != nil {
+		f.deadLetterSize = largestMessage
+	}
+	return nil
+}
+
+// readPolicy gives the ARN that a redrive policy names, "" if there is none.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
+func (s *Source) readPolicy(f *facts, policy string) (target string, err error) {
+	if policy == "" {
+		return "", nil
+	}
+	var p struct {
+		Target string      `json:"deadLetterTargetArn"`
+		Max    json.Number `json:"maxReceiveCount"` // a number or its text
+	}
+	if err := json.Unmarshal([]byte(policy), &p); err != nil {
+		return "", fmt.Errorf("sqs: %w: the redrive policy of %s cannot be read; set Config.DeadLetterURL: %w",
+			queue.ErrSetup, nameOf(s.url), err)
+	}
+	f.maxReceives, _ = strconv.Atoi(p.Max.String())
+	return p.Target, nil
+}
+
+// urlOf finds a queue by its ARN: arn:aws:sqs:region:account:name.
+func (s *Source) urlOf(ctx context.Context, arn string) (string, error) {
+	parts := strings.Split(arn, ":")
+	if len(parts) != 6 {
+		return "", fmt.Errorf("sqs: %w: the redrive policy of %s names %q, which is not a queue ARN; "+
+			"set Config.DeadLetterURL", queue.ErrSetup, nameOf(s.url), arn)
+	}
+	in := &sqs.GetQueueUrlInput{QueueName: &parts[5], QueueOwnerAWSAccountId: &parts[4]}
+	out, err := s.client.GetQueueUrl(ctx, in)
+	if err != nil {
+		return "", s.explainOf("look for the dead-letter queue of "+nameOf(s.url)+",", parts[5], err)
+	}
+	return aws.ToString(out.QueueUrl), nil
+}
+
+// visibility also makes sure that the client exists.
+func (s *Source) visibility(ctx context.Context) (time.Duration, error) {
+	if s.cfg.Visibility > 0 {
+		return s.cfg.Visibility, s.connected.Do(ctx)
+	}
+	f, err := s.known(ctx)
+	return f.visibility, err
+}
+
+// maxRedelivery is how long after its sending a message can come back from the queue or its dead-letter queue.
+// On FIFO queues the retentions add up, because SQS resets a message's time when it moves it.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
+func (f facts) maxRedelivery(queueURL string) time.Duration {
+	if isFIFO(queueURL) {
+		return f.retention + f.deadLetterRetention
+	}
+	return max(f.retention, f.deadLetterRetention)
+}
+
+// checkKind applies sameKind to the dead-letter queue of the redrive policy.
+func (s *Source) checkKind(f *facts) error {
+	if err := sameKind(s.url, f.deadLetterURL); err != nil {
+		return fmt.Errorf("sqs: %w: %w", queue.ErrSetup, err)
+	}
+	return nil
+}
+
+func (s *Source) knownVisibility() time.Duration {
+	if s.cfg.Visibility > 0 {
+		return s.cfg.Visibility
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.facts == nil {
+		return defaultVisibility
+	}
+	return s.facts.visibility
+}
+
+// maxRedelivery counts from the sending, like the retention, so it includes any delivery delay.
+//
+// A redriven message starts a new retention. Our dead letters carry the time of their first sending, so the age check
+// still works. A message that SQS's redrive policy moved does not: only its producer's timestamp or Config.KeptBefore
+// can tell its age.
+func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
+	f, err := s.known(ctx)
+	return f.maxRedelivery(s.url), err
+}
+
+// fewReceives is the maxReceiveCount below which the source warns. Busy keys and stopping workers use up receives
+// without an attempt.
+const fewReceives = 2 * engine.DefaultAttemptBound
+
+// Check verifies the settings and the SDK's environment. It also verifies that the queue and its dead-letter queue
+// exist, and that the worker may read their attributes.
+func (s *Source) Check(ctx context.Context) error {
+	f, err := s.known(ctx)
+	if err == nil {
+		s.warned.Do(func() { s.warn(ctx, f) })
+	}
+	return err
+}
+
+func (s *Source) warn(ctx context.Context, f facts) {
+	if f.deadLetterURL == "" {
+		s.cfg.Logger.WarnContext(ctx,
+			"the queue has no dead-letter queue: messages that can never run stay until they expire; "+
+				"give it a redrive policy or set Config.DeadLetterURL", "queue", nameOf(s.url))
+	}
+	if f.maxReceives > 0 && f.maxReceives < fewReceives {
+		s.cfg.Logger.WarnContext(ctx,
+			"the queue's redrive policy moves messages away after few receives, even those waiting for a busy key; "+
+				"raise its maxReceiveCount to 100 or more, since attempts are counted in the records",
+			"queue", nameOf(s.url), "max_receive_count", f.maxReceives)
+	}
+}

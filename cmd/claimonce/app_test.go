@@ -1,0 +1,174 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Whoever makes a mistake at night is told what to do instead, and nothing happens.
+func TestMistakesAreExplained(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("lost", true, errReset)
+		r.leave("done", true, nil)
+		r.input = `{"id":"re_91"` // a result that was cut off
+		for _, c := range []struct {
+			line string
+			code int
+			says string
+		}{
+			{"lst", exitUsage, "unknown command"},
+			{"list --attentoin", exitUsage, "--help"},
+			{"list", exitUsage, "--attention"},
+			{"list --attention --state unknown", exitUsage, "not both"},
+			{"list --state lost", exitUsage, "in_progress"},
+			{"list --state failed --older-than 3x", exitUsage, "15d"},
+			{"list --attention --limit 0", exitUsage, "positive"},
+			{"inspect", exitUsage, "list --attention"},
+			{"inspect lost", exitUsage, "--operation"},
+			{"inspect af23161d126f788c", exitUsage, "hash:af23161d126f788c"},
+			{"list refund --attention", exitUsage, "takes only flags"},
+			{"inspect lost -o refund", exitNothing, "--tenant"},
+			{"inspect 0:6:refundlost", exitNothing, "nothing is stored"},
+			{"inspect lost -o refund --table none", exitFailed, "no such table"},
+			{"resolve lost -o refund -t acme", exitUsage, "--reason"},
+			{"resolve lost -o refund -t acme --reason x --if-revision z.z --yes", exitRefused, "changed"},
+			{"resolve lost -o refund -t acme --reason x --if-revision= --yes", exitUsage, "is empty"},
+			{"resolve lost -o refund -t acme --reason x --result - --yes", exitUsage, "not valid JSON"},
+			{"resolve done -o refund -t acme --reason x --yes", exitRefused, "completed: its outcome is known"},
+			{"forget lost -o refund -t acme --reason x --resend me --yes", exitRefused, "resolve"},
+			{"forget lost -o refund -t acme --reason x --yes", exitUsage, "--resend"},
+			{"dismiss lost -o refund -t acme --reason x --yes", exitRefused, "resolve"},
+			{"fail done -o refund -t acme --reason x --yes", exitRefused, "its outcome is known"},
+			{"allow-retry done -o refund -t acme --reason x --yes", exitRefused, "--second-effect"},
+			{"allow-retry done -o refund -t acme --reason x --second-effect --yes", exitUsage, "--resend"},
+			{"redrive", exitUsage, "--operation"},
+			{"redrive -o refund", exitUsage, "--queue"},
+			{"redrive -o refund --queue none", exitFailed, "no queue none"},
+			{"redrive -o refund --queue a --topic b", exitUsage, "one of them"},
+			{"redrive -o refund --queue a --brokers b:9092", exitUsage, "one of them"},
+			{"redrive -o refund --topic b --brokers x:1", exitUsage, "--dead-letters"},
+			{"redrive -o refund --queue a --failed", exitUsage, "--reason"},
+			{"redrive -o refund --queue a --only exhausted", exitUsage, "attempts_exhausted"},
+			{"redrive -o refund --queue a --rate -1", exitUsage, "not a number"},
+			{"estimate --rate NaN", exitUsage, "not a number"},
+			{"estimate --rate 1 --price-write Inf", exitUsage, "not a number"},
+			{"purge --rate -1", exitUsage, "not a number"},
+			{"export all.csv --rate -1", exitUsage, "not a number"},
+			{"estimate --rate 1 --batch 11", exitUsage, "1 to 10"},
+			{"purge --apply", exitUsage, "--yes"},
+			{"console --queue a", exitUsage, "--operation"},
+			{"decisions", exitFailed, "--audit-table"},
+			{"tail a b", exitUsage, "one file"},
+		} {
+			code, out, errs := r.run(c.line)
+			if code != c.code || !strings.Contains(errs, c.says) || out != "" && c.code == exitUsage {
+				t.Errorf("claimonce %s: exit %d, %q, %q; want %d and %q", c.line, code, out, errs, c.code, c.says)
+			}
+		}
+		r.wantState(keyOf("lost"), store.StateUnknown)
+		r.wantState(keyOf("done"), store.StateCompleted)
+	})
+}
+
+// Without an audit trail, no decision is made.
+func TestNoDecisionWithoutATrail(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("lost", true, errReset)
+		const line = "resolve lost -o refund -t acme --skip-steps --reason paid --yes"
+		r.does(line+" --audit-table none", exitFailed)
+		r.wantState(keyOf("lost"), store.StateUnknown)
+		delete(r.env, "XDG_STATE_HOME")
+		if out := r.does(line, exitFailed); !strings.Contains(out, "--audit-table") {
+			t.Errorf("got %q, want it to name --audit-table", out)
+		}
+		r.wantState(keyOf("lost"), store.StateUnknown)
+		r.does("table create --audit-table trail", 0)
+		r.does(line+" --audit-table trail", 0)
+		items := r.server.Items("trail")
+		if len(items) != 5 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
+			t.Errorf("the trail holds %v, want a named intent with one copy, and a named outcome with two", items)
+		}
+	})
+}
+
+// Keys are offered to the shell: those that need a person.
+func TestShellCompletesKeys(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("lost", true, errReset)
+		for line, want := range map[string]string{
+			"__complete inspect 4": "4:acme6:refundlost\n", "__complete list --state un": "unknown\n",
+			"__complete redrive --only att": "attempts_exhausted\n", "completion bash": "bash completion",
+		} {
+			if out := r.does(line, 0); !strings.Contains(out, want) {
+				t.Errorf("%s: got %.200q, want %q", line, out, want)
+			}
+		}
+	})
+}
+
+func TestSEC03_OnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
+	for _, secret := range [][]byte{nil, []byte("0123456789abcdef")} {
+		dir := t.TempDir()
+		onCall(t, func(t *testing.T, r *rig) {
+			r.secret = secret
+			r.leave("k", true, errReset)
+			r.does("resolve k -o refund -t acme --skip-steps --reason paid --yes --audit-file "+
+				filepath.Join(dir, "trail"), 0)
+			r.does("export --result "+filepath.Join(dir, "all.jsonl"), 0)
+			outputs := []string{r.does("inspect k -o refund -t acme", 0), r.does("list --state completed --json", 0)}
+			for _, name := range []string{"trail", "all.jsonl"} {
+				data, err := os.ReadFile(filepath.Join(dir, name))
+				if err != nil {
+					t.Fatal(err)
+				}
+				outputs = append(outputs, string(data))
+			}
+			digest := r.wantState(keyOf("k"), store.StateCompleted).Fingerprint
+			for _, out := range outputs {
+				if got, want := strings.Contains(out, digest), secret != nil; got != want {
+					t.Errorf("fingerprint shown: got %t, want %t in %s", got, want, out)
+				}
+			}
+		})
+	}
+}
+
+func TestSEC07_APasswordNeedsTLS(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		const args = " -o refund --topic t --dead-letters d --sasl-user ann --brokers localhost,192.0.2.1:9092"
+		for _, command := range []string{"doctor", "redrive"} {
+			if out := r.does(command+args, exitUsage); !strings.Contains(out, "--tls") {
+				t.Errorf("%s: got %q, want it to name --tls", command, out)
+			}
+		}
+	})
+	for broker, tls := range map[string]bool{
+		"localhost:1": false, "127.0.0.1": false, "[::1]:1": false, "far:1": true,
+	} {
+		if err := (&worker.Kafka{Brokers: []string{broker}, User: "ann", TLS: tls}).Check("dead"); err != nil {
+			t.Errorf("%s: got %v, want no error", broker, err)
+		}
+	}
+}
+
+func TestSEC07_ALocalBrokerCannotRedirectThePassword(t *testing.T) {
+	client, err := (&worker.Kafka{Brokers: []string{"localhost"}, User: "ann", Password: "secret"}).Client()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	dial := client.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
+	if _, err := dial(t.Context(), "tcp", "192.0.2.1:9092"); !errors.Is(err, worker.ErrNeedsTLS) {
+		t.Errorf("got %v, want %v", err, worker.ErrNeedsTLS)
+	}
+}

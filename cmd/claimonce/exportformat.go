@@ -1,0 +1,278 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/csv"
+	"encoding/json"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// An exportLine is one record in an export. Scripts depend on the JSON names.
+type exportLine struct {
+	view
+
+	InDoubt bool            `json:"in_doubt,omitempty"`
+	Result  *exportedResult `json:"result,omitempty"` // hides the view's, whose body is in base64
+}
+
+// An exportedResult has its body in at most one of JSON, Text, Base64 and Stored, and only with --result.
+type exportedResult struct {
+	Status      int               `json:"status,omitempty"`
+	ContentType string            `json:"content_type,omitempty"`
+	Headers     map[string]string `json:"headers,omitempty"`
+
+	JSON    json.RawMessage `json:"json,omitempty"`
+	Text    string          `json:"text,omitempty"`
+	Base64  []byte          `json:"base64,omitempty"`  // neither JSON nor UTF-8
+	Missing string          `json:"missing,omitempty"` // why none of these three is set
+	Stored  *storedBody     `json:"stored,omitempty"`
+}
+
+// A storedBody is a body that the command line cannot read, as the table has it. A sealed body stays sealed.
+type storedBody struct {
+	Body       []byte `json:"body,omitempty"` // in base64
+	Encoding   string `json:"encoding,omitempty"`
+	Size       int    `json:"size,omitempty"`
+	Blob       string `json:"blob,omitempty"`
+	BlobDigest []byte `json:"blob_digest,omitempty"`
+}
+
+func (e *exporter) lineOf(ctx context.Context, rec store.Record) exportLine {
+	line := exportLine{view: e.viewOf(rec), InDoubt: !rec.Finished() && rec.InDoubt()}
+	if res := rec.Result; res != nil {
+		line.Result = &exportedResult{Status: res.Status, ContentType: res.ContentType, Missing: res.Omitted}
+	}
+	if !e.withResult {
+		return line
+	}
+	line.Steps = stepViews(e.desk.StepsWithIDs(rec))
+	if rec.Result != nil {
+		e.addBody(ctx, line.Result, rec)
+	}
+	return line
+}
+
+// addBody never fails. A body that cannot be read goes into the file as it is stored, so that --remove loses nothing.
+func (e *exporter) addBody(ctx context.Context, to *exportedResult, rec store.Record) {
+	stored := rec.Result
+	to.Headers = stored.Headers
+	res, err := e.desk.Result(ctx, rec)
+	switch {
+	case stored.Blob != "":
+		to.Missing = "in_blob_store"
+	case err != nil || res.Unavailable:
+		to.Missing = "sealed_or_damaged"
+	default:
+		to.Missing = res.Omitted
+		to.setBody(res.Body)
+	}
+	if to.Missing != "" && (len(stored.Body) > 0 || stored.Blob != "") {
+		to.Stored = &storedBody{stored.Body, stored.Encoding, stored.Size, stored.Blob, stored.BlobDigest}
+	}
+}
+
+func (r *exportedResult) setBody(body []byte) {
+	mayBeJSON := r.ContentType == "" || strings.Contains(strings.ToLower(r.ContentType), "json")
+	switch {
+	case !utf8.Valid(body):
+		r.Base64 = body
+	case mayBeJSON && json.Valid(body) && readableByJQ(body):
+		r.JSON = body
+	default:
+		r.Text = string(body)
+	}
+}
+
+// deepestJSON is safe for jq 1.6, which stops at 256 levels and counts an object as two.
+const deepestJSON = 100
+
+var (
+	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	// The alternatives are a surrogate pair, half of one, and any other escape.
+	jsonEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f])|\\.`)
+)
+
+// readableByJQ is false for valid JSON at which jq stops reading the whole file: deep nesting, or half a surrogate
+// pair. JavaScript writes such a half if it cuts a text inside an emoji.
+func readableByJQ(body []byte) bool {
+	for _, escape := range jsonEscape.FindAllSubmatch(body, -1) {
+		if half := escape[1]; half != nil {
+			return false
+		}
+	}
+	depth := 0
+	for _, b := range jsonString.ReplaceAll(body, nil) {
+		switch b {
+		case '[', '{':
+			depth++
+		case ']', '}':
+			depth--
+		}
+		if depth > deepestJSON {
+			return false
+		}
+	}
+	return true
+}
+
+func writeJSONLines(w io.Writer, lines []exportLine) error {
+	encoder := json.NewEncoder(filter{w}) // Somebody will look at the file in a terminal.
+	encoder.SetEscapeHTML(false)
+	for _, line := range lines {
+		if err := encoder.Encode(line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const (
+	// Without the byte order mark, Excel reads UTF-8 in the computer's own code page.
+	byteOrderMark = "\ufeff"
+	// Excel holds 32,767 characters in a cell. The rest leaves room for escapes.
+	longestCell = 16000
+)
+
+// A csvRow collects the cells of one row together with the names of their columns, so that the two cannot drift apart.
+type csvRow struct{ names, cells []string }
+
+func (r *csvRow) add(name, text string) {
+	r.names = append(r.names, inertCell(name))
+	r.cells = append(r.cells, inertCell(text))
+}
+
+func (e *exporter) writeCSV(out *bytes.Buffer, lines []exportLine, withHeader bool) error {
+	var rows [][]string
+	if withHeader {
+		out.WriteString(byteOrderMark)
+		rows = append(rows, e.rowOf(exportLine{}, stepView{}).names)
+	}
+	for _, line := range lines {
+		steps := []stepView{{}} // Every record gets a row, even without a step.
+		if e.perStep && len(line.Steps) > 0 {
+			steps = line.Steps
+		}
+		for _, step := range steps {
+			rows = append(rows, e.rowOf(line, step).cells)
+		}
+	}
+	return csv.NewWriter(out).WriteAll(rows)
+}
+
+// rowOf returns the row of a record, or with --per-step the row of one of its steps.
+func (e *exporter) rowOf(line exportLine, step stepView) *csvRow {
+	row := &csvRow{}
+	row.add("operation", line.Operation)
+	row.add("tenant", line.Tenant)
+	row.add("key", line.Key)
+	row.add("state", line.State)
+	row.add("half_done", strconv.FormatBool(line.HalfDone))
+	row.add("in_doubt", strconv.FormatBool(line.InDoubt))
+	row.add("created_utc", spreadsheetTime(line.CreatedAt))
+	row.add("ended_utc", spreadsheetTime(line.EndedAt))
+	for _, name := range e.labels {
+		row.add("label_"+name, line.Labels[name])
+	}
+	if e.perStep {
+		e.addStep(row, step)
+	} else {
+		e.addFinishedSteps(row, line.Steps)
+	}
+	if e.withResult {
+		text, missing := resultCell(line.Result)
+		row.add("result", text)
+		row.add("result_missing", missing)
+	}
+	row.add("reason", line.Reason)
+	row.add("imported_by", line.ImportedBy)
+	row.add("labels", labelsCell(line.Labels))
+	row.add("id", line.ID)
+	return row
+}
+
+func (e *exporter) addStep(row *csvRow, step stepView) {
+	row.add("step", step.Step)
+	row.add("step_state", step.State)
+	row.add("step_began_utc", spreadsheetTime(step.At))
+	row.add("step_keys", strings.Join(step.Keys, " "))
+	if e.withResult {
+		row.add("provider_id", step.ProviderID)
+	}
+}
+
+// addFinishedSteps lists the steps that took effect, and their ids in the same order.
+func (e *exporter) addFinishedSteps(row *csvRow, steps []stepView) {
+	var names, ids []string
+	for _, step := range steps {
+		if step.State == store.StepFinished.String() {
+			names = append(names, step.Step)
+			ids = append(ids, cmp.Or(step.ProviderID, "?"))
+		}
+	}
+	row.add("finished_steps", strings.Join(names, " "))
+	if e.withResult {
+		row.add("provider_ids", strings.Join(ids, " "))
+	}
+}
+
+func resultCell(res *exportedResult) (text, missing string) {
+	if res == nil {
+		return "", ""
+	}
+	text = res.Text
+	if len(res.JSON) > 0 && json.Unmarshal(res.JSON, &text) != nil { // A JSON string loses its quotes.
+		text = string(res.JSON)
+	}
+	switch {
+	case len(res.Base64) > 0:
+		return "", "not_text"
+	case len(text) > longestCell:
+		return "", "too_long_for_a_cell"
+	}
+	return text, res.Missing
+}
+
+func labelsCell(labels map[string]string) string {
+	if len(labels) == 0 {
+		return ""
+	}
+	var cell strings.Builder
+	encoder := json.NewEncoder(&cell)
+	encoder.SetEscapeHTML(false)
+	if encoder.Encode(labels) != nil {
+		return ""
+	}
+	return strings.TrimSpace(cell.String())
+}
+
+// spreadsheetTime leaves out the T and the zone of RFC 3339, with which a spreadsheet takes a time for text.
+func spreadsheetTime(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format(time.DateTime)
+}
+
+var (
+	plainNumber = regexp.MustCompile(`^[+-]?[0-9]+([.,][0-9]+)*$`)
+	// A spreadsheet that expects semicolons begins a new cell after each, whatever our quotes say.
+	formulaStart = regexp.MustCompile(`(^|;)([\pZ"]*[-=+@－＝＋＠])`)
+)
+
+// inertCell returns one line of text that no spreadsheet runs as a formula. Keys, labels and results come from outside.
+// See https://owasp.org/www-community/attacks/CSV_Injection.
+func inertCell(text string) string {
+	if plainNumber.MatchString(text) { // A negative amount must stay a number.
+		return text
+	}
+	return formulaStart.ReplaceAllString(sanitize(text), "$1'$2")
+}

@@ -1,0 +1,192 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+func (r *rig) wantSays(line string, want ...string) {
+	r.t.Helper()
+	out := r.does(line, 0)
+	for _, part := range want {
+		if !strings.Contains(out, part) {
+			r.t.Errorf("claimonce %s: got\n%s\nwant %q", line, out, part)
+		}
+	}
+}
+
+// An operation stays listed until it ends. While it runs again, nobody must be told to resolve it.
+func TestARetryNeedsNoPerson(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		const underWay, list, inspect = "running again", "list --attention", "inspect 4:acme6:refundorder-1"
+		for range engine.DefaultAttemptBound {
+			r.leave("order-1", false, errors.New("the provider is down"))
+		}
+		r.wantSays(list, "the provider is down")
+		r.wantSays(inspect, "It is no longer retried", "If its message was just redriven, wait")
+		r.leave("order-1", false, errors.New("still down"))
+		r.wantSays(list, underWay)
+		r.wantSays(inspect, "will be retried automatically. There is nothing to do")
+		_, err := ledgertest.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("order-1"), []byte("1"),
+			func(context.Context, *dedupe.Operation) (int, error) {
+				r.wantSays(list, underWay)
+				r.wantSays(list+" --json", `"under_way":true`)
+				r.wantSays(inspect, "There is nothing to do")
+				return 0, errors.New("down for good")
+			})
+		if err == nil {
+			t.Fatal("got no error")
+		}
+		time.Sleep(25 * time.Hour) // nobody came
+		r.wantSays(list, "down for good")
+		r.wantSays(inspect, "claimonce dismiss")
+	})
+}
+
+// A person who lets an operation run again hears when that will be.
+func TestAllowRetrySaysWhenItRuns(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("order-1", true, errReset)
+		time.Sleep(20 * time.Minute)
+		r.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes",
+			"if still queued, comes back within about 22m")
+		r.wantSays("inspect order-1 -o refund -t acme",
+			"If a retry was allowed just now, wait", "on Kafka with --brokers")
+	})
+}
+
+// A second decline is a clear failure again. A decline after an unknown outcome is not, and the operator is told why.
+func TestASecondDeclineIsExplained(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.down = true
+		s.send("order-declined")
+		s.work(time.Minute)
+		s.wantSays("inspect order-declined -o refund -t acme",
+			"claimonce redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue QUEUE --failed")
+		s.wantSays(
+			"redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --failed "+
+				"--reason open --yes", "new downstream keys")
+		s.work(time.Minute)
+		s.wantState(keyOf("order-declined"), store.StateFailed)
+		s.does("allow-retry order-declined -o refund -t acme --reason x --resend me --yes", 0)
+		s.leave("order-declined", true, errReset)
+		s.does("allow-retry order-declined -o refund -t acme --reason x --yes", 0)
+		s.send("order-declined")
+		s.work(time.Minute)
+		s.wantState(keyOf("order-declined"), store.StateUnknown)
+		s.wantSays("list --attention", "the account is closed (declined")
+		s.wantSays("inspect order-declined -o refund -t acme",
+			"(declined, but an earlier attempt may have taken effect)", "A retry was allowed before, and it ran again",
+			"until a person resolves it")
+		s.does("fail order-declined -o refund -t acme --reason unpaid --yes", 0)
+		s.wantState(keyOf("order-declined"), store.StateFailed)
+	})
+}
+
+// An allowed retry begins a new series of attempts, but the count continues. Attempt 2 must not be shown as the first.
+func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("order-1", true, errReset)
+		r.wantSays("inspect order-1 -o refund -t acme", "attempts          1", "first claim")
+		r.does("allow-retry order-1 -o refund -t acme --reason x --yes", 0)
+		time.Sleep(time.Minute)
+		r.leave("order-1", true, errReset)
+		out := r.does("inspect order-1 -o refund -t acme", 0)
+		const first = "first claim       2000-01-01T00:00:00Z"
+		if !strings.Contains(out, "attempts          2") || !strings.Contains(out, first) {
+			t.Errorf("want two attempts, and the second not called the first:\n%s", out)
+		}
+	})
+}
+
+func TestAResultFromEchoIsShownAsItIs(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("order-1", true, errReset)
+		r.input = "{\"ID\":\"re_9\",\n\t\"n\":1}\n"
+		r.does("resolve order-1 -o refund -t acme --skip-steps --reason paid --result - --yes", 0)
+		r.wantSays("inspect order-1 -o refund -t acme --result", "{\"ID\":\"re_9\",  \"n\":1}\n")
+	})
+}
+
+// recordNamed builds a record from the words of its name.
+func recordNamed(name string, key dedupe.Key) store.Record {
+	now := time.Now()
+	rec := store.Record{
+		Key: key, Schema: store.SchemaVersion, Revision: "r", Fingerprint: "f", Owner: "o", Mode: store.Reconcile,
+		CreatedAt: now, ClaimedAt: now, LockedUntil: now.Add(time.Minute), Window: 24 * time.Hour,
+	}
+	state, cause, _ := strings.Cut(name, ", ")
+	rec.State, _ = store.ParseState(strings.ReplaceAll(state, " ", "_"))
+	if cause != "" || rec.State == store.StateUnknown {
+		rec.NeedsAttention, rec.AttentionAt = store.AttentionUnknown, now
+	}
+	switch cause {
+	case "worker gone":
+		rec.ClaimedAt, rec.LockedUntil = now.Add(-2*time.Hour), now.Add(-time.Hour)
+	case "running again":
+		rec.Attempt, rec.FirstAttemptAt, rec.OwnerWroteAt = 1, now, now
+	case "attempts exhausted":
+		rec.NeedsAttention = store.AttentionExhausted
+	case "refused for hours":
+		rec.NeedsAttention, rec.FirstAttemptAt, rec.RefusedSince = store.AttentionRefused, now, now.Add(-5*time.Hour)
+	case "half done: redrive it":
+		rec.Marks = []store.Mark{{Step: "reserve", State: store.StepFinished, At: now}}
+	case "reconciler asking":
+		rec.TakenUntil = now.Add(time.Minute)
+	case "messages not sent":
+		rec.Outgoing = 1
+	case "given up":
+		rec.Reason, rec.NeedsAttention, rec.AttentionAt = "given_up: the account is locked", 0, time.Time{}
+	}
+	return rec
+}
+
+func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) {
+	glossary, err := os.ReadFile("../../docs/glossary.md")
+	consoletest.Must(t, err)
+	rows := regexp.MustCompile("(?m)^\\| `(.+)` \\|.*\\| (yes|no) \\|$").FindAllStringSubmatch(string(glossary), -1)
+	onCall(t, func(t *testing.T, r *rig) {
+		table, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{})
+		consoletest.Must(t, err)
+		desk := oncall.Desk{Desk: &operator.Desk{Ledger: r.ledger(dedupe.Config{})}}
+		causes, states := map[oncall.Cause]bool{}, map[store.State]bool{}
+		for i, row := range rows {
+			name, rec := row[1], recordNamed(row[1], keyOf(strconv.Itoa(i)))
+			_, err := table.Swap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec)
+			consoletest.Must(t, err)
+			cause, id := desk.Advise(rec).Cause, rec.Key.StoreID()
+			causes[cause], states[rec.State] = true, true
+			consoletest.Equal(t, name+" needs a person", cause.NeedsPerson(), row[2] == "yes")
+			r.wantSays("inspect "+id, "  "+name+"\n")
+			r.wantSays("list --state "+rec.State.String(), "  "+name+"  ")
+			r.console("", func(b consoletest.Page) {
+				element := ">" + strings.ToUpper(name[:1]) + name[1:] + "<"
+				b.Get("operation?id=" + url.QueryEscape(id)).Has(element)
+				if rec.NeedsAttention != 0 {
+					b.Get("").Has(element)
+				}
+			})
+		}
+		consoletest.Equal(t, "causes in the glossary", len(causes), int(oncall.CauseNone)+1)
+		consoletest.Equal(t, "states in the glossary", len(states), int(store.StateUnknown))
+	})
+}

@@ -1,0 +1,215 @@
+package main
+
+import (
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	operatorkafka "github.com/claimonce/claimonce/ops/operator/kafka"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// openTopics starts a Kafka in the process. The client reads the first topic.
+func openTopics(r *rig, topics ...string) (client *kgo.Client, brokers string) {
+	r.t.Helper()
+	var net kfake.VirtualNetwork
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
+		kfake.ListenFn(net.Listen), kfake.SeedTopics(1, topics...))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(cluster.Close)
+	r.kafka = []kgo.Opt{kgo.Dialer(net.DialContext), kgo.DisableClientMetrics()}
+	brokers = cluster.ListenAddrs()[0]
+	client, err = kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(brokers), kgo.ConsumeTopics(topics[0])},
+		r.kafka...)...)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(client.Close)
+	return client, brokers
+}
+
+// Dead letters of Kafka go back to their topic once, however often the command is run.
+func TestRedriveOnKafka(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		client, brokers := openTopics(r, "refunds", "refunds.dead")
+		for id, reason := range map[string]string{
+			"order-1": deadletter.Exhausted, "order-2": deadletter.MalformedBody,
+		} {
+			r.produceDeadLetter(client, id, reason)
+		}
+		r.does("doctor -o refund --topic refunds --dead-letters refunds.dead --brokers "+brokers, 0)
+		if out := r.does("doctor -o refund --topic refunds --dead-letters none --window 1d --brokers "+brokers,
+			exitFailed); !strings.Contains(out, "none") || !strings.Contains(out, "the window of") {
+			t.Errorf("got %s, want the missing topic and the short window", out)
+		}
+		out := r.does("doctor -o refund --topic nor --dead-letters none --sample --brokers "+brokers, exitFailed)
+		if !strings.Contains(out, "the topic nor: UNKNOWN") ||
+			!strings.Contains(out, "the topic none: UNKNOWN") || strings.Contains(out, "cannot be read") {
+			t.Errorf("got %s, want both missing topics", out)
+		}
+		line := "redrive -o refund --brokers " + brokers + " --topic refunds --dead-letters refunds.dead"
+		r.does(line, 0)
+		for range 2 {
+			r.does(line+" --yes", exitRefused) // one stays
+		}
+		r.wantRedriven(client, "order-1")
+		r.does(line+" --refused --yes", 0)
+		r.wantRedriven(client, "order-2")
+		r.does(line, 0)
+	})
+}
+
+func (r *rig) produceDeadLetter(client *kgo.Client, id, reason string, more ...kgo.RecordHeader) {
+	r.t.Helper()
+	letter := &kgo.Record{Topic: "refunds.dead", Value: []byte("1"), Headers: []kgo.RecordHeader{
+		{Key: queue.DefaultKeyAttribute, Value: []byte(id)}, {Key: "Claimonce-Reason", Value: []byte(reason)},
+	}}
+	letter.Headers = append(letter.Headers, more...)
+	if err := client.ProduceSync(r.t.Context(), letter).FirstErr(); err != nil {
+		r.t.Fatal(err)
+	}
+	time.Sleep(time.Second)
+}
+
+func (r *rig) wantRedriven(client *kgo.Client, id string) {
+	r.t.Helper()
+	got := client.PollFetches(r.t.Context()).Records()
+	if len(got) != 1 || string(got[0].Headers[0].Value) != id {
+		r.t.Fatalf("got back %+v, want %s once", got, id)
+	}
+}
+
+// sharedLetters are the dead letters of the topics eu, us and gone, in one dead-letter topic.
+type sharedLetters struct {
+	*rig
+
+	client  *kgo.Client
+	brokers string
+	redrive string
+}
+
+func openSharedLetters(r *rig) sharedLetters {
+	r.t.Helper()
+	client, brokers := openTopics(r, "eu", "us", "refunds.dead")
+	for _, topic := range []string{"eu", "us", "gone"} {
+		source := kgo.RecordHeader{Key: "Claimonce-Source", Value: []byte(topic + "/0/7")}
+		r.produceDeadLetter(client, "from-"+topic, deadletter.Exhausted, source)
+	}
+	return sharedLetters{r, client, brokers, "redrive -o refund --dead-letters refunds.dead --brokers " + brokers}
+}
+
+func (s sharedLetters) wantRecords(eu, us int64) {
+	s.t.Helper()
+	ends, err := kadm.NewClient(s.client).ListEndOffsets(s.t.Context(), "eu", "us")
+	got := map[string]int64{"eu": ends["eu"][0].Offset, "us": ends["us"][0].Offset}
+	if want := map[string]int64{"eu": eu, "us": us}; err != nil || !maps.Equal(got, want) {
+		s.t.Fatalf("got the records %v (%v), want %v", got, err, want)
+	}
+}
+
+func TestRedriveSendsNoLetterToAnotherTopic(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openSharedLetters(r)
+		out := r.does(s.redrive+" --topic eu --refused --failed --reason mended --yes", exitRefused)
+		if want := `it came from the topic "us", which is not named`; !strings.Contains(out, want) {
+			t.Errorf("got %s, want %q", out, want)
+		}
+		s.wantRecords(1, 0)
+		r.wantRedriven(s.client, "from-eu")
+
+		r.does(s.redrive+" --topic eu,us --yes", exitRefused)
+		s.wantRecords(1, 1)
+
+		r.does(s.redrive+" --topic eu,us --renamed-topic gone=eu --yes", 0)
+		s.wantRecords(2, 1)
+		r.wantRedriven(s.client, "from-gone")
+	})
+}
+
+func TestRedriveReturnsEachLetterToItsTopic(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openSharedLetters(r)
+		r.produceDeadLetter(s.client, "from-nowhere", deadletter.Exhausted)
+		line := s.redrive + " --topic us --topic eu"
+		out := r.does(line, 0)
+		for _, want := range []string{"2 to send back, 2 stay\n1 to eu\n1 to us\n", "does not say which topic"} {
+			if !strings.Contains(out, want) {
+				t.Errorf("got the preview %s, want %q", out, want)
+			}
+		}
+		r.does(line+" --yes", exitRefused)
+		s.wantRecords(1, 1)
+		r.wantRedriven(s.client, "from-eu")
+
+		r.does(s.redrive+" --topic us from-nowhere --yes", 0)
+		s.wantRecords(1, 2)
+
+		cfg := kafka.Config{
+			Brokers: []string{s.brokers}, Options: r.kafka, Group: "workers", DeadLetter: "refunds.dead",
+			MoreTopics: []string{"us"},
+		}
+		depth, err := operatorkafka.Queue{Topic: "eu", Config: cfg}.Depth(t.Context())
+		if err != nil || depth.Waiting != 3 || depth.Dead != 1 {
+			t.Errorf("got %+v, %v, want 3 waiting in both topics, and 1 dead", depth, err)
+		}
+	})
+}
+
+func TestWrongListsOfTopicsAreRefused(t *testing.T) {
+	onCall(t, func(_ *testing.T, r *rig) {
+		const redrive = "redrive -o refund --brokers localhost:1 --dead-letters dead "
+		for _, line := range []string{
+			redrive + "--topic eu,dead",
+			redrive + "--topic eu,",
+			redrive + "--topic eu --renamed-topic gone",
+			redrive + "--topic eu --renamed-topic gone=us",
+			redrive + "--topic eu,us --renamed-topic us=eu",
+			"send --brokers localhost:1 --topic eu,us order-1 {}",
+		} {
+			r.does(line, exitUsage)
+		}
+	})
+}
+
+func TestDoctorChecksEveryTopic(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		_, brokers := openTopics(r, "eu", "us", "dead")
+		out := r.does("doctor -o refund --topic eu,us,none --dead-letters dead --sample --brokers "+brokers, exitFailed)
+		for _, want := range []string{"the topic none: UNKNOWN", "the topic us is empty"} {
+			if !strings.Contains(out, want) {
+				t.Errorf("got %s, want %q", out, want)
+			}
+		}
+	})
+}
+
+func TestRedriveWarnsOfATombstone(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		client, brokers := openTopics(r, "customers", "refunds.dead")
+		reason := kgo.RecordHeader{Key: "Claimonce-Reason", Value: []byte(deadletter.MissingKey)}
+		for _, value := range [][]byte{nil, {}} { // An empty value is no tombstone.
+			letter := &kgo.Record{
+				Topic: "refunds.dead", Key: []byte("ann"), Value: value, Headers: []kgo.RecordHeader{reason},
+			}
+			if err := client.ProduceSync(t.Context(), letter).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		redrive := "redrive -o refund --topic customers --dead-letters refunds.dead --brokers " + brokers
+		wantTexts(t, r.does(redrive, 0), "set SkipTombstones")
+		for _, line := range []string{redrive, redrive + " --refused"} {
+			if out := r.does(line, 0); strings.Count(out, "a late tombstone") != 1 {
+				t.Errorf("%s: got %s, want one warning of a late tombstone", line, out)
+			}
+		}
+	})
+}

@@ -1,0 +1,328 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func (r *rig) configWith(h consumer.Handler) consumer.Config {
+	cfg := r.Config
+	cfg.Operation, cfg.Source, cfg.Store, cfg.Handler = operation, r.Queue, r.Store, h
+	return cfg
+}
+
+// runFor calls consumer.Run, and stops it after d.
+func (r *rig) runFor(d time.Duration, h consumer.Handler) {
+	r.T.Helper()
+	ctx, cancel := context.WithTimeout(r.T.Context(), d)
+	defer cancel()
+	if err := consumer.Run(ctx, r.configWith(h)); err != nil {
+		r.T.Fatal(err)
+	}
+}
+
+// wantRefused checks that consumer.Run ends with an error, and leaves a waiting message alone.
+func (r *rig) wantRefused(h consumer.Handler, parts ...string) {
+	r.T.Helper()
+	r.Queue.Send(message("k", `{"amount":1}`))
+	ctx, cancel := context.WithTimeout(r.T.Context(), time.Minute)
+	defer cancel()
+	err := consumer.Run(ctx, r.configWith(h))
+	for _, part := range parts {
+		if err == nil || !strings.Contains(err.Error(), part) {
+			r.T.Errorf("got %v, want an error that says %q", err, part)
+		}
+	}
+	if n := r.Queue.Count("receive"); n != 0 {
+		r.T.Errorf("got %d receives, want none", n)
+	}
+}
+
+func TestRunWorksUntilItsContextEnds(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Send(message("k", `{"amount":1}`), message("k", `{"amount":1}`))
+		r.runFor(time.Minute, consumer.JSON(r.Run))
+		r.WantRuns("k", 1)
+		r.WantEmpty()
+		if !r.Queue.Closed {
+			t.Error("the source is open, want it closed")
+		}
+	})
+}
+
+func TestRunStopsAtAWrongSetUp(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.Store.CheckErr = fmt.Errorf("%w: there is no such table", store.ErrSetup)
+		r.wantRefused(noop(), "there is no such table")
+	})
+}
+
+func TestRunRefusesAMissingOrInvalidRecovery(t *testing.T) {
+	t.Parallel()
+	step := reconcile.Step("pay", workertest.Finds(false, nil))
+	for name, c := range map[string]struct {
+		recovery      dedupe.Recovery
+		transactional bool
+		says          []string
+	}{
+		"missing":   {says: []string{"Recovery is required", "AtLeastOnce", "AtMostOnce", "SameKey", "LookUp"}},
+		"no memory": {recovery: dedupe.SameKey(0), says: []string{"how long the provider remembers a key"}},
+		"no time":   {recovery: reconcile.LookUp(0, step), says: []string{"LookUp got 0s"}},
+		"no finder": {recovery: reconcile.Void[reconcile.Finder](time.Minute), says: []string{"Void has no finder"}},
+		"no doubt":  {dedupe.AtMostOnce(), true, []string{"Transactional", "use dedupe.AtLeastOnce"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(_ *testing.T, r *rig) {
+				r.Config.Recovery, r.Config.Ledger.Transactional = c.recovery, c.transactional
+				r.wantRefused(noop(), c.says...)
+			})
+		})
+	}
+}
+
+func TestWrappedSourceKeepsItsHeartbeat(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Source = struct{ queue.Source }{r.Queue}
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "", wait(ctx, 5*time.Minute)
+		}
+		r.Queue.Send(message("a", `{}`))
+		r.Work(10 * time.Minute)
+		if got := len(r.Events); got != 1 {
+			t.Errorf("got %d deliveries, want 1", got)
+		}
+	})
+}
+
+// A decorator keeps its store in a field without embedding it.
+type decorator struct{ next store.Store }
+
+func (d *decorator) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	return d.next.Load(ctx, key)
+}
+
+func (d *decorator) Swap(ctx context.Context, k dedupe.Key, e store.Expect, r store.Record) (store.Record, error) {
+	return d.next.Swap(ctx, k, e, r)
+}
+
+func TestWrapperThatHidesAStoresSafeguardsIsRefused(t *testing.T) {
+	t.Parallel()
+	type (
+		abstract struct{ store.Store }
+		concrete struct{ *dynamo.Store }
+	)
+	table, err := dynamo.New(dynamodb.New(dynamodb.Options{Region: "us-east-1"}), "records", dynamo.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	loop := &decorator{}
+	loop.next = loop
+	const all = "hides Check, ClockSkew; embed the concrete type"
+	for name, c := range map[string]struct {
+		store store.Store
+		want  string
+	}{
+		"embedded interface": {abstract{table}, all},
+		"private field":      {&decorator{table}, all},
+		"two wrappers":       {abstract{&decorator{table}}, all},
+		"embedded by value":  {&struct{ decorator }{decorator{table}}, all},
+		"only a clock":       {abstract{skewed{Store: memory.New()}}, "hides ClockSkew;"},
+		"concrete type":      {concrete{table}, ""},
+		"nothing to hide":    {abstract{memory.New()}, ""},
+		"loop":               {loop, ""},
+	} {
+		_, err := dedupe.NewLedger(c.store, dedupe.Config{})
+		if (err != nil) != (c.want != "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got %v, want %q", name, err, c.want)
+		}
+	}
+}
+
+func TestWrapperThatHidesTheLoggerIsReported(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		var log page
+		r.Config.Logger, r.Config.Ledger.Sender = slog.New(slog.NewTextHandler(&log, nil)),
+			struct{ store.Sender }{&inheritor{}}
+		store := struct{ store.Store }{&inheritor{}}
+		if _, err := workertest.New(operation, r.Queue, store, consumer.JSON(r.Run), r.Config); err != nil {
+			t.Fatal(err)
+		}
+		if got := log.String(); strings.Count(got, "hides InheritLogger") != 2 {
+			t.Errorf("got %q, want a warning each for the store and the sender", got)
+		}
+	})
+}
+
+type inheritor struct {
+	store.Store
+	store.Sender
+
+	logger *slog.Logger
+}
+
+func (i *inheritor) InheritLogger(l *slog.Logger) { i.logger = l }
+
+func TestUSR23_StoreAndSenderInheritTheLogger(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var store, sender inheritor
+		r.Config.Logger, r.Config.Ledger.Sender = slog.New(slog.NewTextHandler(t.Output(), nil)), &sender
+		if _, err := workertest.New(operation, r.Queue, &store, consumer.JSON(r.Run), r.Config); err != nil {
+			t.Fatal(err)
+		}
+		if store.logger != r.Config.Logger || sender.logger != r.Config.Logger {
+			t.Errorf("got loggers %p and %p, want %p", store.logger, sender.logger, r.Config.Logger)
+		}
+	})
+}
+
+// LIF-15: five messages, the third panics with a nil dereference.
+func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
+	for _, mode := range []string{"rerun", "reconcile"} {
+		t.Run(mode, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				var log page
+				r.Config.Logger = slog.New(slog.NewJSONHandler(&log, nil))
+				r.Config.Recovery, r.Config.Workers, r.Config.Ledger.AttemptBound = ledgertest.ByMode[mode], 3, 2
+				r.Handle = func(_ context.Context, op *dedupe.Operation, o order) (string, error) {
+					if op.Key().ID == "k3" {
+						var none *order
+						return fmt.Sprint(none.Amount), nil
+					}
+					return "done", nil
+				}
+				for i := range 5 {
+					r.Queue.Send(message(fmt.Sprint("k", i+1), `{"amount":`+secretCard+`}`))
+				}
+				w := r.Start()
+				elapse(time.Minute)
+				extends, lease := r.Queue.Count("extend"), r.Store.CallsFor("k3")
+				for _, id := range []string{"k1", "k2", "k4", "k5"} {
+					r.WantRuns(id, 1)
+					r.WantState(id, store.StateCompleted)
+				}
+				if mode == "rerun" {
+					r.WantRuns("k3", 2)
+					r.WantDead("m-k3", deadletter.Exhausted)
+				} else {
+					r.WantRuns("k3", 1)
+					r.WantState("k3", store.StateUnknown)
+				}
+				if e := r.First("m-k3"); !e.Panicked || !e.Ran {
+					t.Errorf("told %+v, want a panic", e)
+				}
+				if h := w.Health(); h.Running != 0 {
+					t.Errorf("%d handlers count as running", h.Running)
+				}
+				r.Queue.Send(message("k6", `{"amount":1}`),
+					message("k7", `{"amount":1}`), message("k8", `{"amount":1}`))
+				elapse(time.Second)
+				w.Stop()
+				for _, id := range []string{"k6", "k7", "k8"} { // every slot is free
+					r.WantRuns(id, 1)
+				}
+				if mode == "rerun" && (r.Queue.Count("extend") != extends || r.Store.CallsFor("k3") != lease) {
+					t.Error("its heartbeats went on")
+				}
+				s := log.String()
+				if !strings.Contains(s, "consumer_test.go") ||
+					!strings.Contains(s, "nil pointer") || strings.Contains(s, secretCard) {
+					t.Errorf("the log wants the stack and the fault without the payload: %s", s)
+				}
+			})
+		})
+	}
+}
+
+func TestHandlerThatEndsItsGoroutine(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Workers = 1
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.Ran("k") == 1 {
+				runtime.Goexit()
+			}
+			return "done", nil
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
+		r.WantRuns("k", 2)
+		r.WantEmpty()
+	})
+}
+
+// faulty ends the goroutine or panics.
+func faulty(how string) {
+	if how == "goexit" {
+		runtime.Goexit()
+	}
+	panic("card " + secretCard)
+}
+
+func TestDecoderThatPanics(t *testing.T) {
+	for _, how := range []string{"panic", "goexit"} {
+		t.Run(how, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Workers = 1
+				h := consumer.Decode(func(m *queue.Message) (order, error) {
+					if m.ID == "m-bad" {
+						faulty(how)
+					}
+					return order{}, nil
+				}, r.Run)
+				c, err := workertest.New(operation, r.Queue, r.Store, h, r.Config)
+				if err != nil {
+					t.Fatal(err)
+				}
+				r.Queue.Send(message("bad", `x`), message("k", `y`))
+				w := workertest.StartWorker(t, c)
+				elapse(time.Second)
+				w.Stop()
+				r.WantRuns("k", 1)
+				if d := r.WantDead("m-bad", deadletter.MalformedBody); strings.Contains(d.Detail, secretCard) {
+					t.Errorf("the dead letter quotes the panic: %q", d.Detail)
+				}
+			})
+		})
+	}
+}
+
+func TestCallbackThatPanics(t *testing.T) {
+	for _, how := range []string{"panic", "goexit"} {
+		t.Run(how, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Workers = 1
+				r.Config.Observe = func(context.Context, consumer.Event) { faulty(how) }
+				r.SendMany("k", 40)
+				w := r.Start()
+				elapse(time.Second)
+				if h := w.Health(); h.Held != 0 {
+					t.Errorf("%d messages are held, want none", h.Held)
+				}
+				w.Stop()
+				r.WantEmpty()
+			})
+		})
+	}
+}

@@ -1,0 +1,331 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+func TestUSR16_ShortestBackoffsAddUpToAnHour(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Ledger.AttemptBound = 0
+		r.Handle = workertest.Fails(errPlain)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(3 * time.Hour)
+		r.WantRuns("k", engine.DefaultAttemptBound)
+		var shortest time.Duration
+		for i, got := range r.Queue.Entry("m-k").Delays {
+			most := min(time.Second<<i, 10*time.Minute)
+			if got < most/2 || got > most {
+				t.Errorf("delay after attempt %d: got %v, want %v to %v", i+1, got, most/2, most)
+			}
+			shortest += most / 2
+		}
+		if shortest <= time.Hour {
+			t.Errorf("with the worst jitter all attempts take %v, want more than an hour", shortest)
+		}
+	})
+}
+
+func TestRetriesEndWhenTheProviderForgetsTheKey(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Recovery = dedupe.SameKey(time.Minute)
+		r.Config.Ledger.AttemptBound = 100
+		r.Handle = workertest.InStep(workertest.Fails(errPlain))
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(10 * time.Minute)
+		if got := r.Ran("k"); got < 2 {
+			t.Errorf("got %d runs, want retries while the provider remembers the key", got)
+		}
+		r.WantState("k", store.StateUnknown)
+	})
+}
+
+func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Recovery = dedupe.AtMostOnce()
+		r.Handle = workertest.Fails(errPlain)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(23 * time.Hour)
+		r.WantRuns("k", 1)
+		r.WantState("k", store.StateUnknown)
+		if dead := r.Queue.Letters(); len(dead) != 0 {
+			t.Errorf("dead letters %+v within the bound", dead)
+		}
+		if e := r.Told("m-k")[1]; e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomePending {
+			t.Errorf("told %+v, want pending and handed back", e)
+		}
+		elapse(3 * time.Hour)
+		w.Stop()
+		r.WantRuns("k", 1)
+		d := r.WantDead("m-k", deadletter.Pending)
+		if !strings.Contains(d.Detail, "resolve the record") ||
+			!strings.Contains(d.Detail, errPlain.Error()) || d.Identity == "" {
+			t.Errorf("dead letter %+v, want the cause and what to do", d.Disposal)
+		}
+		rec := r.Store.Record(keyOf("k"))
+		if rec.NeedsAttention&store.AttentionUnknown == 0 ||
+			rec.AttentionAt.IsZero() || rec.State != store.StateUnknown {
+			t.Errorf("record %+v, want it unknown and listed", rec)
+		}
+		r.pendingDelays()
+	})
+}
+
+// pendingDelays: from 30 s to an hour, each at least as long as the outcome has been unknown.
+func (r *rig) pendingDelays() {
+	r.T.Helper()
+	e := r.Queue.Entry("m-k")
+	if n := len(e.Delays); n < 20 || n > 40 {
+		r.T.Errorf("went back %d times in a day, want it doubled to an hour: %v", n, e.Delays)
+	}
+	for i, d := range e.Delays {
+		unknown := e.Receives[i].Sub(e.Receives[0])
+		least := min(max(unknown-time.Second, 30*time.Second), time.Hour)
+		if d < least || d > 66*time.Minute {
+			r.T.Errorf("unknown for %v it went back for %v, want %v to 66m", unknown, d, least)
+		}
+	}
+}
+
+func TestPendingIsListedBeforeItIsDeadLettered(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Recovery = dedupe.AtMostOnce()
+		r.Config.PendingBound = time.Nanosecond
+		r.Store.Put(r.abandoned("k", store.Reconcile, 1))
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Hour)
+		got := r.Queue.Journal.All()
+		want := []string{"store unknown k", "nack m-k", "dead m-k outcome_pending", "close"}
+		if !slices.Equal(got, want) {
+			t.Errorf("order of calls %q, want %q", got, want)
+		}
+		r.WantRuns("k", 0)
+	})
+}
+
+// LIF-03, LIF-04: an outcome that nobody knows is asked for, and the waiting message is answered by it: replayed where
+// it took effect, run again where it did not.
+func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
+	for name, c := range map[string]struct {
+		found bool
+		runs  int
+	}{
+		"committed":     {true, 1},
+		"not committed": {false, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.LookUp(workertest.Finds(c.found, nil))
+				count := r.reconciled()
+				requests := 0
+				r.Handle = workertest.InStep(func(context.Context, *dedupe.Operation, order) (string, error) {
+					if requests++; requests == 1 {
+						return "", errPlain
+					}
+					return "done", nil
+				})
+				r.Queue.Send(message("k", `{"amount":1}`))
+				w := r.Start()
+				elapse(time.Hour)
+				w.Stop()
+				if requests != c.runs {
+					t.Errorf("got %d requests, want %d", requests, c.runs)
+				}
+				r.WantState("k", store.StateCompleted)
+				r.WantEmpty()
+				if n := count(reconcile.KindResolved); n != 1 {
+					t.Errorf("resolved %d, want 1", n)
+				}
+			})
+		})
+	}
+}
+
+// A look-up cannot rule out a late payment, so another look-up cannot turn the decline into a failure.
+func TestDeclineAfterALookUpGoesToAPersonAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q, calls := memory.New(memory.Config{}), 0
+		m := memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")}
+		q.Send(m)
+		time.AfterFunc(2*time.Hour, func() { q.Send(m) }) // A duplicate must not run before the person has decided.
+		pay := func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
+			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+				if calls++; calls == 1 {
+					return "", context.DeadlineExceeded
+				}
+				return "", dedupe.Permanent(errors.New("declined"))
+			})
+		}
+		worker, err := workertest.New("payout", q.Source(), records.New(), consumer.JSON(pay), consumer.Config{
+			Recovery: reconcile.LookUp(2*time.Minute, reconcile.Step("pay", workertest.Finds(false, nil))),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour)
+		defer cancel()
+		if err := worker.Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if dead := q.DeadLetters(); calls != 2 || len(dead) != 2 || dead[0].Letter.Reason != deadletter.Permanent {
+			t.Errorf("got %d calls and the dead letters %v, want 2 calls and both copies", calls, dead)
+		}
+		if got := worker.Health().Backlog.People; got != 1 {
+			t.Errorf("got %d records left to people, want 1", got)
+		}
+		rec, err := worker.Ledger().Load(t.Context(), dedupe.Key{Operation: "payout", ID: "order-17"})
+		if err != nil || rec.State != store.StateUnknown || rec.Questions != 0 {
+			t.Errorf("got %+v, %v, want an unknown record that no reconciler has taken", rec, err)
+		}
+	})
+}
+
+func TestListedDoubtOutlastsTheWindow(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["SameKey, Call"]
+		s.bank.after = failing("refund", errors.New("500"))
+		s.send()
+		s.runFor(4*time.Hour, cfg)
+		time.Sleep(100 * oneDay)
+		s.bank.after, s.bank.keys = nil, nil // The provider has forgotten the key.
+		s.send()
+		s.runFor(time.Minute, cfg)
+		s.want("refund", "listed")
+	})
+}
+
+func TestOldMessageGoesOnOnlyIfItHasARecord(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["LookUp, steps"]
+		created := []string{queue.DefaultCreatedAtAttribute, time.Now().Format(time.RFC3339)}
+		s.send(created...)
+		interruptions["half done"](s, cfg)
+		time.Sleep(100 * oneDay)
+		s.runFor(time.Minute, cfg)
+		s.want("refund book", "completed")
+
+		time.Sleep(30 * oneDay)
+		s.send(created...)
+		sendTo(s.queue, refundKey.ID, `no JSON`, created...) // Its letter must not ask for a corrected copy.
+		s.runFor(time.Minute, cfg)
+		dead := s.queue.DeadLetters()
+		if len(dead) != 2 || s.bank.effects() != "refund book" {
+			t.Fatalf("got %d dead letters and the effects %q, want two, and no repeat", len(dead), s.bank.effects())
+		}
+		for _, d := range dead {
+			if d.Letter.Reason != deadletter.OlderThanWindow {
+				t.Errorf("got the reason %s, want %s", d.Letter.Reason, deadletter.OlderThanWindow)
+			}
+		}
+	})
+}
+
+func TestOldMessageThatMayRunIsRefusedForItsBodyAlone(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["LookUp, steps"]
+		cfg.AcceptOlderThanWindow = "a first import"
+		created := time.Now().Add(-30 * oneDay).Format(time.RFC3339)
+		sendTo(s.queue, refundKey.ID, `no JSON`, queue.DefaultCreatedAtAttribute, created)
+		s.runFor(time.Minute, cfg)
+		if dead := s.queue.DeadLetters(); len(dead) != 1 || dead[0].Letter.Reason != deadletter.MalformedBody {
+			t.Errorf("got the dead letters %+v, want one for %s", dead, deadletter.MalformedBody)
+		}
+	})
+}
+
+func TestLetterOfAMalformedMessageSaysWhatItsKeyHasDone(t *testing.T) {
+	t.Parallel()
+	for says, before := range map[string]func(*site, consumer.Config){
+		"half done (finished steps: refund)": interruptions["half done"],
+		"may have taken effect":              interruptions["lost answer"],
+		"has taken effect":                   func(s *site, cfg consumer.Config) { s.runFor(time.Second, cfg) },
+	} {
+		atSite(t, func(t *testing.T, s *site) {
+			cfg := versionsOf(s.bank)["AtMostOnce, steps"]
+			s.send()
+			before(s, cfg)
+			s.queue = memory.New(memory.Config{})
+			sendTo(s.queue, refundKey.ID, `{"items":17}`)
+			sendTo(s.queue, refundKey.ID, `no JSON`)
+			s.send(queue.DefaultCreatedAtAttribute, "yesterday")
+			s.runFor(time.Minute, cfg)
+			dead := s.queue.DeadLetters()
+			if len(dead) != 3 {
+				t.Fatalf("got %d dead letters, want 3", len(dead))
+			}
+			for _, d := range dead {
+				if !strings.Contains(d.Letter.Detail, says+", so never resend it under another key") {
+					t.Errorf("%s: got the detail %q, want it to say %q", d.Letter.Reason, d.Letter.Detail, says)
+				}
+			}
+		})
+	}
+}
+
+func TestErrorBeforeTheFirstStepLeavesNoDoubtUnderSameKey(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		s.runFor(time.Hour, consumer.Config{
+			Recovery: dedupe.SameKey(oneDay),
+			Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ payment) (string, error) {
+				if op.Attempt() == 1 {
+					return "", errors.New("fetching the token: connection reset")
+				}
+				return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+					return "", dedupe.Permanent(errors.New("the card is closed"))
+				})
+			}),
+		})
+		s.want("", "failed")
+	})
+}
+
+func TestBadItemInTheMiddleOfALoopSoonReachesAPerson(t *testing.T) {
+	t.Parallel()
+	for _, steps := range [][]string{{"pay/a=a", "pay/a=b"}, {"pay/a=a", "pay/b c=b"}, {"refund=a", "pay/b c=b"}} {
+		atSite(t, func(t *testing.T, s *site) {
+			s.send()
+			s.runFor(3*time.Hour, consumer.Config{
+				Recovery: lookUpAll(s.bank), Handler: stepsOf(s.bank.withReference, steps...),
+			})
+			s.want("a", "listed")
+		})
+	}
+}
+
+// A deploy mends a missing finder, and every message may have that fault. Before any effect, nobody needs to hurry.
+func TestRefusedRoundThatMayBeTheSetupsFaultCostsNoAttempt(t *testing.T) {
+	t.Parallel()
+	for effects, steps := range map[string][]string{"a": {"refund=a", "tip/b=b"}, "": {"pay/b c=b"}} {
+		atSite(t, func(t *testing.T, s *site) {
+			s.send()
+			cfg := consumer.Config{Recovery: lookUpAll(s.bank), Handler: stepsOf(s.bank.withReference, steps...)}
+			for range 2 { // The fault stops the first worker.
+				s.runFor(3*time.Hour, cfg)
+			}
+			s.want(effects, "retryable")
+		})
+	}
+}

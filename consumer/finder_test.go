@@ -1,0 +1,289 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	memstore "github.com/claimonce/claimonce/store/memory"
+)
+
+// A namedSource is a queue in memory with a name of its own.
+type namedSource struct {
+	queue.Source
+
+	name string
+}
+
+func (s namedSource) Describe() queue.Traits {
+	traits := s.Source.Describe()
+	traits.Name = s.name
+	return traits
+}
+
+// refunder pays at one provider, and asks only there.
+func refunder(q *memory.Queue, name string, b *fakeBank) consumer.Config {
+	return consumer.Config{
+		Source:  namedSource{q.Source(), name},
+		Handler: callOf(b.withReference), Recovery: reconcile.LookUp(2*time.Minute, b.find),
+	}
+}
+
+func TestWorkerDoesNotAnswerForAnotherWorkersProvider(t *testing.T) {
+	t.Parallel()
+	for _, layout := range []string{"two queues", "two fixed tenants"} {
+		atSite(t, func(t *testing.T, s *site) {
+			const refunds = 20
+			s.bank.after = failing("refund", context.DeadlineExceeded)
+			cards := refunder(s.queue, "cards", s.bank)
+			wallets := refunder(memory.New(memory.Config{}), "wallets", &fakeBank{})
+			if layout == "two fixed tenants" {
+				wallets = refunder(memory.New(memory.Config{}), "cards", &fakeBank{})
+				cards.Tenant, wallets.Tenant = consumer.FixedTenant("acme"), consumer.FixedTenant("globex")
+			}
+			for i := range refunds {
+				sendTo(s.queue, fmt.Sprint("r-", i), `{}`)
+			}
+			s.runFor(time.Second, cards)
+			s.runFor(30*time.Minute, wallets)
+			cards.Source = namedSource{s.queue.Source(), "cards"}
+			s.runFor(time.Hour, cards)
+			if got := strings.Count(s.bank.effects(), "refund"); got != refunds || s.queue.Len() != 0 {
+				t.Errorf("%s: got %d payments and %d messages left, want %d and none",
+					layout, got, s.queue.Len(), refunds)
+			}
+		})
+	}
+}
+
+func TestMessageThatReusesAKeyGivesNoRightToAsk(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		interruptions["lost answer"](s, refunder(s.queue, "cards", s.bank))
+		time.Sleep(time.Hour)
+		other := memory.New(memory.Config{})
+		sendTo(other, refundKey.ID, `{"items":["another request"]}`)
+		s.runFor(time.Hour, refunder(other, "wallets", &fakeBank{}))
+		if rec := s.record(); rec.Questions != 0 || !rec.AwaitsFinder() {
+			t.Errorf("got %s after %d questions, want it unknown and never asked about", rec.State, rec.Questions)
+		}
+	})
+}
+
+func TestOwnMessageResolvesTheRecordOfARenamedQueue(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		interruptions["lost answer"](s, refunder(s.queue, "refunds", s.bank))
+		s.runFor(10*time.Minute, refunder(s.queue, "refunds-v2", s.bank))
+		s.want("refund", "completed")
+	})
+}
+
+func TestRecordWaitsForItsSourceAndThenForAPerson(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		interruptions["lost answer"](s, refunder(s.queue, "refunds", s.bank))
+		var log strings.Builder
+		renamed := refunder(memory.New(memory.Config{}), "refunds-v2", s.bank)
+		renamed.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		c, stop := s.start(renamed)
+		for people := range 2 {
+			time.Sleep(45 * time.Minute)
+			if got := c.Health().Backlog; got.Listed != 1 || got.People != people {
+				t.Errorf("got %+v, want one listed record, and %d for people", got, people)
+			}
+		}
+		stop()
+		if got := strings.Count(log.String(), "source=refunds\n"); got != 1 || s.record().Source != "refunds" {
+			t.Errorf("got the source %q and the log %q, want both to name refunds once", s.record().Source, &log)
+		}
+
+		renamed = refunder(memory.New(memory.Config{}), "refunds-v2", s.bank)
+		renamed.Ledger.Source = "refunds"
+		s.runFor(5*time.Minute, renamed)
+		s.want("refund", "completed")
+	})
+}
+
+func TestHandleAsksAboutItsMessagesRecord(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		interruptions["lost answer"](s, refunder(s.queue, "refunds", s.bank))
+		time.Sleep(time.Hour)
+		cfg := refunder(s.queue, "refunds", s.bank)
+		cfg.Operation, cfg.Store, cfg.Logger = refundKey.Operation, s.records, slog.New(slog.DiscardHandler)
+		c, err := consumer.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = cfg.Source.Close(t.Context()) }()
+		messages, err := cfg.Source.Receive(t.Context(), 1)
+		if err == nil {
+			_, err = c.Handle(t.Context(), messages)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.want("refund", "completed")
+	})
+}
+
+func TestFindersNeedASourceWithAName(t *testing.T) {
+	t.Parallel()
+	cfg := refunder(memory.New(memory.Config{}), "", &fakeBank{})
+	cfg.Operation, cfg.Store = "refund", memstore.New()
+	if _, err := consumer.New(cfg); err == nil || !strings.Contains(err.Error(), "name the queue in Ledger.Source") {
+		t.Errorf("got %v, want an error that asks for a name", err)
+	}
+	cfg.Ledger.Source = "refunds"
+	if _, err := consumer.New(cfg); err != nil {
+		t.Errorf("with Ledger.Source: got %v, want a consumer", err)
+	}
+}
+
+// The record's own worker will answer in a moment, so nobody must be called.
+func TestAbandonedRunOfAnotherSourceIsNotReportedAsListed(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		s.send()
+		s.crash("refund", refunder(s.queue, "refunds", s.bank))
+		time.Sleep(time.Hour)
+		ledger, err := dedupe.NewLedger(s.records, dedupe.Config{Source: "tips", Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		runner, err := reconcile.New(ledger, "refund", lookUpAll(s.bank), reconcile.Config{
+			Observe: func(_ context.Context, e reconcile.Event) {
+				if e.Kind == reconcile.KindListed {
+					t.Error("got KindListed, want the record left to its source")
+				}
+			},
+		})
+		if err == nil {
+			err = runner.RunOnce(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.want("refund", "listed")
+	})
+}
+
+type (
+	byValue   struct{ Account string }
+	byPointer struct{ Account string }
+)
+
+func (v byValue) Labels() map[string]string { return map[string]string{"account": v.Account} }
+
+func (p *byPointer) Labels() map[string]string { return map[string]string{"account": p.Account} }
+
+// handlerOf runs the rig's handler for bodies of the type T.
+func handlerOf[T any](r *rig) consumer.Handler {
+	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ T) (string, error) {
+		return r.Run(ctx, op, order{})
+	})
+}
+
+func TestLabelsReachTheFinderAndStayWithTheOutcome(t *testing.T) {
+	t.Parallel()
+	for name, handler := range map[string]func(*rig) consumer.Handler{
+		"method of T":             handlerOf[byValue],
+		"method of *T":            handlerOf[byPointer],
+		"method of T, gets a *T":  handlerOf[*byValue],
+		"method of *T, gets a *T": handlerOf[*byPointer],
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(t *testing.T, r *rig) {
+				var got string
+				r.LookUp(func(_ context.Context, q reconcile.Question) (string, bool, error) {
+					got = q.Label("account")
+					return "found", true, nil
+				})
+				r.Handle = workertest.InStep(workertest.Fails(errPlain))
+				r.Queue.Send(message("k", `{"Account":"DE-42"}`))
+				r.runFor(time.Hour, handler(r))
+				r.WantState("k", store.StateCompleted)
+				if left := r.Store.Record(keyOf("k")).Labels; got != "DE-42" || left["account"] != "DE-42" {
+					t.Errorf("the finder got %q, and %v stayed; want DE-42 in both", got, left)
+				}
+			})
+		})
+	}
+}
+
+func TestNullHasNoLabels(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.Queue.Send(message("k", `null`))
+		r.runFor(time.Minute, handlerOf[*byValue](r))
+		r.WantRuns("k", 1)
+		r.WantEmpty()
+	})
+}
+
+func TestCustomersTextInALabelStopsNoPayment(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{`\u06af\u0644\u200c\u0647\u0627`, `a\u0000\n\u00ad`, strings.Repeat("7", 5000)} {
+		inBubble(t, func(_ *testing.T, r *rig) {
+			r.Queue.Send(message("k", `{"Account":"`+name+`"}`))
+			r.runFor(time.Minute, handlerOf[byValue](r))
+			r.WantState("k", store.StateCompleted)
+			r.WantRuns("k", 1)
+		})
+	}
+}
+
+func TestNoAnswerCountsIfTheFinderNeedsAShortenedLabel(t *testing.T) {
+	t.Parallel()
+	for _, found := range []bool{true, false} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.LookUp(func(_ context.Context, q reconcile.Question) (string, bool, error) {
+				if got := q.Label("account"); got != "" {
+					t.Errorf("the finder got a part of the label: %q", got)
+				}
+				return "another", found, nil
+			})
+			r.Handle = workertest.InStep(workertest.Fails(errPlain))
+			r.Queue.Send(message("k", `{"Account":"`+strings.Repeat("7", 300)+`"}`))
+			r.runFor(time.Hour, handlerOf[byValue](r))
+			r.WantState("k", store.StateUnknown)
+			r.WantRuns("k", 1)
+		})
+	}
+}
+
+type withLabels map[string]string
+
+func (l withLabels) Labels() map[string]string { return l }
+
+// A customer's texts can fill the room, so that not even the name of the finder's label fits.
+func TestNoAnswerCountsIfTheFinderNeedsALabelThatWasLeftOut(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.LookUp(func(_ context.Context, q reconcile.Question) (string, bool, error) {
+			return "another", q.Label("account") == "", nil // Without its filter, the search finds somebody's payment.
+		})
+		r.Handle = workertest.InStep(workertest.Fails(errPlain))
+		text := strings.Repeat("7", 122)
+		r.Queue.Send(message("k", `{"note":"`+text+`","payee":"`+text+`","account":"`+text+`"}`))
+		r.runFor(time.Hour, handlerOf[withLabels](r))
+		r.WantState("k", store.StateUnknown)
+		r.WantRuns("k", 1)
+	})
+}

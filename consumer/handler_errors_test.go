@@ -1,0 +1,255 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A statusError has the methods of an error of grpc-go. The tests in proof/clients use the real one.
+type statusError struct{ code, text string }
+
+func (e statusError) Error() string { return e.text }
+
+func (e statusError) GRPCStatus() statusError { return e }
+
+func (e statusError) Code() string { return e.code }
+
+// A codedError is an application's own error.
+type codedError struct{ code string }
+
+func (e codedError) Error() string { return e.code }
+
+func (e codedError) Code() string { return e.code }
+
+// A connectError has the methods of an error of connect-go, and its private field.
+type connectError struct {
+	code    string
+	wireErr bool
+}
+
+func (e connectError) Error() string { return e.code }
+
+func (e connectError) Code() string { return e.code }
+
+func (e connectError) Meta() http.Header { return nil }
+
+// A renamedError is a connectError whose field cannot be found.
+type renamedError struct{ codedError }
+
+func (renamedError) Meta() http.Header { return nil }
+
+// A twirpError has the methods of an error of Twirp.
+type twirpError struct{ codedError }
+
+func (twirpError) Meta(string) string { return "" }
+
+const brokenText = "rpc error: code = Unavailable desc = EOF"
+
+var errOfAnotherOperation = &engine.Error{Op: "do", Err: errors.New(brokenText)}
+
+// callsUntilTheEnd runs a handler whose first call fails, as a job and as a step.
+func callsUntilTheEnd(t *testing.T, fail func(context.Context) error, want consumertest.End, wantCalls int) {
+	t.Helper()
+	calls := 0
+	call := func(ctx context.Context, _ struct{}) error {
+		if calls++; calls == 1 {
+			return fail(ctx)
+		}
+		return nil
+	}
+	inStep := func(ctx context.Context, op *dedupe.Operation, v struct{}) (string, error) {
+		return dedupe.Step(ctx, op, "pay", func(ctx context.Context, _ string) (string, error) {
+			return "id", call(ctx, v)
+		})
+	}
+	for kind, handler := range map[string]consumer.Handler{"job": consumer.Job(call), "step": consumer.JSON(inStep)} {
+		calls = 0
+		cfg := consumer.Config{Operation: "pay", Handler: handler, Recovery: dedupe.AtMostOnce()}
+		end := consumertest.New(t).Run(cfg, consumertest.Message("p-1", struct{}{}))
+		if end != want || calls != wantCalls {
+			t.Errorf("%s: got %v after %d calls, want %v after %d", kind, end, calls, want, wantCalls)
+		}
+	}
+}
+
+func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T) {
+	t.Parallel()
+	broken, other := statusError{code: "Unavailable"}, errors.New("other")
+	for name, err := range map[string]error{
+		"Unavailable":            dedupe.Unavailable(broken),
+		"NotCommitted":           dedupe.NotCommitted(broken),
+		"Permanent":              dedupe.Permanent(broken),
+		"RetryWithNewKey":        dedupe.RetryWithNewKey(broken),
+		"two marks":              dedupe.Unavailable(dedupe.NotCommitted(broken)),
+		"%w":                     fmt.Errorf("a: %w", dedupe.NotCommitted(fmt.Errorf("b: %w", broken))),
+		"%v":                     dedupe.NotCommitted(errors.New("bank: rpc error: code = Unavailable desc = EOF")),
+		"beside a sentinel":      dedupe.Unavailable(fmt.Errorf("%w: %s", other, brokenText)),
+		"second in a text":       dedupe.Permanent(errors.New("rpc error: code = NotFound desc = no; " + brokenText)),
+		"beside an exempt error": dedupe.NotCommitted(fmt.Errorf("%w; %s", errOfAnotherOperation, brokenText)),
+		"Connect":                dedupe.Unavailable(fmt.Errorf("bank: %w", connectError{"unavailable", true})),
+		"Connect's own refusal":  dedupe.Permanent(&connectError{"invalid_argument", false}),
+		"an unreadable origin":   dedupe.Permanent(renamedError{codedError{"invalid_argument"}}),
+		"Twirp":                  dedupe.Unavailable(twirpError{codedError{"internal"}}),
+		"Twirp's text":           dedupe.Unavailable(errors.New("bank: twirp error internal: EOF")),
+		"a join inside":          dedupe.NotCommitted(errors.Join(other, broken)),
+		"a join outside":         errors.Join(dedupe.Permanent(other), broken),
+		"after a refusal":        dedupe.Permanent(errors.Join(statusError{code: "NotFound"}, broken)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			callsUntilTheEnd(t, func(context.Context) error { return err }, consumertest.Unknown, 1)
+		})
+	}
+	t.Run("provider.Error", func(t *testing.T) {
+		t.Parallel()
+		callsUntilTheEnd(t, func(ctx context.Context) error {
+			if trace := httptrace.ContextClientTrace(ctx); trace != nil {
+				trace.GetConn("login.test:443") // An HTTP request that never left says nothing about the gRPC call.
+			}
+			return provider.Error(ctx, nil, &url.Error{Op: "Post", Err: broken})
+		}, consumertest.Unknown, 1)
+	})
+}
+
+func TestOnlyAGRPCCodeThatAServerChoosesCanBeMarked(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		codes string
+		want  consumertest.End
+		calls int
+	}{
+		{"Canceled Unknown DeadlineExceeded ResourceExhausted Unimplemented Internal", consumertest.Unknown, 1},
+		{"Unavailable DataLoss OK Code(17)", consumertest.Unknown, 1},
+		{"InvalidArgument NotFound AlreadyExists FailedPrecondition Aborted OutOfRange", consumertest.Completed, 2},
+		{"PermissionDenied Unauthenticated", consumertest.Completed, 2},
+	} {
+		for code := range strings.FieldsSeq(c.codes) {
+			t.Run(code, func(t *testing.T) {
+				t.Parallel()
+				err := dedupe.NotCommitted(statusError{code, "rpc error: code = " + code + " desc = no"})
+				callsUntilTheEnd(t, func(context.Context) error { return err }, c.want, c.calls)
+			})
+		}
+	}
+}
+
+func TestMarkCountsAroundErrorsThatOnlyResembleAnOpenStatus(t *testing.T) {
+	t.Parallel()
+	for name, err := range map[string]error{
+		"an application's code":      codedError{"unavailable"},
+		"a code that is not gRPC's":  connectError{"card_expired", false},
+		"Connect's refusal":          &connectError{"failed_precondition", true},
+		"Twirp's refusal":            twirpError{codedError{"invalid_argument"}},
+		"Twirp's refusal, as a text": errors.New("twirp error bad_route: no such method"),
+		"another operation's error":  fmt.Errorf("a: %w", fmt.Errorf("b: %w", errOfAnotherOperation)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fail := func(context.Context) error { return dedupe.NotCommitted(err) }
+			callsUntilTheEnd(t, fail, consumertest.Completed, 2)
+		})
+	}
+}
+
+func TestWrappedDeclineStaysOneAlthoughItsTextQuotesAnOpenStatus(t *testing.T) {
+	t.Parallel()
+	handler := consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ struct{}) (string, error) {
+		_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+			return "", dedupe.Permanent(errOfAnotherOperation)
+		})
+		return "", fmt.Errorf("pay: %w", err)
+	})
+	cfg := consumer.Config{Operation: "pay", Handler: handler, Recovery: dedupe.AtMostOnce()}
+	if end := consumertest.New(t).Run(cfg, consumertest.Message("p-1", struct{}{})); end != consumertest.DeadLettered {
+		t.Errorf("got %v, want %v", end, consumertest.DeadLettered)
+	}
+}
+
+// cutRequest is a request that has reached the provider. net/http reports its cancellation by the context's cause.
+func cutRequest(ctx context.Context) error {
+	<-ctx.Done()
+	return &url.Error{Op: "Post", URL: "https://bank.example", Err: context.Cause(ctx)}
+}
+
+// cuttingShort runs test for each way in which a worker ends a handler's context. work runs a worker until then.
+func cuttingShort(t *testing.T, test func(t *testing.T, r *rig, work func())) {
+	t.Helper()
+	for name, work := range map[string]func(*rig){
+		"a stop": func(r *rig) { r.Work(time.Second) },
+		"the Timeout": func(r *rig) {
+			r.Config.Timeout = time.Second
+			r.Work(time.Minute)
+		},
+		"a lost message": func(r *rig) {
+			revoked := make(chan struct{})
+			r.Source = workertest.Revoking{Queue: r.Queue, Revoked: revoked}
+			time.AfterFunc(time.Second, func() { close(revoked) })
+			r.Work(20 * time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Queue.Send(message("k", `{"amount":1}`))
+				test(t, r, func() { work(r) })
+			})
+		})
+	}
+}
+
+func TestRequestThatTheWorkerCutsShortStaysInDoubt(t *testing.T) {
+	for name, mark := range map[string]func(error) error{
+		"Unavailable":      dedupe.Unavailable,
+		"beside a refusal": func(err error) error { return errors.Join(errLocked, err) },
+		"beside a decline": func(err error) error { return errors.Join(dedupe.Permanent(errBroken), err) },
+	} {
+		t.Run(name+", in a Job", func(t *testing.T) {
+			cuttingShort(t, func(_ *testing.T, r *rig, work func()) {
+				r.Config.Recovery = dedupe.AtMostOnce()
+				r.Job(func(ctx context.Context, _ order) error { return mark(cutRequest(ctx)) })
+				work()
+				r.WantState("k", store.StateUnknown)
+			})
+		})
+		t.Run(name+", in a Call that gives up", func(t *testing.T) {
+			cuttingShort(t, func(t *testing.T, r *rig, work func()) {
+				r.Config.Recovery = dedupe.SameKey(24 * time.Hour)
+				r.Call(func(ctx context.Context, _ string, _ order) (string, error) {
+					return "", dedupe.GiveUp(mark(cutRequest(ctx)), nil)
+				})
+				work()
+				if rec := r.Store.Record(keyOf("k")); !rec.MayHaveEffect {
+					t.Errorf("got %s (%s), want a doubt", rec.State, rec.Reason)
+				}
+			})
+		})
+	}
+}
+
+func TestHandlerCanVouchThatItStoppedBeforeItsRequest(t *testing.T) {
+	cuttingShort(t, func(t *testing.T, r *rig, work func()) {
+		r.Config.Recovery = dedupe.AtMostOnce()
+		r.Job(func(ctx context.Context, _ order) error {
+			<-ctx.Done()
+			return dedupe.Unavailable(dedupe.NotCommitted(context.Cause(ctx)))
+		})
+		work()
+		if rec := r.Store.Record(keyOf("k")); rec.State != store.StateRetryable || rec.MayHaveEffect {
+			t.Errorf("got %s (%s), want it retryable without a doubt", rec.State, rec.Reason)
+		}
+	})
+}

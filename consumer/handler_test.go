@@ -1,0 +1,364 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	memstore "github.com/claimonce/claimonce/store/memory"
+)
+
+func TestCallRunsOnceAndKnowsItsKeyAndTenant(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		var got []dedupe.Key
+		s.send("Tenant", "acme")
+		s.send("Tenant", "acme")
+		s.runFor(time.Minute, consumer.Config{
+			Recovery: dedupe.SameKey(oneDay), Tenant: consumer.TenantAttribute("Tenant"),
+			Handler: consumer.Call(func(ctx context.Context, _ string, _ payment) (string, error) {
+				got = append(got, consumer.KeyFromContext(ctx))
+				return "re_1", nil
+			}),
+		})
+		want := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "r-1"}
+		if len(got) != 1 || got[0] != want {
+			t.Fatalf("got calls for %v, want one for %v", got, want)
+		}
+		if rec, _ := s.records.Load(t.Context(), want); string(rec.Result.Body) != `"re_1"` {
+			t.Errorf("got the result %s, want the provider's id", rec.Result.Body)
+		}
+		if outside := consumer.KeyFromContext(t.Context()); outside != (dedupe.Key{}) {
+			t.Errorf("outside a consumer: got %v, want the zero Key", outside)
+		}
+	})
+}
+
+func TestFinderCompletesOnlyACallWithoutItsMessage(t *testing.T) {
+	t.Parallel()
+	for end, handler := range map[string]func(bankRequest) consumer.Handler{
+		"completed": callOf,
+		"listed":    func(r bankRequest) consumer.Handler { return stepsOf(r, "refund") },
+	} {
+		atSite(t, func(t *testing.T, s *site) {
+			cfg := consumer.Config{
+				Recovery: reconcile.LookUp(time.Minute, s.bank.find), Handler: handler(s.bank.withReference),
+			}
+			s.send()
+			interruptions["lost answer"](s, cfg)
+			c, stop := s.start(cfg)
+			c.Pause()
+			time.Sleep(time.Hour)
+			stop()
+			s.want("refund", end)
+		})
+	}
+}
+
+// A runner of its own cannot know whether the handler has grown since.
+func TestRunnerWithoutAWorkerOnlyFinishesTheStepOfACall(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		versions := versionsOf(s.bank)
+		s.send()
+		interruptions["lost answer"](s, versions["LookUp, Call"])
+		time.Sleep(time.Hour)
+		ledger, err := dedupe.NewLedger(s.records, dedupe.Config{
+			Source: s.record().Source, Logger: slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		runner, err := reconcile.New(ledger, "refund", lookUpAll(s.bank), reconcile.Config{})
+		if err == nil {
+			err = runner.RunOnce(t.Context())
+		}
+		if err != nil || !s.record().HalfDone() {
+			t.Fatalf("got %v and a record that is %s, want its step finished", err, s.record().State)
+		}
+		s.runFor(time.Minute, versions["LookUp, steps"])
+		s.want("refund book", "completed")
+	})
+}
+
+func TestLedgerOfACallCompletesNoOtherOperation(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["LookUp, Call"]
+		s.send()
+		interruptions["lost answer"](s, cfg)
+		time.Sleep(time.Hour)
+		cfg.Operation, cfg.Source, cfg.Store = "tip", s.queue.Source(), s.records
+		cfg.Recovery, cfg.Logger = reconcile.LookUp(time.Minute, s.bank.find), slog.New(slog.DiscardHandler)
+		other, err := consumer.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		runner, err := reconcile.New(other.Ledger(), "refund", lookUpAll(s.bank), reconcile.Config{})
+		if err == nil {
+			err = runner.RunOnce(t.Context())
+		}
+		if err != nil || !s.record().HalfDone() {
+			t.Errorf("got %v and a record that is %s, want its step finished", err, s.record().State)
+		}
+	})
+}
+
+func TestDoOnTheLedgerOfACallRunsItsOwnRest(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		cfg := versionsOf(s.bank)["LookUp, Call"]
+		s.send()
+		interruptions["lost answer"](s, cfg)
+		c, stop := s.start(cfg)
+		stop()
+		time.Sleep(time.Hour)
+		_, err := dedupe.Do(t.Context(), c.Ledger(), refundKey, []byte(`{}`), cfg.Recovery,
+			func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+				for _, step := range []string{"refund", "book"} {
+					id, err = dedupe.Step(ctx, op, step, func(_ context.Context, key string) (string, error) {
+						return s.bank.withReference(step, key)
+					})
+				}
+				return id, err
+			})
+		if err != nil {
+			t.Error(err)
+		}
+		s.want("refund book", "completed")
+	})
+}
+
+func TestCallWithoutAFinderIsRefusedAtTheStart(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, r *rig) {
+		b := &fakeBank{}
+		r.Config.Recovery = reconcile.LookUp(time.Minute, reconcile.Step("another", b.find))
+		r.wantRefused(callOf(b.withReference), "the Call has no finder", "reconcile.LookUp(maxLatency, find)")
+	})
+}
+
+func TestCallMayHaveAnyOperationName(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		b := &fakeBank{}
+		r.Config.Operation, r.Config.Recovery = "shop: Rückzahlung/0", reconcile.LookUp(time.Minute, b.find)
+		r.Queue.Send(message("k", `{}`))
+		r.runFor(time.Second, callOf(b.withReference))
+		if got := b.effects(); got != "refund" {
+			t.Errorf("got the effects %q, want one refund", got)
+		}
+	})
+}
+
+// A failover loses the record, and the producer builds the message again, with another row id.
+func TestStepKeyIsAVersion4UUIDThatSurvivesALostRecord(t *testing.T) {
+	t.Parallel()
+	atSite(t, func(t *testing.T, s *site) {
+		for _, body := range []string{`{"row":17}`, `{"row":18}`} {
+			s.records = memstore.New()
+			sendTo(s.queue, refundKey.ID, body)
+			s.runFor(time.Second, versionsOf(s.bank)["SameKey, Call"])
+			s.want("refund", "completed")
+		}
+		version4 := regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
+		if key := s.bank.keys[0]; !version4.MatchString(key) {
+			t.Errorf("got the key %s, want a version 4 UUID", key)
+		}
+	})
+}
+
+func TestWorkerWarnsUntilItsHandlerHasShownAStep(t *testing.T) {
+	t.Parallel()
+	for recovery, want := range map[string]int{"SameKey": 1, "LookUp": 1, "Void": 1, "AtMostOnce": 0} {
+		atSite(t, func(t *testing.T, s *site) {
+			var log strings.Builder
+			cfg := versionsOf(s.bank)[recovery+", steps"]
+			cfg.Workers, cfg.Logger = 1, slog.New(slog.NewTextHandler(&log, nil))
+			cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, p payment) (string, error) {
+				if len(p.Items) == 0 {
+					return "nothing to refund", nil
+				}
+				return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) { return "", nil })
+			})
+			for _, m := range [][2]string{{"a", `{}`}, {"b", `{"items":["x"]}`}, {"c", `{}`}} {
+				sendTo(s.queue, m[0], m[1])
+			}
+			s.runFor(time.Second, cfg)
+			if got := strings.Count(log.String(), "completed without a step"); got != want {
+				t.Errorf("%s: got %d warnings, want %d", recovery, got, want)
+			}
+		})
+	}
+}
+
+// job returns a Job that ends with these errors in turn, and then succeeds. It adds each message to got.
+func job(got *[]order, ends ...error) consumer.Handler {
+	return consumer.Job(func(_ context.Context, o order) error {
+		if *got = append(*got, o); len(*got) <= len(ends) {
+			return ends[len(*got)-1]
+		}
+		return nil
+	})
+}
+
+func TestJobRunsOnceAndStoresNoResult(t *testing.T) {
+	t.Parallel()
+	for _, recovery := range []dedupe.Recovery{dedupe.AtLeastOnce(), dedupe.AtMostOnce()} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			var got []order
+			r.Config.Recovery = recovery
+			r.Queue.Send(message("k", `{"amount":7}`), message("k", `{ "amount": 7 }`))
+			r.runFor(time.Minute, job(&got))
+			if !slices.Equal(got, []order{{Amount: 7}}) {
+				t.Errorf("got runs for %v, want one for the amount 7", got)
+			}
+			r.WantEmpty()
+			r.WantState("k", store.StateCompleted)
+			if res := r.Store.Record(keyOf("k")).Result; res != nil && !reflect.ValueOf(*res).IsZero() {
+				t.Errorf("got the result %+v, want none", res)
+			}
+		})
+	}
+}
+
+// A Job never sees a key, so a provider could neither recognise nor find its request.
+func TestJobIsRefusedWhereOnlyStepsAreProtected(t *testing.T) {
+	t.Parallel()
+	step := reconcile.Step("pay", workertest.Finds(false, nil))
+	for name, recovery := range map[string]dedupe.Recovery{
+		"SameKey": dedupe.SameKey(time.Hour),
+		"LookUp":  reconcile.LookUp(time.Minute, step),
+		"Void":    reconcile.Void(time.Minute, step),
+	} {
+		inBubble(t, func(_ *testing.T, r *rig) {
+			r.Config.Recovery = recovery
+			r.wantRefused(job(new([]order)), name+" protects only effects inside steps", "use consumer.Call")
+		})
+	}
+}
+
+// A mail server answers "try later", and then "no such user". Nobody needs to look at that.
+func TestJobFailsOnPermanentAfterAPlainError(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		var got []order
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.runFor(time.Hour, job(&got, errPlain, dedupe.Permanent(errBroken)))
+		r.WantDead("m-k", deadletter.Failed)
+		r.WantState("k", store.StateFailed)
+		if rec := r.Store.Record(keyOf("k")); len(got) != 2 || rec.NeedsAttention != 0 {
+			t.Errorf("got %d runs and %+v, want 2 runs and a record that needs nobody", len(got), rec)
+		}
+	})
+}
+
+func TestJobUnderAtMostOnceIsNotRepeatedAfterAPlainError(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		var got []order
+		r.Config.Recovery = dedupe.AtMostOnce()
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.runFor(time.Hour, job(&got, errPlain))
+		r.WantState("k", store.StateUnknown)
+		if len(got) != 1 {
+			t.Errorf("got %d runs, want 1", len(got))
+		}
+	})
+}
+
+// startFetching starts a worker whose decoder returns the error of fetch.
+func (r *rig) startFetching(fetch func() error) *workertest.Worker {
+	r.T.Helper()
+	decode := func(*queue.Message) (order, error) { return order{}, fetch() }
+	c, err := workertest.New(operation, r.Queue, r.Store, consumer.Decode(decode, r.Run), r.Config)
+	if err != nil {
+		r.T.Fatal(err)
+	}
+	return workertest.StartWorker(r.T, c)
+}
+
+func TestUSR03_DecoderCanAskForARetry(t *testing.T) {
+	for _, recovery := range ledgertest.ByMode {
+		for _, later := range []error{
+			dedupe.RetryAfter(context.DeadlineExceeded, 0),
+			dedupe.NotCommitted(errPlain),
+			fmt.Errorf("fetching: %w", dedupe.RetryAfter(errPlain, time.Minute)),
+		} {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Recovery = recovery
+				back := time.Now().Add(2 * time.Second)
+				r.Queue.Send(message("k", "s3://b/1"))
+				w := r.startFetching(func() error {
+					if time.Now().Before(back) {
+						return later
+					}
+					return nil
+				})
+				elapse(2 * time.Minute)
+				w.Stop()
+				r.WantRuns("k", 1)
+				r.WantEmpty()
+			})
+		}
+	}
+}
+
+func TestUSR03_DecoderRetriesAreDelayedAndBounded(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Ledger.AttemptBound = 2
+		r.Queue.Send(message("k", "s3://b/1"))
+		w := r.startFetching(func() error { return dedupe.RetryAfter(errPlain, time.Minute) })
+		elapse(5 * time.Minute)
+		w.Stop()
+		r.WantDead("m-k", deadletter.Exhausted)
+		if got := r.Queue.Entry("m-k").Delays; !slices.Equal(got, []time.Duration{time.Minute}) {
+			t.Errorf("got delays %v, want one minute", got)
+		}
+	})
+}
+
+func TestUSR03_DuplicateNeedsNoPayload(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Send(message("k", "s3://b/1"))
+		w := r.startFetching(func() error {
+			if r.Ran("k") > 0 {
+				return errors.New("NoSuchKey")
+			}
+			return nil
+		})
+		elapse(time.Second)
+		duplicate, other := message("k", "s3://b/1"), message("k", "s3://b/2")
+		duplicate.ID, other.ID = "duplicate", "other"
+		r.Store.Fail(errPlain) // The duplicate must wait for the store.
+		r.Queue.Send(duplicate)
+		elapse(time.Second)
+		r.Store.Fail(nil)
+		elapse(time.Minute)
+		r.WantEmpty()
+
+		r.Queue.Send(other)
+		r.Queue.Send(message("new", "s3://b/3"))
+		elapse(time.Minute)
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantDead("other", deadletter.KeyReuse)
+		r.WantDead("m-new", deadletter.MalformedBody)
+		r.WantState("new", store.StateAbsent)
+	})
+}

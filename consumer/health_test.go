@@ -1,0 +1,397 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// probe returns the status and the body of the answer.
+func probe(t *testing.T, path string, consumers ...*consumer.Consumer) string {
+	t.Helper()
+	answer, request := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil)
+	consumer.Probes(consumers...).ServeHTTP(answer, request)
+	return fmt.Sprint(answer.Code, " ", strings.TrimSpace(answer.Body.String()))
+}
+
+func TestProbesNameTheStateButNoError(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		c := r.Consumer()
+		want := func(live, ready string) {
+			t.Helper()
+			elapse(70 * time.Second) // The worker tries its message every 15 s. A try must not race with the test.
+			for path, want := range map[string]string{
+				"/livez": live, "/readyz": ready, "/mail/readyz": ready, "/": "404 404 page not found",
+			} {
+				if got := probe(t, path, c); got != want {
+					t.Errorf("%s: got %q, want %q", path, got, want)
+				}
+			}
+		}
+		want("200 pay: not receiving", "503 pay: not receiving")
+		r.Handle = workertest.Fails(dedupe.Unavailable(errors.New(secretCard)))
+		w := workertest.StartWorker(t, c)
+		want("200 pay: ok", "200 pay: ok")
+		c.Pause()
+		want("200 pay: paused", "200 pay: paused")
+		c.Resume()
+		r.Queue.Send(message("k", `{}`))
+		want("200 pay: waiting for the provider", "200 pay: waiting for the provider")
+		r.Store.Fail(errors.New(secretCard))
+		want("200 pay: store unreachable", "503 pay: store unreachable")
+		r.Store.Fail(nil)
+		w.Stop()
+	})
+}
+
+func TestSharedProbesFailIfAnyConsumerFails(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		troubled := workertest.NewRig(t)
+		troubled.Operation = "mail"
+		troubled.Config.Workers, troubled.Config.Timeout = 1, time.Second
+		troubled.Handle = workertest.Blocks(time.Hour)
+		a, b := r.Start(), troubled.Start()
+		want := func(path, want string, first, second *workertest.Worker) {
+			t.Helper()
+			if got := probe(t, path, first.Consumer, second.Consumer); got != want {
+				t.Errorf("%s: got %q, want %q", path, got, want)
+			}
+		}
+		elapse(time.Second)
+		want("/readyz", "200 pay: ok\nmail: ok", a, b)
+		troubled.Queue.Send(message("k", `{}`))
+		elapse(time.Minute)
+		want("/livez", "200 pay: ok\nmail: not receiving", a, b)
+		want("/readyz", "503 pay: ok\nmail: not receiving", a, b)
+		elapse(10 * time.Minute)
+		want("/livez", "503 pay: ok\nmail: stalled", a, b)
+		want("/livez", "503 mail: stalled\npay: ok", b, a)
+		elapse(time.Hour)
+		want("/readyz", "200 pay: ok\nmail: ok", a, b)
+		a.Stop()
+		b.Stop()
+	})
+}
+
+func TestProbesNeedAConsumer(t *testing.T) {
+	t.Parallel()
+	for _, consumers := range [][]*consumer.Consumer{nil, {nil}} {
+		if guard.Call(func() { consumer.Probes(consumers...) }) == nil {
+			t.Errorf("got a handler for %v, want a panic", consumers)
+		}
+	}
+}
+
+// A workOfK is what the handler does for the message "k".
+type workOfK func(context.Context, *dedupe.Operation) error
+
+// deafCalls let one call of the application wait for release, whatever its context says.
+func deafCalls(release <-chan struct{}) map[string]func(*rig) workOfK {
+	return map[string]func(*rig) workOfK{
+		"handler": func(r *rig) workOfK {
+			r.Config.Timeout = time.Minute
+			return func(context.Context, *dedupe.Operation) error { <-release; return nil }
+		},
+		"notice": func(*rig) workOfK {
+			return func(context.Context, *dedupe.Operation) error {
+				return dedupe.GiveUp(dedupe.Permanent(errBroken), func(context.Context) error { <-release; return nil })
+			}
+		},
+		"sender": func(r *rig) workOfK {
+			r.Config.Ledger.Sender = outbox.SendFunc(func(context.Context, store.Dispatch) error {
+				<-release
+				return nil
+			})
+			return func(ctx context.Context, op *dedupe.Operation) error {
+				return outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Body: []byte("paid")})
+			}
+		},
+		"finder": func(r *rig) workOfK {
+			r.LookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+				<-release
+				return "id", true, nil
+			})
+			return func(ctx context.Context, op *dedupe.Operation) error {
+				_, err := dedupe.Step(ctx, op, operation, func(context.Context, string) (string, error) {
+					return "", errPlain
+				})
+				return err
+			}
+		},
+	}
+}
+
+// Other messages keep moving, so nothing else shows that this one never will.
+func TestOneCallThatHangsForHalfAnHourEndsLiveness(t *testing.T) {
+	for name := range deafCalls(nil) {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				release := make(chan struct{})
+				ofK := deafCalls(release)[name](r)
+				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+					if op.Key().ID != "k" {
+						return "id", nil
+					}
+					return "id", ofK(ctx, op)
+				}
+				r.Queue.Send(message("k", `{"amount":1}`))
+				w := r.Start()
+				defer w.Stop()
+				keepBusy := func(minutes int) {
+					for range minutes {
+						r.Queue.Send(message(time.Now().Format("k150405"), `{"amount":1}`))
+						elapse(time.Minute)
+					}
+				}
+				keepBusy(29)
+				if h := w.Health(); !h.Live() || h.HungHandlers+int(h.Backlog.HungQuestions) != 1 {
+					t.Errorf("after 29 minutes: got %+v, want a live worker with one hung call", h)
+				}
+				keepBusy(11)
+				if w.Health().Live() {
+					t.Error("after 40 minutes: the worker is live")
+				}
+				close(release)
+				keepBusy(1)
+				if h := w.Health(); !h.Live() {
+					t.Errorf("after the call has returned: got %v, want a live worker", h.Stalled)
+				}
+			})
+		})
+	}
+}
+
+// checkedBy is a source with another check.
+type checkedBy struct {
+	queue.Source
+
+	check func(context.Context) error
+}
+
+func (s checkedBy) Describe() queue.Traits {
+	traits := s.Source.Describe()
+	traits.Check = s.check
+	return traits
+}
+
+func TestCheckThatGetsNoAnswerIsTriedAgain(t *testing.T) {
+	inBubble(t, func(_ *testing.T, r *rig) {
+		began := time.Now()
+		r.Source = checkedBy{r.Queue, func(ctx context.Context) error {
+			if time.Since(began) == 0 {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(3 * time.Minute)
+		r.WantRuns("k", 1)
+	})
+}
+
+// deafStore fails each write, and lets each read wait for release.
+type deafStore struct{ release chan struct{} }
+
+func (s deafStore) Load(context.Context, store.Key) (store.Record, error) {
+	<-s.release
+	return store.Record{}, errBroken
+}
+
+func (deafStore) Swap(context.Context, store.Key, store.Expect, store.Record) (store.Record, error) {
+	return store.Record{}, errBroken
+}
+
+func TestCheckOrPingThatIgnoresItsContextEndsLiveness(t *testing.T) {
+	for name, set := range map[string]func(*rig, chan struct{}){
+		"check": func(r *rig, release chan struct{}) {
+			r.Source = checkedBy{r.Queue, func(context.Context) error { <-release; return nil }}
+		},
+		"ping": func(r *rig, release chan struct{}) {
+			r.Open = func() (queue.Source, store.Store) { return r.Queue, deafStore{release} }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				release := make(chan struct{})
+				set(r, release)
+				r.Queue.Send(message("k", `{"amount":1}`))
+				w := r.Start()
+				defer w.Stop()
+				elapse(6 * time.Minute)
+				if w.Health().Live() {
+					t.Error("the worker is live")
+				}
+				close(release)
+				synctest.Wait()
+				if h := w.Health(); !h.Live() {
+					t.Errorf("after the call has returned: got %v, want a live worker", h.Stalled)
+				}
+			})
+		})
+	}
+}
+
+// A damaged record is not a store outage, even if no other message proves that the store works.
+func TestDamagedRecordIsNoOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Store.Script(func(_, id string, _ store.Record) error {
+			if strings.HasPrefix(id, "bad") {
+				return store.ErrDamaged
+			}
+			return nil
+		}, nil)
+		r.Queue.Send(message("bad", `{"amount":1}`))
+		w := r.Start()
+		for minute := range 10 {
+			elapse(time.Minute)
+			if h := w.Health(); !h.Ready() {
+				t.Fatalf("minute %d: not ready for %v, want it ready", minute, h.StoreErr)
+			}
+		}
+		if e := r.First("m-bad"); e.Err == nil || r.Ran("bad") != 0 {
+			t.Errorf("told %+v, want why its message does not run", e)
+		}
+		w.Stop()
+	})
+}
+
+// Another program writes into a record while its handler runs: the outcome can never be written, and the handler's
+// place must not be held for it.
+func TestUSR22_RecordDamagedWhileItsHandlerRuns(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Workers = 1
+		damaged := false
+		r.Store.Script(func(_, id string, _ store.Record) error {
+			if id == "bad" && damaged {
+				return store.ErrDamaged
+			}
+			return nil
+		}, nil)
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+			damaged = damaged || op.Key().ID == "bad"
+			return "done", nil
+		}
+		r.Queue.Send(message("bad", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		r.Queue.Send(message("good", `{"amount":1}`))
+		elapse(time.Minute)
+		w.Stop()
+		r.WantRuns("good", 1)
+		if e := r.First("m-bad"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, store.ErrDamaged) {
+			t.Errorf("told %+v, want it left alone, with the reason", e)
+		}
+	})
+}
+
+func TestUSR06_UnusableRecordIsReported(t *testing.T) {
+	failWith := func(err error) func(*rig) {
+		return func(r *rig) {
+			r.Store.Script(func(_, id string, _ store.Record) error {
+				if id == "k" {
+					return err
+				}
+				return nil
+			}, nil)
+		}
+	}
+	for name, spoil := range map[string]func(*rig){
+		"damaged":      failWith(store.ErrDamaged),
+		"newer schema": failWith(store.ErrNewerSchema),
+		"fails alone":  failWith(errPlain),
+		"fingerprint settings changed": func(r *rig) {
+			r.Store.Put(r.abandoned("k", store.Rerun, 1))
+			r.Config.Ledger.Fingerprint.Volatile = []string{"/sent_at"}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				var log page
+				r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				spoil(r)
+				r.Queue.Send(message("k", `{"amount":1}`))
+				w := r.Start()
+				defer w.Stop()
+				for i := range 100 {
+					r.Queue.Send(message(fmt.Sprint("good", i), `{"amount":1}`))
+					elapse(10 * time.Second)
+				}
+				if got := strings.Count(log.String(), `WARN msg="a record cannot be used`); got != 1 {
+					t.Errorf("got %d warnings, want 1:\n%s", got, log.String())
+				}
+				if got := w.Health().UnusableRecords; got != 1 {
+					t.Errorf("got %d unusable records, want 1", got)
+				}
+				r.Store.Fail(nil)
+				r.Store.Put(store.Record{Key: keyOf("k")})
+				elapse(20 * time.Minute)
+				if got := w.Health().UnusableRecords; got != 0 {
+					t.Errorf("after the repair: got %d unusable records, want 0", got)
+				}
+			})
+		})
+	}
+}
+
+// Some providers decline one order with 403, which looks like an outage. No reconciler runs under SameKey.
+func TestOperationThatIsAlwaysRefusedReachesAPersonWhoCanFreeItsGroup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, records := workertest.NewRig(t), memory.New()
+		r.Open = func() (queue.Source, store.Store) { return r.Queue, records }
+		r.Config.Recovery = dedupe.SameKey(24 * time.Hour)
+		r.Handle = workertest.InStep(func(_ context.Context, op *dedupe.Operation, _ workertest.Order) (string, error) {
+			if op.Key().ID == "52" {
+				return "", dedupe.Unavailable(workertest.ErrPlain)
+			}
+			return "captured", nil
+		})
+		r.Queue.Send(workertest.Grouped("shop", "51", "52", "53")...)
+		defer r.Start().Stop()
+		desk := operator.Desk{Ledger: r.Consumer().Ledger(), Trail: &audit.Memory{}}
+
+		workertest.Elapse(4*time.Hour + time.Minute)
+		listed, _, err := desk.List(t.Context(), operator.Filter{})
+		if err != nil || len(listed) != 1 || listed[0].Key.ID != "52" || listed[0].Attempt != 0 {
+			t.Fatalf("got the list %v, %v; want 52, without a counted attempt", listed, err)
+		}
+		r.WantRuns("53", 0)
+
+		runs := r.Ran("52")
+		workertest.Elapse(time.Hour) // The person takes a while, and the worker keeps trying.
+		if r.Ran("52") == runs {
+			t.Fatal("got no retry of the listed operation")
+		}
+		by := operator.Actor{Name: "ann", Reason: "the order was cancelled"}
+		fail := operator.Decision{Verb: operator.VerbFail, By: by, Revision: listed[0].Revision}
+		if _, err := desk.Decide(t.Context(), listed[0], fail); err != nil {
+			t.Fatal(err)
+		}
+		runs = r.Ran("52")
+		workertest.Elapse(time.Hour)
+		r.WantRuns("52", runs)
+		r.WantDead("m-52", deadletter.Failed)
+		r.WantRuns("53", 1)
+	})
+}

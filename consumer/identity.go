@@ -1,0 +1,293 @@
+package consumer
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/jsonvalue"
+	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/internal/timetext"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// An identity says which operation a message asks for.
+type identity struct {
+	key     dedupe.Key
+	created time.Time // zero if unknown
+	ignore  bool      // The message asks for none.
+}
+
+// identify returns as much as it found, even if it refuses the message.
+func (r *route) identify(m *queue.Message) (id identity, refused *refusalError) {
+	id.key = dedupe.Key{Tenant: r.cfg.Tenant.fixed, Operation: r.cfg.Operation}
+	if m.Fault != nil { // The fault explains any missing attribute, so it comes first.
+		return id, refusal(deadletter.MalformedBody, m.Fault)
+	}
+	if id.ignore = m.Ignore; id.ignore {
+		return id, nil
+	}
+	text, ignore, err := r.cfg.Key.read(m)
+	if id.ignore = ignore; ignore { // It needs no tenant.
+		return id, nil
+	}
+	var tenantErr error
+	if id.key.Tenant, tenantErr = r.cfg.Tenant.read(m); tenantErr != nil {
+		return id, refusal(deadletter.MissingTenant, tenantErr)
+	}
+	if id.key.ID = text; err == nil && r.cfg.Key.derive != nil {
+		err = id.key.Validate(keytext.Characters)
+	} else if err == nil {
+		err = r.validateAttributeKey(id.key)
+	}
+	switch {
+	case errors.Is(err, dedupe.ErrMissingKey):
+		return id, refusal(deadletter.MissingKey, err)
+	case err != nil:
+		return id, refusal(deadletter.MalformedKey, err)
+	}
+	id.created, refused = r.createdAt(m)
+	return id, refused
+}
+
+// validateAttributeKey also names the way to accept a key that no alphabet can hold.
+// It doesn't if KeyCharacters is set: a KeyFunc may respell those characters, and known keys would then run again.
+func (r *route) validateAttributeKey(key dedupe.Key) error {
+	err := r.ledger.ValidateKey(key)
+	if err == nil || r.cfg.Ledger.KeyCharacters != "" || r.cfg.Key.messageID {
+		return err
+	}
+	key.Tenant = "" // The fault may be the tenant's.
+	if errors.Is(key.Validate(""), dedupe.ErrMalformedKey) {
+		return fmt.Errorf("%w; if all producers spell the key so, read it in a KeyFunc, which accepts any key", err)
+	}
+	return err
+}
+
+func attribute(m *queue.Message, name string) (value string, ok bool, err error) {
+	if value, ok, err = m.Attribute(name); err != nil {
+		err = fmt.Errorf("%w: %w", dedupe.ErrMalformedKey, err)
+	}
+	return value, ok, err
+}
+
+func lacks(m *queue.Message, attribute string) string {
+	return withHint(m, "the message has no attribute "+attribute)
+}
+
+func withHint(m *queue.Message, text string) string {
+	return strings.TrimSuffix(text+"; "+m.Hint, "; ")
+}
+
+// refusal returns nil if err is nil. An error that is a refusal already keeps its reason.
+func refusal(reason string, err error) *refusalError {
+	if r, ok := errors.AsType[*refusalError](err); ok || err == nil {
+		return r
+	}
+	return &refusalError{Reason: reason, Err: err}
+}
+
+// A refusalError says why a message can never run.
+type refusalError struct {
+	Reason string // a code of package deadletter
+	Err    error
+}
+
+// Error begins with the reason.
+func (r *refusalError) Error() string {
+	if text := r.Err.Error(); strings.HasPrefix(text, r.Reason) {
+		return text
+	}
+	return r.Reason + ": " + r.Err.Error()
+}
+
+// Unwrap returns Err.
+func (r *refusalError) Unwrap() error { return r.Err }
+
+// Tenant says where a message's tenant comes from. Each tenant has its own keys.
+// Take it from a message only if you trust the producers: whoever sets it reaches that tenant's keys.
+type Tenant struct {
+	attribute, fixed string
+	derive           func(*queue.Message) (string, error)
+	problem          error
+}
+
+// TenantAttribute reads the tenant from an attribute or header, and dead-letters messages without it.
+// The tenant has at most 128 bytes. If yours can be longer, read the attribute in a [TenantFunc] from the start.
+// That function spells some tenants differently, so after a switch their duplicates would run again.
+func TenantAttribute(name string) Tenant { return Tenant{attribute: name, problem: unnamed(name)} }
+
+// FixedTenant gives all messages the same tenant, even those that name another.
+// Keys must then be unique across all customers, or one customer's payment passes for a duplicate of another's.
+func FixedTenant(tenant string) Tenant { return Tenant{fixed: tenant, problem: unnamed(tenant)} }
+
+// unnamed keeps an unset variable from making all tenants share one scope.
+func unnamed(name string) error {
+	if name != "" {
+		return nil
+	}
+	return errors.New("an empty name would put all keys into one scope; leave Tenant out for a system of one tenant")
+}
+
+// TenantField reads the tenant from a JSON body, as [KeyField] reads a key, and dead-letters messages without it.
+// Unusual characters become %XX. A tenant above 128 bytes is cut, and ends in ~ and a digest.
+func TenantField(pointer string) Tenant {
+	field, err := jsonvalue.NewField(pointer)
+	return Tenant{problem: err, derive: func(m *queue.Message) (string, error) {
+		name, err := field.Read(m.Body)
+		if errors.Is(err, jsonvalue.ErrAbsent) {
+			return "", noTenantError(withHint(m, err.Error()+", which names its tenant"))
+		}
+		return name, fieldError(m, err)
+	}}
+}
+
+// TenantFunc gets the tenant from f, and encodes it as [TenantField] does. The rules of [KeyFunc] hold for f.
+func TenantFunc(f func(m *queue.Message) (string, error)) Tenant {
+	if f == nil {
+		return Tenant{problem: errors.New("TenantFunc is nil")}
+	}
+	return Tenant{derive: func(m *queue.Message) (name string, _ error) {
+		err := callWithCopy("TenantFunc", m, func(m *queue.Message) (err error) {
+			name, err = f(m)
+			return err
+		})
+		if err == nil && strings.TrimSpace(name) == "" {
+			err = noTenantError("TenantFunc returned a blank tenant")
+		}
+		return name, err
+	}}
+}
+
+// varies reports whether the tenant comes from the message.
+func (t Tenant) varies() bool { return t.attribute != "" || t.derive != nil }
+
+func (t Tenant) read(m *queue.Message) (string, error) {
+	if t.fixed != "" {
+		return t.fixed, nil
+	}
+	if t.derive != nil {
+		name, err := t.derive(m)
+		if err != nil {
+			return "", err
+		}
+		return keytext.Tenant(name), nil
+	}
+	tenant, _, err := attribute(m, cmp.Or(t.attribute, queue.DefaultTenantAttribute))
+	switch {
+	case err != nil:
+		return "", err
+	case tenant == "" && t.attribute != "":
+		return "", noTenantError(lacks(m, t.attribute+", which names its tenant"))
+	case tenant != "" && t.attribute == "": // One tenant's payment could pass for a duplicate of another's.
+		return "", noTenantError(`the message names a tenant, but none is expected; set the worker's Tenant to ` +
+			`TenantAttribute("Tenant")`)
+	}
+	return tenant, nil
+}
+
+// noTenantError matches ErrMissingKey, but its text does not send the reader looking for the key.
+type noTenantError string
+
+func (e noTenantError) Error() string { return string(e) }
+
+func (e noTenantError) Unwrap() error { return dedupe.ErrMissingKey }
+
+// CreatedAt says where an operation's creation time comes from. A message that is older than the window is
+// dead-lettered, because the record of an earlier run may have expired.
+type CreatedAt struct {
+	attribute string
+	clock     string                                  // where read finds the time, for a refusal
+	read      func(*queue.Message) (time.Time, error) // Zero means that the message does not say.
+	problem   error
+}
+
+// CreatedAtAttribute reads an RFC 3339 time from an attribute or header. If that is absent, the broker's time counts.
+func CreatedAtAttribute(name string) CreatedAt {
+	if name == "" {
+		return CreatedAt{problem: errors.New("CreatedAtAttribute has an empty name")}
+	}
+	return CreatedAt{attribute: name, clock: "the attribute " + name, read: func(m *queue.Message) (time.Time, error) {
+		text, ok, err := attribute(m, name)
+		if !ok || err != nil {
+			return time.Time{}, err
+		}
+		return timetext.Parse("attribute "+name, text)
+	}}
+}
+
+// CreatedAtField reads the time from a JSON body, as [KeyField] reads a key, and dead-letters messages without it.
+// The field holds an RFC 3339 time, or a number of seconds, milliseconds, microseconds or nanoseconds since 1970.
+// The number's size tells its unit. It may have a fraction, or stand in a string.
+func CreatedAtField(pointer string) CreatedAt {
+	field, err := jsonvalue.NewField(pointer)
+	place := "the field " + pointer
+	return CreatedAt{problem: err, clock: place, read: func(m *queue.Message) (time.Time, error) {
+		text, err := field.ReadAnyNumber(m.Body)
+		if err != nil {
+			return time.Time{}, err
+		}
+		if t, ok := timetext.Since1970(text); ok {
+			return t, nil
+		}
+		return timetext.Parse(place, text)
+	}}
+}
+
+// CreatedAtFunc gets the time from f. If it is zero, the broker's time counts. The rules of [KeyFunc] hold for f.
+func CreatedAtFunc(f func(m *queue.Message) (time.Time, error)) CreatedAt {
+	if f == nil {
+		return CreatedAt{problem: errors.New("CreatedAtFunc is nil")}
+	}
+	return CreatedAt{clock: "the result of CreatedAtFunc", read: func(m *queue.Message) (t time.Time, _ error) {
+		err := callWithCopy("CreatedAtFunc", m, func(m *queue.Message) (err error) {
+			t, err = f(m)
+			return err
+		})
+		return t, err
+	}}
+}
+
+// createdAt returns the time by which a message's age is judged. It is zero if nobody knows.
+func (r *route) createdAt(m *queue.Message) (time.Time, *refusalError) {
+	created, err := r.cfg.CreatedAt.read(m)
+	if err != nil {
+		return time.Time{}, refusal(deadletter.MalformedCreated, err)
+	}
+	// If the producer's clock is fast, the message would look young for too long.
+	if created.IsZero() || !m.SentAt.IsZero() && created.After(r.ledger.Now().Add(r.ledger.Rules().SkewMargin)) {
+		return m.SentAt, nil
+	}
+	return created, nil
+}
+
+// refuseAsTooOld names the clock, because a message that was sent a moment ago can carry an old time.
+func (j *job) refuseAsTooOld(tooOld error) queue.Disposal {
+	clock := j.route.cfg.CreatedAt.clock
+	if j.created.Equal(j.Message.SentAt) {
+		clock = cmp.Or(j.Message.Clock, "when the broker got the message") +
+			"; if the operation was first requested later, let the worker's CreatedAt read that time"
+	}
+	return j.refuse(deadletter.OlderThanWindow, fmt.Errorf("%w; that time is %s", tooOld, clock))
+}
+
+// checkAge returns an error if a message is too old for a new record. Without a time, it returns nil.
+func (r *route) checkAge(created time.Time) error {
+	if created.IsZero() {
+		return nil
+	}
+	return r.ledger.Rules().CheckAge(created, r.ledger.Now())
+}
+
+// limitAge lets the claim refuse an old message, unless AcceptOlderThanWindow lets it run.
+func (j *job) limitAge() {
+	if j.route.cfg.AcceptOlderThanWindow != "" {
+		j.Event.TooOld = j.route.checkAge(j.created) != nil
+	} else if !j.created.IsZero() {
+		j.request.CreatedAt = &j.created
+	}
+}

@@ -1,0 +1,364 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// What can never run is dead-lettered with its reason: never let through, never deleted without a copy.
+func TestRefusals(t *testing.T) {
+	key := queue.DefaultKeyAttribute
+	for _, c := range []struct {
+		name   string
+		change func(*queue.Message)
+		cfg    func(*consumer.Config)
+		reason string
+		is     error
+	}{
+		{"KEY01 no key", attrs(), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{"KEY01 empty key", attrs(attr(key, "")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{
+			"KEY01 binary key", attrs(queue.Attribute{Name: key, Value: []byte("k"), Binary: true}),
+			nil, deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
+		{"KEY02 blank key", attrs(attr(key, " \t\n\u00a0\u200b")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{"KEY02 padded key", attrs(attr(key, " abc")), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{"KEY02 quoted key", attrs(attr(key, `"abc"`)), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{
+			"KEY04 newline in key", attrs(attr(key, "abc\nlevel=INFO")),
+			nil, deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
+		{
+			"key too long", attrs(attr(key, strings.Repeat("k", 256))),
+			nil, deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
+		{
+			"two keys", attrs(attr(key, "a"), attr(strings.ToLower(key), "b")),
+			nil, deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
+		{
+			"old name not configured", attrs(attr("X-Idempotency-Key", "k")),
+			nil, deadletter.MissingKey, dedupe.ErrMissingKey,
+		},
+		{
+			// Falling back could give two spellings of a message two keys.
+			"empty key beside the old name", attrs(attr("X-Idempotency-Key", "old"), attr(key, "")),
+			func(c *consumer.Config) { c.Key = consumer.KeyAttribute("Idempotency-Key", "X-Idempotency-Key") },
+			deadletter.MissingKey, dedupe.ErrMissingKey,
+		},
+		{"KEY14 message id is no key", attrs(attr("MessageId", "k")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{"KEY06 no tenant", nil, tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMissingKey},
+		{
+			"KEY06 empty tenant", attrs(attr(key, "k"), attr("Tenant", "")),
+			tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMissingKey,
+		},
+		{
+			"tenant twice", attrs(attr(key, "k"), attr("Tenant", "a"), attr("tenant", "b")),
+			tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMalformedKey,
+		},
+		{
+			"tenant too long", attrs(attr(key, "k"), attr("Tenant", strings.Repeat("t", 129))),
+			tenant("Tenant"), deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
+		{"no JSON", body("{"), nil, deadletter.MalformedBody, fingerprint.ErrMalformed},
+		{"no body", body(""), nil, deadletter.MalformedBody, nil},
+		{
+			"data after the value", body(`{"amount":1}{"amount":2}`),
+			nil, deadletter.MalformedBody, fingerprint.ErrMalformed,
+		},
+		{"member twice", body(`{"amount":1,"amount":2}`), nil, deadletter.MalformedBody, fingerprint.ErrMalformed},
+		{"another type", body(`{"amount":"much"}`), nil, deadletter.MalformedBody, nil},
+		{"created at nonsense", created("yesterday"), nil, deadletter.MalformedCreated, nil},
+		{"created at empty", created(""), nil, deadletter.MalformedCreated, nil},
+		{"created at a time never set", created("0001-01-01T00:00:00Z"), nil, deadletter.MalformedCreated, nil},
+		{
+			"created long ago", created(time.Date(1999, 11, 20, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)),
+			nil, deadletter.OlderThanWindow, dedupe.ErrOlderThanWindow,
+		},
+		{"sent long ago", sentAgo(29 * 24 * time.Hour), nil, deadletter.OlderThanWindow, dedupe.ErrOlderThanWindow},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				m := message("k", `{"amount":1}`)
+				if c.change != nil {
+					c.change(&m)
+				}
+				if c.cfg != nil {
+					c.cfg(&r.Config)
+				}
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantNoHandler()
+				reads := 0
+				switch c.reason {
+				case deadletter.MalformedBody, deadletter.MalformedCreated, deadletter.OlderThanWindow:
+					reads = 1 // It has a key, so its record may have something to say.
+				}
+				if got := r.Store.Asked(); got != reads {
+					t.Errorf("got %d calls to the store, want %d", got, reads)
+				}
+				r.WantState("k", store.StateAbsent)
+				d := r.WantDead(m.ID, c.reason)
+				if d.Detail == "" || d.Body != string(m.Body) {
+					t.Errorf("dead letter %+v, want what is wrong and the whole body", d)
+				}
+				e := r.First(m.ID)
+				if e.Disposition != queue.DeadLettered || e.Reason != c.reason || e.Outcome != 0 {
+					t.Errorf("told %+v, want a dead letter and no claim", e)
+				}
+				if c.is != nil && !errors.Is(e.Err, c.is) {
+					t.Errorf("told the error %v, want it to match %v", e.Err, c.is)
+				}
+			})
+		})
+	}
+}
+
+func body(s string) func(*queue.Message) {
+	return func(m *queue.Message) { m.Body = []byte(s) }
+}
+
+func created(at string) func(*queue.Message) {
+	return func(m *queue.Message) {
+		m.Attributes = append(m.Attributes, attr(queue.DefaultCreatedAtAttribute, at))
+	}
+}
+
+func sentAgo(d time.Duration) func(*queue.Message) {
+	return func(m *queue.Message) { m.SentAt = time.Now().Add(-d) }
+}
+
+func tenant(name string) func(*consumer.Config) {
+	return func(c *consumer.Config) { c.Tenant = consumer.TenantAttribute(name) }
+}
+
+// Names are compared without regard to ASCII case, the canonical name wins, and several copies of one value are one.
+func TestKeyAttribute(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		attrs []queue.Attribute
+		want  string
+	}{
+		{"any case", []queue.Attribute{attr("idempotency-KEY", "k")}, "k"},
+		{"the same twice", []queue.Attribute{attr("Idempotency-Key", "k"), attr("idempotency-key", "k")}, "k"},
+		{"old name", []queue.Attribute{attr("X-Idempotency-Key", "old")}, "old"},
+		{"canonical name wins", []queue.Attribute{attr("X-Idempotency-Key", "old"), attr("Idempotency-Key", "k")}, "k"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Key = consumer.KeyAttribute("Idempotency-Key", "X-Idempotency-Key")
+				m := message("x", `{"amount":1}`)
+				m.Attributes = c.attrs
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantRuns(c.want, 1)
+				r.WantEmpty()
+			})
+		})
+	}
+}
+
+func TestAge(t *testing.T) {
+	window := 29 * 24 * time.Hour
+	for _, c := range []struct {
+		name   string
+		change func(*queue.Message)
+		accept string
+		runs   int
+	}{
+		{"just young enough", sentAgo(window - 10*time.Second), "", 1},
+		{"just too old", sentAgo(window - 10*time.Second + time.Millisecond), "", 0},
+		{"broker's time unknown", sentAgo(0), "", 1},
+		{"the producer's time counts, not the broker's of a redrive", func(m *queue.Message) {
+			sentAgo(time.Minute)(m)
+			created(time.Now().Add(-window).Format(time.RFC3339))(m)
+		}, "", 0},
+		{"and it counts if it is younger", func(m *queue.Message) {
+			sentAgo(window)(m)
+			created(time.Now().Add(-time.Hour).Format(time.RFC3339Nano))(m)
+		}, "", 1},
+		{"but not if it is in the future", func(m *queue.Message) {
+			sentAgo(window)(m)
+			created(time.Now().Add(time.Hour).Format(time.RFC3339Nano))(m)
+		}, "", 0},
+		{"accepted by name", sentAgo(10 * window), "we know", 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.AcceptOlderThanWindow = c.accept
+				m := message("k", `{"amount":1}`)
+				c.change(&m)
+				if c.name == "broker's time unknown" {
+					m.SentAt = time.Time{}
+				}
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantRuns("k", c.runs)
+			})
+		})
+	}
+}
+
+// A source without dead letters keeps what cannot run, and the worker goes on.
+func TestNoDeadLettererKeepsTheMessage(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Source = workertest.Bare{Source: r.Queue}
+		r.Queue.Send(message("", `{}`), message("k", `{"amount":1}`))
+		r.Work(2 * time.Minute)
+		r.WantRuns("k", 1)
+		if r.Queue.Entry("m-").Gone {
+			t.Error("the message was removed without a copy")
+		}
+		if e := r.First("m-"); e.Disposition != queue.Nacked || e.Delay < time.Minute || e.Err == nil {
+			t.Errorf("told %+v, want it handed back for a while, with the cause", e)
+		}
+	})
+}
+
+func TestAWorkerNeverMergesTenantsByDefault(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		setting consumer.Tenant
+		runs    int
+		dead    []string
+	}{
+		{consumer.Tenant{}, 0, []string{deadletter.MissingTenant, deadletter.MissingTenant}},
+		{consumer.TenantAttribute("Tenant"), 2, nil},
+		{consumer.FixedTenant("all"), 1, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			q, runs := memory.New(memory.Config{}), 0
+			for _, tenant := range []string{"ann", "bob"} {
+				attributes := map[string]string{"Idempotency-Key": "order-1", "Tenant": tenant}
+				q.Send(memory.Message{Attributes: attributes, Body: []byte("4200")})
+			}
+			charge := func(context.Context, *dedupe.Operation, int) (int, error) {
+				runs++
+				return runs, nil
+			}
+			c, err := workertest.New("charge", q.Source(), records.New(), consumer.JSON(charge), consumer.Config{
+				Recovery: dedupe.AtLeastOnce(), Tenant: tc.setting, Workers: 1,
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			err = c.Run(ctx)
+			var dead []string
+			for _, d := range q.DeadLetters() {
+				dead = append(dead, d.Letter.Reason)
+			}
+			if runs != tc.runs || !slices.Equal(dead, tc.dead) || err != nil {
+				t.Errorf("got %d runs, dead letters %v and error %v, want %+v", runs, dead, err, tc)
+			}
+		})
+	}
+}
+
+func TestKeyReuseSaysIfOnlyNullsWereAdded(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		first, retry string
+		onlyNulls    bool
+	}{
+		{`{"amount":1}`, `{"amount":1,"note":null}`, true},
+		{`{"amount":1}`, `{"a":null,"amount": 1,"b":null}`, true},
+		{`{"amount":1,"old":null}`, `{"amount":1,"old":null,"note":null}`, true},
+		{`{"lines":[{"id":9007199254740993},null]}`, `{"lines":[{"id":9007199254740993,"note":null},null]}`, true},
+		{`{"amount":1}`, `{"amount":2,"note":null}`, false},
+		{`{"amount":1}`, `{"amount":1,"note":""}`, false},
+		{`{"amount":1,"note":"gift"}`, `{"amount":1,"note":null}`, false},
+		{`{"id":9007199254740992}`, `{"id":9007199254740993,"note":null}`, false},
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			retry := message("k", c.retry)
+			retry.ID = "retry"
+			r.Queue.Send(message("k", c.first))
+			r.Work(time.Second)
+			r.Queue.Send(retry)
+			r.Work(time.Second)
+			r.WantRuns("k", 1)
+			d := r.WantDead("retry", deadletter.KeyReuse)
+			if strings.Contains(d.Detail, "only adds null fields") != c.onlyNulls {
+				t.Errorf("%s after %s: got %q, want nulls named: %t", c.retry, c.first, d.Detail, c.onlyNulls)
+			}
+			if letterid.Parse(d.Identity).OnlyNulls != c.onlyNulls {
+				t.Errorf("%s after %s: got %s, want nulls named: %t", c.retry, c.first, d.Identity, c.onlyNulls)
+			}
+		})
+	}
+}
+
+func TestMalformedTimeSaysWhatIsWrong(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"2000-01-01T00:00:00.123456": "has no time zone",
+		"2000-01-01T00:00:00":        "has no time zone",
+		"2000-01-01 00:00:00+00:00":  "is not an RFC 3339 time such as",
+		"946684800000":               "is not an RFC 3339 time such as",
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			m := message("k", `{}`)
+			m.Attributes = append(m.Attributes, attr(queue.DefaultCreatedAtAttribute, text))
+			r.Queue.Send(m)
+			r.Work(time.Second)
+			r.WantNoHandler()
+			if d := r.WantDead(m.ID, deadletter.MalformedCreated); !strings.Contains(d.Detail, want) {
+				t.Errorf("%s: got the detail %q, want %q in it", text, d.Detail, want)
+			}
+		})
+	}
+}
+
+// The setting that a letter names must be one that accepts its key.
+func TestMalformedKeyNamesASettingThatAcceptsIt(t *testing.T) {
+	t.Parallel()
+	for key, want := range map[string]string{
+		"refund/17":              "KeyCharacters",
+		"ORDER #17":              "KeyFunc",
+		"o'brien":                "KeyFunc",
+		strings.Repeat("k", 256): "KeyFunc",
+	} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			m := message(key, `{}`)
+			r.Queue.Send(m)
+			r.Work(time.Second)
+			r.WantNoHandler()
+			d := r.WantDead(m.ID, deadletter.MalformedKey)
+			if !strings.Contains(d.Detail, want) || !strings.Contains(d.Redrive, "delete this letter") {
+				t.Errorf("%q: got %q and %q, want %s and a warning of two keys", key, d.Detail, d.Redrive, want)
+			}
+		})
+	}
+}
+
+// A KeyFunc would turn the known key a#1 into a%231, so its duplicates would run again.
+func TestKeyFuncIsNotAdvisedWhereItRespellsKnownKeys(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Ledger.KeyCharacters = "#"
+		m := message("a 1", `{}`)
+		r.Queue.Send(m)
+		r.Work(time.Second)
+		if d := r.WantDead(m.ID, deadletter.MalformedKey); strings.Contains(d.Detail, "KeyFunc") {
+			t.Errorf("got the detail %q, want no KeyFunc in it", d.Detail)
+		}
+	})
+}

@@ -1,0 +1,481 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	memqueue "github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func TestClaimedIsCompletedBeforeItIsAcked(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Second)
+		want := []string{"store in_progress k", "run k", "store completed k", "ack m-k", "close"}
+		if got := r.Queue.Journal.All(); !slices.Equal(got, want) {
+			t.Errorf("order of calls %q, want %q", got, want)
+		}
+		e := r.First("m-k")
+		if e.Disposition != queue.Acked || e.Outcome != dedupe.OutcomeClaimed ||
+			!e.Ran || e.Replayed || e.Err != nil || e.Key != keyOf("k") {
+			t.Errorf("told %+v, want a run that was acked", e)
+		}
+		r.WantEmpty()
+	})
+}
+
+func TestReplayIsAckedWithoutARun(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		again := message("k", `{ "amount" : 1 }`)
+		again.ID = "again"
+		r.Queue.Send(again)
+		elapse(time.Second)
+		w.Stop()
+		r.WantRuns("k", 1)
+		e := r.First("again")
+		if e.Disposition != queue.Acked || !e.Replayed || e.Ran || e.Outcome != dedupe.OutcomeReplay {
+			t.Errorf("told %+v, want a replay that was acked", e)
+		}
+		r.WantEmpty()
+	})
+}
+
+func TestFailedIsDeadLetteredWithTheStoredCause(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Handle = workertest.Fails(dedupe.Permanent(errors.New("card declined")))
+		copied := message("k", `{"amount":1}`)
+		copied.ID = "copy"
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		r.Queue.Send(copied)
+		elapse(time.Second)
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantState("k", store.StateFailed)
+		for _, id := range []string{"m-k", "copy"} {
+			d := r.WantDead(id, deadletter.Failed)
+			if d.Detail != "card declined" || letterid.Parse(d.Identity).Key() != keyOf("k") || d.Attempts != 1 {
+				t.Errorf("dead letter %+v, want the stored cause, the key's hash and one attempt", d.Disposal)
+			}
+		}
+	})
+}
+
+func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Ledger.AttemptBound = 3
+		r.Handle = workertest.Fails(errPlain)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Hour)
+		r.WantRuns("k", 3)
+		d := r.WantDead("m-k", deadletter.Exhausted)
+		if d.Attempts != 3 || !strings.Contains(d.Detail, errPlain.Error()) ||
+			!strings.Contains(d.Detail, "back to its queue") {
+			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.Disposal)
+		}
+		rec := r.Store.Record(keyOf("k"))
+		if rec.State != store.StateRetryable || rec.NeedsAttention&store.AttentionExhausted == 0 || rec.Attempt != 0 {
+			t.Errorf("record %+v, want it retryable, listed as exhausted, and at attempt 0", rec)
+		}
+		want := []string{"run k", "store retryable k", "dead m-k attempts_exhausted"}
+		if got := r.Queue.Journal.All(); !slices.Equal(got[len(got)-len(want):], want) {
+			t.Errorf("got the calls %q, want them to end with %q", got, want)
+		}
+		r.Queue.Redrive()
+		elapse(time.Hour)
+		w.Stop()
+		r.WantRuns("k", 6) // a redrive is a new series
+	})
+}
+
+// A worker that dies in its last attempt leaves a record that a claim finds exhausted.
+func TestExhaustedAtTheClaimIsDeadLettered(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Store.Put(r.abandoned("k", store.Rerun, 5))
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
+		r.WantRuns("k", 0)
+		d := r.WantDead("m-k", deadletter.Exhausted)
+		if d.Attempts != 5 || !strings.Contains(d.Detail, "back to its queue") {
+			t.Errorf("dead letter %+v, want five attempts and how to redrive", d.Disposal)
+		}
+		if e := r.First("m-k"); e.Outcome != dedupe.OutcomeExhausted || e.Reason != deadletter.Exhausted {
+			t.Errorf("told %+v, want the outcome exhausted", e)
+		}
+	})
+}
+
+// abandoned is a record whose owner died an hour ago, of the request that message("…", `{"amount":1}`) makes.
+func (r *rig) abandoned(id string, mode store.Mode, attempt int) store.Record {
+	ago := time.Now().Add(-time.Hour).UTC()
+	return store.Record{
+		Schema: store.SchemaVersion, Key: keyOf(id), Fingerprint: r.digest(id),
+		State: store.StateInProgress, Mode: mode,
+		Revision: "r1", Owner: "dead", Fence: ago.UnixMilli(), Attempt: attempt, LockedUntil: ago.Add(time.Minute),
+		OwnerWroteAt: ago, FirstAttemptAt: ago, CreatedAt: ago, ClaimedAt: ago,
+	}
+}
+
+func (r *rig) digest(id string) string {
+	r.T.Helper()
+	req, err := ledgertest.Engine(r.Consumer().Ledger()).Request(keyOf(id), []byte(`{"amount":1}`))
+	if err != nil {
+		r.T.Fatal(err)
+	}
+	return req.Digest
+}
+
+func TestPermanentWhileDoubtfulHasAReasonOfItsOwn(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.Ran("k") == 1 {
+				return "", errPlain
+			}
+			return "", dedupe.Permanent(errors.New("card declined"))
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Hour)
+		r.WantRuns("k", 2)
+		r.WantState("k", store.StateRetryable)
+		if d := r.WantDead("m-k", deadletter.Permanent); !strings.Contains(d.Detail, "card declined") {
+			t.Errorf("dead letter %+v, want the cause", d.Disposal)
+		}
+	})
+}
+
+// The back-off doubles up to its bound. Jitter spreads fifty messages over the upper half of each delay.
+func TestRetryableComesBackAfterABackoff(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Backoff, r.Config.BackoffMax = 8*time.Second, 20*time.Second
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if op.Attempt() < 5 {
+				return "", errPlain
+			}
+			return "done", nil
+		}
+		r.SendMany("k", 50)
+		r.Work(time.Hour)
+		r.WantEmpty()
+		longest, shortest := make([]time.Duration, 4), []time.Duration{time.Hour, time.Hour, time.Hour, time.Hour}
+		for i := range 50 {
+			delays := r.Queue.Entry(fmt.Sprint("m-k", i)).Delays
+			if len(delays) != 4 {
+				t.Fatalf("delays %v, want four", delays)
+			}
+			for n, d := range delays {
+				longest[n], shortest[n] = max(longest[n], d), min(shortest[n], d)
+			}
+		}
+		for n, most := range []time.Duration{8 * time.Second, 16 * time.Second, 20 * time.Second, 20 * time.Second} {
+			if longest[n] > most || longest[n] < most*5/6 || shortest[n] < most/2 || shortest[n] > most*2/3 {
+				t.Errorf("delays after attempt %d are from %v to %v, want them spread up to %v",
+					n+1, shortest[n], longest[n], most)
+			}
+		}
+	})
+}
+
+func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		rec := r.abandoned("newer", store.Rerun, 1)
+		rec.Schema = store.SchemaVersion + 1
+		r.Store.Put(rec)
+		r.Queue.Send(message("newer", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		if h := w.Health(); h.StoreErr != nil || !h.Ready() {
+			t.Errorf("health %+v, want the gate open", h)
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		elapse(time.Second)
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantRuns("newer", 0)
+		e := r.First("m-newer")
+		if e.Disposition != queue.Nacked || !errors.Is(e.Err, store.ErrNewerSchema) || e.Delay < time.Minute {
+			t.Errorf("told %+v, want it handed back for a lease with the cause", e)
+		}
+		if got := r.Store.Record(keyOf("newer")); got.Revision != "r1" {
+			t.Errorf("the newer record was written: %+v", got)
+		}
+	})
+}
+
+// The number of receives of a message whose operation runs elsewhere grows with the logarithm of the time, up to one an
+// hour.
+func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		other := r.Consumer() // another process: it meets this one in the store only
+		claimed := make(chan struct{})
+		go func() {
+			req, err := ledgertest.Engine(other.Ledger()).Request(keyOf("k"), []byte(`{"amount":1}`))
+			if err != nil {
+				t.Error(err)
+			}
+			a, err := ledgertest.Engine(other.Ledger()).Claim(t.Context(), req)
+			if err != nil {
+				t.Error(err)
+			}
+			close(claimed)
+			ledgertest.Run(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				elapse(5 * time.Hour)
+				return dedupe.Result{}, nil
+			})
+		}()
+		<-claimed
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(7 * time.Hour)
+		r.WantRuns("k", 0)
+		r.WantEmpty()
+		e := r.Queue.Entry("m-k")
+		if n := len(e.Receives); n < 8 || n > 14 {
+			t.Errorf("%d receives in five hours, want about the logarithm of an hour over a lease, and one an hour", n)
+		}
+		for i, d := range e.Delays {
+			ran := e.Receives[i].Sub(e.Receives[0])
+			if d < min(ran, time.Hour) || d < 40*time.Second || d > 66*time.Minute {
+				t.Errorf("after %v it went back for %v, want at least as long and at least the rest of the lease",
+					ran, d)
+			}
+		}
+	})
+}
+
+// LIF-05: an ambiguous error makes the outcome unknown, an unsent request is retried, and a permanent error fails the
+// operation. Wrapping the errors changes nothing.
+func TestLIF05_WhatErrorsProve(t *testing.T) {
+	for name, c := range map[string]struct {
+		err   error
+		state store.State
+		runs  int
+	}{
+		"deadline, wrapped":   {fmt.Errorf("charge: %w", context.DeadlineExceeded), store.StateUnknown, 1},
+		"reset after a write": {fmt.Errorf("charge: %w", syscall.ECONNRESET), store.StateUnknown, 1},
+		"504":                 {errors.New("status 504"), store.StateUnknown, 1},
+		"500":                 {errors.New("status 500"), store.StateUnknown, 1},
+		"refused": {
+			fmt.Errorf("dial: %w", dedupe.NotCommitted(syscall.ECONNREFUSED)), store.StateCompleted, 2,
+		},
+		"refused, joined":    {errors.Join(io.EOF, dedupe.NotCommitted(errPlain)), store.StateCompleted, 2},
+		"permanent, wrapped": {fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), store.StateFailed, 1},
+		"unknown, joined":    {errors.Join(io.EOF, dedupe.Unknown(errPlain)), store.StateUnknown, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Recovery = dedupe.AtMostOnce()
+				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+					if r.Ran("k") == 1 {
+						return "", c.err
+					}
+					return "done", nil
+				}
+				copied := message("k", `{"amount":1}`)
+				copied.ID = "copy"
+				r.Queue.Send(message("k", `{"amount":1}`), copied)
+				r.Work(time.Hour)
+				r.WantState("k", c.state)
+				r.WantRuns("k", c.runs)
+			})
+		})
+	}
+}
+
+// LIF-22: a result that is valid for a while is known as completed for the whole window, and no duplicate's ack makes
+// it anew.
+func TestLIF22_DuplicatesOfAResultThatIsNoLongerValid(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		made := 0
+		r.Config.Ledger.Results = ledgertest.Keeper(t, results.Config{
+			Regenerate: func(context.Context, store.Record) (dedupe.Result, error) {
+				made++
+				return engine.JSONResult("fresh"), nil
+			},
+		})
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+			results.ValidUntil(op, time.Now().Add(15*time.Minute))
+			return "signed", nil
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		for _, c := range []struct {
+			after time.Duration
+			want  string
+		}{{5 * time.Minute, `"signed"`}, {11 * time.Minute, `"fresh"`}, {44 * time.Minute, `"fresh"`}} {
+			elapse(c.after)
+			before := made
+			r.Queue.Send(message("k", `{"amount":1}`))
+			elapse(time.Second)
+			if made != before {
+				t.Error("an ack asked for a fresh result")
+			}
+			res, err := w.Ledger().Result(t.Context(), r.Store.Record(keyOf("k")))
+			if err != nil || string(res.Body) != c.want {
+				t.Errorf("result %s, %v, want %s", res.Body, err, c.want)
+			}
+		}
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantEmpty()
+	})
+}
+
+// LIF-07: a permanent failure is replayed. A transient one is never stored as a failure.
+func TestLIF07_OnlyPermanentFailuresAreReplayed(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+			switch {
+			case r.Ran(op.Key().ID) > 1:
+				return "done", nil
+			case op.Key().ID == "declined":
+				return "", dedupe.Permanent(errPlain)
+			}
+			return "", errPlain
+		}
+		r.Queue.Send(message("declined", `{"amount":1}`), message("transient", `{"amount":1}`))
+		w := r.Start()
+		elapse(30 * time.Minute)
+		r.WantRuns("transient", 2)
+		r.WantState("transient", store.StateCompleted)
+		r.WantDead("m-declined", deadletter.Failed)
+		r.Queue.Redrive()
+		elapse(time.Minute)
+		r.WantRuns("declined", 1) // replayed as failed
+		r.WantDead("m-declined-redriven", deadletter.Failed)
+		w.Stop()
+	})
+}
+
+// docs/upgrading.md says to raise the window before the retention. A record keeps the window that it was written with,
+// so a later duplicate finds nothing. Duplicates within the old window are still recognised.
+func TestRaisedWindowMakesNoRecordLastLonger(t *testing.T) {
+	for name, c := range map[string]struct {
+		after time.Duration
+		runs  int
+	}{"within the former window": {50 * time.Minute, 1}, "within the new one only": {2 * time.Hour, 2}} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Ledger.Window = time.Hour
+				m := message("k", `{"amount":1}`)
+				m.Attributes = append(m.Attributes,
+					attr(queue.DefaultCreatedAtAttribute, time.Now().UTC().Format(time.RFC3339)))
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantState("k", store.StateCompleted)
+				elapse(c.after)
+				r.Config.Ledger.Window = 4 * time.Hour
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantRuns("k", c.runs)
+				r.WantEmpty()
+			})
+		})
+	}
+}
+
+func TestUSR21_ForeignDrainingErrorHasABackoff(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.Ran("k") > 1 {
+				return "done", nil
+			}
+			return "", fmt.Errorf("another worker: %w", dedupe.ErrDraining)
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
+		if got := r.First("m-k").Delay; got == 0 {
+			t.Error("got no delay, want a back-off")
+		}
+	})
+}
+
+func TestUSR21_LedgerCopiesItsHeaders(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		headers := []string{"X-Receipt"}
+		r.Config.Ledger.ReplayHeaders = headers
+		handle := func(context.Context, *dedupe.Operation, order) (dedupe.Result, error) {
+			return dedupe.Result{Headers: map[string]string{"X-Receipt": "1", "Set-Cookie": "session=1"}}, nil
+		}
+		c, err := workertest.New(operation, r.Queue, r.Store, consumer.JSON(handle), r.Config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		headers[0] = "Set-Cookie" // New refuses this name.
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := workertest.StartWorker(t, c)
+		elapse(time.Second)
+		w.Stop()
+		if got := r.Store.Record(keyOf("k")).Result.Headers; len(got) != 1 || got["X-Receipt"] != "1" {
+			t.Errorf("got headers %v, want X-Receipt only", got)
+		}
+	})
+}
+
+// skewed is a store that knows that this machine's clock is off.
+type skewed struct {
+	*memory.Store
+	ahead time.Duration
+}
+
+func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
+
+// A clock that is an hour slow must not make a message look younger than its record. Both use the store's clock.
+func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, records, runs := memqueue.New(memqueue.Config{}), memory.New(), 0
+		work := func(s store.Store) {
+			c, err := workertest.New(operation, q.Source(), s,
+				consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {
+					runs++
+					return "done", nil
+				}), consumer.Config{
+					Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{Window: 25 * time.Hour},
+					Advanced: consumer.Advanced{AcceptShortWindow: "the test sends a late copy"},
+				})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if err := c.Run(ctx); err != nil {
+				t.Error(err)
+			}
+		}
+		m := memqueue.Message{Body: []byte(`{"amount":1}`), Attributes: map[string]string{
+			queue.DefaultKeyAttribute: "k", queue.DefaultCreatedAtAttribute: time.Now().UTC().Format(time.RFC3339),
+		}}
+		q.Send(m)
+		work(records)
+		// By the right clock it is older than the window now, by one an hour slow it is not.
+		time.Sleep(24*time.Hour + 29*time.Minute)
+		q.Send(m)
+		work(skewed{records, -time.Hour})
+		if runs != 1 {
+			t.Errorf("it ran %d times, want once: its record has expired, and it is too old", runs)
+		}
+	})
+}

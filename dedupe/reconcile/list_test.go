@@ -1,0 +1,353 @@
+package reconcile_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// A long list is gone through in parts, and what is left to people is read once.
+func TestALongListOfWhatIsLeftToPeople(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := longList{&counted{Store: memory.New()}, time.Now().Add(-time.Hour).Truncate(time.Millisecond)}
+		r := newRunner(t, newLedger(t, store, marked),
+			lookUp(newBank().lookUp), with(func(c *config) {
+				c.ScanEvery = reconcile.NeverScan
+			}))
+		stop := running(t, r)
+		for minute := range 20 {
+			time.Sleep(time.Minute)
+			if n := store.loads.Swap(0); n > 200 || minute > 14 && n != 0 {
+				t.Errorf("%d reads in minute %d, want no more than about 100, and none when all have been read",
+					n, minute)
+			}
+		}
+		stop()
+		if c := r.Counts(); c != (counts{}) {
+			t.Errorf("%+v, want nothing", c)
+		}
+	})
+}
+
+// What is left to people is looked at again when it needs attention anew.
+func TestWhatComesBackFromPeople(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, b := newLedger(t, memory.New(), marked), newBank()
+		suspects(t, l, 1)
+		rec, err := l.Load(t.Context(), keyOf(1))
+		if err == nil { // retryable, and still on the list
+			_, err = decision.Resolve(t.Context(), l, rec, "ann", "it is not there", store.StateRetryable, nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		stop := running(t, newRunner(t, l, lookUp(b.lookUp),
+			with(func(c *config) { c.ScanEvery = reconcile.NeverScan })))
+		time.Sleep(10 * time.Minute)
+		suspects(t, l, 1)
+		time.Sleep(10 * time.Minute)
+		stop()
+		if b.questions() != 1 {
+			t.Errorf("%d questions, want one", b.questions())
+		}
+	})
+}
+
+// put stores n records that have been listed for an hour. shape says why.
+func (f *fleet) put(operation, name string, n int, shape func(*store.Record)) {
+	f.t.Helper()
+	at := time.Now().UTC().Truncate(time.Millisecond).Add(-time.Hour)
+	for i := range n {
+		rec := store.Record{
+			Schema: store.SchemaVersion, Key: dedupe.Key{Operation: operation, ID: fmt.Sprint(name, "-", i)},
+			Revision: "r", Fingerprint: "v1:same", Owner: "gone", Source: source, Mode: store.RerunUnlessBegun,
+			CreatedAt: at, ClaimedAt: at, LockedUntil: at, OwnerWroteAt: at, AttentionAt: at,
+		}
+		shape(&rec)
+		if _, err := f.table.Swap(f.t.Context(), rec.Key, store.AbsentAt(at), rec); err != nil {
+			f.t.Fatal(err)
+		}
+	}
+}
+
+func exhausted(rec *store.Record) {
+	rec.State, rec.NeedsAttention = store.StateRetryable, store.AttentionExhausted
+}
+
+func askable(rec *store.Record) {
+	rec.State, rec.NeedsAttention = store.StateUnknown, store.AttentionUnknown
+	rec.Marks = []store.Mark{{Step: step, At: rec.ClaimedAt}}
+}
+
+func declinedInDoubt(rec *store.Record) {
+	askable(rec)
+	rec.NeedsAttention |= store.AttentionDeclined
+}
+
+func withUnsentMessage(rec *store.Record) {
+	rec.State, rec.Outgoing = store.StateCompleted, 1
+	rec.Result = &store.Result{Outgoing: []store.Outgoing{{To: "q", ID: "m", Key: "m", Body: []byte("one"), Size: 3}}}
+}
+
+func neverAnswers(ctx context.Context, _ reconcile.Question) (string, bool, error) {
+	<-ctx.Done()
+	return "", false, ctx.Err()
+}
+
+// staysFresh checks for an hour that each process has a fresh count with so many records for people.
+func (f *fleet) staysFresh(people int, all ...*process) {
+	f.t.Helper()
+	for range 360 {
+		time.Sleep(10 * time.Second)
+		for i, p := range all {
+			if b := p.runners[0].Backlog(); !b.Fresh() || b.People != people {
+				f.t.Fatalf("process %d: got %+v, want a fresh count of %d for people", i, b, people)
+			}
+		}
+	}
+}
+
+// docs/costs.md quotes these numbers.
+func TestOneReadingOfTheListServesAllOperationsAndProcesses(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "tired", 3, exhausted)
+		var all []*process
+		for range 11 {
+			all = append(all, f.process().serving("a", "b", "c"))
+			all[len(all)-1].start()
+		}
+		time.Sleep(5 * time.Minute)
+		readings, loads, saves := f.readings.Load(), f.countLoads.Load(), f.countSaves.Load()
+		f.staysFresh(3, all...)
+		readings, loads, saves = f.readings.Load()-readings, f.countLoads.Load()-loads, f.countSaves.Load()-saves
+		if readings > 61 || loads > 61+10*31 || saves > 61 {
+			t.Errorf("got %d readings, %d reads and %d writes in an hour, want 60, 360 and 60", readings, loads, saves)
+		}
+	})
+}
+
+func TestCountStaysFreshWhenItsProcessFails(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(p *process, stop func()){
+		"it stops": func(_ *process, stop func()) { stop() },
+		"it crashes": func(p *process, stop func()) {
+			p.noSave.Store(true)
+			stop()
+		},
+		"it cannot list": func(p *process, _ func()) { p.noList.Store(true) },
+		"it cannot save": func(p *process, _ func()) { p.noSave.Store(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inFleet(t, func(_ *testing.T, f *fleet) {
+				f.put("a", "tired", 2, exhausted)
+				holder, second, third := f.process().serving("a"), f.process().serving("a"), f.process().serving("a")
+				stop := holder.start()
+				time.Sleep(time.Minute)
+				second.start()
+				third.start()
+				time.Sleep(5 * time.Minute)
+				fault(holder, stop)
+				f.staysFresh(2, second, third)
+			})
+		})
+	}
+}
+
+func TestProcessThatCannotUseTheBookmarkCountsAloneButSeldom(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "tired", 2, exhausted)
+		p := f.process().serving("a")
+		p.noLoad.Store(true)
+		p.start()
+		time.Sleep(5 * time.Minute)
+		f.staysFresh(2, p)
+		if n := f.readings.Load(); n > 22 {
+			t.Errorf("got %d readings in 65 minutes, want one every three minutes at most", n)
+		}
+	})
+}
+
+func TestCountThatCannotBeRenewedTurnsStaleAndKeepsItsNumbers(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "tired", 2, exhausted)
+		p := f.process().serving("a")
+		p.start()
+		time.Sleep(5 * time.Minute)
+		p.noList.Store(true)
+		time.Sleep(11 * time.Minute)
+		if b := p.runners[0].Backlog(); b.Fresh() || b.People != 2 {
+			t.Errorf("got %+v, want a stale count of two", b)
+		}
+	})
+}
+
+func TestSlowProviderLeavesTheCountFresh(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(_ *testing.T, f *fleet) {
+		f.put("a", "tired", 1, exhausted)
+		f.put("b", "asked", 1500, askable)
+		p := f.process()
+		p.find = neverAnswers
+		p.serving("a", "b").start()
+		time.Sleep(time.Minute)
+		f.staysFresh(1, p)
+	})
+}
+
+// wedged returns a process whose finder ignores its context until the test ends.
+func (f *fleet) wedged() *process {
+	p := f.process()
+	p.find = func(context.Context, reconcile.Question) (string, bool, error) {
+		<-f.t.Context().Done()
+		return "", false, errDown
+	}
+	return p
+}
+
+// A process never asks about a record again while its question hangs, so another one must.
+func TestProcessWhoseFinderHangsLeavesTheListToAnother(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "asked", 1, askable)
+		holder, other := f.wedged().serving("a"), f.process().serving("a")
+		holder.start()
+		time.Sleep(20 * time.Second)
+		other.start()
+		time.Sleep(10 * time.Minute)
+		f.wantAnswered([]dedupe.Key{{Operation: "a", ID: "asked-0"}})
+		f.staysFresh(1, holder, other) // The answered record waits for its message.
+	})
+}
+
+func TestProcessWhoseQuestionsAllHangStillListsAndCounts(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "asked", 20, askable)
+		p := f.wedged().serving("a")
+		p.start()
+		time.Sleep(10 * time.Minute)
+		key := f.abandon(source, "a", 1)[0]
+		time.Sleep(70 * time.Minute)
+		rec, err := f.table.Load(t.Context(), key)
+		if b := p.runners[0].Backlog(); err != nil || !b.Fresh() || b.Listed != 21 || rec.Questions != 0 {
+			t.Errorf("got %+v, %d questions and %v, want the abandoned record listed and not asked about",
+				b, rec.Questions, err)
+		}
+	})
+}
+
+// A role may cover only some tenants. The others' records would pile up in the agenda, and crowd out its own.
+func TestRecordThatCannotBeLoadedIsForgottenOnceItLeavesTheList(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "tired", 1, func(rec *store.Record) {
+			exhausted(rec)
+			rec.Key.Tenant = forbiddenTenant
+		})
+		p := f.process().serving("a")
+		p.start()
+		time.Sleep(time.Minute)
+		rec, err := f.table.Load(t.Context(), dedupe.Key{Tenant: forbiddenTenant, Operation: "a", ID: "tired-0"})
+		if err == nil {
+			rec.State, rec.NeedsAttention, rec.AttentionAt = store.StateCompleted, 0, time.Time{}
+			_, err = f.table.Swap(t.Context(), rec.Key, store.AtRevision(rec.Revision), rec)
+		}
+		time.Sleep(time.Hour)
+		before := p.denials.Load()
+		time.Sleep(time.Hour)
+		if more := p.denials.Load() - before; err != nil || before == 0 || more != 0 {
+			t.Errorf("got %d denied reads, then %d more, and %v; want some, and then none", before, more, err)
+		}
+	})
+}
+
+// The runner gets to eight records a minute, and the person's record is the last in its order.
+func TestRecordOfAPersonCannotHideBehindTheReconcilers(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "asked", 3000, askable)
+		f.put("a", "declined", 1, declinedInDoubt)
+		p := f.process()
+		p.find = neverAnswers
+		p.serving("a").start()
+		time.Sleep(2 * time.Minute)
+		if b := p.runners[0].Backlog(); b.Listed != 3001 || b.People == 0 || b.People == b.Listed {
+			t.Errorf("got %+v, want those for people that the runner has not got to", b)
+		}
+	})
+}
+
+func TestSweepsCountAsRunDoes(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "tired", 200, exhausted)
+		f.put("a", "asked", 20, askable)
+		f.put("a", "declined", 2, declinedInDoubt)
+		f.put("order", "unsent", 3, withUnsentMessage)
+		sweeper, worker := f.process(), f.process()
+		sweeper.find, worker.find = closed, closed
+		if err := sweeper.serving("a").group.Sweep(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		worker.serving("a").start()
+		time.Sleep(time.Minute)
+		for _, p := range []*process{sweeper, worker} {
+			b, unsent := p.runners[0].Backlog(), p.group.OtherUnsent()["order"].Unsent
+			if !b.Fresh() || b.Listed != 222 || b.People != 202 || b.Unknown != 22 || unsent != 3 {
+				t.Errorf("got %+v and %d unsent, want 222 listed, 202 for people, 22 unknown and 3 unsent", b, unsent)
+			}
+		}
+	})
+}
+
+// The record's message is gone, so only the scan finds it. A new process must not have to wait for the next scan.
+func TestMessagesThatTheReconcilerCannotSendAreCountedUntilTheyAreSent(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "unsent", 1, func(rec *store.Record) {
+			withUnsentMessage(rec)
+			rec.AttentionAt = time.Time{}
+		})
+		var works atomic.Bool
+		start := func() (*reconcile.Runner, func()) {
+			p := f.process()
+			p.sender = outbox.SendFunc(func(context.Context, store.Dispatch) error {
+				if works.Load() {
+					return nil
+				}
+				return errors.New("no route")
+			})
+			return p.serving("a").runners[0], p.start()
+		}
+		_, stop := start()
+		time.Sleep(65 * time.Minute)
+		stop()
+		r, _ := start()
+		time.Sleep(5 * time.Second)
+		if b := r.Backlog(); b.Unsent != 1 || b.UnsentSince.IsZero() {
+			t.Errorf("got %+v, want one record with unsent messages", b)
+		}
+		works.Store(true)
+		time.Sleep(2 * time.Hour)
+		if b := r.Backlog(); b.Unsent != 0 || !b.UnsentSince.IsZero() {
+			t.Errorf("got %+v after they were sent, want none", b)
+		}
+	})
+}

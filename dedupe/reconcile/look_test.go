@@ -1,0 +1,403 @@
+package reconcile_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// The question waits for the maximum latency from the end of the lease, or from the owner's last write if that came later.
+func TestTheQuestionWaitsForTheMaxLatency(t *testing.T) {
+	t.Parallel()
+	for name, late := range map[string]time.Duration{"crash": 0, "its owner wrote after its lease": 61 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l, start := newLedger(t, memory.New(), marked), time.Now()
+				var asked time.Duration // read when the runner has stopped
+				by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+					asked = time.Since(start)
+					return "", false, nil
+				})
+				r := newRunner(t, l, by, settings)
+				stop := running(t, r)
+				want := 120 * time.Second
+				if late == 0 {
+					dies(t, l, 1, begins(t, newBank(), false))
+				} else {
+					ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+						inStep(func(context.Context, string) (string, error) {
+							time.Sleep(late)
+							return "", errClosed
+						}))
+					// The lease was renewed last at 60 s, so that it ends at 120 s, later than the owner's word.
+					want = 180 * time.Second
+				}
+				for range 400 {
+					r.Hint(keyOf(1))
+					time.Sleep(time.Second)
+				}
+				stop()
+				if asked < want || asked > want+2*time.Second {
+					t.Errorf("asked after %v, want %v", asked, want)
+				}
+			})
+		})
+	}
+}
+
+// A hint is acted on when it is due, long before the list is read, and costs one read however often it comes.
+func TestHint(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		records := &counted{Store: memory.New()}
+		l, b := newLedger(t, records, marked), newBank()
+		dies(t, l, 1, begins(t, b, true))
+		time.Sleep(70 * time.Second)
+		claim(t, l, 1) // found abandoned
+		r := newRunner(t, l, lookUp(b.lookUp),
+			with(func(c *config) { c.ListEvery, c.ScanEvery = 24*time.Hour, reconcile.NeverScan }))
+		defer running(t, r)()
+		synctest.Wait() // the first reading of the list is over
+		records.loads.Store(0)
+		for range 45 {
+			r.Hint(keyOf(1))
+			r.Hint(dedupe.Key{Operation: "another", ID: "k-1"})
+			time.Sleep(time.Second)
+		}
+		if got := stateOf(t, l, 1); got != store.StateUnknown {
+			t.Fatalf("%v before the maximum latency is over", got)
+		}
+		if n := records.loads.Load(); n > 2 { // this test's own, and at most one
+			t.Errorf("%d reads for 90 hints", n)
+		}
+		time.Sleep(10 * time.Second)
+		if got := stateOf(t, l, 1); got != store.StateCompleted {
+			t.Errorf("%v, want completed", got)
+		}
+	})
+}
+
+// Ended in a question whose answer is there: the answer is written. One that is cancelled settles nothing.
+func TestEnd(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, b := newLedger(t, memory.New(), marked), newBank()
+		dies(t, l, "answered", begins(t, b, true))
+		dies(t, l, "cancelled", begins(t, b, true))
+		asked := make(chan struct{}, 2)
+		by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+			asked <- struct{}{}
+			<-ctx.Done()
+			if q.Operation == keyOf("cancelled") {
+				return "", false, ctx.Err()
+			}
+			return b.lookUp(ctx, q)
+		})
+		time.Sleep(5 * time.Minute)
+		stop := running(t,
+			newRunner(t, l, by, with(func(c *config) { c.ScanEvery, c.ScanSegments = 10*time.Second, 1 })))
+		<-asked
+		<-asked
+		stop()
+		a, c := stateOf(t, l, "answered"), stateOf(t, l, "cancelled")
+		if a != store.StateCompleted || c != store.StateUnknown {
+			t.Errorf("%v and %v, want completed and unknown", a, c)
+		}
+	})
+}
+
+// Questions that hang are left behind, up to a bound that stops the asking and not the process.
+func TestHungQuestionsAreBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, w := newLedger(t, memory.New(), marked), &watch{}
+		for i := range 20 {
+			dies(t, l, i, begins(t, newBank(), false))
+		}
+		hang := make(chan struct{})
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+			<-hang
+			return "", false, nil
+		})
+		r := newRunner(t, l, by, with(func(c *config) { c.AskWorkers, c.Observe = 2, w.observe }))
+		time.Sleep(5 * time.Minute)
+		if _, err := r.RunOnce(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if c := r.Counts(); c.HungNow != 10 || c.Hung != 10 || c.StillUnknown != 20 {
+			t.Errorf("%+v, want 10 that hang and 20 still unknown", c)
+		}
+		close(hang)
+		synctest.Wait()
+		if c := r.Counts(); c.HungNow != 0 || c.Retryable != 0 {
+			t.Errorf("%+v, want none that hangs, and no late answer taken", c)
+		}
+	})
+}
+
+// What a runner planned for a record says nothing of what became of it since: an outcome that is unknown anew is asked
+// about when it is due, not when the runner would have looked at the attempt before.
+func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
+	t.Parallel()
+	for name, earlier := range map[string]func(*testing.T, *dedupe.Ledger, *runner){
+		// As when the scan finds a worker that stalls, which then gives its operation back.
+		"retryable, to be looked at in a day": func(t *testing.T, l *dedupe.Ledger, r *runner) {
+			t.Helper()
+			ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					return dedupe.Result{}, errDown
+				})
+			r.Hint(keyOf(1))
+			time.Sleep(time.Minute)
+		},
+		"unknown, to be asked about in an hour": func(t *testing.T, l *dedupe.Ledger, _ *runner) {
+			t.Helper()
+			dies(t, l, 1, begins(t, newBank(), false))
+			time.Sleep(6 * time.Hour)
+			rec, err := l.Load(t.Context(), keyOf(1))
+			if err == nil {
+				_, err = decision.Resolve(t.Context(), l, rec, "ann", "the bank says no", store.StateRetryable, nil)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l, b := newLedger(t, memory.New(), marked), newBank()
+				var known atomic.Bool // read by the runner while this test goes on
+				r := newRunner(t, l,
+					lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+						if !known.Load() {
+							return "", false, errClosed
+						}
+						return b.lookUp(ctx, q)
+					}), settings)
+				defer running(t, r)()
+				earlier(t, l, r)
+				known.Store(true)
+				dies(t, l, 1, begins(t, b, true))
+				time.Sleep(66 * time.Second)
+				claim(t, l, 1) // its message comes back
+				r.Hint(keyOf(1))
+				time.Sleep(3 * time.Minute)
+				if got := stateOf(t, l, 1); got != store.StateCompleted {
+					t.Errorf("four minutes after its worker died it is %v, want completed", got)
+				}
+			})
+		})
+	}
+}
+
+// Times of records are of the ledger's clock: where this machine's is known to be wrong, the maximum latency is neither cut
+// short nor drawn out.
+func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
+	t.Parallel()
+	for name, ahead := range map[string]time.Duration{"ahead": 10 * time.Minute, "behind": -10 * time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l, start := newLedger(t, skewed{memory.New(), ahead}, marked), time.Now()
+				var asked []time.Duration
+				by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+					asked = append(asked, time.Since(start))
+					return "", false, errClosed
+				})
+				suspects(t, l, 1)
+				stop := running(t, newRunner(t, l, by, with(func(c *config) { c.ListEvery = time.Second })))
+				time.Sleep(3 * time.Minute)
+				stop()
+				if len(asked) != 2 || asked[0] < 2*time.Minute ||
+					asked[0] > 122*time.Second || asked[1]-asked[0] > 57*time.Second {
+					t.Errorf("asked after %v, want it after 2 min, and 55 s later", asked)
+				}
+			})
+		})
+	}
+}
+
+// The scan finds what the ledger's clock says is over, and nothing else.
+func TestTheScanOnAClockThatIsWrong(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := skewed{memory.New(), 30 * time.Hour}
+		l, w := newLedger(t, store, dedupe.AtLeastOnce()), &watch{}
+		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, context.DeadlineExceeded
+			})
+		stop := running(t, newRunner(t, l, lookUp(newBank().lookUp),
+			with(func(c *config) { c.Observe = w.observe })))
+		time.Sleep(20 * time.Hour)
+		early := w.of(reconcile.KindListed)
+		time.Sleep(10 * time.Hour)
+		stop()
+		if early != 0 || w.of(reconcile.KindListed) != 1 || w.of(reconcile.KindError) != 0 {
+			t.Errorf("listed %d times before AttentionAfter, and told %+v; want it listed once after it",
+				early, w.events)
+		}
+	})
+}
+
+// One question that hangs keeps one goroutine for itself and nothing else: others go on being settled, and its record
+// is asked about again when it has returned.
+func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, memory.New(), marked)
+		hang := make(chan struct{})
+		var asked atomic.Int64
+		by := lookUp(func(_ context.Context, q reconcile.Question) (string, bool, error) {
+			if q.Operation == keyOf("hangs") {
+				asked.Add(1)
+				<-hang
+			}
+			return "", false, nil
+		})
+		r := newRunner(t, l, by, with(func(c *config) { c.AskWorkers = 1 }))
+		defer running(t, r)()
+		suspects(t, l, "hangs")
+		for i := range 48 {
+			time.Sleep(time.Hour)
+			suspects(t, l, i)
+			time.Sleep(10 * time.Minute)
+			if got := stateOf(t, l, i); got != store.StateRetryable {
+				t.Fatalf("%v after %d h, want retryable: %+v", got, i, r.Counts())
+			}
+		}
+		if n := r.Counts().HungNow; n != 1 || asked.Load() != 1 {
+			t.Errorf("%d questions hang of %d that were put, want one", n, asked.Load())
+		}
+		close(hang)
+		time.Sleep(2 * time.Hour)
+		if got := stateOf(t, l, "hangs"); got != store.StateRetryable || asked.Load() != 2 {
+			t.Errorf("%v after %d questions, want retryable by a second one", got, asked.Load())
+		}
+	})
+}
+
+// The scan finds an abandoned record, and the attention list finds an unknown one.
+func TestDamagedRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
+	t.Parallel()
+	for _, state := range []store.State{store.StateInProgress, store.StateUnknown} {
+		synctest.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			records := memory.New()
+			l := newLedger(t, records, marked)
+			if state == store.StateUnknown {
+				suspects(t, l, 1)
+			} else {
+				dies(t, l, 1, begins(t, newBank(), false))
+			}
+			setOwner(t, records, "")
+			stop := running(t, newRunner(t, l, lookUp(newBank().lookUp), with(func(c *config) {
+				c.ScanEvery = time.Hour
+				c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+			})))
+			time.Sleep(6 * time.Hour)
+			synctest.Wait()
+			n := strings.Count(log.String(), "\n") // After the repair, the ledger logs what it finds.
+			setOwner(t, records, "restored")
+			time.Sleep(2 * time.Hour)
+			stop()
+			if n != 1 || strings.Count(log.String(), "must repair") != 1 {
+				t.Errorf("%v: got %d warnings, want one that asks for a repair:\n%.300s", state, n, log.String())
+			}
+			if got := stateOf(t, l, 1); got != store.StateRetryable {
+				t.Errorf("%v: got %v after the repair, want retryable", state, got)
+			}
+		})
+	}
+}
+
+// setOwner changes the record as another program would.
+func setOwner(t *testing.T, records *memory.Store, owner string) {
+	t.Helper()
+	rec, err := records.Load(t.Context(), keyOf(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec.Owner = owner
+	if _, err := records.Swap(t.Context(), rec.Key, store.AtRevision(rec.Revision), rec); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// What cannot be sent is tried less and less often, and what never can be is left to people, who are told once.
+func TestWhatCannotBeSent(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		err         error
+		lost        bool // what is to be sent is no longer in the store
+		least, most int
+	}{
+		"for now":          {errors.New("no route"), false, 12, 20},
+		"since it is lost": {nil, true, 1, 1},
+		"as it is set up":  {fmt.Errorf("%w: no such queue", dedupe.ErrSetup), false, 1, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w, records := &watch{}, memory.New()
+				l := ledgerWith(t, records, dedupe.AtLeastOnce(), dedupe.Config{
+					Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error {
+						return c.err
+					}),
+				})
+				ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+						return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
+					})
+				if c.lost {
+					loseOutgoing(t, records, keyOf(1))
+				}
+				time.Sleep(5 * time.Minute)
+				r := newRunner(t, l, lookUp(newBank().lookUp),
+					with(func(c *config) { c.ScanEvery, c.Observe = 10*time.Minute, w.observe }))
+				stop := running(t, r)
+				time.Sleep(10 * time.Hour)
+				r.Hint(keyOf(1))
+				time.Sleep(time.Second)
+				stop()
+				if n := w.of(reconcile.KindNotSent); n < c.least || n > c.most {
+					t.Errorf("tried %d times in ten hours, want %d to %d", n, c.least, c.most)
+				}
+				for i := 2; i < len(w.at); i++ {
+					if gap, before := w.at[i].Sub(w.at[i-1]), w.at[i-1].Sub(w.at[i-2]); gap < before {
+						t.Errorf("pause %d is %v after %v, want none that is shorter", i, gap, before)
+					}
+				}
+			})
+		})
+	}
+}
+
+func loseOutgoing(t *testing.T, records store.Store, key dedupe.Key) {
+	t.Helper()
+	rec, err := records.Load(t.Context(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	was := rec.Revision
+	rec.Revision, rec.Result.Outgoing = "lost", nil
+	if _, err := records.Swap(t.Context(), key, store.AtRevision(was), rec); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,430 @@
+package reconcile_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// The owner comes back while it is asked about: it knows best, and the answer is thrown away.
+func TestAnswerIsDiscardedWhenTheOwnerReports(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		records, w, b := &counted{Store: memory.New()}, &watch{}, newBank()
+		l := newLedger(t, records, marked)
+		asked, reported := make(chan struct{}), make(chan struct{})
+		by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+			close(asked)
+			<-reported
+			return b.lookUp(ctx, q) // the bank knows of nothing: a wrong answer by now
+		})
+		op := claim(t, l, 1).Operation
+		go func() {
+			defer close(reported)
+			ledgertest.Run(t.Context(), op, inStep(func(context.Context, string) (string, error) {
+				records.failing(func(string) error { return errDown }) // cut off, so that its lease passes
+				<-asked
+				records.failing(func(string) error { return nil })
+				return "its own", nil
+			}))
+		}()
+		other := newLedger(t, records.Store, marked)
+		defer running(t, newRunner(t, other, by, with(func(c *config) {
+			c.ScanEvery, c.ScanSegments, c.Observe = time.Second, 1, w.observe
+		})))()
+		time.Sleep(10 * time.Minute)
+		rec, err := other.Load(t.Context(), keyOf(1))
+		if err != nil || rec.State != store.StateCompleted || string(rec.Result.Body) != `"its own"` {
+			t.Errorf("%+v, %v; want completed by its owner", rec, err)
+		}
+		if w.of(reconcile.KindDiscarded) != 1 || w.of(reconcile.KindResolved) != 0 || b.questions() != 1 {
+			t.Errorf("told %+v, want one answer thrown away", w.told())
+		}
+	})
+}
+
+// What the take refuses to a late owner: its mark, and with it its effect.
+func TestLateBeginIsRefusedAfterTheTake(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		records := &counted{Store: memory.New()}
+		l, b := newLedger(t, records, marked), newBank()
+		asked, back, answer := make(chan struct{}), make(chan struct{}), make(chan struct{})
+		by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+			close(asked)
+			<-answer
+			return b.lookUp(ctx, q)
+		})
+		var late error
+		op := claim(t, l, 1).Operation
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			ledgertest.Run(t.Context(), op, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				_, _ = dedupe.Step(ctx, op, step, func(context.Context, string) (string, error) {
+					records.failing(func(string) error { return errDown }) // cut off from the store: renewals fail
+					<-asked
+					return "", dedupe.NotCommitted(errClosed)
+				})
+				<-back
+				_, late = dedupe.Step(context.WithoutCancel(ctx), op, step, b.charge)
+				return dedupe.Result{}, late
+			})
+		}()
+		time.Sleep(70 * time.Second)
+		other := newLedger(t, records.Store, marked)
+		defer running(t,
+			newRunner(t, other, by, with(func(c *config) { c.ScanEvery, c.ScanSegments = time.Second, 1 })))()
+		<-asked
+		records.failing(func(string) error { return nil })
+		close(back)
+		<-ended
+		close(answer)
+		time.Sleep(time.Minute)
+		if late == nil || !errors.Is(late, dedupe.ErrLeaseLost) {
+			t.Errorf("a late begin got %v, want %v", late, dedupe.ErrLeaseLost)
+		}
+		if got := pay(t, other, b, 1); got != store.StateCompleted || b.payments() != 1 {
+			t.Errorf("%v with %d payments, want completed with 1", got, b.payments())
+		}
+	})
+}
+
+// The generation is raised before the question: whatever comes late with the old key is refused by the bank, and the
+// next attempt has another key.
+func TestVoidedKeysStayDead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, b := newLedger(t, memory.New(), marked), newBank()
+		var old string
+		dies(t, l, 1, func(ctx context.Context, op *dedupe.Operation) {
+			ctx = context.WithoutCancel(ctx)
+			_, _ = dedupe.Step(ctx, op, step, func(_ context.Context, key string) (string, error) {
+				old = key
+				return "", errClosed
+			})
+		})
+		time.Sleep(5 * time.Minute)
+		r := newRunner(t, l, void(b.voids), settings)
+		if c, err := r.RunOnce(t.Context()); err != nil || c.Retryable != 1 {
+			t.Fatalf("%+v, %v; want one retryable", c, err)
+		}
+		if b.pay(old) {
+			t.Error("the request that was on its way was paid")
+		}
+		if got := pay(t, l, b, 1); got != store.StateCompleted || b.paid[old] != 0 || b.payments() != 1 {
+			t.Errorf("%v with %v; want completed, by another key", got, b.paid)
+		}
+	})
+}
+
+// Many workers and runners over one table, with deaths and pauses at random: with a provider that can void, whatever
+// the timing, each operation is paid once and ends completed.
+func TestRandomDeathsAndPauses(t *testing.T) {
+	t.Parallel()
+	for seed := range basetest.Seeds(t, basetest.SeedCount(10, 30)) {
+		synctest.Test(t, func(t *testing.T) { randomRun(t, seed) })
+	}
+}
+
+func randomRun(t *testing.T, seed uint64) {
+	t.Helper()
+	const operations = 12
+	records, b := memory.New(), newBank()
+	rnd := rand.New(rand.NewPCG(seed, 1))
+	recovery := void(b.voids)
+	var mu sync.Mutex
+	dice := func(n int) int {
+		mu.Lock()
+		defer mu.Unlock()
+		return rnd.IntN(n)
+	}
+	for range 2 {
+		r := newRunner(t, newLedger(t, records, recovery), recovery, with(func(c *config) {
+			c.ScanEvery, c.ScanSegments, c.ListEvery = time.Minute, 2, 20*time.Second
+		}))
+		defer running(t, r)()
+	}
+	var all sync.WaitGroup
+	for range 3 {
+		l := newLedger(t, records, recovery)
+		all.Go(func() {
+			for range 400 {
+				attempt(t, l, b, dice)
+				time.Sleep(time.Duration(1+dice(40)) * time.Second)
+			}
+		})
+	}
+	all.Wait()
+	time.Sleep(2 * time.Hour)
+	l := newLedger(t, records, recovery)
+	for id := range operations {
+		if got := stateOf(t, l, id); got == store.StateUnknown || got == store.StateInProgress {
+			t.Errorf("seed %d: operation %d stays %v", seed, id, got)
+		}
+		if got := pay(t, l, b, id); got != store.StateCompleted {
+			t.Errorf("seed %d: operation %d ends %v", seed, id, got)
+		}
+	}
+	if n := b.payments(); n != operations {
+		t.Errorf("seed %d: %d payments of %d operations", seed, n, operations)
+	}
+}
+
+// attempt delivers one of the messages: its worker may die, or pause for longer than any lease, before or after it has
+// paid.
+func attempt(t *testing.T, l *dedupe.Ledger, b *bank, dice func(int) int) {
+	t.Helper()
+	op := claim(t, l, dice(12)).Operation
+	if op == nil {
+		return
+	}
+	gone := make(chan struct{})
+	ledgertest.RunUntil(t.Context(), op, inStep(func(ctx context.Context, key string) (string, error) {
+		fate := dice(6)
+		if fate == 0 { // dies between mark and effect; the effect may come hours later
+			close(gone)
+			time.Sleep(time.Duration(dice(7200)) * time.Second)
+		}
+		id, err := b.charge(ctx, key)
+		switch {
+		case err != nil:
+		case fate == 1:
+			close(gone)
+			<-ctx.Done()
+		case fate == 2:
+			return "", errClosed
+		}
+		return id, err
+	}), gone)
+}
+
+// The runner reads a run without a step, so it only wants to list it. Then the owner's delayed write of a step lands.
+// A question would now have no lease, and under Void no new keys.
+func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		records, b := &counted{Store: memory.New()}, newBank()
+		l := newLedger(t, records.Store, marked)
+		dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
+		time.Sleep(25 * time.Hour)
+		lateStep := sync.OnceFunc(func() {
+			rec := recordOf(t, l, 1)
+			next := rec.Clone()
+			next.Revision, next.Marks = "late", []store.Mark{{Step: step, At: rec.ClaimedAt}}
+			if _, err := records.Store.Swap(t.Context(), rec.Key, store.AtRevision(rec.Revision), next); err != nil {
+				t.Error(err)
+			}
+		})
+		records.failing(func(call string) error {
+			if call == "swap" && records.loads.Load() > 0 { // Earlier writes are those of bookmarks.
+				lateStep()
+			}
+			return nil
+		})
+		find := func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+			if recordOf(t, l, 1).TakenBy == "" {
+				t.Error("got a question about a record that nobody has taken")
+			}
+			return b.lookUp(ctx, q)
+		}
+		r := newRunner(t, newLedger(t, records, marked), lookUp(find),
+			with(func(c *config) { c.ListEvery, c.ScanEvery = 100*time.Hour, reconcile.NeverScan }))
+		defer running(t, r)()
+		r.Hint(keyOf(1))
+		time.Sleep(time.Second)
+		if got := stateOf(t, l, 1); got != store.StateRetryable || b.questions() != 1 {
+			t.Errorf("got %v after %d questions, want retryable after one", got, b.questions())
+		}
+	})
+}
+
+// Who asked for the last time died before it could say so: whoever meets the record says it, once, and nobody asks any
+// more.
+func TestALastQuestionIsNotLostWithoutAWord(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, b, w := newLedger(t, memory.New(), marked), newBank(), &watch{}
+		suspects(t, l, 1)
+		time.Sleep(5 * time.Minute)
+		_, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
+			engine.TakeOptions{For: 10 * time.Minute, Source: source})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := newRunner(t, l, lookUp(b.lookUp),
+			with(func(c *config) { c.GiveUp, c.Observe = 1, w.observe }))
+		stop := running(t, r)
+		time.Sleep(10 * time.Minute)
+		if n := w.of(reconcile.KindGivenUp); n != 0 {
+			t.Error("given up while the last question may still be answered")
+		}
+		for range 100 {
+			time.Sleep(time.Minute)
+			r.Hint(keyOf(1))
+		}
+		stop()
+		if n := w.of(reconcile.KindGivenUp); n != 1 || b.questions() != 0 {
+			t.Errorf("told %d times with %d questions, want once and none", n, b.questions())
+		}
+	})
+}
+
+// An answer that is known is written although the store is out for a moment, or its own answers are lost.
+func TestAnAnswerIsNotLost(t *testing.T) {
+	t.Parallel()
+	for _, call := range []string{"swap", "answer of swap"} {
+		t.Run(call, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				store, w, b := &counted{Store: memory.New()}, &watch{}, newBank()
+				l := newLedger(t, store, marked)
+				dies(t, l, 1, begins(t, b, true))
+				time.Sleep(5 * time.Minute)
+				by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+					down := time.Now()
+					store.failing(func(c string) error {
+						if (c == call || c == "swap" && call != c && time.Since(down) > 0) &&
+							time.Since(down) < 3*time.Second {
+							return errDown
+						}
+						return nil
+					})
+					return b.lookUp(ctx, q)
+				})
+				c, err := newRunner(t, l, by,
+					with(func(c *config) { c.Observe = w.observe })).RunOnce(t.Context())
+				if err != nil || c.Completed != 1 || c.Errors+c.Discarded != 0 || b.questions() != 1 {
+					t.Errorf("%+v, %v, %d questions; want completed by one", c, err, b.questions())
+				}
+			})
+		})
+	}
+}
+
+// What a stop kept from being read is nobody's to leave to people: the next pass looks at it.
+func TestOPS12_WhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store, b := &counted{Store: memory.New()}, newBank()
+		l := newLedger(t, store, marked)
+		suspects(t, l, 1)
+		time.Sleep(5 * time.Minute)
+		ctx, cancel := context.WithCancel(t.Context())
+		store.failing(func(call string) error {
+			if call == "load" {
+				cancel()
+				return context.Canceled
+			}
+			return nil
+		})
+		r := newRunner(t, l, lookUp(b.lookUp), settings)
+		if c, _ := r.RunOnce(ctx); c.Retryable != 0 {
+			t.Fatalf("%+v, want none settled", c)
+		}
+		store.failing(func(string) error { return nil })
+		if c, err := r.RunOnce(t.Context()); err != nil || c.Retryable != 1 {
+			t.Errorf("%+v, %v; want one retryable", c, err)
+		}
+	})
+}
+
+// Two runners read a record at once, one takes it and dies: the other asks when that lease is over, not an hour later.
+func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		records, b := memory.New(), newBank()
+		l, mine := newLedger(t, records, marked), &counted{Store: records}
+		suspects(t, l, 1)
+		time.Sleep(5 * time.Minute)
+		taken := false
+		mine.failing(func(call string) error {
+			if call == "swap" && !taken { // between this runner's read and its take
+				taken = true
+				_, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
+					engine.TakeOptions{For: time.Minute, Source: source})
+				if err != nil {
+					t.Error(err)
+				}
+			}
+			return nil
+		})
+		stop := running(t, newRunner(t, newLedger(t, mine, marked), lookUp(b.lookUp), settings))
+		time.Sleep(3 * time.Minute)
+		stop()
+		if got := stateOf(t, l, 1); !taken || got != store.StateRetryable {
+			t.Errorf("%v (taken by another: %t), want retryable", got, taken)
+		}
+	})
+}
+
+// While too many questions hang nothing is taken: a record must not be given up without having been asked about.
+func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, memory.New(), marked)
+		for i := range 5 {
+			suspects(t, l, i)
+		}
+		hang := make(chan struct{})
+		defer close(hang)
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+			<-hang
+			return "", false, nil
+		})
+		defer running(t, newRunner(t, l, by, with(func(c *config) { c.AskWorkers, c.GiveUp = 1, 10 })))()
+		time.Sleep(48 * time.Hour)
+		asks := 0
+		for i := range 5 {
+			rec, err := l.Load(t.Context(), keyOf(i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			asks += rec.Questions
+		}
+		if asks != 5 {
+			t.Errorf("taken %d times, want 5: as often as a question could be put", asks)
+		}
+	})
+}
+
+// A sender that waits for as long as it may must not keep a worker for ever.
+func TestSendingEnds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, b := ledgerWith(t, memory.New(), marked, dedupe.Config{
+			Sender: outbox.SendFunc(func(ctx context.Context, _ store.Dispatch) error {
+				<-ctx.Done()
+				return ctx.Err()
+			}),
+		}), newBank()
+		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
+			})
+		cfg := with(func(c *config) {
+			c.AskWorkers, c.ScanEvery, c.ScanSegments = 1, time.Second, 1
+		})
+		time.Sleep(5 * time.Minute)
+		defer running(t, newRunner(t, l, lookUp(b.lookUp), cfg))()
+		time.Sleep(time.Second)
+		suspects(t, l, 2)
+		time.Sleep(5 * time.Minute)
+		if got := stateOf(t, l, 2); got != store.StateRetryable {
+			t.Errorf("another record is %v, want retryable meanwhile", got)
+		}
+	})
+}

@@ -1,0 +1,210 @@
+package reconcile_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// counted counts the reads of operations, and fails as it is told.
+type counted struct {
+	*memory.Store
+
+	loads atomic.Int64
+	fail  atomic.Pointer[func(call string) error]
+}
+
+func (s *counted) failing(f func(call string) error) { s.fail.Store(&f) }
+
+func (s *counted) err(call string) error {
+	if f := s.fail.Load(); f != nil {
+		return (*f)(call)
+	}
+	return nil
+}
+
+func (s *counted) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if !strings.HasPrefix(key.ID, engine.Bookmark) {
+		s.loads.Add(1)
+	}
+	if err := s.err("load"); err != nil {
+		return store.Record{}, err
+	}
+	return s.Store.Load(ctx, key)
+}
+
+func (s *counted) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if err := s.err("swap"); err != nil {
+		return store.Record{}, err
+	}
+	cur, err := s.Store.Swap(ctx, key, expect, next)
+	if err == nil {
+		err = s.err("answer of swap")
+	}
+	return cur, err
+}
+
+func (s *counted) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	call := "scan"
+	if q.Attention || q.Relay {
+		call, q.Limit = "troubled", min(q.Limit, 3) // short pages
+	}
+	if err := s.err(call); err != nil {
+		return store.Listing{}, err
+	}
+	return s.Store.List(ctx, q)
+}
+
+var errDown = errors.New("the store is down")
+
+// skewed knows that this machine's clock is ahead of its own.
+type skewed struct {
+	*memory.Store
+
+	ahead time.Duration
+}
+
+func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
+
+// longList lists many records that are left to people.
+type longList struct {
+	*counted
+
+	at time.Time
+}
+
+const listedRecords = 1250
+
+func (s longList) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if strings.HasPrefix(key.ID, engine.Bookmark) {
+		return s.counted.Load(ctx, key)
+	}
+	s.loads.Add(1)
+	return store.Record{
+		Schema: store.SchemaVersion, Key: key, State: store.StateRetryable,
+		NeedsAttention: store.AttentionExhausted, AttentionAt: s.at,
+	}, nil
+}
+
+func (s longList) List(ctx context.Context, q store.Query) (got store.Listing, err error) {
+	if !q.Attention {
+		return s.counted.List(ctx, q)
+	}
+	first, _ := strconv.Atoi(q.Page)
+	for i := first; i < min(first+q.Limit, listedRecords); i++ {
+		got.Records = append(got.Records, store.Record{Key: keyOf(i), AttentionAt: s.at})
+	}
+	if first+q.Limit < listedRecords {
+		got.Next = strconv.Itoa(first + q.Limit)
+	}
+	return got, nil
+}
+
+// bare lists nothing.
+type bare struct{ store.Store }
+
+// faultySegment panics when one of its segments is looked through.
+type faultySegment struct {
+	*memory.Store
+
+	segment int
+}
+
+func (s *faultySegment) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	if !q.Attention && !q.Relay && q.Segment == s.segment {
+		panic("a fault of the store")
+	}
+	return s.Store.List(ctx, q)
+}
+
+// dice are shared by all that happens in a storm.
+type dice struct {
+	mu  sync.Mutex
+	rnd *rand.Rand
+}
+
+func newDice(seed uint64) *dice { return &dice{rnd: rand.New(rand.NewPCG(seed, 7))} }
+
+func (d *dice) n(n int) int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.rnd.IntN(n)
+}
+
+func (d *dice) seconds(most int) time.Duration {
+	return time.Duration(d.n(most*1000)) * time.Millisecond
+}
+
+// weather is a way to a store on which calls and answers are lost, answers are slow, and writes land long after their
+// callers have given up.
+type weather struct {
+	*memory.Store
+
+	dice *dice
+	mu   sync.Mutex
+	fair bool
+}
+
+func (w *weather) clears() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.fair = true
+}
+
+func (w *weather) isFair() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.fair
+}
+
+// Load implements [store.Store].
+func (w *weather) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if !w.isFair() && w.dice.n(30) == 0 {
+		return store.Record{}, errDown
+	}
+	return w.Store.Load(ctx, key)
+}
+
+// Swap implements [store.Store].
+func (w *weather) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	next = next.Clone()
+	lands := func() (store.Record, error) { return w.Store.Swap(context.WithoutCancel(ctx), key, expect, next) }
+	if w.isFair() {
+		return lands()
+	}
+	switch w.dice.n(30) {
+	case 0: // never arrives
+		return store.Record{}, errDown
+	case 1, 2: // the answer is lost
+		_, _ = lands()
+		return store.Record{}, errDown
+	case 3, 4: // arrives when nobody waits any more
+		time.AfterFunc(w.dice.seconds(300), func() { _, _ = lands() })
+		return store.Record{}, errDown
+	case 5, 6: // the answer takes longer than a lease, perhaps
+		current, err := lands()
+		t := time.NewTimer(w.dice.seconds(100))
+		defer t.Stop()
+		select {
+		case <-t.C:
+			return current, err
+		case <-ctx.Done():
+			return store.Record{}, ctx.Err()
+		}
+	}
+	return lands()
+}

@@ -1,0 +1,158 @@
+//go:build long
+
+package reconcile_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// Who does not know is asked again after 30 s, 1 min, … 1 h, by all runners together; then it is left to people, and
+// nobody asks any more.
+func TestBackOffAndGivingUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		records := memory.New()
+		l, w := newLedger(t, records, marked), &watch{}
+		dies(t, l, 1, begins(t, newBank(), false))
+		var at []time.Time
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+			at = append(at, time.Now())
+			return "", false, errClosed
+		})
+		cfg := with(func(c *config) { c.GiveUp, c.ListEvery, c.Observe = 10, time.Second, w.observe })
+		var stops []func()
+		for range 3 {
+			r := newRunner(t, newLedger(t, records, marked), by, cfg)
+			stops = append(stops, running(t, r))
+		}
+		time.Sleep(48 * time.Hour)
+		for _, stop := range stops {
+			stop()
+		}
+		var gaps []time.Duration
+		for i := 1; i < len(at); i++ {
+			gaps = append(gaps, at[i].Sub(at[i-1]).Truncate(10*time.Second))
+		}
+		m := time.Minute
+		// The first covers question, grace and write.
+		want := []time.Duration{50 * time.Second, m, 2 * m, 4 * m, 8 * m, 16 * m, 32 * m, 60 * m, 60 * m}
+		if !slices.Equal(gaps, want) {
+			t.Errorf("asked after %v, want %v", gaps, want)
+		}
+		// The runners share the list, so only those that have held it know the record.
+		givenUp, stillUnknown := w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown)
+		if givenUp < 1 || givenUp > len(stops) || stillUnknown != 10 {
+			t.Errorf("told %d given up, %d still unknown; want at most one by each runner, and 10",
+				givenUp, stillUnknown)
+		}
+		found, err := ledgertest.Engine(l).List(t.Context(), store.Query{Attention: true})
+		if err != nil || len(found.Records) != 1 {
+			t.Errorf("listed %v, %v; want it listed for people", found.Records, err)
+		}
+	})
+}
+
+// Three runners of three processes over one table: found by the index and by the scan, asked about once, settled once,
+// whatever answers of the table are lost.
+func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		open, server := newTable(t)
+		l, b := newLedger(t, open(), marked), newBank()
+		for i := range 40 {
+			dies(t, l, i, begins(t, b, i%2 == 0))
+		}
+		time.Sleep(2 * time.Minute)
+		for i := range 20 { // those of which a redelivery came are in the index, the others only the scan finds
+			claim(t, l, i)
+		}
+		lost := awstest.DropAnswer("PutItem")
+		puts := 0
+		lost.Match = func(awstest.Call) bool {
+			puts++
+			return puts%5 == 0
+		}
+		server.Inject(lost)
+		w := &watch{}
+		var stops []func()
+		for range 3 {
+			r := newRunner(t, newLedger(t, open(), marked),
+				lookUp(b.lookUp), with(func(c *config) {
+					c.ListEvery, c.ScanEvery, c.ScanSegments, c.Observe = 10*time.Second, time.Minute, 3, w.observe
+				}))
+			stops = append(stops, running(t, r))
+		}
+		time.Sleep(20 * time.Minute)
+		for _, stop := range stops {
+			stop()
+		}
+		for i := range 40 {
+			want := map[bool]store.State{true: store.StateCompleted, false: store.StateRetryable}[i%2 == 0]
+			if got := stateOf(t, l, i); got != want {
+				t.Errorf("operation %d is %v, want %v", i, got, want)
+			}
+		}
+		if b.questions() != 40 || w.of(reconcile.KindResolved) != 40 {
+			t.Errorf("%d questions and %d settled, want 40 of each", b.questions(), w.of(reconcile.KindResolved))
+		}
+	})
+}
+
+// Nearly all listed records belong to another operation, and must not hide the few of this one.
+// docs/costs.md quotes these numbers.
+func TestCountingAHundredThousandListedRecordsIsCheap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const listed, own, processes, minutes = 100_000, 1000, 10, 8
+		open, server := newTable(t)
+		table, at := open(), time.Now().UTC().Add(-time.Hour)
+		for i := range listed {
+			key := dedupe.Key{Operation: "mail", ID: fmt.Sprintf("%026d", i)}
+			if i < own {
+				key.Operation = "pay"
+			}
+			rec := store.Record{
+				Schema: store.SchemaVersion, Key: key, Revision: "r", Fingerprint: "v1:same", Mode: store.Rerun,
+				AttentionAt: at,
+			}
+			exhausted(&rec)
+			if _, err := table.Swap(t.Context(), key, store.AbsentAt(at), rec); err != nil {
+				t.Fatal(err)
+			}
+			server.ResetCalls()
+		}
+		var all []*runner
+		for range processes {
+			r := newRunner(t, newLedger(t, open(), marked), marked,
+				with(func(c *config) { c.ScanEvery = reconcile.NeverScan }))
+			defer running(t, r)()
+			all = append(all, r)
+		}
+		time.Sleep(3 * time.Minute)
+		before := server.Usage("claimonce")
+		server.ResetCalls()
+		time.Sleep(minutes * time.Minute)
+		calls, units := server.Count("")/minutes, (server.Usage("claimonce").Read-before.Read)/minutes
+		t.Logf("%d calls and %.0f read units a minute", calls, units)
+		if calls > 80 || units > 350 {
+			t.Errorf("got %d calls and %.0f read units a minute, want at most 80 and 350", calls, units)
+		}
+		for _, r := range all {
+			if b := r.Backlog(); !b.Fresh() || b.People != own {
+				t.Errorf("got %+v, want a fresh count of %d for people", b, own)
+			}
+		}
+	})
+}

@@ -1,0 +1,332 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Each of these handlers goes on after its step "pay" has returned an error or panicked.
+var careless = map[string]func(w *world) payout{
+	"retry loop": func(w *world) payout {
+		return func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+			for range 3 {
+				if id, err = w.step(ctx, op, "pay"); err == nil {
+					break
+				}
+			}
+			return id, err
+		}
+	},
+	"fallback":            fallingBack,
+	"swallowed error":     replacingTheError(nil),
+	"Unavailable instead": replacingTheError(dedupe.Unavailable(errors.New("try later"))),
+	"Permanent instead":   replacingTheError(dedupe.Permanent(errors.New("give up"))),
+	"recovered panic": func(w *world) payout {
+		return func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+			defer func() {
+				if recover() != nil {
+					_, _ = w.step(ctx, op, "backup")
+				}
+			}()
+			return w.step(ctx, op, "pay")
+		}
+	},
+}
+
+func fallingBack(w *world) payout {
+	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		if id, err := w.step(ctx, op, "pay"); err == nil {
+			return id, nil
+		}
+		return w.step(ctx, op, "backup")
+	}
+}
+
+func replacingTheError(instead error) func(*world) payout {
+	return func(w *world) payout {
+		return func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			if id, err := w.step(ctx, op, "pay"); err == nil {
+				return id, nil
+			}
+			return "", instead
+		}
+	}
+}
+
+func TestStepInDoubtEndsTheAttempt(t *testing.T) {
+	t.Parallel()
+	for name, handler := range careless {
+		for _, fault := range []string{"timeout", "lost", "panic", "crash", "long id"} {
+			t.Run(name+", "+fault, func(t *testing.T) {
+				inEachWorld(t, func(t *testing.T, w *world) {
+					w.faults["pay"] = []string{fault}
+					if reply, err := w.deliver(handler(w)); err == nil || reply.Next != dedupe.NextRetry {
+						t.Errorf("got %+v, %v; want an error and a retry", reply, err)
+					}
+					w.wantRequests("pay")
+					if rec := w.record(); rec.State == store.StateRetryable && !rec.MayHaveEffect {
+						t.Error("the record says that nothing happened")
+					}
+					if got := w.finish(handler(w)).Value; got != "id-pay" {
+						t.Errorf("got the result %q, want id-pay", got)
+					}
+					w.wantEnd("pay", "completed")
+				})
+			})
+		}
+	}
+}
+
+// The second attempt cannot fall back, because the first one may have paid.
+func TestErrorAfterAnEarlierDoubtEndsTheAttempt(t *testing.T) {
+	t.Parallel()
+	for _, first := range []string{"timeout", "crash"} {
+		for _, second := range []string{"down", "new key"} {
+			inEachWorld(t, func(_ *testing.T, w *world) {
+				w.faults["pay"] = []string{first, second}
+				w.finish(fallingBack(w))
+				w.wantRequests("pay pay pay")
+				w.wantEnd("pay", "completed")
+			}, "AtLeastOnce", "SameKey")
+		}
+	}
+}
+
+func TestStepThatWasNotBegunAllowsARetryOrAFallback(t *testing.T) {
+	t.Parallel()
+	for name, requests := range map[string]string{"retry loop": "pay pay", "fallback": "pay backup"} {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			w.faults["pay"] = []string{"down"}
+			if _, err := w.deliver(careless[name](w)); err != nil {
+				t.Error(err)
+			}
+			w.wantRequests(requests)
+			w.wantEnd(strings.Fields(requests)[1], "completed")
+		})
+	}
+}
+
+// The first bank is back for the second attempt, but the other one has paid.
+func TestInterruptedFallbackKeepsTheFirstChoiceFromRunning(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []string{"timeout", "crash"} {
+		inEachWorld(t, func(_ *testing.T, w *world) {
+			w.faults["pay"], w.faults["backup"] = []string{"down"}, []string{fault}
+			w.finish(fallingBack(w))
+			w.wantEnd("backup", "completed")
+		})
+	}
+}
+
+func TestStepsRunOneAtATime(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["pay"] = []string{"slow"}
+		var refusal error
+		both := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			var wg sync.WaitGroup
+			wg.Go(func() { _, _ = w.step(ctx, op, "pay") })
+			time.Sleep(time.Millisecond)
+			_, refusal = w.step(ctx, op, "debit")
+			wg.Wait()
+			return "", dedupe.Unavailable(refusal)
+		}
+		_, _ = w.deliver(both)
+		wantMisuse(t, refusal, "one after the other")
+		w.wantRequests("pay")
+		w.finish(both) // Now the first step is quick.
+		w.wantEnd("pay debit", "completed")
+	})
+}
+
+func TestHandlerCannotCompleteWhileItsStepRuns(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["pay"] = []string{"slow"}
+		hasty := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			go func() { _, _ = w.step(ctx, op, "pay") }()
+			time.Sleep(time.Millisecond)
+			return "", nil
+		}
+		if _, err := w.deliver(hasty); err == nil {
+			t.Error("the operation completed before its step had ended")
+		}
+		w.finish(hasty)
+		w.wantEnd("pay", "completed")
+	})
+}
+
+func TestLateOwnersFinishedStepOverrulesAPersonsFail(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, err := w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			if _, err := dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
+				w.line.Set(ledgertest.NeverArrives) // The process is paused.
+				time.Sleep(time.Hour)
+				if err := w.decide(rules.Resolve{
+					To: store.StateFailed, Operator: "ann", Reason: "not there",
+					NewOwner: "ann",
+				}); err != nil {
+					t.Error(err)
+				}
+				w.line.Set(ledgertest.NoFault)
+				return w.request("pay", key)
+			}); err != nil {
+				return "", err
+			}
+			return "", dedupe.Permanent(errors.New("the quote has expired"))
+		})
+		if rec := w.record(); !rec.HalfDone() {
+			t.Errorf("the record is %s without a step after the effects %v; Do said %v", rec.State, w.effects, err)
+		}
+	}, "AtMostOnce", "LookUp", "SameKey")
+}
+
+func TestPersonAllowsARetryOfAStepWhoseKeyIsForgotten(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.recovery = reconcile.LookUp(time.Minute, reconcile.SameKey("pay", day))
+		w.faults["pay"] = []string{"lost"}
+		_, _ = w.deliver(w.steps("pay"))
+		time.Sleep(2 * day)
+		for i := range 4 {
+			if w.record().State == store.StateCompleted {
+				break
+			}
+			var ev rules.Event = rules.Resolve{
+				To: store.StateRetryable, Operator: "ann", Reason: "not there",
+				NewOwner: "ann",
+			}
+			if i%2 == 1 {
+				ev = rules.Override{
+					Action: rules.ActionAllowRetry, Operator: "ann", Reason: "not there", NewOwner: "ann",
+				}
+			}
+			if err := w.decide(ev); err != nil {
+				t.Fatal(err)
+			}
+			_, _ = w.deliver(w.steps("pay"))
+		}
+		w.wantEnd("pay", "completed")
+	}, "LookUp")
+}
+
+func TestForgetIsRefusedWhileAStepIsInDoubt(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["pay"] = []string{"timeout"}
+		_, _ = w.deliver(w.steps("pay"))
+		time.Sleep(3 * day)
+		w.plan.Mode = store.Reconcile // The provider no longer knows the key.
+		forget := rules.Override{
+			Action: rules.ActionForget, Operator: "ann", Reason: "tidy",
+			NewOwner: "ann",
+		}
+		if err := w.decide(forget); !errors.Is(err, dedupe.ErrRefused) {
+			t.Errorf("got %v, want %v", err, dedupe.ErrRefused)
+		}
+		_, _ = w.deliver(w.steps("pay"))
+		w.want("effects", &w.effects, "pay")
+	}, "SameKey")
+}
+
+func TestDoTellsAHalfDoneFailure(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["pay"] = []string{"decline"}
+		_, _ = w.deliver(w.steps("debit", "pay"))
+		if err := w.decide(rules.Resolve{
+			To: store.StateFailed, Operator: "ann", Reason: "stop",
+			NewOwner: "ann",
+		}); err != nil {
+			t.Fatal(err)
+		}
+		_, err := w.deliver(w.steps("debit", "pay"))
+		if f, ok := errors.AsType[*dedupe.FailedError](err); !ok || !f.HalfDone {
+			t.Errorf("got %v after the effects %v, want a half-done failure", err, w.effects)
+		}
+	}, "LookUp")
+}
+
+// decide applies a person's decision.
+func (w *world) decide(ev rules.Event) error {
+	_, err := ledgertest.Engine(ledgertest.Twin(w.t, w.ledger, w.line.Register)).Apply(w.t.Context(), w.record(), ev)
+	return err
+}
+
+const day = 24 * time.Hour
+
+// The provider remembers keys for a day. No Recovery here allows a blind repeat after that.
+func TestAnotherRecoveryKeepsTheProvidersMemory(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{
+		"SameKey to AtMostOnce", "SameKey to LookUp", "SameKey to Void", "SameKey finder to SameKey", "no change",
+	} {
+		t.Run(name, func(t *testing.T) {
+			inEachWorld(t, func(t *testing.T, w *world) {
+				before, after := dedupe.SameKey(day), dedupe.SameKey(day)
+				switch name {
+				case "SameKey to AtMostOnce":
+					after = dedupe.AtMostOnce()
+				case "SameKey to LookUp":
+					after = reconcile.LookUp(time.Minute, reconcile.Step("pay", w.find))
+				case "SameKey to Void":
+					after = reconcile.Void(time.Minute, reconcile.Step("pay", w.find))
+				case "SameKey finder to SameKey":
+					before = reconcile.LookUp(time.Minute, reconcile.SameKey("pay", day))
+				}
+				w.recovery = before
+				w.faults["pay"] = []string{"timeout", "down"}
+				_, _ = w.deliver(w.steps("pay"))
+				if name == "SameKey finder to SameKey" { // The reconciler makes it retryable, and no message comes.
+					if err := w.reconcile(); err != nil {
+						t.Fatal(err)
+					}
+				}
+				time.Sleep(3 * day)
+				// The provider no longer honours the key, but a search finds it.
+				w.plan.Mode, w.faults["pay"] = store.Reconcile, nil
+				w.recovery = after
+				_, _ = w.deliver(w.steps("pay"))
+				w.want("effects", &w.effects, "pay")
+			}, "SameKey")
+		})
+	}
+}
+
+// A Void deployment takes the record, its finder fails, and the deployment is rolled back.
+func TestSameKeyFinderRepeatsNothingAfterAVoid(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) { // The provider honours keys.
+		old := reconcile.LookUp(time.Minute, reconcile.SameKey("pay", day))
+		w.recovery = old
+		w.faults["pay"] = []string{"timeout"}
+		_, _ = w.deliver(w.steps("pay"))
+		fails := func(context.Context, reconcile.Question) (string, bool, error) { return "", false, errNoFunds }
+		w.recovery = reconcile.Void(time.Minute, reconcile.Step("pay", fails))
+		_, _ = w.deliver(w.steps("pay"))
+		w.recovery = old
+		_, _ = w.deliver(w.steps("pay"))
+		w.want("effects", &w.effects, "pay")
+	}, "SameKey")
+}
+
+// reconcile lets the finders answer once, without a delivery.
+func (w *world) reconcile() error {
+	l, err := ledgertest.Engine(w.ledger).With(w.recovery)
+	if err == nil && !engine.PlanOf(w.recovery).Finders.AskIfDue(w.t.Context(), l, w.record()) {
+		err = errors.New("the finders did not answer")
+	}
+	return err
+}

@@ -1,0 +1,210 @@
+package dedupe_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestEdgeStoresNo402WhileAStepIsInDoubt(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		e, err := edge.New(w.line, edge.Config{
+			OneTenant: true,
+			Ledger:    dedupe.Config{Logger: slog.New(slog.DiscardHandler)},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.faults["debit"] = []string{"timeout"}
+		h := edge.JSON(e, "pay", w.recovery, 201,
+			func(ctx context.Context, op *dedupe.Operation, _ struct{}) (dedupe.Result, error) {
+				if len(w.effects) > 0 { // the balance is too low now
+					return dedupe.Result{Status: 402, Body: []byte("no funds")}, nil
+				}
+				_, err := w.step(ctx, op, "debit")
+				return dedupe.Result{}, err
+			})
+		for range 2 {
+			r, got := httptest.NewRequest(http.MethodPost, "/pay", strings.NewReader("{}")), httptest.NewRecorder()
+			r.Header.Set("Idempotency-Key", "k-1234567890123456")
+			r.Header.Set("Content-Type", "application/json")
+			if h.ServeHTTP(got, r); got.Code == 402 {
+				t.Errorf("the client got 402 %q after the effects %v", got.Body, w.effects)
+			}
+		}
+	}, "SameKey")
+}
+
+// counting starts a server that counts its requests.
+func counting(t *testing.T) (url string, requests *atomic.Int32) {
+	t.Helper()
+	requests = new(atomic.Int32)
+	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
+	t.Cleanup(s.Close)
+	return s.URL, requests
+}
+
+// postAll makes a request to each URL, and stops at the first error.
+func postAll(ctx context.Context, urls ...string) error {
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	for _, url := range urls {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, http.NoBody)
+		if err != nil {
+			return err
+		}
+		resp, err := client.Do(req)
+		if err != nil {
+			return err
+		}
+		_ = resp.Body.Close()
+	}
+	return nil
+}
+
+func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
+	t.Parallel()
+	bank, _ := counting(t)
+	spare, _ := counting(t)
+	for name, c := range map[string]struct {
+		readOnly, urls []string
+		want           string
+	}{
+		"one request":             {nil, []string{bank}, ""},
+		"tokens and one request":  {[]string{bank, bank}, []string{bank}, ""},
+		"a retry":                 {nil, []string{bank, bank}, "a second request to one host was stopped"},
+		"a retry at another host": {nil, []string{bank, spare}, "twice: make one request"},
+		"a retry with ReadOnly":   {[]string{bank, bank}, nil, "twice: all its requests had provider.ReadOnly"},
+	} {
+		var log bytes.Buffer
+		once(t, &log, func(ctx context.Context, _ string) (string, error) {
+			return "id", errors.Join(postAll(provider.ReadOnly(ctx), c.readOnly...), postAll(ctx, c.urls...))
+		})
+		if got := log.String(); !strings.Contains(got, c.want) || c.want == "" && strings.Contains(got, "WARN") {
+			t.Errorf("%s: got the log %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// remote makes a request for each call, as DynamoDB, S3 and SQS do.
+type remote struct {
+	store.Store
+	*ledgertest.Blobs
+
+	url string
+}
+
+func (r remote) Load(ctx context.Context, k store.Key) (store.Record, error) {
+	if err := postAll(ctx, r.url); err != nil {
+		return store.Record{}, err
+	}
+	return r.Store.Load(ctx, k)
+}
+
+func (r remote) Swap(ctx context.Context, k store.Key, expect store.Expect, next store.Record) (store.Record, error) {
+	if err := postAll(ctx, r.url); err != nil {
+		return store.Record{}, err
+	}
+	return r.Store.Swap(ctx, k, expect, next)
+}
+
+func (r remote) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
+	return errors.Join(postAll(ctx, r.url), r.Blobs.Put(ctx, id, data, expires))
+}
+
+func (r remote) Get(ctx context.Context, id string) ([]byte, error) {
+	if err := postAll(ctx, r.url); err != nil {
+		return nil, err
+	}
+	return r.Blobs.Get(ctx, id)
+}
+
+func (r remote) Check(store.Dispatch) error { return nil }
+
+func (r remote) Send(ctx context.Context, _ store.Dispatch) error { return postAll(ctx, r.url) }
+
+func TestCallsOfALedgerInsideAStepAreNeitherCountedNorStopped(t *testing.T) {
+	t.Parallel()
+	url, _ := counting(t)
+	aws := remote{newRegister(), ledgertest.NewBlobs(), url}
+	l := newLedger(t, aws, dedupe.AtMostOnce(), dedupe.Config{
+		Sender:  aws,
+		Results: ledgertest.Keeper(t, results.Config{Blobs: aws}),
+		Observe: func(ctx context.Context, _ dedupe.Observation) { _ = postAll(ctx, url) },
+	})
+	large := ledgertest.Incompressible(500 << 10)
+	rec := once(t, new(bytes.Buffer), func(ctx context.Context, _ string) (string, error) {
+		for range 2 { // The second call is a replay.
+			reply, err := dedupe.Do(ctx, l, key, hundred, dedupe.AtMostOnce(),
+				func(ctx context.Context, op *dedupe.Operation) (string, error) {
+					return large, outbox.Send(ctx, op, dedupe.Outgoing{To: "mail", Body: []byte("{}")})
+				})
+			if err != nil || reply.Value != large {
+				t.Errorf("got %d bytes and %v, want the result", len(reply.Value), err)
+			}
+		}
+		if _, err := l.Load(ctx, key); err != nil {
+			t.Error(err)
+		}
+		return "", dedupe.Permanent(errors.New("declined")) // Two counted requests would overrule this.
+	})
+	if rec.State != store.StateFailed {
+		t.Errorf("got %v (%s), want %v", rec.State, rec.Reason, store.StateFailed)
+	}
+}
+
+func TestRequestBelongsToTheInnermostStep(t *testing.T) {
+	t.Parallel()
+	inSteps := func(ctx context.Context, op *dedupe.Operation, url string) (id string, err error) {
+		for _, name := range []string{"debit", "credit"} {
+			id, err = dedupe.Step(ctx, op, name, func(ctx context.Context, _ string) (string, error) {
+				return "id", postAll(ctx, url)
+			})
+		}
+		return id, err
+	}
+	withoutSteps := func(ctx context.Context, _ *dedupe.Operation, url string) (string, error) {
+		return "id", postAll(ctx, url, url)
+	}
+	for name, c := range map[string]struct {
+		inner    func(context.Context, *dedupe.Operation, string) (string, error)
+		requests int32
+	}{"two inner steps": {inSteps, 2}, "an inner handler without steps": {withoutSteps, 1}} {
+		url, requests := counting(t)
+		l := newLedger(t, newRegister(), dedupe.AtMostOnce(), dedupe.Config{})
+		rec := once(t, new(bytes.Buffer), func(ctx context.Context, _ string) (string, error) {
+			_, _ = dedupe.Do(ctx, l, key, hundred, dedupe.AtMostOnce(),
+				func(ctx context.Context, op *dedupe.Operation) (string, error) { return c.inner(ctx, op, url) })
+			return "", dedupe.NotCommitted(errors.New("untrue after the inner requests"))
+		})
+		if requests.Load() != c.requests || rec.State != store.StateUnknown {
+			t.Errorf("%s: got %v after %d requests, want unknown after %d",
+				name, rec.State, requests.Load(), c.requests)
+		}
+	}
+}
+
+func once(t *testing.T, log *bytes.Buffer, effect func(context.Context, string) (string, error)) store.Record {
+	reg := newRegister()
+	l := newLedger(t, reg, dedupe.AtMostOnce(), dedupe.Config{Logger: slog.New(slog.NewTextHandler(log, nil))})
+	_, _ = dedupe.Do(t.Context(), l, key, hundred, dedupe.AtMostOnce(),
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "pay", effect)
+		})
+	return reg.Get(key)
+}

@@ -1,0 +1,120 @@
+package rules_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
+	t.Parallel()
+	for _, s := range startStates() {
+		reg := newRegister()
+		l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
+		if s.rec.State != store.StateAbsent {
+			reg.Put(atNow(s.rec))
+		}
+		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{For: time.Minute})
+		switch taken := reg.Get(key).TakenBy != s.rec.TakenBy; {
+		case taken && (err != nil || c == nil || c.Record.State != store.StateUnknown):
+			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
+		case !taken && (!errors.Is(err, rules.ErrRefused) || c != nil):
+			t.Errorf("%s: not taken, but got %v, %v", s.name, c, err)
+		}
+	}
+}
+
+// The provider is asked only after every request that the owner could have sent has ended.
+func TestAskFrom(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		locked, wrote, want time.Duration
+	}{
+		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
+		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
+	} {
+		taken := with(unknown(store.Reconcile), func(r *store.Record) {
+			r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote)
+		})
+		if got := taken.AskFrom(30 * time.Second); !got.Equal(in(c.want)) {
+			t.Errorf("%s: got %v, want %v", name, got.Sub(noon), c.want)
+		}
+	}
+}
+
+func TestOperatorsSayWhoAndWhy(t *testing.T) {
+	t.Parallel()
+	var seen []dedupe.Observation
+	cfg := dedupe.Config{Observe: func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }}
+	reg := newRegister()
+	reg.Put(atNow(unknown(store.Reconcile)))
+	l := newLedger(t, reg, byMode["reconcile"], cfg)
+	ctx := t.Context()
+	for name, err := range map[string]error{
+		"resolve without who": second(decision.Resolve(ctx, l,
+			lookedAt(ctx, l, key), "", "looked", store.StateRetryable, nil)),
+		"resolve without why": second(decision.Resolve(ctx, l,
+			lookedAt(ctx, l, key), "ann", "", store.StateRetryable, nil)),
+		"override without who": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+			Action: rules.ActionAllowRetry, Reason: "looked", Resend: "ann",
+		})),
+		"override without why": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+			Action: rules.ActionAllowRetry, Operator: "ann", Resend: "ann",
+		})),
+		"override without resend": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked",
+		})),
+	} {
+		if err == nil || errors.Is(err, rules.ErrRefused) {
+			t.Errorf("%s: got %v, want an error that asks for it", name, err)
+		}
+	}
+	if _, swaps := reg.Calls(); swaps+len(seen) > 0 {
+		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
+	}
+	if _, err := decision.Resolve(ctx, l, lookedAt(ctx, l, key),
+		"ann", "phoned", store.StateRetryable, nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := decision.Override(ctx, l, lookedAt(ctx, l, key),
+		rules.Override{Action: rules.ActionDismiss, Operator: "bob", Reason: "purged"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := decision.Override(ctx, l, lookedAt(ctx, l, key),
+		rules.Override{Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
+		t.Fatal(err)
+	}
+	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" ||
+		seen[1].Operator != "bob" || seen[2].Resend != "eve" {
+		t.Errorf("observed %+v; want who, why, and who sends again", seen)
+	}
+	err := second(decision.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateRetryable, nil))
+	if !errors.Is(err, rules.ErrRefused) || seen[3].Outcome != rules.OutcomeRefused || seen[3].Err != nil {
+		t.Errorf("a refusal is an outcome, not a failure of the store: %+v", seen[3])
+	}
+}
+
+func second(_ store.Record, err error) error { return err }
+
+// A clock that is known to be off takes nothing, and says so.
+func TestTakeWithABadClockSaysSo(t *testing.T) {
+	t.Parallel()
+	ledgertest.InBubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		claim(t, l, bodyA)
+		time.Sleep(time.Hour)
+		ln.Skew = time.Minute
+		_, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
+		if !errors.Is(err, rules.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
+			t.Errorf("got %v, want that the clock is off", err)
+		}
+	})
+}

@@ -1,0 +1,331 @@
+package rules_test
+
+import (
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+type (
+	fault = ledgertest.Fault
+	line  = ledgertest.Line
+)
+
+const (
+	bodyA        = ledgertest.Body
+	delayed      = ledgertest.Delayed
+	loseAnswer   = ledgertest.LoseAnswer
+	neverArrives = ledgertest.NeverArrives
+	noFault      = ledgertest.NoFault
+)
+
+var (
+	byMode         = ledgertest.ByMode
+	claim          = ledgertest.Claim
+	errStore       = ledgertest.ErrStore
+	inHandler      = ledgertest.InHandler
+	incompressible = ledgertest.Incompressible
+	key            = ledgertest.Key
+	lookedAt       = ledgertest.LookedAt
+	newLedger      = ledgertest.NewLedger
+	newRegister    = ledgertest.NewRegister
+	request        = ledgertest.Request
+	wantOutcome    = ledgertest.WantOutcome
+)
+
+// rerunWithin is the recovery of mode Rerun. A memory of 0 means for ever.
+func rerunWithin(memory time.Duration) dedupe.Recovery {
+	if memory == 0 {
+		return dedupe.AtLeastOnce()
+	}
+	return dedupe.SameKey(memory)
+}
+
+// This file builds the records of the tables.
+
+func windowOf(d time.Duration) change { return func(r *store.Record) { r.Window = d } }
+
+type change func(*store.Record)
+
+func with(rec store.Record, changes ...change) store.Record {
+	rec = rec.Clone()
+	for _, c := range changes {
+		c(&rec)
+	}
+	return rec
+}
+
+// claimedBefore is what any record has in common whose first attempt was half an hour ago.
+func claimedBefore(mode store.Mode) store.Record {
+	at := ago(30 * time.Minute)
+	return store.Record{
+		Schema: store.SchemaVersion, Key: key, Fingerprint: requestA, Mode: mode,
+		Revision: "r1", Owner: "own", Fence: at.UnixMilli(), Attempt: 1, Window: window,
+		LockedUntil: at.Add(lease), OwnerWroteAt: at, FirstAttemptAt: at, CreatedAt: at, ClaimedAt: at,
+	}
+}
+
+func running(mode store.Mode) store.Record {
+	r := claimedBefore(mode)
+	r.State, r.OwnerWroteAt, r.LockedUntil = store.StateInProgress, ago(10*time.Second), in(50*time.Second)
+	return r
+}
+
+func abandoned(mode store.Mode) store.Record {
+	return with(running(mode), leaseEnded(skewMargin+time.Millisecond))
+}
+
+func retryable() store.Record {
+	r := claimedBefore(store.RerunUnlessBegun)
+	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = store.StateRetryable,
+		"boom", in(attentionAfter-time.Hour), in(window-time.Hour)
+	return r
+}
+
+// halfDone has finished the step reserve.
+func halfDone() store.Record {
+	r := retryable()
+	r.Marks = []store.Mark{{Step: "reserve", At: ago(time.Minute), State: store.StepFinished, Text: "h1"}}
+	r.Labels, r.ExpiresAt = map[string]string{"amount": "12.00"}, time.Time{}
+	return r
+}
+
+func settledRetryable() store.Record {
+	return with(retryable(), func(r *store.Record) {
+		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = store.Reconcile,
+			store.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
+	})
+}
+
+func unknown(mode store.Mode) store.Record {
+	r := claimedBefore(mode)
+	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = store.StateUnknown,
+		"timed out", store.AttentionUnknown, ago(20*time.Minute)
+	return r
+}
+
+func completed() store.Record {
+	r := claimedBefore(store.RerunUnlessBegun)
+	r.State, r.Result, r.ExpiresAt = store.StateCompleted,
+		&store.Result{Status: 200, Body: []byte(`{"id":1}`)}, in(window-time.Hour)
+	return r
+}
+
+// sending carries one message; an override has raised the number that its id contains.
+func sending() store.Record {
+	return with(completed(), func(r *store.Record) {
+		r.ExpiresAt = time.Time{}
+		r.Result.Outgoing, r.Outgoing, r.ReplyEpoch = []store.Outgoing{
+			{To: "replies", ID: "m1", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}},
+		}, 1, 1
+	})
+}
+
+func failed() store.Record {
+	r := claimedBefore(store.RerunUnlessBegun)
+	r.State, r.Reason, r.ExpiresAt = store.StateFailed, "declined", in(window-time.Hour)
+	return r
+}
+
+// expire gives the last moment at which the record counts as expired, margin included.
+func expire(r store.Record) store.Record { r.ExpiresAt = ago(skewMargin); return r }
+
+func doubtful(r *store.Record) { r.MayHaveEffect = true }
+
+func transactional(r *store.Record) { r.Transactional = true }
+
+func forgotten(r *store.Record) {
+	r.ReplyEpoch++
+	r.Fingerprint, r.MayHaveEffect, r.FirstAttemptAt = "", true, time.Time{}
+}
+
+func exhausted(r *store.Record) {
+	r.NeedsAttention, r.AttentionAt = store.AttentionExhausted, ago(time.Hour)
+}
+
+func waitedUntil(before time.Duration) change {
+	return func(r *store.Record) { r.AttentionAt = ago(before) }
+}
+
+func attempt(n int) change { return func(r *store.Record) { r.Attempt = n } }
+
+func marks(ms []store.Mark) change {
+	return func(r *store.Record) { r.Marks = ms }
+}
+
+func tried(before time.Duration) change {
+	return func(r *store.Record) { r.FirstAttemptAt = ago(before) }
+}
+
+func leaseEnded(before time.Duration) change {
+	return func(r *store.Record) { r.LockedUntil, r.OwnerWroteAt = ago(before), ago(before+lease) }
+}
+
+// A record whose generation was raised never expires.
+func generation(n int) change {
+	return func(r *store.Record) { r.Generation, r.ExpiresAt = n, time.Time{} }
+}
+
+func taker(takenBy string) string { return strings.TrimPrefix(takenBy, rules.Voiding) }
+
+func takenFor(left time.Duration) change {
+	return func(r *store.Record) { r.TakenBy, r.TakenUntil, r.Questions = "rec", in(left), 1 }
+}
+
+// A namedEvent is one column of the table.
+type namedEvent struct {
+	name  string
+	about string // for the document
+	event rules.Event
+}
+
+// tableEvents lists every event in every variant that the rules tell apart.
+func tableEvents() []namedEvent {
+	claim := rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.Reconcile}
+	other, own, older := claim, claim, claim
+	other.Fingerprint = requestB
+	own.Owner = "own"
+	older.Fingerprint, older.Equivalent = "v2:a", []string{requestAOld, requestA}
+	stranger := rules.Claim{Owner: "lost", Fingerprint: requestA, Mode: store.Reconcile}
+	res := &store.Result{Status: 201, Body: []byte(`{"id":2}`)}
+	release := func(owner string, c rules.Cause) rules.Release {
+		return rules.Release{Owner: owner, Cause: c, Reason: "busy", Delay: time.Minute}
+	}
+	draining := func(c rules.Cause) rules.Release {
+		e := release("own", c)
+		e.Draining = true
+		return e
+	}
+	givenUp := func(expected string) rules.Release {
+		return rules.Release{
+			Owner: "lost", Cause: rules.CauseGivenUp, Reason: "given up", Claim: &stranger, Expected: expected,
+		}
+	}
+	reconciler := func(to store.State, voided bool) rules.Resolve {
+		return rules.Resolve{Token: "rec", To: to, Result: resultFor(to, res), Reason: "asked", Voided: voided}
+	}
+	operator := func(to store.State) rules.Resolve {
+		return rules.Resolve{To: to, Result: resultFor(to, res), Reason: "looked", Operator: "ann", NewOwner: "ops"}
+	}
+	override := func(a rules.Action) rules.Override {
+		return rules.Override{Action: a, Operator: "ann", Reason: "looked", Resend: "ann", NewOwner: "ops"}
+	}
+	notBegun := []store.Mark{{Step: "charge", State: store.StepNotBegun}}
+	declined := []store.Mark{{Step: "charge", State: store.StepDeclined, Text: "no"}}
+	return []namedEvent{
+		{"claim", "a new claim for the same request, in mode reconcile", claim},
+		{"claim other", "a new claim for another request", other},
+		{"claim own", "the owner retries its claim after a lost response", own},
+		{"claim older", "a new claim whose digest under an older scheme is the stored one", older},
+		{"renew", "renewal by the owner", rules.Renew{Owner: "own"}},
+		{"renew not begun", "the same, and the step charge had no effect", rules.Renew{Owner: "own", Ends: notBegun}},
+		{"renew stranger", "renewal by a former owner", rules.Renew{Owner: "old"}},
+		{"begin", "the owner begins the step ship, and has replayed no step", rules.Begin{Owner: "own", Step: "ship"}},
+		{
+			"begin again", "the owner begins the step charge, and has replayed the step reserve",
+			rules.Begin{Owner: "own", Step: "charge", Seen: []string{"reserve"}},
+		},
+		{"begin stranger", "a former owner begins a step", rules.Begin{Owner: "old", Step: "charge"}},
+		{"complete", "completion by the owner", rules.Complete{Owner: "own", Result: res}},
+		{"complete stranger", "completion by a former owner", rules.Complete{Owner: "old", Result: res}},
+		{"fail", "Permanent, by the owner", rules.Fail{Owner: "own", Reason: "refused"}},
+		{
+			"fail declined", "Permanent, by the owner, whose step charge was declined",
+			rules.Fail{Owner: "own", Reason: "refused", Ends: declined},
+		},
+		{"fail stranger", "Permanent, by a former owner", rules.Fail{Owner: "old", Reason: "refused"}},
+		{
+			"release error", "a plain error or panic of the owner's handler, another try in a minute",
+			release("own", rules.CausePlainError),
+		},
+		{"release not begun", "the same, and the step charge had no effect", func() rules.Release {
+			r := release("own", rules.CausePlainError)
+			r.Ends = notBegun
+			return r
+		}()},
+		{"release not committed", "NotCommitted, by the owner", release("own", rules.CauseNotCommitted)},
+		{"release drain", "a plain error of the owner's handler, whose worker stops", draining(rules.CausePlainError)},
+		{
+			"release drain not committed", "NotCommitted, by the owner, whose worker stops",
+			draining(rules.CauseNotCommitted),
+		},
+		{"release never started", "the owner's handler was never started", release("own", rules.CauseNeverStarted)},
+		{
+			"release given up", "the owner cancels a claim that got no response",
+			release("own", rules.CauseGivenUp),
+		},
+		{"release stranger", "a plain error of a former owner", release("old", rules.CausePlainError)},
+		{"given up, absence expected", "a cancelled claim that expected no record", givenUp("")},
+		{"given up, revision expected", "a cancelled claim that expected the current revision", givenUp("r1")},
+		{"given up, other revision", "a cancelled claim that expected an older revision", givenUp("r0")},
+		{"suspect", "Unknown, by the owner", rules.Suspect{Owner: "own", Reason: "reset"}},
+		{
+			"suspect drain", "Unknown, by the owner, whose worker stops",
+			rules.Suspect{Owner: "own", Reason: "reset", Draining: true},
+		},
+		{"suspect stranger", "Unknown, by a former owner", rules.Suspect{Owner: "old", Reason: "reset"}},
+		{"take", "a LookUp reconciler takes a one-minute lease", rules.Take{Token: "new", For: time.Minute}},
+		{
+			"take voids", "a Void reconciler takes a one-minute lease",
+			rules.Take{Token: "new", For: time.Minute, Voids: true},
+		},
+		{
+			"take again", "the same reconciler repeats its take",
+			rules.Take{Token: "rec", For: time.Minute, Voids: true},
+		},
+		{"resolve completed", "the leasing reconciler: committed", reconciler(store.StateCompleted, false)},
+		{"resolve retryable", "the same: not committed", reconciler(store.StateRetryable, false)},
+		{"resolve failed", "the same: failed, without a void", reconciler(store.StateFailed, false)},
+		{"resolve voided", "the same, after a void: not committed", reconciler(store.StateRetryable, true)},
+		{"resolve voided failed", "the same, after a void: failed", reconciler(store.StateFailed, true)},
+		{"resolve unknown", "the same: no verdict", reconciler(store.StateUnknown, true)},
+		{
+			"resolve stranger", "a reconciler without the lease: not committed",
+			rules.Resolve{Token: "old", To: store.StateRetryable, Voided: true},
+		},
+		{"resolve nobody", "no reconciler and no operator", rules.Resolve{To: store.StateRetryable, Voided: true}},
+		{"operator completed", "an operator: committed", operator(store.StateCompleted)},
+		{"operator retryable", "an operator: not committed", operator(store.StateRetryable)},
+		{"operator failed", "an operator: failed", operator(store.StateFailed)},
+		{"operator unknown", "an operator: no verdict", operator(store.StateUnknown)},
+		{"dispatched", "the messages of the owner's run were sent", rules.Dispatched{Owner: "own", Epoch: 1}},
+		{"dispatched before", "the messages of an earlier run were sent", rules.Dispatched{Owner: "own"}},
+		{
+			"dispatched stranger", "the messages of a former owner's run were sent",
+			rules.Dispatched{Owner: "old", Epoch: 1},
+		},
+		{
+			"override allow-retry", "an operator lets it run again, whatever the record says",
+			override(rules.ActionAllowRetry),
+		},
+		{"override forget", "an operator lets another request use the key", override(rules.ActionForget)},
+		{"override dismiss", "an operator takes it off the list", override(rules.ActionDismiss)},
+	}
+}
+
+func resultFor(to store.State, res *store.Result) *store.Result {
+	if to == store.StateCompleted {
+		return res
+	}
+	return nil
+}
+
+// groups are names for events that often share a cell.
+var groups = map[string]string{
+	// No record but a completed one has messages to send.
+	"former owners": "renew stranger; begin stranger; fail stranger; release stranger; suspect stranger; " +
+		"dispatched; dispatched before; dispatched stranger",
+	"beats":    "renew; renew not begun; begin; begin again",
+	"failures": "fail; fail declined",
+	"releases": "release error; release not begun; release not committed; release drain; " +
+		"release drain not committed; release never started; release given up",
+	"takes": "take; take voids; take again",
+	"answers": "resolve completed; resolve retryable; resolve failed; resolve voided; " +
+		"resolve voided failed; resolve unknown; resolve stranger; resolve nobody",
+	"operator's answers": "operator completed; operator retryable; operator failed; operator unknown",
+	"overrides":          "override allow-retry; override forget; override dismiss",
+}

@@ -1,0 +1,206 @@
+package rules
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/enum"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Rules are the settings that [Rules.Step] needs. dedupe.Config has their defaults.
+type Rules struct {
+	Window           time.Duration // how long an outcome is remembered
+	Lease            time.Duration // how long an owner is presumed alive after its last write
+	SkewMargin       time.Duration // how far two clocks may differ
+	AttemptBound     int           // attempts before an operation is exhausted
+	AttentionAfter   time.Duration // how long a retryable record waits before it is on the attention list
+	DownstreamMemory time.Duration // how long the provider recognises a downstream key; 0: keys are not relied on
+}
+
+// A Decision is the result of [Rules.Step]. Its record is shared: to change it, clone it first.
+type Decision struct {
+	Next       *store.Record // what the record becomes; equal to the present one if Write is false
+	Outcome    Outcome       // what the caller is told
+	Write      bool          // Next must be written, provided that the stored record is unchanged
+	RetryAfter time.Duration // for OutcomeBusy: the rest of the other owner's lease, plus the skew margin
+	Note       Note
+	Why        string    // why the event was refused, and what to do: see [Decision.Refusal]
+	Until      time.Time // when to try a refused event again, if that is known
+}
+
+// Step is the state machine: it decides what an event does to a record. It holds every rule, does no I/O and reads no
+// clock. The caller gives Next a new revision before writing it.
+//
+// rec is the stored record, or a zero Record with only its Key. Step does not change it.
+func (r Rules) Step(rec *store.Record, ev Event, now time.Time) Decision {
+	m := machine{Rules: r, rec: rec, now: now.UTC().Truncate(time.Millisecond)}
+	switch e := ev.(type) {
+	case Claim:
+		return m.claim(e).by(e.MessageID)
+	case Renew:
+		return m.renew(e)
+	case Begin:
+		return m.begin(e)
+	case Complete:
+		return m.complete(e)
+	case Fail:
+		return m.fail(e).by(e.MessageID)
+	case Release:
+		return m.release(e).by(e.MessageID)
+	case Suspect:
+		return m.suspect(e)
+	case Take:
+		return m.take(e)
+	case Resolve:
+		return m.resolve(e)
+	case Override:
+		return m.override(e)
+	case Dispatched:
+		return m.dispatched(e)
+	}
+	return m.refuse("there is no such event")
+}
+
+// by remembers which message used up the attempts, in case its worker dies before the message is deleted.
+func (d Decision) by(messageID string) Decision {
+	if d.Write && d.Outcome == OutcomeExhausted {
+		d.Next.ExhaustedBy = messageID
+	}
+	return d
+}
+
+// ExpiredAt reports whether a record has expired. An expired record counts as absent.
+func (r Rules) ExpiredAt(rec store.Record, now time.Time) bool {
+	return rec.State != store.StateAbsent && store.AbsentAt(r.AbsenceTime(now)).Met(rec)
+}
+
+// AbsenceTime returns the time that a claim passes to [store.AbsentAt]. The skew margin is added when ExpiresAt is
+// written and subtracted here, so that neither a fast nor a slow clock ends a window early.
+func (r Rules) AbsenceTime(now time.Time) time.Time { return now.Add(-r.SkewMargin) }
+
+// machine is one call of Step. It never changes rec. Its helpers change the clone called next in place.
+type machine struct {
+	Rules
+
+	rec *store.Record
+	now time.Time
+}
+
+func (m *machine) stay(o Outcome) Decision { return Decision{Next: m.rec, Outcome: o} }
+
+func (m *machine) refuse(why string) Decision {
+	return Decision{Next: m.rec, Outcome: OutcomeRefused, Why: why}
+}
+
+func (m *machine) refuseUntil(t time.Time, why string) Decision {
+	d := m.refuse(why)
+	d.Until = t.Add(m.SkewMargin)
+	return d
+}
+
+func (m *machine) write(next *store.Record, o Outcome) Decision {
+	next.Schema = store.SchemaVersion
+	d := Decision{Next: next, Outcome: o, Write: true}
+	if added := next.NeedsAttention &^ m.rec.NeedsAttention; added&store.AttentionRefused != 0 {
+		d.Note = NoteLongRefused
+	}
+	return d
+}
+
+func (m *machine) absent() bool {
+	return store.AbsentAt(m.AbsenceTime(m.now)).Met(*m.rec)
+}
+
+func (m *machine) owns(owner string) bool { return owner != "" && owner == m.rec.Owner }
+
+// leaseOver allows for the skew margin, because the owner's clock may be slow.
+func (m *machine) leaseOver() bool {
+	return m.rec.State == store.StateInProgress && m.now.After(m.rec.LockedUntil.Add(m.SkewMargin))
+}
+
+// rerunAllowed reports whether an interrupted attempt may be repeated. The record's mode decides, not the caller's, so
+// that deploying a looser mode repeats nothing.
+func rerunAllowed(rec *store.Record) bool {
+	return rec.Mode == store.Rerun || rec.Mode == store.RerunUnlessBegun && !hasOpen(rec)
+}
+
+// hidesEffects reports whether an attempt that may be repeated can have had an effect beyond its finished steps.
+// If it skips its first mark, a record without marks says nothing.
+func hidesEffects(rec *store.Record) bool {
+	return rec.Mode == store.Rerun && (hasOpen(rec) || len(rec.Marks) == 0 && skipsFirstMark(rec))
+}
+
+// after returns a future time, to the millisecond. It adds the durations one by one, because their sum may overflow.
+func (m *machine) after(ds ...time.Duration) time.Time {
+	t := m.now
+	for _, d := range ds {
+		t = t.Add(d)
+	}
+	return t.Truncate(time.Millisecond)
+}
+
+func clone(r *store.Record) *store.Record {
+	c := new(store.Record)
+	store.CopyRecord(c, r)
+	return c
+}
+
+// ErrRefused means that the record's state does not allow the event.
+var ErrRefused = errors.New("refused by the record's state")
+
+// Refusal returns an error that wraps [ErrRefused] and says why the event was refused, or nil if it was not.
+func (d Decision) Refusal() error {
+	why := d.Why
+	if why == "" {
+		return nil
+	}
+	if !d.Until.IsZero() {
+		why += " until " + d.Until.UTC().Format(time.RFC3339) + "; come back then"
+	}
+	return fmt.Errorf("%w %s: %s", ErrRefused, d.Next.State, why)
+}
+
+// Outcome is the rules' answer to an event.
+type Outcome uint8
+
+// Outcomes.
+const (
+	OutcomeClaimed   Outcome = iota + 1 // the caller owns the operation and is to run it
+	OutcomeReplay                       // completed: answer from the stored result
+	OutcomeFailed                       // failed: answer from the stored failure
+	OutcomeBusy                         // another owner is presumed alive
+	OutcomePending                      // unknown: to be reconciled
+	OutcomeExhausted                    // out of attempts: dead-letter it; operators see it listed
+	OutcomeMismatch                     // same key, other request or role: refused for good
+	OutcomeApplied                      // the event was recorded
+	OutcomeRepeated                     // it had been recorded before; nothing to do
+	OutcomeLost                         // the record is not the caller's (any more)
+	OutcomeRefused                      // the record's state does not allow it
+)
+
+// String gives the outcome's name as documented.
+func (o Outcome) String() string {
+	return enum.Name(o-1, "claimed", "replay", "failed", "busy", "pending", "exhausted", "mismatch",
+		"applied", "repeated", "lost", "refused")
+}
+
+// A Note reports an incident, in addition to the outcome.
+type Note uint8
+
+// Notes are bit flags.
+const (
+	// NoteAbandoned means that a lease expired without an outcome.
+	NoteAbandoned Note = 1 << iota
+	// NoteContradicted means that the owner's late outcome differs from how the record was resolved.
+	NoteContradicted
+	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
+	NoteEffectByLostOwner
+	// NoteNothingBegun means that a handler completed without a step, although its recovery protects only steps.
+	NoteNothingBegun
+	// NoteForsaken means that no message came to run a retryable operation again.
+	NoteForsaken
+	// NoteLongRefused means that an operation has joined the attention list, because it was refused for four hours.
+	NoteLongRefused
+)

@@ -1,0 +1,399 @@
+package awstest_test
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+)
+
+type values = map[string]types.MessageAttributeValue
+
+func text(s string) types.MessageAttributeValue { return value("String", s) }
+
+func value(kind, s string) types.MessageAttributeValue {
+	return types.MessageAttributeValue{DataType: &kind, StringValue: &s}
+}
+
+func binary(b []byte) types.MessageAttributeValue {
+	return types.MessageAttributeValue{DataType: aws.String("Binary"), BinaryValue: b}
+}
+
+func with(attributes values) func(*sqs.SendMessageInput) {
+	return func(in *sqs.SendMessageInput) { in.MessageAttributes = attributes }
+}
+
+// The digest of AWS's documented algorithm for one attribute {a: String "b"}, worked out by hand: length and bytes of
+// name and type, 1, length and bytes of the value.
+func TestDigestOfAttributesIsAWSs(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	q := r.queue("q")
+	sent := r.send(q, "m", with(values{"a": text("b")}))
+	if got, want := aws.ToString(sent.MD5OfMessageAttributes),
+		md5Of("\x00\x00\x00\x01a\x00\x00\x00\x06String\x01\x00\x00\x00\x01b"); got != want {
+		t.Errorf("got digest %s, want %s", got, want)
+	}
+	sent = r.send(q, "m", with(values{"b": binary([]byte("x")), "a": value("Number.n", "7")}))
+	want := md5Of(
+		"\x00\x00\x00\x01a\x00\x00\x00\x08Number.n\x01\x00\x00\x00\x017" +
+			"\x00\x00\x00\x01b\x00\x00\x00\x06Binary\x02\x00\x00\x00\x01x")
+	if got := aws.ToString(sent.MD5OfMessageAttributes); got != want {
+		t.Errorf("got digest %s, want %s", got, want)
+	}
+}
+
+func TestAttributesAreReturnedWhenAskedFor(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]string{
+		"": "", "All": "key kind trace.id trace.span", ".*": "key kind trace.id trace.span",
+		"key": "key", "trace.*": "trace.id trace.span",
+		"trace": "", "ke": "", "key,trace.id": "key trace.id", "none": "",
+	} {
+		t.Run("names "+name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t)
+			q := r.queue("q")
+			r.send(q, "m",
+				with(values{"key": text("1"), "kind": text("2"), "trace.id": text("3"), "trace.span": text("4")}))
+			var names []string
+			if name != "" {
+				names = strings.Split(name, ",")
+			}
+			m := r.one(q, func(in *sqs.ReceiveMessageInput) {
+				in.MessageAttributeNames, in.MessageSystemAttributeNames = names, nil
+			})
+			got := strings.Join(slices.Sorted(maps.Keys(m.MessageAttributes)), " ")
+			if got != want || len(m.Attributes) != 0 {
+				t.Errorf("got attributes %q and system attributes %v, want %q and none", got, m.Attributes, want)
+			}
+			if (m.MD5OfMessageAttributes != nil) != (want != "") {
+				t.Errorf("got digest %v of %q", m.MD5OfMessageAttributes, want)
+			}
+		})
+	}
+}
+
+func TestSystemAttributes(t *testing.T) {
+	bubble(t, func(r *rig) {
+		q := r.queue("q", "VisibilityTimeout", "0")
+		r.send(q, "m", func(in *sqs.SendMessageInput) {
+			in.MessageGroupId = aws.String("tenant-1")
+			in.MessageSystemAttributes = map[string]types.MessageSystemAttributeValue{
+				"AWSTraceHeader": {DataType: aws.String("String"), StringValue: aws.String("Root=1")},
+			}
+		})
+		all := r.one(q).Attributes
+		// The bubble's clock starts at midnight UTC 2000-01-01.
+		want := map[string]string{
+			"SenderId": "000000000000", "SentTimestamp": "946684800000", "ApproximateReceiveCount": "1",
+			"ApproximateFirstReceiveTimestamp": "946684800000",
+			"AWSTraceHeader":                   "Root=1", "MessageGroupId": "tenant-1",
+		}
+		if !maps.Equal(all, want) {
+			r.Errorf("got %v, want %v", all, want)
+		}
+		one := r.one(q, func(in *sqs.ReceiveMessageInput) {
+			in.MessageSystemAttributeNames = []types.MessageSystemAttributeName{"ApproximateReceiveCount"}
+		}).Attributes
+		if !maps.Equal(one, pairs("ApproximateReceiveCount", "2")) {
+			r.Errorf("got %v, want the count that was asked for", one)
+		}
+		old := r.one(q, func(in *sqs.ReceiveMessageInput) {
+			in.MessageSystemAttributeNames = nil
+			in.AttributeNames = []types.QueueAttributeName{"SentTimestamp"} //nolint:staticcheck // older clients use it
+		}).Attributes
+		if !maps.Equal(old, pairs("SentTimestamp", "946684800000")) {
+			r.Errorf("got %v, want the time that was asked for by the older parameter", old)
+		}
+		_, err := r.tryReceive(r.Context(), q, func(in *sqs.ReceiveMessageInput) {
+			in.MessageSystemAttributeNames = []types.MessageSystemAttributeName{"Sender"}
+		})
+		typed[*types.InvalidAttributeName](r.T, err)
+	})
+}
+
+func TestAttributesRefused(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	q := r.queue("q")
+	for name, attributes := range map[string]values{
+		"empty name":             {"": text("x")},
+		"space":                  {"a b": text("x")},
+		"dot first":              {".a": text("x")},
+		"dot last":               {"a.": text("x")},
+		"two dots":               {"a..b": text("x")},
+		"AWS's prefix":           {"AWS.x": text("x")},
+		"Amazon's prefix":        {"amazon.x": text("x")},
+		"long name":              {strings.Repeat("a", 257): text("x")},
+		"type":                   {"a": value("Text", "x")},
+		"type like a known one":  {"a": value("Strings", "x")},
+		"empty value":            {"a": text("")},
+		"empty binary":           {"a": binary([]byte{})},
+		"not a number":           {"a": value("Number", "12a")},
+		"39 digits":              {"a": value("Number", strings.Repeat("1", 39))},
+		"control character":      {"a": text("\x02")},
+		"text in binary":         {"a": value("Binary", "x")},
+		"number without a digit": {"a": value("Number", "-.")},
+	} {
+		_, err := r.trySend(q, "m", with(attributes))
+		coded(t, err, "InvalidParameterValue", "")
+		if err == nil {
+			t.Errorf("%s was accepted", name)
+		}
+	}
+	many := values{}
+	for i := range 11 {
+		many[fmt.Sprint("a", i)] = text("x")
+	}
+	_, err := r.trySend(q, "m", with(many))
+	coded(t, err, "InvalidParameterValue", "[11]")
+	r.wantCounts(q, "0/0/0")
+	delete(many, "a0")
+	r.send(q, "m", with(many)) // ten may be
+	r.send(q, "m", with(values{strings.Repeat("a", 256): text("x"), "A_b-c.9": value("Number", "+.5e-3")}))
+	r.send(q, "m", with(values{"a": value("Number", "000"+strings.Repeat("1", 38))}))
+	for _, system := range []map[string]types.MessageSystemAttributeValue{
+		{"Other": {DataType: aws.String("String"), StringValue: aws.String("x")}},
+		{"AWSTraceHeader": {DataType: aws.String("Number"), StringValue: aws.String("1")}},
+	} {
+		_, err := r.trySend(q, "m", func(in *sqs.SendMessageInput) { in.MessageSystemAttributes = system })
+		coded(t, err, "InvalidParameterValue", "AWSTraceHeader")
+	}
+}
+
+func (r *rig) sendBatch(
+	url string, entries ...types.SendMessageBatchRequestEntry,
+) (*sqs.SendMessageBatchOutput, error) {
+	return r.sqs.SendMessageBatch(r.Context(), &sqs.SendMessageBatchInput{QueueUrl: &url, Entries: entries})
+}
+
+func entry(id, body string) types.SendMessageBatchRequestEntry {
+	return types.SendMessageBatchRequestEntry{Id: &id, MessageBody: &body}
+}
+
+// entries have the ids and bodies 0, 1, 2 and so on.
+func entries(n int) []types.SendMessageBatchRequestEntry {
+	var out []types.SendMessageBatchRequestEntry
+	for i := range n {
+		out = append(out, entry(strconv.Itoa(i), strconv.Itoa(i)))
+	}
+	return out
+}
+
+// failures are id:code:sender's fault.
+func failures(list []types.BatchResultErrorEntry) string {
+	var out []string
+	for _, f := range list {
+		out = append(out, *f.Id+":"+*f.Code+":"+strconv.FormatBool(f.SenderFault))
+	}
+	return strings.Join(out, " ")
+}
+
+func TestBatchRules(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	q := r.queue("q")
+	_, err := r.sendBatch(q, []types.SendMessageBatchRequestEntry{}...)
+	typed[*types.EmptyBatchRequest](t, err)
+	_, err = r.sendBatch(q, entries(11)...)
+	typed[*types.TooManyEntriesInBatchRequest](t, err)
+	_, err = r.sendBatch(q, entry("a", "1"), entry("a", "2"))
+	typed[*types.BatchEntryIdsNotDistinct](t, err)
+	for _, id := range []string{"", "a b", "a.b", "é", strings.Repeat("a", 81)} {
+		_, err = r.sendBatch(q, entry(id, "1"))
+		typed[*types.InvalidBatchEntryId](t, err)
+	}
+	half := strings.Repeat("x", 1<<19)
+	_, err = r.sendBatch(q, entry("a", half), entry("b", half), entry("c", "x"))
+	typed[*types.BatchRequestTooLong](t, err)
+	_, err = r.sendBatch(r.queue("gone")+"x", entry("a", "1"))
+	typed[*types.QueueDoesNotExist](t, err)
+	r.wantCounts(q, "0/0/0") // a refused batch sends nothing
+	if _, err := r.sendBatch(q, entry("a", half), entry(strings.Repeat("b", 80), half)); err != nil {
+		t.Errorf("a batch of 1 MiB: %v", err)
+	}
+}
+
+func TestSendBatchFailsInPart(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	q := r.queue("q")
+	out, err := r.sendBatch(q, entry("a", "1"), entry("b", "\x01"), entry("c", ""), entry("d", "4"))
+	r.must(err)
+	if got, want := failures(out.Failed), "b:InvalidMessageContents:true c:MissingParameter:true"; got != want {
+		t.Errorf("got failures %s, want %s", got, want)
+	}
+	if len(out.Successful) != 2 || *out.Successful[0].Id != "a" || *out.Successful[1].Id != "d" {
+		t.Errorf("got successes %v, want a and d", out.Successful)
+	}
+	r.wantBodies(r.receive(q), "1", "4")
+}
+
+func TestSendBatchTakesDelaysAndAttributesOfEachEntry(t *testing.T) {
+	bubble(t, func(r *rig) {
+		q := r.queue("q")
+		late := entry("late", "late")
+		late.DelaySeconds = 30
+		keyed := entry("keyed", "keyed")
+		keyed.MessageAttributes = map[string]types.MessageAttributeValue{"k": text("v")}
+		out, err := r.sendBatch(q, late, keyed)
+		r.must(err)
+		for i, s := range out.Successful {
+			if (s.MD5OfMessageAttributes != nil) != (i == 1) {
+				r.Errorf("entry %s: got attributes' digest %v", *s.Id, s.MD5OfMessageAttributes)
+			}
+		}
+		if m := r.one(q); *m.MessageAttributes["k"].StringValue != "v" || *m.MessageId != *out.Successful[1].MessageId {
+			r.Errorf("got %v, want the keyed message %v", m, out.Successful[1])
+		}
+		time.Sleep(30 * time.Second)
+		r.wantBodies(r.receive(q, atMost(1)), "late")
+	})
+}
+
+func TestChangeVisibilityBatchFailsInPart(t *testing.T) {
+	bubble(t, func(r *rig) {
+		q := r.queue("q")
+		_, err := r.sendBatch(q, entries(3)...)
+		r.must(err)
+		got := r.receive(q, hiddenFor(10))
+		r.must(r.delete(q, got[1].ReceiptHandle))
+		change := func(id string, handle *string, seconds int32) types.ChangeMessageVisibilityBatchRequestEntry {
+			return types.ChangeMessageVisibilityBatchRequestEntry{
+				Id: &id, ReceiptHandle: handle, VisibilityTimeout: seconds,
+			}
+		}
+		time.Sleep(time.Second)
+		out, err := r.sqs.ChangeMessageVisibilityBatch(r.Context(), &sqs.ChangeMessageVisibilityBatchInput{
+			QueueUrl: &q,
+			Entries: []types.ChangeMessageVisibilityBatchRequestEntry{
+				change("a", got[0].ReceiptHandle, 100), change("b", got[1].ReceiptHandle, 100),
+				change("c", aws.String("garbage"), 100), change("d", got[2].ReceiptHandle, 43200),
+			},
+		})
+		r.must(err)
+		want := "b:InvalidParameterValue:true c:ReceiptHandleIsInvalid:true d:InvalidParameterValue:true"
+		if got := failures(out.Failed); got != want {
+			r.Errorf("got failures %s, want %s", got, want)
+		}
+		if len(out.Successful) != 1 || *out.Successful[0].Id != "a" {
+			r.Errorf("got successes %v, want a", out.Successful)
+		}
+		time.Sleep(9 * time.Second)
+		r.wantBodies(r.receive(q), "2") // its change was refused, that of 0 was not
+	})
+}
+
+const mebibyte = 1 << 20
+
+func TestSizeOfAMessage(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	q := r.queue("q")
+	r.send(q, strings.Repeat("x", mebibyte))
+	_, err := r.trySend(q, strings.Repeat("x", mebibyte+1))
+	coded(t, err, "InvalidParameterValue", "shorter than 1048576 bytes")
+	// Name, type and value count: 1 + 6 + 3 bytes.
+	r.send(q, strings.Repeat("x", mebibyte-10), with(values{"a": text("bcd")}))
+	_, err = r.trySend(q, strings.Repeat("x", mebibyte-9), with(values{"a": text("bcd")}))
+	coded(t, err, "InvalidParameterValue", "shorter than")
+	// Bytes count, not characters.
+	_, err = r.trySend(q, strings.Repeat("é", mebibyte/2+1))
+	coded(t, err, "InvalidParameterValue", "shorter than")
+
+	small := r.queue("small", "MaximumMessageSize", "1024")
+	r.send(small, strings.Repeat("x", 1024))
+	_, err = r.trySend(small, strings.Repeat("x", 1025))
+	coded(t, err, "InvalidParameterValue", "shorter than 1024 bytes")
+}
+
+func TestLimitsOfAReceive(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	q := r.queue("q")
+	for range 12 {
+		r.send(q, "m")
+	}
+	for name, change := range map[string]receiving{
+		"MaxNumberOfMessages 11":  atMost(11),
+		"MaxNumberOfMessages -1":  atMost(-1),
+		"WaitTimeSeconds 21":      longPoll(21),
+		"WaitTimeSeconds -1":      longPoll(-1),
+		"VisibilityTimeout 43201": hiddenFor(43201),
+		"VisibilityTimeout -1":    hiddenFor(-1),
+	} {
+		_, err := r.tryReceive(t.Context(), q, change)
+		parameter, v, _ := strings.Cut(name, " ")
+		coded(t, err, "InvalidParameterValue", "Value "+v+" for parameter "+parameter)
+	}
+	if got := r.receive(q, atMost(0)); len(got) != 1 { // the SDK leaves 0 out; one is the default
+		t.Errorf("got %d messages by default, want 1", len(got))
+	}
+	if got := r.receive(q); len(got) != 10 {
+		t.Errorf("got %d messages, want 10", len(got))
+	}
+}
+
+func delayed(seconds int32) func(*sqs.SendMessageInput) {
+	return func(in *sqs.SendMessageInput) { in.DelaySeconds = seconds }
+}
+
+func TestDelay(t *testing.T) {
+	bubble(t, func(r *rig) {
+		q := r.queue("q", "DelaySeconds", "60")
+		r.send(q, "queue's")
+		r.send(q, "own", delayed(900))
+		r.wantCounts(q, "0/0/2")
+		time.Sleep(59 * time.Second)
+		r.wantBodies(r.receive(q))
+		time.Sleep(time.Second)
+		r.wantBodies(r.receive(q), "queue's")
+		r.wantCounts(q, "0/1/1")
+		time.Sleep(14 * time.Minute)
+		r.wantBodies(r.receive(q), "queue's", "own")
+		for _, seconds := range []int32{901, -1} {
+			_, err := r.trySend(q, "m", delayed(seconds))
+			coded(r.T, err, "InvalidParameterValue", "Value "+strconv.Itoa(int(seconds))+" for parameter DelaySeconds")
+		}
+	})
+}
+
+func TestRetention(t *testing.T) {
+	bubble(t, func(r *rig) {
+		q := r.queue("q", "MessageRetentionPeriod", "3600", "VisibilityTimeout", "43200")
+		r.send(q, "in flight")
+		m := r.one(q)
+		r.send(q, "visible")
+		time.Sleep(time.Hour - time.Second)
+		r.send(q, "younger")
+		r.wantCounts(q, "2/1/0")
+		time.Sleep(time.Second)
+		r.wantCounts(q, "1/0/0")
+		r.wantBodies(r.receive(q, hiddenFor(1)), "younger")
+		coded(r.T, r.hide(q, m.ReceiptHandle, 1), "InvalidParameterValue", "does not exist")
+		r.must(r.delete(q, m.ReceiptHandle))
+		// It applies to what is in the queue already.
+		r.must(r.setAttributes(q, "MessageRetentionPeriod", "60"))
+		time.Sleep(59 * time.Second)
+		r.wantBodies(r.receive(q))
+	})
+}
+
+func TestRetentionByDefaultIsFourDays(t *testing.T) {
+	bubble(t, func(r *rig) {
+		q := r.queue("q")
+		r.send(q, "m")
+		time.Sleep(4*24*time.Hour - time.Second)
+		r.one(q, hiddenFor(0))
+		time.Sleep(time.Second)
+		r.wantBodies(r.receive(q))
+	})
+}

@@ -1,0 +1,232 @@
+package costs_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/audit"
+	auditdynamo "github.com/claimonce/claimonce/ops/audit/dynamo"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// apart are the paths that write beside a record, or read beside the list.
+func apart() []path {
+	return []path{
+		{
+			"operation that commits two small items of yours",
+			transactional, runs(books),
+			cost{requests: 2, write: 7},
+		},
+		{
+			"the same if your condition fails: claim, refusal, read, failure",
+			func(r *rig) { transactional(r); r.taken() }, runs(books),
+			cost{requests: 4, write: 8, read: 1},
+		},
+		{"operation with a result of 300 KiB, kept by a blob store", toBlobs, runs(huge), cost{requests: 2, write: 2}},
+		{
+			"duplicate of that, result read", func(r *rig) { toBlobs(r); _ = r.do(1, huge) },
+			runs(huge),
+			cost{requests: 1, write: 1},
+		},
+		{
+			"reconciler: scan of 1,000 finished records of 0.5 KiB, plus the two lists",
+			settled, scans,
+			cost{requests: 288, read: 144},
+		},
+	}
+}
+
+func (r *rig) withLedger(cfg dedupe.Config) {
+	cfg.Source = sourceName
+	l, err := dedupe.NewLedger(r.store, cfg)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.ledger = l
+}
+
+func transactional(r *rig) {
+	r.recovery = dedupe.AtLeastOnce()
+	r.withLedger(dedupe.Config{Transactional: true})
+}
+
+func text(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
+
+func entry(id string) types.TransactWriteItem {
+	return types.TransactWriteItem{Put: &types.Put{
+		TableName: aws.String(ownTable), Item: map[string]types.AttributeValue{"id": text(id)},
+		ConditionExpression: aws.String("attribute_not_exists(id)"),
+	}}
+}
+
+func books(_ context.Context, op *dedupe.Operation) (string, error) {
+	op.OnRejected(dedupe.Permanent)
+	return "booked", dynamo.Together(op, entry("entry"), entry("balance"))
+}
+
+// taken makes an entry that refuses the next.
+func (r *rig) taken() {
+	key := dedupe.Key{Operation: "refund", ID: "another"}
+	_, err := dedupe.Do(r.t.Context(), r.ledger, key, []byte("1"), r.recovery, books)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// shelf is a blob store in memory: what it costs is its own server's matter.
+type shelf struct {
+	mu    sync.Mutex
+	blobs map[string][]byte
+}
+
+func (s *shelf) Put(_ context.Context, id string, data []byte, _ time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.blobs[id] = bytes.Clone(data)
+	return nil
+}
+
+func (s *shelf) Get(_ context.Context, id string) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if b, ok := s.blobs[id]; ok {
+		return b, nil
+	}
+	return nil, results.ErrNoBlob
+}
+
+func toBlobs(r *rig) {
+	r.withLedger(dedupe.Config{
+		Results: ledgertest.Keeper(r.t, results.Config{Blobs: &shelf{blobs: map[string][]byte{}}}),
+	})
+}
+
+func huge(context.Context, *dedupe.Operation) (string, error) { return incompressible(300 << 10), nil }
+
+func settled(r *rig) {
+	for i := range 1000 {
+		key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("01JH%022d", i)}
+		if _, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Append(nil, i), r.recovery, small); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+}
+
+func scans(r *rig) {
+	runner, err := reconcile.New(r.ledger, "refund", r.recovery, reconcile.Config{})
+	if err == nil {
+		err = runner.RunOnce(r.t.Context())
+	}
+	if err != nil {
+		r.t.Error(err)
+	}
+}
+
+// readFirst lists the paths of a store with ReadFirst.
+func readFirst() []path {
+	return []path{
+		{
+			"operation with a small result with `ReadFirst`: read, claim, completion",
+			withReadFirst, runs(small),
+			cost{requests: 3, write: 2, read: 1},
+		},
+		{
+			"duplicate of that",
+			func(r *rig) { withReadFirst(r); _ = r.do(1, small) }, runs(small),
+			cost{requests: 1, read: 1},
+		},
+	}
+}
+
+func withReadFirst(r *rig) { r.withStore(dynamo.Config{ReadFirst: true}) }
+
+func (r *rig) withStore(cfg dynamo.Config) {
+	client := dynamodb.NewFromConfig(aws.Config{
+		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		HTTPClient: r.server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
+	})
+	var err error
+	if r.store, err = dynamo.New(client, table, cfg); err != nil {
+		r.t.Fatal(err)
+	}
+	r.withLedger(dedupe.Config{})
+}
+
+const auditTable = "trail"
+
+// audited are the paths that write or read an audit trail.
+func audited() []path {
+	return []path{
+		{
+			"operation with an audit trail: two entries, and a copy of the outcome", withTrail,
+			func(r *rig) { r.audit(small) },
+			cost{requests: 3, write: 5},
+		},
+		{
+			"the same with `Details`, two steps and 256 bytes of labels", withTrail,
+			func(r *rig) { labelled(r); r.audit(inSteps(2)) },
+			cost{requests: 5, write: 7},
+		},
+		{"console: recent work on an idle day", withTrail, readsWork, cost{requests: 16, read: 16}},
+		{"the same on a busy day, at its limit of 2,000 outcomes", busyDay, readsWork, cost{requests: 16, read: 224}},
+	}
+}
+
+func withTrail(r *rig) {
+	_, err := auditdynamo.Setup(r.t.Context(), r.tables, auditTable)
+	if err == nil {
+		r.trail, err = auditdynamo.New(r.tables, auditTable, auditdynamo.Config{})
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// audit runs an operation with a trail. The trail has details if the operation has labels.
+func (r *rig) audit(fn handler) {
+	trail, err := audit.New(r.trail, audit.Config{Details: r.labels != nil})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.withLedger(dedupe.Config{Observe: trail.Observe})
+	if err := errors.Join(r.do(1, fn), trail.Close(r.t.Context())); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// busyDay stores one real outcome 2,500 times.
+func busyDay(r *rig) {
+	withTrail(r)
+	r.audit(inSteps(1))
+	found, _, err := r.trail.Outcomes(r.t.Context(), time.Time{}, 1)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	day := slices.Repeat(found, 2500)
+	for i := range day {
+		day[i].ID = fmt.Sprintf("%0*d", len(day[i].ID), i)
+	}
+	if err := r.trail.Append(r.t.Context(), day); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func readsWork(r *rig) {
+	if _, _, err := r.trail.Outcomes(r.t.Context(), time.Now().Add(-24*time.Hour), 2000); err != nil {
+		r.t.Error(err)
+	}
+}

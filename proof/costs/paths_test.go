@@ -1,0 +1,370 @@
+package costs_test
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A path is one way through the module. before is not counted.
+type path struct {
+	name        string
+	before, run func(r *rig)
+	want        cost
+}
+
+var errDeclined = errors.New("declined")
+
+func all() []path {
+	return slices.Concat(paths(), calls(), steps(), apart(), recovery(), readFirst(), audited())
+}
+
+func paths() []path {
+	return []path{
+		{"operation with a small result: claim, completion", nil, runs(small), cost{requests: 2, write: 2}},
+		{"the same with one step", nil, runs(inSteps(1)), cost{requests: 3, write: 3}},
+		{"duplicate after completion", runs(small), runs(small), cost{requests: 1, write: 1}},
+		{"operation, and one duplicate while it runs", nil, func(r *rig) { r.busy() }, cost{requests: 3, write: 3}},
+		{"reused key", runs(small), func(r *rig) { _ = r.do(2, small) }, cost{requests: 1, write: 1}},
+		{"permanent failure: claim, failure", nil, runs(declined), cost{requests: 2, write: 2}},
+		{"duplicate after failure", runs(declined), runs(declined), cost{requests: 1, write: 1}},
+		{"failed attempt: claim, release", nil, runs(unreached), cost{requests: 2, write: 2}},
+		{
+			"attempt after a release: claim in two requests, completion",
+			runs(unreached), runs(small),
+			cost{requests: 3, write: 3},
+		},
+		{
+			"first refusal in an outage: claim, release, index entry",
+			nil, runs(refused),
+			cost{requests: 2, write: 3, index: 1},
+		},
+		{"each further refusal", runs(refused), runs(refused), cost{requests: 3, write: 3}},
+		{
+			"success after refusals: claim in two requests, completion, index entry removed",
+			runs(refused), runs(small),
+			cost{requests: 3, write: 4, index: 1},
+		},
+		{
+			"outcome unknown: claim, step, outcome, index entry",
+			nil, runs(lost),
+			cost{requests: 3, write: 4, index: 1},
+		},
+		{
+			"operation with three messages to a standard queue", nil,
+			func(r *rig) { _ = r.do(1, sends(r.standard)) },
+			cost{requests: 3, write: 3, sqs: 1},
+		},
+		{
+			"operation with three messages to a group of a FIFO queue", nil,
+			func(r *rig) { _ = r.do(1, sends(r.fifo)) },
+			cost{requests: 3, write: 3, sqs: 3},
+		},
+		{"operation with a result of 10 KiB", nil, runs(large), cost{requests: 2, write: 12}},
+		{"duplicate of that, result read", runs(large), runs(large), cost{requests: 1, write: 11}},
+		{
+			"operation with a result of 10 KiB that sends a message", nil,
+			func(r *rig) { _ = r.do(1, largeAndSends(r.standard)) },
+			cost{requests: 3, write: 23, sqs: 1},
+		},
+	}
+}
+
+func runs(fn handler) func(*rig) { return func(r *rig) { _ = r.do(1, fn) } }
+
+func small(context.Context, *dedupe.Operation) (string, error) { return "re_1", nil }
+
+func declined(context.Context, *dedupe.Operation) (string, error) {
+	return "", dedupe.Permanent(errDeclined)
+}
+
+func unreached(context.Context, *dedupe.Operation) (string, error) {
+	return "", dedupe.NotCommitted(errDeclined)
+}
+
+func refused(context.Context, *dedupe.Operation) (string, error) {
+	return "", dedupe.Unavailable(errDeclined)
+}
+
+func lost(ctx context.Context, op *dedupe.Operation) (string, error) {
+	return dedupe.Step(ctx, op, "charge", func(context.Context, string) (string, error) { return "", errDeclined })
+}
+
+// busy runs a duplicate inside the first run.
+func (r *rig) busy() {
+	_ = r.do(1, func(context.Context, *dedupe.Operation) (string, error) {
+		_ = r.do(1, small)
+		return "re_1", nil
+	})
+}
+
+func sends(to string) handler {
+	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		for range 3 {
+			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: to, Group: "g", Body: []byte(`"paid"`)}); err != nil {
+				return "", err
+			}
+		}
+		return "re_1", nil
+	}
+}
+
+// large is a result that compression does not make much smaller.
+func large(context.Context, *dedupe.Operation) (string, error) {
+	return incompressible(10 << 10), nil
+}
+
+func largeAndSends(to string) handler {
+	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return incompressible(10 << 10), outbox.Send(ctx, op, dedupe.Outgoing{To: to, Body: []byte(`"paid"`)})
+	}
+}
+
+func incompressible(n int) string {
+	g := rand.NewChaCha8([32]byte{1})
+	b := make([]byte, n)
+	_, _ = g.Read(b)
+	return base64.StdEncoding.EncodeToString(b)
+}
+
+// recovery are the paths of what went wrong, and of what takes long.
+func recovery() []path {
+	return []path{
+		{"operation that takes 25 s: claim, renewal, completion", nil, runs(slow), cost{requests: 3, write: 3}},
+		{
+			"key whose record has expired: claim, completion",
+			func(r *rig) { _ = r.do(1, small); time.Sleep(30 * 24 * time.Hour) },
+			runs(small),
+			cost{requests: 2, write: 2},
+		},
+		{
+			"takeover after a crash: claim in two requests, completion",
+			dies, runs(small),
+			cost{requests: 3, write: 3},
+		},
+		{
+			"reconciler: empty lists of attention and of unsent messages", runs(small),
+			asks(undecided),
+			cost{requests: 32, read: 16},
+		},
+		{
+			"the same with one record, still unknown", lostLongAgo,
+			asks(undecided),
+			cost{requests: 34, write: 1, read: 17},
+		},
+		{
+			"the same, a `Call` that is found and completed", callLostLongAgo, asks(found),
+			cost{requests: 35, write: 3, read: 17, index: 1},
+		},
+		{
+			"the same, a step that is found, so its handler can go on", lostLongAgo, asks(found),
+			cost{requests: 35, write: 4, read: 17, index: 2},
+		},
+		{
+			"the same, not found", lostLongAgo, asks(notFound),
+			cost{requests: 35, write: 4, read: 17, index: 2},
+		},
+	}
+}
+
+func slow(context.Context, *dedupe.Operation) (string, error) {
+	time.Sleep(25 * time.Second)
+	return "re_1", nil
+}
+
+// dies is a claim of which nothing is heard again.
+func dies(r *rig) {
+	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
+	l := ledgertest.Engine(ledgertest.NewLedger(r.t, r.store, r.recovery, dedupe.Config{Source: sourceName}))
+	req, err := l.Request(key, []byte(`{"amount":1}`))
+	if err == nil {
+		_, err = l.Claim(r.t.Context(), req)
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	time.Sleep(2 * time.Minute)
+}
+
+func lostLongAgo(r *rig) {
+	_ = r.do(1, lost)
+	time.Sleep(10 * time.Minute)
+}
+
+// lookUp asks find about the step "charge" and its rounds, and about the Call "refund".
+func lookUp(find reconcile.FindFunc) dedupe.Recovery {
+	return reconcile.LookUp(time.Minute, reconcile.Step("charge", find), reconcile.Step("refund", find))
+}
+
+func undecided(context.Context, reconcile.Question) (string, bool, error) {
+	return "", false, errors.New("not booked yet")
+}
+
+func found(context.Context, reconcile.Question) (string, bool, error) { return providerID, true, nil }
+
+func notFound(context.Context, reconcile.Question) (string, bool, error) { return "", false, nil }
+
+// asks is one pass over the list.
+func asks(find reconcile.FindFunc) func(*rig) {
+	return func(r *rig) {
+		cfg := reconcile.Config{ScanEvery: reconcile.NeverScan}
+		runner, err := reconcile.New(r.ledger, "refund", lookUp(find), cfg)
+		if err == nil {
+			err = runner.RunOnce(r.t.Context())
+		}
+		if err != nil {
+			r.t.Error(err)
+		}
+	}
+}
+
+// providerID is as long as the id of a refund at Stripe.
+const providerID = "re_1Nispe2eZvKYlo2Cd31jOCgZ"
+
+// steps lists the paths of operations with steps, and with as many labels as fit.
+func steps() []path {
+	sameKey := func(r *rig) { labelled(r); r.recovery = dedupe.SameKey(24 * time.Hour) }
+	return []path{
+		{"one step under `SameKey`, with 256 bytes of labels", sameKey, runs(inSteps(1)), cost{requests: 3, write: 3}},
+		{"the same with two steps", sameKey, runs(inSteps(2)), cost{requests: 4, write: 4}},
+		{"the same with five steps", sameKey, runs(inSteps(5)), cost{requests: 7, write: 7}},
+		{"the same with ten steps, which outgrow 1 KiB", sameKey, runs(inSteps(10)), cost{requests: 12, write: 17}},
+		{"one step under `LookUp`, with 256 bytes of labels", labelled, runs(inSteps(1)), cost{requests: 3, write: 3}},
+		{"the same with two steps", labelled, runs(inSteps(2)), cost{requests: 4, write: 4}},
+		{"the same with five steps", labelled, runs(inSteps(5)), cost{requests: 7, write: 7}},
+		{"the same with ten steps, which outgrow 1 KiB", labelled, runs(inSteps(10)), cost{requests: 12, write: 17}},
+	}
+}
+
+// labelled gives operations four labels of 64 bytes each.
+func labelled(r *rig) {
+	r.labels = map[string]string{}
+	for _, name := range []string{"account", "amount", "customer", "note"} {
+		r.labels[name] = strings.Repeat("x", 64-len(name))
+	}
+}
+
+// inSteps is a handler with n steps, which all succeed.
+func inSteps(n int) handler {
+	pay := func(context.Context, string) (string, error) { return providerID, nil }
+	return func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+		for i := 0; i < n && err == nil; i++ {
+			id, err = dedupe.Step(ctx, op, fmt.Sprintf("charge/%c", 'a'+i), pay)
+		}
+		return id, err
+	}
+}
+
+// calls lists the paths of messages whose handler is a consumer.Call.
+func calls() []path {
+	paid := delivers(refundBody, 0, "")
+	lookUp := func(r *rig) { r.withCall(reconcile.LookUp(time.Minute, undecided), nil) }
+	sameKey := func(r *rig) { r.withCall(dedupe.SameKey(24*time.Hour), nil) }
+	return []path{
+		{"a `Call` under `SameKey`: claim, completion", sameKey, paid, cost{requests: 2, write: 2}},
+		{"a `Call` under `LookUp`: claim, step, completion", lookUp, paid, cost{requests: 3, write: 3}},
+		{
+			"message older than the window, without a record: read",
+			lookUp, delivers(refundBody, tooOld, deadletter.OlderThanWindow),
+			cost{requests: 1, read: 1},
+		},
+		{
+			"the same as a duplicate after completion: read",
+			func(r *rig) { lookUp(r); paid(r) }, delivers(refundBody, tooOld, ""),
+			cost{requests: 1, read: 1},
+		},
+		{
+			"malformed message that has a key: read",
+			lookUp, delivers("no JSON", 0, deadletter.MalformedBody),
+			cost{requests: 1, read: 1},
+		},
+	}
+}
+
+const (
+	refundBody = `{"amount":1}`
+	tooOld     = 30 * 24 * time.Hour
+)
+
+// callLostLongAgo leaves a Call whose provider has not answered. It is time to ask about it.
+func callLostLongAgo(r *rig) {
+	r.withCall(reconcile.LookUp(time.Minute, undecided), context.DeadlineExceeded)
+	r.deliver(refundBody, 0)
+	time.Sleep(10 * time.Minute)
+}
+
+// withCall gives the rig a consumer of its standard queue, whose provider answers with failure, or pays if that is nil.
+func (r *rig) withCall(recovery dedupe.Recovery, failure error) {
+	r.t.Helper()
+	quiet := slog.New(slog.DiscardHandler)
+	source, err := sqs.New(r.queues, r.standard, sqs.Config{DeadLetterURL: r.makeQueue("dead", nil), Logger: quiet})
+	r.need(err)
+	r.t.Cleanup(func() { _ = source.Close(context.Background()) })
+	refund := func(context.Context, string, struct{ Amount int }) (string, error) { return providerID, failure }
+	r.source = source
+	r.consumer, err = consumer.New(consumer.Config{
+		Operation: "refund", Source: source, Store: r.store, Handler: consumer.Call(refund), Recovery: recovery,
+		Logger: quiet,
+	})
+	r.need(err)
+	r.ledger = r.consumer.Ledger()
+	_, err = r.consumer.Handle(r.t.Context(), nil) // The first batch checks the set-up, which is no cost of a message.
+	r.need(err)
+}
+
+// delivers is one message that is acked, or else dead-lettered for the reason.
+func delivers(body string, age time.Duration, reason string) func(*rig) {
+	return func(r *rig) {
+		e := r.deliver(body, age)
+		if acked := e.Disposition == queue.Acked; e.Reason != reason || acked != (reason == "") {
+			r.t.Errorf("got %v for %q, %v, want the reason %q", e.Disposition, e.Reason, e.Err, reason)
+		}
+	}
+}
+
+// deliver sends a message, and lets the consumer handle it.
+func (r *rig) deliver(body string, age time.Duration) consumer.Event {
+	r.t.Helper()
+	attribute := func(s string) types.MessageAttributeValue {
+		return types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &s}
+	}
+	_, err := r.queues.SendMessage(r.t.Context(), &awssqs.SendMessageInput{
+		QueueUrl: &r.standard, MessageBody: &body,
+		MessageAttributes: map[string]types.MessageAttributeValue{
+			queue.DefaultKeyAttribute:       attribute("01JH0000000000000000000000"),
+			queue.DefaultCreatedAtAttribute: attribute(time.Now().Add(-age).Format(time.RFC3339)),
+		},
+	})
+	r.need(err)
+	messages, err := r.source.Receive(r.t.Context(), 1)
+	r.need(err)
+	events, err := r.consumer.Handle(r.t.Context(), messages)
+	r.need(err)
+	return events[0]
+}
+
+func (r *rig) need(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}

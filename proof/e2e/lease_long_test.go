@@ -1,0 +1,261 @@
+//go:build long
+
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A waking is what a worker does that was stopped in its step past its lease.
+type waking struct {
+	err     error // ends the step
+	another bool  // A second step follows.
+}
+
+func wakings() map[string]waking {
+	return map[string]waking{
+		"returns its result": {},
+		"not committed":      {err: dedupe.NotCommitted(errPlain)},
+		"permanent":          {err: dedupe.Permanent(errPlain)},
+		"unknown":            {err: dedupe.Unknown(errPlain)},
+		"a plain error":      {err: errPlain},
+		"begins once more":   {another: true},
+	}
+}
+
+// stalled is a run of A that is stopped after its mark and before its effect, until woken; the reconciler finds
+// nothing, and B runs.
+type stalled struct {
+	bank  *bank
+	woken chan struct{}
+	wakes waking
+	takes time.Duration // B's run
+}
+
+func (s *stalled) recovery() dedupe.Recovery {
+	if find := s.bank.finder(true); s.wakes.another {
+		return reconcile.Void(maxLatency, reconcile.Step(charge, find), reconcile.Step("another", find))
+	}
+	return s.bank.voids(maxLatency)
+}
+
+func (s *stalled) handle(r *rig) func(context.Context, *dedupe.Operation, order) (string, error) {
+	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		if r.Ran("k") > 1 {
+			_, err := s.bank.payThen(ctx, op, func() error { return wait(ctx, s.takes) })
+			return "RB", err
+		}
+		_, err := inCharge(ctx, op, func(string) error {
+			<-s.woken // ignores its context, as a stopped process does
+			return s.wakes.err
+		})
+		if s.wakes.another {
+			_, late := dedupe.Step(context.WithoutCancel(ctx), op, "another",
+				func(context.Context, string) (string, error) { return "late", nil })
+			if !errors.Is(late, dedupe.ErrLeaseLost) {
+				r.T.Errorf("a late step: %v, want it refused", late)
+			}
+		}
+		return "RA", err
+	}
+}
+
+func (r *rig) wantLost(id string) {
+	r.T.Helper()
+	lost := 0
+	for _, e := range r.Told(id) {
+		if !errors.Is(e.Err, dedupe.ErrLeaseLost) {
+			continue
+		}
+		if lost++; e.Disposition != queue.Abandoned {
+			r.T.Errorf("told %+v, want it left alone", e)
+		}
+	}
+	if lost != 1 {
+		r.T.Errorf("told %+v, want A to say once that its lease was lost", r.Told(id))
+	}
+}
+
+// LIF-18 with a reconciler: A is cut off past its lease, the bank has nothing, B runs and completes; then A wakes and
+// does its bookkeeping.
+func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
+	for name, wakes := range wakings() {
+		t.Run(name, func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				s := &stalled{newBank(), make(chan struct{}), wakes, 0}
+				r.Config.Recovery = s.recovery()
+				r.Handle = s.handle(r)
+				id := r.cloud.keyed("k", `{"amount":1}`)
+				a, plug := r.startPlugged()
+				elapse(time.Second)
+				plug.pull()
+				b := r.Start()
+				elapse(10 * time.Minute)
+				before := r.cloud.wantState(keyOf("k"), store.StateCompleted)
+				plug.put()
+				close(s.woken)
+				elapse(10 * time.Minute)
+				a.Stop()
+				b.Stop()
+				rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
+				if rec.Revision != before.Revision || rec.Result == nil || string(rec.Result.Body) != `"RB"` {
+					t.Errorf("record %+v, want it as B left it", rec)
+				}
+				r.wantLost(id)
+				r.WantRuns("k", 2)
+				s.bank.wantEffects(t, "k", 1)
+				r.cloud.wantEmpty()
+			})
+		})
+	}
+}
+
+// DDB-20 with a reconciler: a worker's first attempt wakes after the same worker has claimed the operation again. Its
+// writes are refused, because its token is stale. The second attempt is unaffected, and the provider is not asked about
+// it.
+func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
+	for name, wakes := range wakings() {
+		t.Run(name, func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				s := &stalled{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
+				r.Config.Recovery = s.recovery()
+				r.Config.Reconciling.ScanEvery, ledgertest.Tuning(&r.Config.Ledger).ScanSegments = time.Minute, 1
+				r.Handle = s.handle(r)
+				id := r.cloud.keyed("k", `{"amount":1}`)
+				first, plug := r.startPlugged()
+				elapse(time.Second)
+				plug.pull()
+				second := r.Start()
+				elapse(10 * time.Minute)
+				before := r.cloud.wantState(keyOf("k"), store.StateInProgress)
+				if before.Attempt != 2 {
+					t.Fatalf("attempt %d is in progress, want the second", before.Attempt)
+				}
+				plug.put()
+				close(s.woken)
+				elapse(2 * time.Minute)
+				after := r.cloud.wantState(keyOf("k"), store.StateInProgress)
+				if after.Owner != before.Owner || after.Attempt != 2 ||
+					after.Fence != before.Fence || after.LockedUntil.Before(time.Now()) {
+					t.Errorf("record %+v, want the second attempt's with its lease running", after)
+				}
+				elapse(20 * time.Minute)
+				first.Stop()
+				second.Stop()
+				rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
+				if rec.Result == nil || string(rec.Result.Body) != `"RB"` {
+					t.Errorf("the result is %+v, want the second attempt's", rec.Result)
+				}
+				r.wantLost(id)
+				r.WantRuns("k", 2)
+				s.bank.wantEffects(t, "k", 1)
+				if n := s.bank.questions("k"); n != 1 {
+					t.Errorf("%d questions, want the one before the second attempt", n)
+				}
+				r.cloud.wantEmpty()
+			})
+		})
+	}
+}
+
+// OPS-11: handlers run for ten minutes, with a reconciler on that looks at everything all the time. Their leases run,
+// so it touches none of them, also where the worker is cut off for as long as its lease allows.
+func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
+	for _, c := range []struct {
+		mode  store.Mode
+		pause time.Duration // without a call that gets through, each minute
+	}{
+		{store.Rerun, 0},
+		{store.RerunUnlessBegun, 0},
+		{store.Reconcile, 0},
+		{store.RerunUnlessBegun, 25 * time.Second},
+		{store.Reconcile, 25 * time.Second},
+	} {
+		t.Run(fmt.Sprintf("%v, pauses of %v", c.mode, c.pause), func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				const n = 5
+				b := newBank()
+				asking := b.voids(11 * time.Second) // short, so that the reconciler is eager
+				if r.Config.Recovery = inMode(c.mode); c.mode == store.RerunUnlessBegun {
+					r.Config.Recovery = asking
+				}
+				r.cloud.access.Visibility = 2 * time.Minute // longer than the pauses too
+				ledgertest.Tuning(&r.Config.Ledger).ListEvery = 15 * time.Second
+				r.Config.Reconciling.ScanEvery = 15 * time.Second
+				r.Config.Reconciling.Observe = func(_ context.Context, e reconcile.Event) {
+					if e.Kind != reconcile.KindError { // what is cut off may say so
+						t.Errorf("the reconciler did %+v", e)
+					}
+				}
+				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+					return b.payThen(ctx, op, func() error { return wait(ctx, 10*time.Minute) })
+				}
+				for i := range n {
+					r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+				}
+				busy, plug := r.startPlugged()
+				elapse(5 * time.Second)
+				for i := range n {
+					// Copies, for the other worker to tell its reconciler of.
+					r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+				}
+				idle := r.Start()
+				if c.mode != store.RerunUnlessBegun { // These workers have no reconciler of their own.
+					defer r.reconcileBeside(idle.Ledger(), asking)()
+				}
+				for range 9 {
+					elapse(time.Minute - c.pause)
+					if c.pause > 0 {
+						plug.pull()
+						elapse(c.pause)
+						plug.put()
+					}
+				}
+				elapse(30 * time.Minute)
+				busy.Stop()
+				idle.Stop()
+				for i := range n {
+					id := fmt.Sprint("k", i)
+					r.WantRuns(id, 1)
+					b.wantEffects(t, id, 1)
+					rec := r.cloud.wantState(keyOf(id), store.StateCompleted)
+					if rec.Attempt != 1 || rec.Generation != 0 {
+						t.Errorf("%s: attempt %d, generation %d, want it untouched", id, rec.Attempt, rec.Generation)
+					}
+					for _, e := range r.toldOf(id) {
+						if e.Disposition == queue.Abandoned || e.Outcome == dedupe.OutcomePending {
+							t.Errorf("told %+v, want its worker to keep it", e)
+						}
+					}
+				}
+				r.cloud.wantEmpty()
+			})
+		})
+	}
+}
+
+// reconcileBeside starts a reconciler that belongs to no worker.
+func (r *rig) reconcileBeside(l *dedupe.Ledger, recovery dedupe.Recovery) (stop func()) {
+	r.T.Helper()
+	runner, err := reconcile.New(l, r.Operation, recovery, r.Config.Reconciling)
+	if err != nil {
+		r.T.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(r.T.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_ = runner.Run(ctx) // It always returns nil.
+	}()
+	return func() { cancel(); <-done }
+}

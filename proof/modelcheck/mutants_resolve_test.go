@@ -1,0 +1,204 @@
+package modelcheck_test
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/proof/modelcheck"
+	"github.com/claimonce/claimonce/store"
+)
+
+func settlingMutants() []mutant {
+	return []mutant{
+		{
+			name:   "a void leaves the generation, so that the key of the last attempt stays alive",
+			breaks: modelcheck.Once, mode: store.RerunUnlessBegun,
+			psp: modelcheck.Voids, with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
+			before: func(_ *limits, _ *record, ev *event, _ *time.Time) {
+				if t, ok := (*ev).(rules.Take); ok {
+					t.Voids = false
+					*ev = t
+				}
+			},
+		},
+		{
+			name:   "a second void keeps the generation, although an attempt has run since the first",
+			breaks: modelcheck.Once, mode: store.RerunUnlessBegun, psp: modelcheck.Voids,
+			payout: &faults{BadRequests: 2, Takes: 2, Pause: modelcheck.Any},
+			after: func(_ record, _ event, _ time.Time, d *rules.Decision) {
+				d.Next.Generation = min(d.Next.Generation, 1)
+			},
+		},
+		{
+			name:   "the generation is raised with the answer, not before the question",
+			breaks: modelcheck.Once, mode: store.RerunUnlessBegun,
+			psp: modelcheck.Voids, with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
+			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+				switch e := ev.(type) {
+				case rules.Take:
+					d.Next.Generation = rec.Generation
+				case rules.Resolve:
+					if d.Write && e.Voided {
+						d.Next.Generation = rec.Generation + 1
+					}
+				}
+			},
+		},
+		{
+			name: "unknown forgets when the lease ended", breaks: modelcheck.Once,
+			mode: store.Reconcile, psp: modelcheck.Plain,
+			with: func(w *modelcheck.World) { w.Pause = modelcheck.Short },
+			after: func(_ record, _ event, now time.Time, d *rules.Decision) {
+				if d.Write && d.Next.State == store.StateUnknown {
+					d.Next.LockedUntil, d.Next.OwnerWroteAt = time.Time{}, time.Time{}
+				}
+			},
+		},
+		{
+			name: "a reconciler may say failed without a void", breaks: modelcheck.NoFalseNothing,
+			mode: store.Reconcile, psp: modelcheck.Recognises,
+			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
+			after: func(rec record, ev event, now time.Time, d *rules.Decision) {
+				if r, ok := ev.(rules.Resolve); ok && d.Write && r.To == store.StateRetryable && r.Operator == "" {
+					d.Next.State, d.Next.AttentionAt = store.StateFailed, time.Time{}
+				}
+			},
+		},
+		{
+			name: "what was looked up leaves no doubt", breaks: modelcheck.NoFalseNothing,
+			mode: store.Reconcile, psp: modelcheck.Recognises,
+			with: func(w *modelcheck.World) { w.Pause, w.Errors = modelcheck.Any, 1 },
+			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Resolve](ev) {
+					d.Next.MayHaveEffect = false
+				}
+			},
+		},
+		{
+			name: "nobody takes what was abandoned", breaks: modelcheck.NoneStranded,
+			mode: store.Reconcile, psp: modelcheck.Plain,
+			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Take](ev) && rec.State == store.StateInProgress {
+					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeRefused}
+				}
+			},
+		},
+	}
+}
+
+// answerMutants break the rules for what reconcilers and people do to a payout.
+func answerMutants() []mutant {
+	return plainPayouts(append(happenedMutants("a reconciler", faults{BadRequests: 1, Takes: 1}),
+		append(happenedMutants("a person", faults{BadRequests: 1, People: 1}), halfDoneMutants()...)...))
+}
+
+// happenedMutants break the answer that the interrupted step happened.
+func happenedMutants(who string, f faults) []mutant {
+	answers := func(change func(*rules.Resolve)) func(*limits, *record, *event, *time.Time) {
+		return func(_ *limits, _ *record, ev *event, _ *time.Time) {
+			if r, ok := (*ev).(rules.Resolve); ok && r.Happened {
+				change(&r)
+				*ev = r
+			}
+		}
+	}
+	return []mutant{
+		{
+			name: who + " finds a step, but does not finish it", breaks: modelcheck.Once, payout: &f,
+			before: answers(func(r *rules.Resolve) { r.Happened = false }),
+		},
+		{
+			name: who + " finds a step, and skips the later ones", breaks: modelcheck.Whole, payout: &f,
+			before: answers(func(r *rules.Resolve) {
+				r.Happened, r.To, r.Operator = false, store.StateCompleted, "ann" // The rules refuse a reconciler.
+			}),
+		},
+		{
+			name: who + " finds a step, but gives no attempt back", breaks: modelcheck.NoneStranded, payout: &f,
+			with: func(w *modelcheck.World) { w.Attempts = 1 },
+			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Resolve](ev) {
+					d.Next.Attempt = rec.Attempt
+				}
+			},
+		},
+	}
+}
+
+func halfDoneMutants() []mutant {
+	overrides := func(action rules.Action) func(*limits, *record, *event, *time.Time) {
+		return func(_ *limits, rec *record, ev *event, _ *time.Time) {
+			if o, ok := (*ev).(rules.Override); ok && o.Action == action {
+				rec.Marks = without(rec.Marks, store.StepFinished)
+			}
+		}
+	}
+	return []mutant{
+		{
+			name: "a person's allow-retry drops finished steps", breaks: modelcheck.Once,
+			payout: &faults{Errors: 1, People: 1}, before: overrides(rules.ActionAllowRetry),
+		},
+		{
+			name: "a person may forget a half-done operation", breaks: modelcheck.Once,
+			payout: &faults{Errors: 1, People: 1}, before: overrides(rules.ActionForget),
+		},
+		{
+			name: "a person's failure drops finished steps", breaks: modelcheck.NoFalseNothing,
+			payout: &faults{Errors: 1, People: 1},
+			after: func(_ record, _ event, _ time.Time, d *rules.Decision) {
+				if d.Next.State == store.StateFailed {
+					dropMarks(d, store.StepFinished)
+				}
+			},
+		},
+		{
+			name: "a reconciler may fail a half-done operation", breaks: modelcheck.NoFalseNothing,
+			mode: store.RerunUnlessBegun, psp: modelcheck.Voids, payout: &faults{BadRequests: 1, Takes: 1},
+			before: func(_ *limits, _ *record, ev *event, _ *time.Time) {
+				if r, ok := (*ev).(rules.Resolve); ok && r.To == store.StateFailed {
+					r.Operator = "ann"
+					*ev = r
+				}
+			},
+		},
+	}
+}
+
+func givesUp(ev event) bool {
+	release, ok := ev.(rules.Release)
+	return ok && release.GivesUp
+}
+
+// giveUpMutants break the rule that a handler cannot give up after a possible effect.
+func giveUpMutants() []mutant {
+	return plainPayouts([]mutant{
+		{
+			name: "a handler gives up although an earlier attempt is in doubt", breaks: modelcheck.NoFalseNothing,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			with: func(w *modelcheck.World) { w.Errors = 1 },
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if givesUp(*ev) {
+					rec.MayHaveEffect = false
+				}
+			},
+		},
+		{
+			name: "a handler gives up after its own timeout", breaks: modelcheck.NoFalseNothing,
+			mode: store.Rerun, psp: modelcheck.Recognises,
+			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+				if givesUp(ev) && d.Write && !rec.MayHaveEffect {
+					d.Next.State = store.StateFailed
+				}
+			},
+		},
+		{
+			name: "a handler gives up a half-done operation", breaks: modelcheck.NoFalseNothing,
+			payout: &faults{Errors: 1},
+			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
+				if givesUp(ev) && d.Write && d.Next.HalfDone() {
+					d.Next.State = store.StateFailed
+				}
+			},
+		},
+	})
+}

@@ -1,0 +1,130 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestJudge(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name   string
+		err    error
+		listed bool
+		want   kind
+		says   string
+		fine   bool
+	}{
+		{"holds", nil, false, holds, "", true},
+		{"contradicted", seen("two won"), false, fails, "two won", false},
+		{"an error", errors.New("no route"), false, broken, "no route", false},
+		{"known", seen("two won"), true, known, "two won", true},
+		{"known, by an error", errors.New("no such call"), true, known, "no such call", true},
+		{"holds although listed", nil, true, unexpected, "take it off", false},
+		{"skipped", &skipped{"not here"}, false, unchecked, "not here", true},
+		{"skipped and listed", &skipped{"not here"}, true, unchecked, "not here", true},
+		{"contradicted among others", errors.Join(errors.New("x"), seen("y")), false, fails, "y", false},
+	} {
+		v := judge(fact{id: "A1"}, c.err, "its reason", c.listed)
+		if v.kind != c.want || !strings.Contains(v.seen, c.says) {
+			t.Errorf("%s: got %v, %q; want %v with %q", c.name, v.kind, v.seen, c.want, c.says)
+		}
+		if c.want == known && !strings.Contains(v.seen, "its reason") {
+			t.Errorf("%s: got %q without the reason of the list", c.name, v.seen)
+		}
+		if got := acceptable([]verdict{{kind: holds}, v}); got != c.fine {
+			t.Errorf("%s: acceptable is %v, want %v", c.name, got, c.fine)
+		}
+	}
+}
+
+func TestRaceThatIsListedMayHold(t *testing.T) {
+	t.Parallel()
+	for err, want := range map[error]kind{nil: holds, seen("two won"): known} {
+		if v := judge(fact{id: "A1"}, err, "sometimes two claims win", true); v.kind != want {
+			t.Errorf("after %v: got %v, want %v", err, v.kind, want)
+		}
+	}
+}
+
+func TestReportHasALineAFactAndTheCounts(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	printReport(&out, []verdict{
+		{fact: fact{id: "A1", name: "one"}, kind: holds},
+		{fact: fact{id: "A2", name: "two"}, kind: fails, seen: "a\nb"},
+		{fact: fact{id: "A3"}, kind: unchecked, seen: "it takes days"},
+		{fact: fact{id: "A4", name: "four"}, kind: known, seen: "so it is"},
+		{fact: fact{id: "A5", name: "five"}, kind: unexpected},
+		{fact: fact{id: "A6", name: "six"}, kind: broken, seen: "down"},
+	})
+	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+	want := []string{
+		"A1    holds: one", "A2    DOES NOT HOLD: two: a b",
+		"A3    not checked: it takes days", "A4    known difference: four: so it is",
+		"A5    HOLDS, BUT IS LISTED AS A DIFFERENCE: five", "A6    NO ANSWER: six: down",
+		"6 facts: 1 hold, 1 do not hold, 1 gave no answer, 1 not checked, 1 known differences, " +
+			"1 hold although listed as differences",
+	}
+	for i := range want {
+		if i >= len(lines) || lines[i] != want[i] {
+			t.Fatalf("got\n%s\nwant\n%s", out.String(), strings.Join(want, "\n"))
+		}
+	}
+}
+
+func TestRefusedTellsWhatWasSeen(t *testing.T) {
+	t.Parallel()
+	if err := refused("it", nil, "A", "B"); err == nil || !strings.Contains(err.Error(), "accepted") {
+		t.Errorf("an accepted call: got %v", err)
+	}
+	if err := refused("it", context.Canceled, "A"); !errors.Is(err, context.Canceled) {
+		t.Errorf("an error without a code: got %v, want the error itself", err)
+	}
+}
+
+func TestKnownDifferencesAreRead(t *testing.T) {
+	t.Parallel()
+	list, err := readKnown(strings.NewReader("# a comment\n\nA1 several claims win\n  A2\tit changes all \n"), facts())
+	if err != nil || len(list) != 2 || list["A1"] != "several claims win" || list["A2"] != "it changes all" {
+		t.Errorf("got %v, %v; want A1 and A2 with their reasons", list, err)
+	}
+}
+
+func TestKnownDifferencesThatMakeNoSense(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"A9999 no such fact":       `there is no fact "A9999"`,
+		"A20 cannot be seen":       "A20 is not checked",
+		"A1":                       "A1 has no reason",
+		"A1 once\nA1 and again":    "A1 is listed twice",
+		"A9999 x\nA1\nA20 not now": "line 3",
+	} {
+		if _, err := readKnown(strings.NewReader(text), facts()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("readKnown(%q): got %v, want an error with %q", text, err, want)
+		}
+	}
+}
+
+func TestKnownDifferencesOfTheRepositoryAreReadable(t *testing.T) {
+	t.Parallel()
+	files, err := filepath.Glob("known/*.txt")
+	if err != nil || len(files) < 2 {
+		t.Fatalf("got %v, %v; want the lists of ministack and moto", files, err)
+	}
+	for _, file := range files {
+		if list, err := loadKnown(file); err != nil || len(list) == 0 {
+			t.Errorf("%s: %d facts, %v", file, len(list), err)
+		}
+	}
+	if _, err := loadKnown(filepath.Join(t.TempDir(), "none")); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a missing file: got %v", err)
+	}
+	if list, err := loadKnown(""); err != nil || len(list) != 0 {
+		t.Errorf("no file: got %v, %v; want none", list, err)
+	}
+}

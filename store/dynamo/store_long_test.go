@@ -1,0 +1,140 @@
+//go:build long
+
+package dynamo_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/storetest"
+)
+
+// The whole contract on a server that leaves the item out of refusals: the fallback is a read.
+func TestStoreKeepsTheContractWhereRefusalsBringNoItem(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	storetest.Run(t, storetest.Rig{
+		Open:              func() (store.Store, error) { return r.silent(t), nil },
+		ReadsAfterRefusal: true,
+	})
+}
+
+func TestReadFirstKeepsTheContract(t *testing.T) {
+	t.Parallel()
+	wantContractKept(t, dynamo.Config{ReadFirst: true})
+}
+
+// Writers of four processes that lose answers, give up and repeat: what is stored, and what a loser is told, is what
+// the writer of its revision asked for.
+func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
+	t.Parallel()
+	for seed := range basetest.Seeds(t, 3) {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			w := &authors{random: rand.New(rand.NewPCG(seed, 3)), asked: map[string]store.Record{}}
+			var heal []func()
+			for _, f := range []awstest.Fault{
+				awstest.DropAnswer(""), awstest.DropRequest(""), awstest.FailAfter("", 500, "InternalServerError"),
+				awstest.Delay("", time.Millisecond, 4*time.Millisecond),
+			} {
+				f.Match = func(awstest.Call) bool { return w.roll(10) == 0 }
+				heal = append(heal, r.server.Inject(f))
+			}
+			var all sync.WaitGroup
+			for _, cfg := range []dynamo.Config{{}, {ReadFirst: true}} {
+				s, err := newStore(t, r.client, r.table, cfg)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for i := range 16 {
+					all.Go(func() { w.write(t, s, keyAt(i%6)) })
+				}
+			}
+			all.Wait()
+			time.Sleep(time.Minute) // A batch goes on after its callers have given up.
+			for _, f := range heal {
+				f()
+			}
+			for i := range 6 {
+				stored, err := r.store.Load(t.Context(), keyAt(i))
+				if err != nil {
+					t.Fatal(err)
+				}
+				w.wantAsked(t, stored)
+			}
+		})
+	}
+}
+
+// authors know what was asked for under each revision.
+type authors struct {
+	mu     sync.Mutex
+	random *rand.Rand
+	asked  map[string]store.Record
+}
+
+func (w *authors) roll(sides int) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.random.IntN(sides)
+}
+
+func (w *authors) ask(next store.Record) store.Record {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	next.Revision = fmt.Sprint("r", len(w.asked))
+	w.asked[next.Revision] = next
+	return next
+}
+
+func (w *authors) wantAsked(t *testing.T, stored store.Record) {
+	t.Helper()
+	w.mu.Lock()
+	asked := w.asked[stored.Revision]
+	w.mu.Unlock()
+	got := mustEncode(t, stored)
+	if want := mustEncode(t, asked); !reflect.DeepEqual(got, want) {
+		t.Errorf("stored is %+v, want %+v", stored, asked)
+	}
+}
+
+// write changes one record again and again, each time from what it knows of it.
+func (w *authors) write(t *testing.T, s *dynamo.Store, key store.Key) {
+	t.Helper()
+	kinds := []string{"full", "claimed", "windowed", "completed", "failed", "retryable", "sending"}
+	expect := store.AbsentAt(noon)
+	for range 40 {
+		next := sample(t, kinds[w.roll(len(kinds))])
+		next.Key, next.ExpiresAt = key, time.Time{}
+		if w.roll(4) > 0 {
+			next.State = store.StateInProgress
+		}
+		next = w.ask(next)
+		for patience := time.Duration(1+w.roll(20)) * time.Millisecond; patience < time.Hour; patience *= 100 {
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			current, err := s.Swap(ctx, key, expect, next)
+			cancel()
+			if err == nil {
+				current = next
+			} else if !errors.Is(err, store.ErrConflict) {
+				continue
+			}
+			if current.Revision != "" {
+				w.wantAsked(t, current)
+				expect = store.AtRevision(current.Revision)
+			}
+			break
+		}
+	}
+}

@@ -1,0 +1,384 @@
+package dynamo_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/storetest"
+)
+
+func clientOf(server *awstest.Server) *dynamodb.Client { return clientWith(server.Client()) }
+
+func clientWith(h aws.HTTPClient) *dynamodb.Client {
+	return dynamodb.NewFromConfig(aws.Config{
+		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		HTTPClient: h, BaseEndpoint: aws.String("http://dynamodb.invalid"),
+	})
+}
+
+func TestStoreOnDynamoDB(t *testing.T) {
+	t.Parallel()
+	runChecks(t, clientOf(awstest.New()), nil)
+}
+
+// The same on a server that leaves the item out of refusals: the fallback is a read.
+func TestStoreWhereRefusalsBringNoItem(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.store = r.silent(t)
+	for name, check := range checks() {
+		t.Run(name, func(t *testing.T) { check(t, r.env) })
+	}
+}
+
+// The user's HTTP client sees bodies whose end is no error, not even after they were closed: see awsclient. A
+// repeat that the user's client does not want is not made either.
+func TestUsersClientIsWrappedAndObeyed(t *testing.T) {
+	t.Parallel()
+	calls, server := 0, awstest.New()
+	client := dynamodb.New(clientWith(way(func(r *http.Request) (*http.Response, error) {
+		calls++
+		resp, err := server.Client().Do(r)
+		_ = r.Body.Close()
+		if _, err := io.Copy(io.Discard, r.Body); err != nil {
+			t.Errorf("the end of the body is the error %v", err)
+		}
+		return resp, err
+	})).Options(), func(o *dynamodb.Options) { o.RetryMaxAttempts = 1 })
+	s, err := newStore(t, client, "records", dynamo.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server.Inject(awstest.FailBefore("GetItem", 500, "InternalServerError"))
+	if _, err := s.Load(t.Context(), keyOf(t)); err == nil || calls != 1 {
+		t.Errorf("got %v after %d calls, want an error after one", err, calls)
+	}
+}
+
+func serve(t *testing.T, h http.Handler) string {
+	t.Helper()
+	s := httptest.NewServer(h)
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+func local(url string) map[string]string {
+	return map[string]string{
+		"AWS_ENDPOINT_URL": url, "AWS_REGION": "eu-central-1",
+		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+	}
+}
+
+func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the environment
+	server := awstest.New()
+	basetest.SetAWSEnv(t, local(serve(t, server)))
+	if _, err := dynamo.Setup(t.Context(), clientOf(server), "records"); err != nil {
+		t.Fatal(err)
+	}
+	server.ResetCalls()
+	s := dynamo.Table("records")
+	if got := server.Count(""); got != 0 || s.String() != "DynamoDB table records" {
+		t.Errorf("%v made %d requests, want none before it is used", s, got)
+	}
+	want(t, newLedger(t, s, dedupe.Config{}), keyOf(t), `{}`, dedupe.OutcomeClaimed)
+	want(t, newLedger(t, s, dedupe.Config{}), keyOf(t), `{}`, dedupe.OutcomeBusy)
+	if _, ok := s.ClockSkew(); !ok {
+		t.Error("the clock was not compared")
+	}
+}
+
+func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets the environment
+	server := awstest.New()
+	table{key: "pk"}.make(t, clientOf(server), "wrong")
+	denied := awstest.New()
+	denied.Inject(awstest.FailBefore("", 400, "AccessDeniedException"))
+	url, refusing := serve(t, server), serve(t, denied)
+	without := func(names ...string) map[string]string {
+		vars := local(url)
+		for _, n := range names {
+			delete(vars, n)
+		}
+		return vars
+	}
+	for name, c := range map[string]struct {
+		vars  map[string]string
+		table string
+		says  []string
+	}{
+		"missing table": {local(url), "records", []string{
+			"table records in region eu-central-1", "there is no such table", "claimonce table create --table records",
+		}},
+		"wrong table": {local(url), "wrong", []string{"table wrong in region eu-central-1", "its key is pk"}},
+		"access denied": {
+			local(refusing), "records",
+			[]string{"table records in region eu-central-1", "lack a permission", "DescribeTable"},
+		},
+		"no credentials": {without("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "records", []string{
+			"table records", "region eu-central-1", "no credentials: set AWS_PROFILE",
+		}},
+		"no region": {
+			without("AWS_REGION", "AWS_ENDPOINT_URL"), "records",
+			[]string{"table records", "no region: set AWS_REGION"},
+		},
+		"no profile": {map[string]string{"AWS_PROFILE": "nobody"}, "records", []string{"table records", "nobody"}},
+		"no name":    {local(url), "", []string{"no name"}},
+		"no server": {
+			local("http://127.0.0.1:1"), "records", []string{"table records in region eu-central-1", "refused"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			basetest.SetAWSEnv(t, c.vars)
+			err := dynamo.Table(c.table).Check(t.Context())
+			for _, part := range c.says {
+				if err == nil || !strings.Contains(err.Error(), part) {
+					t.Errorf("got %v\nwant it to say %q", err, part)
+				}
+			}
+			if person := name != "no server"; errors.Is(err, store.ErrSetup) != person {
+				t.Errorf("got %v\nwant ErrSetup: %t, since a program waits for the rest to come back", err, person)
+			}
+		})
+	}
+}
+
+// A worker that is told to stop while it starts has no fault of its set-up.
+func TestTableThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
+	t.Setenv("AWS_ACCESS_KEY_ID", "test")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	t.Setenv("AWS_REGION", "us-east-1")
+	t.Setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	err := dynamo.Table("records").Check(ctx)
+	if !errors.Is(err, context.Canceled) || errors.Is(err, store.ErrSetup) ||
+		strings.Contains(err.Error(), "credentials") {
+		t.Errorf("got %v, want the context's end and nothing else", err)
+	}
+}
+
+// opener opens the store for one more worker each time.
+func (e env) opener(t *testing.T, cfg dynamo.Config) func() (store.Store, error) {
+	t.Helper()
+	return func() (store.Store, error) { return newStore(t, e.client, e.table, cfg) }
+}
+
+// Reads that are not consistent are old here, by more than passes between a write and the look at it.
+func TestStoreKeepsTheContract(t *testing.T) {
+	t.Parallel()
+	wantContractKept(t, dynamo.Config{})
+}
+
+func wantContractKept(t *testing.T, cfg dynamo.Config) {
+	t.Helper()
+	server := awstest.New()
+	server.StaleReads(300 * time.Millisecond)
+	e := newEnv(t, clientOf(server))
+	storetest.Run(t, storetest.Rig{Open: e.opener(t, cfg)})
+}
+
+var errPlain = errors.New("provider unreachable")
+
+// What each path costs is a promise of the documentation. Counted are HTTP requests, whatever made them.
+func TestRequestsOfEachPath(t *testing.T) {
+	t.Parallel()
+	for name, path := range map[string]func(*testing.T, rig){
+		"claim, completion, replay": func(t *testing.T, r rig) {
+			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
+			var op *dedupe.Operation
+			r.requests(t, "fresh claim", 1,
+				func() { op = (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation) })
+			r.requests(t, "busy", 1, func() { want(t, l, key, `{}`, dedupe.OutcomeBusy) })
+			r.requests(t, "mismatch", 1, func() { want(t, l, key, `[]`, dedupe.OutcomeMismatch) })
+			r.requests(t, "completion", 1, func() { run(t, op, store.Result{Body: []byte("ok")}, nil) })
+			r.requests(t, "replay", 1, func() { want(t, l, key, `{}`, dedupe.OutcomeReplay) })
+			r.requests(t, "mismatch", 1, func() { want(t, l, key, `[]`, dedupe.OutcomeMismatch) })
+			pass(30 * 24 * time.Hour)
+			r.requests(t, "expired key", 1, func() { want(t, l, key, `[]`, dedupe.OutcomeClaimed) })
+		},
+		"large result": func(t *testing.T, r rig) {
+			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
+			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+			r.requests(t, "completion", 1,
+				func() { run(t, (*dedupe.Operation)(op), store.Result{Body: []byte(noise(1, 3000))}, nil) })
+			var a engine.Answer
+			r.requests(t, "duplicate", 1, func() { a = want(t, l, key, `{}`, dedupe.OutcomeReplay) })
+			r.requests(t, "its result", 0, func() { replayed(t, l, a) })
+			pass(30 * 24 * time.Hour)
+			r.requests(t, "expired key", 1, func() { want(t, l, key, `{}`, dedupe.OutcomeClaimed) })
+		},
+		"failure": func(t *testing.T, r rig) {
+			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
+			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+			r.requests(t, "failing", 1,
+				func() { run(t, (*dedupe.Operation)(op), store.Result{}, dedupe.Permanent(errPlain)) })
+			r.requests(t, "failed", 1, func() { want(t, l, key, `{}`, dedupe.OutcomeFailed) })
+		},
+		"release": func(t *testing.T, r rig) {
+			l, key := newLedger(t, r.store, dedupe.Config{AttemptBound: 2}), keyOf(t)
+			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+			r.requests(t, "release", 1, func() { run(t, (*dedupe.Operation)(op), store.Result{}, errPlain) })
+			r.requests(t, "mismatch", 1, func() { want(t, l, key, `[]`, dedupe.OutcomeMismatch) })
+			r.requests(t, "retryable key", 2, func() { op = want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation })
+			r.requests(t, "exhausted at a release", 1, func() {
+				if set := run(t, (*dedupe.Operation)(op), store.Result{},
+					errPlain); set.Outcome != dedupe.OutcomeExhausted {
+					t.Errorf("settled as %v, want exhausted", set.Outcome)
+				}
+			})
+		},
+		"exhausted at a claim": func(t *testing.T, r rig) {
+			l, key := newLedger(t, r.store, dedupe.Config{AttemptBound: 1}), keyOf(t)
+			want(t, l, key, `{}`, dedupe.OutcomeClaimed)
+			pass(2 * time.Minute)
+			r.requests(t, "exhausted", 2, func() { want(t, l, key, `{}`, dedupe.OutcomeExhausted) })
+		},
+		"takeover": func(t *testing.T, r rig) {
+			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
+			want(t, l, key, `{}`, dedupe.OutcomeClaimed)
+			pass(2 * time.Minute)
+			r.requests(t, "takeover", 2, func() { want(t, l, key, `{}`, dedupe.OutcomeClaimed) })
+		},
+		"unknown": func(t *testing.T, r rig) {
+			l, key := ledgertest.NewLedger(t, r.store, ledgertest.Marked(), dedupe.Config{}), keyOf(t)
+			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+			r.requests(t, "mark", 1, func() { begun(t, (*dedupe.Operation)(op), "charge") })
+			pass(2 * time.Minute)
+			r.requests(t, "first sight of an abandoned record", 2, func() {
+				want(t, l, key, `{}`, dedupe.OutcomePending)
+			})
+			r.requests(t, "pending", 1, func() { want(t, l, key, `{}`, dedupe.OutcomePending) })
+			var c *engine.Case
+			var err error
+			r.requests(t, "taking a case", 2, func() {
+				c, err = engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.requests(t, "resolving it", 1, func() {
+				_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateRetryable, Happened: true, ID: "ch_1"})
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+		},
+		"renewal": func(t *testing.T, r rig) {
+			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
+			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+			r.requests(t, "two renewals and a completion", 3, func() {
+				ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (store.Result, error) {
+					pass(50 * time.Second)
+					return store.Result{}, nil
+				})
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { path(t, newRig(t)) })
+		})
+	}
+}
+
+// A claim that is given up costs one request more if its own record is found, and two if it is not: the first finds
+// what is there.
+func TestRequestsOfAClaimGivenUp(t *testing.T) {
+	t.Parallel()
+	failing := func(f awstest.Fault) func(*testing.T, rig, int) {
+		return func(t *testing.T, r rig, more int) {
+			t.Helper()
+			const tries = 3 * 3 // the ledger's and, in each, the SDK's
+			l := newLedger(t, r.store, dedupe.Config{})
+			other := store.Key{Operation: "refund", ID: "other"}
+			want(t, l, other, `{}`, dedupe.OutcomeClaimed)
+			want(t, l, other, `{}`, dedupe.OutcomeBusy) // from here the store knows that this server brings items
+			f.Times = tries
+			r.server.Inject(f)
+			r.requests(t, "given up", tries+more, func() {
+				if _, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, keyOf(t), `{}`)); err == nil {
+					t.Error("the claim succeeded, want an error")
+				}
+			})
+			if got := r.load(t, keyOf(t)); got.State != store.StateRetryable || got.Attempt != 0 {
+				t.Errorf("left is %v after %d attempts, want retryable after none", got.State, got.Attempt)
+			}
+			want(t, l, keyOf(t), `{}`, dedupe.OutcomeClaimed)
+		}
+	}
+	for name, c := range map[string]struct {
+		run  func(*testing.T, rig, int)
+		more int
+	}{
+		"it had landed":     {failing(awstest.DropAnswer("PutItem")), 1},
+		"it had not landed": {failing(awstest.FailBefore("PutItem", 500, "InternalServerError")), 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { c.run(t, newRig(t), c.more) })
+		})
+	}
+}
+
+// In ExampleTogether, the entry's own condition refuses a duplicate whose record has expired.
+func TestOldDuplicateIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const window = 24 * time.Hour
+		client := clientOf(awstest.New())
+		_, setupErr := dynamo.Setup(t.Context(), client, "records")
+		records, err := dynamo.New(client, "records", dynamo.Config{})
+		if err := errors.Join(setupErr, err, stage.MakeTable(t.Context(), client, "books")); err != nil {
+			t.Fatal(err)
+		}
+		ledger, err := dedupe.NewLedger(records, dedupe.Config{Transactional: true, Window: window})
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := dedupe.Key{Operation: "book", ID: "entry-1"}
+		do := func() (dedupe.Reply[string], error) {
+			return dedupe.Do(t.Context(), ledger, key, []byte("{}"), dedupe.AtLeastOnce(),
+				func(_ context.Context, op *dedupe.Operation) (string, error) { return book(op, "acc-1", "12.50") })
+		}
+		if _, err := do(); err != nil {
+			t.Fatal(err)
+		}
+		if within, err := do(); err != nil || !within.Replayed {
+			t.Errorf("within the window, the duplicate got %v, replayed %v; want its record", err, within.Replayed)
+		}
+		time.Sleep(2 * window)
+		if got, err := do(); !errors.Is(err, dedupe.ErrFailed) {
+			t.Errorf("the old duplicate got %+v, %v; want a refusal", got, err)
+		}
+		out, err := client.GetItem(t.Context(), &dynamodb.GetItemInput{
+			TableName: aws.String("books"),
+			Key:       map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "account#acc-1"}},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n, ok := out.Item["balance"].(*types.AttributeValueMemberN); !ok || n.Value != "12.5" {
+			t.Errorf("the balance is %+v, want that of one entry", out.Item["balance"])
+		}
+	})
+}

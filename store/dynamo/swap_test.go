@@ -1,0 +1,442 @@
+package dynamo_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// The first try lands, its answer is lost, and the SDK's repeat is refused by it.
+func TestDDB01_ARepeatRefusedByItsOwnFirstTryIsSuccess(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		l, key, runs := newLedger(t, r.store, dedupe.Config{}), keyOf(t), 0
+		r.server.Inject(awstest.DropAnswer("PutItem").Once())
+		var a engine.Answer
+		r.requests(t, "claim", 2, func() { a = claim(t, l, key, `{}`) })
+		if a.Outcome != dedupe.OutcomeClaimed {
+			t.Fatalf("the claim is %v, want claimed: it met itself", a.Outcome)
+		}
+		r.server.Inject(awstest.DropAnswer("PutItem").Once())
+		var set engine.Report
+		r.requests(t, "completion", 2, func() { // and what was just written is not read back
+			set = ledgertest.Run(t.Context(), a.Operation,
+				func(context.Context, *dedupe.Operation) (store.Result, error) {
+					runs++
+					return store.Result{Body: []byte(noise(1, 3000))}, nil
+				})
+		})
+		if set.State != store.StateCompleted || set.Outcome != dedupe.OutcomeApplied || runs != 1 {
+			t.Errorf("settled as %v, %v after %d runs, want completed and applied after one",
+				set.State, set.Outcome, runs)
+		}
+		want(t, l, key, `{}`, dedupe.OutcomeReplay)
+	})
+}
+
+// The same below the ledger: the store reports the conflict as it is, and only once it is known what is stored.
+func TestDDB01_TheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		rec := sample(t, "claimed")
+		r.server.Inject(awstest.DropAnswer("PutItem").Once())
+		current, err := r.store.Swap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
+		if !errors.Is(err, store.ErrConflict) || current.Revision != rec.Revision {
+			t.Errorf("got %q, %v, want a conflict that shows %q", current.Revision, err, rec.Revision)
+		}
+	})
+}
+
+func TestDDB04_ExpiredRecordIsClaimedAnewByOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
+		op := want(t, l, key, `{"n":1}`, dedupe.OutcomeClaimed).Operation
+		run(t, (*dedupe.Operation)(op), store.Result{}, nil)
+		stored := r.load(t, key)
+		pass(time.Until(stored.ExpiresAt) + 6*time.Second) // beyond the skew margin; TTL has not deleted it
+		if r.item(t, key.StoreID()) == nil {
+			t.Fatal("the expired item is gone")
+		}
+		if rec, err := l.Load(t.Context(), key); err != nil || rec.State != store.StateAbsent {
+			t.Errorf("Load finds %v, %v, want nothing: it has expired", rec.State, err)
+		}
+		var claimed, busy atomic.Int32
+		var wg sync.WaitGroup
+		for range 2 {
+			wg.Go(func() {
+				a, err := ledgertest.Engine(newLedger(t, r.again(t), dedupe.Config{})).Claim(t.Context(),
+					request(t, l, key, `{"n":2}`))
+				switch {
+				case err == nil && a.Outcome == dedupe.OutcomeClaimed:
+					claimed.Add(1)
+				case err == nil && a.Outcome == dedupe.OutcomeBusy:
+					busy.Add(1)
+				}
+			})
+		}
+		wg.Wait()
+		if claimed.Load() != 1 || busy.Load() != 1 {
+			t.Errorf("%d claimed and %d are told that it is busy, want one each", claimed.Load(), busy.Load())
+		}
+		if rec := r.load(t, key); rec.Owner == stored.Owner || rec.Result != nil || rec.Attempt != 1 {
+			t.Errorf("something of the expired record is left: %+v", rec)
+		}
+	})
+}
+
+func TestDDB05_StoredExpiryIsTheWindowInSeconds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		l, key := newLedger(t, r.store, dedupe.Config{Window: 24 * time.Hour}), keyOf(t)
+		pass(300 * time.Millisecond)
+		run(t, (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{}, nil)
+		at := r.load(t, key).ExpiresAt
+		least, most := time.Now().Add(24*time.Hour),
+			time.Now().Add(24*time.Hour+ledgertest.Engine(l).Rules().SkewMargin+time.Second)
+		if at.Before(least) || at.After(most) {
+			t.Errorf("expires at %v, want between %v and %v", at, least, most)
+		}
+		raw, err := json.Marshal(wireValue(t, r.item(t, key.StoreID())["expires_at"]))
+		if got, want := string(raw), fmt.Sprintf(`{"N":"%d"}`, at.Unix()); err != nil || got != want {
+			t.Errorf("the item has expires_at %s, %v, want %s", got, err, want)
+		}
+	})
+}
+
+func TestDDB17_StaleReadsNeverHideTheWinner(t *testing.T) {
+	t.Parallel()
+	for name, brings := range map[string]bool{"the refusal brings the item": true, "it does not": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				r.server.StaleReads(500 * time.Millisecond)
+				records := store.Store(r.store)
+				if !brings {
+					records = r.silent(t)
+				}
+				l, key := newLedger(t, records, dedupe.Config{}), keyOf(t)
+				op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+				pass(10 * time.Millisecond)
+				want(t, l, key, `{}`, dedupe.OutcomeBusy)
+				run(t, (*dedupe.Operation)(op), store.Result{Body: make([]byte, 3000)}, nil)
+				want(t, l, key, `{}`, dedupe.OutcomeReplay)
+				if rec, err := l.Load(t.Context(), key); err != nil || rec.State != store.StateCompleted {
+					t.Errorf("Load finds %v, %v, want completed", rec.State, err)
+				}
+			})
+		})
+	}
+}
+
+func TestDDB19_ThrottledOperationsAreAllDoneOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		l := newLedger(t, r.store, dedupe.Config{})
+		var calls int
+		var mu sync.Mutex
+		f := awstest.Throttle("PutItem")
+		f.Match = func(awstest.Call) bool {
+			mu.Lock()
+			defer mu.Unlock()
+			calls++
+			return calls%40 < 12 // as many in a row as the SDK's and the ledger's tries, and those of giving up
+		}
+		remove := r.server.Inject(f)
+		ids := map[string]bool{}
+		for i := range 10_000 {
+			ids[store.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("k-", i)}.StoreID()] = true
+		}
+		if len(ids) != 10_000 {
+			t.Errorf("10,000 operations share %d partition keys", len(ids))
+		}
+		const operations = 200
+		runs, refused := map[string]int{}, 0
+		for i := range operations {
+			key := store.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("k-", i)}
+			for tries := 0; runs[key.ID] == 0; tries++ { // the message comes back
+				if tries > 20 {
+					t.Fatalf("%s was not done in %d tries", key.ID, tries)
+				}
+				a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, `{}`))
+				if err != nil {
+					refused++
+					pass(time.Second)
+					continue
+				}
+				if a.Outcome != dedupe.OutcomeClaimed || a.Record.Attempt != 1 {
+					t.Fatalf("%v, attempt %d, want claimed as the first attempt", a.Outcome, a.Record.Attempt)
+				}
+				ledgertest.Run(t.Context(), a.Operation,
+					func(context.Context, *dedupe.Operation) (store.Result, error) {
+						runs[key.ID]++
+						return store.Result{}, nil
+					})
+			}
+		}
+		remove()
+		if refused == 0 || len(runs) != operations {
+			t.Errorf("%d claims were refused and %d operations done, want some and all", refused, len(runs))
+		}
+		for id, n := range runs {
+			if n != 1 {
+				t.Errorf("%s ran %d times", id, n)
+			}
+		}
+	})
+}
+
+// One worker, one process: only the token tells a stalled attempt from its own successor.
+func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		l, key := ledgertest.NewLedger(t, r.store, ledgertest.Marked(), dedupe.Config{}), keyOf(t)
+		first := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+		pass(2 * time.Minute)
+		second := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+		before := r.load(t, key)
+		if _, err := first.Step(t.Context(), "charge", charge); !errors.Is(err, dedupe.ErrLeaseLost) {
+			t.Errorf("its step: %v, want lease lost", err)
+		}
+		for name, herr := range map[string]error{
+			"completion": nil, "failure": dedupe.Permanent(errPlain), "release": dedupe.NotCommitted(errPlain),
+		} {
+			if set := settleOnly(t, (*dedupe.Operation)(first), herr); set.Err == nil {
+				t.Errorf("its %s was accepted: %v", name, set.Outcome)
+			}
+		}
+		r.wantStored(t, key, before)
+		if first.Fence() >= second.Fence() {
+			t.Errorf("the fence went from %d to %d, want it to rise", first.Fence(), second.Fence())
+		}
+		if set := run(t, (*dedupe.Operation)(second), store.Result{Body: []byte("second")},
+			nil); set.State != store.StateCompleted {
+			t.Errorf("the successor settled as %v, %v", set.State, set.Err)
+		}
+	})
+}
+
+func TestLIF18_LateOutcomeNeverReplacesTheSuccessors(t *testing.T) {
+	t.Parallel()
+	for name, size := range map[string]int{"small results": 10, "large results": 5000} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { lateOutcome(t, newRig(t), size) })
+		})
+	}
+}
+
+func lateOutcome(t *testing.T, r rig, size int) {
+	t.Helper()
+	line, paused := pausable(r.server.Client())
+	stalled, err := newStore(t, clientWith(line), r.table, dynamo.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := keyOf(t)
+	late := want(t, newLedger(t, stalled, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed).Operation
+	resume, settled := make(chan struct{}), make(chan engine.Report, 1)
+	var cause error
+	go func() {
+		settled <- ledgertest.Run(t.Context(), late,
+			func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
+				<-resume
+				cause = context.Cause(ctx)
+				return store.Result{Body: []byte(noise(1, size))}, nil
+			})
+	}()
+	paused.Store(true)
+	pass(2 * time.Minute)
+	l := newLedger(t, r.store, dedupe.Config{})
+	successor := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+	if set := run(t, (*dedupe.Operation)(successor), store.Result{Body: []byte(noise(2, size))},
+		nil); set.State != store.StateCompleted {
+		t.Fatalf("the successor settled as %v, %v", set.State, set.Err)
+	}
+	before := r.load(t, key)
+	paused.Store(false)
+	close(resume)
+	if set := <-settled; !errors.Is(set.Err, dedupe.ErrLeaseLost) || set.Outcome != dedupe.OutcomeLost {
+		t.Errorf("the late one settled as %v, %v, want lease lost", set.Outcome, set.Err)
+	}
+	if !errors.Is(cause, dedupe.ErrLeaseExpired) {
+		t.Errorf("its handler was told %v, want lease expired", cause)
+	}
+	r.wantStored(t, key, before)
+	a := want(t, l, key, `{}`, dedupe.OutcomeReplay)
+	if got := replayed(t, l, a); got != noise(2, size) {
+		t.Errorf("replayed %.20q, want the successor's result", got)
+	}
+	if late.Fence() >= successor.Fence() {
+		t.Errorf("the fence went from %d to %d, want it to rise", late.Fence(), successor.Fence())
+	}
+}
+
+func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		limit, tries int // of the client, and of the store
+	}{
+		"default": {0, 3}, "one": {1, 1}, "five": {5, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				s, err := newStore(t, trying(r.client, c.limit), r.table, dynamo.Config{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				r.server.Inject(awstest.FailBefore("GetItem", 500, "InternalServerError"))
+				r.requests(t, "Load", c.tries, func() { _, err = s.Load(t.Context(), keyOf(t)) })
+				if err == nil {
+					t.Error("Load succeeded, want an error")
+				}
+			})
+		})
+	}
+}
+
+func TestServerThatNeverAnswersIsGivenUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.server.Inject(awstest.Delay("PutItem", 0, time.Hour))
+		started := time.Now()
+		_, err := r.store.Swap(t.Context(), keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
+		if err == nil || errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want an error that is not the caller's deadline", err)
+		}
+		if took := time.Since(started); took != 10*time.Second {
+			t.Errorf("given up after %v, want 10s", took)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err = r.store.Swap(ctx, keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want the caller's deadline", err)
+		}
+	})
+}
+
+// Credentials may take long, and their provider may say anything when it is told to stop.
+func TestErrorOfAnEndedContextIsTheContexts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		client := dynamodb.New(r.client.Options(), func(o *dynamodb.Options) {
+			o.Credentials = aws.CredentialsProviderFunc(func(ctx context.Context) (aws.Credentials, error) {
+				<-ctx.Done()
+				return aws.Credentials{}, errors.New("stopped")
+			})
+		})
+		s, err := newStore(t, client, r.table, dynamo.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := s.Load(ctx, keyOf(t)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want the caller's deadline", err)
+		}
+	})
+}
+
+// Should DynamoDB count otherwise than item.go, its refusal says the same.
+func TestServersRefusalOfASizeIsTooLarge(t *testing.T) {
+	t.Parallel()
+	for message, tooLarge := range map[string]bool{
+		"Item size has exceeded the maximum allowed size":                                                       true,
+		"One or more parameter values were invalid: Size of hashkey has exceeded the maximum size limit of2048": false,
+	} {
+		client := clientWith(way(func(*http.Request) (*http.Response, error) {
+			return &http.Response{
+				StatusCode: http.StatusBadRequest, Header: http.Header{},
+				Body: io.NopCloser(strings.NewReader(
+					fmt.Sprintf(`{"__type":"com.amazon.coral.validate#ValidationException","message":%q}`, message))),
+			}, nil
+		}))
+		s, err := newStore(t, client, "records", dynamo.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = s.Swap(t.Context(), keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
+		if errors.Is(err, store.ErrTooLarge) != tooLarge || err == nil {
+			t.Errorf("%s: got %v, want too large: %v", message, err, tooLarge)
+		}
+	}
+}
+
+// writes a record, and wants its item to have what the record has and nothing else.
+func (r rig) writes(t *testing.T, expect store.Expect, next store.Record) {
+	t.Helper()
+	r.put(t, expect, next)
+	if want := mustEncode(t, next); !reflect.DeepEqual(r.item(t, next.Key.StoreID()), want) {
+		t.Errorf("stored is %v, want %v", r.item(t, next.Key.StoreID()), want)
+	}
+}
+
+// An item holds the last record and nothing of an older one.
+func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	all := samples()
+	names := slices.Sorted(maps.Keys(all))
+	random, key, expect := rand.New(rand.NewPCG(1+basetest.FirstSeed(t), 2)), keyOf(t), store.AbsentAt(noon)
+	for i := range 500 {
+		name := names[random.IntN(len(names))]
+		next := all[name].Clone()
+		next.Key, next.Revision = key, fmt.Sprint("r", i)
+		if random.IntN(4) > 0 {
+			next.State = store.StateInProgress
+		}
+		if r.writes(t, expect, next); t.Failed() {
+			t.Fatalf("at step %d, %s", i, name)
+		}
+		expect = store.AtRevision(next.Revision)
+	}
+}
+
+// A revision is new with every write of its record: that no other record has it is not said.
+func TestRecordsMayShareARevision(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	one, other := sample(t, "claimed"), sample(t, "claimed")
+	one.Key.ID, other.Key.ID = "one", "other"
+	one.Revision, other.Revision, other.Attempt = "1", "1", 7
+	r.writes(t, store.AbsentAt(noon), other)
+	r.writes(t, store.AbsentAt(noon), one)
+	other.Revision, other.Attempt = "2", one.Attempt
+	r.writes(t, store.AtRevision("1"), other)
+}

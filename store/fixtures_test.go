@@ -1,8 +1,0 @@
-package store_test
-
-import "github.com/claimonce/claimonce/internal/testkit/ledgertest"
-
-var (
-	key         = ledgertest.Key
-	newRegister = ledgertest.NewRegister
-)

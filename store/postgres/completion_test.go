@@ -1,0 +1,184 @@
+//go:build integration
+
+package postgres_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
+)
+
+func TestEachEntryIsBookedOnceWhenCommitsAreLost(t *testing.T) {
+	t.Parallel()
+	booksOnceWhenCommitsAreLost(t, pgtest.URL)
+}
+
+func booksOnceWhenCommitsAreLost(t *testing.T, address func(testing.TB) string) {
+	onBothDrivers(t, func(t *testing.T, book booker) {
+		const operations = 100
+		p := &proxy{marker: aCommit, faults: []fault{loseRequest, loseAnswer, none}}
+		b := bankOn(t, pooltest.Connect(t, address(t), p.install))
+		b.bookEach(t, operations, book(b, succeed), func(err error) bool { return errors.Is(err, store.ErrRejected) })
+		if p.seen.Load() <= operations {
+			t.Error("no COMMIT was lost")
+		}
+	})
+}
+
+// The trigger holds the COMMIT until somebody waits for it. A store that did not wait would report a rejection.
+func TestLostAnswerWaitsForASlowCommit(t *testing.T) {
+	t.Parallel()
+	p := &proxy{marker: aCommit, faults: []fault{loseAnswer}}
+	b := newBank(t, p.install)
+	b.atCommit(t, untilSomebodyWaits)
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		op.OnRejected(func(err error) error {
+			t.Errorf("got the rejection %v, want none", err)
+			return err
+		})
+		return bookWithPgx(b, succeed)(ctx, op)
+	})
+	wantErr(t, err, nil)
+	b.wantEntries(t, 1)
+}
+
+func TestSilentConnectionDoesNotKeepTheRecordLocked(t *testing.T) {
+	t.Parallel()
+	p := &proxy{marker: aCommit, faults: []fault{goSilent, none}}
+	b := newBank(t, p.install)
+	for _, want := range []error{store.ErrRejected, nil} {
+		_, err := b.do(t, key, bookWithPgx(b, succeed))
+		wantErr(t, err, want)
+	}
+	b.wantEntries(t, 1)
+}
+
+func TestDeferredConstraintRejectsTheCompletion(t *testing.T) {
+	t.Parallel()
+	onBothDrivers(t, func(t *testing.T, book booker) {
+		b := newBank(t)
+		pgtest.Exec(t, b.pool, `ALTER TABLE entries ADD UNIQUE (key) INITIALLY DEFERRED`)
+		pgtest.Exec(t, b.pool, insertEntry, key.ID)
+		_, err := b.do(t, key, book(b, succeed))
+		wantErr(t, err, store.ErrRejected)
+		if cause, ok := errors.AsType[*pgconn.PgError](err); !ok || cause.Code != "23505" {
+			t.Errorf("got %v, want a unique violation", err)
+		}
+		b.wantEntries(t, 1)
+	})
+}
+
+func TestRecordChangesDuringTheTransaction(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change  string
+		want    error
+		entries int
+	}{
+		"a renewal whose answer was lost": {`{"revision":"other"}`, nil, 1},
+		"a takeover":                      {`{"revision":"other","owner":"other"}`, dedupe.ErrLeaseLost, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBank(t)
+			_, err := b.do(t, key, bookWithPgx(b, func() error {
+				_, err := b.pool.Exec(t.Context(), `UPDATE claimonce_records SET record = record || $1`, c.change)
+				return err
+			}))
+			wantErr(t, err, c.want)
+			b.wantEntries(t, c.entries)
+		})
+	}
+}
+
+func TestOnlyARefusedWriteFailsForGood(t *testing.T) {
+	t.Parallel()
+	for atCommit, want := range map[string]store.State{
+		`RAISE 'overdrawn'`:       store.StateFailed,
+		`RAISE unique_violation`:  store.StateFailed,
+		`RAISE deadlock_detected`: store.StateRetryable,
+		`PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60)`: store.StateRetryable,
+	} {
+		b := newBank(t)
+		b.atCommit(t, atCommit)
+		_, _ = b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			op.OnRejected(dedupe.Permanent)
+			return bookWithPgx(b, succeed)(ctx, op)
+		})
+		if rec, err := b.store.Load(t.Context(), key); rec.State != want {
+			t.Errorf("%s: got %v and error %v, want %v", atCommit, rec.State, err, want)
+		}
+		b.wantEntries(t, 0)
+	}
+}
+
+// atCommit makes the COMMIT of an entry run a PL/pgSQL statement.
+func (b bank) atCommit(t *testing.T, statement string) {
+	t.Helper()
+	pgtest.Exec(t, b.pool, `
+		CREATE FUNCTION hook() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN `+statement+`; RETURN NULL; END $$;
+		CREATE CONSTRAINT TRIGGER hook AFTER INSERT ON entries INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hook()`)
+}
+
+const untilSomebodyWaits = `
+	WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))
+	LOOP PERFORM pg_sleep(0.01); END LOOP`
+
+// rival runs a statement in a transaction, and commits once somebody waits for its locks.
+func (b bank) rival(t *testing.T, statement string) {
+	t.Helper()
+	tx, err := b.pool.Begin(t.Context())
+	wantErr(t, err, nil)
+	_, err = tx.Exec(t.Context(), statement)
+	go func() {
+		_, _ = tx.Exec(t.Context(), `DO $$ BEGIN `+untilSomebodyWaits+`; END $$`)
+		_ = tx.Commit(t.Context())
+	}()
+	wantErr(t, err, nil)
+}
+
+func TestClaimOfAnExpiredKeyRacesAtEveryIsolationLevel(t *testing.T) {
+	t.Parallel()
+	const reclaim = `UPDATE claimonce_records
+		SET expires_at = NULL, record = record - 'expires_at' || '{"revision":"2"}'`
+	for _, level := range []string{"read committed", "repeatable read", "serializable"} {
+		for rival, want := range map[string]error{`DELETE FROM claimonce_records`: nil, reclaim: store.ErrConflict} {
+			b := newBank(t, func(cfg *pgxpool.Config) {
+				cfg.ConnConfig.RuntimeParams["default_transaction_isolation"] = level
+			})
+			b.put(t, store.Record{Key: key, State: store.StateCompleted, ExpiresAt: time.Now().AddDate(0, 0, -1)})
+			b.rival(t, rival)
+			if deleted, err := b.store.Sweep(t.Context()); deleted != 0 || err != nil {
+				t.Errorf("%s: got %d deleted and error %v, want the locked row skipped", level, deleted, err)
+			}
+			claim := store.Record{Schema: store.SchemaVersion, Key: key, State: store.StateInProgress, Revision: "3"}
+			_, err := b.store.Swap(t.Context(), key, store.AbsentAt(time.Now()), claim)
+			wantErr(t, err, want)
+		}
+	}
+}
+
+func TestSerializableHandlerIsRetriedAfterARenewal(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
+			_, err := tx.Exec(ctx, `SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; INSERT INTO entries VALUES (0, '')`)
+			_, renewErr := b.pool.Exec(ctx, `UPDATE claimonce_records SET record = record || '{"revision":"2"}'`)
+			return 0, cmp.Or(err, renewErr)
+		})
+	})
+	wantErr(t, err, store.ErrAborted)
+	b.wantEntries(t, 0)
+}

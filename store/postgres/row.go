@@ -1,0 +1,215 @@
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"time"
+	"unicode"
+
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
+)
+
+// idOf hashes the key. The ids are then spread evenly, so that a segment of a scan is a range of the primary key.
+func idOf(key store.Key) []byte {
+	sum := sha256.Sum256([]byte(key.StoreID()))
+	return sum[:]
+}
+
+// columnsOf returns the parameters that insertRecord and updateRecord share.
+func columnsOf(rec store.Record) ([]any, error) {
+	document, err := json.Marshal(toJSON(reflect.ValueOf(rec)))
+	return []any{
+		idOf(rec.Key), string(document), rec.MayNeedAttention(), rec.AwaitsRelay(),
+		orNull(rec.ClaimedAt), orNull(rec.ExpiresAt),
+	}, err
+}
+
+func orNull(t time.Time) any {
+	if t.IsZero() {
+		return nil
+	}
+	return t
+}
+
+// toJSON prepares a value for encoding/json, which by itself would change invalid UTF-8 and hide bodies in base64.
+// Fields with zero values are left out. The names come from the Go fields; proof/compat/v0.1 pins them.
+func toJSON(v reflect.Value) any {
+	switch x := v.Interface().(type) {
+	case time.Time:
+		return x.UTC()
+	case store.State, store.Mode, store.StepState, time.Duration:
+		return fmt.Sprint(x)
+	case []byte:
+		return pgtable.Escape(string(x))
+	}
+	switch v.Kind() { //nolint:exhaustive // numbers and booleans stay as they are
+	case reflect.String:
+		return pgtable.Escape(v.String())
+	case reflect.Pointer:
+		return toJSON(v.Elem())
+	case reflect.Slice:
+		list := make([]any, v.Len())
+		for i := range list {
+			list[i] = toJSON(v.Index(i))
+		}
+		return list
+	case reflect.Map:
+		object := map[string]any{}
+		for name, value := range v.Seq2() {
+			object[pgtable.Escape(name.String())] = toJSON(value)
+		}
+		return object
+	case reflect.Struct:
+		object := map[string]any{}
+		for field, value := range v.Fields() {
+			if !value.IsZero() && field.Name != "Unavailable" { // Result.Unavailable is never stored.
+				object[snakeCase(field.Name)] = toJSON(value)
+			}
+		}
+		return object
+	}
+	return v.Interface()
+}
+
+func snakeCase(name string) string {
+	out := make([]rune, 0, 32)
+	for i, r := range name {
+		if i > 0 && unicode.IsUpper(r) && unicode.IsLower(rune(name[i-1])) {
+			out = append(out, '_')
+		}
+		out = append(out, unicode.ToLower(r))
+	}
+	return string(out)
+}
+
+// decode reads the column record. Its errors name a field, never a value, because values may be personal data.
+func decode(stored []byte) (store.Record, error) {
+	var document any
+	d := json.NewDecoder(bytes.NewReader(stored))
+	d.UseNumber()
+	if err := d.Decode(&document); err != nil {
+		return store.Record{}, fmt.Errorf("%w: it is not JSON", store.ErrDamaged)
+	}
+	var rec store.Record
+	err := fromJSON(document, reflect.ValueOf(&rec).Elem())
+	switch {
+	case rec.Schema > store.SchemaVersion: // Schema is the first field, so it is set even after an error.
+		return store.Record{}, store.ErrNewerSchema
+	case err != nil:
+		return store.Record{}, fmt.Errorf("%w: %w", store.ErrDamaged, err)
+	case rec.Schema == 0 || rec.State == store.StateAbsent || rec.Revision == "":
+		return store.Record{}, fmt.Errorf("%w: restore its schema, state and revision", store.ErrDamaged)
+	}
+	return rec, nil
+}
+
+// storeIDOf returns the [store.Key.StoreID] of a row that cannot be decoded, or "" if its key is damaged too.
+func storeIDOf(rowID, stored []byte) string {
+	var document struct {
+		Key any `json:"key"`
+	}
+	var key store.Key
+	if json.Unmarshal(stored, &document) != nil || fromJSON(document.Key, reflect.ValueOf(&key).Elem()) != nil {
+		return ""
+	}
+	if !bytes.Equal(idOf(key), rowID) {
+		return ""
+	}
+	return key.StoreID()
+}
+
+var errValue = errors.New("invalid value")
+
+// fromJSON is the inverse of toJSON. It ignores members that it does not know.
+func fromJSON(from any, to reflect.Value) error {
+	if to.Kind() == reflect.Pointer {
+		to.Set(reflect.New(to.Type().Elem()))
+		to = to.Elem()
+	}
+	switch from := from.(type) {
+	case string:
+		if text, err := pgtable.Unescape(from); err == nil && fromText(text, to) {
+			return nil
+		}
+	case json.Number, bool:
+		if json.Unmarshal(fmt.Append(nil, from), to.Addr().Interface()) == nil {
+			return nil
+		}
+	case []any:
+		if to.Kind() == reflect.Slice {
+			return toSlice(from, to)
+		}
+	case map[string]any:
+		if to.Kind() == reflect.Map {
+			return toMap(from, to)
+		}
+		if to.Kind() == reflect.Struct && to.Type() != reflect.TypeFor[time.Time]() {
+			return toStruct(from, to)
+		}
+	}
+	return errValue
+}
+
+func fromText(text string, to reflect.Value) bool {
+	var err error
+	ok := true
+	switch p := to.Addr().Interface().(type) {
+	case *time.Time:
+		*p, err = time.Parse(time.RFC3339Nano, text)
+	case *time.Duration:
+		*p, err = time.ParseDuration(text)
+	case *store.State:
+		*p, ok = store.ParseState(text)
+	case *store.Mode:
+		*p, ok = store.ParseMode(text)
+	case *store.StepState:
+		*p, ok = store.ParseStepState(text)
+	case *[]byte:
+		*p = []byte(text)
+	default:
+		if ok = to.Kind() == reflect.String; ok {
+			to.SetString(text)
+		}
+	}
+	return ok && err == nil
+}
+
+func toSlice(from []any, to reflect.Value) error {
+	to.Set(reflect.MakeSlice(to.Type(), len(from), len(from)))
+	for i, element := range from {
+		if err := fromJSON(element, to.Index(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func toMap(from map[string]any, to reflect.Value) error {
+	to.Set(reflect.MakeMap(to.Type()))
+	for name, member := range from {
+		key, value := reflect.New(to.Type().Key()).Elem(), reflect.New(to.Type().Elem()).Elem()
+		if err := cmp.Or(fromJSON(name, key), fromJSON(member, value)); err != nil {
+			return err
+		}
+		to.SetMapIndex(key, value)
+	}
+	return nil
+}
+
+func toStruct(from map[string]any, to reflect.Value) error {
+	for field, value := range to.Fields() {
+		name := snakeCase(field.Name)
+		if member, ok := from[name]; ok {
+			if err := fromJSON(member, value); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+		}
+	}
+	return nil
+}
