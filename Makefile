@@ -1,4 +1,4 @@
-# Everything that CI runs can be run here; `make` prints what there is.
+# A contributor needs three targets, which `make` prints. `make more` prints the tools for special tasks.
 .DEFAULT_GOAL := help
 
 include proof/tools/versions.env
@@ -11,16 +11,26 @@ PKG ?= work
 BENCH = GOWORK=off GOFLAGS=-mod=mod go -C proof/bench run .
 STEPS = lint long readme integration kafka kill second awsfacts localstack lambda alerts
 
-.PHONY: help check build test race stress fmt tidy golden fuzz cover gate ci $(STEPS) proof campaign verify-aws
-.PHONY: bench bench-books bench-flow bench-compare bench-scale bench-check soak up down kafka-up kafka-down
+.PHONY: help more check gate ci build test race stress fmt tidy golden fuzz cover $(STEPS) proof campaign
+.PHONY: verify-aws bench bench-books bench-flow bench-compare bench-scale bench-check soak up down kafka-up kafka-down
 
-help: ## show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help:
+	@awk -F ': #! ' '/^[a-z-]+: #! / { printf "  make %-6s %s\n", $$1, $$2 }' Makefile
+	@printf '\nFor benchmarks, servers and other tools: make more\n'
 
-check: ## check the format, vet and test; needs only Go
+more:
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' Makefile
+
+check: #! while you work: format, vet and tests, in about two minutes; needs only Go
 	"$(shell go env GOROOT)/bin/gofmt" -d .
-	go vet -tags integration,kill,long $(PKG)
+	go vet -tags integration,kill,long,proof $(PKG)
 	go test $(PKG)
+
+gate: #! before a pull request: the checks that every change must pass, in about 25 minutes
+	bash .ci/run
+
+ci: #! before a release, or after a change of the core: everything, in about two hours
+	bash .ci/run all
 
 build: ## compile every package and program
 	go build $(PKG)
@@ -54,12 +64,6 @@ cover: ## write coverage.out and coverage.html
 	go test -coverpkg=github.com/claimonce/claimonce/... -coverprofile=coverage.out $(PKG)
 	go tool cover -html=coverage.out -o coverage.html
 	go tool cover -func=coverage.out | tail -n 1
-
-gate: ## run the checks that every change must pass
-	bash .ci/run
-
-ci: ## run the gate and the second tier
-	bash .ci/run all
 
 lint: ## run the pinned linters and the format check
 long: ## run the tests that start processes or wait in real time, and the randomised tests with new seeds

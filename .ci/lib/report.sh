@@ -6,6 +6,7 @@ PASSED=0
 FAILED=0
 SKIPPED=0
 FAILURES=()
+FAILED_STEPS=()
 TIMES=()
 
 pass() { PASSED=$((PASSED + 1)); }
@@ -24,7 +25,10 @@ step() {
   printf '\n=== %s%s\n' "$1" "${CLAIMONCE_SEED:+ (CLAIMONCE_SEED=$CLAIMONCE_SEED)}"
   "step_$1"
   local took=$((SECONDS - from)) word=ok
-  [ "$FAILED" -eq "$before" ] || word=FAILED
+  if [ "$FAILED" -ne "$before" ]; then
+    word=FAILED
+    FAILED_STEPS+=("$1")
+  fi
   computed
   TIMES+=("$(printf '%-12s %4d s  %4d s of processors  %s' "$1" "$took" "$((COMPUTED - used))" "$word")")
   printf -- '--- %s: %s (%d s)\n' "$1" "$word" "$took"
@@ -97,6 +101,8 @@ summary() {
   [ ! -s "$RUN_DIR/notices" ] || cat "$RUN_DIR/notices"
   [ "$SKIPPED" -eq 0 ] || printf '%d tests were skipped\n' "$SKIPPED"
   [ "$FAILED" -eq 0 ] || printf 'failed: %s\n' "${FAILURES[@]}"
+  [ "$FAILED" -eq 0 ] || printf 'to repeat the failed steps: CLAIMONCE_SEED=%d bash .ci/run %s\n' \
+    "$SEED" "${FAILED_STEPS[*]}"
   [ "$((PASSED + FAILED))" -gt 0 ] || fail 'nothing was run'
   printf '%d passed, %d failed\n' "$PASSED" "$FAILED"
   [ "$FAILED" -eq 0 ]

@@ -15,7 +15,7 @@ step_frame() {
   check 'no Go file over 500 lines' short_files
   check 'tests sleep in fake time only' sleep_in_bubbles
   check 'tests that start processes have a build tag' processes_tagged
-  check 'CONTRIBUTING.md says when to run each step' steps_listed
+  check 'the testing guide describes each step' steps_listed
   check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
   check 'nothing tells users to download the unregistered module path' no_download
   check 'every decision record is listed' decisions_listed
@@ -78,7 +78,7 @@ no_download() { ! git grep -nE '(go (get|install)|git clone) .*github\.com[/]cla
 short_files() {
   local long
   long=$(git ls-files -z '*.go' | xargs -0 -r wc -l | awk '$1 > 500 && $2 != "total"')
-  [ -z "$long" ] || { printf 'split by idea:\n%s\n' "$long" && return 1; }
+  [ -z "$long" ] || { printf 'split by subject:\n%s\n' "$long" && return 1; }
 }
 
 # A package whose tests sleep must run them in a bubble of testing/synctest, where that takes no time.
@@ -101,7 +101,8 @@ processes_tagged() {
 steps_listed() {
   local name
   for name in "${GATE[@]}" "${SECOND_TIER[@]}"; do
-    grep -q "^| \`$name\` |" CONTRIBUTING.md || { printf 'no table row for the step %s\n' "$name" && return 1; }
+    grep -q "^| \`$name\` |" proof/docs/testing.md ||
+      { printf 'no table row for the step %s\n' "$name" && return 1; }
   done
 }
 

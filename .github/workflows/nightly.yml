@@ -1,4 +1,5 @@
-# The gate and the second tier. The runner's image also has Node and Chrome, and .ci/run installs PgBouncer.
+# The gate, the second tier, and a search for rare faults.
+# The runner's image also has Node and Chrome, and .ci/run installs PgBouncer.
 name: nightly
 
 on:
@@ -12,7 +13,7 @@ permissions:
 jobs:
   all:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -29,3 +30,22 @@ jobs:
         with:
           python-version: "3.11" # The lock files in proof/tools/python are made with this version.
       - run: bash .ci/run all
+
+  # Five machines repeat the end-to-end tests 30 times each. That nearly always finds a fault of one run in thirty.
+  repeat:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        machine: [1, 2, 3, 4, 5]
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: make stress PKG=./proof/e2e COUNT=30
