@@ -14,7 +14,7 @@ import (
 )
 
 // Each replica of a global table decides a conditional write alone, so two regions can both grant one claim.
-// One item therefore names the region that may write. This file reads and writes it, and fence.go enforces it.
+// One item therefore names the region that may write. This file reads and writes it, and regionguard.go enforces it.
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/V2globaltables_HowItWorks.html
 //
 // The item is no record. No key has its id, and it has neither a schema nor an expiry, so no command or TTL touches it.
@@ -47,12 +47,12 @@ func (s *Store) ActiveRegion(ctx context.Context) (string, error) {
 // Activate makes the client's region the only one that may write to the table. It is the switch of a failover.
 //
 // Stop the old region's workers first. A running one notices within a minute, but only if replication still works.
-// docs/restore.md has all steps.
+// If it cannot read the table, it stops writing within five minutes. docs/restore.md has all steps.
 func (s *Store) Activate(ctx context.Context) error {
 	if err := s.writeRegion(ctx, nil); err != nil {
 		return s.failed("activate", err)
 	}
-	s.fence.expire()
+	s.guard.expire()
 	return nil
 }
 

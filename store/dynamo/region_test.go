@@ -242,7 +242,7 @@ func TestSilentRegionItemHoldsUpOnlyOneWriteAtATime(t *testing.T) {
 		began := time.Now()
 		g.pays(s)
 		if err, took := <-looked, g.paidAt.Sub(began); err != nil || took > 0 {
-			g.Errorf("got %v and a payment after %v, want no wait for the other write's look", err, took)
+			g.Errorf("got %v and a payment after %v, want no wait for the other write's read of the region", err, took)
 		}
 	})
 }
@@ -259,7 +259,7 @@ func (g *globe) claimAside(ctx context.Context, s *dynamo.Store) <-chan error {
 	return done
 }
 
-// An idle or frozen process may have missed the failover by hours.
+// An idle or frozen process may have missed the failover.
 func TestCallerThatGivesUpLetsNoWriteIntoTheStandby(t *testing.T) {
 	onGlobe(t, func(g *globe) {
 		g.create(east)
@@ -268,7 +268,7 @@ func TestCallerThatGivesUpLetsNoWriteIntoTheStandby(t *testing.T) {
 		if err := g.process(west).Activate(g.Context()); err != nil {
 			g.Fatal(err)
 		}
-		pass(time.Hour)
+		pass(2 * time.Minute)
 		g.server.Inject(awstest.Delay("GetItem", 50*time.Millisecond, 0))
 		ctx, hangUp := context.WithCancel(g.Context())
 		gaveUp := g.claimAside(ctx, old)
@@ -280,8 +280,8 @@ func TestCallerThatGivesUpLetsNoWriteIntoTheStandby(t *testing.T) {
 	})
 }
 
-// A region's outage fails a look, and is also the reason for a failover. The process may then be frozen for hours.
-func TestOldFailedLookLetsNoWriteIntoTheStandby(t *testing.T) {
+// A region's outage fails a read, and is also the reason for a failover. The process may then be frozen.
+func TestOldFailedReadLetsNoWriteIntoTheStandby(t *testing.T) {
 	onGlobe(t, func(g *globe) {
 		g.create(east)
 		old := g.process(east)
@@ -293,11 +293,87 @@ func TestOldFailedLookLetsNoWriteIntoTheStandby(t *testing.T) {
 		if err := g.process(west).Activate(g.Context()); err != nil {
 			g.Fatal(err)
 		}
-		pass(time.Hour)
+		pass(2 * time.Minute)
 		g.server.Inject(awstest.Delay("GetItem", 50*time.Millisecond, 0))
 		looked := g.claimAside(g.Context(), old)
 		g.refuses(old, west)
 		<-looked //nolint:errcheck // Only the writes after it count.
+	})
+}
+
+// A process that has been frozen for hours knows no more than a new one.
+func TestFailedReadDoesNotReviveAnOldVerdict(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		old := g.process(east)
+		g.pays(old)
+		if err := g.process(west).Activate(g.Context()); err != nil {
+			g.Fatal(err)
+		}
+		pass(time.Hour)
+		g.server.Inject(awstest.Throttle("GetItem"))
+		if err := g.pay(old, nil); err == nil || errors.Is(err, store.ErrSetup) || g.paid != 1 {
+			g.Errorf("got %v and %d payments, want an error that passes, and no second payment", err, g.paid)
+		}
+	})
+}
+
+func TestReadsThatKeepFailingAreLoggedAndStopWritesAfterFiveMinutes(t *testing.T) {
+	for name, fault := range map[string]awstest.Fault{
+		"throttled": awstest.Throttle("GetItem"),
+		"denied":    awstest.FailBefore("GetItem", http.StatusBadRequest, "AccessDeniedException"),
+		"silent":    awstest.Delay("GetItem", time.Hour, 0),
+	} {
+		t.Run(name, func(t *testing.T) {
+			onGlobe(t, func(g *globe) {
+				g.create(east)
+				g.described = replicated
+				s, began := g.process(east), time.Now()
+				g.pays(s)
+				endOutage := g.server.Inject(fault)
+				for time.Since(began) < 10*time.Minute {
+					_ = g.pay(s, nil) // The time of the last payment tells when they stopped.
+					pass(time.Second)
+				}
+				if last := g.paidAt.Sub(began); last < 4*time.Minute || last > 5*time.Minute {
+					g.Errorf("got the last payment after %v, want it in the fifth minute", last)
+				}
+				if got := strings.Count(g.log.String(), "active region cannot be read"); got != 1 {
+					g.Errorf("got %d warnings in %q, want 1", got, &g.log)
+				}
+				endOutage()
+				g.pays(s)
+			})
+		})
+	}
+}
+
+// A duplicate or a reconciler keeps the owner's token when it marks a record unknown.
+func TestLostRaceWithAnotherWorkersAttemptOpensNoWayIntoTheStandby(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		bystander, ctx := g.process(east), g.Context()
+		running := store.Record{
+			Schema: store.SchemaVersion, Key: keyAt(0), State: store.StateInProgress, Owner: "other", Revision: "2",
+		}
+		if _, err := g.process(east).Swap(ctx, running.Key, store.AbsentAt(time.Now()), running); err != nil {
+			g.Fatal(err)
+		}
+		unknown := running
+		unknown.State = store.StateUnknown
+		unknown.Revision = "3"
+		_, err := bystander.Swap(ctx, running.Key, store.AtRevision("1"), unknown)
+		if !errors.Is(err, store.ErrConflict) {
+			g.Fatalf("got %v, want a conflict with the owner's renewal", err)
+		}
+		if err := g.process(west).Activate(ctx); err != nil {
+			g.Fatal(err)
+		}
+		pass(time.Minute)
+		_, err = bystander.Swap(ctx, running.Key, store.AtRevision("2"), unknown)
+		if !errors.Is(err, store.ErrSetup) {
+			g.Errorf("got %v, want ErrSetup", err)
+		}
 	})
 }
 

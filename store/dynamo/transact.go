@@ -36,7 +36,7 @@ func (s *Store) SwapWith(
 	if len(with) == 0 {
 		return s.Swap(ctx, key, expect, next)
 	}
-	current, err := s.fenced(ctx, &next, func() (*store.Record, error) {
+	current, err := s.guarded(ctx, &next, func() (*store.Record, error) {
 		return s.swapWith(ctx, key, expect, &next, with)
 	})
 	if err != nil {
@@ -86,7 +86,7 @@ func tokenOf(next *store.Record) string {
 }
 
 func (s *Store) transact(ctx context.Context, in *dynamodb.TransactWriteItemsInput) error {
-	err := s.bare(ctx, func(ctx context.Context) error {
+	err := s.limited(ctx, func(ctx context.Context) error {
 		_, err := s.client.TransactWriteItems(ctx, in)
 		return err
 	})
