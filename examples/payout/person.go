@@ -14,8 +14,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// giveUp is the number of questions after which the reconciler leaves a step to a person. The default is 30.
-const giveUp = 1
+const (
+	// giveUp is the number of questions after which the reconciler leaves a step to a person. The default is 30.
+	giveUp = 1
+	// lateRequests is how long after a lease a request can still arrive. A person who looks sooner can miss it.
+	lateRequests = maxLatency + skew + time.Second
+)
 
 // playPerson does what somebody on call would do in the console, until ctx ends.
 func (w *world) playPerson(ctx context.Context) error {
@@ -32,7 +36,8 @@ func (w *world) playPerson(ctx context.Context) error {
 				err = errors.Join(err, w.answer(ctx, desk, rec))
 			}
 		}
-		if err = errors.Join(err, w.redrive(ctx, ledger, redriven)); err != nil {
+		err = errors.Join(err, w.redrive(ctx, ledger, redriven))
+		if err != nil {
 			return err
 		}
 	}
@@ -42,23 +47,28 @@ func (w *world) playPerson(ctx context.Context) error {
 // needsPerson reports whether the finders are done with a record, and no request can still be on its way.
 func needsPerson(rec store.Record) bool {
 	declinedInDoubt := rec.NeedsAttention&store.AttentionDeclined != 0
-	return (declinedInDoubt || rec.Questions >= giveUp) && time.Now().After(rec.AskFrom(maxLatency+skew+time.Second))
+	findersGaveUp := rec.Questions >= giveUp
+	return (declinedInDoubt || findersGaveUp) && time.Now().After(rec.AskFrom(lateRequests))
 }
 
-// answer looks the interrupted step up in the provider's books, and says whether it happened.
+// answer looks the interrupted step up in the provider's statement, and says whether it happened.
+//
+// It searches by the step's keys alone. A record shortens or drops a long label, so a search that needs a label could
+// find nothing, and the retry would pay twice.
 func (w *world) answer(ctx context.Context, desk *operator.Desk, rec store.Record) error {
 	step, _ := rec.Interrupted()
-	account := rec.Labels["account"]
 	d := operator.Decision{
 		Verb: operator.VerbAllowRetry, Revision: rec.Revision,
 		By: operator.Actor{Name: "on call", Reason: "the provider's statement does not have it"},
 	}
 	for _, key := range rec.DownstreamKeys(step.Step) {
-		if e, found := w.books.byKey(account, key); found {
-			d.Verb, d.ProviderID, d.By.Reason = operator.VerbFinishStep, e.id, "the provider's statement has it"
+		if e, found := w.books.inStatement(key); found {
+			d.Verb = operator.VerbFinishStep
+			d.ProviderID = e.id
+			d.By.Reason = "the provider's statement has it"
 		}
 	}
-	w.books.tell(account, "person: looks for the %s; %s", step.Step, d.By.Reason)
+	w.books.tell(rec.Labels["account"], "person: looks for the %s; %s", step.Step, d.By.Reason)
 	_, err := desk.Decide(ctx, rec, d)
 	if errors.Is(err, store.ErrConflict) { // A finder was faster.
 		return nil

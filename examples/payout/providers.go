@@ -105,7 +105,8 @@ type effect struct {
 func newBooks(scripts []script, story io.Writer) *books {
 	b := &books{scripts: map[string]script{}, faults: map[string]map[call]fault{}, story: story, began: time.Now()}
 	for _, s := range scripts {
-		b.scripts[s.name], b.faults[s.name] = s, maps.Clone(s.faults)
+		b.scripts[s.name] = s
+		b.faults[s.name] = maps.Clone(s.faults)
 	}
 	return b
 }
@@ -138,6 +139,11 @@ func (b *books) byID(id string) (e effect, found bool) {
 
 func (b *books) byKey(account, key string) (e effect, found bool) {
 	return b.first(func(e effect) bool { return e.account == account && e.key == key })
+}
+
+// inStatement searches all accounts for a key.
+func (b *books) inStatement(key string) (e effect, found bool) {
+	return b.first(func(e effect) bool { return e.key == key })
 }
 
 // counts returns how often each call has taken effect, by account.

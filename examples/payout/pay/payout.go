@@ -40,7 +40,8 @@ func (s *Service) payout(ctx context.Context, op *dedupe.Operation, p Payout) (s
 		return s.Bank.Transfer(ctx, key, Order{Payout: p, Hold: hold})
 	})
 	watch := Watch{Account: p.Account, Hold: hold, Transfer: transfer}
-	if watch.Declined = errors.Is(err, dedupe.ErrDeclined); watch.Declined { // Only this proves that no money has left.
+	if errors.Is(err, dedupe.ErrDeclined) { // Only this proves that no money has left.
+		watch.Declined = true
 		return "declined", s.handOver(ctx, op, watch)
 	}
 	if err != nil {
