@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/jackc/pgx/v5"
@@ -72,23 +71,4 @@ func _(ctx context.Context, ledger *dedupe.Ledger, putPayout *types.Put, key ded
 	var message dedupe.Outgoing
 	err := dynamo.SendTx(ctx, ledger, []types.TransactWriteItem{{Put: putPayout}}, key, message)
 	return err
-}
-
-// The wrong blocks of docs/producer.md are only compiled. proof/producertest runs the right way.
-func _(ctx context.Context, pool *pgxpool.Pool, payout Entry, sendToQueue func(context.Context, Entry) error) error {
-	_, err := pool.Exec(ctx, `INSERT INTO payouts (id, amount) VALUES ($1, $2)`, payout.ID, payout.Amount)
-	if err != nil {
-		return err
-	}
-	return sendToQueue(ctx, payout) // Wrong: the job can die before this line.
-}
-
-func _(seller string) dedupe.Key {
-	key := dedupe.Key{Operation: "request-payout", ID: seller} // Wrong: tomorrow's payout has this key too.
-	return key
-}
-
-func _(seller string, payday time.Time) dedupe.Key {
-	key := dedupe.Key{Operation: "request-payout", ID: seller + ":" + payday.Format(time.DateOnly)}
-	return key
 }
