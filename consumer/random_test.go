@@ -124,7 +124,7 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 			flakyStore{records, d}, consumer.JSON(w.Handle), consumer.Config{
 				Recovery: dedupe.AtLeastOnce(), Workers: 4, Drain: 5 * time.Second,
 				Ledger: ledgertest.Tuned(dedupe.Config{AttemptBound: 1000},
-					engine.Tuning{StopTimeout: workertest.LongSettle}),
+					engine.Tuning{StopTimeout: workertest.LongStopTimeout}),
 			})
 		if err != nil {
 			t.Fatal(err)

@@ -289,7 +289,7 @@ func TestCloudRandomFaults(t *testing.T) {
 				r.Handle = w.Handle
 				r.Config.Workers = 4
 				r.Config.Drain, r.Config.Ledger.AttemptBound = 5*time.Second, 1000
-				ledgertest.Tuning(&r.Config.Ledger).StopTimeout = workertest.LongSettle
+				ledgertest.Tuning(&r.Config.Ledger).StopTimeout = workertest.LongStopTimeout
 				for i := range keys * 3 {
 					r.cloud.keyed(fmt.Sprint("k", i%keys), `{"amount":1}`)
 				}

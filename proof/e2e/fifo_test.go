@@ -377,7 +377,7 @@ func fifoRandomFaults(t *testing.T, r *rig, seed uint64) {
 	r.Handle = o.handle
 	r.Config.Workers = 4
 	r.Config.Drain, r.Config.Ledger.AttemptBound = 5*time.Second, 1000
-	ledgertest.Tuning(&r.Config.Ledger).StopTimeout = workertest.LongSettle
+	ledgertest.Tuning(&r.Config.Ledger).StopTimeout = workertest.LongStopTimeout
 	want, poison := sendOrdered(r)
 	workers := []*worker{r.Start(), r.Start(), r.Start()}
 	elapse(time.Second)

@@ -126,10 +126,10 @@ func (r *row) answered(found bool, yes, no string) {
 // reconciler returns the rows in which a reconciler is killed too, after the worker.
 func (w worker) reconciler(first kill) []row {
 	var rows []row
-	for p := killpoint.BeforeQuestion; p <= killpoint.SettlementUnseen; p++ {
+	for p := killpoint.BeforeQuestion; p <= killpoint.ResolutionUnseen; p++ {
 		r := w.expected(first)
 		r.then, r.how = kill{point: p}, answerKept
-		if p != killpoint.SettlementUnseen {
+		if p != killpoint.ResolutionUnseen {
 			r.how = askedTwice
 		}
 		rows = append(rows, r)

@@ -34,8 +34,8 @@ const (
 	BeforeAck
 	AckUnseen
 	BeforeQuestion
-	BeforeSettlement
-	SettlementUnseen
+	BeforeResolution
+	ResolutionUnseen
 	none
 )
 
@@ -43,7 +43,7 @@ var names = [none]string{ //nolint:gochecknoglobals // a table
 	"none", "before-claim", "claim-unseen", "before-handler", "before-mark",
 	"before-effect", "effect-unseen", "before-completion",
 	"completion-unseen", "before-outgoing", "outgoing-unseen", "before-ack",
-	"ack-unseen", "before-question", "before-settlement", "settlement-unseen",
+	"ack-unseen", "before-question", "before-resolution", "resolution-unseen",
 }
 
 // String is the point's name.

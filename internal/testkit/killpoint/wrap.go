@@ -78,7 +78,7 @@ func (k *Killer) points(next store.Record) (before, after Point, _ error) {
 	case next.State != store.StateInProgress && claimed:
 		return BeforeCompletion, CompletionUnseen, nil
 	case next.State != store.StateInProgress:
-		return BeforeSettlement, SettlementUnseen, nil
+		return BeforeResolution, ResolutionUnseen, nil
 	case !claimed:
 		k.owners[next.Owner] = now
 		return BeforeClaim, ClaimUnseen, nil

@@ -95,9 +95,9 @@ func (o *Outage) Counts() (paid, refused int) {
 	return len(o.Paid), o.refused
 }
 
-// LongSettle is how long a stopping worker tries to write an outcome while calls fail at random.
+// LongStopTimeout is how long a stopping worker tries to write an outcome while calls fail at random.
 // In the usual five seconds all tries may fail, and the next worker would rightly repeat the work.
-const LongSettle = time.Minute
+const LongStopTimeout = time.Minute
 
 // World is where handlers have their effects.
 type World struct {
