@@ -10,7 +10,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/away"
-	"github.com/claimonce/claimonce/internal/invocation"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -19,12 +18,29 @@ import (
 // defaultBatchDrain is longer than the Drain of Run, because nothing is gained by cutting a late handler off.
 const defaultBatchDrain = 25 * time.Second
 
+// A Batch says how a call of [Consumer.Handle] has ended.
+type Batch struct {
+	// Events has one event for each message, in the same order. It is nil if no message was touched.
+	Events []Event
+	// CheckErr says why no message could run: the check of the source or the store has failed.
+	// The next call checks again.
+	CheckErr error
+	// LeftRunning names a handler, step, finder or call that has ignored its ended context and still runs, or is "".
+	// If your platform freezes the process between two batches, end the process instead. A frozen handler loses its
+	// lease, and could pay later, after its operation has run again.
+	LeftRunning string
+}
+
 // Handle runs one batch that you have received from the consumer's source, and settles each message there.
-// It returns one event for each message, in the same order. A failed message shows in its event.
-// An error means that the batch or the set-up is unusable, and that no message was touched.
+// Use it in place of [Consumer.Run] if your program or its platform does the receiving. Calls may overlap.
+//
+// A failed message is no error of Handle: it shows in its event. Handle fails if the set-up is wrong, if a message is
+// nil, or if ctx ends before the first check has passed. A wrong set-up nacks the messages as an outage does, so that
+// a person has an hour to fix it. After the other errors, no message was touched.
 //
 // Groups keep their order, and each call runs at most Workers handlers at a time. When ctx ends, so do the handlers'
-// contexts, and their outcomes get 5 s to be recorded. No goroutine outlives the call, unless it ignores its context.
+// contexts. Their outcomes then get 5 s to be recorded, and their messages 0.8 s more to be settled.
+// No goroutine outlives the call, unless it ignores its context.
 //
 // If ctx has a deadline, no handler starts in the last third of the time, or in the last Drain if that is shorter.
 // Here Drain defaults to 25 s. Nor does a handler start if its route's slowest one would not fit.
@@ -34,35 +50,56 @@ const defaultBatchDrain = 25 * time.Second
 //
 // If the store or the provider is down, messages are nacked for 15 s at first, and for an hour before their last
 // delivery. So five receives outlast an outage of an hour, and a hundred one of a day. The same happens if the check
-// fails for a passing reason. Any failed message waits that long before the last four deliveries that its queue allows.
+// fails. Any failed message waits that long before the last four deliveries that its queue allows.
 // If the head of a group fails at its last delivery, it is dead-lettered, so that the rest of its group can still run.
 //
-// The first call runs [Consumer.Check], but reads no list. Handle runs no reconciler, ignores Pause and MaxHalfDone,
-// and leaves the source open. A message whose outcome is unknown lets the finders ask about it, if that is due.
-func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Event, error) {
-	report := invocation.Of(ctx)
-	b := &batch{processor: processor{c}, began: time.Now()}
-	b.slowest, b.portions = map[*route]*atomic.Int64{}, map[*route]*portions{}
-	b.deadline, _ = ctx.Deadline()
-	b.outage = b.check(ctx)
-	needsPerson := report == nil && errors.Is(b.outage, queue.ErrSetup)
-	if b.outage != nil && (needsPerson || ctx.Err() != nil || len(messages) == 0) {
-		return nil, b.outage
+// The first call runs [Consumer.Check], but reads no list. Handle ignores Pause and MaxHalfDone, and leaves the source
+// open. It runs no reconciler, so call [Consumer.Sweep] on a schedule. A message whose outcome is unknown lets the
+// finders ask about it, if that is due.
+func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) (Batch, error) {
+	b := c.newBatch(ctx, messages)
+	b.checkErr = b.check(ctx)
+	result := Batch{CheckErr: b.checkErr}
+	if b.checkErr != nil && (ctx.Err() != nil || len(messages) == 0) {
+		return result, b.checkErr
 	}
 	settings := c.worker.Config()
 	settings.Drain = c.batchDrain
-	if report != nil {
-		settings.Settling = invocation.SettleTime
-	}
-	b.lastOfGroup = lastOfEachGroup(messages)
 	if err := worker.Handle(ctx, c.unrouted.cfg.Source, b, settings, messages); err != nil {
-		return nil, c.wrap(err)
+		return result, c.wrap(err)
 	}
-	if report != nil {
-		report.Check = b.outage
-		report.LeftRunning = cmp.Or(b.leftRunning(), c.hungFinder())
+	result.Events = b.events(ctx)
+	result.LeftRunning = cmp.Or(b.leftRunning(), c.hungFinder())
+	if errors.Is(b.checkErr, queue.ErrSetup) {
+		return result, b.checkErr
 	}
-	return b.events(ctx), nil
+	return result, nil
+}
+
+// A batch is the processor for one call of [Consumer.Handle]. It remembers its jobs, to report how each has ended.
+type batch struct {
+	processor
+
+	jobs            []*batchJob
+	checkErr        error // If it is set, no job may run.
+	began, deadline time.Time
+	lastOfGroup     map[string]*queue.Message
+
+	// Only Accept uses these.
+	slowest  map[*route]*atomic.Int64
+	portions map[*route]*portions // The routes without a limit of their own share those of nil.
+}
+
+func (c *Consumer) newBatch(ctx context.Context, messages []*queue.Message) *batch {
+	deadline, _ := ctx.Deadline()
+	return &batch{
+		processor:   processor{c},
+		began:       time.Now(),
+		deadline:    deadline,
+		lastOfGroup: lastOfEachGroup(messages),
+		slowest:     map[*route]*atomic.Int64{},
+		portions:    map[*route]*portions{},
+	}
 }
 
 func (b *batch) events(ctx context.Context) []Event {
@@ -109,20 +146,6 @@ func lastOfEachGroup(messages []*queue.Message) map[string]*queue.Message {
 	return last
 }
 
-// A batch is a processor that remembers its jobs.
-type batch struct {
-	processor
-
-	jobs            []*batchJob
-	outage          error // why the check failed; then no job may run
-	began, deadline time.Time
-	lastOfGroup     map[string]*queue.Message
-
-	// Only Accept uses these.
-	slowest  map[*route]*atomic.Int64
-	portions map[*route]*portions // The routes without a limit of their own share those of nil.
-}
-
 // check leaves half of the time for nacks. Otherwise a store that hangs would use up a delivery with each visibility
 // timeout.
 func (b *batch) check(ctx context.Context) error {
@@ -159,9 +182,9 @@ type batchJob struct {
 
 func (j *batchJob) Run() queue.Disposal {
 	b, began := j.b, time.Now()
-	if b.outage != nil {
-		j.Event.Err = b.outage
-		d, _ := j.StoreFailed(b.outage)
+	if b.checkErr != nil {
+		j.Event.Err = b.checkErr
+		d, _ := j.StoreFailed(b.checkErr)
 		return d
 	}
 	// The deadline would cut the handler off, and its outcome would be unknown.

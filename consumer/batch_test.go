@@ -19,7 +19,8 @@ import (
 func (r *rig) handleAll(ctx context.Context, c *consumer.Consumer) []consumer.Event {
 	r.T.Helper()
 	msgs, _, _ := r.Queue.Take(1000)
-	events, err := c.Handle(ctx, msgs)
+	batch, err := c.Handle(ctx, msgs)
+	events := batch.Events
 	if err != nil || len(events) != len(msgs) {
 		r.T.Fatalf("got %d events and %v, want %d", len(events), err, len(msgs))
 	}
@@ -118,21 +119,62 @@ func TestHandleRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 	})
 }
 
-func TestHandleTouchesNothingAfterAnError(t *testing.T) {
+func TestHandleTouchesNothingIfAMessageIsNil(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Queue.Send(message("k", `{}`))
 		msgs, _, _ := r.Queue.Take(1)
 		if _, err := r.Consumer().Handle(t.Context(), append(msgs, nil)); err == nil {
 			t.Error("a nil message was accepted")
 		}
-		r.Store.CheckErr = dedupe.ErrSetup
-		if _, err := r.Consumer().Handle(t.Context(), msgs); !errors.Is(err, dedupe.ErrSetup) {
-			t.Errorf("got %v, want the failed check", err)
-		}
 		if got := r.Queue.Journal.All(); len(got) != 0 {
 			t.Errorf("got %q, want nothing done", got)
 		}
 	})
+}
+
+// Untouched messages would use up a receive with each visibility timeout, before anybody has fixed the set-up.
+func TestHandleNacksAfterAFailedCheckAndFailsOnlyIfAPersonMustAct(t *testing.T) {
+	t.Parallel()
+	for cause, wantErr := range map[error]error{dedupe.ErrSetup: dedupe.ErrSetup, errBroken: nil} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Store.CheckErr = cause
+			r.Queue.Send(message("k", `{}`))
+			msgs, _, _ := r.Queue.Take(1)
+			batch, err := r.Consumer().Handle(t.Context(), msgs)
+			if !errors.Is(err, wantErr) || !errors.Is(batch.CheckErr, cause) {
+				t.Errorf("got %v and the CheckErr %v, want %v and %v", err, batch.CheckErr, wantErr, cause)
+			}
+			wantDispositions(t, batch.Events, "nacked")
+			if got := batch.Events[0].Delay; got < 15*time.Second {
+				t.Errorf("got a delay of %v, want that of an outage", got)
+			}
+			r.WantRuns("k", 0)
+		})
+	}
+}
+
+func TestHandleNamesAHandlerThatStillRuns(t *testing.T) {
+	t.Parallel()
+	for deaf, want := range map[bool]string{true: "a handler", false: ""} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+				<-ctx.Done()
+				if deaf {
+					elapse(time.Minute)
+				}
+				return "", ctx.Err()
+			}
+			r.Queue.Send(message("k", `{}`))
+			msgs, _, _ := r.Queue.Take(1)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			batch, err := r.Consumer().Handle(ctx, msgs)
+			if got, _, _ := strings.Cut(batch.LeftRunning, " of "); err != nil || got != want {
+				t.Errorf("got %q and %v, want %q", batch.LeftRunning, err, want)
+			}
+			elapse(time.Hour)
+		})
+	}
 }
 
 func TestHandleDoesNotWaitForTheProvider(t *testing.T) {

@@ -16,7 +16,7 @@ type Event struct {
 	Disposition queue.Disposition
 	Outcome     dedupe.Outcome // the claim's answer; 0 if there was no claim
 	Reason      string         // why it was dead-lettered: see package deadletter
-	Refused     string         // why it can never run, even if it was not dead-lettered
+	Invalid     string         // why it can never run, even if it was not dead-lettered
 	Delay       time.Duration  // how long a nacked message stays away
 	Duration    time.Duration  // the time since it was received, without an ack that waited for its batch
 	Err         error          // from the handler, the store or the source

@@ -11,7 +11,7 @@ import (
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
-// Handle runs one batch and returns. That also makes it the simplest way to test your handler.
+// Handle runs one batch and returns. Use it if your program or its platform does the receiving.
 func ExampleConsumer_Handle() {
 	refund := func(_ context.Context, _ *dedupe.Operation, cents int) (string, error) {
 		fmt.Println("refunding", cents)
@@ -29,15 +29,15 @@ func ExampleConsumer_Handle() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	batch, err := source.Receive(ctx, 10)
+	messages, err := source.Receive(ctx, 10)
 	if err != nil {
 		log.Fatal(err)
 	}
-	events, err := worker.Handle(ctx, batch)
+	batch, err := worker.Handle(ctx, messages)
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("the second message is a duplicate:", events[1].Replayed)
+	fmt.Println("the second message is a duplicate:", batch.Events[1].Replayed)
 	fmt.Println("dead letter:", queue.DeadLetters()[0].Letter.Reason)
 	// Output:
 	// refunding 4200

@@ -339,8 +339,8 @@ func TestBatchNeedsNoPermissionToList(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if events, err := c.Handle(t.Context(), messages); err != nil || events[0].Disposition != queue.Acked {
-			t.Errorf("got %v and %v, want an ack", events, err)
+		if b, err := c.Handle(t.Context(), messages); err != nil || b.Events[0].Disposition != queue.Acked {
+			t.Errorf("got %v and %v, want an ack", b.Events, err)
 		}
 		if err := c.Sweep(t.Context()); !errors.Is(err, dedupe.ErrSetup) {
 			t.Errorf("a sweep: got %v, want a set-up error", err)

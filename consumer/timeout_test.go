@@ -214,7 +214,8 @@ func TestTheEndOfABatchShortensTheTimeout(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			events, err := r.Consumer().Handle(ctx, messages)
+			batch, err := r.Consumer().Handle(ctx, messages)
+			events := batch.Events
 			if err != nil {
 				t.Fatal(err)
 			}

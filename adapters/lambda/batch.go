@@ -15,7 +15,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/invocation"
 	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
@@ -41,31 +40,35 @@ var errOtherEvent = fmt.Errorf("onlambda: %w: the event is neither a batch of on
 	"event; send events through the queue, and give the schedule no input or use onlambda.Sweep", queue.ErrSetup)
 
 func (f *function) serve(ctx context.Context, payload json.RawMessage) error {
-	return f.invoke(ctx, func(ctx context.Context) error {
+	return f.invoke(ctx, func(ctx context.Context) (leftRunning string, _ error) {
 		var e event
 		switch err := json.Unmarshal(payload, &e); {
 		case err != nil: // Its text could quote the payload.
-			return errOtherEvent
+			return "", errOtherEvent
 		case len(e.Records) > 0:
 			return f.handle(ctx, e.Records)
 		case e.DetailType == "Scheduled Event" && strings.HasPrefix(e.Source, "aws."):
 			return f.sweep(ctx)
 		}
-		return errOtherEvent
+		return "", errOtherEvent
 	})
 }
 
-func (f *function) handle(ctx context.Context, records []record) error {
+// handle is the [work] of an invocation that has brought messages.
+func (f *function) handle(ctx context.Context, records []record) (leftRunning string, _ error) {
 	msgs, err := f.adopt(ctx, records)
 	if err != nil {
-		return withAdvice(err)
+		return "", withAdvice(err)
 	}
 	if msgs[0].Group == "" { // If the batch is too large, the messages with the fewest receives left must not wait.
 		slices.SortStableFunc(msgs, func(a, b *queue.Message) int { return cmp.Compare(b.Receives, a.Receives) })
 	}
-	events, err := f.consumer.Handle(ctx, msgs)
-	f.metrics.batch(events, firstReceives(records))
-	return cmp.Or(withAdvice(cmp.Or(err, invocation.Of(ctx).Check)), leftOf(events))
+	batch, err := f.consumer.Handle(ctx, msgs)
+	f.metrics.batch(batch.Events, firstReceives(records))
+	if err = cmp.Or(err, batch.CheckErr); err != nil {
+		return batch.LeftRunning, withAdvice(err)
+	}
+	return batch.LeftRunning, leftOf(batch.Events)
 }
 
 func (f *function) adopt(ctx context.Context, records []record) ([]*queue.Message, error) {
@@ -160,7 +163,7 @@ var errSilent = errors.New("SQS did not answer: " + vpcAdvice)
 
 // call gives f a context that ends with the time for settling. A call that waits for its turn ends then too.
 func (s source) call(ctx context.Context, f func(context.Context) error) error {
-	end := retry.End(ctx).Add(invocation.SettleTime)
+	end := retry.End(ctx).Add(settleTime)
 	ctx, cancel := context.WithDeadline(retry.WithEnd(ctx, end), end)
 	defer cancel()
 	var err error

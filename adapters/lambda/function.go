@@ -7,13 +7,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/invocation"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -22,12 +23,13 @@ import (
 //
 //	7.0 s before the timeout   the contexts of handlers and finders end
 //	2.0 s                      calls to the store, the sender and the blob store end
-//	1.2 s                      calls to the queue end: see invocation.SettleTime
+//	1.2 s                      calls to the queue end
 //	1.0 s                      the function stops waiting, and flushes
 //	0.1 s                      it stops waiting for the flush
 const (
 	reserve     = 7 * time.Second
 	storeMargin = 2 * time.Second
+	settleTime  = 800 * time.Millisecond // after the store's calls; consumer.Consumer.Handle waits as long
 	lastSecond  = time.Second
 
 	leastTime = 9 * time.Second // A timeout of 10 s leaves a little less than that.
@@ -97,9 +99,11 @@ func newFunction(cfg consumer.Config, flush []func(context.Context) error) *func
 	return f
 }
 
-// invoke gives work its share of the time, and makes sure that nothing is left for Lambda to freeze.
-// The context of work has an [invocation.Report].
-func (f *function) invoke(ctx context.Context, work func(context.Context) error) error {
+// A work is what one invocation does. leftRunning names a call that has outlived it, or is "".
+type work func(context.Context) (leftRunning string, _ error)
+
+// invoke gives a work its share of the time, and makes sure that nothing is left for Lambda to freeze.
+func (f *function) invoke(ctx context.Context, do work) error {
 	ctx, cancel := context.WithTimeout(ctx, longestTime)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
@@ -113,13 +117,17 @@ func (f *function) invoke(ctx context.Context, work func(context.Context) error)
 	}
 	working, stop := context.WithDeadline(ctx, deadline.Add(-reserve))
 	defer stop()
-	working, report := invocation.Begin(retry.WithEnd(working, deadline.Add(-storeMargin)))
+	working = retry.WithEnd(working, deadline.Add(-storeMargin))
 
 	f.process.enter()
-	err := await(deadline.Add(-lastSecond), func() error { return work(working) })
+	var reported string
+	err := await(deadline.Add(-lastSecond), func() (err error) {
+		reported, err = do(working)
+		return err
+	})
 	leftRunning := "a callback, or a call to the store or the source,"
-	if !errors.Is(err, errLate) { // Otherwise work may still write the report.
-		leftRunning = report.LeftRunning
+	if !errors.Is(err, errLate) { // Otherwise the work still runs, and may yet write to reported.
+		leftRunning = reported
 	}
 	flushErr := await(deadline.Add(-lastSecond/10), func() error { return f.flushAll(ctx, deadline) })
 	if errors.Is(flushErr, errLate) {
@@ -157,10 +165,17 @@ func (f *function) flushAll(ctx context.Context, deadline time.Time) (errs error
 	return errs
 }
 
-func (f *function) sweep(ctx context.Context) error {
+// sweep is the [work] of an invocation by a schedule.
+func (f *function) sweep(ctx context.Context) (leftRunning string, _ error) {
 	err := f.consumer.Sweep(ctx)
-	f.metrics.sweep(f.consumer.Health(), err)
-	return withAdvice(err)
+	health := f.consumer.Health()
+	f.metrics.sweep(health, err)
+	for _, operation := range slices.Sorted(maps.Keys(health.Operations)) {
+		if health.Operations[operation].Backlog.HungQuestions > 0 {
+			return "a finder of " + operation, withAdvice(err)
+		}
+	}
+	return "", withAdvice(err)
 }
 
 // withAdvice says what to check if err is that of a service that has not answered.

@@ -57,14 +57,14 @@ func (w *Worker) start(cfg consumer.Config, records *memory.Store, o *Outcome) (
 
 func (p *process) deliver(ctx context.Context, m queue.Message) (e consumer.Event, _ error) {
 	m.Body, m.Attributes = bytes.Clone(m.Body), slices.Clone(m.Attributes)
-	events, err := p.consumer.Handle(countRequests(ctx, &p.requests), []*queue.Message{&m})
+	batch, err := p.consumer.Handle(countRequests(ctx, &p.requests), []*queue.Message{&m})
 	if err = cmp.Or(context.Cause(ctx), err); err != nil {
 		return e, err
 	}
 	if mistake := p.mistake.Load(); mistake != nil {
 		return e, *mistake
 	}
-	if e = events[0]; errors.Is(e.Err, store.ErrSetup) {
+	if e = batch.Events[0]; errors.Is(e.Err, store.ErrSetup) {
 		return e, e.Err
 	}
 	return e, nil

@@ -99,7 +99,7 @@ func (w *Worker) follow(cfg consumer.Config, m queue.Message, o *Outcome) error 
 		if !p.crashed.Load() && o.note(e, p.disposal, rec) {
 			return nil
 		}
-		if e.Refused == deadletter.UnknownOperation { // It waits for a deploy until it is old enough.
+		if e.Invalid == deadletter.UnknownOperation { // It waits for a deploy until it is old enough.
 			m.SentAt = m.SentAt.Add(-p.disposal.Delay)
 		}
 		if err := w.passTime(ctx, p, rec); err != nil {

@@ -428,3 +428,30 @@ func TestSendingEnds(t *testing.T) {
 		}
 	})
 }
+
+// The finders of one operation would not find the steps of another, and their "not found" would repeat its effect.
+func TestAskIfDueAsksOnlyAboutADueRecordOfItsOwnOperation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		by := reconcile.LookUp(maxLatency, reconcile.Step(step, newBank().lookUp))
+		l := newLedger(t, memory.New(), by)
+		suspects(t, l, 1)
+		asks := func(operation string) bool {
+			r, err := reconcile.New(l, operation, by, reconcile.Config{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return r.AskIfDue(t.Context(), recordOf(t, l, 1))
+		}
+		if asks("pay") {
+			t.Error("it asked before the maximum latency was over")
+		}
+		time.Sleep(3 * time.Minute)
+		if asks("refund") {
+			t.Error("it asked about another operation")
+		}
+		if tried, state := asks("pay"), stateOf(t, l, 1); !tried || state != store.StateRetryable {
+			t.Errorf("got %v and %v, want a question that makes the record retryable", tried, state)
+		}
+	})
+}

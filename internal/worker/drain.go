@@ -24,6 +24,8 @@ const (
 	stopTime = 28 * time.Second
 	// leastCloseTime is what the source gets after a long drain.
 	leastCloseTime = 5 * time.Second
+	// batchSettleTime replaces settleTime in [Handle], whose caller may have a hard deadline, as AWS Lambda does.
+	batchSettleTime = 800 * time.Millisecond
 )
 
 // stages are the four signals of a stop, in the order in which they come.
@@ -48,7 +50,7 @@ func newStages(stop context.Context) stages {
 }
 
 // drain goes through the stages after stop has ended. It returns as soon as all work is done.
-func (w *Worker) drain(patience time.Duration) {
+func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	done := make(chan struct{})
 	go func() { // A call that ignores its context must not hold up the stop.
 		w.unsettled.Wait()
@@ -61,12 +63,12 @@ func (w *Worker) drain(patience time.Duration) {
 	defer w.endWork(context.Canceled)
 	report := time.Tick(5 * time.Second)
 
-	if w.awaitDrained(done, report, patience, "their contexts end") {
+	if w.awaitDrained(done, report, forHandlers, "their contexts end") {
 		return
 	}
 	w.endWork(sentinel.ErrDraining)
 	defer time.AfterFunc(w.cfg.Grace, w.endGrace).Stop()
-	if w.awaitDrained(done, report, w.cfg.Grace+w.cfg.Settling, "they are left behind") {
+	if w.awaitDrained(done, report, w.cfg.Grace+forSettling, "they are left behind") {
 		return
 	}
 	var left [][]any
@@ -104,7 +106,7 @@ func (w *Worker) drainAndLog() {
 	began, h := time.Now(), w.Health()
 	w.log.Info("stopping: nothing more is received or started",
 		"held", h.Held, "running", h.Running, "drain", w.cfg.Drain)
-	w.drain(w.cfg.Drain)
+	w.drain(w.cfg.Drain, settleTime)
 	w.mu.Lock()
 	held, n := len(w.held), w.ended
 	w.mu.Unlock()

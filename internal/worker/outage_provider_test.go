@@ -284,7 +284,8 @@ func TestHandleStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		msgs, _, _ := r.Queue.Take(1)
-		events, err := r.Consumer().Handle(ctx, msgs)
+		batch, err := r.Consumer().Handle(ctx, msgs)
+		events := batch.Events
 		if err != nil || len(events) != 1 || events[0].Disposition != queue.Abandoned {
 			t.Fatalf("got %+v and %v, want one abandoned message", events, err)
 		}

@@ -173,8 +173,6 @@ type Config struct {
 	Drain time.Duration
 	// Grace is how long jobs may then take to record what happened. Default 5 s.
 	Grace time.Duration
-	// Settling is how long their messages may then take to be settled. Default 2 s.
-	Settling time.Duration
 	// StoreTimeout limits calls made with [Delivery.StoreContext]. Default 1 min.
 	StoreTimeout time.Duration
 	// Backoff delays a message whose dead letter could not be written. The default doubles from 1 s to 10 min.
@@ -187,7 +185,6 @@ func (c Config) withDefaults() Config {
 	c.Workers = cmp.Or(c.Workers, 16)
 	c.Drain = cmp.Or(c.Drain, DefaultDrain)
 	c.Grace = cmp.Or(c.Grace, 5*time.Second)
-	c.Settling = cmp.Or(c.Settling, settleTime)
 	c.StoreTimeout = cmp.Or(c.StoreTimeout, time.Minute)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Backoff = cmp.Or(c.Backoff, away.Backoff{First: time.Second, Max: 10 * time.Minute})
@@ -239,6 +236,6 @@ func Handle(ctx context.Context, source queue.Source, p Processor, cfg Config, m
 		stop()
 	})
 	<-ctx.Done()
-	w.drain(0)
+	w.drain(0, batchSettleTime)
 	return nil
 }

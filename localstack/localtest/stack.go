@@ -180,7 +180,7 @@ func (s *Stack) Run(cfg consumer.Config) {
 	var unknownType atomic.Pointer[error]
 	observe := cfg.Observe
 	cfg.Observe = func(ctx context.Context, e consumer.Event) {
-		if e.Refused == deadletter.UnknownOperation && e.Disposition == queue.Nacked {
+		if e.Invalid == deadletter.UnknownOperation && e.Disposition == queue.Nacked {
 			unknownType.Store(&e.Err)
 			stop()
 		}

@@ -49,8 +49,8 @@ func (t *Tally) Counts() Counts {
 		if e.Disposition == queue.DeadLettered {
 			n.DeadLettered[e.Reason]++
 		}
-		if e.Refused != "" {
-			n.Refused[e.Refused]++
+		if e.Invalid != "" {
+			n.Refused[e.Invalid]++
 		}
 	}
 	return n
