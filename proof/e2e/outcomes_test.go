@@ -141,7 +141,7 @@ func TestLIF15_CloudPanic(t *testing.T) {
 				t.Errorf("attribute %s quotes the payload: %q", name, v)
 			}
 		}
-		if s := log.String(); strings.Contains(s, workertest.SecretCard) || !strings.Contains(s, "crash_test.go") {
+		if s := log.String(); strings.Contains(s, workertest.SecretCard) || !strings.Contains(s, "outcomes_test.go") {
 			t.Errorf("want the stack in the log, and no payload: %s", s)
 		}
 		if got := r.cloud.left(); len(got) != 0 {
