@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
@@ -25,7 +25,7 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	case fate == engine.FateDone:
 		d.Disposition = queue.Acked
 	case fate == engine.FateKeyReuse && j.route.cfg.Compare == nil && a.AddsOnlyNulls(j.request):
-		d = deadLetter(deadletter.KeyReuse, reasons.OnlyNullsAdded)
+		d = deadLetter(deadletter.KeyReuse, letter.OnlyNullsAdded)
 	case fate.Final():
 		if d = finalLetter(fate, rec); fate == engine.FateKeyReuse && j.Message.Unopened != "" {
 			d.Detail = withHint(j.Message, d.Detail) // An envelope differs with each sending.

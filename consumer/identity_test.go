@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -299,7 +299,7 @@ func TestKeyReuseSaysIfOnlyNullsWereAdded(t *testing.T) {
 			if strings.Contains(d.Detail, "only adds null fields") != c.onlyNulls {
 				t.Errorf("%s after %s: got %q, want nulls named: %t", c.retry, c.first, d.Detail, c.onlyNulls)
 			}
-			if letterid.Parse(d.Identity).OnlyNulls != c.onlyNulls {
+			if letter.ParseIdentity(d.Identity).OnlyNulls != c.onlyNulls {
 				t.Errorf("%s after %s: got %s, want nulls named: %t", c.retry, c.first, d.Identity, c.onlyNulls)
 			}
 		})

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -404,7 +404,7 @@ func TestAForgedIdentityDoesNotBloatTheDeadLetter(t *testing.T) {
 		r.Queue.Send(m)
 		r.Work(time.Second)
 		text := r.WantDead("m", deadletter.MalformedBody).Identity
-		if ids := letterid.Parse(text).MessageIDs; len(text) > 1<<10 || len(ids) != 1 {
+		if ids := letter.ParseIdentity(text).MessageIDs; len(text) > 1<<10 || len(ids) != 1 {
 			t.Errorf("got an identity of %d bytes with %d ids, want only the message's own id", len(text), len(ids))
 		}
 	})

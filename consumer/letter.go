@@ -3,9 +3,7 @@ package consumer
 import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/history"
-	"github.com/claimonce/claimonce/internal/letterid"
-	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -19,10 +17,10 @@ func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
 	case fate == engine.FateExhausted:
 		return advisedLetter(deadletter.Exhausted, rec.Reason, rec)
 	case fate == engine.FateKeyReuse:
-		detail := "the key was used for another request; " + reasons.Advice(deadletter.KeyReuse)
+		detail := "the key was used for another request; " + letter.Advice(deadletter.KeyReuse)
 		return deadLetter(deadletter.KeyReuse, detail)
 	case fate == engine.FateSharedName:
-		return deadLetter(deadletter.SharedName, reasons.Advice(deadletter.SharedName))
+		return deadLetter(deadletter.SharedName, letter.Advice(deadletter.SharedName))
 	case rules.GivenUp(rec):
 		return advisedLetter(deadletter.GivenUp, rec.Reason, rec)
 	case rec.HalfDone():
@@ -33,12 +31,12 @@ func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
 
 // advisedLetter repeats the advice in the detail, because a source may have no room for the history.
 func advisedLetter(reason, cause string, rec *store.Record) queue.Disposal {
-	return deadLetter(reason, cause+"; "+advice(reason, history.Of(*rec)))
+	return deadLetter(reason, cause+"; "+advice(reason, letter.HistoryOf(*rec)))
 }
 
-// advice is [reasons.Advice], unless a step has finished. Whoever starts such an operation anew pays twice.
-func advice(reason string, h history.History) string {
-	next := reasons.Advice(reason)
+// advice is [letter.Advice], unless a step has finished. Whoever starts such an operation anew pays twice.
+func advice(reason string, h letter.History) string {
+	next := letter.Advice(reason)
 	switch {
 	case h.Finished == "":
 		return next
@@ -51,7 +49,7 @@ func advice(reason string, h history.History) string {
 }
 
 // warningAbout says why an operation must not be started anew, or returns "" if its record shows no effect.
-func warningAbout(h history.History) string {
+func warningAbout(h letter.History) string {
 	const never = ", so never resend it under another key"
 	switch {
 	case h.Finished != "":
@@ -74,9 +72,9 @@ func (j *job) letterIdentity(d queue.Disposal) string {
 	if j.refusal != nil && j.refusal.Reason == deadletter.MalformedKey { // The worker used no key.
 		key.ID = ""
 	}
-	id := letterid.Of(key, j.owner)
+	id := letter.IdentityOf(key, j.owner)
 	id.CreatedAt, id.NoEffect = j.created.UTC(), j.noEffect
-	id.OnlyNulls = d.Detail == reasons.OnlyNullsAdded
+	id.OnlyNulls = d.Detail == letter.OnlyNullsAdded
 	if !j.created.IsZero() && j.route.cfg.AcceptOlderThanWindow == "" {
 		id.RunBy = id.CreatedAt.Add(j.route.ledger.Rules().MaxAge())
 	}
@@ -85,7 +83,7 @@ func (j *job) letterIdentity(d queue.Disposal) string {
 	case j.history.State != store.StateAbsent: // The message has met its record, so its other ids no longer matter.
 		id.MessageIDs = []string{id.ID}
 	default:
-		id.MessageIDs = letterid.Parse(j.Message.Identity).WithMessageID(j.Message.ID)
+		id.MessageIDs = letter.ParseIdentity(j.Message.Identity).WithMessageID(j.Message.ID)
 	}
 	return id.String()
 }
@@ -97,7 +95,7 @@ func (j *job) useEarlierID() error {
 		return nil
 	}
 	key := j.Event.Key
-	for _, key.ID = range letterid.Parse(j.Message.Identity).MessageIDs {
+	for _, key.ID = range letter.ParseIdentity(j.Message.Identity).MessageIDs {
 		if j.route.ledger.ValidateKey(key) != nil {
 			continue
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -57,7 +57,7 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 				r.Work(3 * time.Hour)
 				d := r.WantDead("m-k", c.reason)
 				if d.State != c.state || !d.FirstAttemptAt.Equal(began) || d.InDoubt != c.open ||
-					d.Attempts != c.tries || letterid.Parse(d.Identity).Hash != keyOf("k").Hash() {
+					d.Attempts != c.tries || letter.ParseIdentity(d.Identity).Hash != keyOf("k").Hash() {
 					t.Errorf("dead letter %+v, want state %s, first attempt at %s, the step %q in doubt, %d attempts",
 						d.Disposal, c.state, began, c.open, c.tries)
 				}

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/latelog"
-	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/wrapper"
 	"github.com/claimonce/claimonce/queue"
@@ -168,6 +168,6 @@ func (j *job) causeOf(d queue.Disposal) string {
 		return cmp.Or(j.failure, "the body cannot be decoded; the dead letter has the error")
 	}
 	// The line has the advice under "redrive".
-	before, after, _ := strings.Cut(d.Detail, reasons.Advice(d.Reason))
+	before, after, _ := strings.Cut(d.Detail, letter.Advice(d.Reason))
 	return strings.TrimSuffix(before, "; ") + after
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -77,7 +77,7 @@ func TestFailedIsDeadLetteredWithTheStoredCause(t *testing.T) {
 		r.WantState("k", store.StateFailed)
 		for _, id := range []string{"m-k", "copy"} {
 			d := r.WantDead(id, deadletter.Failed)
-			if d.Detail != "card declined" || letterid.Parse(d.Identity).Key() != keyOf("k") || d.Attempts != 1 {
+			if d.Detail != "card declined" || letter.ParseIdentity(d.Identity).Key() != keyOf("k") || d.Attempts != 1 {
 				t.Errorf("dead letter %+v, want the stored cause, the key's hash and one attempt", d.Disposal)
 			}
 		}

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -18,9 +18,9 @@ func (s *Source) deadLetter(ctx context.Context, r *record, m *queue.Message, d 
 	if err := s.stillHeld(r); err != nil { // its next owner finds the same record and makes the copy
 		return fmt.Errorf("kafka: dead-letter message %s: %w", m.ID, err)
 	}
-	letter := s.copyOf(r, s.cfg.DeadLetter)
-	letter.Headers = appendReason(letter.Headers, d)
-	err := s.side.produce(ctx, letter)
+	dead := s.copyOf(r, s.cfg.DeadLetter)
+	dead.Headers = appendExplanation(dead.Headers, d)
+	err := s.side.produce(ctx, dead)
 	if isTooLarge(err) {
 		err = s.side.produce(ctx, s.stubOf(r, d, r.key, r.originalHeaders()))
 	}
@@ -36,25 +36,23 @@ func (s *Source) deadLetter(ctx context.Context, r *record, m *queue.Message, d 
 	if r.isBatch() {
 		s.skipBatch(r)
 	}
-	s.copied(r)
+	s.finishCopied(r)
 	return nil
 }
 
-func appendReason(all []kgo.RecordHeader, d queue.Disposal) []kgo.RecordHeader {
-	all = appendHeader(all, headerReason, d.Reason)
-	all = appendHeader(all, headerDetail, bounded(d.Detail))
-	all = appendHeader(all, headerIdentity, d.Identity)
-	if d.Attempts > 0 {
-		all = appendHeader(all, headerAttempts, strconv.Itoa(d.Attempts))
+func appendExplanation(all []kgo.RecordHeader, d queue.Disposal) []kgo.RecordHeader {
+	for _, a := range letter.Explain(d) {
+		all = appendHeader(all, a.Name, a.Value)
 	}
-	return appendHeader(all, headerHistory, d.History)
+	return all
 }
 
 // stubOf is a dead letter without the value. It names the record's real position, whatever its headers claim.
 func (s *Source) stubOf(r *record, d queue.Disposal, key []byte, headers []kgo.RecordHeader) *kgo.Record {
 	rest := &content{offset: r.offset, sent: r.sentAt(), key: key, headers: headers}
 	stub := s.copyOf(&record{content: rest, part: r.part}, s.cfg.DeadLetter)
-	stub.Headers = appendReason(appendHeader(stub.Headers, headerStub, strconv.Itoa(len(r.value))), d)
+	stub.Headers = appendHeader(stub.Headers, deadletter.AttributeStub, strconv.Itoa(len(r.value)))
+	stub.Headers = appendExplanation(stub.Headers, d)
 	return stub
 }
 
@@ -70,8 +68,9 @@ func (s *Source) stillHeld(r *record) error {
 	return nil
 }
 
-// copied finishes a record that has a copy. If its partition was revoked meanwhile, the next owner may copy it again.
-func (s *Source) copied(r *record) {
+// finishCopied finishes a record that has a copy.
+// If its partition was revoked meanwhile, the next owner may copy it again.
+func (s *Source) finishCopied(r *record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.state == out {
@@ -86,13 +85,13 @@ func (s *Source) copyOf(r *record, topic string) *kgo.Record {
 	if topic != s.cfg.Retry {
 		source = r.origin()
 	}
-	c.Headers = appendHeader(c.Headers, headerSource, source)
-	c.Headers = appendHeader(c.Headers, headerGroup, s.cfg.Group)
+	c.Headers = appendHeader(c.Headers, deadletter.AttributeSource, source)
+	c.Headers = appendHeader(c.Headers, deadletter.AttributeGroup, s.cfg.Group)
 	if t := r.sentAt(); !t.IsZero() {
-		c.Headers = appendHeader(c.Headers, headerSent, t.UTC().Format(timeLayout))
+		c.Headers = appendHeader(c.Headers, deadletter.AttributeSent, letter.FormatTime(t))
 	}
-	if r.past != nil && r.past.fault != nil { // The copy must be refused too.
-		c.Headers = append(c.Headers, r.past.faulty)
+	if r.copied != nil && r.copied.fault != nil { // The copy must be refused too.
+		c.Headers = append(c.Headers, r.copied.faulty)
 	}
 	return c
 }
@@ -104,124 +103,86 @@ func appendHeader(all []kgo.RecordHeader, name, value string) []kgo.RecordHeader
 	return append(all, kgo.RecordHeader{Key: name, Value: []byte(value)})
 }
 
-func bounded(s string) string {
-	if len(s) <= maxDetail {
-		return s
-	}
-	cut := maxDetail
-	for cut > 0 && !utf8.RuneStart(s[cut]) {
-		cut--
-	}
-	return s[:cut]
-}
+// copyHeaders holds what the Claimonce- headers say about a record that a worker has copied: to the dead-letter topic,
+// to the Retry topic, or back to its own. Any producer can forge them. Handlers never see them.
+type copyHeaders struct {
+	letter.Marks
 
-// These headers are added to dead letters and to records in the Retry topic.
-// Producers must not use the prefix Claimonce-, in any ASCII case. Handlers never see such headers.
-const (
-	headerReason   = "Claimonce-Reason"
-	headerDetail   = "Claimonce-Detail"
-	headerAttempts = "Claimonce-Attempts"
-	headerIdentity = "Claimonce-Identity"
-	headerHistory  = "Claimonce-History"
-	headerSource   = "Claimonce-Source"
-	headerSent     = "Claimonce-Sent"
-	headerGroup    = "Claimonce-Group"
-	headerDue      = "Claimonce-Due"  // in the Retry topic, the earliest time to run
-	headerStub     = "Claimonce-Stub" // the missing value's size in bytes, or "offsets 7 to 9" for a batch
-)
-
-const (
-	ownPrefix  = "Claimonce-"
-	maxDetail  = 500
-	timeLayout = "2006-01-02T15:04:05.000Z07:00"
-)
-
-// past holds the Claimonce- headers of a record that was copied before.
-type past struct {
 	original []kgo.RecordHeader // the producer's headers
-	source   string
-	group    string
-	sent     time.Time
-	due      time.Time
-	reason   string
-	identity string
-	fault    error // why the record must not run: unknown age or missing value
+	source   string             // where the record was, as in refunds/3/1042
+	group    string             // the consumer group that made the copy
+	due      time.Time          // in the Retry topic, the earliest time to run
 
+	fault    error            // why the record must not run: its age is unknown, or its value is missing
 	faulty   kgo.RecordHeader // the header that causes the fault
 	batchEnd int64            // the offset after the unreadable batch that this record stands for, or 0
 }
 
-// readPast separates our headers from the producer's. Without the time of its first sending, a redriven record would
-// look new, and could run after its operation's record has expired.
-func (c *content) readPast() {
-	own := 0
-	for _, h := range c.headers {
-		if hasOwnPrefix(h.Key) {
-			own++
+// readCopyHeaders separates our headers from the producer's. It returns nil if there are none of ours, as is usual.
+//
+// Without the time of its first sending, a redriven record would look new, and could run after its operation's record
+// has expired.
+func readCopyHeaders(headers []kgo.RecordHeader) *copyHeaders {
+	if !slices.ContainsFunc(headers, func(h kgo.RecordHeader) bool { return letter.IsReserved(h.Key) }) {
+		return nil
+	}
+	c := &copyHeaders{}
+	for _, h := range headers {
+		if letter.IsReserved(h.Key) {
+			c.read(h)
+		} else {
+			c.original = append(c.original, h)
 		}
 	}
-	if own == 0 {
-		return
-	}
-	p := &past{original: make([]kgo.RecordHeader, 0, len(c.headers)-own)}
-	for _, h := range c.headers {
-		if !hasOwnPrefix(h.Key) {
-			p.original = append(p.original, h)
-			continue
-		}
-		p.read(h)
-	}
-	c.past = p
+	return c
 }
 
-func (p *past) read(h kgo.RecordHeader) {
-	// With equal lengths, only ASCII letters can match an ASCII name.
-	is := func(name string) bool { return len(h.Key) == len(name) && strings.EqualFold(h.Key, name) }
+func (c *copyHeaders) read(h kgo.RecordHeader) {
+	value := string(h.Value)
+	var err error
 	switch {
-	case is(headerSource):
-		p.source = string(h.Value)
-	case is(headerGroup):
-		p.group = string(h.Value)
-	case is(headerReason):
-		p.reason = string(h.Value)
-	case is(headerIdentity):
-		p.identity = string(h.Value)
-	case is(headerStub):
-		p.fault, p.faulty = errStub, h
-	case is(headerSent):
-		if t := p.time(h); p.sent.IsZero() || !t.IsZero() && t.Before(p.sent) {
-			p.sent = t
-		}
-	case is(headerDue):
-		p.due = p.time(h)
+	case letter.SameName(h.Key, deadletter.AttributeSource):
+		c.source = value
+	case letter.SameName(h.Key, deadletter.AttributeGroup):
+		c.group = value
+	case letter.SameName(h.Key, deadletter.AttributeStub):
+		c.fault = errStub
+		c.faulty = h
+	case letter.SameName(h.Key, deadletter.AttributeDue):
+		c.due, err = letter.ParseTime(deadletter.AttributeDue, value)
+	default:
+		err = c.Read(h.Key, value)
+	}
+	if err != nil {
+		c.unreadableTime(h)
 	}
 }
 
 var errStub = fmt.Errorf("it is a stub: the value was too large or unreadable; %s says where the record is, "+
-	"as long as that topic keeps it", headerSource)
+	"as long as that topic keeps it", deadletter.AttributeSource)
 
-func (p *past) time(h kgo.RecordHeader) time.Time {
-	t, err := time.Parse(timeLayout, string(h.Value))
-	if (err != nil || t.IsZero()) && p.fault == nil { // A zero time would mean that the age is unknown.
-		p.faulty = h
-		p.fault = fmt.Errorf("the header %s is not a time such as 2026-01-31T12:00:00.000Z; "+
-			"correct it, or leave out all headers that begin with %s", h.Key, ownPrefix)
+// unreadableTime keeps the record from running, unless something else does already.
+func (c *copyHeaders) unreadableTime(h kgo.RecordHeader) {
+	if c.fault != nil {
+		return
 	}
-	return t
+	c.faulty = h
+	c.fault = fmt.Errorf("the header %s is not a time such as 2026-01-31T12:00:00.000Z; "+
+		"correct it, or leave out all headers that begin with %s", h.Key, deadletter.AttributePrefix)
 }
 
 // originalHeaders returns the producer's headers.
 func (c *content) originalHeaders() []kgo.RecordHeader {
-	if c.past != nil {
-		return c.past.original
+	if c.copied != nil {
+		return c.copied.original
 	}
 	return c.headers
 }
 
 // sentAt returns when the record was first sent.
 func (c *content) sentAt() time.Time {
-	if c.past != nil && !c.past.sent.IsZero() {
-		return c.past.sent
+	if c.copied != nil && !c.copied.Sent.IsZero() {
+		return c.copied.Sent
 	}
 	return c.sent
 }
@@ -230,10 +191,10 @@ func (c *content) sentAt() time.Time {
 // The source must consume a dead-letter topic. In any other topic, a producer could have forged the answer.
 func (s *Source) CameFrom(m *queue.Message) string {
 	r, err := s.recordOf("read", m)
-	if err != nil || r.past == nil {
+	if err != nil || r.copied == nil {
 		return ""
 	}
-	return topicOf(r.past.source)
+	return topicOf(r.copied.source)
 }
 
 // Redrive sends a dead letter back to topic, into the partition of its key, and then acks it here.
@@ -254,24 +215,24 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 	if err := s.stillHeld(r); err != nil {
 		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, err)
 	}
-	if r.past != nil && r.past.fault != nil {
-		return fmt.Errorf("kafka: %s message %s: %w: %w", what, m.ID, queue.ErrSetup, r.past.fault)
+	if r.copied != nil && r.copied.fault != nil {
+		return fmt.Errorf("kafka: %s message %s: %w: %w", what, m.ID, queue.ErrSetup, r.copied.fault)
 	}
 	if from := s.CameFrom(m); from != "" && from != topic && !slices.Contains(formerNames, from) {
 		return fmt.Errorf("kafka: %s message %s: %w: it came from the topic %.249q; send it there, not to %s",
 			what, m.ID, queue.ErrSetup, from, topic)
 	}
 	back := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
-	if r.past != nil {
-		back.Headers = appendHeader(back.Headers, headerSource, r.past.source)
+	if r.copied != nil {
+		back.Headers = appendHeader(back.Headers, deadletter.AttributeSource, r.copied.source)
 	}
-	back.Headers = appendHeader(back.Headers, headerIdentity, m.Identity)
+	back.Headers = appendHeader(back.Headers, deadletter.AttributeIdentity, m.Identity)
 	if t := r.sentAt(); !t.IsZero() {
-		back.Headers = appendHeader(back.Headers, headerSent, t.UTC().Format(timeLayout))
+		back.Headers = appendHeader(back.Headers, deadletter.AttributeSent, letter.FormatTime(t))
 	}
 	if err := s.side.produce(ctx, back); err != nil {
 		return s.explain("redrive to the topic "+topic, err)
 	}
-	s.copied(r)
+	s.finishCopied(r)
 	return nil
 }

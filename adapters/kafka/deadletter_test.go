@@ -52,7 +52,7 @@ func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 		}
 		got := map[string]string{}
 		for _, r := range x.dead() {
-			got[header(r, kafka.HeaderSource)] = header(r, kafka.HeaderReason)
+			got[header(r, deadletter.AttributeSource)] = header(r, deadletter.AttributeReason)
 		}
 		for at, reason := range want {
 			if got[at] != reason {
@@ -101,7 +101,8 @@ func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
 			kgo.ProducerBatchCompression(kgo.NoCompression()))
 		x.start()
 		x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 1 })
-		if r := x.dead()[0]; r.Value != nil || string(r.Key) != "k" || header(r, kafka.HeaderStub) != "1048400" {
+		r := x.dead()[0]
+		if r.Value != nil || string(r.Key) != "k" || header(r, deadletter.AttributeStub) != "1048400" {
 			t.Errorf("got %d bytes with key %q and %q, want a stub", len(r.Value), r.Key, r.Headers)
 		}
 	})
@@ -118,9 +119,9 @@ func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 		"header":        {Headers: []kgo.RecordHeader{{Key: keyHeader, Value: large}}},
 		"header name":   {Headers: []kgo.RecordHeader{{Key: string(large)}}},
 		"many headers":  {Headers: slices.Repeat([]kgo.RecordHeader{{Key: "some-name"}}, 10_000)},
-		"forged source": {Headers: []kgo.RecordHeader{{Key: kafka.HeaderSource, Value: position}}},
-		"forged stub":   {Headers: []kgo.RecordHeader{{Key: kafka.HeaderStub, Value: large}}},
-		"forged time":   {Headers: []kgo.RecordHeader{{Key: kafka.HeaderSent, Value: large}}},
+		"forged source": {Headers: []kgo.RecordHeader{{Key: deadletter.AttributeSource, Value: position}}},
+		"forged stub":   {Headers: []kgo.RecordHeader{{Key: deadletter.AttributeStub, Value: large}}},
+		"forged time":   {Headers: []kgo.RecordHeader{{Key: deadletter.AttributeSent, Value: large}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -136,10 +137,10 @@ func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 				x.once(1)
 				dead := map[string]*kgo.Record{}
 				for _, r := range x.dead() {
-					dead[header(r, kafka.HeaderSource)] = r
+					dead[header(r, deadletter.AttributeSource)] = r
 				}
 				stub, whole := dead["jobs/0/0"], dead["jobs/0/1"]
-				if stub == nil || whole == nil || header(stub, kafka.HeaderStub) == "" ||
+				if stub == nil || whole == nil || header(stub, deadletter.AttributeStub) == "" ||
 					string(whole.Value) != "fits" {
 					t.Errorf("got %v and %v, want a stub and a whole copy", stub, whole)
 				}
@@ -151,7 +152,7 @@ func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 // A stub that is moved back and dead-lettered again must not turn into a valid record with an empty value.
 func TestSEC02_CopyOfARefusedRecordIsRefused(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{kafka.HeaderStub, kafka.HeaderSent} {
+	for _, name := range []string{deadletter.AttributeStub, deadletter.AttributeSent} {
 		r := &kgo.Record{Timestamp: time.Unix(1, 0), Headers: []kgo.RecordHeader{{Key: name, Value: []byte("10000")}}}
 		for pass := range 3 {
 			r = kafka.CopyOf(r, "g", "dead")
@@ -174,7 +175,7 @@ func TestUSR14_OwnHeadersIgnoreASCIICase(t *testing.T) {
 		}
 		r.Headers = append(r.Headers,
 			kgo.RecordHeader{Key: "Claimonce-\u017ftub"}, // Unicode folds the long s to s.
-			kgo.RecordHeader{Key: kafka.HeaderSent, Value: []byte("2030-01-01T00:00:00.000Z")})
+			kgo.RecordHeader{Key: deadletter.AttributeSent, Value: []byte("2030-01-01T00:00:00.000Z")})
 		others, source, got, fault := kafka.ReadBack(r)
 		if len(others) != 0 || source != "jobs/0/0" || !got.Equal(sent) || fault != nil {
 			t.Errorf("got %q from %q at %v, %v, want no headers, from jobs/0/0 at %v", others, source, got, fault, sent)

@@ -37,10 +37,10 @@ func CopyOf(r *kgo.Record, group, topic string) *kgo.Record {
 
 func ReadBack(r *kgo.Record) (original []kgo.RecordHeader, source string, sent time.Time, fault error) {
 	c := copyOf(r)
-	if c.past == nil {
+	if c.copied == nil {
 		return c.headers, "", c.sent, nil
 	}
-	return c.past.original, c.past.source, c.sentAt(), c.past.fault
+	return c.copied.original, c.copied.source, c.sentAt(), c.copied.fault
 }
 
 // Ack is short for Settle.
@@ -55,18 +55,6 @@ func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Dispo
 	_, err := s.Settle(ctx, m, d)
 	return err
 }
-
-// The headers that tests look at.
-const (
-	HeaderAttempts = headerAttempts
-	HeaderDetail   = headerDetail
-	HeaderGroup    = headerGroup
-	HeaderIdentity = headerIdentity
-	HeaderReason   = headerReason
-	HeaderSent     = headerSent
-	HeaderSource   = headerSource
-	HeaderStub     = headerStub
-)
 
 // Tune changes the source's timing. Zero keeps a value.
 func (s *Source) Tune(drain, stallAfter time.Duration) {

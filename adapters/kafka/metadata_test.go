@@ -11,7 +11,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
@@ -82,7 +81,7 @@ func TestReplayAfterALongerRetentionRunsNothingAgain(t *testing.T) {
 					t.Errorf("got %d dead letters, want %d", len(dead), c.letters)
 				}
 				for _, letter := range dead {
-					if got := header(letter, kafka.HeaderReason); got != deadletter.OlderThanWindow {
+					if got := header(letter, deadletter.AttributeReason); got != deadletter.OlderThanWindow {
 						t.Errorf("got the reason %q, want %q", got, deadletter.OlderThanWindow)
 					}
 				}
@@ -105,7 +104,7 @@ func TestOldTimestampOfANewRecordIsExplained(t *testing.T) {
 			t.Fatalf("got %d dead letters, want 1", len(dead))
 		}
 		for _, want := range []string{"record's timestamp", "LogAppendTime", "CreatedAt"} {
-			if got := header(dead[0], kafka.HeaderDetail); !strings.Contains(got, want) {
+			if got := header(dead[0], deadletter.AttributeDetail); !strings.Contains(got, want) {
 				t.Errorf("got the detail %q, want %q in it", got, want)
 			}
 		}

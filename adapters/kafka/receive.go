@@ -251,14 +251,14 @@ func (s *Source) track(r *record) bool {
 	if idle {
 		p.movedAt = time.Now()
 	}
-	if p.retries && r.past != nil {
-		if r.past.group != "" && r.past.group != s.cfg.Group { // another group shares the topic
+	if p.retries && r.copied != nil {
+		if r.copied.group != "" && r.copied.group != s.cfg.Group { // another group shares the topic
 			p.tracker.Done(r.offset)
 			p.dirty = true
 			s.forget(r)
 			return true
 		}
-		r.due = credibleDue(r.past.due)
+		r.due = credibleDue(r.copied.due)
 		if r.isStray() { // This wait comes on top of the longest delay, so credibleDue must not see it.
 			r.due = r.due.Add(deployTime)
 		}

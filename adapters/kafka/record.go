@@ -43,7 +43,7 @@ type content struct {
 	sent       time.Time
 	key, value []byte
 	headers    []kgo.RecordHeader
-	past       *past // nil without Claimonce- headers
+	copied     *copyHeaders // nil without Claimonce- headers
 }
 
 // perRecord is a record's approximate memory overhead in bytes.
@@ -74,7 +74,7 @@ func copyOf(r *kgo.Record) *content {
 			c.headers[i] = kgo.RecordHeader{Key: h.Key, Value: keep(h.Value)}
 		}
 	}
-	c.readPast()
+	c.copied = readCopyHeaders(c.headers)
 	return c
 }
 
@@ -88,7 +88,7 @@ type line struct {
 // id returns a record's location. A record in the Retry topic keeps its original location.
 func (r *record) id() string {
 	if r.isRetry() {
-		return r.past.source
+		return r.copied.source
 	}
 	return r.position()
 }
@@ -127,10 +127,10 @@ func (r *record) message() *queue.Message {
 	if r.line != nil {
 		m.Group = r.line.group
 	}
-	if r.past != nil {
-		m.Fault, m.Identity = r.past.fault, r.past.identity
+	if r.copied != nil {
+		m.Fault, m.Identity = r.copied.fault, r.copied.Identity
 		if !r.part.retries { // in the Retry topic, the reason only explains the delay
-			m.DeadFor = r.past.reason
+			m.DeadFor = r.copied.Reason
 		}
 	}
 	if m.Fault == nil && r.isStray() {

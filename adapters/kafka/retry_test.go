@@ -83,9 +83,9 @@ func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 			return x.PartitionInfo("dead", 0).HighWatermark == 2
 		})
 		for _, r := range x.dead() {
-			at := header(r, kafka.HeaderSource)
-			if at != "jobs/0/0" || header(r, kafka.HeaderReason) != deadletter.Exhausted {
-				t.Errorf("got a dead letter of %s as %s", at, header(r, kafka.HeaderReason))
+			at := header(r, deadletter.AttributeSource)
+			if at != "jobs/0/0" || header(r, deadletter.AttributeReason) != deadletter.Exhausted {
+				t.Errorf("got a dead letter of %s as %s", at, header(r, deadletter.AttributeReason))
 			}
 		}
 		copies, err := x.read(t.Context(), "retry")
@@ -94,7 +94,7 @@ func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 		}
 		groups := map[string]int{}
 		for _, r := range copies {
-			groups[header(r, kafka.HeaderGroup)]++
+			groups[header(r, deadletter.AttributeGroup)]++
 		}
 		if groups["g"] != 1 || groups["other"] != 1 {
 			t.Errorf("got copies of groups %v, want one of each", groups)
@@ -164,7 +164,7 @@ func TestRetryTopicTakesWhatNamesNoGroup(t *testing.T) {
 		x.start()
 		r := job("k", "by-hand", 0)
 		r.Headers = append(r.Headers, kgo.RecordHeader{
-			Key: kafka.HeaderSent, Value: []byte("2000-01-01T00:00:00.000Z"),
+			Key: deadletter.AttributeSent, Value: []byte("2000-01-01T00:00:00.000Z"),
 		})
 		x.kafka.Topic = "jobs" // where it is sent to
 		x.produce(r)
@@ -308,7 +308,7 @@ func TestUnknownTypesHoldTheirKeyForHalfAnHourInAll(t *testing.T) {
 			t.Errorf("got %d dead letters, want %d", len(letters), unknown)
 		}
 		for _, letter := range letters {
-			if got := header(letter, kafka.HeaderReason); got != deadletter.UnknownOperation {
+			if got := header(letter, deadletter.AttributeReason); got != deadletter.UnknownOperation {
 				t.Errorf("got the reason %q, want %q", got, deadletter.UnknownOperation)
 			}
 		}
@@ -415,7 +415,7 @@ func TestStrayRetryWithTheLongestDelayStillWaitsForTheDeploy(t *testing.T) {
 		r := job("bob", "b", 0)
 		due := time.Now().Add(12 * time.Hour).UTC().Format("2006-01-02T15:04:05.000Z")
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: "Claimonce-Due", Value: []byte(due)},
-			kgo.RecordHeader{Key: kafka.HeaderSource, Value: []byte("more/0/0")})
+			kgo.RecordHeader{Key: deadletter.AttributeSource, Value: []byte("more/0/0")})
 		x.produce(r)
 		x.kafka.Topic, x.kafka.Retry = "jobs", "retry"
 		first := x.start()

@@ -19,6 +19,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
@@ -197,13 +198,13 @@ func (b *site) letters(ctx context.Context, topic string) (all []adaptertest.Dea
 		for _, h := range r.Headers {
 			v := string(h.Value)
 			switch h.Key {
-			case kafka.HeaderReason:
+			case deadletter.AttributeReason:
 				d.Letter.Reason = v
-			case kafka.HeaderDetail:
+			case deadletter.AttributeDetail:
 				d.Letter.Detail = v
-			case kafka.HeaderIdentity:
+			case deadletter.AttributeIdentity:
 				d.Letter.Identity = v
-			case kafka.HeaderAttempts:
+			case deadletter.AttributeAttempts:
 				d.Letter.Attempts, _ = strconv.Atoi(v)
 			default:
 				if !strings.HasPrefix(h.Key, "Claimonce-") {

@@ -13,8 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -281,14 +283,10 @@ func badName(name string) string {
 		return "must have 1 to 256 bytes"
 	case !utf8.ValidString(name):
 		return "is not valid UTF-8"
-	case hasOwnPrefix(name):
-		return "begins with " + ownPrefix + ", as only headers of dead letters may"
+	case letter.IsReserved(name):
+		return "begins with " + deadletter.AttributePrefix + ", as only headers of dead letters may"
 	}
 	return ""
-}
-
-func hasOwnPrefix(name string) bool {
-	return len(name) >= len(ownPrefix) && strings.EqualFold(name[:len(ownPrefix)], ownPrefix)
 }
 
 // The sender sets these headers beside the key, the tenant and the creation time.
@@ -322,7 +320,7 @@ func (s *Sender) record(d store.Dispatch, o dedupe.Outgoing) *kgo.Record {
 	set(queue.DefaultKeyAttribute, o.Key)
 	set(queue.DefaultTenantAttribute, d.Key.Tenant)
 	if !o.CreatedAt.IsZero() {
-		set(queue.DefaultCreatedAtAttribute, o.CreatedAt.UTC().Format(timeLayout))
+		set(queue.DefaultCreatedAtAttribute, letter.FormatTime(o.CreatedAt))
 	}
 	set(headerOperationKey, d.Key.ID)
 	if d.Replayed {

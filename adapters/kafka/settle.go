@@ -3,11 +3,11 @@ package kafka
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/away"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -51,7 +51,7 @@ func (s *Source) Settle(ctx context.Context, m *queue.Message, d queue.Disposal)
 
 func (s *Source) ack(ctx context.Context, r *record, m *queue.Message) error {
 	if r.isBatch() { // No handler has seen these records, so they must leave a trace.
-		return s.deadLetter(ctx, r, m, queue.Disposal{Reason: deadletter.MalformedBody, Detail: r.past.fault.Error()})
+		return s.deadLetter(ctx, r, m, queue.Disposal{Reason: deadletter.MalformedBody, Detail: r.copied.fault.Error()})
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,7 +133,7 @@ func (s *Source) park(r *record, m *queue.Message, d queue.Disposal) error {
 		r.part.delays, r.part.dirty = r.part.delays.With(r.offset, due), true
 	}
 	if r.isBatch() {
-		r.part.fault = r.past.fault
+		r.part.fault = r.copied.fault
 	}
 	if r.part.left { // its next owner has it
 		s.forget(r)
@@ -169,18 +169,16 @@ func (s *Source) waitHere() (n int) {
 
 func (s *Source) copyToRetry(ctx context.Context, r *record, d queue.Disposal) error {
 	c := s.copyOf(r, s.cfg.Retry)
-	c.Headers = appendHeader(c.Headers, headerDue, time.Now().Add(d.Delay).UTC().Format(timeLayout))
-	c.Headers = appendHeader(c.Headers, headerReason, d.Reason)
-	if r.past != nil { // It may hold the first id of a redriven record.
-		c.Headers = appendHeader(c.Headers, headerIdentity, r.past.identity)
+	c.Headers = appendHeader(c.Headers, deadletter.AttributeDue, letter.FormatTime(time.Now().Add(d.Delay)))
+	why := queue.Disposal{Reason: d.Reason, Attempts: d.Attempts}
+	if r.copied != nil { // The identity may hold the first id of a redriven record.
+		why.Identity = r.copied.Identity
 	}
-	if d.Attempts > 0 {
-		c.Headers = appendHeader(c.Headers, headerAttempts, strconv.Itoa(d.Attempts))
-	}
+	c.Headers = appendExplanation(c.Headers, why)
 	if err := s.side.produce(ctx, c); err != nil {
 		return s.explain("write to the Retry topic "+s.cfg.Retry, err)
 	}
-	s.copied(r)
+	s.finishCopied(r)
 	return nil
 }
 

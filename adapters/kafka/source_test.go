@@ -85,7 +85,8 @@ func TestPanicsAreBoundedLIF15(t *testing.T) {
 		x.jobs(0, 5)
 		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 5 })
 		x.once(4)
-		if dead := x.dead(); len(dead) != 1 || header(dead[0], kafka.HeaderReason) != deadletter.Exhausted {
+		if dead := x.dead(); len(dead) != 1 ||
+			header(dead[0], deadletter.AttributeReason) != deadletter.Exhausted {
 			t.Errorf("got %d dead letters, want the one as %s", len(dead), deadletter.Exhausted)
 		}
 	})
@@ -217,10 +218,10 @@ func TestNullValuesKAF10(t *testing.T) {
 			t.Fatalf("got %d dead letters, want 3: a value that was changed is another request", len(dead))
 		}
 		for _, r := range dead {
-			if header(r, kafka.HeaderReason) != deadletter.KeyReuse ||
+			if header(r, deadletter.AttributeReason) != deadletter.KeyReuse ||
 				(r.Value == nil) != (header(r, keyHeader) == "text") {
 				t.Errorf("got a dead letter of %s with value %#v as %s",
-					header(r, keyHeader), r.Value, header(r, kafka.HeaderReason))
+					header(r, keyHeader), r.Value, header(r, deadletter.AttributeReason))
 			}
 		}
 	})
@@ -248,7 +249,8 @@ func TestAttemptsAreBoundedKAF14(t *testing.T) {
 		x.start()
 		x.await("it is given up", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 3 && c[1] == 1 })
 		dead := x.dead()
-		if attempts.Load() != 4 || len(dead) != 1 || header(dead[0], kafka.HeaderReason) != deadletter.Exhausted {
+		if attempts.Load() != 4 || len(dead) != 1 ||
+			header(dead[0], deadletter.AttributeReason) != deadletter.Exhausted {
 			t.Errorf("got %d attempts and %d dead letters, want 4 and 1", attempts.Load(), len(dead))
 		}
 		x.once(3)
@@ -264,7 +266,7 @@ func TestOnlyATombstoneIsSkipped(t *testing.T) {
 		tombstone, empty, keyless, stub := job("a", "tombstone", 0), job("b", "empty", 0), job("", "keyless", 0),
 			job("c", "stub", 0)
 		tombstone.Value, empty.Value, keyless.Value, stub.Value = nil, []byte{}, nil, nil
-		stub.Headers = append(stub.Headers, kgo.RecordHeader{Key: kafka.HeaderStub, Value: []byte("2000000")})
+		stub.Headers = append(stub.Headers, kgo.RecordHeader{Key: deadletter.AttributeStub, Value: []byte("2000000")})
 		x.produce(tombstone, empty, keyless, stub)
 		x.start()
 		x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 4 })

@@ -33,19 +33,19 @@ func topicOf(position string) string {
 // firstTopic returns the topic that the record was sent to, even if it now waits in the Retry topic.
 func (r *record) firstTopic() string {
 	if r.isRetry() {
-		return topicOf(r.past.source)
+		return topicOf(r.copied.source)
 	}
 	return r.part.topic
 }
 
 // isRetry reports whether the record is a worker's copy in the Retry topic.
-func (r *record) isRetry() bool { return r.part.retries && r.past != nil && r.past.source != "" }
+func (r *record) isRetry() bool { return r.part.retries && r.copied != nil && r.copied.source != "" }
 
 // origin returns the position that a dead letter names. A redriven record keeps the position of its first sending,
 // but only within its topic. Otherwise a producer could have its letter redriven to a topic that it may not write to.
 func (r *record) origin() string {
-	if r.past != nil && topicOf(r.past.source) == r.firstTopic() {
-		return r.past.source
+	if r.copied != nil && topicOf(r.copied.source) == r.firstTopic() {
+		return r.copied.source
 	}
 	return r.id()
 }

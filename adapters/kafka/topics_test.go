@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -60,7 +61,8 @@ func TestRetriesAndDeadLettersKeepTheirFirstTopic(t *testing.T) {
 	onTwoTopics(t, func(t *testing.T, x *team) {
 		attempts := x.failOnce(dedupe.Permanent(errors.New("no")))
 		forged := job("eve", "c", 0)
-		forged.Headers = append(forged.Headers, kgo.RecordHeader{Key: kafka.HeaderSource, Value: []byte("jobs/0/7")})
+		forged.Headers = append(forged.Headers,
+			kgo.RecordHeader{Key: deadletter.AttributeSource, Value: []byte("jobs/0/7")})
 		x.produce(job("ann", "a", 0))
 		x.produceTo("more", job("bob", "b", 0), forged)
 		x.start()
@@ -75,7 +77,7 @@ func TestRetriesAndDeadLettersKeepTheirFirstTopic(t *testing.T) {
 		}
 		sources := map[string]string{"ann": "jobs/0/0", "bob": "more/0/0", "eve": "more/0/1"}
 		for _, letter := range x.dead() {
-			if got, want := header(letter, kafka.HeaderSource), sources[string(letter.Key)]; got != want {
+			if got, want := header(letter, deadletter.AttributeSource), sources[string(letter.Key)]; got != want {
 				t.Errorf("the letter of %s: got the source %q, want %q", letter.Key, got, want)
 			}
 		}
@@ -87,9 +89,10 @@ func TestProducerCannotChooseTheTopicOfItsDeadLetter(t *testing.T) {
 	t.Parallel()
 	for claimed, want := range map[string]string{"payouts/0/7": "mails/0/9", "mails/0/7": "mails/0/7"} {
 		sent := &kgo.Record{
-			Topic: "mails", Offset: 9, Headers: []kgo.RecordHeader{{Key: kafka.HeaderSource, Value: []byte(claimed)}},
+			Topic: "mails", Offset: 9,
+			Headers: []kgo.RecordHeader{{Key: deadletter.AttributeSource, Value: []byte(claimed)}},
 		}
-		if got := header(kafka.CopyOf(sent, "g", "dead"), kafka.HeaderSource); got != want {
+		if got := header(kafka.CopyOf(sent, "g", "dead"), deadletter.AttributeSource); got != want {
 			t.Errorf("a record that claims %s: got the source %s, want %s", claimed, got, want)
 		}
 	}
@@ -143,7 +146,7 @@ func TestRetryOfAnUnreadTopicNeverRuns(t *testing.T) {
 		attempts, _ := x.leaveARetryOfMore()
 		x.await("the retry is dead", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
 		letter := x.dead()[0]
-		source, detail := header(letter, kafka.HeaderSource), header(letter, kafka.HeaderDetail)
+		source, detail := header(letter, deadletter.AttributeSource), header(letter, deadletter.AttributeDetail)
 		if len(attempts()) != 1 || source != "more/0/0" || !strings.Contains(detail, "MoreTopics") {
 			t.Errorf("got the attempts %q and a letter from %s: %s; want one attempt, its topic and advice",
 				attempts(), source, detail)

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
 )
 
 // largestBatch is the default limit of a batch after decompression.
@@ -66,19 +68,21 @@ func (s *Source) admitUnreadable(batch *kgo.ErrDecompressTooLarge) {
 	if p.tracker != nil {
 		p.tracker.DropRestored() // An earlier owner may have finished the first record, but not the others.
 	}
-	s.admit(p, &content{offset: first, epoch: batch.Epoch, size: perRecord, past: &past{
-		fault: fault, faulty: kgo.RecordHeader{Key: headerStub, Value: []byte(span)}, batchEnd: batch.NextOffset,
+	s.admit(p, &content{offset: first, epoch: batch.Epoch, size: perRecord, copied: &copyHeaders{
+		fault:    fault,
+		faulty:   kgo.RecordHeader{Key: deadletter.AttributeStub, Value: []byte(span)},
+		batchEnd: batch.NextOffset,
 	}})
 }
 
 // isBatch reports whether the record stands for an unreadable batch.
-func (c *content) isBatch() bool { return c.past != nil && c.past.batchEnd > 0 }
+func (c *content) isBatch() bool { return c.copied != nil && c.copied.batchEnd > 0 }
 
 // skipBatch reads on behind an unreadable batch. Its stub must be written first, or a crash could hide the loss.
 func (s *Source) skipBatch(r *record) {
 	s.toggling.take() // The partition must not change its owner meanwhile.
 	defer s.toggling.give()
-	p, end := r.part, r.past.batchEnd
+	p, end := r.part, r.copied.batchEnd
 	s.mu.Lock()
 	p.tracker.Add(end-1, r.epoch) // If the tracker is full, the next record moves the position.
 	p.tracker.Done(end - 1)

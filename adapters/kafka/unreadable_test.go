@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -81,9 +81,9 @@ func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
 	if len(dead) != 2 {
 		x.t.Fatalf("got %d dead letters, want one for each batch", len(dead))
 	}
-	if r := dead[0]; header(r, kafka.HeaderStub) != "offsets 1 to 3" ||
-		header(r, kafka.HeaderSource) != x.kafka.Topic+"/0/1" ||
-		!strings.Contains(header(r, kafka.HeaderDetail), "MaxDecompressBatchBytes") {
+	if r := dead[0]; header(r, deadletter.AttributeStub) != "offsets 1 to 3" ||
+		header(r, deadletter.AttributeSource) != x.kafka.Topic+"/0/1" ||
+		!strings.Contains(header(r, deadletter.AttributeDetail), "MaxDecompressBatchBytes") {
 		x.t.Errorf("got %q, want the offsets and what to do", r.Headers)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -19,7 +21,7 @@ var errNoDeadLetters = fmt.Errorf("%w: the queue has no dead-letter queue, so th
 	"give it a redrive policy or set Config.DeadLetterURL",
 	queue.ErrNoDeadLetter)
 
-func (s *Source) deadLetter(ctx context.Context, m *queue.Message, letter queue.Disposal) error {
+func (s *Source) deadLetter(ctx context.Context, m *queue.Message, how queue.Disposal) error {
 	const what = "dead-letter a message of"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
@@ -39,7 +41,8 @@ func (s *Source) deadLetter(ctx context.Context, m *queue.Message, letter queue.
 	if f.deadLetterURL == "" {
 		return s.explain(what, errNoDeadLetters)
 	}
-	if err := s.sendLetter(ctx, f, m.ID, d, sheet{letter, nameOf(s.url), d.sent, d.past.original}); err != nil {
+	content := letterAttributes{disposal: how, source: nameOf(s.url), sent: d.sent, original: d.original.values}
+	if err := s.sendLetter(ctx, f, m.ID, d, content); err != nil {
 		return s.explainOf("send to the dead-letter queue", nameOf(f.deadLetterURL), err)
 	}
 	if err := s.ack(ctx, m, nil); err != nil {
@@ -49,8 +52,8 @@ func (s *Source) deadLetter(ctx context.Context, m *queue.Message, letter queue.
 }
 
 // sendLetter sends a copy, or stubs if no copy is possible. A message that stayed would hold up its FIFO group.
-func (s *Source) sendLetter(ctx context.Context, f facts, id string, d *delivery, letter sheet) error {
-	attrs, err := letter.attributes(f.deadLetterSize - len(d.body))
+func (s *Source) sendLetter(ctx context.Context, f facts, id string, d *delivery, content letterAttributes) error {
+	attrs, err := content.within(f.deadLetterSize - len(d.body))
 	if err == nil {
 		in := d.input(f.deadLetterURL, d.body, attrs)
 		in.MessageSystemAttributes = d.trace()
@@ -60,7 +63,7 @@ func (s *Source) sendLetter(ctx context.Context, f facts, id string, d *delivery
 	}
 	s.cfg.Logger.WarnContext(ctx, "a message cannot be copied to the dead-letter queue; sending it as stubs",
 		"queue", nameOf(s.url), "message_id", id)
-	return s.sendStubs(ctx, f, id, d, letter)
+	return s.sendStubs(ctx, f, id, d, content)
 }
 
 // input builds a request that sends to the delivery's group.
@@ -111,12 +114,12 @@ func refusesContent(err error) bool {
 }
 
 // sendStubs dead-letters a message that cannot be copied. SQS keeps no original, so the stubs carry it in parts.
-func (s *Source) sendStubs(ctx context.Context, f facts, id string, d *delivery, letter sheet) error {
+func (s *Source) sendStubs(ctx context.Context, f facts, id string, d *delivery, content letterAttributes) error {
 	text, err := d.asJSON()
 	if err != nil {
 		return err
 	}
-	room := stubRoom + len(letter.letter.Identity)
+	room := stubRoom + len(content.disposal.Identity)
 	parts := splitText(text, max(min(f.deadLetterSize, largestStub)-room, utf8.UTFMax))
 	if len(parts) > maxStubs {
 		return fmt.Errorf("%w: the message is kept: raise the dead-letter queue's MaximumMessageSize from %d to 1 MiB",
@@ -124,10 +127,10 @@ func (s *Source) sendStubs(ctx context.Context, f facts, id string, d *delivery,
 	}
 	for i, part := range parts {
 		label := fmt.Sprintf("%s %d/%d", id, i+1, len(parts))
-		letter.original = map[string]types.MessageAttributeValue{
-			attributeStub: {DataType: aws.String(stringType), StringValue: &label},
+		content.original = map[string]types.MessageAttributeValue{
+			deadletter.AttributeStub: {DataType: aws.String(stringType), StringValue: &label},
 		}
-		attrs, err := letter.attributes(room)
+		attrs, err := content.within(room)
 		if err != nil {
 			return err
 		}
@@ -165,11 +168,9 @@ func compactJSON(v any) (string, error) {
 // splitText cuts valid UTF-8 between characters, into parts of at most size bytes.
 func splitText(text string, size int) (parts []string) {
 	for len(text) > size {
-		cut := size
-		for !utf8.RuneStart(text[cut]) {
-			cut--
-		}
-		parts, text = append(parts, text[:cut]), text[cut:]
+		part := letter.Truncate(text, size)
+		parts = append(parts, part)
+		text = text[len(part):]
 	}
 	return append(parts, text)
 }
@@ -200,7 +201,7 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string)
 	if err := s.stillHeld(ctx, m, d); err != nil {
 		return err
 	}
-	in := d.input(queueURL, d.body, d.first(s.sentAtEarliest(d), m.Identity))
+	in := d.input(queueURL, d.body, d.redriveAttributes(s.sentAtEarliest(d), m.Identity))
 	in.MessageSystemAttributes = d.trace()
 	if _, err := s.client.SendMessage(ctx, in); err != nil {
 		return s.explainOf("redrive a message to", nameOf(queueURL), err)
@@ -216,12 +217,12 @@ func (s *Source) sentAtEarliest(d *delivery) time.Time {
 	return d.sent
 }
 
-// first returns the message's original attributes, plus the time of its sending and the identity.
-func (d *delivery) first(sent time.Time, identity string) map[string]types.MessageAttributeValue {
-	s := sheet{letter: queue.Disposal{Identity: identity}, sent: sent, original: d.past.original}
-	all, err := s.with(s.own())
-	if _, unread := s.original[attributeSent]; unread || err != nil { // The message must be refused again.
-		return s.original
+// redriveAttributes returns the message's original attributes, plus the time of its sending and the identity.
+func (d *delivery) redriveAttributes(sent time.Time, identity string) map[string]types.MessageAttributeValue {
+	l := letterAttributes{disposal: queue.Disposal{Identity: identity}, sent: sent, original: d.original.values}
+	all, err := l.with(l.own())
+	if _, unreadable := l.original[deadletter.AttributeSent]; unreadable || err != nil {
+		return l.original // The message must be refused again.
 	}
 	return all
 }

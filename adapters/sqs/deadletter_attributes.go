@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -17,103 +16,96 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/jsonvalue"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// These attributes are added to a dead letter. If they do not fit, attributeAll holds them as one JSON object.
-// If the message has ten attributes already, one of them moves into that object too, under "Attributes".
-// Producers must not use the prefix Claimonce-, in any case.
-const (
-	attributeReason   = "Claimonce-Reason"
-	attributeDetail   = "Claimonce-Detail" // for people; at most 500 bytes
-	attributeAttempts = "Claimonce-Attempts"
-	attributeIdentity = "Claimonce-Identity" // JSON: operation, tenant, key, key_hash and created_at
-	attributeSource   = "Claimonce-Source"   // the queue's name
-	attributeSent     = "Claimonce-Sent"     // when the message was first sent, as in 2026-01-31T12:00:00.000Z
-	attributeHistory  = "Claimonce-History"  // JSON: state, first_attempt_at, finished, in_doubt and redrive (advice)
-	attributeAll      = "Claimonce-Dead-Letter"
-	attributeStub     = "Claimonce-Stub" // marks a part of a message that could not be copied: "MESSAGE-ID 2/5"
-)
-
-const (
-	ownPrefix = "Claimonce-"
-	// maxAttributes: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-messages.html
-	maxAttributes = 10
-	maxDetail     = 500
-	sentLayout    = "2006-01-02T15:04:05.000Z07:00"
-)
+// maxAttributes: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-messages.html
+const maxAttributes = 10
 
 var errNoRoom = errors.New("the reason does not fit beside the message's attributes")
 
-func hasOwnPrefix(name string) bool {
-	return len(name) >= len(ownPrefix) && strings.EqualFold(name[:len(ownPrefix)], ownPrefix)
-}
-
-// A sheet holds the data for a dead letter's attributes.
-type sheet struct {
-	letter   queue.Disposal
-	source   string
+// letterAttributes holds everything that goes into the attributes of a dead letter, or of a redriven message.
+type letterAttributes struct {
+	disposal queue.Disposal
+	source   string    // the queue's name
 	sent     time.Time // zero if unknown
 	original map[string]types.MessageAttributeValue
 }
 
-// attributes returns the message's attributes and ours in at most room bytes.
+// within returns the message's attributes and ours, in at most room bytes.
 // If room is short, it drops those that a record or log can replace.
 // It always keeps the reason, the identity, and the time of sending, which gives a redriven message its age.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
-func (s sheet) attributes(room int) (map[string]types.MessageAttributeValue, error) {
-	own := s.own()
-	// Drop this rather than fold everything; the record has it too.
-	if n := len(s.original) + len(own); n == maxAttributes+1 {
-		delete(own, attributeHistory)
+func (l letterAttributes) within(room int) (map[string]types.MessageAttributeValue, error) {
+	own := l.own()
+	// Dropping the history is better than folding everything, because the record has it too.
+	if n := len(l.original) + len(own); n == maxAttributes+1 {
+		delete(own, deadletter.AttributeHistory)
 	}
-	for _, drop := range [][]string{nil, {attributeHistory}, {attributeDetail}, {attributeSource, attributeAttempts}} {
+	dispensable := [][]string{
+		nil, // First try to keep all.
+		{deadletter.AttributeHistory},
+		{deadletter.AttributeDetail},
+		{deadletter.AttributeSource, deadletter.AttributeAttempts},
+	}
+	for _, drop := range dispensable {
 		for _, name := range drop {
 			delete(own, name)
 		}
-		if all, err := s.with(own); err == nil && sizeOf(all) <= room {
+		if all, err := l.with(own); err == nil && sizeOf(all) <= room {
 			return all, nil
 		}
 	}
 	return nil, errNoRoom
 }
 
-func (s sheet) own() map[string]string {
-	d := s.letter
-	own := map[string]string{
-		attributeReason: d.Reason, attributeDetail: clean(d.Detail), attributeIdentity: d.Identity,
-		attributeSource: s.source, attributeHistory: history(d),
+// own returns the attributes that the source adds. None is empty, because SQS would refuse it.
+func (l letterAttributes) own() map[string]string {
+	d := l.disposal
+	d.Detail = acceptableText(d.Detail)
+	if !isWorthAnAttribute(d.History) {
+		d.History = ""
 	}
-	if d.Attempts > 0 {
-		own[attributeAttempts] = strconv.Itoa(d.Attempts)
+	own := map[string]string{}
+	for _, a := range letter.Explain(d) {
+		own[a.Name] = a.Value
 	}
-	if !s.sent.IsZero() {
-		own[attributeSent] = s.sent.UTC().Format(sentLayout)
+	if l.source != "" {
+		own[deadletter.AttributeSource] = l.source
 	}
-	maps.DeleteFunc(own, func(_, v string) bool { return v == "" }) // SQS refuses empty values
+	if !l.sent.IsZero() {
+		own[deadletter.AttributeSent] = letter.FormatTime(l.sent)
+	}
 	return own
 }
 
+// isWorthAnAttribute is false for a history without a state. It holds only advice, and attributes are scarce.
+func isWorthAnAttribute(history string) bool {
+	var h struct{ State string }
+	return json.Unmarshal([]byte(history), &h) == nil && h.State != "" && textOK(history)
+}
+
 // with adds our attributes to the message's, folded into one if necessary. It never replaces an unreadable one.
-func (s sheet) with(own map[string]string) (map[string]types.MessageAttributeValue, error) {
+func (l letterAttributes) with(own map[string]string) (map[string]types.MessageAttributeValue, error) {
 	all := map[string]types.MessageAttributeValue{}
-	maps.Copy(all, s.original)
-	if _, unread := all[attributeSent]; unread || len(all)+len(own) > maxAttributes {
-		if _, unread := all[attributeAll]; unread {
+	maps.Copy(all, l.original)
+	if _, unread := all[deadletter.AttributeSent]; unread || len(all)+len(own) > maxAttributes {
+		if _, unread := all[deadletter.AttributeFolded]; unread {
 			return nil, errNoRoom
 		}
-		taken := ""
+		toFold := ""
 		if len(all) >= maxAttributes {
-			taken = s.leastNeeded()
+			toFold = l.leastNeeded()
 		}
-		text, err := foldIn(own, taken, all[taken])
+		text, err := foldIn(own, toFold, all[toFold])
 		if err != nil {
 			return nil, err
 		}
-		delete(all, taken)
-		own = map[string]string{attributeAll: text}
+		delete(all, toFold)
+		own = map[string]string{deadletter.AttributeFolded: text}
 	}
 	if len(all)+len(own) > maxAttributes {
 		return nil, errNoRoom
@@ -127,10 +119,10 @@ func (s sheet) with(own map[string]string) (map[string]types.MessageAttributeVal
 // leastNeeded picks the attribute to fold in: the smallest. If it can, it spares those that hold the operation's name,
 // key, tenant and time, because other programs may read them.
 // It never picks one of ours, which is among the originals only if it is unreadable.
-func (s sheet) leastNeeded() string {
-	id := letterid.Parse(s.letter.Identity)
+func (l letterAttributes) leastNeeded() string {
+	id := letter.ParseIdentity(l.disposal.Identity)
 	need := func(name string) int {
-		value := aws.ToString(s.original[name].StringValue)
+		value := aws.ToString(l.original[name].StringValue)
 		at, err := time.Parse(time.RFC3339, value)
 		switch {
 		case strings.EqualFold(name, queue.DefaultKeyAttribute), strings.EqualFold(name, queue.DefaultTenantAttribute),
@@ -141,12 +133,12 @@ func (s sheet) leastNeeded() string {
 		}
 		return 0
 	}
-	names := slices.DeleteFunc(slices.Collect(maps.Keys(s.original)), hasOwnPrefix)
+	names := slices.DeleteFunc(slices.Collect(maps.Keys(l.original)), letter.IsReserved)
 	if len(names) == 0 {
 		return ""
 	}
 	return slices.MinFunc(names, func(a, b string) int {
-		return cmp.Or(need(a)-need(b), bytesOf(a, s.original[a])-bytesOf(b, s.original[b]), strings.Compare(a, b))
+		return cmp.Or(need(a)-need(b), bytesOf(a, l.original[a])-bytesOf(b, l.original[b]), strings.Compare(a, b))
 	})
 }
 
@@ -161,160 +153,130 @@ func bytesOf(name string, a types.MessageAttributeValue) int {
 	return len(name) + len(aws.ToString(a.DataType)) + len(aws.ToString(a.StringValue)) + len(a.BinaryValue)
 }
 
-// clean limits a text to the characters that SQS accepts, and truncates it.
-func clean(s string) string {
-	s = strings.Map(func(r rune) rune {
-		if r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == utf8.RuneError || r == 0xFFFE || r == 0xFFFF {
+// acceptableText puts a question mark in place of each character that SQS would refuse.
+func acceptableText(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r == utf8.RuneError || isForbidden(r) {
 			return '?'
 		}
 		return r
 	}, s)
-	if len(s) <= maxDetail {
-		return s
-	}
-	cut := maxDetail
-	for !utf8.RuneStart(s[cut]) {
-		cut--
-	}
-	return s[:cut]
 }
 
-// history returns the value of attributeHistory. Attributes are scarce, so a history without a state gets none.
-func history(d queue.Disposal) string {
-	var h struct{ State string }
-	if json.Unmarshal([]byte(d.History), &h) != nil || h.State == "" || !textOK(d.History) {
-		return ""
-	}
-	return d.History
-}
-
-// memberTaken is the member of attributeAll that holds a folded attribute.
+// foldedMember is the member of deadletter.AttributeFolded that holds a folded attribute.
 // It has the format that SNS uses: {"name": {"Type": "…", "Value": "…"}}, with binary values in base64.
-const memberTaken = "Attributes"
+const foldedMember = "Attributes"
 
-// past is what a message was before it became a dead letter.
-type past struct {
-	original map[string]types.MessageAttributeValue
-	taken    string // name of the folded attribute
-	reason   string // the dead letter's reason, if any
-	identity string
-	sent     time.Time // zero if unknown
+// originalAttributes are the attributes of a message without those that a dead letter added, and what those told.
+type originalAttributes struct {
+	letter.Marks
+
+	values map[string]types.MessageAttributeValue
+	folded string // the name of the attribute that was folded in, if any
 }
 
-// readPast leaves unreadable attributes among the originals, so the message is refused again after a redrive.
+// readOriginal undoes what dead-lettering did to a message's attributes.
+//
+// An unreadable attribute of ours stays among the originals, so the message is refused again after a redrive.
 // Otherwise it would lose its age and run.
-func readPast(attributes map[string]types.MessageAttributeValue) (p past, err error) {
-	p.original = attributes
-	if !marked(attributes) {
-		return p, nil
+func readOriginal(attributes map[string]types.MessageAttributeValue) (originalAttributes, error) {
+	if !hasReserved(attributes) {
+		return originalAttributes{values: attributes}, nil
 	}
-	p.original = maps.Clone(attributes)
-	maps.DeleteFunc(p.original, func(name string, _ types.MessageAttributeValue) bool { return hasOwnPrefix(name) })
+	o := originalAttributes{values: maps.Clone(attributes)}
+	maps.DeleteFunc(o.values, func(name string, _ types.MessageAttributeValue) bool { return letter.IsReserved(name) })
+	var first error
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
-		err = cmp.Or(err, p.read(name, attributes[name]))
+		first = cmp.Or(first, o.read(name, attributes[name]))
 	}
-	return p, err
+	return o, first
 }
 
-// read takes in one attribute. It ignores the case of the name, because gateways change it.
-func (p *past) read(name string, v types.MessageAttributeValue) error {
-	switch text := aws.ToString(v.StringValue); {
-	case strings.EqualFold(name, attributeReason):
-		p.reason = text
-	case strings.EqualFold(name, attributeIdentity):
-		p.identity = text
-	case strings.EqualFold(name, attributeSent):
-		sent, err := readSent(text)
-		if err != nil {
-			p.original[attributeSent] = v
+// read takes in one attribute.
+func (o *originalAttributes) read(name string, v types.MessageAttributeValue) error {
+	text := aws.ToString(v.StringValue)
+	switch {
+	case letter.SameName(name, deadletter.AttributeFolded):
+		if err := o.unfold(text); err != nil {
+			o.values[deadletter.AttributeFolded] = v
+			return fmt.Errorf("its attribute %s cannot be read: %w", deadletter.AttributeFolded, err)
+		}
+	case letter.SameName(name, deadletter.AttributeStub):
+		o.values[deadletter.AttributeStub] = v
+		return fmt.Errorf("it is a stub; join the bodies in the order of %s to get the message as JSON",
+			deadletter.AttributeStub)
+	default:
+		if err := o.Read(name, text); err != nil { // Only the time can be unreadable.
+			o.values[deadletter.AttributeSent] = v
 			return err
 		}
-		p.sent = earlier(p.sent, sent)
-	case strings.EqualFold(name, attributeAll):
-		if err := p.unfold(text); err != nil {
-			p.original[attributeAll] = v
-			return fmt.Errorf("its attribute %s cannot be read: %w", attributeAll, err)
-		}
-	case strings.EqualFold(name, attributeStub):
-		p.original[attributeStub] = v
-		return fmt.Errorf("it is a stub; join the bodies in the order of %s to get the message as JSON",
-			attributeStub)
 	}
 	return nil
 }
 
-func readSent(stamp string) (time.Time, error) {
-	t, err := time.Parse(time.RFC3339, stamp)
-	if err != nil || t.IsZero() { // a zero time would mean that the age is unknown
-		return time.Time{}, fmt.Errorf("its attribute %s is not a time such as 2026-01-31T12:00:00.000Z", attributeSent)
-	}
-	return t, nil
-}
-
-// marked reports whether a message has any dead-letter attribute. Most have none.
-func marked(attributes map[string]types.MessageAttributeValue) bool {
+// hasReserved reports whether a message has any dead-letter attribute. Most have none.
+func hasReserved(attributes map[string]types.MessageAttributeValue) bool {
 	for name := range attributes {
-		if hasOwnPrefix(name) {
+		if letter.IsReserved(name) {
 			return true
 		}
 	}
 	return false
 }
 
-// unfold reverses foldIn, completely or not at all. If there are two times of sending, the earlier one counts.
-func (p *past) unfold(text string) error {
-	o, err := jsonvalue.ReadObject(text)
+// unfold reverses foldIn. A reason or an identity that was read before stays, and the earliest time counts.
+func (o *originalAttributes) unfold(text string) error {
+	members, err := jsonvalue.ReadObject(text)
 	if err != nil {
 		return err
 	}
-	if o.Has(attributeSent) {
-		stamp, err := o.Text(attributeSent)
+	wanted := []string{deadletter.AttributeSent}
+	if o.Reason == "" {
+		wanted = append(wanted, deadletter.AttributeReason)
+	}
+	if o.Identity == "" {
+		wanted = append(wanted, deadletter.AttributeIdentity)
+	}
+	for _, name := range wanted {
+		if !members.Has(name) {
+			continue
+		}
+		value, err := members.Text(name)
 		if err != nil {
 			return err
 		}
-		sent, err := readSent(stamp)
-		if err != nil {
-			return err
-		}
-		p.sent = earlier(p.sent, sent)
-	}
-	if o.Has(attributeReason) && p.reason == "" {
-		if p.reason, err = o.Text(attributeReason); err != nil {
+		if err := o.Read(name, value); err != nil {
 			return err
 		}
 	}
-	if o.Has(attributeIdentity) && p.identity == "" {
-		if p.identity, err = o.Text(attributeIdentity); err != nil {
-			return err
-		}
-	}
-	if !o.Has(memberTaken) {
+	if !members.Has(foldedMember) {
 		return nil
 	}
-	raw, err := o.One(memberTaken)
+	raw, err := members.One(foldedMember)
 	if err != nil {
 		return err
 	}
-	return p.putBack(raw)
+	return o.putBack(raw)
 }
 
-func (p *past) putBack(raw json.RawMessage) error {
+func (o *originalAttributes) putBack(raw json.RawMessage) error {
 	list, err := jsonvalue.ReadObject(string(raw))
 	if err != nil || len(list) != 1 {
-		return errors.New("its " + memberTaken + " are not one attribute")
+		return errors.New("its " + foldedMember + " are not one attribute")
 	}
 	name := list[0].Name
 	v, err := readValue(list[0].Value)
 	if err != nil {
 		return err
 	}
-	if hasOwnPrefix(name) { // we never fold our own, and a forged timestamp would hide the real one
+	if letter.IsReserved(name) { // we never fold our own, and a forged timestamp would hide the real one
 		return errors.New("the attribute in it is a dead letter's own")
 	}
-	if have, ok := p.original[name]; ok && !sameValue(have, v) {
+	if have, ok := o.values[name]; ok && !sameValue(have, v) {
 		return errors.New("the attribute in it stands beside it too, with another value")
 	}
-	p.original[name], p.taken = v, name
+	o.values[name] = v
+	o.folded = name
 	return nil
 }
 
@@ -359,7 +321,7 @@ func foldIn(own map[string]string, name string, v types.MessageAttributeValue) (
 		if isBinary(aws.ToString(v.DataType)) {
 			value = base64.StdEncoding.EncodeToString(v.BinaryValue)
 		}
-		folded[memberTaken] = map[string]any{name: map[string]string{"Type": aws.ToString(v.DataType), "Value": value}}
+		folded[foldedMember] = map[string]any{name: map[string]string{"Type": aws.ToString(v.DataType), "Value": value}}
 	}
 	return compactJSON(folded)
 }

@@ -89,7 +89,7 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 				sent := ten("X", least)
 				r.put(r.queue, "body", sent)
 				m := r.take(s, 1)[0]
-				if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 					t.Fatal(err)
 				}
 				r.wantLeft(0)
@@ -100,7 +100,7 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 						*dead.Body, told(dead.MessageAttributes))
 				}
 				var folded map[string]any
-				err := json.Unmarshal([]byte(*dead.MessageAttributes[adapter.AttributeAll].StringValue), &folded)
+				err := json.Unmarshal([]byte(*dead.MessageAttributes[deadletter.AttributeFolded].StringValue), &folded)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -122,7 +122,7 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 					m.Attributes[i].Binary != (name == "binary") || m.Fault != nil {
 					t.Errorf("got %+v, want the attribute X back with %q", m, want)
 				}
-				if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 					t.Fatal(err)
 				}
 				dead = r.fetch(r.dead)
@@ -143,7 +143,7 @@ func TestSQS17_TheKeyIsTakenInLast(t *testing.T) {
 			sent[fmt.Sprint("Name-", i)] = value("String", strings.Repeat("x", 100))
 		}
 		r.put(r.queue, "body", sent)
-		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], letter()); err != nil {
+		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], exhausted()); err != nil {
 			t.Fatal(err)
 		}
 		got := r.fetch(r.dead).MessageAttributes
@@ -189,8 +189,8 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 		`{"Claimonce-Sent":5}`:                                                                 "not a string",
 	} {
 		attrs := values{
-			adapter.AttributeAll: value("String", folded),
-			"X":                  value("String", "v"), "Idempotency-Key": value("String", "k"),
+			deadletter.AttributeFolded: value("String", folded),
+			"X":                        value("String", "v"), "Idempotency-Key": value("String", "k"),
 		}
 		if _, err := adapter.Restore(attrs); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", folded, err, want)
@@ -199,17 +199,17 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
 		r.put(r.queue, "body", values{
-			adapter.AttributeAll: value("String", `{"a":`), "Idempotency-Key": value("String", "k"),
+			deadletter.AttributeFolded: value("String", `{"a":`), "Idempotency-Key": value("String", "k"),
 		})
 		m := r.take(s, 1)[0]
-		if m.Fault == nil || !strings.Contains(m.Fault.Error(), adapter.AttributeAll) {
+		if m.Fault == nil || !strings.Contains(m.Fault.Error(), deadletter.AttributeFolded) {
 			t.Errorf("got fault %v, want what cannot be read", m.Fault)
 		}
-		if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+		if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 			t.Fatal(err)
 		}
 		got := r.onlyDead().Attributes
-		if got[adapter.AttributeAll] != `{"a":` || got[adapter.AttributeReason] != deadletter.Exhausted {
+		if got[deadletter.AttributeFolded] != `{"a":` || got[deadletter.AttributeReason] != deadletter.Exhausted {
 			t.Errorf("got %v, want the old attribute and the new reason", got)
 		}
 	})
@@ -224,7 +224,7 @@ func TestSentTimeSurvivesADeadLetter(t *testing.T) {
 				first := time.Now()
 				m := r.sendWith(s, attributes, "body")
 				for range 3 {
-					if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+					if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 						t.Fatal(err)
 					}
 					dead := r.fetch(r.dead)
@@ -249,12 +249,12 @@ func TestForgedSentTimeDoesNotHelp(t *testing.T) {
 			"1999-12-31T23:00:00.000Z":      now.Add(-time.Hour),
 			"2000-01-01T02:00:00.000+03:00": now.Add(-time.Hour),
 		} {
-			r.put(r.queue, "body", values{adapter.AttributeSent: value("String", stamp)})
+			r.put(r.queue, "body", values{deadletter.AttributeSent: value("String", stamp)})
 			if m := r.take(s, 1)[0]; !m.SentAt.Equal(want) || m.Fault != nil {
 				t.Errorf("%s: got %v, fault %v, want %v", stamp, m.SentAt, m.Fault, want)
 			}
 		}
-		r.put(r.queue, "body", values{adapter.AttributeSent: value("String", "soon")})
+		r.put(r.queue, "body", values{deadletter.AttributeSent: value("String", "soon")})
 		if m := r.take(s, 1)[0]; m.Fault == nil {
 			t.Errorf("got sent at %v, want a fault: the time cannot be read", m.SentAt)
 		}
@@ -270,7 +270,7 @@ func TestSQS17_RedriveBringsTenAttributesBack(t *testing.T) {
 		m := r.take(s, 1)[0]
 		first := m.SentAt
 		elapse(20 * time.Second)
-		if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+		if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := r.client.StartMessageMoveTask(t.Context(), &sqs.StartMessageMoveTaskInput{
@@ -314,31 +314,31 @@ func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 			t.Run(fmt.Sprint(name, " beside ", attributes), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *rig) {
 					s := r.open(adapter.Config{})
-					attrs := values{adapter.AttributeSent: stamp, adapter.AttributeDetail: value("String", "old")}
+					attrs := values{deadletter.AttributeSent: stamp, deadletter.AttributeDetail: value("String", "old")}
 					for i := range attributes {
 						attrs[fmt.Sprint("Name-", i)] = value("String", "v")
 					}
 					if len(attrs) > 10 {
-						delete(attrs, adapter.AttributeDetail)
+						delete(attrs, deadletter.AttributeDetail)
 					}
 					for range 3 {
 						r.put(r.queue, "body", attrs)
 						m := r.take(s, 1)[0]
-						if m.Fault == nil || !strings.Contains(m.Fault.Error(), adapter.AttributeSent) {
+						if m.Fault == nil || !strings.Contains(m.Fault.Error(), deadletter.AttributeSent) {
 							t.Fatalf("got fault %v, sent at %v, want it refused for its %s",
-								m.Fault, m.SentAt, adapter.AttributeSent)
+								m.Fault, m.SentAt, deadletter.AttributeSent)
 						}
-						l := letter()
+						l := exhausted()
 						l.Detail = ""
 						if err := s.DeadLetter(t.Context(), m, l); err != nil {
 							t.Fatal(err)
 						}
 						attrs = r.fetch(r.dead).MessageAttributes
-						got := told(values{adapter.AttributeSent: attrs[adapter.AttributeSent]})
-						if got != told(values{adapter.AttributeSent: stamp}) {
+						got := told(values{deadletter.AttributeSent: attrs[deadletter.AttributeSent]})
+						if got != told(values{deadletter.AttributeSent: stamp}) {
 							t.Errorf("got %s, want it as it came", got)
 						}
-						if _, stale := attrs[adapter.AttributeDetail]; stale {
+						if _, stale := attrs[deadletter.AttributeDetail]; stale {
 							t.Errorf("got\n%s\nwant no detail of the reason before", told(attrs))
 						}
 					}
@@ -356,11 +356,11 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 				s := r.open(adapter.Config{})
 				r.put(r.queue, "body", ten("X", value("String", "1")))
 				m := r.take(s, 1)[0]
-				if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 					t.Fatal(err)
 				}
 				edited := r.fetch(r.dead).MessageAttributes
-				folded := told(values{adapter.AttributeAll: edited[adapter.AttributeAll]})
+				folded := told(values{deadletter.AttributeFolded: edited[deadletter.AttributeFolded]})
 				edited["X"] = value("String", "2") // which contradicts the fold
 				for i := range removed {
 					delete(edited, fmt.Sprint("A-longer-name-", 9-i))
@@ -370,7 +370,7 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 				if m.Fault == nil {
 					t.Fatal("got no fault, want it refused: X has two values")
 				}
-				err := s.DeadLetter(t.Context(), m, letter())
+				err := s.DeadLetter(t.Context(), m, exhausted())
 				if removed == 1 {
 					r.wantStubs(err, m.Body)
 					if got := told(r.joinStubs("work-dead").MessageAttributes); got != told(edited) {
@@ -382,7 +382,7 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 					t.Fatal(err)
 				}
 				dead := r.fetch(r.dead)
-				got := told(values{adapter.AttributeAll: dead.MessageAttributes[adapter.AttributeAll]})
+				got := told(values{deadletter.AttributeFolded: dead.MessageAttributes[deadletter.AttributeFolded]})
 				if got != folded {
 					t.Errorf("got %s\nwant %s", got, folded)
 				}
@@ -400,12 +400,13 @@ func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 	const readable = `"Attributes":{"X":{"Type":"String","Value":"v"}}`
 	for name, attrs := range map[string]values{
 		"beside": {
-			adapter.AttributeAll: value("String", `{`+readable+`}`), adapter.AttributeSent: value("String", "soon"),
+			deadletter.AttributeFolded: value("String", `{`+readable+`}`),
+			deadletter.AttributeSent:   value("String", "soon"),
 		},
-		"in it":   {adapter.AttributeAll: value("String", `{"Claimonce-Sent":"soon",`+readable+`}`)},
-		"nothing": {adapter.AttributeAll: value("String", `{"Claimonce-Sent":"",`+readable+`}`)},
+		"in it":   {deadletter.AttributeFolded: value("String", `{"Claimonce-Sent":"soon",`+readable+`}`)},
+		"nothing": {deadletter.AttributeFolded: value("String", `{"Claimonce-Sent":"",`+readable+`}`)},
 		"own": {
-			adapter.AttributeAll: value("String",
+			deadletter.AttributeFolded: value("String",
 				`{"Attributes":{"Claimonce-Sent":{"Type":"String","Value":"2030-01-01T00:00:00Z"}}}`),
 		},
 	} {
@@ -417,13 +418,13 @@ func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 				if m.Fault == nil {
 					t.Fatalf("got sent at %v, want it refused", m.SentAt)
 				}
-				if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 					t.Fatal(err)
 				}
 				got := r.fetch(r.dead).MessageAttributes
 				for name, want := range attrs {
 					// It could be read, and the new one says the same.
-					if name == adapter.AttributeAll && len(attrs) > 1 {
+					if name == deadletter.AttributeFolded && len(attrs) > 1 {
 						if x := got["X"]; aws.ToString(x.StringValue) != "v" {
 							t.Errorf("got\n%s\nwant X back", told(got))
 						}
@@ -452,7 +453,7 @@ func TestTheFoldHidesNoTime(t *testing.T) {
 		inBubble(t, func(t *testing.T, r *rig) {
 			s := r.open(adapter.Config{})
 			r.put(r.queue, "body", values{
-				adapter.AttributeSent: value("String", beside), adapter.AttributeAll: value("String", folded),
+				deadletter.AttributeSent: value("String", beside), deadletter.AttributeFolded: value("String", folded),
 			})
 			m := r.take(s, 1)[0]
 			if want := time.Date(1999, 12, 1, 0, 0, 0, 0, time.UTC); !m.SentAt.Equal(want) || m.Fault != nil {

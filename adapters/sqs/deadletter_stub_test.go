@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/testkit/policytest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -23,8 +24,9 @@ func (r *rig) joinStubs(queue string) (in sqs.SendMessageInput) {
 	var text []byte
 	stubs := r.server.Messages(queue)
 	for i, m := range stubs {
-		if a := m.Attributes; !strings.HasSuffix(a[adapter.AttributeStub], fmt.Sprintf(" %d/%d", i+1, len(stubs))) ||
-			a[adapter.AttributeReason] == "" || a[adapter.AttributeSent] == "" || a[adapter.AttributeIdentity] == "" {
+		if a := m.Attributes; !strings.HasSuffix(a[deadletter.AttributeStub], fmt.Sprintf(" %d/%d", i+1, len(stubs))) ||
+			a[deadletter.AttributeReason] == "" || a[deadletter.AttributeSent] == "" ||
+			a[deadletter.AttributeIdentity] == "" {
 			r.t.Errorf("got %v, want the part's number, the reason, the time and the identity", a)
 		}
 		text = append(text, m.Body...)
@@ -50,14 +52,14 @@ func (r *rig) wantStubs(err error, body []byte) {
 func TestSEC02_NoMessageHoldsItsGroup(t *testing.T) {
 	forged := func(name, kind, v string) values {
 		text := fmt.Sprintf(`{"Attributes":{%q:{"Type":%q,"Value":"%s"}}}`, name, kind, v)
-		return values{adapter.AttributeAll: value("String", text), "Logo": value("Binary.png", "\x00\xff")}
+		return values{deadletter.AttributeFolded: value("String", text), "Logo": value("Binary.png", "\x00\xff")}
 	}
 	for name, c := range map[string]struct {
 		body  string
 		attrs values
 	}{
 		"1 MiB":            {strings.Repeat("鍵", 1<<20/3), nil},
-		"no place":         {"body", ten(adapter.AttributeAll, value("String", "{"))},
+		"no place":         {"body", ten(deadletter.AttributeFolded, value("String", "{"))},
 		"forged name":      {"body", forged("AWS.x", "String", "v")},
 		"forged type":      {"body", forged("X", "Other", "v")},
 		"forged number":    {"body", forged("X", "Number", "v")},
@@ -73,7 +75,7 @@ func TestSEC02_NoMessageHoldsItsGroup(t *testing.T) {
 				}); err != nil {
 					t.Fatal(err)
 				}
-				if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], exhausted()); err != nil {
 					t.Fatal(err)
 				}
 				r.sendTo("g", "good")
@@ -93,11 +95,11 @@ func TestSEC02_NoMessageHoldsItsGroup(t *testing.T) {
 func TestSEC02_StubNeverRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
-		attrs := values{adapter.AttributeStub: value("String", "id 1/1")}
+		attrs := values{deadletter.AttributeStub: value("String", "id 1/1")}
 		for pass := range 2 {
 			r.put(r.queue, "{}", attrs)
 			m := r.take(s, 1)[0]
-			if err := s.DeadLetter(t.Context(), m, letter()); err != nil || m.Fault == nil {
+			if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil || m.Fault == nil {
 				t.Fatalf("pass %d: got %v and fault %v, want it refused and dead-lettered", pass, err, m.Fault)
 			}
 			attrs = r.fetch(r.dead).MessageAttributes
@@ -110,7 +112,7 @@ func TestSEC02_MessageStaysUntilAllStubsAreSent(t *testing.T) {
 		s := r.open(adapter.Config{})
 		m := r.sendWith(s, 0, "body")
 		r.server.Inject(awstest.FailBefore("SendMessage", http.StatusBadRequest, "InvalidParameterValue"))
-		if err := s.DeadLetter(t.Context(), m, letter()); err == nil {
+		if err := s.DeadLetter(t.Context(), m, exhausted()); err == nil {
 			t.Error("got no error, want the refusal")
 		}
 		r.wantKept(0)
@@ -121,8 +123,8 @@ func TestUSR14_OwnAttributesIgnoreCase(t *testing.T) {
 	for name, v := range map[string]string{
 		"claimonce-sent": "1999-12-01T00:00:00Z", "CLAIMONCE-DEAD-LETTER": `{"Claimonce-Sent":"1999-12-01T00:00:00Z"}`,
 	} {
-		attrs := values{name: value("String", v), adapter.AttributeSent: value("String", "2030-01-01T00:00:00Z")}
-		sent, _ := adapter.Past(attrs)
+		attrs := values{name: value("String", v), deadletter.AttributeSent: value("String", "2030-01-01T00:00:00Z")}
+		sent, _ := adapter.FirstSent(attrs)
 		if rest, err := adapter.Restore(attrs); err != nil || len(rest) != 0 || sent.Year() != 1999 {
 			t.Errorf("%s: got %s at %v, %v, want no attributes, in 1999", name, told(rest), sent, err)
 		}
@@ -132,7 +134,7 @@ func TestUSR14_OwnAttributesIgnoreCase(t *testing.T) {
 func TestSEC02_TinyDeadLetterQueueIsNotFlooded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{DeadLetterURL: r.makeQueue("tiny", map[string]string{"MaximumMessageSize": "1024"})})
-		err := s.DeadLetter(t.Context(), r.sendWith(s, 0, strings.Repeat("x", 10_000)), letter())
+		err := s.DeadLetter(t.Context(), r.sendWith(s, 0, strings.Repeat("x", 10_000)), exhausted())
 		if !errors.Is(err, queue.ErrNoDeadLetter) || !strings.Contains(err.Error(), "MaximumMessageSize") {
 			t.Errorf("got %v, want what to do", err)
 		}
@@ -152,7 +154,7 @@ func TestSEC02_LargestMessageOfTheTerraformQueueIsCopiedWhole(t *testing.T) {
 			t.Fatalf("the queue accepts %d bytes, want one less at most", len(body))
 		}
 		s := r.open(adapter.Config{})
-		err := s.DeadLetter(t.Context(), r.sendWith(s, 0, body[1:]), letter())
+		err := s.DeadLetter(t.Context(), r.sendWith(s, 0, body[1:]), exhausted())
 		if dead := r.server.Messages("pay-dlq"); err != nil || len(dead) != 1 || dead[0].Body != body[1:] {
 			t.Errorf("got %d dead letters and %v, want one whole copy", len(dead), err)
 		}

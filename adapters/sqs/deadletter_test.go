@@ -19,13 +19,13 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/internal/history"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
-func letter() queue.Disposal {
+func exhausted() queue.Disposal {
 	return queue.Disposal{
 		Reason: deadletter.Exhausted, Detail: "the provider is away", Identity: "0f0f", Attempts: 5,
 	}
@@ -36,9 +36,9 @@ const bubbleStart = "2000-01-01T00:00:00.000Z"
 
 func ownAttributes() map[string]string {
 	return map[string]string{
-		adapter.AttributeReason: deadletter.Exhausted,
-		adapter.AttributeDetail: "the provider is away", adapter.AttributeIdentity: "0f0f",
-		adapter.AttributeAttempts: "5", adapter.AttributeSource: "work", adapter.AttributeSent: bubbleStart,
+		deadletter.AttributeReason: deadletter.Exhausted,
+		deadletter.AttributeDetail: "the provider is away", deadletter.AttributeIdentity: "0f0f",
+		deadletter.AttributeAttempts: "5", deadletter.AttributeSource: "work", deadletter.AttributeSent: bubbleStart,
 	}
 }
 
@@ -79,7 +79,7 @@ func TestDeadLetterHasItsReason(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
 		m := r.sendWith(s, 4, "body")
-		if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+		if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 			t.Fatal(err)
 		}
 		want := ownAttributes()
@@ -98,7 +98,7 @@ func TestDeadLetterInOneAttribute(t *testing.T) {
 	for _, n := range []int{5, 9} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			s := r.open(adapter.Config{})
-			if err := s.DeadLetter(t.Context(), r.sendWith(s, n, "body"), letter()); err != nil {
+			if err := s.DeadLetter(t.Context(), r.sendWith(s, n, "body"), exhausted()); err != nil {
 				t.Fatal(err)
 			}
 			got := r.onlyDead().Attributes
@@ -106,7 +106,7 @@ func TestDeadLetterInOneAttribute(t *testing.T) {
 				t.Errorf("got %d attributes, want %d", len(got), n+1)
 			}
 			var own map[string]string
-			err := json.Unmarshal([]byte(got[adapter.AttributeAll]), &own)
+			err := json.Unmarshal([]byte(got[deadletter.AttributeFolded]), &own)
 			if err != nil || !maps.Equal(own, ownAttributes()) {
 				t.Errorf("got %v, %v, want %v", own, err, ownAttributes())
 			}
@@ -122,17 +122,17 @@ func TestLargeDeadLetter(t *testing.T) {
 		want []string // of the own attributes; nil: stubs
 	}{
 		{400, []string{
-			adapter.AttributeReason, adapter.AttributeSent, adapter.AttributeDetail,
-			adapter.AttributeIdentity, adapter.AttributeAttempts, adapter.AttributeSource,
+			deadletter.AttributeReason, deadletter.AttributeSent, deadletter.AttributeDetail,
+			deadletter.AttributeIdentity, deadletter.AttributeAttempts, deadletter.AttributeSource,
 		}},
 		{
 			200,
 			[]string{
-				adapter.AttributeReason, adapter.AttributeSent, adapter.AttributeIdentity,
-				adapter.AttributeAttempts, adapter.AttributeSource,
+				deadletter.AttributeReason, deadletter.AttributeSent, deadletter.AttributeIdentity,
+				deadletter.AttributeAttempts, deadletter.AttributeSource,
 			},
 		},
-		{120, []string{adapter.AttributeReason, adapter.AttributeSent, adapter.AttributeIdentity}},
+		{120, []string{deadletter.AttributeReason, deadletter.AttributeSent, deadletter.AttributeIdentity}},
 		{100, nil},
 		{60, nil}, // the reason alone would fit, and the message would look young if it came back
 	} {
@@ -146,7 +146,7 @@ func TestLargeDeadLetter(t *testing.T) {
 			}
 			s := r.open(adapter.Config{})
 			m := r.sendWith(s, 0, strings.Repeat("x", limit-c.room))
-			err := s.DeadLetter(t.Context(), m, letter())
+			err := s.DeadLetter(t.Context(), m, exhausted())
 			if c.want == nil {
 				r.wantStubs(err, m.Body)
 				return
@@ -190,7 +190,7 @@ func TestMessageThatTheDeadLetterQueueDoesNotTake(t *testing.T) {
 				}
 				s := r.open(adapter.Config{})
 				m := r.sendWith(s, c.attributes, strings.Repeat("x", c.body))
-				err := s.DeadLetter(t.Context(), m, letter())
+				err := s.DeadLetter(t.Context(), m, exhausted())
 				r.wantStubs(err, m.Body)
 			})
 		})
@@ -200,12 +200,12 @@ func TestMessageThatTheDeadLetterQueueDoesNotTake(t *testing.T) {
 func TestDetailIsValidText(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
-		l := letter()
+		l := exhausted()
 		l.Detail = "nul \x00, escape \x1b, not UTF-8 \xff, \ufffe, tab \t, " + strings.Repeat("鍵", 300)
 		if err := s.DeadLetter(t.Context(), r.sendWith(s, 0, "body"), l); err != nil {
 			t.Fatal(err)
 		}
-		got := r.onlyDead().Attributes[adapter.AttributeDetail]
+		got := r.onlyDead().Attributes[deadletter.AttributeDetail]
 		if !strings.HasPrefix(got, "nul ?, escape ?, not UTF-8 ?, ?, tab \t, 鍵") ||
 			len(got) > 500 || len(got) < 498 || !utf8.ValidString(got) {
 			t.Errorf("got %d bytes %q, want up to 500 bytes of valid text", len(got), got)
@@ -219,15 +219,15 @@ func TestSecondDeadLetter(t *testing.T) {
 		s := r.open(adapter.Config{})
 		send(t, r.client, r.queue, queue.Message{Body: []byte("body"), Attributes: []queue.Attribute{
 			{Name: "Idempotency-Key", Value: []byte("k")},
-			{Name: adapter.AttributeReason, Value: []byte("old")},
-			{Name: adapter.AttributeAll, Value: []byte("{}")},
+			{Name: deadletter.AttributeReason, Value: []byte("old")},
+			{Name: deadletter.AttributeFolded, Value: []byte("{}")},
 		}})
 		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], queue.Disposal{Reason: deadletter.KeyReuse}); err != nil {
 			t.Fatal(err)
 		}
 		want := map[string]string{
-			"Idempotency-Key": "k", adapter.AttributeReason: deadletter.KeyReuse,
-			adapter.AttributeSource: "work", adapter.AttributeSent: bubbleStart,
+			"Idempotency-Key": "k", deadletter.AttributeReason: deadletter.KeyReuse,
+			deadletter.AttributeSource: "work", deadletter.AttributeSent: bubbleStart,
 		}
 		if got := r.onlyDead().Attributes; !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
@@ -264,7 +264,7 @@ func TestDeadLetterIsACopy(t *testing.T) {
 			a.Value[0] = 'X' // a handler may do so
 		}
 		m.Body[0] = 'X'
-		if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+		if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 			t.Fatal(err)
 		}
 		out, err := r.client.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{
@@ -294,7 +294,7 @@ func TestDeadLetterWithoutAQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, map[string]string{"RedrivePolicy": ""})
 		s := r.open(adapter.Config{})
-		err := s.DeadLetter(t.Context(), r.sendWith(s, 0, "body"), letter())
+		err := s.DeadLetter(t.Context(), r.sendWith(s, 0, "body"), exhausted())
 		if err == nil || !strings.Contains(err.Error(), "DeadLetterURL") {
 			t.Errorf("got %v, want what to set", err)
 		}
@@ -308,19 +308,19 @@ func TestFailedDeadLetterDeletesNothing(t *testing.T) {
 		s := r.open(adapter.Config{})
 		m := r.sendWith(s, 1, "body")
 		remove := r.server.Inject(awstest.FailBefore("SendMessage", http.StatusForbidden, "AccessDenied"))
-		err := s.DeadLetter(t.Context(), m, letter())
+		err := s.DeadLetter(t.Context(), m, exhausted())
 		if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "work-dead") {
 			t.Errorf("got %v, want the set-up error of the dead-letter queue", err)
 		}
 		r.wantKept(0)
 		remove()
 		remove = r.server.Inject(awstest.FailEntries("DeleteMessageBatch", true, 0))
-		if err := s.DeadLetter(t.Context(), m, letter()); err == nil {
+		if err := s.DeadLetter(t.Context(), m, exhausted()); err == nil {
 			t.Error("a dead letter whose original was not deleted counts as moved")
 		}
 		r.wantKept(1)
 		remove()
-		if err := s.DeadLetter(t.Context(), m, letter()); err != nil { // two copies are better than none
+		if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil { // two copies are better than none
 			t.Error(err)
 		}
 		r.wantLeft(0)
@@ -334,7 +334,7 @@ func TestHandedBackIsNoDeadLetter(t *testing.T) {
 		if err := s.Nack(t.Context(), m, time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.DeadLetter(t.Context(), m, letter()); !errors.Is(err, queue.ErrNotHeld) {
+		if err := s.DeadLetter(t.Context(), m, exhausted()); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("got %v, want ErrNotHeld", err)
 		}
 		r.wantKept(0)
@@ -344,12 +344,12 @@ func TestHandedBackIsNoDeadLetter(t *testing.T) {
 // The history is there where it has room, and never the reason why other attributes are put together.
 func TestDeadLetterTellsItsHistory(t *testing.T) {
 	t.Parallel()
-	past := history.History{
+	past := letter.History{
 		State:          store.StateUnknown,
 		FirstAttemptAt: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC), Redrive: "settle the record",
 		InDoubt: "charge", Finished: "reserve",
 	}
-	letter := queue.Disposal{
+	how := queue.Disposal{
 		Reason: deadletter.Pending, Detail: "why", Identity: "hash", Attempts: 2, History: past.String(),
 	}
 	want := `{"state":"unknown","first_attempt_at":"2026-01-31T12:00:00.000Z","in_doubt":"charge",` +
@@ -362,18 +362,18 @@ func TestDeadLetterTellsItsHistory(t *testing.T) {
 				DataType: aws.String("String"), StringValue: aws.String("v"),
 			}
 		}
-		got, err := adapter.Letter(original, letter, 4096)
+		got, err := adapter.Letter(original, how, 4096)
 		if err != nil {
 			t.Fatal(err)
 		}
-		h := aws.ToString(got[adapter.AttributeHistory].StringValue)
-		if h != history || aws.ToString(got[adapter.AttributeReason].StringValue) != letter.Reason {
+		h := aws.ToString(got[deadletter.AttributeHistory].StringValue)
+		if h != history || aws.ToString(got[deadletter.AttributeReason].StringValue) != how.Reason {
 			t.Errorf("beside %d attributes: got history %q in %d, want %q", own, h, len(got), history)
 		}
 	}
 	past.State = store.StateAbsent
-	letter.History = past.String()
-	if got, err := adapter.Letter(nil, letter, 4096); err != nil || got[adapter.AttributeHistory].StringValue != nil {
+	how.History = past.String()
+	if got, err := adapter.Letter(nil, how, 4096); err != nil || got[deadletter.AttributeHistory].StringValue != nil {
 		t.Errorf("got %v, %v, want no history where no record was looked at", got, err)
 	}
 }

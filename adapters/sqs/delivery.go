@@ -20,12 +20,12 @@ import (
 type delivery struct {
 	source     *Source
 	handle     string
-	received   time.Time // start of the poll; the twelve-hour limit starts no earlier
-	body       string    // as received, because a handler may change the message
-	past       past      // the typed attributes from before any dead-lettering
-	unreadable error     // why past could not be read
-	sent       time.Time // when first sent; zero if unknown
-	undated    bool      // the only timestamp is the queue's
+	received   time.Time          // start of the poll; the twelve-hour limit starts no earlier
+	body       string             // as received, because a handler may change the message
+	original   originalAttributes // the typed attributes from before any dead-lettering
+	unreadable error              // why original could not be read
+	sent       time.Time          // when first sent; zero if unknown
+	undated    bool               // the only timestamp is the queue's
 	system     map[string]string
 	attributes map[string]types.MessageAttributeValue // as received
 
@@ -66,7 +66,7 @@ func (s *Source) newDelivery(m *types.Message, asked, hidden time.Time) *deliver
 		body: aws.ToString(m.Body), system: m.Attributes,
 		turn: make(chan struct{}, 1), until: hidden, attributes: m.MessageAttributes,
 	}
-	d.past, d.unreadable = readPast(m.MessageAttributes)
+	d.original, d.unreadable = readOriginal(m.MessageAttributes)
 	return d
 }
 
@@ -161,8 +161,8 @@ func view(m *types.Message, d *delivery) *queue.Message {
 	for name, a := range m.MessageAttributes {
 		v.Attributes = append(v.Attributes, attributeOf(name, a))
 	}
-	if _, beside := m.MessageAttributes[d.past.taken]; d.past.taken != "" && !beside {
-		v.Attributes = append(v.Attributes, attributeOf(d.past.taken, d.past.original[d.past.taken]))
+	if _, beside := m.MessageAttributes[d.original.folded]; d.original.folded != "" && !beside {
+		v.Attributes = append(v.Attributes, attributeOf(d.original.folded, d.original.values[d.original.folded]))
 	}
 	slices.SortFunc(v.Attributes, func(a, b queue.Attribute) int { return strings.Compare(a.Name, b.Name) })
 	sent := m.Attributes[string(types.MessageSystemAttributeNameSentTimestamp)]
@@ -175,11 +175,12 @@ func view(m *types.Message, d *delivery) *queue.Message {
 	if d.unreadable != nil {
 		v.Fault = fmt.Errorf("sqs: it was a dead letter: %w", d.unreadable)
 	}
-	backdate(v, d.past.sent, "when the message was first sent, before it became a dead letter")
-	if d.undated = d.past.sent.IsZero() && !arrived.IsZero() && v.SentAt.Equal(arrived); d.undated {
+	backdate(v, d.original.Sent, "when the message was first sent, before it became a dead letter")
+	if d.undated = d.original.Sent.IsZero() && !arrived.IsZero() && v.SentAt.Equal(arrived); d.undated {
 		backdate(v, arrived.Add(-d.source.cfg.KeptBefore), "when SQS got the message, less the source's KeptBefore")
 	}
-	v.DeadFor, v.Identity = d.past.reason, d.past.identity
+	v.DeadFor = d.original.Reason
+	v.Identity = d.original.Identity
 	d.sent = v.SentAt
 	return v
 }
@@ -190,14 +191,6 @@ func attributeOf(name string, v types.MessageAttributeValue) queue.Attribute {
 		return queue.Attribute{Name: name, Value: slices.Clone(v.BinaryValue), Binary: true}
 	}
 	return queue.Attribute{Name: name, Value: []byte(aws.ToString(v.StringValue))}
-}
-
-// earlier returns the earlier time, so that a timestamp can make a message older but never younger.
-func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // isBinary allows for custom type labels, as in Binary.png.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/jsonvalue"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -59,7 +60,7 @@ func (e Envelope) unwrap(m *queue.Message, body string) {
 
 // backdate makes sent the message's time of sending if it is earlier. clock says where it comes from.
 func backdate(m *queue.Message, sent time.Time, clock string) {
-	if !earlier(m.SentAt, sent).Equal(m.SentAt) {
+	if !letter.Earlier(m.SentAt, sent).Equal(m.SentAt) {
 		m.SentAt, m.Clock = sent, clock
 	}
 }

@@ -226,7 +226,7 @@ func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{Envelope: adapter.SNS})
 		body := notification(`"Message":"{}","MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"k"}}`)
-		if err := s.DeadLetter(t.Context(), r.takeOf(s, body), letter()); err != nil {
+		if err := s.DeadLetter(t.Context(), r.takeOf(s, body), exhausted()); err != nil {
 			t.Fatal(err)
 		}
 		dead := r.onlyDead()

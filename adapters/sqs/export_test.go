@@ -7,6 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -22,23 +23,23 @@ func Unwrap(e Envelope, body string) *queue.Message {
 func Letter(
 	original map[string]types.MessageAttributeValue, d queue.Disposal, room int,
 ) (map[string]types.MessageAttributeValue, error) {
-	return sheet{letter: d, source: "work", original: original}.attributes(room)
+	return letterAttributes{disposal: d, source: "work", original: original}.within(room)
 }
 
-// Past gives the time of sending that a message's attributes tell, zero if none.
-func Past(received map[string]types.MessageAttributeValue) (time.Time, error) {
-	p, err := readPast(received)
-	return p.sent, err
+// FirstSent gives the time of sending that a message's attributes tell, zero if none.
+func FirstSent(received map[string]types.MessageAttributeValue) (time.Time, error) {
+	p, err := readOriginal(received)
+	return p.Sent, err
 }
 
 // NextLetter gives the attributes of the dead letter that is made of a message which SQS says was sent then.
 func NextLetter(
 	received map[string]types.MessageAttributeValue, d queue.Disposal, sent time.Time,
 ) (map[string]types.MessageAttributeValue, error) {
-	p, _ := readPast(received)
-	return sheet{
-		letter: d, source: "work", sent: earlier(sent, p.sent), original: p.original,
-	}.attributes(largestMessage)
+	p, _ := readOriginal(received)
+	return letterAttributes{
+		disposal: d, source: "work", sent: letter.Earlier(sent, p.Sent), original: p.values,
+	}.within(largestMessage)
 }
 
 // Ack is short for Settle.
@@ -62,11 +63,11 @@ func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Dispo
 
 // Restore returns the attributes that a message had before it became a dead letter.
 func Restore(received map[string]types.MessageAttributeValue) (map[string]types.MessageAttributeValue, error) {
-	p, err := readPast(received)
+	p, err := readOriginal(received)
 	if err != nil {
 		return nil, err
 	}
-	return p.original, nil
+	return p.values, nil
 }
 
 // Gathering changes how long deletes wait for others, unless d is 0. Call it before the first receive.
@@ -74,15 +75,3 @@ func (s *Source) Gathering(d time.Duration) *Source {
 	s.deletes = newBatcher(cmp.Or(d, gatherTime), s.deleteBatch)
 	return s
 }
-
-const (
-	AttributeReason   = attributeReason
-	AttributeDetail   = attributeDetail
-	AttributeAttempts = attributeAttempts
-	AttributeIdentity = attributeIdentity
-	AttributeSource   = attributeSource
-	AttributeSent     = attributeSent
-	AttributeHistory  = attributeHistory
-	AttributeAll      = attributeAll
-	AttributeStub     = attributeStub
-)

@@ -59,7 +59,7 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 		if err := s.Nack(t.Context(), m, time.Hour); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("nack: got %v, want ErrNotHeld", err)
 		}
-		if err := s.DeadLetter(t.Context(), m, letter()); !errors.Is(err, queue.ErrNotHeld) {
+		if err := s.DeadLetter(t.Context(), m, exhausted()); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("dead letter: got %v, want ErrNotHeld", err)
 		}
 		r.wantLeft(1)
@@ -88,7 +88,7 @@ func TestDeadLetterAfterTheVisibility(t *testing.T) {
 					remove()
 					r.take(r.open(adapter.Config{}), 1)
 				}
-				err := s.DeadLetter(t.Context(), m, letter())
+				err := s.DeadLetter(t.Context(), m, exhausted())
 				if err == nil || errors.Is(err, queue.ErrNotHeld) != another {
 					t.Errorf("got %v, want an error; ErrNotHeld: %v", err, another)
 				}
@@ -129,7 +129,7 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 					return s.Extend(t.Context(), m)
 				},
 				"dead letter": func(t *testing.T, s *adapter.Source, m *queue.Message) error {
-					return s.DeadLetter(t.Context(), m, letter())
+					return s.DeadLetter(t.Context(), m, exhausted())
 				},
 			} {
 				t.Run(fmt.Sprintf("%s %s single %v", c.code, call, single), func(t *testing.T) {

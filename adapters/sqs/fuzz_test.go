@@ -11,6 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 )
 
 // A body is run as it is, or as what any JSON reader takes for the message of a notification, or not at all.
@@ -60,14 +61,14 @@ func FuzzDeadLetter(f *testing.F) {
 		for i := len(original); i < n; i++ {
 			original[fmt.Sprint("Another-name-", i)] = value("String", fmt.Sprint("another value of some length ", i))
 		}
-		got, err := adapter.Letter(original, letter(), room)
+		got, err := adapter.Letter(original, exhausted(), room)
 		if err != nil {
 			return
 		}
 		if size := bytesIn(got); len(got) > 10 || size > room {
 			t.Errorf("got %d attributes of %d bytes, want ten of %d", len(got), size, room)
 		}
-		if _, ok := original[adapter.AttributeAll]; ok {
+		if _, ok := original[deadletter.AttributeFolded]; ok {
 			return
 		}
 		before := values{}
@@ -109,21 +110,21 @@ func FuzzNextDeadLetter(f *testing.F) {
 		}
 		received := values{}
 		if folded != "" {
-			received[adapter.AttributeAll] = value("String", folded)
+			received[deadletter.AttributeFolded] = value("String", folded)
 		}
 		if sent != "" {
-			received[adapter.AttributeSent] = value("String", sent)
+			received[deadletter.AttributeSent] = value("String", sent)
 		}
 		for i := len(received); i < n; i++ {
 			received[fmt.Sprint("Name-", i)] = value("String", "v")
 		}
 		now := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
-		was, unreadable := adapter.Past(received)
-		next, err := adapter.NextLetter(received, letter(), now)
+		was, unreadable := adapter.FirstSent(received)
+		next, err := adapter.NextLetter(received, exhausted(), now)
 		if err != nil {
 			return // It is sent as stubs.
 		}
-		is, still := adapter.Past(next)
+		is, still := adapter.FirstSent(next)
 		if (unreadable == nil) != (still == nil) {
 			t.Errorf("got %v of\n%s\nafter %v of\n%s", still, told(next), unreadable, told(received))
 		}

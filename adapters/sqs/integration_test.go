@@ -140,8 +140,8 @@ func TestServerDeadLetterKeepsTypes(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]string{
-		adapter.AttributeReason: deadletter.Exhausted, adapter.AttributeDetail: "bell ? and ключ",
-		adapter.AttributeIdentity: "{}", adapter.AttributeAttempts: "5",
+		deadletter.AttributeReason: deadletter.Exhausted, deadletter.AttributeDetail: "bell ? and ключ",
+		deadletter.AttributeIdentity: "{}", deadletter.AttributeAttempts: "5",
 	} {
 		if a := aws.ToString(got[name].StringValue); a != want {
 			t.Errorf("%s: got %q, want %q", name, a, want)
@@ -298,7 +298,7 @@ func TestServerSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 	r.put(r.queue, "body", sent)
 	m := r.take(s, 1)[0]
 	first := m.SentAt
-	if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+	if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 		t.Fatal(err)
 	}
 	out, err := r.client.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{

@@ -16,6 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -91,7 +92,7 @@ func (s *Sender) isReserved(name string) bool {
 			return true
 		}
 	}
-	return hasOwnPrefix(name) || strings.EqualFold(name, queue.DefaultOperationAttribute)
+	return letter.IsReserved(name) || strings.EqualFold(name, queue.DefaultOperationAttribute)
 }
 
 const stringType = "String"
@@ -132,7 +133,7 @@ func (s *Sender) post(d store.Dispatch, o dedupe.Outgoing) (post, error) {
 	set(queue.DefaultKeyAttribute, o.Key)
 	set(queue.DefaultTenantAttribute, d.Key.Tenant)
 	if !o.CreatedAt.IsZero() {
-		set(queue.DefaultCreatedAtAttribute, o.CreatedAt.UTC().Format(sentLayout))
+		set(queue.DefaultCreatedAtAttribute, letter.FormatTime(o.CreatedAt))
 	}
 	if textOK(d.Key.ID) { // a key rule may allow characters that SQS does not
 		set(attributeOperationKey, d.Key.ID)
@@ -170,10 +171,11 @@ func isGroup(s string) bool {
 	return s != "" && len(s) <= 128 && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
-// textOK reports whether a text has only the XML 1.0 characters that SQS accepts.
+// textOK reports whether SQS accepts a text as a body or as an attribute's value.
+func textOK(s string) bool { return utf8.ValidString(s) && !strings.ContainsFunc(s, isForbidden) }
+
+// isForbidden reports whether SQS refuses a character. It accepts only those of XML 1.0.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessage.html (MessageBody)
-func textOK(s string) bool {
-	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
-		return r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
-	})
+func isForbidden(r rune) bool {
+	return r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == '\ufffe' || r == '\uffff'
 }

@@ -27,7 +27,7 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 				}
 				r.put(r.queue, "body", sent)
 				m := r.take(s, 1)[0]
-				if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Hour)
@@ -41,7 +41,7 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 				}
 				defer closed(t, dead)
 				d := r.take(dead, 1)[0]
-				if d.DeadFor != deadletter.Exhausted || d.Identity != letter().Identity {
+				if d.DeadFor != deadletter.Exhausted || d.Identity != exhausted().Identity {
 					t.Errorf("got the reason %q and the identity %q", d.DeadFor, d.Identity)
 				}
 				if err := dead.Redrive(t.Context(), d, r.queue); err != nil {
@@ -124,7 +124,7 @@ func TestRedriveLosesNothingWhenTheDeleteFails(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
 		r.send("body")
-		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], letter()); err != nil {
+		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], exhausted()); err != nil {
 			t.Fatal(err)
 		}
 		url, _ := s.DeadLetterURL(t.Context())

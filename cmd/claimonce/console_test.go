@@ -72,7 +72,7 @@ func TestTheConsoleRedrivesOnSQS(t *testing.T) {
 func TestTheConsoleRedrivesOnKafka(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		client, brokers := openTopics(r, "refunds", "refunds.dead")
-		r.produceDeadLetter(client, "order-0", deadletter.Exhausted, kgo.RecordHeader{Key: "Claimonce-Stub"})
+		r.produceDeadLetter(client, "order-0", deadletter.Exhausted, kgo.RecordHeader{Key: deadletter.AttributeStub})
 		r.produceDeadLetter(client, "order-1", deadletter.Exhausted)
 		flags := "-o refund --topic refunds --dead-letters refunds.dead --brokers " + brokers
 		r.console(flags+" --group workers --decide", func(b consoletest.Page) {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
@@ -139,7 +139,8 @@ func TestPostgresRedrivesByTheRecord(t *testing.T) {
 			t.Fatal(loadErr)
 		}
 		// Only a letter that a worker wrote for the record's last run may allow a retry.
-		identity := kgo.RecordHeader{Key: "Claimonce-Identity", Value: []byte(letterid.Of(key, rec.Owner).String())}
+		sealed := letter.IdentityOf(key, rec.Owner).String()
+		identity := kgo.RecordHeader{Key: deadletter.AttributeIdentity, Value: []byte(sealed)}
 		r.produceDeadLetter(client, id, deadletter.Exhausted, identity)
 	}
 	r.does("redrive -o refund --failed --reason reopened --yes --limit 2 --idle 5m "+

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/internal/reasons"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -73,7 +73,7 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 	a.actorFlags(cmd, &r.by, "`text` for the record and the audit trail (required with --failed)")
 	f.StringSliceVar(&r.Reasons, "only", nil, "only these `reasons`, as in attempts_exhausted,outcome_pending")
 	_ = cmd.RegisterFlagCompletionFunc("only",
-		cobra.FixedCompletions(reasons.All(), cobra.ShellCompDirectiveNoFileComp))
+		cobra.FixedCompletions(letter.Reasons(), cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&r.include.Failed, "failed", false, "also send back failed operations, and allow their retry")
 	f.BoolVar(&r.include.Refused, "refused", false, "also send back messages that the worker refused, once it is fixed")
 	renamedTopicFlag(cmd, &w.Kafka)
@@ -108,7 +108,7 @@ func (r *redriveFlags) check() error {
 		return usage("--idle must be at least 1s")
 	}
 	for _, reason := range r.Reasons {
-		if known := reasons.All(); !slices.Contains(known, reason) {
+		if known := letter.Reasons(); !slices.Contains(known, reason) {
 			return usage("--only is %q; the reasons are %s", reason, strings.Join(known, ", "))
 		}
 	}

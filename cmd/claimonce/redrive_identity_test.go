@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -147,10 +147,10 @@ func TestAForgedIdentityChangesNoRecordAndLosesNoLetter(t *testing.T) {
 		s.work(time.Minute)
 		s.leave("victim", false, dedupe.Permanent(errReset))
 		before := s.wantState(keyOf("victim"), store.StateFailed)
-		s.put(s.queue, order("by-identity"), "Claimonce-Reason", deadletter.Failed,
-			"Claimonce-Identity", letterid.Of(keyOf("victim"), "a guess").String())
+		s.put(s.queue, order("by-identity"), deadletter.AttributeReason, deadletter.Failed,
+			deadletter.AttributeIdentity, letter.IdentityOf(keyOf("victim"), "a guess").String())
 		s.put(s.queue, order("by-attribute"), queue.DefaultKeyAttribute, "victim", "Tenant", "acme")
-		s.put(s.queue, order("unpaid"), "Claimonce-Identity", letterid.Of(keyOf("paid"), "").String())
+		s.put(s.queue, order("unpaid"), deadletter.AttributeIdentity, letter.IdentityOf(keyOf("paid"), "").String())
 		s.overReceive()
 		s.does("redrive --failed --refused --reason all --yes "+onlyRefunds, exitRefused)
 		s.work(time.Minute)
@@ -175,8 +175,8 @@ func TestARedriveKeepsTheFirstMessageID(t *testing.T) {
 		s.wantState(keyOf(first), store.StateCompleted)
 		consoletest.Equal(t, "operations that ran", len(s.runs), 1)
 
-		forged := letterid.Identity{MessageIDs: []string{"somebody-elses"}}
-		own := s.put(s.queue, "1", "Claimonce-Identity", forged.String())
+		forged := letter.Identity{MessageIDs: []string{"somebody-elses"}}
+		own := s.put(s.queue, "1", deadletter.AttributeIdentity, forged.String())
 		s.work(time.Minute)
 		s.wantState(keyOf(own), store.StateCompleted)
 		s.wantState(keyOf("somebody-elses"), store.StateAbsent)

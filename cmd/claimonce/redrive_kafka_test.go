@@ -71,7 +71,7 @@ func TestRedriveOnKafka(t *testing.T) {
 func (r *rig) produceDeadLetter(client *kgo.Client, id, reason string, more ...kgo.RecordHeader) {
 	r.t.Helper()
 	letter := &kgo.Record{Topic: "refunds.dead", Value: []byte("1"), Headers: []kgo.RecordHeader{
-		{Key: queue.DefaultKeyAttribute, Value: []byte(id)}, {Key: "Claimonce-Reason", Value: []byte(reason)},
+		{Key: queue.DefaultKeyAttribute, Value: []byte(id)}, {Key: deadletter.AttributeReason, Value: []byte(reason)},
 	}}
 	letter.Headers = append(letter.Headers, more...)
 	if err := client.ProduceSync(r.t.Context(), letter).FirstErr(); err != nil {
@@ -101,7 +101,7 @@ func openSharedLetters(r *rig) sharedLetters {
 	r.t.Helper()
 	client, brokers := openTopics(r, "eu", "us", "refunds.dead")
 	for _, topic := range []string{"eu", "us", "gone"} {
-		source := kgo.RecordHeader{Key: "Claimonce-Source", Value: []byte(topic + "/0/7")}
+		source := kgo.RecordHeader{Key: deadletter.AttributeSource, Value: []byte(topic + "/0/7")}
 		r.produceDeadLetter(client, "from-"+topic, deadletter.Exhausted, source)
 	}
 	return sharedLetters{r, client, brokers, "redrive -o refund --dead-letters refunds.dead --brokers " + brokers}
@@ -195,7 +195,7 @@ func TestDoctorChecksEveryTopic(t *testing.T) {
 func TestRedriveWarnsOfATombstone(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		client, brokers := openTopics(r, "customers", "refunds.dead")
-		reason := kgo.RecordHeader{Key: "Claimonce-Reason", Value: []byte(deadletter.MissingKey)}
+		reason := kgo.RecordHeader{Key: deadletter.AttributeReason, Value: []byte(deadletter.MissingKey)}
 		for _, value := range [][]byte{nil, {}} { // An empty value is no tombstone.
 			letter := &kgo.Record{
 				Topic: "refunds.dead", Key: []byte("ann"), Value: value, Headers: []kgo.RecordHeader{reason},

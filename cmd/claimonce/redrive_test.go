@@ -209,7 +209,7 @@ func TestRedriveOfAGroup(t *testing.T) {
 				queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &id},
 			}
 			if i < 5 { // a worker wrote these, and says when they were sent; the others SQS moved
-				attributes["Claimonce-Sent"] = types.MessageAttributeValue{
+				attributes[deadletter.AttributeSent] = types.MessageAttributeValue{
 					DataType: aws.String("String"), StringValue: aws.String(time.Now().UTC().Format(time.RFC3339Nano)),
 				}
 			}
@@ -393,8 +393,8 @@ func TestTheLetterOfALongLoopKeepsItsWarningAndItsIdentity(t *testing.T) {
 				t.Fatalf("got %v and %v, want one dead letter", out, err)
 			}
 			for name, parts := range map[string][]string{
-				"Claimonce-Detail":   {"half done", "31 in all", "never resend it under another key"},
-				"Claimonce-Identity": {`"key":"p-1"`},
+				deadletter.AttributeDetail:   {"half done", "31 in all", "never resend it under another key"},
+				deadletter.AttributeIdentity: {`"key":"p-1"`},
 			} {
 				got := aws.ToString(out.Messages[0].MessageAttributes[name].StringValue)
 				for _, part := range parts {

@@ -1,25 +1,22 @@
-// Package deadletter names the reasons for which a consumer dead-letters a message.
-//
-// This package's API is promised: it changes only as docs/upgrading.md allows.
 package deadletter
 
-// Reason codes. They are stored with dead letters and label metrics.
+// The reasons for a dead letter. They are stored in [AttributeReason], and label metrics.
 const (
-	MissingKey       = "idempotency_key_missing"
-	MalformedKey     = "idempotency_key_malformed"
-	MissingTenant    = "tenant_missing"
-	UnknownOperation = "operation_unknown" // the message has no type, or one that the worker has no route for
-	MalformedBody    = "body_malformed"
-	KeyReuse         = "idempotency_key_reuse"
-	SharedName       = "operation_name_shared"
-	OlderThanWindow  = "older_than_window"
-	MalformedCreated = "created_at_malformed"
-	UnknownScheme    = "fingerprint_scheme_unknown"
-	Failed           = "operation_failed"
-	GivenUp          = "given_up" // the handler has ended the operation with dedupe.GiveUp
-	Permanent        = "permanent"
-	Exhausted        = "attempts_exhausted"
-	Pending          = "outcome_pending"
-	OutgoingUnsent   = "outgoing_unsent" // the operation took effect, but its messages could not be sent in time
-	OutgoingLost     = "outgoing_lost"   // the operation took effect, but its unsent messages are gone
+	MissingKey       = "idempotency_key_missing"    // the message has no key where the worker looks for one
+	MalformedKey     = "idempotency_key_malformed"  // the worker does not accept the key
+	MissingTenant    = "tenant_missing"             // the worker expects a tenant, and the message has no usable one
+	UnknownOperation = "operation_unknown"          // the message has no type, or one that the worker has no route for
+	MalformedBody    = "body_malformed"             // the source or the handler cannot read the message
+	KeyReuse         = "idempotency_key_reuse"      // the key was used for another request
+	SharedName       = "operation_name_shared"      // an HTTP route has the worker's operation name
+	OlderThanWindow  = "older_than_window"          // the message is so old that its record may have expired
+	MalformedCreated = "created_at_malformed"       // the worker cannot use the operation's creation time
+	UnknownScheme    = "fingerprint_scheme_unknown" // the record's fingerprint was made with other settings
+	Failed           = "operation_failed"           // the operation has failed for good
+	GivenUp          = "given_up"                   // the handler has ended the operation with dedupe.GiveUp
+	Permanent        = "permanent"                  // the failure is final, but a part may have taken effect
+	Exhausted        = "attempts_exhausted"         // the operation has used up its attempts
+	Pending          = "outcome_pending"            // the outcome has been unknown for too long
+	OutgoingUnsent   = "outgoing_unsent"            // the operation took effect, but its messages were not sent in time
+	OutgoingLost     = "outgoing_lost"              // the operation took effect, but its unsent messages are gone
 )

@@ -11,8 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/letterid"
-	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -106,19 +105,19 @@ func (l Letter) TombstoneWarning() string {
 func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 	switch reason, rec := l.Message.DeadFor, l.Record; {
 	case rec.Role != store.RolePerform && rec.Fingerprint != "":
-		return FateStays, reasons.Advice(deadletter.SharedName)
+		return FateStays, letter.Advice(deadletter.SharedName)
 	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow, rules.TooOld(&rec, lead.RunBy, now):
-		return FateRefused, "it is older than the window: " + reasons.Advice(deadletter.OlderThanWindow)
+		return FateRefused, "it is older than the window: " + letter.Advice(deadletter.OlderThanWindow)
 	case reason == deadletter.KeyReuse && rec.Fingerprint != "" && lead.OnlyNulls:
-		return FateRefused, reasons.OnlyNullsAdded
+		return FateRefused, letter.OnlyNullsAdded
 	case l.isTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
 		return FateRefused, l.Message.Hint + "; then redrive with --refused"
 	case refusedEarly(reason), reason == deadletter.KeyReuse && rec.Fingerprint != "":
-		return FateRefused, reasons.Advice(reason)
+		return FateRefused, letter.Advice(reason)
 	case reason == deadletter.OutgoingLost && rec.Undispatched():
-		return FateStays, reasons.Advice(reason)
+		return FateStays, letter.Advice(reason)
 	case rules.GivenUp(&rec): // After an outage, a redrive of all failed letters would pay those who ordered again.
-		return FateStays, "its handler gave it up: " + reasons.Advice(deadletter.GivenUp)
+		return FateStays, "its handler gave it up: " + letter.Advice(deadletter.GivenUp)
 	case rec.State == store.StateFailed && !l.Proven: // A producer could name somebody else's record.
 		return FateStays, "this record has failed, but no worker wrote this letter for that run; " +
 			"make sure that they belong together, then allow a retry and look again"
@@ -166,9 +165,9 @@ func fateOf(reason string, rec store.Record, canPayAgain bool) (Fate, string) {
 	switch {
 	case rec.State == store.StateUnknown:
 		return FateStays, "nobody knows whether " + inQuestion(rec) + " took effect: " +
-			reasons.Advice(deadletter.Pending)
+			letter.Advice(deadletter.Pending)
 	case rec.State == store.StateFailed:
-		return FateFailed, "it failed permanently: " + reasons.Advice(deadletter.Failed)
+		return FateFailed, "it failed permanently: " + letter.Advice(deadletter.Failed)
 	case rec.State == store.StateCompleted && rec.Undispatched():
 		return FateAnswered, "it took effect; its outgoing messages will be sent"
 	case rec.State == store.StateCompleted && canPayAgain:
@@ -198,7 +197,7 @@ func hadRecord(reason string) bool {
 
 // A lead says where a dead letter's record may be.
 type lead struct {
-	letterid.Identity
+	letter.Identity
 
 	known   dedupe.Key   // as much of the key as the letter itself gives
 	keys    []dedupe.Key // the records to try, in order
@@ -208,7 +207,7 @@ type lead struct {
 // leadOf makes no call. The scope gives the tenant of a letter that doesn't name it, but never the operation: the queue
 // may carry others. A letter whose operation is not known has no keys to try.
 func leadOf(s Selection, m *queue.Message) lead {
-	l := lead{Identity: letterid.Parse(m.Identity)}
+	l := lead{Identity: letter.ParseIdentity(m.Identity)}
 	l.known, l.guessed = l.Key(), l.Operation == ""
 	tenant, ids := l.Tenant, []string{l.ID}
 	// If its id is the worker's key, the copy needs that id, even if the record cannot be found from here.
@@ -226,7 +225,7 @@ func leadOf(s Selection, m *queue.Message) lead {
 	}
 	for _, id := range ids {
 		key := dedupe.Key{Tenant: tenant, Operation: l.known.Operation, ID: id}
-		if letterid.Usable(key) && s.Scope.Has(key) {
+		if letter.UsableKey(key) && s.Scope.Has(key) {
 			l.keys = append(l.keys, key)
 		}
 	}
@@ -238,7 +237,7 @@ func leadOf(s Selection, m *queue.Message) lead {
 func usablePart(key dedupe.Key) dedupe.Key {
 	operation := key.Operation
 	key.Operation = cmp.Or(operation, "-") // Without one, the tenant and the id would be dropped too.
-	key = letterid.Of(key, "").Key()
+	key = letter.IdentityOf(key, "").Key()
 	key.Operation = operation
 	return key
 }
@@ -267,7 +266,7 @@ func (l Letter) WithoutSeal(part []byte) []byte {
 	if !l.Proven { // A producer could name any text as its seal, and so hide that text.
 		return part
 	}
-	return bytes.ReplaceAll(part, []byte(letterid.Parse(l.Message.Identity).Seal), []byte("(hidden)"))
+	return bytes.ReplaceAll(part, []byte(letter.ParseIdentity(l.Message.Identity).Seal), []byte("(hidden)"))
 }
 
 // forRedrive leaves only the message's ids in its identity. The worker derives all the rest again.
@@ -275,7 +274,7 @@ func forRedrive(m *queue.Message) *queue.Message {
 	back := *m
 	back.Identity = ""
 	if ids := leadOf(Selection{}, m).MessageIDs; len(ids) > 0 {
-		back.Identity = letterid.Identity{MessageIDs: ids}.String()
+		back.Identity = letter.Identity{MessageIDs: ids}.String()
 	}
 	return &back
 }

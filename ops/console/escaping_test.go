@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
@@ -92,7 +92,7 @@ func TestALookAtALongQueueKeepsWhatItHasFound(t *testing.T) {
 // The command line marks the same letters.
 func TestALetterThatNeverRanNeedsApprovalButNoWarning(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		w.Queue.AddMessage(memory.Message{Identity: letterid.Of(consoletest.Key("new"), "").String()})
+		w.Queue.AddMessage(memory.Message{Identity: letter.IdentityOf(consoletest.Key("new"), "").String()})
 		look(w).Lacks("twice").Lacks("checked").Click("new").Has("It can go back").
 			Press("Preview the redrive").Lacks("Ask the provider").Press("Propose", "reason=fixed")
 		wantSent(t, w, "[]")

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
@@ -132,7 +132,7 @@ func TestAnOutageEndsALookButDamageDoesNot(t *testing.T) {
 func TestAnOldLetterIsRefusedOnlyWithoutARecord(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		add := func(id string) {
-			identity := letterid.Of(consoletest.Key(id), w.Record(id).Owner)
+			identity := letter.IdentityOf(consoletest.Key(id), w.Record(id).Owner)
 			identity.RunBy = time.Now().Add(-time.Hour)
 			w.Queue.AddMessage(memory.Message{Identity: identity.String(), Body: []byte(id)})
 		}
@@ -205,8 +205,8 @@ func TestAScopeShowsOnlyTheBodiesOfProvenLetters(t *testing.T) {
 				key := store.Key{Tenant: scope.Tenant, Operation: "refund", ID: "order-17"}
 				w.Edit("order-17", func(r *store.Record) { exhausted(r); r.Key, r.Owner = key, "token" })
 				for _, m := range []memory.Message{
-					{Identity: letterid.Of(key, "a guess").String()},
-					{Identity: letterid.Of(key, "").String()},
+					{Identity: letter.IdentityOf(key, "a guess").String()},
+					{Identity: letter.IdentityOf(key, "").String()},
 					{Attributes: map[string]string{"Idempotency-Key": key.ID}}, // A stranger uses the same key.
 				} {
 					m.Body = []byte("IBAN")
@@ -216,7 +216,7 @@ func TestAScopeShowsOnlyTheBodiesOfProvenLetters(t *testing.T) {
 					consoletest.Equal(t, "status", forced.Status, http.StatusForbidden)
 					p.Press("Preview the redrive").Press("Redrive", "reason=clear the queue").Has("Done")
 				}
-				id := letterid.Of(key, "token")
+				id := letter.IdentityOf(key, "token")
 				w.Queue.AddMessage(memory.Message{
 					Identity: id.String(), Body: []byte("IBAN " + id.String()), // A stub or an envelope can repeat it.
 					Attributes: map[string]string{"Claimonce-Identity": id.String()},
@@ -264,7 +264,7 @@ func TestEncodedKeysWorkInEveryLinkFormAndSearch(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", func(r *store.Record) { r.Key.ID, r.Key.Tenant = id, id })
 		key := store.Key{Tenant: id, Operation: "refund", ID: id}
-		w.Queue.AddMessage(memory.Message{Identity: letterid.Of(key, "").String(), Body: []byte(id)})
+		w.Queue.AddMessage(memory.Message{Identity: letter.IdentityOf(key, "").String(), Body: []byte(id)})
 		const title = "<h1>" + id + "</h1>"
 		q := url.QueryEscape(id)
 		w.Open("search?q=" + q).Click(id).Has(title)

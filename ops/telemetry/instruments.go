@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/reasons"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -100,7 +100,7 @@ func (t *Telemetry) beginOperationAtZero(ctx context.Context, operation string) 
 	} {
 		t.count.incidents.Add(ctx, 0, t.of(labels{operation: operation, kind: kind}).add...)
 	}
-	for _, reason := range reasons.All() {
+	for _, reason := range letter.Reasons() {
 		t.count.deadLetters.Add(ctx, 0, t.of(labels{operation: operation, reason: reason}).add...)
 	}
 	for _, usual := range []struct {

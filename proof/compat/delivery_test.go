@@ -29,7 +29,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -229,7 +229,7 @@ func (d *delivery) redrive(
 	letters, err := dead.Receive(t.Context(), 1)
 	need(t, err)
 	for _, m := range letters {
-		id := letterid.Parse(m.Identity)
+		id := letter.ParseIdentity(m.Identity)
 		d.notef("dead for %s, sealed %t, identity %s", m.DeadFor, id.Proves(store.Record{Owner: d.Owner}), id)
 		if m.Fault != nil {
 			d.notef("must not run")

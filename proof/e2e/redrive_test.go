@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -258,7 +258,7 @@ func preview(t *testing.T, c *consumer.Consumer, m *queue.Message) (oncall.Lette
 // The preview has none of the worker's settings. The letter says when it becomes too old.
 func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		id := letterid.Of(keyOf("k"), "")
+		id := letter.IdentityOf(keyOf("k"), "")
 		id.RunBy = time.Now().Add(time.Hour)
 		c, m := r.Consumer(), &queue.Message{Identity: id.String(), DeadFor: deadletter.Exhausted}
 		d, err := preview(t, c, m)
@@ -274,7 +274,7 @@ func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 
 func TestRedriveDoesNotPromiseARunWithoutTheTenant(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		m := &queue.Message{Identity: letterid.Of(keyOf(""), "").String(), DeadFor: deadletter.MissingTenant}
+		m := &queue.Message{Identity: letter.IdentityOf(keyOf(""), "").String(), DeadFor: deadletter.MissingTenant}
 		d, err := preview(t, r.Consumer(), m)
 		if err != nil || d.Fate != oncall.FateRefused || !strings.Contains(d.Why, "Tenant setting") {
 			t.Errorf("got %+v, %v, want it refused with a word about the setting", d, err)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -37,7 +37,7 @@ func (q *Queue) Add(ids ...string) {
 	for _, id := range ids {
 		key := dedupe.Key{Operation: "refund", ID: id}
 		rec, _ := q.store.Load(context.Background(), key) // Without a record the letter has no seal.
-		q.dead.Send(memory.Message{Identity: letterid.Of(key, rec.Owner).String(), Body: []byte(bodyPrefix + id)})
+		q.dead.Send(memory.Message{Identity: letter.IdentityOf(key, rec.Owner).String(), Body: []byte(bodyPrefix + id)})
 	}
 }
 

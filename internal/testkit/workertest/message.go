@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/pathcheck"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/history"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/pathbody"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -40,13 +40,13 @@ type DeadLetter struct {
 	id   string
 	Body string
 	queue.Disposal
-	history.History
+	letter.History
 }
 
 // parseHistory is the reverse of History.String.
-func parseHistory(text string) history.History {
+func parseHistory(text string) letter.History {
 	var h struct {
-		history.History
+		letter.History
 		State string
 		Doubt string    `json:"in_doubt"`
 		First time.Time `json:"first_attempt_at"`

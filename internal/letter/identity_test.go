@@ -1,11 +1,11 @@
-package letterid_test
+package letter_test
 
 import (
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/letterid"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -19,10 +19,11 @@ func TestEveryKeyGivesShortAndAcceptableText(t *testing.T) {
 		{Operation: "refund", ID: long},
 		{Tenant: scope, Operation: scope, ID: long[:store.MaxKeyLength]},
 	} {
-		id := letterid.Of(key, "owner")
+		id := letter.IdentityOf(key, "owner")
 		id.CreatedAt = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC)
 		text := id.String()
-		if len(text) > 4<<10 || strings.ContainsAny(text, "\ufffe\uffff") || letterid.Parse(text).Key() != id.Key() {
+		if len(text) > 4<<10 || strings.ContainsAny(text, "\ufffe\uffff") ||
+			letter.ParseIdentity(text).Key() != id.Key() {
 			t.Errorf("got %d bytes, %.200q, want short text that SQS accepts and that keeps the key", len(text), text)
 		}
 	}
@@ -34,7 +35,7 @@ func TestOnlyTheOwnersSealProvesALetter(t *testing.T) {
 		sealed, owner string
 		want          bool
 	}{{"a", "a", true}, {"a", "b", false}, {"", "a", false}, {"", "", false}} {
-		if got := letterid.Of(store.Key{}, c.sealed).Proves(store.Record{Owner: c.owner}); got != c.want {
+		if got := letter.IdentityOf(store.Key{}, c.sealed).Proves(store.Record{Owner: c.owner}); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}

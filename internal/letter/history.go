@@ -1,5 +1,4 @@
-// Package history describes the operation behind a dead letter, in the form that is stored with the letter.
-package history
+package letter
 
 import (
 	"encoding/json"
@@ -24,14 +23,14 @@ type History struct {
 	Finished string
 	// MayHaveEffect says that the operation is running or in doubt. It is not stored with the letter.
 	MayHaveEffect bool
-	// Redrive says what to do next. It is reasons.Advice for the reason, unless a step has finished.
+	// Redrive says what to do next. It is [Advice] for the reason, unless a step has finished.
 	Redrive string
 	// Replayed means that the failure comes from the record. The handler did not run for this delivery.
 	Replayed bool
 }
 
-// Of returns the history in a record. The caller sets Redrive and Replayed.
-func Of(rec store.Record) History {
+// HistoryOf returns the history in a record. The caller sets Redrive and Replayed.
+func HistoryOf(rec store.Record) History {
 	h := History{State: rec.State, FirstAttemptAt: rec.FirstAttemptAt}
 	h.MayHaveEffect = rec.State == store.StateInProgress || rec.InDoubt()
 	if step, ok := rec.Interrupted(); ok {
@@ -82,7 +81,7 @@ func (h History) String() string {
 		out.State = h.State.String()
 	}
 	if !h.FirstAttemptAt.IsZero() {
-		out.First = h.FirstAttemptAt.UTC().Format("2006-01-02T15:04:05.000Z07:00")
+		out.First = FormatTime(h.FirstAttemptAt)
 	}
 	text, err := json.Marshal(out)
 	if err != nil { // These types always encode.

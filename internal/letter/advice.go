@@ -1,10 +1,9 @@
-// Package reasons lists the reasons for dead letters, and says what to do about each.
-package reasons
+package letter
 
 import "github.com/claimonce/claimonce/consumer/deadletter"
 
-// All returns all reason codes.
-func All() []string {
+// Reasons returns all reason codes.
+func Reasons() []string {
 	return []string{
 		deadletter.MissingKey, deadletter.MalformedKey, deadletter.MissingTenant, deadletter.MalformedBody,
 		deadletter.KeyReuse, deadletter.OlderThanWindow, deadletter.MalformedCreated, deadletter.SharedName,

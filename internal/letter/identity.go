@@ -1,8 +1,4 @@
-// Package letterid is the format in which a dead letter names its record.
-//
-// A producer can put an identity on its own message, and SQS may move that message among the dead letters. So an
-// identity is only good for finding a record. To change the record, ask [Identity.Proves] first.
-package letterid
+package letter
 
 import (
 	"crypto/sha256"
@@ -15,7 +11,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An Identity is what a worker derived from a message. Fields that it could not derive are empty.
+// An Identity names a dead letter's record. It holds what a worker derived from the message, and fields that the
+// worker could not derive are empty.
+//
+// A producer can put an identity on its own message, and SQS may move that message among the dead letters. So an
+// identity is only good for finding a record. Before you change the record, ask [Identity.Proves].
 type Identity struct {
 	Operation string    `json:"operation,omitempty"`
 	Tenant    string    `json:"tenant,omitempty"`
@@ -37,29 +37,31 @@ type Identity struct {
 // maxMessageIDs limits the reads that one message can cause.
 const maxMessageIDs = 8
 
-// Of returns the identity of a key, without the parts that no record can have. owner is empty if no record was read.
-func Of(key store.Key, owner string) Identity {
+// IdentityOf returns the identity of a key, without the parts that no record can have.
+// owner is empty if no record was read.
+func IdentityOf(key store.Key, owner string) Identity {
 	id := Identity{Operation: key.Operation, Seal: seal(owner)}
-	if Usable(store.Key{Tenant: key.Tenant, Operation: key.Operation, ID: "-"}) {
+	if UsableKey(store.Key{Tenant: key.Tenant, Operation: key.Operation, ID: "-"}) {
 		id.Tenant = key.Tenant
 	}
-	if Usable(key) {
-		id.ID, id.Hash = key.ID, key.Hash()
+	if UsableKey(key) {
+		id.ID = key.ID
+		id.Hash = key.Hash()
 	}
 	return id
 }
 
-// Usable reports whether a record can have this key, whichever characters its worker allows.
-func Usable(key store.Key) bool { return key.Validate(key.ID) == nil }
+// UsableKey reports whether a record can have this key, whichever characters its worker allows.
+func UsableKey(key store.Key) bool { return key.Validate(key.ID) == nil }
 
-// Parse returns the zero identity if text is empty or unreadable.
-func Parse(text string) (id Identity) {
+// ParseIdentity returns the zero identity if text is empty or unreadable.
+func ParseIdentity(text string) (id Identity) {
 	if json.Unmarshal([]byte(text), &id) != nil {
 		return Identity{}
 	}
 	id.MessageIDs = id.MessageIDs[:min(len(id.MessageIDs), maxMessageIDs)]
 	id.MessageIDs = slices.DeleteFunc(id.MessageIDs, func(earlier string) bool {
-		return !Usable(store.Key{Operation: "-", ID: earlier}) // A forged one may be too long for a dead letter.
+		return !UsableKey(store.Key{Operation: "-", ID: earlier}) // A forged one may be too long for a dead letter.
 	})
 	return id
 }

@@ -1,10 +1,10 @@
-package history_test
+package letter_test
 
 import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/history"
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -20,7 +20,7 @@ func TestFinishedStepsAreListedClearlyAndBriefly(t *testing.T) {
 		for _, step := range steps {
 			rec.Marks = append(rec.Marks, store.Mark{Step: step, State: store.StepFinished})
 		}
-		if got := history.Of(rec).Finished; got != want {
+		if got := letter.HistoryOf(rec).Finished; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

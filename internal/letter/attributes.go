@@ -1,0 +1,109 @@
+package letter
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// An Attribute is one of the attributes that a source adds to the copy of a message.
+type Attribute struct{ Name, Value string }
+
+// maxDetail is the most bytes of a letter's detail. An error's text can be as long as the payload that it quotes.
+const maxDetail = 500
+
+// Explain returns the attributes that say why a message was copied, always in the same order.
+// It leaves out empty ones, because SQS refuses them.
+func Explain(d queue.Disposal) []Attribute {
+	attempts := ""
+	if d.Attempts > 0 {
+		attempts = strconv.Itoa(d.Attempts)
+	}
+	all := []Attribute{
+		{deadletter.AttributeReason, d.Reason},
+		{deadletter.AttributeDetail, Truncate(d.Detail, maxDetail)},
+		{deadletter.AttributeIdentity, d.Identity},
+		{deadletter.AttributeAttempts, attempts},
+		{deadletter.AttributeHistory, d.History},
+	}
+	return slices.DeleteFunc(all, func(a Attribute) bool { return a.Value == "" })
+}
+
+// Truncate returns at most size bytes of text. It cuts between two characters.
+func Truncate(text string, size int) string {
+	if len(text) <= size {
+		return text
+	}
+	for size > 0 && !utf8.RuneStart(text[size]) {
+		size--
+	}
+	return text[:size]
+}
+
+// Marks are the attributes of an earlier copy that matter when the message is delivered again.
+type Marks struct {
+	Reason   string
+	Identity string
+	Sent     time.Time // when the message was first sent; zero if unknown
+}
+
+// Read takes in one attribute, and ignores it if it is no mark. Of several times, the earliest counts.
+//
+// An error means that the message's age is unknown. It must not run then, because its record may have expired.
+// The caller keeps the attribute on every copy, so that the copy is refused too.
+func (m *Marks) Read(name, value string) error {
+	switch {
+	case SameName(name, deadletter.AttributeReason):
+		m.Reason = value
+	case SameName(name, deadletter.AttributeIdentity):
+		m.Identity = value
+	case SameName(name, deadletter.AttributeSent):
+		sent, err := ParseTime(deadletter.AttributeSent, value)
+		if err != nil {
+			return err
+		}
+		m.Sent = Earlier(m.Sent, sent)
+	}
+	return nil
+}
+
+// SameName compares a name with one of ours. It ignores ASCII case, because gateways change it.
+func SameName(name, ours string) bool {
+	// Other letters that fold to ASCII, such as the Kelvin sign, take more bytes. So the lengths rule them out.
+	return len(name) == len(ours) && strings.EqualFold(name, ours)
+}
+
+// IsReserved reports whether a name begins with [deadletter.AttributePrefix], in any ASCII case.
+func IsReserved(name string) bool {
+	const prefix = deadletter.AttributePrefix
+	return len(name) >= len(prefix) && SameName(name[:len(prefix)], prefix)
+}
+
+const timeLayout = "2006-01-02T15:04:05.000Z07:00"
+
+// FormatTime writes a time as all our attributes hold it: in UTC, with milliseconds.
+func FormatTime(t time.Time) string { return t.UTC().Format(timeLayout) }
+
+// ParseTime reads the time in the attribute name. It refuses the zero time, which would mean that the time is unknown.
+func ParseTime(name, value string) (time.Time, error) {
+	t, err := time.Parse(time.RFC3339, value)
+	if err != nil || t.IsZero() {
+		return time.Time{}, fmt.Errorf("its attribute %s is not a time such as 2026-01-31T12:00:00.000Z", name)
+	}
+	return t, nil
+}
+
+// Earlier returns the earlier of two times, and ignores a zero time.
+// Any producer can set a timestamp, so one may make a message older, but never younger.
+func Earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
