@@ -204,7 +204,7 @@ func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decisio
 		return refused("resolve completes the whole operation, and skips all further steps. If you want this, add " +
 			"--skip-steps. If only the interrupted step took effect, use claimonce finish-step")
 	case plan.NeedsResend && dec.Resend == "":
-		return usage("nothing runs it by itself: say who sends it again, for example --resend 'the shop'")
+		return usage("its message may be gone: say who sends it again, for example --resend 'the shop'")
 	case !a.asJSON:
 		a.printPlan(plan)
 	}

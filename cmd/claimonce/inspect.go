@@ -28,6 +28,7 @@ KEY is the whole id that "list" shows, or the operation's key with --operation a
 have only a hash from a log or a dead letter, write hash:af23161d126f788c. inspect looks for it on
 the attention list, or with --scan in the whole table.
 
+The recovery is that of the last claim. If the record fits two recoveries, inspect names both.
 With --audit-table it also shows the operation's history.`,
 		Example: `  claimonce inspect 4:acme6:refundorder-17
   claimonce inspect order-17 --operation refund --tenant acme --result
@@ -112,6 +113,7 @@ func (f fields) record(v view) {
 	f.text("imported by", v.ImportedBy)
 	f.text("why", v.Reason)
 	f.text("source", v.Source)
+	f.text("recovery", v.Recovery)
 	f.time("refused since", v.RefusedSince)
 	if (v.Exhausted || v.WasUnknown || v.LongRefused) && !v.UnderWay {
 		f.time("waiting since", v.AttentionAt)

@@ -41,7 +41,7 @@ func TestARetryNeedsNoPerson(t *testing.T) {
 			r.leave("order-1", false, errors.New("the provider is down"))
 		}
 		r.wantSays(list, "the provider is down")
-		r.wantSays(inspect, "It is no longer retried", "If its message was just redriven, wait")
+		r.wantSays(inspect, "a duplicate or a redrive runs it again", "If its message was just redriven, wait")
 		r.leave("order-1", false, errors.New("still down"))
 		r.wantSays(list, underWay)
 		r.wantSays(inspect, "will be retried automatically. There is nothing to do")

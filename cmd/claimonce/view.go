@@ -33,7 +33,7 @@ type view struct {
 	AttentionAt time.Time `json:"attention_at,omitzero"`
 	UnderWay    bool      `json:"under_way,omitempty"` // still listed, but running again or about to
 
-	Mode          string     `json:"mode,omitempty"`
+	Recovery      string     `json:"recovery,omitempty"` // two names if the record fits both
 	Attempt       int        `json:"attempt,omitempty"`
 	MayHaveEffect bool       `json:"may_have_effect,omitempty"` // also if a repeat is harmless
 	HalfDone      bool       `json:"half_done,omitempty"`       // a step took effect
@@ -92,13 +92,10 @@ func (a *app) viewOf(rec store.Record) view {
 		FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt, EndedAt: rec.EndedAt, ImportedBy: rec.ImportedBy,
 		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Questions: rec.Questions, ExpiresAt: rec.ExpiresAt,
 		Outgoing: rec.Outgoing, DispatchedAt: rec.DispatchedAt, Revision: decision.Revision(rec),
-		status: a.desk.Status(rec),
+		Recovery: oncall.Recovery(rec), status: a.desk.Status(rec),
 	}
 	if digester.Keyed(rec.Fingerprint) {
 		v.Fingerprint = rec.Fingerprint
-	}
-	if rec.Mode != 0 {
-		v.Mode = rec.Mode.String()
 	}
 	v.Steps = stepViews(a.desk.Steps(rec))
 	if r := rec.Result; r != nil {

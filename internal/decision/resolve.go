@@ -112,7 +112,7 @@ func KeeperOf(l *engine.Ledger) dedupe.Keeper {
 
 // The consequences of decisions, as sentences. Advice and previews use the same words.
 const (
-	ThenCompleted = "Duplicates are answered from the record, and nothing runs again."
+	ThenCompleted = "Until the record expires, duplicates are answered from it and nothing runs again."
 	thenSkipped   = "The handler never runs again, so every step that it has not reached is skipped."
 	ThenFinished  = "The step never runs again. The handler goes on after it at the next delivery."
 	ThenFailed    = "Duplicates get the failure until the record expires."

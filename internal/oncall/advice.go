@@ -93,7 +93,8 @@ func (a *Advice) unknown(rec store.Record, now time.Time) {
 
 func (a *Advice) inProgress(rec store.Record, takeover, now time.Time) {
 	if a.Cause == CauseAbandoned {
-		a.say("Its worker is gone.", decision.HalfDone(rec), "The next delivery or a reconciler normally takes over.")
+		a.say("Its lease has ended, so its worker is dead or stalled.", decision.HalfDone(rec),
+			"The next delivery or a reconciler normally takes over.")
 		a.whoTakesOver(rec, now)
 		a.askProvider(rec)
 		return
@@ -180,7 +181,9 @@ func whenItRuns(rec store.Record, cause Cause) []string {
 		return []string{"Its last attempt failed, and it will be retried automatically. " + nothingToDo}
 	case cause == CauseExhausted:
 		return []string{
-			"It is no longer retried.", "If its message was just redriven, wait.",
+			"Its attempts are used up, or no message came for the next one.",
+			"It is not over: a duplicate or a redrive runs it again, so don't do its work by hand.",
+			"If its message was just redriven, wait.",
 			"Otherwise fix the cause, then redrive the message or have its producer send it again.",
 		}
 	case cause == CauseHalfDone:
@@ -216,7 +219,7 @@ func (a *Advice) failed(rec store.Record) {
 func (a *Advice) completed(rec store.Record) {
 	if rec.Imported() {
 		a.say("It was imported as done, so its record has neither steps nor a result.",
-			"Any message or request with its key is a duplicate, whatever its body.")
+			"Until the record expires, any message or request with its key is a duplicate, whatever its body.")
 		return
 	}
 	if a.Cause != CauseUnsent {

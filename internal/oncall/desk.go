@@ -157,6 +157,39 @@ func (d Desk) Status(rec store.Record) string {
 	}[causeOf(rec, d.ledger().Rules(), d.ledger().Now())]
 }
 
+// Recovery names the recovery of a record's last claim, as the user's program does. It returns "" if there was none.
+//
+// A record stores only what the rules need, so two recoveries can leave the same record. Recovery then names both.
+func Recovery(rec store.Record) string {
+	// Nobody has claimed an imported key. A producer's record is complete with its first write.
+	produced := rec.Role == store.RoleAccept && rec.Transactional && rec.Finished()
+	if rec.Imported() || produced {
+		return ""
+	}
+	switch rec.Mode {
+	case store.Reconcile:
+		return "AtMostOnce"
+	case store.RerunUnlessBegun:
+		return "LookUp or Void"
+	case store.Rerun:
+		return recoveryThatReruns(rec)
+	}
+	return ""
+}
+
+// recoveryThatReruns tells the two apart by what only SameKey leaves: the key's expiry, and a handler that needs steps.
+// A completion or a person's decision can drop both, and clears FirstAttemptAt. A failure drops only the expiry.
+func recoveryThatReruns(rec store.Record) string {
+	failedCall := rec.State == store.StateFailed && rec.Handler == store.HandlerCall
+	switch {
+	case !rec.KeyExpiresAt.IsZero(), rec.Handler == store.HandlerSteps:
+		return "SameKey"
+	case rec.FirstAttemptAt.IsZero(), failedCall:
+		return "AtLeastOnce or SameKey"
+	}
+	return "AtLeastOnce"
+}
+
 // NoEffect is the status of a step in [store.StepNotBegun]. Its request may have been sent, and turned away.
 const NoEffect = "tried, no effect"
 

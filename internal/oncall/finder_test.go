@@ -252,7 +252,7 @@ func TestAdviceNamesTheSourceOfAKilledWorker(t *testing.T) {
 		rec := p.record()
 		rec.State, rec.NeedsAttention = store.StateInProgress, 0
 		<-time.After(time.Hour)
-		advice := p.wantAdvice(rec, "Its worker is gone", `“the queue "old"”`, "was renamed", "same provider")
+		advice := p.wantAdvice(rec, "dead or stalled", `“the queue "old"”`, "was renamed", "same provider")
 		if want := `Source: "the queue \"old\"",`; advice.Setting != want {
 			t.Errorf("got %s, want %s", advice.Setting, want)
 		}

@@ -32,6 +32,9 @@ func (o operationPage) HalfDone() bool {
 	return o.Record.HalfDone() && o.Advice.Cause != oncall.CauseHalfDone
 }
 
+// Recovery names the recovery of the last claim.
+func (o operationPage) Recovery() string { return oncall.Recovery(o.Record) }
+
 // HasResult says whether the page hides anything that needs [SeeResults]. A person's completion leaves only ids.
 func (o operationPage) HasResult() bool {
 	hasID := func(m store.Mark) bool { return m.Text != "" }
@@ -123,8 +126,10 @@ func (c *Console) showHistory(ctx context.Context, v visit) (page, error) {
 	}
 	known, _ := c.keys.get(h.KeyHash)
 	for _, e := range entries {
-		state, _ := store.ParseState(e.To)
-		h.ID, h.Badge = cmp.Or(h.ID, e.Key, known.ID), stateLabel(state)
+		h.ID = cmp.Or(h.ID, e.Key, known.ID)
+		if state, ok := store.ParseState(e.To); ok { // The marker of a missing entry has no state.
+			h.Badge = stateLabel(state)
+		}
 	}
 	if h.ID == "" {
 		for _, rec := range c.watcher.look(ctx).waiting {
