@@ -11,8 +11,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// EventDropped is the Event of an entry that marks missing entries. Either the buffer was full, or the sink refused an
-// entry permanently (see [ErrRefused]).
+// EventDropped is the Event of an entry that marks missing entries. It has one of three causes:
+//   - The buffer was full.
+//   - The sink refused an entry for good: see [ErrRefused].
+//   - A [Reader] could not decode a stored entry.
 const EventDropped = "dropped"
 
 // An Entry is one line of a trail. States, outcomes and events have the names that package dedupe gives them. Fields

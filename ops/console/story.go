@@ -169,6 +169,8 @@ func eventsOf(entries []audit.Entry) (events []event) {
 func describe(e audit.Entry) label {
 	to, _ := store.ParseState(e.To)
 	switch state := stateLabel(to); {
+	case e.Event == audit.EventDropped:
+		return label{"An entry is missing here, because it could not be read", toneBad}
 	case e.Error == "conflict":
 		return label{"Not written: the record had changed", ""}
 	case e.Error != "":

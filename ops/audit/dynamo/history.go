@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"hash/crc32"
 	"maps"
+	"math"
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -94,15 +95,29 @@ func (t *Table) decode(page *dynamodb.QueryOutput, err error) ([]audit.Entry, er
 	}
 	entries := make([]audit.Entry, len(page.Items))
 	for i, it := range page.Items {
-		data, ok := it[attrEntry].(*types.AttributeValueMemberS)
-		if !ok {
-			return nil, t.failed("read", errors.New("an item has no attribute "+attrEntry+" of the type S"))
-		}
-		if err := json.Unmarshal([]byte(data.Value), &entries[i]); err != nil {
-			return nil, t.failed("read", err)
-		}
+		entries[i] = entryOf(it)
 	}
 	return entries, nil
+}
+
+// entryOf marks an item that is no entry as missing. Any worker can write such an item, and must not be able to make a
+// history unreadable with it.
+func entryOf(it map[string]types.AttributeValue) audit.Entry {
+	var e audit.Entry
+	if err := json.Unmarshal([]byte(textOf(it[attrEntry])), &e); err == nil {
+		return e
+	}
+	stamp, id, _ := strings.Cut(textOf(it[attrEntryAt]), " ")
+	at, _ := time.Parse(layout, stamp) // The marker is useful without a time too.
+	return audit.Entry{ID: id, Time: at, Event: audit.EventDropped, Dropped: 1, DroppedSince: at}
+}
+
+// textOf returns "" for a missing attribute, and for one of another type.
+func textOf(attribute types.AttributeValue) string {
+	if s, ok := attribute.(*types.AttributeValueMemberS); ok {
+		return s.Value
+	}
+	return ""
 }
 
 const (
@@ -133,19 +148,9 @@ func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]aud
 		stopped [shards]string // the oldest sort key of a shard that has more
 		calls   sync.WaitGroup
 	)
-	each := int32(min((limit+shards-1)/shards, 1<<20)) //nolint:gosec // min bounds it.
+	each := int32(min((limit+shards-1)/shards, math.MaxInt32)) //nolint:gosec // min bounds it.
 	for n := range uint32(shards) {
-		calls.Go(func() {
-			in := t.queryInput(shardID(n), since)
-			in.ScanIndexForward, in.Limit = new(false), &each
-			page, err := t.client.Query(ctx, in)
-			if found[n], errs[n] = t.decode(page, err); len(found[n]) > 0 && len(page.LastEvaluatedKey) > 0 {
-				stopped[n] = sortKey(found[n][len(found[n])-1])
-			}
-			if errs[n] == nil {
-				errs[n] = t.verify(ctx, found[n])
-			}
-		})
+		calls.Go(func() { found[n], stopped[n], errs[n] = t.newestOf(ctx, shardID(n), since, each) })
 	}
 	calls.Wait()
 	if err := cmp.Or(errs[:]...); err != nil {
@@ -156,4 +161,20 @@ func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]aud
 	all := slices.DeleteFunc(slices.Concat(found[:]...), func(e audit.Entry) bool { return sortKey(e) < from })
 	slices.SortFunc(all, func(a, b audit.Entry) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.ID, b.ID)) })
 	return all[max(0, len(all)-limit):], from != "" || len(all) > limit, nil
+}
+
+// newestOf reads the newest outcomes of one shard. If the shard has more, stopped is the oldest sort key that was read.
+func (t *Table) newestOf(
+	ctx context.Context, shard string, since time.Time, limit int32,
+) (entries []audit.Entry, stopped string, _ error) {
+	in := t.queryInput(shard, since)
+	in.ScanIndexForward = new(false)
+	in.Limit = &limit
+	page, err := t.client.Query(ctx, in)
+	entries, err = t.decode(page, err)
+	if err != nil {
+		return nil, "", err
+	}
+	entries = slices.DeleteFunc(entries, func(e audit.Entry) bool { return e.Event == audit.EventDropped })
+	return entries, textOf(page.LastEvaluatedKey[attrEntryAt]), t.verify(ctx, entries)
 }

@@ -280,6 +280,39 @@ func TestOutcomeThatIsNotAmongTheDecisionsIsUnverified(t *testing.T) {
 	}
 }
 
+func TestADamagedItemHidesNoOtherEntry(t *testing.T) {
+	t.Parallel()
+	client, list := clientOf(awstest.New()), tabletest.Entries(tabletest.Key(1), 3)
+	table := made(t, client, dynamo.Config{})
+	for i := range list {
+		list[i].From, list[i].To = "in_progress", "retryable"
+	}
+	tabletest.Append(t, table, list[0], list[2])
+	history := dedupe.Key{Tenant: list[1].Tenant, Operation: list[1].Operation, ID: list[1].KeyHash}.StoreID()
+	for _, damage := range []types.AttributeValue{
+		&types.AttributeValueMemberS{Value: `{"time":"yesterday"}`}, &types.AttributeValueMemberN{Value: "1"},
+	} {
+		for _, partition := range []string{history, "outcomes-0"} {
+			damaged := map[string]types.AttributeValue{
+				"operation": &types.AttributeValueMemberS{Value: partition},
+				"entry_at":  &types.AttributeValueMemberS{Value: sortKeyOf(list[1])},
+				"entry":     damage,
+			}
+			_, err := client.PutItem(t.Context(), &dynamodb.PutItemInput{TableName: aws.String("audit"), Item: damaged})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		got, err := audit.History(t.Context(), table, tabletest.Key(1))
+		if err != nil || len(got) != 3 || got[1].Event != audit.EventDropped || !got[1].Time.Equal(list[1].Time) {
+			t.Errorf("got the history %+v, %v, want a marker between two entries", got, err)
+		}
+		if got, more, err := table.Outcomes(t.Context(), time.Time{}, 512); err != nil || len(got) != 2 || more {
+			t.Errorf("got the outcomes %+v, %v, %v, want the two good ones", got, more, err)
+		}
+	}
+}
+
 func sortKeyOf(e audit.Entry) string { return e.Time.Format("2006-01-02T15:04:05.000000000Z ") + e.ID }
 
 // sparing is a server that takes of each BatchWriteItem no more than it likes and hands the rest back, as DynamoDB does

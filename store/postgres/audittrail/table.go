@@ -114,7 +114,7 @@ func (t *Table) HistoryByHash(ctx context.Context, tenant, operation, hash strin
 	entries, err := t.read(ctx, `key_hash = $1`, hash)
 	// The hash has only 64 bits. A collision must not show another tenant's entries.
 	return slices.DeleteFunc(entries, func(e audit.Entry) bool {
-		return e.Tenant != tenant || e.Operation != operation
+		return e.Event != audit.EventDropped && (e.Tenant != tenant || e.Operation != operation)
 	}), err
 }
 
@@ -122,7 +122,9 @@ func (t *Table) HistoryByHash(ctx context.Context, tenant, operation, hash strin
 func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]audit.Entry, bool, error) {
 	all, err := t.read(ctx, `outcome IS NOT NULL AND time >= $1 ORDER BY time DESC, id COLLATE "C" DESC LIMIT $2`,
 		since, limit+1)
-	return all[max(0, len(all)-limit):], len(all) > limit, err
+	newest := all[max(0, len(all)-limit):]
+	damaged := func(e audit.Entry) bool { return e.Event == audit.EventDropped }
+	return slices.DeleteFunc(newest, damaged), len(all) > limit, err
 }
 
 // Decisions implements [audit.Reader] with one indexed query.
@@ -138,23 +140,36 @@ func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, er
 // read returns the entries of some rows. A worker may write any entry, but not the column operator. So an entry that
 // names an operator without that column is [audit.Entry.Unverified].
 func (t *Table) read(ctx context.Context, where string, args ...any) (entries []audit.Entry, err error) {
-	statement := `SELECT json_agg(json_build_object('Entry', entry, 'Decided', operator IS NOT NULL)
-		ORDER BY time, id COLLATE "C")
+	statement := `SELECT json_agg(json_build_object('Time', time, 'ID', id, 'Entry', entry,
+		'Decided', operator IS NOT NULL) ORDER BY time, id COLLATE "C")
 		FROM (SELECT time, id, operator, entry FROM claimonce_audit WHERE ` + where + `) AS found`
-	var rows []struct {
-		Entry   audit.Entry
-		Decided bool
-	}
+	var rows []foundRow
 	if err := t.table.Query(ctx, t.table.Pool, statement, args, &rows); err != nil {
 		return nil, wrap("read", err)
 	}
 	for _, row := range rows {
-		if row.Entry.Operator != "" && !row.Decided {
-			row.Entry = row.Entry.Unverified()
-		}
-		entries = append(entries, row.Entry)
+		entries = append(entries, row.entry())
 	}
 	return entries, nil
+}
+
+// A foundRow is decoded by itself, because any worker can write a row that is no entry.
+type foundRow struct {
+	Time, ID string
+	Entry    json.RawMessage
+	Decided  bool
+}
+
+func (row foundRow) entry() audit.Entry {
+	var e audit.Entry
+	if err := json.Unmarshal(row.Entry, &e); err != nil {
+		at, _ := time.Parse(time.RFC3339, row.Time) // The marker is useful without a time too.
+		return audit.Entry{ID: row.ID, Time: at.UTC(), Event: audit.EventDropped, Dropped: 1, DroppedSince: at.UTC()}
+	}
+	if e.Operator != "" && !row.Decided {
+		return e.Unverified()
+	}
+	return e
 }
 
 const tableName = "claimonce_audit"

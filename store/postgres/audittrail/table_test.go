@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -90,6 +91,23 @@ func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
 	tabletest.WantOperators(t, table, "kim", "", "unverified: kim")
 	if got, err := table.Decisions(t.Context(), time.Time{}); err != nil || len(got) != 1 {
 		t.Errorf("got the decisions %+v, %v, want only the true one", got, err)
+	}
+}
+
+func TestADamagedRowHidesNoOtherEntry(t *testing.T) {
+	t.Parallel()
+	pool := pooltest.Pool(t)
+	table, list := made(t, pool), tabletest.Entries(tabletest.Key(1), 3)
+	tabletest.Append(t, table, list[0], list[2])
+	pgtest.Exec(t, pool, `INSERT INTO claimonce_audit (time, id, key_hash, event, outcome, entry)
+		VALUES ($1, $2, $3, '', 'failed', '{"time":"yesterday"}')`, list[1].Time, list[1].ID, list[1].KeyHash)
+	got, err := audit.History(t.Context(), table, tabletest.Key(1))
+	if err != nil || len(got) != 3 || got[1].Event != audit.EventDropped || got[1].Time.IsZero() {
+		t.Errorf("got the history %+v, %v, want a marker between two entries", got, err)
+	}
+	got, _, err = table.Outcomes(t.Context(), time.Time{}, 10)
+	if err != nil || slices.ContainsFunc(got, func(e audit.Entry) bool { return e.ID == list[1].ID }) {
+		t.Errorf("got the outcomes %+v, %v, want none for the damaged row", got, err)
 	}
 }
 
