@@ -172,6 +172,7 @@ func (c *checkup) errors(err error) {
 		return
 	}
 	head := "" // the heading of the indented lines that follow
+	listings := deniedListings(err)
 	whole := err.Error()
 	if rest, ok := strings.CutPrefix(whole, "consumer: "); ok {
 		if name, err := strconv.QuotedPrefix(rest); err == nil {
@@ -184,8 +185,9 @@ func (c *checkup) errors(err error) {
 		if c.Worker.Queue != "" { // AWS errors with the same cause differ in their request ids.
 			cause = text[strings.LastIndex(text, ": ")+1:]
 		}
+		tellsOf := func(call error) bool { return strings.Contains(text, call.Error()) }
 		switch {
-		case deniesListing(text): // Doctor makes these calls itself, and then names the permission.
+		case slices.ContainsFunc(listings, tellsOf): // Doctor repeats these calls, and then names the permission.
 		case c.reported(cause): // Two calls can fail for the same cause.
 		case strings.HasSuffix(text, ":"):
 			head = text + " "

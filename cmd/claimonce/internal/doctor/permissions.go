@@ -3,12 +3,12 @@ package doctor
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/internal/awsclient"
 )
@@ -33,9 +33,21 @@ func (c *checkup) denied(err error, wrong bool, on, consequence string) bool {
 	return true
 }
 
-// deniesListing reports whether a line of a worker's start error says that it may not query or scan.
-func deniesListing(line string) bool {
-	return strings.HasPrefix(line, "reconcile: ") && strings.Contains(line, "AccessDenied")
+// deniedListings returns each query and scan in a tree of errors that lacked its permission.
+func deniedListings(err error) (calls []error) {
+	switch e := err.(type) { //nolint:errorlint // errors.As would stop at the first call.
+	case *smithy.OperationError:
+		if denied := awsclient.MissingPermission(e); denied == "dynamodb:Query" || denied == "dynamodb:Scan" {
+			return []error{e}
+		}
+	case interface{ Unwrap() error }:
+		return deniedListings(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, part := range e.Unwrap() {
+			calls = append(calls, deniedListings(part)...)
+		}
+	}
+	return calls
 }
 
 // deniedRecords is denied for the table calls that every worker makes.
