@@ -36,7 +36,8 @@ With --keys it reads no records, as after a restore. It derives the steps' keys 
 producer's keys, and prints those whose steps were all booked. All else goes to standard error. The
 list has one key in each line, or is CSV with the columns tenant and key. A third column, steps, may
 name each key's own steps, such as "pay/line-1 pay/line-2". A key with a booked --compensation is
-never printed as paid.`
+never printed as paid. A refused request must not count as paid either, so --keys needs --only or
+--all-paid.`
 
 // A comparison is one run of the compare command.
 type comparison struct {
@@ -50,6 +51,7 @@ type comparison struct {
 
 	// These belong to --keys.
 	keys          string
+	allPaid       bool
 	compensations []string
 	spelling      keylist.Options
 
@@ -63,7 +65,7 @@ func (a *app) compare() *cobra.Command {
 		Example: `  claimonce compare --operation refund statement.csv
   claimonce compare -o refund --reference 'End to end' --id Booking --only Status=paid may.csv june.csv
   claimonce compare -o refund --step refund --from 2026-06-01 --to 2026-06-03 monday.csv tuesday.csv
-  claimonce compare -o refund --step refund --keys sent.txt statement.csv > paid.txt`,
+  claimonce compare -o refund --step refund --keys sent.txt --only Status=paid statement.csv > paid.txt`,
 	}
 	c := &comparison{app: a}
 	c.addFlags(cmd)
@@ -101,6 +103,7 @@ func (c *comparison) addFlags(cmd *cobra.Command) {
 	f.BoolVar(&c.showIDs, "result", false, "also show the ids that the records hold, which may be their results")
 	numberVar(f, &c.rate, "rate", 5000, "read at most this `number` of records per second; 0 means no limit")
 	f.StringVar(&c.keys, "keys", "", "print the paid keys of this `file`, and read no records")
+	f.BoolVar(&c.allPaid, "all-paid", false, "with --keys: confirm that no line is a refused request")
 	f.StringSliceVar(&c.compensations, "compensation", nil,
 		"with --keys: `name` of a step that runs only after a decline; repeat it for more")
 	spellingFlags(cmd, &c.spelling)
@@ -121,6 +124,11 @@ func (c *comparison) checkFlags(cmd *cobra.Command) error {
 		return usage("--to must be after --from; for one day, give the next day as --to")
 	case len(c.compensations) > 0 && c.keys == "":
 		return usage("--compensation needs --keys; records show their own steps")
+	case c.allPaid && c.keys == "":
+		return usage("--all-paid needs --keys; records show which requests were refused")
+	case c.keys != "" && len(c.only) == 0 && !c.allPaid: // No record can contradict such a line.
+		return usage("a refused request would count as paid, and an import would lose its payment: " +
+			"leave such lines out with --only, or add --all-paid if there are none")
 	case s.MaxLatency == 0:
 		return usage("--max-latency must be more than 0")
 	}
@@ -243,9 +251,6 @@ func (c *comparison) findPaid() error {
 	fmt.Fprintf(c.err, "Read %s: %d paid, %d partly paid, %d compensated, %d not in the statement.\n",
 		counted(len(orders), "key"), len(found.Paid), len(found.Partly), len(found.Compensated), len(found.Unpaid))
 	c.printUncompared(c.err, found.Foreign)
-	if len(c.only) == 0 {
-		fmt.Fprintln(c.err, "Every line counts as paid. If some are refused requests, leave them out with --only.")
-	}
 	if slices.ContainsFunc(found.Differences, func(d operator.Difference) bool { return d.Kind == operator.NoRecord }) {
 		fmt.Fprintln(c.err, "no_record: The line fits no key of the list. Explain it before any worker starts: "+
 			"a wrong --step, tenant or spelling makes a paid key look unpaid, "+

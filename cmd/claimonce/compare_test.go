@@ -86,7 +86,7 @@ func TestCompareReadsABanksOverlappingExports(t *testing.T) {
 
 func TestCompareRefusesBadInputBeforeItScans(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
-		keys := " --keys " + r.file("keys.txt", "order-1\n")
+		keys := " --all-paid --keys " + r.file("keys.txt", "order-1\n")
 		r.input = "reference,id\na,1\n"
 		r.server.ResetCalls()
 		for _, c := range []struct {
@@ -103,7 +103,9 @@ func TestCompareRefusesBadInputBeforeItScans(t *testing.T) {
 			{"- --only id=2", "leaves none", exitUsage},
 			{"-" + keys, "--step refund", exitUsage},
 			{"- --step refund --from 2000-01-02" + keys, "no use with --keys", exitUsage},
-			{"- --step refund --keys " + r.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
+			{"- --step refund --keys " + r.file("keys.txt", "order-1\n"), "would count as paid", exitUsage},
+			{"- --all-paid", "needs --keys", exitUsage},
+			{"- --step refund --all-paid --keys " + r.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
 			{r.file("cut.csv", "reference,id\na,1\nb\n"), "line 3: it has 1 cells", exitFailed},
 		} {
 			if out := r.does("compare -o refund "+c.flags, c.code); !strings.Contains(out, c.want) {
@@ -127,7 +129,7 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 			}
 		}
 		book("", "a", "hold", "pay")
-		const line = "compare -o refund --step hold - --keys "
+		const line = "compare -o refund --step hold --all-paid - --keys "
 		code, out, errs := r.run(line + r.file("keys.txt", "a\nb\n") + " --step pay")
 		if code != exitDone || out != "a\n" {
 			t.Errorf("got exit %d and %q, want only a; %s", code, out, errs)
@@ -141,11 +143,28 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 		}
 		for _, want := range []string{
 			"4:acme6:refundb  hold, pay/1  pay/2", "ahold (line 2)", "1 paid, 1 partly paid",
-			"refused requests", "before you import the printed keys",
+			"before you import the printed keys",
 		} {
 			if !strings.Contains(errs, want) {
 				t.Errorf("got %s, want %q", errs, want)
 			}
+		}
+	})
+}
+
+func TestCompareCountsNoRefusedRequestAsPaid(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.input = "reference,id,status\n"
+		for _, status := range []string{"paid", "refused"} {
+			rec := store.Record{Key: dedupe.Key{Operation: "refund", ID: status}}
+			r.input += rec.DownstreamKey("refund", 0) + ",re_" + status + "," + status + "\n"
+		}
+		line := "compare -o refund --step refund - --keys " + r.file("keys.txt", "paid\nrefused\n")
+		if code, out, _ := r.run(line); code != exitUsage || out != "" {
+			t.Errorf("without --only: got exit %d and %q, want no key", code, out)
+		}
+		if code, out, errs := r.run(line + " --only status=paid"); code != exitDone || out != "paid\n" {
+			t.Errorf("got exit %d and %q, want only the paid key; %s", code, out, errs)
 		}
 	})
 }
@@ -160,7 +179,7 @@ func TestCompareTellsACompensatedKeyFromAPartlyPaidOne(t *testing.T) {
 				r.input += rec.DownstreamKey(step, 0) + "," + id + step + "\n"
 			}
 		}
-		line := "compare -o refund --step hold,pay --compensation release - --keys " +
+		line := "compare -o refund --step hold,pay --compensation release --all-paid - --keys " +
 			r.file("keys.txt", "paid\nundone\nlate\nnew\n")
 		code, out, errs := r.run(line)
 		if code != exitDiffers || out != "paid\n" || !strings.Contains(errs, "0 partly paid, 2 compensated, 1 not") {

@@ -19,6 +19,7 @@ type bookings struct {
 	byKey, byID index
 	keyed       []bool // The line's reference holds something that can be a step's key.
 	taken       []bool // A step has explained the line.
+	anyKeyed    bool   // At least one line is keyed.
 	keyedLeft   int    // how many lines are keyed and not taken
 	repeats     int    // how many lines distinct has left out
 }
@@ -40,12 +41,15 @@ func newBookings(lines []Line) *bookings {
 	}
 	for i, line := range lines {
 		at := int32(i) // Two billion lines would not fit into memory.
-		for _, key := range keysIn(line.Reference) {
+		plain := keysIn(line.Reference)
+		wrapped := wrappedKeysIn(line.Reference)
+		for _, key := range slices.Concat(plain, wrapped) {
 			b.byKey = append(b.byKey, indexEntry{key, at})
-			b.keyed[i] = true
 		}
-		if b.keyed[i] {
+		if len(plain) > 0 || slices.ContainsFunc(wrapped, tag.hasLetters) {
+			b.keyed[i] = true
 			b.keyedLeft++
+			b.anyKeyed = true
 		}
 		if line.ID != "" {
 			b.byID = append(b.byID, indexEntry{tagOfID(line.ID), at})
@@ -84,12 +88,8 @@ const keyDigits = 20
 // keysIn returns each version 4 UUID in a text. A bank's field of 35 characters holds a whole one only without its
 // hyphens. With them, the first four groups are enough, and the bank may have wrapped the text.
 func keysIn(text string) (keys []tag) {
-	const bare, fourGroups = 32, 23
-	for i := 0; i+bare <= len(text); i++ {
-		if key, ok := parseKey(text[i : i+bare]); ok {
-			keys = append(keys, key)
-		}
-	}
+	const fourGroups = 23
+	keys = bareKeysIn(text)
 	for rest := strings.Map(dropSpace, text); len(rest) >= fourGroups; rest = rest[1:] {
 		if rest[8] != '-' || rest[13] != '-' || rest[18] != '-' {
 			continue
@@ -99,6 +99,39 @@ func keysIn(text string) (keys []tag) {
 		}
 	}
 	return keys
+}
+
+// bareKeysIn returns each version 4 UUID that stands in a text without its hyphens.
+func bareKeysIn(text string) (keys []tag) {
+	const length = 32
+	for i := 0; i+length <= len(text); i++ {
+		if key, ok := parseKey(text[i : i+length]); ok {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// wrappedKeysIn returns what may be a key that has lost its hyphens, and was wrapped too.
+// A row of numbers can look like one, so ask [tag.hasLetters] before you raise an alarm.
+func wrappedKeysIn(text string) []tag {
+	joined := strings.Map(dropSpace, text)
+	if joined == text {
+		return nil
+	}
+	return bareKeysIn(joined)
+}
+
+// hasLetters is true of 99 in 100 keys. It is false of dates and amounts, even behind an IBAN's country code.
+func (t tag) hasLetters() bool {
+	const mostInNumbers = 2
+	letters := 0
+	for _, digit := range hex.EncodeToString(t[:]) {
+		if digit > '9' {
+			letters++
+		}
+	}
+	return letters > mostInNumbers
 }
 
 func dropSpace(r rune) rune {
@@ -181,7 +214,9 @@ func (b *bookings) distinct(found []int32) (lines []Line) {
 
 // namesItsBooking is false if the line's id is only our own key, because a second booking would have that id too.
 func namesItsBooking(line Line) bool {
-	isOurs := func(key tag) bool { return slices.Contains(keysIn(line.Reference), key) }
+	isOurs := func(key tag) bool {
+		return slices.Contains(keysIn(line.Reference), key) || slices.Contains(wrappedKeysIn(line.Reference), key)
+	}
 	return line.ID != "" && !slices.ContainsFunc(keysIn(line.ID), isOurs)
 }
 

@@ -136,8 +136,8 @@ type Line struct {
 	File   string `json:"file,omitempty"`
 	Number int    `json:"number"` // of the line in its file
 
-	// Reference holds the step's key that the provider got. The key may be in upper case, lack its hyphens, or stand
-	// among other words. With its hyphens, it may also be wrapped, or cut off after 23 characters.
+	// Reference holds the step's key that the provider got. The key may be in upper case, lack its hyphens, be
+	// wrapped, or stand among other words. With its hyphens, it may also be cut off after 23 characters.
 	Reference string `json:"reference,omitempty"`
 	// ID is the provider's id, which the step has returned. Lines of one step with the same ID are one booking.
 	// Each line without an ID is a booking of its own. So is a line whose ID only repeats its key.

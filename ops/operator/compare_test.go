@@ -232,6 +232,7 @@ func TestCompareFindsAKeyInAnySpelling(t *testing.T) {
 	for _, spell := range []func(string) string{
 		strings.ToUpper, bare,
 		func(key string) string { return "{" + key + "}" },
+		func(key string) string { return "SVWZ+" + bare(key)[:22] + "\n" + bare(key)[22:] },
 		func(key string) string { return "EREF" + strings.ToUpper(bare(key)) + "ABC" },
 		func(key string) string { return "order 0b0e8f2c-1111-4222-8333-444455556666 refund-" + key },
 	} {
@@ -243,6 +244,19 @@ func TestCompareFindsAKeyInAnySpelling(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAWrappedKeyWithoutARecordDiffersButARowOfNumbersDoesNot(t *testing.T) {
+	t.Parallel()
+	onADay(t, func(d *day) {
+		d.refund("a", d.book)
+		d.Lines = append(d.Lines,
+			operator.Line{Reference: "0b0e8f2c11114222 8333444455556666", ID: "stray"},
+			operator.Line{Reference: "Charges DE89370400444532813000 20000101 1250", ID: "fee"})
+		if got, want := inWords(d.compare().Differences), "no_record stray"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
 }
 
 func TestARunningStepIsOpen(t *testing.T) {

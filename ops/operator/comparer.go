@@ -247,7 +247,7 @@ func (c *comparer) finish() Comparison {
 
 // showsKeys goes by the majority, because a payment by hand has only an id in any file.
 func (c *comparer) showsKeys(file string) bool {
-	return len(c.bookings.byKey) > 0 && c.keysAhead[file] >= 0
+	return c.bookings.anyKeyed && c.keysAhead[file] >= 0
 }
 
 // search tries the keys that a record does not show: those of the other records' steps, and those with spare raises.
