@@ -23,7 +23,7 @@ step_localstack() {
       check "examples/worker $kind: every operation took effect once" local_worker $kind
     done
     check 'examples/worker again, same requests: it paid nothing' same_requests again
-    check 'the provider was asked once an operation over both runs' cmp "$RUN_DIR/first.ledger" "$RUN_DIR/again.ledger"
+    check 'the provider was asked once an operation over both runs' cmp "$RUN_DIR/first.journal" "$RUN_DIR/again.journal"
     with_server localstack on_localstack
   fi
   stop ministack
@@ -68,10 +68,10 @@ ready_hook() {
 
 local_worker() { AWS_ENDPOINT_URL=$LOCAL_ENDPOINT worker_pays_once "$@"; } # FLAG...
 
-# Both runs send the same keys (-run) to one provider's books (-ledger), so that the second meets only duplicates.
+# Both runs send the same keys (-run) to one provider's books (-journal), so that the second meets only duplicates.
 same_requests() { # NAME
-  local_worker -source sqs -store dynamo -queue-url "$LOCAL_QUEUE" -table claimonce -run ci -ledger "$RUN_DIR/ledger"
-  cp "$RUN_DIR/ledger" "$RUN_DIR/$1.ledger"
+  local_worker -source sqs -store dynamo -queue-url "$LOCAL_QUEUE" -table claimonce -run ci -journal "$RUN_DIR/journal"
+  cp "$RUN_DIR/journal" "$RUN_DIR/$1.journal"
 }
 
 on_localstack() { # URL

@@ -56,8 +56,11 @@ func (b bank) find(ctx context.Context, q reconcile.Question) (id string, found 
 		return "", false, fmt.Errorf("the bank answers %s", resp.Status)
 	}
 	var paid []payment
-	if err := json.NewDecoder(resp.Body).Decode(&paid); err != nil || len(paid) == 0 {
+	if err := json.NewDecoder(resp.Body).Decode(&paid); err != nil {
 		return "", false, err
+	}
+	if len(paid) == 0 {
+		return "", false, nil
 	}
 	return paid[0].ID, true, nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// busyDay returns the orders of the drill for finance. Only one of them meets trouble.
+// busyDay returns the orders of the drill for finance. Only one of them goes wrong.
 func busyDay() (orders []string) {
 	for n := 101; n <= 140; n++ {
 		orders = append(orders, fmt.Sprint("order-", n))
@@ -23,8 +23,8 @@ func busyDay() (orders []string) {
 }
 
 // checkBooks lets a colleague make a mistake, and then opens a shell with the statement, and the console.
-func checkBooks(ctx context.Context, n *night, stdout, stderr io.Writer) (err error) {
-	if err := n.retryTooSoon(ctx); err != nil {
+func checkBooks(ctx context.Context, d *drill, stdout, stderr io.Writer) (err error) {
+	if err := d.retryTooSoon(ctx); err != nil {
 		return err
 	}
 	dir, err := os.MkdirTemp("", "books")
@@ -32,13 +32,13 @@ func checkBooks(ctx context.Context, n *night, stdout, stderr io.Writer) (err er
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := os.WriteFile(filepath.Join(dir, "statement.csv"), n.provider.statement(), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "statement.csv"), d.provider.statement(), 0o600); err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var shellErr error
-	err = serveConsole(ctx, n, func(url string) {
+	err = serveConsole(ctx, d, func(url string) {
 		defer stop()
 		shellErr = openShell(ctx, dir, "claimonce compare --operation refund statement.csv", stdout, stderr,
 			"Every refund is completed, and nothing needs attention. But the provider has taken 12 EUR too much.",
@@ -49,12 +49,12 @@ func checkBooks(ctx context.Context, n *night, stdout, stderr io.Writer) (err er
 }
 
 // retryTooSoon plays a colleague who overlooks a payment in the provider's dashboard, and lets the refund run again.
-func (n *night) retryTooSoon(ctx context.Context) error {
-	rec, err := n.desk.Ledger.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
+func (d *drill) retryTooSoon(ctx context.Context) error {
+	rec, err := d.desk.Ledger.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
 	if err != nil {
 		return err
 	}
-	_, err = n.desk.Decide(ctx, rec, operator.Decision{
+	_, err = d.desk.Decide(ctx, rec, operator.Decision{
 		Verb: operator.VerbAllowRetry, Revision: rec.Revision,
 		By: operator.Actor{Name: "sam", Reason: "I can't find it in the provider's dashboard"},
 	})
@@ -62,16 +62,16 @@ func (n *night) retryTooSoon(ctx context.Context) error {
 		return err
 	}
 	// A copy of the message spares the wait for its redelivery.
-	if err := order(ctx, n.client, n.refunds, overlooked); err != nil {
+	if err := order(ctx, d.client, d.refunds, overlooked); err != nil {
 		return err
 	}
 	for rec.State != store.StateCompleted {
 		select {
-		case <-n.trouble:
+		case <-d.staged:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if rec, err = n.desk.Ledger.Load(ctx, rec.Key); err != nil {
+		if rec, err = d.desk.Ledger.Load(ctx, rec.Key); err != nil {
 			return err
 		}
 	}

@@ -44,7 +44,8 @@ func main() {
 	} else {
 		err = run(ctx, *shell, os.Stdout, os.Stderr)
 	}
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		log.Fatal(err)
 	}
 }
@@ -52,9 +53,10 @@ func main() {
 func run(ctx context.Context, shell bool, stdout, stderr io.Writer) error {
 	p := &provider{orders: []string{smooth, answerLost, refused}}
 	if !shell {
-		p.orders, p.payouts = append(p.orders, requestLost, alsoRefused), []string{halfDone, keyless}
+		p.orders = append(p.orders, requestLost, alsoRefused)
+		p.payouts = []string{halfDone, keyless}
 	}
-	n, err := begin(ctx, p)
+	d, err := startDrill(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -63,23 +65,23 @@ func run(ctx context.Context, shell bool, stdout, stderr io.Writer) error {
 			"order-16 is refunded.",
 			"order-17 is unknown, because the provider did not answer.",
 			"order-18 is a dead letter, because the provider was down. It is back now.")
-		n.quiet(5 * time.Second)
+		d.awaitEmptyQueue(5 * time.Second)
 	} else {
-		err = openConsole(ctx, n, stdout)
+		err = openConsole(ctx, d, stdout)
 	}
-	return errors.Join(err, n.end(ctx), p.report(stdout))
+	return errors.Join(err, d.end(ctx), p.report(stdout))
 }
 
 func runBooks(ctx context.Context, stdout, stderr io.Writer) error {
-	n, err := begin(ctx, &provider{orders: busyDay()})
+	d, err := startDrill(ctx, &provider{orders: busyDay()})
 	if err != nil {
 		return err
 	}
-	return errors.Join(checkBooks(ctx, n, stdout, stderr), n.end(ctx))
+	return errors.Join(checkBooks(ctx, d, stdout, stderr), d.end(ctx))
 }
 
-func openConsole(ctx context.Context, n *night, stdout io.Writer) error {
-	return serveConsole(ctx, n, func(url string) {
+func openConsole(ctx context.Context, d *drill, stdout io.Writer) error {
+	return serveConsole(ctx, d, func(url string) {
 		fmt.Fprintln(stdout, "Your payment provider had a bad night, and is back now. Get everybody paid once.")
 		fmt.Fprintln(stdout, "Bob's payout is a dead letter without a key, so it never ran. "+
 			"The worker's Key setting has been corrected since: read the letter, and redrive it.")
@@ -91,13 +93,13 @@ func openConsole(ctx context.Context, n *night, stdout io.Writer) error {
 }
 
 // serveConsole calls ready with the address, and serves until ctx ends.
-func serveConsole(ctx context.Context, n *night, ready func(url string)) error {
-	dashboard := httptest.NewServer(n.provider)
+func serveConsole(ctx context.Context, d *drill, ready func(url string)) error {
+	dashboard := httptest.NewServer(d.provider)
 	defer dashboard.Close()
 	you := console.Person{Name: "on-call", Rights: console.See | console.Decide | console.Redrive}
 	you.Rights |= console.SeeResults | console.SeeBodies
 	cfg := console.Config{
-		Desk: n.desk,
+		Desk: d.desk,
 		Who:  func(*http.Request) (console.Person, error) { return you, nil }, // Serve's token keeps others out.
 		Links: func(store.Record) []console.Link {
 			return []console.Link{{Text: "Open the provider's dashboard", URL: dashboard.URL}}
@@ -128,7 +130,9 @@ func openShell(ctx context.Context, dir, first string, stdout, stderr io.Writer,
 	//nolint:gosec // The folder is our own.
 	build := exec.CommandContext(ctx, "go", "build", "-o", bin+string(filepath.Separator),
 		"github.com/claimonce/claimonce/cmd/claimonce")
-	if build.Stdout, build.Stderr = stderr, stderr; build.Run() != nil {
+	build.Stdout = stderr
+	build.Stderr = stderr
+	if build.Run() != nil {
 		return errors.New("the command line cannot be built: run this inside the repository")
 	}
 	for _, line := range story {
@@ -143,6 +147,8 @@ func openShell(ctx context.Context, dir, first string, stdout, stderr io.Writer,
 	sh.Env = append(os.Environ(),
 		"PATH="+bin+string(filepath.ListSeparator)+os.Getenv("PATH"), "XDG_STATE_HOME="+filepath.Join(bin, "state"))
 	sh.Dir = dir
-	sh.Stdin, sh.Stdout, sh.Stderr = os.Stdin, stdout, stderr
+	sh.Stdin = os.Stdin
+	sh.Stdout = stdout
+	sh.Stderr = stderr
 	return sh.Run()
 }

@@ -46,7 +46,8 @@ func (r refund) Labels() map[string]string { return map[string]string{"amount": 
 
 // refund is the worker's handler. It writes a credit note, and then pays.
 func (p *provider) refund(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
-	order, outage := op.Key().ID, !p.up.Load()
+	order := op.Key().ID
+	outage := !p.up.Load()
 	if outage && (order == refused || order == alsoRefused) {
 		return "", dedupe.NotCommitted(errors.New("the provider is down"))
 	}
@@ -96,6 +97,7 @@ func (p *provider) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
+// report says how often each order was paid. It returns an error for each second payment.
 func (p *provider) report(stdout io.Writer) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

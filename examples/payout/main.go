@@ -21,6 +21,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// randomPayouts is how many payouts -json plays.
+const randomPayouts = 500
+
 func main() {
 	counts := flag.Bool("json", false, "play 500 random payouts, and print only the counts")
 	seed := flag.Uint64("seed", 1, "chooses the faults of -json")
@@ -31,9 +34,11 @@ func main() {
 }
 
 func run(ctx context.Context, counts bool, seed uint64, out io.Writer) error {
-	scripts, story := stories(), out
+	scripts := stories()
+	story := out
 	if counts {
-		scripts, story = randomScripts(500, seed), io.Discard
+		scripts = randomScripts(randomPayouts, seed)
+		story = io.Discard
 	}
 	r, err := play(ctx, scripts, story)
 	if err != nil {

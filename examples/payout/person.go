@@ -23,7 +23,7 @@ const (
 
 // playPerson does what somebody on call would do in the console, until ctx ends.
 func (w *world) playPerson(ctx context.Context) error {
-	ledger, err := dedupe.NewLedger(w.records, hurriedLedger(dedupe.Config{}))
+	ledger, err := dedupe.NewLedger(w.records, shortenLease(dedupe.Config{}))
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,8 @@ func (p providers) change(ctx context.Context, e effect) (string, error) {
 
 func (p providers) Transfer(ctx context.Context, key string, o pay.Order) (string, error) {
 	return p.request(ctx, o.Account, transfer, func() (string, error) {
-		s, e := p.books.scripts[o.Account], effect{call: transfer, key: key, account: o.Account, order: o}
+		s := p.books.scripts[o.Account]
+		e := effect{call: transfer, key: key, account: o.Account, order: o}
 		if s.end == declines {
 			p.books.tell(o.Account, "transfer: declined")
 			return "", dedupe.Permanent(errors.New("the receiving account is closed"))
@@ -160,7 +161,7 @@ func (b *books) counts() map[string]map[call]int {
 	return counts
 }
 
-// takeFault returns the fault of a call, or "" if it has none or has had it.
+// takeFault returns the fault of a call, and uses it up. It returns "" if the call has no fault left.
 func (b *books) takeFault(account string, c call) fault {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -169,6 +170,7 @@ func (b *books) takeFault(account string, c call) fault {
 	return f
 }
 
+// tell adds a line about an account to the story.
 func (b *books) tell(account, format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

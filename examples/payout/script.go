@@ -26,6 +26,7 @@ const (
 	sendWatch call = "watch"
 )
 
+// A fault is how a call goes wrong. Its text goes into the story.
 type fault string
 
 const (
@@ -51,6 +52,7 @@ func (e end) status() pay.Status {
 	return pay.Failed
 }
 
+// A webhook says when, and how often, the bank sends its notice of a transfer.
 type webhook int
 
 const (
@@ -96,11 +98,12 @@ func randomScript(name string, r *rand.Rand) script {
 		search:  pick(r, works, works, works, works, down),
 		faults:  make(map[call]fault),
 	}
-	first, second := []call{reserve, transfer, transfer, sendWatch}, capture
+	inPayout := pick(r, reserve, transfer, transfer, sendWatch)
+	inEnd := capture
 	if s.end != pays {
-		second = release
+		inEnd = release
 	}
-	for _, c := range []call{pick(r, first...), second} {
+	for _, c := range []call{inPayout, inEnd} {
 		if f := pick(r, crashBefore, crashAfter, lostRequest, lostAnswer); r.IntN(2) == 0 {
 			s.faults[c] = f
 		}

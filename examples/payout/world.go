@@ -33,7 +33,7 @@ const (
 	firstPause   = time.Second
 	pendingFor   = 2 * time.Second // how long the bank needs for a transfer
 	longestDelay = 2 * time.Second // of a message that a worker hands back
-	patience     = 3 * time.Minute // after which unfinished payouts count as lost
+	playTimeout  = 3 * time.Minute // after which unfinished payouts count as lost
 )
 
 // processes is how many workers serve each queue.
@@ -72,7 +72,7 @@ func play(ctx context.Context, scripts []script, story io.Writer) (report, error
 		w.running.Go(func() { w.supervise((*process).watchWorker) })
 	}
 	w.running.Go(func() { w.fail(w.playPerson(w.ctx)) })
-	for !w.idle() && time.Since(w.books.began) < patience {
+	for !w.idle() && time.Since(w.books.began) < playTimeout {
 		if !sleep(w.ctx, time.Second/4) {
 			break
 		}
@@ -97,7 +97,7 @@ func (w *world) supervise(configure func(*process) consumer.Config) {
 		ctx, stop := context.WithCancel(w.ctx)
 		p := &process{world: w, stop: stop}
 		w.running.Go(func() {
-			if err := consumer.Run(ctx, hurried(configure(p))); err != nil && ctx.Err() == nil {
+			if err := consumer.Run(ctx, shortenWaits(configure(p))); err != nil && ctx.Err() == nil {
 				w.fail(err)
 			}
 		})
@@ -106,25 +106,30 @@ func (w *world) supervise(configure func(*process) consumer.Config) {
 }
 
 func (p *process) payoutWorker() consumer.Config {
-	source, records := mortalSource{p.payouts.Source(), &p.dead}, mortalStore{p.records, &p.dead}
+	source := processSource{p.payouts.Source(), &p.dead}
+	records := processStore{p.records, &p.dead}
 	return p.service().PayoutWorker(source, records, outbox.SendFunc(p.send))
 }
 
 func (p *process) watchWorker() consumer.Config {
-	return p.service().WatchWorker(mortalSource{p.watches.Source(), &p.dead}, mortalStore{p.records, &p.dead})
+	source := processSource{p.watches.Source(), &p.dead}
+	records := processStore{p.records, &p.dead}
+	return p.service().WatchWorker(source, records)
 }
 
-func hurried(cfg consumer.Config) consumer.Config {
+// shortenWaits lets a worker recover within seconds.
+func shortenWaits(cfg consumer.Config) consumer.Config {
 	cfg.Workers = 1 // A crash then interrupts only the payout whose script asks for it.
 	cfg.Drain = time.Second
-	cfg.Ledger = hurriedLedger(cfg.Ledger)
+	cfg.Ledger = shortenLease(cfg.Ledger)
 	cfg.Logger = cfg.Ledger.Logger
 	cfg.Reconciling = reconcile.Config{AskTimeout: time.Second, GiveUp: giveUp, ScanEvery: reconcile.NeverScan}
 	return cfg
 }
 
-func hurriedLedger(cfg dedupe.Config) dedupe.Config {
-	cfg.Lease, cfg.SkewMargin = lease, skew
+func shortenLease(cfg dedupe.Config) dedupe.Config {
+	cfg.Lease = lease
+	cfg.SkewMargin = skew
 	cfg.Logger = slog.New(slog.DiscardHandler) // The script tells the story.
 	return cfg
 }
@@ -165,12 +170,13 @@ func (w *world) sendWebhooks(s script, id string) {
 // serveWebhook handles one notice in a process of its own, which can crash like a worker.
 func (w *world) serveWebhook(ctx context.Context, account, id string) {
 	p := &process{world: w, stop: func() {}}
-	ledger, err := dedupe.NewLedger(mortalStore{w.records, &p.dead}, hurriedLedger(dedupe.Config{}))
+	ledger, err := dedupe.NewLedger(processStore{w.records, &p.dead}, shortenLease(dedupe.Config{}))
 	if err != nil {
 		w.fail(err)
 		return
 	}
-	notice, answer := strings.NewReader(fmt.Sprintf(`{"transfer":%q}`, id)), httptest.NewRecorder()
+	notice := strings.NewReader(fmt.Sprintf(`{"transfer":%q}`, id))
+	answer := httptest.NewRecorder()
 	webhook := p.service().Webhook(ledger, slog.New(slog.DiscardHandler))
 	webhook.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, http.MethodPost, "/", notice))
 	if !p.dead.Load() {
@@ -195,7 +201,8 @@ func (p *process) service() *pay.Service {
 	}
 }
 
-// request lets a call arrive, unless its fault comes first.
+// request carries a call to its provider, and applies the fault that the account's script has for it.
+// arrive is the provider's side of the call.
 func (p *process) request(ctx context.Context, account string, c call, arrive func() (string, error)) (string, error) {
 	if p.dead.Load() {
 		return "", errDead
@@ -231,28 +238,28 @@ func (p *process) send(ctx context.Context, d store.Dispatch) error {
 	return err
 }
 
-// mortalStore is a process's connection to the store.
-type mortalStore struct {
+// processStore is a process's connection to the store.
+type processStore struct {
 	*memstore.Store
 
 	dead *atomic.Bool
 }
 
-func (s mortalStore) Swap(ctx context.Context, k store.Key, e store.Expect, next store.Record) (store.Record, error) {
+func (s processStore) Swap(ctx context.Context, k store.Key, e store.Expect, next store.Record) (store.Record, error) {
 	if s.dead.Load() {
 		return next, nil // Nothing is written. After an error, the ledger would keep trying for a while.
 	}
 	return s.Store.Swap(ctx, k, e, next)
 }
 
-// mortalSource is a process's connection to a queue. A dead process's messages return after the visibility timeout.
-type mortalSource struct {
+// processSource is a process's connection to a queue. A dead process's messages return after the visibility timeout.
+type processSource struct {
 	queue.Source
 
 	dead *atomic.Bool
 }
 
-func (s mortalSource) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (moved bool, err error) {
+func (s processSource) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (moved bool, err error) {
 	if s.dead.Load() {
 		return false, nil
 	}
@@ -260,14 +267,14 @@ func (s mortalSource) Settle(ctx context.Context, m *queue.Message, d queue.Disp
 	return s.Source.Settle(ctx, m, d)
 }
 
-func (s mortalSource) Extend(ctx context.Context, m *queue.Message) error {
+func (s processSource) Extend(ctx context.Context, m *queue.Message) error {
 	if s.dead.Load() {
 		return nil
 	}
 	return s.Source.Extend(ctx, m)
 }
 
-func (s mortalSource) Close(ctx context.Context) error {
+func (s processSource) Close(ctx context.Context) error {
 	if s.dead.Load() {
 		return nil
 	}

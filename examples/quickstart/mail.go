@@ -17,7 +17,8 @@ func sendMail(ctx context.Context, e Email) error {
 	if err := os.WriteFile("tried.txt", fmt.Appendln(tried, e.To), 0o600); err != nil { //nolint:gosec // a fixed path
 		return err
 	}
-	switch first := !strings.Contains(string(tried), e.To); {
+	first := !strings.Contains(string(tried), e.To)
+	switch {
 	case first && e.To == "busy@example.com":
 		return errors.New("451 try again later")
 	case first && e.To == "slow@example.com":

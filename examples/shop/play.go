@@ -17,17 +17,18 @@ import (
 
 // These times are short, so that the demonstration ends soon. In production, keep the library's defaults.
 const (
-	lease    = 3 * time.Second
-	skew     = 2 * time.Second
-	outage   = 4 * time.Second
-	patience = time.Minute // for the jobs of one act
+	lease      = 3 * time.Second
+	skew       = 2 * time.Second
+	outage     = 4 * time.Second
+	actTimeout = time.Minute // for the jobs of one act
+	checkEvery = 50 * time.Millisecond
 )
 
 const (
 	ordersPerAct = 33
 	vouchers     = 3
-	copies       = 2 // of each message
-	fatalOrder   = "order-80"
+	copies       = 2          // of each message
+	fatalOrder   = "order-80" // The worker dies during its refund.
 )
 
 // A world is everything that survives a crash. Only the goroutine of play uses it.
@@ -135,7 +136,8 @@ const (
 func (w *world) start(ctx context.Context, v version) {
 	ctx, stop := context.WithCancel(ctx)
 	p := &process{books: w.books, stop: stop}
-	source, records := mortalSource{w.queue.Source(), &p.dead}, mortalStore{w.records, &p.dead}
+	source := processSource{w.queue.Source(), &p.dead}
+	records := processStore{w.records, &p.dead}
 	cfg := config(source, records, Bank{p}, Mailer{p}, Printer{p})
 	if v == nextVersion {
 		cfg.Routes = append(cfg.Routes, voucherRoute(Mailer{p}))
@@ -184,10 +186,10 @@ func (w *world) awaitKnownJobs(ctx context.Context) {
 
 func (w *world) tell(format string, args ...any) { _, _ = fmt.Fprintf(w.story, format+"\n", args...) }
 
-// await reports whether something has become true in time.
+// await waits until done returns true. It reports false if that takes longer than an act may, or if ctx ends.
 func await(ctx context.Context, done func() bool) bool {
-	for end := time.Now().Add(patience); !done(); {
-		if time.Now().After(end) || !sleep(ctx, 50*time.Millisecond) {
+	for end := time.Now().Add(actTimeout); !done(); {
+		if time.Now().After(end) || !sleep(ctx, checkEvery) {
 			return false
 		}
 	}

@@ -35,14 +35,14 @@ func (p *process) request(j job, key string, knowsKeys bool) error {
 	return nil
 }
 
-// mortalStore is a process's connection to the store.
-type mortalStore struct {
+// processStore is a process's connection to the store.
+type processStore struct {
 	*memstore.Store
 
 	dead *atomic.Bool
 }
 
-func (s mortalStore) Swap(ctx context.Context, k store.Key, e store.Expect, next store.Record) (store.Record, error) {
+func (s processStore) Swap(ctx context.Context, k store.Key, e store.Expect, next store.Record) (store.Record, error) {
 	if s.dead.Load() {
 		return next, nil // Nothing is written. After an error, the ledger would keep trying for a while.
 	}
@@ -52,14 +52,14 @@ func (s mortalStore) Swap(ctx context.Context, k store.Key, e store.Expect, next
 // longestDelay shortens the wait of a message that a worker hands back, so that the demonstration ends soon.
 const longestDelay = 2 * time.Second
 
-// mortalSource is a process's connection to the queue. A dead process's messages return after the visibility timeout.
-type mortalSource struct {
+// processSource is a process's connection to the queue. A dead process's messages return after the visibility timeout.
+type processSource struct {
 	queue.Source
 
 	dead *atomic.Bool
 }
 
-func (s mortalSource) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (moved bool, err error) {
+func (s processSource) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (moved bool, err error) {
 	if s.dead.Load() {
 		return false, nil
 	}
@@ -67,14 +67,14 @@ func (s mortalSource) Settle(ctx context.Context, m *queue.Message, d queue.Disp
 	return s.Source.Settle(ctx, m, d)
 }
 
-func (s mortalSource) Extend(ctx context.Context, m *queue.Message) error {
+func (s processSource) Extend(ctx context.Context, m *queue.Message) error {
 	if s.dead.Load() {
 		return nil
 	}
 	return s.Source.Extend(ctx, m)
 }
 
-func (s mortalSource) Close(ctx context.Context) error {
+func (s processSource) Close(ctx context.Context) error {
 	if s.dead.Load() {
 		return nil
 	}

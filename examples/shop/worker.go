@@ -22,18 +22,19 @@ type Order struct {
 //   - The mailer remembers keys for a day.
 //   - A second run of an invoice only writes the same file again. Invoices need much memory, so two run at a time.
 func config(jobs queue.Source, records store.Store, bank Bank, mailer Mailer, pdf Printer) consumer.Config {
+	askTheBank := reconcile.LookUp(maxLatency, bank.Find)
 	return consumer.Config{
 		Source: jobs,    // such as sqs.Queue(url)
 		Store:  records, // such as dynamo.Table("claimonce")
 		Routes: []consumer.Route{
-			{Operation: "refund", Handler: consumer.Call(bank.Refund), Recovery: reconcile.LookUp(maxLatency, bank.Find)},
+			{Operation: "refund", Handler: consumer.Call(bank.Refund), Recovery: askTheBank},
 			{Operation: "mail", Handler: consumer.Call(mailer.Send), Recovery: dedupe.SameKey(24 * time.Hour)},
 			{Operation: "invoice", Handler: consumer.Job(pdf.Render), Recovery: dedupe.AtLeastOnce(), Workers: 2},
 		},
 	}
 }
 
-// maxLatency is how long a request can be on its way to the bank. A real bank needs minutes.
+// maxLatency is the longest time that a request can need to take effect at the bank. A real bank needs minutes.
 const maxLatency = time.Second
 
 // voucherRoute is what the worker's next version adds.

@@ -16,12 +16,16 @@ import (
 
 const (
 	callTimeout       = 30 * time.Second // for one refund, or one call to SQS
+	receivePause      = 5 * time.Second  // after a receive has failed
+	pollSeconds       = 20               // the longest poll that SQS allows
 	visibilitySeconds = 120              // covers the refund, the writing of its outcome, and the delete
 	longestDelay      = 11 * time.Hour   // SQS hides a message for at most 12 hours after the receive
 	giveUpAfter       = 24 * time.Hour   // keep it below the queue's retention, after which SQS drops the message
 	maxAttributes     = 10               // of one SQS message
 )
 
+// A loop receives refunds, and pays each once. It deletes a message only after [dedupe.Do] has said so, or after its
+// copy is in the dead-letter queue. So a crash at any point causes a redelivery, and loses nothing.
 type loop struct {
 	sqs                *sqs.Client
 	queue, deadLetters string // URLs
@@ -39,7 +43,7 @@ func (l *loop) run(ctx context.Context) {
 			l.log.ErrorContext(ctx, "cannot receive", "err", err)
 			select {
 			case <-ctx.Done():
-			case <-time.After(5 * time.Second):
+			case <-time.After(receivePause):
 			}
 		}
 		for _, m := range messages {
@@ -53,7 +57,7 @@ func (l *loop) receive(ctx context.Context) ([]types.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	out, err := l.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
-		QueueUrl: &l.queue, MaxNumberOfMessages: 1, WaitTimeSeconds: 20, VisibilityTimeout: visibilitySeconds,
+		QueueUrl: &l.queue, MaxNumberOfMessages: 1, WaitTimeSeconds: pollSeconds, VisibilityTimeout: visibilitySeconds,
 		MessageAttributeNames:       []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	})
@@ -63,6 +67,7 @@ func (l *loop) receive(ctx context.Context) ([]types.Message, error) {
 	return out.Messages, nil
 }
 
+// handle runs one message, and then deletes, delays or dead-letters it, as the reply says.
 func (l *loop) handle(ctx context.Context, m types.Message) {
 	log := l.log.With("message_id", aws.ToString(m.MessageId))
 	reply, err := l.refund(ctx, m)
@@ -92,6 +97,7 @@ func (l *loop) delete(ctx context.Context, m types.Message) error {
 	return err
 }
 
+// delay hides a message for d. It rounds up, so that the message does not return too soon.
 func (l *loop) delay(ctx context.Context, m types.Message, d time.Duration) error {
 	_, err := l.sqs.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{
 		QueueUrl: &l.queue, ReceiptHandle: m.ReceiptHandle,
@@ -110,7 +116,8 @@ func (l *loop) deadLetter(ctx context.Context, m types.Message) error {
 	maps.Copy(attributes, m.MessageAttributes)
 	in := &sqs.SendMessageInput{QueueUrl: &l.deadLetters, MessageBody: m.Body, MessageAttributes: attributes}
 	if strings.HasSuffix(l.deadLetters, ".fifo") {
-		in.MessageGroupId, in.MessageDeduplicationId = aws.String(m.Attributes["MessageGroupId"]), m.MessageId
+		in.MessageGroupId = aws.String(m.Attributes["MessageGroupId"])
+		in.MessageDeduplicationId = m.MessageId
 	}
 	if _, err := l.sqs.SendMessage(ctx, in); err != nil {
 		return err

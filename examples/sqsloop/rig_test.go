@@ -88,7 +88,8 @@ func (r *rig) sendWith(attributes map[string]string, body string) {
 		values[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &value}
 	}
 	in := &sqs.SendMessageInput{QueueUrl: &r.queue, MessageBody: &body, MessageAttributes: values}
-	if r.sent++; r.suffix != "" {
+	r.sent++
+	if r.suffix != "" {
 		in.MessageGroupId, in.MessageDeduplicationId = aws.String("g"), aws.String(strconv.Itoa(r.sent))
 	}
 	_, err := r.sqs.SendMessage(r.t.Context(), in)

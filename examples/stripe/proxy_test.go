@@ -72,7 +72,8 @@ func (p *proxy) next(r *http.Request) fault {
 	charge := form.Get("charge")
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.requests[charge]++; p.requests[charge] > len(p.faults[charge]) {
+	p.requests[charge]++
+	if p.requests[charge] > len(p.faults[charge]) {
 		return nil
 	}
 	return p.faults[charge][p.requests[charge]-1]

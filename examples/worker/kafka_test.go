@@ -19,10 +19,10 @@ func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	t.Parallel()
 	bin := build(t)
 	env := environment(server(t))
-	ledger := filepath.Join(t.TempDir(), "ledger.jsonl")
-	args := []string{"-source", "kafka", "-brokers", brokers(t), "-run", "killed", "-ledger", ledger}
+	journal := filepath.Join(t.TempDir(), "journal.jsonl")
+	args := []string{"-source", "kafka", "-brokers", brokers(t), "-run", "killed", "-journal", journal}
 	for range 2 {
-		killPaying(t, bin, env, ledger, args...)
+		killPaying(t, bin, env, journal, args...)
 	}
 	checkBundled(t, finish(t, bin, env, args...))
 
@@ -47,9 +47,9 @@ func brokers(t *testing.T) string {
 }
 
 // killPaying starts a worker and ends it with SIGKILL when it has paid some refunds.
-func killPaying(t *testing.T, bin string, env []string, ledger string, args ...string) {
+func killPaying(t *testing.T, bin string, env []string, journal string, args ...string) {
 	t.Helper()
-	before := payments(t, ledger)
+	before := payments(t, journal)
 	cmd := exec.CommandContext(t.Context(), bin, append([]string{"-json"}, args...)...)
 	cmd.Env = env
 	if err := cmd.Start(); err != nil {
@@ -59,7 +59,7 @@ func killPaying(t *testing.T, bin string, env []string, ledger string, args ...s
 	go func() { over <- cmd.Wait() }()
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	for payments(t, ledger) < before+100 {
+	for payments(t, journal) < before+100 {
 		select {
 		case err := <-over:
 			t.Fatalf("the worker ended before it was killed: %v", err)
@@ -74,9 +74,9 @@ func killPaying(t *testing.T, bin string, env []string, ledger string, args ...s
 	}
 }
 
-func payments(t *testing.T, ledger string) int {
+func payments(t *testing.T, journal string) int {
 	t.Helper()
-	data, err := os.ReadFile(ledger)
+	data, err := os.ReadFile(journal)
 	if err != nil && !os.IsNotExist(err) {
 		t.Fatal(err)
 	}

@@ -184,7 +184,8 @@ func TestLIF01_KilledWorkersPayOnce(t *testing.T) {
 			endpoint := server(t, c.setup...)
 			hideBriefly(t, endpoint)
 			env := environment(endpoint)
-			args := append([]string{"-run", "killed", "-ledger", filepath.Join(t.TempDir(), "ledger.jsonl")}, c.args...)
+			journal := filepath.Join(t.TempDir(), "journal.jsonl")
+			args := append([]string{"-run", "killed", "-journal", journal}, c.args...)
 			for _, after := range []time.Duration{300 * time.Millisecond, 600 * time.Millisecond, time.Second} {
 				kill(t, bin, env, after, args...)
 			}
@@ -226,11 +227,11 @@ func kill(t *testing.T, bin string, env []string, after time.Duration, args ...s
 	}
 }
 
-// The second run of the same label is answered from the stored results: the provider is not asked again.
+// The second run with the same name is answered from the stored results: the provider is not asked again.
 func TestSecondRunIsReplayed(t *testing.T) {
 	t.Parallel()
 	bin, env := build(t), environment(server(t))
-	args := []string{"-run", "twice", "-ledger", filepath.Join(t.TempDir(), "ledger.jsonl")}
+	args := []string{"-run", "twice", "-journal", filepath.Join(t.TempDir(), "journal.jsonl")}
 	checkBundled(t, finish(t, bin, env, args...))
 	again := finish(t, bin, env, args...)
 	checkBundled(t, again)

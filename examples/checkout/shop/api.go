@@ -22,8 +22,8 @@ type Order struct {
 
 // Payment is what the page gets.
 type Payment struct {
-	Status  string          `json:"status"`            // pending, confirming, paid or failed
-	Receipt json.RawMessage `json:"receipt,omitempty"` // the provider's id
+	Status  string `json:"status"`            // pending, confirming, paid or failed
+	Receipt string `json:"receipt,omitempty"` // the provider's id
 }
 
 type api struct {
@@ -59,7 +59,8 @@ func (s Shop) routes(records store.Store, cfg dedupe.Config) (http.Handler, *ded
 	if err != nil {
 		return nil, nil, err
 	}
-	a, mux := api{s, e.Ledger()}, http.NewServeMux()
+	a := api{s, e.Ledger()}
+	mux := http.NewServeMux()
 	mux.Handle("POST /payments", edge.JSON(e, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted, a.accept))
 	mux.HandleFunc("GET /payments/{key}", a.status)
 	return mux, e.Ledger(), nil
@@ -94,17 +95,17 @@ func (a api) status(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(payment)
 }
 
-// payment reads the worker's record. There is none while the message waits in the queue.
+// payment reads the status of the worker's operation. It has no record while the message waits in the queue.
 func (a api) payment(ctx context.Context, key dedupe.Key) (Payment, error) {
-	switch rec, err := a.ledger.Load(ctx, key); {
+	status, err := dedupe.StatusOf[string](ctx, a.ledger, key)
+	switch {
 	case err != nil:
 		return Payment{}, err
-	case rec.State == store.StateCompleted:
-		result, err := a.ledger.Result(ctx, rec)
-		return Payment{Status: "paid", Receipt: result.Body}, err
-	case rec.State == store.StateFailed:
+	case status.Phase == dedupe.PhaseDone:
+		return Payment{Status: "paid", Receipt: status.Value}, nil
+	case status.Phase == dedupe.PhaseFailed: // Only this phase lets the customer order again.
 		return Payment{Status: "failed"}, nil
-	case rec.State == store.StateUnknown:
+	case status.Phase == dedupe.PhaseUnknown:
 		return Payment{Status: "confirming"}, nil
 	}
 	return Payment{Status: "pending"}, nil

@@ -27,7 +27,8 @@ type Shop struct {
 	// Customer returns the authenticated account, or "".
 	Customer func(*http.Request) string
 	Provider Provider
-	// MaxLatency must outlast any request to the provider. With a real provider, that takes minutes.
+	// MaxLatency is the longest time that a charge can need to take effect and to show up in Find. With a real
+	// provider, that is minutes. If it is too short, Find can miss a late charge, and the customer pays twice.
 	MaxLatency time.Duration
 }
 

@@ -25,7 +25,8 @@ type doubter struct {
 }
 
 func (d *doubter) Transfer(context.Context, string, pay.Order) (string, error) {
-	if d.orders++; d.orders == 1 {
+	d.orders++
+	if d.orders == 1 {
 		return "", context.DeadlineExceeded
 	}
 	return "", dedupe.Permanent(errors.New("declined"))

@@ -24,7 +24,12 @@ const (
 	EndOperation    = "payout-end"
 )
 
-// A Service holds the handlers, the finders and the webhook.
+// A Service holds the handlers, the finders and the webhook. Set all of its fields.
+//
+// Three rules keep the money right:
+//   - Only the operation [EndOperation] ends a hold, and its key comes from the hold. So each hold is ended once.
+//   - A hold is released only after a decline, or when the transfer that the payout's record names has failed.
+//   - A hold is captured only after the bank has said that its transfer is paid. A webhook's word is not enough.
 type Service struct {
 	Wallet Wallet
 	Bank   Bank
@@ -33,8 +38,10 @@ type Service struct {
 	// least 50 times.
 	WatchQueue string
 	// MaxLatency is the longest time that a request can need to take effect and to show up in Find.
+	// If it is too short, a finder can miss a late request, and the step then takes effect twice.
 	MaxLatency time.Duration
-	// FirstPause is the pause after the first poll. It doubles up to 12 hours.
+	// FirstPause sets how soon a pending transfer is polled again. It doubles with each poll, up to 12 hours.
+	// Five minutes make the polls last about nine days. Raise it if your bank can need longer.
 	FirstPause time.Duration
 }
 

@@ -55,8 +55,17 @@ func (s *Service) poll(ctx context.Context, op *dedupe.Operation, w Watch) (Stat
 	if err != nil {
 		why = fmt.Errorf("asking the bank: %v", err) // %v drops a Permanent, which would end the polls.
 	}
-	pause := min(s.FirstPause<<min(op.Attempt()-1, 16), 12*time.Hour)
-	return "", dedupe.RetryAfter(dedupe.NotCommitted(why), pause)
+	return "", dedupe.RetryAfter(dedupe.NotCommitted(why), s.pauseAfter(op.Attempt()))
+}
+
+// pauseAfter returns the pause after a poll. It is FirstPause after the first poll, and then doubles.
+func (s *Service) pauseAfter(poll int) time.Duration {
+	const (
+		longestPause = 12 * time.Hour // SQS hides a message no longer.
+		maxDoublings = 16             // More could overflow.
+	)
+	doublings := min(poll-1, maxDoublings)
+	return min(s.FirstPause<<doublings, longestPause)
 }
 
 // book ends a hold. The poll and the webhook both call it, under the same key.

@@ -12,6 +12,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
+const (
+	maxNoticeBytes = 64 << 10
+	bookingTimeout = 30 * time.Second // for the question to the bank and the capture together
+)
+
 // Webhook serves the bank's notices, such as {"transfer":"tr-17"}. Pass the ledger of the watch worker.
 // Put the check of your bank's signature in front of it.
 func (s *Service) Webhook(ledger *dedupe.Ledger, logger *slog.Logger) http.Handler {
@@ -19,13 +24,13 @@ func (s *Service) Webhook(ledger *dedupe.Ledger, logger *slog.Logger) http.Handl
 		var notice struct {
 			Transfer string `json:"transfer"`
 		}
-		err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&notice)
+		err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxNoticeBytes)).Decode(&notice)
 		if err != nil || notice.Transfer == "" {
 			http.Error(w, "the body names no transfer", http.StatusBadRequest)
 			return
 		}
 		// If the bank hangs up, the booking goes on. A cancelled step would be in doubt.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 30*time.Second)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), bookingTimeout)
 		defer cancel()
 		err = s.notified(ctx, ledger, notice.Transfer)
 		switch {

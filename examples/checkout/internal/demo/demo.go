@@ -97,8 +97,10 @@ func (s *system) routes(web fs.FS) http.Handler {
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
+// state tells the panel which parts are up, and what has happened to one order.
 func (s *system) state(w http.ResponseWriter, r *http.Request) {
-	key, up := r.PathValue("key"), map[string]bool{"network": s.network.lossPercent.Load() == 0}
+	key := r.PathValue("key")
+	up := map[string]bool{"network": s.network.lossPercent.Load() == 0}
 	for name, p := range s.parts {
 		up[name] = p.address.Load() != nil
 	}
@@ -110,8 +112,10 @@ func (s *system) state(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(state)
 }
 
+// control stops or starts a part, for the panel's buttons.
 func (s *system) control(w http.ResponseWriter, r *http.Request) {
-	name, stop := r.PathValue("part"), r.PathValue("action") == "stop"
+	name := r.PathValue("part")
+	stop := r.PathValue("action") == "stop"
 	switch p := s.parts[name]; {
 	case name == "network" && stop:
 		s.network.lossPercent.Store(100)

@@ -48,8 +48,9 @@ func (p *process) start(ctx context.Context) error {
 	settings, settingsErr := json.Marshal(p.settings)
 	ctx, kill := context.WithCancel(context.WithoutCancel(ctx))
 	cmd := exec.CommandContext(ctx, program) //nolint:gosec // It is this program.
-	cmd.Env, cmd.Stderr = append(os.Environ(), childVariable+"="+string(settings)), os.Stderr
-	_, inErr := cmd.StdinPipe()
+	cmd.Env = append(os.Environ(), childVariable+"="+string(settings))
+	cmd.Stderr = os.Stderr
+	_, inErr := cmd.StdinPipe() // The pipe closes when this process ends, and the child then ends too.
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(programErr, settingsErr, inErr, outErr, cmd.Start()); err != nil {
 		kill()
@@ -95,7 +96,10 @@ func (p *process) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	proxy := httputil.ReverseProxy{
-		Rewrite:      func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", *address },
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.Out.URL.Scheme = "http"
+			r.Out.URL.Host = *address
+		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	}
 	proxy.ServeHTTP(w, r)
@@ -136,7 +140,7 @@ func runChild(ctx context.Context, settings string) error {
 		Queue: c.Queue, Table: table, Customer: Customer, MaxLatency: 4 * time.Second,
 		Provider: bank{psp.NewClient(c.Provider, time.Second, nil), c.Narrator},
 	}
-	// Warnings would flood the terminal, because most kills earn one.
+	// Warnings would flood the terminal, because most kills cause one.
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	switch c.Part {
 	case partAPI:

@@ -21,6 +21,13 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
+// The faults of a storm. The README has the same numbers.
+const (
+	apiLossPercent = 10                    // of the API's responses
+	awsLossPercent = 2                     // of the responses to writes in the table and the queue
+	killWithin     = 60 * time.Millisecond // after a payment has begun
+)
+
 // storm plays n payments and n kills, lets the shop recover, and prints the report.
 func (s *system) storm(ctx context.Context, n int, stdout, stderr io.Writer) error {
 	began := time.Now()
@@ -49,18 +56,19 @@ func (s *system) storm(ctx context.Context, n int, stdout, stderr io.Writer) err
 	}
 	fmt.Fprintf(stderr, "the provider was asked %d times about an unknown outcome\n", s.questions.Load())
 	r := compare(c.receipts, charges)
-	r.Replayed, r.Unknown = s.network.replayed.Load(), unresolved
+	r.Replayed = s.network.replayed.Load()
+	r.Unknown = unresolved
 	r.Seconds = time.Since(began).Round(time.Second).Seconds()
 	return errors.Join(json.NewEncoder(stdout).Encode(r), r.verdict(), recoveryErr, c.err)
 }
 
 func (s *system) addFaults() {
-	s.network.lossPercent.Store(10)
+	s.network.lossPercent.Store(apiLossPercent)
 	// Without latency, a payment would be over before the next kill.
 	latency := func(ctx context.Context, _ awstest.Call) { retry.Sleep(ctx, retry.UpTo(4*time.Millisecond)) }
 	for _, operation := range []string{"PutItem", "SendMessageBatch", "DeleteMessageBatch"} {
 		drop := awstest.DropAnswer(operation)
-		drop.Match = func(awstest.Call) bool { return rand.N(50) == 0 }
+		drop.Match = func(awstest.Call) bool { return rand.N(100) < awsLossPercent }
 		s.aws.Inject(drop)
 		s.aws.Inject(awstest.Fault{Operation: operation, Before: latency, After: latency})
 	}
@@ -68,9 +76,13 @@ func (s *system) addFaults() {
 
 // round begins a payment, and kills a random process while the payment is under way.
 func (s *system) round(ctx context.Context, c *customers, i int) error {
-	key, card := fmt.Sprint("order-", i), "tok_ok"
-	if faulty := []string{"tok_timeout", "tok_late"}; i%10 < len(faulty) {
-		card = faulty[i%10]
+	key := fmt.Sprint("order-", i)
+	card := "tok_ok"
+	switch i % 10 {
+	case 0:
+		card = "tok_timeout"
+	case 1:
+		card = "tok_late"
 	}
 	c.visit(ctx, 0, key, card)
 	switch rand.N(4) {
@@ -79,10 +91,11 @@ func (s *system) round(ctx context.Context, c *customers, i int) error {
 	case 1: // a reload
 		c.visit(ctx, retry.UpTo(10*time.Second), key, card)
 	}
-	if !retry.Sleep(ctx, retry.UpTo(60*time.Millisecond)) {
+	if !retry.Sleep(ctx, retry.UpTo(killWithin)) {
 		return ctx.Err()
 	}
-	victim := s.parts[[]string{partAPI, partAPI, partWorker, partWorker, partProvider}[rand.N(5)]]
+	victims := []string{partAPI, partAPI, partWorker, partWorker, partProvider}
+	victim := s.parts[victims[rand.N(len(victims))]]
 	victim.kill()
 	return victim.start(ctx)
 }
@@ -160,7 +173,7 @@ func (c *customers) call(ctx context.Context, method, path, key, body string) (p
 	return p, err
 }
 
-// The example's README explains the fields of a report.
+// A report is the last line of a storm. The example's README explains its fields.
 type report struct {
 	Payments      int     `json:"payments"`
 	Charges       int     `json:"charges"`
@@ -196,15 +209,17 @@ func (r report) verdict() error {
 // countUnresolved counts the records of the API and the worker that still need work.
 func countUnresolved(ctx context.Context) (unresolved int, _ error) {
 	records := dynamo.Table(table)
-	for q := (store.Query{Whole: true}); ; {
+	q := store.Query{Whole: true}
+	for {
 		page, err := records.List(ctx, q)
 		for _, rec := range page.Records {
 			if rec.State != store.StateCompleted || rec.Undispatched() {
 				unresolved++
 			}
 		}
-		if q.Page = page.Next; q.Page == "" {
+		if page.Next == "" {
 			return unresolved, err
 		}
+		q.Page = page.Next
 	}
 }

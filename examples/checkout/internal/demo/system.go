@@ -62,11 +62,13 @@ func (s *system) open(ctx context.Context, guess, narrate bool) error {
 	if err != nil {
 		return err
 	}
-	if s.dir, err = os.MkdirTemp("", "claimonce-checkout-"); err != nil {
+	s.dir, err = os.MkdirTemp("", "claimonce-checkout-")
+	if err != nil {
 		return err
 	}
 	s.front = httptest.NewServer(s.routes(web))
-	provider, journal := s.front.URL+"/provider", filepath.Join(s.dir, "charges.jsonl")
+	provider := s.front.URL + "/provider"
+	journal := filepath.Join(s.dir, "charges.jsonl")
 	s.provider = psp.NewClient(provider, time.Minute, nil)
 	for name, p := range s.parts {
 		p.settings = childSettings{Part: name, Queue: queue, Provider: provider, Journal: journal, Guess: guess}

@@ -36,14 +36,14 @@ type Request struct {
 	Charge    string
 }
 
-// payment is one line of the provider's ledger: money that was paid back.
+// payment is one line of the provider's journal: money that was paid back.
 type payment struct {
 	ID        string `json:"id"`
 	Key       string `json:"key"`       // the downstream key that came with the request
 	Operation string `json:"operation"` // the request's reference
 }
 
-// A Bank keeps its own ledger of refunds. It pays twice if it is asked twice, so the ledger shows what really
+// A Bank keeps its own journal of refunds. It pays twice if it is asked twice, so the journal shows what really
 // happened. It is safe for concurrent use.
 type Bank struct {
 	mu       sync.Mutex
@@ -54,7 +54,7 @@ type Bank struct {
 	file     *os.File       // nil: in memory
 }
 
-// Open continues the ledger in the file at path. With an empty path, the ledger stays in memory.
+// Open continues the journal in the file at path. With an empty path, the journal stays in memory.
 func Open(path string) (*Bank, error) {
 	b := &Bank{byKey: map[string]payment{}, voided: map[string]bool{}, attempts: map[string]int{}}
 	if path == "" {
@@ -62,14 +62,14 @@ func Open(path string) (*Bank, error) {
 	}
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("the provider's ledger: %w", err)
+		return nil, fmt.Errorf("the provider's journal: %w", err)
 	}
 	b.file = f
 	lines := bufio.NewScanner(f)
 	for n := 1; lines.Scan(); n++ {
 		var pay payment
 		if err := json.Unmarshal(lines.Bytes(), &pay); err != nil {
-			return nil, errors.Join(fmt.Errorf("ledger %s, line %d: %w", path, n, err), f.Close())
+			return nil, errors.Join(fmt.Errorf("journal %s, line %d: %w", path, n, err), f.Close())
 		}
 		b.paid = append(b.paid, pay)
 		b.byKey[pay.Key] = pay
@@ -77,7 +77,7 @@ func Open(path string) (*Bank, error) {
 	return b, lines.Err()
 }
 
-// Close closes the ledger's file.
+// Close closes the journal's file.
 func (b *Bank) Close() error {
 	if b.file == nil {
 		return nil

@@ -21,12 +21,14 @@ import (
 const (
 	defaultTopic = "claimonce-refunds"
 	deadTopic    = defaultTopic + "-dlq"
+	group        = "refund"
 	partitions   = 6
 )
 
 // kafkaTopic opens the topic at the given brokers. Without any, it starts a broker in this process.
 func kafkaTopic(ctx context.Context, brokers string) (queue.Source, sender, string, error) {
-	addresses, where := strings.Split(brokers, ","), "the Kafka topic "+defaultTopic+" at "+brokers
+	addresses := strings.Split(brokers, ",")
+	where := "the Kafka topic " + defaultTopic + " at " + brokers
 	// Add kgo.DialTLS() or kgo.SASL(…) here if your brokers need them.
 	options := []kgo.Opt{
 		// A short session frees a killed worker's partitions sooner. Kafka's default is 45 s.
@@ -38,7 +40,8 @@ func kafkaTopic(ctx context.Context, brokers string) (queue.Source, sender, stri
 		if err != nil {
 			return nil, nil, "", err
 		}
-		addresses, where = broker.ListenAddrs(), "a Kafka topic in this process"
+		addresses = broker.ListenAddrs()
+		where = "a Kafka topic in this process"
 		options = append(options, kgo.Dialer(network.DialContext))
 	}
 	producer, err := kgo.NewClient(append(options, kgo.SeedBrokers(addresses...))...)
@@ -49,7 +52,7 @@ func kafkaTopic(ctx context.Context, brokers string) (queue.Source, sender, stri
 		return nil, nil, "", fmt.Errorf("the topics at %s: %w", strings.Join(addresses, ","), err)
 	}
 	src := kafka.Topic(defaultTopic, kafka.Config{
-		Brokers: addresses, Group: operation, DeadLetter: deadTopic, Options: options,
+		Brokers: addresses, Group: group, DeadLetter: deadTopic, Options: options,
 	})
 	return src, sendKafka(producer), where, nil
 }

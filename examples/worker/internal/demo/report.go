@@ -21,8 +21,8 @@ import (
 
 // tracker counts the consumer's events and detects the end of the run.
 type tracker struct {
-	show  *progress
-	label string // ends this run's keys; a server may hold messages of other runs
+	show    *progress
+	runName string // ends this run's keys; a server may hold messages of other runs
 
 	mu       sync.Mutex
 	counts   counts
@@ -39,9 +39,9 @@ type counts struct {
 	deliveries, runs, replayed, mismatched, deadLettered int
 }
 
-func newTracker(label string, show *progress) *tracker {
+func newTracker(runName string, show *progress) *tracker {
 	return &tracker{
-		show: show, label: label, sending: true, done: make(chan struct{}),
+		show: show, runName: runName, sending: true, done: make(chan struct{}),
 		keys: map[dedupe.Key]bool{}, unknown: map[dedupe.Key]bool{},
 		waiting: map[string]bool{}, finished: map[string]bool{},
 	}
@@ -66,7 +66,7 @@ func (t *tracker) delivery(_ context.Context, e consumer.Event) {
 		t.counts.deadLettered++
 		final = true
 	}
-	if e.Outcome != 0 && strings.HasSuffix(e.Key.ID, "-"+t.label) {
+	if e.Outcome != 0 && strings.HasSuffix(e.Key.ID, "-"+t.runName) {
 		t.keys[e.Key] = true
 	}
 	if final {
@@ -154,7 +154,7 @@ func (p *progress) set(finished int, c counts, unknown int) {
 
 func (p *progress) close() { fmt.Fprintln(p.out) }
 
-// summary compares the records with the provider's ledger.
+// summary compares the records with the provider's journal.
 type summary struct {
 	Operations    int     `json:"operations"`
 	Failed        int     `json:"failed"`
@@ -225,7 +225,7 @@ func (s summary) table(w io.Writer) {
 	row(s.Deliveries, "deliveries of messages, in all")
 	row(s.HandlerRuns, "runs of the handler")
 	row(s.Operations, "operations completed")
-	row(s.Effects, "refunds in the provider's own ledger, for these operations")
+	row(s.Effects, "refunds in the provider's own journal, for these operations")
 	row(s.DoubleEffects, "of them more than once")
 	row(s.Failed, "operations failed: declined by the provider")
 	row(s.Replayed, "deliveries answered from the stored result")
@@ -236,7 +236,7 @@ func (s summary) table(w io.Writer) {
 	_ = tw.Flush()
 	fmt.Fprintf(w, "in %.1f seconds\n", s.Seconds)
 	if s.DoubleEffects == 0 && s.Effects == s.Operations {
-		fmt.Fprintf(w, "\nEvery refund took effect once: %d completed, %d in the provider's ledger.\n",
+		fmt.Fprintf(w, "\nEvery refund took effect once: %d completed, %d in the provider's journal.\n",
 			s.Operations, s.Effects)
 	}
 }

@@ -1,5 +1,5 @@
 // Package demo drives examples/worker. It sets up a queue and a table, sends refund requests, runs the worker, and
-// compares the records with the provider's ledger.
+// compares the records with the provider's journal.
 package demo
 
 import (
@@ -25,7 +25,7 @@ import (
 func Main(build Builder) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := mainE(ctx, build, os.Args[1:], os.Stdout, os.Stderr)
+	err := parseAndRun(ctx, build, os.Args[1:], os.Stdout, os.Stderr)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		os.Exit(2)
@@ -43,8 +43,8 @@ type options struct {
 	input           string
 	workers         int
 	json, log       bool
-	label           string
-	ledger          string
+	runName         string
+	journal         string
 	fifo, sns       bool
 }
 
@@ -59,14 +59,14 @@ func (o options) validate() error {
 		return fmt.Errorf("-queue-url names an SQS queue, but -source is %q; leave one out", o.source)
 	case o.queueURL != "" && strings.HasSuffix(o.queueURL, fifoSuffix) != o.fifo:
 		return fmt.Errorf("-queue-url %s: use -fifo if and only if the name ends in %s", o.queueURL, fifoSuffix)
-	case o.ledger != "" && (o.store == "memory" || o.table == "" && !endpointSet("DYNAMODB")):
-		return errors.New("-ledger keeps the provider's refunds between runs, but the records end with this process: " +
-			"a second run would pay again; use -table or AWS_ENDPOINT_URL with it")
+	case o.journal != "" && (o.store == "memory" || o.table == "" && !endpointSet("DYNAMODB")):
+		return errors.New("-journal keeps the provider's refunds between runs, but the records end with this " +
+			"process: a second run would pay again; use -table or AWS_ENDPOINT_URL with it")
 	}
 	return nil
 }
 
-func mainE(ctx context.Context, build Builder, args []string, stdout, stderr io.Writer) error {
+func parseAndRun(ctx context.Context, build Builder, args []string, stdout, stderr io.Writer) error {
 	var o options
 	fs := flag.NewFlagSet("worker", flag.ContinueOnError)
 	fs.SetOutput(stderr)
@@ -84,9 +84,9 @@ func mainE(ctx context.Context, build Builder, args []string, stdout, stderr io.
 	fs.BoolVar(&o.sns, "sns", false, "wrap each message in an SNS envelope")
 	fs.BoolVar(&o.json, "json", false, "print the summary as one line of JSON")
 	fs.BoolVar(&o.log, "log", false, "show the worker's log instead of the progress")
-	fs.StringVar(&o.label, "run", "",
-		"`label` to append to every key; repeat a label to make every request a duplicate (default: random)")
-	fs.StringVar(&o.ledger, "ledger", "", "`file` in which the provider keeps its refunds between runs")
+	fs.StringVar(&o.runName, "run", "",
+		"`name` to append to every key; repeat a name to make every request a duplicate (default: random)")
+	fs.StringVar(&o.journal, "journal", "", "`file` in which the provider keeps its refunds between runs")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -107,24 +107,25 @@ type Env struct {
 // A Builder returns the application's settings. The demo shortens their waits, and adds its observers.
 type Builder func(Env) consumer.Config
 
-// hurry shortens all waits, so that a run takes seconds. Keep the defaults in production.
-func hurry(cfg *consumer.Config) {
-	const lease, skew = 3 * time.Second, 2 * time.Second
-	cfg.Backoff, cfg.BackoffMax = 200*time.Millisecond, time.Second
-	cfg.Ledger.Lease, cfg.Ledger.SkewMargin = lease, skew
+// shortenWaits lets a run end within seconds. Keep the defaults in production.
+func shortenWaits(cfg *consumer.Config) {
+	cfg.Backoff = 200 * time.Millisecond
+	cfg.BackoffMax = time.Second
+	cfg.Ledger.Lease = 3 * time.Second
+	cfg.Ledger.SkewMargin = 2 * time.Second
 	cfg.Ledger.AttemptBound = 5
 	cfg.Reconciling.AskTimeout = 5 * time.Second
 }
 
 func run(ctx context.Context, build Builder, o options, stdout, stderr io.Writer) (err error) {
-	if o.label == "" {
-		o.label = newLabel()
+	if o.runName == "" {
+		o.runName = newRunName()
 	}
-	reqs, err := readInput(o.input, o.label)
+	reqs, err := readInput(o.input, o.runName)
 	if err != nil {
 		return err
 	}
-	provider, err := bank.Open(o.ledger)
+	provider, err := bank.Open(o.journal)
 	if err != nil {
 		return err
 	}
@@ -134,14 +135,16 @@ func run(ctx context.Context, build Builder, o options, stdout, stderr io.Writer
 		return err
 	}
 	show := newProgress(o, stderr, len(reqs), p.where)
-	watch := newTracker(o.label, show)
+	watch := newTracker(o.runName, show)
 	env := Env{Source: p.source, Store: p.store, Bank: provider, Logger: slog.New(slog.DiscardHandler)}
 	if o.log {
 		env.Logger = slog.New(slog.NewTextHandler(stderr, nil))
 	}
 	cfg := build(env)
-	hurry(&cfg)
-	cfg.Workers, cfg.Observe, cfg.Ledger.Observe = o.workers, watch.delivery, watch.transition
+	shortenWaits(&cfg)
+	cfg.Workers = o.workers
+	cfg.Observe = watch.delivery
+	cfg.Ledger.Observe = watch.transition
 	w, err := consumer.New(cfg)
 	if err != nil {
 		return err
@@ -158,9 +161,6 @@ func run(ctx context.Context, build Builder, o options, stdout, stderr io.Writer
 	show.close()
 	return s.print(stdout, o.json)
 }
-
-// operation names the Kafka consumer group.
-const operation = "refund"
 
 // work sends the input and runs the worker until every message is acked or dead-lettered, or ctx ends.
 func work(ctx context.Context, w *consumer.Consumer, p parts, reqs []request, watch *tracker) error {
@@ -208,4 +208,5 @@ func send(ctx context.Context, p parts, reqs []request, watch *tracker) error {
 	return nil
 }
 
+// sendBatch is the most messages that SQS takes in one call.
 const sendBatch = 10

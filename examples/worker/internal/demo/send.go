@@ -21,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// A sender sends requests, and returns the ids of their messages.
 type sender = func(context.Context, []request) ([]string, error)
 
 // sendSQS sends requests as a producer would.
@@ -36,12 +37,12 @@ func sendSQS(client *awssqs.Client, url string, o options) sender {
 				e.MessageAttributes[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &v}
 			}
 			if o.sns {
-				if err := notified(&e, r); err != nil {
+				if err := wrapAsSNS(&e, r); err != nil {
 					return nil, err
 				}
 			}
 			if o.fifo {
-				ordered(&e, r)
+				putInGroup(&e, r)
 			}
 			in.Entries = append(in.Entries, e)
 		}
@@ -61,16 +62,16 @@ func sendSQS(client *awssqs.Client, url string, o options) sender {
 	}
 }
 
-// ordered puts the refunds of one charge into one group. Each message gets its own deduplication id. Otherwise SQS
+// putInGroup puts the refunds of one charge into one group. Each message gets its own deduplication id. Otherwise SQS
 // would drop the input's duplicates for five minutes.
-func ordered(e *types.SendMessageBatchRequestEntry, r request) {
-	group := cmp.Or(r.charge(), "unreadable")
-	e.MessageGroupId, e.MessageDeduplicationId = &group, aws.String(rand.Text())
+func putInGroup(e *types.SendMessageBatchRequestEntry, r request) {
+	e.MessageGroupId = aws.String(cmp.Or(r.charge(), "unreadable"))
+	e.MessageDeduplicationId = aws.String(rand.Text())
 }
 
-// notified wraps a message as SNS does without raw delivery. The attributes move into the body.
+// wrapAsSNS wraps a message as SNS does without raw delivery. The attributes move into the body.
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
-func notified(e *types.SendMessageBatchRequestEntry, r request) error {
+func wrapAsSNS(e *types.SendMessageBatchRequestEntry, r request) error {
 	type attribute struct{ Type, Value string }
 	envelope := struct {
 		Type, MessageId, TopicArn, Message string
@@ -85,7 +86,8 @@ func notified(e *types.SendMessageBatchRequestEntry, r request) error {
 		envelope.MessageAttributes[name] = attribute{"String", v}
 	}
 	body, err := json.Marshal(envelope)
-	e.MessageBody, e.MessageAttributes = aws.String(string(body)), nil
+	e.MessageBody = aws.String(string(body))
+	e.MessageAttributes = nil
 	return err
 }
 
@@ -113,8 +115,8 @@ func (r request) charge() string {
 	return body.Charge
 }
 
-// readInput reads the requests and adds the run's label to their keys.
-func readInput(path, label string) ([]request, error) {
+// readInput reads the requests and adds the run's name to their keys.
+func readInput(path, runName string) ([]request, error) {
 	data := bundled
 	if path != "" {
 		var err error
@@ -138,7 +140,7 @@ func readInput(path, label string) ([]request, error) {
 			return nil, fmt.Errorf("the input, line %d has neither body nor text", n)
 		}
 		if key, ok := r.Attributes[queue.DefaultKeyAttribute]; ok {
-			r.Attributes[queue.DefaultKeyAttribute] = key + "-" + label
+			r.Attributes[queue.DefaultKeyAttribute] = key + "-" + runName
 		}
 		if r.Attributes == nil {
 			r.Attributes = map[string]string{}

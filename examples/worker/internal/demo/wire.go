@@ -30,11 +30,11 @@ import (
 type parts struct {
 	source queue.Source
 	store  store.Store
-	send   func(context.Context, []request) (ids []string, err error)
+	send   sender
 	where  string // describes the source and the store
 }
 
-func newLabel() string { return strings.ToLower(rand.Text()[:8]) }
+func newRunName() string { return strings.ToLower(rand.Text()[:8]) }
 
 // wire picks the parts: in this process, unless a flag or the SDK's environment names a server.
 func wire(ctx context.Context, o options) (parts, error) {
@@ -43,16 +43,16 @@ func wire(ctx context.Context, o options) (parts, error) {
 	}
 	local := &embedded{}
 	p := parts{}
-	var where [2]string
+	var sourceIs, storeIs string
 	var err error
 	switch o.source {
 	case "memory":
 		p.source, p.send = memoryQueue()
-		where[0] = "messages in memory"
+		sourceIs = "messages in memory"
 	case "sqs":
-		p.source, p.send, where[0], err = sqsQueue(ctx, o, local)
+		p.source, p.send, sourceIs, err = sqsQueue(ctx, o, local)
 	case "kafka":
-		p.source, p.send, where[0], err = kafkaTopic(ctx, cmp.Or(o.brokers, os.Getenv("KAFKA_BROKERS")))
+		p.source, p.send, sourceIs, err = kafkaTopic(ctx, cmp.Or(o.brokers, os.Getenv("KAFKA_BROKERS")))
 	default:
 		err = fmt.Errorf("-source %q is not known; use sqs, kafka or memory", o.source)
 	}
@@ -61,13 +61,14 @@ func wire(ctx context.Context, o options) (parts, error) {
 	}
 	switch o.store {
 	case "memory":
-		p.store, where[1] = memstore.New(), "records in memory"
+		p.store = memstore.New()
+		storeIs = "records in memory"
 	case "dynamo":
-		p.store, where[1], err = dynamoTable(ctx, o, local)
+		p.store, storeIs, err = dynamoTable(ctx, o, local)
 	default:
 		err = fmt.Errorf("-store %q is not known; use dynamo or memory", o.store)
 	}
-	p.where = where[0] + ", " + where[1]
+	p.where = sourceIs + ", " + storeIs
 	return p, err
 }
 

@@ -11,12 +11,19 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"strings"
 )
 
 type line struct {
 	Attributes map[string]string `json:"attributes"`
 	Body       json.RawMessage   `json:"body,omitempty"`
 	Text       string            `json:"text,omitempty"`
+}
+
+func (l line) charge() string {
+	var body struct{ Charge string }
+	_ = json.Unmarshal(l.Body, &body) // Garbage has no charge.
+	return body.Charge
 }
 
 type generator struct {
@@ -76,7 +83,9 @@ func write(w *bufio.Writer) error {
 	g.add(20, "slow_")
 	g.add(980, "")
 	g.sameKeyTwoTenants(5)
-	g.rnd.Shuffle(len(g.out)-30, func(i, j int) { g.out[i+30], g.out[j+30] = g.out[j+30], g.out[i+30] })
+	const faulty = 30 // These stay at the start, so that their waits overlap with the rest of the run.
+	rest := g.out[faulty:]
+	g.rnd.Shuffle(len(rest), func(i, j int) { rest[i], rest[j] = rest[j], rest[i] })
 	g.runningDuplicates()
 	g.finishedDuplicates(60)
 	g.reusedKeys(6)
@@ -99,7 +108,8 @@ func (g *generator) sameKeyTwoTenants(n int) {
 			Attributes: map[string]string{"Idempotency-Key": a.Attributes["Idempotency-Key"]},
 			Body:       json.RawMessage(g.body(g.charge(""))),
 		}
-		a.Attributes["Tenant"], b.Attributes["Tenant"] = "acme", "globex"
+		a.Attributes["Tenant"] = "acme"
+		b.Attributes["Tenant"] = "globex"
 		g.out = append(g.out, a, b)
 	}
 }
@@ -110,7 +120,7 @@ func (g *generator) runningDuplicates() {
 	for _, l := range g.out {
 		out = append(out, l)
 		for _, kind := range []string{"ch_slow_", "ch_late_", "ch_disputed_"} {
-			if len(l.Body) > 20 && string(l.Body[11:11+len(kind)]) == kind {
+			if strings.HasPrefix(l.charge(), kind) {
 				out = append(out, l, l)
 			}
 		}
@@ -118,25 +128,17 @@ func (g *generator) runningDuplicates() {
 	g.out = out
 }
 
+// plain picks n lines whose charges the provider pays without a fault.
 func (g *generator) plain(n int) []line {
 	var found []line
 	for _, i := range g.rnd.Perm(len(g.out)) {
 		l := g.out[i]
-		// An ordinary charge is {"charge":"ch_ followed by twelve hexadecimal digits.
-		if len(found) < n && len(l.Body) > 26 && isHex(l.Body[14:26]) {
+		hasKind := strings.Count(l.charge(), "_") > 1
+		if len(found) < n && !hasKind {
 			found = append(found, l)
 		}
 	}
 	return found
-}
-
-func isHex(b []byte) bool {
-	for _, c := range b {
-		if (c < '0' || c > '9') && (c < 'a' || c > 'f') {
-			return false
-		}
-	}
-	return true
 }
 
 func (g *generator) finishedDuplicates(n int) { g.out = append(g.out, g.plain(n)...) }
@@ -157,15 +159,20 @@ func (g *generator) otherSpelling() {
 			`{"reason":"damaged","currency":"EUR","amount":4200.0,"charge":"ch_7d1f00c0ffee"}`)})
 }
 
+// garbage adds the messages that a worker must dead-letter without running them.
 func (g *generator) garbage() {
-	missing, malformed, tenantless, text := g.request(""), g.request(""), g.request(""), g.request("")
-	delete(missing.Attributes, "Idempotency-Key")
+	keyless := g.request("")
+	delete(keyless.Attributes, "Idempotency-Key")
+	malformed := g.request("")
 	malformed.Attributes["Idempotency-Key"] = "order 4711/refund"
+	tenantless := g.request("")
 	delete(tenantless.Attributes, "Tenant")
-	text.Body, text.Text = nil, "please refund order 4711, thank you"
-	cut := g.request("")
-	cut.Body, cut.Text = nil, `{"charge":"ch_0ddba11c0de5","amount":12.`
-	double := g.request("")
-	double.Body, double.Text = nil, `{"charge":"ch_0ddba11c0de6","amount":1,"amount":900,"currency":"EUR"}`
-	g.out = append(g.out, missing, malformed, tenantless, text, cut, double)
+	g.out = append(g.out, keyless, malformed, tenantless)
+	for _, text := range []string{
+		"please refund order 4711, thank you",
+		`{"charge":"ch_0ddba11c0de5","amount":12.`,
+		`{"charge":"ch_0ddba11c0de6","amount":1,"amount":900,"currency":"EUR"}`,
+	} {
+		g.out = append(g.out, line{Attributes: g.request("").Attributes, Text: text})
+	}
 }

@@ -31,8 +31,8 @@ const (
 	table     = "claimonce"
 )
 
-// A night is the workers with their queues, table and provider.
-type night struct {
+// A drill is a staged incident: the workers with their queues, their table and their provider.
+type drill struct {
 	server  *awstest.Server
 	socket  *awstest.Listener
 	client  *awssqs.Client
@@ -40,7 +40,7 @@ type night struct {
 	stop    context.CancelFunc
 	workers sync.WaitGroup
 	failed  chan error
-	trouble chan string // the keys whose part in the incident is over
+	staged  chan string // the keys whose part in the incident is over
 
 	provider *provider
 	trail    audit.Memory // A real worker uses a table.
@@ -48,15 +48,15 @@ type night struct {
 	desk     *operator.Desk
 }
 
-// begin starts the workers and waits until the incident has happened.
-func begin(ctx context.Context, p *provider) (*night, error) {
-	n := &night{server: awstest.New(), failed: make(chan error, 2), trouble: make(chan string, 100), provider: p}
-	n.desk = &operator.Desk{Trail: &n.trail, Archive: &n.trail, Queues: map[string]operator.Queue{}}
-	socket, err := n.server.Listen("127.0.0.1:0") //nolint:contextcheck // it serves until it is closed
+// startDrill starts the workers and waits until the incident has happened.
+func startDrill(ctx context.Context, p *provider) (*drill, error) {
+	d := &drill{server: awstest.New(), failed: make(chan error, 2), staged: make(chan string, 100), provider: p}
+	d.desk = &operator.Desk{Trail: &d.trail, Archive: &d.trail, Queues: map[string]operator.Queue{}}
+	socket, err := d.server.Listen("127.0.0.1:0") //nolint:contextcheck // it serves until it is closed
 	if err != nil {
 		return nil, err
 	}
-	n.socket = socket
+	d.socket = socket
 	for name, value := range map[string]string{ // for the SDK here and in the shell
 		"AWS_ENDPOINT_URL": socket.URL(), "AWS_ENDPOINT_URL_SQS": socket.URL(),
 		"AWS_ENDPOINT_URL_DYNAMODB": socket.URL(), "AWS_REGION": "us-east-1",
@@ -75,34 +75,35 @@ func begin(ctx context.Context, p *provider) (*night, error) {
 		return nil, err
 	}
 	//nolint:contextcheck // The trail works in the background until it is closed.
-	n.writer, err = audit.New(&n.trail, audit.Config{Details: true})
-	if err := errors.Join(err, n.trail.Append(ctx, healthyDay(time.Now()))); err != nil {
+	d.writer, err = audit.New(&d.trail, audit.Config{Details: true})
+	if err := errors.Join(err, d.trail.Append(ctx, healthyDay(time.Now()))); err != nil {
 		return nil, err
 	}
-	n.client = awssqs.NewFromConfig(env)
-	ctx, n.stop = context.WithCancel(ctx)
-	return n, n.stage(ctx, p)
+	d.client = awssqs.NewFromConfig(env)
+	ctx, d.stop = context.WithCancel(ctx)
+	return d, d.stage(ctx, p)
 }
 
-func (n *night) stage(ctx context.Context, p *provider) error {
-	url, err := n.work(ctx, queueName, consumer.Config{Operation: "refund", Handler: consumer.JSON(p.refund)})
-	n.refunds = url
+// stage sends the provider's orders and payouts, and waits until each has met the outage. Then the provider is back.
+func (d *drill) stage(ctx context.Context, p *provider) error {
+	url, err := d.startWorker(ctx, queueName, consumer.Config{Operation: "refund", Handler: consumer.JSON(p.refund)})
+	d.refunds = url
 	for _, id := range p.orders {
-		err = errors.Join(err, order(ctx, n.client, url, id))
+		err = errors.Join(err, order(ctx, d.client, url, id))
 	}
 	if err == nil && len(p.payouts) > 0 {
-		url, err = n.work(ctx, "payouts", consumer.Config{
+		url, err = d.startWorker(ctx, "payouts", consumer.Config{
 			Operation: "payout", Handler: consumer.JSON(p.payout), Key: consumer.KeyFunc(p.payoutKey),
 		})
 	}
 	for _, id := range p.payouts {
-		err = errors.Join(err, orderPayout(ctx, n.client, url, payouts()[id]))
+		err = errors.Join(err, orderPayout(ctx, d.client, url, payouts()[id]))
 	}
 	for seen := map[string]bool{}; err == nil && len(seen) < len(p.orders)+len(p.payouts); {
 		select {
-		case id := <-n.trouble:
+		case id := <-d.staged:
 			seen[id] = true
-		case err = <-n.failed:
+		case err = <-d.failed:
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
@@ -111,20 +112,24 @@ func (n *night) stage(ctx context.Context, p *provider) error {
 	return err
 }
 
-// work creates a queue and starts its worker with very short delays, so that the incident happens within seconds.
-func (n *night) work(ctx context.Context, name string, cfg consumer.Config) (url string, err error) {
-	if url, err = createQueue(ctx, n.client, name); err != nil {
+// startWorker creates a queue, and starts its worker. Short delays let the incident happen within seconds.
+func (d *drill) startWorker(ctx context.Context, name string, cfg consumer.Config) (url string, err error) {
+	url, err = createQueue(ctx, d.client, name)
+	if err != nil {
 		return "", err
 	}
 	cfg.Source = sqs.Queue(url, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
-	cfg.Store, cfg.Recovery, cfg.Logger = dynamo.Table(table), dedupe.AtMostOnce(), slog.New(slog.DiscardHandler)
-	cfg.Ledger = dedupe.Config{AttemptBound: 2, Lease: 3 * time.Second, Observe: n.writer.Observe}
-	cfg.Backoff, cfg.BackoffMax = 10*time.Millisecond, 10*time.Millisecond
+	cfg.Store = dynamo.Table(table)
+	cfg.Recovery = dedupe.AtMostOnce() // No finder answers, so a person must.
+	cfg.Logger = slog.New(slog.DiscardHandler)
+	cfg.Ledger = dedupe.Config{AttemptBound: 2, Lease: 3 * time.Second, Observe: d.writer.Observe}
+	cfg.Backoff = 10 * time.Millisecond
+	cfg.BackoffMax = cfg.Backoff
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
 		if e.Disposition != queue.Nacked || getsNoAnswer(e.Key.ID) {
 			select {
-			case n.trouble <- e.Key.ID:
-			default: // it is known
+			case d.staged <- e.Key.ID:
+			default: // The channel is full only after the staging, when nobody reads it.
 			}
 		}
 	}
@@ -132,19 +137,20 @@ func (n *night) work(ctx context.Context, name string, cfg consumer.Config) (url
 	if err != nil {
 		return "", err
 	}
-	n.desk.Ledger, n.desk.Queues[cfg.Operation] = w.Ledger(), operatorsqs.Queue{Client: n.client, URL: url}
-	n.workers.Go(func() {
+	d.desk.Ledger = w.Ledger()
+	d.desk.Queues[cfg.Operation] = operatorsqs.Queue{Client: d.client, URL: url}
+	d.workers.Go(func() {
 		if err := w.Run(ctx); err != nil {
-			n.failed <- err
+			d.failed <- err
 		}
 	})
 	return url, nil
 }
 
-// quiet waits, for a limited time, until the queue is empty.
-func (n *night) quiet(most time.Duration) {
-	end := time.After(most)
-	for len(n.server.Messages(queueName)) > 0 {
+// awaitEmptyQueue gives the worker time for what the person has redriven or allowed.
+func (d *drill) awaitEmptyQueue(timeout time.Duration) {
+	end := time.After(timeout)
+	for len(d.server.Messages(queueName)) > 0 {
 		select {
 		case <-end:
 			return
@@ -153,16 +159,17 @@ func (n *night) quiet(most time.Duration) {
 	}
 }
 
-func (n *night) end(ctx context.Context) error {
-	n.stop()
-	n.workers.Wait()
-	close(n.failed)
-	return errors.Join(<-n.failed, <-n.failed, n.writer.Close(context.WithoutCancel(ctx)), n.socket.Close())
+func (d *drill) end(ctx context.Context) error {
+	d.stop()
+	d.workers.Wait()
+	close(d.failed)
+	return errors.Join(<-d.failed, <-d.failed, d.writer.Close(context.WithoutCancel(ctx)), d.socket.Close())
 }
 
 // healthyDay invents the audit trail of the day before the incident, so that the console has work to show.
 // These refunds have no records, and a label on their own pages says so.
 func healthyDay(now time.Time) (entries []audit.Entry) {
+	const declinedPercent, retriedPercent = 3, 6
 	dice := rand.New(rand.NewPCG(1, 2))
 	for n, ago := 4001, 24*time.Hour; ago > time.Minute; n++ {
 		key := dedupe.Key{Operation: "refund", ID: fmt.Sprint("order-", n)}
@@ -172,11 +179,12 @@ func healthyDay(now time.Time) (entries []audit.Entry) {
 			Duration: time.Duration(120+dice.IntN(700)) * time.Millisecond,
 		}
 		switch luck := dice.IntN(100); {
-		case luck < 3:
+		case luck < declinedPercent:
 			entries = append(entries, attempt(e, "fail", "failed", "declined", "the card has expired")...)
-		case luck < 9:
+		case luck < declinedPercent+retriedPercent:
 			entries = append(entries, attempt(e, "release", "retryable", "not_begun", "429 Too Many Requests")...)
-			e.Time, e.To = e.Time.Add(5*time.Second), "retryable"
+			e.Time = e.Time.Add(5 * time.Second)
+			e.To = "retryable"
 			fallthrough
 		default:
 			entries = append(entries, attempt(e, "complete", "completed", "finished", "")...)
@@ -189,10 +197,19 @@ func healthyDay(now time.Time) (entries []audit.Entry) {
 
 // attempt returns the claim and the outcome of one attempt. e has the time, and the state before it in To.
 func attempt(e audit.Entry, event, state, stepState, failure string) []audit.Entry {
-	claim, end := e, e
-	claim.Event, claim.From, claim.To, claim.Duration = "claim", e.To, "in_progress", 0
+	claim := e
+	claim.Event = "claim"
+	claim.From = e.To
+	claim.To = "in_progress"
+	claim.Duration = 0
 	claim.Labels = map[string]string{"amount": e.Labels["amount"], "note": "invented for the drill, without a record"}
-	end.Event, end.From, end.To, end.Failure, end.Time = event, claim.To, state, failure, e.Time.Add(e.Duration)
+
+	end := e
+	end.Event = event
+	end.From = claim.To
+	end.To = state
+	end.Failure = failure
+	end.Time = e.Time.Add(e.Duration)
 	end.Steps = []audit.Step{{Name: "pay-back", Began: e.Time.Add(8 * time.Millisecond), State: stepState}}
 	return []audit.Entry{claim, end}
 }
