@@ -40,7 +40,7 @@ func (c *Config) checkParts(ctx context.Context) []error {
 	checks := []func(context.Context) error{
 		nil, nil,
 		func(ctx context.Context) error { return engine.CheckSetup(ctx, c.Ledger.Sender) },
-		func(ctx context.Context) error { return engine.CheckSetup(ctx, c.Ledger.Results) },
+		func(ctx context.Context) error { return engine.CheckSetup(ctx, engine.KeeperOf(c.Ledger.Results)) },
 	}
 	if c.Source != nil {
 		checks[0] = c.Source.Describe().Check

@@ -101,7 +101,7 @@ func newRoute(cfg Config) (*route, error) {
 		r.ledger = r.ledger.ForCall(cfg.Operation)
 	}
 	// operationProblems has reported a wrong recovery, and finders without a source.
-	r.ledger, _ = r.ledger.With(cfg.Recovery)
+	r.ledger, _ = r.ledger.With(engine.PlanOf(cfg.Recovery))
 	if r.ledger != nil && r.ledger.Config().Plan.Finders != nil && cfg.Ledger.Source != "" {
 		var err error
 		r.reconciler, err = r.newRunner()
@@ -116,7 +116,7 @@ func (r *route) buildLedger() error {
 	if err != nil {
 		return err
 	}
-	l := (*engine.Ledger)(ledger)
+	l := engine.LedgerOf(ledger)
 	r.cfg.Ledger.Lease, r.tuning = l.Rules().Lease, l.Tuning() // with their defaults
 	// A stop must not wait for the ledger or the reconciler longer than for the handlers.
 	r.tuning.OutcomeTimeout = r.tuning.StopTimeout
@@ -126,7 +126,7 @@ func (r *route) buildLedger() error {
 }
 
 func (r *route) newRunner() (*reconcile.Runner, error) {
-	return reconcile.New((*dedupe.Ledger)(r.ledger), r.cfg.Operation, r.cfg.Recovery, r.cfg.Reconciling)
+	return reconcile.New(engine.As[dedupe.Ledger](r.ledger), r.cfg.Operation, r.cfg.Recovery, r.cfg.Reconciling)
 }
 
 // buildRoutes fills in routes and unrouted. Its error names every wrong setting of an operation.

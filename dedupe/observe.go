@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -79,42 +79,41 @@ func Observers(all ...func(context.Context, Observation)) func(context.Context, 
 	}
 }
 
-// An Outcome is the answer to a claim or another event. It is a uint8, and 0 means none.
-// Its String method gives the name that logs use, such as "claimed" for [OutcomeClaimed].
-type Outcome = rules.Outcome
+// An Outcome is the answer to a claim or another event. 0 means none. See [outcome.Outcome] for its methods.
+type Outcome = outcome.Outcome
 
-// The outcomes. A claim has one of the first seven.
+// The outcomes. A claim has one of the first seven, or OutcomeRefused.
 const (
-	OutcomeClaimed   = rules.OutcomeClaimed   // the caller owns the operation and is to run it
-	OutcomeReplay    = rules.OutcomeReplay    // completed: answer from the stored result
-	OutcomeFailed    = rules.OutcomeFailed    // failed: answer from the stored failure
-	OutcomeBusy      = rules.OutcomeBusy      // another owner is presumed alive
-	OutcomePending   = rules.OutcomePending   // unknown: to be reconciled
-	OutcomeExhausted = rules.OutcomeExhausted // out of attempts: dead-letter it; operators see it listed
-	OutcomeMismatch  = rules.OutcomeMismatch  // same key, other request or role: refused for good
-	OutcomeApplied   = rules.OutcomeApplied   // the event was recorded
-	OutcomeRepeated  = rules.OutcomeRepeated  // it had been recorded before; nothing to do
-	OutcomeLost      = rules.OutcomeLost      // the record is not the caller's (any more)
-	OutcomeRefused   = rules.OutcomeRefused   // the record's state does not allow it
+	OutcomeClaimed   = outcome.Claimed   // the caller owns the operation and is to run it
+	OutcomeReplay    = outcome.Replay    // completed: answer from the stored result
+	OutcomeFailed    = outcome.Failed    // failed: answer from the stored failure
+	OutcomeBusy      = outcome.Busy      // another owner is presumed alive
+	OutcomePending   = outcome.Pending   // unknown: to be reconciled
+	OutcomeExhausted = outcome.Exhausted // out of attempts: dead-letter it; operators see it listed
+	OutcomeMismatch  = outcome.Mismatch  // same key, other request or role: refused for good
+	OutcomeApplied   = outcome.Applied   // the event was recorded
+	OutcomeRepeated  = outcome.Repeated  // it had been recorded before; nothing to do
+	OutcomeLost      = outcome.Lost      // the record is not the caller's (any more)
+	OutcomeRefused   = outcome.Refused   // the record's state does not allow it
 )
 
-// A Note reports incidents, in addition to the outcome. It is a uint8 of bit flags, and 0 means none.
+// A Note reports incidents, in addition to the outcome. 0 means none.
 // Test for an incident with note&NoteAbandoned != 0.
-type Note = rules.Note
+type Note = outcome.Note
 
 // Notes are bit flags.
 const (
 	// NoteAbandoned means that a lease expired without an outcome.
-	NoteAbandoned = rules.NoteAbandoned
+	NoteAbandoned = outcome.NoteAbandoned
 	// NoteContradicted means that the owner's late outcome differs from how the record was resolved.
-	NoteContradicted = rules.NoteContradicted
+	NoteContradicted = outcome.NoteContradicted
 	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
-	NoteEffectByLostOwner = rules.NoteEffectByLostOwner
+	NoteEffectByLostOwner = outcome.NoteEffectByLostOwner
 	// NoteNothingBegun means that a handler completed without a step, although its recovery protects only steps.
 	// It is not reported once the operation has completed with a step in this process.
-	NoteNothingBegun = rules.NoteNothingBegun
-	// NoteForsaken means that no message came to run a retryable operation again.
-	NoteForsaken = rules.NoteForsaken
+	NoteNothingBegun = outcome.NoteNothingBegun
+	// NoteNeverRedelivered means that no message came to run a retryable operation again.
+	NoteNeverRedelivered = outcome.NoteNeverRedelivered
 	// NoteLongRefused means that an operation has joined the attention list, because it was refused for four hours.
-	NoteLongRefused = rules.NoteLongRefused
+	NoteLongRefused = outcome.NoteLongRefused
 )

@@ -9,9 +9,11 @@ import (
 )
 
 // An Operation is a handler's view of its claim. It is safe for concurrent use until the handler returns.
-type Operation operation
+type Operation struct{ operationFront }
 
-func (op *Operation) engine() *engine.Operation { return (*engine.Operation)(op) }
+type operationFront = engine.Front[*engine.Operation]
+
+func (op *Operation) engine() *engine.Operation { return engine.OperationOf(op) }
 
 // Key is the operation's key. Store it with your business record, to recognise duplicates after the window has ended.
 func (op *Operation) Key() Key { return op.engine().Key() }

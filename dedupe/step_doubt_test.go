@@ -324,7 +324,7 @@ func TestSameKeyFinderRepeatsNothingAfterAVoid(t *testing.T) {
 
 // reconcile lets the finders answer once, without a delivery.
 func (w *world) reconcile() error {
-	l, err := ledgertest.Engine(w.ledger).With(w.recovery)
+	l, err := ledgertest.Engine(w.ledger).With(engine.PlanOf(w.recovery))
 	if err == nil && !engine.PlanOf(w.recovery).Finders.AskIfDue(w.t.Context(), l, w.record()) {
 		err = errors.New("the finders did not answer")
 	}

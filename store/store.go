@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // A Store keeps records. It is a compare-and-swap register for each key; the rules are in the ledger.
@@ -87,7 +85,7 @@ type Transaction interface {
 // Errors that a store wraps. Match them with [errors.Is].
 var (
 	// ErrSetup ("set-up cannot work"): a person must fix something, such as a missing table, queue or permission.
-	ErrSetup = sentinel.ErrSetup
+	ErrSetup = errors.New("set-up cannot work")
 	// ErrConflict: [Store.Swap] did not find the expected record.
 	ErrConflict = errors.New("record is not as expected")
 	// ErrTooLarge: the store can never hold this record. A retry cannot help.

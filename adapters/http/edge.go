@@ -65,11 +65,11 @@ func New(store store.Store, cfg Config) (*Edge, error) {
 	if err = errors.Join(append(problems, cfg.Webhook.problems(), err)...); err != nil {
 		return nil, fmt.Errorf("edge: cannot be built: %w", err)
 	}
-	return &Edge{cfg: cfg, ledger: (*engine.Ledger)(ledger)}, nil
+	return &Edge{cfg: cfg, ledger: engine.LedgerOf(ledger)}, nil
 }
 
 // Ledger returns the edge's ledger, for a reconciler or an operator.
-func (e *Edge) Ledger() *dedupe.Ledger { return (*dedupe.Ledger)(e.ledger) }
+func (e *Edge) Ledger() *dedupe.Ledger { return engine.As[dedupe.Ledger](e.ledger) }
 
 // A route is one protected operation.
 type route struct {
@@ -84,7 +84,7 @@ type route struct {
 
 // route panics on a bad name or recovery, as http.ServeMux does on a bad pattern.
 func (e *Edge) route(operation string, recovery dedupe.Recovery, status int) *route {
-	ledger, err := e.ledger.With(recovery)
+	ledger, err := e.ledger.With(engine.PlanOf(recovery))
 	if err = errors.Join(err, e.ledger.ValidateKey(dedupe.Key{Operation: operation, ID: "any"})); err != nil {
 		panic(fmt.Errorf("edge: route %q: %w", operation, err))
 	}

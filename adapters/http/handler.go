@@ -53,7 +53,7 @@ func (e *Edge) Once(operation string, recovery dedupe.Recovery, h http.Handler) 
 			req, err = e.ledger.EdgeRequest(x.key, method, canonicalTarget(x.r.URL), nil)
 		}
 		return req, func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
-			return x.call(ctx, (*dedupe.Operation)(op), h, body)
+			return x.call(ctx, engine.As[dedupe.Operation](op), h, body)
 		}, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -86,7 +86,7 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 	}
 	res := x.response.result()
 	if x.cfg.Webhook != nil {
-		if m.Outcome == httpstatus.Declined && x.unprotected((*engine.Operation)(op)) {
+		if m.Outcome == httpstatus.Declined && x.unprotected(engine.OperationOf(op)) {
 			x.logError(ctx, "a webhook's handler refused its event under AtMostOnce, so a person must decide; "+
 				"put its effect into a dedupe.Step, and answer 425 to refuse an event before that step",
 				"status", res.Status)
@@ -190,7 +190,7 @@ func JSON[T, R any](
 			return req, refuse, err
 		}
 		return req, func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
-			value, err := f(context.WithValue(ctx, requestKey{}, x.r), (*dedupe.Operation)(op), v)
+			value, err := f(context.WithValue(ctx, requestKey{}, x.r), engine.As[dedupe.Operation](op), v)
 			if err != nil {
 				return x.failed(ctx, err)
 			}

@@ -87,7 +87,7 @@ func (a *app) connect(ctx context.Context) (err error) {
 	return err
 }
 
-func (a *app) now() time.Time { return (*engine.Ledger)(a.desk.Ledger).Now() }
+func (a *app) now() time.Time { return engine.LedgerOf(a.desk.Ledger).Now() }
 
 // openDynamoDB makes no call to DynamoDB.
 func (a *app) openDynamoDB(ctx context.Context) (backend, error) {

@@ -201,7 +201,7 @@ func (e *exporter) fill(ctx context.Context, file *partialFile) error {
 	return err
 }
 
-func (e *exporter) ledger() *engine.Ledger { return (*engine.Ledger)(e.desk.Ledger) }
+func (e *exporter) ledger() *engine.Ledger { return engine.LedgerOf(e.desk.Ledger) }
 
 // noteDamaged counts an unreadable item, unless its id shows that it is no record of this scope.
 func (e *exporter) noteDamaged(id string, cause error) {

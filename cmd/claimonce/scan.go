@@ -135,7 +135,7 @@ func (a *app) purgeTable(ctx context.Context, s scanFlags, dryRun bool) error {
 	read, deleted := 0, 0
 	err := a.scan(ctx, s.from, func(at string) (string, int, error) {
 		page, err := a.store.Purge(ctx, store.Purge{
-			Page: at, ExpiredBy: (*engine.Ledger)(a.desk.Ledger).Rules().AbsenceTime(a.now()), DryRun: dryRun,
+			Page: at, ExpiredBy: engine.LedgerOf(a.desk.Ledger).Rules().AbsenceTime(a.now()), DryRun: dryRun,
 			Wait: func(ctx context.Context) error { return pace(ctx, s.rate) },
 		})
 		read, deleted = read+page.Read, deleted+page.Deleted

@@ -227,7 +227,7 @@ func recoveryOf(operation string, cfg consumer.Config) dedupe.Recovery {
 // It skips the back-off, whose jitter would make two runs of a test differ.
 func (w *Worker) passTime(ctx context.Context, last *process, rec store.Record) error {
 	if rec.State == store.StateInProgress {
-		margin := (*engine.Ledger)(last.consumer.Ledger()).Rules().SkewMargin
+		margin := engine.LedgerOf(last.consumer.Ledger()).Rules().SkewMargin
 		return age(ctx, w.records, rec, rec.LockedUntil.Add(margin))
 	}
 	for rec.State == store.StateUnknown {

@@ -26,7 +26,7 @@ func Stage(
 	ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing,
 	swap func(expect store.Expect, next store.Record) (store.Record, error),
 ) error {
-	l := (*engine.Ledger)(ledger)
+	l := engine.LedgerOf(ledger)
 	claim, err := claimFor(l, key, messages)
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func claimFor(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (rul
 // It sends only committed messages, so it is safe after a rollback or a COMMIT without an answer.
 // It costs one read, one call of the Sender and one write. After an error, a [Relay] sends the messages.
 func Flush(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) error {
-	ledger := (*engine.Ledger)(l)
+	ledger := engine.LedgerOf(l)
 	rec, err := ledger.Load(ctx, key)
 	if err == nil {
 		_, err = ledger.Dispatch(ctx, rec, false)

@@ -33,16 +33,16 @@ type Relay struct {
 // NewRelay builds a relay for the operations whose messages the ledger's Sender can send.
 // Name at least one, because other services with other brokers may share the table. Its error lists every problem.
 func NewRelay(l *dedupe.Ledger, operations ...string) (*Relay, error) {
-	_, lists := (*engine.Ledger)(l).Store().(store.Lister)
+	_, lists := engine.LedgerOf(l).Store().(store.Lister)
 	var problems setting.Problems
-	problems.If(!lists, "the store %T cannot list its records", (*engine.Ledger)(l).Store())
-	problems.If((*engine.Ledger)(l).Config().Sender == nil, "the ledger has no Sender; set it in its Config")
+	problems.If(!lists, "the store %T cannot list its records", engine.LedgerOf(l).Store())
+	problems.If(engine.LedgerOf(l).Config().Sender == nil, "the ledger has no Sender; set it in its Config")
 	problems.If(len(operations) == 0, "no operation is given; name the operations whose messages to send")
 	if err := errors.Join(problems...); err != nil {
 		return nil, fmt.Errorf("outbox: the relay cannot be built: %w", err)
 	}
 	return &Relay{
-		ledger: (*engine.Ledger)(l), operations: slices.Clone(operations), tries: tries{last: map[dedupe.Key]*try{}},
+		ledger: engine.LedgerOf(l), operations: slices.Clone(operations), tries: tries{last: map[dedupe.Key]*try{}},
 	}, nil
 }
 

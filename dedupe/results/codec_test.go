@@ -123,7 +123,7 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 func TestFaultyKeeperStoresNothingInClear(t *testing.T) {
 	t.Parallel()
 	cfg := (&postOffice{}).Config()
-	cfg.Results = struct{ engine.Keeper }{}
+	cfg.Results = engine.As[dedupe.Keeper, engine.Keeper](struct{ engine.Keeper }{})
 	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, l, dedupe.Result{Body: []byte("secret")}, func(*dedupe.Operation) {})
 	if rec.Result.Omitted != store.OmittedNotKept || rec.Result.Body != nil {

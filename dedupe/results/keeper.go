@@ -37,11 +37,11 @@ type keeping struct {
 }
 
 // New checks the settings and returns a Keeper.
-func New(cfg Config) (dedupe.Keeper, error) {
+func New(cfg Config) (*dedupe.Keeper, error) {
 	if cfg.Codec != nil && !usableCodecName(cfg.Codec) {
 		return nil, errors.New("results: Codec.Name must be 1 to 32 characters of a-z 0-9 _ - and not gzip")
 	}
-	return &keeping{cfg: cfg}, nil
+	return engine.As[dedupe.Keeper, engine.Keeper](&keeping{cfg: cfg}), nil
 }
 
 // Keep implements [engine.Keeper].
@@ -113,13 +113,13 @@ func (k *keeping) regenerate(ctx context.Context, rec store.Record) (res dedupe.
 // Replay sets what duplicates of the operation get. It is for handlers that do not return a [dedupe.Result].
 // Call it before the handler returns, and outside steps: a later attempt skips a finished step.
 func Replay(op *dedupe.Operation, r store.Replay) {
-	(*engine.Operation)(op).Restrict(func(res *dedupe.Result) { res.Replay = r })
+	engine.OperationOf(op).Restrict(func(res *dedupe.Result) { res.Replay = r })
 }
 
 // ValidUntil sets when the operation's result expires. Later duplicates get a regenerated result, or no body.
 // Call it before the handler returns, and outside steps: a later attempt skips a finished step.
 func ValidUntil(op *dedupe.Operation, t time.Time) {
-	(*engine.Operation)(op).Restrict(func(res *dedupe.Result) { res.ValidUntil = t })
+	engine.OperationOf(op).Restrict(func(res *dedupe.Result) { res.ValidUntil = t })
 }
 
 const (

@@ -31,12 +31,12 @@ func resolve(ctx context.Context, l *dedupe.Ledger, seen store.Record, e rules.R
 	e.NewOwner = rand.Text()
 	err := errAnonymous
 	if e.Operator != "" && e.Reason != "" {
-		e.Result, err = keepAnswer(ctx, (*engine.Ledger)(l), seen, e.NewOwner, e.Result)
+		e.Result, err = keepAnswer(ctx, engine.LedgerOf(l), seen, e.NewOwner, e.Result)
 	}
 	if err != nil {
 		return store.Record{}, &engine.Error{Op: e.Name(), Key: seen.Key, Err: err}
 	}
-	return (*engine.Ledger)(l).Apply(ctx, seen, e)
+	return engine.LedgerOf(l).Apply(ctx, seen, e)
 }
 
 // Override allows a retry, or forgets, dismisses, corrects or imports a record. It costs one write.
@@ -50,12 +50,12 @@ func Override(ctx context.Context, l *dedupe.Ledger, seen store.Record, o rules.
 	case o.Operator == "" || o.Reason == "":
 		err = errAnonymous
 	case o.Action == rules.ActionCorrect && o.Result != nil:
-		o.Result, err = keepCorrection(ctx, (*engine.Ledger)(l), seen, o)
+		o.Result, err = keepCorrection(ctx, engine.LedgerOf(l), seen, o)
 	}
 	if err != nil {
 		return store.Record{}, &engine.Error{Op: o.Name(), Key: seen.Key, Err: err}
 	}
-	return (*engine.Ledger)(l).Apply(ctx, seen, o)
+	return engine.LedgerOf(l).Apply(ctx, seen, o)
 }
 
 // Preview returns the record that a [rules.Resolve] or a [rules.Override] would write now, or the rules' refusal.
@@ -64,7 +64,7 @@ func Preview(l *dedupe.Ledger, seen store.Record, ev rules.Event) (store.Record,
 	if err := seen.Validate(); err != nil {
 		return seen, &engine.Error{Op: ev.Name(), Key: seen.Key, Err: err}
 	}
-	d := (*engine.Ledger)(l).Rules().Step(&seen, ev, (*engine.Ledger)(l).Now())
+	d := engine.LedgerOf(l).Rules().Step(&seen, ev, engine.LedgerOf(l).Now())
 	if err := d.Refusal(); err != nil {
 		return seen, &engine.Error{Op: ev.Name(), Key: seen.Key, Err: err}
 	}
@@ -102,12 +102,12 @@ func keepCorrection(
 
 // KeeperOf returns the ledger's Keeper, or one that only compresses. Use it only to read: a decision must not store a
 // format that the workers cannot read.
-func KeeperOf(l *engine.Ledger) dedupe.Keeper {
-	k := l.Config().Results
-	if k == nil {
-		k, _ = results.New(results.Config{}) // Only a Codec can be wrong.
+func KeeperOf(l *engine.Ledger) engine.Keeper {
+	if own := l.Config().Results; own != nil {
+		return own
 	}
-	return k
+	compressing, _ := results.New(results.Config{}) // Only a Codec can be wrong.
+	return engine.KeeperOf(compressing)
 }
 
 // The consequences of decisions, as sentences. Advice and previews use the same words.

@@ -60,10 +60,10 @@ func Write(
 		return rec, err
 	}
 	if e, ok := ev.(rules.Resolve); ok {
-		rec, err = resolve(ctx, (*dedupe.Ledger)(ledger), rec, e)
+		rec, err = resolve(ctx, engine.As[dedupe.Ledger](ledger), rec, e)
 	} else {
 		o, _ := ev.(rules.Override)
-		rec, err = Override(ctx, (*dedupe.Ledger)(ledger), rec, o)
+		rec, err = Override(ctx, engine.As[dedupe.Ledger](ledger), rec, o)
 	}
 	return rec, cmp.Or(err, unaudited)
 }

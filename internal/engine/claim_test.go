@@ -44,7 +44,7 @@ func TestCallsPerClaim(t *testing.T) {
 		calls("busy", 0, 1)
 		wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
 		calls("mismatch", 0, 1)
-		_, _ = step(t.Context(), (*dedupe.Operation)(a.Operation), "charge", errNotNow)
+		_, _ = step(t.Context(), engine.As[dedupe.Operation](a.Operation), "charge", errNotNow)
 		calls("mark", 0, 1)
 		ledgertest.Run(t.Context(), a.Operation, returning(dedupe.NotCommitted(errors.New("no"))))
 		calls("release that exhausts", 0, 1)

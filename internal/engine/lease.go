@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/rules"
 )
@@ -50,9 +51,9 @@ func (t *trust) cause() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.lost {
-		return ErrLeaseLost
+		return outcome.ErrLeaseLost
 	}
-	return ErrLeaseExpired
+	return outcome.ErrLeaseExpired
 }
 
 // extendLease writes a Begin or a Renew. The caller holds the write lock.
@@ -65,11 +66,11 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	switch {
 	case err != nil:
 		return err
-	case w.Outcome == rules.OutcomeRefused:
+	case w.Outcome == outcome.Refused:
 		return &misuseError{w.Why}
-	case w.Outcome != rules.OutcomeApplied:
+	case w.Outcome != outcome.Applied:
 		op.trust.lose()
-		return ErrLeaseLost
+		return outcome.ErrLeaseLost
 	case w.Write:
 		op.rec, op.ends, op.wroteAt = w.Next, nil, started
 		op.trust.extend(started, op.ledger.cfg.Lease-op.ledger.cfg.OwnerMargin)
@@ -106,12 +107,11 @@ var errHeartbeatStopped = errors.New("the heartbeat has stopped")
 
 // A heartbeat renews the lease of one run, and interrupts the handler when the trust ends.
 type heartbeat struct {
-	op      *Operation
-	ctx     context.Context //nolint:containedctx // the handler's, for its values
-	cancel  context.CancelCauseFunc
-	first   *time.Timer
-	abandon <-chan struct{}
-	logged  error
+	op     *Operation
+	ctx    context.Context //nolint:containedctx // the handler's, for its values
+	cancel context.CancelCauseFunc
+	first  *time.Timer
+	logged error
 
 	mu      sync.Mutex
 	stopped bool
@@ -120,10 +120,8 @@ type heartbeat struct {
 }
 
 // startHeartbeat starts no goroutine yet, because most handlers return before the first renewal is due.
-func (op *Operation) startHeartbeat(
-	ctx context.Context, cancel context.CancelCauseFunc, abandon <-chan struct{},
-) *heartbeat {
-	h := &heartbeat{op: op, ctx: ctx, cancel: cancel, abandon: abandon}
+func (op *Operation) startHeartbeat(ctx context.Context, cancel context.CancelCauseFunc) *heartbeat {
+	h := &heartbeat{op: op, ctx: ctx, cancel: cancel}
 	//nolint:contextcheck // h holds ctx.
 	h.first = time.AfterFunc(h.withinTrust(op.ledger.cfg.RenewEvery-time.Since(op.wroteAt)), h.run)
 	return h
@@ -143,12 +141,12 @@ func (h *heartbeat) run() {
 	h.mu.Unlock()
 	defer close(h.ended)
 	every := h.op.ledger.cfg.RenewEvery
-	for !isClosed(h.abandon) {
+	for {
 		began := time.Now()
 		// A step that returns waits for this renewal, so it must not outlast a function's invocation.
 		err := h.op.renew(ctx, retry.BeforeEnd(ctx, h.withinTrust(every)))
-		if errors.Is(err, ErrLeaseLost) {
-			h.interrupt(ErrLeaseLost)
+		if errors.Is(err, outcome.ErrLeaseLost) {
+			h.interrupt(outcome.ErrLeaseLost)
 			return
 		}
 		wait := max(every-time.Since(began), 0) // A lease counts from the start of its write, however slow the answer.
@@ -158,9 +156,6 @@ func (h *heartbeat) run() {
 		if !retry.Sleep(ctx, h.withinTrust(wait)) {
 			return
 		}
-	}
-	if retry.Sleep(ctx, h.op.trust.left()) {
-		h.interrupt(h.op.trust.cause())
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
@@ -114,7 +115,7 @@ type Handler func(ctx context.Context, op *Operation) (store.Result, error)
 // Run is [Operation.Start], [Operation.Call] and [Operation.Finish] for callers that supervise nothing.
 // The handler gets its own goroutine, so that Run returns even after runtime.Goexit.
 func (op *Operation) Run(ctx context.Context, handler Handler) (r Report) {
-	if handlerCtx, _ := op.Start(ctx, nil); handlerCtx != nil {
+	if handlerCtx, _ := op.Start(ctx); handlerCtx != nil {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -128,24 +129,27 @@ func (op *Operation) Run(ctx context.Context, handler Handler) (r Report) {
 
 // Start begins to renew the lease. It returns the handler's context and the function that ends it.
 // Call it once, soon after the claim, and always follow it with Finish.
-// A test closes abandon to end the renewals, as the death of the process would.
 //
 // If ctx or the lease has already ended, Start returns nil. The handler must not run then, and no attempt is counted.
-func (op *Operation) Start(ctx context.Context, abandon <-chan struct{}) (context.Context, context.CancelCauseFunc) {
+func (op *Operation) Start(ctx context.Context) (context.Context, context.CancelCauseFunc) {
 	if err := op.checkStart(ctx); err != nil {
 		op.err = &neverStartedError{err}
 		return nil, nil
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	op.beat = op.startHeartbeat(ctx, cancel, abandon)
+	op.beat = op.startHeartbeat(ctx, cancel)
 	return ctx, cancel
 }
+
+// StopRenewing lets a test end a started run as the death of its process would: the lease runs out, and no outcome is
+// recorded. It takes the place of Finish.
+func (op *Operation) StopRenewing() { op.beat.stop() }
 
 // Call runs the handler on this goroutine. A panic or runtime.Goexit counts as the handler's error.
 func (op *Operation) Call(ctx context.Context, handler Handler) {
 	defer func() {
 		if v := recover(); v != nil {
-			op.err = &PanicError{Value: v, Stack: debug.Stack()}
+			op.err = &outcome.PanicError{Value: v, Stack: debug.Stack()}
 		}
 	}()
 	op.err = errGoexit // This stays if the handler neither returns nor panics.
@@ -197,7 +201,7 @@ func (op *Operation) Finish(ctx context.Context, c Conditions, r *Report) {
 		op.finishResult(ctx, res) // A large result may take a while, so the heartbeat is still running.
 	case c.TimedOut != nil:
 		err = afterTimeout(err, c.TimedOut)
-	case c.Revoked || errors.Is(context.Cause(op.beat.ctx), ErrDraining):
+	case c.Revoked || errors.Is(context.Cause(op.beat.ctx), outcome.ErrDraining):
 		err = &interruptedError{err}
 	}
 	if v, _ := classify(err); v == verdictPermanent && res.Status != 0 {
@@ -213,7 +217,7 @@ func (op *Operation) Finish(ctx context.Context, c Conditions, r *Report) {
 func (op *Operation) checkStart(ctx context.Context) error {
 	switch {
 	case op.trust.left() == 0:
-		return ErrLeaseExpired
+		return outcome.ErrLeaseExpired
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	}
@@ -221,18 +225,9 @@ func (op *Operation) checkStart(ctx context.Context) error {
 	// and others may see it end while this owner still trusts it. So write it again.
 	off := op.ledger.Now().Sub(op.rec.ClaimedAt) - time.Since(op.claimedAt)
 	if off.Abs() > op.ledger.cfg.SkewMargin && !op.renewOnce(ctx) {
-		return ErrLeaseExpired
+		return outcome.ErrLeaseExpired
 	}
 	return nil
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // A writeLock is a mutex whose wait a context can end. It allocates only when somebody has to wait.

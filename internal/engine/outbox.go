@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/internal/rules"
@@ -139,7 +140,7 @@ func cloneMessage(o store.Outgoing) store.Outgoing {
 // Dispatch sends the unsent messages of a completed operation, marks them as sent, and returns the new record.
 // replayed says that the caller is not the run that made the messages. It then sends them one by one, to learn which
 // of them fail.
-// After an error, the next duplicate or a reconciler sends them again. [ErrNoResult] means that they are lost.
+// After an error, the next duplicate or a reconciler sends them again. [outcome.ErrNoResult] means that they are lost.
 func (l *Ledger) Dispatch(ctx context.Context, rec store.Record, replayed bool) (store.Record, error) {
 	if !rec.Undispatched() {
 		return rec, nil
@@ -186,7 +187,7 @@ func (l *Ledger) decodedMessages(ctx context.Context, rec store.Record) ([]store
 	switch {
 	case len(messages) != rec.Outgoing:
 		return nil, fmt.Errorf("%w: only %d of %d messages are stored: send them by hand, then dismiss the record",
-			ErrNoResult, len(messages), rec.Outgoing)
+			outcome.ErrNoResult, len(messages), rec.Outgoing)
 	case l.cfg.Sender == nil:
 		return nil, fmt.Errorf("%w: the operation has messages to send: set the ledger's Config.Sender", store.ErrSetup)
 	}
@@ -289,7 +290,7 @@ func (l *Ledger) Relay(ctx context.Context, rec store.Record, courier Courier) (
 	if err != nil {
 		return false, &Error{Op: ev.Name(), Key: rec.Key, Err: err}
 	}
-	return w.Outcome == rules.OutcomeRepeated, nil
+	return w.Outcome == outcome.Repeated, nil
 }
 
 // A sendError stands for a Sender's error, and is safe to log however it is wrapped.
@@ -315,12 +316,12 @@ func (e sendError) Error() string {
 	return fmt.Sprintf("the Sender failed with a %T", inner)
 }
 
-// Is hides ErrNoResult. A sender may get it from a ledger of its own, although these messages are not lost.
+// Is hides outcome.ErrNoResult. A sender may get it from a ledger of its own, although these messages are not lost.
 func (e sendError) Is(target error) bool {
 	if target == sentinel.ErrRelayed {
 		return e.relayed
 	}
-	return target != ErrNoResult && errors.Is(e.cause, target)
+	return target != outcome.ErrNoResult && errors.Is(e.cause, target)
 }
 
 func (e sendError) As(target any) bool { return errors.As(e.cause, target) }

@@ -93,7 +93,7 @@ func TestHandlerOnTheCallersGoroutine(t *testing.T) {
 					op.Finish(t.Context(), engine.Conditions{}, &r)
 					got <- how + r.State.String()
 				}()
-				ctx, _ := op.Start(t.Context(), nil)
+				ctx, _ := op.Start(t.Context())
 				op.Call(ctx, func(context.Context, *engine.Operation) (dedupe.Result, error) {
 					c.do()
 					return dedupe.Result{}, nil
@@ -107,21 +107,21 @@ func TestHandlerOnTheCallersGoroutine(t *testing.T) {
 	}
 }
 
-func TestAbandonedHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
+func TestCutOffHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		abandon := make(chan struct{})
 		op := claim(t, l, bodyA).Operation
-		ctx, _ := op.Start(t.Context(), abandon)
+		ctx, _ := op.Start(t.Context())
 		op.Call(ctx, func(ctx context.Context, _ *engine.Operation) (dedupe.Result, error) {
 			time.Sleep(time.Minute + time.Millisecond)
-			close(abandon)
+			ln.Set(ledgertest.NeverArrives)
 			before := ln.Get(key).Revision
 			time.Sleep(10 * time.Minute)
 			renewed := ln.Get(key).Revision != before
 			if renewed || !errors.Is(context.Cause(ctx), dedupe.ErrLeaseExpired) {
 				t.Errorf("renewed: %v; the context ended with %v", renewed, context.Cause(ctx))
 			}
+			ln.Set(ledgertest.NoFault)
 			return dedupe.Result{}, nil
 		})
 		var r engine.Report

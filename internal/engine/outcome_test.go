@@ -23,7 +23,7 @@ import (
 func finishing(ctx context.Context, op *dedupe.Operation, res dedupe.Result, err error) <-chan engine.Report {
 	done := make(chan engine.Report, 1)
 	go func() {
-		done <- ledgertest.Run(ctx, (*engine.Operation)(op),
+		done <- ledgertest.Run(ctx, engine.OperationOf(op),
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, err })
 	}()
 	return done
@@ -37,7 +37,7 @@ func TestCompletionOutlivesALongOutage(t *testing.T) {
 			bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				op := claim(t, l, bodyA).Operation
 				ln.Set(f)
-				done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Status: 201}, nil)
+				done := finishing(t.Context(), engine.As[dedupe.Operation](op), dedupe.Result{Status: 201}, nil)
 				time.Sleep(10 * time.Minute)
 				ln.Set(noFault)
 				s := <-done
@@ -87,7 +87,7 @@ func TestLeaseIsRenewedWhileTheCompletionCannotLand(t *testing.T) {
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, others *dedupe.Ledger) {
 		var mended atomic.Bool
 		l := newLedger(t, refusing{ln.Register, store.StateCompleted, &mended}, byMode["rerun"], dedupe.Config{})
-		done := finishing(t.Context(), (*dedupe.Operation)(claim(t, l, bodyA).Operation), dedupe.Result{}, nil)
+		done := finishing(t.Context(), engine.As[dedupe.Operation](claim(t, l, bodyA).Operation), dedupe.Result{}, nil)
 		for range 10 {
 			time.Sleep(30 * time.Second)
 			wantOutcome(t, claim(t, others, bodyA), dedupe.OutcomeBusy)
@@ -123,7 +123,7 @@ func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
 		op := claim(t, l, bodyA).Operation
 		ctx, cancel := context.WithCancel(t.Context())
 		ln.Set(neverArrives)
-		done := finishing(ctx, (*dedupe.Operation)(op), dedupe.Result{}, nil)
+		done := finishing(ctx, engine.As[dedupe.Operation](op), dedupe.Result{}, nil)
 		time.Sleep(time.Minute)
 		started := time.Now()
 		cancel()
@@ -165,7 +165,7 @@ func TestOutcomeWhoseAnswersAreLostIsRecognised(t *testing.T) {
 				bubble(t, recovery, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 					op := claim(t, l, bodyA).Operation
 					ln.Set(loseAnswer)
-					done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{}, c.err)
+					done := finishing(t.Context(), engine.As[dedupe.Operation](op), dedupe.Result{}, c.err)
 					time.Sleep(outage)
 					ln.Set(noFault)
 					s := <-done

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -15,15 +16,15 @@ type Report struct {
 	State store.State
 	// Event names the outcome: complete, fail, release or suspect.
 	Event string
-	// Outcome is OutcomeApplied, OutcomeRepeated, OutcomeExhausted or OutcomeLost.
-	Outcome rules.Outcome
+	// Outcome is outcome.Applied, outcome.Repeated, outcome.Exhausted or outcome.Lost.
+	Outcome outcome.Outcome
 	// Record is the last known record.
 	Record store.Record
 	// Delay is the handler's [RetryAfter], or 0.
 	Delay time.Duration
 	// Unavailable says that the handler returned [Unavailable]. State may be unknown all the same.
 	Unavailable bool
-	// HandlerErr is the handler's error, or a [*PanicError].
+	// HandlerErr is the handler's error, or a [*outcome.PanicError].
 	HandlerErr error
 	// NoticeErr is the error of the notice that the handler has passed to [GiveUp].
 	NoticeErr error
@@ -37,7 +38,7 @@ type Report struct {
 func (s *Report) Panicked() bool { return isPanic(s.HandlerErr) }
 
 func isPanic(err error) bool {
-	_, ok := errors.AsType[*PanicError](err)
+	_, ok := errors.AsType[*outcome.PanicError](err)
 	return ok
 }
 
@@ -47,18 +48,18 @@ func (s *Report) Failure(key store.Key) error {
 	switch {
 	case s.Err != nil && s.HandlerErr == nil:
 		// The effect happened, but was not recorded. A retry with the same key will find out more.
-		return wrap(fmt.Errorf("%w: %w", ErrOutcomePending, s.Err))
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, s.Err))
 	case s.Err != nil:
 		return wrap(fmt.Errorf("%w: %w", s.Err, s.HandlerErr))
 	case s.HandlerErr == nil:
 		return nil
 	case s.State == store.StateFailed:
-		failed := &FailedError{Reason: s.Record.Reason, HalfDone: s.Record.HalfDone()}
+		failed := &outcome.FailedError{Reason: s.Record.Reason, HalfDone: s.Record.HalfDone()}
 		return wrap(fmt.Errorf("%w: %w", failed, s.HandlerErr))
 	case s.State == store.StateUnknown:
-		return wrap(fmt.Errorf("%w: %w", ErrOutcomePending, s.HandlerErr))
-	case s.Outcome == rules.OutcomeExhausted:
-		return wrap(fmt.Errorf("%w: %w", ErrExhausted, s.HandlerErr))
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, s.HandlerErr))
+	case s.Outcome == outcome.Exhausted:
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrExhausted, s.HandlerErr))
 	}
 	return wrap(s.HandlerErr)
 }
@@ -90,17 +91,17 @@ func (f Fate) Final() bool { return f >= FateFailed }
 // Fate is for an answer without an operation to run.
 func (a *Answer) Fate() Fate {
 	switch a.Outcome { //nolint:exhaustive // A refused claim is retried, which is always safe.
-	case rules.OutcomeReplay:
+	case outcome.Replay:
 		return FateDone
-	case rules.OutcomeBusy:
+	case outcome.Busy:
 		return FateBusy
-	case rules.OutcomePending:
+	case outcome.Pending:
 		return fateOfUnknown(&a.Record)
-	case rules.OutcomeFailed:
+	case outcome.Failed:
 		return FateFailed
-	case rules.OutcomeExhausted:
+	case outcome.Exhausted:
 		return FateExhausted
-	case rules.OutcomeMismatch:
+	case outcome.Mismatch:
 		if a.otherRole {
 			return FateSharedName
 		}
@@ -116,9 +117,9 @@ func (r *Report) Fate() Fate {
 		return FateUnrecorded
 	case r.State == store.StateCompleted:
 		return FateDone
-	case r.Outcome == rules.OutcomeExhausted && r.Event == (rules.Fail{}).Name():
+	case r.Outcome == outcome.Exhausted && r.Event == (rules.Fail{}).Name():
 		return FateDeclined
-	case r.Outcome == rules.OutcomeExhausted:
+	case r.Outcome == outcome.Exhausted:
 		return FateExhausted
 	case r.State == store.StateFailed:
 		return FateFailed

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/wiretap"
 	"github.com/claimonce/claimonce/store"
 )
@@ -146,7 +146,8 @@ func (l *Ledger) Result(ctx context.Context, rec store.Record) (store.Result, er
 func (l *Ledger) storedResult(rec store.Record) (store.Result, error) {
 	switch res := rec.Result; {
 	case rec.State != store.StateCompleted && (rec.State != store.StateFailed || res == nil):
-		return store.Result{}, fmt.Errorf("%w %s: only a completed operation has a result", rules.ErrRefused, rec.State)
+		return store.Result{}, fmt.Errorf("%w %s: only a completed operation has a result",
+			outcome.ErrRefused, rec.State)
 	case res == nil:
 		return store.Result{Omitted: store.OmittedNotKnown}, nil
 	case res.Replay == store.ReplayRegenerated:

@@ -81,7 +81,7 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 		})
 		op := claim(t, l, bodyA).Operation
 		ln.Set(neverArrives)
-		done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Body: random(1000)}, nil)
+		done := finishing(t.Context(), engine.As[dedupe.Operation](op), dedupe.Result{Body: random(1000)}, nil)
 		time.Sleep(2 * time.Minute)
 		other := newLedger(t, ln.Register, dedupe.AtMostOnce(), dedupe.Config{
 			MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),

@@ -26,7 +26,7 @@ func step(ctx context.Context, op *dedupe.Operation, name string, end error) (ke
 
 // finishStep runs a step that succeeds, on an operation whose lease nobody renews.
 func finishStep(ctx context.Context, op *engine.Operation, name string) (key string, err error) {
-	return step(ctx, (*dedupe.Operation)(op), name, nil)
+	return step(ctx, engine.As[dedupe.Operation](op), name, nil)
 }
 
 var errNotNow = dedupe.NotCommitted(errors.New("not now"))

@@ -259,7 +259,7 @@ func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 		t.Errorf("got %v, want that the store cannot", err)
 	}
 	l := ledgertest.Engine(newLedger(t, newBooks(), dedupe.AtLeastOnce(), byTransaction))
-	if _, err := l.With(dedupe.AtMostOnce()); err == nil {
+	if _, err := l.With(engine.PlanOf(dedupe.AtMostOnce())); err == nil {
 		t.Error("Transactional under AtMostOnce is accepted")
 	}
 }

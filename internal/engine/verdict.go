@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/away"
 )
 
@@ -185,7 +186,7 @@ func mayHaveArrived(err error) bool {
 	case *unavailableError:
 		// This is the error of a call. net/http reports a cut answer as EOF, and a cancellation by its cause.
 		return mayHaveArrived(e.error) ||
-			IsAny(e, io.EOF, io.ErrUnexpectedEOF, ErrDraining, ErrLeaseLost, ErrLeaseExpired)
+			IsAny(e, io.EOF, io.ErrUnexpectedEOF, outcome.ErrDraining, outcome.ErrLeaseLost, outcome.ErrLeaseExpired)
 	case *net.OpError:
 		return e.Op != "dial"
 	case interface{ Unwrap() error }:

@@ -18,7 +18,7 @@ import (
 // A Desk adds to an [operator.Desk] what only the console and the command line need. It is safe for concurrent use.
 type Desk struct{ *operator.Desk }
 
-func (d Desk) ledger() *engine.Ledger { return (*engine.Ledger)(d.Ledger) }
+func (d Desk) ledger() *engine.Ledger { return engine.LedgerOf(d.Ledger) }
 
 // ErrNotFound means that there is no such record.
 var ErrNotFound = errors.New("nothing is stored under this key: it was never claimed here, or its record has expired")

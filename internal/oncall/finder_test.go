@@ -197,7 +197,7 @@ func TestAdviceOffersNoRetryForAJobOverSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPayout(t, "payouts")
 		p.deliver(lookUp(), dedupe.NotCommitted(errDown))
-		worker := must(ledgertest.Engine(p.desk.Ledger).With(dedupe.AtLeastOnce()))
+		worker := must(ledgertest.Engine(p.desk.Ledger).With(engine.PlanOf(dedupe.AtLeastOnce())))
 		job := must(worker.Request(p.key, []byte("{}")))
 		job.Job = true
 		must(worker.Claim(t.Context(), job))

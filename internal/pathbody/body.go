@@ -70,8 +70,8 @@ func NewLedger(store store.Store) (*engine.Ledger, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := (*engine.Ledger)(l)
+	e := engine.LedgerOf(l)
 	t := e.Tuning()
 	t.OutcomeTimeout = t.StopTimeout // A worker answers checks, and they must not delay its stop.
-	return e.Tuned(t).With(dedupe.AtLeastOnce())
+	return e.Tuned(t).With(engine.PlanOf(dedupe.AtLeastOnce()))
 }

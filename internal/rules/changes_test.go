@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -31,18 +32,18 @@ func verdictOf(before store.Record, d rules.Decision, now time.Time) string {
 	return b.String()
 }
 
-func notes(n rules.Note) string {
+func notes(n outcome.Note) string {
 	var names []string
 	for _, x := range []struct {
-		note rules.Note
+		note outcome.Note
 		name string
 	}{
-		{rules.NoteAbandoned, "abandoned"},
-		{rules.NoteContradicted, "contradicted"},
-		{rules.NoteEffectByLostOwner, "effect by lost owner"},
-		{rules.NoteNothingBegun, "nothing begun"},
-		{rules.NoteForsaken, "nobody came"},
-		{rules.NoteLongRefused, "long refused"},
+		{outcome.NoteAbandoned, "abandoned"},
+		{outcome.NoteContradicted, "contradicted"},
+		{outcome.NoteEffectByLostOwner, "effect by lost owner"},
+		{outcome.NoteNothingBegun, "nothing begun"},
+		{outcome.NoteNeverRedelivered, "nobody came"},
+		{outcome.NoteLongRefused, "long refused"},
 	} {
 		if n&x.note != 0 {
 			names = append(names, x.name)

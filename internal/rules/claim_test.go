@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
@@ -65,7 +66,7 @@ func TestClaimGivenUp(t *testing.T) {
 				if rec.State == store.StateInProgress && rec.Owner != c.first.Owner {
 					t.Error("a claim landed whose handler never started")
 				}
-				if a := claim(t, l, bodyA); a.Outcome != rules.OutcomeClaimed ||
+				if a := claim(t, l, bodyA); a.Outcome != outcome.Claimed ||
 					a.Operation.Attempt() != c.first.Attempt+1 {
 					t.Errorf("the next claim gets %v, attempt %d; want claimed, %d",
 						a.Outcome, a.Record.Attempt, c.first.Attempt+1)
@@ -142,7 +143,7 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 		rec.Reason = "card 4111"
 		reg.Put(rec)
 		a := claim(t, l, `{"amount":900}`)
-		wantOutcome(t, a, rules.OutcomeMismatch)
+		wantOutcome(t, a, outcome.Mismatch)
 		if got := reg.Get(key); got.Revision != rec.Revision {
 			t.Errorf("%s: a mismatch changed the record", s.name)
 		}
@@ -171,21 +172,21 @@ func TestRedirectRules(t *testing.T) {
 		rec := store.Record{Key: store.Key{Operation: "pay", ID: "1"}}
 		for i, step := range []struct {
 			event        rules.Event
-			outcome      rules.Outcome
+			outcome      outcome.Outcome
 			redirectedTo string
 		}{
-			{claim("ann", "/old"), rules.OutcomeClaimed, ""},
-			{claim("ann", "/new"), rules.OutcomeMismatch, ""},
-			{rules.Release{Owner: "ann/old", Cause: cause, Unaddressed: "ann"}, rules.OutcomeApplied, "ann"},
-			{claim("bob", "/new"), rules.OutcomeMismatch, "ann"},
-			{claim("ann", "/old"), rules.OutcomeClaimed, "ann"}, // A retry overtakes the redirected request.
-			{claim("ann", "/new"), rules.OutcomeBusy, "ann"},
-			{rules.Release{Owner: "ann/old", Cause: cause}, rules.OutcomeApplied, "ann"},
-			{claim("ann", "/new"), rules.OutcomeClaimed, "ann/new"},
-			{rules.Complete{Owner: "ann/new"}, rules.OutcomeApplied, "ann/new"},
-			{claim("ann", "/old"), rules.OutcomeReplay, "ann/new"},
-			{claim("ann", "/new"), rules.OutcomeReplay, "ann/new"},
-			{claim("ann", "/other"), rules.OutcomeMismatch, "ann/new"},
+			{claim("ann", "/old"), outcome.Claimed, ""},
+			{claim("ann", "/new"), outcome.Mismatch, ""},
+			{rules.Release{Owner: "ann/old", Cause: cause, Unaddressed: "ann"}, outcome.Applied, "ann"},
+			{claim("bob", "/new"), outcome.Mismatch, "ann"},
+			{claim("ann", "/old"), outcome.Claimed, "ann"}, // A retry overtakes the redirected request.
+			{claim("ann", "/new"), outcome.Busy, "ann"},
+			{rules.Release{Owner: "ann/old", Cause: cause}, outcome.Applied, "ann"},
+			{claim("ann", "/new"), outcome.Claimed, "ann/new"},
+			{rules.Complete{Owner: "ann/new"}, outcome.Applied, "ann/new"},
+			{claim("ann", "/old"), outcome.Replay, "ann/new"},
+			{claim("ann", "/new"), outcome.Replay, "ann/new"},
+			{claim("ann", "/other"), outcome.Mismatch, "ann/new"},
 		} {
 			d := limits.Step(&rec, step.event, noon)
 			rec = *d.Next

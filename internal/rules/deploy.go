@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -59,8 +60,8 @@ func whyStepsWouldRepeat(rec *store.Record, e Claim) string {
 func (m *machine) passOn(next *store.Record, why string) Decision {
 	next.Attempt++
 	d := m.countedRelease(next, why, 0)
-	if d.Outcome == OutcomeApplied {
-		d.Outcome, d.Why = OutcomeRefused, why
+	if d.Outcome == outcome.Applied {
+		d.Outcome, d.Why = outcome.Refused, why
 	}
 	return d
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -30,11 +31,11 @@ func (m *machine) override(e Override) Decision {
 		next.Fingerprint, next.Marks, next.Labels = "", nil, nil
 		return m.overridden(next, e)
 	case e.Action == ActionDismiss && m.rec.Undispatched(): // The messages were sent by hand, or are unwanted.
-		return m.write(m.sent(next), OutcomeApplied)
+		return m.write(m.sent(next), outcome.Applied)
 	case e.Action == ActionDismiss && m.rec.State == store.StateRetryable:
 		endRefusals(next)
 		next.NeedsAttention, next.AttentionAt, next.ExpiresAt = 0, time.Time{}, m.expiry(next)
-		return m.write(next, OutcomeApplied)
+		return m.write(next, outcome.Applied)
 	case e.Action == ActionDismiss:
 		return m.refuse("only a retryable record or unsent messages can be dismissed; resolve an unknown outcome")
 	}
@@ -58,7 +59,7 @@ func (m *machine) correct(e Override) Decision {
 		// The sent messages go with the old result. A late repeat of the owner's completion must not bring them back.
 		next.Owner = e.NewOwner
 	}
-	return m.write(m.toCompleted(next, e.Result), OutcomeApplied)
+	return m.write(m.toCompleted(next, e.Result), outcome.Applied)
 }
 
 // overridden starts a new series of attempts. The old owner can no longer report.
@@ -84,7 +85,7 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 		next.Marks[last].State, next.Marks[last].Text = store.StepNotBegun, "" // Nothing has compensated it yet.
 	}
 	next.ReplyEpoch++
-	return m.write(m.toRetryable(next, e.Reason, 0), OutcomeApplied)
+	return m.write(m.toRetryable(next, e.Reason, 0), outcome.Applied)
 }
 
 func (m *machine) sent(next *store.Record) *store.Record {
@@ -100,20 +101,20 @@ func (m *machine) sent(next *store.Record) *store.Record {
 func (m *machine) dispatched(e Dispatched) Decision {
 	switch {
 	case m.absent() || m.rec.State != store.StateCompleted || !m.owns(e.Owner) || m.rec.ReplyEpoch != e.Epoch:
-		return m.stay(OutcomeLost)
+		return m.stay(outcome.Lost)
 	case !m.rec.Undispatched():
-		return m.stay(OutcomeRepeated)
+		return m.stay(outcome.Repeated)
 	case len(e.Only) > 0:
 		return m.accepted(e.Only)
 	}
-	return m.write(m.sent(clone(m.rec)), OutcomeApplied)
+	return m.write(m.sent(clone(m.rec)), outcome.Applied)
 }
 
 // accepted marks single messages, so that one broken destination does not flood the others with copies.
 func (m *machine) accepted(positions []int) Decision {
 	next, news := clone(m.rec), false
 	if next.Result == nil {
-		return m.stay(OutcomeLost)
+		return m.stay(outcome.Lost)
 	}
 	for i, o := range next.Result.Outgoing {
 		if !o.Accepted && slices.Contains(positions, i) {
@@ -122,7 +123,7 @@ func (m *machine) accepted(positions []int) Decision {
 		}
 	}
 	if !news {
-		return m.stay(OutcomeRepeated)
+		return m.stay(outcome.Repeated)
 	}
-	return m.write(next, OutcomeApplied)
+	return m.write(next, outcome.Applied)
 }

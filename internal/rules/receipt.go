@@ -3,6 +3,7 @@ package rules
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -77,5 +78,5 @@ func (m *machine) imported(e Override) Decision {
 	}
 	next = m.toCompleted(next, nil)
 	next.ImportedBy, next.Reason = e.Operator, e.Reason
-	return m.write(next, OutcomeApplied)
+	return m.write(next, outcome.Applied)
 }

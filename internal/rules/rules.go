@@ -1,11 +1,10 @@
 package rules
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/enum"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -21,11 +20,11 @@ type Rules struct {
 
 // A Decision is the result of [Rules.Step]. Its record is shared: to change it, clone it first.
 type Decision struct {
-	Next       *store.Record // what the record becomes; equal to the present one if Write is false
-	Outcome    Outcome       // what the caller is told
-	Write      bool          // Next must be written, provided that the stored record is unchanged
-	RetryAfter time.Duration // for OutcomeBusy: the rest of the other owner's lease, plus the skew margin
-	Note       Note
+	Next       *store.Record   // what the record becomes; equal to the present one if Write is false
+	Outcome    outcome.Outcome // what the caller is told
+	Write      bool            // Next must be written, provided that the stored record is unchanged
+	RetryAfter time.Duration   // for outcome.Busy: the rest of the other owner's lease, plus the skew margin
+	Note       outcome.Note
 	Why        string    // why the event was refused, and what to do: see [Decision.Refusal]
 	Until      time.Time // when to try a refused event again, if that is known
 }
@@ -65,7 +64,7 @@ func (r Rules) Step(rec *store.Record, ev Event, now time.Time) Decision {
 
 // by remembers which message used up the attempts, in case its worker dies before the message is deleted.
 func (d Decision) by(messageID string) Decision {
-	if d.Write && d.Outcome == OutcomeExhausted {
+	if d.Write && d.Outcome == outcome.Exhausted {
 		d.Next.ExhaustedBy = messageID
 	}
 	return d
@@ -88,10 +87,10 @@ type machine struct {
 	now time.Time
 }
 
-func (m *machine) stay(o Outcome) Decision { return Decision{Next: m.rec, Outcome: o} }
+func (m *machine) stay(o outcome.Outcome) Decision { return Decision{Next: m.rec, Outcome: o} }
 
 func (m *machine) refuse(why string) Decision {
-	return Decision{Next: m.rec, Outcome: OutcomeRefused, Why: why}
+	return Decision{Next: m.rec, Outcome: outcome.Refused, Why: why}
 }
 
 func (m *machine) refuseUntil(t time.Time, why string) Decision {
@@ -100,11 +99,11 @@ func (m *machine) refuseUntil(t time.Time, why string) Decision {
 	return d
 }
 
-func (m *machine) write(next *store.Record, o Outcome) Decision {
+func (m *machine) write(next *store.Record, o outcome.Outcome) Decision {
 	next.Schema = store.SchemaVersion
 	d := Decision{Next: next, Outcome: o, Write: true}
 	if added := next.NeedsAttention &^ m.rec.NeedsAttention; added&store.AttentionRefused != 0 {
-		d.Note = NoteLongRefused
+		d.Note = outcome.NoteLongRefused
 	}
 	return d
 }
@@ -147,10 +146,7 @@ func clone(r *store.Record) *store.Record {
 	return c
 }
 
-// ErrRefused means that the record's state does not allow the event.
-var ErrRefused = errors.New("refused by the record's state")
-
-// Refusal returns an error that wraps [ErrRefused] and says why the event was refused, or nil if it was not.
+// Refusal returns an error that wraps [outcome.ErrRefused] and says why the event was refused, or nil if it was not.
 func (d Decision) Refusal() error {
 	why := d.Why
 	if why == "" {
@@ -159,48 +155,5 @@ func (d Decision) Refusal() error {
 	if !d.Until.IsZero() {
 		why += " until " + d.Until.UTC().Format(time.RFC3339) + "; come back then"
 	}
-	return fmt.Errorf("%w %s: %s", ErrRefused, d.Next.State, why)
+	return fmt.Errorf("%w %s: %s", outcome.ErrRefused, d.Next.State, why)
 }
-
-// Outcome is the rules' answer to an event.
-type Outcome uint8
-
-// Outcomes.
-const (
-	OutcomeClaimed   Outcome = iota + 1 // the caller owns the operation and is to run it
-	OutcomeReplay                       // completed: answer from the stored result
-	OutcomeFailed                       // failed: answer from the stored failure
-	OutcomeBusy                         // another owner is presumed alive
-	OutcomePending                      // unknown: to be reconciled
-	OutcomeExhausted                    // out of attempts: dead-letter it; operators see it listed
-	OutcomeMismatch                     // same key, other request or role: refused for good
-	OutcomeApplied                      // the event was recorded
-	OutcomeRepeated                     // it had been recorded before; nothing to do
-	OutcomeLost                         // the record is not the caller's (any more)
-	OutcomeRefused                      // the record's state does not allow it
-)
-
-// String gives the outcome's name as documented.
-func (o Outcome) String() string {
-	return enum.Name(o-1, "claimed", "replay", "failed", "busy", "pending", "exhausted", "mismatch",
-		"applied", "repeated", "lost", "refused")
-}
-
-// A Note reports an incident, in addition to the outcome.
-type Note uint8
-
-// Notes are bit flags.
-const (
-	// NoteAbandoned means that a lease expired without an outcome.
-	NoteAbandoned Note = 1 << iota
-	// NoteContradicted means that the owner's late outcome differs from how the record was resolved.
-	NoteContradicted
-	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
-	NoteEffectByLostOwner
-	// NoteNothingBegun means that a handler completed without a step, although its recovery protects only steps.
-	NoteNothingBegun
-	// NoteForsaken means that no message came to run a retryable operation again.
-	NoteForsaken
-	// NoteLongRefused means that an operation has joined the attention list, because it was refused for four hours.
-	NoteLongRefused
-)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
@@ -188,7 +189,7 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 					done, err = decision.Override(t.Context(), l, rec, e)
 				}
 				if (err == nil) != (ferr == nil) ||
-					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, rules.ErrRefused)) {
+					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, outcome.ErrRefused)) {
 					t.Errorf("%s, %s: previewed %v, done %v", s.name, ev.Name(), ferr, err)
 				}
 				if previewed.State != done.State || !previewed.ExpiresAt.Equal(done.ExpiresAt) ||
@@ -242,10 +243,10 @@ func TestEveryRefusalSaysWhy(t *testing.T) {
 					reg.Put(seen)
 				}
 				err := decide(t.Context(), l, seen)
-				if !errors.Is(err, rules.ErrRefused) {
+				if !errors.Is(err, outcome.ErrRefused) {
 					return
 				}
-				_, why, ok := strings.Cut(err.Error(), rules.ErrRefused.Error())
+				_, why, ok := strings.Cut(err.Error(), outcome.ErrRefused.Error())
 				_, why, also := strings.Cut(why, ": ")
 				if !ok || !also || len(why) < 10 {
 					t.Errorf("%s, %s: the error %q does not say why", s.name, name, err)
@@ -306,7 +307,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 					reg.Put(seen)
 				}
 				err := decisions()[c.decide](t.Context(), newLedger(t, reg, byMode["reconcile"], dedupe.Config{}), seen)
-				if !errors.Is(err, rules.ErrRefused) || !strings.Contains(fmt.Sprint(err), c.want) {
+				if !errors.Is(err, outcome.ErrRefused) || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("got %v, want it to say %q", err, c.want)
 				}
 			})

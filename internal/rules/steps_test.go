@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -58,7 +59,7 @@ func TestRulesForSteps(t *testing.T) {
 
 // stepVerdict is [verdictOf] without times, tokens, modes and reasons. A refusal shows its first clause.
 func stepVerdict(before store.Record, d rules.Decision) string {
-	if d.Outcome == rules.OutcomeRefused && !d.Write {
+	if d.Outcome == outcome.Refused && !d.Write {
 		why, _, _ := strings.Cut(strings.ReplaceAll(d.Why, ";", ","), ",")
 		return "refused: " + why
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -48,7 +49,7 @@ func newWorker(w *world, name string) *worker {
 			w.say("people are told: %s", n)
 		}
 	}
-	p.ledger = newLedger(w.t, p.line, engine.NewRecovery(w.plan), cfg)
+	p.ledger = newLedger(w.t, p.line, *engine.As[dedupe.Recovery](w.plan), cfg)
 	return p
 }
 
@@ -153,7 +154,7 @@ func (p *worker) request(other bool) engine.Request {
 
 func (p *worker) answer(ctx context.Context, run *handlerRun, a engine.Answer, say func(string, ...any)) {
 	switch a.Outcome {
-	case rules.OutcomeClaimed:
+	case outcome.Claimed:
 		say("claimed, attempt %d", a.Operation.Attempt())
 		s := ledgertest.RunUntil(ctx, a.Operation, p.handle(run, say), run.abandon)
 		run.over.Store(true)
@@ -162,9 +163,9 @@ func (p *worker) answer(ctx context.Context, run *handlerRun, a engine.Answer, s
 			return
 		}
 		say("%s: %s, %s", s.Event, s.Outcome, s.State)
-	case rules.OutcomeBusy:
+	case outcome.Busy:
 		say("busy, come back after %s", short(a.RetryAfter))
-	case rules.OutcomeReplay:
+	case outcome.Replay:
 		say("replay of result %s", resultOf(a.Record))
 	default:
 		say("%s", a.Outcome)

@@ -6,6 +6,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -67,7 +68,7 @@ func TestLastAttemptIsTheOneThatExhausts(t *testing.T) {
 				rec := with(marked(), attempt(n), outage)
 				release := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Refused: refused}
 				d := limits.Step(&rec, release, noon)
-				if got := limits.IsLastAttempt(&rec, refused, noon); got != (d.Outcome == rules.OutcomeExhausted) {
+				if got := limits.IsLastAttempt(&rec, refused, noon); got != (d.Outcome == outcome.Exhausted) {
 					t.Errorf("attempt %d of %s, refused: %t: got %t", n, stepsOf(rec), refused, got)
 				}
 			}

@@ -139,7 +139,7 @@ func notesOf(n dedupe.Note) []string {
 		{dedupe.NoteContradicted, "contradicted"},
 		{dedupe.NoteEffectByLostOwner, "effect_by_lost_owner"},
 		{dedupe.NoteNothingBegun, "nothing_begun"},
-		{dedupe.NoteForsaken, "forsaken"},
+		{dedupe.NoteNeverRedelivered, "never_redelivered"},
 		{dedupe.NoteLongRefused, "long_refused"},
 	} {
 		if n&known.note != 0 {

@@ -126,10 +126,11 @@ func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
 		all |= bit
 	}
 	want := []string{
-		"abandoned", "contradicted", "effect_by_lost_owner", "nothing_begun", "forsaken", "long_refused", "other",
+		"abandoned", "contradicted", "effect_by_lost_owner", "nothing_begun", "never_redelivered", "long_refused",
+		"other",
 	}
 	for note, want := range map[dedupe.Note][]string{
-		all: want, dedupe.NoteForsaken: {"forsaken"},
+		all: want, dedupe.NoteNeverRedelivered: {"never_redelivered"},
 		dedupe.NoteContradicted | dedupe.NoteNothingBegun: {"contradicted", "nothing_begun"}, 0: nil,
 	} {
 		o := settled("k")

@@ -120,7 +120,7 @@ func whole(t *testing.T) audit.Entry {
 		case time.Time:
 			f.Set(reflect.ValueOf(time.Unix(int64(i), 5).UTC()))
 		case []string:
-			f.Set(reflect.ValueOf([]string{"forsaken", "other"}))
+			f.Set(reflect.ValueOf([]string{"never_redelivered", "other"}))
 		case map[string]string:
 			f.Set(reflect.ValueOf(map[string]string{"amount": "12.00"}))
 		case []audit.Step:

@@ -94,7 +94,7 @@ func (c *Console) hidesTableSize() bool {
 }
 
 func (c *Console) offerScan(ctx context.Context) *scanOffer {
-	records, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Lister)
+	records, ok := engine.LedgerOf(c.desk.Ledger).Store().(store.Lister)
 	if !ok {
 		return nil
 	}
@@ -122,7 +122,7 @@ type scanState struct {
 }
 
 func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
-	store, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Lister)
+	store, ok := engine.LedgerOf(c.desk.Ledger).Store().(store.Lister)
 	hash := v.field("hash")
 	if !ok || hash == "" {
 		return page{}, statusError{http.StatusBadRequest, "A scan needs a hash, and a store that can be scanned."}

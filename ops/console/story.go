@@ -226,7 +226,7 @@ func describeWork(e audit.Entry) string {
 	parts := []string{text}
 	for _, note := range e.Notes {
 		parts = append(parts, cmp.Or(map[string]string{
-			"abandoned": "The previous lease had expired", "forsaken": "No message came for it",
+			"abandoned": "The previous lease had expired", "never_redelivered": "No message came for it",
 			"contradicted": "This contradicts how it was resolved",
 			"long_refused": "It has been refused for four hours",
 		}[note], spelled(note)))

@@ -123,7 +123,7 @@ func (d *day) respell(spell func(key string) string) {
 
 func (d *day) importKey(id string) {
 	ev := rules.Override{Action: rules.ActionImport, Operator: "ann", Reason: "a restore", NewOwner: "import"}
-	must((*engine.Ledger)(d.desk.Ledger).Apply(d.t.Context(), store.Record{Key: d.key(id)}, ev))
+	must(engine.LedgerOf(d.desk.Ledger).Apply(d.t.Context(), store.Record{Key: d.key(id)}, ev))
 }
 
 func TestCompareFindsOtherDifferences(t *testing.T) {

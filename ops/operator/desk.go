@@ -29,7 +29,7 @@ type Desk struct {
 	Routing map[string]Routing
 }
 
-func (d *Desk) ledger() *engine.Ledger { return (*engine.Ledger)(d.Ledger) }
+func (d *Desk) ledger() *engine.Ledger { return engine.LedgerOf(d.Ledger) }
 
 // A Scope narrows a search. An empty field matches everything.
 type Scope struct{ Tenant, Operation string }

@@ -88,7 +88,7 @@ const (
 	contradicted       = "contradicted"         // an owner's outcome differs from the resolved one
 	effectByLostOwner  = "effect_by_lost_owner" // a worker reported an effect after losing its lease
 	nothingBegun       = "nothing_begun"        // completed without a step, under SameKey, LookUp or Void
-	forsaken           = "forsaken"             // an operation awaits a retry that has not come
+	neverRedelivered   = "never_redelivered"    // an operation awaits a retry that has not come
 	longRefused        = "long_refused"         // the provider has refused an operation for four hours
 	handlerPanicked    = "handler_panicked"
 	outgoingUnsent     = "outgoing_unsent" // outgoing messages could not be sent and will be retried
@@ -161,7 +161,7 @@ func incidentsOf(o dedupe.Observation) (kinds []string) {
 		{dedupe.NoteContradicted, contradicted},
 		{dedupe.NoteEffectByLostOwner, effectByLostOwner},
 		{dedupe.NoteNothingBegun, nothingBegun},
-		{dedupe.NoteForsaken, forsaken},
+		{dedupe.NoteNeverRedelivered, neverRedelivered},
 		{dedupe.NoteLongRefused, longRefused},
 	} {
 		if o.Note&n.note != 0 {

@@ -95,7 +95,7 @@ func (t *Telemetry) beginAtZero(ctx context.Context, h *consumer.Health) {
 
 func (t *Telemetry) beginOperationAtZero(ctx context.Context, operation string) {
 	for _, kind := range []string{
-		leaseAbandoned, leaseLost, outcomeUnknown, contradicted, effectByLostOwner, nothingBegun, forsaken,
+		leaseAbandoned, leaseLost, outcomeUnknown, contradicted, effectByLostOwner, nothingBegun, neverRedelivered,
 		longRefused, handlerPanicked, outgoingUnsent, reconcilerGaveUp, reconcilerHangs, reconcilerScanLate,
 	} {
 		t.count.incidents.Add(ctx, 0, t.of(labels{operation: operation, kind: kind}).add...)

@@ -66,6 +66,7 @@ func TestPromisedAPI(t *testing.T) {
 type publicPackage struct {
 	comment string
 	names   []string
+	sources []string
 }
 
 // publicPackages parses the packages that users can import, by folder.
@@ -82,14 +83,21 @@ func publicPackages(t *testing.T) map[string]publicPackage {
 		case !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go"):
 			return nil
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), "../../"+path, nil,
+		source, err := fs.ReadFile(root, path)
+		if err != nil {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path, source,
 			parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil || file.Name.Name == "main" {
 			return err
 		}
 		folder := filepath.ToSlash(filepath.Dir(path))
 		p := packages[folder]
-		packages[folder] = publicPackage{p.comment + file.Doc.Text(), append(p.names, names(file)...)}
+		p.comment += file.Doc.Text()
+		p.names = append(p.names, names(file)...)
+		p.sources = append(p.sources, string(source))
+		packages[folder] = p
 		return nil
 	})
 	if err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -240,7 +241,7 @@ func (r *rig) claimed(id string) *dedupe.Operation {
 	if err != nil || a.Outcome != dedupe.OutcomeClaimed {
 		r.T.Fatalf("claim: %v, %v", a.Outcome, err)
 	}
-	return (*dedupe.Operation)(a.Operation)
+	return engine.As[dedupe.Operation](a.Operation)
 }
 
 // produce appends records of one Kafka key to the first partition.

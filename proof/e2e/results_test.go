@@ -145,7 +145,7 @@ func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 // elsewhere is another process on the same table: it claims an operation and runs it when it is told how it ends.
 func (r *rig) elsewhere(id string) (end func(error)) {
 	r.T.Helper()
-	op := (*engine.Operation)(r.claimed(id))
+	op := engine.OperationOf(r.claimed(id))
 	return func(how error) {
 		ledgertest.Run(r.T.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return engine.JSONResult("elsewhere"), how

@@ -115,7 +115,7 @@ func (w *world) answer(ctx context.Context, t *testing.T, rec store.Record) {
 	if len(paid) > 0 {
 		answer.Happened, answer.ID = true, paid[0].ID
 	}
-	if _, err := (*engine.Ledger)(w.ledger).Apply(ctx, rec, answer); err != nil {
+	if _, err := engine.LedgerOf(w.ledger).Apply(ctx, rec, answer); err != nil {
 		t.Fatalf("the person's answer: %v", err)
 	}
 	w.answers++

@@ -3,6 +3,7 @@ package modelcheck
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -30,7 +31,7 @@ type answer struct {
 	known   bool
 	write   bool
 	newKeys bool // the write changes the keys of all steps
-	outcome rules.Outcome
+	outcome outcome.Outcome
 	owner   party
 	next    uint16
 	broken  Promise

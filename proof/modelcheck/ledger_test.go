@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
@@ -96,11 +97,11 @@ func (l *life) ledger(p *process) *dedupe.Ledger {
 	if err != nil {
 		panic(err)
 	}
-	with, err := ledgertest.Engine(ledger).With(engine.NewRecovery(engine.Plan{Mode: l.mode}))
+	with, err := ledgertest.Engine(ledger).With(engine.Plan{Mode: l.mode})
 	if err != nil {
 		panic(err)
 	}
-	return (*dedupe.Ledger)(with)
+	return engine.As[dedupe.Ledger](with)
 }
 
 // lead delivers the message until the operation is done, as a queue does.
@@ -134,7 +135,7 @@ func (l *life) deliver() {
 	}
 	req.Call = l.script == oneStep
 	a, err := ledgertest.Engine(ledger).Claim(ctx, req)
-	if err != nil || a.Outcome != rules.OutcomeClaimed {
+	if err != nil || a.Outcome != outcome.Claimed {
 		return
 	}
 	ledgertest.Run(ctx, a.Operation, func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {

@@ -3,6 +3,7 @@ package modelcheck_test
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/proof/modelcheck"
 	"github.com/claimonce/claimonce/store"
@@ -79,7 +80,7 @@ func settlingMutants() []mutant {
 			mode: store.Reconcile, psp: modelcheck.Plain,
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Take](ev) && rec.State == store.StateInProgress {
-					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeRefused}
+					*d = rules.Decision{Next: &rec, Outcome: outcome.Refused}
 				}
 			},
 		},

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/proof/modelcheck"
 	"github.com/claimonce/claimonce/store"
@@ -47,7 +48,7 @@ func finishedMutants() []mutant {
 			payout: &faults{Takes: 1, Pause: modelcheck.Any},
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Release](ev) && rec.State == store.StateRetryable {
-					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeLost}
+					*d = rules.Decision{Next: &rec, Outcome: outcome.Lost}
 				}
 			},
 		},
@@ -80,8 +81,8 @@ func stepMutants() []mutant {
 			name: "mode Rerun saves no step before the next one", breaks: modelcheck.Whole,
 			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, Crashes: 1},
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
-				if is[rules.Begin](ev) && d.Outcome != rules.OutcomeLost {
-					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeApplied}
+				if is[rules.Begin](ev) && d.Outcome != outcome.Lost {
+					*d = rules.Decision{Next: &rec, Outcome: outcome.Applied}
 				}
 			},
 		},

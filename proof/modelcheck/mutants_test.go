@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/proof/modelcheck"
@@ -129,7 +130,7 @@ func claimMutants() []mutant {
 			mode: store.Reconcile, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Windows = 1 },
 			after: func(_ record, ev event, now time.Time, d *rules.Decision) {
-				if is[rules.Claim](ev) && d.Outcome == rules.OutcomeClaimed {
+				if is[rules.Claim](ev) && d.Outcome == outcome.Claimed {
 					d.Next.ExpiresAt = now.Add(8 * 24 * time.Hour).Truncate(time.Second)
 				}
 			},
@@ -238,7 +239,7 @@ func ownerMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Complete](ev) && rec.State == store.StateRetryable {
-					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeLost}
+					*d = rules.Decision{Next: &rec, Outcome: outcome.Lost}
 				}
 			},
 		},

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -76,11 +77,11 @@ func (b *book) brokenBy(rec store.Record, o occasion, d rules.Decision) (p Promi
 	add(counts && s != broken && rec.State == store.StateCompleted && !v.byPeople() && d.Write &&
 		d.Next.State != store.StateCompleted, CompletedStays)
 	add(byOwner && !owns && d.Write, OwnersOnly)
-	add(owns && counts && d.Outcome == rules.OutcomeLost &&
+	add(owns && counts && d.Outcome == outcome.Lost &&
 		(v == complete || v == suspect && openOrRetryable(rec.State)), OwnerHeard)
-	add(d.Outcome == rules.OutcomeReplay && rec.State != store.StateCompleted, AckedFinished)
-	add(v == complete && d.Outcome != rules.OutcomeLost && d.Next.State != store.StateCompleted, AckedFinished)
-	must := d.Outcome == rules.OutcomeExhausted || d.Next.State == store.StateUnknown
+	add(d.Outcome == outcome.Replay && rec.State != store.StateCompleted, AckedFinished)
+	add(v == complete && d.Outcome != outcome.Lost && d.Next.State != store.StateCompleted, AckedFinished)
+	must := d.Outcome == outcome.Exhausted || d.Next.State == store.StateUnknown
 	add(d.Write && must && (d.Next.NeedsAttention == 0 || d.Next.AttentionAt.IsZero()), NoneStranded)
 	add(d.Write && !b.fenceRises(rec, o, counts), FenceRises)
 	if counts && s != broken {
@@ -90,7 +91,7 @@ func (b *book) brokenBy(rec store.Record, o occasion, d rules.Decision) (p Promi
 		c, _ := o.event.(rules.Claim)
 		c.Fingerprint = other
 		reuse := b.step(b.rules, rec, c, now().Add(s.ahead()))
-		add(reuse.Write || reuse.Outcome != rules.OutcomeMismatch, OneRequest)
+		add(reuse.Write || reuse.Outcome != outcome.Mismatch, OneRequest)
 	}
 	return p
 }
@@ -106,7 +107,7 @@ func (b *book) brokenForSteps(rec store.Record, o occasion, d rules.Decision) (p
 		p |= OwnerHeard
 	}
 	if d.Write && (o.verb == resolveHappened || o.verb == operatorHappened) && next.state == store.StateRetryable &&
-		b.step(b.rules, *d.Next, b.event(claim, progress{}), now()).Outcome != rules.OutcomeClaimed {
+		b.step(b.rules, *d.Next, b.event(claim, progress{}), now()).Outcome != outcome.Claimed {
 		p |= NoneStranded
 	}
 	return p
@@ -180,13 +181,13 @@ func (m *model) brokenAt(s *state, step stepID) (p Promise) {
 		return p
 	}
 	next := m.book.ask(s.record, claim, false, right)
-	claimable := next.outcome == rules.OutcomeClaimed
+	claimable := next.outcome == outcome.Claimed
 	denied := x.state == store.StateFailed || x.mark(step).state == store.StepDeclined
 	if m.unrecorded(s, step) && (denied || nothingRuns && claimable && at.known&key == 0) {
 		p |= NoFalseNothing
 	}
 	if m.Payout && claimable &&
-		m.book.askAt(progress{step: step}, next.next, beginRenamed, true, right).outcome == rules.OutcomeApplied {
+		m.book.askAt(progress{step: step}, next.next, beginRenamed, true, right).outcome == outcome.Applied {
 		p |= NoRename
 	}
 	return p

@@ -1,7 +1,7 @@
 package modelcheck
 
 import (
-	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -136,7 +136,7 @@ func (m *model) call(s *state, i int) {
 	if w.claimed != 0 && !w.orphaned { // as does one whose first try has not arrived yet
 		n := *s
 		m.store(&n, w.claimed, callers, i)
-		m.hears(&n, i, answer{write: true, outcome: rules.OutcomeClaimed, next: n.record}, right)
+		m.hears(&n, i, answer{write: true, outcome: outcome.Claimed, next: n.record}, right)
 		m.notAnswered(s, i)
 		return
 	}
@@ -158,7 +158,7 @@ func (m *model) call(s *state, i int) {
 		d := told(i, w.doing, a, c)
 		d.does = "gets no answer, though it was written"
 		m.tell(d, lost)
-		if w.doing == claim && a.outcome == rules.OutcomeClaimed && w.claimed == 0 {
+		if w.doing == claim && a.outcome == outcome.Claimed && w.claimed == 0 {
 			late := before
 			late.spent.calls++
 			l := &late.workers[i]
@@ -176,17 +176,17 @@ func (m *model) counts(s *state) bool {
 }
 
 // outcomeOf returns the outcome of a call that landed.
-func (m *model) outcomeOf(s *state, v verb) rules.Outcome {
+func (m *model) outcomeOf(s *state, v verb) outcome.Outcome {
 	state := m.shape(s).state
 	switch {
 	case v != claim:
-		return rules.OutcomeApplied
+		return outcome.Applied
 	case state == store.StateInProgress:
-		return rules.OutcomeClaimed
+		return outcome.Claimed
 	case state == store.StateUnknown:
-		return rules.OutcomePending
+		return outcome.Pending
 	}
-	return rules.OutcomeExhausted
+	return outcome.Exhausted
 }
 
 // notAnswered gives up a claim. That takes one more call, which may fail too.
@@ -220,12 +220,12 @@ func (m *model) hears(s *state, i int, a answer, c skew) {
 	d := told(i, w.doing, a, c)
 	switch {
 	case w.doing == begin:
-		if m.begun(s, i, a); a.outcome == rules.OutcomeRefused {
+		if m.begun(s, i, a); a.outcome == outcome.Refused {
 			d.broken |= NoneStranded // This handler is correct, so it could never go on.
 		}
-	case w.doing == claim && a.outcome == rules.OutcomeClaimed:
+	case w.doing == claim && a.outcome == outcome.Claimed:
 		m.claimed(s, i)
-	case w.doing == claim && a.outcome == rules.OutcomePending && w.owns:
+	case w.doing == claim && a.outcome == outcome.Pending && w.owns:
 		w.calls(neverStarted) // a reconciler found it abandoned before it knew that it had won
 	default:
 		w.leaves()
@@ -235,7 +235,7 @@ func (m *model) hears(s *state, i int, a answer, c skew) {
 
 func (m *model) begun(s *state, i int, a answer) {
 	w := &s.workers[i]
-	applied := a.outcome == rules.OutcomeApplied
+	applied := a.outcome == outcome.Applied
 	if applied && a.write {
 		w.trust, w.unsaved = min(w.trust, w.tried), false
 	}

@@ -3,6 +3,7 @@ package modelcheck
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -74,7 +75,7 @@ type deed struct {
 	who    int8 // a worker, or one of those below
 	does   string
 	verb   verb
-	result rules.Outcome
+	result outcome.Outcome
 	clock  skew
 	broken Promise
 }

@@ -66,7 +66,7 @@ func (db database) want(t *testing.T, b *broker, rows, messages int) {
 func newRelay(t *testing.T, l *dedupe.Ledger, every time.Duration) *outbox.Relay {
 	t.Helper()
 	tuned := ledgertest.Engine(l).Tuned(engine.Tuning{RelayEvery: every}.Derive(time.Minute))
-	r, err := outbox.NewRelay((*dedupe.Ledger)(tuned), key.Operation)
+	r, err := outbox.NewRelay(engine.As[dedupe.Ledger](tuned), key.Operation)
 	wantErr(t, err, nil)
 	return r
 }

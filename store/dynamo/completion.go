@@ -74,7 +74,7 @@ func SendTx(
 	ctx context.Context, l *dedupe.Ledger, writes []types.TransactWriteItem,
 	key store.Key, messages ...store.Outgoing,
 ) error {
-	t, err := transactorOf((*engine.Ledger)(l).Store())
+	t, err := transactorOf(engine.LedgerOf(l).Store())
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func SendTx(
 		return fmt.Errorf("dynamo: send: %w", err)
 	}
 	if outbox.Flush(ctx, l, key) != nil {
-		(*engine.Ledger)(l).Config().Logger.WarnContext(ctx, "committed messages are left to the relay", "key", key)
+		engine.LedgerOf(l).Config().Logger.WarnContext(ctx, "committed messages are left to the relay", "key", key)
 	}
 	return nil
 }

@@ -155,7 +155,7 @@ func contend(t *testing.T, holder, contender *dedupe.Ledger) (taken bool) {
 		pass(time.Second)
 		if a := claim(t, contender, key, `{}`); a.Outcome == dedupe.OutcomeClaimed {
 			taken, winner = true, "contender"
-			run(t, (*dedupe.Operation)(a.Operation), store.Result{Body: []byte("contender")}, nil)
+			run(t, engine.As[dedupe.Operation](a.Operation), store.Result{Body: []byte("contender")}, nil)
 		}
 	}
 	set := <-settled
@@ -193,7 +193,7 @@ func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 				}
 				op := want(t, process(), key, `{}`, dedupe.OutcomeClaimed).Operation
 				if c.begun {
-					begun(t, (*dedupe.Operation)(op), "charge")
+					begun(t, engine.As[dedupe.Operation](op), "charge")
 				}
 				started := time.Now()
 				// At 31 s the lease is over by the holder's clock, which may be slow by the margin: the claim says how

@@ -50,7 +50,7 @@ func want(t *testing.T, l *dedupe.Ledger, key store.Key, body string, outcome de
 
 func run(t *testing.T, op *dedupe.Operation, res store.Result, herr error) engine.Report {
 	t.Helper()
-	return ledgertest.Run(t.Context(), (*engine.Operation)(op),
+	return ledgertest.Run(t.Context(), engine.OperationOf(op),
 		func(context.Context, *dedupe.Operation) (store.Result, error) { return res, herr })
 }
 
@@ -70,7 +70,7 @@ func checkResultBytes(t *testing.T, e env) {
 		t.Run(name, func(t *testing.T) {
 			key := keyOf(t)
 			op := want(t, newLedger(t, e.store, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed).Operation
-			run(t, (*dedupe.Operation)(op), store.Result{Body: []byte(body + filling)}, nil)
+			run(t, engine.As[dedupe.Operation](op), store.Result{Body: []byte(body + filling)}, nil)
 			a := want(t, newLedger(t, e.again(t), dedupe.Config{}), key, `{}`, dedupe.OutcomeReplay)
 			if got := replayed(t, newLedger(t, e.again(t), dedupe.Config{}), a); got != body+filling {
 				t.Errorf("replayed %q, want the bytes that the handler returned: %q", got, body)
@@ -155,7 +155,7 @@ func checkFreshProcess(t *testing.T, e env) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			key := keyOf(t)
-			c.settle(t, (*dedupe.Operation)(want(t, fresh(t), key, first, dedupe.OutcomeClaimed).Operation))
+			c.settle(t, engine.As[dedupe.Operation](want(t, fresh(t), key, first, dedupe.OutcomeClaimed).Operation))
 			before := e.load(t, key)
 			a := want(t, fresh(t), key, second, dedupe.OutcomeMismatch)
 			if a.Record.Result != nil || a.Record.Reason != "" || a.Record.Fingerprint != "" {

@@ -50,7 +50,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 			return runs(t, l, key, func(op *dedupe.Operation) error { return dynamo.Together(op, r.add("s-1")) })
 		},
 		"by a person": func(t *testing.T, _ till, l *dedupe.Ledger, key store.Key) store.Record {
-			run(t, (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{},
+			run(t, engine.As[dedupe.Operation](want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{},
 				dedupe.Unknown(errPlain))
 			answer := &store.Result{Body: large.Body, Outgoing: []store.Outgoing{reply}}
 			seen := ledgertest.LookedAt(t.Context(), l, key)

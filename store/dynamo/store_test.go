@@ -207,7 +207,7 @@ func TestRequestsOfEachPath(t *testing.T) {
 			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
 			var op *dedupe.Operation
 			r.requests(t, "fresh claim", 1,
-				func() { op = (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation) })
+				func() { op = engine.As[dedupe.Operation](want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation) })
 			r.requests(t, "busy", 1, func() { want(t, l, key, `{}`, dedupe.OutcomeBusy) })
 			r.requests(t, "mismatch", 1, func() { want(t, l, key, `[]`, dedupe.OutcomeMismatch) })
 			r.requests(t, "completion", 1, func() { run(t, op, store.Result{Body: []byte("ok")}, nil) })
@@ -220,7 +220,7 @@ func TestRequestsOfEachPath(t *testing.T) {
 			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
 			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 			r.requests(t, "completion", 1,
-				func() { run(t, (*dedupe.Operation)(op), store.Result{Body: []byte(noise(1, 3000))}, nil) })
+				func() { run(t, engine.As[dedupe.Operation](op), store.Result{Body: []byte(noise(1, 3000))}, nil) })
 			var a engine.Answer
 			r.requests(t, "duplicate", 1, func() { a = want(t, l, key, `{}`, dedupe.OutcomeReplay) })
 			r.requests(t, "its result", 0, func() { replayed(t, l, a) })
@@ -231,17 +231,17 @@ func TestRequestsOfEachPath(t *testing.T) {
 			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
 			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 			r.requests(t, "failing", 1,
-				func() { run(t, (*dedupe.Operation)(op), store.Result{}, dedupe.Permanent(errPlain)) })
+				func() { run(t, engine.As[dedupe.Operation](op), store.Result{}, dedupe.Permanent(errPlain)) })
 			r.requests(t, "failed", 1, func() { want(t, l, key, `{}`, dedupe.OutcomeFailed) })
 		},
 		"release": func(t *testing.T, r rig) {
 			l, key := newLedger(t, r.store, dedupe.Config{AttemptBound: 2}), keyOf(t)
 			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
-			r.requests(t, "release", 1, func() { run(t, (*dedupe.Operation)(op), store.Result{}, errPlain) })
+			r.requests(t, "release", 1, func() { run(t, engine.As[dedupe.Operation](op), store.Result{}, errPlain) })
 			r.requests(t, "mismatch", 1, func() { want(t, l, key, `[]`, dedupe.OutcomeMismatch) })
 			r.requests(t, "retryable key", 2, func() { op = want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation })
 			r.requests(t, "exhausted at a release", 1, func() {
-				if set := run(t, (*dedupe.Operation)(op), store.Result{},
+				if set := run(t, engine.As[dedupe.Operation](op), store.Result{},
 					errPlain); set.Outcome != dedupe.OutcomeExhausted {
 					t.Errorf("settled as %v, want exhausted", set.Outcome)
 				}
@@ -262,7 +262,7 @@ func TestRequestsOfEachPath(t *testing.T) {
 		"unknown": func(t *testing.T, r rig) {
 			l, key := ledgertest.NewLedger(t, r.store, ledgertest.Marked(), dedupe.Config{}), keyOf(t)
 			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
-			r.requests(t, "mark", 1, func() { begun(t, (*dedupe.Operation)(op), "charge") })
+			r.requests(t, "mark", 1, func() { begun(t, engine.As[dedupe.Operation](op), "charge") })
 			pass(2 * time.Minute)
 			r.requests(t, "first sight of an abandoned record", 2, func() {
 				want(t, l, key, `{}`, dedupe.OutcomePending)

@@ -79,7 +79,7 @@ func TestDDB04_ExpiredRecordIsClaimedAnewByOne(t *testing.T) {
 		r := newRig(t)
 		l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
 		op := want(t, l, key, `{"n":1}`, dedupe.OutcomeClaimed).Operation
-		run(t, (*dedupe.Operation)(op), store.Result{}, nil)
+		run(t, engine.As[dedupe.Operation](op), store.Result{}, nil)
 		stored := r.load(t, key)
 		pass(time.Until(stored.ExpiresAt) + 6*time.Second) // beyond the skew margin; TTL has not deleted it
 		if r.item(t, key.StoreID()) == nil {
@@ -118,7 +118,7 @@ func TestDDB05_StoredExpiryIsTheWindowInSeconds(t *testing.T) {
 		r := newRig(t)
 		l, key := newLedger(t, r.store, dedupe.Config{Window: 24 * time.Hour}), keyOf(t)
 		pass(300 * time.Millisecond)
-		run(t, (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{}, nil)
+		run(t, engine.As[dedupe.Operation](want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{}, nil)
 		at := r.load(t, key).ExpiresAt
 		least, most := time.Now().Add(24*time.Hour),
 			time.Now().Add(24*time.Hour+ledgertest.Engine(l).Rules().SkewMargin+time.Second)
@@ -148,7 +148,7 @@ func TestDDB17_StaleReadsNeverHideTheWinner(t *testing.T) {
 				op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 				pass(10 * time.Millisecond)
 				want(t, l, key, `{}`, dedupe.OutcomeBusy)
-				run(t, (*dedupe.Operation)(op), store.Result{Body: make([]byte, 3000)}, nil)
+				run(t, engine.As[dedupe.Operation](op), store.Result{Body: make([]byte, 3000)}, nil)
 				want(t, l, key, `{}`, dedupe.OutcomeReplay)
 				if rec, err := l.Load(t.Context(), key); err != nil || rec.State != store.StateCompleted {
 					t.Errorf("Load finds %v, %v, want completed", rec.State, err)
@@ -232,7 +232,7 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 		for name, herr := range map[string]error{
 			"completion": nil, "failure": dedupe.Permanent(errPlain), "release": dedupe.NotCommitted(errPlain),
 		} {
-			if set := settleOnly(t, (*dedupe.Operation)(first), herr); set.Err == nil {
+			if set := settleOnly(t, engine.As[dedupe.Operation](first), herr); set.Err == nil {
 				t.Errorf("its %s was accepted: %v", name, set.Outcome)
 			}
 		}
@@ -240,7 +240,7 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 		if first.Fence() >= second.Fence() {
 			t.Errorf("the fence went from %d to %d, want it to rise", first.Fence(), second.Fence())
 		}
-		if set := run(t, (*dedupe.Operation)(second), store.Result{Body: []byte("second")},
+		if set := run(t, engine.As[dedupe.Operation](second), store.Result{Body: []byte("second")},
 			nil); set.State != store.StateCompleted {
 			t.Errorf("the successor settled as %v, %v", set.State, set.Err)
 		}
@@ -280,7 +280,7 @@ func lateOutcome(t *testing.T, r rig, size int) {
 	pass(2 * time.Minute)
 	l := newLedger(t, r.store, dedupe.Config{})
 	successor := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
-	if set := run(t, (*dedupe.Operation)(successor), store.Result{Body: []byte(noise(2, size))},
+	if set := run(t, engine.As[dedupe.Operation](successor), store.Result{Body: []byte(noise(2, size))},
 		nil); set.State != store.StateCompleted {
 		t.Fatalf("the successor settled as %v, %v", set.State, set.Err)
 	}

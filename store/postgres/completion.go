@@ -116,7 +116,7 @@ func beginInSlot[T transaction](
 	switch {
 	case !errors.Is(context.Cause(ctx), errNoConnection):
 		return tx, wrap("begin", pgtable.Explain(ctx, err))
-	case (*engine.Operation)(op).Ledger().Config().Transactional:
+	case engine.OperationOf(op).Ledger().Config().Transactional:
 		return tx, dedupe.Unavailable(wrap("begin", errNoConnection))
 	}
 	return tx, wrap("begin", errNoConnection) // The handler may already have called a provider.

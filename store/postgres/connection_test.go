@@ -207,7 +207,7 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 	cfg := dedupe.Config{Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil })}
 	b := process(t, bankOn(t, pooltest.Connect(t, pair.Either)).pool, dedupe.AtLeastOnce(), cfg)
 	eager := ledgertest.Engine(b.ledger).Tuned(engine.Tuning{RelayEvery: 1}.Derive(time.Minute))
-	relay, err := outbox.NewRelay((*dedupe.Ledger)(eager), key.Operation)
+	relay, err := outbox.NewRelay(engine.As[dedupe.Ledger](eager), key.Operation)
 	wantErr(t, err, nil)
 	wantErr(t, relay.Pass(t.Context()), nil)
 

@@ -162,7 +162,7 @@ func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	b.pool.Reset()
 	stop = pair.Repeat(pooltest.Cancel)
 	eager := ledgertest.Engine(b.ledger).Tuned(engine.Tuning{RelayEvery: 1}.Derive(time.Minute))
-	relay, err := outbox.NewRelay((*dedupe.Ledger)(eager), key.Operation)
+	relay, err := outbox.NewRelay(engine.As[dedupe.Ledger](eager), key.Operation)
 	wantErr(t, err, nil)
 	if flushErr, passErr := outbox.Flush(t.Context(), b.ledger, key), relay.Pass(t.Context()); sent != 0 {
 		t.Errorf("got %d messages and the errors %v and %v, want no message", sent, flushErr, passErr)

@@ -63,12 +63,12 @@ var errUnfinished = errors.New("the handler returned before its call of Tx did")
 func join[T transaction, R any](
 	ctx context.Context, op *dedupe.Operation, begin func(context.Context, *Store) (T, error), f func(T) (R, error),
 ) (result R, err error) {
-	s, err := storeOf((*engine.Operation)(op).Ledger())
+	s, err := storeOf(engine.OperationOf(op).Ledger())
 	if err == nil && cap(s.slots) == 0 {
 		err = engine.Misconfigured("a transaction needs pool_max_conns of at least 2")
 	}
 	if err != nil {
-		return result, (*engine.Operation)(op).Refuse(wrap("transaction", err))
+		return result, engine.OperationOf(op).Refuse(wrap("transaction", err))
 	}
 	// While f runs, the placeholder refuses a completion. It also refuses a second transaction, which could deadlock.
 	placeholder := &completion{store: s, cause: errUnfinished}
@@ -203,7 +203,7 @@ func SendSQLTx(ctx context.Context, l *dedupe.Ledger, tx *sql.Tx, key store.Key,
 }
 
 func send(ctx context.Context, l *dedupe.Ledger, tx pgtable.Querier, key store.Key, messages []store.Outgoing) error {
-	s, err := storeOf((*engine.Ledger)(l))
+	s, err := storeOf(engine.LedgerOf(l))
 	if err != nil {
 		return wrap("send", err)
 	}

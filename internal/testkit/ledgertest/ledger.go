@@ -97,7 +97,7 @@ func Twin(t testing.TB, l *dedupe.Ledger, s store.Store) *dedupe.Ledger {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return (*dedupe.Ledger)(twin)
+	return engine.As[dedupe.Ledger](twin)
 }
 
 // Tuning returns the config's unexported values, so that a test can set one that would be derived from the lease.
@@ -114,7 +114,7 @@ func Tuned(cfg dedupe.Config, v engine.Tuning) dedupe.Config {
 // Marked is a recovery that marks every step, and makes an interrupted one unknown. It has no finders, so it accepts
 // any step and asks nobody.
 func Marked() dedupe.Recovery {
-	return engine.NewRecovery(engine.Plan{Name: "Marked", Mode: store.RerunUnlessBegun, NeedsSteps: true})
+	return *engine.As[dedupe.Recovery](engine.Plan{Name: "Marked", Mode: store.RerunUnlessBegun, NeedsSteps: true})
 }
 
 // ByMode has one recovery for each mode.
@@ -130,11 +130,11 @@ func NewLedger(t testing.TB, s store.Store, recovery dedupe.Recovery, cfg dedupe
 	if err != nil {
 		t.Fatal(err)
 	}
-	with, err := Engine(l).With(recovery)
+	with, err := Engine(l).With(engine.PlanOf(recovery))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return (*dedupe.Ledger)(with)
+	return engine.As[dedupe.Ledger](with)
 }
 
 // Do is [dedupe.Do] under the recovery that l got from [NewLedger].
@@ -142,7 +142,7 @@ func Do[R any](
 	ctx context.Context, l *dedupe.Ledger, key dedupe.Key, request []byte,
 	fn func(context.Context, *dedupe.Operation) (R, error), opts ...dedupe.Option,
 ) (dedupe.Reply[R], error) {
-	return dedupe.Do(ctx, l, key, request, engine.NewRecovery(Engine(l).Config().Plan), fn, opts...)
+	return dedupe.Do(ctx, l, key, request, *engine.As[dedupe.Recovery](Engine(l).Config().Plan), fn, opts...)
 }
 
 // InStep runs f as the only step of a handler, and returns what f returned. The step's id is "done".
@@ -157,14 +157,14 @@ func InStep[R any](
 }
 
 // Engine gives access to the calls that applications do not see.
-func Engine(l *dedupe.Ledger) *engine.Ledger { return (*engine.Ledger)(l) }
+func Engine(l *dedupe.Ledger) *engine.Ledger { return engine.LedgerOf(l) }
 
 // A Handler is a handler as applications write it.
 type Handler func(context.Context, *dedupe.Operation) (dedupe.Result, error)
 
 // Call is h as an [engine.Handler].
 func (h Handler) Call(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
-	return h(ctx, (*dedupe.Operation)(op))
+	return h(ctx, engine.As[dedupe.Operation](op))
 }
 
 // Run runs h and records its outcome.
@@ -174,7 +174,7 @@ func Run(ctx context.Context, op *engine.Operation, h Handler) engine.Report {
 
 // RunWith is [Run] as a worker does it: on the caller's goroutine, and with conditions.
 func RunWith(ctx context.Context, op *engine.Operation, h Handler, c engine.Conditions) (r engine.Report) {
-	if handlerCtx, _ := op.Start(ctx, nil); handlerCtx != nil {
+	if handlerCtx, _ := op.Start(ctx); handlerCtx != nil {
 		op.Call(handlerCtx, h.Call)
 	}
 	op.Finish(ctx, c, &r)
@@ -183,8 +183,7 @@ func RunWith(ctx context.Context, op *engine.Operation, h Handler, c engine.Cond
 
 // RunUntil is [Run] in a process that dies when died is closed. Then no lease is renewed and no outcome is recorded.
 func RunUntil(ctx context.Context, op *engine.Operation, h Handler, died <-chan struct{}) (r engine.Report) {
-	if handlerCtx, cancel := op.Start(ctx, died); handlerCtx != nil {
-		defer cancel(nil)
+	if handlerCtx, _ := op.Start(ctx); handlerCtx != nil {
 		returned := make(chan struct{})
 		go func() {
 			defer close(returned)
@@ -193,6 +192,7 @@ func RunUntil(ctx context.Context, op *engine.Operation, h Handler, died <-chan 
 		select {
 		case <-returned:
 		case <-died:
+			op.StopRenewing()
 			err := errors.New("handler did not return in time")
 			return engine.Report{State: store.StateInProgress, Outcome: dedupe.OutcomeLost, HandlerErr: err, Err: err}
 		}

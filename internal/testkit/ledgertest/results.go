@@ -118,7 +118,7 @@ func (Panicking) Put(context.Context, string, []byte, time.Time) error { panic("
 func (Panicking) Get(context.Context, string) ([]byte, error) { panic("get") }
 
 // Keeper is [results.New] for a valid config.
-func Keeper(tb testing.TB, cfg results.Config) dedupe.Keeper {
+func Keeper(tb testing.TB, cfg results.Config) *dedupe.Keeper {
 	tb.Helper()
 	k, err := results.New(cfg)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -25,7 +26,7 @@ func (m *model) reconcile(s state, taking event) {
 		return
 	}
 	did, s := m.try(s, taking)
-	if did.outcome != rules.OutcomeApplied {
+	if did.outcome != outcome.Applied {
 		return
 	}
 	rec = m.entries[s.record]
@@ -46,7 +47,7 @@ func (m *model) answer(s state, version uint8, asked step) {
 	// Completion is judged even if the finder finds nothing now, because a late request could change its answer.
 	whole := s.lastKind == store.HandlerCall && asked == refund && !s.accounts[booking].protected
 	did, next := m.try(s, event{verb: foundAll, version: version})
-	if did.outcome == rules.OutcomeApplied && !whole {
+	if did.outcome == outcome.Applied && !whole {
 		did.breaks = NoCodeSkipped
 		m.tell(did, next)
 	}
@@ -116,7 +117,7 @@ func (m *model) operate(s state) {
 
 // ifApplied makes a move, unless the rules refuse it.
 func (m *model) ifApplied(s state, e event) {
-	if did, next := m.try(s, e); did.outcome == rules.OutcomeApplied {
+	if did, next := m.try(s, e); did.outcome == outcome.Applied {
 		m.tell(did, next)
 	}
 }
@@ -130,7 +131,7 @@ func (m *model) allowRetry(s state) {
 // forget frees the key for another request. The person has not looked at the provider, and relies on the rules.
 func (m *model) forget(s state) {
 	did, next := m.try(s, event{verb: forget})
-	if did.outcome != rules.OutcomeApplied {
+	if did.outcome != outcome.Applied {
 		return
 	}
 	known := m.entries[s.record].State == store.StateCompleted // Its effects are no secret.

@@ -3,6 +3,7 @@ package versions_test
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	model "github.com/claimonce/claimonce/proof/modelcheck/versions"
 	"github.com/claimonce/claimonce/store"
@@ -255,7 +256,7 @@ func firstStepMutants() []mutant {
 			rec.Handler = store.HandlerPlain
 		}
 		d := r.Step(&rec, ev, now)
-		if unmarked && d.Write && (!claims || d.Outcome != rules.OutcomeClaimed) {
+		if unmarked && d.Write && (!claims || d.Outcome != outcome.Claimed) {
 			d.Next.Handler = store.HandlerSteps
 		}
 		return d

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -61,7 +62,7 @@ type entry struct {
 type decision struct {
 	event   event
 	next    recordID
-	outcome rules.Outcome
+	outcome outcome.Outcome
 	write   bool
 }
 

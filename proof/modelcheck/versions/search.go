@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -102,8 +103,8 @@ type state struct {
 // A move leads from one state to the next.
 type move struct {
 	event   event
-	outcome rules.Outcome // 0 if the move is no event
-	does    string        // describes a move that is no event
+	outcome outcome.Outcome // 0 if the move is no event
+	does    string          // describes a move that is no event
 	breaks  Promise
 }
 

@@ -3,7 +3,7 @@ package versions
 import (
 	"slices"
 
-	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -29,7 +29,7 @@ const (
 func (m *model) deliver(s state, v uint8) {
 	did, next := m.try(s, event{verb: claim, version: v})
 	switch did.outcome { //nolint:exhaustive // After the others, the worker does nothing.
-	case rules.OutcomeClaimed:
+	case outcome.Claimed:
 		if risk := m.riskOf(s, m.Versions[v]); risk != 0 && risk != m.Risk {
 			return
 		}
@@ -39,7 +39,7 @@ func (m *model) deliver(s state, v uint8) {
 		next.owner = worker{phase: running, version: v}
 		next.lastKind = m.Versions[v].kind()
 		next.vouched = false
-	case rules.OutcomePending:
+	case outcome.Pending:
 		if next == s {
 			m.reconcile(s, event{verb: take, version: v, invited: true})
 		}
@@ -134,7 +134,7 @@ func success(rec *store.Record, h Handler) verb {
 func (m *model) begin(s state) {
 	w := s.owner
 	did, next := m.try(s, event{verb: begin, version: w.version, at: w.at, ends: w.ends})
-	if did.outcome == rules.OutcomeApplied {
+	if did.outcome == outcome.Applied {
 		next.owner.phase, next.owner.ends = sending, ends{}
 		m.tell(did, next)
 	}

@@ -77,7 +77,7 @@ func (c *checkup) run(ctx context.Context) error {
 		return nil
 	}
 	c.errors(cons.Check(ctx))
-	c.clock((*engine.Ledger)(cons.Ledger()).Rules().SkewMargin)
+	c.clock(engine.LedgerOf(cons.Ledger()).Rules().SkewMargin)
 	c.records(ctx, cons.Ledger())
 	if c.Sample && c.Worker.Queue == "" {
 		for _, topic := range c.Worker.Kafka.Topics {

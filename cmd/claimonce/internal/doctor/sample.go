@@ -78,7 +78,7 @@ func (c *checkup) message(ctx context.Context, ledger *dedupe.Ledger, m *queue.M
 	default:
 		anyOperation := dedupe.Key{Tenant: key.Tenant, Operation: c.Worker.Operations[0], ID: id}
 		if err = ledger.ValidateKey(anyOperation); err == nil {
-			err = c.checkAge(ctx, (*engine.Ledger)(ledger), key, m)
+			err = c.checkAge(ctx, engine.LedgerOf(ledger), key, m)
 		}
 	}
 	if errors.Is(err, errAgeUnchecked) {

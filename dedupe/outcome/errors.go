@@ -1,0 +1,91 @@
+package outcome
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/guard"
+)
+
+// Errors for callers. Each text begins with a code that never changes.
+var (
+	// ErrKeyReuse means that the key was used for another request.
+	ErrKeyReuse = errors.New("idempotency_key_reuse")
+	// ErrOtherRole means that an HTTP route and a worker use the same operation name.
+	ErrOtherRole = errors.New("operation_name_shared: an HTTP route (or SendTx) and a worker use one operation name; " +
+		"rename the route's operation")
+	// ErrInProgress means that another attempt is running: see [InProgressError].
+	ErrInProgress = errors.New("request_in_progress")
+	// ErrOutcomePending means that nobody knows yet whether the effect happened.
+	ErrOutcomePending = errors.New("outcome_pending")
+	// ErrFailed means that the operation failed for good: see [FailedError].
+	ErrFailed = errors.New("operation_failed")
+	// ErrExhausted means that the operation has used up its attempts.
+	ErrExhausted = errors.New("attempts_exhausted")
+	// ErrNoResult means that the operation took effect, but its result or its outgoing messages cannot be read.
+	ErrNoResult = errors.New("completed_without_result")
+	// ErrOlderThanWindow means that the record of the operation's first run may have expired.
+	ErrOlderThanWindow = errors.New("older_than_window")
+)
+
+// ErrRefused means that the record's state does not allow a call.
+var ErrRefused = errors.New("refused by the record's state")
+
+// Errors of a step.
+var (
+	// ErrDeclined means that the provider refused the step for good.
+	ErrDeclined = errors.New("the step was declined")
+	// ErrSkipped means that an earlier attempt fell back from the step to another.
+	ErrSkipped = errors.New("the step is skipped")
+)
+
+// Causes of a handler's cancelled context.
+var (
+	// ErrLeaseLost means that another worker, a reconciler or an operator has taken the operation.
+	ErrLeaseLost = errors.New("lease lost")
+	// ErrLeaseExpired means that the store was unreachable or slow until the lease ran out.
+	ErrLeaseExpired = errors.New("lease expired: the store did not confirm it in time")
+	// ErrDraining means that the worker is stopping.
+	ErrDraining = errors.New("worker is draining")
+)
+
+// An InProgressError says that another attempt is running. It matches [ErrInProgress].
+type InProgressError struct {
+	RetryAfter time.Duration // the time left on that attempt's lease
+}
+
+// Error implements error.
+func (e *InProgressError) Error() string {
+	return fmt.Sprintf("%v: retry after %v", ErrInProgress, e.RetryAfter)
+}
+
+// Is matches [ErrInProgress].
+func (e *InProgressError) Is(target error) bool { return target == ErrInProgress }
+
+// A FailedError is the stored failure of an operation. It matches [ErrFailed].
+type FailedError struct {
+	Reason   string // why the operation failed
+	HalfDone bool   // a person has failed it although a step had taken effect, so never repeat it with a new key
+}
+
+// Error implements error.
+func (e *FailedError) Error() string {
+	if e.HalfDone {
+		return fmt.Sprintf("%v after a step had taken effect, so never repeat it with a new key: %s", ErrFailed,
+			e.Reason)
+	}
+	return fmt.Sprintf("%v: %s", ErrFailed, e.Reason)
+}
+
+// Is matches [ErrFailed].
+func (e *FailedError) Is(target error) bool { return target == ErrFailed }
+
+// A PanicError stands for a handler's panic. It counts as a plain error, because a panic proves nothing.
+type PanicError struct {
+	Value any    // the argument of panic
+	Stack []byte // the goroutine's stack trace
+}
+
+// Error implements error.
+func (e *PanicError) Error() string { return "handler panicked with " + guard.Text(e.Value) }
