@@ -38,8 +38,7 @@ func (c *Consumer) checkHandling(ctx context.Context) (storeErr, err error) {
 // It asks them all at once, so a silent one cannot use up the time of the others.
 func (c *Config) checkParts(ctx context.Context) []error {
 	checks := []func(context.Context) error{
-		nil, nil,
-		func(ctx context.Context) error { return engine.CheckSetup(ctx, c.Ledger.Sender) },
+		nil, nil, nil,
 		func(ctx context.Context) error { return engine.CheckSetup(ctx, engine.KeeperOf(c.Ledger.Results)) },
 	}
 	if c.Source != nil {
@@ -47,6 +46,9 @@ func (c *Config) checkParts(ctx context.Context) []error {
 	}
 	if store, ok := c.Store.(interface{ Check(context.Context) error }); ok {
 		checks[1] = store.Check
+	}
+	if c.Ledger.Sender != nil {
+		checks[2] = c.Ledger.Sender.Describe().CheckSetup
 	}
 	errs := make([]error, len(checks))
 	var all sync.WaitGroup

@@ -351,6 +351,10 @@ type missingPart struct {
 	name string
 }
 
+func (p missingPart) Describe() store.SenderTraits {
+	return store.SenderTraits{CheckSetup: p.CheckSetup}
+}
+
 func (p missingPart) CheckSetup(context.Context) error { return missing(p.name) }
 
 func missing(name string) error { return fmt.Errorf("%w: no %s", dedupe.ErrSetup, name) }

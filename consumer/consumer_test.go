@@ -164,31 +164,41 @@ func TestWrapperThatHidesTheLoggerIsReported(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log page
-		r.Config.Logger, r.Config.Ledger.Sender = slog.New(slog.NewTextHandler(&log, nil)),
-			struct{ store.Sender }{&inheritor{}}
+		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		store := struct{ store.Store }{&inheritor{}}
 		if _, err := workertest.New(operation, r.Queue, store, consumer.JSON(r.Run), r.Config); err != nil {
 			t.Fatal(err)
 		}
-		if got := log.String(); strings.Count(got, "hides InheritLogger") != 2 {
-			t.Errorf("got %q, want a warning each for the store and the sender", got)
+		if got := log.String(); strings.Count(got, "hides InheritLogger") != 1 {
+			t.Errorf("got %q, want a warning for the store", got)
 		}
 	})
 }
 
 type inheritor struct {
 	store.Store
-	store.Sender
 
 	logger *slog.Logger
 }
 
 func (i *inheritor) InheritLogger(l *slog.Logger) { i.logger = l }
 
+type inheritingSender struct {
+	store.Sender
+
+	logger *slog.Logger
+}
+
+func (s *inheritingSender) Describe() store.SenderTraits {
+	return store.SenderTraits{InheritLogger: func(l *slog.Logger) { s.logger = l }}
+}
+
 func TestUSR23_StoreAndSenderInheritTheLogger(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var store, sender inheritor
-		r.Config.Logger, r.Config.Ledger.Sender = slog.New(slog.NewTextHandler(t.Output(), nil)), &sender
+		var sender inheritingSender
+		r.Config.Ledger.Sender = struct{ store.Sender }{&sender} // A wrapper hides nothing.
+		r.Config.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+		var store inheritor
 		if _, err := workertest.New(operation, r.Queue, &store, consumer.JSON(r.Run), r.Config); err != nil {
 			t.Fatal(err)
 		}

@@ -113,6 +113,8 @@ func TestDecodersErrorStaysOutOfTheLog(t *testing.T) {
 
 type picky struct{ store.Sender }
 
+func (picky) Describe() store.SenderTraits { return store.SenderTraits{} }
+
 func (picky) Check(d store.Dispatch) error {
 	return errors.New("refused " + string(d.Messages[0].Body))
 }

@@ -47,6 +47,8 @@ func byAmount(bad workertest.Handler) workertest.Handler {
 // refusingSender refuses every message, as it would a destination that cannot exist.
 type refusingSender struct{ store.Sender }
 
+func (refusingSender) Describe() store.SenderTraits { return store.SenderTraits{} }
+
 func (refusingSender) Check(store.Dispatch) error { return guard.Loggable(missing("such queue")) }
 
 // rejectedTx is a transaction that names a missing table.

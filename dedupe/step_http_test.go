@@ -134,6 +134,8 @@ func (r remote) Get(ctx context.Context, id string) ([]byte, error) {
 	return r.Blobs.Get(ctx, id)
 }
 
+func (remote) Describe() store.SenderTraits { return store.SenderTraits{} }
+
 func (r remote) Check(store.Dispatch) error { return nil }
 
 func (r remote) Send(ctx context.Context, _ store.Dispatch) error { return postAll(ctx, r.url) }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"log/slog"
 	"time"
 )
 
@@ -57,13 +58,25 @@ func (r Record) Undispatched() bool {
 // Its errors may quote a payload, so logs and callers see only their type. To show more, return an error that
 // implements slog.LogValuer, as the SQS and Kafka senders do. errors.Is and errors.As work either way.
 //
-// If it has a method CheckSetup(context.Context) error, a consumer calls it at its start.
+// To wrap a sender, embed it. If you override Describe, start from the traits of the wrapped sender.
 type Sender interface {
+	// Describe returns the sender's traits. It makes no call to the broker.
+	Describe() SenderTraits
 	// Check reports what the destination would refuse, without calling it. It sees each message before it is stored,
 	// without ID and CreatedAt. A bad message that passes Check stays unsent until an operator acts.
 	Check(d Dispatch) error
 	// Send returns nil once all messages are accepted durably. After an error, all may be sent again with the same ids.
 	Send(ctx context.Context, d Dispatch) error
+}
+
+// SenderTraits are what a sender offers beside sending. Leave out those that do not apply.
+type SenderTraits struct {
+	// CheckSetup asks whether the sender can work at all. A consumer calls it at its start.
+	// It wraps dedupe.ErrSetup if only a person can fix the problem.
+	CheckSetup func(context.Context) error
+	// InheritLogger gives the sender a consumer's logger. Consumers may share a sender, so the call can come more than
+	// once, and while the sender is in use.
+	InheritLogger func(*slog.Logger)
 }
 
 // A Dispatch holds the messages of one operation, in order. A later try holds one message at a time.

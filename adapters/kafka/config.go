@@ -126,9 +126,6 @@ func isTopic(name string) bool {
 
 var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 
-// InheritLogger is how a consumer shares its logger. A Logger in the config takes precedence.
-func (s *Source) InheritLogger(l *slog.Logger) { latelog.Bind(s.cfg.Logger, l) }
-
 // owned maps each option that the source must control to advice for the user.
 func owned() map[string]string {
 	const callbacks = "the source needs it; see Source.Partitions"

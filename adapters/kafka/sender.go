@@ -143,6 +143,9 @@ func NewSender(cfg SenderConfig) *Sender {
 	return s
 }
 
+// Describe implements [store.Sender].
+func (s *Sender) Describe() store.SenderTraits { return store.SenderTraits{CheckSetup: s.CheckSetup} }
+
 // CheckSetup verifies the settings, and that a broker accepts the user.
 // A missing topic shows only with its first message.
 func (s *Sender) CheckSetup(ctx context.Context) error {

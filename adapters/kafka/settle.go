@@ -9,7 +9,6 @@ import (
 	"github.com/claimonce/claimonce/internal/away"
 	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 )
 
 // recordOf returns a message's delivery. It rejects messages from other sources.
@@ -129,7 +128,7 @@ func (s *Source) park(r *record, m *queue.Message, d queue.Disposal) error {
 	s.takeBack(r, returned)
 	due := time.Now().Add(max(d.Delay, 0))
 	// Only the delay after a failed attempt is committed. Other early deliveries run no handler.
-	if d.Delay > 0 && d.Reason == store.StateRetryable.String() {
+	if d.Delay > 0 && d.Backoff {
 		r.part.delays, r.part.dirty = r.part.delays.With(r.offset, due), true
 	}
 	if r.isBatch() {

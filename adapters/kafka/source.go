@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -85,7 +86,7 @@ func Topic(name string, cfg Config) *Source {
 	s.traits = queue.Traits{
 		Name:         "the topic " + name + " in the group " + cfg.Group,
 		PendingBound: s.pendingBound(), Check: s.Check, MaxRedelivery: s.maxRedelivery, LastPoll: s.polledAt,
-		Stuck: s.stuck,
+		Stuck: s.stuck, InheritLogger: latelog.Inherit(cfg.Logger),
 	}
 	err := cfg.validate(topics)
 	if err == nil {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -148,7 +147,6 @@ const atOnce = 1000
 // An adopter is sqs.Source, or a wrapper that embeds it.
 type adopter interface {
 	queue.Source
-	latelog.Inheritor
 	Adopt(ctx context.Context, queueARN string, received []types.Message) ([]*queue.Message, error)
 }
 

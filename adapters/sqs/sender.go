@@ -61,9 +61,6 @@ func isAlphanumeric(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
-// InheritLogger is how a consumer shares its logger. Until then the sender logs to [slog.Default].
-func (s *Sender) InheritLogger(l *slog.Logger) { latelog.Bind(s.log, l) }
-
 // A Sender publishes [outbox.Send] messages to standard and FIFO queues. [dedupe.Outgoing].To is the queue's URL.
 //
 //	cfg.Ledger.Sender = sqs.NewSender(sqs.SenderConfig{}) // cfg is a consumer.Config
@@ -130,6 +127,11 @@ func (s *Sender) connect(ctx context.Context) error {
 
 func (s *Sender) use(client *sqs.Client) {
 	s.client = sqs.New(client.Options(), sqsclient.Options)
+}
+
+// Describe implements [store.Sender]. The sender logs to [slog.Default] until it inherits a consumer's logger.
+func (s *Sender) Describe() store.SenderTraits {
+	return store.SenderTraits{CheckSetup: s.CheckSetup, InheritLogger: latelog.Inherit(s.log)}
 }
 
 // CheckSetup verifies the SDK's environment. A missing queue shows only with its first message.

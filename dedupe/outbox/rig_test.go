@@ -37,6 +37,8 @@ type picky struct {
 	asked []store.Dispatch
 }
 
+func (*picky) Describe() store.SenderTraits { return store.SenderTraits{} }
+
 func (p *picky) Check(d store.Dispatch) error {
 	p.asked = append(p.asked, d)
 	switch d.Messages[0].To {

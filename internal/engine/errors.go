@@ -114,7 +114,7 @@ func cut(s string, size int) string {
 	return s[:size]
 }
 
-// CheckSetup runs the start check of a sender, a [Keeper] or a blob store, if it has one.
+// CheckSetup runs the start check of a [Keeper] or a blob store, if it has one.
 func CheckSetup(ctx context.Context, part any) error {
 	if c, ok := part.(interface{ CheckSetup(context.Context) error }); ok {
 		return c.CheckSetup(ctx)

@@ -19,6 +19,11 @@ func Bind(late, target *slog.Logger) {
 	}
 }
 
+// Inherit returns a function that binds late. It suits the trait InheritLogger.
+func Inherit(late *slog.Logger) func(*slog.Logger) {
+	return func(target *slog.Logger) { Bind(late, target) }
+}
+
 type handler struct{ target atomic.Pointer[slog.Logger] }
 
 func (h *handler) next() slog.Handler { return cmp.Or(h.target.Load(), slog.Default()).Handler() }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
-	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -18,7 +17,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -182,11 +180,4 @@ func (s sender) Send(ctx context.Context, d store.Dispatch) error {
 		traced = d
 	}
 	return s.Sender.Send(ctx, traced)
-}
-
-// InheritLogger passes the logger on to the wrapped sender.
-func (s sender) InheritLogger(l *slog.Logger) {
-	if inner, ok := s.Sender.(latelog.Inheritor); ok {
-		inner.InheritLogger(l)
-	}
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/store"
 )
@@ -195,6 +194,8 @@ func TestDoIsLinkedToo(t *testing.T) {
 // ten refuses an eleventh attribute, as SQS does.
 type ten struct{ sent *[]dedupe.Outgoing }
 
+func (ten) Describe() store.SenderTraits { return store.SenderTraits{} }
+
 func (ten) Check(d store.Dispatch) error {
 	for _, m := range d.Messages {
 		if len(m.Attributes) > 10 {
@@ -267,19 +268,25 @@ type loggingSender struct {
 	logger *slog.Logger
 }
 
-func (s *loggingSender) InheritLogger(l *slog.Logger) { s.logger = l }
+func (s *loggingSender) Describe() store.SenderTraits {
+	return store.SenderTraits{
+		InheritLogger: func(l *slog.Logger) { s.logger = l },
+		CheckSetup:    func(context.Context) error { return dedupe.ErrSetup },
+	}
+}
 
-func TestUSR23_TracedSenderInheritsTheLogger(t *testing.T) {
+func TestUSR23_TracedSenderInheritsTheLoggerAndIsChecked(t *testing.T) {
 	t.Parallel()
 	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var s loggingSender
-	traced, ok := tel.Consumer(consumer.Config{Ledger: dedupe.Config{Sender: &s}}).Ledger.Sender.(latelog.Inheritor)
-	if ok {
-		traced.InheritLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))
+	traced := tel.Consumer(consumer.Config{Ledger: dedupe.Config{Sender: &s}}).Ledger.Sender.Describe()
+	if err := traced.CheckSetup(t.Context()); !errors.Is(err, dedupe.ErrSetup) {
+		t.Errorf("got %v, want the error of the wrapped sender's check", err)
 	}
+	traced.InheritLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))
 	if s.logger == nil {
 		t.Error("got no logger, want the consumer's")
 	}

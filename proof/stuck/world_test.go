@@ -218,6 +218,8 @@ func (r *records) List(ctx context.Context, q store.Query) (store.Listing, error
 // sender is the destination of outgoing messages.
 type sender struct{ down atomic.Bool }
 
+func (*sender) Describe() store.SenderTraits { return store.SenderTraits{} }
+
 func (*sender) Check(store.Dispatch) error { return nil }
 
 func (s *sender) Send(context.Context, store.Dispatch) error {

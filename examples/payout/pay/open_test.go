@@ -44,6 +44,8 @@ func (r *refusing) worker(q *memory.Queue, records store.Store) consumer.Config 
 // sink takes every watch message.
 type sink struct{}
 
+func (sink) Describe() store.SenderTraits { return store.SenderTraits{} }
+
 func (sink) Check(store.Dispatch) error { return nil }
 
 func (sink) Send(context.Context, store.Dispatch) error { return nil }
