@@ -24,6 +24,7 @@ campaigns() { # ENDPOINT
   check 'a campaign in which most workers run a Call' \
     "$RUN_DIR/bin/campaign" -calls -operations 1000 -duration 30s -trouble 1s
   check 'a campaign whose workers run every delivery finds double effects of each step' planted
+  check 'a campaign whose workers take a wrong route loses operations' misrouted
 }
 
 campaign_servers() {
@@ -42,4 +43,14 @@ planted() {
   grep -qE 'campaign: [1-9][0-9]* double effects' <<<"$output" &&
     grep -qE 'differences from the statement +[1-9]' <<<"$output" &&
     grep -qE 'double holds +[1-9]' <<<"$output" && grep -qE 'double payments +[1-9]' <<<"$output"
+}
+
+misrouted() {
+  local output
+  if output=$("$RUN_DIR/bin/campaign" -misrouted -operations 300 -duration 15s -workers 2 2>&1); then
+    printf 'it found nothing:\n%s\n' "$output"
+    return 1
+  fi
+  printf '%s\n' "$output"
+  grep -qE 'lost operations +[1-9]' <<<"$output" && grep -qE 'nobody asked of their route +[1-9]' <<<"$output"
 }

@@ -12,35 +12,35 @@ import (
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
-// A cutter is a Kafka proxy that cuts connections. Before half of the cuts it drops the broker's responses for a while,
+// A kafkaProxy cuts connections to Kafka. Before half of the cuts it drops the broker's responses for a while,
 // so senders miss that their requests were accepted.
-type cutter struct {
+type kafkaProxy struct {
 	listener net.Listener
 	target   string
 
 	mu          sync.Mutex
-	open        []*wire
+	open        []*connection
 	cuts, mutes int
 }
 
-type wire struct {
+type connection struct {
 	client, broker net.Conn
 	mu             sync.Mutex
 	mute           bool
 }
 
-func startCutter(ctx context.Context, target string) (*cutter, error) {
+func startKafkaProxy(ctx context.Context, target string) (*kafkaProxy, error) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	c := &cutter{listener: l, target: target}
+	c := &kafkaProxy{listener: l, target: target}
 	go c.serve(ctx)
 	return c, nil
 }
 
-func (c *cutter) serve(ctx context.Context) {
+func (c *kafkaProxy) serve(ctx context.Context) {
 	for {
 		client, err := c.listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -54,7 +54,7 @@ func (c *cutter) serve(ctx context.Context) {
 			_ = client.Close()
 			continue
 		}
-		w := &wire{client: client, broker: broker}
+		w := &connection{client: client, broker: broker}
 		c.mu.Lock()
 		c.open = append(c.open, w)
 		c.mu.Unlock()
@@ -70,7 +70,7 @@ func (c *cutter) serve(ctx context.Context) {
 	}
 }
 
-func (c *cutter) forget(w *wire) {
+func (c *kafkaProxy) forget(w *connection) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, o := range c.open {
@@ -81,13 +81,13 @@ func (c *cutter) forget(w *wire) {
 	}
 }
 
-func (w *wire) close() {
+func (w *connection) close() {
 	_ = w.client.Close()
 	_ = w.broker.Close()
 }
 
 // Write passes an answer on, or swallows it.
-func (w *wire) Write(b []byte) (int, error) {
+func (w *connection) Write(b []byte) (int, error) {
 	w.mu.Lock()
 	mute := w.mute
 	w.mu.Unlock()
@@ -98,9 +98,10 @@ func (w *wire) Write(b []byte) (int, error) {
 }
 
 // cut keeps cutting connections until ctx ends.
-func (c *cutter) cut(ctx context.Context, rng *rand.Rand) {
+func (c *kafkaProxy) cut(ctx context.Context, rng *rand.Rand) {
 	for retry.Sleep(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond) {
-		which, mute := rng.Float64(), rng.IntN(2) == 0
+		which := rng.Float64()
+		mute := rng.IntN(2) == 0
 		c.mu.Lock()
 		if len(c.open) == 0 {
 			c.mu.Unlock()

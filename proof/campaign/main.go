@@ -34,7 +34,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	if role, ok := os.LookupEnv(asWorker); ok {
+	if role, ok := os.LookupEnv(envSource); ok {
 		return work(ctx, role)
 	}
 	o, err := parse(args, os.Stderr)
@@ -71,6 +71,7 @@ func report(o options, r result) error {
 	return r.verdict()
 }
 
+// options are the flags, which parse describes, and the addresses of the servers.
 type options struct {
 	operations int
 	duration   time.Duration
@@ -81,6 +82,7 @@ type options struct {
 	provider   psp.Kind
 	calls      bool
 	planted    bool
+	misrouted  bool
 	own        bool
 	page       string
 	results    string
@@ -103,26 +105,26 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs := flag.NewFlagSet("campaign", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	fs.IntVar(&o.operations, "operations", 4000,
-		"how many operations are asked for; 0: none, only the page is written from -results")
+		"how many operations to send, over all routes; 0 only writes the page from -results")
 	fs.DurationVar(&o.duration, "duration", 2*time.Minute,
-		"over how long a time; where servers or machine are too slow for that, twice that at most")
+		"how long to send; a slow machine may take twice as long, and then sends fewer operations")
 	fs.IntVar(&o.workers, "workers", 6, "worker processes, half of them on SQS and half on Kafka")
-	fs.Uint64Var(&o.seed, "seed", 0, "what happens when is drawn from it; 0: a fresh one")
+	fs.Uint64Var(&o.seed, "seed", 0, "fixes the random choices; 0 draws a new seed")
 	fs.DurationVar(&o.trouble, "trouble", 2*time.Second, "mean time between two kills, pauses or stops of a worker")
-	fs.DurationVar(&o.pause, "pause", 0, "longest pause of a worker; default 13 s with a plain provider, "+
-		"so that what a paused worker does late comes before anybody asks "+
-		"about it, and 36 s with one that voids. Longer with a plain one, double effects are found, "+
-		"as docs/guarantees.md says")
-	fs.StringVar(&kind, "provider", string(psp.Plain), "plain pays each time it is asked, "+
-		"and is asked what it has paid; voids can promise never to execute a key, and pauses are longer then")
+	fs.DurationVar(&o.pause, "pause", 0, "longest pause of a worker (default 13s, or 36s if the provider voids). "+
+		"With a plain provider, a longer pause can outlast the maximum latency and cause double effects")
+	fs.StringVar(&kind, "provider", string(psp.Plain),
+		"plain pays every request; voids can promise never to execute a key, so it tolerates any pause")
 	fs.BoolVar(&o.calls, "calls", false,
 		"each operation has one step, and two workers in three run it as a consumer.Call, as in a rolling deploy")
 	fs.BoolVar(&o.planted, "planted", false,
 		"workers keep no records, so they run every delivery: the campaign must fail")
+	fs.BoolVar(&o.misrouted, "misrouted", false,
+		"the route of refunds also takes the charges: the campaign must fail")
 	fs.BoolVar(&o.own, "own", false,
-		"SQS and DynamoDB of package awstest instead of servers by other people: for many operations on a slow machine")
+		"use package awstest for SQS and DynamoDB; it is faster than other people's emulators")
 	fs.StringVar(&o.page, "page", "", "write a page about this run, and those in -results, to this file")
-	fs.StringVar(&o.results, "results", "", "file that keeps what came of each run, so that several can be added up")
+	fs.StringVar(&o.results, "results", "", "file that keeps the result of each run, so that several can be added up")
 	fs.StringVar(&o.dir, "dir", "", "folder for logs, the provider's journal and the list of unknown outcomes; "+
 		"default: a temporary one, in memory where Linux has that")
 	if err := fs.Parse(args); err != nil {
@@ -131,21 +133,21 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	var p setting.Problems
 	o.provider = psp.Kind(kind)
 	if o.pause == 0 {
-		o.pause = 13 * time.Second
+		o.pause = longestPlainPause
 		if o.provider == psp.Voids {
 			o.pause = 2 * askAfter
 		}
 	}
 	p.If(fs.NArg() > 0, "unexpected argument %q", fs.Arg(0))
 	p.If(o.operations < 0 || o.duration <= 0 || o.trouble <= 0, "-operations, -duration and -trouble must be positive")
-	p.If(o.pause <= shortest, "-pause is %v; a pause is to be longer than a lease and its margin, %v", o.pause,
-		shortest)
+	p.If(o.pause <= shortestPause, "-pause is %v; a pause must be longer than a lease and its margin, %v", o.pause,
+		shortestPause)
 	p.If(o.workers < 2, "-workers is %d; at least one for SQS and one for Kafka are needed", o.workers)
 	p.If(o.provider != psp.Plain && o.provider != psp.Voids, "-provider is %q; use plain or voids", kind)
 	p.If(o.operations == 0 && (o.results == "" || o.page == ""), "without operations, -results and -page are needed")
 	p.If(o.operations > 0 && (o.sqs == "" || o.dynamo == "" || o.brokers[0] == "" || o.bank == ""),
 		"the servers are not known: run this by make campaign, which starts them")
-	p.If(len(o.brokers) > 1, "one Kafka node is expected, since one proxy stands before it")
+	p.If(len(o.brokers) > 1, "one Kafka node is expected, because the campaign has only one proxy for Kafka")
 	if o.seed == 0 {
 		var b [4]byte
 		_, _ = rand.Read(b[:]) // it never fails

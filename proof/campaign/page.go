@@ -33,6 +33,8 @@ func lines(all []result) []line {
 	}
 	add("operations", func(r result) int { return r.Operations })
 	add("… with two steps, a hold and the payment", func(r result) int { return r.TwoSteps })
+	add("… whose key another route has too", func(r result) int { return r.SharedKey })
+	add("… whose key and body another route has too", func(r result) int { return r.SameBody })
 	add("messages sent", func(r result) int { return r.Messages })
 	add("operations sent over both SQS and Kafka", func(r result) int { return r.Both })
 	add("unanswered sends that producers retried", func(r result) int { return r.Retried })
@@ -47,7 +49,7 @@ func lines(all []result) []line {
 		return r.Crashes
 	})
 	add("calls to SQS and DynamoDB", func(r result) int { return r.Calls })
-	for m := fine + 1; m < mishaps; m++ {
+	for m := fine + 1; m < callFaults; m++ {
 		add("… "+m.String(), func(r result) int { return r.Mishaps[m.String()] })
 	}
 	add("connections to Kafka cut", func(r result) int { return r.Cuts })
@@ -60,12 +62,36 @@ func lines(all []result) []line {
 	add("… double holds", func(r result) int { return r.DoubleHolds })
 	add("… double payments", func(r result) int { return r.Double - r.DoubleHolds })
 	add("lost operations", func(r result) int { return r.Lost })
-	add("records that contradict the provider", func(r result) int { return r.Contradicted + r.Strange })
+	add("records that contradict the provider", func(r result) int { return r.Contradicted })
+	add("effects that nobody asked of their route", func(r result) int { return r.Strange })
 	add("steps that agree with the provider's statement", func(r result) int { return r.Books.Agreed })
 	add("differences from the statement", func(r result) int { return r.Books.Differences })
 	add("faults planted afterwards", func(r result) int { return r.Books.Faults })
 	add("… that the statement showed", func(r result) int { return r.Books.Noticed })
 	return out
+}
+
+// A routeRow is one row of the table of routes.
+type routeRow struct {
+	Name                                       string
+	Operations, Effects, Double, Lost, Strange int
+}
+
+func routeRows(all []result) []routeRow {
+	var rows []routeRow
+	for _, name := range routeNames() {
+		row := routeRow{Name: name}
+		for _, r := range all {
+			v := r.Routes[name]
+			row.Operations += v.Operations
+			row.Effects += v.Effects
+			row.Double += v.Double
+			row.Lost += v.Lost
+			row.Strange += v.Strange
+		}
+		rows = append(rows, row)
+	}
+	return rows
 }
 
 func sum(m map[string]int) (n int) {
@@ -118,8 +144,8 @@ func (o options) writePage(all []result) error {
 	}
 	var b bytes.Buffer
 	err = page.Execute(&b, map[string]any{
-		"Day": all[0].Began.Format("2 January 2006"), "Lines": lines(all), "Runs": all,
-		"Unknown": settlements(all), "List": filepath.Base(list), "Servers": o.servers,
+		"Day": all[0].Began.Format("2 January 2006"), "Lines": lines(all), "Routes": routeRows(all), "Runs": all,
+		"Unknown": resolutions(all), "List": filepath.Base(list), "Servers": o.servers,
 		"Own": slices.ContainsFunc(all, func(r result) bool { return r.Own }),
 		"Machine": fmt.Sprintf("%s on %s, %d processors shared with other work, %s",
 			runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version()),
@@ -139,6 +165,12 @@ func (r result) Repeat() string {
 	}
 	if r.Calling {
 		flags += "-calls "
+	}
+	if r.Planted {
+		flags += "-planted "
+	}
+	if r.Misrouted {
+		flags += "-misrouted "
 	}
 	return flags + fmt.Sprintf("-operations %d -duration %v -workers %d -trouble %v -pause %v -provider %s -seed %d",
 		r.Operations, r.Duration, r.Workers, r.Trouble, r.Pause, r.Provider, r.Seed)

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// Runs are added up, and each unknown outcome is listed.
-func TestPage(t *testing.T) {
+func TestPageAddsUpRunsAndListsEachUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	o := options{page: filepath.Join(dir, "day.md"), results: filepath.Join(dir, "results"), servers: "Servers"}
@@ -16,13 +15,15 @@ func TestPage(t *testing.T) {
 	for _, r := range []result{
 		{
 			Seed: 1, Verdict: Verdict{Operations: 1000, Effects: 1000}, Unknown: map[string]int{"resolve completed": 1},
-			Stories: "s1-7: unknown by claim, resolve completed; now completed\n",
+			Routes: map[string]Verdict{routeCharge: {Operations: 1000, Effects: 1000}}, SharedKey: 800,
+			Stories: "refund/s1-7: unknown by claim, resolve completed; now completed\n",
 		},
 		{
 			Seed: 2, Verdict: Verdict{Operations: 500, Effects: 501, Double: 1},
 			Unknown: map[string]int{"resolve completed": 2},
-			Stories: "s2-8: unknown by claim, resolve completed; now completed\n" +
-				"s2-9: unknown by take, resolve completed; now completed\n",
+			Routes:  map[string]Verdict{routeCharge: {Operations: 500, Effects: 501, Double: 1}},
+			Stories: "charge/s2-8: unknown by claim, resolve completed; now completed\n" +
+				"charge/s2-9: unknown by take, resolve completed; now completed\n",
 		},
 	} {
 		var err error
@@ -37,8 +38,9 @@ func TestPage(t *testing.T) {
 		o.page: {
 			"| operations | 1,500 |", "| double effects | 1 |", "-seed 1'",
 			"-seed 2'", "| a reconciler asked: paid | 3 |", "(day-unknown.txt)",
+			"| charge | 1,500 | 1,501 | 1 | 0 | 0 |", "| … whose key another route has too | 800 |",
 		},
-		filepath.Join(dir, "day-unknown.txt"): {"s1: 7\n", "s2: 8\n", "s2: 9\n"},
+		filepath.Join(dir, "day-unknown.txt"): {"refund/s1: 7\n", "charge/s2: 8\n", "charge/s2: 9\n"},
 	} {
 		text, err := os.ReadFile(file)
 		if err != nil {

@@ -15,51 +15,54 @@ import (
 	"time"
 )
 
-// A mishap is the fault injected into one call to SQS or DynamoDB.
-type mishap int
+// A callFault is the fault injected into one call to SQS or DynamoDB.
+type callFault int
 
 const (
-	fine      mishap = iota
-	dropped          // applied, and the connection closed instead of an answer
-	cut              // applied, and the connection closed in the middle of the answer
-	unsent           // the connection closed before the service got it
-	late             // applied after its caller has given up
-	slow             // applied, and answered later than usual
-	throttled        // refused by the service's own error
-	mishaps
+	fine       callFault = iota
+	dropped              // applied, and the connection closed instead of an answer
+	cut                  // applied, and the connection closed in the middle of the answer
+	unsent               // the connection closed before the service got it
+	late                 // applied after its caller has given up
+	slow                 // applied, and answered later than usual
+	throttled            // refused by the service's own error
+	callFaults           // how many kinds there are
 )
 
-func (m mishap) String() string {
-	return [mishaps]string{
+func (m callFault) String() string {
+	return [callFaults]string{
 		"", "answers dropped", "answers cut in the middle", "connections cut before the call",
 		"calls applied after the caller gave up", "calls delayed", "calls throttled",
 	}[m]
 }
 
 // inAThousand returns the fault's frequency per thousand calls.
-func (m mishap) inAThousand() int { return [mishaps]int{0, 10, 4, 4, 2, 20, 10}[m] }
+func (m callFault) inAThousand() int { return [callFaults]int{0, 10, 4, 4, 2, 20, 10}[m] }
 
 // lateness is the delay of a late call. It exceeds a worker's call timeout.
 const lateness = callTimeout + time.Second
 
-// A proxy injects faults in front of one service.
+// slowness is the delay of a slow call. The worker still gets its answer.
+const slowness = 300 * time.Millisecond
+
+// A proxy injects faults in front of SQS or DynamoDB.
 type proxy struct {
-	target string // URL
-	limit  string // the service's error for too many calls
-	client *http.Client
-	calm   atomic.Bool // nothing goes wrong any more
+	target       string // URL
+	throttleCode string // the service's error for too many calls
+	client       *http.Client
+	calm         atomic.Bool // nothing goes wrong any more
 
 	mu     sync.Mutex
 	rng    *rand.Rand
-	counts [mishaps]int
+	counts [callFaults]int
 }
 
-func newProxy(target, limit string, rng *rand.Rand) *proxy {
+func newProxy(target, throttleCode string, rng *rand.Rand) *proxy {
 	transport := &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true}
-	return &proxy{target: target, limit: limit, client: &http.Client{Transport: transport}, rng: rng}
+	return &proxy{target: target, throttleCode: throttleCode, client: &http.Client{Transport: transport}, rng: rng}
 }
 
-func (p *proxy) draw() mishap {
+func (p *proxy) draw() callFault {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.calm.Load() {
@@ -67,8 +70,9 @@ func (p *proxy) draw() mishap {
 		return fine
 	}
 	n := p.rng.IntN(1000)
-	for m := range mishaps {
-		if n -= m.inAThousand(); n < 0 {
+	for m := range callFaults {
+		n -= m.inAThousand()
+		if n < 0 {
 			p.counts[m]++
 			return m
 		}
@@ -86,12 +90,12 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.answer(w, r, body, p.draw())
 }
 
-func (p *proxy) answer(w http.ResponseWriter, r *http.Request, body []byte, m mishap) {
+func (p *proxy) answer(w http.ResponseWriter, r *http.Request, body []byte, m callFault) {
 	switch m {
 	case unsent:
 		panic(http.ErrAbortHandler)
 	case throttled:
-		refusal := fmt.Appendf(nil, `{"__type":%q,"message":"the campaign allows no more calls"}`, p.limit)
+		refusal := fmt.Appendf(nil, `{"__type":%q,"message":"the campaign allows no more calls"}`, p.throttleCode)
 		w.Header().Set("Content-Type", r.Header.Get("Content-Type"))
 		// The SDK complains about a response without a checksum.
 		w.Header().Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(refusal)), 10))
@@ -99,10 +103,10 @@ func (p *proxy) answer(w http.ResponseWriter, r *http.Request, body []byte, m mi
 		_, _ = w.Write(refusal)
 		return
 	case late:
-		pass(lateness)
+		sleep(lateness)
 	case slow:
-		pass(300 * time.Millisecond)
-	case fine, dropped, cut, mishaps:
+		sleep(slowness)
+	case fine, dropped, cut, callFaults:
 	}
 	got, err := p.forward(r, body)
 	if err != nil || m == dropped || m == late {
@@ -142,4 +146,4 @@ func (p *proxy) forward(r *http.Request, body []byte) (answer, error) {
 	return answer{res, text}, err
 }
 
-func pass(d time.Duration) { <-time.After(d) }
+func sleep(d time.Duration) { <-time.After(d) }

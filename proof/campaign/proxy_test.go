@@ -26,7 +26,7 @@ func (a *applying) RoundTrip(*http.Request) (*http.Response, error) {
 func TestMishaps(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		m       mishap
+		m       callFault
 		applied int
 		hangsUp bool
 		answer  string
@@ -65,8 +65,8 @@ func TestMishaps(t *testing.T) {
 // The same seed draws the same.
 func TestSeed(t *testing.T) {
 	t.Parallel()
-	drawn := func(seed uint64) (all []mishap) {
-		p := newProxy("", "", options{seed: seed}.draw(1))
+	drawn := func(seed uint64) (all []callFault) {
+		p := newProxy("", "", options{seed: seed}.random(1))
 		for range 1000 {
 			all = append(all, p.draw())
 		}

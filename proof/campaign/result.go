@@ -3,60 +3,69 @@ package main
 import (
 	"fmt"
 	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 // A result is the outcome of one run, as stored in the -results file.
 type result struct {
-	Seed     uint64        `json:"seed"`
-	Began    time.Time     `json:"began"`
-	Seconds  int           `json:"seconds"`
-	Provider string        `json:"provider"`
-	Duration time.Duration `json:"duration"` // as asked for
-	Trouble  time.Duration `json:"trouble"`
-	Pause    time.Duration `json:"pause"`
-	Own      bool          `json:"own"`     // SQS and DynamoDB were awstest
-	Calling  bool          `json:"calling"` // most workers ran a consumer.Call
-	Workers  int           `json:"workers"`
+	Seed      uint64        `json:"seed"`
+	Began     time.Time     `json:"began"`
+	Seconds   int           `json:"seconds"`
+	Provider  string        `json:"provider"`
+	Duration  time.Duration `json:"duration"` // as asked for
+	Trouble   time.Duration `json:"trouble"`
+	Pause     time.Duration `json:"pause"`
+	Own       bool          `json:"own"`     // SQS and DynamoDB were awstest
+	Calling   bool          `json:"calling"` // most workers ran every route as a consumer.Call
+	Planted   bool          `json:"planted"`
+	Misrouted bool          `json:"misrouted"`
+	Workers   int           `json:"workers"`
 	Verdict
-	Books      Books          `json:"books"`
-	Messages   int            `json:"messages"` // accepted
-	Both       int            `json:"over_both_transports"`
-	Copies     int            `json:"copies"`  // sent later once more
-	Retried    int            `json:"retried"` // calls of producers without an answer
-	Kills      int            `json:"kills"`
-	Pauses     int            `json:"pauses"`
-	Stops      int            `json:"stops"`
-	Crashes    int            `json:"crashes"` // workers that ended by themselves
-	Cuts       int            `json:"kafka_cuts"`
-	Mutes      int            `json:"kafka_answers_swallowed"`
-	Twice      int            `json:"kafka_records_twice"` // resent by a producer that missed the acknowledgement
-	Calls      int            `json:"calls"`
-	Mishaps    map[string]int `json:"mishaps"`
-	Deliveries map[string]int `json:"deliveries"`
-	Unknown    map[string]int `json:"unknown"` // by resolution
-	Stories    string         `json:"stories"` // one line for each unknown outcome
+	Routes     map[string]Verdict `json:"routes"`
+	SharedKey  int                `json:"shared_key"` // operations whose key another route has too
+	SameBody   int                `json:"same_body"`  // the part of SharedKey whose bodies are equal too
+	Books      Books              `json:"books"`
+	Messages   int                `json:"messages"` // accepted
+	Both       int                `json:"over_both_transports"`
+	Copies     int                `json:"copies"`  // sent later once more
+	Retried    int                `json:"retried"` // calls of producers without an answer
+	Kills      int                `json:"kills"`
+	Pauses     int                `json:"pauses"`
+	Stops      int                `json:"stops"`
+	Crashes    int                `json:"crashes"` // workers that ended by themselves
+	Cuts       int                `json:"kafka_cuts"`
+	Mutes      int                `json:"kafka_answers_swallowed"`
+	Twice      int                `json:"kafka_records_twice"` // resent by a producer that missed the acknowledgement
+	Calls      int                `json:"calls"`
+	Mishaps    map[string]int     `json:"mishaps"`
+	Deliveries map[string]int     `json:"deliveries"`
+	Unknown    map[string]int     `json:"unknown"` // by resolution
+	Stories    string             `json:"stories"` // one line for each unknown outcome
 }
 
-func (s *scene) count(
-	began time.Time, v Verdict, p *producer, c *crew, records map[string]ending, written int64,
+func (s *testbed) count(
+	began time.Time, v Verdict, p *producer, workers *supervisor, records map[dedupe.Key]ending, written int64,
 ) result {
 	r := result{
-		Seed: s.seed, Duration: s.duration, Trouble: s.options.trouble, Pause: s.pause, Own: s.own, Began: began.UTC(),
+		Seed: s.seed, Duration: s.duration, Trouble: s.trouble, Pause: s.pause, Own: s.own, Began: began.UTC(),
 		Seconds: int(time.Since(began).Seconds()), Provider: string(s.provider), Workers: s.workers, Calling: s.calls,
-		Verdict: v, Messages: p.messages, Both: p.both, Copies: p.again, Retried: p.retried,
-		Kills: c.kills, Pauses: c.pauses, Stops: c.stops, Crashes: c.crashes,
+		Planted: s.planted, Misrouted: s.misrouted,
+		Verdict: v, Messages: p.messages, Both: p.both, Copies: p.copiesSent, Retried: p.retried,
+		SharedKey: p.sharedKey, SameBody: p.sameBody,
+		Kills: workers.kills, Pauses: workers.pauses, Stops: workers.stops, Crashes: workers.crashes,
 		Cuts: s.kafka.cuts, Mutes: s.kafka.mutes, Twice: int(written) - p.records,
-		Mishaps: map[string]int{}, Deliveries: c.book.deliveries,
+		Mishaps: map[string]int{}, Deliveries: workers.reports.deliveries,
 	}
 	for _, p := range []*proxy{s.sqs, s.dynamo} {
 		for m, n := range p.counts {
 			r.Calls += n
-			if mishap(m) != fine {
-				r.Mishaps[mishap(m).String()] += n
+			if callFault(m) != fine {
+				r.Mishaps[callFault(m).String()] += n
 			}
 		}
 	}
-	r.Unknown, r.Stories = c.book.settled(records)
+	r.Unknown, r.Stories = workers.reports.resolutions(records)
 	return r
 }
 
@@ -66,7 +75,7 @@ func (r result) verdict() error {
 		return r.verdictOnBooks()
 	}
 	return fmt.Errorf("%d double effects, %d lost operations, %d records that contradict the provider, %d effects "+
-		"that nobody asked for; seed %d",
+		"that nobody asked of their route; seed %d",
 		r.Double, r.Lost, r.Contradicted, r.Strange, r.Seed)
 }
 

@@ -38,7 +38,7 @@ type accountant struct {
 	client *psp.Client
 }
 
-// checkBooks compares the campaign's payments. If they agree, it plants faults in the same table, and compares again.
+// checkBooks compares the payments of each route. If they agree, it plants faults among the refunds, to find them.
 func checkBooks(ctx context.Context, records *dynamo.Store, began time.Time, paid []psp.Receipt) (Books, error) {
 	a := accountant{records: records, from: began.Add(-time.Minute)}
 	var err error
@@ -47,27 +47,52 @@ func checkBooks(ctx context.Context, records *dynamo.Store, began time.Time, pai
 	if err != nil {
 		return Books{}, err
 	}
-	found, err := a.compare(ctx, paid)
-	books := Books{Agreed: found.Agreed, Differences: len(found.Differences)}
+	books, err := a.compareEachRoute(ctx, paid)
 	if err != nil || books.Differences > 0 {
-		printDifferences(found.Differences)
 		return books, err
 	}
-	if a.bank, err = psp.Open(psp.Config{Kind: psp.Plain}); err != nil {
+	a.bank, err = psp.Open(psp.Config{Kind: psp.Plain})
+	if err != nil {
 		return books, err
 	}
 	defer func() { _ = a.bank.Close() }()
 	a.client = psp.NewClient("http://bank.invalid", bankTimeout, psp.Wire(a.bank))
-	return a.findFaults(ctx, books, paid)
+	return a.findFaults(ctx, books, paidBy(routeRefund, paid))
+}
+
+// compareEachRoute gives each route a statement of what its own handler has paid.
+// So a line that belongs to the record of another route is a difference too.
+func (a accountant) compareEachRoute(ctx context.Context, paid []psp.Receipt) (Books, error) {
+	var books Books
+	for _, route := range routeNames() {
+		found, err := a.compare(ctx, route, paidBy(route, paid))
+		if err != nil {
+			return books, err
+		}
+		books.Agreed += found.Agreed
+		books.Differences += len(found.Differences)
+		printDifferences(found.Differences)
+		for other, n := range found.Elsewhere {
+			books.Differences += n
+			fmt.Fprintf(os.Stdout, "the statement differs: %d lines of %s belong to %s\n", n, route, other.Operation)
+		}
+	}
+	return books, nil
+}
+
+func paidBy(route string, all []psp.Receipt) []psp.Receipt {
+	return slices.DeleteFunc(slices.Clone(all), func(r psp.Receipt) bool {
+		return keyOf(r.Operation).Operation != route
+	})
 }
 
 func (a accountant) findFaults(ctx context.Context, books Books, paid []psp.Receipt) (Books, error) {
 	for _, f := range a.faults() {
-		if err := f.plant(ctx, dedupe.Key{Operation: operation, ID: f.name}); err != nil {
+		if err := f.plant(ctx, dedupe.Key{Operation: routeRefund, ID: f.name}); err != nil {
 			return books, fmt.Errorf("plant %s: %w", f.name, err)
 		}
 	}
-	found, err := a.compare(ctx, slices.Concat(paid, a.bank.Ledger()))
+	found, err := a.compare(ctx, routeRefund, slices.Concat(paid, a.bank.Ledger()))
 	others := found.Differences
 	for _, f := range a.faults() {
 		books.Faults++
@@ -83,12 +108,12 @@ func (a accountant) findFaults(ctx context.Context, books Books, paid []psp.Rece
 }
 
 func printDifferences(all []operator.Difference) {
-	for _, d := range all[:min(len(all), 20)] {
-		fmt.Fprintf(os.Stdout, "the statement differs: %s %s %s %v\n", d.Kind, d.Key.ID, d.Step, d.Lines)
+	for _, d := range all[:min(len(all), maxPrinted)] {
+		fmt.Fprintf(os.Stdout, "the statement differs: %s %s %s %v\n", d.Kind, nameOf(d.Key), d.Step, d.Lines)
 	}
 }
 
-func (a accountant) compare(ctx context.Context, paid []psp.Receipt) (operator.Comparison, error) {
+func (a accountant) compare(ctx context.Context, route string, paid []psp.Receipt) (operator.Comparison, error) {
 	statement := bytes.NewBufferString("id,reference,amount\n")
 	for _, r := range paid {
 		fmt.Fprintf(statement, "%s,%s,%s\n", r.ID, r.Key, r.Amount)
@@ -99,12 +124,12 @@ func (a accountant) compare(ctx context.Context, paid []psp.Receipt) (operator.C
 	}
 	desk := operator.Desk{Ledger: a.ledger}
 	return desk.Compare(ctx, operator.Statement{
-		Scope: operator.Scope{Operation: operation}, Steps: []string{stepHold, stepPay}, Lines: lines,
+		Scope: operator.Scope{Operation: route}, Steps: []string{stepHold, route}, Lines: lines,
 		From: a.from, To: time.Now(), MaxLatency: time.Millisecond, // The provider books before it answers.
 	})
 }
 
-// A fault breaks an assumption that no worker can check. Its name is its operation's key.
+// A fault breaks an assumption that no worker can check. Its name is the key of its refund.
 type fault struct {
 	name  string
 	want  operator.Kind
@@ -127,9 +152,10 @@ func (a accountant) refund(
 	ctx context.Context, key dedupe.Key, effect func(context.Context, string) (string, error),
 ) error {
 	blind := func(context.Context, reconcile.Question) (string, bool, error) { return "", false, nil }
-	_, err := dedupe.Do(ctx, a.ledger, key, []byte(`{}`), reconcile.LookUp(bankHold, reconcile.Step(stepPay, blind)),
+	recovery := reconcile.LookUp(bankHold, reconcile.Step(routeRefund, blind))
+	_, err := dedupe.Do(ctx, a.ledger, key, []byte(`{}`), recovery,
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
-			return dedupe.Step(ctx, op, stepPay, effect)
+			return dedupe.Step(ctx, op, routeRefund, effect)
 		})
 	return err
 }

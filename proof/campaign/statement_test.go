@@ -1,12 +1,14 @@
 package main
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -14,7 +16,9 @@ import (
 
 func TestTheBooksDecideTheVerdict(t *testing.T) {
 	t.Parallel()
-	stray := psp.Receipt{ID: "pay_1", Payment: psp.Payment{Key: "0b0e8f2c-1111-4222-8333-444455556666"}}
+	stray := psp.Receipt{ID: "pay_1", Payment: psp.Payment{
+		Key: "0b0e8f2c-1111-4222-8333-444455556666", Operation: "payout/k",
+	}}
 	for _, c := range []struct {
 		paid   []psp.Receipt
 		want   Books
@@ -38,9 +42,34 @@ func TestTheBooksDecideTheVerdict(t *testing.T) {
 	}
 }
 
+func TestPaymentUnderTheRecordOfAnotherRouteIsADifference(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ledger, err := dedupe.NewLedger(emptyTable(t), dedupe.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		a := accountant{ledger: ledger, from: time.Now().Add(-time.Minute)}
+		paid := psp.Receipt{ID: "pay_1"}
+		err = a.refund(t.Context(), keyOf("refund/k"), func(_ context.Context, key string) (string, error) {
+			paid.Key = key
+			return paid.ID, nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for payer, want := range map[string]Books{"refund/k": {Agreed: 1}, "charge/k": {Differences: 1}} {
+			paid.Operation = payer
+			if got, err := a.compareEachRoute(t.Context(), []psp.Receipt{paid}); err != nil || got != want {
+				t.Errorf("paid as %s: got %+v and %v, want %+v", payer, got, err, want)
+			}
+		}
+	})
+}
+
 func emptyTable(t *testing.T) *dynamo.Store {
 	t.Helper()
-	cfg := local("http://aws.invalid")
+	cfg := awsConfig("http://aws.invalid")
 	cfg.HTTPClient = awstest.New().Client()
 	client := dynamodb.NewFromConfig(cfg)
 	if _, err := dynamo.Setup(t.Context(), client, "records"); err != nil {

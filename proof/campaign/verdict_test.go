@@ -1,8 +1,11 @@
 package main
 
 import (
+	"encoding/json"
 	"testing"
 
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -12,22 +15,29 @@ var (
 	halfDone  = ending{store.StateFailed, true}
 )
 
-// What the campaign would overlook, it could not prove.
-func TestJudge(t *testing.T) {
+func refunds[V any](byID map[string]V) map[dedupe.Key]V {
+	all := map[dedupe.Key]V{}
+	for id, v := range byID {
+		all[dedupe.Key{Operation: routeRefund, ID: id}] = v
+	}
+	return all
+}
+
+func TestJudgeFindsEachKindOfFault(t *testing.T) {
 	t.Parallel()
 	made := map[string]order{
 		"once": {}, "twice": {}, "never": {}, "open": {},
 		"denied": {}, "declined": {declined: true}, "paid though declined": {declined: true},
 	}
 	paid := map[string]effects{
-		"once": {0, 1}, "twice": {0, 3}, "open": {0, 1}, "denied": {0, 1},
-		"paid though declined": {0, 1}, "nobody's": {0, 1},
+		"once": {payments: 1}, "twice": {payments: 3}, "open": {payments: 1}, "denied": {payments: 1},
+		"paid though declined": {payments: 1}, "nobody's": {payments: 1},
 	}
 	records := map[string]ending{
 		"once": completed, "twice": completed, "never": completed, "open": {state: store.StateUnknown},
 		"denied": failed, "declined": failed, "paid though declined": failed,
 	}
-	got, wrong := judge(made, paid, records)
+	got, wrong := evidence{refunds(made), refunds(paid), refunds(records)}.judge()
 	want := Verdict{Operations: 7, Effects: 8, Double: 2, Failed: 1, Lost: 2, Contradicted: 2, Strange: 1}
 	if got != want {
 		t.Errorf("got %+v, want %+v; %q", got, want, wrong)
@@ -48,23 +58,66 @@ func TestJudgeCountsEachStep(t *testing.T) {
 		end   ending
 		want  Verdict
 	}{
-		"each once":            {order{}, effects{1, 1}, completed, Verdict{}},
-		"two holds":            {order{}, effects{2, 1}, completed, Verdict{Double: 1, DoubleHolds: 1}},
-		"two payments":         {order{}, effects{1, 2}, completed, Verdict{Double: 1}},
-		"hold skipped":         {order{}, effects{0, 1}, completed, Verdict{Lost: 1}},
-		"payment skipped":      {order{}, effects{1, 0}, completed, Verdict{Lost: 1}},
+		"each once":            {order{}, effects{1, 1, 0}, completed, Verdict{}},
+		"two holds":            {order{}, effects{2, 1, 0}, completed, Verdict{Double: 1, DoubleHolds: 1}},
+		"two payments":         {order{}, effects{1, 2, 0}, completed, Verdict{Double: 1}},
+		"hold skipped":         {order{}, effects{0, 1, 0}, completed, Verdict{Lost: 1}},
+		"payment skipped":      {order{}, effects{1, 0, 0}, completed, Verdict{Lost: 1}},
 		"hold declined":        {order{holdDeclined: true}, effects{}, failed, Verdict{Failed: 1}},
-		"paid after a decline": {order{holdDeclined: true}, effects{0, 1}, completed, Verdict{Lost: 1}},
-		"payment declined":     {order{declined: true}, effects{1, 0}, halfDone, Verdict{Failed: 1}},
-		"hold forgotten":       {order{declined: true}, effects{1, 0}, failed, Verdict{Contradicted: 1}},
+		"paid after a decline": {order{holdDeclined: true}, effects{0, 1, 0}, completed, Verdict{Lost: 1}},
+		"payment declined":     {order{declined: true}, effects{1, 0, 0}, halfDone, Verdict{Failed: 1}},
+		"hold forgotten":       {order{declined: true}, effects{1, 0, 0}, failed, Verdict{Contradicted: 1}},
 	} {
 		c.order.twoSteps = true
 		c.want.Operations, c.want.TwoSteps = 1, 1
 		c.want.Effects, c.want.Holds = c.paid.holds+c.paid.payments, c.paid.holds
-		got, _ := judge(
-			map[string]order{name: c.order}, map[string]effects{name: c.paid}, map[string]ending{name: c.end})
+		key := dedupe.Key{Operation: routeRefund, ID: name}
+		got, _ := evidence{
+			map[dedupe.Key]order{key: c.order}, map[dedupe.Key]effects{key: c.paid}, map[dedupe.Key]ending{key: c.end},
+		}.judge()
 		if got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}
+}
+
+// A refund of 1 and a charge of 2 share a key. Both records say completed.
+func TestJudgeFindsAMessageThatTookTheWrongRoute(t *testing.T) {
+	t.Parallel()
+	refund, charge := keyOf("refund/k"), keyOf("charge/k")
+	orders := map[dedupe.Key]order{refund: {amount: "1"}, charge: {amount: "2"}}
+	records := map[dedupe.Key]ending{refund: completed, charge: completed}
+	type faults struct{ double, lost, strange int }
+	for name, c := range map[string]struct {
+		journal []psp.Receipt
+		want    map[string]faults
+	}{
+		"each on its route":     {[]psp.Receipt{receipt("refund/k", "1"), receipt("charge/k", "2")}, nil},
+		"taken for a duplicate": {[]psp.Receipt{receipt("refund/k", "1")}, map[string]faults{routeCharge: {lost: 1}}},
+		"run by a third handler": {
+			[]psp.Receipt{receipt("refund/k", "1"), receipt("payout/k", "2")},
+			map[string]faults{routeCharge: {lost: 1}, routePayout: {strange: 1}},
+		},
+		"swapped": {
+			[]psp.Receipt{receipt("refund/k", "2"), receipt("charge/k", "1")},
+			map[string]faults{routeRefund: {strange: 1}, routeCharge: {strange: 1}},
+		},
+	} {
+		all := evidence{orders, countEffects(c.journal, orders), records}
+		verdicts := all.judgeEachRoute()
+		for _, route := range routeNames() {
+			v := verdicts[route]
+			if got := (faults{v.Double, v.Lost, v.Strange}); got != c.want[route] {
+				t.Errorf("%s, route %s: got %+v, want %+v", name, route, got, c.want[route])
+			}
+		}
+		whole, _ := all.judge()
+		if err := (result{Verdict: whole}).verdict(); (err == nil) != (c.want == nil) {
+			t.Errorf("%s: got the verdict %v", name, err)
+		}
+	}
+}
+
+func receipt(operation string, amount json.Number) psp.Receipt {
+	return psp.Receipt{Payment: psp.Payment{Operation: operation, Amount: amount}}
 }

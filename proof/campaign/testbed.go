@@ -31,28 +31,37 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A scene holds the servers, their proxies and the provider.
-type scene struct {
+// A testbed holds the servers, their proxies and the provider.
+type testbed struct {
 	options
 	name        string // of queue, table, topic and group
 	queue       string // URL
 	sqs, dynamo *proxy
 	sqsURL      string // of the proxies
 	dynamoURL   string
-	kafka       *cutter
+	kafka       *kafkaProxy
 
 	messages *awssqs.Client // bypasses the proxies, for set-up and progress
 	store    *dynamo.Store
 	admin    *kgo.Client
 	bank     *exec.Cmd
 	bankURL  string
-	closing  []func()
+	closing  []func() // close calls these
 }
 
-// draw gives each part of the campaign its own numbers, so that none depends on how often another draws.
-func (o options) draw(part uint64) *rand.Rand { return rand.New(rand.NewPCG(o.seed, part)) }
+// These parts of the campaign draw random numbers.
+const (
+	forSQSProxy = iota + 1
+	forDynamoProxy
+	forSupervisor
+	forKafkaProxy
+	forProducer
+)
 
-func local(endpoint string) aws.Config {
+// random gives each part of the campaign its own numbers, so that none depends on how often another draws.
+func (o options) random(part uint64) *rand.Rand { return rand.New(rand.NewPCG(o.seed, part)) }
+
+func awsConfig(endpoint string) aws.Config {
 	return aws.Config{
 		Region:       "us-east-1",
 		Credentials:  credentials.NewStaticCredentialsProvider("test", "test", ""),
@@ -60,8 +69,8 @@ func local(endpoint string) aws.Config {
 	}
 }
 
-func newScene(ctx context.Context, o options) (*scene, error) {
-	s := &scene{options: o, name: fmt.Sprintf("campaign-%d-%d", o.seed, time.Now().Unix())}
+func newTestbed(ctx context.Context, o options) (*testbed, error) {
+	s := &testbed{options: o, name: fmt.Sprintf("campaign-%d-%d", o.seed, time.Now().Unix())}
 	if err := s.open(ctx); err != nil {
 		s.close()
 		return nil, err
@@ -69,40 +78,47 @@ func newScene(ctx context.Context, o options) (*scene, error) {
 	return s, nil
 }
 
-func (s *scene) open(ctx context.Context) (err error) {
+func (s *testbed) open(ctx context.Context) (err error) {
 	if s.own {
 		l, err := awstest.New().Listen("127.0.0.1:0")
 		if err != nil {
 			return err
 		}
 		s.closing = append(s.closing, func() { _ = l.Close() })
-		s.options.sqs, s.options.dynamo = l.URL(), l.URL()
+		s.options.sqs = l.URL()
+		s.options.dynamo = l.URL()
 	}
-	s.messages = awssqs.NewFromConfig(local(s.options.sqs))
-	if s.queue, _, err = stage.MakeQueues(ctx, s.messages, s.name, s.name+"-replies"); err != nil {
+	s.messages = awssqs.NewFromConfig(awsConfig(s.options.sqs))
+	s.queue, _, err = stage.MakeQueues(ctx, s.messages, s.name, s.name+"-replies")
+	if err != nil {
 		return err
 	}
-	tables := dynamodb.NewFromConfig(local(s.options.dynamo))
+	tables := dynamodb.NewFromConfig(awsConfig(s.options.dynamo))
 	if _, err := dynamo.Setup(ctx, tables, s.name); err != nil {
 		return err
 	}
-	if s.store, err = dynamo.New(tables, s.name, dynamo.Config{}); err != nil {
+	s.store, err = dynamo.New(tables, s.name, dynamo.Config{})
+	if err != nil {
 		return err
 	}
-	s.sqs = newProxy(s.options.sqs, "ThrottlingException", s.draw(1))
+	s.sqs = newProxy(s.options.sqs, "ThrottlingException", s.random(forSQSProxy))
 	s.dynamo = newProxy(s.options.dynamo,
-		"com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException", s.draw(2))
-	if s.sqsURL, err = s.serve(ctx, s.sqs); err != nil {
+		"com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException", s.random(forDynamoProxy))
+	s.sqsURL, err = s.serve(ctx, s.sqs)
+	if err != nil {
 		return err
 	}
-	if s.dynamoURL, err = s.serve(ctx, s.dynamo); err != nil {
+	s.dynamoURL, err = s.serve(ctx, s.dynamo)
+	if err != nil {
 		return err
 	}
-	if s.kafka, err = startCutter(ctx, s.brokers[0]); err != nil {
+	s.kafka, err = startKafkaProxy(ctx, s.brokers[0])
+	if err != nil {
 		return err
 	}
 	s.closing = append(s.closing, func() { _ = s.kafka.listener.Close() })
-	if s.admin, err = kgo.NewClient(kgo.SeedBrokers(s.brokers...)); err != nil {
+	s.admin, err = kgo.NewClient(kgo.SeedBrokers(s.brokers...))
+	if err != nil {
 		return err
 	}
 	s.closing = append(s.closing, s.admin.Close)
@@ -112,7 +128,7 @@ func (s *scene) open(ctx context.Context) (err error) {
 	return s.openBank(ctx)
 }
 
-func (s *scene) serve(ctx context.Context, h http.Handler) (url string, err error) {
+func (s *testbed) serve(ctx context.Context, h http.Handler) (url string, err error) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -124,9 +140,9 @@ func (s *scene) serve(ctx context.Context, h http.Handler) (url string, err erro
 	return "http://" + l.Addr().String(), nil
 }
 
-func (s *scene) journal() string { return filepath.Join(s.dir, s.name+".journal") }
+func (s *testbed) journal() string { return filepath.Join(s.dir, s.name+".journal") }
 
-func (s *scene) openBank(ctx context.Context) error {
+func (s *testbed) openBank(ctx context.Context) error {
 	s.bank = exec.CommandContext(context.WithoutCancel(ctx), s.options.bank,
 		"-kind", string(s.provider), "-journal", s.journal(), "-hold", bankHold.String())
 	s.bank.Stderr = os.Stderr
@@ -147,29 +163,32 @@ func (s *scene) openBank(ctx context.Context) error {
 }
 
 // closeBank kills the provider, whose journal must survive that.
-func (s *scene) closeBank() {
+func (s *testbed) closeBank() {
 	_ = s.bank.Process.Kill()
 	_ = s.bank.Wait()
 }
 
-func (s *scene) close() {
+func (s *testbed) close() {
 	for _, f := range s.closing {
 		f()
 	}
 	s.closing = nil
 }
 
-// env is what a worker gets.
-func (s *scene) env() []string {
+// env returns the environment of a worker's process.
+func (s *testbed) env() []string {
 	env := []string{
 		"HOME=" + s.dir, "AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test",
 		"AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true",
 		"AWS_ENDPOINT_URL_SQS=" + s.sqsURL, "AWS_ENDPOINT_URL_DYNAMODB=" + s.dynamoURL, "GOMAXPROCS=2",
-		byQueue + "=" + s.queue, byName + "=" + s.name, byBrokers + "=" + s.kafka.listener.Addr().String(),
-		byBank + "=" + s.bankURL, byProvider + "=" + string(s.provider),
+		envQueue + "=" + s.queue, envName + "=" + s.name, envBrokers + "=" + s.kafka.listener.Addr().String(),
+		envBank + "=" + s.bankURL, envProvider + "=" + string(s.provider),
 	}
 	if s.planted {
-		env = append(env, byPlanted+"=yes")
+		env = append(env, envPlanted+"=yes")
+	}
+	if s.misrouted {
+		env = append(env, envMisrouted+"=yes")
 	}
 	return env
 }
@@ -177,7 +196,7 @@ func (s *scene) env() []string {
 const partitions = 12
 
 // makeTopics creates the topics and shortens the group's session, so a killed worker's partitions soon move on.
-func (s *scene) makeTopics(ctx context.Context) error {
+func (s *testbed) makeTopics(ctx context.Context) error {
 	admin := kadm.NewClient(s.admin)
 	for topic, n := range map[string]int32{s.name: partitions, s.name + ".dead": 1} {
 		for {
@@ -193,11 +212,13 @@ func (s *scene) makeTopics(ctx context.Context) error {
 	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	r := kmsg.NewIncrementalAlterConfigsRequestResource()
-	r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, s.name
+	r.ResourceType = kmsg.ConfigResourceTypeGroupConfig
+	r.ResourceName = s.name
 	timeouts := map[string]string{"consumer.session.timeout.ms": "3000", "consumer.heartbeat.interval.ms": "500"}
 	for name, v := range timeouts {
 		c := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
-		c.Name, c.Value = name, &v
+		c.Name = name
+		c.Value = &v
 		r.Configs = append(r.Configs, c)
 	}
 	req.Resources = append(req.Resources, r)
@@ -207,7 +228,7 @@ func (s *scene) makeTopics(ctx context.Context) error {
 
 // backlog counts the unfinished work: the queue's messages, hidden ones included, and the topic's uncommitted records.
 // written is the number of records in the topic.
-func (s *scene) backlog(ctx context.Context) (queue, topic, written int64, err error) {
+func (s *testbed) backlog(ctx context.Context) (queue, topic, written int64, err error) {
 	out, err := s.messages.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{
 		QueueUrl: &s.queue, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
 	})
