@@ -94,7 +94,8 @@ func (d *delivery) pay(ctx context.Context, op *dedupe.Operation) (string, error
 			return "ok", nil
 		}
 		answer := d.Answers[0]
-		if d.Answers = d.Answers[1:]; answer == "RetryWithNewKey" {
+		d.Answers = d.Answers[1:]
+		if answer == "RetryWithNewKey" {
 			return "", dedupe.RetryWithNewKey(http.ErrAbortHandler)
 		}
 		return "", context.DeadlineExceeded

@@ -44,7 +44,7 @@ func apart() []path {
 		},
 		{
 			"reconciler: scan of 1,000 finished records of 0.5 KiB, plus the two lists",
-			settled, scans,
+			thousandFinished, scans,
 			cost{requests: 288, read: 144},
 		},
 	}
@@ -117,7 +117,7 @@ func toBlobs(r *rig) {
 
 func huge(context.Context, *dedupe.Operation) (string, error) { return incompressible(300 << 10), nil }
 
-func settled(r *rig) {
+func thousandFinished(r *rig) {
 	for i := range 1000 {
 		key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("01JH%022d", i)}
 		if _, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Append(nil, i), r.recovery, small); err != nil {
@@ -160,7 +160,8 @@ func (r *rig) withStore(cfg dynamo.Config) {
 		HTTPClient: r.server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	})
 	var err error
-	if r.store, err = dynamo.New(client, table, cfg); err != nil {
+	r.store, err = dynamo.New(client, table, cfg)
+	if err != nil {
 		r.t.Fatal(err)
 	}
 	r.withLedger(dedupe.Config{})

@@ -80,7 +80,8 @@ func newRig(t testing.TB) *rig {
 		t.Fatalf("the table cannot be made: %v %q", err, rep.Problems)
 	}
 	var err error
-	if r.store, err = dynamo.New(tables, table, dynamo.Config{}); err != nil {
+	r.store, err = dynamo.New(tables, table, dynamo.Config{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	sender := sqs.NewSender(sqs.SenderConfig{Client: r.queues})

@@ -50,13 +50,13 @@ func (c *crashes) call(r *rig) func(context.Context, string, order) (string, err
 	}
 }
 
-// settlements counts what runners settled, by key.
-type settlements struct {
+// resolutions counts what runners resolved, by key.
+type resolutions struct {
 	mu sync.Mutex
 	by map[string]int
 }
 
-func (s *settlements) observe(_ context.Context, e reconcile.Event) {
+func (s *resolutions) observe(_ context.Context, e reconcile.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e.Kind == reconcile.KindResolved {
@@ -64,7 +64,7 @@ func (s *settlements) observe(_ context.Context, e reconcile.Event) {
 	}
 }
 
-func (s *settlements) of(id string) int {
+func (s *resolutions) of(id string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.by[id]
@@ -77,7 +77,7 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 		t.Run(fmt.Sprintf("voids %v", voids), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				c := &crashes{bank: newBank(), at: make(chan struct{}), n: 5}
-				told := &settlements{by: map[string]int{}}
+				told := &resolutions{by: map[string]int{}}
 				r.Config.Workers = 3 * c.n
 				r.Config.Reconciling.Observe = told.observe
 				tuned := ledgertest.Tuning(&r.Config.Ledger)
@@ -101,7 +101,7 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 				c.check(t, r, told)
 				questions := map[string]int{}
 				c.all(func(id string, _, known bool) { questions[id] = c.bank.questions(id) })
-				c.recoverAll(t, r) // once more: what is settled stays as it is
+				c.recoverAll(t, r) // once more: a resolved record stays as it is
 				c.check(t, r, told)
 				c.all(func(id string, _, known bool) {
 					if got := c.bank.questions(id); known && got != questions[id] {
@@ -119,7 +119,7 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 	}
 }
 
-// recoverAll runs two workers at once, each over connections of its own, whose reconcilers find all by the list as well.
+// recoverAll runs two workers at once, each over its own connections. Their reconcilers also find records by the list.
 func (c *crashes) recoverAll(t *testing.T, r *rig) {
 	t.Helper()
 	one, _ := r.startPlugged()
@@ -130,21 +130,21 @@ func (c *crashes) recoverAll(t *testing.T, r *rig) {
 }
 
 // check verifies that unpaid operations ran again, paid ones did not, and unknown ones stay unknown.
-func (c *crashes) check(t *testing.T, r *rig, told *settlements) {
+func (c *crashes) check(t *testing.T, r *rig, told *resolutions) {
 	t.Helper()
 	c.all(func(id string, paid, known bool) {
-		state, runs, settled := store.StateCompleted, 1, 1
+		state, runs, resolved := store.StateCompleted, 1, 1
 		switch {
 		case !known:
-			state, settled = store.StateUnknown, 0
+			state, resolved = store.StateUnknown, 0
 		case !paid:
 			runs = 2
 		}
 		rec := r.cloud.wantState(keyOf(id), state)
 		r.WantRuns(id, runs)
 		c.bank.wantEffects(t, id, 1)
-		if got := told.of(id); got != settled {
-			t.Errorf("%s: settled %d times, want %d", id, got, settled)
+		if got := told.of(id); got != resolved {
+			t.Errorf("%s: resolved %d times, want %d", id, got, resolved)
 		}
 		if known && c.bank.questions(id) != 1 {
 			t.Errorf("%s: asked %d times, want once", id, c.bank.questions(id))

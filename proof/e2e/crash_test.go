@@ -146,7 +146,7 @@ func TestLIF01_KilledWorker(t *testing.T) {
 					r.WantRuns("k", 1)
 					r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					if len(r.cloud.left()) != 1 || len(r.cloud.letters()) != 0 {
-						t.Error("want the message kept until its outcome is settled")
+						t.Error("want the message kept until its outcome is resolved")
 					}
 					return
 				}

@@ -336,7 +336,8 @@ func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (st
 	id := op.Key().ID
 	group := id[:1]
 	o.mu.Lock()
-	if o.running[group]++; o.running[group] > 1 {
+	o.running[group]++
+	if o.running[group] > 1 {
 		o.beside = append(o.beside, id)
 	}
 	o.mu.Unlock()

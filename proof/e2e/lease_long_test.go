@@ -186,7 +186,8 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 				const n = 5
 				b := newBank()
 				asking := b.voids(11 * time.Second) // short, so that the reconciler is eager
-				if r.Config.Recovery = inMode(c.mode); c.mode == store.RerunUnlessBegun {
+				r.Config.Recovery = inMode(c.mode)
+				if c.mode == store.RerunUnlessBegun {
 					r.Config.Recovery = asking
 				}
 				r.cloud.access.Visibility = 2 * time.Minute // longer than the pauses too

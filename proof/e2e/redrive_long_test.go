@@ -39,7 +39,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 			}
 			return "", errPlain
 		}
-		ids := []string{"exhausted", "settled", "declined", "paid", "unpaid"}
+		ids := []string{"exhausted", "finished", "declined", "paid", "unpaid"}
 		for _, id := range ids {
 			b.silence(id, true) // the bank is down
 			r.cloud.keyed(id, `{"amount":1}`)
@@ -49,7 +49,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		elapse(4 * time.Hour)
 		last := func(id string) consumer.Event { es := r.toldOf(id); return es[len(es)-1] }
 		for id, reason := range map[string]string{
-			"exhausted": deadletter.Exhausted, "settled": deadletter.Exhausted, "declined": deadletter.Failed,
+			"exhausted": deadletter.Exhausted, "finished": deadletter.Exhausted, "declined": deadletter.Failed,
 			"paid": deadletter.Pending, "unpaid": deadletter.Pending,
 		} {
 			if e := last(id); e.Disposition != queue.DeadLettered || e.Reason != reason {
@@ -64,9 +64,9 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		for _, id := range ids {
 			b.silence(id, false)
 		}
-		r.cloud.keyed("settled", `{"amount":1}`) // its producer sends it again before the redrive
+		r.cloud.keyed("finished", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
-		r.cloud.wantState(keyOf("settled"), store.StateCompleted)
+		r.cloud.wantState(keyOf("finished"), store.StateCompleted)
 		_, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("declined")),
 			rules.Override{
 				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
@@ -84,7 +84,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 			runs     int
 			replayed bool
 		}{
-			"exhausted": {4, false}, "settled": {4, true},
+			"exhausted": {4, false}, "finished": {4, true},
 			"declined": {2, false}, "paid": {2, false}, "unpaid": {2, false},
 		} {
 			r.WantRuns(id, c.runs)

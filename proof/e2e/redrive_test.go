@@ -70,14 +70,14 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 			}
 			return "", errPlain
 		}
-		for _, id := range []string{"exhausted", "settled", "declined", "unknown"} {
+		for _, id := range []string{"exhausted", "finished", "declined", "unknown"} {
 			r.cloud.keyed(id, `{"amount":1}`)
 		}
 		w := r.Start()
 		defer w.Stop()
 		elapse(2 * time.Hour)
 		reasons := map[string]int{}
-		for _, e := range []string{"exhausted", "settled", "declined", "unknown"} {
+		for _, e := range []string{"exhausted", "finished", "declined", "unknown"} {
 			es := r.toldOf(e)
 			reasons[es[len(es)-1].Reason]++
 		}
@@ -92,10 +92,10 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		}
 
 		mended.Store(true)
-		r.cloud.keyed("settled", `{"amount":1}`) // its producer sends it again before the redrive
+		r.cloud.keyed("finished", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
-		r.cloud.wantState(keyOf("settled"), store.StateCompleted)
-		r.WantRuns("settled", 4)
+		r.cloud.wantState(keyOf("finished"), store.StateCompleted)
+		r.WantRuns("finished", 4)
 
 		r.cloud.redrive()
 		elapse(time.Minute)
@@ -107,10 +107,10 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 			t.Error("the completed one is still on the operators' list")
 		}
 		r.WantRuns("exhausted", 4)
-		if e := last("settled"); e.Disposition != queue.Acked || !e.Replayed || e.Ran {
-			t.Errorf("settled: told %+v, want it replayed and acked", e)
+		if e := last("finished"); e.Disposition != queue.Acked || !e.Replayed || e.Ran {
+			t.Errorf("finished: told %+v, want it replayed and acked", e)
 		}
-		r.WantRuns("settled", 4)
+		r.WantRuns("finished", 4)
 		// What failed for good says so again, until an operator decides otherwise.
 		if e := last("declined"); e.Disposition != queue.DeadLettered || e.Reason != deadletter.Failed || e.Ran {
 			t.Errorf("declined: told %+v, want its stored failure", e)
@@ -155,7 +155,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 			switch op.Key().ID {
 			case "declined":
 				return "", dedupe.Permanent(errors.New("no such account"))
-			case "unknown", "settled":
+			case "unknown", "finished":
 				return chargeEnds(ctx, op, errPlain)
 			case "reused":
 				return "done", nil
@@ -170,7 +170,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 			"exhausted": {oncall.FateRuns, 2, deadletter.Exhausted},
 			"declined":  {oncall.FateFailed, 0, deadletter.Failed},
 			"unknown":   {oncall.FateRefused, 0, deadletter.Pending}, // It waits for the finder of its source.
-			"settled":   {oncall.FateAnswered, 0, ""},
+			"finished":  {oncall.FateAnswered, 0, ""},
 			"reused":    {oncall.FateRefused, 0, deadletter.KeyReuse},
 			"garbled":   {oncall.FateRefused, 0, deadletter.MalformedBody},
 			"no key":    {oncall.FateRefused, 0, deadletter.MissingKey},
@@ -190,7 +190,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		r.cloud.keyed("reused", `{"amount":2}`)
 		elapse(3 * time.Hour)
 		w.Stop()
-		if _, err := decision.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("settled")),
+		if _, err := decision.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("finished")),
 			"ann", "paid", store.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -184,7 +184,7 @@ func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 	}{
 		"young":            {28 * 24 * time.Hour, "", 1},
 		"old":              {29 * 24 * time.Hour, "", 0},
-		"accepted by name": {29 * 24 * time.Hour, "settled by hand", 1},
+		"accepted by name": {29 * 24 * time.Hour, "checked by hand", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {

@@ -101,7 +101,7 @@ func TestStorm(t *testing.T) {
 					<-time.After(200 * time.Millisecond)
 				}
 			}
-			s.settle()
+			s.drain()
 		})
 	}
 }
@@ -253,8 +253,8 @@ func (s *storm) send(n int) {
 	}
 }
 
-// settle waits until the group has done all, and compares.
-func (s *storm) settle() {
+// drain waits until the group has done all, and compares.
+func (s *storm) drain() {
 	s.t.Helper()
 	for end := time.Now().Add(3 * time.Minute); ; <-time.After(time.Second) {
 		lag := s.lag()

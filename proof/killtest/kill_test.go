@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A worker killed at each point, or left without an answer: one charge, and everything settled.
+// A worker killed at each point, or left without an answer: one charge, and nothing left open.
 func TestKillPoints(t *testing.T) {
 	t.Parallel()
 	place := newPlace(t)
@@ -50,7 +50,7 @@ func TestKillPoints(t *testing.T) {
 				}
 			}
 			end := w.survivor(t)
-			rec := w.settled(ctx, t)
+			rec := w.awaitOutcome(ctx, t)
 			w.arrived(ctx, t)
 			end()
 			w.compare(ctx, t, rec)
@@ -72,8 +72,8 @@ func (w *world) send(ctx context.Context, t *testing.T) {
 	}
 }
 
-// settled waits until the operation has its outcome, its messages are out, and the queue is empty.
-func (w *world) settled(ctx context.Context, t *testing.T) store.Record {
+// awaitOutcome waits until the operation has its outcome, its messages are out, and the queue is empty.
+func (w *world) awaitOutcome(ctx context.Context, t *testing.T) store.Record {
 	t.Helper()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
@@ -88,7 +88,7 @@ func (w *world) settled(ctx context.Context, t *testing.T) store.Record {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("not settled: the record is %v, %q, troubled %v; %v",
+			t.Fatalf("no outcome yet: the record is %v, %q, listed %v; %v",
 				rec.State, rec.Reason, rec.NeedsAttention, context.Cause(ctx))
 		}
 	}

@@ -118,8 +118,10 @@ func (r *row) interrupted(step int, done bool) {
 
 // answered fills in an answer for the interrupted step. An attempt whose step is found does not count.
 func (r *row) answered(found bool, yes, no string) {
-	if r.how = no; found {
-		r.runs, r.how = 1, yes
+	r.how = no
+	if found {
+		r.runs = 1
+		r.how = yes
 	}
 }
 

@@ -92,7 +92,8 @@ func (p place) newWorld(t *testing.T, r row) *world {
 	w.records, w.own = "records-"+id, "own-"+id
 	w.messages, w.tables = awssqs.NewFromConfig(p.config(p.sqs)), dynamodb.NewFromConfig(p.config(p.dynamo))
 	var err error
-	if w.queue, w.replies, err = stage.MakeQueues(t.Context(), w.messages, "work-"+id, "replies-"+id); err != nil {
+	w.queue, w.replies, err = stage.MakeQueues(t.Context(), w.messages, "work-"+id, "replies-"+id)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := dynamo.Setup(t.Context(), w.tables, w.records); err != nil {
@@ -101,10 +102,12 @@ func (p place) newWorld(t *testing.T, r row) *world {
 	if err := stage.MakeTable(t.Context(), w.tables, w.own); err != nil {
 		t.Fatal(err)
 	}
-	if w.store, err = dynamo.New(w.tables, w.records, dynamo.Config{}); err != nil {
+	w.store, err = dynamo.New(w.tables, w.records, dynamo.Config{})
+	if err != nil {
 		t.Fatal(err)
 	}
-	if w.ledger, err = dedupe.NewLedger(w.store, stage.QuickLedger(dedupe.Config{})); err != nil {
+	w.ledger, err = dedupe.NewLedger(w.store, stage.QuickLedger(dedupe.Config{}))
+	if err != nil {
 		t.Fatal(err)
 	}
 	if r.kind != "" {

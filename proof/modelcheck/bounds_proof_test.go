@@ -4,9 +4,9 @@ package modelcheck_test
 
 import "github.com/claimonce/claimonce/proof/modelcheck"
 
-const ledgerTroubles = 3 // at a time
+const ledgerFaults = 3 // at a time
 
-// bounds are three worlds for each row. All troubles in one would be billions of states, and would mostly repeat these.
+// bounds are three worlds for each row. All faults in one would be billions of states, and would mostly repeat these.
 func bounds(r row) []modelcheck.World {
 	crowd := modelcheck.World{
 		Workers: 3, Deliveries: 2, Attempts: 2, Crashes: 1, LostCalls: 1, BadRequests: 1, Reconcilers: 1, Takes: 1,

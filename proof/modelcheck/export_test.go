@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Compare lets a whole record and its shape go the same random way, and says where they part; "" if they do not. It is
-// what the model stands on: that no rule looks at what a shape leaves out.
+// Compare applies the same random events to a whole record and to its shape. It describes the first difference, or
+// returns "". The model is valid only if no rule reads what a shape leaves out.
 func Compare(seed uint64, steps int) string {
 	r := rand.New(rand.NewPCG(seed, 1))
 	modes := [...]store.Mode{store.Rerun, store.RerunUnlessBegun, store.Reconcile}
@@ -20,7 +20,7 @@ func Compare(seed uint64, steps int) string {
 	c := rules.Claim{Mode: mode, Handler: handlers[r.IntN(len(handlers))]}
 	c.Transactional = mode == store.Rerun && r.IntN(2) == 0
 	c.Job = c.Handler == store.HandlerPlain && r.IntN(2) == 0
-	b := newBook(Real, limits(1+r.IntN(3), r.IntN(2) == 0), c)
+	b := newCatalogue(Real, limits(1+r.IntN(3), r.IntN(2) == 0), c)
 	whole, id := store.Record{Key: theKey()}, uint16(absent)
 	owned := true // by somebody who may still report
 	for n := range steps {
@@ -38,14 +38,14 @@ func Compare(seed uint64, steps int) string {
 			}
 			id, did = b.later(id, s), s.length().String()
 		} else {
-			v, s := verb(1+r.IntN(int(verbs)-1)), skew(r.IntN(int(broken)))
-			if v == lastOfOwner {
+			v, s := verb(1+r.IntN(int(verbs)-1)), skew(r.IntN(int(farOff)))
+			if v == endOfOwnerVerbs {
 				continue
 			}
 			owns := owned && r.IntN(2) == 0
 			p := anyProgress(r)
 			d := b.rules.Step(new(asOwnedBy(whole, owns)), b.event(v, p), now().Add(s.ahead()))
-			a := b.askAt(p, id, v, owns, s)
+			a := b.decideAt(p, id, v, owns, s)
 			did = fmt.Sprintf("%v (owner: %v, %v ahead)", v, owns, s.ahead())
 			if a.outcome != d.Outcome || a.write != d.Write {
 				return fmt.Sprintf("step %d, %s on %v: the shape says %v, the record %v",
@@ -78,7 +78,8 @@ func asOwnedBy(rec store.Record, owns bool) store.Record {
 		return rec
 	}
 	rec.Revision = current
-	if rec.Owner = theirs; owns {
+	rec.Owner = theirs
+	if owns {
 		rec.Owner = mine
 	}
 	rec.TakenBy = strings.Replace(rec.TakenBy, mine, theirs, 1)
@@ -105,7 +106,7 @@ type fields shape
 // seen leaves out what only a later doubt of the owner would show.
 func (s shape) seen() shape {
 	if s.state != store.StateInProgress && s.state != store.StateUnknown {
-		s.locked, s.wrote = unset, unset
+		s.lockedUntil, s.ownerWrote = unset, unset
 	}
 	return s
 }
@@ -113,15 +114,15 @@ func (s shape) seen() shape {
 // Situations counts the states that a search explores, whatever faults and deliveries they have left.
 func Situations(w World, skip bool) int {
 	m := newModel(w, Real)
-	seen, situations := newSet(), newSet()
+	seen, situations := newHashSet(), newHashSet()
 	pending := []state{m.start()}
-	m.tell = func(_ deed, s state) {
-		if s.sorted(); skip && !seen.visit(&s) || !skip && !seen.add(s.hash()) {
+	m.emit = func(_ move, s state) {
+		if s.sort(); skip && !seen.visit(&s) || !skip && !seen.add(s.hash()) {
 			return
 		}
 		pending = append(pending, s)
-		s.spent, s.workers[0].left, s.workers[1].left, s.workers[2].left = budget{}, 0, 0, 0
-		s.sorted()
+		s.spent, s.workers[0].deliveries, s.workers[1].deliveries, s.workers[2].deliveries = budget{}, 0, 0, 0
+		s.sort()
 		situations.add(s.hash())
 	}
 	for len(pending) > 0 {

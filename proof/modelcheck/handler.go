@@ -96,8 +96,11 @@ func (m *model) stepEnds(s *state, i int, end ending, does string) {
 	}
 	n := *s
 	next := &n.workers[i]
-	next.at, next.progress, next.key, next.mayDecline = running, progress{step: w.step + 1, unsaved: true}, 0, false
-	m.tell(deed{who: int8(i), does: does}, n) //nolint:gosec // one of three
+	next.at = running
+	next.progress = progress{step: w.step + 1, unsaved: true}
+	next.key = 0
+	next.mayDecline = false
+	m.emit(move{who: int8(i), does: does}, n) //nolint:gosec // one of three
 }
 
 // returns ends the step of worker i, and its handler.

@@ -29,7 +29,7 @@ const maxLatency = time.Minute
 
 var key = store.Key{Tenant: "t", Operation: "refund", ID: "k"}
 
-// TestLedgerUnderEveryFault drives the real ledger, not a model of it: one operation, and trouble at any of its calls,
+// TestLedgerUnderEveryFault drives the real ledger, not a model of it: one operation, and fault at any of its calls,
 // in every combination. However it goes, the operation takes effect once, and its record says so in the end.
 func TestLedgerUnderEveryFault(t *testing.T) {
 	t.Parallel()
@@ -45,11 +45,11 @@ func TestLedgerUnderEveryFault(t *testing.T) {
 		{"reconcile, voids", store.Reconcile, modelcheck.Voids},
 	} {
 		for _, s := range []script{oneStep, twoSteps, declinedTransfer} {
-			troubles := ledgerTroubles
-			if s != oneStep { // A payout has more calls, so each further trouble costs more.
-				troubles--
+			maxFaults := ledgerFaults
+			if s != oneStep { // A payout has more calls, so each further fault costs more.
+				maxFaults--
 			}
-			runs := everyScript(troubles, func(c *chooser) bool {
+			runs := everyScript(maxFaults, func(c *chooser) bool {
 				l := live(t, r.mode, r.psp, s, c)
 				if rec := l.store.rec; !maps.Equal(l.effects, s.effects()) || rec.State != store.StateCompleted {
 					t.Errorf("%s, %s, choices %v: the effects are %v, and the record says %v\n%s",
@@ -57,7 +57,8 @@ func TestLedgerUnderEveryFault(t *testing.T) {
 				}
 				return !t.Failed()
 			})
-			basetest.ProofTable(t, fmt.Sprintf("%11d  lives of %s with the real ledger, %s: once each\n", runs, s, r.name))
+			basetest.ProofTable(t,
+				fmt.Sprintf("%11d  lives of %s with the real ledger, %s: once each\n", runs, s, r.name))
 		}
 	}
 }
@@ -277,7 +278,7 @@ func (r *register) Swap(
 	return next.Clone(), nil
 }
 
-// A process is a worker with the real ledger, and with trouble at each of its calls.
+// A process is a worker with the real ledger, and with fault at each of its calls.
 type process struct {
 	life *life
 	name string
@@ -323,11 +324,11 @@ const (
 	stoppedAfter
 	othersBefore // another delivery comes, and what it can do it does
 	othersAfter
-	askedBefore // long after, a reconciler settles what is unknown or abandoned
+	askedBefore // long after, a reconciler resolves what is unknown or abandoned
 	askedAfter
 	diesBefore
 	diesAfter
-	troubles
+	faultKinds
 )
 
 func (p *process) Swap(
@@ -336,11 +337,11 @@ func (p *process) Swap(
 	if !p.reaches() {
 		return store.Record{}, errCut
 	}
-	trouble := 0
+	fault := 0
 	if !p.life.renews(next) { // whose order among the others' calls is nobody's choice
-		trouble = p.life.choice.pick(troubles)
+		fault = p.life.choice.pick(faultKinds)
 	}
-	switch trouble {
+	switch fault {
 	case neverSent:
 		p.life.say(p, "call is lost")
 		return store.Record{}, errCut
@@ -349,7 +350,7 @@ func (p *process) Swap(
 		p.dies()
 		return store.Record{}, errCut
 	case stoppedBefore, othersBefore, askedBefore:
-		p.standsStill(trouble)
+		p.standsStill(fault)
 	}
 	current, err := p.life.store.Swap(ctx, key, expect, next)
 	how := "writes"
@@ -357,7 +358,7 @@ func (p *process) Swap(
 		how = "finds that the record changed, and does not write"
 	}
 	p.life.say(p, fmt.Sprintf("%s %v, attempt %d", how, next.State, next.Attempt))
-	switch trouble {
+	switch fault {
 	case answerLost:
 		p.life.say(p, "gets no answer")
 		return store.Record{}, errCut
@@ -366,17 +367,17 @@ func (p *process) Swap(
 		p.dies()
 		return store.Record{}, errCut
 	case stoppedAfter, othersAfter, askedAfter:
-		p.standsStill(trouble - 1)
+		p.standsStill(fault - 1)
 	}
 	return current, err
 }
 
 // standsStill is a process that is stopped while the world goes on.
-func (p *process) standsStill(trouble int) {
+func (p *process) standsStill(fault int) {
 	p.pause(true)
 	defer p.pause(false)
 	p.life.say(p, "stands still")
-	switch trouble {
+	switch fault {
 	case stoppedBefore:
 		time.Sleep(p.life.rules.Lease + 2*p.life.rules.SkewMargin)
 	case othersBefore:
@@ -423,8 +424,8 @@ type life struct {
 	effects map[string]int  // by step
 }
 
-// A chooser answers each question of a run from a script, and the default, 0, after its end. Going through all scripts
-// with up to so many answers other than the default tries everything that many troubles can do, at any place.
+// A chooser decides at each call which fault happens. It follows a script, and answers 0, no fault, after its end.
+// So the scripts with up to n answers other than 0 cover everything that n faults can do.
 type chooser struct {
 	script []int
 	asked  []int // how many answers each question had
@@ -440,8 +441,8 @@ func (c *chooser) pick(answers int) int {
 	return 0
 }
 
-// everyScript runs all scripts with up to so many troubles, until run is false, and says how many there were.
-func everyScript(troubles int, run func(*chooser) bool) (runs int) {
+// everyScript runs all scripts with up to maxFaults faults, until run returns false. It counts the runs.
+func everyScript(maxFaults int, run func(*chooser) bool) (runs int) {
 	goesOn := true
 	var extend func(script []int, left int)
 	extend = func(script []int, left int) {
@@ -451,7 +452,7 @@ func everyScript(troubles int, run func(*chooser) bool) (runs int) {
 		if left == 0 {
 			return
 		}
-		for at := len(script); at < len(c.asked); at++ { // later than the last trouble, so that each script comes once
+		for at := len(script); at < len(c.asked); at++ { // later than the last fault, so that each script comes once
 			for answer := 1; goesOn && answer < c.asked[at]; answer++ {
 				next := make([]int, at+1)
 				copy(next, script)
@@ -460,6 +461,6 @@ func everyScript(troubles int, run func(*chooser) bool) (runs int) {
 			}
 		}
 	}
-	extend(nil, troubles)
+	extend(nil, maxFaults)
 	return runs
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func settlingMutants() []mutant {
+func resolveMutants() []mutant {
 	return []mutant{
 		{
 			name:   "a void leaves the generation, so that the key of the last attempt stays alive",

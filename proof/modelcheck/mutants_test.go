@@ -91,7 +91,7 @@ type (
 )
 
 func mutants() []mutant {
-	return slices.Concat(claimMutants(), ownerMutants(), settlingMutants(),
+	return slices.Concat(claimMutants(), ownerMutants(), resolveMutants(),
 		finishedMutants(), stepMutants(), answerMutants(), giveUpMutants())
 }
 
@@ -234,7 +234,7 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name:   "a late completion is refused after a settlement",
+			name:   "a late completion is refused after the record was resolved",
 			breaks: modelcheck.OwnerHeard, mode: store.Reconcile, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
@@ -244,7 +244,7 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name:   "a late doubt overwrites what was settled as completed",
+			name:   "a late doubt overwrites what was resolved as completed",
 			breaks: modelcheck.CompletedStays, mode: store.Reconcile, psp: modelcheck.Plain,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Suspect](*ev) && rec.State == store.StateCompleted {

@@ -64,17 +64,17 @@ func (p Promise) String() string {
 }
 
 // brokenBy checks a single decision. [model.broken] checks the promises that need the whole state.
-func (b *book) brokenBy(rec store.Record, o occasion, d rules.Decision) (p Promise) {
+func (b *catalogue) brokenBy(rec store.Record, o input, d rules.Decision) (p Promise) {
 	v, owns, s := o.verb, o.owns, o.clock
 	// Expiry is judged by a correct clock.
 	counts := rec.State != store.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(now()))
-	byOwner := v > claim && v < lastOfOwner && v != giveUp && v != giveUpKnown && v != giveUpBefore
+	byOwner := v > claim && v < endOfOwnerVerbs && v != withdraw && v != withdrawKnown && v != withdrawBefore
 	add := func(broken bool, which Promise) {
 		if broken {
 			p |= which
 		}
 	}
-	add(counts && s != broken && rec.State == store.StateCompleted && !v.byPeople() && d.Write &&
+	add(counts && s != farOff && rec.State == store.StateCompleted && !v.byPeople() && d.Write &&
 		d.Next.State != store.StateCompleted, CompletedStays)
 	add(byOwner && !owns && d.Write, OwnersOnly)
 	add(owns && counts && d.Outcome == outcome.Lost &&
@@ -84,10 +84,10 @@ func (b *book) brokenBy(rec store.Record, o occasion, d rules.Decision) (p Promi
 	must := d.Outcome == outcome.Exhausted || d.Next.State == store.StateUnknown
 	add(d.Write && must && (d.Next.NeedsAttention == 0 || d.Next.AttentionAt.IsZero()), NoneStranded)
 	add(d.Write && !b.fenceRises(rec, o, counts), FenceRises)
-	if counts && s != broken {
+	if counts && s != farOff {
 		p |= b.brokenForSteps(rec, o, d)
 	}
-	if v == claim && counts && rec.Fingerprint != "" && s != broken {
+	if v == claim && counts && rec.Fingerprint != "" && s != farOff {
 		c, _ := o.event.(rules.Claim)
 		c.Fingerprint = other
 		reuse := b.step(b.rules, rec, c, now().Add(s.ahead()))
@@ -97,7 +97,7 @@ func (b *book) brokenBy(rec store.Record, o occasion, d rules.Decision) (p Promi
 }
 
 // brokenForSteps checks what a single decision does with finished steps.
-func (b *book) brokenForSteps(rec store.Record, o occasion, d rules.Decision) (p Promise) {
+func (b *catalogue) brokenForSteps(rec store.Record, o input, d rules.Decision) (p Promise) {
 	next := shapeOf(*d.Next)
 	if d.Write && next.state == store.StateFailed && rec.State != next.state && next.halfDone() && !o.verb.byPeople() {
 		p |= NoFalseNothing
@@ -119,14 +119,14 @@ func openOrRetryable(s store.State) bool {
 
 // fenceRises tries the fences that the record can have. Shapes omit the fence, so it also checks that nothing else
 // depends on it.
-func (b *book) fenceRises(rec store.Record, o occasion, counts bool) bool {
+func (b *catalogue) fenceRises(rec store.Record, o input, counts bool) bool {
 	v, s := o.verb, o.clock
 	latest := now()
 	if !counts {
 		latest = now().Add(-window + 2*margin) // its last claim came before its outcome
 	}
 	// Payouts have many shapes, so only their claims are tried.
-	if rec.State == store.StateAbsent || s == broken || rec.HalfDone() && v != claim {
+	if rec.State == store.StateAbsent || s == farOff || rec.HalfDone() && v != claim {
 		return true
 	}
 	plain := shapeOf(*b.step(b.rules, rec, o.event, now().Add(s.ahead())).Next)
@@ -150,10 +150,10 @@ func (m *model) broken(s *state) (p Promise) {
 		}
 	}
 	undone := s.psp[transfer].effects > 0 && s.psp[releaseHold].effects > 0
-	if undone || m.Payout && x.state == store.StateCompleted && m.counts(s) && !m.done(s) {
+	if undone || m.Payout && x.state == store.StateCompleted && m.hasLiveRecord(s) && !m.done(s) {
 		p |= Whole
 	}
-	if m.book.stranded(s.record) {
+	if m.catalogue.stranded(s.record) {
 		p |= NoneStranded
 	}
 	trusting := uint8(0)
@@ -180,32 +180,44 @@ func (m *model) brokenAt(s *state, step stepID) (p Promise) {
 	if at.effects == 0 || s.over {
 		return p
 	}
-	next := m.book.ask(s.record, claim, false, right)
+	next := m.catalogue.decide(s.record, claim, false, right)
 	claimable := next.outcome == outcome.Claimed
 	denied := x.state == store.StateFailed || x.mark(step).state == store.StepDeclined
 	if m.unrecorded(s, step) && (denied || nothingRuns && claimable && at.known&key == 0) {
 		p |= NoFalseNothing
 	}
-	if m.Payout && claimable &&
-		m.book.askAt(progress{step: step}, next.next, beginRenamed, true, right).outcome == outcome.Applied {
-		p |= NoRename
+	if m.Payout && claimable {
+		begun := m.catalogue.decideAt(progress{step: step}, next.next, beginRenamed, true, right)
+		if begun.outcome == outcome.Applied {
+			p |= NoRename
+		}
 	}
 	return p
 }
 
+// A stranding caches the result of isStranded.
+type stranding uint8
+
+const (
+	unexamined stranding = iota
+	visible
+	unseen
+)
+
 // stranded reports whether a record without a message stays unseen. After two days the scan must list it, and a person
 // must be able to resolve it.
-func (b *book) stranded(id uint16) bool {
-	if b.fates[id] == 0 {
-		b.fates[id] = 1
-		if b.isStranded(id) {
-			b.fates[id] = 2
+func (b *catalogue) stranded(id uint16) bool {
+	if b.strandings[id] == unexamined {
+		found := visible
+		if b.isStranded(id) { // This may add shapes, and so move the slice.
+			found = unseen
 		}
+		b.strandings[id] = found
 	}
-	return b.fates[id] == 2
+	return b.strandings[id] == unseen
 }
 
-func (b *book) isStranded(id uint16) bool {
+func (b *catalogue) isStranded(id uint16) bool {
 	s := b.shapes[id]
 	dismissed := s.state == store.StateRetryable && s.attention == unset
 	expires := s.expires < instant(window) // nothing that could run it is left
@@ -214,12 +226,13 @@ func (b *book) isStranded(id uint16) bool {
 		return false
 	}
 	then := b.later(b.later(id, aDay), aDay)
-	if s.trouble == 0 {
-		a := b.ask(then, take, false, right)
-		if then = a.next; !a.write || b.shapes[then].trouble == 0 {
+	if s.listed == 0 {
+		a := b.decide(then, take, false, right)
+		then = a.next
+		if !a.write || b.shapes[then].listed == 0 {
 			return true
 		}
 	}
-	a := b.ask(then, operatorCompleted, false, right)
+	a := b.decide(then, operatorCompleted, false, right)
 	return !a.write || b.shapes[a.next].state != store.StateCompleted
 }

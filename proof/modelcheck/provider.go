@@ -56,7 +56,10 @@ func (m *model) effect(s *state, i int) {
 	lost.spent.requests++
 	m.returns(&lost, i, plainError, timedOut, "loses its request, and sees a time-out")
 	if l := &lost.workers[i]; !w.late {
-		l.late, l.lateStep, l.lateKey, l.lateFor = true, w.step, w.key, 0
+		l.late = true
+		l.lateStep = w.step
+		l.lateKey = w.key
+		l.lateFor = 0
 		m.returns(&lost, i, plainError, timedOut, "sees a time-out while its request is on its way")
 		m.returns(&lost, i, suspect, timedOut, "sees a time-out while its request is on its way")
 	}

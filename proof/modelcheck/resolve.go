@@ -4,11 +4,11 @@ import "github.com/claimonce/claimonce/store"
 
 // reconcile tries a reconciler's next moves: take the record, ask the provider, write the answer, or stop.
 func (m *model) reconcile(s *state, j int) {
-	a := &s.asking[j]
+	a := &s.reconcilers[j]
 	if a.at != free {
 		n := *s
-		n.asking[j] = asker{}
-		m.tell(deed{who: theReconciler, does: "stops"}, n)
+		n.reconcilers[j] = reconciler{}
+		m.emit(move{who: theReconciler, does: "stops"}, n)
 	}
 	switch a.at {
 	case free:
@@ -19,23 +19,23 @@ func (m *model) reconcile(s *state, j int) {
 		if !a.current {
 			return // the record changed since it was taken: the answer is void
 		}
-		for _, v := range m.verdicts(a) {
+		for _, v := range m.answers(a) {
 			n := *s
-			said := m.put(&n, v, -1, right)
-			n.asking[j] = asker{}
-			m.tell(deed{who: theReconciler, verb: v, result: said.outcome, broken: said.broken}, n)
+			decided := m.put(&n, v, noWorker, right)
+			n.reconcilers[j] = reconciler{}
+			m.emit(move{who: theReconciler, verb: v, result: decided.outcome, broken: decided.broken}, n)
 		}
 	}
 }
 
-// verdicts returns the answers that a reconciler may give.
-func (m *model) verdicts(a *asker) []verb {
+// answers returns the answers that a reconciler may give.
+func (m *model) answers(a *reconciler) []verb {
 	switch {
-	case a.yes && m.isJob(): // No reconciler may complete a job, so a person gives its answer.
+	case a.found && m.isJob(): // No reconciler may complete a job, so a person gives its answer.
 		return []verb{operatorCompleted}
-	case a.yes && !m.Payout:
+	case a.found && !m.Payout:
 		return []verb{resolveCompleted}
-	case a.yes:
+	case a.found:
 		return []verb{resolveHappened}
 	case m.Provider == Voids:
 		return []verb{voidRetryable, resolveFailed}
@@ -44,7 +44,7 @@ func (m *model) verdicts(a *asker) []verb {
 }
 
 func (m *model) takes(s *state, j int) {
-	if s.spent.takes == m.Takes || m.Reconcilers == 1 && s.asking[1-j].at != free {
+	if s.spent.takes == m.Takes || m.Reconcilers == 1 && s.reconcilers[1-j].at != free {
 		return
 	}
 	v := take
@@ -53,41 +53,42 @@ func (m *model) takes(s *state, j int) {
 	}
 	for _, c := range m.clocks(s) {
 		n := *s
-		said := m.put(&n, v, -1, c)
-		if !said.write {
+		decided := m.put(&n, v, noWorker, c)
+		if !decided.write {
 			continue
 		}
 		n.spent.takes++
-		n.spent.clocks += one(c == broken)
+		n.spent.clocks += one(c == farOff)
 		x := m.shape(&n)
 		if step, named := x.interrupted(); x.state == store.StateUnknown && (named || !m.Payout) {
-			n.asking[j] = asker{at: taken, current: true, step: step, below: x.key(step)}
+			n.reconcilers[j] = reconciler{at: taken, current: true, step: step, below: x.key(step)}
 		}
-		m.tell(deed{who: theReconciler, verb: v, result: said.outcome, clock: c, broken: said.broken}, n)
+		m.emit(move{who: theReconciler, verb: v, result: decided.outcome, clock: c, broken: decided.broken}, n)
 	}
 }
 
 func (m *model) asks(s *state, j int) {
-	a := &s.asking[j]
+	a := &s.reconcilers[j]
 	for _, c := range m.clocks(s) {
-		if a.current && !m.book.mayAsk(s.record, c) {
+		if a.current && !m.catalogue.mayAsk(s.record, c) {
 			continue
 		}
 		n := *s
-		n.spent.clocks += one(c == broken)
+		n.spent.clocks += one(c == farOff)
 		does := "asks the provider"
 		if m.Provider == Voids {
 			n.psp[a.step].void |= a.below.older()
 			does = "voids the older keys at the provider"
 		}
-		b := &n.asking[j]
-		b.at, b.yes = answered, s.psp[a.step].effects > 0
-		if b.yes {
+		b := &n.reconcilers[j]
+		b.at = answered
+		b.found = s.psp[a.step].effects > 0
+		if b.found {
 			does += ": it took effect"
 		} else {
 			does += ": no effect"
 		}
-		m.tell(deed{who: theReconciler, does: does, clock: c}, n)
+		m.emit(move{who: theReconciler, does: does, clock: c}, n)
 		return // the first clock that may ask is enough
 	}
 }
@@ -99,7 +100,7 @@ func (m *model) operate(s *state) {
 	}
 	x := m.shape(s)
 	unrecorded := m.unrecorded(s, reserve) || m.unrecorded(s, transfer) || m.unrecorded(s, releaseHold)
-	if m.book.mayAsk(s.record, right) && (x.state != store.StateRetryable || !s.underWay()) {
+	if m.catalogue.mayAsk(s.record, right) && (x.state != store.StateRetryable || !s.underWay()) {
 		if m.done(s) {
 			m.decides(s, operatorCompleted)
 		} else if !unrecorded {
@@ -128,14 +129,15 @@ func (m *model) operate(s *state) {
 func (m *model) decides(s *state, verbs ...verb) {
 	for _, v := range verbs {
 		n := *s
-		said := m.put(&n, v, -1, right)
-		if !said.write {
+		decided := m.put(&n, v, noWorker, right)
+		if !decided.write {
 			continue
 		}
 		n.spent.people++
-		for step := 0; said.newKeys && step < stepCount; step++ {
-			n.psp[step].known, n.psp[step].void = 0, 0
+		for step := 0; decided.newKeys && step < stepCount; step++ {
+			n.psp[step].known = 0
+			n.psp[step].void = 0
 		}
-		m.tell(deed{who: theOperator, verb: v, result: said.outcome, broken: said.broken}, n)
+		m.emit(move{who: theOperator, verb: v, result: decided.outcome, broken: decided.broken}, n)
 	}
 }

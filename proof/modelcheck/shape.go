@@ -21,17 +21,17 @@ type shape struct {
 	unknownResult bool // completed by somebody who did not know the result
 	taken         bool
 	voiding       bool // taken by a reconciler that voids
-	doubtful      bool
-	trouble       store.Attention
+	mayHaveEffect bool
+	listed        store.Attention
 	attempt       uint8
 	generation    uint8
 	marks
 
-	locked, wrote, takenUntil, attention, first, keyExpires, expires instant
+	lockedUntil, ownerWrote, takenUntil, attention, firstAttempt, keyExpires, expires instant
 }
 
 const (
-	keyOf   = "k"
+	keyText = "k"
 	queue   = "refunds" // the source of all workers and reconcilers
 	request = "v1:a"
 	other   = "v1:b"
@@ -41,16 +41,23 @@ const (
 )
 
 // theKey names the operation after its first step, so that a handler with only that step is a Call.
-func theKey() store.Key { return store.Key{Tenant: "t", Operation: reserve.String(), ID: keyOf} }
+func theKey() store.Key { return store.Key{Tenant: "t", Operation: reserve.String(), ID: keyText} }
 
 func (s shape) record(owner string) store.Record {
 	rec := store.Record{Key: theKey()}
 	if s.state == store.StateAbsent {
 		return rec
 	}
-	rec.Schema, rec.State, rec.Mode, rec.Transactional = store.SchemaVersion, s.state, s.mode, s.transactional
-	rec.Revision, rec.Owner, rec.Fingerprint = current, owner, request
-	rec.Handler, rec.Source, rec.KeyExpiresAt = s.handler, s.source, s.keyExpires.time()
+	rec.Schema = store.SchemaVersion
+	rec.State = s.state
+	rec.Mode = s.mode
+	rec.Transactional = s.transactional
+	rec.Revision = current
+	rec.Owner = owner
+	rec.Fingerprint = request
+	rec.Handler = s.handler
+	rec.Source = s.source
+	rec.KeyExpiresAt = s.keyExpires.time()
 	if s.forgotten {
 		rec.Fingerprint = ""
 	}
@@ -63,10 +70,19 @@ func (s shape) record(owner string) store.Record {
 	if s.voiding {
 		rec.TakenBy = rules.Voiding + theirs
 	}
-	rec.Marks, rec.MayHaveEffect, rec.NeedsAttention = s.stored(), s.doubtful, s.trouble
-	rec.Attempt, rec.Generation, rec.Window, rec.Fence = int(s.attempt), int(s.generation), window, 1
-	rec.LockedUntil, rec.OwnerWroteAt, rec.TakenUntil = s.locked.time(), s.wrote.time(), s.takenUntil.time()
-	rec.AttentionAt, rec.FirstAttemptAt, rec.ExpiresAt = s.attention.time(), s.first.time(), s.expires.time()
+	rec.Marks = s.stored()
+	rec.MayHaveEffect = s.mayHaveEffect
+	rec.NeedsAttention = s.listed
+	rec.Attempt = int(s.attempt)
+	rec.Generation = int(s.generation)
+	rec.Window = window
+	rec.Fence = 1
+	rec.LockedUntil = s.lockedUntil.time()
+	rec.OwnerWroteAt = s.ownerWrote.time()
+	rec.TakenUntil = s.takenUntil.time()
+	rec.AttentionAt = s.attention.time()
+	rec.FirstAttemptAt = s.firstAttempt.time()
+	rec.ExpiresAt = s.expires.time()
 	return rec
 }
 
@@ -76,61 +92,66 @@ func shapeOf(rec store.Record) shape {
 		handler: rec.Handler, source: rec.Source, keyExpires: since(rec.KeyExpiresAt),
 		forgotten: rec.Fingerprint == "", unknownResult: rec.State == store.StateCompleted && rec.Result == nil,
 		taken: rec.TakenBy != "", voiding: strings.HasPrefix(rec.TakenBy, rules.Voiding),
-		doubtful: rec.MayHaveEffect, trouble: rec.NeedsAttention,
+		mayHaveEffect: rec.MayHaveEffect, listed: rec.NeedsAttention,
 		attempt: uint8(rec.Attempt), generation: uint8(rec.Generation), //nolint:gosec // the search bounds both
-		marks:  marksOf(&rec),
-		locked: since(rec.LockedUntil), wrote: since(rec.OwnerWroteAt), takenUntil: since(rec.TakenUntil),
-		attention: since(rec.AttentionAt), first: since(rec.FirstAttemptAt), expires: since(rec.ExpiresAt),
+		marks:       marksOf(&rec),
+		lockedUntil: since(rec.LockedUntil), ownerWrote: since(rec.OwnerWroteAt), takenUntil: since(rec.TakenUntil),
+		attention: since(rec.AttentionAt), firstAttempt: since(rec.FirstAttemptAt), expires: since(rec.ExpiresAt),
 	}
-	return s.plain()
+	return s.normalized()
 }
 
 // later is the same record after a while.
 func (s shape) later(d time.Duration) shape {
-	s.locked, s.wrote, s.takenUntil = s.locked.after(d), s.wrote.after(d), s.takenUntil.after(d)
-	s.attention, s.first, s.expires = s.attention.after(d), s.first.after(d), s.expires.after(d)
+	s.lockedUntil = s.lockedUntil.after(d)
+	s.ownerWrote = s.ownerWrote.after(d)
+	s.takenUntil = s.takenUntil.after(d)
+	s.attention = s.attention.after(d)
+	s.firstAttempt = s.firstAttempt.after(d)
+	s.expires = s.expires.after(d)
 	s.keyExpires = s.keyExpires.after(d)
-	return s.plain()
+	return s.normalized()
 }
 
-// plain drops the details that no longer affect any rule.
-func (s shape) plain() shape {
+// normalized drops the details that no longer affect any rule.
+func (s shape) normalized() shape {
 	if s.state == store.StateAbsent {
 		return shape{
-			locked: unset, wrote: unset, takenUntil: unset, attention: unset,
-			first: unset, keyExpires: unset, expires: unset,
+			lockedUntil: unset, ownerWrote: unset, takenUntil: unset, attention: unset,
+			firstAttempt: unset, keyExpires: unset, expires: unset,
 		}
 	}
 	if s.state == store.StateCompleted {
 		s.marks = marks{} // They are for people.
 	}
-	if s.ended() && s.state != store.StateRetryable || s.state == store.StateRetryable && s.first == unset {
+	if s.ended() && s.state != store.StateRetryable || s.state == store.StateRetryable && s.firstAttempt == unset {
 		// Only a late doubt makes it unknown. That counts from itself, or from the end of a lease that is not over yet.
-		s.wrote = unset
-		if s.locked < 0 {
-			s.locked = unset
+		s.ownerWrote = unset
+		if s.lockedUntil < 0 {
+			s.lockedUntil = unset
 		}
 	}
 	switch { // the later of the two counts
-	case s.wrote == unset || s.locked == unset:
-	case s.wrote <= s.locked:
-		s.wrote = unset
-	case s.state == store.StateUnknown && s.locked < 0:
-		s.locked = unset
+	case s.ownerWrote == unset || s.lockedUntil == unset:
+	case s.ownerWrote <= s.lockedUntil:
+		s.ownerWrote = unset
+	case s.state == store.StateUnknown && s.lockedUntil < 0:
+		s.lockedUntil = unset
 	}
 	const waited, tomorrow = instant(askAfter), instant(attention)
 	switch {
-	case s.locked <= -tomorrow:
-		s.locked = -tomorrow - waited
-	case s.locked < -waited:
-		s.locked = -waited
+	case s.lockedUntil <= -tomorrow:
+		s.lockedUntil = -tomorrow - waited
+	case s.lockedUntil < -waited:
+		s.lockedUntil = -waited
 	}
-	s.wrote, s.takenUntil = s.wrote.notBefore(-waited), s.takenUntil.notBefore(-2*instant(tick))
+	s.ownerWrote = s.ownerWrote.notBefore(-waited)
+	s.takenUntil = s.takenUntil.notBefore(-2 * instant(tick))
 	s.attention = s.attention.eitherOr(0, tomorrow, -waited)
-	if s.trouble != 0 && s.attention != unset {
+	if s.listed != 0 && s.attention != unset {
 		s.attention = -waited // it is listed: since when is for people
 	}
-	s.first = s.first.eitherOr(-instant(memory), 0, -instant(day))
+	s.firstAttempt = s.firstAttempt.eitherOr(-instant(memory), 0, -instant(day))
 	s.keyExpires = s.keyExpires.eitherOr(0, instant(memory), instant(memory-day))
 	// The window is counted from the outcome.
 	s.expires = s.expires.eitherOr(2*instant(margin), instant(window+margin), s.expires)
@@ -144,7 +165,7 @@ func (s *shape) ended() bool {
 		return s.state == store.StateCompleted || s.state == store.StateFailed
 	}
 	dismissed := s.attention == unset
-	return dismissed || s.trouble == 0 && !s.halfDone() && !s.record(theirs).InDoubt()
+	return dismissed || s.listed == 0 && !s.halfDone() && !s.record(theirs).InDoubt()
 }
 
 // A mark is the shape of a [store.Mark]. Its time matters only to a step with a memory of its own, and is left out.

@@ -6,31 +6,38 @@ import (
 )
 
 // A state is the whole world: the record, the workers, the reconcilers and the provider.
+//
+// Invariants:
+//   - A state is a plain value. A move changes a copy, so the other moves still see the original.
+//   - The search sorts a state before it keeps it, so a worker's index means nothing from one move to the next.
+//   - At most one worker owns the record.
+//   - The hash covers every field. A field that is left out of it would merge states that differ, and hide faults.
 type state struct {
-	record  uint16
-	workers [3]worker
-	asking  [2]asker
-	psp     provider
-	spent   budget
-	over    bool // the window has just passed, and skewed clocks may still disagree about that
+	record      uint16 // the number of its shape in the catalogue
+	workers     [3]worker
+	reconcilers [2]reconciler
+	psp         provider
+	spent       budget
+	over        bool // the window has just passed, and skewed clocks may still disagree about that
 }
 
-// A place is a worker's progress through a delivery.
-type place uint8
+// A phase is a worker's progress through a delivery.
+type phase uint8
 
 const (
-	idle    place = iota
-	calling       // the store: doing says what
-	running       // the handler, before it begins
-	acting        // the handler, after its last check: the effect may happen at any time
+	idle    phase = iota
+	calling       // It waits for the store. The field doing names the call.
+	running       // Its handler is before a step.
+	acting        // Its handler has made its last check, so the effect may happen at any time.
 )
 
+// A worker is one process. Its late request and its claim in flight outlive the delivery: see [worker.leaves].
 type worker struct {
-	at    place
-	doing verb
-	left  uint8 // deliveries that it may still get
-	owns  bool  // its claim's token is the record's
-	wrote bool  // its call is the latest write, but it has no answer yet
+	at         phase
+	doing      verb
+	deliveries uint8 // deliveries that it may still get
+	owns       bool  // its claim's token is the record's
+	wrote      bool  // its call is the latest write, but it has no answer yet
 
 	trust uint8 // ticks since it first sent its last confirmed write
 	tried uint8 // ticks since its present call was first sent
@@ -49,16 +56,17 @@ type worker struct {
 	orphaned bool   // nobody waits for it any more
 }
 
-// A reconciler's places.
+// A reconciler's phases.
 const (
 	free uint8 = iota
 	taken
 	answered
 )
 
-type asker struct {
+// A reconciler takes the record, asks the provider, and writes the answer. Anything may happen in between.
+type reconciler struct {
 	at      uint8
-	yes     bool   // the provider knows of an effect
+	found   bool   // the provider knows of an effect
 	current bool   // its own write is still the last one
 	step    stepID // that it asks about
 	below   keyID  // it voids the keys of older generations
@@ -67,8 +75,8 @@ type asker struct {
 // A budget counts the faults of each kind so far.
 type budget struct{ crashes, calls, requests, errors, takes, people, windows, clocks uint8 }
 
-// sorted merges states that differ only in the order of workers, and returns the new order.
-func (s *state) sorted() (order [3]uint8) {
+// sort merges states that differ only in the order of workers, and returns the new order.
+func (s *state) sort() (order [3]uint8) {
 	order = [3]uint8{0, 1, 2}
 	codes := [3]uint64{s.workers[0].code(), s.workers[1].code(), s.workers[2].code()}
 	swap := func(i, j int) {
@@ -81,7 +89,7 @@ func (s *state) sorted() (order [3]uint8) {
 	swap(0, 1)
 	swap(1, 2)
 	swap(0, 1)
-	if a := &s.asking; a[0].code() > a[1].code() {
+	if a := &s.reconcilers; a[0].code() > a[1].code() {
 		a[0], a[1] = a[1], a[0]
 	}
 	return order
@@ -91,14 +99,14 @@ func (s *state) sorted() (order [3]uint8) {
 func (w *worker) code() uint64 {
 	c := uint64(w.claimed)<<2 | uint64(w.at)
 	c = c<<5 | uint64(w.doing)
-	c = c<<9 | uint64(w.left)<<6 | uint64(w.trust)<<3 | uint64(w.tried)
+	c = c<<9 | uint64(w.deliveries)<<6 | uint64(w.trust)<<3 | uint64(w.tried)
 	c = c<<10 | uint64(w.progress.code())<<4 | uint64(w.key)<<1 | bit(w.mayDecline)
 	c = c<<8 | bit(w.late)<<7 | uint64(w.lateStep)<<5 | uint64(w.lateKey)<<2 | uint64(w.lateFor)
 	return c<<4 | bit(w.owns)<<3 | bit(w.wrote)<<2 | bit(w.expected)<<1 | bit(w.orphaned)
 }
 
-func (a *asker) code() uint64 {
-	return uint64(a.step)<<7 | uint64(a.below)<<4 | uint64(a.at)<<2 | bit(a.yes)<<1 | bit(a.current)
+func (a *reconciler) code() uint64 {
+	return uint64(a.step)<<7 | uint64(a.below)<<4 | uint64(a.at)<<2 | bit(a.found)<<1 | bit(a.current)
 }
 
 func bit(b bool) uint64 { return uint64(one(b)) }
@@ -119,7 +127,7 @@ func (s *state) hashWithoutBudget() uint64 {
 	for i := range s.workers {
 		h = mix(h, s.workers[i].code())
 	}
-	h = mix(h, uint64(s.record)<<32|s.asking[0].code()<<20|s.asking[1].code()<<8|bit(s.over))
+	h = mix(h, uint64(s.record)<<32|s.reconcilers[0].code()<<20|s.reconcilers[1].code()<<8|bit(s.over))
 	var accounts uint64
 	for _, a := range s.psp {
 		accounts = accounts<<18 | uint64(a.effects)<<16 | uint64(a.known)<<8 | uint64(a.void)
@@ -145,12 +153,20 @@ func (s *state) rewritten() {
 		w.wrote = false
 		w.dropClaim()
 	}
-	s.asking[0].current, s.asking[1].current = false, false
+	s.reconcilers[0].current = false
+	s.reconcilers[1].current = false
 }
 
-func (w *worker) dropClaim() { w.claimed, w.expected, w.orphaned = 0, false, false }
+func (w *worker) dropClaim() {
+	w.claimed = 0
+	w.expected = false
+	w.orphaned = false
+}
 
-// ownedBy makes worker i the owner. -1 means no live worker.
+// noWorker stands in for a worker's index if the caller or the owner is none of the workers.
+const noWorker = -1
+
+// ownedBy makes worker i the owner.
 func (s *state) ownedBy(i int) {
 	for j := range s.workers {
 		s.workers[j].owns = i == j
@@ -159,15 +175,18 @@ func (s *state) ownedBy(i int) {
 
 // leaves finishes a delivery or kills the process. Calls in flight stay in flight.
 func (w *worker) leaves() {
-	rest := worker{left: w.left, late: w.late, lateStep: w.lateStep, lateKey: w.lateKey, lateFor: w.lateFor}
+	rest := worker{deliveries: w.deliveries, late: w.late, lateStep: w.lateStep, lateKey: w.lateKey, lateFor: w.lateFor}
 	if w.claimed != 0 {
-		rest.claimed, rest.expected, rest.orphaned = w.claimed, w.expected, true
+		rest.claimed = w.claimed
+		rest.expected = w.expected
+		rest.orphaned = true
 	}
 	*w = rest
 }
 
+// quiet reports whether nobody is at work, and no call is in flight.
 func (s *state) quiet() bool {
 	busy := func(w worker) bool { return w.at != idle || w.claimed != 0 || w.late }
 	return !slices.ContainsFunc(s.workers[:], busy) &&
-		s.asking[0].at == free && s.asking[1].at == free
+		s.reconcilers[0].at == free && s.reconcilers[1].at == free
 }

@@ -14,11 +14,11 @@ func Story(w World, step Step, p Promise) (story string, steps int) {
 		from  int32
 	}
 	start := m.start()
-	nodes, seen := []node{{state: start, from: -1}}, newSet()
+	nodes, seen := []node{{state: start, from: -1}}, newHashSet()
 	seen.add(start.hash())
 	last, at := int32(-1), int32(0)
-	m.tell = func(d deed, s state) {
-		s.sorted()
+	m.emit = func(d move, s state) {
+		s.sort()
 		isNew := seen.visit(&s)
 		if !isNew && d.broken&p == 0 {
 			return
@@ -47,10 +47,13 @@ func (m *model) narrate(way []state, p Promise) string {
 	var b strings.Builder
 	names, named := [3]int{}, 0
 	for i := range way[:len(way)-1] {
-		s, next, did := way[i], state{}, deed{who: theStore, does: "?"}
-		m.tell = func(d deed, then state) {
+		s := way[i]
+		var next state
+		did := move{who: theStore, does: "?"}
+		m.emit = func(d move, then state) {
 			unsorted := then
-			if then.sorted(); then == way[i+1] && (did.does == "?" || d.broken&p != 0) {
+			then.sort()
+			if then == way[i+1] && (did.does == "?" || d.broken&p != 0) {
 				next, did = unsorted, d
 			}
 		}
@@ -64,14 +67,14 @@ func (m *model) narrate(way []state, p Promise) string {
 			fmt.Fprintf(&b, "     BROKEN: %v\n", broken)
 		}
 		before := names
-		for k, from := range next.sorted() {
+		for k, from := range next.sort() {
 			names[k] = before[from]
 		}
 	}
 	return b.String()
 }
 
-func (m *model) sentence(d deed, names [3]int, before, after *state) string {
+func (m *model) sentence(d move, names [3]int, before, after *state) string {
 	who := [...]string{"", "time: ", "network: ", "provider: ", "reconciler: ", "operator: ", "store: "}
 	var text string
 	if d.who >= 0 {
@@ -113,16 +116,16 @@ func (s shape) String() string {
 	for _, m := range s.stored() {
 		add(true, m.Step+" "+m.State.String())
 	}
-	add(s.doubtful, "doubtful")
-	add(s.trouble != 0, "listed")
+	add(s.mayHaveEffect, "doubtful")
+	add(s.listed != 0, "listed")
 	add(s.generation > 0, fmt.Sprintf("generation %d", s.generation))
-	if s.locked != unset {
-		text += ", lease " + left(s.locked)
+	if s.lockedUntil != unset {
+		text += ", lease " + remaining(s.lockedUntil)
 	}
 	return text
 }
 
-func left(i instant) string {
+func remaining(i instant) string {
 	d := time.Duration(i).Round(time.Second)
 	if d <= 0 {
 		return "over"

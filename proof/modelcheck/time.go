@@ -80,28 +80,29 @@ func (i instant) eitherOr(near, ahead, past instant) instant {
 	return past
 }
 
-// pass lets time pass.
-func (m *model) pass(s *state) {
+// passTime tries each span that may pass, and the deletion of an expired record.
+func (m *model) passTime(s *state) {
 	if m.mayTick(s) {
 		n := *s
 		// After the window, old messages are refused, so any message is a new operation.
-		if n.over = false; s.over && m.shape(s).ended() {
+		n.over = false
+		if s.over && m.shape(s).ended() {
 			n.psp = provider{}
 			if m.shape(s).halfDone() { // A new operation must not inherit the old one's steps.
 				n.deleted()
 			}
 		}
-		m.lapse(&n, aTick, 1)
-		m.tell(deed{who: theTime, does: "half a lease passes"}, n)
+		m.advance(&n, aTick, 1)
+		m.emit(move{who: theTime, does: "half a lease passes"}, n)
 	}
 	if m.Pause == Any || !s.underWay() {
 		n := *s
-		m.lapse(&n, aDay, trusted+1)
+		m.advance(&n, aDay, trusted+1)
 		for step := 0; m.Provider == Forgets && step < stepCount; step++ {
 			n.psp[step].known = 0
 		}
 		if n != *s && !s.over {
-			m.tell(deed{who: theTime, does: "a day passes"}, n)
+			m.emit(move{who: theTime, does: "a day passes"}, n)
 		}
 	}
 	expires := m.shape(s).expires
@@ -109,28 +110,29 @@ func (m *model) pass(s *state) {
 		n := *s
 		n.spent.windows++
 		n.over = true
-		m.lapse(&n, aWindow, 0)
-		m.tell(deed{who: theTime, does: "the window passes, but for the clocks' margin"}, n)
+		m.advance(&n, aWindow, 0)
+		m.emit(move{who: theTime, does: "the window passes, but for the clocks' margin"}, n)
 	}
 	if expires <= 0 && !s.over {
 		n := *s
 		n.deleted()
-		m.tell(deed{who: theStore, does: "deletes what has expired"}, n)
+		m.emit(move{who: theStore, does: "deletes what has expired"}, n)
 	}
 }
 
 func (s *state) deleted() {
 	s.rewritten()
 	s.record = absent
-	s.ownedBy(-1)
+	s.ownedBy(noWorker)
 }
 
-func (m *model) lapse(s *state, p span, ticks uint8) {
-	s.record = m.book.later(s.record, p)
+// advance lets a span pass for the record, and so many ticks for the workers.
+func (m *model) advance(s *state, p span, ticks uint8) {
+	s.record = m.catalogue.later(s.record, p)
 	for i := range s.workers {
 		w := &s.workers[i]
 		if w.claimed != 0 {
-			w.claimed = m.book.later(w.claimed, p)
+			w.claimed = m.catalogue.later(w.claimed, p)
 		}
 		if w.at != idle && w.needsTrust() {
 			w.tried = min(w.tried+ticks, trusted)

@@ -10,9 +10,9 @@ func (m *model) work(s *state, i int) {
 	w := &s.workers[i]
 	switch w.at {
 	case idle:
-		if w.left > 0 {
+		if w.deliveries > 0 {
 			n := *s
-			n.workers[i].left--
+			n.workers[i].deliveries--
 			m.callsNow(&n, i, claim)
 		}
 		return
@@ -31,19 +31,25 @@ func (m *model) work(s *state, i int) {
 		n := *s
 		n.spent.crashes++
 		n.workers[i].leaves()
-		m.tell(deed{who: int8(i), does: "dies"}, n) //nolint:gosec // one of three
+		m.emit(move{who: int8(i), does: "dies"}, n) //nolint:gosec // one of three
 	}
 	m.renewal(s, i)
 }
 
 // calls sets the worker's next store call. The lease is checked only after a claim or a Begin.
 func (w *worker) calls(v verb) {
-	w.at, w.doing, w.tried, w.wrote = calling, v, 0, false
+	w.at = calling
+	w.doing = v
+	w.tried = 0
+	w.wrote = false
 	if !w.needsTrust() {
-		w.trust, w.key, w.mayDecline = 0, 0, false
+		w.trust = 0
+		w.key = 0
+		w.mayDecline = false
 	}
 }
 
+// needsTrust reports whether the worker may still have an effect, so that the age of its lease matters.
 func (w *worker) needsTrust() bool { return w.at != calling || w.doing == claim || w.doing == begin }
 
 // callsNow makes a call at once. Delaying it would reach no new state.
@@ -56,13 +62,13 @@ func (m *model) callsNow(s *state, i int, v verb) {
 func (m *model) goesOn(s *state, i int, v verb, does string) {
 	n := *s
 	n.workers[i].calls(v)
-	m.tell(deed{who: int8(i), does: does}, n) //nolint:gosec // one of three
+	m.emit(move{who: int8(i), does: does}, n) //nolint:gosec // one of three
 }
 
 // renewal renews the lease until the outcome is written. A failed renewal is the same as none.
 func (m *model) renewal(s *state, i int) {
 	w := &s.workers[i]
-	old := m.shape(s).locked < instant(lease)
+	old := m.shape(s).lockedUntil < instant(lease)
 	if !w.owns || !old || w.at == calling && (w.needsTrust() || w.doing == neverStarted) {
 		return
 	}
@@ -70,13 +76,14 @@ func (m *model) renewal(s *state, i int) {
 		n := *s
 		if a := m.put(&n, renew, i, c); a.write {
 			n.workers[i].trust = 0
-			m.tell(told(i, renew, a, c), n)
+			m.emit(moveOf(i, renew, a, c), n)
 		}
 	}
 }
 
-func told(i int, v verb, a answer, c skew) deed {
-	return deed{who: int8(i), verb: v, result: a.outcome, clock: c, broken: a.broken} //nolint:gosec // one of three
+// moveOf describes a store call of worker i.
+func moveOf(i int, v verb, a decision, c skew) move {
+	return move{who: int8(i), verb: v, result: a.outcome, clock: c, broken: a.broken} //nolint:gosec // one of three
 }
 
 // beforeEffect tries the moves of a handler before a step.
@@ -86,7 +93,7 @@ func (m *model) beforeEffect(s *state, i int) {
 		m.callsNow(&n, i, begin)
 	} else if n.workers[i].trust < trusted {
 		n.workers[i].at = acting
-		m.tell(deed{who: int8(i), does: "opens its transaction"}, n) //nolint:gosec // one of three
+		m.emit(move{who: int8(i), does: "opens its transaction"}, n) //nolint:gosec // one of three
 	}
 	if s.workers[i].trust >= trusted { // its context has ended
 		n = *s
@@ -119,30 +126,33 @@ func (m *model) claimed(s *state, i int) {
 	case m.isJob() && m.Provider != Transaction:
 		w.at = acting
 	default:
-		w.at, w.step = running, step
+		w.at = running
+		w.step = step
 	}
-	w.doing, w.tried, w.wrote = nothing, 0, false
+	w.doing = nothing
+	w.tried = 0
+	w.wrote = false
 }
 
 // call makes the store call that worker i waits for. Delaying it models a slow or retried call.
 func (m *model) call(s *state, i int) {
 	w := &s.workers[i]
-	if w.wrote { // the identical call again finds its own revision
+	if w.wrote { // The repeated call finds its own revision.
 		n := *s
-		m.hears(&n, i, answer{write: true, outcome: m.outcomeOf(s, w.doing), next: s.record}, right)
+		m.hears(&n, i, decision{write: true, outcome: m.outcomeOf(s, w.doing), next: s.record}, right)
 		m.notAnswered(s, i)
 		return
 	}
-	if w.claimed != 0 && !w.orphaned { // as does one whose first try has not arrived yet
+	if w.claimed != 0 && !w.orphaned { // So does a repeated claim whose first try is still in flight.
 		n := *s
 		m.store(&n, w.claimed, callers, i)
-		m.hears(&n, i, answer{write: true, outcome: outcome.Claimed, next: n.record}, right)
+		m.hears(&n, i, decision{write: true, outcome: outcome.Claimed, next: n.record}, right)
 		m.notAnswered(s, i)
 		return
 	}
 	for _, c := range m.clocks(s) {
 		n := *s
-		if c == broken {
+		if c == farOff {
 			n.spent.clocks++
 		}
 		before := n
@@ -155,22 +165,23 @@ func (m *model) call(s *state, i int) {
 		lost.spent.calls++
 		m.put(&lost, w.doing, i, c)
 		lost.workers[i].wrote = true
-		d := told(i, w.doing, a, c)
+		d := moveOf(i, w.doing, a, c)
 		d.does = "gets no answer, though it was written"
-		m.tell(d, lost)
+		m.emit(d, lost)
 		if w.doing == claim && a.outcome == outcome.Claimed && w.claimed == 0 {
 			late := before
 			late.spent.calls++
 			l := &late.workers[i]
-			l.claimed, l.expected = a.next, m.counts(&late)
+			l.claimed = a.next
+			l.expected = m.hasLiveRecord(&late)
 			const does = "gets no answer to its claim, which is still on its way"
-			m.tell(deed{who: int8(i), does: does, clock: c}, late) //nolint:gosec // one of three
+			m.emit(move{who: int8(i), does: does, clock: c}, late) //nolint:gosec // one of three
 		}
 	}
 }
 
-// counts reports whether an unexpired record is stored.
-func (m *model) counts(s *state) bool {
+// hasLiveRecord reports whether an unexpired record is stored.
+func (m *model) hasLiveRecord(s *state) bool {
 	x := m.shape(s).expires
 	return s.record != absent && (x == unset || x > 0)
 }
@@ -199,28 +210,29 @@ func (m *model) notAnswered(s *state, i int) {
 	case w.doing != claim:
 		return // an outcome is tried until it lands, is refused, or the process ends
 	}
-	v := giveUpBefore
+	v := withdrawBefore
 	if w.claimed != 0 && w.expected {
-		v = giveUpKnown
+		v = withdrawKnown
 	} else if w.claimed != 0 {
-		v = giveUp
+		v = withdraw
 	}
 	n := *s
 	a := m.put(&n, v, i, right)
 	n.workers[i].leaves()
-	m.tell(told(i, v, a, right), n)
+	m.emit(moveOf(i, v, a, right), n)
 	n = *s
 	n.workers[i].leaves()
-	m.tell(deed{who: int8(i), does: "gives up its claim, and cannot say so"}, n) //nolint:gosec // one of three
+	m.emit(move{who: int8(i), does: "gives up its claim, and cannot say so"}, n) //nolint:gosec // one of three
 }
 
 // hears applies the store's answer to a worker.
-func (m *model) hears(s *state, i int, a answer, c skew) {
+func (m *model) hears(s *state, i int, a decision, c skew) {
 	w := &s.workers[i]
-	d := told(i, w.doing, a, c)
+	d := moveOf(i, w.doing, a, c)
 	switch {
 	case w.doing == begin:
-		if m.begun(s, i, a); a.outcome == outcome.Refused {
+		m.begun(s, i, a)
+		if a.outcome == outcome.Refused {
 			d.broken |= NoneStranded // This handler is correct, so it could never go on.
 		}
 	case w.doing == claim && a.outcome == outcome.Claimed:
@@ -230,25 +242,30 @@ func (m *model) hears(s *state, i int, a answer, c skew) {
 	default:
 		w.leaves()
 	}
-	m.tell(d, *s)
+	m.emit(d, *s)
 }
 
-func (m *model) begun(s *state, i int, a answer) {
+// begun applies the store's answer to a Begin.
+func (m *model) begun(s *state, i int, a decision) {
 	w := &s.workers[i]
 	applied := a.outcome == outcome.Applied
 	if applied && a.write {
-		w.trust, w.unsaved = min(w.trust, w.tried), false
+		w.trust = min(w.trust, w.tried)
+		w.unsaved = false
 	}
-	if !applied || w.trust >= trusted { // answered too late: another may have been told that nothing was begun
+	if !applied || w.trust >= trusted { // After a late answer, another worker may believe that nothing was begun.
 		w.calls(plainError)
 		w.end = notBegun
 		return
 	}
-	w.at, w.doing, w.tried, w.wrote = acting, nothing, 0, false
+	w.at = acting
+	w.doing = nothing
+	w.tried = 0
+	w.wrote = false
 	w.key = m.shape(s).key(w.step)
 	if m.Payout { // The ledger asks the rules what a refusal means, with the record that it wrote last.
-		refused := m.book.askAt(progress{step: w.step, end: declined}, s.record, renew, true, right)
-		w.mayDecline = m.book.shapes[refused.next].mark(w.step).state == store.StepDeclined
+		refused := m.catalogue.decideAt(progress{step: w.step, end: declined}, s.record, renew, true, right)
+		w.mayDecline = m.catalogue.shapes[refused.next].mark(w.step).state == store.StepDeclined
 	}
 }
 
@@ -264,13 +281,16 @@ func (m *model) arrivals(s *state, i int) {
 			n.ownedBy(i)
 			n.workers[i].wrote = true
 		}
-		m.tell(deed{who: theNetwork, does: "a claim arrives late"}, n)
+		m.emit(move{who: theNetwork, does: "a claim arrives late"}, n)
 	}
 	if w.late {
 		n := *s
 		n.psp[w.lateStep].execute(m.Provider, w.lateKey)
 		l := &n.workers[i]
-		l.late, l.lateStep, l.lateKey, l.lateFor = false, 0, 0, 0
-		m.tell(deed{who: theProvider, does: "executes a request that came late"}, n)
+		l.late = false
+		l.lateStep = 0
+		l.lateKey = 0
+		l.lateFor = 0
+		m.emit(move{who: theProvider, does: "executes a request that came late"}, n)
 	}
 }

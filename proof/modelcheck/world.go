@@ -13,11 +13,11 @@ type Provider uint8
 
 // Kinds of providers, as in docs/guarantees.md.
 const (
-	Plain       Provider = iota + 1
-	Recognises           // executes a key once
-	Forgets              // the same for half a day, which a ledger in mode Rerun is told
-	Voids                // can refuse a key for ever
-	Transaction          // the effect is a write in the completion's own transaction
+	Plain       Provider = iota + 1 // executes every request
+	Recognises                      // executes a key once
+	Forgets                         // recognises a key for half a day, and a ledger in mode Rerun knows that
+	Voids                           // can refuse a key for ever
+	Transaction                     // the effect is a write in the completion's own transaction
 )
 
 // A Pause is how long a worker may stand still between its last check and its effect.
@@ -38,41 +38,51 @@ type World struct {
 	FastOnes bool // clocks may be fast by the margin
 	Payout   bool // the handler has two steps, and a third that compensates a decline
 
-	Workers, Deliveries uint8
-	Attempts            int // the bound
-	// Clock counts decisions made by a clock that is wrong by far more than the margin.
-	Crashes, LostCalls, BadRequests, Errors, People, Windows, Clock uint8
-	Reconcilers, Takes                                              uint8
+	Workers     uint8 // at most three
+	Deliveries  uint8 // for each worker
+	Attempts    int   // the ledger's bound
+	Reconcilers uint8 // how many work at once: one or two
 
-	Steps int // how many are tried; 0: until nothing new comes
+	// Each of these is how often something may happen in one history.
+	Crashes     uint8 // A worker dies.
+	LostCalls   uint8 // A write to the store gets no answer.
+	BadRequests uint8 // A request to the provider times out.
+	Errors      uint8 // A handler fails, or the provider refuses its request.
+	People      uint8 // An operator decides.
+	Windows     uint8 // The record's window passes.
+	Clock       uint8 // A decision is made by a clock that is wrong by far more than the margin.
+	Takes       uint8 // A reconciler takes the record.
+
+	Steps int // the most moves in one history; with 0, the search goes on until nothing new comes
 }
 
+// A model generates the moves of one world. It passes each move, with the state that follows, to emit.
 type model struct {
 	World
 
-	book *book
-	tell func(d deed, next state)
+	catalogue *catalogue
+	emit      func(d move, next state)
 }
 
 func newModel(w World, step Step) *model {
 	sameKey := w.Mode == store.Rerun && w.Provider == Forgets
 	claim := rules.Claim{Mode: w.Mode, Transactional: w.Provider == Transaction, Handler: w.handler()}
 	claim.Job = w.isJob() && !claim.Transactional
-	return &model{World: w, book: newBook(step, limits(w.Attempts, sameKey), claim)}
+	return &model{World: w, catalogue: newCatalogue(step, limits(w.Attempts, sameKey), claim)}
 }
 
 func (m *model) start() state {
 	s := state{}
 	for i := range m.Workers {
-		s.workers[i].left = m.Deliveries
+		s.workers[i].deliveries = m.Deliveries
 	}
-	s.sorted()
+	s.sort()
 	return s
 }
 
-// A deed is one step in the story of a broken promise.
-type deed struct {
-	who    int8 // a worker, or one of those below
+// A move leads from one state to the next. It is one line in the story of a broken promise.
+type move struct {
+	who    int8 // a worker's index, or one of the constants below
 	does   string
 	verb   verb
 	result outcome.Outcome
@@ -80,6 +90,7 @@ type deed struct {
 	broken Promise
 }
 
+// Who makes a move, if no worker does.
 const (
 	theTime       = -1
 	theNetwork    = -2
@@ -93,14 +104,14 @@ const (
 func (m *model) moves(s *state) {
 	for i := range s.workers {
 		if i > 0 && s.workers[i] == s.workers[i-1] {
-			continue // its twin has done the same
+			continue // An equal worker has made the same moves.
 		}
 		m.work(s, i)
 		m.arrivals(s, i)
 	}
-	m.pass(s)
-	for i := range s.asking {
-		if i > 0 && s.asking[i] == s.asking[i-1] {
+	m.passTime(s)
+	for i := range s.reconcilers {
+		if i > 0 && s.reconcilers[i] == s.reconcilers[i-1] {
 			continue
 		}
 		m.reconcile(s, i)
@@ -109,15 +120,15 @@ func (m *model) moves(s *state) {
 }
 
 // put applies Step's decision to the current record.
-func (m *model) put(s *state, v verb, i int, c skew) answer {
+func (m *model) put(s *state, v verb, i int, c skew) decision {
 	var by worker
-	if i >= 0 {
+	if i != noWorker {
 		by = s.workers[i]
 	}
 	if v == renew && !m.Payout {
 		by.progress = progress{} // Saving an end here would add many states, and the payouts cover it.
 	}
-	a := m.book.askAt(by.progress, s.record, v, by.owns, c)
+	a := m.catalogue.decideAt(by.progress, s.record, v, by.owns, c)
 	if a.write {
 		if v == complete && m.Provider == Transaction {
 			s.psp[reserve].execute(Transaction, 0)
@@ -127,7 +138,7 @@ func (m *model) put(s *state, v verb, i int, c skew) answer {
 	return a
 }
 
-func (m *model) store(s *state, record uint16, owner party, i int) {
+func (m *model) store(s *state, record uint16, owner ownership, i int) {
 	s.record = record
 	// The window stays over unless the write moves the expiry.
 	s.over = s.over && m.shape(s).expires <= instant(2*margin)
@@ -136,7 +147,7 @@ func (m *model) store(s *state, record uint16, owner party, i int) {
 	case callers:
 		s.ownedBy(i)
 	case nobodys:
-		s.ownedBy(-1)
+		s.ownedBy(noWorker)
 	case unchanged:
 	}
 }
@@ -147,20 +158,20 @@ func (m *model) clocks(s *state) []skew {
 	case m.Clock > s.spent.clocks:
 		return allClocks[:]
 	case m.FastOnes:
-		return allClocks[:broken]
+		return allClocks[:farOff]
 	}
 	return allClocks[:fast]
 }
 
-var allClocks = [...]skew{right, fast, broken} //nolint:gochecknoglobals // a table
+var allClocks = [...]skew{right, fast, farOff} //nolint:gochecknoglobals // a table
 
-func (m *model) shape(s *state) *shape { return &m.book.shapes[s.record] }
+func (m *model) shape(s *state) *shape { return &m.catalogue.shapes[s.record] }
 
 // A Result is what a search found.
 type Result struct {
-	States int             // that were explored
-	Depth  int             // steps to the last of them
-	Broken map[Promise]int // the fewest steps that break each promise
+	States int             // how many were explored
+	Depth  int             // the moves that lead to the last of them
+	Broken map[Promise]int // the fewest moves that break each promise
 }
 
 // Real is the function that is checked.
@@ -172,12 +183,12 @@ func Real(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.
 func Search(w World, step Step, until Promise) Result {
 	m := newModel(w, step)
 	r := Result{Broken: make(map[Promise]int)}
-	seen := newSet()
+	seen := newHashSet()
 	start := m.start()
 	seen.add(start.hash())
 	level, next := []state{start}, []state(nil)
-	m.tell = func(d deed, s state) {
-		s.sorted()
+	m.emit = func(d move, s state) {
+		s.sort()
 		if !seen.visit(&s) {
 			r.note(d.broken)
 			return
@@ -218,7 +229,7 @@ func (r Result) All() (p Promise) {
 //
 // It need not if it has seen the same state with one more fault or delivery to spare. Everything that can follow this
 // state can follow that one too. TestSkippedStatesHideNothing checks this.
-func (s *set) visit(next *state) bool {
+func (s *hashSet) visit(next *state) bool {
 	rest := next.hashWithoutBudget()
 	if !s.add(next.spent.hash(rest)) {
 		return false
@@ -230,34 +241,36 @@ func (s *set) visit(next *state) bool {
 		if *spent == 0 {
 			continue
 		}
-		if *spent--; s.has(b.hash(rest)) {
+		*spent--
+		if s.has(b.hash(rest)) {
 			return false
 		}
 		*spent++
 	}
 	for i := range next.workers {
 		richer := *next
-		richer.workers[i].left++
-		if richer.sorted(); s.has(richer.hash()) {
+		richer.workers[i].deliveries++
+		if richer.sort(); s.has(richer.hash()) {
 			return false
 		}
 	}
 	return true
 }
 
-// A set of hashes, a quarter to three quarters full.
-type set struct {
+// A hashSet holds the hashes of states, by open addressing. The value 0 marks a free slot, so no hash may be 0.
+type hashSet struct {
 	slots []uint64
 	n     int
 }
 
-func newSet() *set { return &set{slots: make([]uint64, 1<<12)} }
+func newHashSet() *hashSet { return &hashSet{slots: make([]uint64, 1<<12)} }
 
 // add reports whether h is new.
-func (s *set) add(h uint64) bool {
+func (s *hashSet) add(h uint64) bool {
 	if s.n*4 > len(s.slots)*3 {
 		old := s.slots
-		s.slots, s.n = make([]uint64, 2*len(old)), 0
+		s.slots = make([]uint64, 2*len(old))
+		s.n = 0
 		for _, h := range old {
 			if h != 0 {
 				s.add(h)
@@ -273,10 +286,10 @@ func (s *set) add(h uint64) bool {
 	return true
 }
 
-func (s *set) has(h uint64) bool { return s.slots[s.slot(h)] == h }
+func (s *hashSet) has(h uint64) bool { return s.slots[s.slot(h)] == h }
 
 // slot returns the place where h is, or where it belongs.
-func (s *set) slot(h uint64) uint64 {
+func (s *hashSet) slot(h uint64) uint64 {
 	last := uint64(len(s.slots)) - 1
 	at := h & last
 	for s.slots[at] != h && s.slots[at] != 0 {

@@ -6,6 +6,6 @@
 // operation took effect as docs/guarantees.md promises. proof/docs/simulation.md says how, and how exactly, a seed
 // repeats.
 //
-// Read storms_test.go (the promises), then simulation_test.go (one seed), network_test.go (the faults) and verdict_test.go.
-// flow_test.go checks something else: the promises of flow control, while classes of messages are refused.
+// Read storms_test.go (the promises), then simulation_test.go (one seed), network_test.go (the faults) and
+// verdict_test.go. flow_test.go checks something else: the promises of flow control, while classes are refused.
 package simulation

@@ -112,7 +112,8 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 		kind = psp.Plain // nobody asks it
 	}
 	var err error
-	if s.provider, err = psp.Open(psp.Config{Kind: kind, Memory: memory, Hold: onItsWay}); err != nil {
+	s.provider, err = psp.Open(psp.Config{Kind: kind, Memory: memory, Hold: onItsWay})
+	if err != nil {
 		t.Fatal(err)
 	}
 	client := dynamodb.NewFromConfig(s.aws(s.server.Client()))
@@ -122,10 +123,12 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 	if err := stage.MakeTable(t.Context(), client, paymentTable); err != nil {
 		t.Fatal(err)
 	}
-	if s.records, err = dynamo.New(client, recordTable, dynamo.Config{}); err != nil {
+	s.records, err = dynamo.New(client, recordTable, dynamo.Config{})
+	if err != nil {
 		t.Fatal(err)
 	}
-	if s.transport, err = s.newTransport(); err != nil {
+	s.transport, err = s.newTransport()
+	if err != nil {
 		t.Fatal(err)
 	}
 	return s

@@ -182,5 +182,5 @@ func (r row) timed() bool { return r.pause == shortPause }
 // asks reports whether there is a reconciler.
 func (r row) asks() bool { return r.recovery == lookUp || r.recovery == void }
 
-// ends reports whether everything is settled in the end, without a person.
+// ends reports whether every operation gets its outcome without a person.
 func (r row) ends() bool { return r.recovery != atMostOnce && r.recovery != unasked }

@@ -146,7 +146,7 @@ func (s *simulation) check(all []demand, last bool) {
 		case store.StateUnknown, store.StateRetryable:
 			bad(!listed[d.key], "open, and on nobody's list")
 			forgotten := s.row.kind == psp.Forgets && rec.Reason == rules.ReasonForgotten // A person decides.
-			bad(last && s.row.ends() && !d.declines() && !forgotten, "never settled")
+			bad(last && s.row.ends() && !d.declines() && !forgotten, "never finished")
 		default:
 			bad(last || !s.stranded(rec), "lost")
 		}

@@ -244,7 +244,7 @@ func config(endpoint string) aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &endpoint,
-		HTTPClient:   awsclient.WrapHTTP(nil), // the SDK's own loses answers now and then, and would send a message twice
+		HTTPClient:   awsclient.WrapHTTP(nil), // The SDK's own client may lose an answer, and send a message twice.
 	}
 }
 
@@ -282,7 +282,8 @@ func newQueue(ctx context.Context, t *testing.T) *sqsQueue {
 			t.Fatal(err)
 		}
 	}
-	if q.source, err = sqs.New(q.client, q.url, sqs.Config{WaitTime: time.Second}); err != nil {
+	q.source, err = sqs.New(q.client, q.url, sqs.Config{WaitTime: time.Second})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return q

@@ -9,8 +9,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 )
 
-// nobody has well-formed credentials that belong to no account.
-func nobody() aws.CredentialsProvider {
+// unknownCredentials has well-formed credentials that belong to no account.
+func unknownCredentials() aws.CredentialsProvider {
 	return credentials.NewStaticCredentialsProvider("AKIAVERIFYAWSVERIFYA", "none", "")
 }
 
@@ -21,9 +21,10 @@ func badCredentials(ctx context.Context, w *world) error {
 	if !w.aws {
 		return errTakesAny
 	}
-	client := dynamodb.New(w.dynamo.Options(), func(o *dynamodb.Options) { o.Credentials = nobody() })
+	client := dynamodb.New(w.dynamo.Options(), func(o *dynamodb.Options) { o.Credentials = unknownCredentials() })
 	_, err := client.GetItem(ctx, &dynamodb.GetItemInput{TableName: &w.table.name, Key: item{"id": text("~check")}})
-	return refused("a call with unknown credentials", err, "UnrecognizedClientException", "InvalidSignatureException")
+	return wantRefusal("a call with unknown credentials", err,
+		"UnrecognizedClientException", "InvalidSignatureException")
 }
 
 // badCredentialsForSQS: SQS rejects unknown credentials with a code that the adapter explains.
@@ -35,9 +36,9 @@ func badCredentialsForSQS(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	client := sqs.New(w.sqs.Options(), func(o *sqs.Options) { o.Credentials = nobody() })
+	client := sqs.New(w.sqs.Options(), func(o *sqs.Options) { o.Credentials = unknownCredentials() })
 	_, err = client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &q.url})
-	return refused("a call with unknown credentials", err,
+	return wantRefusal("a call with unknown credentials", err,
 		"InvalidClientTokenId", "UnrecognizedClientException",
 		"SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidSecurity")
 }

@@ -20,7 +20,7 @@ const absent = "attribute_not_exists(id)"
 func oneClaimWins(ctx context.Context, w *world) error {
 	const writers = 16
 	for range 3 {
-		id := w.next()
+		id := w.newName()
 		errs := make(chan error, writers)
 		for i := range writers {
 			go func() {
@@ -33,7 +33,7 @@ func oneClaimWins(ctx context.Context, w *world) error {
 			err := <-errs
 			if err == nil {
 				won++
-			} else if _, e := lost("a write", err); e != nil {
+			} else if _, e := wantConditionFailed("a write", err); e != nil {
 				other = e
 			}
 		}
@@ -41,7 +41,7 @@ func oneClaimWins(ctx context.Context, w *world) error {
 			return other
 		}
 		if won != 1 {
-			return seen("%d of %d racing claims won", won, writers)
+			return contradicted("%d of %d racing claims won", won, writers)
 		}
 	}
 	return nil
@@ -49,24 +49,24 @@ func oneClaimWins(ctx context.Context, w *world) error {
 
 // refusalChangesNothing: a lost conditional write is a ConditionalCheckFailedException and leaves the item as it was.
 func refusalChangesNothing(ctx context.Context, w *world) error {
-	id := w.next()
+	id := w.newName()
 	if err := w.put(ctx, item{"id": text(id), "revision": text("first")}); err != nil {
 		return err
 	}
 	second := item{"id": text(id), "revision": text("second")}
-	if _, err := lost("a claim of an existing id", w.putIf(ctx, second, absent, nil)); err != nil {
+	if _, err := wantConditionFailed("a claim of an existing id", w.putIf(ctx, second, absent, nil)); err != nil {
 		return err
 	}
 	it, err := w.get(ctx, id)
 	if err == nil && value(it, "revision") != "first" {
-		return seen("the refused write left revision %q", value(it, "revision"))
+		return contradicted("the refused write left revision %q", value(it, "revision"))
 	}
 	return err
 }
 
 // refusalBringsItem: with ALL_OLD the refusal holds the whole item that refused.
 func refusalBringsItem(ctx context.Context, w *world) error {
-	id := w.next()
+	id := w.newName()
 	stored := item{
 		"id":       text(id),
 		"revision": text("r"),
@@ -77,29 +77,29 @@ func refusalBringsItem(ctx context.Context, w *world) error {
 	if err := w.put(ctx, stored); err != nil {
 		return err
 	}
-	it, err := lost("a claim of an existing id", w.putIf(ctx, item{"id": text(id)}, absent, nil))
+	it, err := wantConditionFailed("a claim of an existing id", w.putIf(ctx, item{"id": text(id)}, absent, nil))
 	if err != nil {
 		return err
 	}
 	if got, want := slices.Sorted(maps.Keys(it)), slices.Sorted(maps.Keys(stored)); !slices.Equal(got, want) {
-		return seen("the refusal brought the attributes %v, not %v", got, want)
+		return contradicted("the refusal brought the attributes %v, not %v", got, want)
 	}
 	return nil
 }
 
 // absentBringsNone: a refusal because nothing is there brings no item.
 func absentBringsNone(ctx context.Context, w *world) error {
-	it, err := lost("a write on a revision of an absent id",
-		w.putIf(ctx, item{"id": text(w.next())}, "revision = :r", item{":r": text("r")}))
+	it, err := wantConditionFailed("a write on a revision of an absent id",
+		w.putIf(ctx, item{"id": text(w.newName())}, "revision = :r", item{":r": text("r")}))
 	if err == nil && len(it) > 0 {
-		return seen("the refusal brought the item %v", it)
+		return contradicted("the refusal brought the item %v", it)
 	}
 	return err
 }
 
 // consistentRead: a consistent read sees the write that was confirmed before it.
 func consistentRead(ctx context.Context, w *world) error {
-	id := w.next()
+	id := w.newName()
 	for i := range 20 {
 		want := strconv.Itoa(i)
 		if err := w.put(ctx, item{"id": text(id), "n": number(want)}); err != nil {
@@ -110,7 +110,7 @@ func consistentRead(ctx context.Context, w *world) error {
 			return err
 		}
 		if got := value(it, "n"); got != want {
-			return seen("a consistent read after write %s gave %q", want, got)
+			return contradicted("a consistent read after write %s gave %q", want, got)
 		}
 	}
 	return nil
@@ -118,21 +118,21 @@ func consistentRead(ctx context.Context, w *world) error {
 
 // absentReadsEmpty: a read of an id that is not there is no error and has no item.
 func absentReadsEmpty(ctx context.Context, w *world) error {
-	it, err := w.get(ctx, w.next())
+	it, err := w.get(ctx, w.newName())
 	if err == nil && len(it) > 0 {
-		return seen("a read of an absent id gave %v", it)
+		return contradicted("a read of an absent id gave %v", it)
 	}
 	return err
 }
 
 // missingIsFalse: a comparison with an attribute that the item lacks is false, whatever the operator.
 func missingIsFalse(ctx context.Context, w *world) error {
-	id := w.next()
+	id := w.newName()
 	if err := w.put(ctx, item{"id": text(id)}); err != nil {
 		return err
 	}
 	for _, op := range []string{"=", "<=", ">=", "<", ">"} {
-		_, err := lost("a write on the condition that a missing attribute is "+op+" a number",
+		_, err := wantConditionFailed("a write on the condition that a missing attribute is "+op+" a number",
 			w.putIf(ctx, item{"id": text(id)}, "expires_at "+op+" :t", item{":t": number("10")}))
 		if err != nil {
 			return err
@@ -143,16 +143,17 @@ func missingIsFalse(ctx context.Context, w *world) error {
 
 // numericOrder: numbers are compared by value: as text, 9 would be more than 10.
 func numericOrder(ctx context.Context, w *world) error {
-	id := w.next()
+	id := w.newName()
 	it := item{"id": text(id), "expires_at": number("9")}
 	if err := w.put(ctx, it); err != nil {
 		return err
 	}
 	if err := w.putIf(ctx, it, "expires_at <= :t", item{":t": number("10")}); err != nil {
-		_, e := lost("", err)
-		return errors.Join(e, seen("9 <= 10 was false"))
+		_, e := wantConditionFailed("", err)
+		return errors.Join(e, contradicted("9 <= 10 was false"))
 	}
-	_, err := lost("a write on the condition 9 <= 8", w.putIf(ctx, it, "expires_at <= :t", item{":t": number("8")}))
+	_, err := wantConditionFailed("a write on the condition 9 <= 8",
+		w.putIf(ctx, it, "expires_at <= :t", item{":t": number("8")}))
 	return err
 }
 
@@ -174,7 +175,7 @@ func claimCondition(ctx context.Context, w *world) error {
 		{"an item without expiry", item{"schema": number("1")}, false},
 		{"an expired item of a newer schema", item{"expires_at": number("1"), "schema": number("2")}, false},
 	} {
-		id := w.next()
+		id := w.newName()
 		if c.item != nil {
 			c.item["id"] = text(id)
 			if err := w.put(ctx, c.item); err != nil {
@@ -189,10 +190,10 @@ func claimCondition(ctx context.Context, w *world) error {
 		})
 		switch {
 		case c.wins && err != nil:
-			_, e := lost("", err)
-			return errors.Join(e, seen("a claim of %s was refused", c.what))
+			_, e := wantConditionFailed("", err)
+			return errors.Join(e, contradicted("a claim of %s was refused", c.what))
 		case !c.wins:
-			if _, err := lost("a claim of "+c.what, err); err != nil {
+			if _, err := wantConditionFailed("a claim of "+c.what, err); err != nil {
 				return err
 			}
 		}
@@ -202,7 +203,7 @@ func claimCondition(ctx context.Context, w *world) error {
 
 // putReplaces: a put leaves nothing of the item that was there.
 func putReplaces(ctx context.Context, w *world) error {
-	id := w.next()
+	id := w.newName()
 	if err := w.put(ctx, item{"id": text(id), "expires_at": number("1"), "reason": text("old")}); err != nil {
 		return err
 	}
@@ -211,26 +212,26 @@ func putReplaces(ctx context.Context, w *world) error {
 	}
 	it, err := w.get(ctx, id)
 	if err == nil && len(it) != 2 {
-		return seen("the item has %v", slices.Sorted(maps.Keys(it)))
+		return contradicted("the item has %v", slices.Sorted(maps.Keys(it)))
 	}
 	return err
 }
 
 // repeatMeetsItself: the SDK's retry after a lost response is refused, and the refusal shows the write's own revision.
 func repeatMeetsItself(ctx context.Context, w *world) error {
-	client := w.through(func(base aws.HTTPClient) aws.HTTPClient { return &loser{base: base} })
-	id := w.next()
+	client := w.withHTTPClient(func(base aws.HTTPClient) aws.HTTPClient { return &answerDropper{base: base} })
+	id := w.newName()
 	_, err := client.PutItem(ctx, &dynamodb.PutItemInput{
 		TableName: &w.table.name, Item: item{"id": text(id), "revision": text("own")},
 		ConditionExpression:                 aws.String(absent),
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	})
-	it, err := lost("the repeat of a write whose answer was lost", err)
+	it, err := wantConditionFailed("the repeat of a write whose answer was lost", err)
 	if err != nil {
 		return err
 	}
 	if got := value(it, "revision"); got != "own" {
-		return seen("the repeat was refused by the revision %q, not by its own", got)
+		return contradicted("the repeat was refused by the revision %q, not by its own", got)
 	}
 	return nil
 }
@@ -238,15 +239,15 @@ func repeatMeetsItself(ctx context.Context, w *world) error {
 // datedAnswers: answers and refusals have a Date of this moment, and no Age.
 func datedAnswers(ctx context.Context, w *world) error {
 	rec := &recorder{}
-	client := w.through(func(base aws.HTTPClient) aws.HTTPClient { rec.base = base; return rec })
+	client := w.withHTTPClient(func(base aws.HTTPClient) aws.HTTPClient { rec.base = base; return rec })
 	in := &dynamodb.PutItemInput{
-		TableName: &w.table.name, Item: item{"id": text(w.next())}, ConditionExpression: aws.String(absent),
+		TableName: &w.table.name, Item: item{"id": text(w.newName())}, ConditionExpression: aws.String(absent),
 	}
 	if _, err := client.PutItem(ctx, in); err != nil {
 		return err
 	}
 	if _, err := client.PutItem(ctx, in); err == nil {
-		return seen("a second claim was accepted")
+		return contradicted("a second claim was accepted")
 	}
 	headers := rec.headers()
 	if len(headers) < 2 {
@@ -254,7 +255,7 @@ func datedAnswers(ctx context.Context, w *world) error {
 	}
 	for i, h := range headers {
 		if err := dated(h); err != nil {
-			return seen("answer %d %v", i+1, err)
+			return contradicted("answer %d %v", i+1, err)
 		}
 	}
 	return nil
@@ -262,7 +263,7 @@ func datedAnswers(ctx context.Context, w *world) error {
 
 // deleteOnCondition: a delete removes an item only if its condition holds. A missing item fails the condition too.
 func deleteOnCondition(ctx context.Context, w *world) error {
-	id := w.next()
+	id := w.newName()
 	deleteIf := func(revision string) error {
 		_, err := w.dynamo.DeleteItem(ctx, &dynamodb.DeleteItemInput{
 			TableName: &w.table.name, Key: item{"id": text(id)},
@@ -273,15 +274,15 @@ func deleteOnCondition(ctx context.Context, w *world) error {
 	if err := w.put(ctx, item{"id": text(id), "revision": text("new")}); err != nil {
 		return err
 	}
-	if _, err := lost("a delete of another revision", deleteIf("old")); err != nil {
+	if _, err := wantConditionFailed("a delete of another revision", deleteIf("old")); err != nil {
 		return err
 	}
 	if err := deleteIf("new"); codeOf(err) == "ConditionalCheckFailedException" {
-		return seen("the refused delete changed or removed the item")
+		return contradicted("the refused delete changed or removed the item")
 	} else if err != nil {
 		return err
 	}
-	_, err := lost("a delete of a deleted item", deleteIf("new"))
+	_, err := wantConditionFailed("a delete of a deleted item", deleteIf("new"))
 	return err
 }
 
@@ -289,7 +290,7 @@ func deleteOnCondition(ctx context.Context, w *world) error {
 func batchOf25(ctx context.Context, w *world) error {
 	puts := make([]types.WriteRequest, 26)
 	for i := range puts {
-		puts[i].PutRequest = &types.PutRequest{Item: item{"id": text(w.next())}}
+		puts[i].PutRequest = &types.PutRequest{Item: item{"id": text(w.newName())}}
 	}
 	if err := w.writeBatch(ctx, puts[:25]); err != nil {
 		return err
@@ -300,10 +301,10 @@ func batchOf25(ctx context.Context, w *world) error {
 			return err
 		}
 		if len(it) == 0 {
-			return seen("item %d of the batch was neither written nor returned as unprocessed", i)
+			return contradicted("item %d of the batch was neither written nor returned as unprocessed", i)
 		}
 	}
-	return refused("a batch of 26", w.writeBatch(ctx, puts), "ValidationException")
+	return wantRefusal("a batch of 26", w.writeBatch(ctx, puts), "ValidationException")
 }
 
 // writeBatch retries unprocessed items, as the audit trail does.

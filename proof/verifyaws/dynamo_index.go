@@ -14,7 +14,7 @@ import (
 
 // sparseIndex: the index holds an item only while that has both of the index's keys.
 func sparseIndex(ctx context.Context, w *world) error {
-	shard, listed, plain := w.next(), w.next(), w.next()
+	shard, listed, plain := w.newName(), w.newName(), w.newName()
 	if err := w.put(ctx, item{"id": text(plain), attrAt: number("5")}); err != nil {
 		return err
 	}
@@ -56,17 +56,17 @@ func (w *world) indexed(ctx context.Context, shard string, want ...string) error
 		got = append(got, value(it, "id"))
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		return seen("the index has %v, not %v", got, want)
+		return contradicted("the index has %v, not %v", got, want)
 	}
 	return nil
 }
 
 // keysOnly: the index brings the keys of table and index, in the order of its sort key, and nothing else.
 func keysOnly(ctx context.Context, w *world) error {
-	shard := w.next()
+	shard := w.newName()
 	var want []string
 	for _, at := range []int{9, 10, 200} { // as text, 10 would come first
-		id := w.next()
+		id := w.newName()
 		want = append(want, id)
 		err := w.put(ctx, item{
 			"id": text(id), attrShard: text(shard), attrAt: number(strconv.Itoa(at)), "revision": text("r"),
@@ -84,7 +84,7 @@ func keysOnly(ctx context.Context, w *world) error {
 	}
 	for _, it := range items {
 		if len(it) != 3 || value(it, attrShard) != shard || value(it, attrAt) == "" {
-			return seen("the index brought %v", it)
+			return contradicted("the index brought %v", it)
 		}
 	}
 	return nil
@@ -92,7 +92,7 @@ func keysOnly(ctx context.Context, w *world) error {
 
 // indexFollows: a put with another index key moves the item in the index, and a delete removes it.
 func indexFollows(ctx context.Context, w *world) error {
-	id, from, to := w.next(), w.next(), w.next()
+	id, from, to := w.newName(), w.newName(), w.newName()
 	for _, shard := range []string{from, to} {
 		if err := w.put(ctx, item{"id": text(id), attrShard: text(shard), attrAt: number("1")}); err != nil {
 			return err
@@ -113,10 +113,10 @@ func indexFollows(ctx context.Context, w *world) error {
 
 // queryInPages: the pages of a query return each item in its range once, even if a page ends among equal sort keys.
 func queryInPages(ctx context.Context, w *world) error {
-	shard := w.next()
+	shard := w.newName()
 	var ids []string
 	for _, at := range []string{"1", "2", "3", "3", "3", "4"} {
-		id := w.next()
+		id := w.newName()
 		ids = append(ids, id)
 		if err := w.put(ctx, item{"id": text(id), attrShard: text(shard), attrAt: number(at)}); err != nil {
 			return err
@@ -138,13 +138,13 @@ func (w *world) queryByTwos(ctx context.Context, shard, from string) (ids []stri
 		KeyConditionExpression:    aws.String(attrShard + " = :s AND " + attrAt + " >= :from"),
 		ExpressionAttributeValues: item{":s": text(shard), ":from": number(from)},
 	}
-	for range mostPages {
+	for range maxPages {
 		out, err := w.dynamo.Query(ctx, in)
 		if err != nil {
 			return nil, err
 		}
 		if len(out.Items) > 2 {
-			return nil, seen("a page with the limit 2 has %d items", len(out.Items))
+			return nil, contradicted("a page with the limit 2 has %d items", len(out.Items))
 		}
 		for _, it := range out.Items {
 			ids = append(ids, value(it, "id"))
@@ -155,14 +155,14 @@ func (w *world) queryByTwos(ctx context.Context, shard, from string) (ids []stri
 		}
 		in.ExclusiveStartKey = item{"id": last["id"], attrShard: text(shard), attrAt: last[attrAt]}
 	}
-	return nil, seen("the query had not ended after %d pages", mostPages)
+	return nil, contradicted("the query had not ended after %d pages", maxPages)
 }
 
 // putMarked writes n items with a new mark, by which a scan tells them from the items of other checks.
 func (w *world) putMarked(ctx context.Context, n int, filler string) (mark string, ids []string, err error) {
-	mark = w.next()
+	mark = w.newName()
 	for range n {
-		id := w.next()
+		id := w.newName()
 		if err := w.put(ctx, item{"id": text(id), "state": text(mark), "filler": text(filler)}); err != nil {
 			return "", nil, err
 		}
@@ -181,23 +181,23 @@ func (w *world) scanFor(mark string) *dynamodb.ScanInput {
 	}
 }
 
-// mostPages ends a check on a server whose pages never end.
-const mostPages = 200
+// maxPages ends a check on a server whose pages never end.
+const maxPages = 200
 
 // scan reads all pages. Like the store, it keeps only the last id between two pages.
 func (w *world) scan(ctx context.Context, in *dynamodb.ScanInput) (ids []string, pages int, err error) {
-	for pages < mostPages {
+	for pages < maxPages {
 		out, err := w.dynamo.Scan(ctx, in)
 		if err != nil {
 			return nil, 0, err
 		}
 		pages++
 		if in.Limit != nil && out.ScannedCount > *in.Limit {
-			return nil, 0, seen("a page with the limit %d read %d items", *in.Limit, out.ScannedCount)
+			return nil, 0, contradicted("a page with the limit %d read %d items", *in.Limit, out.ScannedCount)
 		}
 		for _, it := range out.Items {
 			if len(it) != 1 {
-				return nil, 0, seen("a scan for ids returned %d attributes", len(it))
+				return nil, 0, contradicted("a scan for ids returned %d attributes", len(it))
 			}
 			ids = append(ids, value(it, "id"))
 		}
@@ -206,13 +206,13 @@ func (w *world) scan(ctx context.Context, in *dynamodb.ScanInput) (ids []string,
 		}
 		in.ExclusiveStartKey = item{"id": out.LastEvaluatedKey["id"]}
 	}
-	return nil, 0, seen("the scan had not ended after %d pages", mostPages)
+	return nil, 0, contradicted("the scan had not ended after %d pages", maxPages)
 }
 
 // eachOnce compares two lists in any order.
 func eachOnce(what string, got, want []string) error {
 	if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
-		return seen("%s returned %v, not %v", what, got, want)
+		return contradicted("%s returned %v, not %v", what, got, want)
 	}
 	return nil
 }
@@ -230,7 +230,9 @@ func scanInSegments(ctx context.Context, w *world) error {
 	var got []string
 	for segment := range int32(segments) {
 		in := w.scanFor(mark)
-		in.Segment, in.TotalSegments, in.Limit = &segment, aws.Int32(segments), aws.Int32(5)
+		in.Segment = &segment
+		in.TotalSegments = aws.Int32(segments)
+		in.Limit = aws.Int32(5)
 		ids, _, err := w.scan(ctx, in)
 		if err != nil {
 			return err
@@ -251,7 +253,7 @@ func pageOfAMegabyte(ctx context.Context, w *world) error {
 		return err
 	}
 	if pages == 1 {
-		return seen("one page read 1.5 MB")
+		return contradicted("one page read 1.5 MB")
 	}
 	return eachOnce("the pages", got, want)
 }

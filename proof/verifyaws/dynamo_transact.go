@@ -34,7 +34,7 @@ func claimOf(id string) types.Put {
 // cancelled gives the reasons of a transaction that did not happen.
 func cancelled(err error) ([]types.CancellationReason, error) {
 	if err == nil {
-		return nil, seen("a transaction with a condition that is false was accepted")
+		return nil, contradicted("a transaction with a condition that is false was accepted")
 	}
 	c, ok := errors.AsType[*types.TransactionCanceledException](err)
 	if !ok {
@@ -45,30 +45,30 @@ func cancelled(err error) ([]types.CancellationReason, error) {
 
 // reasonsInOrder: a cancelled transaction gives one reason per action, in order. A failed condition returns the item.
 func reasonsInOrder(ctx context.Context, w *world) error {
-	taken := w.next()
+	taken := w.newName()
 	if err := w.put(ctx, item{"id": text(taken), "revision": text("old")}); err != nil {
 		return err
 	}
-	reasons, err := cancelled(w.transact(ctx, "", claimOf(w.next()), claimOf(taken)))
+	reasons, err := cancelled(w.transact(ctx, "", claimOf(w.newName()), claimOf(taken)))
 	if err != nil {
 		return err
 	}
 	if len(reasons) != 2 {
-		return seen("%d reasons for 2 actions", len(reasons))
+		return contradicted("%d reasons for 2 actions", len(reasons))
 	}
 	a, b := aws.ToString(reasons[0].Code), aws.ToString(reasons[1].Code)
 	if a != "None" || b != "ConditionalCheckFailed" {
-		return seen("the reasons are %q and %q", a, b)
+		return contradicted("the reasons are %q and %q", a, b)
 	}
 	if got := value(reasons[1].Item, "revision"); got != "old" {
-		return seen("the reason brought the item %v", reasons[1].Item)
+		return contradicted("the reason brought the item %v", reasons[1].Item)
 	}
 	return nil
 }
 
 // allOrNothing: a cancelled transaction has written nothing.
 func allOrNothing(ctx context.Context, w *world) error {
-	free, taken := w.next(), w.next()
+	free, taken := w.newName(), w.newName()
 	if err := w.put(ctx, item{"id": text(taken)}); err != nil {
 		return err
 	}
@@ -77,20 +77,20 @@ func allOrNothing(ctx context.Context, w *world) error {
 	}
 	it, err := w.get(ctx, free)
 	if err == nil && len(it) > 0 {
-		return seen("one of the actions of a cancelled transaction was written")
+		return contradicted("one of the actions of a cancelled transaction was written")
 	}
 	return err
 }
 
 // tokenOnce: the same transaction with the same token, of 36 characters, succeeds again and is not applied again.
 func tokenOnce(ctx context.Context, w *world) error {
-	id, token := w.next(), (rand.Text() + rand.Text())[:36]
+	id, token := w.newName(), (rand.Text() + rand.Text())[:36]
 	if err := w.transact(ctx, token, claimOf(id)); err != nil {
 		return err
 	}
 	if err := w.transact(ctx, token, claimOf(id)); err != nil {
 		if _, e := cancelled(err); e == nil {
-			return seen("the repeat was cancelled by its own first try")
+			return contradicted("the repeat was cancelled by its own first try")
 		}
 		return err
 	}
@@ -100,23 +100,23 @@ func tokenOnce(ctx context.Context, w *world) error {
 // tokenMismatch: another transaction with the same token is refused.
 func tokenMismatch(ctx context.Context, w *world) error {
 	token := rand.Text()
-	if err := w.transact(ctx, token, claimOf(w.next())); err != nil {
+	if err := w.transact(ctx, token, claimOf(w.newName())); err != nil {
 		return err
 	}
-	return refused("another transaction with the same token",
-		w.transact(ctx, token, claimOf(w.next())), "IdempotentParameterMismatchException")
+	return wantRefusal("another transaction with the same token",
+		w.transact(ctx, token, claimOf(w.newName())), "IdempotentParameterMismatchException")
 }
 
 // oneActionAnItem: two actions on one item are refused as a whole.
 func oneActionAnItem(ctx context.Context, w *world) error {
-	id := w.next()
-	return refused("a transaction with two actions on one item",
+	id := w.newName()
+	return wantRefusal("a transaction with two actions on one item",
 		w.transact(ctx, "", claimOf(id), claimOf(id)), "ValidationException")
 }
 
 // hundredActions: a transaction has up to 100 actions.
 func hundredActions(ctx context.Context, w *world) error {
-	base := w.next()
+	base := w.newName()
 	var puts []types.Put
 	for i := range 101 {
 		puts = append(puts, claimOf(base+"/"+strconv.Itoa(i)))
@@ -124,7 +124,7 @@ func hundredActions(ctx context.Context, w *world) error {
 	if err := w.transact(ctx, "", puts[:100]...); err != nil {
 		return fmt.Errorf("a transaction of 100 actions: %w", err)
 	}
-	return refused("a transaction of 101 actions", w.transact(ctx, "", puts...), "ValidationException")
+	return wantRefusal("a transaction of 101 actions", w.transact(ctx, "", puts...), "ValidationException")
 }
 
 // eachReasonIsTold: if several conditions fail, each action has its own reason. The record's reason decides the
@@ -132,7 +132,7 @@ func hundredActions(ctx context.Context, w *world) error {
 func eachReasonIsTold(ctx context.Context, w *world) error {
 	var puts []types.Put
 	for range 3 {
-		id := w.next()
+		id := w.newName()
 		if err := w.put(ctx, item{"id": text(id), "revision": text("old")}); err != nil {
 			return err
 		}
@@ -144,7 +144,8 @@ func eachReasonIsTold(ctx context.Context, w *world) error {
 	}
 	for i, r := range reasons {
 		if aws.ToString(r.Code) != "ConditionalCheckFailed" || value(r.Item, "revision") != "old" {
-			return seen("of three false conditions, reason %d is %q with the item %v", i, aws.ToString(r.Code), r.Item)
+			return contradicted("of three false conditions, reason %d is %q with the item %v",
+				i, aws.ToString(r.Code), r.Item)
 		}
 	}
 	return nil
@@ -156,17 +157,17 @@ func doubleUnits(ctx context.Context, w *world) error {
 		out, err := w.dynamo.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
 			ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
 			TransactItems: []types.TransactWriteItem{
-				{Put: &types.Put{TableName: &w.table.name, Item: sized(w.next(), size)}},
+				{Put: &types.Put{TableName: &w.table.name, Item: sized(w.newName(), size)}},
 			},
 		})
 		if err != nil {
 			return err
 		}
 		if len(out.ConsumedCapacity) != 1 {
-			return seen("the answer does not say what was billed: %v", out.ConsumedCapacity)
+			return contradicted("the answer does not say what was billed: %v", out.ConsumedCapacity)
 		}
 		if got := aws.ToFloat64(out.ConsumedCapacity[0].CapacityUnits); got != want {
-			return seen("a transaction that writes %d bytes was billed %g units, not %g", size, got, want)
+			return contradicted("a transaction that writes %d bytes was billed %g units, not %g", size, got, want)
 		}
 	}
 	return nil
@@ -174,9 +175,9 @@ func doubleUnits(ctx context.Context, w *world) error {
 
 // tooLargeInTransaction: an item that is too large is reported with the same text, as an error or as a reason.
 func tooLargeInTransaction(ctx context.Context, w *world) error {
-	err := w.transact(ctx, "", types.Put{Item: sized(w.next(), itemLimit+1)})
+	err := w.transact(ctx, "", types.Put{Item: sized(w.newName(), itemLimit+1)})
 	if err == nil {
-		return seen("a transaction with an item of 409,601 bytes was accepted")
+		return contradicted("a transaction with an item of 409,601 bytes was accepted")
 	}
 	said := err.Error()
 	if c, ok := errors.AsType[*types.TransactionCanceledException](err); ok {
@@ -185,11 +186,11 @@ func tooLargeInTransaction(ctx context.Context, w *world) error {
 				said = aws.ToString(r.Message)
 			}
 		}
-	} else if e := refused("a transaction with an item of 409,601 bytes", err, "ValidationException"); e != nil {
+	} else if e := wantRefusal("a transaction with an item of 409,601 bytes", err, "ValidationException"); e != nil {
 		return e
 	}
 	if !strings.Contains(said, "maximum allowed size") {
-		return seen("the text of the refusal is %q: the store looks for \"maximum allowed size\"", said)
+		return contradicted("the text of the refusal is %q: the store looks for \"maximum allowed size\"", said)
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func exactNumbers(ctx context.Context, w *world) error {
 			return err
 		}
 		if got := value(it, "v"); got != want {
-			return seen("%s came back as %s", want, got)
+			return contradicted("%s came back as %s", want, got)
 		}
 	}
 	return nil
@@ -52,7 +52,7 @@ func exactTexts(ctx context.Context, w *world) error {
 		return err
 	}
 	if got := value(it, "v"); got != odd {
-		return seen("%q came back as %q", odd, got)
+		return contradicted("%q came back as %q", odd, got)
 	}
 	all := make([]byte, 256)
 	for i := range all {
@@ -62,14 +62,14 @@ func exactTexts(ctx context.Context, w *world) error {
 		return err
 	}
 	if got, _ := it["v"].(*types.AttributeValueMemberB); got == nil || !bytes.Equal(got.Value, all) {
-		return seen("bytes of every value came back as %v", it["v"])
+		return contradicted("bytes of every value came back as %v", it["v"])
 	}
-	id := w.next() + "/é😀\x01:é" // the last letter composed of two: another id than with one
+	id := w.newName() + "/é😀\x01:é" // the last letter composed of two: another id than with one
 	if err := w.put(ctx, item{"id": text(id)}); err != nil {
 		return err
 	}
 	if it, err = w.get(ctx, id); err == nil && value(it, "id") != id {
-		return seen("the id %q came back as %q", id, value(it, "id"))
+		return contradicted("the id %q came back as %q", id, value(it, "id"))
 	}
 	return err
 }
@@ -87,14 +87,14 @@ func emptyValues(ctx context.Context, w *world) error {
 			return fmt.Errorf("empty %s: %w", name, err)
 		}
 		if it["v"] == nil {
-			return seen("empty %s came back as absent", name)
+			return contradicted("empty %s came back as absent", name)
 		}
 	}
 	return nil
 }
 
 func (w *world) roundTrip(ctx context.Context, v types.AttributeValue) (item, error) {
-	id := w.next()
+	id := w.newName()
 	if err := w.put(ctx, item{"id": text(id), "v": v}); err != nil {
 		return nil, err
 	}
@@ -114,9 +114,9 @@ func sized(id string, size int) item {
 
 // itemOf400K: an item of 409,600 bytes by these rules is stored.
 func itemOf400K(ctx context.Context, w *world) error {
-	if err := w.put(ctx, sized(w.next(), itemLimit)); err != nil {
+	if err := w.put(ctx, sized(w.newName(), itemLimit)); err != nil {
 		if codeOf(err) == "ValidationException" {
-			return seen("an item of %d bytes was refused: %v", itemLimit, err)
+			return contradicted("an item of %d bytes was refused: %v", itemLimit, err)
 		}
 		return err
 	}
@@ -125,12 +125,12 @@ func itemOf400K(ctx context.Context, w *world) error {
 
 // itemTooLarge: one byte more is a ValidationException whose text says what the store looks for.
 func itemTooLarge(ctx context.Context, w *world) error {
-	err := w.put(ctx, sized(w.next(), itemLimit+1))
-	if e := refused("an item of 409,601 bytes", err, "ValidationException"); e != nil {
+	err := w.put(ctx, sized(w.newName(), itemLimit+1))
+	if e := wantRefusal("an item of 409,601 bytes", err, "ValidationException"); e != nil {
 		return e
 	}
 	if !strings.Contains(err.Error(), "maximum allowed size") {
-		return seen("the text of the refusal is %q: the store looks for \"maximum allowed size\"", err)
+		return contradicted("the text of the refusal is %q: the store looks for \"maximum allowed size\"", err)
 	}
 	return nil
 }
@@ -141,12 +141,12 @@ func unitsByKilobyte(ctx context.Context, w *world) error {
 		size int
 		want float64
 	}{{unit, 1}, {unit + 1, 2}, {2 * unit, 2}, {2*unit + 1, 3}} {
-		got, err := w.billed(ctx, sized(w.next(), c.size))
+		got, err := w.billed(ctx, sized(w.newName(), c.size))
 		if err != nil {
 			return err
 		}
 		if got != c.want {
-			return seen("a write of %d bytes was billed %g units, not %g", c.size, got, c.want)
+			return contradicted("a write of %d bytes was billed %g units, not %g", c.size, got, c.want)
 		}
 	}
 	return nil
@@ -157,7 +157,7 @@ func nestedSizes(ctx context.Context, w *world) error {
 	const elements = 10
 	for _, kind := range []string{"list", "map"} {
 		for over, want := range []float64{1, 2} {
-			id := w.next()
+			id := w.newName()
 			names, v := nested(kind, elements)
 			size := len("id") + len(id) + len("v") + 3 + elements + names + len("body")
 			got, err := w.billed(ctx, item{"id": text(id), "v": v, "body": bytesOf(make([]byte, unit-size+over))})
@@ -165,7 +165,7 @@ func nestedSizes(ctx context.Context, w *world) error {
 				return err
 			}
 			if got != want {
-				return seen("an item with a %s, by the rules %d bytes, was billed %g units, not %g",
+				return contradicted("an item with a %s, by the rules %d bytes, was billed %g units, not %g",
 					kind, unit+over, got, want)
 			}
 		}
@@ -194,19 +194,19 @@ func (w *world) billed(ctx context.Context, it item) (float64, error) {
 		return 0, err
 	}
 	if out.ConsumedCapacity == nil {
-		return 0, seen("the answer does not say what was billed")
+		return 0, contradicted("the answer does not say what was billed")
 	}
 	return aws.ToFloat64(out.ConsumedCapacity.CapacityUnits), nil
 }
 
 // longIDs: a partition key has up to 2,048 bytes.
 func longIDs(ctx context.Context, w *world) error {
-	id := w.next() + "é"
+	id := w.newName() + "é"
 	id += strings.Repeat("x", idLimit-len(id))
 	if err := w.put(ctx, item{"id": text(id)}); codeOf(err) == "ValidationException" {
-		return seen("an id of %d bytes was refused: %v", idLimit, err)
+		return contradicted("an id of %d bytes was refused: %v", idLimit, err)
 	} else if err != nil {
 		return err
 	}
-	return refused("an id of 2,049 bytes", w.put(ctx, item{"id": text(id + "x")}), "ValidationException")
+	return wantRefusal("an id of 2,049 bytes", w.put(ctx, item{"id": text(id + "x")}), "ValidationException")
 }

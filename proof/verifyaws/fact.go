@@ -31,7 +31,10 @@ type contradiction struct{ text string }
 // Error implements error.
 func (c *contradiction) Error() string { return c.text }
 
-func seen(format string, args ...any) error { return &contradiction{fmt.Sprintf(format, args...)} }
+// contradicted says what was seen instead of the fact.
+func contradicted(format string, args ...any) error {
+	return &contradiction{fmt.Sprintf(format, args...)}
+}
 
 // skipped is the reason why a check does not apply to this server.
 type skipped struct{ why string }
@@ -80,20 +83,25 @@ func (k kind) String() string {
 func judge(f fact, err error, reason string, listed bool) verdict {
 	v := verdict{fact: f}
 	_, skip := errors.AsType[*skipped](err)
-	_, contradicted := errors.AsType[*contradiction](err)
+	_, isContradiction := errors.AsType[*contradiction](err)
 	switch {
 	case skip:
-		v.kind, v.seen = unchecked, err.Error()
+		v.kind = unchecked
+		v.seen = err.Error()
 	case err == nil && listed && !strings.HasPrefix(reason, "sometimes "):
-		v.kind, v.seen = unexpected, "take it off the list of known differences, where it says: "+reason
+		v.kind = unexpected
+		v.seen = "take it off the list of known differences, where it says: " + reason
 	case err == nil:
 		v.kind = holds
 	case listed:
-		v.kind, v.seen = known, reason+" (seen: "+err.Error()+")"
-	case contradicted:
-		v.kind, v.seen = fails, err.Error()
+		v.kind = known
+		v.seen = reason + " (seen: " + err.Error() + ")"
+	case isContradiction:
+		v.kind = fails
+		v.seen = err.Error()
 	default:
-		v.kind, v.seen = broken, err.Error()
+		v.kind = broken
+		v.seen = err.Error()
 	}
 	return v
 }
@@ -116,7 +124,7 @@ func runAll(ctx context.Context, w *world, p plan) []verdict {
 	running.Go(func() {
 		for i, f := range p.facts {
 			if f.table {
-				verdicts[i] = one(ctx, w, f, p.known)
+				verdicts[i] = runOne(ctx, w, f, p.known)
 			}
 		}
 	})
@@ -128,14 +136,14 @@ func runAll(ctx context.Context, w *world, p plan) []verdict {
 		running.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			verdicts[i] = one(ctx, w, f, p.known)
+			verdicts[i] = runOne(ctx, w, f, p.known)
 		})
 	}
 	running.Wait()
 	return verdicts
 }
 
-func one(ctx context.Context, w *world, f fact, list differences) verdict {
+func runOne(ctx context.Context, w *world, f fact, list differences) verdict {
 	if f.check == nil {
 		return verdict{fact: f, kind: unchecked, seen: f.why}
 	}

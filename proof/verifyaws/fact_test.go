@@ -20,14 +20,14 @@ func TestJudge(t *testing.T) {
 		fine   bool
 	}{
 		{"holds", nil, false, holds, "", true},
-		{"contradicted", seen("two won"), false, fails, "two won", false},
+		{"contradicted", contradicted("two won"), false, fails, "two won", false},
 		{"an error", errors.New("no route"), false, broken, "no route", false},
-		{"known", seen("two won"), true, known, "two won", true},
+		{"known", contradicted("two won"), true, known, "two won", true},
 		{"known, by an error", errors.New("no such call"), true, known, "no such call", true},
 		{"holds although listed", nil, true, unexpected, "take it off", false},
 		{"skipped", &skipped{"not here"}, false, unchecked, "not here", true},
 		{"skipped and listed", &skipped{"not here"}, true, unchecked, "not here", true},
-		{"contradicted among others", errors.Join(errors.New("x"), seen("y")), false, fails, "y", false},
+		{"contradicted among others", errors.Join(errors.New("x"), contradicted("y")), false, fails, "y", false},
 	} {
 		v := judge(fact{id: "A1"}, c.err, "its reason", c.listed)
 		if v.kind != c.want || !strings.Contains(v.seen, c.says) {
@@ -44,7 +44,7 @@ func TestJudge(t *testing.T) {
 
 func TestRaceThatIsListedMayHold(t *testing.T) {
 	t.Parallel()
-	for err, want := range map[error]kind{nil: holds, seen("two won"): known} {
+	for err, want := range map[error]kind{nil: holds, contradicted("two won"): known} {
 		if v := judge(fact{id: "A1"}, err, "sometimes two claims win", true); v.kind != want {
 			t.Errorf("after %v: got %v, want %v", err, v.kind, want)
 		}
@@ -79,10 +79,10 @@ func TestReportHasALineAFactAndTheCounts(t *testing.T) {
 
 func TestRefusedTellsWhatWasSeen(t *testing.T) {
 	t.Parallel()
-	if err := refused("it", nil, "A", "B"); err == nil || !strings.Contains(err.Error(), "accepted") {
+	if err := wantRefusal("it", nil, "A", "B"); err == nil || !strings.Contains(err.Error(), "accepted") {
 		t.Errorf("an accepted call: got %v", err)
 	}
-	if err := refused("it", context.Canceled, "A"); !errors.Is(err, context.Canceled) {
+	if err := wantRefusal("it", context.Canceled, "A"); !errors.Is(err, context.Canceled) {
 		t.Errorf("an error without a code: got %v, want the error itself", err)
 	}
 }

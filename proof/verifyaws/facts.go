@@ -67,7 +67,8 @@ func dynamoFacts() []fact {
 func allOnTable(list []fact) []fact {
 	for i := range list {
 		if list[i].check != nil {
-			list[i].check, list[i].table = onTable(list[i].check), true
+			list[i].check = onTable(list[i].check)
+			list[i].table = true
 		}
 	}
 	return list

@@ -23,23 +23,23 @@ func sentOnce(ctx context.Context, w *world) error {
 			return err
 		}
 	}
-	m, err := q.one(ctx, 60)
+	m, err := q.receiveOne(ctx, 60)
 	if err != nil {
 		return err
 	}
 	if got := aws.ToString(m.Body); got != "first" {
-		return seen("the message that came is the %s", got)
+		return contradicted("the message that came is the %s", got)
 	}
 	if err := q.remove(ctx, m); err != nil {
 		return err
 	}
-	if err := q.none(ctx, "after one of two with the same id was deleted", 2); err != nil {
+	if err := q.expectNone(ctx, "after one of two with the same id was deleted", 2); err != nil {
 		return err
 	}
 	if _, err := q.send(ctx, "third", group("a", "same")); err != nil {
 		return err
 	}
-	return q.none(ctx, "a third one with the same id, after the first was deleted", 2)
+	return q.expectNone(ctx, "a third one with the same id, after the first was deleted", 2)
 }
 
 // dedupInQueue: by default the id counts in the whole queue, across groups.
@@ -60,10 +60,10 @@ func (w *world) dedupAcross(ctx context.Context, want int, attributes ...string)
 			return err
 		}
 	}
-	if _, err := q.several(ctx, want, 60); err != nil {
+	if _, err := q.receiveSeveral(ctx, want, 60); err != nil {
 		return err
 	}
-	return q.none(ctx, "after as many messages as there should be", 2)
+	return q.expectNone(ctx, "after as many messages as there should be", 2)
 }
 
 // dedupByContent: with ContentBasedDeduplication the body alone decides, not the attributes.
@@ -79,14 +79,14 @@ func dedupByContent(ctx context.Context, w *world) error {
 			return err
 		}
 	}
-	ms, err := q.several(ctx, 2, 60)
+	ms, err := q.receiveSeveral(ctx, 2, 60)
 	if err != nil {
 		return err
 	}
 	if got := strings.Join(bodies(ms), ""); got != "xy" {
-		return seen("what came is %q", got)
+		return contradicted("what came is %q", got)
 	}
-	return q.none(ctx, "after one message for each body", 2)
+	return q.expectNone(ctx, "after one message for each body", 2)
 }
 
 // idsOf128: group and deduplication ids have up to 128 characters.
@@ -98,12 +98,12 @@ func idsOf128(ctx context.Context, w *world) error {
 	long := "!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~"
 	long += strings.Repeat("x", 128-len(long))
 	if _, err := q.send(ctx, "x", group(long, long)); codeOf(err) != "" {
-		return seen("ids of 128 characters were refused: %v", err)
+		return contradicted("ids of 128 characters were refused: %v", err)
 	} else if err != nil {
 		return err
 	}
 	_, err = q.send(ctx, "x", group("a", long+"x"))
-	return refused("a deduplication id of 129 characters", err, "InvalidParameterValue")
+	return wantRefusal("a deduplication id of 129 characters", err, "InvalidParameterValue")
 }
 
 // attempt is a receive under an id, as the adapter does it on FIFO queues.
@@ -131,27 +131,28 @@ func attemptRepeated(ctx context.Context, w *world) error {
 			return err
 		}
 	}
-	id := w.next()
+	id := w.newName()
 	once, err := q.attempt(ctx, id)
 	if err != nil {
 		return err
 	}
 	if len(once) == 0 {
-		return seen("no message came")
+		return contradicted("no message came")
 	}
 	again, err := q.attempt(ctx, id)
 	if err != nil {
 		return err
 	}
 	if a, b := handles(once), handles(again); !slices.Equal(a, b) {
-		return seen("%d messages came, and %d at the repeat: %v, then %v", len(a), len(b), bodies(once), bodies(again))
+		return contradicted("%d messages came, and %d at the repeat: %v, then %v",
+			len(a), len(b), bodies(once), bodies(again))
 	}
-	other, err := q.attempt(ctx, w.next())
+	other, err := q.attempt(ctx, w.newName())
 	if err != nil {
 		return err
 	}
 	if len(other) > 0 {
-		return seen("under another id %v came of a group that is held", bodies(other))
+		return contradicted("under another id %v came of a group that is held", bodies(other))
 	}
 	return q.remove(ctx, again[0])
 }
@@ -169,12 +170,12 @@ func fifoByName(ctx context.Context, w *world) error {
 		what, name string
 		attributes map[string]string
 	}{
-		{"a FIFO queue whose name does not end with .fifo", w.next(), map[string]string{"FifoQueue": "true"}},
-		{"a standard queue whose name ends with .fifo", w.next() + ".fifo", nil},
+		{"a FIFO queue whose name does not end with .fifo", w.newName(), map[string]string{"FifoQueue": "true"}},
+		{"a standard queue whose name ends with .fifo", w.newName() + ".fifo", nil},
 	} {
 		w.noteQueue(c.name)
 		_, err := w.sqs.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: &c.name, Attributes: c.attributes})
-		if err := refused(c.what, err, "InvalidParameterValue", "InvalidAttributeName"); err != nil {
+		if err := wantRefusal(c.what, err, "InvalidParameterValue", "InvalidAttributeName"); err != nil {
 			return err
 		}
 	}

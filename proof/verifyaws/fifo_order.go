@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// line is a FIFO queue that holds n messages of group a, and one of group b after them.
-func (w *world) line(ctx context.Context, n int) (*queue, error) {
+// twoGroups creates a FIFO queue that holds n messages of group a, and one of group b after them.
+func (w *world) twoGroups(ctx context.Context, n int) (*queue, error) {
 	q, err := w.fifo(ctx)
 	if err != nil {
 		return nil, err
@@ -35,60 +35,60 @@ func ofGroup(ms []message, name string) []string {
 
 // groupInOrder: messages of a group come in the order of sending, also several of them in one receive.
 func groupInOrder(ctx context.Context, w *world) error {
-	q, err := w.line(ctx, 5)
+	q, err := w.twoGroups(ctx, 5)
 	if err != nil {
 		return err
 	}
-	ms, err := q.several(ctx, 6, 60)
+	ms, err := q.receiveSeveral(ctx, 6, 60)
 	if err != nil {
 		return err
 	}
 	if got := ofGroup(ms, "a"); !slices.Equal(got, []string{"0", "1", "2", "3", "4"}) {
-		return seen("the group came as %v", got)
+		return contradicted("the group came as %v", got)
 	}
 	return nil
 }
 
 // groupWaits: while a message of a group is held, none behind it comes, and those of other groups do.
 func groupWaits(ctx context.Context, w *world) error {
-	q, err := w.line(ctx, 3)
+	q, err := w.twoGroups(ctx, 3)
 	if err != nil {
 		return err
 	}
-	head, err := q.one(ctx, 60)
+	head, err := q.receiveOne(ctx, 60)
 	if err != nil {
 		return err
 	}
 	if got := bodies([]message{head}); got[0] != "0" {
-		return seen("the first message to come was %v", got)
+		return contradicted("the first message to come was %v", got)
 	}
-	other, err := q.several(ctx, 1, 60)
+	other, err := q.receiveSeveral(ctx, 1, 60)
 	if err != nil {
 		return err
 	}
 	if got := bodies(other); got[0] != "b" {
-		return seen("while the head of a group was held, %v came", got)
+		return contradicted("while the head of a group was held, %v came", got)
 	}
-	if err := q.none(ctx, "while both groups are held", 2); err != nil {
+	if err := q.expectNone(ctx, "while both groups are held", 2); err != nil {
 		return err
 	}
 	if err := q.remove(ctx, head); err != nil {
 		return err
 	}
-	next, err := q.one(ctx, 60)
+	next, err := q.receiveOne(ctx, 60)
 	if err == nil && bodies([]message{next})[0] != "1" {
-		return seen("after the head was deleted, %v came", bodies([]message{next}))
+		return contradicted("after the head was deleted, %v came", bodies([]message{next}))
 	}
 	return err
 }
 
 // backInOrder: messages of a group that are handed back, head first, come again in their order.
 func backInOrder(ctx context.Context, w *world) error {
-	q, err := w.line(ctx, 3)
+	q, err := w.twoGroups(ctx, 3)
 	if err != nil {
 		return err
 	}
-	ms, err := q.several(ctx, 4, 60)
+	ms, err := q.receiveSeveral(ctx, 4, 60)
 	if err != nil {
 		return err
 	}
@@ -97,12 +97,12 @@ func backInOrder(ctx context.Context, w *world) error {
 			return err
 		}
 	}
-	again, err := q.several(ctx, 4, 60)
+	again, err := q.receiveSeveral(ctx, 4, 60)
 	if err != nil {
 		return err
 	}
 	if got := ofGroup(again, "a"); !slices.Equal(got, []string{"0", "1", "2"}) {
-		return seen("the group came again as %v", got)
+		return contradicted("the group came again as %v", got)
 	}
 	return nil
 }
@@ -118,19 +118,19 @@ func delayedHead(ctx context.Context, w *world) error {
 			return err
 		}
 	}
-	head, err := q.one(ctx, 60)
+	head, err := q.receiveOne(ctx, 60)
 	if err != nil {
 		return err
 	}
 	if err := q.hide(ctx, head, 6); err != nil {
 		return err
 	}
-	if err := q.none(ctx, "while the head is hidden", 3); err != nil {
+	if err := q.expectNone(ctx, "while the head is hidden", 3); err != nil {
 		return err
 	}
-	again, err := q.one(ctx, 60)
+	again, err := q.receiveOne(ctx, 60)
 	if err == nil && bodies([]message{again})[0] != "0" {
-		return seen("%v came before the head", bodies([]message{again}))
+		return contradicted("%v came before the head", bodies([]message{again}))
 	}
 	return err
 }
@@ -145,27 +145,27 @@ func staleOnFIFO(ctx context.Context, w *world) error {
 	if _, err := q.send(ctx, "x", group("a")); err != nil {
 		return err
 	}
-	older, err := q.one(ctx, 1)
+	older, err := q.receiveOne(ctx, 1)
 	if err != nil {
 		return err
 	}
 	if err := pause(ctx, 2*time.Second); err != nil {
 		return err
 	}
-	newer, err := q.one(ctx, 30)
+	newer, err := q.receiveOne(ctx, 30)
 	if err != nil {
 		return err
 	}
-	if err := overOrDone("deleting with an older handle", q.remove(ctx, older)); err != nil {
+	if err := wantDoneOrExpired("deleting with an older handle", q.remove(ctx, older)); err != nil {
 		return err
 	}
-	if err := overOrDone("hiding with an older handle", q.hide(ctx, older, 20)); err != nil {
+	if err := wantDoneOrExpired("hiding with an older handle", q.hide(ctx, older, 20)); err != nil {
 		return err
 	}
 	if err := q.hide(ctx, newer, 0); err != nil {
-		return seen("after calls with an older handle the newest one no longer counts: %v", err)
+		return contradicted("after calls with an older handle the newest one no longer counts: %v", err)
 	}
-	again, err := q.one(ctx, 30)
+	again, err := q.receiveOne(ctx, 30)
 	if err != nil {
 		return err
 	}
@@ -181,14 +181,14 @@ func expiredOnFIFO(ctx context.Context, w *world) error {
 	if _, err := q.send(ctx, "x", group("a")); err != nil {
 		return err
 	}
-	m, err := q.one(ctx, 1)
+	m, err := q.receiveOne(ctx, 1)
 	if err != nil {
 		return err
 	}
 	if err := pause(ctx, 3*time.Second); err != nil {
 		return err
 	}
-	return overOrDone("deleting a message whose visibility has ended", q.remove(ctx, m))
+	return wantDoneOrExpired("deleting a message whose visibility has ended", q.remove(ctx, m))
 }
 
 // fifoAttributes: group, deduplication id and a rising sequence number come with the system attributes.
@@ -203,7 +203,7 @@ func fifoAttributes(ctx context.Context, w *world) error {
 			return err
 		}
 	}
-	ms, err := q.several(ctx, count, 60)
+	ms, err := q.receiveSeveral(ctx, count, 60)
 	if err != nil {
 		return err
 	}
@@ -212,10 +212,10 @@ func fifoAttributes(ctx context.Context, w *world) error {
 		n := system(m, types.MessageSystemAttributeNameSequenceNumber)
 		if system(m, types.MessageSystemAttributeNameMessageGroupId) != "a" ||
 			system(m, types.MessageSystemAttributeNameMessageDeduplicationId) != "d"+strconv.Itoa(i) {
-			return seen("message %d has %v", i, m.Attributes)
+			return contradicted("message %d has %v", i, m.Attributes)
 		}
 		if n == "" || len(n) < len(last) || (len(n) == len(last) && n <= last) {
-			return seen("message %d has the sequence number %q, the one before had %q", i, n, last)
+			return contradicted("message %d has the sequence number %q, the one before had %q", i, n, last)
 		}
 		last = n
 	}
@@ -229,52 +229,52 @@ func groupNeeded(ctx context.Context, w *world) error {
 		return err
 	}
 	_, err = q.send(ctx, "x")
-	if err := refused("a message without a group", err, "MissingParameter", "InvalidParameterValue"); err != nil {
+	if err := wantRefusal("a message without a group", err, "MissingParameter", "InvalidParameterValue"); err != nil {
 		return err
 	}
 	_, err = q.send(ctx, "x", group("a"), func(in *sqs.SendMessageInput) { in.MessageDeduplicationId = nil })
-	return refused("a message without an id for deduplication", err, "InvalidParameterValue", "MissingParameter")
+	return wantRefusal("a message without an id for deduplication", err, "InvalidParameterValue", "MissingParameter")
 }
 
-// buried is a FIFO queue with its dead-letter queue and the message that SQS moved there.
-func (w *world) buried(ctx context.Context, dedup string) (q, dead *queue, before, after message, err error) {
-	if q, dead, err = w.pair(ctx, w.fifo); err != nil {
+// deadLettered returns a FIFO queue with its dead-letter queue and the message that SQS moved there.
+func (w *world) deadLettered(ctx context.Context, dedup string) (q, dead *queue, before, after message, err error) {
+	if q, dead, err = w.withDeadLetterQueue(ctx, w.fifo); err != nil {
 		return nil, nil, before, after, err
 	}
 	withKey := attributes(map[string]types.MessageAttributeValue{"Idempotency-Key": stringValue("k")})
 	if _, err = q.send(ctx, "x", group("a", dedup), withKey); err != nil {
 		return nil, nil, before, after, err
 	}
-	before, after, err = q.bury(ctx, dead)
+	before, after, err = q.moveToDeadLetters(ctx, dead)
 	return q, dead, before, after, err
 }
 
 // movedInGroup: SQS moves a message of a FIFO queue with its group, body and attributes, and the group goes on.
 func movedInGroup(ctx context.Context, w *world) error {
-	q, _, _, after, err := w.buried(ctx, "d1")
+	q, _, _, after, err := w.deadLettered(ctx, "d1")
 	if err != nil {
 		return err
 	}
 	if system(after, types.MessageSystemAttributeNameMessageGroupId) != "a" ||
 		aws.ToString(after.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return seen("it came with %v and %v", after.Attributes, after.MessageAttributes)
+		return contradicted("it came with %v and %v", after.Attributes, after.MessageAttributes)
 	}
 	if _, err := q.send(ctx, "next", group("a")); err != nil {
 		return err
 	}
-	_, err = q.one(ctx, 30)
+	_, err = q.receiveOne(ctx, 30)
 	return err
 }
 
 // movedByOwnID: in the dead-letter queue, the message's id takes the place of its deduplication id.
 func movedByOwnID(ctx context.Context, w *world) error {
-	_, _, before, after, err := w.buried(ctx, "d1")
+	_, _, before, after, err := w.deadLettered(ctx, "d1")
 	if err != nil {
 		return err
 	}
 	got := system(after, types.MessageSystemAttributeNameMessageDeduplicationId)
 	if got != aws.ToString(before.MessageId) {
-		return seen("its deduplication id was d1, and is %q after the move; its message id was %s",
+		return contradicted("its deduplication id was d1, and is %q after the move; its message id was %s",
 			got, aws.ToString(before.MessageId))
 	}
 	return nil
@@ -282,7 +282,7 @@ func movedByOwnID(ctx context.Context, w *world) error {
 
 // redriveOnFIFO: a redrive moves it back with its group, and is not taken for a duplicate of the first sending.
 func redriveOnFIFO(ctx context.Context, w *world) error {
-	q, dead, _, after, err := w.buried(ctx, "d1")
+	q, dead, _, after, err := w.deadLettered(ctx, "d1")
 	if err != nil {
 		return err
 	}
@@ -291,7 +291,7 @@ func redriveOnFIFO(ctx context.Context, w *world) error {
 	}
 	again, err := q.redriven(ctx, dead)
 	if err == nil && system(again, types.MessageSystemAttributeNameMessageGroupId) != "a" {
-		return seen("it came back with %v", again.Attributes)
+		return contradicted("it came back with %v", again.Attributes)
 	}
 	return err
 }

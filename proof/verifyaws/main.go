@@ -83,7 +83,7 @@ func agreed(stdin io.Reader, stdout io.Writer) bool {
 	return strings.EqualFold(strings.TrimSpace(line), "yes")
 }
 
-// plan is what a run looks at.
+// A plan lists the facts to check, and those that the server is known to fail.
 type plan struct {
 	facts []fact
 	known differences
@@ -150,12 +150,12 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	return o, o.validate()
 }
 
-// prefixes leaves room in a queue's name of at most 80 characters.
+// prefixPattern leaves room in a queue's name of at most 80 characters.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_CreateQueue.html
-const prefixes = `^[A-Za-z0-9_-]{1,40}$`
+const prefixPattern = `^[A-Za-z0-9_-]{1,40}$`
 
 func (o options) validate() error {
-	if !regexp.MustCompile(prefixes).MatchString(o.prefix) {
+	if !regexp.MustCompile(prefixPattern).MatchString(o.prefix) {
 		return fmt.Errorf("-prefix %q: give 1 to 40 characters of A-Z a-z 0-9 _ -", o.prefix)
 	}
 	return nil
@@ -196,20 +196,22 @@ func (o options) aws(ctx context.Context) (aws.Config, error) {
 	return cfg, nil
 }
 
-// patience is the number of tries for each call. A new account is throttled when it creates many queues at once.
-const patience = 6
+// maxTries is the number of tries for each call. A new account is throttled when it creates many queues at once.
+const maxTries = 6
 
 // clients sets the flag's endpoint on each client, because AWS_ENDPOINT_URL_SQS would override it in the configuration.
 // They use the same HTTP clients as the adapter and the store.
 func (o options) clients(cfg aws.Config) (*sqs.Client, *dynamodb.Client) {
 	s := sqs.NewFromConfig(cfg, func(client *sqs.Options) {
-		client.HTTPClient, client.RetryMaxAttempts = awsclient.WrapHTTP(client.HTTPClient), patience
+		client.HTTPClient = awsclient.WrapHTTP(client.HTTPClient)
+		client.RetryMaxAttempts = maxTries
 		if o.endpoint != "" {
 			client.BaseEndpoint = &o.endpoint
 		}
 	})
 	d := dynamodb.NewFromConfig(cfg, func(client *dynamodb.Options) {
-		client.HTTPClient, client.RetryMaxAttempts = awsclient.WrapHTTP(client.HTTPClient), patience
+		client.HTTPClient = awsclient.WrapHTTP(client.HTTPClient)
+		client.RetryMaxAttempts = maxTries
 		if o.endpoint != "" {
 			client.BaseEndpoint = &o.endpoint
 		}
@@ -225,7 +227,7 @@ const reachTime = 20 * time.Second
 func (w *world) reachable(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, reachTime)
 	defer cancel()
-	name := w.next()
+	name := w.newName()
 	_, err := w.sqs.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &name})
 	if code := codeOf(err); err != nil && code != "QueueDoesNotExist" && code != "NonExistentQueue" {
 		return fmt.Errorf("SQS cannot be used, so nothing was created: %w", err)

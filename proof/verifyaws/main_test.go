@@ -73,7 +73,7 @@ func TestAWholeRunHoldsAndLeavesNothing(t *testing.T) {
 func TestAFailedCheckLeavesNothing(t *testing.T) {
 	bubble(t, func(r *rig) {
 		out, err := r.verify(r.Context(), plan{facts: []fact{
-			making(func(context.Context, *world) error { return seen("otherwise") }),
+			making(func(context.Context, *world) error { return contradicted("otherwise") }),
 			making(func(context.Context, *world) error { panic("a nil answer") }),
 		}})
 		if err == nil || !strings.Contains(out, "DOES NOT HOLD: making: otherwise") ||

@@ -21,12 +21,12 @@ type queue struct {
 
 // queue creates a standard queue with attributes given as names and values in turn.
 func (w *world) queue(ctx context.Context, attributes ...string) (*queue, error) {
-	return w.make(ctx, &queue{w: w, name: w.next()}, attributes)
+	return w.make(ctx, &queue{w: w, name: w.newName()}, attributes)
 }
 
 // fifo creates a FIFO queue.
 func (w *world) fifo(ctx context.Context, attributes ...string) (*queue, error) {
-	return w.make(ctx, &queue{w: w, name: w.next() + ".fifo", fifo: true}, append(attributes, "FifoQueue", "true"))
+	return w.make(ctx, &queue{w: w, name: w.newName() + ".fifo", fifo: true}, append(attributes, "FifoQueue", "true"))
 }
 
 func (w *world) make(ctx context.Context, q *queue, attributes []string) (*queue, error) {
@@ -58,11 +58,11 @@ func group(name string, dedup ...string) func(*sqs.SendMessageInput) {
 	}
 }
 
-// send gives the message's id.
+// send returns the message's id.
 func (q *queue) send(ctx context.Context, body string, with ...func(*sqs.SendMessageInput)) (id string, err error) {
 	in := &sqs.SendMessageInput{QueueUrl: &q.url, MessageBody: &body}
 	if q.fifo {
-		in.MessageDeduplicationId = aws.String(q.w.next())
+		in.MessageDeduplicationId = aws.String(q.w.newName())
 	}
 	for _, f := range with {
 		f(in)
@@ -87,27 +87,27 @@ func (q *queue) poll(ctx context.Context, most, visibility, wait int32) ([]types
 	return out.Messages, nil
 }
 
-// pollTime is how long a message may take to come.
+// pollTime is how many seconds a message may take to come.
 const pollTime = 20
 
-// one receives a message and hides it for some seconds.
-func (q *queue) one(ctx context.Context, visibility int32) (types.Message, error) {
+// receiveOne receives a message and hides it for some seconds.
+func (q *queue) receiveOne(ctx context.Context, visibility int32) (types.Message, error) {
 	ms, err := q.poll(ctx, 1, visibility, pollTime)
 	if err != nil {
 		return types.Message{}, err
 	}
 	if len(ms) != 1 {
-		return types.Message{}, seen("no message came within %d s", pollTime)
+		return types.Message{}, contradicted("no message came within %d s", pollTime)
 	}
 	return ms[0], nil
 }
 
-// several receives until it has n messages.
-func (q *queue) several(ctx context.Context, n int, visibility int32) ([]types.Message, error) {
+// receiveSeveral receives until it has n messages.
+func (q *queue) receiveSeveral(ctx context.Context, n int, visibility int32) ([]types.Message, error) {
 	var got []types.Message
 	for end := time.Now().Add(pollTime * time.Second); len(got) < n; {
 		if time.Now().After(end) {
-			return got, seen("%d of %d messages came within %d s", len(got), n, pollTime)
+			return got, contradicted("%d of %d messages came within %d s", len(got), n, pollTime)
 		}
 		ms, err := q.poll(ctx, int32(min(n-len(got), 10)), visibility, 2) //nolint:gosec // at most ten
 		if err != nil {
@@ -118,11 +118,11 @@ func (q *queue) several(ctx context.Context, n int, visibility int32) ([]types.M
 	return got, nil
 }
 
-// none checks that no message comes for some seconds.
-func (q *queue) none(ctx context.Context, what string, wait int32) error {
+// expectNone checks that no message comes for some seconds.
+func (q *queue) expectNone(ctx context.Context, what string, wait int32) error {
 	ms, err := q.poll(ctx, 10, 30, wait)
 	if err == nil && len(ms) > 0 {
-		return seen("%s: a message came (%q, receive %s)", what, aws.ToString(ms[0].Body), receives(ms[0]))
+		return contradicted("%s: a message came (%q, receive %s)", what, aws.ToString(ms[0].Body), receives(ms[0]))
 	}
 	return err
 }
@@ -149,8 +149,8 @@ func (q *queue) attributes(ctx context.Context) (map[string]string, error) {
 	return out.Attributes, nil
 }
 
-// pair is a queue with a dead-letter queue that takes a message at its second receive.
-func (w *world) pair(
+// withDeadLetterQueue creates a queue with a dead-letter queue that takes a message at its second receive.
+func (w *world) withDeadLetterQueue(
 	ctx context.Context, create func(context.Context, ...string) (*queue, error),
 ) (q, dead *queue, err error) {
 	if dead, err = create(ctx, "MessageRetentionPeriod", "1209600"); err != nil {
@@ -168,19 +168,19 @@ func (w *world) pair(
 	return q, dead, err
 }
 
-// bury moves a message to the dead-letter queue by receiving it, releasing it and receiving again. It returns the
-// message before and after the move.
-func (q *queue) bury(ctx context.Context, dead *queue) (before, after types.Message, err error) {
-	if before, err = q.one(ctx, 30); err != nil {
+// moveToDeadLetters moves a message to the dead-letter queue by receiving it, releasing it and receiving again.
+// It returns the message before and after the move.
+func (q *queue) moveToDeadLetters(ctx context.Context, dead *queue) (before, after types.Message, err error) {
+	if before, err = q.receiveOne(ctx, 30); err != nil {
 		return before, after, err
 	}
 	if err = q.hide(ctx, before, 0); err != nil {
 		return before, after, err
 	}
-	if err = q.none(ctx, "after its last allowed receive", 2); err != nil {
+	if err = q.expectNone(ctx, "after its last allowed receive", 2); err != nil {
 		return before, after, err
 	}
-	after, err = dead.one(ctx, 30)
+	after, err = dead.receiveOne(ctx, 30)
 	return before, after, err
 }
 
@@ -195,12 +195,12 @@ func receives(m types.Message) string {
 func sentAt(m types.Message) (int64, error) {
 	ms, err := strconv.ParseInt(system(m, types.MessageSystemAttributeNameSentTimestamp), 10, 64)
 	if err != nil {
-		return 0, seen("SentTimestamp is %q", system(m, types.MessageSystemAttributeNameSentTimestamp))
+		return 0, contradicted("SentTimestamp is %q", system(m, types.MessageSystemAttributeNameSentTimestamp))
 	}
 	return ms, nil
 }
 
-// bodies of messages, in their order.
+// bodies returns the bodies of messages, in their order.
 func bodies(ms []types.Message) (list []string) {
 	for _, m := range ms {
 		list = append(list, aws.ToString(m.Body))
@@ -208,21 +208,23 @@ func bodies(ms []types.Message) (list []string) {
 	return list
 }
 
-// overOrDone checks that a call with an old handle succeeded, or failed in a way the adapter treats as a lost message.
-func overOrDone(what string, err error) error {
+// wantDoneOrExpired checks that a call with an old handle succeeded, or failed in a way that the adapter treats as a
+// lost message.
+func wantDoneOrExpired(what string, err error) error {
 	if err == nil || handleIsOver(err) {
 		return nil
 	}
 	if code := codeOf(err); code != "" {
-		return seen("%s was refused with %s (%v), which the adapter does not take for a lost message", what, code, err)
+		return contradicted("%s was refused with %s (%v), which the adapter does not take for a lost message",
+			what, code, err)
 	}
 	return err
 }
 
-// over is like overOrDone, but accepts no success.
-func over(what string, err error) error {
+// wantExpired is like wantDoneOrExpired, but accepts no success.
+func wantExpired(what string, err error) error {
 	if err == nil {
-		return seen("%s was accepted", what)
+		return contradicted("%s was accepted", what)
 	}
-	return overOrDone(what, err)
+	return wantDoneOrExpired(what, err)
 }

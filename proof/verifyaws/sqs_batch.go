@@ -25,7 +25,8 @@ func (q *queue) removeBatch(ctx context.Context, ms ...message) ([]types.BatchRe
 		return nil, err
 	}
 	if len(out.Successful)+len(out.Failed) != len(ms) {
-		return nil, seen("of %d entries %d succeeded and %d failed", len(ms), len(out.Successful), len(out.Failed))
+		return nil, contradicted("of %d entries %d succeeded and %d failed",
+			len(ms), len(out.Successful), len(out.Failed))
 	}
 	return out.Failed, nil
 }
@@ -46,7 +47,7 @@ func deletesInPart(ctx context.Context, w *world) error {
 func failedAlone(failed []types.BatchResultErrorEntry) error {
 	if len(failed) != 1 || aws.ToString(failed[0].Id) != "0" ||
 		aws.ToString(failed[0].Code) != "ReceiptHandleIsInvalid" || !failed[0].SenderFault {
-		return seen("of a bad entry 0 and a good entry 1 failed: %+v", failed)
+		return contradicted("of a bad entry 0 and a good entry 1 failed: %+v", failed)
 	}
 	return nil
 }
@@ -70,7 +71,7 @@ func hidesInPart(ctx context.Context, w *world) error {
 	if err := failedAlone(out.Failed); err != nil {
 		return err
 	}
-	_, err = q.one(ctx, 30)
+	_, err = q.receiveOne(ctx, 30)
 	return err
 }
 
@@ -85,7 +86,7 @@ func batchRules(ctx context.Context, w *world) error {
 		eleven[i].ReceiptHandle = aws.String("handle " + strconv.Itoa(i))
 	}
 	_, err = q.removeBatch(ctx, eleven...)
-	if err := refused("a batch of 11", err, "TooManyEntriesInBatchRequest"); err != nil {
+	if err := wantRefusal("a batch of 11", err, "TooManyEntriesInBatchRequest"); err != nil {
 		return err
 	}
 	_, err = w.sqs.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{
@@ -95,7 +96,7 @@ func batchRules(ctx context.Context, w *world) error {
 			{Id: aws.String("a"), ReceiptHandle: aws.String("y")},
 		},
 	})
-	return refused("a batch with one id twice", err, "BatchEntryIdsNotDistinct")
+	return wantRefusal("a batch with one id twice", err, "BatchEntryIdsNotDistinct")
 }
 
 // sendBatch numbers its entries, and gives each message its number as the attribute "entry".
@@ -129,13 +130,13 @@ func sendsTen(ctx context.Context, w *world) error {
 	if err := eachOnce("the batch", confirmed, digits); err != nil {
 		return err
 	}
-	ms, err := q.several(ctx, len(digits), 60)
+	ms, err := q.receiveSeveral(ctx, len(digits), 60)
 	if err != nil {
 		return err
 	}
 	for _, m := range ms {
 		if entry := aws.ToString(m.MessageAttributes["entry"].StringValue); entry != aws.ToString(m.Body) {
-			return seen("message %s arrived with the attribute %q", aws.ToString(m.Body), entry)
+			return contradicted("message %s arrived with the attribute %q", aws.ToString(m.Body), entry)
 		}
 	}
 	return eachOnce("the queue", bodies(ms), digits)
@@ -148,10 +149,10 @@ func batchTooLong(ctx context.Context, w *world) error {
 		return err
 	}
 	_, err = q.sendBatch(ctx, slices.Repeat([]string{strings.Repeat("x", 150<<10)}, 8))
-	if err := refused("a batch of 1,200 KiB", err, "BatchRequestTooLong"); err != nil {
+	if err := wantRefusal("a batch of 1,200 KiB", err, "BatchRequestTooLong"); err != nil {
 		return err
 	}
-	return q.none(ctx, "after a refused batch", 2)
+	return q.expectNone(ctx, "after a refused batch", 2)
 }
 
 // countTime is how long to wait for a queue's counts. AWS documents that they may lag by a minute.
@@ -173,7 +174,7 @@ func messagesAreCounted(ctx context.Context, w *world) error {
 		const count = "ApproximateNumberOfMessages"
 		got := []string{a[count+"NotVisible"], a[count], a[count+"Delayed"]}
 		if err == nil && !slices.Equal(got, []string{"1", "2", "3"}) {
-			return seen("1 message in flight, 2 visible and 3 delayed are counted as %q", got)
+			return contradicted("1 message in flight, 2 visible and 3 delayed are counted as %q", got)
 		}
 		return err
 	})

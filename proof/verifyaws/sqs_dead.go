@@ -16,7 +16,7 @@ func getURL(name, account string) *sqs.GetQueueUrlInput {
 
 // policyIsTold: a queue tells its redrive policy as JSON, with the target's ARN and the count as a number or as text.
 func policyIsTold(ctx context.Context, w *world) error {
-	q, dead, err := w.pair(ctx, w.queue)
+	q, dead, err := w.withDeadLetterQueue(ctx, w.queue)
 	if err != nil {
 		return err
 	}
@@ -33,17 +33,17 @@ func policyIsTold(ctx context.Context, w *world) error {
 		Max    json.Number `json:"maxReceiveCount"`
 	}
 	if err := json.Unmarshal([]byte(attrs["RedrivePolicy"]), &p); err != nil {
-		return seen("the policy is told as %q", attrs["RedrivePolicy"])
+		return contradicted("the policy is told as %q", attrs["RedrivePolicy"])
 	}
 	if p.Target != target["QueueArn"] || p.Max.String() != "1" {
-		return seen("the policy is told as %q; the target is %s", attrs["RedrivePolicy"], target["QueueArn"])
+		return contradicted("the policy is told as %q; the target is %s", attrs["RedrivePolicy"], target["QueueArn"])
 	}
 	return nil
 }
 
 // movedAsItWas: SQS moves a message once it was received more often than allowed, with body and attributes.
 func movedAsItWas(ctx context.Context, w *world) error {
-	q, dead, err := w.pair(ctx, w.queue)
+	q, dead, err := w.withDeadLetterQueue(ctx, w.queue)
 	if err != nil {
 		return err
 	}
@@ -51,19 +51,19 @@ func movedAsItWas(ctx context.Context, w *world) error {
 	if _, err := q.send(ctx, "x", withKey); err != nil {
 		return err
 	}
-	_, after, err := q.bury(ctx, dead)
+	_, after, err := q.moveToDeadLetters(ctx, dead)
 	if err != nil {
 		return err
 	}
 	if aws.ToString(after.Body) != "x" || aws.ToString(after.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return seen("it came as %q with %v", aws.ToString(after.Body), after.MessageAttributes)
+		return contradicted("it came as %q with %v", aws.ToString(after.Body), after.MessageAttributes)
 	}
 	return nil
 }
 
 // movedKeepsTime: on standard queues a moved message keeps its SentTimestamp.
 func movedKeepsTime(ctx context.Context, w *world) error {
-	q, dead, err := w.pair(ctx, w.queue)
+	q, dead, err := w.withDeadLetterQueue(ctx, w.queue)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func movedKeepsTime(ctx context.Context, w *world) error {
 	if err := pause(ctx, 2*time.Second); err != nil {
 		return err
 	}
-	before, after, err := q.bury(ctx, dead)
+	before, after, err := q.moveToDeadLetters(ctx, dead)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func movedKeepsTime(ctx context.Context, w *world) error {
 	}
 	b, err := sentAt(after)
 	if err == nil && a != b {
-		return seen("SentTimestamp was %d, and is %d after the move", a, b)
+		return contradicted("SentTimestamp was %d, and is %d after the move", a, b)
 	}
 	return err
 }
@@ -101,13 +101,13 @@ func (q *queue) redriven(ctx context.Context, dead *queue) (message, error) {
 	for range 3 { // on AWS a move begins after some seconds
 		ms, err := q.poll(ctx, 1, 30, pollTime)
 		if err != nil || len(ms) > 0 {
-			return first(ms), err
+			return firstOf(ms), err
 		}
 	}
-	return message{}, seen("a redrive brought nothing back within a minute")
+	return message{}, contradicted("a redrive brought nothing back within a minute")
 }
 
-func first(ms []message) message {
+func firstOf(ms []message) message {
 	if len(ms) == 0 {
 		return message{}
 	}
@@ -116,7 +116,7 @@ func first(ms []message) message {
 
 // redriveIsNew: a redriven message gets a new id and SentTimestamp, and keeps its body and attributes.
 func redriveIsNew(ctx context.Context, w *world) error {
-	q, dead, err := w.pair(ctx, w.queue)
+	q, dead, err := w.withDeadLetterQueue(ctx, w.queue)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func redriveIsNew(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	before, after, err := q.bury(ctx, dead)
+	before, after, err := q.moveToDeadLetters(ctx, dead)
 	if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func redriveIsNew(ctx context.Context, w *world) error {
 	}
 	if aws.ToString(again.MessageId) == id || b <= a ||
 		aws.ToString(again.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return seen("id %s (sent as %s), SentTimestamp %d (sent %d), attributes %v",
+		return contradicted("id %s (sent as %s), SentTimestamp %d (sent %d), attributes %v",
 			aws.ToString(again.MessageId), id, b, a, again.MessageAttributes)
 	}
 	return nil
@@ -162,6 +162,6 @@ func sameKindOfDead(ctx context.Context, w *world) error {
 		return err
 	}
 	_, err = w.queue(ctx, "RedrivePolicy", `{"deadLetterTargetArn":"`+attrs["QueueArn"]+`","maxReceiveCount":"1"}`)
-	return refused("a redrive policy of a standard queue that names a FIFO queue", err,
+	return wantRefusal("a redrive policy of a standard queue that names a FIFO queue", err,
 		"InvalidParameterValue", "InvalidAttributeValue", "InvalidParameterCombination")
 }

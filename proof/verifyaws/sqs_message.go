@@ -36,21 +36,21 @@ func onlyWhatIsAsked(ctx context.Context, w *world) error {
 		return err
 	}
 	if len(out.Messages) != 1 {
-		return seen("no message came within %d s", pollTime)
+		return contradicted("no message came within %d s", pollTime)
 	}
 	if m := out.Messages[0]; len(m.MessageAttributes)+len(m.Attributes) > 0 {
-		return seen("%v and %v came unasked", m.MessageAttributes, m.Attributes)
+		return contradicted("%v and %v came unasked", m.MessageAttributes, m.Attributes)
 	}
 	if err := q.hide(ctx, out.Messages[0], 0); err != nil {
 		return err
 	}
-	m, err := q.one(ctx, 30)
+	m, err := q.receiveOne(ctx, 30)
 	if err != nil {
 		return err
 	}
 	if len(m.MessageAttributes) != 2 || m.Attributes["SentTimestamp"] == "" ||
 		m.Attributes["ApproximateReceiveCount"] == "" {
-		return seen("All brought %v and %v", m.MessageAttributes, m.Attributes)
+		return contradicted("All brought %v and %v", m.MessageAttributes, m.Attributes)
 	}
 	return nil
 }
@@ -71,22 +71,22 @@ func exactMessages(ctx context.Context, w *world) error {
 	if _, err := q.send(ctx, body, attributes(sent)); err != nil {
 		return err
 	}
-	m, err := q.one(ctx, 30)
+	m, err := q.receiveOne(ctx, 30)
 	if err != nil {
 		return err
 	}
 	if got := aws.ToString(m.Body); got != body {
-		return seen("the body %q came as %q", body, got)
+		return contradicted("the body %q came as %q", body, got)
 	}
 	if len(m.MessageAttributes) != len(sent) {
-		return seen("%d of %d attributes came", len(m.MessageAttributes), len(sent))
+		return contradicted("%d of %d attributes came", len(m.MessageAttributes), len(sent))
 	}
 	for name, want := range sent {
 		got := m.MessageAttributes[name]
 		if aws.ToString(got.DataType) != aws.ToString(want.DataType) ||
 			aws.ToString(got.StringValue) != aws.ToString(want.StringValue) ||
 			!bytes.Equal(got.BinaryValue, want.BinaryValue) {
-			return seen("the attribute %s came as %s %q %v",
+			return contradicted("the attribute %s came as %s %q %v",
 				name, aws.ToString(got.DataType), aws.ToString(got.StringValue), got.BinaryValue)
 		}
 	}
@@ -106,7 +106,7 @@ func stableIdentity(ctx context.Context, w *world) error {
 	var sent int64
 	handles := map[string]bool{}
 	for receive := 1; receive <= 3; receive++ {
-		m, err := q.one(ctx, 30)
+		m, err := q.receiveOne(ctx, 30)
 		if err != nil {
 			return err
 		}
@@ -120,7 +120,8 @@ func stableIdentity(ctx context.Context, w *world) error {
 		handles[aws.ToString(m.ReceiptHandle)] = true
 		if aws.ToString(m.MessageId) != id || at != sent ||
 			receives(m) != strconv.Itoa(receive) || len(handles) != receive {
-			return seen("at receive %d: id %s (sent as %s), SentTimestamp %d (first %d), count %s, %d handles in all",
+			return contradicted(
+				"at receive %d: id %s (sent as %s), SentTimestamp %d (first %d), count %s, %d handles in all",
 				receive, aws.ToString(m.MessageId), id, at, sent, receives(m), len(handles))
 		}
 		if err := q.hide(ctx, m, 0); err != nil {
@@ -131,7 +132,7 @@ func stableIdentity(ctx context.Context, w *world) error {
 		}
 	}
 	if off := time.Since(time.UnixMilli(sent)); off > time.Minute || off < -time.Minute {
-		return seen("SentTimestamp %d is %v from this machine's clock in milliseconds since 1970", sent, off)
+		return contradicted("SentTimestamp %d is %v from this machine's clock in milliseconds since 1970", sent, off)
 	}
 	return nil
 }
@@ -152,13 +153,13 @@ func traceHeader(ctx context.Context, w *world) error {
 		}
 	})
 	if codeOf(err) == "InvalidParameterValue" {
-		return seen("a full message with a trace header was refused: %v", err)
+		return contradicted("a full message with a trace header was refused: %v", err)
 	} else if err != nil {
 		return err
 	}
-	m, err := q.one(ctx, 30)
+	m, err := q.receiveOne(ctx, 30)
 	if err == nil && system(m, types.MessageSystemAttributeNameAWSTraceHeader) != trace {
-		return seen("the header came as %q", system(m, types.MessageSystemAttributeNameAWSTraceHeader))
+		return contradicted("the header came as %q", system(m, types.MessageSystemAttributeNameAWSTraceHeader))
 	}
 	return err
 }
@@ -174,13 +175,13 @@ func groupOnStandard(ctx context.Context, w *world) error {
 			return err
 		}
 	}
-	ms, err := q.several(ctx, 2, 30)
+	ms, err := q.receiveSeveral(ctx, 2, 30)
 	if err != nil {
 		return err
 	}
 	for _, m := range ms {
 		if got := system(m, types.MessageSystemAttributeNameMessageGroupId); got != "g" {
-			return seen("the group id came as %q", got)
+			return contradicted("the group id came as %q", got)
 		}
 	}
 	return nil
@@ -193,11 +194,11 @@ func waitsWhenEmpty(ctx context.Context, w *world) error {
 		return err
 	}
 	start := time.Now()
-	if err := q.none(ctx, "on an empty queue", 3); err != nil {
+	if err := q.expectNone(ctx, "on an empty queue", 3); err != nil {
 		return err
 	}
 	if took := time.Since(start); took < 2500*time.Millisecond || took > 15*time.Second {
-		return seen("a poll of 3 s was answered after %v", took)
+		return contradicted("a poll of 3 s was answered after %v", took)
 	}
 	return nil
 }
@@ -217,7 +218,7 @@ func wakesForSent(ctx context.Context, w *world) error {
 		sent <- err
 	}()
 	start := time.Now()
-	_, err = q.one(ctx, 30)
+	_, err = q.receiveOne(ctx, 30)
 	if err := <-sent; err != nil {
 		return err
 	}
@@ -225,7 +226,7 @@ func wakesForSent(ctx context.Context, w *world) error {
 		return err
 	}
 	if took := time.Since(start); took > 15*time.Second {
-		return seen("the poll was answered after %v, the message was sent after 2 s", took)
+		return contradicted("the poll was answered after %v, the message was sent after 2 s", took)
 	}
 	return nil
 }
@@ -237,11 +238,11 @@ func pollLimits(ctx context.Context, w *world) error {
 		return err
 	}
 	_, err = q.poll(ctx, 1, 30, pollTime+1)
-	if err := refused("a poll of 21 s", err, "InvalidParameterValue"); err != nil {
+	if err := wantRefusal("a poll of 21 s", err, "InvalidParameterValue"); err != nil {
 		return err
 	}
 	_, err = q.poll(ctx, 11, 30, 0)
-	return refused("a poll for 11 messages", err, "InvalidParameterValue", "ReadCountOutOfRange")
+	return wantRefusal("a poll for 11 messages", err, "InvalidParameterValue", "ReadCountOutOfRange")
 }
 
 // missingQueue: calls on a queue that does not exist say so by one of two codes.
@@ -252,5 +253,5 @@ func missingQueue(ctx context.Context, w *world) error {
 	}
 	gone := &queue{w: w, url: q.url + "-gone"}
 	_, err = gone.poll(ctx, 1, 30, 0)
-	return refused("a poll of a queue that does not exist", err, "QueueDoesNotExist", "NonExistentQueue")
+	return wantRefusal("a poll of a queue that does not exist", err, "QueueDoesNotExist", "NonExistentQueue")
 }

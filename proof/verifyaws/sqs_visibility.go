@@ -19,7 +19,7 @@ func (w *world) received(ctx context.Context, visibility int32) (*queue, message
 	if _, err := q.send(ctx, "x"); err != nil {
 		return nil, message{}, err
 	}
-	m, err := q.one(ctx, visibility)
+	m, err := q.receiveOne(ctx, visibility)
 	return q, m, err
 }
 
@@ -29,16 +29,16 @@ func hiddenAsAsked(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	if err := q.none(ctx, "within its visibility", 2); err != nil {
+	if err := q.expectNone(ctx, "within its visibility", 2); err != nil {
 		return err
 	}
 	start := time.Now()
-	m, err := q.one(ctx, 30)
+	m, err := q.receiveOne(ctx, 30)
 	if err != nil {
 		return err
 	}
 	if took := time.Since(start); took > 12*time.Second || receives(m) != "2" {
-		return seen("it came back %v after the end of its visibility of 4 s, at receive %s", took, receives(m))
+		return contradicted("it came back %v after the end of its visibility of 4 s, at receive %s", took, receives(m))
 	}
 	return nil
 }
@@ -52,10 +52,10 @@ func extended(ctx context.Context, w *world) error {
 	if err := q.hide(ctx, m, 10); err != nil {
 		return err
 	}
-	if err := q.none(ctx, "within the longer visibility", 6); err != nil {
+	if err := q.expectNone(ctx, "within the longer visibility", 6); err != nil {
 		return err
 	}
-	_, err = q.one(ctx, 30)
+	_, err = q.receiveOne(ctx, 30)
 	return err
 }
 
@@ -68,7 +68,7 @@ func givenBack(ctx context.Context, w *world) error {
 	if err := q.hide(ctx, m, 0); err != nil {
 		return err
 	}
-	_, err = q.one(ctx, 30)
+	_, err = q.receiveOne(ctx, 30)
 	return err
 }
 
@@ -85,14 +85,15 @@ func twelveHoursInAll(ctx context.Context, w *world) error {
 		return err
 	}
 	err = q.hide(ctx, m, twelveHours)
-	if e := refused("a visibility that ends 12 h and 3 s after the receipt", err, "InvalidParameterValue"); e != nil {
+	const tooLong = "a visibility that ends 12 h and 3 s after the receipt"
+	if e := wantRefusal(tooLong, err, "InvalidParameterValue"); e != nil {
 		return e
 	}
 	if handleIsOver(err) {
-		return seen("the adapter would take the refusal for a lost message: %v", err)
+		return contradicted("the adapter would take the refusal for a lost message: %v", err)
 	}
 	if err := q.hide(ctx, m, twelveHours-60); err != nil { // what is left, and a margin
-		return seen("after the refusal the message could not be hidden for less: %v", err)
+		return contradicted("after the refusal the message could not be hidden for less: %v", err)
 	}
 	return q.remove(ctx, m)
 }
@@ -103,11 +104,12 @@ func beyondTwelveHours(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	if err := refused("a visibility of 43,201 s", q.hide(ctx, m, twelveHours+1), "InvalidParameterValue"); err != nil {
+	err = q.hide(ctx, m, twelveHours+1)
+	if err := wantRefusal("a visibility of 43,201 s", err, "InvalidParameterValue"); err != nil {
 		return err
 	}
 	_, err = q.poll(ctx, 1, twelveHours+1, 0)
-	return refused("a receive with a visibility of 43,201 s", err, "InvalidParameterValue")
+	return wantRefusal("a receive with a visibility of 43,201 s", err, "InvalidParameterValue")
 }
 
 // wakesForExpired: a long poll that waits is answered when a hidden message becomes visible.
@@ -117,11 +119,11 @@ func wakesForExpired(ctx context.Context, w *world) error {
 		return err
 	}
 	start := time.Now()
-	if _, err := q.one(ctx, 30); err != nil {
+	if _, err := q.receiveOne(ctx, 30); err != nil {
 		return err
 	}
 	if took := time.Since(start); took > 15*time.Second {
-		return seen("the poll was answered after %v, the message was visible after 3 s", took)
+		return contradicted("the poll was answered after %v, the message was visible after 3 s", took)
 	}
 	return nil
 }
@@ -145,7 +147,7 @@ func settingsAreTold(ctx context.Context, w *world) error {
 	}
 	for name, v := range want {
 		if got[name] != v {
-			return seen("%s was set to %s and is told as %q", name, v, got[name])
+			return contradicted("%s was set to %s and is told as %q", name, v, got[name])
 		}
 	}
 	plain, err := w.queue(ctx)
@@ -156,11 +158,12 @@ func settingsAreTold(ctx context.Context, w *world) error {
 		return err
 	}
 	defaults := map[string]string{
-		"VisibilityTimeout": "30", "MessageRetentionPeriod": "345600", "MaximumMessageSize": strconv.Itoa(largest),
+		"VisibilityTimeout": "30", "MessageRetentionPeriod": "345600",
+		"MaximumMessageSize": strconv.Itoa(maxMessageBytes),
 	}
 	for name, v := range defaults {
 		if got[name] != v {
-			return seen("%s of a new queue is %q, not %s", name, got[name], v)
+			return contradicted("%s of a new queue is %q, not %s", name, got[name], v)
 		}
 	}
 	return nil
@@ -175,10 +178,11 @@ func noHandle(ctx context.Context, w *world) error {
 		return err
 	}
 	m := message{ReceiptHandle: aws.String("this is no handle")}
-	if err := refused("deleting with text that is no handle", q.remove(ctx, m), "ReceiptHandleIsInvalid"); err != nil {
+	err = q.remove(ctx, m)
+	if err := wantRefusal("deleting with text that is no handle", err, "ReceiptHandleIsInvalid"); err != nil {
 		return err
 	}
-	return refused("hiding with text that is no handle", q.hide(ctx, m, 10), "ReceiptHandleIsInvalid")
+	return wantRefusal("hiding with text that is no handle", q.hide(ctx, m, 10), "ReceiptHandleIsInvalid")
 }
 
 // deletedTwice: deleting a message again succeeds.
@@ -191,11 +195,11 @@ func deletedTwice(ctx context.Context, w *world) error {
 		return err
 	}
 	if err := q.remove(ctx, m); err != nil {
-		return seen("the second delete: %v", err)
+		return contradicted("the second delete: %v", err)
 	}
 	failed, err := q.removeBatch(ctx, m)
 	if err == nil && len(failed) > 0 {
-		return seen("the third delete, in a batch: %s %s",
+		return contradicted("the third delete, in a batch: %s %s",
 			aws.ToString(failed[0].Code), aws.ToString(failed[0].Message))
 	}
 	return err
@@ -210,7 +214,7 @@ func hiddenAfterDelete(ctx context.Context, w *world) error {
 	if err := q.remove(ctx, m); err != nil {
 		return err
 	}
-	return over("hiding a deleted message", q.hide(ctx, m, 10))
+	return wantExpired("hiding a deleted message", q.hide(ctx, m, 10))
 }
 
 // hiddenAfterExpiry: a visibility change between the timeout and the redelivery is either made or refused as expired.
@@ -222,7 +226,7 @@ func hiddenAfterExpiry(ctx context.Context, w *world) error {
 	if err := pause(ctx, 3*time.Second); err != nil {
 		return err
 	}
-	return overOrDone("hiding a message whose visibility has ended", q.hide(ctx, m, 10))
+	return wantDoneOrExpired("hiding a message whose visibility has ended", q.hide(ctx, m, 10))
 }
 
 // deletedAfterExpiry: on a standard queue, a delete between the visibility timeout and the redelivery either works or
@@ -236,9 +240,9 @@ func deletedAfterExpiry(ctx context.Context, w *world) error {
 		return err
 	}
 	if err := q.remove(ctx, m); err != nil {
-		return overOrDone("deleting a message whose visibility has ended", err)
+		return wantDoneOrExpired("deleting a message whose visibility has ended", err)
 	}
-	return q.none(ctx, "after it was deleted", 3)
+	return q.expectNone(ctx, "after it was deleted", 3)
 }
 
 // staleHandle: after a redelivery, calls with the old handle are either accepted or refused as expired.
@@ -247,17 +251,17 @@ func staleHandle(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	newer, err := q.one(ctx, 30)
+	newer, err := q.receiveOne(ctx, 30)
 	if err != nil {
 		return err
 	}
-	if err := overOrDone("hiding with an older handle", q.hide(ctx, older, 20)); err != nil {
+	if err := wantDoneOrExpired("hiding with an older handle", q.hide(ctx, older, 20)); err != nil {
 		return err
 	}
-	if err := overOrDone("deleting with an older handle", q.remove(ctx, older)); err != nil {
+	if err := wantDoneOrExpired("deleting with an older handle", q.remove(ctx, older)); err != nil {
 		return err
 	}
-	return overOrDone("deleting with the newest handle after that", q.remove(ctx, newer))
+	return wantDoneOrExpired("deleting with the newest handle after that", q.remove(ctx, newer))
 }
 
 // handleIsOver copies the rule in adapters/sqs/errors.go for an expired receipt handle. InvalidParameterValue also

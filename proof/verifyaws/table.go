@@ -130,10 +130,11 @@ func (w *world) get(ctx context.Context, id string) (item, error) {
 	return out.Item, nil
 }
 
-// lost checks that a conditional write was refused by its condition, and returns the item that came with the refusal.
-func lost(what string, err error) (item, error) {
+// wantConditionFailed checks that a conditional write was refused by its condition.
+// It returns the item that came with the refusal.
+func wantConditionFailed(what string, err error) (item, error) {
 	if err == nil {
-		return nil, seen("%s was accepted", what)
+		return nil, contradicted("%s was accepted", what)
 	}
 	failed, ok := errors.AsType[*types.ConditionalCheckFailedException](err)
 	if !ok {
@@ -162,16 +163,16 @@ func tableAsCreated(ctx context.Context, w *world) error {
 	t := out.Table
 	switch {
 	case t.BillingModeSummary == nil || t.BillingModeSummary.BillingMode != types.BillingModePayPerRequest:
-		return seen("the table's billing is %+v, not on demand", t.BillingModeSummary)
+		return contradicted("the table's billing is %+v, not on demand", t.BillingModeSummary)
 	case len(t.KeySchema) != 1 || aws.ToString(t.KeySchema[0].AttributeName) != "id" ||
 		len(t.AttributeDefinitions) != 3:
-		return seen("the table's key is %+v", t.KeySchema)
+		return contradicted("the table's key is %+v", t.KeySchema)
 	case len(t.GlobalSecondaryIndexes) != 1:
-		return seen("the table has %d indexes, not 1", len(t.GlobalSecondaryIndexes))
+		return contradicted("the table has %d indexes, not 1", len(t.GlobalSecondaryIndexes))
 	}
 	x := t.GlobalSecondaryIndexes[0]
 	if len(x.KeySchema) != 2 || x.Projection == nil || x.Projection.ProjectionType != types.ProjectionTypeKeysOnly {
-		return seen("the index is %+v with projection %+v", x.KeySchema, x.Projection)
+		return contradicted("the index is %+v with projection %+v", x.KeySchema, x.Projection)
 	}
 	return nil
 }
@@ -182,17 +183,17 @@ func createTwice(ctx context.Context, w *world) error {
 	if _, ok := errors.AsType[*types.ResourceInUseException](err); ok {
 		return nil
 	}
-	return refused("a table of a name that is taken", err, "ResourceInUseException")
+	return wantRefusal("a table of a name that is taken", err, "ResourceInUseException")
 }
 
 // missingTable: calls on a table that does not exist fail with a typed error.
 func missingTable(ctx context.Context, w *world) error {
-	name := w.next()
+	name := w.newName()
 	_, described := w.dynamo.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &name})
 	_, put := w.dynamo.PutItem(ctx, &dynamodb.PutItemInput{TableName: &name, Item: item{"id": text("x")}})
 	for what, err := range map[string]error{"DescribeTable": described, "PutItem": put} {
 		if _, ok := errors.AsType[*types.ResourceNotFoundException](err); !ok {
-			return refused(what+" on a missing table", err, "ResourceNotFoundException")
+			return wantRefusal(what+" on a missing table", err, "ResourceNotFoundException")
 		}
 	}
 	return nil
@@ -205,7 +206,7 @@ func ttlIsTold(ctx context.Context, w *world) error {
 		return err
 	}
 	if d := before.TimeToLiveDescription; d != nil && d.TimeToLiveStatus != types.TimeToLiveStatusDisabled {
-		return seen("the TTL of a new table is %q", d.TimeToLiveStatus)
+		return contradicted("the TTL of a new table is %q", d.TimeToLiveStatus)
 	}
 	_, err = w.dynamo.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{
 		TableName: &w.table.name,
@@ -223,14 +224,14 @@ func ttlIsTold(ctx context.Context, w *world) error {
 	d := after.TimeToLiveDescription
 	if d == nil || aws.ToString(d.AttributeName) != "expires_at" ||
 		(d.TimeToLiveStatus != types.TimeToLiveStatusEnabling && d.TimeToLiveStatus != types.TimeToLiveStatusEnabled) {
-		return seen("after it was switched on the description is %+v", d)
+		return contradicted("after it was switched on the description is %+v", d)
 	}
 	return nil
 }
 
 // expiredIsThere: an item whose time is over can be read and replaced until a background process deletes it.
 func expiredIsThere(ctx context.Context, w *world) error {
-	id := w.next()
+	id := w.newName()
 	it := item{"id": text(id), "expires_at": number(strconv.FormatInt(time.Now().Add(-time.Hour).Unix(), 10))}
 	if err := w.put(ctx, it); err != nil {
 		return err
@@ -240,12 +241,12 @@ func expiredIsThere(ctx context.Context, w *world) error {
 		return err
 	}
 	if len(got) == 0 {
-		return seen("an item that expired an hour ago is not there right after it was written")
+		return contradicted("an item that expired an hour ago is not there right after it was written")
 	}
 	now := number(strconv.FormatInt(time.Now().Unix(), 10))
 	if err := w.putIf(ctx, it, "expires_at <= :t", item{":t": now}); err != nil {
-		_, e := lost("", err)
-		return errors.Join(e, seen("the condition of a write did not see the expired item"))
+		_, e := wantConditionFailed("", err)
+		return errors.Join(e, contradicted("the condition of a write did not see the expired item"))
 	}
 	return nil
 }

@@ -23,6 +23,9 @@ import (
 )
 
 // world holds a run's clients and the names of everything it created. It is safe for concurrent use.
+//
+// Every name begins with prefix, and is noted before the call that creates it. So the clean-up misses nothing, even if
+// an answer is lost, and touches nothing of anybody else.
 type world struct {
 	sqs    *sqs.Client
 	dynamo *dynamodb.Client
@@ -32,7 +35,7 @@ type world struct {
 	serial atomic.Int64
 
 	mu     sync.Mutex
-	queues []string // names, written down before they are created: an answer may be lost
+	queues []string
 	tables []string
 }
 
@@ -49,8 +52,8 @@ const (
 	tagValue = "claimonce-verifyaws"
 )
 
-// next is a name that no other check of the run has.
-func (w *world) next() string { return fmt.Sprintf("%s%d", w.prefix, w.serial.Add(1)) }
+// newName returns a name that no other check of the run has.
+func (w *world) newName() string { return fmt.Sprintf("%s%d", w.prefix, w.serial.Add(1)) }
 
 func (w *world) noteQueue(name string) {
 	w.mu.Lock()
@@ -64,7 +67,7 @@ func (w *world) noteTable(name string) {
 	w.tables = append(w.tables, name)
 }
 
-// created gives names of all that may exist.
+// created returns the names of all queues and tables that may exist.
 func (w *world) created() (queues, tables []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,12 +99,12 @@ func within(ctx context.Context, limit time.Duration, look func() error) error {
 // cleanUp deletes every resource that may have been created. Its error names those that remain.
 func (w *world) cleanUp(ctx context.Context) error {
 	queues, tables := w.created()
-	return errors.Join(eachGone("queue", queues, func(name string) error { return w.deleteQueue(ctx, name) }),
-		eachGone("table", tables, func(name string) error { return w.deleteTable(ctx, name) }))
+	return errors.Join(removeAll("queue", queues, func(name string) error { return w.deleteQueue(ctx, name) }),
+		removeAll("table", tables, func(name string) error { return w.deleteTable(ctx, name) }))
 }
 
-// eachGone removes the named resources. It reports all that remain but only one cause, which they usually share.
-func eachGone(what string, names []string, remove func(string) error) error {
+// removeAll removes the named resources. It reports all that remain but only one cause, which they usually share.
+func removeAll(what string, names []string, remove func(string) error) error {
 	var left []string
 	var first error
 	for _, name := range names {
@@ -150,10 +153,10 @@ func codeOf(err error) string {
 	return strings.TrimPrefix(strings.TrimPrefix(api.ErrorCode(), "com.amazonaws.sqs#"), "AWS.SimpleQueueService.")
 }
 
-// refused checks that a call failed with one of the codes.
-func refused(what string, err error, codes ...string) error {
+// wantRefusal checks that a call failed with one of the codes.
+func wantRefusal(what string, err error, codes ...string) error {
 	if err == nil {
-		return seen("%s was accepted, instead of %s", what, strings.Join(codes, " or "))
+		return contradicted("%s was accepted, instead of %s", what, strings.Join(codes, " or "))
 	}
 	got := codeOf(err)
 	switch {
@@ -162,17 +165,17 @@ func refused(what string, err error, codes ...string) error {
 	case got == "":
 		return err
 	}
-	return seen("%s was refused with %s, instead of %s", what, got, strings.Join(codes, " or "))
+	return contradicted("%s was refused with %s, instead of %s", what, got, strings.Join(codes, " or "))
 }
 
-// loser loses the first answer: the call is made, and the connection is gone before it is answered.
-type loser struct {
+// answerDropper drops the first answer: the call is made, and the connection is gone before it is answered.
+type answerDropper struct {
 	base aws.HTTPClient
 	once sync.Once
 }
 
 // Do implements [aws.HTTPClient].
-func (l *loser) Do(r *http.Request) (*http.Response, error) {
+func (l *answerDropper) Do(r *http.Request) (*http.Response, error) {
 	resp, err := l.base.Do(r)
 	l.once.Do(func() {
 		if err == nil {
@@ -222,7 +225,7 @@ func (c *recorder) headers() []http.Header {
 	return c.got
 }
 
-// through is the world's DynamoDB client with another HTTP client around its own.
-func (w *world) through(wrap func(base aws.HTTPClient) aws.HTTPClient) *dynamodb.Client {
+// withHTTPClient returns the world's DynamoDB client with another HTTP client around its own.
+func (w *world) withHTTPClient(wrap func(base aws.HTTPClient) aws.HTTPClient) *dynamodb.Client {
 	return dynamodb.New(w.dynamo.Options(), func(o *dynamodb.Options) { o.HTTPClient = wrap(o.HTTPClient) })
 }

@@ -30,7 +30,7 @@ func (m *model) reconcile(s state, taking event) {
 		return
 	}
 	rec = m.entries[s.record]
-	m.tell(did, m.unanswered(s))
+	m.emit(did, m.unanswered(s))
 	if strings.HasSuffix(rec.TakenBy, asker) { // Otherwise it has only listed the record.
 		m.answer(s, taking.version, asked)
 	}
@@ -49,7 +49,7 @@ func (m *model) answer(s state, version uint8, asked step) {
 	did, next := m.try(s, event{verb: foundAll, version: version})
 	if did.outcome == outcome.Applied && !whole {
 		did.breaks = NoCodeSkipped
-		m.tell(did, next)
+		m.emit(did, next)
 	}
 	if m.finds(s, v, asked) {
 		answer(found)
@@ -63,12 +63,12 @@ func (m *model) answer(s state, version uint8, asked step) {
 // unanswered is the state after a reconciler that has taken the record has died.
 func (m *model) unanswered(s state) state {
 	rec := m.entries[s.record]
-	if rec.left == 0 {
+	if rec.withoutReconciler == 0 {
 		left := rec.Clone()
 		left.TakenBy = strings.Replace(left.TakenBy, asker, nobody, 1)
-		rec.left = m.number(left)
+		rec.withoutReconciler = m.number(left)
 	}
-	s.record = rec.left
+	s.record = rec.withoutReconciler
 	return s
 }
 
@@ -118,7 +118,7 @@ func (m *model) operate(s state) {
 // ifApplied makes a move, unless the rules refuse it.
 func (m *model) ifApplied(s state, e event) {
 	if did, next := m.try(s, e); did.outcome == outcome.Applied {
-		m.tell(did, next)
+		m.emit(did, next)
 	}
 }
 
@@ -142,5 +142,5 @@ func (m *model) forget(s state) {
 		}
 	}
 	next.accounts = [effectCount]account{} // The next request is another operation.
-	m.tell(did, next)
+	m.emit(did, next)
 }

@@ -150,7 +150,8 @@ func reconcilerEvent(e event, v Version, rec *store.Record) rules.Event {
 	case foundAll:
 		answer.To = store.StateCompleted
 	case found:
-		answer.Happened, answer.ID = true, "x"
+		answer.Happened = true
+		answer.ID = "x"
 	case voidedAndFailed:
 		answer.To = store.StateFailed
 	case runWithKey:
@@ -166,7 +167,8 @@ func personEvent(v verb) rules.Event {
 	case personCompleted:
 		answer.To = store.StateCompleted
 	case personHappened:
-		answer.Happened, answer.ID = true, "x"
+		answer.Happened = true
+		answer.ID = "x"
 	case personFailed:
 		answer.To = store.StateFailed
 	case allowRetry:

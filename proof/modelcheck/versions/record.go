@@ -40,6 +40,7 @@ type recordID uint32
 type keyID uint8
 
 // A catalogue numbers whole records, and remembers the rules' decisions about them.
+// Records that differ only in what number clears share one entry. An entry's record never changes.
 type catalogue struct {
 	ids     map[string]recordID
 	entries []*entry
@@ -53,9 +54,9 @@ type entry struct {
 	decisions []decision
 
 	// These records follow from this one. Each is 0 until it is needed.
-	whileOn, hoursOn, dayOn recordID
-	orphan                  recordID // its owner is gone
-	left                    recordID // its reconciler has died
+	afterWhile, afterHours, afterDay recordID
+	withoutOwner                     recordID // its owner is gone
+	withoutReconciler                recordID // its reconciler has died
 }
 
 // A decision is what an event does to a record.
@@ -77,7 +78,8 @@ func newCatalogue() *catalogue {
 func (c *catalogue) number(rec store.Record) recordID {
 	rec = rec.Clone()
 	rec.Result = nil
-	rec.Fence, rec.Questions = 0, 0
+	rec.Fence = 0
+	rec.Questions = 0
 	rec.EndedAt = time.Time{}
 	rec.ReplyEpoch = 0             // It also lifts the age check, but no claim of this model has an age.
 	rec.OwnerWroteAt = time.Time{} // It says when to ask, and here no request is ever in flight.
@@ -124,23 +126,24 @@ func (c *catalogue) key(text string) keyID {
 // ownerless returns the record without what only its owner's reports read.
 func (c *catalogue) ownerless(id recordID) recordID {
 	e := c.entries[id]
-	if e.orphan == 0 && e.State != store.StateAbsent {
+	if e.withoutOwner == 0 && e.State != store.StateAbsent {
 		rec := e.Record
-		rec.Owner, rec.ClaimedAt = nobody, time.Time{}
-		e.orphan = c.number(rec)
+		rec.Owner = nobody
+		rec.ClaimedAt = time.Time{}
+		e.withoutOwner = c.number(rec)
 	}
-	return e.orphan
+	return e.withoutOwner
 }
 
 // later returns the record after a while, some hours or a day.
 func (c *catalogue) later(id recordID, span time.Duration) recordID {
 	e := c.entries[id]
-	known := &e.whileOn
+	known := &e.afterWhile
 	switch span { //nolint:exhaustive // A Duration is no enumeration.
 	case someHours:
-		known = &e.hoursOn
+		known = &e.afterHours
 	case aDay:
-		known = &e.dayOn
+		known = &e.afterDay
 	}
 	if *known == 0 {
 		*known = c.number(aged(e.Clone(), span))

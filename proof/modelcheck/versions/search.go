@@ -108,13 +108,14 @@ type move struct {
 	breaks  Promise
 }
 
+// A model generates the moves of one world. It passes each move, with the state that follows, to emit.
 type model struct {
 	World
 	*catalogue
 
 	step  Step
 	alike []uint8 // see alikeInReports
-	tell  func(move, state)
+	emit  func(move, state)
 }
 
 // A Result is what a search has found.
@@ -133,7 +134,7 @@ func Search(w World, step Step, promises ...Promise) Result {
 	seen := map[state]struct{}{{}: {}}
 	var r Result
 	var at int
-	m.tell = func(did move, next state) {
+	m.emit = func(did move, next state) {
 		if r.Broken != 0 {
 			return
 		}
@@ -207,10 +208,10 @@ func (m *model) moves(s state) {
 	}
 	m.apply(s, event{verb: list})
 	m.operate(s)
-	m.tell(move{does: "a while passes"}, m.after(s, aWhile))
-	m.tell(move{does: "a day passes"}, m.after(s, aDay))
+	m.emit(move{does: "a while passes"}, m.after(s, aWhile))
+	m.emit(move{does: "a day passes"}, m.after(s, aDay))
 	if m.Slow {
-		m.tell(move{does: "some hours pass"}, m.after(s, someHours))
+		m.emit(move{does: "some hours pass"}, m.after(s, someHours))
 	}
 }
 
@@ -231,10 +232,9 @@ func (m *model) try(s state, e event) (move, state) {
 		return did, s
 	}
 	rec := m.entries[d.next]
-	ended := rec.State == store.StateCompleted || rec.State == store.StateFailed
 	open := rec.State != store.StateRetryable || rec.NeedsAttention != 0 || rec.HalfDone() || s.hasProtectedEffect()
 	switch {
-	case !ended && open && !rec.ExpiresAt.IsZero() && e.verb != dismiss && e.verb != forget:
+	case !rec.Finished() && open && !rec.ExpiresAt.IsZero() && e.verb != dismiss && e.verb != forget:
 		did.breaks = OpenWorkStays
 	case rec.State == store.StateFailed && s.hasProtectedEffect() && e.verb != personFailed:
 		did.breaks = FailedMeansNothing
@@ -242,7 +242,7 @@ func (m *model) try(s state, e event) (move, state) {
 	return did, s
 }
 
-func (m *model) apply(s state, e event) { m.tell(m.try(s, e)) }
+func (m *model) apply(s state, e event) { m.emit(m.try(s, e)) }
 
 func (s *state) hasProtectedEffect() bool {
 	return s.accounts[refunding].protected || s.accounts[booking].protected
@@ -254,7 +254,7 @@ func (m *model) story(path []node, broken Promise) string {
 	for i := len(path) - 1; i > 0; i = path[i].from {
 		from, to := path[path[i].from].state, path[i].state
 		line := ""
-		m.tell = func(did move, next state) {
+		m.emit = func(did move, next state) {
 			breaks := i == len(path)-1
 			if line == "" && (breaks && next == to && did.breaks == broken || !breaks && m.merged(next) == to) {
 				line = m.sentence(did)

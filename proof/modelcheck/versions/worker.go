@@ -44,7 +44,7 @@ func (m *model) deliver(s state, v uint8) {
 			m.reconcile(s, event{verb: take, version: v, invited: true})
 		}
 	}
-	m.tell(did, next)
+	m.emit(did, next)
 }
 
 // riskOf returns the accepted risk that version v would take by running now, or 0.
@@ -88,7 +88,7 @@ func (m *model) work(s state) {
 		m.apply(s, event{verb: renew, version: m.alike[w.version], ends: w.ends})
 	}
 	s.owner = worker{}
-	m.tell(move{does: "the worker dies"}, s)
+	m.emit(move{does: "the worker dies"}, s)
 }
 
 // run tries the moves of a handler between its requests.
@@ -98,18 +98,18 @@ func (m *model) run(s state) {
 	m.returns(s, plainError, notCommitted, permanent, unknown)
 	if m.Slow {
 		_, slow := m.try(m.after(s, aDay), event{verb: renew, version: m.alike[w.version], ends: w.ends})
-		m.tell(move{does: "a day passes, and heartbeats keep the lease"}, slow)
+		m.emit(move{does: "a day passes, and heartbeats keep the lease"}, slow)
 	}
 	next := handler.steps()[w.at]
 	switch mark := markOf(&rec.Record, next); {
 	case !handler.HasSteps() && w.at == 0:
 		s.owner.phase = sending
-		m.tell(move{does: "the handler comes to its request"}, s)
+		m.emit(move{does: "the handler comes to its request"}, s)
 	case next == noStep:
 		m.returns(s, success(&rec.Record, handler))
 	case mark.State == store.StepFinished:
 		s.owner.at++
-		m.tell(move{does: "the handler replays a step"}, s)
+		m.emit(move{does: "the handler replays a step"}, s)
 	case mark.State != store.StepDeclined:
 		m.begin(s)
 	}
@@ -135,8 +135,9 @@ func (m *model) begin(s state) {
 	w := s.owner
 	did, next := m.try(s, event{verb: begin, version: w.version, at: w.at, ends: w.ends})
 	if did.outcome == outcome.Applied {
-		next.owner.phase, next.owner.ends = sending, ends{}
-		m.tell(did, next)
+		next.owner.phase = sending
+		next.owner.ends = ends{}
+		m.emit(did, next)
 	}
 }
 
@@ -160,7 +161,7 @@ func (m *model) send(s state) {
 		m.returns(ended(s, store.StepNotBegun, 1), notCommitted, plainError)
 	}
 	if s.accounts[current.effect()].execute(requestOf(v, current, rec.keys[current])) {
-		m.tell(move{does: "the provider executes its request a second time", breaks: Once}, s)
+		m.emit(move{does: "the provider executes its request a second time", breaks: Once}, s)
 		return
 	}
 	m.returns(ended(s, store.StepOpen, epoch), plainError, unknown) // a timeout after the effect
@@ -168,13 +169,13 @@ func (m *model) send(s state) {
 	if current == noStep { // Such a handler cannot truthfully deny its effect afterwards.
 		m.returns(s, success(&rec.Record, v.Handler))
 		s.owner = worker{}
-		m.tell(move{does: "the worker dies"}, s)
+		m.emit(move{does: "the worker dies"}, s)
 		return
 	}
 	s = ended(s, store.StepFinished, epoch)
 	s.owner.phase = running
 	s.owner.at++
-	m.tell(move{does: "the step returns"}, s)
+	m.emit(move{does: "the step returns"}, s)
 }
 
 // returns ends the handler with each of the given reports, at once or late.
@@ -186,7 +187,7 @@ func (m *model) returns(s state, reports ...verb) {
 	}
 	if m.Late {
 		s.owner = late
-		m.tell(move{does: "the handler returns, and the worker stalls"}, s)
+		m.emit(move{does: "the handler returns, and the worker stalls"}, s)
 	}
 }
 
@@ -211,7 +212,7 @@ func (m *model) reportNow(s state, report verb) {
 		did.breaks = NoFalseDoubt
 	}
 	next.owner = worker{}
-	m.tell(did, next)
+	m.emit(did, next)
 	if report == plainError || report == notCommitted || report == permanent {
 		m.giveUp(s, report)
 	}
@@ -229,7 +230,7 @@ func (m *model) giveUp(s state, report verb) {
 		did.breaks = NoticeIsTrue
 	}
 	next.owner = worker{}
-	m.tell(did, next)
+	m.emit(did, next)
 }
 
 // mayMissUnprotected reports whether a record may rightly show no doubt after an effect that nothing has protected:

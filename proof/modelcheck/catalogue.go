@@ -1,6 +1,7 @@
 package modelcheck
 
 import (
+	"math"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
@@ -11,37 +12,40 @@ import (
 // A Step is [rules.Rules.Step], or a faulty variant that the search must catch.
 type Step func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision
 
-// A book numbers the shapes of records and caches Step's decisions about them. Step is pure, so one call per case is
-// enough. That makes millions of states cheap.
-type book struct {
+// A catalogue numbers the shapes of records and caches Step's decisions about them. Step is pure, so one call per case
+// is enough. That makes millions of states cheap.
+//
+// shapes, decisions, laters and strandings are indexed by a shape's number, and grow together. Number 0 is the absent
+// record. No entry changes once it is known.
+type catalogue struct {
 	step   Step
 	rules  rules.Rules
 	claim  rules.Claim // of every worker
 	events [progresses][verbs]rules.Event
 
-	ids     map[shape]uint16
-	shapes  []shape
-	answers [][progresses][]answer
-	laters  [][spans]uint16
-	fates   []uint8 // see stranded
+	ids        map[shape]uint16
+	shapes     []shape
+	decisions  [][progresses][]decision
+	laters     [][spans]uint16
+	strandings []stranding
 }
 
-// An answer is a decision about a shape.
-type answer struct {
+// A decision is what an event does to a shape.
+type decision struct {
 	known   bool
 	write   bool
 	newKeys bool // the write changes the keys of all steps
 	outcome outcome.Outcome
-	owner   party
+	owner   ownership
 	next    uint16
 	broken  Promise
 }
 
-// A party says who owns the record after a write.
-type party uint8
+// An ownership says who owns the record after a write.
+type ownership uint8
 
 const (
-	unchanged party = iota
+	unchanged ownership = iota
 	callers
 	nobodys
 )
@@ -54,66 +58,68 @@ type skew uint8
 const (
 	right  skew = iota
 	fast        // by the margin
-	broken      // by far more
+	farOff      // by far more
 	skews
 )
 
 func (s skew) ahead() time.Duration { return [skews]time.Duration{0, margin, 4 * tick}[s] }
 
-func newBook(step Step, r rules.Rules, claim rules.Claim) *book {
-	claim.Owner, claim.Fingerprint, claim.Source = mine, request, queue
-	b := &book{step: step, rules: r, claim: claim, ids: map[shape]uint16{}}
-	b.number(shape{}.plain())
+func newCatalogue(step Step, r rules.Rules, claim rules.Claim) *catalogue {
+	claim.Owner = mine
+	claim.Fingerprint = request
+	claim.Source = queue
+	b := &catalogue{step: step, rules: r, claim: claim, ids: map[shape]uint16{}}
+	b.number(shape{}.normalized())
 	return b
 }
 
 // absent is the id of the missing record.
 const absent = 0
 
-func (b *book) number(s shape) uint16 {
+func (b *catalogue) number(s shape) uint16 {
 	if b.rules.DownstreamMemory == 0 {
-		s.first = unset // no rule looks at it
-		s = s.plain()
+		s.firstAttempt = unset // no rule looks at it
+		s = s.normalized()
 	}
 	id, ok := b.ids[s]
 	if !ok {
-		if len(b.shapes) > 1<<16-1 {
+		if len(b.shapes) > math.MaxUint16 {
 			panic("modelcheck: too many shapes of records; bound what counts up")
 		}
 		id = uint16(len(b.shapes)) //nolint:gosec // see above
 		b.ids[s] = id
 		b.shapes = append(b.shapes, s)
-		b.answers = append(b.answers, [progresses][]answer{})
+		b.decisions = append(b.decisions, [progresses][]decision{})
 		b.laters = append(b.laters, [spans]uint16{})
-		b.fates = append(b.fates, 0)
+		b.strandings = append(b.strandings, unexamined)
 	}
 	return id
 }
 
-// ask returns Step's decision. owns says whether the caller owns the record.
-func (b *book) ask(id uint16, v verb, owns bool, s skew) answer {
-	return b.askAt(progress{}, id, v, owns, s)
+// decide returns Step's decision. owns says whether the caller owns the record.
+func (b *catalogue) decide(id uint16, v verb, owns bool, s skew) decision {
+	return b.decideAt(progress{}, id, v, owns, s)
 }
 
-// askAt is ask for a worker that has come so far with its steps.
-func (b *book) askAt(p progress, id uint16, v verb, owns bool, s skew) answer {
-	page := b.answers[id][p.code()]
+// decideAt is decide for a worker that has come so far with its steps.
+func (b *catalogue) decideAt(p progress, id uint16, v verb, owns bool, s skew) decision {
+	page := b.decisions[id][p.code()]
 	if page == nil {
-		page = make([]answer, int(verbs)*int(skews)*2)
-		b.answers[id][p.code()] = page
+		page = make([]decision, int(verbs)*int(skews)*2)
+		b.decisions[id][p.code()] = page
 	}
 	at := (int(v)*int(skews) + int(s)) * 2
 	if owns {
 		at++
 	}
 	if !page[at].known {
-		page[at] = b.decide(id, occasion{v, p, b.event(v, p), owns, s})
+		page[at] = b.evaluate(id, input{v, p, b.event(v, p), owns, s})
 	}
 	return page[at]
 }
 
-// An occasion is an event, and who causes it.
-type occasion struct {
+// An input is an event, with the facts about its caller that the promises need.
+type input struct {
 	verb     verb
 	progress progress
 	event    rules.Event
@@ -121,18 +127,19 @@ type occasion struct {
 	clock    skew
 }
 
-func (b *book) decide(id uint16, o occasion) answer {
+func (b *catalogue) evaluate(id uint16, o input) decision {
 	owner := theirs
 	if o.owns {
 		owner = mine
 	}
 	rec := b.shapes[id].record(owner)
 	d := b.step(b.rules, rec, o.event, now().Add(o.clock.ahead()))
-	a := answer{known: true, write: d.Write, outcome: d.Outcome, next: id, broken: b.brokenBy(rec, o, d)}
+	a := decision{known: true, write: d.Write, outcome: d.Outcome, next: id, broken: b.brokenBy(rec, o, d)}
 	if !d.Write {
 		return a
 	}
-	a.next, a.newKeys = b.number(shapeOf(*d.Next)), d.Next.KeyEpoch > rec.KeyEpoch
+	a.next = b.number(shapeOf(*d.Next))
+	a.newKeys = d.Next.KeyEpoch > rec.KeyEpoch
 	switch {
 	case d.Next.Owner == nobody:
 		a.owner = nobodys
@@ -154,7 +161,7 @@ const (
 
 func (s span) length() time.Duration { return [spans]time.Duration{tick, day, window}[s] }
 
-func (b *book) later(id uint16, s span) uint16 {
+func (b *catalogue) later(id uint16, s span) uint16 {
 	if id == absent {
 		return id
 	}
@@ -166,7 +173,7 @@ func (b *book) later(id uint16, s span) uint16 {
 }
 
 // mayAsk reports whether a reconciler with clock s may ask the provider about the record.
-func (b *book) mayAsk(id uint16, s skew) bool {
+func (b *catalogue) mayAsk(id uint16, s skew) bool {
 	return !now().Add(s.ahead()).Before(b.shapes[id].record(theirs).AskFrom(askAfter))
 }
 
@@ -189,10 +196,10 @@ const (
 	lastDecline      // the same
 	neverStarted
 	suspect
-	giveUp       // of a claim that expected no record
-	giveUpKnown  // of a claim that expected the record as it is
-	giveUpBefore // of a claim that expected the record as it was before
-	lastOfOwner
+	withdraw       // gives up an unanswered claim that expected no record
+	withdrawKnown  // the same, if it expected the record as it is
+	withdrawBefore // the same, if it expected the record as it was before
+	endOfOwnerVerbs
 	take
 	takeVoids
 	resolveCompleted
@@ -215,8 +222,8 @@ func (v verb) String() string {
 		"nothing", "claim", "renew", "begin", "begin (renamed)", "complete", "fail (Permanent)",
 		"release (plain error)", "release (plain error while stopping)",
 		"release (NotCommitted)", "release (GiveUp of a plain error)", "release (GiveUp of NotCommitted)",
-		"fail (GiveUp of Permanent)", "release (never started)", "suspect (Unknown)", "release (given up)",
-		"release (given up)", "release (given up)", "",
+		"fail (GiveUp of Permanent)", "release (never started)", "suspect (Unknown)", "release (claim withdrawn)",
+		"release (claim withdrawn)", "release (claim withdrawn)", "",
 		"take", "take (voids)", "resolve: completed", "resolve: the step happened",
 		"resolve: retryable", "resolve: failed",
 		"resolve after a void: retryable",
@@ -229,7 +236,7 @@ func (v verb) String() string {
 // byPeople says whether a person decides.
 func (v verb) byPeople() bool { return v >= operatorCompleted }
 
-func (b *book) event(v verb, p progress) rules.Event {
+func (b *catalogue) event(v verb, p progress) rules.Event {
 	all := &b.events[p.code()]
 	if all[claim] == nil {
 		*all = b.eventsAt(p)
@@ -238,7 +245,7 @@ func (b *book) event(v verb, p progress) rules.Event {
 }
 
 // eventsAt returns each verb's event. The caller always has the same token; the record decides whether it is the owner.
-func (b *book) eventsAt(p progress) [verbs]rules.Event {
+func (b *catalogue) eventsAt(p progress) [verbs]rules.Event {
 	c := b.claim
 	// Under SameKey, only a person answers. The model's reconciler does so too, with the same truthful answers.
 	keyed := b.rules.DownstreamMemory > 0
@@ -247,7 +254,7 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 	final := func(cause rules.Cause) rules.Release {
 		return rules.Release{Owner: mine, Cause: cause, Ends: ends, GivesUp: true}
 	}
-	givenUp := func(expected string) rules.Release {
+	withdrawn := func(expected string) rules.Release {
 		return rules.Release{Owner: mine, Cause: rules.CauseGivenUp, Claim: &c, Expected: expected}
 	}
 	resolve := func(to store.State, voided bool) rules.Resolve {
@@ -260,7 +267,8 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 		return rules.Override{Action: a, Operator: "ann", Resend: "ann", NewOwner: nobody}
 	}
 	happened := func(e rules.Resolve) rules.Resolve {
-		e.Happened, e.ID = true, text
+		e.Happened = true
+		e.ID = text
 		return e
 	}
 	return [verbs]rules.Event{
@@ -277,7 +285,7 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 		lastPlainError: final(rules.CausePlainError), lastNotCommitted: final(rules.CauseNotCommitted),
 		lastDecline: rules.Fail{Owner: mine, Ends: ends, Job: c.Job, GivesUp: true},
 		suspect:     rules.Suspect{Owner: mine, Ends: ends},
-		giveUp:      givenUp(""), giveUpKnown: givenUp(current), giveUpBefore: givenUp("r0"),
+		withdraw:    withdrawn(""), withdrawKnown: withdrawn(current), withdrawBefore: withdrawn("r0"),
 		take:             rules.Take{Token: mine, For: answering, Source: queue, Keyed: keyed},
 		takeVoids:        rules.Take{Token: mine, For: answering, Source: queue, Keyed: keyed, Voids: true},
 		resolveCompleted: resolve(store.StateCompleted, false), resolveRetryable: resolve(store.StateRetryable, false),
