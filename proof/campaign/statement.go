@@ -109,7 +109,7 @@ func (a accountant) findFaults(ctx context.Context, books Books, paid []psp.Rece
 
 func printDifferences(all []operator.Difference) {
 	for _, d := range all[:min(len(all), maxPrinted)] {
-		fmt.Fprintf(os.Stdout, "the statement differs: %s %s %s %v\n", d.Kind, nameOf(d.Key), d.Step, d.Lines)
+		fmt.Fprintf(os.Stdout, "the statement differs: %s %s %s %v\n", d.Kind, d.Key.ID, d.Step, d.Lines)
 	}
 }
 

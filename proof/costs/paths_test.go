@@ -357,9 +357,9 @@ func (r *rig) deliver(body string, age time.Duration) consumer.Event {
 	r.need(err)
 	messages, err := r.source.Receive(r.t.Context(), 1)
 	r.need(err)
-	events, err := r.consumer.Handle(r.t.Context(), messages)
+	batch, err := r.consumer.Handle(r.t.Context(), messages)
 	r.need(err)
-	return events[0]
+	return batch.Events[0]
 }
 
 func (r *rig) need(err error) {

@@ -4,7 +4,7 @@ package modelcheck_test
 
 import "github.com/claimonce/claimonce/proof/modelcheck"
 
-const ledgerTroubles = 2 // at a time
+const ledgerFaults = 2 // at a time
 
 // bounds are smaller than without the race detector, which makes a search twenty times slower and has nothing to find
 // in one goroutine. CI runs `make proof` too, which tries far more.
