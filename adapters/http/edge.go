@@ -19,19 +19,21 @@ type Config struct {
 	// Tenant names whoever may see the response: usually the authenticated account. Never return a value that the
 	// client can choose. If it returns "", the request gets 403. It is called concurrently.
 	Tenant func(*http.Request) string
-	// OneTenant says that all callers may see each other's responses. Two callers who send the same key and body then
-	// get the same receipt, and only one of them is served.
+	// OneTenant puts all keys into one scope. Set it only if all callers may see each other's responses, as the one
+	// sender of a webhook may. Two callers who send the same key and body get the same receipt, and only one is served.
 	OneTenant bool
-	// Ledger configures the records. Its Logger also gets panics and store errors.
+	// Ledger says how records are kept: set it for another window, a Sender, or a Source for a reconciler.
+	// Its Logger also gets panics and store errors.
 	// The claim, reading a stored response and sending messages may each take 10 s, or Lease if that is shorter.
 	Ledger dedupe.Config
-	// Webhook makes all routes take their keys from signed events, in place of the header Idempotency-Key.
+	// Webhook is for a sender that sends no Idempotency-Key header. All routes then take their keys from signed events.
 	Webhook *WebhookConfig
 
-	// Wait is how long a duplicate waits for a running request before it gets 409. It polls, and each poll costs a
-	// refused write. Default: no wait.
+	// Wait lets a duplicate wait for the running request's response, in place of getting 409. Set it if your clients
+	// don't retry a 409. Default: no wait. The duplicate polls, and each poll costs a refused write.
 	Wait time.Duration
-	// MaxBody is the largest request body, in bytes. The edge holds it in memory. Default 1 MiB.
+	// MaxBody limits the memory that one request can take, because the edge holds its whole body. Raise it for uploads.
+	// It is in bytes. Default 1 MiB. A larger body gets 413.
 	MaxBody int64
 	// ProblemBase links problems to your documentation: their type is this URL followed by their code.
 	// An example is "https://example.com/errors#". Default: the type is "about:blank".
@@ -41,7 +43,16 @@ type Config struct {
 	ProblemBody func(status int, code, detail string) any
 }
 
+const defaultMaxBody = 1 << 20
+
 // An Edge protects routes. It is safe for concurrent use and needs no closing.
+//
+// Invariants:
+//   - A request with a key runs its handler only under a claim. If the store is down, the handler does not run.
+//   - The whole body is read before the claim, so a slow or broken upload holds no key.
+//   - A client that hangs up does not cancel the handler.
+//   - A success or a final failure reaches the client only after it is recorded. [Edge.Once] lists the three kinds of
+//     response that begin sooner.
 type Edge struct {
 	cfg    Config
 	ledger *engine.Ledger
@@ -49,7 +60,7 @@ type Edge struct {
 
 // New builds an edge. It makes no calls, and its error names every wrong setting.
 func New(store store.Store, cfg Config) (*Edge, error) {
-	cfg.MaxBody = cmp.Or(cfg.MaxBody, 1<<20)
+	cfg.MaxBody = cmp.Or(cfg.MaxBody, defaultMaxBody)
 
 	var problems setting.Problems
 	problems.If((cfg.Tenant != nil) == cfg.OneTenant, "set either Tenant, to name the authenticated account, "+
@@ -58,8 +69,8 @@ func New(store store.Store, cfg Config) (*Edge, error) {
 	if cfg.Wait != 0 {
 		problems.Duration("Wait", cfg.Wait)
 	}
-	f := cfg.Ledger.Fingerprint
-	problems.If(cfg.Webhook != nil && cfg.Webhook.Compare == nil && (f.Select != "" || len(f.Volatile) > 0),
+	picksFields := cfg.Ledger.Fingerprint.Select != "" || len(cfg.Ledger.Fingerprint.Volatile) > 0
+	problems.If(cfg.Webhook != nil && cfg.Webhook.Compare == nil && picksFields,
 		"Fingerprint.Select and Volatile need Webhook.Compare, because a webhook's body is not compared by default")
 	ledger, err := dedupe.NewLedger(store, cfg.Ledger)
 	if err = errors.Join(append(problems, cfg.Webhook.problems(), err)...); err != nil {

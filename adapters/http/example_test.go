@@ -3,9 +3,11 @@ package edge_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"time"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
@@ -34,4 +36,87 @@ func ExampleJSON() {
 	// charging 4200
 	// 201 "ch_1" replayed: false
 	// 201 "ch_1" replayed: true
+}
+
+// A function reads a path value, and declines. The retry gets the same problem, and the function does not run again.
+func ExampleFail() {
+	e, err := edge.New(memory.New(), edge.Config{OneTenant: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	pay := func(ctx context.Context, _ *dedupe.Operation, _ int) (string, error) {
+		fmt.Println("checking card", edge.Request(ctx).PathValue("card"))
+		return "", edge.Fail(http.StatusPaymentRequired, "card_expired", "Try another card.")
+	}
+	mux := http.NewServeMux()
+	mux.Handle("POST /cards/{card}", edge.JSON(e, "pay", dedupe.AtMostOnce(), http.StatusCreated, pay))
+
+	for range 2 {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/cards/7", strings.NewReader("4200"))
+		r.Header.Set("Idempotency-Key", "order-17")
+		mux.ServeHTTP(w, r)
+		fmt.Println(w.Code, strings.Contains(w.Body.String(), "card_expired"))
+	}
+	// Output:
+	// checking card 7
+	// 402 true
+	// 402 true
+}
+
+// A plain handler charges in a step, and then fails. The retry skips the finished step.
+func ExampleOperation() {
+	e, err := edge.New(memory.New(), edge.Config{OneTenant: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	receiptsDown := true
+	pay := e.Once("pay", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, err := dedupe.Step(r.Context(), edge.Operation(r), "charge", func(context.Context, string) (string, error) {
+			fmt.Println("charging")
+			return "ch_1", nil
+		})
+		if err != nil || receiptsDown {
+			http.Error(w, "try again", http.StatusInternalServerError)
+			return
+		}
+		w.WriteHeader(http.StatusCreated)
+	}))
+
+	for range 2 {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/payments", nil)
+		r.Header.Set("Idempotency-Key", "order-17")
+		pay.ServeHTTP(w, r)
+		fmt.Println(w.Code)
+		receiptsDown = false
+	}
+	// Output:
+	// charging
+	// 500
+	// 201
+}
+
+// This sender puts its event's id into a header, which its signature must cover.
+func ExampleKeyFunc() {
+	eventID := func(r *http.Request, _ []byte) (string, error) { return r.Header.Get("Webhook-Id"), nil }
+	e, err := edge.New(memory.New(), edge.Config{OneTenant: true, Webhook: &edge.WebhookConfig{
+		Key:       edge.KeyFunc(eventID),
+		Verify:    func(*http.Request, []byte) error { return nil },                          // Check the signature.
+		CreatedAt: func(*http.Request, []byte) (time.Time, error) { return time.Now(), nil }, // Take the event's time.
+	}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ship := e.Once("ship", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Println("shipping for", r.Header.Get("Webhook-Id"))
+		w.WriteHeader(http.StatusNoContent)
+	}))
+
+	for _, id := range []string{"msg_1", "msg_1", "msg_2"} {
+		r := httptest.NewRequest(http.MethodPost, "/webhooks", nil)
+		r.Header.Set("Webhook-Id", id)
+		ship.ServeHTTP(httptest.NewRecorder(), r)
+	}
+	// Output:
+	// shipping for msg_1
+	// shipping for msg_2
 }

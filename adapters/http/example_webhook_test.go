@@ -6,9 +6,11 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log"
 	"net/http"
-	"os"
+	"net/http/httptest"
+	"strings"
 	"time"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
@@ -16,11 +18,10 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
+// A sender delivers one event twice, and somebody forges another. The handler runs once.
 func ExampleWebhookConfig() {
-	secret := []byte(os.Getenv("WEBHOOK_SECRET"))
-	if len(secret) == 0 {
-		log.Fatal("set WEBHOOK_SECRET")
-	}
+	// Read your secret from a secret store, and refuse to start if it is empty.
+	secret := []byte("only for this example")
 	verify := func(r *http.Request, body []byte) error { // Use your sender's SDK, if it has one.
 		mac := hmac.New(sha256.New, secret)
 		mac.Write(body)
@@ -29,8 +30,12 @@ func ExampleWebhookConfig() {
 		}
 		return nil
 	}
-	ship := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }
-	mux, store := http.NewServeMux(), memory.New()
+	ship := func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Println("shipping")
+		w.WriteHeader(http.StatusNoContent)
+	}
+	mux := http.NewServeMux()
+	store := memory.New()
 
 	createdAt := func(_ *http.Request, body []byte) (time.Time, error) {
 		var event struct {
@@ -47,4 +52,24 @@ func ExampleWebhookConfig() {
 		log.Fatal(err)
 	}
 	mux.Handle("POST /webhooks", e.Once("ship", dedupe.AtLeastOnce(), http.HandlerFunc(ship)))
+
+	deliverEvent(mux, "evt_1", secret)
+	deliverEvent(mux, "evt_1", secret)
+	deliverEvent(mux, "evt_2", []byte("a guess"))
+	// Output:
+	// shipping
+	// 204
+	// 204
+	// 401
+}
+
+// deliverEvent stands in for the sender.
+func deliverEvent(server http.Handler, id string, secret []byte) {
+	event := fmt.Sprintf(`{"id":%q,"created":%q}`, id, time.Now().Format(time.RFC3339))
+	mac := hmac.New(sha256.New, secret)
+	mac.Write([]byte(event))
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/webhooks", strings.NewReader(event))
+	r.Header.Set("Signature", hex.EncodeToString(mac.Sum(nil)))
+	server.ServeHTTP(w, r)
+	fmt.Println(w.Code)
 }

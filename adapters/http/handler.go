@@ -77,7 +77,8 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 	}()
 	h.ServeHTTP(&x.response, r)
 	m := x.response.meaning()
-	switch silent := x.response.status == 0 && !x.response.sent; {
+	silent := x.response.status == 0 && !x.response.sent
+	switch {
 	case ctx.Err() != nil && (x.response.status == 0 || m.Outcome != httpstatus.Done):
 		return dedupe.Result{}, context.Cause(ctx) // Many handlers take a lost lease for a hang-up, and answer a 4xx.
 	case silent:
@@ -92,13 +93,13 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 				"status", res.Status)
 			return res, dedupe.Unknown(statusError(res.Status))
 		}
-		return res, x.eventVerdict(ctx)
+		return res, x.eventError(ctx)
 	}
 	if x.respellsPath() {
 		x.logWarning(ctx, "a 301 to another spelling of the path has completed the operation; "+
 			"if a router sent it, nothing has run: wrap each handler in the edge, not the router")
 	}
-	return res, verdict(m.Outcome, statusError(res.Status))
+	return res, errorFor(m.Outcome, statusError(res.Status))
 }
 
 // unprotected reports whether only the handler's status says that it had no effect, where a repeat would do harm.
@@ -131,8 +132,8 @@ func Operation(r *http.Request) *dedupe.Operation {
 	return op
 }
 
-// verdict translates a response into the error that a queue's handler would return.
-func verdict(outcome httpstatus.Outcome, err error) error {
+// errorFor translates a response into the error that a queue's handler would return.
+func errorFor(outcome httpstatus.Outcome, err error) error {
 	switch outcome { //nolint:exhaustive // The others release the key.
 	case httpstatus.Done:
 		return nil
@@ -175,19 +176,21 @@ func JSON[T, R any](
 	if status/100 != 2 {
 		panic(fmt.Errorf("edge: the status of %q is %d; use a 2xx status", operation, status))
 	}
-	rt, decode, labelsOf := e.route(operation, recovery, status), jsonvalue.Decoder[T](), engine.LabelsOf[T]()
+	rt := e.route(operation, recovery, status)
+	decode := jsonvalue.Decoder[T]()
+	labelsOf := engine.LabelsOf[T]()
 	rt.prepare = func(ctx context.Context, x *exchange, body []byte) (engine.Request, engine.Handler, error) {
 		req, err := x.request(body)
 		if err != nil {
 			return req, nil, err
 		}
 		v, err := decode(body)
-		if err == nil && labelsOf != nil {
-			req.SetLabels(labelsOf(v))
-		}
 		if err != nil {
 			refuse, err := x.refuseBody(ctx, err)
 			return req, refuse, err
+		}
+		if labelsOf != nil {
+			req.SetLabels(labelsOf(v))
 		}
 		return req, func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
 			value, err := f(context.WithValue(ctx, requestKey{}, x.r), engine.As[dedupe.Operation](op), v)
@@ -199,7 +202,7 @@ func JSON[T, R any](
 			if e.cfg.Webhook != nil && res.Status >= http.StatusMultipleChoices {
 				return res, x.refuseEvent(ctx, res)
 			}
-			return res, denial(op, res.Status)
+			return res, checkDeniesNoStep(op, res.Status)
 		}, nil
 	}
 	return rt
@@ -218,9 +221,10 @@ func (x *exchange) failed(ctx context.Context, err error) (dedupe.Result, error)
 	return res, err
 }
 
-// denial keeps a result from being recorded if its status would deny a step that has, or may have, finished.
-func denial(op *engine.Operation, status int) error {
-	if status < 300 {
+// checkDeniesNoStep returns an error if a result's status says that nothing happened, although a step has or may have
+// finished. The error keeps that result from being recorded.
+func checkDeniesNoStep(op *engine.Operation, status int) error {
+	if status < http.StatusMultipleChoices {
 		return nil
 	}
 	outcome := httpstatus.Read(status, nil, nil).Outcome
@@ -230,18 +234,20 @@ func denial(op *engine.Operation, status int) error {
 	return dedupe.Permanent(statusError(status))
 }
 
-// refuseBody returns misfit if the key is unused. Otherwise the body may have fitted before a deployment, and a 400
-// would hide a payment. So the record answers first, and the returned handler only refuses a rerun.
-func (x *exchange) refuseBody(ctx context.Context, misfit error) (engine.Handler, error) {
+// refuseBody handles a body that does not fit the function's type. It returns decodeErr if the key is unused.
+//
+// If the key has a record, the body may have fitted before a deploy, and a 400 would hide a payment. So the record
+// answers first, and the returned handler only refuses a rerun.
+func (x *exchange) refuseBody(ctx context.Context, decodeErr error) (engine.Handler, error) {
 	if rec, err := x.ledger.Load(ctx, x.key); err == nil && rec.State == store.StateAbsent {
-		return nil, misfit
+		return nil, decodeErr
 	}
 	return func(ctx context.Context, _ *engine.Operation) (dedupe.Result, error) {
-		res := badBody(misfit).result(&x.cfg)
+		res := badBody(decodeErr).result(&x.cfg)
 		if x.cfg.Webhook != nil {
 			return res, x.refuseEvent(ctx, res)
 		}
-		return res, dedupe.Permanent(misfit)
+		return res, dedupe.Permanent(decodeErr)
 	}, nil
 }
 

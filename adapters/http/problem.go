@@ -63,7 +63,8 @@ func badBody(err error) *problem {
 
 // result encodes the problem as RFC 9457 says, or in the API's own format.
 func (p *problem) result(cfg *Config) dedupe.Result {
-	kind, headers := "about:blank", map[string]string{}
+	kind := "about:blank"
+	headers := map[string]string{}
 	if cfg.ProblemBase != "" {
 		kind = cfg.ProblemBase + p.code
 		headers["Link"] = "<" + kind + `>; rel="describedby"`
@@ -80,6 +81,7 @@ func (p *problem) result(cfg *Config) dedupe.Result {
 	if cfg.ProblemBody != nil && p.status >= http.StatusBadRequest {
 		res = engine.JSONResult(cfg.ProblemBody(p.status, p.code, p.detail))
 	}
-	res.Status, res.Headers = p.status, headers
+	res.Status = p.status
+	res.Headers = headers
 	return res
 }

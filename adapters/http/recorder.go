@@ -21,6 +21,11 @@ import (
 const maxHeld = 8 << 20
 
 // A recorder holds a handler's response back until the outcome is recorded.
+//
+// Invariants:
+//   - status is 0 until the handler writes one. From then on, status stays, and written is set.
+//   - Nothing reaches client before send. Only an event stream, a body over maxHeld and a hijack call it early.
+//   - A partial response is never stored.
 type recorder struct {
 	client  http.ResponseWriter
 	outer   http.Header // set by outer middleware
@@ -44,7 +49,8 @@ func (r *recorder) WriteHeader(status int) {
 		panic(fmt.Errorf("edge: invalid status %d", status))
 	}
 	if r.status == 0 && (status >= http.StatusOK || status == http.StatusSwitchingProtocols) {
-		r.status, r.written = status, r.Header().Clone()
+		r.status = status
+		r.written = r.Header().Clone()
 	}
 }
 
@@ -78,7 +84,8 @@ func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	}
 	conn, rw, err := http.NewResponseController(r.client).Hijack()
 	if err == nil {
-		r.sent, r.partial = true, true
+		r.sent = true
+		r.partial = true
 	}
 	return conn, rw, err
 }
@@ -180,7 +187,8 @@ func decodedFor(r *http.Request, res dedupe.Result) dedupe.Result {
 		return res
 	}
 	if body, err := io.ReadAll(io.LimitReader(zip, maxHeld+1)); err == nil && len(body) <= maxHeld {
-		res.Body, res.Headers = body, maps.Clone(res.Headers)
+		res.Body = body
+		res.Headers = maps.Clone(res.Headers)
 		delete(res.Headers, "Content-Encoding")
 	}
 	return res

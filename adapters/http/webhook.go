@@ -32,7 +32,8 @@ import (
 //
 // To drop an event, answer 2xx. A function behind [JSON] can also fail it for good, with [dedupe.Permanent].
 type WebhookConfig struct {
-	// Verify checks the sender's signature. It is required, and runs first for every request, even a GET.
+	// Verify keeps a forged request from using up an event's key. Check the sender's signature in it.
+	// It is required, and runs first for every request, even a GET.
 	// After an error the sender gets 401 signature_invalid, and nothing is read from the store or written to it.
 	Verify func(r *http.Request, body []byte) error
 	// Key says where the event's id is. It is required. Don't name the id of an object that has several events.
@@ -44,7 +45,8 @@ type WebhookConfig struct {
 	// Take a signed time that every redelivery shares, not the time of sending. If the sender gives no such time,
 	// return time.Now(). An event that is sent again after Ledger.Window then runs again.
 	CreatedAt func(r *http.Request, body []byte) (time.Time, error)
-	// Compare returns the data that a redelivery must share with the first delivery, or it gets 422.
+	// Compare catches a sender that reuses an id for another event. Return the data that a redelivery must share
+	// with the first delivery, or it gets 422.
 	// A []byte is compared as it is, and any other value as its JSON.
 	// Default: nothing is compared, because senders change counters and timestamps when they retry.
 	Compare func(r *http.Request, body []byte) (any, error)
@@ -108,7 +110,7 @@ func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 			"operation", x.operation, "err_type", fmt.Sprintf("%T", err))
 		return nil, final(http.StatusUnauthorized, "signature_invalid", "The request's signature is not valid.")
 	}
-	x.rewound(body)
+	x.rewound(body) // Config.Tenant may read the body too.
 	if p := x.readTenant(); p != nil {
 		return nil, p
 	}
@@ -161,8 +163,8 @@ func (x *exchange) webhookRequest(body []byte) (engine.Request, error) {
 	return req, err
 }
 
-// eventVerdict is [verdict] for a webhook. A stored response without a 2xx would turn every redelivery away.
-func (x *exchange) eventVerdict(ctx context.Context) error {
+// eventError is [errorFor] for a webhook. A stored response without a 2xx would turn every redelivery away.
+func (x *exchange) eventError(ctx context.Context) error {
 	status, outcome := x.response.status, x.response.meaning().Outcome
 	if status < http.StatusMultipleChoices {
 		return nil
@@ -176,7 +178,7 @@ func (x *exchange) eventVerdict(ctx context.Context) error {
 	if outcome == httpstatus.Declined {
 		outcome = httpstatus.Refused
 	}
-	return verdict(outcome, statusError(status))
+	return errorFor(outcome, statusError(status))
 }
 
 // refuseEvent treats a typed function's result as if a handler behind [Edge.Once] had written it.
@@ -185,5 +187,5 @@ func (x *exchange) refuseEvent(ctx context.Context, res dedupe.Result) error {
 		return context.Cause(ctx)
 	}
 	x.write(&x.response, res)
-	return x.eventVerdict(ctx)
+	return x.eventError(ctx)
 }

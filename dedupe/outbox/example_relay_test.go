@@ -39,5 +39,8 @@ func ExampleRelay() {
 	if err := relay.Pass(ctx); err != nil { // A service calls Run.
 		log.Fatal(err)
 	}
-	// Output: sent to payouts
+	fmt.Println("the pass found", relay.Backlogs()[key.Operation].Unsent, "record")
+	// Output:
+	// sent to payouts
+	// the pass found 1 record
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // A refund is requested twice, and its receipt is sent once.
-func Example() {
+func ExampleSend() {
 	sender := outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
 		fmt.Printf("to %s: %s\n", d.Messages[0].To, d.Messages[0].Body)
 		return nil
@@ -32,4 +32,32 @@ func Example() {
 		}
 	}
 	// Output: to receipts: refunded
+}
+
+// A producer sends its committed messages at once, without waiting for a relay. A second Flush finds nothing to send.
+func ExampleFlush() {
+	ctx := context.Background()
+	records := memory.New()
+	sender := outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
+		fmt.Println("sent to", d.Messages[0].To)
+		return nil
+	})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{Sender: sender})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	// This stands for postgres.SendTx and your COMMIT.
+	key := dedupe.Key{Operation: "request-payout", ID: "4711"}
+	swap := func(e store.Expect, next store.Record) (store.Record, error) { return records.Swap(ctx, key, e, next) }
+	if err := outbox.Stage(ctx, ledger, key, []dedupe.Outgoing{{To: "payouts"}}, swap); err != nil {
+		log.Fatal(err)
+	}
+
+	for range 2 {
+		if err := outbox.Flush(ctx, ledger, key); err != nil {
+			log.Println("the relay will send it:", err)
+		}
+	}
+	// Output: sent to payouts
 }

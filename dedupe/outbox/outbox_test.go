@@ -335,7 +335,7 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 	})
 }
 
-// A late owner is the only one who knows what it had to say: settled as completed meanwhile, its messages still go out.
+// Only the late owner knows its messages. They still go out if the operation was resolved as completed meanwhile.
 func TestLateOwnersMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

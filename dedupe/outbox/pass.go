@@ -43,8 +43,8 @@ type pass struct {
 
 	mu        sync.Mutex
 	overtaken bool                     // somebody else has sent one of the keys
-	wasted    map[string]time.Duration // in each destination's failed sends, since its last success
-	failed    int                      // keys
+	wasted    map[string]time.Duration // the time spent in each destination's failed sends, since its last success
+	failed    int                      // how many keys have failed
 	firstErr  error
 }
 
@@ -54,7 +54,8 @@ var errSkipped = errors.New("the destination fails too slowly for another try in
 func (r *Relay) sendAll(ctx context.Context, keys []dedupe.Key) error {
 	p := &pass{relay: r, began: time.Now(), wasted: map[string]time.Duration{}}
 	var workers sync.WaitGroup
-	slots, current := make(chan struct{}, relayWorkers), oldestFirst
+	slots := make(chan struct{}, relayWorkers)
+	current := oldestFirst
 	for i := range keys {
 		slots <- struct{}{}
 		if ctx.Err() != nil {
@@ -91,7 +92,7 @@ func (p *pass) order() order {
 
 func (p *pass) reorder(keys []dedupe.Key, o order) {
 	if o == leastTriedFirst {
-		p.relay.tries.rotate(keys)
+		p.relay.tries.sortLeastTriedFirst(keys)
 	} else {
 		shuffle(keys)
 	}
@@ -123,12 +124,13 @@ func (p *pass) sendKey(ctx context.Context, key dedupe.Key, skips bool) (overtak
 	return p.relay.ledger.Relay(ctx, rec, p.courier(key, deadline, skips))
 }
 
+// courier returns the function that wraps each send of a key. It leaves out what is sent already or would stall.
 func (p *pass) courier(key dedupe.Key, deadline time.Time, skips bool) engine.Courier {
 	return func(ctx context.Context, o store.Outgoing, send func(context.Context) error) error {
 		if skips && p.hasStalled(o.To) {
 			return errSkipped // This is no try, so the key keeps its place in the next pass.
 		}
-		accepted := p.relay.tries.note(key)
+		accepted := p.relay.tries.begin(key)
 		if _, done := accepted.Load(o.ID); done {
 			return nil
 		}
@@ -140,7 +142,7 @@ func (p *pass) courier(key dedupe.Key, deadline time.Time, skips bool) engine.Co
 			accepted.Store(o.ID, true)
 		}
 		if skips { // Earlier sends don't count, so that each destination gets a round of the least tried keys.
-			p.account(o.To, time.Since(began), err)
+			p.noteSend(o.To, time.Since(began), err)
 		}
 		return err
 	}
@@ -152,8 +154,8 @@ func (p *pass) hasStalled(destination string) bool {
 	return p.wasted[destination] >= stalledAfter
 }
 
-// account notes how a send to the destination has ended.
-func (p *pass) account(destination string, took time.Duration, err error) {
+// noteSend notes how a send to the destination has ended.
+func (p *pass) noteSend(destination string, took time.Duration, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
@@ -182,9 +184,9 @@ func (t *tries) keepOnly(waiting map[dedupe.Key]time.Time) {
 	maps.DeleteFunc(t.last, func(key dedupe.Key, _ *try) bool { return waiting[key].IsZero() })
 }
 
-// rotate sorts the keys by their last try. Ties are random, so that a short-lived process does not get stuck on the
-// same keys as the one before.
-func (t *tries) rotate(keys []dedupe.Key) {
+// sortLeastTriedFirst sorts the keys by their last try. Ties are random, so that a short-lived process does not get
+// stuck on the same keys as the one before.
+func (t *tries) sortLeastTriedFirst(keys []dedupe.Key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	triedAt := func(key dedupe.Key) time.Time {
@@ -201,8 +203,8 @@ func shuffle(keys []dedupe.Key) {
 	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] }) //nolint:gosec // no secret
 }
 
-// note notes a try of the key, and returns the ids of its accepted messages.
-func (t *tries) note(key dedupe.Key) (accepted *sync.Map) {
+// begin notes a try of the key, and returns the ids of its accepted messages.
+func (t *tries) begin(key dedupe.Key) (accepted *sync.Map) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.last[key] == nil {

@@ -32,7 +32,8 @@ func Stage(
 		return err
 	}
 	now := l.Now()
-	seen, expect := store.Record{}, store.AbsentAt(l.Rules().AbsenceTime(now))
+	var seen store.Record // The first try assumes that the key is new.
+	expect := store.AbsentAt(l.Rules().AbsenceTime(now))
 	for {
 		seen.Key = key
 		d := l.Rules().Step(&seen, claim, now)
@@ -48,12 +49,14 @@ func Stage(
 		work := *d.Next
 		work.Fingerprint = ""
 		var res dedupe.Result
-		if res.Outgoing, err = l.Append(ctx, work, nil, messages...); err != nil {
+		res.Outgoing, err = l.Append(ctx, work, nil, messages...)
+		if err != nil {
 			return err
 		}
 		next := l.Rules().Step(d.Next, rules.Complete{Owner: claim.Owner, Result: &res}, now).Next
 		next.Revision = rand.Text()
-		if seen, err = swap(expect, *next); !errors.Is(err, store.ErrConflict) || seen.State == store.StateAbsent {
+		seen, err = swap(expect, *next)
+		if !errors.Is(err, store.ErrConflict) || seen.State == store.StateAbsent {
 			return err
 		}
 		if seen.Owner == claim.Owner { // The store repeated a call whose answer was lost.
@@ -66,6 +69,7 @@ func Stage(
 	}
 }
 
+// claimFor returns a claim whose fingerprint covers the messages, so that other messages under the key count as reuse.
 func claimFor(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (rules.Claim, error) {
 	if len(messages) == 0 {
 		return rules.Claim{}, errors.New("give at least one message")

@@ -23,6 +23,11 @@ import (
 // A Relay is safe for concurrent use, and any number of processes may run one. They share a backlog, but two may send
 // the same message, with the same id and idempotency key. Messages of different keys can overtake each other, even in
 // one group.
+//
+// Invariants:
+//   - A relay takes no lease, and runs no handler. It only sends stored messages, and marks them as sent.
+//   - It reads each record again before it sends, because the index may lag.
+//   - It touches only the records of its own operations.
 type Relay struct {
 	ledger     *engine.Ledger
 	operations []string
@@ -33,17 +38,16 @@ type Relay struct {
 // NewRelay builds a relay for the operations whose messages the ledger's Sender can send.
 // Name at least one, because other services with other brokers may share the table. Its error lists every problem.
 func NewRelay(l *dedupe.Ledger, operations ...string) (*Relay, error) {
-	_, lists := engine.LedgerOf(l).Store().(store.Lister)
+	ledger := engine.LedgerOf(l)
+	_, lists := ledger.Store().(store.Lister)
 	var problems setting.Problems
-	problems.If(!lists, "the store %T cannot list its records", engine.LedgerOf(l).Store())
-	problems.If(engine.LedgerOf(l).Config().Sender == nil, "the ledger has no Sender; set it in its Config")
+	problems.If(!lists, "the store %T cannot list its records", ledger.Store())
+	problems.If(ledger.Config().Sender == nil, "the ledger has no Sender; set it in its Config")
 	problems.If(len(operations) == 0, "no operation is given; name the operations whose messages to send")
 	if err := errors.Join(problems...); err != nil {
 		return nil, fmt.Errorf("outbox: the relay cannot be built: %w", err)
 	}
-	return &Relay{
-		ledger: engine.LedgerOf(l), operations: slices.Clone(operations), tries: tries{last: map[dedupe.Key]*try{}},
-	}, nil
+	return &Relay{ledger: ledger, operations: slices.Clone(operations), tries: tries{last: map[dedupe.Key]*try{}}}, nil
 }
 
 // Run makes a pass every 10 s until ctx ends. It reports failures to the ledger's logger.
@@ -79,8 +83,10 @@ func (r *Relay) Pass(ctx context.Context) error {
 
 // list returns the waiting keys, oldest first. After an error it returns those that it has found so far.
 func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, err error) {
-	since, due := map[dedupe.Key]time.Time{}, r.ledger.Now().Add(-r.ledger.Tuning().RelayEvery)
-	for q := (store.Query{Relay: true}); ; {
+	since := map[dedupe.Key]time.Time{}
+	due := r.ledger.Now().Add(-r.ledger.Tuning().RelayEvery) // Younger messages are left to their producer.
+	q := store.Query{Relay: true}
+	for {
 		var page store.Listing
 		page, err = r.ledger.List(ctx, q)
 		for _, rec := range page.Records {
@@ -88,9 +94,10 @@ func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, err error) {
 				since[rec.Key] = rec.AttentionAt
 			}
 		}
-		if q.Page = page.Next; q.Page == "" {
+		if page.Next == "" {
 			break
 		}
+		q.Page = page.Next
 	}
 	if err == nil {
 		r.tries.keepOnly(since)
@@ -101,7 +108,7 @@ func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, err error) {
 
 // A Backlog counts one operation's records with unsent messages, as the relay's last pass found them at its start.
 type Backlog struct {
-	Unsent      int
+	Unsent      int       // records, not messages
 	UnsentSince time.Time // since when the oldest has waited; zero if there is none
 	ListedAt    time.Time // when the relay last read all of its list; zero: not yet
 }

@@ -38,7 +38,8 @@ func newShop(t *testing.T) *shop {
 	s := &shop{Store: store, Lister: store, got: map[string][]time.Time{}}
 	s.ledger = newLedger(t, s, dedupe.AtLeastOnce(), dedupe.Config{Sender: outbox.SendFunc(s.send)})
 	var err error
-	if s.relay, err = outbox.NewRelay(s.ledger, "ship"); err != nil {
+	s.relay, err = outbox.NewRelay(s.ledger, "ship")
+	if err != nil {
 		t.Fatal(err)
 	}
 	return s

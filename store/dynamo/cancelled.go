@@ -69,7 +69,7 @@ func (e *CancelledError) advice() string {
 // Unwrap returns the SDK's error.
 func (e *CancelledError) Unwrap() error { return e.err }
 
-// Is matches the dedupe errors that correspond to the reason.
+// Is matches the errors of package store that correspond to the reason.
 func (e *CancelledError) Is(target error) bool {
 	others := e.Index >= 0
 	tooLarge := e.Code == reasonValidation && saysTooLarge(e.Message)
@@ -84,10 +84,11 @@ func (e *CancelledError) Is(target error) bool {
 	return false
 }
 
-// saysTooLarge detects DynamoDB's size error, in case it counts differently from item.go.
+// saysTooLarge detects DynamoDB's size error, in case it counts differently from itemSize.
 func saysTooLarge(message string) bool { return strings.Contains(message, "maximum allowed size") }
 
-// cancelled interprets a cancelled transaction. The record's reason decides if it is clear; otherwise the worst does.
+// cancelled interprets a cancelled transaction. The record's reason decides if it is clear; otherwise the most
+// permanent one does.
 func (s *Store) cancelled(
 	ctx context.Context, expect store.Expect, next *store.Record, err *types.TransactionCanceledException,
 ) (*store.Record, error) {
@@ -95,16 +96,17 @@ func (s *Store) cancelled(
 	if len(reasons) > 0 && aws.ToString(reasons[0].Code) == reasonCondition {
 		it := reasons[0].Item
 		if len(it) == 0 { // nothing is stored, or this server returns items only for single writes
-			var gerr error
-			if it, gerr = s.get(ctx, next.Key.StoreID()); gerr != nil {
-				return nil, gerr
+			var readErr error
+			if it, readErr = s.get(ctx, next.Key.StoreID()); readErr != nil {
+				return nil, readErr
 			}
 		}
 		return conflictWith(next, it)
 	}
-	i := worst(reasons)
+	i := mostPermanent(reasons)
 	if i < 0 {
-		return s.byRecord(ctx, expect, next, fmt.Errorf("nothing was written, the server does not say why: %w", err))
+		unexplained := fmt.Errorf("nothing was written, the server does not say why: %w", err)
+		return s.outcomeFromRecord(ctx, expect, next, unexplained)
 	}
 	c := &CancelledError{
 		Index: i - 1, Code: aws.ToString(reasons[i].Code),
@@ -113,34 +115,43 @@ func (s *Store) cancelled(
 	if c.Is(store.ErrRejected) {
 		// An earlier attempt may have succeeded, and its effect may be what refuses this retry. When another write is
 		// at fault, the response does not say whether the record's condition was checked.
-		return s.byRecord(ctx, expect, next, c)
+		return s.outcomeFromRecord(ctx, expect, next, c)
 	}
 	return nil, c
 }
 
-// worst returns the index of the most permanent reason, or -1 if there is none.
-func worst(reasons []types.CancellationReason) int {
+// mostPermanent returns the index of the reason that a retry is least likely to overcome, or -1 if there is none.
+func mostPermanent(reasons []types.CancellationReason) int {
 	at, most := -1, 0
 	for i, r := range reasons {
-		if n := lasting(aws.ToString(r.Code)); n > most {
+		if n := permanence(aws.ToString(r.Code)); n > most {
 			at, most = i, n
 		}
 	}
 	return at
 }
 
-func lasting(code string) int {
+// permanence ranks a reason. It is 0 for a write that is not at fault.
+func permanence(code string) int {
+	const (
+		none = iota
+		retrySoon
+		backOff
+		collectionFull
+		conditionUnmet
+		malformed
+	)
 	switch code {
 	case "", reasonNone:
-		return 0
+		return none
 	case reasonConflict:
-		return 1
+		return retrySoon
 	case reasonCollection:
-		return 3
+		return collectionFull
 	case reasonCondition:
-		return 4
+		return conditionUnmet
 	case reasonValidation:
-		return 5
+		return malformed
 	}
-	return 2 // throttled, or not known here: back off
+	return backOff // It was throttled, or the code is new.
 }

@@ -22,14 +22,14 @@ import (
 // The error wraps [store.ErrSetup] if the ledger's store lacks [Store.SwapWith]. DynamoDB judges the writes only
 // after the handler has returned: see [dedupe.Operation.OnRejected].
 func Together(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
-	return op.CompleteWith(func(records store.Store, sofar store.Transaction) (store.Transaction, error) {
+	return op.CompleteWith(func(records store.Store, soFar store.Transaction) (store.Transaction, error) {
 		t, err := transactorOf(records)
 		if err != nil {
 			return nil, err
 		}
-		earlier, ok := sofar.(transaction)
-		if !ok && sofar != nil {
-			return nil, fmt.Errorf("%w: the operation already has a transaction of type %T", store.ErrSetup, sofar)
+		earlier, ok := soFar.(transaction)
+		if !ok && soFar != nil {
+			return nil, fmt.Errorf("%w: the operation already has a transaction of type %T", store.ErrSetup, soFar)
 		}
 		return transaction{t, slices.Concat(earlier.writes, writes)}, nil
 	})
@@ -49,6 +49,7 @@ func transactorOf(records store.Store) (transactor, error) {
 	return nil, engine.Misconfigured(fmt.Sprintf("the store %T cannot commit DynamoDB writes", records))
 }
 
+// A transaction is a [store.Transaction]: the writes that wait for the operation's completion.
 type transaction struct {
 	store  transactor
 	writes []types.TransactWriteItem

@@ -42,7 +42,8 @@ func newEnv(t *testing.T, client *dynamodb.Client) env {
 		}
 	})
 	var err error
-	if e.store, err = newStore(t, client, e.table, dynamo.Config{}); err != nil {
+	e.store, err = newStore(t, client, e.table, dynamo.Config{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return e
@@ -56,7 +57,7 @@ func checks() map[string]func(*testing.T, env) {
 		"DDB05 foreign expiry":        checkForeignExpiry,
 		"KEY06 tenants":               checkTenants,
 		"key longer than an id":       checkLongKey,
-		"index of troubled records":   checkIndexed,
+		"index of the attention list": checkIndexed,
 		"set-up again, and a look":    checkSetupAgain,
 		"DDB15 result bytes":          checkResultBytes,
 		"DDB12 completion too large":  checkCompletionTooLarge,
@@ -236,13 +237,13 @@ func checkIndexed(t *testing.T, e env) {
 	}
 	e.put(t, store.AbsentAt(noon), rec)
 	if !listed() {
-		t.Errorf("a troubled record is not listed")
+		t.Errorf("a record that needs attention is not listed")
 	}
 	next := rec.Clone()
 	next.NeedsAttention, next.Revision = 0, "rev-next"
 	e.put(t, store.AtRevision(rec.Revision), next)
 	if listed() {
-		t.Errorf("a record without trouble is still listed")
+		t.Errorf("a record that needs none is still listed")
 	}
 }
 

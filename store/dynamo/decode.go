@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// decoder remembers its first error.
+// A decoder reads the attributes of one item. A missing attribute gives a zero value. The decoder keeps its first
+// error, so callers read all attributes and check once.
 type decoder struct {
 	item item
 	err  error
@@ -99,7 +100,7 @@ func (d *decoder) expiry() time.Time {
 
 // decode turns an item into a record. The schema is checked first, because nothing else in an item of a newer schema
 // can be interpreted.
-func decode(key store.Key, it item) (rec store.Record, err error) {
+func decode(key store.Key, it item) (store.Record, error) {
 	d := &decoder{item: it}
 	schema := int(d.number(attrSchema))
 	switch {
@@ -116,31 +117,58 @@ func decode(key store.Key, it item) (rec store.Record, err error) {
 	if stored != key {
 		d.fail(attrKey, "does not fit the item's id")
 	}
-	rec = store.Record{
-		Schema: schema, Key: key, Fingerprint: d.text(attrFingerprint), State: d.state(), Mode: d.mode(),
-		Transactional: d.flag(attrTransactional), Revision: d.text(attrRevision), Owner: d.text(attrOwner),
-		Fence: d.number(attrFence), Attempt: int(d.number(attrAttempt)),
-		Role: store.Role(d.text(attrRole)), Trace: d.text(attrTrace), Generation: int(d.number(attrGeneration)),
-		KeyEpoch: int(d.number(attrKeyEpoch)), ExhaustedBy: d.text(attrExhaustedBy),
-		RedirectedTo: d.text(attrRedirectedTo),
-		Handler:      store.HandlerKind(d.text(attrHandler)), Source: d.text(attrSource),
-		ReplyEpoch: int(d.number(attrReplyEpoch)), Marks: d.marks(), Labels: d.pairs(attrLabels),
-		Reason: d.text(attrReason), ImportedBy: d.text(attrImportedBy),
-		LockedUntil: d.millis(attrLockedUntil), OwnerWroteAt: d.millis(attrOwnerWroteAt),
-		TakenBy: d.text(attrTakenBy), TakenUntil: d.millis(attrTakenUntil), Questions: int(d.number(attrAsks)),
-		Outgoing: int(d.number(attrOutgoing)), DispatchedAt: d.millis(attrDispatchedAt),
-		Window:        time.Duration(d.number(attrWindow)) * time.Millisecond,
-		MayHaveEffect: d.flag(attrDoubtful), NeedsAttention: d.troubled(),
-		AttentionAt: d.millis(attrAttentionAt), FirstAttemptAt: d.millis(attrFirstAttempt),
-		RefusedSince: d.millis(attrRefusedSince), KeyExpiresAt: d.millis(attrKeyExpiresAt),
-		CreatedAt: d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), EndedAt: d.millis(attrEndedAt),
-		ExpiresAt: d.expiry(),
-	}
-	rec.Result = d.result()
+	rec := d.record(schema, key)
 	if d.err != nil {
 		return store.Record{}, d.err
 	}
 	return rec, nil
+}
+
+func (d *decoder) record(schema int, key store.Key) store.Record {
+	return store.Record{
+		Schema:         schema,
+		Key:            key,
+		Fingerprint:    d.text(attrFingerprint),
+		State:          d.state(),
+		Mode:           d.mode(),
+		Transactional:  d.flag(attrTransactional),
+		Revision:       d.text(attrRevision),
+		Owner:          d.text(attrOwner),
+		Fence:          d.number(attrFence),
+		Attempt:        int(d.number(attrAttempt)),
+		Role:           store.Role(d.text(attrRole)),
+		Trace:          d.text(attrTrace),
+		Generation:     int(d.number(attrGeneration)),
+		KeyEpoch:       int(d.number(attrKeyEpoch)),
+		ExhaustedBy:    d.text(attrExhaustedBy),
+		RedirectedTo:   d.text(attrRedirectedTo),
+		Handler:        store.HandlerKind(d.text(attrHandler)),
+		Source:         d.text(attrSource),
+		ReplyEpoch:     int(d.number(attrReplyEpoch)),
+		Marks:          d.marks(),
+		Labels:         d.pairs(attrLabels),
+		Reason:         d.text(attrReason),
+		ImportedBy:     d.text(attrImportedBy),
+		LockedUntil:    d.millis(attrLockedUntil),
+		OwnerWroteAt:   d.millis(attrOwnerWroteAt),
+		TakenBy:        d.text(attrTakenBy),
+		TakenUntil:     d.millis(attrTakenUntil),
+		Questions:      int(d.number(attrQuestions)),
+		Outgoing:       int(d.number(attrOutgoing)),
+		DispatchedAt:   d.millis(attrDispatchedAt),
+		Window:         time.Duration(d.number(attrWindow)) * time.Millisecond,
+		MayHaveEffect:  d.flag(attrMayHaveEffect),
+		NeedsAttention: d.attention(),
+		AttentionAt:    d.millis(attrAttentionAt),
+		FirstAttemptAt: d.millis(attrFirstAttempt),
+		RefusedSince:   d.millis(attrRefusedSince),
+		KeyExpiresAt:   d.millis(attrKeyExpiresAt),
+		CreatedAt:      d.millis(attrCreatedAt),
+		ClaimedAt:      d.millis(attrClaimedAt),
+		EndedAt:        d.millis(attrEndedAt),
+		ExpiresAt:      d.expiry(),
+		Result:         d.result(),
+	}
 }
 
 func (d *decoder) state() store.State {
@@ -163,12 +191,13 @@ func (d *decoder) mode() store.Mode {
 	return m
 }
 
-func (d *decoder) troubled() store.Attention {
-	n := d.number(attrTroubled)
-	if n != n&0xff {
-		d.fail(attrTroubled, "holds unknown bits")
+func (d *decoder) attention() store.Attention {
+	n := d.number(attrNeedsAttention)
+	const allBits = 0xff // of a store.Attention
+	if n != n&allBits {
+		d.fail(attrNeedsAttention, "holds unknown bits")
 	}
-	return store.Attention(n & 0xff)
+	return store.Attention(n & allBits)
 }
 
 func (d *decoder) marks() []store.Mark {
@@ -206,7 +235,8 @@ func decodeMark(it item) (mark store.Mark, ok bool) {
 	}
 	if id := d.text(markID); id != "" {
 		known = it[markState] == nil && it[markText] == nil // Otherwise it would say two things.
-		mark.State, mark.Text = store.StepFinished, id
+		mark.State = store.StepFinished
+		mark.Text = id
 	}
 	return mark, known && d.err == nil
 }

@@ -2,19 +2,52 @@ package dynamo_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
+// emulator returns a client of an empty DynamoDB in this process.
+func emulator() *dynamodb.Client {
+	return dynamodb.NewFromConfig(aws.Config{
+		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		HTTPClient: awstest.New().Client(), BaseEndpoint: aws.String("http://dynamodb.invalid"),
+	})
+}
+
+// emulatedTables makes the table of records, and the application's own table "books".
+func emulatedTables(ctx context.Context) (*dynamodb.Client, *dynamo.Store) {
+	client := emulator()
+	_, setupErr := dynamo.Setup(ctx, client, "claimonce")
+	_, booksErr := client.CreateTable(ctx, &dynamodb.CreateTableInput{
+		TableName:            aws.String("books"),
+		BillingMode:          types.BillingModePayPerRequest,
+		AttributeDefinitions: []types.AttributeDefinition{{AttributeName: aws.String("id"), AttributeType: "S"}},
+		KeySchema:            []types.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: "HASH"}},
+	})
+	records, err := dynamo.New(client, "claimonce", dynamo.Config{})
+	if err := errors.Join(setupErr, booksErr, err); err != nil {
+		log.Fatal(err)
+	}
+	return client, records
+}
+
 // This example creates a table on an in-process emulator and requests one refund twice.
 func Example() {
 	ctx := context.Background()
-	client := clientOf(awstest.New()) // On AWS, use dynamodb.NewFromConfig.
+	client := emulator() // On AWS, use dynamodb.NewFromConfig.
 	if _, err := dynamo.Setup(ctx, client, "claimonce"); err != nil {
 		log.Fatal(err)
 	}
@@ -43,4 +76,111 @@ func Example() {
 	// paying
 	// re_1 replayed: false
 	// re_1 replayed: true
+}
+
+// Table needs AWS, so this example is only compiled.
+func ExampleTable() {
+	records := dynamo.Table("claimonce")
+	if err := records.Check(context.Background()); err != nil { // A consumer does this by itself.
+		log.Fatal(err)
+	}
+}
+
+// Setup is safe to run at each deploy.
+func ExampleSetup() {
+	client := emulator()
+	for range 2 {
+		report, err := dynamo.Setup(context.Background(), client, "claimonce")
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println("created:", report.Created, "problems:", report.Problems)
+	}
+	// Output:
+	// created: true problems: []
+	// created: false problems: []
+}
+
+// A misspelled table is found at the start, and not by the first request.
+func ExampleStore_Check() {
+	ctx := context.Background()
+	client, _ := emulatedTables(ctx)
+	for _, table := range []string{"claimonce", "claim-once"} {
+		records, err := dynamo.New(client, table, dynamo.Config{})
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(table, "needs a person:", errors.Is(records.Check(ctx), store.ErrSetup))
+	}
+	// Output:
+	// claimonce needs a person: false
+	// claim-once needs a person: true
+}
+
+// A failover activates the new region. The client in the old region may then only read.
+func ExampleStore_Activate() {
+	ctx := context.Background()
+	client, oldRegion := emulatedTables(ctx)
+	client = dynamodb.New(client.Options(), func(o *dynamodb.Options) { o.Region = "eu-west-1" })
+	newRegion, err := dynamo.New(client, "claimonce", dynamo.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := newRegion.Activate(ctx); err != nil { // Stop the old region's workers first.
+		log.Fatal(err)
+	}
+	fmt.Println(oldRegion.ActiveRegion(ctx))
+	// Output: eu-west-1 <nil>
+}
+
+// A dry run counts the expired records of a table without TTL, page by page.
+func ExampleStore_Purge() {
+	ctx := context.Background()
+	_, records := emulatedTables(ctx)
+	purge := store.Purge{ExpiredBy: time.Now().Add(-time.Hour), DryRun: true} // The hour allows for wrong clocks.
+	expired := 0
+	for {
+		page, err := records.Purge(ctx, purge)
+		if err != nil {
+			log.Fatal(err)
+		}
+		expired += page.Deleted
+		if page.Next == "" {
+			break
+		}
+		purge.Page = page.Next
+	}
+	fmt.Println("expired:", expired)
+	// Output: expired: 0
+}
+
+// A job saves a payout and orders it in one transaction. Its second run changes nothing.
+func ExampleSendTx() {
+	ctx := context.Background()
+	_, records := emulatedTables(ctx)
+	sender := outbox.SendFunc(func(_ context.Context, d store.Dispatch) error { // On AWS, use sqs.NewSender.
+		fmt.Println("sent to", d.Messages[0].To)
+		return nil
+	})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{Sender: sender})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	save := []types.TransactWriteItem{{Put: &types.Put{
+		TableName: aws.String("books"),
+		Item:      map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "payout#4711"}},
+	}}}
+	key := dedupe.Key{Operation: "request-payout", ID: "4711"}
+	for range 2 {
+		err := dynamo.SendTx(ctx, ledger, save, key, dedupe.Outgoing{To: "payouts", Body: []byte(`{"cents":4200}`)})
+		if errors.Is(err, outbox.ErrDuplicate) {
+			fmt.Println("done before")
+		} else if err != nil {
+			log.Fatal(err)
+		}
+	}
+	// Output:
+	// sent to payouts
+	// done before
 }

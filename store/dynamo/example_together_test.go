@@ -2,6 +2,7 @@ package dynamo_test
 
 import (
 	"context"
+	"fmt"
 	"log"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -14,22 +15,31 @@ import (
 // This example books an amount in the application's own table. The entry, the balance and the completion form one
 // transaction, so a failed attempt leaves nothing behind and a retry is safe.
 func ExampleTogether() {
-	ledger, err := dedupe.NewLedger(dynamo.Table("claimonce"), dedupe.Config{Transactional: true})
+	ctx := context.Background()
+	_, records := emulatedTables(ctx) // On AWS, use dynamo.Table("claimonce").
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{Transactional: true})
 	if err != nil {
 		log.Fatal(err)
 	}
 	key := dedupe.Key{Operation: "book", ID: "entry-1"}
-	_, err = dedupe.Do(context.Background(), ledger, key, []byte("12.50"), dedupe.AtLeastOnce(),
-		func(_ context.Context, op *dedupe.Operation) (string, error) { return book(op, "acc-1", "12.50") })
-	if err != nil {
-		log.Fatal(err)
+	handler := func(_ context.Context, op *dedupe.Operation) (string, error) { return book(op, "acc-1", "12.50") }
+	for range 2 {
+		reply, err := dedupe.Do(ctx, ledger, key, []byte("12.50"), dedupe.AtLeastOnce(), handler)
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println("replayed:", reply.Replayed)
 	}
+	// Output:
+	// replayed: false
+	// replayed: true
 }
 
 // book only describes the writes. It returns the entry's id.
 func book(op *dedupe.Operation, account, amount string) (string, error) {
 	text := func(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
-	id, number := "entry#"+op.Key().StoreID(), &types.AttributeValueMemberN{Value: amount}
+	id := "entry#" + op.Key().StoreID()
+	number := &types.AttributeValueMemberN{Value: amount}
 	entry := types.TransactWriteItem{Put: &types.Put{
 		TableName: aws.String("books"),
 		Item:      map[string]types.AttributeValue{"id": text(id), "account": text(account), "amount": number},

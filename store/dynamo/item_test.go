@@ -61,20 +61,20 @@ func TestUnsetFieldsAreLeftOut(t *testing.T) {
 	}
 }
 
-func TestOnlyTroubledRecordsAreInTheIndex(t *testing.T) {
+func TestOnlyRecordsThatNeedAttentionAreInTheIndex(t *testing.T) {
 	t.Parallel()
 	rec := fullRecord()
 	if record := mustEncode(t, rec); record["attention_shard"] == nil {
-		t.Errorf("a troubled record has no attention_shard, so that it is not listed")
+		t.Errorf("a record that needs attention has no attention_shard, so that it is not listed")
 	}
 	rec.NeedsAttention = 0
 	if record := mustEncode(t, rec); record["attention_shard"] != nil || record["attention_at"] == nil {
-		t.Errorf("got attention_shard %v and attention_at %v, want only the latter for a record without trouble",
+		t.Errorf("got attention_shard %v and attention_at %v, want only the latter for a record that needs none",
 			record["attention_shard"], record["attention_at"])
 	}
 }
 
-func TestTroubledRecordsSpreadOverAllShards(t *testing.T) {
+func TestListedRecordsSpreadOverAllShards(t *testing.T) {
 	t.Parallel()
 	seen := map[uint32]int{}
 	for i := range 1600 {
@@ -151,7 +151,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 			},
 			"result.headers",
 		},
-		"trouble of another kind":  {"troubled", number("256"), "troubled"},
+		"unknown attention bits":   {"troubled", number("256"), "troubled"},
 		"fence beyond 64 bits":     {"fence", number("99999999999999999999"), "fence"},
 		"attempt with an exponent": {"attempt", number("1e400"), "attempt"},
 	} {

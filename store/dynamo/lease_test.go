@@ -139,11 +139,11 @@ func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 // contend runs the holder, which ignores that it is told to stop, and reports whether the contender took over.
 func contend(t *testing.T, holder, contender *dedupe.Ledger) (taken bool) {
 	t.Helper()
-	key, settled := keyOf(t), make(chan engine.Report, 1)
+	key, ended := keyOf(t), make(chan engine.Report, 1)
 	op := want(t, holder, key, `{}`, dedupe.OutcomeClaimed).Operation
 	var cause error
 	go func() {
-		settled <- ledgertest.Run(t.Context(), op,
+		ended <- ledgertest.Run(t.Context(), op,
 			func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
 				pass(30 * time.Second)
 				cause = context.Cause(ctx)
@@ -158,9 +158,9 @@ func contend(t *testing.T, holder, contender *dedupe.Ledger) (taken bool) {
 			run(t, engine.As[dedupe.Operation](a.Operation), store.Result{Body: []byte("contender")}, nil)
 		}
 	}
-	set := <-settled
+	set := <-ended
 	if taken != errors.Is(set.Err, dedupe.ErrLeaseLost) || taken != errors.Is(cause, dedupe.ErrLeaseLost) {
-		t.Errorf("the holder settled as %v, %v and was told %v; it lost its lease: %v",
+		t.Errorf("the holder ended as %v, %v and was told %v; it lost its lease: %v",
 			set.Outcome, set.Err, cause, taken)
 	}
 	if got := string(want(t, holder, key, `{}`, dedupe.OutcomeReplay).Record.Result.Body); got != winner {
@@ -245,9 +245,9 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 		cfg := ledgertest.Tuned(dedupe.Config{Lease: 10 * time.Second, Observe: told.observe},
 			engine.Tuning{RenewEvery: 2 * time.Second, OwnerMargin: 2 * time.Second})
 		l, other, key := newLedger(t, r.store, cfg), newLedger(t, r.again(t), cfg), keyOf(t)
-		op, settled := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, make(chan engine.Report, 1)
+		op, ended := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, make(chan engine.Report, 1)
 		go func() {
-			settled <- ledgertest.Run(t.Context(), op,
+			ended <- ledgertest.Run(t.Context(), op,
 				func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
 					runs++
 					pass(20 * time.Second)
@@ -261,8 +261,8 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 			}
 			want(t, other, key, `{}`, dedupe.OutcomeBusy)
 		}
-		if set := <-settled; set.State != store.StateCompleted || runs != 1 {
-			t.Errorf("settled as %v (%v, %v) after %d runs, want completed after one",
+		if set := <-ended; set.State != store.StateCompleted || runs != 1 {
+			t.Errorf("ended as %v (%v, %v) after %d runs, want completed after one",
 				set.State, set.Err, set.HandlerErr, runs)
 		}
 		failed := told.count(func(o dedupe.Observation) bool { return o.Event == "renew" && o.Err != nil })
@@ -351,7 +351,7 @@ func TestClockSkewIsNarrowedDownAndFollowsTheClock(t *testing.T) {
 		r := newRig(t)
 		off := -6 * time.Second
 		s := r.skewed(t, func() time.Duration { return off }, 0, false)
-		settle := func(want time.Duration) {
+		converge := func(want time.Duration) {
 			t.Helper()
 			for range 10 {
 				pass(1130 * time.Millisecond)
@@ -363,9 +363,9 @@ func TestClockSkewIsNarrowedDownAndFollowsTheClock(t *testing.T) {
 				t.Errorf("got %v after ten calls, want about %v", got, want)
 			}
 		}
-		settle(6 * time.Second)
+		converge(6 * time.Second)
 		off = 0
-		settle(0)
+		converge(0)
 	})
 }
 

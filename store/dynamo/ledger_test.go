@@ -96,7 +96,7 @@ func checkCompletionTooLarge(t *testing.T, e env) {
 				return store.Result{Status: 201, Body: []byte(noise(1, c.body))}, nil
 			})
 			if set.State != store.StateCompleted || set.Err != nil || runs != 1 {
-				t.Fatalf("settled as %v (%v) after %d runs, want completed after one", set.State, set.Err, runs)
+				t.Fatalf("ended as %v (%v) after %d runs, want completed after one", set.State, set.Err, runs)
 			}
 			a := want(t, l, key, `{}`, dedupe.OutcomeReplay)
 			res := a.Record.Result
@@ -132,7 +132,7 @@ func checkFreshProcess(t *testing.T, e env) {
 		return ledgertest.NewLedger(t, e.again(t), dedupe.AtMostOnce(), dedupe.Config{})
 	}
 	for name, c := range map[string]struct {
-		settle  func(*testing.T, *dedupe.Operation)
+		finish  func(*testing.T, *dedupe.Operation)
 		outcome dedupe.Outcome
 	}{
 		"completed": {func(t *testing.T, op *dedupe.Operation) {
@@ -155,7 +155,7 @@ func checkFreshProcess(t *testing.T, e env) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			key := keyOf(t)
-			c.settle(t, engine.As[dedupe.Operation](want(t, fresh(t), key, first, dedupe.OutcomeClaimed).Operation))
+			c.finish(t, engine.As[dedupe.Operation](want(t, fresh(t), key, first, dedupe.OutcomeClaimed).Operation))
 			before := e.load(t, key)
 			a := want(t, fresh(t), key, second, dedupe.OutcomeMismatch)
 			if a.Record.Result != nil || a.Record.Reason != "" || a.Record.Fingerprint != "" {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/ddbtable"
 	"github.com/claimonce/claimonce/store"
@@ -32,13 +31,13 @@ func (s *Store) List(ctx context.Context, q store.Query) (found store.Listing, e
 	switch {
 	case q.Attention || q.Relay:
 		what = "list " + indexName + " of"
-		found, err = s.index(ctx, q)
+		found, err = s.queryIndex(ctx, q)
 	case q.Whole:
 		found, err = s.browse(ctx, q)
 	default:
 		found, err = s.scan(ctx, q)
 	}
-	if ddbtable.Forbidden(err) { // Permissions to list are not given by key, so this is no trouble of one tenant.
+	if ddbtable.Forbidden(err) { // No policy limits a listing to some keys, so this denial affects every tenant.
 		err = fmt.Errorf("%w: %w", store.ErrSetup, err)
 	}
 	if err != nil {
@@ -47,12 +46,13 @@ func (s *Store) List(ctx context.Context, q store.Query) (found store.Listing, e
 	return found, nil
 }
 
-func (s *Store) index(ctx context.Context, q store.Query) (store.Listing, error) {
+// queryIndex reads one page of the attention list or of the relay's list. It goes through the shards in their order.
+func (s *Store) queryIndex(ctx context.Context, q store.Query) (store.Listing, error) {
 	prefix := relayPrefix
 	if q.Attention {
 		prefix = ""
 	}
-	shard, start, err := troublePage(prefix, q.Page)
+	shard, start, err := parseIndexToken(prefix, q.Page)
 	if err != nil {
 		return store.Listing{}, err
 	}
@@ -74,16 +74,16 @@ func (s *Store) index(ctx context.Context, q store.Query) (store.Listing, error)
 	if err != nil {
 		return store.Listing{}, err
 	}
-	found := indexed(out, q.Attention && shard < unknownShards)
-	found.Next = nextTrouble(shard, out.LastEvaluatedKey)
+	found := indexListing(out, q.Attention && shard < unknownShards)
+	found.Next = nextIndexToken(shard, out.LastEvaluatedKey)
 	if q.Attention && q.Unknown && found.Next == shardName(unknownShards) {
 		found.Next = ""
 	}
 	return found, nil
 }
 
-// indexed returns the records of one page of the index. unknown says that its shard holds the unknown outcomes.
-func indexed(out *dynamodb.QueryOutput, unknown bool) store.Listing {
+// indexListing returns the records of one page of the index. unknown says that its shard holds the unknown outcomes.
+func indexListing(out *dynamodb.QueryOutput, unknown bool) store.Listing {
 	found := store.Listing{Read: int(out.ScannedCount)}
 	for _, it := range out.Items {
 		d := &decoder{item: it}
@@ -101,8 +101,8 @@ func indexed(out *dynamodb.QueryOutput, unknown bool) store.Listing {
 
 func shardName(n uint32) string { return strconv.FormatUint(uint64(n), 16) }
 
-// troublePage parses a page token: "shard", or "shard.time.id" of the last item seen.
-func troublePage(prefix, page string) (shard uint32, start item, err error) {
+// parseIndexToken parses a page token: "shard", or "shard.time.id" of the last item seen.
+func parseIndexToken(prefix, page string) (shard uint32, start item, err error) {
 	if page == "" {
 		return 0, nil, nil
 	}
@@ -125,8 +125,8 @@ func troublePage(prefix, page string) (shard uint32, start item, err error) {
 	}, nil
 }
 
-// nextTrouble returns the token for the rest of this shard, or for the next shard.
-func nextTrouble(shard uint32, last item) string {
+// nextIndexToken returns the token for the rest of this shard, or for the next shard.
+func nextIndexToken(shard uint32, last item) string {
 	if len(last) == 0 {
 		if shard+1 == shards {
 			return ""
@@ -138,13 +138,20 @@ func nextTrouble(shard uint32, last item) string {
 		base64.RawURLEncoding.EncodeToString([]byte(d.text(attrID))))
 }
 
+// maxSegments is DynamoDB's limit for a parallel scan. maxPageItems only keeps a page's limit within an int32.
+const (
+	maxSegments  = 1_000_000
+	maxPageItems = 1_000_000
+)
+
+// scan reads one page of a segment of the table, to find the records that no index lists.
 func (s *Store) scan(ctx context.Context, q store.Query) (store.Listing, error) {
 	of := max(q.Of, 1)
 	start, err := base64.RawURLEncoding.DecodeString(q.Page)
 	switch {
 	case err != nil:
 		return store.Listing{}, errPage
-	case q.Segment < 0 || q.Segment >= of || of > 1_000_000:
+	case q.Segment < 0 || q.Segment >= of || of > maxSegments:
 		return store.Listing{}, fmt.Errorf("segment %d of %d: count them from 0, and take at most 1,000,000",
 			q.Segment, of)
 	}
@@ -156,7 +163,7 @@ func (s *Store) scan(ctx context.Context, q store.Query) (store.Listing, error) 
 		TableName: &s.table, Limit: limitOf(q.Limit),
 		Segment: aws.Int32(int32(q.Segment)), TotalSegments: aws.Int32(int32(of)), //nolint:gosec // bounded above
 		FilterExpression: &f.expression, ExpressionAttributeNames: f.names, ExpressionAttributeValues: f.values,
-		ProjectionExpression: aws.String(strings.Join(scanned(), ", ")),
+		ProjectionExpression: aws.String(strings.Join(scannedAttributes(), ", ")),
 	}
 	if len(start) > 0 {
 		in.ExclusiveStartKey = item{attrID: textValue(string(start))}
@@ -169,20 +176,22 @@ func (s *Store) scan(ctx context.Context, q store.Query) (store.Listing, error) 
 	if err != nil {
 		return store.Listing{}, err
 	}
-	return listed(q, out), nil
+	return scanListing(q, out), nil
 }
 
 func limitOf(n int) *int32 {
 	if n <= 0 {
 		return nil
 	}
-	return aws.Int32(int32(min(n, 1_000_000)))
+	return aws.Int32(int32(min(n, maxPageItems)))
 }
 
-// scanned lists the attributes that [store.Listing] promises or that identify our items. "state" is a reserved word.
-func scanned() []string {
+// scannedAttributes lists the attributes that [store.Listing] promises or that identify our items.
+// "schema" and "state" are reserved words.
+func scannedAttributes() []string {
 	return []string{
-		attrID, "#schema", "#state", attrLockedUntil, attrTroubled, attrAttentionAt, attrOutgoing, attrDispatchedAt,
+		attrID, "#schema", "#state", attrLockedUntil, attrNeedsAttention, attrAttentionAt,
+		attrOutgoing, attrDispatchedAt,
 	}
 }
 
@@ -201,7 +210,7 @@ func filterOf(q store.Query) condition {
 	}
 	if !q.WaitingSince.IsZero() {
 		add(store.StateRetryable, "retryable",
-			"attribute_not_exists("+attrTroubled+") AND "+attrAttentionAt+" < :waiting")
+			"attribute_not_exists("+attrNeedsAttention+") AND "+attrAttentionAt+" < :waiting")
 		c.values[":waiting"] = numberValue(millisUp(q.WaitingSince))
 	}
 	if q.Undispatched {
@@ -220,14 +229,15 @@ func filterOf(q store.Query) condition {
 	return c
 }
 
-func listed(q store.Query, out *dynamodb.ScanOutput) store.Listing {
+// scanListing returns the records of one page of a scan, with the attributes that the scan has asked for.
+func scanListing(q store.Query, out *dynamodb.ScanOutput) store.Listing {
 	found := store.Listing{Read: int(out.ScannedCount)}
 	for _, it := range out.Items {
 		d := &decoder{item: it}
 		key, err := store.ParseStoreID(d.text(attrID))
 		rec := store.Record{
 			Schema: int(d.number(attrSchema)), Key: key, State: d.state(),
-			LockedUntil: d.millis(attrLockedUntil), NeedsAttention: d.troubled(),
+			LockedUntil: d.millis(attrLockedUntil), NeedsAttention: d.attention(),
 			AttentionAt: d.millis(attrAttentionAt), Outgoing: int(d.number(attrOutgoing)),
 			DispatchedAt: d.millis(attrDispatchedAt),
 		}
@@ -235,13 +245,15 @@ func listed(q store.Query, out *dynamodb.ScanOutput) store.Listing {
 			found.Records = append(found.Records, rec)
 		}
 	}
-	if last, ok := textOf(orNone(out.LastEvaluatedKey)); ok {
-		found.Next = base64.RawURLEncoding.EncodeToString([]byte(last))
-	}
+	found.Next = nextScanToken(out)
 	return found
 }
 
-func orNone(last item) types.AttributeValue { return last[attrID] }
+// nextScanToken returns the token for the rest of a scan, or "" at its end.
+func nextScanToken(out *dynamodb.ScanOutput) string {
+	last, _ := textOf(out.LastEvaluatedKey[attrID])
+	return base64.RawURLEncoding.EncodeToString([]byte(last))
+}
 
 // millisUp rounds up to whole milliseconds, so that "before" means the same for items as in memory.
 func millisUp(t time.Time) int64 {
@@ -275,7 +287,7 @@ func (s *Store) browse(ctx context.Context, q store.Query) (store.Listing, error
 	if q.Unreadable != nil {
 		c.expression += " OR attribute_not_exists(#schema) OR NOT #schema <= :schema" // AND binds closer
 	}
-	out, next, err := s.page(ctx, q.Page, q.Limit, c)
+	out, next, err := s.scanWhole(ctx, q.Page, q.Limit, c)
 	if err != nil {
 		return store.Listing{}, err
 	}
@@ -285,7 +297,7 @@ func (s *Store) browse(ctx context.Context, q store.Query) (store.Listing, error
 		if id == regionID {
 			continue
 		}
-		rec, err := browsed(it)
+		rec, err := decodeFound(it)
 		if err == nil {
 			found.Records = append(found.Records, rec)
 		} else if q.Unreadable != nil {
@@ -295,20 +307,20 @@ func (s *Store) browse(ctx context.Context, q store.Query) (store.Listing, error
 	return found, nil
 }
 
-// browsed decodes an item, which another program may have written.
-func browsed(it item) (store.Record, error) {
+// decodeFound decodes an item, which another program may have written.
+func decodeFound(it item) (store.Record, error) {
 	d := &decoder{item: it}
 	key, err := store.ParseStoreID(d.text(attrID))
 	if err == nil {
 		return decode(key, it)
 	}
-	d.expiry()
+	d.expiry() // If the expiry is malformed too, the error names that first.
 	d.fail(attrID, "does not belong to an operation: another program wrote it")
 	return store.Record{}, d.err
 }
 
-// page is one Scan call of the whole table.
-func (s *Store) page(
+// scanWhole reads one page of whole items, without segments.
+func (s *Store) scanWhole(
 	ctx context.Context, page string, limit int, c condition,
 ) (out *dynamodb.ScanOutput, next string, err error) {
 	start, err := base64.RawURLEncoding.DecodeString(page)
@@ -329,10 +341,7 @@ func (s *Store) page(
 	if err != nil {
 		return nil, "", err
 	}
-	if last, ok := textOf(orNone(out.LastEvaluatedKey)); ok {
-		next = base64.RawURLEncoding.EncodeToString([]byte(last))
-	}
-	return out, next, nil
+	return out, nextScanToken(out), nil
 }
 
 // Size returns the approximate number of items in the table. DynamoDB updates the count about every six hours. Size

@@ -54,7 +54,8 @@ func many(rnd *rand.Rand, n int) []store.Record {
 		rec.Key.ID = fmt.Sprintf("k-%04d", i)
 		rec.LockedUntil, rec.AttentionAt = some(noon), some(noon)
 		rec.Outgoing, rec.DispatchedAt = rnd.IntN(3), some(noon)
-		if rec.NeedsAttention = store.Attention(rnd.IntN(4)); rec.NeedsAttention != 0 {
+		rec.NeedsAttention = store.Attention(rnd.IntN(4))
+		if rec.NeedsAttention != 0 {
 			rec.AttentionAt = noon.Add(time.Duration(i) * time.Second)
 		}
 		recs[i] = rec
@@ -62,8 +63,8 @@ func many(rnd *rand.Rand, n int) []store.Record {
 	return recs
 }
 
-// The list holds the troubled ones and nothing else, whatever the size of a page.
-func TestTroubledListsAllOfThem(t *testing.T) {
+// The list holds the records that need attention and nothing else, whatever the size of a page.
+func TestAttentionListIsCompleteAtAnyPageSize(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -155,7 +156,7 @@ func TestPagesOfOthersAreRefused(t *testing.T) {
 		for _, page := range []string{"x", "10", "0.", "0.x.", "0.1", "0.1.!", "!"} {
 			_, err := r.store.List(t.Context(), store.Query{Attention: true, Page: page})
 			if err == nil || !strings.Contains(err.Error(), "Next") {
-				t.Errorf("troubled %q: got %v, want an error that says what to give", page, err)
+				t.Errorf("the attention list, page %q: got %v, want an error that says what to give", page, err)
 			}
 		}
 		for _, q := range []store.Query{

@@ -33,7 +33,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 				return large, errors.Join(outbox.Send(ctx, op, reply), before(op))
 			})
 		if set.Err != nil || !set.Record.Undispatched() {
-			t.Fatalf("settled as %v, %v; want it completed with a message to send", set.State, set.Err)
+			t.Fatalf("ended as %v, %v; want it completed with a message to send", set.State, set.Err)
 		}
 		return set.Record
 	}

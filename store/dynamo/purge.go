@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store/internal/strip"
 )
 
-// purgers is the number of concurrent deletes.
-const purgers = 8
+// concurrentDeletes limits the calls that one Purge has in flight.
+const concurrentDeletes = 8
 
 // Purge deletes the expired records of one page. Each delete is conditional on expiry, so a key that was claimed again
 // keeps its new record. Purge needs dynamodb:Scan and dynamodb:DeleteItem.
@@ -37,47 +37,50 @@ func (s *Store) purge(ctx context.Context, p store.Purge) (store.Purged, error) 
 		names:      map[string]string{"#schema": attrSchema},
 		values:     item{":by": numberValue(p.ExpiredBy.Unix()), ":schema": numberValue(store.SchemaVersion)},
 	}
-	out, next, err := s.page(ctx, p.Page, p.Limit, c)
+	out, next, err := s.scanWhole(ctx, p.Page, p.Limit, c)
 	if err != nil {
 		return store.Purged{Next: p.Page}, err
 	}
 	if p.DryRun {
 		return store.Purged{Next: next, Read: int(out.ScannedCount), Deleted: len(out.Items)}, nil
 	}
-	done := store.Purged{Next: p.Page, Read: int(out.ScannedCount)} // advance only when the whole page is done
+	deleted, err := s.deleteAll(ctx, out.Items, c, p.Wait)
+	if err != nil {
+		next = p.Page // The next call repeats this page.
+	}
+	return store.Purged{Next: next, Read: int(out.ScannedCount), Deleted: deleted}, err
+}
+
+// deleteAll deletes the items that still meet the condition. wait, unless it is nil, paces the deletes.
+func (s *Store) deleteAll(
+	ctx context.Context, items []item, c condition, wait func(context.Context) error,
+) (count int, failed error) {
 	var mu sync.Mutex
-	var failed error
-	var all sync.WaitGroup
-	fail := func(err error) {
+	note := func(deleted bool, err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		failed = errors.Join(failed, err)
+		if deleted {
+			count++
+		}
 	}
-	free := make(chan struct{}, purgers)
-	for _, it := range out.Items {
-		if p.Wait != nil {
-			if err := p.Wait(ctx); err != nil {
-				fail(err)
+	var all sync.WaitGroup
+	slots := make(chan struct{}, concurrentDeletes)
+	for _, it := range items {
+		if wait != nil {
+			if err := wait(ctx); err != nil {
+				note(false, err)
 				break
 			}
 		}
-		free <- struct{}{}
+		slots <- struct{}{}
 		all.Go(func() {
-			defer func() { <-free }()
-			deleted, err := s.deleteIf(ctx, it[attrID], c)
-			fail(err)
-			if deleted {
-				mu.Lock()
-				defer mu.Unlock()
-				done.Deleted++
-			}
+			defer func() { <-slots }()
+			note(s.deleteIf(ctx, it[attrID], c))
 		})
 	}
 	all.Wait()
-	if failed == nil {
-		done.Next = next
-	}
-	return done, failed
+	return count, failed
 }
 
 // Remove deletes a record that has expired by the given time. Call it after exporting the record. done is false if the

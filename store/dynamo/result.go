@@ -27,8 +27,8 @@ const (
 	resBlobDigest  = "blob_digest"  // B
 )
 
-// resMembers lists the members that this release knows.
-var resMembers = map[string]bool{ //nolint:gochecknoglobals // never written
+// resultMembers lists the members that this release knows.
+var resultMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	resStatus: true, resContentType: true, resOmitted: true, resHeaders: true,
 	resBody: true, resReplay: true, resValidUntil: true,
 	resOutgoing: true, resEncoding: true, resSize: true, resBlob: true,
@@ -70,7 +70,7 @@ func (e *encoder) pairs(name string, v map[string]string) {
 	e.item[name] = &types.AttributeValueMemberL{Value: list}
 }
 
-// result reads the attribute result; nil where there is none.
+// result reads the attribute result. It returns nil if there is none.
 func (d *decoder) result() *store.Result {
 	v, ok := d.item[attrResult]
 	if !ok {
@@ -82,14 +82,14 @@ func (d *decoder) result() *store.Result {
 		return nil
 	}
 	in := &decoder{item: m.Value}
-	in.onlyKnown("result", resMembers)
+	in.onlyKnown("result", resultMembers)
 	res := &store.Result{
 		Status: int(in.number(resStatus)), ContentType: in.text(resContentType), Omitted: in.text(resOmitted),
 		Replay: store.Replay(in.text(resReplay)), ValidUntil: in.millis(resValidUntil), Encoding: in.text(resEncoding),
 		Size: int(in.number(resSize)), Blob: in.text(resBlob), BlobDigest: in.bytes(resBlobDigest),
 		Headers: in.pairs(resHeaders), Body: in.bytes(resBody), Outgoing: in.outgoing(resOutgoing),
 	}
-	if d.under(attrResult, in) {
+	if d.adoptError(attrResult, in) {
 		return nil
 	}
 	return res
@@ -105,8 +105,8 @@ func (d *decoder) onlyKnown(what string, members map[string]bool) {
 	}
 }
 
-// under adopts a nested decoder's error, prefixed with the attribute's name.
-func (d *decoder) under(name string, in *decoder) (failed bool) {
+// adoptError takes over a nested decoder's error, prefixed with the attribute's name.
+func (d *decoder) adoptError(name string, in *decoder) (failed bool) {
 	if in.err == nil {
 		return false
 	}
@@ -130,9 +130,9 @@ func (d *decoder) pairs(name string) map[string]string {
 	}
 	pairs := make(map[string]string, len(list.Value)/2)
 	for pair := range slices.Chunk(list.Value, 2) {
-		key, ok := textOf(pair[0])
-		value, also := textOf(pair[1])
-		if !ok || !also {
+		key, keyIsText := textOf(pair[0])
+		value, valueIsText := textOf(pair[1])
+		if !keyIsText || !valueIsText {
 			d.fail(name, "is not a list of names and values")
 		}
 		pairs[key] = value
@@ -172,8 +172,8 @@ const (
 	outAccepted   = "accepted"   // BOOL
 )
 
-// outMembers lists the members that this release knows.
-var outMembers = map[string]bool{ //nolint:gochecknoglobals // never written
+// messageMembers lists the members that this release knows.
+var messageMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	outTo: true, outOperation: true, outKey: true, outGroup: true, outAttributes: true, outBody: true,
 	outID: true, outEncoding: true, outSize: true, outCreatedAt: true, outAccepted: true,
 }
@@ -219,14 +219,14 @@ func (d *decoder) outgoing(name string) []store.Outgoing {
 			return nil
 		}
 		in := &decoder{item: m.Value}
-		in.onlyKnown("message", outMembers)
+		in.onlyKnown("message", messageMembers)
 		messages = append(messages, store.Outgoing{
 			To: in.text(outTo), Operation: in.text(outOperation), Key: in.text(outKey), Group: in.text(outGroup),
 			Attributes: in.pairs(outAttributes), Body: in.bytes(outBody),
 			ID: in.text(outID), Encoding: in.text(outEncoding),
 			Size: int(in.number(outSize)), CreatedAt: in.millis(outCreatedAt), Accepted: in.flag(outAccepted),
 		})
-		if d.under(name, in) {
+		if d.adoptError(name, in) {
 			return nil
 		}
 	}

@@ -47,7 +47,7 @@ func (s *Store) setup(ctx context.Context) (Report, error) {
 		return rep, fmt.Errorf("creating it: %w", err)
 	}
 	rep.Created = err == nil
-	t, err := s.active(ctx)
+	t, err := s.awaitActive(ctx)
 	if err != nil {
 		return rep, err
 	}
@@ -67,13 +67,14 @@ func (s *Store) setup(ctx context.Context) (Report, error) {
 	if err := s.addIndex(ctx, t, &rep); err != nil {
 		return rep, err
 	}
-	able, err := s.addTTL(ctx, &rep)
+	hasTTL, err := s.addTTL(ctx, &rep)
 	if err != nil {
 		return rep, err
 	}
 	left, err := s.inspect(ctx)
-	rep.Problems, rep.Warnings = left.Problems, left.Warnings
-	if !able { // the server lacks TTL, which is not the table's fault
+	rep.Problems = left.Problems
+	rep.Warnings = left.Warnings
+	if !hasTTL { // the server lacks TTL, which is not the table's fault
 		rep.Problems = slices.DeleteFunc(rep.Problems, func(p string) bool { return p == problemTTLOff })
 		rep.Warnings = []string{warnNoTTL}
 	}
@@ -88,12 +89,12 @@ func (s *Store) addIndex(ctx context.Context, t *types.TableDescription, rep *Re
 		return fmt.Errorf("adding the index %s: %w", indexName, err)
 	}
 	rep.Added = append(rep.Added, "index "+indexName)
-	_, err := s.active(ctx)
+	_, err := s.awaitActive(ctx)
 	return err
 }
 
-// addTTL enables TTL if it is off. able is false if the server lacks TTL; some can describe it but not enable it.
-func (s *Store) addTTL(ctx context.Context, rep *Report) (able bool, err error) {
+// addTTL enables TTL if it is off. supported is false if the server lacks TTL; some can describe it but not enable it.
+func (s *Store) addTTL(ctx context.Context, rep *Report) (supported bool, err error) {
 	d, err := s.describeTTL(ctx)
 	if ddbtable.Incapable(err) {
 		return false, nil
@@ -121,8 +122,8 @@ func (s *Store) addTTL(ctx context.Context, rep *Report) (able bool, err error) 
 	return true, nil
 }
 
-// active waits for the table and its indexes.
-func (s *Store) active(ctx context.Context) (*types.TableDescription, error) {
+// awaitActive waits for the table and its indexes.
+func (s *Store) awaitActive(ctx context.Context) (*types.TableDescription, error) {
 	return ddbtable.Active(ctx, s.describe, ready)
 }
 

@@ -243,7 +243,7 @@ func TestRequestsOfEachPath(t *testing.T) {
 			r.requests(t, "exhausted at a release", 1, func() {
 				if set := run(t, engine.As[dedupe.Operation](op), store.Result{},
 					errPlain); set.Outcome != dedupe.OutcomeExhausted {
-					t.Errorf("settled as %v, want exhausted", set.Outcome)
+					t.Errorf("ended as %v, want exhausted", set.Outcome)
 				}
 			})
 		},

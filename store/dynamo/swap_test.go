@@ -52,7 +52,7 @@ func TestDDB01_ARepeatRefusedByItsOwnFirstTryIsSuccess(t *testing.T) {
 				})
 		})
 		if set.State != store.StateCompleted || set.Outcome != dedupe.OutcomeApplied || runs != 1 {
-			t.Errorf("settled as %v, %v after %d runs, want completed and applied after one",
+			t.Errorf("ended as %v, %v after %d runs, want completed and applied after one",
 				set.State, set.Outcome, runs)
 		}
 		want(t, l, key, `{}`, dedupe.OutcomeReplay)
@@ -232,7 +232,7 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 		for name, herr := range map[string]error{
 			"completion": nil, "failure": dedupe.Permanent(errPlain), "release": dedupe.NotCommitted(errPlain),
 		} {
-			if set := settleOnly(t, engine.As[dedupe.Operation](first), herr); set.Err == nil {
+			if set := finishOnly(t, engine.As[dedupe.Operation](first), herr); set.Err == nil {
 				t.Errorf("its %s was accepted: %v", name, set.Outcome)
 			}
 		}
@@ -242,7 +242,7 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 		}
 		if set := run(t, engine.As[dedupe.Operation](second), store.Result{Body: []byte("second")},
 			nil); set.State != store.StateCompleted {
-			t.Errorf("the successor settled as %v, %v", set.State, set.Err)
+			t.Errorf("the successor ended as %v, %v", set.State, set.Err)
 		}
 	})
 }
@@ -266,10 +266,10 @@ func lateOutcome(t *testing.T, r rig, size int) {
 	}
 	key := keyOf(t)
 	late := want(t, newLedger(t, stalled, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed).Operation
-	resume, settled := make(chan struct{}), make(chan engine.Report, 1)
+	resume, ended := make(chan struct{}), make(chan engine.Report, 1)
 	var cause error
 	go func() {
-		settled <- ledgertest.Run(t.Context(), late,
+		ended <- ledgertest.Run(t.Context(), late,
 			func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
 				<-resume
 				cause = context.Cause(ctx)
@@ -282,13 +282,13 @@ func lateOutcome(t *testing.T, r rig, size int) {
 	successor := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 	if set := run(t, engine.As[dedupe.Operation](successor), store.Result{Body: []byte(noise(2, size))},
 		nil); set.State != store.StateCompleted {
-		t.Fatalf("the successor settled as %v, %v", set.State, set.Err)
+		t.Fatalf("the successor ended as %v, %v", set.State, set.Err)
 	}
 	before := r.load(t, key)
 	paused.Store(false)
 	close(resume)
-	if set := <-settled; !errors.Is(set.Err, dedupe.ErrLeaseLost) || set.Outcome != dedupe.OutcomeLost {
-		t.Errorf("the late one settled as %v, %v, want lease lost", set.Outcome, set.Err)
+	if set := <-ended; !errors.Is(set.Err, dedupe.ErrLeaseLost) || set.Outcome != dedupe.OutcomeLost {
+		t.Errorf("the late one ended as %v, %v, want lease lost", set.Outcome, set.Err)
 	}
 	if !errors.Is(cause, dedupe.ErrLeaseExpired) {
 		t.Errorf("its handler was told %v, want lease expired", cause)

@@ -19,9 +19,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// maxWith is the most writes that [Store.SwapWith] accepts. A transaction holds 100, and the record needs one.
+// maxOtherWrites is the most writes that [Store.SwapWith] accepts. A transaction holds 100, and the record needs one.
 // See https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
-const maxWith = 99
+const maxOtherWrites = 99
 
 // SwapWith commits a [Store.Swap] and up to 99 other writes in one TransactWriteItems, which costs twice the units of
 // single writes. Every retry must pass the same writes: see [store.Transaction]. Without other writes, SwapWith is a
@@ -68,11 +68,12 @@ func (s *Store) swapWith(
 		err := s.transact(ctx, in)
 		cancelled, ok := errors.AsType[*types.TransactionCanceledException](err)
 		if !ok {
-			return s.uncancelled(ctx, expect, next, err)
+			return s.explainTransactError(ctx, expect, next, err)
 		}
 		current, err := s.cancelled(ctx, expect, next, cancelled)
-		if c, ok := errors.AsType[*CancelledError](err); !ok || c.Code != reasonConflict ||
-			try == conflictTries || !pause(ctx, try) {
+		why, ok := errors.AsType[*CancelledError](err)
+		collided := ok && why.Code == reasonConflict
+		if !collided || try == conflictTries || !pause(ctx, try) {
 			return current, err
 		}
 	}
@@ -82,7 +83,8 @@ func (s *Store) swapWith(
 // TransactWriteItems). A later retry conflicts with its own revision.
 func tokenOf(next *store.Record) string {
 	sum := sha256.Sum256([]byte("claimonce transaction 1\x00" + next.Revision + "\x00" + next.Key.StoreID()))
-	return base64.RawURLEncoding.EncodeToString(sum[:24]) // 32 characters, of 36 allowed
+	const tokenBytes = 24 // They make 32 characters, and DynamoDB allows 36.
+	return base64.RawURLEncoding.EncodeToString(sum[:tokenBytes])
 }
 
 func (s *Store) transact(ctx context.Context, in *dynamodb.TransactWriteItemsInput) error {
@@ -120,24 +122,25 @@ func tablesOf(writes []types.TransactWriteItem) []string {
 	return names
 }
 
-// uncancelled handles errors other than a cancellation. Most leave it unknown whether the transaction committed.
-func (s *Store) uncancelled(
+// explainTransactError handles the errors other than a cancellation. After most of them, the transaction may or may
+// not have committed.
+func (s *Store) explainTransactError(
 	ctx context.Context, expect store.Expect, next *store.Record, err error,
 ) (*store.Record, error) {
 	if _, mismatch := errors.AsType[*types.IdempotentParameterMismatchException](err); mismatch {
-		return s.byRecord(ctx, expect, next, fmt.Errorf(
+		return s.outcomeFromRecord(ctx, expect, next, fmt.Errorf(
 			"%w: this write of the record was sent before with other writes beside it: "+
 				"give the same ones in every repeat: %w", store.ErrSetup, err))
 	}
 	if coded, ok := errors.AsType[smithy.APIError](err); ok && coded.ErrorCode() == "ValidationException" {
 		// DynamoDB always refuses malformed writes before it checks any condition, so no retry can help.
-		return s.byRecord(ctx, expect, next, fmt.Errorf("%w: %w", store.ErrRejected, err))
+		return s.outcomeFromRecord(ctx, expect, next, fmt.Errorf("%w: %w", store.ErrRejected, err))
 	}
 	return nil, err
 }
 
-// byRecord reads the record to learn the outcome. The error stands only if the record is still as expected.
-func (s *Store) byRecord(
+// outcomeFromRecord reads the record to learn the outcome. The error stands only if the record is still as expected.
+func (s *Store) outcomeFromRecord(
 	ctx context.Context, expect store.Expect, next *store.Record, unwritten error,
 ) (*store.Record, error) {
 	it, err := s.get(ctx, next.Key.StoreID())
@@ -162,7 +165,7 @@ const (
 	conflictPause = 40 * time.Millisecond
 )
 
-// pause waits longer after each try; false if ctx ended first.
+// pause waits longer after each try. It returns false if ctx ends first.
 func pause(ctx context.Context, try int) bool {
 	most := conflictPause << try
 	t := time.NewTimer(most/4 + rand.N(3*most/4)) //nolint:gosec // spreads load, guards nothing
@@ -179,9 +182,9 @@ func pause(ctx context.Context, try int) bool {
 // Nothing is sent. It counts as a rejection because every retry brings the same writes, so waiting would only hold the
 // lease.
 func (s *Store) checkWith(with []types.TransactWriteItem, own store.Key) error {
-	if len(with) > maxWith {
+	if len(with) > maxOtherWrites {
 		return fmt.Errorf("%w: %w: %d writes beside the record, at most %d are possible in one transaction: "+
-			"move some writes out of it", store.ErrRejected, store.ErrSetup, len(with), maxWith)
+			"move some writes out of it", store.ErrRejected, store.ErrSetup, len(with), maxOtherWrites)
 	}
 	for i, w := range with {
 		if err := s.checkWrite(w, own); err != nil {
@@ -213,7 +216,10 @@ func (s *Store) checkWrite(w types.TransactWriteItem, own store.Key) error {
 
 // target is the table of a write, and how many operations it has.
 func target(w types.TransactWriteItem) (table string, n int) {
-	add := func(name *string) { table, n = aws.ToString(name), n+1 }
+	add := func(name *string) {
+		table = aws.ToString(name)
+		n++
+	}
 	if w.Put != nil {
 		add(w.Put.TableName)
 	}

@@ -21,6 +21,10 @@ type transaction interface {
 }
 
 // A completion is a [store.Transaction]: a handler's open transaction that waits for the record.
+//
+// Invariants:
+//   - While tx is set, the completion holds one of the store's slots. Discard gives it back.
+//   - After a failed commit, tx is nil and cause is set. Swap then only reads the record to learn the outcome.
 type completion struct {
 	store *Store
 	tx    transaction // nil while the handler uses it, and once it has ended
@@ -84,11 +88,13 @@ func (c *completion) commit(
 	return a, nil
 }
 
+// Discard rolls back, unless the transaction is committed, and frees its slot.
 func (c *completion) Discard(ctx context.Context) {
 	if c.tx == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	const rollbackTimeout = time.Second
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	_ = c.tx.Rollback(ctx) // If it fails, the driver closes the connection, and the server rolls back.
 	c.tx = nil

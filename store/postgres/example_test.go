@@ -2,15 +2,56 @@ package postgres_test
 
 import (
 	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io/fs"
 	"log"
 	"os"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 )
+
+// The examples without an output need a PostgreSQL server, so they are only compiled.
+
+func ExampleDatabase() {
+	ctx := context.Background()
+	records := postgres.Database(os.Getenv("DATABASE_URL"))
+	if err := records.Check(ctx); err != nil { // A consumer does this by itself.
+		log.Fatal(err)
+	}
+	go records.RunSweeper(ctx, nil) // PostgreSQL has no TTL.
+}
+
+func ExampleMigrate() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	added, err := postgres.Migrate(ctx, pool)
+	if err != nil {
+		log.Fatal(err)
+	}
+	log.Println("added:", added)
+}
+
+// Your own migration tool applies these files, in the order of their names.
+func ExampleMigrations() {
+	names, err := fs.Glob(postgres.Migrations(), "*.sql")
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(names[0])
+	// Output: 001_create_claimonce_records.sql
+}
 
 func ExampleTx() {
 	ctx := context.Background()
@@ -29,5 +70,59 @@ func ExampleTx() {
 		key := store.Key{Operation: "book", ID: "entry-1"}
 		reply, err := dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), book)
 		log.Println(reply.Value, err)
+	}
+}
+
+func ExampleSQLTx() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	db := stdlib.OpenDBFromPool(pool)
+	ledger, err := dedupe.NewLedger(postgres.New(pool), dedupe.Config{Transactional: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	book := func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		return postgres.SQLTx(ctx, op, db, func(tx *sql.Tx) (id int64, err error) {
+			err = tx.QueryRowContext(ctx, `INSERT INTO entries (key) VALUES ($1) RETURNING id`, op.Key().ID).Scan(&id)
+			return id, err
+		})
+	}
+	key := store.Key{Operation: "book", ID: "entry-1"}
+	reply, err := dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), book)
+	log.Println(reply.Value, err)
+}
+
+// A job saves a payout and orders it in one transaction. With database/sql, call SendSQLTx in the same way.
+func ExampleSendTx() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	sender := outbox.SendFunc(func(_ context.Context, d store.Dispatch) error { // Use an SQS or Kafka sender.
+		log.Println("sent to", d.Messages[0].To)
+		return nil
+	})
+	ledger, err := dedupe.NewLedger(postgres.New(pool), dedupe.Config{Sender: sender})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	key := store.Key{Operation: "request-payout", ID: "4711"}
+	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		if err := postgres.SendTx(ctx, ledger, tx, key, store.Outgoing{To: "payouts"}); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, `INSERT INTO payouts (id) VALUES ($1)`, key.ID)
+		return err
+	})
+	if err != nil && !errors.Is(err, outbox.ErrDuplicate) {
+		log.Fatal(err) // It is safe to run the job again.
+	}
+	if err := outbox.Flush(ctx, ledger, key); err != nil {
+		log.Println("the relay will send it:", err)
 	}
 }

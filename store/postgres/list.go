@@ -34,7 +34,8 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) 
 	case q.Segment < 0 || q.Segment >= max(q.Of, 1):
 		return store.Listing{}, fmt.Errorf("postgres: list: segment %d of %d: count them from 0", q.Segment, q.Of)
 	default:
-		p.segment, p.of = q.Segment, q.Of
+		p.segment = q.Segment
+		p.of = q.Of
 		p.record = `CASE WHEN state <> 'completed' OR record ? 'outgoing' THEN record - 'result' END`
 	}
 	found, err := s.read(ctx, p)
@@ -76,10 +77,12 @@ type page struct {
 	damaged     func(id string, err error)
 }
 
+// read reads one page with one query.
 func (s *Store) read(ctx context.Context, p page) (found store.Listing, err error) {
 	from, to := segmentStart(p.segment, p.of), segmentStart(p.segment+1, p.of)
 	if p.after != "" {
-		if from, err = hex.DecodeString(p.after); err != nil || len(from) != sha256.Size {
+		from, err = hex.DecodeString(p.after)
+		if err != nil || len(from) != sha256.Size {
 			return found, errors.New("the page is not the Next of a listing")
 		}
 	}
@@ -93,7 +96,8 @@ func (s *Store) read(ctx context.Context, p page) (found store.Listing, err erro
 	}
 	var id, stored []byte
 	keep := func() error {
-		if found.Read++; stored == nil {
+		found.Read++
+		if stored == nil {
 			return nil
 		}
 		if rec, err := decode(stored); err == nil {
@@ -122,7 +126,8 @@ func (s *Store) read(ctx context.Context, p page) (found store.Listing, err erro
 
 // segmentStart returns a value between the ids of a segment and those of the one before. It never equals an id.
 func segmentStart(segment, of int) []byte {
-	if of = max(of, 1); segment == of {
+	of = max(of, 1)
+	if segment == of {
 		return bytes.Repeat([]byte{0xff}, sha256.Size+1)
 	}
 	return binary.BigEndian.AppendUint64(nil, math.MaxUint64/uint64(of)*uint64(segment)) //nolint:gosec // not negative

@@ -59,7 +59,8 @@ func (s *Store) remove(ctx context.Context, p store.Purge, records ...store.Reco
 				return 0, err
 			}
 		}
-		ids[i], revisions[i] = idOf(rec.Key), pgtable.Escape(rec.Revision)
+		ids[i] = idOf(rec.Key)
+		revisions[i] = pgtable.Escape(rec.Revision)
 	}
 	err = s.table.Query(ctx, s.pool, deleteUnchanged, []any{ids, revisions, p.ExpiredBy}, &deleted)
 	return deleted, err

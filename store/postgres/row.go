@@ -78,7 +78,8 @@ func toJSON(v reflect.Value) any {
 }
 
 func snakeCase(name string) string {
-	out := make([]rune, 0, 32)
+	const longestName = 32 // A longer one only costs an allocation.
+	out := make([]rune, 0, longestName)
 	for i, r := range name {
 		if i > 0 && unicode.IsUpper(r) && unicode.IsLower(rune(name[i-1])) {
 			out = append(out, '_')
@@ -173,7 +174,8 @@ func fromText(text string, to reflect.Value) bool {
 	case *[]byte:
 		*p = []byte(text)
 	default:
-		if ok = to.Kind() == reflect.String; ok {
+		ok = to.Kind() == reflect.String
+		if ok {
 			to.SetString(text)
 		}
 	}

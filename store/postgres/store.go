@@ -17,6 +17,12 @@ import (
 )
 
 // A Store is a [store.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.
+//
+// Invariants:
+//   - Load and Swap return a record that a caller may act on only once a synchronous standby has it, if there is one.
+//   - Handlers' transactions hold at most all but one of the pool's connections, so leases can still be renewed.
+//   - The store keeps the table that it found at its first call, whatever search_path a later transaction has.
+//   - A record of a newer schema is never replaced or swept.
 type Store struct {
 	pool  *pgxpool.Pool
 	table *pgtable.Table
@@ -31,7 +37,7 @@ type Store struct {
 // The first call looks up the table's schema on the pool, even if it is a [SendTx]. [Store.Check] does that in advance.
 func New(pool *pgxpool.Pool) *Store {
 	if pool == nil {
-		return unfit("the pool is nil")
+		return unusable("the pool is nil")
 	}
 	table := &pgtable.Table{Pool: pool, Name: tableName}
 	return &Store{pool: pool, table: table, slots: make(chan struct{}, pool.Stat().MaxConns()-1)}
@@ -94,25 +100,25 @@ func wrap(what string, err error) error {
 func Database(url string) *Store {
 	const form = "write postgres://user@host:5432/database"
 	if url == "" { // pgx would use the local server, but an unset variable is more likely.
-		return unfit("the URL is empty; " + form)
+		return unusable("the URL is empty; " + form)
 	}
 	cfg, err := pgxpool.ParseConfig(url)
 	if err != nil { // pgx cannot always hide the password of a malformed URL.
-		return unfit("the URL is invalid, or names a file that cannot be read; " + form)
+		return unusable("the URL is invalid, or names a file that cannot be read; " + form)
 	}
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, pgtable.CallTimeout)
 	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
 	if err != nil {
-		return unfit(err.Error())
+		return unusable(err.Error())
 	}
 	s := New(pool)
 	s.ownsPool = true
 	return s
 }
 
-// unfit returns a store whose calls all fail.
-func unfit(why string) *Store {
-	return &Store{table: &pgtable.Table{Name: tableName, Unfit: fmt.Errorf("%w: %s", store.ErrSetup, why)}}
+// unusable returns a store whose calls all fail.
+func unusable(why string) *Store {
+	return &Store{table: &pgtable.Table{Name: tableName, Unusable: fmt.Errorf("%w: %s", store.ErrSetup, why)}}
 }
 
 // Close closes the pool that [Database] has made, and waits for its calls. A process that ends need not call it.

@@ -73,15 +73,16 @@ func (s *Store) durable(ctx context.Context, a answer, err error) (store.Record,
 // standby, the owner could not learn the revision, and so could not write its outcome during an outage.
 func onlyStale(stored, next store.Record) bool {
 	// A claim must wait, because a claim that meets its own token lets the handler run.
-	claims := next.State == store.StateInProgress && next.OwnerWroteAt.Equal(next.ClaimedAt) &&
+	isClaim := next.State == store.StateInProgress && next.OwnerWroteAt.Equal(next.ClaimedAt) &&
 		!slices.ContainsFunc(next.Marks, func(m store.Mark) bool { return m.State == store.StepOpen })
-	return !claims && stored.State == store.StateInProgress &&
+	return !isClaim && stored.State == store.StateInProgress &&
 		stored.Owner == next.Owner && stored.Revision != next.Revision
 }
 
 // maxWrites ends the tries if a trigger or a row security policy silently drops the write.
 const maxWrites = 100
 
+// swap inserts or updates the record on db. An insert that meets an expired record becomes an update of that revision.
 func (s *Store) swap(
 	ctx context.Context, db pgtable.Querier, key store.Key, expect store.Expect, next store.Record,
 ) (answer, error) {
@@ -118,6 +119,7 @@ func (s *Store) swap(
 	return answer{}, errors.New("the table ignores a write: check its triggers and row security policies")
 }
 
+// run runs one of the statements above. On the pool, its commit does not wait for the standby, because durable will.
 func (s *Store) run(ctx context.Context, db pgtable.Querier, statement string, args ...any) (a answer, err error) {
 	server := pgtable.Server
 	if db == s.pool {
@@ -132,7 +134,8 @@ func (s *Store) run(ctx context.Context, db pgtable.Querier, statement string, a
 	}
 	s.clock.Sample(start, time.Now(), serverTime, time.Microsecond)
 	if stored != nil {
-		if a.record, err = decode(stored); err != nil {
+		a.record, err = decode(stored)
+		if err != nil {
 			return answer{}, err
 		}
 	}

@@ -38,7 +38,8 @@ func Tx[R any](ctx context.Context, op *dedupe.Operation, f func(tx pgx.Tx) (R, 
 	}
 	return join(ctx, op, begin, func(tx pgx.Tx) (R, error) {
 		result, err := f(borrowed{tx})
-		if tx.Conn().PgConn().TxStatus() == 'I' { // idle: f has sent COMMIT or ROLLBACK as a statement
+		const idle = 'I' // f has sent COMMIT or ROLLBACK as a statement.
+		if tx.Conn().PgConn().TxStatus() == idle {
 			err = endedEarly(err)
 		}
 		return result, err
@@ -75,7 +76,8 @@ func join[T transaction, R any](
 	if err := replace(op, nil, placeholder); err != nil {
 		return result, err
 	}
-	c, joined := &completion{store: s}, false
+	c := &completion{store: s}
+	joined := false
 	defer func() {
 		if !joined {
 			c.Discard(ctx)
@@ -87,7 +89,8 @@ func join[T transaction, R any](
 		return result, err
 	}
 	c.tx = tx
-	if result, err = f(tx); err == nil {
+	result, err = f(tx)
+	if err == nil {
 		err = replace(op, placeholder, c)
 		joined = err == nil
 	}

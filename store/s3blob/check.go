@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -47,6 +46,7 @@ func (s *Store) Check(ctx context.Context) error {
 // ErrNeverDeleted is returned by [Store.Check] if the bucket keeps expired blobs.
 var ErrNeverDeleted = errors.New("no life-cycle rule deletes expired blobs")
 
+// judge returns the error of [Store.Check] for these rules.
 func (s *Store) judge(rules []types.LifecycleRule) error {
 	var problems []string
 	deletes := false
@@ -54,41 +54,43 @@ func (s *Store) judge(rules []types.LifecycleRule) error {
 		if r.Status != types.ExpirationStatusEnabled {
 			continue
 		}
-		early, needed := s.deletions(r)
+		early, cleansUp := s.deletions(r)
 		problems = append(problems, early...)
 		problems = append(problems, s.archivings(r)...)
-		deletes = deletes || needed
+		deletes = deletes || cleansUp
 	}
 	switch {
 	case len(problems) > 0:
 		return fmt.Errorf("%w: it cannot be used as it is:\n\t%s", store.ErrSetup, strings.Join(problems, "\n\t"))
 	case !deletes:
 		return fmt.Errorf("%w: set one with the prefix %s and Expiration of %d days, "+
-			"as the documentation of s3blob shows", ErrNeverDeleted, s.expiring(), s.days())
+			"as the documentation of s3blob shows", ErrNeverDeleted, s.expiringPrefix(), s.daysToKeep())
 	}
 	return nil
 }
 
 // deletions lists the blobs that a rule would delete too early, and reports whether it deletes expired blobs.
-func (s *Store) deletions(r types.LifecycleRule) (problems []string, needed bool) {
+func (s *Store) deletions(r types.LifecycleRule) (problems []string, cleansUp bool) {
 	if r.Expiration == nil || r.Expiration.Days == nil && r.Expiration.Date == nil {
 		return nil, false
 	}
-	name, prefix, days := aws.ToString(r.ID), prefixOf(r), aws.ToInt32(r.Expiration.Days)
-	if meet(prefix, s.keeping()) {
+	name := aws.ToString(r.ID)
+	prefix := prefixOf(r)
+	days := aws.ToInt32(r.Expiration.Days)
+	if overlap(prefix, s.permanentPrefix()) {
 		problems = append(problems, fmt.Sprintf(
 			"the rule %q deletes objects under %s, which must be kept for ever: narrow its prefix to %s",
-			name, s.keeping(), s.expiring()))
+			name, s.permanentPrefix(), s.expiringPrefix()))
 	}
-	if !meet(prefix, s.expiring()) {
+	if !overlap(prefix, s.expiringPrefix()) {
 		return problems, false
 	}
-	if int(days) < s.days() { // a rule with a date has 0
+	if int(days) < s.daysToKeep() { // a rule with a date has 0
 		problems = append(problems, fmt.Sprintf(
 			"the rule %q deletes objects under %s after %d days, which is too early: %d are needed for a window of %v",
-			name, s.expiring(), days, s.days(), s.cfg.Window))
+			name, s.expiringPrefix(), days, s.daysToKeep(), s.cfg.Window))
 	}
-	return problems, narrowedByPrefixOnly(r) && strings.HasPrefix(s.expiring(), prefix)
+	return problems, narrowedByPrefixOnly(r) && strings.HasPrefix(s.expiringPrefix(), prefix)
 }
 
 // archivings lists a rule's moves of unexpired blobs to a storage class that needs a restore before reading.
@@ -101,10 +103,10 @@ func (s *Store) archivings(r types.LifecycleRule) (problems []string) {
 		}
 		var under string
 		switch {
-		case meet(prefix, s.keeping()):
-			under = s.keeping()
-		case meet(prefix, s.expiring()) && int(aws.ToInt32(t.Days)) < s.days(): // a transition by date has 0
-			under = s.expiring()
+		case overlap(prefix, s.permanentPrefix()):
+			under = s.permanentPrefix()
+		case overlap(prefix, s.expiringPrefix()) && int(aws.ToInt32(t.Days)) < s.daysToKeep(): // 0 for a date
+			under = s.expiringPrefix()
 		default:
 			continue
 		}
@@ -115,15 +117,15 @@ func (s *Store) archivings(r types.LifecycleRule) (problems []string) {
 	return problems
 }
 
-// days is how long S3 must keep an object. A blob expires one day after its window, and S3 counts whole days.
-func (s *Store) days() int {
-	const day = 24 * time.Hour
-	return int((s.cfg.Window+day-1)/day) + 2
+// daysToKeep is how long S3 must keep an object. A blob expires one day after its window, and S3 counts whole days.
+func (s *Store) daysToKeep() int {
+	const spareDays = 2
+	return int((s.cfg.Window+day-1)/day) + spareDays
 }
 
-// meet reports whether an object can be under both prefixes. A rule that also filters by tag or size still counts,
+// overlap reports whether an object can be under both prefixes. A rule that also filters by tag or size still counts,
 // because the store cannot tell which objects match.
-func meet(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
+func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
 func prefixOf(r types.LifecycleRule) string {
 	switch f := r.Filter; {

@@ -23,36 +23,49 @@ import (
 
 // Config holds the settings of a [Store]. A zero field means its default.
 type Config struct {
-	// Owner is the id of the AWS account that owns the bucket: 12 digits. S3 refuses every call if another account
-	// holds the bucket's name. It is required unless the client has an endpoint of its own.
+	// Owner keeps results out of a stranger's bucket: S3 refuses every call if another account holds the bucket's name.
+	// Set it to the 12 digits of your AWS account. It is required unless the client has an endpoint of its own.
 	// https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-owner-condition.html
 	Owner string
-	// Prefix begins the key of each object; a slash follows it. Default "claimonce".
+	// Prefix keeps the blobs apart from the bucket's other objects. Set it if several systems share the bucket.
+	// Default "claimonce". A slash follows it. It may have 512 bytes.
 	Prefix string
-	// Window is the longest window of any operation that stores results here. [Store.Check] compares the bucket's
-	// life-cycle rule with it. Default 29 days, like the window of a ledger.
+	// Window tells [Store.Check] how long the bucket's life-cycle rule must keep a blob. Set it to the longest window
+	// of any operation that stores results here. Default 29 days, like the window of a ledger.
 	Window time.Duration
-	// KMSKey is the id or ARN of the KMS key that encrypts the objects. Default: the bucket's own encryption.
+	// KMSKey encrypts the objects with a key of your choice. Set it to that key's id or ARN.
+	// Default: the bucket's own encryption.
 	KMSKey string
 }
 
+const (
+	day           = 24 * time.Hour
+	defaultWindow = 29 * day
+	accountDigits = 12
+	maxPrefix     = 512 // bytes; S3 allows 1,024 for the whole key
+)
+
 func (c Config) withDefaults() Config {
 	c.Prefix = cmp.Or(c.Prefix, "claimonce")
-	c.Window = cmp.Or(c.Window, 29*24*time.Hour)
+	c.Window = cmp.Or(c.Window, defaultWindow)
 	return c
 }
 
 func (c Config) validate() error {
 	var p setting.Problems
-	p.If(c.Owner != "" && (len(c.Owner) != 12 || strings.Trim(c.Owner, "0123456789") != ""),
+	p.If(c.Owner != "" && (len(c.Owner) != accountDigits || strings.Trim(c.Owner, "0123456789") != ""),
 		"Owner is %q; it must be the 12 digits of an AWS account", c.Owner)
 	p.If(c.Window < 0, "Window is %v; it must be positive (0 means the default)", c.Window)
 	p.If(strings.HasPrefix(c.Prefix, "/"), "Prefix is %q; it must not begin with a slash", c.Prefix)
-	p.If(len(c.Prefix) > 512, "Prefix has %d bytes; at most 512 are possible", len(c.Prefix))
+	p.If(len(c.Prefix) > maxPrefix, "Prefix has %d bytes; at most %d are possible", len(c.Prefix), maxPrefix)
 	return errors.Join(p...)
 }
 
-// Store keeps blobs in a bucket. It is safe for concurrent use.
+// A Store keeps blobs in a bucket. It is safe for concurrent use, and needs no closing.
+//
+// Invariants:
+//   - It deletes nothing. The bucket's life-cycle rule does that.
+//   - A blob that expires is under expires/, and any other under keep/. So a rule can tell them apart by their prefix.
 type Store struct {
 	connected *awsclient.Once
 	client    *s3.Client // nil until connected
@@ -108,7 +121,8 @@ func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Ti
 		ExpectedBucketOwner: s.owner(),
 	}
 	if s.cfg.KMSKey != "" {
-		in.ServerSideEncryption, in.SSEKMSKeyId = types.ServerSideEncryptionAwsKms, &s.cfg.KMSKey
+		in.ServerSideEncryption = types.ServerSideEncryptionAwsKms
+		in.SSEKMSKeyId = &s.cfg.KMSKey
 	}
 	err := s.call(ctx, func(ctx context.Context) error {
 		_, err := s.client.PutObject(ctx, in)
@@ -152,14 +166,14 @@ func (s *Store) get(ctx context.Context, object string) (data []byte, err error)
 // object returns a blob's S3 key. Expiring blobs have their own prefix, because life-cycle rules match prefixes.
 func (s *Store) object(id string, expires bool) string {
 	if expires {
-		return s.expiring() + id
+		return s.expiringPrefix() + id
 	}
-	return s.keeping() + id
+	return s.permanentPrefix() + id
 }
 
-func (s *Store) expiring() string { return strings.TrimSuffix(s.cfg.Prefix, "/") + "/expires/" }
+func (s *Store) expiringPrefix() string { return strings.TrimSuffix(s.cfg.Prefix, "/") + "/expires/" }
 
-func (s *Store) keeping() string { return strings.TrimSuffix(s.cfg.Prefix, "/") + "/keep/" }
+func (s *Store) permanentPrefix() string { return strings.TrimSuffix(s.cfg.Prefix, "/") + "/keep/" }
 
 func (s *Store) failed(what string, err error) error {
 	return fmt.Errorf("s3blob: %s bucket %s: %w", what, s.bucket, err)
@@ -194,7 +208,7 @@ func (s *Store) connect(ctx context.Context) error {
 // CheckSetup verifies the settings, and looks up one blob to test access. Its error says what is missing and what to
 // do. [Store.Check] covers the life-cycle rules, which a worker has no permission to read.
 func (s *Store) CheckSetup(ctx context.Context) error {
-	if _, err := s.get(ctx, s.keeping()+"~check"); err != nil && !errors.Is(err, results.ErrNoBlob) {
+	if _, err := s.get(ctx, s.permanentPrefix()+"~check"); err != nil && !errors.Is(err, results.ErrNoBlob) {
 		return s.failed("check", err)
 	}
 	return nil

@@ -24,8 +24,8 @@ func FillErrors(v any) []error {
 // FieldsOf lists the fields that the rules fill one by one.
 func FieldsOf[T any]() []string { return fieldsOf("", reflect.TypeFor[T]()) }
 
-// Unasked is what a skipped rule says.
-func Unasked(r storeRule, rig Rig) string { return r.unasked(rig) }
+// SkipReason is what a skipped rule says.
+func SkipReason(r storeRule, rig Rig) string { return r.skipReason(rig) }
 
 // Diff compares two records as the rules do.
 func Diff(got, want store.Record) string { return diff(got, want) }

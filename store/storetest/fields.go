@@ -21,8 +21,8 @@ func fieldRules() []storeRule {
 	}
 }
 
-// trip writes a record and reads it back through another handle, both with Load and from a conflict.
-func (p *probe) trip(what string, hs []handle, rec store.Record) {
+// roundTrip writes a record and reads it back through another handle, both with Load and from a conflict.
+func (p *probe) roundTrip(what string, hs []handle, rec store.Record) {
 	if current, err := hs[0].Swap(p.ctx, rec.Key, store.AbsentAt(noon()), rec); err != nil {
 		p.errorf("%s: Swap on absent: got error %v and revision %q, want success", what, err, current.Revision)
 		return
@@ -35,9 +35,9 @@ func plain(n int) string { return fmt.Sprint("text ", n) }
 
 func fields(p *probe) {
 	hs := p.handles(2)
-	p.trip("all fields are set", hs, p.filled("", plain))
+	p.roundTrip("all fields are set", hs, p.filled("", plain))
 	for _, path := range fieldsOf("", reflect.TypeFor[store.Record]()) {
-		p.trip("only "+path+" is set", hs, p.filled(path, plain))
+		p.roundTrip("only "+path+" is set", hs, p.filled(path, plain))
 	}
 }
 
@@ -46,20 +46,22 @@ func states(p *probe) {
 	for state := store.StateInProgress; state <= store.StateUnknown; state++ {
 		rec := claimed(newKey())
 		rec.State = state
-		p.trip(state.String(), hs, rec)
+		p.roundTrip(state.String(), hs, rec)
 	}
 	for mode := store.Rerun; mode <= store.Reconcile; mode++ {
 		rec := claimed(newKey())
 		rec.Mode = mode
-		p.trip(mode.String(), hs, rec)
+		p.roundTrip(mode.String(), hs, rec)
 	}
-	for trouble := range store.AttentionRefused << 1 {
+	for attention := range store.AttentionRefused << 1 {
 		rec := claimed(newKey())
-		rec.State, rec.NeedsAttention, rec.AttentionAt = store.StateRetryable, trouble, noon().Add(time.Hour)
-		p.trip(fmt.Sprint("attention flags ", trouble), hs, rec)
+		rec.State = store.StateRetryable
+		rec.NeedsAttention = attention
+		rec.AttentionAt = noon().Add(time.Hour)
+		p.roundTrip(fmt.Sprint("attention flags ", attention), hs, rec)
 		rec.Key = newKey()
 		rec.AttentionAt = time.Time{}
-		p.trip(fmt.Sprint("attention flags ", trouble, " without a time"), hs, rec)
+		p.roundTrip(fmt.Sprint("attention flags ", attention, " without a time"), hs, rec)
 	}
 }
 
@@ -68,17 +70,17 @@ func numbers(p *probe) {
 	for _, n := range []int64{0, 1, 1 << 31, 1<<53 + 1, 1<<63 - 1, -1, -1 << 63} {
 		rec := completed(newKey(), noon())
 		rec.Fence = n
-		p.trip(fmt.Sprint("the fence is ", n), hs, rec)
+		p.roundTrip(fmt.Sprint("the fence is ", n), hs, rec)
 	}
 	for _, d := range []time.Duration{0, time.Millisecond, 15 * 24 * time.Hour, 100 * 366 * 24 * time.Hour} {
 		rec := completed(newKey(), noon())
 		rec.Window = d
-		p.trip(fmt.Sprint("the window is ", d), hs, rec)
+		p.roundTrip(fmt.Sprint("the window is ", d), hs, rec)
 	}
 	for _, n := range []int{-1, 0, 1, 255, 256, 1<<31 - 1} { // these count manual actions, so 31 bits are enough
 		rec := completed(newKey(), noon())
 		rec.Attempt, rec.Generation, rec.KeyEpoch, rec.ReplyEpoch, rec.Result.Status = n, n, n, n, n
-		p.trip(fmt.Sprint("counters are ", n), hs, rec)
+		p.roundTrip(fmt.Sprint("counters are ", n), hs, rec)
 	}
 }
 
@@ -93,7 +95,7 @@ func times(p *probe) {
 		rec.LockedUntil, rec.OwnerWroteAt, rec.TakenUntil, rec.AttentionAt = at, at, at, at
 		rec.FirstAttemptAt, rec.CreatedAt, rec.ClaimedAt, rec.Marks[0].At = at, at, at, at
 		rec.RefusedSince, rec.KeyExpiresAt, rec.EndedAt = at, at, at
-		p.trip(at.Format(time.RFC3339Nano), hs, rec)
+		p.roundTrip(at.Format(time.RFC3339Nano), hs, rec)
 	}
 }
 
@@ -114,13 +116,13 @@ func texts(p *probe) {
 	for i, s := range odd {
 		all := p.filled("", func(n int) string { return odd[(i+n)%len(odd)] + strconv.Itoa(n) })
 		all.Fence = 0 // numbers have a rule of their own
-		p.trip("texts are like "+short(reflect.ValueOf(s)), hs, all)
+		p.roundTrip("texts are like "+short(reflect.ValueOf(s)), hs, all)
 
 		rec := completed(newKey(), noon())
 		rec.Reason, rec.Result.ContentType, rec.Result.Body, rec.Marks[0].Step = s, s, []byte(s), s
 		rec.ImportedBy, rec.Marks[1].Text = s, s
 		rec.Result.Headers = map[string]string{s: s, "X": s, "etag": "1", "ETag": "2"}
-		p.trip("texts are "+short(reflect.ValueOf(s)), hs, rec)
+		p.roundTrip("texts are "+short(reflect.ValueOf(s)), hs, rec)
 	}
 }
 
@@ -135,11 +137,11 @@ func marks(p *probe) {
 				State: store.StepState(i % 5), Text: strings.Repeat("x", i%3), Epoch: i % 2,
 			}
 		}
-		p.trip("marks: "+what, hs, rec)
+		p.roundTrip("marks: "+what, hs, rec)
 	}
 	rec := claimed(newKey())
 	rec.Marks = []store.Mark{{}, {State: store.StepNotBegun}}
-	p.trip("marks without a name or time", hs, rec)
+	p.roundTrip("marks without a name or time", hs, rec)
 }
 
 // A filler gives every field of a record a distinct value. It uses reflection, so new fields are checked automatically.

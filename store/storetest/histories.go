@@ -48,7 +48,8 @@ type history struct {
 }
 
 func linearizable(p *probe) {
-	loads, failure := 0, error(nil)
+	loads := 0
+	var failure error
 	for n := range histories {
 		h := &history{
 			p:       p,
@@ -193,7 +194,8 @@ func (h *history) record(worker int, key store.Key, c call, a answer, called, re
 		if !c.swap {
 			return
 		}
-		worker, c.end = workers+h.unknown, math.MaxInt64
+		worker = workers + h.unknown
+		c.end = math.MaxInt64
 		h.unknown++
 	} else if first, ok := h.seen[a.revision]; !ok || returned < first {
 		h.seen[a.revision] = returned

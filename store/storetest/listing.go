@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	ruleTroubled = "lists troubled"
-	ruleScan     = "scan"
+	ruleAttention = "attention list"
+	ruleScan      = "scan"
 )
 
 func listingRules() []storeRule {
 	return []storeRule{
 		{
-			ruleTroubled,
+			ruleAttention,
 			"Lister, attention list: the pages hold the records that may need attention and are due, each once, " +
 				"and no others.",
-			listsTroubled,
+			listsAttention,
 		},
 		{
 			ruleScan,
@@ -93,20 +93,22 @@ func differ(
 	return ""
 }
 
-// several returns records in every state and with every reason for attention, dated around noon.
-func several() map[store.Key]store.Record {
+// recordsToList returns records in every state and with every reason for attention, dated around noon.
+func recordsToList() map[store.Key]store.Record {
 	own := map[store.Key]store.Record{}
 	for _, by := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
 		for state := store.StateInProgress; state <= store.StateUnknown; state++ {
-			for trouble := range store.Attention(3) {
+			for attention := range store.Attention(3) {
 				rec := completed(newKey(), noon())
-				rec.State, rec.NeedsAttention = state, trouble
+				rec.State = state
+				rec.NeedsAttention = attention
 				rec.LockedUntil, rec.AttentionAt = noon().Add(by), noon().Add(by)
 				if state == store.StateRetryable {
 					rec.RefusedSince = noon().Add(-time.Hour)
 				}
-				rec.Result.Body = noise(100 + 3000*int(trouble%2))
-				if rec.Outgoing = 1; by == 0 {
+				rec.Result.Body = noise(100 + 3000*int(attention%2))
+				rec.Outgoing = 1
+				if by == 0 {
 					rec.DispatchedAt = noon()
 				}
 				own[rec.Key] = rec
@@ -123,13 +125,13 @@ func (h handle) putAll(own map[store.Key]store.Record) {
 	}
 }
 
-func listsTroubled(p *probe) {
+func listsAttention(p *probe) {
 	hs := p.handles(2)
-	l, ok := ability[store.Lister](p, hs[1].Store)
+	l, ok := optional[store.Lister](p, hs[1].Store)
 	if !ok {
 		return
 	}
-	own := several()
+	own := recordsToList()
 	hs[0].putAll(own)
 	for _, q := range []store.Query{
 		{}, {Limit: 1}, {Limit: 5}, {Unknown: true}, {Unknown: true, Limit: 1}, {DueBy: noon(), Limit: 5},
@@ -157,7 +159,9 @@ func listsTroubled(p *probe) {
 	}
 	for key, rec := range own { // clear the need for attention
 		n := rec.Clone()
-		n.Revision, n.NeedsAttention, n.RefusedSince = newRevision(), 0, time.Time{}
+		n.Revision = newRevision()
+		n.NeedsAttention = 0
+		n.RefusedSince = time.Time{}
 		hs[0].swap(store.AtRevision(rec.Revision), n)
 		own[key] = n
 	}
@@ -171,11 +175,11 @@ func listsTroubled(p *probe) {
 
 func scans(p *probe) {
 	hs := p.handles(2)
-	s, ok := ability[store.Lister](p, hs[1].Store)
+	s, ok := optional[store.Lister](p, hs[1].Store)
 	if !ok {
 		return
 	}
-	own := several()
+	own := recordsToList()
 	hs[0].putAll(own)
 	for i, q := range []store.Query{
 		{LockedBefore: noon()},

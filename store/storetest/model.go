@@ -150,9 +150,9 @@ func brief(revision string) string {
 	return revision[:min(len(revision), 6)]
 }
 
-// resolve closes calls with an unknown outcome: a write that another call saw was stored by then. Each call left open
-// can double the search.
-func (h *history) resolve(ops []porcupine.Operation) (open int) {
+// closeSeen closes calls with an unknown outcome: a write that another call saw was stored by then. Each call left
+// open can double the search.
+func (h *history) closeSeen(ops []porcupine.Operation) (open int) {
 	for i, op := range ops {
 		c, isCall := op.Input.(call)
 		a, isAnswer := op.Output.(answer)
@@ -168,9 +168,9 @@ func (h *history) resolve(ops []porcupine.Operation) (open int) {
 
 // decide looks for an order of the calls that explains all answers.
 func (h *history) decide(key store.Key) {
-	const patience, bearable = 20 * time.Second, 14
-	m := model(h.tries(h.calls[key])) // before resolve, which shortens calls that may still be retried
-	if open := h.resolve(h.calls[key]); open > bearable {
+	const patience, maxOpen = 20 * time.Second, 14
+	m := model(h.tries(h.calls[key])) // before closeSeen, which shortens calls that may still be retried
+	if open := h.closeSeen(h.calls[key]); open > maxOpen {
 		h.p.errorf("%d of %d calls have an unknown outcome, "+
 			"which is too many to check linearizability; one error is: %v",
 			open, len(h.calls[key]), h.failure)

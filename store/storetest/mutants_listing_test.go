@@ -15,16 +15,16 @@ import (
 type lister struct {
 	*memory.Store
 
-	troubled func(l store.Listing) store.Listing
-	query    func(q store.Query) store.Query
-	scanned  func(l store.Listing) store.Listing
+	attention func(l store.Listing) store.Listing
+	query     func(q store.Query) store.Query
+	scanned   func(l store.Listing) store.Listing
 }
 
 func (s lister) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if q.Attention {
 		l, err := s.Store.List(ctx, q)
-		if s.troubled != nil {
-			l = s.troubled(l)
+		if s.attention != nil {
+			l = s.attention(l)
 		}
 		return l, err
 	}
@@ -58,13 +58,13 @@ func listingMutants() map[string]breakage {
 		return l
 	}
 	return map[string]breakage{
-		"the list leaves one out": lists("lists troubled", func(s *lister) { s.troubled = without }),
-		"the list repeats itself": lists("lists troubled", func(s *lister) { s.troubled = twice }),
-		"the list has no next page": lists("lists troubled", func(s *lister) {
-			s.troubled = func(l store.Listing) store.Listing { l.Next = ""; return l }
+		"the list leaves one out": lists("attention list", func(s *lister) { s.attention = without }),
+		"the list repeats itself": lists("attention list", func(s *lister) { s.attention = twice }),
+		"the list has no next page": lists("attention list", func(s *lister) {
+			s.attention = func(l store.Listing) store.Listing { l.Next = ""; return l }
 		}),
-		"the list has no time": lists("lists troubled", func(s *lister) {
-			s.troubled = func(l store.Listing) store.Listing {
+		"the list has no time": lists("attention list", func(s *lister) {
+			s.attention = func(l store.Listing) store.Listing {
 				for i := range l.Records {
 					l.Records[i].AttentionAt = time.Time{}
 				}
@@ -111,7 +111,7 @@ func listingMutants() map[string]breakage {
 // The listing rules ask nothing of a store that can list nothing, and say so.
 func TestListingRulesAreForThoseWhoCan(t *testing.T) {
 	t.Parallel()
-	for _, rule := range []string{"lists troubled", "scan"} {
+	for _, rule := range []string{"attention list", "scan"} {
 		err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: shared(struct{ store.Store }{memory.New()})})
 		if err != nil {
 			t.Errorf("%s: got %v, want nothing asked", rule, err)
@@ -129,7 +129,7 @@ func (misspelt) List(context.Context, *store.Query) (store.Listing, error) {
 // A method that is none of the interface's would never be called, and nobody would know.
 func TestAbilitiesWithAnotherSignatureAreNoticed(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"lists troubled", "scan"} {
+	for _, name := range []string{"attention list", "scan"} {
 		err := ruleNamed(t, name).Check(t.Context(), storetest.Rig{Open: shared(misspelt{memory.New()})})
 		if err == nil || !strings.Contains(err.Error(), "a method List, but does not implement store.") {
 			t.Errorf("%s: got %v, want it to speak of List", name, err)
@@ -142,12 +142,12 @@ func TestRulesOfAbilitiesSayWhatTheyDidNotAsk(t *testing.T) {
 	t.Parallel()
 	none := storetest.Rig{Open: shared(struct{ store.Store }{memory.New()})}
 	all := storetest.Rig{Open: shared(memory.New())}
-	for _, name := range []string{"lists troubled", "scan"} {
+	for _, name := range []string{"attention list", "scan"} {
 		rule := ruleNamed(t, name)
-		if got := storetest.Unasked(rule, none); got != "the store does not implement store.Lister" {
+		if got := storetest.SkipReason(rule, none); got != "the store does not implement store.Lister" {
 			t.Errorf("%s: got %q, want it to name Lister", name, got)
 		}
-		if got := storetest.Unasked(rule, all); got != "" {
+		if got := storetest.SkipReason(rule, all); got != "" {
 			t.Errorf("%s, of a store that can: got %q", name, got)
 		}
 	}

@@ -22,10 +22,10 @@ func fieldMutants() map[string]breakage {
 				rec.Mode = 0
 			}
 		}),
-		"trouble is a flag": storing("states", func(rec *store.Record) {
+		"attention is a flag": storing("states", func(rec *store.Record) {
 			rec.NeedsAttention = min(rec.NeedsAttention, 1)
 		}),
-		"trouble needs a time": storing("states", func(rec *store.Record) {
+		"attention needs a time": storing("states", func(rec *store.Record) {
 			if rec.AttentionAt.IsZero() {
 				rec.NeedsAttention = 0
 			}

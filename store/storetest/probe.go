@@ -164,7 +164,9 @@ func claimed(key store.Key) store.Record {
 // completed returns a record with a result and the given expiry.
 func completed(key store.Key, expires time.Time) store.Record {
 	rec := claimed(key)
-	rec.State, rec.ExpiresAt, rec.LockedUntil = store.StateCompleted, expires, time.Time{}
+	rec.State = store.StateCompleted
+	rec.ExpiresAt = expires
+	rec.LockedUntil = time.Time{}
 	rec.Marks = []store.Mark{
 		{Step: "charge", At: noon()},
 		{Step: "mail", At: noon().Add(time.Millisecond), State: store.StepFinished, Text: "m_1", Epoch: 2},
@@ -181,7 +183,9 @@ func completed(key store.Key, expires time.Time) store.Record {
 // next returns a record that another worker could write over rec.
 func next(rec store.Record) store.Record {
 	n := claimed(rec.Key)
-	n.State, n.Reason, n.Attempt = store.StateRetryable, "timeout", 2
+	n.State = store.StateRetryable
+	n.Reason = "timeout"
+	n.Attempt = 2
 	return n
 }
 

@@ -58,7 +58,7 @@ func bodies(p *probe) {
 	} {
 		rec := completed(newKey(), noon())
 		rec.Result = res
-		p.trip(what, hs, rec)
+		p.roundTrip(what, hs, rec)
 	}
 }
 
@@ -71,20 +71,21 @@ func largeResults(p *probe) {
 	for _, size := range sizes {
 		rec := completed(newKey(), noon())
 		rec.Result.Body = noise(size)
-		p.trip(fmt.Sprintf("a body of %d bytes", size), hs, rec)
+		p.roundTrip(fmt.Sprintf("a body of %d bytes", size), hs, rec)
 		rec = completed(newKey(), noon())
 		rec.Result.Body = bytes.Repeat([]byte("a"), size)
-		p.trip(fmt.Sprintf("a body of %d identical bytes", size), hs, rec)
+		p.roundTrip(fmt.Sprintf("a body of %d identical bytes", size), hs, rec)
 	}
 	rec := completed(newKey(), noon())
 	rec.Result.Headers = map[string]string{"Link": strings.Repeat("</refunds/1>, ", 500)}
-	p.trip("a header of 7,000 bytes", hs, rec)
+	p.roundTrip("a header of 7,000 bytes", hs, rec)
 
 	// Two results of the same operation must not get mixed up.
 	first := completed(newKey(), noon())
 	first.Result.Body = noise(3000)
 	second := completed(first.Key, noon())
-	second.Owner, second.Result.Body = first.Owner, noise(3000)
+	second.Owner = first.Owner
+	second.Result.Body = noise(3000)
 	hs[0].swap(store.AbsentAt(noon()), first)
 	hs[0].conflict("another result of the same owner is refused", store.AtRevision(newRevision()), second, first)
 	hs[1].stored("another result of the same owner was refused", first.Key, first)
@@ -122,12 +123,12 @@ func longestKey(p *probe) {
 			*part += strings.Repeat(char, (store.MaxScopeLength-len(*part))/len(char))
 		}
 		key.ID += strings.Repeat(char, store.MaxKeyLength-len(key.ID)) // it is ASCII so far
-		p.trip("the longest key "+what, hs, claimed(key))
+		p.roundTrip("the longest key "+what, hs, claimed(key))
 
 		rec := completed(key, noon())
 		rec.Key.ID = key.ID[:len(key.ID)-len(char)] + "z"
 		rec.Result.Body = noise(3000)
-		p.trip("the longest key with a large result, "+what, hs, rec)
+		p.roundTrip("the longest key with a large result, "+what, hs, rec)
 	}
 }
 

@@ -34,7 +34,7 @@ func Run(t *testing.T, rig Rig) {
 			if err := rule.verdict(problems, rig); err != nil {
 				t.Fatal(err)
 			}
-			if missing := rule.unasked(rig); missing != "" {
+			if missing := rule.skipReason(rig); missing != "" {
 				t.Skip(missing)
 			}
 			if len(problems) > 0 {
@@ -55,17 +55,19 @@ type Rig struct {
 	// Open returns a new handle on the same data, as another worker would get. It is called several times, even
 	// concurrently, but never after Run or Check returns. Handles are not closed: see the contract.
 	Open func() (store.Store, error)
-	// Known lists, by name, the rules that this store or its server is known to break.
+	// Known excuses rules that this store or its server is known to break, such as an emulator. It lists them by name.
 	Known map[string]Known
-	// ReadsAfterRefusal means that the server does not return the record that refused a Swap, so the store makes a
-	// consistent read. That read may find a later record, even the expected one. Callers then retry.
+	// ReadsAfterRefusal allows for a server that does not return the record that refused a Swap. Set it if the store
+	// then makes a consistent read. That read may find a later record, even the expected one, and callers then retry.
 	ReadsAfterRefusal bool
-	// Repeats means that the store retries calls whose responses were lost, any number of times. A stored attempt may
-	// be replaced before the retry is answered, because another caller saw it or it expired. The caller learns only of
-	// the last attempt. The setting has no effect unless responses are lost.
+	// Repeats allows for a store that retries calls whose responses were lost, any number of times. Set it if your test
+	// loses responses; otherwise it has no effect.
+	//
+	// A stored try may be replaced before the retry is answered, because another caller saw it or it expired.
+	// The caller learns only of the last try.
 	Repeats bool
-	// Seed chooses the calls, ids and delays that rules pick at random. The default, 0, is a seed like any other.
-	// Keys are new on each run, and the order of concurrent calls is up to the scheduler.
+	// Seed varies the calls, ids and delays that rules pick at random. Change it to try other cases. The default, 0,
+	// is a seed like any other. Keys are new on each run, and the order of concurrent calls is up to the scheduler.
 	Seed uint64
 
 	artifacts string // the folder for pictures of histories; default [os.TempDir]
@@ -115,9 +117,9 @@ func storeRules() []storeRule {
 	)
 }
 
-// unasked returns the reason to skip the rule, or "" if it applies.
-func (r storeRule) unasked(rig Rig) string {
-	if r.Name == ruleTroubled || r.Name == ruleScan {
+// skipReason returns the reason to skip the rule, or "" if it applies.
+func (r storeRule) skipReason(rig Rig) string {
+	if r.Name == ruleAttention || r.Name == ruleScan {
 		return lacks[store.Lister](rig)
 	}
 	return ""
@@ -176,9 +178,9 @@ func (f *failure) Error() string {
 	return f.Rule.Name + ": the contract says: " + f.Rule.Sentence + "\n\t" + strings.Join(f.Problems, "\n\t")
 }
 
-// ability returns the store as the optional interface T, if it implements it. A method with the right name but the
+// optional returns the store as the optional interface T, if it implements it. A method with the right name but the
 // wrong signature is a failure, because callers would silently ignore it.
-func ability[T any](p *probe, s store.Store) (able T, ok bool) {
+func optional[T any](p *probe, s store.Store) (able T, ok bool) {
 	if able, ok = s.(T); ok {
 		return able, true
 	}

@@ -88,26 +88,26 @@ type contest struct {
 
 // race first has many workers swap one key, as on a server. Then a few workers swap a few keys repeatedly, because an
 // in-process store has under a microsecond between its check and its write. If the store holds no lock for long, two
-// processors hit that gap once in a hundred rounds. If it does, a storm widens the gap.
+// processors hit that gap once in a hundred rounds. If it does, background loads widen the gap.
 func (p *probe) race(before func(handle, store.Key) store.Expect) {
 	const rounds, workers = 6, 16
 	hs := p.handles(4)
 	for range rounds {
 		p.round(hs, workers, 1, before)
 	}
-	const keys = 4
-	p.repeat(1, 100, func() { p.round(hs, len(hs), keys, before) })
-	defer p.storm(hs)()
-	p.repeat(6, 6, func() { p.round(hs, 2*len(hs), keys, before) })
+	const keys, quietRounds, loadedRounds = 4, 100, 6
+	p.repeat(1, quietRounds, func() { p.round(hs, len(hs), keys, before) })
+	defer p.loadInBackground(hs)()
+	p.repeat(loadedRounds, loadedRounds, func() { p.round(hs, 2*len(hs), keys, before) })
 }
 
-// repeat runs rounds for a while, but no fewer than least. If time stands still, as in a bubble, it runs still rounds.
-func (p *probe) repeat(least, still int, round func()) {
+// repeat runs rounds for a while, but no fewer than least. In fake time, which stands still, it runs inFakeTime rounds.
+func (p *probe) repeat(least, inFakeTime int, round func()) {
 	const patience, most = 40 * time.Millisecond, 5000
 	begun := time.Now()
 	for n := 1; n <= most && len(p.problems()) == 0; n++ {
 		round()
-		if passed := time.Since(begun); passed >= patience && n >= least || passed == 0 && n >= still {
+		if passed := time.Since(begun); passed >= patience && n >= least || passed == 0 && n >= inFakeTime {
 			return
 		}
 	}
@@ -197,9 +197,9 @@ func (b *barrier) wait() {
 	}
 }
 
-// storm keeps loading a large record through all handles until stop is called. If an in-process store locks once to
+// loadInBackground loads a large record through all handles until stop is called. If an in-process store locks once to
 // check and again to write, the waiting loads widen the gap, even on one processor.
-func (p *probe) storm(hs []handle) (stop func()) {
+func (p *probe) loadInBackground(hs []handle) (stop func()) {
 	rec := completed(newKey(), noon())
 	rec.Result.Body = noise(64 << 10) // copying this under the lock makes others queue up
 	hs[0].swap(store.AbsentAt(noon()), rec)
@@ -228,11 +228,13 @@ func manyKeys(p *probe) {
 	recs := make([]store.Record, workers*each)
 	expect := make([]store.Expect, len(recs))
 	for i := range recs {
-		recs[i], expect[i] = claimed(newKey()), store.AbsentAt(noon())
+		recs[i] = claimed(newKey())
+		expect[i] = store.AbsentAt(noon())
 	}
 	p.atOnce(hs, workers, recs, expect)
 	for i, rec := range recs {
-		recs[i], expect[i] = completed(rec.Key, noon()), store.AtRevision(rec.Revision)
+		recs[i] = completed(rec.Key, noon())
+		expect[i] = store.AtRevision(rec.Revision)
 	}
 	p.atOnce(hs, workers, recs, expect)
 }

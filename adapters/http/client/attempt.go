@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/internal/httpstatus"
 )
 
+// maxHead is how much of a response an attempt reads. If the body breaks off within it, the request is retried.
 const maxHead = 1 << 20
 
 // An attempt ends with a response or an error.
@@ -39,7 +40,9 @@ func (t *Transport) attempt(req *http.Request, body []byte) attempt {
 	// It can still repeat a request without a body, so the copies are counted.
 	var copies atomic.Int32
 	try := req.Clone(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { copies.Add(1) }}))
-	try.Body, try.GetBody, try.ContentLength = http.NoBody, nil, int64(len(body))
+	try.GetBody = nil
+	try.ContentLength = int64(len(body))
+	try.Body = http.NoBody
 	if len(body) > 0 {
 		try.Body = io.NopCloser(bytes.NewReader(body))
 	}
@@ -50,7 +53,8 @@ func (t *Transport) attempt(req *http.Request, body []byte) attempt {
 	}
 	rest := cmp.Or[io.ReadCloser](resp.Body, http.NoBody)
 	head, err := io.ReadAll(io.LimitReader(rest, maxHead))
-	resp.Request, resp.Body = req, responseBody{io.MultiReader(bytes.NewReader(head), rest), rest, cancel}
+	resp.Request = req
+	resp.Body = responseBody{io.MultiReader(bytes.NewReader(head), rest), rest, cancel}
 	if err != nil {
 		_ = resp.Body.Close()
 		return attempt{err: err}
@@ -90,6 +94,7 @@ func (b responseBody) Close() error {
 	return b.source.Close()
 }
 
+// A verdict says what follows from an attempt.
 type verdict struct {
 	retry   bool // another attempt may help
 	unknown bool // the operation may have taken effect, and no response has told
@@ -105,7 +110,7 @@ func (a attempt) judge(doubt bool) verdict {
 	switch m := httpstatus.Read(status, a.resp.Header, a.head); {
 	case m.Outcome == httpstatus.Unknown:
 		return verdict{retry: m.Retry, unknown: true}
-	case !doubt && !a.repeated, m.Replayed, status < 300:
+	case !doubt && !a.repeated, m.Replayed, status < http.StatusMultipleChoices:
 		return verdict{retry: m.Retry}
 	default:
 		// A gateway may have sent this response, or the earlier attempt may have caused it ("locked", "exists").

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"net/http"
@@ -37,6 +38,32 @@ func Example() {
 	// Output:
 	// charged 100 cents
 	// 201 Created replayed: true
+}
+
+// Every attempt gets a 502, which a gateway may send after the charge. That is no failure.
+func ExampleUnknownError() {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusBadGateway)
+	}))
+	defer server.Close()
+
+	req, err := http.NewRequest(http.MethodPost, server.URL, strings.NewReader(`{"cents":100}`))
+	if err != nil {
+		log.Fatal(err)
+	}
+	req.Header.Set("Idempotency-Key", "order-1042")
+
+	c := &http.Client{Transport: &client.Transport{Attempts: 2, Backoff: time.Millisecond}}
+	resp, err := c.Do(req)
+	if unknown, ok := errors.AsType[*client.UnknownError](err); ok {
+		fmt.Println("keep it pending:", unknown.Err)
+		return
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+	_ = resp.Body.Close()
+	// Output: keep it pending: the last status was 502
 }
 
 func flakyServer() *httptest.Server {

@@ -18,21 +18,37 @@ import (
 
 // A Transport retries requests that have an Idempotency-Key or X-Idempotency-Key header.
 // The zero value is ready for use, and safe for concurrent use.
+//
+// Invariants:
+//   - Every attempt has the same key, headers and body.
+//   - Once an attempt may have taken effect, only a success or a replayed response ends the doubt. After anything else,
+//     the call ends with an [UnknownError].
 type Transport struct {
 	// Base sends each attempt. Put credentials, tracing and logging here, so that each attempt gets its own.
 	// Add credentials only for your API's host: a request without a key follows any redirect.
 	// Default [http.DefaultTransport].
 	Base http.RoundTripper
-	// Attempts limits the calls of Base for one request. Default 6.
+	// Attempts limits the calls of Base for one request. Raise it to ride out longer outages. Default 6.
 	Attempts int
-	// AttemptTimeout limits each attempt, up to the first MiB of its response. Default 30 s.
+	// AttemptTimeout ends an attempt that gets no answer, so that a retry can follow. Set it above your server's
+	// slowest response. Default 30 s. It covers the first MiB of the response.
 	AttemptTimeout time.Duration
+	// Backoff and BackoffMax space the retries. Raise them to spare a struggling server. Defaults 500 ms and 10 s.
 	// Backoff is the longest pause after the first attempt. It doubles up to BackoffMax, and each pause is a random
-	// part of it. Defaults 500 ms and 10 s.
+	// part of it.
 	Backoff, BackoffMax time.Duration
-	// MaxRetryAfter is the longest Retry-After to wait for. A longer one ends the call at once. Default 30 s.
+	// MaxRetryAfter keeps a server from holding the call up: a longer Retry-After ends the call at once.
+	// Raise it for background work. Default 30 s.
 	MaxRetryAfter time.Duration
 }
+
+const (
+	defaultAttempts       = 6
+	defaultAttemptTimeout = 30 * time.Second
+	defaultBackoff        = 500 * time.Millisecond
+	defaultBackoffMax     = 10 * time.Second
+	defaultMaxRetryAfter  = 30 * time.Second
+)
 
 // RoundTrip implements [http.RoundTripper].
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -81,11 +97,11 @@ func (t *Transport) base() http.RoundTripper { return cmp.Or(t.Base, http.Defaul
 func (t *Transport) withDefaults() (*Transport, error) {
 	t = &Transport{
 		Base:           t.base(),
-		Attempts:       cmp.Or(t.Attempts, 6),
-		AttemptTimeout: cmp.Or(t.AttemptTimeout, 30*time.Second),
-		Backoff:        cmp.Or(t.Backoff, 500*time.Millisecond),
-		BackoffMax:     cmp.Or(t.BackoffMax, 10*time.Second),
-		MaxRetryAfter:  cmp.Or(t.MaxRetryAfter, 30*time.Second),
+		Attempts:       cmp.Or(t.Attempts, defaultAttempts),
+		AttemptTimeout: cmp.Or(t.AttemptTimeout, defaultAttemptTimeout),
+		Backoff:        cmp.Or(t.Backoff, defaultBackoff),
+		BackoffMax:     cmp.Or(t.BackoffMax, defaultBackoffMax),
+		MaxRetryAfter:  cmp.Or(t.MaxRetryAfter, defaultMaxRetryAfter),
 	}
 	var problems setting.Problems
 	problems.If(t.Attempts < 0, "Attempts is %d; it must be positive (0 means the default)", t.Attempts)

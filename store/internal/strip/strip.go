@@ -35,7 +35,8 @@ func Record(ctx context.Context, s store.Store, rec store.Record) (done bool, er
 	next.Revision = rand.Text()
 	next.Labels = nil
 	next.Outgoing = 0
-	next.Result = &store.Result{Omitted: store.OmittedArchived} // Even without a result, this tells later exports to skip it.
+	// Even if the record had no result, this tells later exports to skip it.
+	next.Result = &store.Result{Omitted: store.OmittedArchived}
 	if rec.Result != nil {
 		next.Result.Status = rec.Result.Status
 	}

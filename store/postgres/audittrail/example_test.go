@@ -11,12 +11,21 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/audittrail"
 )
 
-func ExampleOpen() {
+// This example needs a PostgreSQL server, so it is only compiled.
+func ExampleNew() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
+	if _, err := audittrail.Migrate(ctx, pool); err != nil { // or "claimonce table create"
+		log.Fatal(err)
+	}
 	table := audittrail.New(pool)
+	if err := table.Check(ctx); err != nil {
+		log.Fatal(err)
+	}
+	go table.RunSweeper(ctx, 400*24*time.Hour, nil) // Without a sweeper, entries stay for ever.
+
 	log.Println(table.Decisions(ctx, time.Now().AddDate(0, 0, -7))) // what operators did this week
 }

@@ -20,6 +20,10 @@ import (
 )
 
 // A Table is an [audit.Sink] and an [audit.Reader]. It is safe for concurrent use.
+//
+// Invariants:
+//   - Entries are only inserted, and a repeated one is stored once. Only [Table.Sweep] deletes.
+//   - An entry counts as a person's decision only if its row has the column operator.
 type Table struct{ table pgtable.Table }
 
 // New returns a table without calling the database. The table never closes the pool.

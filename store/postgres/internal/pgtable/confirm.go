@@ -77,9 +77,11 @@ func commitEmpty(ctx context.Context, conn *pgconn.PgConn) (server string, err e
 		case *pgproto3.CommandComplete: // The server sends it after the commit.
 			ended = true
 		case *pgproto3.ErrorResponse:
-			err, ended = pgconn.ErrorResponseToPgError(m), true
+			err = pgconn.ErrorResponseToPgError(m)
+			ended = true
 		case nil:
-			err, ended = readErr, true
+			err = readErr
+			ended = true
 		}
 	}
 	closeErr := rest.Close() // If ctx has ended, this cancels the wait on the server.
@@ -116,6 +118,7 @@ func (r *rounds) await(ctx context.Context, server string, confirm func() error)
 	if err := confirm(); err != nil {
 		return err
 	}
-	r.succeeded, r.server = round, server
+	r.succeeded = round
+	r.server = server
 	return nil
 }

@@ -120,7 +120,8 @@ func upgradeAtOnce(t *testing.T, newURL func(testing.TB) string) {
 	for i := range added {
 		processes.Go(func() {
 			var err error
-			if added[i], err = release(3).Migrate(t.Context(), pool); err != nil {
+			added[i], err = release(3).Migrate(t.Context(), pool)
+			if err != nil {
 				t.Error(err)
 			}
 		})

@@ -16,7 +16,8 @@ import (
 
 // ResetIfReadOnly closes the pool's connections if err says that the server cannot write.
 func (t *Table) ResetIfReadOnly(err error) {
-	if Code(err) == "25006" { // read_only_sql_transaction
+	const readOnlyTransaction = "25006"
+	if Code(err) == readOnlyTransaction {
 		t.Pool.Reset()
 	}
 }

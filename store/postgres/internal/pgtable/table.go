@@ -22,9 +22,9 @@ import (
 // A Table is the table that its name meant on the pool at the first call. A transaction with another search_path
 // still reaches it, and a transaction in another database fails. It is safe for concurrent use.
 type Table struct {
-	Pool  *pgxpool.Pool
-	Name  string // without a schema
-	Unfit error  // why there is no pool; every call returns it
+	Pool     *pgxpool.Pool
+	Name     string // without a schema
+	Unusable error  // why there is no pool; every call returns it
 
 	fullName atomic.Pointer[string]
 	rounds   rounds
@@ -36,8 +36,8 @@ const selectFullName = `SELECT format('%I.%s.%I', current_database(), relnamespa
 
 // FullName returns the quoted name with its database and schema. It calls the database until it has succeeded once.
 func (t *Table) FullName(ctx context.Context) (string, error) {
-	if t.Unfit != nil {
-		return "", t.Unfit
+	if t.Unusable != nil {
+		return "", t.Unusable
 	}
 	if t.fullName.Load() == nil {
 		var name string
@@ -88,7 +88,8 @@ func Query(ctx context.Context, db Querier, statement string, args []any, into .
 	for {
 		// If the default isolation level is above READ COMMITTED, the loser of a race must repeat its statement.
 		const serializationFailure = "40001"
-		if err := db.QueryRow(ctx, statement, args...).Scan(into...); !autocommit || Code(err) != serializationFailure {
+		err := db.QueryRow(ctx, statement, args...).Scan(into...)
+		if !autocommit || Code(err) != serializationFailure {
 			return Explain(ctx, err)
 		}
 	}
@@ -97,9 +98,9 @@ func Query(ctx context.Context, db Querier, statement string, args []any, into .
 // Code returns the SQLSTATE of a server's error, or "". The codes are listed at
 // https://www.postgresql.org/docs/current/errcodes-appendix.html
 func Code(err error) string {
-	var refusal interface{ SQLState() string } // pgx and lib/pq
-	if errors.As(err, &refusal) {
-		return refusal.SQLState()
+	var coded interface{ SQLState() string } // pgx and lib/pq
+	if errors.As(err, &coded) {
+		return coded.SQLState()
 	}
 	var fields interface{ Field(name byte) string } // bun's pgdriver
 	if errors.As(err, &fields) {
@@ -172,7 +173,8 @@ func (t *Table) Sweep(ctx context.Context, statement string, arg any) (total int
 		if err := t.Query(ctx, t.Pool, statement, []any{arg, BatchSize}, &found, &deleted); err != nil {
 			return total, err
 		}
-		if total += deleted; found < BatchSize {
+		total += deleted
+		if found < BatchSize {
 			return total, nil
 		}
 	}

@@ -51,7 +51,8 @@ func (m Migrations) runOnce(t *testing.T) {
 	for i := range added {
 		processes.Go(func() {
 			var err error
-			if added[i], err = m.Migrate(t.Context(), pool); err != nil {
+			added[i], err = m.Migrate(t.Context(), pool)
+			if err != nil {
 				t.Error(err)
 			}
 		})

@@ -1,0 +1,46 @@
+package s3blob_test
+
+import (
+	"context"
+	"errors"
+	"log"
+
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store/memory"
+	"github.com/claimonce/claimonce/store/s3blob"
+)
+
+// A ledger keeps its large results in a bucket. This needs S3, so the example is only compiled.
+func ExampleBucket() {
+	blobs := s3blob.Bucket("results", s3blob.Config{Owner: "111122223333"})
+	keeper, err := results.New(results.Config{Blobs: blobs})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if _, err := dedupe.NewLedger(memory.New(), dedupe.Config{Results: keeper}); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// A deploy checks the bucket's life-cycle rules. This needs S3, so the example is only compiled.
+func ExampleStore_Check() {
+	ctx := context.Background()
+	env, err := config.LoadDefaultConfig(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
+	blobs, err := s3blob.New(s3.NewFromConfig(env), "results", s3blob.Config{Owner: "111122223333"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	switch err := blobs.Check(ctx); {
+	case errors.Is(err, s3blob.ErrNeverDeleted):
+		log.Println("results are safe, but the bucket will grow:", err)
+	case err != nil:
+		log.Fatal(err)
+	}
+}
