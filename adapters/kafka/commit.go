@@ -94,22 +94,12 @@ func (s *Source) positions(parts []*partition, last bool) (all []position) {
 		}
 		x := position{part: p, offset: offset, epoch: epoch}
 		if withMap {
-			x.metadata = p.metadata(offset, s.metadata)
+			x.metadata = offsets.Encode(p.tracker, slices.Concat(p.inherited, p.delays), p.topicID, s.metadata)
 		}
 		p.dirty = above > 0 && !withMap // The last commit still owes the map.
 		all = append(all, x)
 	}
 	return all
-}
-
-// metadata tells the next owner which records are done and which must wait, in at most limit characters.
-func (p *partition) metadata(base int64, limit int) string {
-	text := p.tracker.Metadata(p.topicID, limit)
-	room := limit - len(text) - len(offsets.DelaysFollow)
-	if delays := slices.Concat(p.inherited, p.delays).Metadata(p.topicID, base, room); delays != "" {
-		text += offsets.DelaysFollow + delays
-	}
-	return text
 }
 
 // send returns the positions whose metadata was refused, without that metadata.

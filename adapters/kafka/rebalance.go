@@ -3,7 +3,6 @@ package kafka
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -62,9 +61,7 @@ func (s *Source) begin(tp topicPartition, errorCode int16, committed int64, meta
 	}
 	var known *offsets.Map
 	if metadata != nil {
-		done, delays, _ := strings.Cut(*metadata, offsets.DelaysFollow)
-		p.inherited = offsets.ParseDelays(delays, p.topicID, committed)
-		known, _ = offsets.Parse(done, p.topicID, committed) // ignore other clients' metadata
+		known, p.inherited = offsets.Decode(*metadata, p.topicID, committed)
 	}
 	if old := s.warm[tp]; old != nil {
 		if old.topicID == p.topicID && old.tracker != nil {

@@ -33,9 +33,9 @@ func (ds Delays) Due(offset int64, earliest time.Time) time.Time {
 	return earliest
 }
 
-// Metadata encodes the delays in at most limit characters. If they don't fit, neighbours share their latest due
+// encode writes the delays in at most limit characters. If they don't fit, neighbours share their latest due
 // time: a late retry costs no attempt, an early one does.
-func (ds Delays) Metadata(topic [16]byte, base int64, limit int) string {
+func (ds Delays) encode(topic [16]byte, base int64, limit int) string {
 	ds = slices.SortedFunc(slices.Values(ds), func(a, b delay) int { return cmp.Compare(a.first, b.first) })
 	for share := 1; share < 2*len(ds); share *= 2 {
 		var body []byte
@@ -43,14 +43,15 @@ func (ds Delays) Metadata(topic [16]byte, base int64, limit int) string {
 		for group := range slices.Chunk(ds, share) {
 			d := group[0]
 			for _, other := range group {
-				d.last, d.due = max(d.last, other.last), max(d.due, other.due)
+				d.last = max(d.last, other.last)
+				d.due = max(d.due, other.due)
 			}
 			for _, n := range []int64{d.first - prev.first, d.last - d.first, d.due - prev.due} {
 				body = binary.AppendVarint(body, n)
 			}
 			prev = d
 		}
-		body = binary.BigEndian.AppendUint32(body, sum(base, append(topic[:], body...)))
+		body = binary.BigEndian.AppendUint32(body, checksumAt(base, append(topic[:], body...)))
 		if encoding().EncodedLen(len(body)) <= limit {
 			return encoding().EncodeToString(body)
 		}
@@ -58,11 +59,12 @@ func (ds Delays) Metadata(topic [16]byte, base int64, limit int) string {
 	return ""
 }
 
-// ParseDelays reads the result of [Delays.Metadata]. It ignores text that is not for this topic and offset.
-func ParseDelays(text string, topic [16]byte, base int64) (ds Delays) {
+// parseDelays reverses encode. It ignores text that is not for this topic and offset.
+func parseDelays(text string, topic [16]byte, base int64) (ds Delays) {
 	data, err := encoding().DecodeString(text)
-	end := len(data) - 4
-	if err != nil || end < 0 || binary.BigEndian.Uint32(data[end:]) != sum(base, append(topic[:], data[:end]...)) {
+	end := len(data) - checksumSize
+	if err != nil || end < 0 ||
+		binary.BigEndian.Uint32(data[end:]) != checksumAt(base, append(topic[:], data[:end]...)) {
 		return nil
 	}
 	var d delay
@@ -73,7 +75,8 @@ func ParseDelays(text string, topic [16]byte, base int64) (ds Delays) {
 			if size <= 0 {
 				return nil
 			}
-			n[i], body = v, body[size:]
+			n[i] = v
+			body = body[size:]
 		}
 		d = delay{d.first + n[0], d.first + n[0] + n[1], d.due + n[2]}
 		ds = append(ds, d)

@@ -16,19 +16,21 @@ func TestUSR13_DelaysFitAndNeverEndEarly(t *testing.T) {
 		n     int64
 		limit int
 		late  time.Duration
-	}{{1, 40, time.Second}, {600, 4000, time.Second}, {4096, 4000, time.Hour}, {4095, 30, time.Hour}} {
+	}{{1, 52, time.Second}, {600, 4000, time.Second}, {4096, 4000, time.Hour}, {4095, 42, time.Hour}} {
 		var all offsets.Delays
 		for i := c.n - 1; i >= 0; i-- {
 			all = all.With(base+2*i, due(i))
 		}
-		text := all.Metadata(topic, base, c.limit)
-		got := offsets.ParseDelays(text, topic, base)
+		text := offsets.Encode(offsets.New(base, nil), all, topic, c.limit)
+		_, got := offsets.Decode(text, topic, base)
 		for i := range c.n {
 			if late := got.Due(base+2*i, time.Time{}).Sub(due(i)); late < 0 || late > c.late || len(text) > c.limit {
 				t.Fatalf("got record %d late by %v in %d characters, want %+v", i, late, len(text), c)
 			}
 		}
-		if offsets.ParseDelays(text, topic, base+1) != nil || offsets.ParseDelays(text, [16]byte{2}, base) != nil {
+		_, moved := offsets.Decode(text, topic, base+1)
+		_, recreated := offsets.Decode(text, [16]byte{2}, base)
+		if moved != nil || recreated != nil {
 			t.Error("got delays for another offset or topic, want none")
 		}
 		if left := got.Pending(base, due(0).Add(time.Hour)); len(left) > 0 {

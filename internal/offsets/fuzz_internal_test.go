@@ -99,11 +99,11 @@ func FuzzHandOver(f *testing.F) {
 			case 2:
 				o.finish(n)
 			case 3:
-				base, text := o.committed(), o.tracker.Metadata(topic, limit)
+				base, text := o.committed(), o.tracker.encodeMap(topic, limit)
 				if len(text) > limit {
 					t.Fatalf("%d characters of metadata, want at most %d", len(text), limit)
 				}
-				restored, err := Parse(text, topic, base)
+				restored, err := parseMap(text, topic, base)
 				if text != "" && err != nil {
 					t.Fatalf("the next owner cannot read %q: %v", text, err)
 				}

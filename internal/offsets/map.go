@@ -1,12 +1,8 @@
 package offsets
 
 import (
-	"encoding/base64"
 	"encoding/binary"
-	"errors"
-	"hash/crc32"
 	"math/bits"
-	"strings"
 )
 
 // A Map records which offsets above a base are done.
@@ -109,94 +105,6 @@ func (t *Tracker) words() []uint64 {
 	return out
 }
 
-// prefix tells our metadata from anybody else's: other clients put their member's name there.
-const prefix = "claimonce1."
-
-const (
-	asRuns byte = iota
-	asBits
-)
-
-func encoding() *base64.Encoding { return base64.RawURLEncoding.Strict() }
-
-// head is the size of the header: checksum, topic id, encoding and epoch.
-const head = 4 + 4 + 1 + 4
-
-// Metadata encodes the map for a commit in at most limit characters, or returns "" if nothing is done above the base.
-// It cuts off the end of a map that does not fit, which is safe. topic is the id, which changes on recreation.
-func (t *Tracker) Metadata(topic [16]byte, limit int) string {
-	words, epoch := t.known()
-	room := encoding().DecodedLen(limit-len(prefix)) - head
-	if len(words) == 0 || room <= 0 {
-		return ""
-	}
-	kind, body := asRuns, runsOf(words, room)
-	raw := bytesOf(words, room)
-	if reach(raw) > reachOfRuns(body) || reach(raw) == reachOfRuns(body) && len(raw) < len(body) {
-		kind, body = asBits, raw
-	}
-	if len(body) == 0 {
-		return ""
-	}
-	out := make([]byte, head, head+len(body))
-	binary.BigEndian.PutUint32(out[4:], checksum(topic[:]))
-	out[8] = kind
-	binary.BigEndian.PutUint32(out[9:], uint32(epoch)) //nolint:gosec // as it is
-	out = append(out, body...)
-	binary.BigEndian.PutUint32(out, sum(t.base, out[4:]))
-	return prefix + encoding().EncodeToString(out)
-}
-
-// sum covers the base too, so the map becomes invalid if a tool moves the offset and keeps the metadata.
-func sum(base int64, data []byte) uint32 {
-	var b [8]byte
-	binary.BigEndian.PutUint64(b[:], uint64(base)) //nolint:gosec // as it is
-	return crc32.Update(checksum(b[:]), crc32.MakeTable(crc32.Castagnoli), data)
-}
-
-func checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) }
-
-// ErrForeign means that the metadata belongs to another client, topic or offset. The caller ignores such metadata.
-var ErrForeign = errors.New("the commit's metadata is no map of this topic and offset")
-
-// Parse reads a commit's metadata.
-func Parse(metadata string, topic [16]byte, base int64) (*Map, error) {
-	text, ours := strings.CutPrefix(metadata, prefix)
-	data, err := encoding().DecodeString(text)
-	if !ours || err != nil || len(data) < head || base < 0 ||
-		binary.BigEndian.Uint32(data) != sum(base, data[4:]) ||
-		binary.BigEndian.Uint32(data[4:]) != checksum(topic[:]) {
-		return nil, ErrForeign
-	}
-	m := &Map{Base: base, Epoch: int32(binary.BigEndian.Uint32(data[9:]))} //nolint:gosec // as it was
-	switch data[8] {
-	case asRuns:
-		m.words, err = fromRuns(data[head:])
-	case asBits:
-		m.words, err = fromBytes(data[head:])
-	default:
-		err = ErrForeign
-	}
-	if err != nil {
-		return nil, err
-	}
-	return m, nil
-}
-
-// DelaysFollow separates the two parts of a commit's metadata.
-const DelaysFollow = "~"
-
-// FinishedAhead returns how many records beyond a committed offset are finished, according to the commit's metadata.
-// Subtract it from a group's lag to count the unfinished records. It returns 0 for the commits of other clients.
-func FinishedAhead(topicID [16]byte, offset int64, metadata string) int {
-	done, _, _ := strings.Cut(metadata, DelaysFollow)
-	finished, err := Parse(done, topicID, offset)
-	if err != nil {
-		return 0
-	}
-	return finished.Count()
-}
-
 // bytesOf packs the bits into at most room bytes, without trailing zeros.
 func bytesOf(words []uint64, room int) []byte {
 	out := make([]byte, 0, len(words)*8)
@@ -212,7 +120,7 @@ func bytesOf(words []uint64, room int) []byte {
 
 func fromBytes(data []byte) ([]uint64, error) {
 	if len(data) > window/8 {
-		return nil, ErrForeign
+		return nil, errForeign
 	}
 	var last [8]byte
 	words := make([]uint64, 0, (len(data)+7)/8)
@@ -248,7 +156,8 @@ func runsOf(words []uint64, room int) []byte {
 		if len(out)+len(pair) > room {
 			break
 		}
-		out, at = append(out, pair...), to
+		out = append(out, pair...)
+		at = to
 	}
 	return out
 }
@@ -260,7 +169,8 @@ func nextBit(words []uint64, at int, set bool) int {
 		if !set {
 			w = ^w
 		}
-		if w >>= at & 63; w != 0 {
+		w >>= at & 63
+		if w != 0 {
 			return at + bits.TrailingZeros64(w)
 		}
 		at = (at>>6 + 1) << 6
@@ -271,7 +181,8 @@ func nextBit(words []uint64, at int, set bool) int {
 func reachOfRuns(data []byte) (n int) {
 	for len(data) > 0 {
 		v, size := binary.Uvarint(data)
-		n, data = n+int(v), data[size:] //nolint:gosec // made by runsOf
+		n += int(v) //nolint:gosec // runsOf wrote it.
+		data = data[size:]
 	}
 	return n
 }
@@ -282,7 +193,7 @@ func fromRuns(data []byte) ([]uint64, error) {
 	for len(data) > 0 {
 		v, size := binary.Uvarint(data)
 		if size <= 0 || v > window || at+int(v) > window {
-			return nil, ErrForeign
+			return nil, errForeign
 		}
 		data = data[size:]
 		end := at + int(v)
@@ -292,7 +203,8 @@ func fromRuns(data []byte) ([]uint64, error) {
 		for ; set && at < end; at++ {
 			words[at>>6] |= 1 << (at & 63)
 		}
-		at, set = end, !set
+		at = end
+		set = !set
 	}
 	return words, nil
 }

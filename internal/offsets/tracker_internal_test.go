@@ -80,11 +80,11 @@ func (m *model) wantRestored(t *testing.T, tr *Tracker, rnd *rand.Rand) {
 	if rnd.IntN(3) == 0 {
 		limit = rnd.IntN(200)
 	}
-	text := tr.Metadata(topic, limit)
+	text := tr.encodeMap(topic, limit)
 	if len(text) > limit {
 		t.Fatalf("%d characters, want at most %d", len(text), limit)
 	}
-	restored, err := Parse(text, topic, m.base)
+	restored, err := parseMap(text, topic, m.base)
 	if text != "" && err != nil {
 		t.Fatal(err)
 	}
@@ -117,8 +117,8 @@ func TestMetadataNeverOverflows(t *testing.T) {
 				tr.Done(offset)
 			}
 		}
-		text := tr.Metadata(topic, 4096)
-		m, err := Parse(text, topic, 0)
+		text := tr.encodeMap(topic, 4096)
+		m, err := parseMap(text, topic, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -160,7 +160,7 @@ func TestAMapOutlivesAShortOwner(t *testing.T) {
 	}
 	for read := range int64(3) {
 		for _, how := range []string{"metadata", "kept", "both"} {
-			known, err := Parse(long.Metadata(topic, 4096), topic, 0)
+			known, err := parseMap(long.encodeMap(topic, 4096), topic, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -172,7 +172,7 @@ func TestAMapOutlivesAShortOwner(t *testing.T) {
 			base, _, _ := short.Base()
 			next := New(base, short.Kept())
 			if how != "kept" {
-				m, err := Parse(short.Metadata(topic, 4096), topic, base)
+				m, err := parseMap(short.encodeMap(topic, 4096), topic, base)
 				if err != nil {
 					t.Fatalf("%d were read: %v", read, err)
 				}
@@ -197,23 +197,23 @@ func TestForeignMetadataIsIgnored(t *testing.T) {
 		tr.Add(offset, 3)
 	}
 	tr.Done(15)
-	text := tr.Metadata(topic, 4096)
-	if _, err := Parse(text, topic, 10); err != nil {
+	text := tr.encodeMap(topic, 4096)
+	if _, err := parseMap(text, topic, 10); err != nil {
 		t.Fatal(err)
 	}
 	other := topic
 	other[0]++
 	for name, try := range map[string]func() (*Map, error){
-		"another topic":   func() (*Map, error) { return Parse(text, other, 10) },
-		"another offset":  func() (*Map, error) { return Parse(text, topic, 11) },
-		"a member's name": func() (*Map, error) { return Parse("kgo-1234", topic, 10) },
-		"none":            func() (*Map, error) { return Parse("", topic, 10) },
-		"half of it":      func() (*Map, error) { return Parse(text[:len(text)-3], topic, 10) },
+		"another topic":   func() (*Map, error) { return parseMap(text, other, 10) },
+		"another offset":  func() (*Map, error) { return parseMap(text, topic, 11) },
+		"a member's name": func() (*Map, error) { return parseMap("kgo-1234", topic, 10) },
+		"none":            func() (*Map, error) { return parseMap("", topic, 10) },
+		"half of it":      func() (*Map, error) { return parseMap(text[:len(text)-3], topic, 10) },
 		"a changed letter": func() (*Map, error) {
-			return Parse(text[:len(prefix)+9]+"x"+text[len(prefix)+10:], topic, 10)
+			return parseMap(text[:len(version)+9]+"x"+text[len(version)+10:], topic, 10)
 		},
-		"the prefix alone":  func() (*Map, error) { return Parse(prefix, topic, 10) },
-		"a negative offset": func() (*Map, error) { return Parse(text, topic, -1) },
+		"the version alone": func() (*Map, error) { return parseMap(version, topic, 10) },
+		"a negative offset": func() (*Map, error) { return parseMap(text, topic, -1) },
 	} {
 		if m, err := try(); err == nil {
 			t.Errorf("%s: got a map of %d, want none", name, m.Count())
@@ -253,9 +253,9 @@ func FuzzParse(f *testing.F) {
 		tr.Add(offset, 1)
 		tr.Done(offset / 2 * 2)
 	}
-	f.Add(tr.Metadata(topic, 4096), int64(0))
+	f.Add(tr.encodeMap(topic, 4096), int64(0))
 	f.Fuzz(func(t *testing.T, text string, base int64) {
-		m, err := Parse(text, topic, base)
+		m, err := parseMap(text, topic, base)
 		if (m == nil) != (err != nil) {
 			t.Errorf("got %v, %v", m, err)
 		}
