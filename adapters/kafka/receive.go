@@ -68,7 +68,8 @@ func (s *Source) join(ctx context.Context) error {
 		"after a crash, partitions are assigned once the dead worker's session ends",
 		"group", s.cfg.Group, "topics", s.topics)
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	s.client, s.ends = client, end
+	s.client = client
+	s.stopTasks = end
 	s.joinedIDs = s.facts.ids
 	s.tasks.Go(func() { s.poll(life) })
 	s.tasks.Go(func() { s.tick(life) })

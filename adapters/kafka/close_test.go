@@ -1,0 +1,103 @@
+package kafka_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// afterLongDrain is the least time that a worker gives its source to close.
+const afterLongDrain = 5 * time.Second
+
+// holding returns a source that has received one record of each of two partitions, and a function that acks them.
+func (x *team) holding() (s *kafka.Source, ack func()) {
+	x.t.Helper()
+	x.jobs(0, 1)
+	x.jobs(1, 1)
+	s, err := x.kafka.checked(x.t.Context())
+	if err != nil {
+		x.t.Fatal(err)
+	}
+	held := takeAll(x.t, s)
+	return s, func() {
+		for _, m := range held {
+			if err := s.Ack(x.t.Context(), m); err != nil {
+				x.t.Error(err)
+			}
+		}
+	}
+}
+
+func closeAfterLongDrain(t *testing.T, s *kafka.Source) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), afterLongDrain)
+	defer cancel()
+	if err := s.Close(ctx); err != nil {
+		t.Errorf("got %v, want no error: a lost commit only costs duplicates", err)
+	}
+}
+
+// A client that reports metrics, as is the default, waits a second for the broker to take its last report.
+func TestCloseEndsInTimeIfASilentBrokerCollectsMetrics(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		x.kafka.Options = []kgo.Opt{kgo.Dialer(x.dial)}
+		s, ack := x.holding()
+		x.produce(job("bad", "bad", 0))
+		if err := s.DeadLetter(t.Context(), takeAll(t, s)[0], queue.Disposal{}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		x.mute(kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.PushTelemetry)
+		ack()
+		closeAfterLongDrain(t, s)
+	})
+}
+
+// The rebalance's own commit holds the lock that the last commit needs.
+func TestCloseEndsInTimeBesideARebalanceWhoseCommitHangs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		s, ack := x.holding()
+		x.start()
+		time.Sleep(8 * time.Second) // The rebalance now waits for the held record.
+		x.mute(kmsg.OffsetCommit)
+		ack()
+		synctest.Wait()
+		closeAfterLongDrain(t, s)
+	})
+}
+
+// The client's own request to leave waits for the rebalance, and the others would wait for the session's end.
+func TestCloseLeavesTheGroupAfterACommitThatUsedAllItsTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		s, ack := x.holding()
+		x.mute(kmsg.JoinGroup, kmsg.OffsetCommit)
+		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.RebalanceInProgress, Count: 1})
+		time.Sleep(5 * time.Second)
+		var left atomic.Bool
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1,
+			When: func(kmsg.Request) bool { left.Store(true); return true },
+		})
+		ack()
+		closeAfterLongDrain(t, s)
+		if !left.Load() {
+			t.Error("got no request to leave the group, want one")
+		}
+	})
+}
