@@ -328,7 +328,8 @@ func (w *tableWalk) pages(c *dynamodb.Client, in dynamodb.QueryInput) (string, e
 		if out.ScannedCount > 0 {
 			pages = append(pages, fmt.Sprintf("%d of %d", out.Count, out.ScannedCount))
 		}
-		if in.ExclusiveStartKey = out.LastEvaluatedKey; in.ExclusiveStartKey != nil {
+		in.ExclusiveStartKey = out.LastEvaluatedKey
+		if in.ExclusiveStartKey != nil {
 			continue
 		}
 		if in.IndexName != nil {

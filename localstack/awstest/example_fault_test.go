@@ -4,12 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
+	"net/http"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	sqstypes "github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
@@ -33,8 +38,8 @@ func makeTable(ctx context.Context, client *dynamodb.Client, name string) error 
 	return err
 }
 
-// A claim is written and its answer lost. The SDK repeats the call and loses against its own first try: whoever takes
-// that for another worker never runs the operation. The item that comes with the refusal tells.
+// A claim is written, but its answer is lost. The SDK repeats the call, and the condition fails on its own first write.
+// A worker that blames another worker for that never runs the operation. The item in the error shows the real owner.
 func ExampleDropAnswer() {
 	ctx, server := context.Background(), awstest.New()
 	_, client := clientsOf(server)
@@ -60,7 +65,7 @@ func ExampleDropAnswer() {
 	// 2 calls
 }
 
-// A hook looks at the moment between two calls: here at what is in flight while a delete is under way.
+// A hook lets a test look at the server in the middle of a call. Here it sees the message just before its delete.
 func ExampleFault() {
 	ctx, server := context.Background(), awstest.New()
 	client, _ := clientsOf(server)
@@ -88,45 +93,108 @@ func ExampleFault() {
 	// messages after it: 0
 }
 
-// Other processes reach the server over a socket of the loopback interface, with any SDK. What they store is seen here.
-func ExampleServer_Listen() {
-	server := awstest.New()
-	listener, err := server.Listen("127.0.0.1:0")
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer func() { _ = listener.Close() }()
-	client := dynamodb.NewFromConfig(aws.Config{
+// ordersQueue creates the queue "orders". Its client never retries, so each fault reaches the caller.
+func ordersQueue(server *awstest.Server) (client *sqs.Client, url *string) {
+	client = sqs.NewFromConfig(aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
-		BaseEndpoint: aws.String(listener.URL()), // what another process is given as AWS_ENDPOINT_URL
+		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"), RetryMaxAttempts: 1,
 	})
-	if err := makeTable(context.Background(), client, "claims"); err != nil {
-		fmt.Println(err)
-		return
+	queue, err := client.CreateQueue(context.Background(), &sqs.CreateQueueInput{QueueName: aws.String("orders")})
+	if err != nil {
+		log.Fatal(err)
 	}
-	fmt.Println(server.Items("claims") != nil)
-	// Output: true
+	return client, queue.QueueUrl
 }
 
-// Items are in Go's own types, and looking at them is no call.
-func ExampleServer_Items() {
-	ctx, server := context.Background(), awstest.New()
-	_, client := clientsOf(server)
-	if err := makeTable(ctx, client, "claims"); err != nil {
-		fmt.Println(err)
-		return
+// Each fault makes the send fail. The caller cannot tell which of the failed sends have arrived.
+func ExampleServer_Inject() {
+	for _, fault := range []awstest.Fault{
+		awstest.Throttle("SendMessage"),
+		awstest.FailBefore("SendMessage", http.StatusInternalServerError, "InternalError"),
+		awstest.FailAfter("SendMessage", http.StatusInternalServerError, "InternalError"),
+		awstest.DropRequest("SendMessage"),
+		awstest.DropAnswer("SendMessage"),
+	} {
+		server := awstest.New()
+		client, url := ordersQueue(server)
+		server.Inject(fault)
+		_, err := client.SendMessage(context.Background(), &sqs.SendMessageInput{
+			QueueUrl: url, MessageBody: aws.String("refund 1"),
+		})
+		answer := "no answer"
+		if refusal, ok := errors.AsType[smithy.APIError](err); ok {
+			answer = refusal.ErrorCode()
+		}
+		fmt.Printf("%s, %d in the queue\n", answer, len(server.Messages("orders")))
 	}
-	_, err := client.PutItem(ctx, &dynamodb.PutItemInput{
-		TableName: aws.String("claims"),
-		Item:      map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "refund 42"}},
+	// Output:
+	// ThrottlingException, 0 in the queue
+	// InternalError, 0 in the queue
+	// InternalError, 1 in the queue
+	// no answer, 0 in the queue
+	// no answer, 1 in the queue
+}
+
+// The error gets the text that your code looks for. The fault hits only the first send.
+func ExampleFault_With() {
+	server := awstest.New()
+	client, url := ordersQueue(server)
+	denied := awstest.FailBefore("SendMessage", http.StatusForbidden, "AccessDenied")
+	server.Inject(denied.With(map[string]any{"message": "not authorized to perform sqs:SendMessage"}).Once())
+
+	in := &sqs.SendMessageInput{QueueUrl: url, MessageBody: aws.String("refund 1")}
+	_, err := client.SendMessage(context.Background(), in)
+	if refusal, ok := errors.AsType[smithy.APIError](err); ok {
+		fmt.Println(refusal.ErrorMessage())
+	}
+	_, err = client.SendMessage(context.Background(), in)
+	fmt.Println(err)
+	// Output:
+	// not authorized to perform sqs:SendMessage
+	// <nil>
+}
+
+// The message arrives at once, but its answer takes an hour. So the caller gives up on a send that has worked.
+func ExampleDelay() {
+	server := awstest.New()
+	client, url := ordersQueue(server)
+	ctx, giveUp := context.WithCancel(context.Background())
+	defer giveUp()
+	slow := awstest.Delay("SendMessage", 0, time.Hour)
+	slow.After = func(context.Context, awstest.Call) { giveUp() } // In a testing/synctest bubble, use a timeout.
+	server.Inject(slow)
+
+	_, err := client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: url, MessageBody: aws.String("refund 1")})
+	fmt.Println("gave up:", errors.Is(err, context.Canceled))
+	fmt.Println("in the queue:", len(server.Messages("orders")))
+	// Output:
+	// gave up: true
+	// in the queue: 1
+}
+
+// A batch can fail in part without an error. Code that looks only at the error loses the second message.
+func ExampleFailEntries() {
+	server := awstest.New()
+	client, url := ordersQueue(server)
+	server.Inject(awstest.FailEntries("SendMessageBatch", false, 1))
+
+	out, err := client.SendMessageBatch(context.Background(), &sqs.SendMessageBatchInput{
+		QueueUrl: url,
+		Entries: []sqstypes.SendMessageBatchRequestEntry{
+			{Id: aws.String("first"), MessageBody: aws.String("refund 1")},
+			{Id: aws.String("second"), MessageBody: aws.String("refund 2")},
+		},
 	})
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	for _, record := range server.Items("claims") {
-		fmt.Println(record["id"])
+	for _, failed := range out.Failed {
+		fmt.Println("failed:", *failed.Id, *failed.Code)
 	}
-	// Output: refund 42
+	for _, m := range server.Messages("orders") {
+		fmt.Println("in the queue:", m.Body)
+	}
+	// Output:
+	// failed: second InternalError
+	// in the queue: refund 1
 }

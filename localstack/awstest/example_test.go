@@ -11,13 +11,14 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// A worker that deletes what it has handled. Here a delete is applied and its answer lost; the SDK repeats it, and
-// nothing is delivered twice.
+// A worker deletes each message that it has handled. One delete is applied, but its answer is lost. The SDK repeats it,
+// and nothing is delivered twice.
 func ExampleServer() {
 	server := awstest.New()
 	client := sqs.NewFromConfig(aws.Config{
@@ -48,7 +49,28 @@ func ExampleServer() {
 	// 0 messages left, 3 deletes
 }
 
-// work handles what a queue holds; it stands for the program under test.
+// Other processes reach the server over a socket, with any SDK. The test can then inspect their items and messages.
+func ExampleServer_Listen() {
+	server := awstest.New()
+	listener, err := server.Listen("127.0.0.1:0")
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer func() { _ = listener.Close() }()
+	client := dynamodb.NewFromConfig(aws.Config{
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: aws.String(listener.URL()), // what another process is given as AWS_ENDPOINT_URL
+	})
+	if err := makeTable(context.Background(), client, "claims"); err != nil {
+		fmt.Println(err)
+		return
+	}
+	fmt.Println(server.Items("claims") != nil)
+	// Output: true
+}
+
+// work stands for the program under test. It handles messages until the queue is empty.
 func work(ctx context.Context, client *sqs.Client, queue string, handle func(body string)) {
 	for {
 		out, err := client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &queue, MaxNumberOfMessages: 10})

@@ -11,29 +11,31 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
-// A Fault makes matching calls go wrong. Start with a constructor such as [FailBefore] or [DropAnswer], and set its
-// fields as needed. A Fault literal only runs its hooks.
+// A Fault makes matching calls go wrong. Start with a constructor such as [FailBefore] or [DropAnswer], set its fields
+// as needed, and pass it to [Server.Inject]. A Fault literal changes no answer, and only runs Before and After.
+//
+// At most one fault hits a call. Each retry by the SDK is a new call, so a fault without Times hits the retries too.
 type Fault struct {
 	// Operation selects calls by name, for example PutItem. If empty, it matches all calls to both services.
 	Operation string
-	// Match, if not nil, selects among the calls of that operation. It is never called concurrently. It must not block
-	// or call the server.
+	// Match narrows the fault to some calls of that operation, such as those to one table. Default: all of them.
+	// It is never called concurrently. It must not block or call the server.
 	Match func(Call) bool
-	// Times is how many calls the fault hits. Zero means every call until the fault is removed.
+	// Times ends the fault after this many hits. Default: it lasts until it is removed.
 	Times int
-	// Before, if not nil, runs before the call is applied or refused. It may block, but must return when its context
-	// ends. That context ends with the client's.
+	// Before lets a test act or pause before the call is applied or refused. It may block, but must return when its
+	// context ends. That context ends with the client's.
 	Before func(context.Context, Call)
-	// After, if not nil, is called when the call was applied, before it is answered. It may wait like Before.
+	// After lets a test act or pause between the call's effect and its answer. It may block like Before.
 	After func(context.Context, Call)
 
-	before, after time.Duration // waits around the call
-	refuse        *wire.Error   // sent instead of the response
-	throttle      bool          // refuse with the service's throttling code
-	apply         bool          // apply the call even if it is refused or dropped
-	drop          bool          // cut the connection instead of responding
-	entries       []int         // batch positions to skip and report as failed
-	sender        bool          // report failed entries as the sender's fault
+	delayBefore, delayAfter time.Duration
+	refuse                  *wire.Error // sent instead of the response
+	throttle                bool        // refuse with the service's throttling code
+	apply                   bool        // apply the call even if it is refused or dropped
+	drop                    bool        // cut the connection instead of responding
+	entries                 []int       // batch positions to skip and report as failed
+	senderFault             bool        // report failed entries as the sender's fault
 }
 
 // FailBefore refuses calls without applying them. It responds with an HTTP status and an error code, such as 500 and
@@ -61,14 +63,14 @@ func DropAnswer(operation string) Fault { return Fault{Operation: operation, dro
 // Delay makes calls wait before they are applied, and again before the response. If the client gives up during the
 // first wait, nothing is applied.
 func Delay(operation string, before, after time.Duration) Fault {
-	return Fault{Operation: operation, before: before, after: after}
+	return Fault{Operation: operation, delayBefore: before, delayAfter: after}
 }
 
 // FailEntries fails the entries at these positions of an SQS batch call, without applying them. If sender is true, the
 // code is InvalidParameterValue. Otherwise it is InternalError, which may be retried. A call that is not a batch is
 // refused with InvalidFault.
 func FailEntries(operation string, sender bool, positions ...int) Fault {
-	return Fault{Operation: operation, sender: sender, entries: positions}
+	return Fault{Operation: operation, senderFault: sender, entries: positions}
 }
 
 // Once makes a fault hit one call only.
@@ -77,7 +79,7 @@ func (f Fault) Once() Fault {
 	return f
 }
 
-// With adds fields to the error response, for example the Item of a failed condition.
+// With adds fields to the error of [FailBefore] or [FailAfter], such as the Item of a failed condition.
 func (f Fault) With(fields map[string]any) Fault {
 	if f.refuse != nil {
 		e := *f.refuse
@@ -109,6 +111,7 @@ func (f Fault) refusal(service string) *wire.Error {
 	}
 }
 
+// faults are the injected faults of a server, oldest first.
 type faults struct {
 	matching sync.Mutex // held while Match functions run, one at a time
 	mu       sync.Mutex // not held during Match, which may remove a fault
@@ -127,12 +130,10 @@ func (fs *faults) add(f Fault) (remove func()) {
 	}
 }
 
-func (fs *faults) removeLocked(p *Fault) bool {
-	i := slices.Index(fs.active, p)
-	if i >= 0 {
+func (fs *faults) removeLocked(p *Fault) {
+	if i := slices.Index(fs.active, p); i >= 0 {
 		fs.active = slices.Delete(slices.Clone(fs.active), i, i+1) // snapshot's callers still read the old one
 	}
-	return i >= 0
 }
 
 func (fs *faults) snapshot() []*Fault {
@@ -141,12 +142,12 @@ func (fs *faults) snapshot() []*Fault {
 	return slices.Clip(fs.active)
 }
 
-// hit returns the fault that matches a call, and counts the hit.
+// hit returns the fault that matches a call, and counts the hit. If none matches, it returns the harmless zero Fault.
 func (fs *faults) hit(c Call) Fault {
 	fs.matching.Lock()
 	defer fs.matching.Unlock()
 	for _, f := range fs.snapshot() {
-		if f.Operation != "" && f.Operation != c.Operation || f.Match != nil && !f.Match(c) {
+		if !f.matches(c) {
 			continue
 		}
 		if hit, ok := fs.use(f); ok {
@@ -154,6 +155,13 @@ func (fs *faults) hit(c Call) Fault {
 		}
 	}
 	return Fault{}
+}
+
+func (f *Fault) matches(c Call) bool {
+	if f.Operation != "" && f.Operation != c.Operation {
+		return false
+	}
+	return f.Match == nil || f.Match(c)
 }
 
 // use counts a hit; ok is false if the fault was removed meanwhile.
@@ -164,7 +172,8 @@ func (fs *faults) use(f *Fault) (hit Fault, ok bool) {
 		return Fault{}, false
 	}
 	if f.Times > 0 {
-		if f.Times--; f.Times == 0 {
+		f.Times--
+		if f.Times == 0 {
 			fs.removeLocked(f)
 		}
 	}
@@ -174,33 +183,33 @@ func (fs *faults) use(f *Fault) (hit Fault, ok bool) {
 // around performs a call, applying the fault that matches it.
 func (fs *faults) around(ctx context.Context, svc wire.Service, c Call) (any, *wire.Error) {
 	f := fs.hit(c)
-	f.pause(ctx, c, f.Before, f.before)
+	pause(ctx, c, f.Before, f.delayBefore)
 	refusal := f.refusal(c.Service)
 	if (f.drop || refusal != nil) && !f.apply {
-		f.cut(f.drop)
+		dropConnectionIf(f.drop)
 		return nil, refusal
 	}
-	out, own := f.perform(ctx, svc, c)
-	f.pause(ctx, c, f.After, f.after)
-	f.cut(f.drop)
+	out, serviceErr := f.perform(ctx, svc, c)
+	pause(ctx, c, f.After, f.delayAfter)
+	dropConnectionIf(f.drop)
 	if refusal != nil {
 		return nil, refusal
 	}
-	return out, own
+	return out, serviceErr
 }
 
 func (f Fault) perform(ctx context.Context, svc wire.Service, c Call) (any, *wire.Error) {
 	if len(f.entries) > 0 {
-		return partly(ctx, svc, c, f)
+		return f.performInPart(ctx, svc, c)
 	}
 	return svc.Call(ctx, c.Operation, c.Body)
 }
 
-// pause waits, and aborts the call if the client gives up meanwhile.
-func (f Fault) pause(ctx context.Context, c Call, do func(context.Context, Call), d time.Duration) {
-	if do != nil {
-		do(ctx, c)
-		f.cut(ctx.Err() != nil)
+// pause runs a hook, and then waits for d. It aborts the call if the client gives up meanwhile.
+func pause(ctx context.Context, c Call, hook func(context.Context, Call), d time.Duration) {
+	if hook != nil {
+		hook(ctx, c)
+		dropConnectionIf(ctx.Err() != nil)
 	}
 	if d > 0 {
 		t := time.NewTimer(d)
@@ -208,56 +217,34 @@ func (f Fault) pause(ctx context.Context, c Call, do func(context.Context, Call)
 		select {
 		case <-t.C:
 		case <-ctx.Done():
-			f.cut(true)
+			dropConnectionIf(true)
 		}
 	}
 }
 
-// cut ends the connection without an answer.
-func (Fault) cut(now bool) {
-	if now {
+// dropConnectionIf ends the connection without an answer. It then does not return.
+func dropConnectionIf(drop bool) {
+	if drop {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// partly applies a batch without some of its entries and reports those as failed.
-func partly(ctx context.Context, svc wire.Service, c Call, f Fault) (any, *wire.Error) {
+// performInPart applies a batch without the fault's entries, and reports those as failed.
+func (f Fault) performInPart(ctx context.Context, svc wire.Service, c Call) (any, *wire.Error) {
 	var in map[string]json.RawMessage
 	var entries []json.RawMessage
-	if json.Unmarshal(c.Body, &in) != nil || json.Unmarshal(in["Entries"], &entries) != nil {
+	if c.Decode(&in) != nil || json.Unmarshal(in["Entries"], &entries) != nil {
 		return nil, &wire.Error{
 			Status: http.StatusBadRequest, Code: "InvalidFault",
 			Message: "awstest: FailEntries is for the batch calls of SQS; this " + c.Operation + " has no Entries",
 		}
 	}
-	code := "InternalError"
-	if f.sender {
-		code = "InvalidParameterValue"
-	}
-	var kept []json.RawMessage
-	var failed []map[string]any
-	for i, e := range entries {
-		if !slices.Contains(f.entries, i) {
-			kept = append(kept, e)
-			continue
-		}
-		var id struct{ Id string } //nolint:revive // the field's name on the wire
-		_ = json.Unmarshal(e, &id)
-		failed = append(failed, map[string]any{
-			"Id": id.Id, "SenderFault": f.sender, "Code": code, "Message": "injected",
-		})
-	}
+	kept, failed := f.split(entries)
 	out := map[string]any{}
 	if len(kept) > 0 {
-		rest, err := json.Marshal(kept)
-		if err != nil {
-			return nil, &wire.Error{Status: 500, Code: "InternalFailure", Message: err.Error()}
-		}
-		in["Entries"] = rest
-		body, err := json.Marshal(in)
-		if err != nil {
-			return nil, &wire.Error{Status: 500, Code: "InternalFailure", Message: err.Error()}
-		}
+		// Both values were decoded from JSON, so they can be encoded.
+		in["Entries"], _ = json.Marshal(kept)
+		body, _ := json.Marshal(in)
 		res, refusal := svc.Call(ctx, c.Operation, body)
 		if refusal != nil {
 			return nil, refusal
@@ -266,10 +253,27 @@ func partly(ctx context.Context, svc wire.Service, c Call, f Fault) (any, *wire.
 			_ = json.Unmarshal(data, &out)
 		}
 	}
-	more, _ := out["Failed"].([]any)
-	for _, e := range failed {
-		more = append(more, e)
-	}
-	out["Failed"] = more
+	failedByService, _ := out["Failed"].([]any)
+	out["Failed"] = append(failedByService, failed...)
 	return out, nil
+}
+
+// split returns the entries that reach the service, and the answer's failure for each of the others.
+func (f Fault) split(entries []json.RawMessage) (kept []json.RawMessage, failed []any) {
+	code := "InternalError"
+	if f.senderFault {
+		code = "InvalidParameterValue"
+	}
+	for i, e := range entries {
+		if !slices.Contains(f.entries, i) {
+			kept = append(kept, e)
+			continue
+		}
+		var id struct{ Id string } //nolint:revive // the field's name on the wire
+		_ = json.Unmarshal(e, &id)
+		failed = append(failed, map[string]any{
+			"Id": id.Id, "SenderFault": f.senderFault, "Code": code, "Message": "injected",
+		})
+	}
+	return kept, failed
 }

@@ -41,7 +41,7 @@ func (s *Server) Items(table string) []map[string]any { return s.dynamo.Items(ta
 // StaleReads makes DynamoDB reads without ConsistentRead see the tables as they were d ago. Zero turns this off.
 func (s *Server) StaleReads(d time.Duration) { s.dynamo.StaleReads(d) }
 
-// DeleteExpired deletes the DynamoDB items whose TTL has passed at now, as AWS eventually does, and counts them.
+// DeleteExpired deletes the DynamoDB items whose TTL has passed at now, as AWS eventually does. It returns how many.
 func (s *Server) DeleteExpired(now time.Time) int { return s.dynamo.DeleteExpired(now) }
 
 // Usage returns the capacity that a table has consumed so far. Failed conditional writes are billed too.
@@ -70,6 +70,7 @@ const (
 	maxCallBytes = 64 << 20
 )
 
+// calls is a server's log of requests.
 type calls struct {
 	mu    sync.Mutex
 	list  []Call
@@ -113,5 +114,8 @@ func (s *Server) Count(operation string) int {
 func (s *Server) ResetCalls() {
 	s.calls.mu.Lock()
 	defer s.calls.mu.Unlock()
-	s.calls.list, s.calls.bytes, s.calls.count, s.calls.total = nil, 0, nil, 0
+	s.calls.list = nil
+	s.calls.bytes = 0
+	s.calls.count = nil
+	s.calls.total = 0
 }

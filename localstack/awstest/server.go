@@ -2,6 +2,7 @@ package awstest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,7 +26,8 @@ import (
 // Server emulates SQS and DynamoDB for account 000000000000 in us-east-1.
 // It is an [http.Handler] and safe for concurrent use.
 //
-// It starts no goroutine and needs no closing; only a [Listener] does.
+// A server starts no goroutine, and needs no closing. It reads the clock in each call, so it works in fake time.
+// It logs each call before it applies a fault. So [Server.Calls] also has the calls that were refused or dropped.
 type Server struct {
 	sqs    *sqsd.Server
 	dynamo *ddbd.Server
@@ -61,8 +63,8 @@ func (s *Server) target(r *http.Request) (svc wire.Service, service, operation s
 	return nil, "", operation
 }
 
-// ServeHTTP implements [http.Handler]. A dropped answer is a panic with [http.ErrAbortHandler], which net/http and
-// [Server.Client] turn into a broken connection.
+// ServeHTTP implements [http.Handler]. To drop an answer, it panics with [http.ErrAbortHandler]. Both net/http and
+// [Server.Client] turn that into a broken connection.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		s.health(w, r.URL.Path)
@@ -106,7 +108,8 @@ func (s *Server) answer(w http.ResponseWriter, service string, out any, refusal 
 	body := []byte("{}")
 	if out != nil {
 		var err error
-		if body, err = json.Marshal(out); err != nil {
+		body, err = json.Marshal(out)
+		if err != nil {
 			status = http.StatusInternalServerError
 			body = []byte(`{"__type":"InternalFailure","message":"the answer cannot be encoded"}`)
 		}
@@ -116,14 +119,13 @@ func (s *Server) answer(w http.ResponseWriter, service string, out any, refusal 
 	h.Set("X-Amzn-Requestid", "awstest-"+strconv.FormatInt(s.serial.Add(1), 10))
 	h.Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(body)), 10))
 	h.Set("Content-Length", strconv.Itoa(len(body)))
-	s.date(h)
+	setDate(h)
 	w.WriteHeader(status)
 	_, _ = w.Write(body)
 }
 
-// date sets the Date header, which clients use to measure clock skew. net/http would not set it for the in-memory
-// client.
-func (s *Server) date(h http.Header) {
+// setDate sets the header with which clients measure clock skew. net/http would not set it for the in-memory client.
+func setDate(h http.Header) {
 	h.Set("Date", time.Now().UTC().Format(http.TimeFormat))
 }
 
@@ -131,7 +133,7 @@ func (s *Server) date(h http.Header) {
 func (s *Server) health(w http.ResponseWriter, path string) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
-	s.date(h)
+	setDate(h)
 	if strings.TrimSuffix(path, "/") != "/_localstack/health" {
 		w.WriteHeader(http.StatusNotFound)
 		_, _ = io.WriteString(w, `{"message":"awstest answers POST of SQS and DynamoDB, and GET /_localstack/health"}`)
@@ -147,8 +149,8 @@ type Listener struct {
 	done   chan struct{}
 }
 
-// Listen serves on an address, such as 127.0.0.1:0 for any free port. An address without a host, such as :4566, means
-// loopback only, because there is no access control. A server can have several listeners.
+// Listen lets other processes reach the server. Give 127.0.0.1:0 for any free port. An address without a host, such as
+// :4566, means loopback only, because there is no access control. A server can have several listeners.
 func (s *Server) Listen(addr string) (*Listener, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -172,7 +174,7 @@ func (s *Server) Listen(addr string) (*Listener, error) {
 	return out, nil
 }
 
-// URL is the endpoint for clients.
+// URL is the endpoint for clients. Give it to another process as AWS_ENDPOINT_URL.
 func (l *Listener) URL() string { return l.url }
 
 // Close closes the listener and all its connections. The server keeps its data. Close may be called more than once.
@@ -182,8 +184,8 @@ func (l *Listener) Close() error {
 	return err
 }
 
-// Client returns an HTTP client whose requests are served in the caller's goroutine, without a socket: it works in a
-// testing/synctest bubble. The request's context ends a call early, as a broken connection would.
+// Client returns an HTTP client for the SDK's config. It serves each request in the caller's goroutine, without a
+// socket, so it works in a testing/synctest bubble. A request's context ends a call as a broken connection would.
 func (s *Server) Client() *http.Client { return &http.Client{Transport: memoryTransport{s}} }
 
 type memoryTransport struct{ handler http.Handler }
@@ -213,9 +215,8 @@ func (t memoryTransport) RoundTrip(r *http.Request) (resp *http.Response, err er
 			if v != http.ErrAbortHandler { //nolint:errorlint // net/http compares it so too
 				panic(v)
 			}
-			if resp, err = nil, r.Context().Err(); err == nil {
-				err = dropped()
-			}
+			resp = nil
+			err = cmp.Or(r.Context().Err(), dropped())
 		}
 	}()
 	t.handler.ServeHTTP(rec, in)

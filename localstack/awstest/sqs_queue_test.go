@@ -194,9 +194,10 @@ func TestListQueues(t *testing.T) {
 	for {
 		got, next := list(in)
 		pages = append(pages, got)
-		if in.NextToken = next; next == nil {
+		if next == nil {
 			break
 		}
+		in.NextToken = next
 	}
 	if !slices.Equal(pages, []string{"b1 b2", "b3"}) {
 		t.Errorf("got pages %q, want b1 b2 and b3", pages)

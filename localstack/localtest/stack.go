@@ -41,16 +41,20 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// patience limits each method, so that a dead server or a failing handler does not hang the test.
-const patience = time.Minute
+// timeout limits each method, so that a dead server or a failing handler does not hang the test.
+const timeout = time.Minute
 
 // A Stack is one test's standard queue, dead-letter queue and table.
+// No other test shares them, so tests can run in parallel on one server.
+//
 // Its methods fail the test after an error or a minute, so call them only on the test's goroutine.
 type Stack struct {
+	// QueueURL and Table are for a worker that you start yourself. Run needs neither.
 	QueueURL, Table string
-	// Env holds the variables that lead another process to the servers. Append it to your exec.Cmd's environment.
+	// Env leads another process to the servers. Append these variables to your exec.Cmd's environment.
 	Env []string
-	// Envelope is what your program passes to sqs.Queue, such as sqs.SNS. Set it before Run. Default: none.
+	// Envelope makes Run unwrap messages as your program does. Set it to the envelope that you pass to sqs.Queue, such
+	// as sqs.SNS. Default: none.
 	Envelope sqs.Envelope
 
 	t       testing.TB
@@ -77,7 +81,7 @@ func New(t testing.TB) *Stack {
 	cfg.BaseEndpoint = new(s.endpoint("DYNAMODB"))
 	s.dynamo = dynamodb.NewFromConfig(cfg)
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	s.deadURL = s.createQueue(ctx, s.Table+"-dlq", queues.DeadLetter())
 	deadARN := s.attributes(ctx, s.deadURL)["QueueArn"]
@@ -90,6 +94,7 @@ func New(t testing.TB) *Stack {
 	return s
 }
 
+// endpoint returns the URL of a service, and adds it to Env. It starts a server if the environment names none.
 func (s *Stack) endpoint(service string) string {
 	s.t.Helper()
 	variable := "AWS_ENDPOINT_URL_" + service
@@ -131,7 +136,7 @@ func (s *Stack) attributes(ctx context.Context, url string) map[string]string {
 
 func (s *Stack) cleanUp(remove func(context.Context) (any, error)) {
 	s.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience) // The test's context has ended.
+		ctx, cancel := context.WithTimeout(context.Background(), timeout) // The test's context has ended.
 		defer cancel()
 		if _, err := remove(ctx); err != nil {
 			s.t.Errorf("localtest: clean up: %v", err)
@@ -149,7 +154,7 @@ func (s *Stack) must(what string, err error) {
 // Send puts messages into the queue, with their bodies and text attributes. Make them with consumertest.Message.
 func (s *Stack) Send(messages ...queue.Message) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
 	for _, m := range messages {
 		attributes := map[string]types.MessageAttributeValue{}
@@ -173,7 +178,8 @@ func (s *Stack) Run(cfg consumer.Config) {
 	s.t.Helper()
 	records, err := dynamo.New(s.dynamo, s.Table, dynamo.Config{})
 	s.must("open the table", err)
-	cfg.Source, cfg.Store = s.source(s.QueueURL), records
+	cfg.Source = s.source(s.QueueURL)
+	cfg.Store = records
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.NewTextHandler(s.t.Output(), nil)))
 
 	ctx, stop := context.WithCancel(s.t.Context())
@@ -210,15 +216,22 @@ func (s *Stack) Wait() {
 	s.wait(s.t.Context())
 }
 
+// wait returns when the queue is empty, or when until ends.
 func (s *Stack) wait(until context.Context) {
 	s.t.Helper()
-	deadline := time.Now().Add(patience)
-	for empty := 0; empty < 2 && retry.Sleep(until, 50*time.Millisecond); { // One count can miss a message on the move.
-		empty++
-		//nolint:contextcheck // A count that until cuts off would fail the test.
-		if left := s.count(s.QueueURL); left > 0 && time.Now().After(deadline) {
+	const (
+		countEvery  = 50 * time.Millisecond
+		emptyCounts = 2 // in a row, because one count can miss a message that is just changing its state
+	)
+	deadline := time.Now().Add(timeout)
+	for empty := 0; empty < emptyCounts && retry.Sleep(until, countEvery); {
+		left := s.count(s.QueueURL) //nolint:contextcheck // A count that until cuts off would fail the test.
+		switch {
+		case left == 0:
+			empty++
+		case time.Now().After(deadline):
 			s.t.Fatalf("localtest: %d messages are still in the queue after a minute; the worker's log says why", left)
-		} else if left > 0 {
+		default:
 			empty = 0
 		}
 	}
@@ -227,9 +240,10 @@ func (s *Stack) wait(until context.Context) {
 // DeadLetters returns the dead letters, and leaves them in their queue. DeadFor holds the reason of each.
 func (s *Stack) DeadLetters() (letters []queue.Message) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
-	source, want := s.source(s.deadURL), s.count(s.deadURL)
+	source := s.source(s.deadURL)
+	want := s.count(s.deadURL)
 	var err error
 	for err == nil && len(letters) < want {
 		var got []*queue.Message
@@ -253,7 +267,7 @@ func (s *Stack) source(url string) *sqs.Source {
 // count includes the messages that are running or wait for a retry.
 func (s *Stack) count(url string) (all int) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
 	attributes := s.attributes(ctx, url)
 	for _, kind := range []string{"", "NotVisible", "Delayed"} {

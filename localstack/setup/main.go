@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// patience limits the whole setup. AWS needs seconds to create a table, but a dead endpoint must not hang.
-const patience = 3 * time.Minute
+// timeout limits the whole setup. AWS needs seconds to create a table, but a dead endpoint must not hang.
+const timeout = 3 * time.Minute
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -42,7 +42,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if opts.local {
 		return serveLocal(ctx, opts, stdout)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	cfg, err := opts.aws(ctx)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
@@ -86,7 +87,7 @@ func urlOrCreate(ctx context.Context, api queueAPI, want queue) (url string, cre
 	}
 	out, err := api.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: &want.name, Attributes: want.attributes})
 	if err == nil {
-		return value(out.QueueUrl), true, nil
+		return aws.ToString(out.QueueUrl), true, nil
 	}
 	if _, raced := errors.AsType[*types.QueueNameExists](err); raced { // another run of this program was faster
 		url, err = queueURL(ctx, api, want.name)
@@ -100,7 +101,7 @@ func queueURL(ctx context.Context, api queueAPI, name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("looking for it: %w", err)
 	}
-	return value(out.QueueUrl), nil
+	return aws.ToString(out.QueueUrl), nil
 }
 
 // missing checks the error's type and code, because some servers send only the code of the older protocol.
@@ -155,11 +156,4 @@ func shown(text string) string {
 		return "not set"
 	}
 	return text
-}
-
-func value(p *string) string {
-	if p == nil {
-		return ""
-	}
-	return *p
 }

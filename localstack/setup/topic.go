@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sns"
 	"github.com/aws/aws-sdk-go-v2/service/sns/types"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -37,7 +38,7 @@ func ensureTopic(ctx context.Context, topics topicAPI, queues queueAPI, o option
 		return fmt.Errorf("topic %s: %w", o.topic, err)
 	}
 	found.add("topic "+o.topic, arn, created, nil)
-	if err := admit(ctx, queues, o.queue, to, arn, found); err != nil {
+	if err := allowTopic(ctx, queues, o.queue, to, arn, found); err != nil {
 		return fmt.Errorf("queue %s: letting the topic in: %w", o.queue, err)
 	}
 	created, differences, err := subscribe(ctx, topics, arn, to.arn, strconv.FormatBool(o.raw))
@@ -54,13 +55,13 @@ func topicARN(queue, topic string) (string, error) {
 	if len(parts) != 6 {
 		return "", fmt.Errorf("topic %s: the queue's ARN %q does not say in which account and region", topic, queue)
 	}
-	parts[2], parts[5] = "sns", topic
-	return strings.Join(parts, ":"), nil
+	partition, region, account := parts[1], parts[3], parts[4]
+	return strings.Join([]string{"arn", partition, "sns", region, account, topic}, ":"), nil
 }
 
 func createTopic(ctx context.Context, api topicAPI, name, arn string) (created bool, err error) {
 	_, err = api.GetTopicAttributes(ctx, &sns.GetTopicAttributesInput{TopicArn: &arn})
-	if _, missing := errors.AsType[*types.NotFoundException](err); err == nil || !missing {
+	if _, missing := errors.AsType[*types.NotFoundException](err); !missing {
 		return false, err
 	}
 	in := &sns.CreateTopicInput{Name: &name}
@@ -71,9 +72,9 @@ func createTopic(ctx context.Context, api topicAPI, name, arn string) (created b
 	return true, err
 }
 
-// admit gives the queue a policy that lets the topic send to it, unless it has one.
+// allowTopic gives the queue a policy that lets the topic send to it, unless it has one.
 // https://docs.aws.amazon.com/sns/latest/dg/subscribe-sqs-queue-to-sns-topic.html
-func admit(ctx context.Context, api queueAPI, name string, to place, topic string, found *report) error {
+func allowTopic(ctx context.Context, api queueAPI, name string, to place, topic string, found *report) error {
 	switch {
 	case strings.Contains(to.policy, topic):
 		return nil
@@ -108,7 +109,7 @@ func subscribe(
 			return false, nil, err
 		}
 		for _, s := range page.Subscriptions {
-			if value(s.Endpoint) != queue {
+			if aws.ToString(s.Endpoint) != queue {
 				continue
 			}
 			got, err := api.GetSubscriptionAttributes(ctx,

@@ -45,10 +45,11 @@ func (s *Server) createTable(in *createTableInput) (any, error) {
 	if in.ProvisionedThroughput != nil {
 		t.throughput = *in.ProvisionedThroughput
 	}
-	var err error
-	if t.keys, err = newKeySchema(in.KeySchema, in.AttributeDefinitions); err != nil {
+	keys, err := newKeySchema(in.KeySchema, in.AttributeDefinitions)
+	if err != nil {
 		return nil, err
 	}
+	t.keys = keys
 	for i := range in.GlobalSecondaryIndexes {
 		if err := t.addIndex(&in.GlobalSecondaryIndexes[i]); err != nil {
 			return nil, err
@@ -186,8 +187,9 @@ func (t *table) usedKeys() []keyElement {
 // newID makes a random UUID, the form of a TableId.
 func newID() string {
 	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails, see its documentation
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	_, _ = rand.Read(b[:])  // never fails, see its documentation
+	b[6] = b[6]&0x0f | 0x40 // version 4
+	b[8] = b[8]&0x3f | 0x80 // the variant of RFC 9562
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 

@@ -107,7 +107,8 @@ func (s *Server) prepareBatchWrite(table string, r writeRequest) (*mutation, err
 	case r.PutRequest != nil:
 		in.Item = r.PutRequest.Item
 	default:
-		kind, in.Key = kindDelete, r.DeleteRequest.Key
+		kind = kindDelete
+		in.Key = r.DeleteRequest.Key
 	}
 	m, err := s.prepare(kind, in)
 	if err != nil {

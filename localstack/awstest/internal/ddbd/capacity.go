@@ -143,7 +143,8 @@ func (b *bill) report(mode string, transaction bool) *consumedCapacity {
 	split := func(read, write float64) capacity {
 		c := capacity{CapacityUnits: read + write}
 		if transaction {
-			c.ReadCapacityUnits, c.WriteCapacityUnits = read, write
+			c.ReadCapacityUnits = read
+			c.WriteCapacityUnits = write
 		}
 		return c
 	}

@@ -149,17 +149,20 @@ func (in *pageInput) parse(v view, keyCondition *string) (p parsedPage, err erro
 	if keyCondition != nil {
 		sort := expr.KeyAttr{Name: v.keys.sort.name, Kind: v.keys.sort.kind}
 		hash := expr.KeyAttr{Name: v.keys.hash.name, Kind: v.keys.hash.kind}
-		if p.key, err = params.KeyCondition(*keyCondition, hash, sort); err != nil {
+		p.key, err = params.KeyCondition(*keyCondition, hash, sort)
+		if err != nil {
 			return p, err
 		}
 	}
 	if in.FilterExpression != nil {
-		if p.filter, err = params.Condition("FilterExpression", *in.FilterExpression); err != nil {
+		p.filter, err = params.Condition("FilterExpression", *in.FilterExpression)
+		if err != nil {
 			return p, err
 		}
 	}
 	if in.ProjectionExpression != nil {
-		if p.projection, err = params.Projection(*in.ProjectionExpression); err != nil {
+		p.projection, err = params.Projection(*in.ProjectionExpression)
+		if err != nil {
 			return p, err
 		}
 	}

@@ -158,7 +158,7 @@ type placeholders struct {
 	ExpressionAttributeValues valueMap
 }
 
-// expression is an expression parameter by name; Text is nil where it was not given.
+// An expression is a request's parameter that holds one. text is nil if the request lacks it.
 type expression struct {
 	name string
 	text *string
@@ -255,7 +255,7 @@ func unsupported(what string) *wire.Error {
 	return invalid("%s is not supported by awstest", what)
 }
 
-// wireError turns what handlers and parsers return into what the client sees.
+// wireError turns the error of an operation or a parser into the error that the client gets.
 func wireError(err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e

@@ -51,6 +51,12 @@ func (k keySchema) pick(item attr.Item) attr.Item {
 	return out
 }
 
+// A table holds items, and the indexes on them. The server's mu guards it.
+//
+// Invariants:
+//   - Each index holds exactly the items that have its keys. So every write goes through store.
+//   - A stored item is never changed, only replaced. So an answer or a stale read can share it without a copy.
+//   - journal is in order of time. It has every write that a stale read may still have to undo.
 type table struct {
 	name, id    string
 	arn         string

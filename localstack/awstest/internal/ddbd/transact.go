@@ -91,7 +91,7 @@ type transaction struct{ steps []*step }
 // step is one operation with what it found and what it would store.
 type step struct {
 	*mutation
-	located error // why the key does not fit the table, nil if it does
+	misfit  error // why the key does not fit the table, nil if it does
 	refused bool
 	old     attr.Item
 	item    attr.Item
@@ -113,19 +113,20 @@ func (s *Server) prepareTransaction(in *transactWriteInput) (*transaction, error
 			return nil, missingMember(fmt.Sprintf("transactItems.%d.member.update.updateExpression", i+1))
 		}
 		// The limit applies to the request, not to the stored items, so large items may be deleted.
-		if payload += w.size(); payload > maxTransactBytes {
+		payload += w.size()
+		if payload > maxTransactBytes {
 			return nil, invalid("Transaction payload size cannot exceed %d bytes", maxTransactBytes)
 		}
 		m, err := s.prepare(kind, w)
 		if err != nil {
 			return nil, err
 		}
-		if err := m.faulty(); err != nil {
+		if err := m.checkRequest(); err != nil {
 			return nil, err
 		}
-		st := &step{mutation: m, located: m.locate()}
+		st := &step{mutation: m, misfit: m.locate()}
 		tx.steps = append(tx.steps, st)
-		if st.located != nil {
+		if st.misfit != nil {
 			continue
 		}
 		at := place{m.table, m.key}
@@ -146,8 +147,8 @@ func (tx *transaction) evaluate() []cancellation {
 		reasons[i].Code = "None"
 	}
 	for i, st := range tx.steps {
-		if st.located != nil {
-			reasons[i] = cancellation{Code: "ValidationError", Message: wireError(st.located).Message}
+		if st.misfit != nil {
+			reasons[i] = cancellation{Code: "ValidationError", Message: wireError(st.misfit).Message}
 			return reasons
 		}
 	}
@@ -198,7 +199,7 @@ func cancelled(reasons []cancellation) error {
 func (tx *transaction) bill() bills {
 	var all bills
 	for _, st := range tx.steps {
-		if st.located != nil {
+		if st.misfit != nil {
 			return nil
 		}
 		b := all.of(st.table)

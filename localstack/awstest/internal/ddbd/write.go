@@ -174,12 +174,14 @@ func (s *Server) prepare(kind mutationKind, in *writeInput) (*mutation, error) {
 		return nil, err
 	}
 	if in.UpdateExpression != nil && kind == kindUpdate {
-		if m.update, err = params.Update(*in.UpdateExpression); err != nil {
+		m.update, err = params.Update(*in.UpdateExpression)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if in.ConditionExpression != nil {
-		if m.cond, err = params.Condition("ConditionExpression", *in.ConditionExpression); err != nil {
+		m.cond, err = params.Condition("ConditionExpression", *in.ConditionExpression)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -215,9 +217,9 @@ func (in *writeInput) check(kind mutationKind) error {
 	return nil
 }
 
-// faulty finds errors that show in the request alone. They make DynamoDB refuse a whole transaction, while other item
+// checkRequest finds errors that show in the request alone. They make DynamoDB refuse a whole transaction, while other
 // errors cancel it. This is undocumented; see the recorded responses of paritysuite/dynamodb-conformance on GitHub.
-func (m *mutation) faulty() error {
+func (m *mutation) checkRequest() error {
 	if m.kind == kindPut && m.item.Size() > attr.MaxItemSize {
 		return invalid("Item size has exceeded the maximum allowed size")
 	}
@@ -231,21 +233,24 @@ func (m *mutation) faulty() error {
 
 // locate validates the item or key against the table and finds where it belongs.
 func (m *mutation) locate() error {
-	err := m.faulty()
-	switch {
-	case err != nil:
-	case m.kind != kindPut:
-		err = m.table.checkKey(m.item)
-	default:
-		if err = m.item.CheckDepth(); err == nil {
-			err = m.table.checkItem(m.item)
-		}
+	if err := m.checkRequest(); err != nil {
+		return err
 	}
-	if err != nil {
+	if err := m.checkAgainstTable(); err != nil {
 		return err
 	}
 	m.key = m.table.keys.rowKey(m.item, "")
 	return m.checkUpdatePaths()
+}
+
+func (m *mutation) checkAgainstTable() error {
+	if m.kind != kindPut {
+		return m.table.checkKey(m.item)
+	}
+	if err := m.item.CheckDepth(); err != nil {
+		return err
+	}
+	return m.table.checkItem(m.item)
 }
 
 func (m *mutation) checkUpdatePaths() error {

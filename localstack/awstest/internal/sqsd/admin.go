@@ -14,7 +14,7 @@ func (s *Server) arn(name string) string {
 	return "arn:aws:sqs:" + s.region + ":" + s.account + ":" + name
 }
 
-func (s at) url(name string) string { return "http://" + s.host + "/" + s.account + "/" + name }
+func (s endpoint) url(name string) string { return "http://" + s.host + "/" + s.account + "/" + name }
 
 type urlOutput struct {
 	QueueURL string `json:"QueueUrl"`
@@ -31,21 +31,21 @@ const fifoSuffix = ".fifo"
 func (in createInput) check() (fifo bool, refusal *wire.Error) {
 	name, suffix := strings.CutSuffix(in.QueueName, fifoSuffix)
 	switch v, given := in.Attributes["FifoQueue"]; {
-	case v == "true" && (!suffix || !madeOf(name, 80-len(fifoSuffix), "_-")):
+	case v == "true" && (!suffix || !isName(name, maxName-len(fifoSuffix), "_-")):
 		return false, refuse("InvalidParameterValue", "The name of a FIFO queue can only include alphanumeric "+
 			"characters, hyphens, or underscores, must end with .fifo suffix and be 1 to 80 in length.")
 	case v == "true":
 		return true, nil
 	case given:
 		return false, refuse("InvalidAttributeName", "Unknown Attribute FifoQueue.")
-	case !madeOf(in.QueueName, 80, "_-"):
+	case !isName(in.QueueName, maxName, "_-"):
 		return false, refuse("InvalidParameterValue",
 			"Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
 	}
 	return false, nil
 }
 
-func (s at) createQueue(in createInput) (any, *wire.Error) {
+func (s endpoint) createQueue(in createInput) (any, *wire.Error) {
 	fifo, err := in.check()
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ type queueInput struct {
 	Attributes             map[string]string
 }
 
-func (s at) getQueueURL(in queueInput) (any, *wire.Error) {
+func (s endpoint) getQueueURL(in queueInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if in.QueueName == "" {
@@ -97,9 +97,10 @@ type listInput struct {
 
 // page gives the names after the token that have the prefix, and the token of the next page.
 func (s *Server) page(in listInput) (names []string, next string, refusal *wire.Error) {
-	limit := 1000
+	limit := maxListed
 	if in.MaxResults != nil {
-		if limit = *in.MaxResults; limit < 1 || limit > 1000 {
+		limit = *in.MaxResults
+		if limit < 1 || limit > maxListed {
 			return nil, "", badValue(limit, "MaxResults", "Must be between 1 and 1000, if provided.")
 		}
 	}
@@ -119,7 +120,7 @@ func (s *Server) page(in listInput) (names []string, next string, refusal *wire.
 	return names, next, nil
 }
 
-func (s at) urls(names []string) []string {
+func (s endpoint) urls(names []string) []string {
 	out := []string{}
 	for _, name := range names {
 		out = append(out, s.url(name))
@@ -127,7 +128,7 @@ func (s at) urls(names []string) []string {
 	return out
 }
 
-func (s at) listQueues(in listInput) (any, *wire.Error) {
+func (s endpoint) listQueues(in listInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	names, next, err := s.page(in)
@@ -140,7 +141,7 @@ func (s at) listQueues(in listInput) (any, *wire.Error) {
 	}{s.urls(names), next}, nil
 }
 
-func (s at) deleteQueue(in queueInput) (any, *wire.Error) {
+func (s endpoint) deleteQueue(in queueInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, err := s.find(in.QueueUrl)
@@ -152,7 +153,7 @@ func (s at) deleteQueue(in queueInput) (any, *wire.Error) {
 	return nil, nil
 }
 
-func (s at) purgeQueue(in queueInput) (any, *wire.Error) {
+func (s endpoint) purgeQueue(in queueInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, err := s.find(in.QueueUrl)
@@ -165,17 +166,19 @@ func (s at) purgeQueue(in queueInput) (any, *wire.Error) {
 	return nil, nil
 }
 
+// bounds are a setting's default, and its least and greatest value.
 type bounds struct{ def, low, high int }
 
 // numbers are the numeric settings of a queue, in the units of the API.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
 func numbers() map[string]bounds {
+	const day = 24 * 60 * 60
 	return map[string]bounds{
-		"VisibilityTimeout":             {30, 0, 43200},
-		"DelaySeconds":                  {0, 0, 900},
-		"MaximumMessageSize":            {1 << 20, 1024, 1 << 20},
-		"MessageRetentionPeriod":        {345600, 60, 1209600},
-		"ReceiveMessageWaitTimeSeconds": {0, 0, 20},
+		"VisibilityTimeout":             {30, 0, maxVisibilitySeconds},
+		"DelaySeconds":                  {0, 0, maxDelaySeconds},
+		"MaximumMessageSize":            {maxMessage, 1024, maxMessage},
+		"MessageRetentionPeriod":        {4 * day, 60, 14 * day},
+		"ReceiveMessageWaitTimeSeconds": {0, 0, maxWaitSeconds},
 	}
 }
 
@@ -210,7 +213,7 @@ func defaults(fifo bool) map[string]string {
 	return out
 }
 
-// apply sets attributes, or none of them if one is refused; called with mu held.
+// apply sets all attributes, or none if one is invalid. The caller holds mu.
 func (s *Server) apply(q *queue, attributes map[string]string) *wire.Error {
 	next := maps.Clone(q.attributes)
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
@@ -218,8 +221,9 @@ func (s *Server) apply(q *queue, attributes map[string]string) *wire.Error {
 		if err != nil {
 			return err
 		}
-		if next[name] = v; v == "" {
-			delete(next, name) // that is how a policy is taken away
+		next[name] = v
+		if v == "" {
+			delete(next, name) // An empty value removes a policy.
 		}
 	}
 	if next["FifoThroughputLimit"] == "perMessageGroupId" && next["DeduplicationScope"] != "messageGroup" {
@@ -255,7 +259,7 @@ func (s *Server) canonical(q *queue, name, v string) (string, *wire.Error) {
 	return "", refuse("InvalidAttributeName", "Unknown Attribute %s.", name)
 }
 
-func (s at) setQueueAttributes(in queueInput) (any, *wire.Error) {
+func (s endpoint) setQueueAttributes(in queueInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, err := s.find(in.QueueUrl)
@@ -270,7 +274,7 @@ func (s at) setQueueAttributes(in queueInput) (any, *wire.Error) {
 	return nil, nil
 }
 
-func (s at) getQueueAttributes(in queueInput) (any, *wire.Error) {
+func (s endpoint) getQueueAttributes(in queueInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, err := s.find(in.QueueUrl)
@@ -295,7 +299,7 @@ func (s at) getQueueAttributes(in queueInput) (any, *wire.Error) {
 	}{out}, nil
 }
 
-// allAttributes is called with mu held.
+// allAttributes returns a queue's settings and counts. The caller holds mu.
 func (s *Server) allAttributes(q *queue) map[string]string {
 	visible, inFlight, delayed := q.counts(time.Now())
 	all := maps.Clone(q.attributes)

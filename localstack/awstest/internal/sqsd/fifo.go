@@ -111,7 +111,7 @@ type taken struct {
 // checkAttempt validates the receive attempt id.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html#API_ReceiveMessage_RequestSyntax
 func (in receiveInput) checkAttempt() *wire.Error {
-	if len(in.ReceiveRequestAttemptID) > 128 {
+	if len(in.ReceiveRequestAttemptID) > maxID {
 		return badValue(in.ReceiveRequestAttemptID, "ReceiveRequestAttemptId", "It can have at most 128 characters.")
 	}
 	return nil
@@ -126,7 +126,7 @@ func (q *queue) repeated(p *poll, now time.Time) []*message {
 	}
 	var got []*message
 	for _, t := range a.taken {
-		if q.byID[t.m.id] != t.m || !t.m.flying || t.m.handle != t.handle || !t.m.visible.Equal(t.visible) {
+		if q.byID[t.m.id] != t.m || !t.m.inFlight || t.m.handle != t.handle || !t.m.visible.Equal(t.visible) {
 			return nil
 		}
 		got = append(got, t.m)

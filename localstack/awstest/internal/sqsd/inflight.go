@@ -13,7 +13,7 @@ type handleInput struct {
 	VisibilityTimeout *int
 }
 
-// byHandle is called with mu held. m is nil for a message that no longer exists.
+// byHandle returns a receipt handle's message, or nil if that no longer exists. The caller holds mu.
 func (q *queue) byHandle(handle string, now time.Time) (m *message, refusal *wire.Error) {
 	if handle == "" {
 		return nil, missing("ReceiptHandle")
@@ -22,24 +22,24 @@ func (q *queue) byHandle(handle string, now time.Time) (m *message, refusal *wir
 	if !ok {
 		return nil, refuse("ReceiptHandleIsInvalid", "The input receipt handle is invalid.")
 	}
-	q.settle(now)
+	q.applyTimeouts(now)
 	if m := q.byID[id]; m != nil && !q.expired(m, now) {
 		return m, nil
 	}
 	return nil, nil
 }
 
-// erase deletes a message by its latest handle, expired or not. With an older handle, AWS says the request succeeds but
-// might not delete the message. Here it never does, because a client can notice that case. A FIFO queue refuses expired
-// handles, which include all older ones.
+// deleteByHandle deletes a message by its latest handle, expired or not. With an older handle, AWS says that the
+// request succeeds, but might not delete the message. Here it never does, because that is the harder case for a client.
+// A FIFO queue refuses expired handles, which include all older ones.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_DeleteMessage.html
-func (q *queue) erase(e handleInput, now time.Time) *wire.Error {
+func (q *queue) deleteByHandle(e handleInput, now time.Time) *wire.Error {
 	m, err := q.byHandle(e.ReceiptHandle, now)
 	if err != nil || m == nil {
 		return err // deleting twice succeeds
 	}
 	last := m.handle == e.ReceiptHandle
-	if q.fifo && (!last || !m.flying) {
+	if q.fifo && (!last || !m.inFlight) {
 		return expiredHandle(e)
 	}
 	if last {
@@ -48,7 +48,7 @@ func (q *queue) erase(e handleInput, now time.Time) *wire.Error {
 	return nil
 }
 
-// expiredHandle has another code in the answer to a batch.
+// expiredHandle returns the error for an expired handle. SQS gives it another code in the answer to a batch.
 func expiredHandle(e handleInput) *wire.Error {
 	const reason = "The receipt handle has expired."
 	if e.ID != "" {
@@ -59,14 +59,14 @@ func expiredHandle(e handleInput) *wire.Error {
 
 // maxVisibility is how long a message can stay hidden after one receive.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
-const maxVisibility = 12 * time.Hour
+const maxVisibility = maxVisibilitySeconds * time.Second
 
 func (q *queue) hide(e handleInput, now time.Time) *wire.Error {
 	timeout, handle := e.VisibilityTimeout, e.ReceiptHandle
 	if timeout == nil {
 		return missing("VisibilityTimeout")
 	}
-	if *timeout < 0 || *timeout > 43200 {
+	if *timeout < 0 || *timeout > maxVisibilitySeconds {
 		return badValue(*timeout, "VisibilityTimeout", "VisibilityTimeout must be an integer between 0 and 43200.")
 	}
 	m, err := q.byHandle(handle, now)
@@ -77,7 +77,7 @@ func (q *queue) hide(e handleInput, now time.Time) *wire.Error {
 		return badValue(handle, "ReceiptHandle",
 			"Message does not exist or is not available for visibility timeout change.")
 	}
-	if m.handle != handle || !m.flying {
+	if m.handle != handle || !m.inFlight {
 		return refuse("MessageNotInflight", "The specified message isn't in flight.")
 	}
 	until := now.Add(time.Duration(*timeout) * time.Second)
@@ -91,27 +91,27 @@ func (q *queue) hide(e handleInput, now time.Time) *wire.Error {
 	return nil
 }
 
-func (s at) deleteMessage(in handleInput) (any, *wire.Error) {
-	return s.oneHandle(in, eraseEntry)
+func (s endpoint) deleteMessage(in handleInput) (any, *wire.Error) {
+	return s.oneHandle(in, deleteEntry)
 }
 
-func (s at) changeVisibility(in handleInput) (any, *wire.Error) {
+func (s endpoint) changeVisibility(in handleInput) (any, *wire.Error) {
 	return s.oneHandle(in, hideEntry)
 }
 
-func (s at) deleteMessageBatch(in batchInput[handleInput]) (any, *wire.Error) {
-	return s.eachHandle(in, eraseEntry)
+func (s endpoint) deleteMessageBatch(in batchInput[handleInput]) (any, *wire.Error) {
+	return s.eachHandle(in, deleteEntry)
 }
 
-func (s at) changeVisibilityBatch(in batchInput[handleInput]) (any, *wire.Error) {
+func (s endpoint) changeVisibilityBatch(in batchInput[handleInput]) (any, *wire.Error) {
 	return s.eachHandle(in, hideEntry)
 }
 
-func eraseEntry(q *queue, e handleInput) *wire.Error { return q.erase(e, time.Now()) }
+func deleteEntry(q *queue, e handleInput) *wire.Error { return q.deleteByHandle(e, time.Now()) }
 
 func hideEntry(q *queue, e handleInput) *wire.Error { return q.hide(e, time.Now()) }
 
-func (s at) oneHandle(in handleInput, f func(*queue, handleInput) *wire.Error) (any, *wire.Error) {
+func (s endpoint) oneHandle(in handleInput, f func(*queue, handleInput) *wire.Error) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, err := s.find(in.QueueUrl)
@@ -121,7 +121,7 @@ func (s at) oneHandle(in handleInput, f func(*queue, handleInput) *wire.Error) (
 	return nil, err
 }
 
-func (s at) eachHandle(in batchInput[handleInput], f func(*queue, handleInput) *wire.Error) (any, *wire.Error) {
+func (s endpoint) eachHandle(in batchInput[handleInput], f func(*queue, handleInput) *wire.Error) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, err := s.find(in.QueueUrl)

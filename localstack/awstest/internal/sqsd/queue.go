@@ -12,8 +12,13 @@ import (
 	"time"
 )
 
-// queue is guarded by the server's mu. byID holds every message, and hidden holds the hidden ones. A standard queue
-// keeps its visible messages in ready. A FIFO queue keeps all messages in the lists of their groups.
+// A queue is a standard or a FIFO queue. The server's mu guards it.
+//
+// Invariants, after applyTimeouts:
+//   - byID holds every message. An expired one stays until a call meets it.
+//   - hidden holds the messages that are delayed or in flight, and inFlight counts the second kind.
+//   - A standard queue keeps all other messages in ready.
+//   - A FIFO queue leaves ready empty. It keeps all of its messages, hidden or not, in their groups. No group is empty.
 type queue struct {
 	name              string
 	fifo              bool
@@ -21,12 +26,12 @@ type queue struct {
 	redrive           redrive
 	created, modified time.Time
 
-	byID   map[string]*message
-	ready  pile
-	hidden pile
-	flying int // messages in flight
-	groups map[string]*group
-	sends  recent // of a FIFO queue
+	byID     map[string]*message
+	ready    messageHeap
+	hidden   messageHeap
+	inFlight int // the number of messages in flight
+	groups   map[string]*group
+	sends    recent // of a FIFO queue
 
 	attempts map[string]attempt // receives of a FIFO queue, by their ReceiveRequestAttemptId
 
@@ -36,7 +41,8 @@ type queue struct {
 func newQueue(name string, fifo bool, now time.Time) *queue {
 	return &queue{
 		name: name, fifo: fifo, attributes: defaults(fifo), created: now, modified: now,
-		byID: map[string]*message{}, ready: pile{less: bySeq}, hidden: pile{less: byTime}, groups: map[string]*group{},
+		byID: map[string]*message{}, groups: map[string]*group{},
+		ready: messageHeap{less: bySeq}, hidden: messageHeap{less: byTime},
 	}
 }
 
@@ -49,7 +55,7 @@ func (q *queue) seconds(attribute string) time.Duration {
 	return time.Duration(q.number(attribute)) * time.Second
 }
 
-// wait gives a channel that the next wake closes.
+// wait returns a channel that the next wake closes.
 func (q *queue) wait() <-chan struct{} {
 	if q.changed == nil {
 		q.changed = make(chan struct{})
@@ -75,8 +81,8 @@ func (q *queue) insert(m *message, now time.Time) {
 }
 
 func (q *queue) remove(m *message) {
-	q.lift(m)
-	q.land(m)
+	q.unheap(m)
+	q.clearInFlight(m)
 	delete(q.byID, m.id)
 	if q.fifo {
 		q.leave(m)
@@ -84,46 +90,46 @@ func (q *queue) remove(m *message) {
 	q.wake() // this may unblock its group, or free a slot for messages in flight
 }
 
-// place puts a message where its visibility says.
+// place files a message as hidden or as visible. Call it after each change of m.visible.
 func (q *queue) place(m *message, now time.Time) {
-	q.lift(m)
+	q.unheap(m)
 	if m.visible.After(now) {
 		heap.Push(&q.hidden, m)
 		return
 	}
-	q.land(m)
+	q.clearInFlight(m)
 	if !q.fifo {
 		heap.Push(&q.ready, m)
 	}
 }
 
-func (q *queue) lift(m *message) {
-	if m.in != nil {
-		heap.Remove(m.in, m.index)
+func (q *queue) unheap(m *message) {
+	if m.heap != nil {
+		heap.Remove(m.heap, m.index)
 	}
 }
 
-func (q *queue) launch(m *message) {
-	m.flying = true
-	q.flying++
+func (q *queue) markInFlight(m *message) {
+	m.inFlight = true
+	q.inFlight++
 }
 
-func (q *queue) land(m *message) {
-	if !m.flying {
+func (q *queue) clearInFlight(m *message) {
+	if !m.inFlight {
 		return
 	}
-	m.flying = false
-	q.flying--
+	m.inFlight = false
+	q.inFlight--
 }
 
-// settle applies the timeouts that have passed since the last call.
-func (q *queue) settle(now time.Time) {
+// applyTimeouts makes the messages visible whose delay or visibility timeout has passed.
+func (q *queue) applyTimeouts(now time.Time) {
 	for q.hidden.Len() > 0 && !q.hidden.list[0].visible.After(now) {
 		q.place(q.hidden.list[0], now)
 	}
 }
 
-// next is when a hidden message becomes visible; zero: none is hidden.
+// next returns when the first hidden message becomes visible, or zero if none is hidden.
 func (q *queue) next() time.Time {
 	if q.hidden.Len() == 0 {
 		return time.Time{}
@@ -137,7 +143,7 @@ func (q *queue) expired(m *message, now time.Time) bool {
 
 // all drops expired messages and lists the rest in arrival order.
 func (q *queue) all(now time.Time) []*message {
-	q.settle(now)
+	q.applyTimeouts(now)
 	list := slices.SortedFunc(maps.Values(q.byID), func(a, b *message) int { return cmp.Compare(a.seq, b.seq) })
 	return slices.DeleteFunc(list, func(m *message) bool {
 		old := q.expired(m, now)
@@ -151,11 +157,11 @@ func (q *queue) all(now time.Time) []*message {
 // counts are exact, which AWS's are not.
 func (q *queue) counts(now time.Time) (visible, inFlight, delayed int) {
 	n := len(q.all(now))
-	return n - q.hidden.Len(), q.flying, q.hidden.Len() - q.flying
+	return n - q.hidden.Len(), q.inFlight, q.hidden.Len() - q.inFlight
 }
 
-// pile is a heap of messages, for container/heap; a message lies in at most one.
-type pile struct {
+// A messageHeap implements [heap.Interface]. A message is in at most one heap, and knows its index there.
+type messageHeap struct {
 	list []*message
 	less func(a, b *message) bool
 }
@@ -169,29 +175,31 @@ func byTime(a, b *message) bool {
 	return bySeq(a, b)
 }
 
-func (p *pile) Len() int { return len(p.list) }
+func (p *messageHeap) Len() int { return len(p.list) }
 
-func (p *pile) Less(i, j int) bool { return p.less(p.list[i], p.list[j]) }
+func (p *messageHeap) Less(i, j int) bool { return p.less(p.list[i], p.list[j]) }
 
-func (p *pile) Swap(i, j int) {
+func (p *messageHeap) Swap(i, j int) {
 	p.list[i], p.list[j] = p.list[j], p.list[i]
-	p.list[i].index, p.list[j].index = i, j
+	p.list[i].index = i
+	p.list[j].index = j
 }
 
 // Push implements [container/heap.Interface].
-func (p *pile) Push(x any) {
+func (p *messageHeap) Push(x any) {
 	m := x.(*message) //nolint:forcetypeassert // nothing else is ever pushed
-	m.in, m.index = p, len(p.list)
+	m.heap = p
+	m.index = len(p.list)
 	p.list = append(p.list, m)
 }
 
 // Pop implements [container/heap.Interface].
-func (p *pile) Pop() any {
+func (p *messageHeap) Pop() any {
 	last := len(p.list) - 1
 	m := p.list[last]
 	p.list[last] = nil
 	p.list = p.list[:last]
-	m.in = nil
+	m.heap = nil
 	return m
 }
 
@@ -210,10 +218,10 @@ type message struct {
 	received  time.Time // last
 	receives  int
 	handle    string // of the last receive; "" before the first
-	flying    bool   // in flight
+	inFlight  bool
 
-	in    *pile // the pile that it lies in, if any
-	index int   // in that pile
+	heap  *messageHeap // the one that holds it, if any
+	index int          // in that heap
 }
 
 type attribute struct {

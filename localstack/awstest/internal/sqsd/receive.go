@@ -29,9 +29,9 @@ func (in receiveInput) check() *wire.Error {
 		value     *int
 		low, high int
 	}{
-		{"MaxNumberOfMessages", in.MaxNumberOfMessages, 1, 10},
-		{"VisibilityTimeout", in.VisibilityTimeout, 0, 43200},
-		{"WaitTimeSeconds", in.WaitTimeSeconds, 0, 20},
+		{"MaxNumberOfMessages", in.MaxNumberOfMessages, 1, maxBatch},
+		{"VisibilityTimeout", in.VisibilityTimeout, 0, maxVisibilitySeconds},
+		{"WaitTimeSeconds", in.WaitTimeSeconds, 0, maxWaitSeconds},
 	} {
 		if p.value != nil && (*p.value < p.low || *p.value > p.high) {
 			return badValue(*p.value, p.name, "Must be between %d and %d, if provided.", p.low, p.high)
@@ -52,14 +52,14 @@ type poll struct {
 	long       bool
 }
 
-// receiveMessage waits for a message no longer than the poll asks for, and not beyond the call.
-func (s at) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
+// receiveMessage waits for messages until the poll's time is over, or the client is gone.
+func (s endpoint) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
 	if err := in.check(); err != nil {
 		return nil, err
 	}
 	p := &poll{in: in}
 	for ctx.Err() == nil { // a message taken for a client that is gone would stay hidden
-		got, changed, next, err := s.look(p)
+		got, changed, next, err := s.tryReceive(p)
 		if err != nil {
 			return nil, err
 		}
@@ -81,8 +81,8 @@ func (s at) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Err
 	return receiveOutput{}, nil
 }
 
-// look takes what is visible now, else says what to wait for.
-func (s at) look(p *poll) (got []received, changed <-chan struct{}, next time.Time, refusal *wire.Error) {
+// tryReceive takes the visible messages. If there are none, try again when changed is closed, or at next.
+func (s *Server) tryReceive(p *poll) (got []received, changed <-chan struct{}, next time.Time, refusal *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, refusal := s.find(p.in.QueueUrl)
@@ -93,8 +93,8 @@ func (s at) look(p *poll) (got []received, changed <-chan struct{}, next time.Ti
 	if p.end.IsZero() {
 		p.start(q, now)
 	}
-	q.settle(now)
-	limit := min(p.limit, s.maxInFlight-q.flying)
+	q.applyTimeouts(now)
+	limit := min(p.limit, s.maxInFlight-q.inFlight)
 	if limit <= 0 && !q.fifo && !p.long {
 		return nil, nil, time.Time{}, refuse("OverLimit", "Too many messages are in flight: at most %d can be.",
 			s.maxInFlight)
@@ -115,7 +115,8 @@ func (p *poll) start(q *queue, now time.Time) {
 	if p.in.WaitTimeSeconds != nil {
 		wait = time.Duration(*p.in.WaitTimeSeconds) * time.Second
 	}
-	p.end, p.long = now.Add(wait), wait > 0
+	p.end = now.Add(wait)
+	p.long = wait > 0
 	p.visibility = q.seconds("VisibilityTimeout")
 	if p.in.VisibilityTimeout != nil {
 		p.visibility = time.Duration(*p.in.VisibilityTimeout) * time.Second
@@ -131,14 +132,14 @@ func (p *poll) start(q *queue, now time.Time) {
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
 const maxInFlight = 120_000
 
-// take hands out up to limit messages; called with mu held, after settle.
+// take hands out up to limit messages. The caller holds mu, and has called applyTimeouts.
 func (s *Server) take(q *queue, limit int, visibility time.Duration, now time.Time) []*message {
 	var got []*message
 	if q.fifo {
 		got = s.takeGroups(q, limit, visibility, now)
 	} else {
 		for len(got) < limit && q.ready.Len() > 0 {
-			m := heap.Pop(&q.ready).(*message) //nolint:forcetypeassert // a pile holds nothing else
+			m := heap.Pop(&q.ready).(*message) //nolint:forcetypeassert // the heap holds nothing else
 			if s.handOut(q, m, visibility, now) {
 				got = append(got, m)
 			}
@@ -175,16 +176,17 @@ func (s *Server) handOut(q *queue, m *message, visibility time.Duration, now tim
 		q.remove(m)
 		return false
 	}
-	if s.bury(q, m, now) {
+	if s.deadLetter(q, m, now) {
 		return false
 	}
 	if m.receives == 0 {
 		m.firstSeen = now
 	}
 	m.receives++
-	m.received, m.visible = now, now.Add(visibility)
+	m.received = now
+	m.visible = now.Add(visibility)
 	m.handle = s.newHandle(q, m)
-	q.launch(m)
+	q.markInFlight(m)
 	return true
 }
 
@@ -232,7 +234,8 @@ func (m *message) systemAttributes(q *queue, account string) map[string]string {
 		"ApproximateFirstReceiveTimestamp": millis(m.firstSeen),
 	}
 	if q.fifo {
-		all["MessageDeduplicationId"], all["SequenceNumber"] = m.dedup, m.sequence()
+		all["MessageDeduplicationId"] = m.dedup
+		all["SequenceNumber"] = m.sequence()
 	}
 	if m.group != "" {
 		all["MessageGroupId"] = m.group

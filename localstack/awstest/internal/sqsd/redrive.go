@@ -30,7 +30,7 @@ func parseRedrive(policy string) (redrive, error) {
 	return redrive{raw.Target, int(n)}, err
 }
 
-// byARN is called with mu held.
+// byARN returns a queue, or nil. The caller holds mu.
 func (s *Server) byARN(arn string) *queue {
 	rest, name := cutLast(arn, ':')
 	if q := s.queues[name]; q != nil && s.arn(name) == rest+":"+name {
@@ -42,7 +42,7 @@ func (s *Server) byARN(arn string) *queue {
 func (s *Server) checkRedrive(q *queue, policy string) (string, *wire.Error) {
 	bad := func(reason string) *wire.Error { return badValue(policy, "RedrivePolicy", "%s", reason) }
 	r, err := parseRedrive(policy)
-	if err != nil || r.Count < 1 || r.Count > 1000 {
+	if err != nil || r.Count < 1 || r.Count > maxReceiveCount {
 		return "", bad("It must be JSON with deadLetterTargetArn and maxReceiveCount; " +
 			"valid values of maxReceiveCount are from 1 to 1000 both inclusive.")
 	}
@@ -60,12 +60,14 @@ func (s *Server) checkRedrive(q *queue, policy string) (string, *wire.Error) {
 	return string(canonical), nil
 }
 
-// bury moves a message that has used up its receives to the dead-letter queue. The message keeps its id, attributes and
-// receive count. On a standard queue it also keeps its send time, so it expires as if it had never moved. On a FIFO
-// queue its id replaces its deduplication id, so two messages that once shared one are both kept.
+// deadLetter moves a message to the dead-letter queue if it has used up its receives, and reports whether it did.
+//
+// The message keeps its id, attributes and receive count. On a standard queue it also keeps its send time, so it
+// expires as if it had never moved. On a FIFO queue its id replaces its deduplication id, so two messages that once
+// shared one are both kept.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/setting-up-dead-letter-queue-retention.html
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-configure-dead-letter-queue-redrive.html
-func (s *Server) bury(q *queue, m *message, now time.Time) bool {
+func (s *Server) deadLetter(q *queue, m *message, now time.Time) bool {
 	if q.redrive.Count == 0 || m.receives < q.redrive.Count {
 		return false
 	}
@@ -76,9 +78,13 @@ func (s *Server) bury(q *queue, m *message, now time.Time) bool {
 	q.remove(m)
 	s.serial++
 	moved := *m
-	moved.seq, moved.visible, moved.handle, moved.source = s.serial, now, "", s.arn(q.name)
+	moved.seq = s.serial
+	moved.visible = now
+	moved.handle = ""
+	moved.source = s.arn(q.name)
 	if q.fifo {
-		moved.sent, moved.dedup = now, m.id
+		moved.sent = now
+		moved.dedup = m.id
 	}
 	target.insert(&moved, now)
 	return true
@@ -95,10 +101,10 @@ type moveOutput struct {
 }
 
 // startMove redrives dead letters. It finishes at once, whatever rate was requested.
-func (s at) startMove(in moveInput) (any, *wire.Error) {
+func (s endpoint) startMove(in moveInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	source, target, err := s.ends(in)
+	source, target, err := s.queuesOfMove(in)
 	if err != nil {
 		return nil, err
 	}
@@ -122,8 +128,8 @@ func (s at) startMove(in moveInput) (any, *wire.Error) {
 	return moveOutput{handle}, nil
 }
 
-// ends returns the queues of a move. A nil target sends each message back to its origin.
-func (s *Server) ends(in moveInput) (source, target *queue, refusal *wire.Error) {
+// queuesOfMove returns the queues of a move. A nil target sends each message back to its origin.
+func (s *Server) queuesOfMove(in moveInput) (source, target *queue, refusal *wire.Error) {
 	if in.SourceArn == "" {
 		return nil, nil, missing("SourceArn")
 	}

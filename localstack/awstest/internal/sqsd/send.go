@@ -35,7 +35,7 @@ type sent struct {
 	SequenceNumber               string `json:",omitempty"`
 }
 
-func (s at) sendMessage(in sendInput) (any, *wire.Error) {
+func (s endpoint) sendMessage(in sendInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, err := s.find(in.QueueUrl)
@@ -50,7 +50,7 @@ func (s at) sendMessage(in sendInput) (any, *wire.Error) {
 	return out, nil
 }
 
-// put adds one message to a queue, unless a FIFO queue had it already; called with mu held.
+// put adds one message to a queue, unless it is a duplicate on a FIFO queue. The caller holds mu.
 func (s *Server) put(q *queue, in sendInput) (sent, *wire.Error) {
 	if err := in.check(q.number("MaximumMessageSize")); err != nil {
 		return sent{}, err
@@ -127,14 +127,14 @@ func (q *queue) checkIDs(in sendInput) *wire.Error {
 }
 
 func idOK(id string) bool {
-	return len(id) <= 128 && !strings.ContainsFunc(id, func(r rune) bool { return r <= ' ' || r > '~' })
+	return len(id) <= maxID && !strings.ContainsFunc(id, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
 func (q *queue) delay(in sendInput) (time.Duration, *wire.Error) {
 	switch d := in.DelaySeconds; {
 	case d == nil:
 		return q.seconds("DelaySeconds"), nil
-	case *d < 0 || *d > 900:
+	case *d < 0 || *d > maxDelaySeconds:
 		return 0, badValue(*d, "DelaySeconds", "DelaySeconds must be >= 0 and <= 900.")
 	case q.fifo && *d > 0:
 		return 0, badValue(*d, "DelaySeconds", "The request include parameter that is not valid for this queue type.")
@@ -143,7 +143,7 @@ func (q *queue) delay(in sendInput) (time.Duration, *wire.Error) {
 	}
 }
 
-func (s at) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error) {
+func (s endpoint) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q, err := s.find(in.QueueUrl)
@@ -189,7 +189,7 @@ func (in sendInput) size() int {
 	return n
 }
 
-// check refuses what SQS refuses of a message for any queue.
+// check applies the rules that hold for a message on any queue.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func (in sendInput) check(limit int) *wire.Error {
 	if in.MessageBody == "" {
@@ -198,7 +198,7 @@ func (in sendInput) check(limit int) *wire.Error {
 	if !textOK(in.MessageBody) {
 		return refuse("InvalidMessageContents", "Invalid characters in the message body.")
 	}
-	if len(in.MessageAttributes) > 10 {
+	if len(in.MessageAttributes) > maxAttributes {
 		return refuse("InvalidParameterValue", "Number of message attributes [%d] exceeds the allowed maximum [10].",
 			len(in.MessageAttributes))
 	}
@@ -222,13 +222,14 @@ func (in sendInput) check(limit int) *wire.Error {
 
 func checkAttribute(name string, a attribute) *wire.Error {
 	lower := strings.ToLower(name)
-	if !madeOf(name, 256, "_-.") || strings.HasPrefix(name, ".") || strings.HasSuffix(name, ".") ||
-		strings.Contains(name, "..") || strings.HasPrefix(lower, "aws.") || strings.HasPrefix(lower, "amazon.") {
+	strayDot := strings.HasPrefix(name, ".") || strings.HasSuffix(name, ".") || strings.Contains(name, "..")
+	reserved := strings.HasPrefix(lower, "aws.") || strings.HasPrefix(lower, "amazon.")
+	if !isName(name, maxAttributeName, "_-.") || strayDot || reserved {
 		return refuse("InvalidParameterValue", "The message attribute name %q is invalid.", name)
 	}
 	kind, _, _ := strings.Cut(a.DataType, ".")
 	switch {
-	case kind != "String" && kind != "Number" && kind != "Binary" || len(a.DataType) > 256:
+	case kind != "String" && kind != "Number" && kind != "Binary" || len(a.DataType) > maxAttributeName:
 		return refuse("InvalidParameterValue", "The type of message (user) attribute '%s' is invalid. "+
 			"You must use only the following supported type prefixes: Binary, Number, String.", name)
 	case kind == "Binary" && len(a.BinaryValue) == 0,
@@ -249,13 +250,15 @@ func checkAttribute(name string, a attribute) *wire.Error {
 
 // isNumber reports whether s is a decimal with up to 38 digits, between 1e-128 and 1e126.
 func isNumber(s string) bool {
-	digits, exponent, exact := 0, 0, s
+	var digits, exponent int
+	exact := s
 	if i := strings.IndexAny(s, "eE"); i >= 0 {
 		n, err := strconv.Atoi(s[i+1:])
 		if err != nil {
 			return false
 		}
-		exact, exponent = s[:i], n
+		exact = s[:i]
+		exponent = n
 	}
 	point, started := false, false
 	unsigned := strings.TrimLeft(exact, "+-")
@@ -266,15 +269,16 @@ func isNumber(s string) bool {
 		case r < '0' || r > '9':
 			return false
 		case r != '0' || started:
-			digits, started = digits+1, true
+			digits++
+			started = true
 		}
 	}
 	return len(exact)-len(unsigned) <= 1 && strings.ContainsAny(exact, "0123456789") &&
 		digits <= 38 && exponent >= -128 && exponent <= 126
 }
 
-// madeOf reports whether s has 1 to limit ASCII letters, digits and extra characters.
-func madeOf(s string, limit int, extra string) bool {
+// isName reports whether s has 1 to limit ASCII letters, digits and extra characters.
+func isName(s string, limit int, extra string) bool {
 	for _, r := range s {
 		if (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune(extra, r) {
 			return false

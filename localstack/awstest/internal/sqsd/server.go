@@ -12,6 +12,21 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
+// Limits of SQS. Its error messages repeat the numbers.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-quotas.html
+const (
+	maxBatch             = 10  // entries of a batch, and messages of a receive
+	maxAttributes        = 10  // of a message
+	maxName              = 80  // characters of a queue's name, or of a batch entry's id
+	maxAttributeName     = 256 // characters of an attribute's name or type
+	maxID                = 128 // characters of a group's, a deduplication's or an attempt's id
+	maxListed            = 1000
+	maxReceiveCount      = 1000
+	maxDelaySeconds      = 900
+	maxWaitSeconds       = 20
+	maxVisibilitySeconds = 43200
+)
+
 // Server is the queues of one account in one region. It is safe for concurrent use.
 type Server struct {
 	region, account string
@@ -31,16 +46,17 @@ func NewWithLimit(region, account string, inFlight int) *Server {
 }
 
 // At returns a view of the server that uses host in queue URLs.
-func (s *Server) At(host string) wire.Service { return at{s, host} }
+func (s *Server) At(host string) wire.Service { return endpoint{s, host} }
 
-type at struct {
+// An endpoint is the server under one host name.
+type endpoint struct {
 	*Server
 
 	host string
 }
 
 // Call implements [wire.Service].
-func (s at) Call(ctx context.Context, op string, body []byte) (any, *wire.Error) {
+func (s endpoint) Call(ctx context.Context, op string, body []byte) (any, *wire.Error) {
 	switch op {
 	case "SendMessage":
 		return run(body, s.sendMessage)
@@ -60,7 +76,7 @@ func (s at) Call(ctx context.Context, op string, body []byte) (any, *wire.Error)
 	return s.callQueue(op, body)
 }
 
-func (s at) callQueue(op string, body []byte) (any, *wire.Error) {
+func (s endpoint) callQueue(op string, body []byte) (any, *wire.Error) {
 	switch op {
 	case "CreateQueue":
 		return run(body, s.createQueue)
@@ -90,7 +106,7 @@ func run[T any](body []byte, f func(T) (any, *wire.Error)) (any, *wire.Error) {
 	return f(in)
 }
 
-// find is called with mu held. The host of a URL does not matter: a queue is reachable by several names.
+// find returns the queue at a URL. It ignores the host, because a server has several. The caller holds mu.
 func (s *Server) find(url string) (*queue, *wire.Error) {
 	if url == "" {
 		return nil, missing("QueueUrl")
@@ -113,7 +129,7 @@ func cutLast(s string, sep byte) (before, after string) {
 // codePrefix stands before the codes of errors that the SDK's model knows.
 const codePrefix = "com.amazonaws.sqs#"
 
-// queryCode is what a modelled error was called in the older query protocol; "": the model does not know the error.
+// queryCode returns an error's code in the older query protocol. It returns "" if the SDK's model lacks the error.
 func queryCode(code string) string {
 	switch code {
 	case "QueueDoesNotExist":
@@ -141,11 +157,11 @@ func queryCode(code string) string {
 // header's code instead of the body's.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-json-faqs.html
 func QueryError(code string) (value string, ok bool) {
-	q := queryCode(plain(code))
+	q := queryCode(withoutPrefix(code))
 	return q + ";Sender", q != ""
 }
 
-func plain(code string) string { return strings.TrimPrefix(code, codePrefix) }
+func withoutPrefix(code string) string { return strings.TrimPrefix(code, codePrefix) }
 
 func refuse(code, format string, args ...any) *wire.Error {
 	if queryCode(code) != "" {
@@ -179,13 +195,13 @@ func checkBatch(ids []string) *wire.Error {
 	if len(ids) == 0 {
 		return refuse("EmptyBatchRequest", "There should be at least one entry in the request.")
 	}
-	if len(ids) > 10 {
+	if len(ids) > maxBatch {
 		return refuse("TooManyEntriesInBatchRequest", "Maximum number of entries per request are 10. You have sent %d.",
 			len(ids))
 	}
 	seen := map[string]bool{}
 	for _, id := range ids {
-		if !madeOf(id, 80, "_-") {
+		if !isName(id, maxName, "_-") {
 			return refuse("InvalidBatchEntryId", "A batch entry id can only contain alphanumeric characters, "+
 				"hyphens and underscores. It can be at most 80 letters long.")
 		}
@@ -217,7 +233,7 @@ func (r *results) ok(entry any) { r.Successful = append(r.Successful, entry) }
 
 // fail reports an entry as the sender's fault. Only injected faults blame the service.
 func (r *results) fail(id string, err *wire.Error) {
-	r.Failed = append(r.Failed, failure{ID: id, SenderFault: true, Code: plain(err.Code), Message: err.Message})
+	r.Failed = append(r.Failed, failure{ID: id, SenderFault: true, Code: withoutPrefix(err.Code), Message: err.Message})
 }
 
 // Message is a snapshot of one queued message.
@@ -247,7 +263,7 @@ func (s *Server) Messages(name string) []Message {
 		}
 		out = append(out, Message{
 			ID: m.id, Body: m.body, Attributes: attrs, SentAt: m.sent, VisibleAt: m.visible, Receives: m.receives,
-			InFlight: m.flying, Group: m.group, DeadLetterOf: m.source,
+			InFlight: m.inFlight, Group: m.group, DeadLetterOf: m.source,
 		})
 	}
 	return out

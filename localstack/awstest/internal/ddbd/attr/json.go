@@ -179,7 +179,8 @@ func (v *Value) normaliseSet() bool {
 	slices.Sort(v.Strs)
 	slices.SortFunc(v.Nums, Number.Cmp)
 	n := len(v.Strs) + len(v.Nums)
-	v.Strs, v.Nums = slices.Compact(v.Strs), slices.Compact(v.Nums)
+	v.Strs = slices.Compact(v.Strs)
+	v.Nums = slices.Compact(v.Nums)
 	return len(v.Strs)+len(v.Nums) == n
 }
 

@@ -159,7 +159,8 @@ func (v Value) Clone() Value {
 		v.List = list
 	}
 	v.Map = v.Map.Clone()
-	v.Strs, v.Nums = slices.Clone(v.Strs), slices.Clone(v.Nums)
+	v.Strs = slices.Clone(v.Strs)
+	v.Nums = slices.Clone(v.Nums)
 	return v
 }
 

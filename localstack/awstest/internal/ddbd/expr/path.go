@@ -40,7 +40,8 @@ func (p Path) Value(item attr.Item) (attr.Value, error) {
 func (p Path) String() string {
 	parts := make([]string, len(p))
 	for i, step := range p {
-		if parts[i] = step.Name; step.Name == "" {
+		parts[i] = step.Name
+		if step.Name == "" {
 			parts[i] = "[" + strconv.Itoa(step.Index) + "]"
 		}
 	}

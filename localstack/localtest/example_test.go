@@ -1,0 +1,52 @@
+package localtest_test
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/localstack/localtest"
+)
+
+// A stack needs a test, a server and real time, so these examples are only compiled. readme_test.go runs the first.
+
+// Run works off the queue with your worker's config.
+func ExampleStack_Run() {
+	_ = func(t *testing.T) { // func TestWorkerOnSQS(t *testing.T)
+		cfg := consumer.Config{ // Use your program's config. Run replaces its Source and Store.
+			Operation: "welcome-mail",
+			Handler:   consumer.Job(func(context.Context, struct{ To string }) error { return nil }),
+			Recovery:  dedupe.AtLeastOnce(),
+		}
+		stack := localtest.New(t)
+		stack.Send(consumertest.Message("user-1", `{"to": "ann@example.com"}`))
+		stack.Run(cfg)
+		for _, letter := range stack.DeadLetters() {
+			t.Errorf("got a dead letter for %s, want none", letter.DeadFor)
+		}
+	}
+}
+
+// To test your whole program, start it with the stack's environment, and wait until it has emptied the queue.
+func ExampleStack_Wait() {
+	_ = func(t *testing.T) { // func TestProgramOnSQS(t *testing.T)
+		stack := localtest.New(t)
+		worker := exec.CommandContext(t.Context(), "./worker") // It is killed when the test ends.
+		worker.Env = append(os.Environ(), stack.Env...)
+		worker.Env = append(worker.Env, "QUEUE_URL="+stack.QueueURL, "TABLE="+stack.Table)
+		if err := worker.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = worker.Wait() })
+
+		stack.Send(consumertest.Message("user-1", `{"to": "ann@example.com"}`))
+		stack.Wait()
+		if dead := stack.DeadLetters(); len(dead) > 0 {
+			t.Errorf("got %d dead letters, want none", len(dead))
+		}
+	}
+}
