@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// ProofLine adds a line to the file named by CLAIMONCE_PROOF_TABLE. It does nothing if that is unset or the test has failed.
+// ProofLine adds a line to the file that CLAIMONCE_PROOF_TABLE names.
+// It does nothing if that is unset, or if the test has failed.
 func ProofLine(tb testing.TB, format string, args ...any) {
 	tb.Helper()
 	if !tb.Failed() {

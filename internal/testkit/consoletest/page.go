@@ -58,15 +58,18 @@ func (p Page) Send(method, ref string, form url.Values, changes ...func(*http.Re
 	Must(p.t, err)
 	ctx := context.WithValue(p.t.Context(), personKey{}, p.person)
 	r := httptest.NewRequestWithContext(ctx, method, target.RequestURI(), strings.NewReader(form.Encode()))
-	r.Host, r.RemoteAddr = target.Host, "127.0.0.1:1"
+	r.Host = target.Host
+	r.RemoteAddr = "127.0.0.1:1"
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	for _, change := range changes {
 		change(r)
 	}
 	w := httptest.NewRecorder()
 	p.site.ServeHTTP(w, r)
-	p.URL, p.Status, p.Body, p.Header = target, w.Code, w.Body.String(), w.Header()
-	p.Body = strings.ReplaceAll(p.Body, "<wbr>", "") // It only lets a key wrap.
+	p.URL = target
+	p.Status = w.Code
+	p.Header = w.Header()
+	p.Body = strings.ReplaceAll(w.Body.String(), "<wbr>", "") // It only lets a key wrap.
 	if location := p.Header.Get("Location"); location != "" {
 		return p.Get(location)
 	}

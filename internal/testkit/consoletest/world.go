@@ -52,7 +52,9 @@ func New(t testing.TB, changes ...func(*console.Config)) *World {
 			if o.From != o.To {
 				e := audit.EntryOf(o)
 				if w.Trail.Details {
-					e.Key, e.Labels, e.Failure = o.Key.ID, o.Labels, o.Failure
+					e.Key = o.Key.ID
+					e.Labels = o.Labels
+					e.Failure = o.Failure
 				}
 				Must(t, w.Trail.Memory.Append(ctx, []audit.Entry{e}))
 			}
@@ -166,7 +168,8 @@ func (t *Trail) Append(ctx context.Context, entries []audit.Entry) error {
 
 // Outcomes implements [audit.Reader].
 func (t *Trail) Outcomes(ctx context.Context, since time.Time, limit int) ([]audit.Entry, bool, error) {
-	if t.Reads.Add(1); t.Down {
+	t.Reads.Add(1)
+	if t.Down {
 		return nil, false, ErrDown
 	}
 	return t.Memory.Outcomes(ctx, since, limit)
@@ -184,7 +187,8 @@ type Store struct {
 
 // Load implements [store.Store].
 func (s *Store) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
-	if s.Loads.Add(1); s.LoadErr != nil {
+	s.Loads.Add(1)
+	if s.LoadErr != nil {
 		return store.Record{}, s.LoadErr
 	}
 	return s.Store.Load(ctx, key)

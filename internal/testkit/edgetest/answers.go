@@ -19,7 +19,7 @@ func Answers(t *testing.T, store store.Store) {
 	for _, o := range outcomes {
 		t.Run(o.name, func(t *testing.T) { o.test(New(t, store)) })
 	}
-	t.Run("refusals", func(t *testing.T) { testRefusals(New(t, store)) })
+	t.Run("bad requests", func(t *testing.T) { testBadRequests(New(t, store)) })
 	t.Run("client gone, duplicates wait", func(t *testing.T) {
 		testClientGone(New(t, store, func(c *edge.Config) { c.Wait = time.Hour }))
 	})
@@ -114,7 +114,7 @@ func (o outcome) test(r *Rig) {
 	r.WantRecord(o.state, 1)
 }
 
-func testRefusals(r *Rig) {
+func testBadRequests(r *Rig) {
 	r.Listen(r.Once(Say(201, Receipt)))
 	r.StoreDown.Store(true) // Any claim would now give 503.
 	r.wantAll("403 tenant_missing", Header("Account"))

@@ -27,6 +27,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// clients is how many requests race each other.
 const clients = 64
 
 // The usual request body, and the usual response body.
@@ -68,10 +69,11 @@ func New(t *testing.T, store store.Store, edits ...func(*edge.Config)) *Rig {
 	for _, edit := range edits {
 		edit(&cfg)
 	}
-	var err error
-	if r.Edge, err = edge.New(r, cfg); err != nil {
+	e, err := edge.New(r, cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
+	r.Edge = e
 	return r
 }
 
@@ -107,7 +109,8 @@ func (r *Rig) Send(context.Context, store.Dispatch) error {
 func (r *Rig) Listen(h http.Handler) {
 	server := httptest.NewServer(h)
 	r.T.Cleanup(server.Close)
-	r.URL, r.Client = server.URL, server.Client()
+	r.URL = server.URL
+	r.Client = server.Client()
 }
 
 // Connect serves h without a socket, which fake time needs.
@@ -202,7 +205,7 @@ func (r *Rig) Post(edits ...Edit) Answer {
 	return a
 }
 
-// problemCode checks what holds for every problem.
+// problemCode returns a problem's code, and checks the rules that hold for every problem.
 func (r *Rig) problemCode(resp *http.Response, text []byte) string {
 	var p struct {
 		Type, Title, Code, Detail string

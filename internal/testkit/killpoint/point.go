@@ -68,7 +68,7 @@ type Killer struct {
 	at Point
 
 	mu     sync.Mutex
-	left   int                 // how often the point is passed until then
+	left   int                 // how often the point must still be reached
 	owners map[string]progress // of the attempts that this process has claimed
 }
 

@@ -44,7 +44,8 @@ func (b *Blobs) Put(_ context.Context, id string, data []byte, expires time.Time
 	if was, ok := b.Data[id]; ok && !bytes.Equal(was, data) {
 		panic("other data under an id that was used before")
 	}
-	b.Data[id], b.Expires[id] = bytes.Clone(data), expires
+	b.Data[id] = bytes.Clone(data)
+	b.Expires[id] = expires
 	if len(b.Fail) > 0 {
 		err := b.Fail[0]
 		b.Fail = b.Fail[1:]

@@ -72,7 +72,7 @@ func NewRegister() *Register { return &Register{records: map[string]store.Record
 // ErrStore is the error of a call that may or may not have landed.
 var ErrStore = errors.New("connection reset")
 
-// A Fault is what happens to one write on its way.
+// A Fault says how one write goes wrong.
 type Fault uint8
 
 // The faults.
@@ -93,10 +93,10 @@ type Line struct {
 	Mu     sync.Mutex
 	queue  []Fault
 	always Fault
-	Slow   time.Duration // the next answer comes that late
-	Late   []func() error
-	Skew   time.Duration           // what the line says of the clock; 0: nothing
-	Before func(next store.Record) // each write
+	Slow   time.Duration           // delays the next write's answer
+	Late   []func() error          // the writes that wait for [Line.Arrive]
+	Skew   time.Duration           // the clock skew to report; zero reports none
+	Before func(next store.Record) // is called before each write
 }
 
 // Fail queues faults for the next writes.
@@ -107,7 +107,12 @@ func (l *Line) Fail(faults ...Fault) {
 }
 
 // Set clears the queue, and makes f the fault of every write.
-func (l *Line) Set(f Fault) { l.Mu.Lock(); l.queue, l.always = nil, f; l.Mu.Unlock() }
+func (l *Line) Set(f Fault) {
+	l.Mu.Lock()
+	defer l.Mu.Unlock()
+	l.queue = nil
+	l.always = f
+}
 
 // Next takes the next write's fault and delay.
 func (l *Line) Next() (Fault, time.Duration) {

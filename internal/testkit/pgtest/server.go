@@ -84,7 +84,8 @@ func start(program, script, arg string) (server, error) {
 	}
 	var output bytes.Buffer
 	cmd := exec.CommandContext(context.Background(), args[0], args[1:]...) //nolint:gosec // our own script
-	cmd.Dir, cmd.Stderr = "/", &output
+	cmd.Dir = "/"
+	cmd.Stderr = &output
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {

@@ -16,7 +16,7 @@ type Kind string
 // The kinds.
 const (
 	Plain      Kind = "plain"      // pays each time it is asked; finds payments by key
-	Recognises Kind = "recognises" // answers a key that it knows as it did the first time, refusals too
+	Recognises Kind = "recognises" // repeats its first answer to a key, even a decline
 	Forgets    Kind = "forgets"    // the same, for a while
 	Voids      Kind = "voids"      // the same, for ever; and can promise never to execute a key
 )

@@ -27,16 +27,22 @@ var errLost = errors.New("no answer") // the connection is dropped
 
 // Config holds the settings of a [Provider].
 type Config struct {
-	Kind    Kind          // required
-	Journal string        // path of the journal; empty keeps it in memory
-	Memory  time.Duration // how long a provider of the kind Forgets knows a key. Default 24 h.
-	Hold    time.Duration // the delay of anything late; longer than a client waits, DefaultHold by default
+	// Kind says how the provider treats a repeated key. It is required.
+	Kind Kind
+	// Journal lets the payments survive a kill. It is the path of a file. Default: they stay in memory.
+	Journal string
+	// Memory is how long a provider of the kind [Forgets] knows a key. Default: 24 hours.
+	Memory time.Duration
+	// Hold delays late requests and answers. Make it longer than a client waits. Default: [DefaultHold].
+	Hold time.Duration
 }
 
 // DefaultHold is the default delay of late requests and responses.
 const DefaultHold = 2 * time.Second
 
 // Provider simulates a payment provider. It is safe for concurrent use.
+//
+// It writes each decision to its journal before it answers. So no client holds a receipt that a restart forgets.
 type Provider struct {
 	cfg     Config
 	journal journal
@@ -109,7 +115,8 @@ func (p *Provider) record(e entry) error {
 
 // pay handles one request. ctx ends when the client disconnects.
 func (p *Provider) pay(ctx context.Context, pay Payment) (Receipt, error) {
-	n, is := p.arrived(pay.Reference), func(word string) bool { return strings.Contains(pay.Reference, word) }
+	n := p.arrived(pay.Reference)
+	is := func(word string) bool { return strings.Contains(pay.Reference, word) }
 	switch {
 	case is("down") && n <= 2:
 		return Receipt{}, ErrDown
@@ -159,12 +166,13 @@ func (p *Provider) decide(pay Payment, decline bool) (e entry, known bool, err e
 	}
 	e = entry{Event: eventPaid, At: time.Now().UTC(), ID: fmt.Sprintf("pay_%06d", len(p.paid)+1), Payment: pay}
 	if decline {
-		e.Event, e.ID = eventDeclined, ""
+		e.Event = eventDeclined
+		e.ID = ""
 	}
 	return e, false, p.record(e)
 }
 
-// recognised gives the answer that a key was given before, refusals too: a declined key stays declined.
+// recognised returns the first answer to a key, if the provider still knows it. So a declined key stays declined.
 func (p *Provider) recognised(key string) (entry, bool) {
 	e, known := p.answers[key]
 	switch p.cfg.Kind {
@@ -190,7 +198,7 @@ func (p *Provider) find(key string) []Receipt {
 	return found
 }
 
-// void makes sure that a key is never paid from now on, and says what was paid under it before.
+// void makes sure that a key is never paid from now on, and returns its earlier payments.
 func (p *Provider) void(key string) ([]Receipt, error) {
 	if p.cfg.Kind != Voids {
 		return nil, ErrNoVoid
@@ -239,7 +247,8 @@ func openJournal(path string) (j journal, entries []entry, err error) {
 	if err != nil {
 		return journal{}, nil, fmt.Errorf("the provider's journal: %w", err)
 	}
-	r, end := bufio.NewReader(f), int64(0)
+	r := bufio.NewReader(f)
+	var end int64 // of the last whole line
 	for {
 		line, err := r.ReadBytes('\n')
 		if err != nil { // the end, or a line that was cut off
@@ -250,7 +259,8 @@ func openJournal(path string) (j journal, entries []entry, err error) {
 			damaged := fmt.Errorf("the provider's journal %s, at byte %d: %w", path, end, err)
 			return journal{}, nil, errors.Join(damaged, f.Close())
 		}
-		entries, end = append(entries, e), end+int64(len(line))
+		entries = append(entries, e)
+		end += int64(len(line))
 	}
 	if err := f.Truncate(end); err != nil {
 		return journal{}, nil, errors.Join(err, f.Close())

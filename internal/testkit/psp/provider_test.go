@@ -60,7 +60,7 @@ func TestKinds(t *testing.T) {
 	}
 }
 
-// The refusals: no money was moved. For what leaves that open see provider_test.go.
+// After these faults, no money has moved.
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -85,12 +85,12 @@ func TestFaults(t *testing.T) {
 }
 
 // A key that was declined stays declined; the next one is not.
-func TestRefusalsAreKeptUnderTheKey(t *testing.T) {
+func TestDeclinesAreKeptUnderTheKey(t *testing.T) {
 	t.Parallel()
 	_, client := open(t, psp.Config{Kind: psp.Voids})
 	for range 2 {
 		if _, err := client.Pay(t.Context(), pay("k1", "ref_poor")); !errors.Is(err, psp.ErrDeclined) {
-			t.Errorf("got %v, want a refusal", err)
+			t.Errorf("got %v, want a decline", err)
 		}
 	}
 	if _, err := client.Pay(t.Context(), pay("k2", "ref_poor")); err != nil {

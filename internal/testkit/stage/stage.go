@@ -47,14 +47,14 @@ func Main(name string, run func(ctx context.Context, args []string, stdout, stde
 func MakeQueues(
 	ctx context.Context, client *awssqs.Client, name, replies string,
 ) (queueURL, repliesURL string, err error) {
-	make1 := func(name string, attrs map[string]string) (string, error) {
+	create := func(name string, attrs map[string]string) (string, error) {
 		out, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name, Attributes: attrs})
 		if err != nil {
 			return "", fmt.Errorf("making the queue %s: %w", name, err)
 		}
 		return aws.ToString(out.QueueUrl), nil
 	}
-	dead, err := make1(name+"-dlq", nil)
+	dead, err := create(name+"-dlq", nil)
 	if err != nil {
 		return "", "", err
 	}
@@ -64,7 +64,7 @@ func MakeQueues(
 	if err != nil {
 		return "", "", err
 	}
-	queueURL, err = make1(name, map[string]string{
+	queueURL, err = create(name, map[string]string{
 		"VisibilityTimeout": "4",
 		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"1000"}`,
 			arn.Attributes["QueueArn"]),
@@ -72,7 +72,7 @@ func MakeQueues(
 	if err != nil {
 		return "", "", err
 	}
-	repliesURL, err = make1(replies, nil)
+	repliesURL, err = create(replies, nil)
 	return queueURL, repliesURL, err
 }
 
@@ -112,15 +112,18 @@ func Send(ctx context.Context, client *awssqs.Client, url string, m Message) err
 // Quick shortens a worker's minutes to seconds.
 func Quick(cfg consumer.Config) consumer.Config {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	cfg.Backoff, cfg.BackoffMax = 200*time.Millisecond, time.Second
+	cfg.Backoff = 200 * time.Millisecond
+	cfg.BackoffMax = time.Second
 	cfg.Ledger = QuickLedger(cfg.Ledger)
-	cfg.Reconciling.AskTimeout, cfg.Reconciling.ScanEvery = 2*time.Second, 5*time.Second
+	cfg.Reconciling.AskTimeout = 2 * time.Second
+	cfg.Reconciling.ScanEvery = 5 * time.Second
 	return cfg
 }
 
 // QuickLedger shortens the lease to seconds.
 func QuickLedger(l dedupe.Config) dedupe.Config {
-	l.Lease, l.SkewMargin = 3*time.Second, 2*time.Second
+	l.Lease = 3 * time.Second
+	l.SkewMargin = 2 * time.Second
 	return ledgertest.Tuned(l, engine.Tuning{
 		OwnerMargin: 500 * time.Millisecond, OutcomeTimeout: 25 * time.Second, StopTimeout: 5 * time.Second,
 		PendingBackoff: 500 * time.Millisecond, PendingBackoffMax: time.Second,

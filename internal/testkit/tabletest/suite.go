@@ -53,11 +53,19 @@ func foundByKey(t *testing.T, table Table) {
 
 func whole(t *testing.T, table Table) {
 	e := Entries(Key(1), 1)[0]
-	e.Time, e.Duration = e.Time.Add(123456789), time.Minute
-	e.Notes, e.From, e.To = []string{"abandoned"}, "in_progress", "unknown"
-	e.Operator, e.Reason = "kim\x00", "späte Zahlung\x00"
-	e.Step, e.Answer, e.ProviderID = "transfer", decision.AnswerFinished, "tr_91"
-	e.Key, e.Labels, e.Failure = Key(1).ID, map[string]string{"amount": "12 €"}, "no answer\x00"
+	e.Time = e.Time.Add(123456789 * time.Nanosecond)
+	e.Duration = time.Minute
+	e.Notes = []string{"abandoned"}
+	e.From = "in_progress"
+	e.To = "unknown"
+	e.Operator = "kim\x00"
+	e.Reason = "späte Zahlung\x00"
+	e.Step = "transfer"
+	e.Answer = decision.AnswerFinished
+	e.ProviderID = "tr_91"
+	e.Key = Key(1).ID
+	e.Labels = map[string]string{"amount": "12 €"}
+	e.Failure = "no answer\x00"
 	e.Steps = []audit.Step{{Name: "transfer", Began: e.Time, State: "open"}}
 	Append(t, table, e)
 	if got, err := audit.History(t.Context(), table, Key(1)); err != nil || !reflect.DeepEqual(got, []audit.Entry{e}) {
@@ -88,7 +96,9 @@ func repeated(t *testing.T, table Table) {
 func sinceATime(t *testing.T, table Table) {
 	list := Entries(Key(1), 5)
 	for i := range 2 {
-		list[i].Event, list[i].Dropped, list[2+i].Operator = audit.EventDropped, 3, "kim"
+		list[i].Event = audit.EventDropped
+		list[i].Dropped = 3
+		list[2+i].Operator = "kim"
 	}
 	Append(t, table, list...)
 	for i, read := range []func(context.Context, time.Time) ([]audit.Entry, error){table.Dropped, table.Decisions} {
@@ -103,7 +113,8 @@ func sinceATime(t *testing.T, table Table) {
 
 func refused(t *testing.T, table Table) {
 	list := Entries(Key(1), 2)
-	list[0].Time, list[1].ID = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC), strings.Repeat("x", 1<<20)
+	list[0].Time = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)
+	list[1].ID = strings.Repeat("x", 1<<20)
 	for i := range list {
 		if err := table.Append(t.Context(), list[i:i+1]); !errors.Is(err, audit.ErrRefused) {
 			t.Errorf("entry %d: got %v, want ErrRefused", i, err)
@@ -122,8 +133,10 @@ func WantOutcomes(t *testing.T, table interface {
 	for i := range list {
 		e := &list[i]
 		e.Time = time.Now().UTC().Truncate(time.Hour).Add(time.Duration(i/3-100) * time.Second) // Some times are equal.
-		e.From, e.To = "retryable", []string{"in_progress", "completed", "retryable", "unknown"}[i%4]
-		if e.Reason = "\x00"; i%2 == 1 {
+		e.From = "retryable"
+		e.To = []string{"in_progress", "completed", "retryable", "unknown"}[i%4]
+		e.Reason = "\x00"
+		if e.To == "completed" || e.To == "unknown" {
 			outcomes = append(outcomes, *e)
 		}
 	}

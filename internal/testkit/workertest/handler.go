@@ -53,7 +53,8 @@ type Outage struct {
 // Outage makes the handler call a provider that is down for a time.
 func (r *Rig) Outage(lasts time.Duration) *Outage {
 	o := &Outage{r: r, until: time.Now().Add(lasts)}
-	r.Config.Recovery, r.Config.Ledger.AttemptBound = ledgertest.Marked(), 0
+	r.Config.Recovery = ledgertest.Marked()
+	r.Config.Ledger.AttemptBound = 0 // the default, in place of the rig's
 	pay := func(op *dedupe.Operation) (string, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
@@ -99,7 +100,7 @@ func (o *Outage) Counts() (paid, refused int) {
 // In the usual five seconds all tries may fail, and the next worker would rightly repeat the work.
 const LongStopTimeout = time.Minute
 
-// World is where handlers have their effects.
+// A World counts the effects of a handler that fails at random.
 type World struct {
 	Dice    *Dice
 	mu      sync.Mutex

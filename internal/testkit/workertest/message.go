@@ -54,7 +54,8 @@ func parseHistory(text string) letter.History {
 	if err := json.Unmarshal([]byte(text), &h); err != nil {
 		panic(err)
 	}
-	h.FirstAttemptAt, h.InDoubt = h.First, h.Doubt
+	h.FirstAttemptAt = h.First
+	h.InDoubt = h.Doubt
 	for _, s := range []store.State{
 		store.StateInProgress, store.StateCompleted, store.StateFailed, store.StateRetryable, store.StateUnknown,
 	} {

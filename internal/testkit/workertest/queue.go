@@ -10,11 +10,11 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Queue is a broker in memory with visibility timeouts, groups, delays and dead letters, whose calls can be made to
-// fail by script. Its clock is the bubble's.
+// A Queue is a broker in memory, with visibility timeouts, groups, delays and dead letters. Set Faults to make its
+// calls fail. Its clock is the bubble's.
 type Queue struct {
 	Visibility time.Duration
-	Eager      bool // hands out what is behind a held message of its group, as a log does
+	Eager      bool // hands out a group's later messages while an earlier one is held, as Kafka does
 	Journal    *Journal
 	Faults     QueueFaults
 
@@ -28,15 +28,15 @@ type Queue struct {
 	Closed  bool
 }
 
-// QueueFaults are asked before a call does anything; nil: no fault.
+// QueueFaults run before a call does anything. A nil function means no fault.
 type QueueFaults struct {
 	Receive               func(call int) error
 	Ack, Nack, Extend     func(m *queue.Message) error
 	DeadLetter            func(m *queue.Message) error
 	Closing               func() error
-	Late                  func() []*queue.Message // what Receive still answers with after its context has ended
+	Late                  func() []*queue.Message // the messages that Receive returns after its context has ended
 	ExtendHangs           func() bool
-	ExtendTime, NackTakes time.Duration // before it does something, and after
+	ExtendTime, NackTakes time.Duration // how long Extend waits before its effect, and Nack after it
 }
 
 // Entry is a message in the queue.
@@ -169,8 +169,8 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]*queue.Message, error
 		timer := time.NewTimer(next)
 		select {
 		case <-changed:
-			// A stop that handed a message back may not have reached ctx yet. Wait until it has, or until all others
-			// rest.
+			// A stop that handed a message back may not have reached ctx yet. Wait until it has, or until all other
+			// goroutines are blocked.
 			_ = Wait(ctx, time.Nanosecond)
 		case <-timer.C:
 		case <-ctx.Done():
@@ -185,7 +185,7 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]*queue.Message, error
 	}
 }
 
-// Take hands out what is visible. A message of a group whose predecessor is in flight or delayed is not.
+// Take hands out the visible messages. Unless the queue is Eager, a hidden message blocks the rest of its group.
 func (q *Queue) Take(limit int) (msgs []*queue.Message, changed <-chan struct{}, next time.Duration) {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
@@ -210,14 +210,17 @@ func (q *Queue) handOut(e *Entry, now time.Time) *queue.Message {
 	}
 	q.MaxHeld = max(q.MaxHeld, q.held)
 	e.handle++
-	e.inFlight, e.VisibleAt, e.Receives = true, now.Add(q.Visibility), append(e.Receives, now)
+	e.inFlight = true
+	e.VisibleAt = now.Add(q.Visibility)
+	e.Receives = append(e.Receives, now)
 	m := e.Message
-	m.Receives, m.Receipt = len(e.Receives), receipt{e, e.handle}
+	m.Receives = len(e.Receives)
+	m.Receipt = receipt{e, e.handle}
 	return &m
 }
 
-// under runs f on the delivery's entry if it is still the current delivery.
-func (q *Queue) under(call string, m *queue.Message, fault func(*queue.Message) error, f func(*Entry)) error {
+// ifHeld counts a call, and runs f on the message's entry. It fails if m is no longer the current delivery.
+func (q *Queue) ifHeld(call string, m *queue.Message, fault func(*queue.Message) error, f func(*Entry)) error {
 	q.Mu.Lock()
 	q.calls[call]++
 	q.Mu.Unlock()
@@ -237,7 +240,7 @@ func (q *Queue) under(call string, m *queue.Message, fault func(*queue.Message) 
 }
 
 func (q *Queue) ack(m *queue.Message) error {
-	return q.under("ack", m, q.Faults.Ack, func(e *Entry) {
+	return q.ifHeld("ack", m, q.Faults.Ack, func(e *Entry) {
 		q.Journal.Add("ack %s", m.ID)
 		q.Done(e)
 	})
@@ -245,7 +248,8 @@ func (q *Queue) ack(m *queue.Message) error {
 
 // Done removes an entry. The caller holds Mu.
 func (q *Queue) Done(e *Entry) {
-	e.Gone, e.inFlight = true, false
+	e.Gone = true
+	e.inFlight = false
 	q.held--
 	q.wake()
 }
@@ -253,9 +257,11 @@ func (q *Queue) Done(e *Entry) {
 // Nack makes a message visible after delay.
 func (q *Queue) Nack(m *queue.Message, delay time.Duration) error {
 	defer Elapse(q.Faults.NackTakes)
-	return q.under("nack", m, q.Faults.Nack, func(e *Entry) {
+	return q.ifHeld("nack", m, q.Faults.Nack, func(e *Entry) {
 		q.Journal.Add("nack %s", m.ID)
-		e.inFlight, e.VisibleAt, e.Delays = false, time.Now().Add(delay), append(e.Delays, delay)
+		e.inFlight = false
+		e.VisibleAt = time.Now().Add(delay)
+		e.Delays = append(e.Delays, delay)
 		q.held--
 		q.wake()
 	})
@@ -274,7 +280,7 @@ func (q *Queue) Extend(ctx context.Context, m *queue.Message) error {
 			return ctx.Err()
 		}
 	}
-	return q.under("extend", m, q.Faults.Extend, func(e *Entry) { e.VisibleAt = time.Now().Add(q.Visibility) })
+	return q.ifHeld("extend", m, q.Faults.Extend, func(e *Entry) { e.VisibleAt = time.Now().Add(q.Visibility) })
 }
 
 // Describe implements [queue.Source].
@@ -297,7 +303,7 @@ func (q *Queue) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (b
 }
 
 func (q *Queue) deadLetter(m *queue.Message, d queue.Disposal) error {
-	return q.under("dead-letter", m, q.Faults.DeadLetter, func(e *Entry) {
+	return q.ifHeld("dead-letter", m, q.Faults.DeadLetter, func(e *Entry) {
 		q.Journal.Add("dead %s %s", m.ID, d.Reason)
 		q.dead = append(q.dead, DeadLetter{m.ID, string(m.Body), d, parseHistory(d.History)})
 		q.Done(e)

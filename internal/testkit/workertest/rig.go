@@ -28,15 +28,20 @@ type Order struct {
 	Amount int `json:"amount"`
 }
 
-// Rig is a queue, a store and a consumer between them, with a handler that can be scripted and counts its runs. It
-// lives inside a synctest bubble.
+// A Rig is a queue, a store and a consumer between them. Its handler counts its runs. Make it in a synctest bubble.
+//
+//	r := workertest.NewRig(t)
+//	r.Handle = workertest.Takes(time.Second)
+//	r.Queue.Send(workertest.Message("k", `{"amount":1}`))
+//	r.Work(time.Minute)
+//	r.WantRuns("k", 1)
 type Rig struct {
 	T         *testing.T
 	Operation string
 	Queue     *Queue
 	Store     *Store
 	Config    consumer.Config
-	Source    queue.Source // default: queue
+	Source    queue.Source // default: Queue
 
 	// Open, if set, gives each worker its source and its store.
 	Open func() (queue.Source, store.Store)
@@ -77,14 +82,15 @@ func (r *Rig) Consumer() *consumer.Consumer {
 		src = r.Queue
 	}
 	cfg := r.Config
-	told, counted := cfg.Observe, &Tally{}
+	observe := cfg.Observe
+	counted := &Tally{}
 	cfg.Observe = func(ctx context.Context, e consumer.Event) {
 		r.Mu.Lock()
 		r.Events = append(r.Events, e)
 		r.Mu.Unlock()
 		counted.Observe(ctx, e)
-		if told != nil {
-			told(ctx, e)
+		if observe != nil {
+			observe(ctx, e)
 		}
 	}
 	if reflect.ValueOf(cfg.Handler).IsZero() {
@@ -104,7 +110,10 @@ func (r *Rig) Consumer() *consumer.Consumer {
 func New(
 	operation string, source queue.Source, records store.Store, h consumer.Handler, cfg consumer.Config,
 ) (*consumer.Consumer, error) {
-	cfg.Operation, cfg.Source, cfg.Store, cfg.Handler = operation, source, records, h
+	cfg.Operation = operation
+	cfg.Source = source
+	cfg.Store = records
+	cfg.Handler = h
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return consumer.New(cfg)
 }
@@ -161,7 +170,7 @@ func (r *Rig) Order() []string {
 	return slices.Clone(r.started)
 }
 
-// Told gives the events of one message's id.
+// Told returns the events of the message with this id.
 func (r *Rig) Told(id string) []consumer.Event {
 	r.Mu.Lock()
 	defer r.Mu.Unlock()
@@ -174,12 +183,12 @@ func (r *Rig) Told(id string) []consumer.Event {
 	return es
 }
 
-// First gives the first event of a message.
+// First returns the first event of a message.
 func (r *Rig) First(id string) consumer.Event {
 	r.T.Helper()
 	es := r.Told(id)
 	if len(es) == 0 {
-		r.T.Fatalf("nothing was told of message %s; journal: %q", id, r.Queue.Journal.All())
+		r.T.Fatalf("message %s has no event; journal: %q", id, r.Queue.Journal.All())
 	}
 	return es[0]
 }

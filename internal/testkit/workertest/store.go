@@ -12,8 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// Store is a store whose calls can be made to fail by script: before they do anything, or after, so that the answer
-// is lost.
+// A Store keeps records in memory. [Store.Script] makes a call fail before its effect, or loses its answer.
 type Store struct {
 	journal *Journal
 	// bookmarks has the reconciler's own records. They are not scripted or counted, because no message causes them.
@@ -43,7 +42,7 @@ func (s *Store) Check(context.Context) error { return s.CheckErr }
 // List implements [store.Lister]. It finds nothing, so a reconciler knows only what its consumer tells it.
 func (*Store) List(context.Context, store.Query) (store.Listing, error) { return store.Listing{}, nil }
 
-// Fail makes every call fail while it is not nil.
+// Fail makes every call fail with err. A nil err ends that.
 func (s *Store) Fail(err error) {
 	s.Script(func(string, string, store.Record) error { return err }, nil)
 }
@@ -52,7 +51,8 @@ func (s *Store) Fail(err error) {
 func (s *Store) Script(before, after func(call, id string, next store.Record) error) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
-	s.before, s.after = before, after
+	s.before = before
+	s.after = after
 }
 
 // Load implements [store.Store].
