@@ -92,7 +92,7 @@ func (a accountant) findFaults(ctx context.Context, books Books, paid []psp.Rece
 			return books, fmt.Errorf("plant %s: %w", f.name, err)
 		}
 	}
-	found, err := a.compare(ctx, routeRefund, slices.Concat(paid, a.bank.Ledger()))
+	found, err := a.compare(ctx, routeRefund, slices.Concat(paid, a.bank.Payments()))
 	others := found.Differences
 	for _, f := range a.faults() {
 		books.Faults++

@@ -67,7 +67,7 @@ func (s *testbed) judge(ctx context.Context, began time.Time, p *producer, worke
 	if err != nil {
 		return result{}, err
 	}
-	all := evidence{orders: p.orders, paid: countEffects(bank.Ledger(), p.orders), records: records}
+	all := evidence{orders: p.orders, paid: countEffects(bank.Payments(), p.orders), records: records}
 	v, wrong := all.judge()
 	if err := s.printWrong(wrong); err != nil {
 		return result{}, err
@@ -78,7 +78,7 @@ func (s *testbed) judge(ctx context.Context, began time.Time, p *producer, worke
 	}
 	r := s.count(began, v, p, workers, records, written)
 	r.Routes = all.judgeEachRoute()
-	r.Books, err = checkBooks(ctx, s.store, began, bank.Ledger())
+	r.Books, err = checkBooks(ctx, s.store, began, bank.Payments())
 	return r, err
 }
 

@@ -32,7 +32,7 @@ func (w *world) effects(ctx context.Context, t *testing.T) (holds, payments []st
 		t.Fatal(err)
 	}
 	defer func() { _ = p.Close() }()
-	for _, paid := range p.Ledger() {
+	for _, paid := range p.Payments() {
 		switch {
 		case paid.Operation != key:
 			t.Errorf("a payment for %q", paid.Operation)

@@ -242,7 +242,7 @@ func (b *bank) hasInjected(fault string) bool {
 }
 
 func (b *bank) paid() (orders []string) {
-	for _, receipt := range b.provider.Ledger() {
+	for _, receipt := range b.provider.Payments() {
 		orders = append(orders, receipt.Reference)
 	}
 	return orders

@@ -41,7 +41,7 @@ func (s *simulation) payments(key string) (all []payment) {
 		}
 		return all
 	}
-	for _, r := range s.provider.Ledger() {
+	for _, r := range s.provider.Payments() {
 		if r.Operation == key {
 			n, _ := strconv.Atoi(r.Amount.String())
 			all = append(all, payment{r.ID, n, r.PaidAt, strings.Contains(r.Reference, release)})

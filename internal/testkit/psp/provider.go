@@ -82,8 +82,8 @@ func Open(cfg Config) (*Provider, error) {
 // Close ends the journal.
 func (p *Provider) Close() error { return p.journal.close() }
 
-// Ledger lists all payments in their order.
-func (p *Provider) Ledger() []Receipt {
+// Payments lists all payments in their order.
+func (p *Provider) Payments() []Receipt {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.paid)

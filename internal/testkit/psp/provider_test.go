@@ -53,7 +53,7 @@ func TestKinds(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if got := len(p.Ledger()); got != c.charges {
+			if got := len(p.Payments()); got != c.charges {
 				t.Errorf("%d charges, want %d", got, c.charges)
 			}
 		})
@@ -77,7 +77,7 @@ func TestFaults(t *testing.T) {
 			if !errors.Is(err, c.err) {
 				t.Errorf("got %v, want %v", err, c.err)
 			}
-			if got := len(p.Ledger()); got != c.charges {
+			if got := len(p.Payments()); got != c.charges {
 				t.Errorf("%d charges, want %d", got, c.charges)
 			}
 		})
@@ -113,7 +113,7 @@ func TestVoid(t *testing.T) {
 	if got, err := client.Void(t.Context(), "paid"); err != nil || len(got) != 1 || got[0].Operation != "op" {
 		t.Errorf("got %v, %v; want the payment", got, err)
 	}
-	if got := len(p.Ledger()); got != 1 {
+	if got := len(p.Payments()); got != 1 {
 		t.Errorf("%d charges, want 1", got)
 	}
 	_, plain := open(t, psp.Config{Kind: psp.Plain})
@@ -162,7 +162,7 @@ func TestJournal(t *testing.T) {
 		t.Error(err)
 	}
 	again, _ := open(t, psp.Config{Kind: psp.Voids, Journal: file})
-	if p, again := len(p.Ledger()), len(again.Ledger()); p != 3 || again != 3 {
+	if p, again := len(p.Payments()), len(again.Payments()); p != 3 || again != 3 {
 		t.Errorf("%d and %d payments, want 3", p, again)
 	}
 }
@@ -205,7 +205,7 @@ func givesUp(t *testing.T, c *psp.Client, key, reference string) {
 
 func wantCharges(t *testing.T, when string, p *psp.Provider, n int) {
 	t.Helper()
-	if got := len(p.Ledger()); got != n {
+	if got := len(p.Payments()); got != n {
 		t.Errorf("%s: %d charges, want %d", when, got, n)
 	}
 }
