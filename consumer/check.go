@@ -44,8 +44,8 @@ func (c *Config) checkParts(ctx context.Context) []error {
 	if c.Source != nil {
 		checks[0] = c.Source.Describe().Check
 	}
-	if store, ok := c.Store.(interface{ Check(context.Context) error }); ok {
-		checks[1] = store.Check
+	if c.Store != nil {
+		checks[1] = c.Store.Describe().Check
 	}
 	if c.Ledger.Sender != nil {
 		checks[2] = c.Ledger.Sender.Describe().CheckSetup

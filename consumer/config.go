@@ -173,14 +173,15 @@ func (c Config) operationProblems() (p setting.Problems) {
 	p.If(c.Handler.decode == nil, "Handler is empty; pass a function that is not nil to Call, Job, JSON, Decode or Raw")
 	plan := engine.PlanOf(c.Recovery)
 	p = append(p, plan.Check(c.Ledger.Transactional))
-	_, lists := c.Store.(store.Lister)
-	p.If(plan.Finders != nil && c.Store != nil && !lists, "%s must find interrupted operations, but the store %T "+
-		"cannot list its records; implement store.Lister, or embed the concrete store", plan.Name, c.Store)
+	cannotList := c.Store != nil && c.Store.Describe().List == nil
+	p.If(plan.Finders != nil && cannotList, "%s must find interrupted operations, but the store %T "+
+		"cannot list its records; set List in its store.Traits", plan.Name, c.Store)
 	p.If(c.Handler.job && plan.NeedsSteps, "%s protects only effects inside steps, and a Job has none; "+
 		"use consumer.Call, or choose dedupe.AtLeastOnce or dedupe.AtMostOnce", plan.Name)
 	if c.Handler.call && plan.Finders != nil && plan.Err == nil {
 		_, covered := plan.Finders.Covers(c.Operation, c.Operation)
-		p.If(!covered, "the Call has no finder; pass the function itself, as in reconcile.%s(maxLatency, find)", plan.Name)
+		p.If(!covered, "the Call has no finder; pass the function itself, as in reconcile.%s(maxLatency, find)",
+			plan.Name)
 	}
 	p.If(plan.Finders != nil && c.Source != nil && c.Ledger.Source == "", "the source %T has no name, so its finders "+
 		"could be asked about another queue's payments; name the queue in Ledger.Source", c.Source)

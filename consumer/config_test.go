@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -399,7 +400,7 @@ func TestLookUpNeedsAStoreThatLists(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		cfg := r.configWith(consumer.JSON(r.Run))
 		cfg.Recovery = reconcile.LookUp(time.Minute, reconcile.Step("pay", workertest.Finds(false, nil)))
-		cfg.Store = struct{ store.Store }{}
+		cfg.Store = ledgertest.NewRegister()
 		if _, err := consumer.New(cfg); !strings.Contains(fmt.Sprint(err), "cannot list") {
 			t.Errorf("got %v, want the store refused", err)
 		}

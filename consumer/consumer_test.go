@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"runtime"
@@ -9,17 +10,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -116,61 +115,34 @@ func TestWrappedSourceKeepsItsHeartbeat(t *testing.T) {
 	})
 }
 
-// A decorator keeps its store in a field without embedding it.
-type decorator struct{ next store.Store }
+// A guarded store has a check that fails, and knows that this machine's clock is an hour ahead.
+type guarded struct{ store.Store }
 
-func (d *decorator) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
-	return d.next.Load(ctx, key)
+func (g guarded) Describe() store.Traits {
+	traits := g.Store.Describe()
+	traits.Check = func(context.Context) error { return store.ErrSetup }
+	traits.ClockSkew = func() (time.Duration, bool) { return time.Hour, true }
+	return traits
 }
 
-func (d *decorator) Swap(ctx context.Context, k dedupe.Key, e store.Expect, r store.Record) (store.Record, error) {
-	return d.next.Swap(ctx, k, e, r)
-}
-
-func TestWrapperThatHidesAStoresSafeguardsIsRefused(t *testing.T) {
-	t.Parallel()
-	type (
-		abstract struct{ store.Store }
-		concrete struct{ *dynamo.Store }
-	)
-	table, err := dynamo.New(dynamodb.New(dynamodb.Options{Region: "us-east-1"}), "records", dynamo.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	loop := &decorator{}
-	loop.next = loop
-	const all = "hides Check, ClockSkew; embed the concrete type"
-	for name, c := range map[string]struct {
-		store store.Store
-		want  string
-	}{
-		"embedded interface": {abstract{table}, all},
-		"private field":      {&decorator{table}, all},
-		"two wrappers":       {abstract{&decorator{table}}, all},
-		"embedded by value":  {&struct{ decorator }{decorator{table}}, all},
-		"only a clock":       {abstract{skewed{Store: memory.New()}}, "hides ClockSkew;"},
-		"concrete type":      {concrete{table}, ""},
-		"nothing to hide":    {abstract{memory.New()}, ""},
-		"loop":               {loop, ""},
-	} {
-		_, err := dedupe.NewLedger(c.store, dedupe.Config{})
-		if (err != nil) != (c.want != "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: got %v, want %q", name, err, c.want)
-		}
-	}
-}
-
-func TestWrapperThatHidesTheLoggerIsReported(t *testing.T) {
+func TestWrappedStoreKeepsItsSafeguardsAndItsLists(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
-		var log page
-		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		store := struct{ store.Store }{&inheritor{}}
-		if _, err := workertest.New(operation, r.Queue, store, consumer.JSON(r.Run), r.Config); err != nil {
+		cfg := r.configWith(consumer.JSON(r.Run))
+		cfg.Store = struct{ store.Store }{guarded{memory.New()}}
+		c, err := consumer.New(cfg)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if got := log.String(); strings.Count(got, "hides InheritLogger") != 1 {
-			t.Errorf("got %q, want a warning for the store", got)
+		if err := c.Check(t.Context()); !errors.Is(err, store.ErrSetup) {
+			t.Errorf("got %v, want the store's check to fail", err)
+		}
+		ledger := engine.LedgerOf(c.Ledger())
+		if got := time.Since(ledger.Now()); got != time.Hour {
+			t.Errorf("got a clock that is corrected by %v, want an hour", got)
+		}
+		if _, err := ledger.List(t.Context(), store.Query{Attention: true}); err != nil {
+			t.Errorf("got %v, want a list", err)
 		}
 	})
 }
@@ -181,7 +153,9 @@ type inheritor struct {
 	logger *slog.Logger
 }
 
-func (i *inheritor) InheritLogger(l *slog.Logger) { i.logger = l }
+func (i *inheritor) Describe() store.Traits {
+	return store.Traits{InheritLogger: func(l *slog.Logger) { i.logger = l }}
+}
 
 type inheritingSender struct {
 	store.Sender

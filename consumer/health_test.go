@@ -213,6 +213,8 @@ func TestCheckThatGetsNoAnswerIsTriedAgain(t *testing.T) {
 // deafStore fails each write, and lets each read wait for release.
 type deafStore struct{ release chan struct{} }
 
+func (deafStore) Describe() store.Traits { return store.Traits{} }
+
 func (s deafStore) Load(context.Context, store.Key) (store.Record, error) {
 	<-s.release
 	return store.Record{}, errBroken

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -17,23 +16,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/internal/wrapper"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
-
-// shareLogger warns if a wrapper is in the way, because the wrapped part would log elsewhere.
-func shareLogger[Part any](l *slog.Logger, part Part) {
-	if p, ok := any(part).(latelog.Inheritor); ok {
-		p.InheritLogger(l)
-	}
-	if err := wrapper.Check(part, reflect.TypeFor[latelog.Inheritor]()); err != nil && l != slog.Default() {
-		l.Warn("a wrapped part does not get this logger; embed its concrete type, or pass InheritLogger on", "err", err)
-	}
-}
 
 // logStart says what the worker is connected to, and starts the summaries. A silent worker would look dead.
 func (c *Consumer) logStart(ctx context.Context) {
@@ -41,10 +28,7 @@ func (c *Consumer) logStart(ctx context.Context) {
 		return
 	}
 	shared := c.unrouted
-	store := fmt.Sprintf("%T", shared.ledger.Store())
-	if s, ok := shared.ledger.Store().(fmt.Stringer); ok {
-		store = s.String()
-	}
+	store := cmp.Or(shared.cfg.Store.Describe().Name, fmt.Sprintf("%T", shared.cfg.Store))
 	asks := slices.IndexFunc(c.routes, func(r *route) bool { return r.reconciler != nil })
 	attrs := []any{
 		"from", cmp.Or(shared.cfg.Source.Describe().Name, fmt.Sprintf("%T", shared.cfg.Source)),

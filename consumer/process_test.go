@@ -441,6 +441,12 @@ type skewed struct {
 	ahead time.Duration
 }
 
+func (s skewed) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.ClockSkew = s.ClockSkew
+	return traits
+}
+
 func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
 
 // A clock that is an hour slow must not make a message look younger than its record. Both use the store's clock.

@@ -319,6 +319,12 @@ type forbidding struct {
 	refuses func(store.Query) bool
 }
 
+func (s forbidding) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
+}
+
 func (s forbidding) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if s.refuses(q) {
 		return store.Listing{}, fmt.Errorf("%w: access denied", store.ErrSetup)

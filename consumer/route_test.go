@@ -364,6 +364,12 @@ type scanned struct {
 	pages atomic.Int64
 }
 
+func (s *scanned) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
+}
+
 func (s *scanned) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if !q.Attention && !q.Relay && q.Of > 0 { // The check at the start has no segments.
 		s.pages.Add(1)

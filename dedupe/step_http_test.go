@@ -134,11 +134,13 @@ func (r remote) Get(ctx context.Context, id string) ([]byte, error) {
 	return r.Blobs.Get(ctx, id)
 }
 
-func (remote) Describe() store.SenderTraits { return store.SenderTraits{} }
+type remoteSender struct{ url string }
 
-func (r remote) Check(store.Dispatch) error { return nil }
+func (remoteSender) Describe() store.SenderTraits { return store.SenderTraits{} }
 
-func (r remote) Send(ctx context.Context, _ store.Dispatch) error { return postAll(ctx, r.url) }
+func (remoteSender) Check(store.Dispatch) error { return nil }
+
+func (r remoteSender) Send(ctx context.Context, _ store.Dispatch) error { return postAll(ctx, r.url) }
 
 func TestCallsOfALedgerInsideAStepAreNeitherCountedNorStopped(t *testing.T) {
 	t.Parallel()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 )
@@ -22,11 +23,10 @@ import (
 //     with its caller. It may delete a record after ExpiresAt, never before.
 //  5. The id of a record encodes tenant, operation and key without ambiguity, as [Key.StoreID] does.
 //  6. A record of a newer [SchemaVersion] gets an error wrapping [ErrNewerSchema] and is never overwritten.
-//  7. [Lister] and [SkewMeter] are optional. So is a method Check(context.Context) error, which a consumer calls before
-//     it starts. With a method Size(context.Context) (int64, error), the console shows a record count before a scan.
+//  7. Describe offers everything else, such as lists and a check of the set-up: see [Traits].
 //
-// To wrap a store, embed its concrete type, because this interface hides the optional methods. dedupe.NewLedger refuses
-// a struct that hides Check or ClockSkew of a store in one of its fields.
+// To wrap a store, embed it. The wrapper then has the same traits, because Describe is part of this interface.
+// Only dynamo.Together, postgres.Tx and their siblings need the concrete type embedded. They refuse any other wrapper.
 //
 // All methods are safe for concurrent use. When the context ends, they return promptly with an error that wraps the
 // context's error and is not a conflict. Package storetest checks a store against this contract.
@@ -36,6 +36,36 @@ type Store interface {
 	// Swap is one conditional write. If key is not next.Key, it writes nothing and fails, but not with a conflict.
 	// Callers read current only after [ErrConflict].
 	Swap(ctx context.Context, key Key, expect Expect, next Record) (current Record, err error)
+	// Describe returns the store's traits. It makes no call.
+	Describe() Traits
+}
+
+// Traits describe a store. Leave out those that do not apply.
+//
+// claimonce uses only these fields, and looks for no other method. So a wrapper that has a List or a Check of its own
+// must put it into the traits of the store that it wraps.
+type Traits struct {
+	// Name identifies the table in logs. It must hold no secret.
+	Name string
+	// List finds records without their keys. Reconcilers, relays and operators need it.
+	// It returns one page of the records that q finds, of all tenants and operations, in any order. Any page may be
+	// short or empty. A page may lag behind recent writes, so load a record before you act on it.
+	//
+	// The simplest List reads a page of all records and returns those that [Query.Finds]. Unless Whole is set, it
+	// leaves out their results. Finds ignores segments, so it returns nothing unless Segment is 0.
+	// A large store needs indexes for the two lists.
+	List func(ctx context.Context, q Query) (Listing, error)
+	// Check asks the database whether the set-up can work. A consumer calls it before it starts.
+	// It wraps [ErrSetup] if only a person can fix the problem.
+	Check func(context.Context) error
+	// ClockSkew keeps a worker with a wrong clock from taking over a running operation.
+	// It returns how far this machine's clock was ahead of the server's (negative: behind) at the last call, to about
+	// a second. ok is false before the first call. ClockSkew itself makes none.
+	ClockSkew func() (skew time.Duration, ok bool)
+	// Size estimates the number of records, so that the console can say what a scan would cost.
+	Size func(context.Context) (int64, error)
+	// InheritLogger gets the logger of a consumer. Consumers may share a store, so the store may be in use by then.
+	InheritLogger func(*slog.Logger)
 }
 
 // Expect is the condition of a [Store.Swap]: the record has this revision, or it is absent at a time. Make it with
@@ -63,13 +93,6 @@ func (e Expect) Met(stored Record) bool {
 		return stored.Revision == e.revision
 	}
 	return stored.State == StateAbsent || !stored.ExpiresAt.IsZero() && stored.ExpiresAt.Unix() <= e.absentAt
-}
-
-// A SkewMeter is a [Store] that can compare this machine's clock with its server's.
-type SkewMeter interface {
-	// ClockSkew is how far this machine's clock was ahead of the server's (negative: behind) at the last
-	// call, to about a second; ok is false before the first one.
-	ClockSkew() (skew time.Duration, ok bool)
 }
 
 // A Transaction writes a completed record together with the application's own writes: all of them or none.
@@ -109,17 +132,6 @@ var (
 	// ErrMalformedKey: the key or its scope cannot be accepted.
 	ErrMalformedKey = errors.New("idempotency_key_malformed")
 )
-
-// A Lister is a [Store] that can find records without their keys. Reconcilers and operators need one.
-//
-// The simplest Lister reads a page of all records and returns those that [Query.Finds]. Unless Whole is set, it leaves
-// out their results. Finds ignores segments, so it returns nothing unless Segment is 0.
-// A large store needs indexes for the two lists.
-type Lister interface {
-	// List returns one page of the records that q finds, of all tenants and operations, in any order. Any page may be
-	// short or empty. A page may lag behind recent writes, so load a record before you act on it.
-	List(ctx context.Context, q Query) (Listing, error)
-}
 
 // A Query asks for one of two lists, which is cheap, or for one of two scans, which read every record.
 type Query struct {

@@ -177,6 +177,12 @@ type listingStore struct {
 	err error
 }
 
+func (s listingStore) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
+}
+
 func (s listingStore) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if s.err != nil {
 		return store.Listing{}, s.err

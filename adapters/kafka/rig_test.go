@@ -271,6 +271,8 @@ type register struct {
 
 func newRegister() *register { return &register{all: map[string]store.Record{}} }
 
+func (*register) Describe() store.Traits { return store.Traits{} }
+
 // Load implements [store.Store].
 func (s *register) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
 	s.mu.Lock()

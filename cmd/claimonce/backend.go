@@ -31,7 +31,7 @@ import (
 // A recordStore is what the commands need from the table of records.
 type recordStore interface {
 	store.Store
-	store.Lister
+	List(ctx context.Context, q store.Query) (store.Listing, error)
 	Size(ctx context.Context) (int64, error)
 	Check(ctx context.Context) error
 	pruner

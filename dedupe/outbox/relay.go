@@ -39,7 +39,7 @@ type Relay struct {
 // Name at least one, because other services with other brokers may share the table. Its error lists every problem.
 func NewRelay(l *dedupe.Ledger, operations ...string) (*Relay, error) {
 	ledger := engine.LedgerOf(l)
-	_, lists := ledger.Store().(store.Lister)
+	lists := ledger.Store().Describe().List != nil
 	var problems setting.Problems
 	problems.If(!lists, "the store %T cannot list its records", ledger.Store())
 	problems.If(ledger.Config().Sender == nil, "the ledger has no Sender; set it in its Config")

@@ -21,7 +21,6 @@ import (
 // A shop has a relay and a broker. The broker takes a second for each call, and notes when it accepts each body.
 type shop struct {
 	store.Store
-	store.Lister
 
 	ledger *dedupe.Ledger
 	relay  *outbox.Relay
@@ -34,8 +33,7 @@ type shop struct {
 
 func newShop(t *testing.T) *shop {
 	t.Helper()
-	store := memory.New()
-	s := &shop{Store: store, Lister: store, got: map[string][]time.Time{}}
+	s := &shop{Store: memory.New(), got: map[string][]time.Time{}}
 	s.ledger = newLedger(t, s, dedupe.AtLeastOnce(), dedupe.Config{Sender: outbox.SendFunc(s.send)})
 	var err error
 	s.relay, err = outbox.NewRelay(s.ledger, "ship")

@@ -33,6 +33,12 @@ func (s *counted) err(call string) error {
 	return nil
 }
 
+func (s *counted) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
+}
+
 func (s *counted) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if !strings.HasPrefix(key.ID, engine.Bookmark) {
 		s.loads.Add(1)
@@ -76,6 +82,12 @@ type skewed struct {
 	ahead time.Duration
 }
 
+func (s skewed) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.ClockSkew = s.ClockSkew
+	return traits
+}
+
 func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
 
 // longList lists many records that are left to people.
@@ -86,6 +98,12 @@ type longList struct {
 }
 
 const listedRecords = 1250
+
+func (s longList) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
+}
 
 func (s longList) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if strings.HasPrefix(key.ID, engine.Bookmark) {
@@ -115,11 +133,19 @@ func (s longList) List(ctx context.Context, q store.Query) (got store.Listing, e
 // bare lists nothing.
 type bare struct{ store.Store }
 
+func (bare) Describe() store.Traits { return store.Traits{} }
+
 // faultySegment panics when one of its segments is looked through.
 type faultySegment struct {
 	*memory.Store
 
 	segment int
+}
+
+func (s *faultySegment) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
 }
 
 func (s *faultySegment) List(ctx context.Context, q store.Query) (store.Listing, error) {

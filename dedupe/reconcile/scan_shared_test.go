@@ -72,6 +72,8 @@ func (f *fleet) isCount(key dedupe.Key) bool {
 
 func (f *fleet) process() *process { return &process{Store: f.table, f: f} }
 
+func (p *process) Describe() store.Traits { return store.Traits{List: p.List} }
+
 func (p *process) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if strings.HasPrefix(key.ID, engine.Bookmark) {
 		if p.noLoad.Load() {

@@ -41,9 +41,3 @@ func (h *handler) WithAttrs(attrs []slog.Attr) slog.Handler { return h.next().Wi
 
 // WithGroup implements [slog.Handler].
 func (h *handler) WithGroup(name string) slog.Handler { return h.next().WithGroup(name) }
-
-// An Inheritor is a source, store or sender that can use the consumer's logger. A part with a logger keeps its own.
-// Consumers may share a store or sender, so the call may come while the part is in use.
-type Inheritor interface {
-	InheritLogger(l *slog.Logger)
-}

@@ -83,10 +83,6 @@ type scanOffer struct {
 	Dollars            float64
 }
 
-type sizer interface {
-	Size(ctx context.Context) (int64, error)
-}
-
 // hidesTableSize is true if the table holds other people's records, whose number says how much business they do.
 // Without Hosts the console serves this machine, whose user can ask the store anyway.
 func (c *Console) hidesTableSize() bool {
@@ -94,13 +90,13 @@ func (c *Console) hidesTableSize() bool {
 }
 
 func (c *Console) offerScan(ctx context.Context) *scanOffer {
-	records, ok := engine.LedgerOf(c.desk.Ledger).Store().(store.Lister)
-	if !ok {
+	records := engine.LedgerOf(c.desk.Ledger).Store().Describe()
+	if records.List == nil {
 		return nil
 	}
 	var size int64
-	if counter, ok := records.(sizer); ok && !c.hidesTableSize() {
-		size, _ = counter.Size(ctx) // The budget bounds the cost even without the estimate.
+	if records.Size != nil && !c.hidesTableSize() {
+		size, _ = records.Size(ctx) // The budget bounds the cost even without the estimate.
 	}
 	return &scanOffer{size, scanBudget, scanRate, scanBudget * dollarsPerRecord}
 }
@@ -122,9 +118,9 @@ type scanState struct {
 }
 
 func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
-	store, ok := engine.LedgerOf(c.desk.Ledger).Store().(store.Lister)
+	store := engine.LedgerOf(c.desk.Ledger).Store().Describe()
 	hash := v.field("hash")
-	if !ok || hash == "" {
+	if store.List == nil || hash == "" {
 		return page{}, statusError{http.StatusBadRequest, "A scan needs a hash, and a store that can be scanned."}
 	}
 	s := &c.scanner
@@ -150,7 +146,7 @@ func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
 	return page{location: "scan"}, nil
 }
 
-func (s *scanner) run(ctx context.Context, records store.Lister, scope operator.Scope, state *scanState) error {
+func (s *scanner) run(ctx context.Context, records store.Traits, scope operator.Scope, state *scanState) error {
 	for limit := state.Read + scanBudget; state.Read < limit; {
 		got, err := records.List(ctx, store.Query{Whole: true, Page: state.next, Limit: scanPage})
 		if err != nil {

@@ -357,6 +357,12 @@ type troubled struct {
 	before func(q store.Query) error
 }
 
+func (s troubled) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
+}
+
 func (s troubled) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if err := s.before(q); err != nil {
 		return store.Listing{}, err

@@ -254,10 +254,7 @@ func TestRecordsThatAreLeftDoNotUseUpTheLimit(t *testing.T) {
 }
 
 // damaged is a store that cannot read the job "bad".
-type damaged struct {
-	store.Store
-	store.Lister
-}
+type damaged struct{ store.Store }
 
 func (d damaged) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if key == job("bad") {
@@ -269,7 +266,7 @@ func (d damaged) Load(ctx context.Context, key store.Key) (store.Record, error) 
 func TestADamagedRecordDoesNotBlockADismissal(t *testing.T) {
 	withBacklog(t, func(t *testing.T, b backlog) {
 		b.exhaustJobs("bad", "good")
-		b.Ledger = must(dedupe.NewLedger(damaged{b.store, b.store}, dedupe.Config{}))
+		b.Ledger = must(dedupe.NewLedger(damaged{b.store}, dedupe.Config{}))
 		wantDismissal(t, b.plan(allJobs), "[good] [bad: its record is damaged, or from a newer version]")
 	})
 }

@@ -89,6 +89,12 @@ type unlistable struct {
 	lost atomic.Bool
 }
 
+func (s *unlistable) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
+}
+
 func (s *unlistable) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if s.lost.Load() {
 		return store.Listing{}, errors.New("access denied")

@@ -94,6 +94,8 @@ type generated struct {
 	like store.Record
 }
 
+func (g generated) Describe() store.Traits { return store.Traits{List: g.List} }
+
 func (g generated) List(_ context.Context, q store.Query) (store.Listing, error) {
 	const pageSize = 2000 // about a page of DynamoDB
 	first, _ := strconv.Atoi(q.Page)

@@ -260,6 +260,8 @@ type register struct {
 	rec store.Record
 }
 
+func (*register) Describe() store.Traits { return store.Traits{} }
+
 func (r *register) Load(context.Context, store.Key) (store.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -308,6 +310,8 @@ func (p *process) reaches() bool {
 	defer p.mu.Unlock()
 	return !p.paused
 }
+
+func (*process) Describe() store.Traits { return store.Traits{} }
 
 func (p *process) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if !p.reaches() {

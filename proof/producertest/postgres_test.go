@@ -84,6 +84,12 @@ const year = 365 * 24 * time.Hour
 // lastYear sets a ledger's clock back.
 type lastYear struct{ *postgres.Store }
 
+func (l lastYear) Describe() store.Traits {
+	traits := l.Store.Describe()
+	traits.ClockSkew = l.ClockSkew
+	return traits
+}
+
 func (lastYear) ClockSkew() (time.Duration, bool) { return year, true }
 
 func TestProducerOnDatabaseSQL(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -81,7 +82,7 @@ func TestSilentDestinationDoesNotStarveTheRelay(t *testing.T) {
 
 func TestNewRelayListsEveryProblem(t *testing.T) {
 	t.Parallel()
-	l, err := dedupe.NewLedger(struct{ store.Store }{}, dedupe.Config{})
+	l, err := dedupe.NewLedger(ledgertest.NewRegister(), dedupe.Config{})
 	wantErr(t, err, nil)
 	_, err = outbox.NewRelay(l)
 	for _, want := range []string{"cannot list", "Sender", "no operation"} {

@@ -308,6 +308,8 @@ func (m *mix) pay(p *member, o *mixPayout, attempt int) {
 	delete(p.halfDone, o)
 }
 
+func (*mix) Describe() store.Traits { return store.Traits{} }
+
 // Swap implements [store.Store].
 func (m *mix) Swap(ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record) (store.Record, error) {
 	<-time.After(writeTakes)

@@ -325,6 +325,13 @@ func (s *clocked) expect(e store.Expect) store.Expect {
 	return store.AbsentAt(time.Unix(e.ExpiredBy(), 0).Add(time.Duration(s.p.ahead.Load())))
 }
 
+func (s *clocked) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	traits.ClockSkew = s.ClockSkew
+	return traits
+}
+
 // Load implements [store.Store].
 func (s *clocked) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	rec, err := s.Store.Load(ctx, key)
@@ -347,7 +354,7 @@ func (s *clocked) SwapWith(
 	return s.show(key, rec, err)
 }
 
-// List implements [store.Lister].
+// List serves [store.Traits].
 func (s *clocked) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	for _, t := range []*time.Time{&q.LockedBefore, &q.WaitingSince} {
 		if !t.IsZero() {
@@ -369,9 +376,9 @@ func (s *clocked) list(l store.Listing) store.Listing {
 	return l
 }
 
-// ClockSkew implements [store.SkewMeter]: a clock that was set since the last answer is not noticed before the next
+// ClockSkew serves [store.Traits]: a clock that was set since the last answer is not noticed before the next
 // one.
 func (s *clocked) ClockSkew() (time.Duration, bool) {
-	ahead, ok := s.Store.ClockSkew()
+	ahead, ok := s.Store.Describe().ClockSkew()
 	return ahead + time.Duration(s.p.told.Load()), ok
 }

@@ -131,6 +131,12 @@ func TestStoreIsKilled(t *testing.T) {
 // unchecked: this server says that its TTL is off, and cannot switch it on.
 type unchecked struct{ *dynamo.Store }
 
+func (u unchecked) Describe() store.Traits {
+	traits := u.Store.Describe()
+	traits.Check = u.Check
+	return traits
+}
+
 // Check finds nothing wrong.
 func (unchecked) Check(context.Context) error { return nil }
 

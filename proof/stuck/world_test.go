@@ -194,6 +194,12 @@ func (r *records) check(key store.Key) error {
 	return nil
 }
 
+func (r *records) Describe() store.Traits {
+	traits := r.Store.Describe()
+	traits.List = r.List
+	return traits
+}
+
 func (r *records) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if err := r.check(key); err != nil {
 		return store.Record{}, err

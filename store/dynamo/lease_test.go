@@ -27,6 +27,12 @@ type fast struct {
 	ahead time.Duration
 }
 
+func (f fast) Describe() store.Traits {
+	traits := f.Store.Describe()
+	traits.ClockSkew = f.ClockSkew
+	return traits
+}
+
 // ClockSkew knows nothing, unlike that of measuring.
 func (fast) ClockSkew() (time.Duration, bool) { return 0, false }
 
@@ -47,6 +53,12 @@ func (f fast) Swap(
 
 // measuring is a fast store that can compare its clock with the server's, as the real one does.
 type measuring struct{ fast }
+
+func (m measuring) Describe() store.Traits {
+	traits := m.Store.Describe()
+	traits.ClockSkew = m.ClockSkew
+	return traits
+}
 
 func (m measuring) ClockSkew() (time.Duration, bool) { return m.ahead, true }
 
@@ -330,14 +342,14 @@ func TestClockSkewIsMeasuredToASecond(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t)
 				s := r.skewed(t, func() time.Duration { return c.off }, c.slow, false)
-				if _, ok := s.ClockSkew(); ok {
+				if _, ok := s.Describe().ClockSkew(); ok {
 					t.Error("the skew is known before the first call")
 				}
 				pass(370 * time.Millisecond) // Date has whole seconds
 				if _, err := s.Load(t.Context(), keyOf(t)); err != nil {
 					t.Fatal(err)
 				}
-				if got, ok := s.ClockSkew(); !ok || got < c.least || got > c.most {
+				if got, ok := s.Describe().ClockSkew(); !ok || got < c.least || got > c.most {
 					t.Errorf("got %v, %v, want between %v and %v", got, ok, c.least, c.most)
 				}
 			})
@@ -359,7 +371,7 @@ func TestClockSkewIsNarrowedDownAndFollowsTheClock(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if got, _ := s.ClockSkew(); (got - want).Abs() > 200*time.Millisecond {
+			if got, _ := s.Describe().ClockSkew(); (got - want).Abs() > 200*time.Millisecond {
 				t.Errorf("got %v after ten calls, want about %v", got, want)
 			}
 		}
@@ -377,7 +389,7 @@ func TestClockIsNotReadFromACache(t *testing.T) {
 		if _, err := s.Load(t.Context(), keyOf(t)); err != nil {
 			t.Fatal(err)
 		}
-		if got, ok := s.ClockSkew(); ok {
+		if got, ok := s.Describe().ClockSkew(); ok {
 			t.Errorf("got %v from an answer that some cache gave", got)
 		}
 	})

@@ -18,7 +18,7 @@ import (
 
 var errPage = errors.New("the page token is not from this store: begin with \"\", then give Next as it is")
 
-// List implements [store.Lister] with one eventually consistent call.
+// List serves [store.Traits] with one eventually consistent call.
 //
 // The attention list is a Query of one of the index's sixteen shards. The whole list therefore takes at least sixteen
 // calls, and an empty shard costs half a read unit. Unknown outcomes have the first eight shards to themselves.

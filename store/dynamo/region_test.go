@@ -75,7 +75,7 @@ func (g *globe) process(region string) *dynamo.Store {
 	if err != nil {
 		g.Fatal(err)
 	}
-	s.InheritLogger(slog.New(slog.NewTextHandler(&g.log, nil)))
+	s.Describe().InheritLogger(slog.New(slog.NewTextHandler(&g.log, nil)))
 	return s
 }
 

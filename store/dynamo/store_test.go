@@ -103,7 +103,7 @@ func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the 
 	}
 	want(t, newLedger(t, s, dedupe.Config{}), keyOf(t), `{}`, dedupe.OutcomeClaimed)
 	want(t, newLedger(t, s, dedupe.Config{}), keyOf(t), `{}`, dedupe.OutcomeBusy)
-	if _, ok := s.ClockSkew(); !ok {
+	if _, ok := s.Describe().ClockSkew(); !ok {
 		t.Error("the clock was not compared")
 	}
 }

@@ -98,7 +98,10 @@ func (s *Store) Delete(key store.Key) {
 // defaultPage is the page size if a query sets none.
 const defaultPage = 100
 
-// List implements [store.Lister]. A page may look at all records.
+// Describe implements [store.Store].
+func (s *Store) Describe() store.Traits { return store.Traits{Name: "memory", List: s.List} }
+
+// List is the List of [store.Traits]. A page may look at all records.
 func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if err := ctx.Err(); err != nil {
 		return store.Listing{}, fmt.Errorf("memory: list: %w", err)

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// List implements [store.Lister] with one query. A page has up to 1,000 rows by default. It leaves out records that
+// List serves [store.Traits] with one query. A page has up to 1,000 rows by default. It leaves out records that
 // are damaged or of a newer schema. It does not wait for a standby, so load a record before you act on it.
 func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	p := page{after: q.Page, limit: q.Limit, record: "record - 'result'"}

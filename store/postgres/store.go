@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -82,8 +81,10 @@ func (s *Store) checkWrites(ctx context.Context) error {
 	return nil
 }
 
-// ClockSkew implements [store.SkewMeter].
-func (s *Store) ClockSkew() (time.Duration, bool) { return s.clock.Ahead() }
+// Describe implements [store.Store].
+func (s *Store) Describe() store.Traits {
+	return store.Traits{Name: "PostgreSQL", List: s.List, Check: s.Check, ClockSkew: s.clock.Ahead, Size: s.Size}
+}
 
 func wrap(what string, err error) error {
 	if err == nil {

@@ -90,7 +90,7 @@ func TestStoredFormIsReadableAndStable(t *testing.T) {
 			t.Errorf("no pinned record sets %s: add one for the next version", field.Name)
 		}
 	}
-	if _, ok := b.store.ClockSkew(); !ok {
+	if _, ok := b.store.Describe().ClockSkew(); !ok {
 		t.Error("got no clock skew after two calls")
 	}
 }

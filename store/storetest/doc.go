@@ -25,9 +25,8 @@
 //     A leak on every call is detected.
 //   - Races that did not happen during the run. All handles are in one process.
 //   - That nothing is deleted before its ExpiresAt, over more time than the run takes.
-//   - [store.SkewMeter] and transactions. Listing and scanning are checked if the store has the method List.
-//     Otherwise their rules are skipped, with the reason. A List with the wrong signature breaks these rules, because
-//     nothing would call it.
+//   - Transactions, and what the functions in [store.Traits] do, except for List. Without a List its rules are
+//     skipped, with the reason. A method that has a trait's name must be in the traits, or nothing would call it.
 //   - Details of one kind of store, such as indexes, item limits and set-up.
 //
 // Cover these in the store's own tests.

@@ -17,13 +17,13 @@ func listingRules() []storeRule {
 	return []storeRule{
 		{
 			ruleAttention,
-			"Lister, attention list: the pages hold the records that may need attention and are due, each once, " +
+			"List, attention list: the pages hold the records that may need attention and are due, each once, " +
 				"and no others.",
 			listsAttention,
 		},
 		{
 			ruleScan,
-			"Lister, scan: the pages of all segments hold what the query finds, each once, and no others, " +
+			"List, scan: the pages of all segments hold what the query finds, each once, and no others, " +
 				"with results only if it asks for whole records.",
 			scans,
 		},
@@ -127,8 +127,8 @@ func (h handle) putAll(own map[store.Key]store.Record) {
 
 func listsAttention(p *probe) {
 	hs := p.handles(2)
-	l, ok := optional[store.Lister](p, hs[1].Store)
-	if !ok {
+	l := hs[1].Describe()
+	if l.List == nil {
 		return
 	}
 	own := recordsToList()
@@ -175,8 +175,8 @@ func listsAttention(p *probe) {
 
 func scans(p *probe) {
 	hs := p.handles(2)
-	s, ok := optional[store.Lister](p, hs[1].Store)
-	if !ok {
+	s := hs[1].Describe()
+	if s.List == nil {
 		return
 	}
 	own := recordsToList()

@@ -20,6 +20,12 @@ type lister struct {
 	scanned   func(l store.Listing) store.Listing
 }
 
+func (s lister) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	return traits
+}
+
 func (s lister) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if q.Attention {
 		l, err := s.Store.List(ctx, q)
@@ -112,40 +118,41 @@ func listingMutants() map[string]breakage {
 func TestListingRulesAreForThoseWhoCan(t *testing.T) {
 	t.Parallel()
 	for _, rule := range []string{"attention list", "scan"} {
-		err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: shared(struct{ store.Store }{memory.New()})})
+		err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: shared(plain{memory.New()})})
 		if err != nil {
 			t.Errorf("%s: got %v, want nothing asked", rule, err)
 		}
 	}
 }
 
-// misspelt has the method List, but not the signature of a Lister.
-type misspelt struct{ store.Store }
+// plain has no traits.
+type plain struct{ store.Store }
 
-func (misspelt) List(context.Context, *store.Query) (store.Listing, error) {
-	return store.Listing{}, nil
-}
+func (plain) Describe() store.Traits { return store.Traits{} }
 
-// A method that is none of the interface's would never be called, and nobody would know.
-func TestAbilitiesWithAnotherSignatureAreNoticed(t *testing.T) {
+// undescribed has the method List, but does not offer it.
+type undescribed struct{ *memory.Store }
+
+func (undescribed) Describe() store.Traits { return store.Traits{} }
+
+// A method that is not in the traits would never be called, and nobody would know.
+func TestMethodThatIsMissingFromTheTraitsIsNoticed(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"attention list", "scan"} {
-		err := ruleNamed(t, name).Check(t.Context(), storetest.Rig{Open: shared(misspelt{memory.New()})})
-		if err == nil || !strings.Contains(err.Error(), "a method List, but does not implement store.") {
-			t.Errorf("%s: got %v, want it to speak of List", name, err)
-		}
+	err := ruleNamed(t, "traits").Check(t.Context(), storetest.Rig{Open: shared(undescribed{memory.New()})})
+	if err == nil || !strings.Contains(err.Error(), "a method List, but its traits lack it") {
+		t.Errorf("got %v, want it to speak of List", err)
 	}
 }
 
 // What a store cannot do is skipped and named, not passed over.
 func TestRulesOfAbilitiesSayWhatTheyDidNotAsk(t *testing.T) {
 	t.Parallel()
-	none := storetest.Rig{Open: shared(struct{ store.Store }{memory.New()})}
+	none := storetest.Rig{Open: shared(plain{memory.New()})}
 	all := storetest.Rig{Open: shared(memory.New())}
 	for _, name := range []string{"attention list", "scan"} {
 		rule := ruleNamed(t, name)
-		if got := storetest.SkipReason(rule, none); got != "the store does not implement store.Lister" {
-			t.Errorf("%s: got %q, want it to name Lister", name, got)
+		if got := storetest.SkipReason(rule, none); got != "the store's traits have no List" {
+			t.Errorf("%s: got %q, want it to name List", name, got)
 		}
 		if got := storetest.SkipReason(rule, all); got != "" {
 			t.Errorf("%s, of a store that can: got %q", name, got)

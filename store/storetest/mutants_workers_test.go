@@ -86,6 +86,8 @@ type hasty struct {
 	write func(id string, rec store.Record)
 }
 
+func (hasty) Describe() store.Traits { return store.Traits{} }
+
 func (h hasty) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if err := ctx.Err(); err != nil {
 		return store.Record{}, err
@@ -140,6 +142,8 @@ func (p *paged) read(id string) map[string]store.Record {
 	defer p.mu.Unlock()
 	return maps.Clone(p.pages[sum(id)%4])
 }
+
+func (*paged) Describe() store.Traits { return store.Traits{} }
 
 func (p *paged) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if err := ctx.Err(); err != nil {

@@ -51,6 +51,8 @@ func newBare() *bare {
 	}
 }
 
+func (*bare) Describe() store.Traits { return store.Traits{} }
+
 func (b *bare) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if err := ctx.Err(); err != nil {
 		return store.Record{}, err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -112,7 +111,7 @@ type storeRule struct {
 func storeRules() []storeRule {
 	return slices.Concat(
 		registerRules(), expiryRules(), fieldRules(), resultRules(),
-		listingRules(), copyRules(), idRules(), schemaRules(), contextRules(),
+		traitRules(), listingRules(), copyRules(), idRules(), schemaRules(), contextRules(),
 		goroutineRules(), workerRules(), historyRules(),
 	)
 }
@@ -120,7 +119,7 @@ func storeRules() []storeRule {
 // skipReason returns the reason to skip the rule, or "" if it applies.
 func (r storeRule) skipReason(rig Rig) string {
 	if r.Name == ruleAttention || r.Name == ruleScan {
-		return lacks[store.Lister](rig)
+		return cannotList(rig)
 	}
 	return ""
 }
@@ -178,29 +177,11 @@ func (f *failure) Error() string {
 	return f.Rule.Name + ": the contract says: " + f.Rule.Sentence + "\n\t" + strings.Join(f.Problems, "\n\t")
 }
 
-// optional returns the store as the optional interface T, if it implements it. A method with the right name but the
-// wrong signature is a failure, because callers would silently ignore it.
-func optional[T any](p *probe, s store.Store) (able T, ok bool) {
-	if able, ok = s.(T); ok {
-		return able, true
-	}
-	want, has := reflect.TypeFor[T](), reflect.TypeOf(s)
-	for m := range want.Methods() {
-		if _, there := has.MethodByName(m.Name); there {
-			p.errorf("the store has a method %s, but does not implement %v, which needs %v", m.Name, want, m.Type)
-		}
-	}
-	return able, false
-}
-
-// lacks returns the reason to skip a rule about the optional interface T, or "" if the rule applies.
-func lacks[T any](rig Rig) string {
+// cannotList returns the reason to skip a rule about lists, or "" if the rule applies.
+func cannotList(rig Rig) string {
 	s, err := rig.Open()
-	if err != nil {
-		return "" // the rule reports this itself
-	}
-	if _, ok := s.(T); ok {
+	if err != nil || s.Describe().List != nil { // The rule itself reports an error.
 		return ""
 	}
-	return "the store does not implement " + reflect.TypeFor[T]().String()
+	return "the store's traits have no List"
 }

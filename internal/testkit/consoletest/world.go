@@ -185,6 +185,14 @@ type Store struct {
 	EmptyPages                  int           // how many pages a scan reads before it reaches the records
 }
 
+// Describe implements [store.Store].
+func (s *Store) Describe() store.Traits {
+	traits := s.Store.Describe()
+	traits.List = s.List
+	traits.Size = s.Size
+	return traits
+}
+
 // Load implements [store.Store].
 func (s *Store) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	s.Loads.Add(1)
@@ -203,7 +211,7 @@ func (s *Store) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next s
 	return rec, err
 }
 
-// List implements [store.Lister].
+// List serves [store.Traits].
 func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	switch {
 	case q.Whole:

@@ -85,16 +85,8 @@ func (r *Rig) Swap(ctx context.Context, k dedupe.Key, e store.Expect, next store
 	return r.Store.Swap(ctx, k, e, next)
 }
 
-// List lists the records of a store that can.
-func (r *Rig) List(ctx context.Context, q store.Query) (store.Listing, error) {
-	return r.Store.(store.Lister).List(ctx, q)
-}
-
-// Check does nothing, because the edge does not check its store.
-func (*Rig) Check(context.Context) error { return nil }
-
-// ClockSkew reports none, because these tests have one clock.
-func (*Rig) ClockSkew() (time.Duration, bool) { return 0, false }
+// Describe offers only the store's lists. The edge does not check its store, and these tests have one clock.
+func (r *Rig) Describe() store.Traits { return store.Traits{List: r.Store.Describe().List} }
 
 // Send counts outgoing messages. It fails while SenderDown is set.
 func (r *Rig) Send(context.Context, store.Dispatch) error {

@@ -20,6 +20,9 @@ type Register struct {
 	loads   int
 }
 
+// Describe implements [store.Store].
+func (*Register) Describe() store.Traits { return store.Traits{} }
+
 // Load implements [store.Store].
 func (r *Register) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
 	r.mu.Lock()
@@ -134,7 +137,10 @@ func (l *Line) down() bool {
 	return l.always == NeverArrives || l.always == Hangs
 }
 
-// ClockSkew implements [store.SkewMeter].
+// Describe implements [store.Store].
+func (l *Line) Describe() store.Traits { return store.Traits{ClockSkew: l.ClockSkew} }
+
+// ClockSkew serves [store.Traits].
 func (l *Line) ClockSkew() (time.Duration, bool) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()

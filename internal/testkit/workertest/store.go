@@ -36,10 +36,13 @@ func NewStore() *Store {
 	}
 }
 
+// Describe implements [store.Store].
+func (s *Store) Describe() store.Traits { return store.Traits{List: s.List, Check: s.Check} }
+
 // Check returns CheckErr.
 func (s *Store) Check(context.Context) error { return s.CheckErr }
 
-// List implements [store.Lister]. It finds nothing, so a reconciler knows only what its consumer tells it.
+// List serves [store.Traits]. It finds nothing, so a reconciler knows only what its consumer tells it.
 func (*Store) List(context.Context, store.Query) (store.Listing, error) { return store.Listing{}, nil }
 
 // Fail makes every call fail with err. A nil err ends that.

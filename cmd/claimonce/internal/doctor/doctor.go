@@ -127,11 +127,11 @@ func (c *checkup) source(ctx context.Context) (queue.Source, error) {
 }
 
 func (c *checkup) clock(margin time.Duration) {
-	meter, ok := c.Store.(store.SkewMeter)
-	if !ok {
+	clockSkew := c.Store.Describe().ClockSkew
+	if clockSkew == nil {
 		return
 	}
-	if ahead, known := meter.ClockSkew(); known {
+	if ahead, known := clockSkew(); known {
 		c.checked("this machine's clock")
 		c.wrong(ahead.Abs() > margin,
 			fmt.Sprintf("this machine's clock is off by %v, so a worker here would never take over", ahead),

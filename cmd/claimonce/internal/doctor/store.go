@@ -25,8 +25,8 @@ func (c *checkup) records(ctx context.Context, ledger *dedupe.Ledger) {
 		}
 	}
 	c.waiting(ctx, ledger, c.described(ctx))
-	if store, ok := c.Store.(store.Lister); ok {
-		c.sampleStore(ctx, store)
+	if traits := c.Store.Describe(); traits.List != nil {
+		c.sampleStore(ctx, traits)
 	}
 }
 
@@ -71,7 +71,7 @@ type unreadable struct {
 }
 
 // sampleStore checks some items, whatever wrote them.
-func (c *checkup) sampleStore(ctx context.Context, records store.Lister) {
+func (c *checkup) sampleStore(ctx context.Context, records store.Traits) {
 	faults := map[string]unreadable{}
 	note := func(id string, err error) {
 		if errors.Is(err, store.ErrNewerSchema) { // That is normal during an upgrade.
