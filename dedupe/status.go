@@ -2,6 +2,7 @@ package dedupe
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"time"
 
@@ -28,6 +29,9 @@ const (
 	PhaseFailed Phase = "failed"
 	// PhasePartlyDone means that a person has ended the operation after some of its steps took effect.
 	PhasePartlyDone Phase = "partly_done"
+	// PhaseRerunFailed means that a person let the operation run again, and that it has then failed.
+	// An earlier run may have taken effect: only the audit trail still knows.
+	PhaseRerunFailed Phase = "rerun_failed"
 )
 
 // A Status is what is known about one operation. R is the type that its handler returns.
@@ -44,18 +48,20 @@ type Status[R any] struct {
 	// Reason is the handler's last error, or a person's reason. It is for your staff, and may quote the provider.
 	Reason    string
 	StartedAt time.Time // the first claim; zero if there is no record
-	EndedAt   time.Time // zero unless the phase is done, failed or partly done
+	EndedAt   time.Time // zero while the phase is not seen, pending or unknown
 }
 
 // StatusOf reads an operation's status. It costs one strongly consistent read, and one more call for a value in a
 // blob store. It changes nothing, and needs no recovery. The ledger needs the workers' [Config].Results.
 //
+// If the worker takes its keys from bodies, spell the id as it does: see docs/keys.md. An id with a comma or a percent
+// sign then costs a second read, which makes sure that it was not passed as the body has it.
+//
 // A key without a record is no error: see [PhaseNotSeen]. The error wraps [ErrMissingKey] or [ErrMalformedKey] for a
 // bad key, and [ErrNoResult] if the stored value does not fit R. If only the value cannot be read, the rest of the
 // status is returned with the error.
 func StatusOf[R any](ctx context.Context, ledger *Ledger, key Key) (Status[R], error) {
-	// A worker that takes its keys from bodies allows more characters, without any setting.
-	if err := ledger.ValidateKey(key); err != nil && !keytext.MayBeEncoded(key) {
+	if err := checkSpelling(ctx, ledger, key); err != nil {
 		return Status[R]{}, err
 	}
 	rec, err := ledger.Load(ctx, key)
@@ -77,6 +83,26 @@ func StatusOf[R any](ctx context.Context, ledger *Ledger, key Key) (Status[R], e
 	return status, err
 }
 
+// checkSpelling refuses a key whose record a worker would keep under another spelling.
+func checkSpelling(ctx context.Context, ledger *Ledger, key Key) error {
+	// A worker that takes its keys from bodies allows more characters, without any setting.
+	if err := ledger.ValidateKey(key); err == nil || !keytext.MayBeEncoded(key) {
+		return err
+	}
+	// "a,b" is that worker's spelling of two fields. But the caller may have passed one field as the body has it.
+	respelled := key
+	respelled.ID = keytext.Key(key.ID)
+	if respelled == key {
+		return nil
+	}
+	other, err := ledger.Load(ctx, respelled)
+	if err != nil || other.State == store.StateAbsent {
+		return err
+	}
+	return fmt.Errorf("dedupe: status %s: %w: a worker has stored this id under another spelling; "+
+		"write %% as %%25 and a comma as %%2C, as docs/keys.md says", key, ErrMalformedKey)
+}
+
 func phaseOf(rec store.Record) Phase {
 	switch {
 	case rec.State == store.StateAbsent:
@@ -85,6 +111,8 @@ func phaseOf(rec store.Record) Phase {
 		return PhaseDone
 	case rec.State == store.StateFailed && rec.HalfDone():
 		return PhasePartlyDone
+	case rec.State == store.StateFailed && rec.ReplyEpoch > 0: // An allow-retry or a forget has raised it.
+		return PhaseRerunFailed
 	case rec.State == store.StateFailed:
 		return PhaseFailed
 	case rec.InDoubt():

@@ -78,6 +78,23 @@ func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 	})
 }
 
+// The record forgets the first run, so "failed" would tell a customer who has been paid to order again.
+func TestStatusDoesNotSayFailedOfAPaidOperationThatWasReopened(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, _ = w.deliver(w.steps("pay"))
+		for _, decision := range []rules.Event{
+			rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "pay again", NewOwner: "ann"},
+			rules.Resolve{To: store.StateFailed, Operator: "bob", Reason: "not needed", NewOwner: "bob"},
+		} {
+			if _, err := ledgertest.Engine(w.ledger).Apply(t.Context(), w.record(), decision); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.wantStatus(dedupe.PhaseRerunFailed, nil)
+	})
+}
+
 func TestStatusHasNoIDsOfAResultThatMustNotBeStored(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(t *testing.T, w *world) {
@@ -129,4 +146,25 @@ func TestStatusRefusesAnIDThatAWorkerWouldRespell(t *testing.T) {
 			}
 		}
 	})
+}
+
+// These ids look like a worker's spelling of other ids, so only the store can show the mistake.
+func TestStatusRefusesARawIDWhoseRecordHasAnotherSpelling(t *testing.T) {
+	t.Parallel()
+	ledger := ledgertest.NewLedger(t, ledgertest.NewRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
+	for raw, spelled := range map[string]string{"smith,ann": "smith%2Cann", "sale%20": "sale%2520"} {
+		request := ledgertest.Request(t, ledger, dedupe.Key{Operation: "refund", ID: spelled}, bodyA)
+		request.Encoded = true
+		if _, err := ledgertest.Engine(ledger).Claim(t.Context(), request); err != nil {
+			t.Fatal(err)
+		}
+		got, err := dedupe.StatusOf[string](t.Context(), ledger, dedupe.Key{Operation: "refund", ID: raw})
+		if !errors.Is(err, dedupe.ErrMalformedKey) {
+			t.Errorf("%s: got %q and the error %v, want a malformed key", raw, got.Phase, err)
+		}
+		got, err = dedupe.StatusOf[string](t.Context(), ledger, request.Key)
+		if err != nil || got.Phase != dedupe.PhasePending {
+			t.Errorf("%s: got %q and the error %v, want pending", spelled, got.Phase, err)
+		}
+	}
 }

@@ -147,7 +147,7 @@ func TestCallsOfALedgerInsideAStepAreNeitherCountedNorStopped(t *testing.T) {
 	url, _ := counting(t)
 	aws := remote{newRegister(), ledgertest.NewBlobs(), url}
 	l := newLedger(t, aws, dedupe.AtMostOnce(), dedupe.Config{
-		Sender:  aws,
+		Sender:  remoteSender{url},
 		Results: ledgertest.Keeper(t, results.Config{Blobs: aws}),
 		Observe: func(ctx context.Context, _ dedupe.Observation) { _ = postAll(ctx, url) },
 	})
