@@ -1,8 +1,11 @@
 package audit_test
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
+	"log"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -55,6 +58,73 @@ func ExampleOpenFile() {
 	refund(trail)
 	fmt.Println(trail.Counts().Appended, "entries")
 	// Output: 2 entries
+}
+
+// Write one line of JSON for each entry. Pass os.Stdout if your platform collects a program's output.
+func ExampleJSONLines() {
+	var out bytes.Buffer
+	trail, err := audit.New(audit.JSONLines(&out), audit.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	refund(trail)
+	for line := range bytes.Lines(out.Bytes()) {
+		var e audit.Entry
+		if err := json.Unmarshal(line, &e); err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(e.Event, e.To)
+	}
+	// Output:
+	// claim in_progress
+	// complete completed
+}
+
+// Read one operation's entries back.
+func ExampleHistory() {
+	archive := new(audit.Memory) // In production, use ops/audit/dynamo or store/postgres/audittrail.
+	trail, err := audit.New(archive, audit.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	refund(trail)
+	entries, err := audit.History(context.Background(), archive, dedupe.Key{Operation: "refund", ID: "K1"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, e := range entries {
+		fmt.Println(e.From, "→", e.To)
+	}
+	// Output:
+	// absent → in_progress
+	// in_progress → completed
+}
+
+// AWS Lambda freezes the process after each invocation, so flush the trail before your function returns.
+func ExampleTrail_Flush() {
+	ctx := context.Background()
+	trail, err := audit.New(new(audit.Memory), audit.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{Observe: trail.Observe})
+	if err != nil {
+		log.Fatal(err)
+	}
+	_, err = dedupe.Do(ctx, ledger, dedupe.Key{Operation: "mail", ID: "user-17"}, []byte("{}"), dedupe.AtLeastOnce(),
+		func(context.Context, *dedupe.Operation) (string, error) { return "sent", nil })
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := trail.Flush(ctx); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(trail.Counts().Appended, "entries are stored")
+
+	if err := trail.Close(ctx); err != nil { // Only a program that ends closes its trail.
+		log.Fatal(err)
+	}
+	// Output: 2 entries are stored
 }
 
 // refund runs one operation and ends the trail.

@@ -6,6 +6,7 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -42,4 +43,22 @@ func ExampleNew() {
 	mux.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "https://admin.example.com/admin/claimonce/", nil))
 	fmt.Println(response.Code, pages.Close(context.Background()), writer.Close(context.Background()))
 	// Output: 200 <nil> <nil>
+}
+
+// Serve a read-only console to this machine's user. This example stops as soon as the console is ready.
+func ExampleServe() {
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(context.Background()) // A program uses signal.NotifyContext.
+	ready := func(url string) {
+		fmt.Println("only on this machine:", strings.HasPrefix(url, "http://127.0.0.1:")) // A program prints the URL.
+		stop()
+	}
+	cfg := console.Config{Desk: &operator.Desk{Ledger: ledger}}
+	if err := console.Serve(ctx, "127.0.0.1:0", cfg, ready); err != nil {
+		log.Fatal(err)
+	}
+	// Output: only on this machine: true
 }

@@ -49,3 +49,33 @@ func Example() {
 	// retryable true <nil>
 	// too late: true
 }
+
+// Show a decision's consequence before the person confirms it.
+func ExampleDesk_Plan() {
+	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	_, _ = dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
+		func(context.Context, *dedupe.Operation) (string, error) {
+			return "", errors.New("the provider timed out")
+		})
+	rec, err := ledger.Load(ctx, key)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	desk := &operator.Desk{Ledger: ledger}
+	plan, err := desk.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(plan.Before.State, "→", plan.After.State)
+	fmt.Println(plan.Then)
+	fmt.Println("can pay again:", plan.CanPayAgain)
+	// Output:
+	// unknown → retryable
+	// The next message or request with this key runs.
+	// can pay again: true
+}

@@ -1,0 +1,84 @@
+package telemetry_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"slices"
+
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/telemetry"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// A service without a consumer, such as an HTTP edge, needs these calls. Otherwise its stuck operations page nobody.
+func ExampleTelemetry_Ledger() {
+	metrics := sdkmetric.NewManualReader()
+	tel, err := telemetry.New(telemetry.Config{
+		System: "http", MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(metrics)),
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	sender := outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil })
+	ledger, err := dedupe.NewLedger(memory.New(), tel.Ledger(dedupe.Config{Sender: sender}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	runner, err := reconcile.New(ledger, "checkout", dedupe.AtMostOnce(), tel.Reconciler(reconcile.Config{}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	relay, err := outbox.NewRelay(ledger, "checkout")
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := errors.Join(tel.WatchReconciler("checkout", runner), tel.WatchRelay(relay)); err != nil {
+		log.Fatal(err)
+	}
+	// Now run the runner and the relay, and serve requests.
+
+	fmt.Println(isExported(metrics, "claimonce.attention.read.age"))
+	// Output: true
+}
+
+// Watch an audit trail, so that an alert tells you if it drops entries.
+func ExampleTelemetry_WatchAudit() {
+	metrics := sdkmetric.NewManualReader()
+	tel, err := telemetry.New(telemetry.Config{
+		System: telemetry.SQS, MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(metrics)),
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	trail, err := audit.New(new(audit.Memory), audit.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := tel.WatchAudit(trail); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(isExported(metrics, "claimonce.audit.entries"))
+
+	if err := trail.Close(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	// Output: true
+}
+
+// isExported stands for a collector that reads the metrics.
+func isExported(metrics sdkmetric.Reader, name string) bool {
+	var all metricdata.ResourceMetrics
+	if err := metrics.Collect(context.Background(), &all); err != nil {
+		log.Fatal(err)
+	}
+	return slices.ContainsFunc(all.ScopeMetrics[0].Metrics, func(m metricdata.Metrics) bool { return m.Name == name })
+}
