@@ -25,6 +25,10 @@ import (
 )
 
 // app holds what the commands share. Tests replace its connections to the outside.
+//
+// Invariants:
+//   - While a command runs, out and err escape whatever could steer a terminal. Keys and errors come from strangers.
+//   - The desk is read-only until openTrail, which a command calls only after the person has consented.
 type app struct {
 	backend
 
@@ -63,8 +67,10 @@ func newApp() *app {
 
 // run runs one command line and returns the exit code.
 func (a *app) run(ctx context.Context, args []string) int {
-	a.args, a.begun = args, false
-	a.out, a.err = filter{a.out}, filter{a.err}
+	a.args = args
+	a.begun = false
+	a.out = filter{a.out}
+	a.err = filter{a.err}
 	root := a.root() //nolint:contextcheck // Commands get the context when they run.
 	root.SetArgs(args)
 	root.SetIn(a.in)

@@ -77,10 +77,11 @@ func (a *app) connect(ctx context.Context) (err error) {
 	if a.postgresURL() != "" {
 		open = a.openPostgres
 	}
-	if a.backend, err = open(ctx); err != nil {
+	a.backend, err = open(ctx)
+	if err != nil {
 		return err
 	}
-	// Each record carries its own window, which the default would often lengthen.
+	// A decision keeps a record for the longer of its own window and the ledger's. The default would often be longer.
 	const leastWindow = 7 * 24 * time.Hour
 	ledger, err := dedupe.NewLedger(a.store, dedupe.Config{Window: leastWindow, Logger: slog.New(slog.DiscardHandler)})
 	a.desk.Desk = &operator.Desk{Ledger: ledger, Archive: a.audit}
@@ -99,7 +100,8 @@ func (a *app) openDynamoDB(ctx context.Context) (backend, error) {
 	if !awsclient.Emulated(aws.ToString(b.dynamoDB.Options().BaseEndpoint)) {
 		b.identify = func(ctx context.Context) (string, error) { return callerARN(ctx, cfg) }
 	}
-	if b.store, err = dynamo.New(b.dynamoDB, a.table, dynamo.Config{}); err == nil && a.auditTable != "" {
+	b.store, err = dynamo.New(b.dynamoDB, a.table, dynamo.Config{})
+	if err == nil && a.auditTable != "" {
 		b.audit, err = auditdynamo.New(b.dynamoDB, a.auditTable, auditdynamo.Config{})
 	}
 	return b, err
@@ -107,7 +109,8 @@ func (a *app) openDynamoDB(ctx context.Context) (backend, error) {
 
 // callerARN needs no permission: https://docs.aws.amazon.com/STS/latest/APIReference/API_GetCallerIdentity.html
 func callerARN(ctx context.Context, cfg aws.Config) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	const timeout = 10 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	out, err := sts.NewFromConfig(cfg).GetCallerIdentity(ctx, nil)
 	if err != nil {
@@ -117,7 +120,8 @@ func callerARN(ctx context.Context, cfg aws.Config) (string, error) {
 }
 
 func (a *app) createDynamoTables(ctx context.Context) ([]tableReport, error) {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute) // Adding an index to a large table is slow.
+	const timeout = 30 * time.Minute // Adding an index to a large table is slow.
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := dynamo.Setup(ctx, a.dynamoDB, a.table)
 	reports := []tableReport{{a.table, r.Created, r.Added, r.Problems, r.Warnings}}
@@ -153,7 +157,8 @@ func (a *app) openPostgres(ctx context.Context) (backend, error) {
 		return backend{}, err
 	}
 	a.cleanups = append(a.cleanups, pool.Close)
-	a.table, a.auditTable = "claimonce_records", "claimonce_audit"
+	a.table = "claimonce_records"
+	a.auditTable = "claimonce_audit"
 	return backend{
 		store: postgres.New(pool), audit: audittrail.New(pool),
 		identify: func(ctx context.Context) (role string, err error) {

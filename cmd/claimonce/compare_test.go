@@ -70,9 +70,9 @@ func TestCompareReadsABanksOverlappingExports(t *testing.T) {
 		key := strings.ToUpper(r.refund("order-1", "77", nil))
 		row := func(id, status string) string { return fmt.Sprintf("12,50;\"%s\";%s;%s\r\n", key, id, status) }
 		monday := r.file("monday.csv", header+row("76", "refused")+row("77", "Paid"))
-		tuesday := r.file("tuesday.csv", header+row("77", "settled"))
+		tuesday := r.file("tuesday.csv", header+row("77", "cleared"))
 		line := "compare -o refund --reference End~to~end --id buchung " + monday + " " + tuesday
-		out := r.does(line+" --only Status=paid --only status=settled", exitDone)
+		out := r.does(line+" --only Status=paid --only status=cleared", exitDone)
 		for _, want := range []string{"1 line that --only leaves out", "1 line with the id of an earlier line"} {
 			if !strings.Contains(out, want) {
 				t.Errorf("got %s, want %q", out, want)

@@ -28,7 +28,9 @@ It listens only on loopback. To reach it from another machine, set --listen and 
   claimonce console --decide --operation refund --queue refunds --audit-table claimonce-audit
   claimonce console -o refund --brokers localhost:9092 --topic refunds --dead-letters refunds.dead --group refunds`,
 	}
-	w, by, f := a.workerFlags(cmd), operator.Actor{}, cmd.Flags()
+	w := a.workerFlags(cmd)
+	by := operator.Actor{}
+	f := cmd.Flags()
 	a.actorFlags(cmd, &by, "")
 	f.StringVar(&w.Kafka.Group, "group", "", "the worker's Kafka consumer `group`, to count waiting messages")
 	renamedTopicFlag(cmd, &w.Kafka)

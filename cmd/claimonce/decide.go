@@ -133,7 +133,8 @@ cannot correct it afterwards.`,
 	f.StringVar(&dec.ProviderID, "provider-id", "", "the provider's `id` for the step's effect")
 	f.BoolVar(&dec.NoProviderID, "no-provider-id", false, "give the handler and its later steps an empty id")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
-		switch dec.ProviderID = strings.TrimSpace(dec.ProviderID); {
+		dec.ProviderID = strings.TrimSpace(dec.ProviderID)
+		switch {
 		case *step == "":
 			return usage("name the interrupted step with --step; claimonce inspect shows it")
 		case dec.ProviderID == "…" || (dec.ProviderID == "") != dec.NoProviderID: // The advice prints the dots.
@@ -162,7 +163,9 @@ func (a *app) decision(cmd *cobra.Command, dec *operator.Decision) *cobra.Comman
 
 // decisionFlags does the work of [app.decision]. It returns the flags' values, for a command that has a second form.
 func (a *app) decisionFlags(cmd *cobra.Command, dec *operator.Decision) (*operator.Scope, *consent) {
-	cmd.Use, cmd.Args, cmd.ValidArgsFunction = string(dec.Verb)+" KEY", oneKey, a.completeKey
+	cmd.Use = string(dec.Verb) + " KEY"
+	cmd.Args = oneKey
+	cmd.ValidArgsFunction = a.completeKey
 	cmd.Long += "\n\nWithout --apply or --yes, this is only a preview."
 	var scope operator.Scope
 	a.scopeFlags(cmd, &scope)

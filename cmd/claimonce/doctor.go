@@ -63,7 +63,9 @@ operations the worker serves, and whether the attribute Operation-Name arrived.`
 	f.StringVar(&cfg.ProbeTo, "probe-to", "", "`name` of the queue or topic that producers send to, if it differs")
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return a.connectDoctor(cmd.Context(), &cfg) }
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
-		cfg.Store, cfg.Table, cfg.DynamoDB = a.store, a.table, a.dynamoDB
+		cfg.Store = a.store
+		cfg.Table = a.table
+		cfg.DynamoDB = a.dynamoDB
 		report, err := doctor.Run(ctx, cfg)
 		if err != nil {
 			return err

@@ -68,7 +68,8 @@ func TestDoctorChangesNothing(t *testing.T) {
 	for _, suffix := range []string{"", ".fifo"} {
 		onCall(t, func(t *testing.T, r *rig) {
 			w := newWard(r)
-			if w.suffix = suffix; suffix != "" {
+			w.suffix = suffix
+			if suffix != "" {
 				w.queue["FifoQueue"], w.dead["FifoQueue"] = "true", "true"
 			}
 			w.open()

@@ -259,7 +259,8 @@ func spellingFlags(cmd *cobra.Command, o *keylist.Options) {
 }
 
 func (a *app) readKeyList(file string, s operator.Scope, o keylist.Options) (entries []keylist.Entry, _ error) {
-	o.Operation, o.Tenant = s.Operation, s.Tenant
+	o.Operation = s.Operation
+	o.Tenant = s.Tenant
 	err := a.withFile(file, func(r io.Reader) (err error) {
 		entries, err = keylist.Read(r, o)
 		return err

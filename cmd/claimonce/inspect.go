@@ -64,7 +64,8 @@ func (a *app) printRecord(ctx context.Context, rec store.Record, withResult bool
 		v.Result = &resultView{Status: res.Status, ContentType: res.ContentType, Missing: res.Omitted, Body: res.Body}
 	}
 	if a.audit != nil {
-		if v.History, err = audit.History(ctx, a.audit, rec.Key); err != nil {
+		v.History, err = audit.History(ctx, a.audit, rec.Key)
+		if err != nil {
 			a.warn(fmt.Errorf("the history is missing: %w", err)) // The record alone is worth seeing.
 		}
 	}

@@ -39,7 +39,8 @@ state it scans the table until it has found --limit operations, at half a read u
 	f.IntVar(&filter.Limit, "limit", 100, "show at most this many")
 	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(states, cobra.ShellCompDirectiveNoFileComp))
 	cmd.PreRunE = func(*cobra.Command, []string) error {
-		switch filter.State, _ = store.ParseState(*state); {
+		filter.State, _ = store.ParseState(*state)
+		switch {
 		case *attention == (*state != ""):
 			return usage("say what to list: --attention or --state, but not both")
 		case *state != "" && filter.State == store.StateAbsent:
@@ -62,7 +63,8 @@ state it scans the table until it has found --limit operations, at half a read u
 	return cmd
 }
 
-// appendUnsent adds the operations whose outgoing messages are unsent. They page too, but have a list of their own.
+// appendUnsent adds the operations whose outgoing messages are unsent. They need a person too, but
+// the store lists them apart.
 func (a *app) appendUnsent(
 	ctx context.Context, recs []store.Record, f operator.Filter,
 ) (all []store.Record, more bool, err error) {
@@ -121,6 +123,7 @@ func (a *app) printList(recs []store.Record, more bool) error {
 }
 
 func (a *app) whyListed(rec store.Record) string {
+	const width = 50
 	why, cause := rec.Reason, a.desk.Advise(rec).Cause
 	if cause == oncall.CauseRetrying || cause == oncall.CauseAbandoned || cause == oncall.CauseHalfDone {
 		why = "" // The stored reason is about an earlier attempt.
@@ -128,5 +131,5 @@ func (a *app) whyListed(rec store.Record) string {
 	if rec.HalfDone() && cause != oncall.CauseHalfDone {
 		why = strings.TrimSuffix("half done; "+why, "; ")
 	}
-	return truncate(why, 50)
+	return truncate(why, width)
 }

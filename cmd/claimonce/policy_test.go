@@ -40,7 +40,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		for _, id := range []string{"paid", "unpaid", "closed", "old"} {
 			r.leave(id, true, errReset)
 		}
-		r.leave("settled", false, nil)
+		r.leave("ended", false, nil)
 
 		r.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
 		r.does("table create", 0)
@@ -80,7 +80,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("decisions", 0)
 		r.input = "reference,id\n"
 		does("compare -o refund -", 0)
-		r.input = "settled\nrestored\n"
+		r.input = "ended\nrestored\n"
 		does("import -"+of, 0)
 		does("estimate --rate 20", 0)
 		time.Sleep(30 * 24 * time.Hour)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -69,7 +70,9 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
   claimonce redrive -o refund --queue refunds --failed --reason 'the account was opened' order-17 --apply
   claimonce redrive -o refund --brokers localhost:9092 --topic refunds --dead-letters refunds.dead --yes`,
 	}
-	r, w, f := &redriveFlags{consent: consentFlags(cmd)}, a.workerFlags(cmd), cmd.Flags()
+	r := &redriveFlags{consent: consentFlags(cmd)}
+	w := a.workerFlags(cmd)
+	f := cmd.Flags()
 	a.actorFlags(cmd, &r.by, "`text` for the record and the audit trail (required with --failed)")
 	f.StringSliceVar(&r.Reasons, "only", nil, "only these `reasons`, as in attempts_exhausted,outcome_pending")
 	_ = cmd.RegisterFlagCompletionFunc("only",
@@ -81,7 +84,9 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 	f.DurationVar(&r.Idle, "idle", 5*time.Second, "stop receiving when no dead letter has arrived for this long")
 	numberVar(f, &r.rate, "rate", 0, "send at most this `number` per second; 0 means no limit")
 	cmd.PreRunE = func(cmd *cobra.Command, keys []string) error {
-		r.Routing, r.Scope, r.Keys = w.Routing, w.Scope(), keys
+		r.Routing = w.Routing
+		r.Scope = w.Scope()
+		r.Keys = keys
 		return cmp.Or(r.check(), a.connectWorker(cmd.Context(), w))
 	}
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
@@ -153,9 +158,11 @@ func (a *app) suggestRest(r *redriveFlags, letters []oncall.Letter) {
 		switch {
 		case l.Goes(in):
 		case l.Fate == oncall.FateFailed:
-			in.Failed, flags = true, append(flags, "--failed")
+			in.Failed = true
+			flags = append(flags, "--failed")
 		case l.Fate == oncall.FateRefused:
-			in.Refused, flags = true, append(flags, "--refused")
+			in.Refused = true
+			flags = append(flags, "--refused")
 		}
 		if l.Goes(in) && l.NeedsWarning() {
 			consent = nil
@@ -180,7 +187,7 @@ func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *oncall.Batch
 			return err
 		}
 		err := batch.Redrive(ctx, l, r.by, r.include)
-		if _, unaudited := errors.AsType[*operator.UnauditedError](err); err == nil || unaudited {
+		if _, unaudited := errors.AsType[*audit.UnauditedError](err); err == nil || unaudited {
 			sent++
 		}
 		switch id := sanitize(l.Message.ID); {
@@ -229,10 +236,12 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 	}
 	v.Operation = l.Record.Key.Operation
 	if key := l.Record.Key; key.ID != "" && !l.Unplaced() {
-		v.ID, v.KeyHash = key.StoreID(), key.Hash()
+		v.ID = key.StoreID()
+		v.KeyHash = key.Hash()
 	}
 	if v.Goes {
-		v.To, v.Condition = l.To, l.Condition
+		v.To = l.To
+		v.Condition = l.Condition
 	}
 	switch {
 	case l.Unreadable:

@@ -115,7 +115,9 @@ a write unit for each KiB deleted.`,
 		Example: `  claimonce purge
   claimonce purge --yes --rate 500`,
 	}
-	s, by, c := scanFlags{}, operator.Actor{}, consentFlags(cmd)
+	s := scanFlags{}
+	by := operator.Actor{}
+	c := consentFlags(cmd)
 	s.add(cmd, 200)
 	a.actorFlags(cmd, &by, "`text` for the audit trail")
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {

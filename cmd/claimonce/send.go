@@ -64,7 +64,8 @@ also the record's key.`,
 		return nil
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		m.key, m.body = strings.Join(args[:len(args)-1], ""), args[len(args)-1]
+		m.key = strings.Join(args[:len(args)-1], "")
+		m.body = args[len(args)-1]
 		if len(k.Topics) > 0 {
 			return produce(cmd.Context(), &k, m)
 		}
@@ -122,7 +123,8 @@ func keyedMessage(url string, m trialMessage) *sqs.SendMessageInput {
 		in.MessageAttributes[a.Name] = value
 	}
 	if strings.HasSuffix(url, ".fifo") {
-		in.MessageGroupId, in.MessageDeduplicationId = new(cmp.Or(m.key, "claimonce-send")), new(rand.Text())
+		in.MessageGroupId = new(cmp.Or(m.key, "claimonce-send"))
+		in.MessageDeduplicationId = new(rand.Text())
 	}
 	return in
 }

@@ -63,7 +63,8 @@ func (a *app) checkTables(ctx context.Context) ([]tableReport, error) {
 	if table, ok := a.store.(*dynamo.Store); ok {
 		var found dynamo.Report
 		found, err = table.Inspect(ctx)
-		reports[0].Problems, reports[0].Warnings = found.Problems, found.Warnings
+		reports[0].Problems = found.Problems
+		reports[0].Warnings = found.Warnings
 	} else {
 		err = a.store.Check(ctx)
 	}

@@ -128,7 +128,8 @@ func (a *app) follow(ctx context.Context, path string, s operator.Scope, whole b
 			return err
 		}
 	}
-	var rest []byte
+	const readsPerSecond = 2
+	var rest []byte // a line whose end is not written yet
 	for {
 		data, err := io.ReadAll(file)
 		if err != nil {
@@ -149,7 +150,7 @@ func (a *app) follow(ctx context.Context, path string, s operator.Scope, whole b
 			file, rest = next, nil
 			continue
 		}
-		if err := pace(ctx, 2); err != nil {
+		if err := pace(ctx, readsPerSecond); err != nil {
 			return err
 		}
 	}
@@ -172,7 +173,8 @@ func successor(file *os.File, path string) *os.File {
 // printEntries prints an audit trail. It skips invalid lines, such as one torn by a crash.
 func (a *app) printEntries(r io.Reader, s operator.Scope) error {
 	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, 1<<20)
+	const longestLine = 1 << 20
+	lines.Buffer(nil, longestLine)
 	for lines.Scan() {
 		var e audit.Entry
 		if json.Unmarshal(lines.Bytes(), &e) != nil || !inScope(s, e) {

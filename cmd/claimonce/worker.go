@@ -30,7 +30,8 @@ func (a *app) workerFlags(cmd *cobra.Command) *worker.Settings {
 // kafkaFlags adds the flags that name a topic and say how to reach it.
 func (a *app) kafkaFlags(cmd *cobra.Command, k *worker.Kafka, topicHelp string) {
 	f := cmd.Flags()
-	k.Password, k.Extra = a.env("CLAIMONCE_KAFKA_PASSWORD"), a.kafka
+	k.Password = a.env("CLAIMONCE_KAFKA_PASSWORD")
+	k.Extra = a.kafka
 	f.StringSliceVar(&k.Brokers, "brokers", nil, "`addresses` of Kafka brokers, as in kafka-1.example.com:9092")
 	f.StringSliceVar(&k.Topics, "topic", nil, topicHelp)
 	f.BoolVar(&k.TLS, "tls", false, "connect to Kafka with TLS; --sasl-user requires it, except on localhost")

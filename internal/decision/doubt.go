@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file judges whether an action can lead to a second effect. It looks at records, never at verbs.
+// Whether an action can lead to a second effect depends on the record, never on the verb.
 //
 // Three questions about an effect really differ:
 //   - InDoubt: could a repeat do harm, or an expiry hide that harm? It guards every decision.
@@ -136,18 +136,20 @@ func noteAnswer(e *audit.Entry, before store.Record, ev rules.Event) {
 	if !ok || !interrupted || answer.To == store.StateCompleted {
 		return
 	}
-	e.Step, e.Answer = step.Step, AnswerNoEffect
+	e.Step = step.Step
+	e.Answer = AnswerNoEffect
 	if answer.Happened {
-		e.Answer, e.ProviderID = AnswerFinished, strings.ToValidUTF8(answer.ID, "")
+		e.Answer = AnswerFinished
+		e.ProviderID = strings.ToValidUTF8(answer.ID, "")
 	} else if answer.To == store.StateRetryable && Refused(before) {
 		e.Answer = AnswerDeclined
 	}
 }
 
-// This file judges which records may be dismissed together. A dismissed record expires, and then nothing shows what the
-// operation did. Nobody reads each record of a batch, so a batch takes only those that have nothing to show.
-
 // WhyNotInBulk says why a person must look at a listed record alone. It returns "" for a plain exhausted job.
+//
+// A dismissed record expires, and then nothing shows what the operation did. Nobody reads each record of a batch, so a
+// batch takes only those that have nothing to show.
 func WhyNotInBulk(rec store.Record, r rules.Rules, now time.Time) string {
 	switch {
 	case rec.State == store.StateUnknown:
@@ -189,7 +191,8 @@ func Listed(ctx context.Context, l *engine.Ledger, q store.Query, wanted func(st
 				found = append(found, rec)
 			}
 		}
-		if q.Page = page.Next; err != nil || q.Page == "" {
+		q.Page = page.Next
+		if err != nil || q.Page == "" {
 			slices.SortStableFunc(found, func(a, b store.Record) int { return a.AttentionAt.Compare(b.AttentionAt) })
 			return found, err
 		}

@@ -79,7 +79,8 @@ func keepAnswer(
 		return nil, nil
 	}
 	given := *res
-	if given.Outgoing, err = l.Append(ctx, rec, nil, res.Outgoing...); err != nil {
+	given.Outgoing, err = l.Append(ctx, rec, nil, res.Outgoing...)
+	if err != nil {
 		return nil, err
 	}
 	return new(l.Keep(ctx, rec, writer, given)), nil

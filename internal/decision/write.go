@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -22,28 +21,14 @@ import (
 const (
 	// CallTimeout limits each call of the audit trail or a broker.
 	CallTimeout = 10 * time.Second
-	// AnnouncementID and outcomeID are ID prefixes. They sort an announcement before its outcome at the same time.
-	AnnouncementID, outcomeID = "0", "1"
+
+	// These prefixes of IDs sort an announcement before its outcome, if both have the same time.
+	announcementID = "0"
+	outcomeID      = "1"
 )
 
-// An UnauditedError means that a decision stands, but the entry with its outcome was not stored.
-// The trail has the entry from before the decision.
-type UnauditedError struct {
-	Entry audit.Entry // the missing entry
-	Err   error
-}
-
-// Error includes the entry as JSON, so that a log keeps it.
-func (e *UnauditedError) Error() string {
-	line, _ := json.Marshal(e.Entry) // An entry has only text, numbers and times.
-	return fmt.Sprintf("the decision was made, but the audit trail did not store its outcome: %v; keep this entry: %s",
-		e.Err, line)
-}
-
-// Unwrap returns the trail's error.
-func (e *UnauditedError) Unwrap() error { return e.Err }
-
 // Write applies an announced decision, which is a [rules.Resolve] or a [rules.Override], and audits its outcome.
+// Call [Announce] first: no record may change without an entry that says who changed it.
 func Write(
 	ctx context.Context, l *engine.Ledger, trail audit.Sink, rec store.Record, ev rules.Event, reason string,
 ) (store.Record, error) {
@@ -79,7 +64,7 @@ func auditOutcome(ctx context.Context, trail audit.Sink, e audit.Entry) error {
 			return nil
 		}
 		if errors.Is(err, audit.ErrRefused) || !retry.Sleep(ctx, time.Second) {
-			return &UnauditedError{e, err}
+			return &audit.UnauditedError{Entry: e, Err: err}
 		}
 	}
 }
@@ -87,8 +72,6 @@ func auditOutcome(ctx context.Context, trail audit.Sink, e audit.Entry) error {
 var (
 	// ErrNoTrail means that the desk is read-only.
 	ErrNoTrail = errors.New("a change needs an audit trail: set Desk.Trail")
-	// ErrIncomplete means that a required field is empty.
-	ErrIncomplete = errors.New("the decision is incomplete")
 	// ErrChanged means that the record is no longer the one that the person saw.
 	ErrChanged = fmt.Errorf("%w: the record has changed since it was shown", store.ErrConflict)
 )
@@ -100,19 +83,22 @@ func Announce(ctx context.Context, trail audit.Sink, name, reason, event string,
 	case trail == nil:
 		return ErrNoTrail
 	case strings.TrimSpace(name) == "":
-		return fmt.Errorf("%w: say who decides", ErrIncomplete)
+		return errAnonymous
 	}
 	e := audit.EntryOf(dedupe.Observation{
 		Key: rec.Key, Event: event, From: rec.State, To: rec.State, Operator: name, Reason: reason,
 	})
-	e.ID, e.Outcome = AnnouncementID+rand.Text(), OutcomeIntended
+	e.ID = announcementID + rand.Text()
+	e.Outcome = OutcomeIntended
 	if step, ok := rec.Interrupted(); ok {
 		e.Step = step.Step
 	}
 	// A dead letter can name any tenant, and the entry must still fit.
 	e.Tenant = strings.ToValidUTF8(e.Tenant[:min(len(e.Tenant), store.MaxScopeLength)], "")
 	if rec.Key.ID == "" || rec.Key.Operation == "" { // A dead letter may name no record.
-		e.KeyHash, e.From, e.To = "", "", ""
+		e.KeyHash = ""
+		e.From = ""
+		e.To = ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
@@ -132,14 +118,11 @@ const (
 	AnswerDeclined = "declined"
 )
 
-// This file says when a record is still the one that a person saw. Usually any write makes it another one.
+// Revision names what a person sees of a record. A decision holds for as long as this value stays the same.
 //
-// But a worker rewrites a refused operation every few seconds, so no person could ever confirm a decision about it.
-// Those writes say nothing new. An attempt that says more does one of two things: it leaves a doubt, or it stops the
-// clock of refusals. So does every decision.
-
-// Revision names what a person sees of a record. It is the record's own revision, unless the operation is only being
-// refused. A decision holds for as long as this value stays the same.
+// Usually it is the record's own revision, which any write changes. But a worker rewrites a refused operation every
+// few seconds, so no person could ever confirm a decision about it. Revision ignores those writes, because they say
+// nothing new. An attempt that says more leaves a doubt or resets RefusedSince, and so does every decision.
 func Revision(rec store.Record) string {
 	if !onlyRefused(rec) {
 		return rec.Revision

@@ -12,6 +12,10 @@ import (
 )
 
 // Advice explains a record to the person on call.
+//
+// Invariants:
+//   - Text is never empty. It claims only what the record shows, because the tools don't know the workers' settings.
+//   - The rules allow each choice for this record. Its [operator.Plan] says whether it can pay again.
 type Advice struct {
 	Cause   Cause
 	Text    []string // whole sentences, the most important first
@@ -236,9 +240,7 @@ func (a *Advice) completed(rec store.Record) {
 	a.offer(operator.VerbDismiss, "You sent them by hand", decision.ThenDropped)
 }
 
-// This file words the answers to a doubt. Each names its subject, because finished steps have had an effect.
-
-// inQuestion names what may have taken effect.
+// inQuestion names what may have taken effect. "It" would mislead where finished steps have had an effect.
 func inQuestion(rec store.Record) string {
 	if step, ok := rec.Interrupted(); ok {
 		return "the " + decision.TheStep(step)
@@ -294,13 +296,12 @@ func (a *Advice) offerCompletion(rec store.Record) {
 	a.offer(operator.VerbResolve, when, decision.ThenResolved(rec))
 }
 
-// This file advises on an operation that has been refused for hours. It differs from all others that need a person,
-// because it can still succeed at any moment. So no advice may lead to doing its work by hand before it has failed.
-
 func refusedSince(rec store.Record) string {
 	return "It has been refused since " + moment(rec.RefusedSince) + "."
 }
 
+// refused advises on an operation that has been refused for hours. It can still succeed at any moment, so no advice may
+// lead to doing its work by hand before it has failed.
 func (a *Advice) refused(rec store.Record) {
 	a.say(refusedSince(rec), decision.HalfDone(rec))
 	if decision.HasMessage(rec) {

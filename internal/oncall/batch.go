@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -22,6 +23,11 @@ import (
 const VerbRedrive operator.Verb = "redrive"
 
 // A Batch holds the dead letters of one [Desk.Look]. Use it from one goroutine at a time.
+//
+// Invariants:
+//   - A letter leaves the dead-letter queue only after its copy has been sent. So no error or crash loses a message.
+//   - No letter is sent before the audit trail has an entry for it.
+//   - No letter is sent if its record now allows a second effect that the preview did not show.
 type Batch struct {
 	Letters []Letter  // the oldest first; redrive them in this order
 	Others  int       // how many letters were received but not selected
@@ -30,8 +36,8 @@ type Batch struct {
 	FIFO    bool      // more letters may wait behind these in their groups
 	Until   time.Time // when the broker shows the letters to others again; zero means at Close
 
-	desk  Desk
-	route *operator.Route
+	desk     Desk
+	redriver *operator.Redriver
 }
 
 // Include adds letters to a redrive that would otherwise stay.
@@ -51,7 +57,7 @@ func (l Letter) Goes(in Include) bool {
 //
 // The error wraps [dedupe.ErrRefused] if the letter must stay, and [queue.ErrNotHeld] if the batch no longer holds it.
 // It wraps [store.ErrConflict] if the record has changed since the look, and now allows a second effect.
-// After an [operator.UnauditedError] the letter has been sent.
+// After an [audit.UnauditedError] the letter has been sent.
 func (b *Batch) Redrive(ctx context.Context, l Letter, by operator.Actor, in Include) error {
 	switch {
 	case !l.Goes(in):
@@ -70,10 +76,10 @@ func (b *Batch) Redrive(ctx context.Context, l Letter, by operator.Actor, in Inc
 		}
 		_, err = decision.Write(ctx, b.desk.ledger(), b.desk.Trail, rec, allow, by.Reason)
 	}
-	if _, allowed := errors.AsType[*operator.UnauditedError](err); err != nil && !allowed {
+	if _, allowed := errors.AsType[*audit.UnauditedError](err); err != nil && !allowed {
 		return err
 	}
-	return cmp.Or(b.route.Send(ctx, forRedrive(l.Message)), err)
+	return cmp.Or(b.redriver.Send(ctx, forRedrive(l.Message)), err)
 }
 
 // reload refuses a risk that the person has not seen. A harmless change passes, because an earlier letter with the same
@@ -94,8 +100,15 @@ func (b *Batch) reload(ctx context.Context, l Letter) (store.Record, error) {
 func (b *Batch) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), decision.CallTimeout)
 	defer cancel()
-	return b.route.Dead.Close(ctx)
+	return b.redriver.Dead.Close(ctx)
 }
+
+const (
+	defaultLookLimit = 50
+	defaultIdle      = 5 * time.Second
+	receiveAtOnce    = 10 // the most that SQS returns
+	nackAtOnce       = 100
+)
 
 // A Selection says which dead letters [Desk.Look] returns.
 type Selection struct {
@@ -120,8 +133,9 @@ func (s Selection) has(key dedupe.Key, m *queue.Message) bool {
 		(len(s.Keys) == 0 || slices.Contains(s.Keys, key.StoreID()) || err != nil && slices.Contains(s.Keys, key.ID))
 }
 
-// hasUnplaced selects a letter that may belong to one of the operations. A type that Routing lacks most likely asks for
-// another. But if the worker lacked it too, the letter is nobody's, and no selection would ever find it.
+// hasUnplaced selects a letter whose operation is not known, if it may be one of the selection's.
+// A letter with a type that Routing lacks is left out, because it most likely belongs to another operation. It is kept
+// if the worker knew no route for it either: otherwise no selection would ever find it.
 func (s Selection) hasUnplaced(key dedupe.Key, m *queue.Message) bool {
 	if s.OnlyPlaced || isTyped(m) && !lacksRoute(m) {
 		return false
@@ -138,30 +152,31 @@ func isTyped(m *queue.Message) bool {
 }
 
 // Look receives dead letters and previews the redrive of the selected ones, at one read each. Those stay hidden from
-// others until you close the batch. The rest are handed back, unless the route has no Hold. The batch outlives ctx.
+// others until you close the batch. The rest are handed back, unless the redriver has no Hold. The batch outlives ctx.
 // If ctx has a deadline, Look receives for only half of that time, so a long queue leaves time to hand the rest back.
 func (d Desk) Look(ctx context.Context, q operator.Queue, s Selection) (*Batch, error) {
-	s.Limit, s.Idle = cmp.Or(max(s.Limit, 0), 50), cmp.Or(max(s.Idle, 0), 5*time.Second)
-	route, err := q.Open(ctx)
+	s.Limit = cmp.Or(max(s.Limit, 0), defaultLookLimit)
+	s.Idle = cmp.Or(max(s.Idle, 0), defaultIdle)
+	redriver, err := q.Open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	b := &Batch{Queue: route.Name, FIFO: route.FIFO, desk: d, route: route}
-	if route.Hold > 0 {
-		b.Until = time.Now().Add(route.Hold)
+	b := &Batch{Queue: redriver.Name, FIFO: redriver.FIFO, desk: d, redriver: redriver}
+	if redriver.Hold > 0 {
+		b.Until = time.Now().Add(redriver.Hold)
 	}
 	if err = b.receive(ctx, s); err != nil {
 		return nil, errors.Join(err, b.Close(ctx))
 	}
 	// Sorting restores each group's order. On a FIFO queue it would break it: SQS resets the time of a moved message.
-	if !route.FIFO {
+	if !redriver.FIFO {
 		slices.SortStableFunc(b.Letters, func(x, y Letter) int { return x.Message.SentAt.Compare(y.Message.SentAt) })
 	}
 	return b, nil
 }
 
 func (b *Batch) receive(ctx context.Context, s Selection) error {
-	r := b.route
+	r := b.redriver
 	var others []*queue.Message // They stay hidden until the end, or they would arrive again and again.
 	seen := map[string]bool{}
 	deadline, limited := ctx.Deadline()
@@ -171,7 +186,7 @@ func (b *Batch) receive(ctx context.Context, s Selection) error {
 			break
 		}
 		waiting, cancel := context.WithDeadline(ctx, end)
-		messages, err := r.Dead.Receive(waiting, min(10, s.Limit-len(b.Letters)))
+		messages, err := r.Dead.Receive(waiting, min(receiveAtOnce, s.Limit-len(b.Letters)))
 		if waiting.Err() != nil {
 			err = context.Cause(ctx) // nil if the queue is merely idle
 		}
@@ -189,7 +204,8 @@ func (b *Batch) receive(ctx context.Context, s Selection) error {
 			case !selected:
 				others = append(others, m)
 			}
-			seen[m.ID], end = true, time.Now().Add(s.Idle)
+			seen[m.ID] = true
+			end = time.Now().Add(s.Idle)
 		}
 	}
 	if r.Hold > 0 { // Otherwise nobody else can receive from this source before it is closed.
@@ -202,11 +218,11 @@ func (b *Batch) receive(ctx context.Context, s Selection) error {
 // add previews a letter if it is selected. It reads no record for a letter that cannot be.
 func (b *Batch) add(ctx context.Context, s Selection, m *queue.Message) (selected bool, err error) {
 	has := func(key dedupe.Key) bool { return s.has(key, m) }
-	lead := leadOf(s, m)
-	if lead.known.Operation == "" && m.DeadFor == "" && !isTyped(m) {
+	hint := hintOf(s, m)
+	if hint.known.Operation == "" && m.DeadFor == "" && !isTyped(m) {
 		b.Untyped++
 	}
-	if !has(lead.known) && !slices.ContainsFunc(lead.keys, has) {
+	if !has(hint.known) && !slices.ContainsFunc(hint.keys, has) {
 		return false, nil
 	}
 	l, err := b.desk.Preview(ctx, s, m)
@@ -220,22 +236,23 @@ func (b *Batch) add(ctx context.Context, s Selection, m *queue.Message) (selecte
 // addressed gives a letter its destination. A letter without one stays, whatever its record allows.
 func (b *Batch) addressed(l Letter) Letter {
 	to, err := b.Queue, error(nil)
-	if b.route.To != nil {
-		to, err = b.route.To(l.Message)
+	if b.redriver.To != nil {
+		to, err = b.redriver.To(l.Message)
 	}
 	switch {
 	case err == nil:
 		l.To = to
 		l.Condition = conditionOf(l.Record, to, b.desk.ledger().Now())
 	case l.Fate != FateStays: // A stub's own reason says more.
-		l.Fate, l.Why = FateStays, err.Error()
+		l.Fate = FateStays
+		l.Why = err.Error()
 	}
 	return l
 }
 
 // handBack nacks many letters at once, so that the source can batch them.
-func handBack(ctx context.Context, r *operator.Route, messages []*queue.Message) {
-	for some := range slices.Chunk(messages, 100) {
+func handBack(ctx context.Context, r *operator.Redriver, messages []*queue.Message) {
+	for some := range slices.Chunk(messages, nackAtOnce) {
 		var calls sync.WaitGroup
 		for _, m := range some {
 			// After an error the letter stays hidden, and closing the batch tries again.

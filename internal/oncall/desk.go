@@ -3,6 +3,7 @@ package oncall
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -32,8 +33,11 @@ func (d Desk) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	return rec, err
 }
 
-// Announce is [decision.Announce].
+// Announce is [decision.Announce]. Unlike a decision, it needs no reason.
 func (d Desk) Announce(ctx context.Context, by operator.Actor, event string, rec store.Record) error {
+	if strings.TrimSpace(by.Name) == "" {
+		return fmt.Errorf("%w: say who decides", operator.ErrIncomplete)
+	}
 	return decision.Announce(ctx, d.Trail, by.Name, by.Reason, event, rec)
 }
 
@@ -66,7 +70,9 @@ func (d Desk) Result(ctx context.Context, rec store.Record) (dedupe.Result, erro
 // there may be more, even if it has found none: the records that it read may be too young or outside the scope.
 func (d Desk) Unsent(ctx context.Context, s operator.Scope) (found []store.Record, more bool, err error) {
 	const enough, mostRead = 1000, 5000
-	due, read := d.ledger().Now().Add(-time.Minute), 0
+	const relayTime = time.Minute // A working relay has sent a record's messages by then.
+	due := d.ledger().Now().Add(-relayTime)
+	read := 0
 	for q := (store.Query{Relay: true, Limit: enough}); ; {
 		page, err := d.ledger().List(ctx, q)
 		for _, rec := range page.Records {
@@ -75,7 +81,8 @@ func (d Desk) Unsent(ctx context.Context, s operator.Scope) (found []store.Recor
 			}
 		}
 		read += page.Read
-		if q.Page = page.Next; err != nil || q.Page == "" || len(found) >= enough || read >= mostRead {
+		q.Page = page.Next
+		if err != nil || q.Page == "" || len(found) >= enough || read >= mostRead {
 			slices.SortStableFunc(found, func(a, b store.Record) int { return a.AttentionAt.Compare(b.AttentionAt) })
 			return found, q.Page != "", err
 		}
@@ -133,12 +140,11 @@ func (d Desk) Find(ctx context.Context, s operator.Scope, text string) (store.Re
 	return found, missing
 }
 
-// This file names the states for the console and the command line. docs/glossary.md lists the same names.
-
 // StateName is the stored name of a state, as words.
 func StateName(s store.State) string { return strings.ReplaceAll(s.String(), "_", " ") }
 
 // Status is the name of a record's state, followed by the cause if that says more: "retryable, attempts exhausted".
+// docs/glossary.md lists the same names.
 func (d Desk) Status(rec store.Record) string {
 	if rules.GivenUp(&rec) {
 		return StateName(rec.State) + ", given up"
@@ -210,7 +216,8 @@ func (d Desk) Steps(rec store.Record) []Step {
 	steps := d.StepsWithIDs(rec)
 	if rec.State == store.StateCompleted {
 		for i := range steps {
-			steps[i].ProviderID, steps[i].Text = "", ""
+			steps[i].ProviderID = ""
+			steps[i].Text = ""
 		}
 	}
 	return steps
@@ -225,12 +232,15 @@ func (d Desk) StepsWithIDs(rec store.Record) (steps []Step) {
 		case store.StepNotBegun:
 			s.Status = NoEffect
 		case store.StepOpen, store.StepInDoubt:
-			if s.Status, s.Interrupted = "in doubt", true; running && m.State == store.StepOpen {
+			s.Status = "in doubt"
+			s.Interrupted = true
+			if running && m.State == store.StepOpen {
 				s.Status = "running"
 			}
 		case store.StepFinished:
-			s.ProviderID, s.Refusal = m.Text, ""
-			fallthrough
+			s.ProviderID = m.Text
+			s.Refusal = ""
+			s.Keys = append(s.Keys, earlierKeys(rec, m.Step)...)
 		case store.StepDeclined:
 			s.Keys = append(s.Keys, earlierKeys(rec, m.Step)...)
 		}
@@ -248,7 +258,8 @@ func earlierKeys(rec store.Record, step string) (keys []string) {
 	return keys
 }
 
-// This file passes facts on to the console, which must not reach the functions that write without an audit entry.
+// The names below pass facts on to the console, which must not reach the functions that write without
+// an audit entry.
 
 // MaxProviderID is the longest id of a step, in bytes.
 const MaxProviderID = rules.MaxStepID

@@ -14,7 +14,7 @@ import (
 // This file says who can answer for an unknown outcome. The tools do not know the workers' settings, so they judge by
 // the record alone. If it leaves a doubt, they name a person: nobody must wait for a finder that will not come.
 
-// askingPause is how long after its lease a running reconciler has surely asked again, even one on a schedule.
+// askingPause is the longest that a working reconciler waits after its lease before it asks again, even on a schedule.
 const askingPause = 15 * time.Minute
 
 // waitsForFinder reports whether a reconciler of the record's source can still resolve it.

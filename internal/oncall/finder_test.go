@@ -265,7 +265,8 @@ func TestAdviceNamesTheSourceOfAKilledWorker(t *testing.T) {
 func TestADoubtOutlastsTheAnswerOfASameKeyFinder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		keyed := reconcile.LookUp(maxLatency, reconcile.Step("hold", findsNothing), reconcile.SameKey("pay", 24*time.Hour))
+		keyed := reconcile.LookUp(maxLatency,
+			reconcile.Step("hold", findsNothing), reconcile.SameKey("pay", 24*time.Hour))
 		p := newPayout(t, "payouts")
 		p.deliver(keyed, errDown)
 		<-time.After(time.Hour)

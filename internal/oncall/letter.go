@@ -63,23 +63,25 @@ func (l Letter) Unplaced() bool { return l.Record.Key.Operation == "" }
 // Preview says what the worker would do with a dead letter. It usually costs one read, and writes nothing.
 // It never looks at the body, which only the worker can decode and compare. Of s it uses Scope and Routing.
 func (d Desk) Preview(ctx context.Context, s Selection, m *queue.Message) (l Letter, err error) {
-	lead, now := leadOf(s, m), d.ledger().Now()
+	hint, now := hintOf(s, m), d.ledger().Now()
 	l.Message = m
-	l.Record, err = lead.load(ctx, d.Ledger)
-	l.Proven = lead.Proves(l.Record)
+	l.Record, err = hint.load(ctx, d.Ledger)
+	l.Proven = hint.Proves(l.Record)
 	switch { // One unreadable record must not hide the other letters.
 	case errors.Is(err, store.ErrNewerSchema):
-		l.Unreadable, l.Why = true, "a newer version of claimonce wrote its record: look again with that version"
+		l.Unreadable = true
+		l.Why = "a newer version of claimonce wrote its record: look again with that version"
 	case errors.Is(err, store.ErrDamaged):
-		l.Unreadable, l.Why = true, "its record is damaged: repair it, then look again ("+err.Error()+")"
+		l.Unreadable = true
+		l.Why = "its record is damaged: repair it, then look again (" + err.Error() + ")"
 	case err != nil:
 		return l, err
 	case m.Fault != nil:
 		l.Why = "no worker can read it: " + m.Fault.Error()
 	default:
 		l.CanPayAgain = decision.RedriveCanPayAgain(l.Record, now)
-		l.Fate, l.Why = l.fate(lead, now)
-		l.NoEffect = l.hadNoEffect(lead, now)
+		l.Fate, l.Why = l.fate(hint, now)
+		l.NoEffect = l.hadNoEffect(hint, now)
 	}
 	if l.Record.HalfDone() {
 		l.Why += "; it is half done, and its finished steps don't run again"
@@ -101,14 +103,14 @@ func (l Letter) TombstoneWarning() string {
 	return "; a late tombstone can delete what was saved after it, so check that first"
 }
 
-// fate believes the letter about the worker's refusals, and about nothing else.
-func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
+// fate trusts the letter only about why the worker refused it. All else comes from the record, which may have changed.
+func (l Letter) fate(hint hint, now time.Time) (Fate, string) {
 	switch reason, rec := l.Message.DeadFor, l.Record; {
 	case rec.Role != store.RolePerform && rec.Fingerprint != "":
 		return FateStays, letter.Advice(deadletter.SharedName)
-	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow, rules.TooOld(&rec, lead.RunBy, now):
+	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow, rules.TooOld(&rec, hint.RunBy, now):
 		return FateRefused, "it is older than the window: " + letter.Advice(deadletter.OlderThanWindow)
-	case reason == deadletter.KeyReuse && rec.Fingerprint != "" && lead.OnlyNulls:
+	case reason == deadletter.KeyReuse && rec.Fingerprint != "" && hint.OnlyNulls:
 		return FateRefused, letter.OnlyNullsAdded
 	case l.isTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
 		return FateRefused, l.Message.Hint + "; then redrive with --refused"
@@ -132,19 +134,19 @@ func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 	case l.Unplaced():
 		return FateRuns, "no worker wrote this letter, and it may belong to any operation of the queue; " +
 			"the worker finds its record if there is one, and otherwise runs it"
-	case rec.State == store.StateAbsent && lead.guessed:
+	case rec.State == store.StateAbsent && hint.guessed:
 		return FateRuns, "no worker wrote this letter, and its record was not found; " +
 			"the worker finds the record if there is one, and otherwise runs it"
 	}
 	return fateOf(l.Message.DeadFor, l.Record, l.CanPayAgain)
 }
 
-func (l Letter) hadNoEffect(lead lead, now time.Time) bool {
+func (l Letter) hadNoEffect(hint hint, now time.Time) bool {
 	if l.Record.State == store.StateAbsent { // Within the window, an earlier run would have left a record.
-		byWorker := !lead.guessed || lacksRoute(l.Message)
-		return refusedEarly(l.Message.DeadFor) && byWorker && !lead.tooOld(now)
+		byWorker := !hint.guessed || lacksRoute(l.Message)
+		return refusedEarly(l.Message.DeadFor) && byWorker && !hint.tooOld(now)
 	}
-	return l.Record.State == store.StateFailed && lead.NoEffect && lead.Proves(l.Record)
+	return l.Record.State == store.StateFailed && hint.NoEffect && hint.Proves(l.Record)
 }
 
 // lacksRoute reports whether a worker wrote the letter because it knew no operation for it.
@@ -195,8 +197,8 @@ func hadRecord(reason string) bool {
 	return false
 }
 
-// A lead says where a dead letter's record may be.
-type lead struct {
+// A hint says where a dead letter's record may be.
+type hint struct {
 	letter.Identity
 
 	known   dedupe.Key   // as much of the key as the letter itself gives
@@ -204,11 +206,12 @@ type lead struct {
 	guessed bool         // The letter names no record, so the keys come from the default attributes and its id.
 }
 
-// leadOf makes no call. The scope gives the tenant of a letter that doesn't name it, but never the operation: the queue
+// hintOf makes no call. The scope gives the tenant of a letter that doesn't name it, but never the operation: the queue
 // may carry others. A letter whose operation is not known has no keys to try.
-func leadOf(s Selection, m *queue.Message) lead {
-	l := lead{Identity: letter.ParseIdentity(m.Identity)}
-	l.known, l.guessed = l.Key(), l.Operation == ""
+func hintOf(s Selection, m *queue.Message) hint {
+	l := hint{Identity: letter.ParseIdentity(m.Identity)}
+	l.known = l.Key()
+	l.guessed = l.Operation == ""
 	tenant, ids := l.Tenant, []string{l.ID}
 	// If its id is the worker's key, the copy needs that id, even if the record cannot be found from here.
 	// A worker's identity may lack the id, because AWS's own redrive leaves the identity on the message.
@@ -216,10 +219,12 @@ func leadOf(s Selection, m *queue.Message) lead {
 		l.MessageIDs = l.WithMessageID(m.ID)
 	}
 	if l.guessed {
-		l.known = dedupe.Key{Operation: s.Routing.OperationOf(m)}
+		l.known = dedupe.Key{Operation: OperationOf(s.Routing, m)}
 		l.known.Tenant, _, _ = m.Attribute(queue.DefaultTenantAttribute)
 		l.known.ID, _, _ = m.Attribute(queue.DefaultKeyAttribute)
-		if tenant, ids = cmp.Or(l.known.Tenant, s.Scope.Tenant), []string{l.known.ID}; l.known.ID == "" {
+		tenant = cmp.Or(l.known.Tenant, s.Scope.Tenant)
+		ids = []string{l.known.ID}
+		if l.known.ID == "" {
 			ids = l.MessageIDs
 		}
 	}
@@ -242,10 +247,10 @@ func usablePart(key dedupe.Key) dedupe.Key {
 	return key
 }
 
-func (l lead) tooOld(now time.Time) bool { return !l.RunBy.IsZero() && now.After(l.RunBy) }
+func (l hint) tooOld(now time.Time) bool { return !l.RunBy.IsZero() && now.After(l.RunBy) }
 
 // load returns the first record that exists. Otherwise it returns an absent one, with the known part of the key.
-func (l lead) load(ctx context.Context, ledger *dedupe.Ledger) (store.Record, error) {
+func (l hint) load(ctx context.Context, ledger *dedupe.Ledger) (store.Record, error) {
 	for _, key := range l.keys {
 		rec, err := ledger.Load(ctx, key)
 		if err == nil {
@@ -273,7 +278,7 @@ func (l Letter) WithoutSeal(part []byte) []byte {
 func forRedrive(m *queue.Message) *queue.Message {
 	back := *m
 	back.Identity = ""
-	if ids := leadOf(Selection{}, m).MessageIDs; len(ids) > 0 {
+	if ids := hintOf(Selection{}, m).MessageIDs; len(ids) > 0 {
 		back.Identity = letter.Identity{MessageIDs: ids}.String()
 	}
 	return &back

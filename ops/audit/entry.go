@@ -2,7 +2,9 @@ package audit
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -183,3 +185,20 @@ func bounded(text string) string {
 	}
 	return strings.ToValidUTF8(text, "")
 }
+
+// An UnauditedError means that a person's decision stands, but the entry with its outcome was not stored.
+// The trail has the entry from before the decision. Package operator returns this error as a pointer.
+type UnauditedError struct {
+	Entry Entry // the missing entry
+	Err   error // the sink's error
+}
+
+// Error includes the entry as JSON, so that a log keeps it.
+func (e *UnauditedError) Error() string {
+	line, _ := json.Marshal(e.Entry) // An entry has only text, numbers and times.
+	return fmt.Sprintf("the decision was made, but the audit trail did not store its outcome: %v; keep this entry: %s",
+		e.Err, line)
+}
+
+// Unwrap returns the sink's error.
+func (e *UnauditedError) Unwrap() error { return e.Err }

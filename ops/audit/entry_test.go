@@ -52,7 +52,7 @@ func TestEverythingAddsWhatChangesNothing(t *testing.T) {
 		o       dedupe.Observation
 		matters bool
 	}{
-		"change of state":         {settled("k"), true},
+		"change of state":         {completion("k"), true},
 		"duplicate":               {still("claim", dedupe.OutcomeBusy, nil), false},
 		"renewal":                 {still("renew", dedupe.OutcomeApplied, nil), false},
 		"mark":                    {still("begin", dedupe.OutcomeApplied, nil), false},
@@ -110,7 +110,7 @@ func TestEntrySaysWhyTheWriteIsOpenInOneWord(t *testing.T) {
 		store.ErrNewerSchema: "newer_schema", context.DeadlineExceeded: "timeout", context.Canceled: "canceled",
 		errors.New("result {iban: DE00} is bad"): "store",
 	} {
-		o := settled("k")
+		o := completion("k")
 		o.Err, o.Outcome, o.To = fmt.Errorf("writing {iban: DE00}: %w", err), 0, o.From
 		e := seen(t, audit.Config{}, o)
 		if len(e) != 1 || e[0].Error != want || e[0].Outcome != "" || strings.Contains(fmt.Sprintf("%+v", e), "DE00") {
@@ -133,7 +133,7 @@ func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
 		all: want, dedupe.NoteNeverRedelivered: {"never_redelivered"},
 		dedupe.NoteContradicted | dedupe.NoteNothingBegun: {"contradicted", "nothing_begun"}, 0: nil,
 	} {
-		o := settled("k")
+		o := completion("k")
 		o.Note = note
 		if e := seen(t, audit.Config{}, o); len(e) != 1 || !slices.Equal(e[0].Notes, want) {
 			t.Errorf("%b: got %+v, want %q", note, e, want)
@@ -143,7 +143,7 @@ func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
 
 func TestWhatPeopleWriteIsBoundedAndText(t *testing.T) {
 	t.Parallel()
-	o := settled("k")
+	o := completion("k")
 	o.Operator, o.Reason, o.Resend = strings.Repeat("é", 5000), "a\xffb", strings.Repeat("x", 1024)
 	e := seen(t, audit.Config{}, o)[0]
 	if n := len(e.Operator); n > 1024 || n < 1000 || !utf8.ValidString(e.Operator) {
@@ -156,7 +156,7 @@ func TestWhatPeopleWriteIsBoundedAndText(t *testing.T) {
 
 func TestEntryHasTheTimeInUTCAndWhatTheRecordSays(t *testing.T) {
 	t.Parallel()
-	o := settled("k")
+	o := completion("k")
 	o.Fingerprint, o.Attempt, o.Status, o.Duration = "f", 3, 201, 5*time.Second
 	e := seen(t, audit.Config{}, o)[0]
 	if e.Time.Location() != time.UTC || e.Time.IsZero() || e.Fingerprint != "f" ||

@@ -38,7 +38,7 @@ func (q *queue) push(e Entry) (ok bool, room <-chan struct{}) {
 	case q.closed:
 		return false, nil
 	case len(q.entries) < q.limit:
-		q.note()
+		q.addMarker()
 		q.add(e)
 		q.signal()
 		return true, nil
@@ -66,8 +66,8 @@ func (q *queue) drop(at time.Time, waited bool) {
 	q.signal()
 }
 
-// note adds the marker for dropped entries. It may exceed the limit: at most one marker lies between two entries.
-func (q *queue) note() {
+// addMarker adds the marker for dropped entries. It may exceed the limit: at most one marker lies between two entries.
+func (q *queue) addMarker() {
 	if q.missing.Dropped > 0 {
 		q.add(q.missing)
 		q.missing = Entry{}
@@ -92,7 +92,7 @@ func (q *queue) take(n int) []Entry {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.entries) == 0 {
-		q.note() // No later entry has added the marker.
+		q.addMarker() // No later entry has added the marker.
 	}
 	n = min(n, len(q.entries))
 	batch := append([]Entry(nil), q.entries[:n]...)

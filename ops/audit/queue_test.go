@@ -18,7 +18,7 @@ import (
 func held(t *testing.T, trail *audit.Trail) time.Duration {
 	t.Helper()
 	began := time.Now()
-	trail.Observe(t.Context(), settled("k"))
+	trail.Observe(t.Context(), completion("k"))
 	return time.Since(began)
 }
 
@@ -56,7 +56,7 @@ func TestGapStandsWhereTheDroppedOnesWouldHave(t *testing.T) {
 			audit.Timing{Batch: 1, Linger: time.Nanosecond, Wait: time.Nanosecond})
 		next := func(attempt int) {
 			synctest.Wait()
-			o := settled("k")
+			o := completion("k")
 			o.Attempt = attempt
 			trail.Observe(t.Context(), o)
 			time.Sleep(time.Second)
@@ -94,7 +94,7 @@ func TestACallerThatWaitsGetsTheRoom(t *testing.T) {
 		trail := start(t, sink, audit.Config{Buffer: 1},
 			audit.Timing{Batch: 1, Linger: time.Nanosecond, Wait: time.Second})
 		for range 2 {
-			trail.Observe(t.Context(), settled("k"))
+			trail.Observe(t.Context(), completion("k"))
 			synctest.Wait()
 		}
 		time.AfterFunc(time.Millisecond, func() { close(gate) })
@@ -118,7 +118,7 @@ func TestCloseLetsWaitersGo(t *testing.T) {
 		trail := start(t, sink, audit.Config{Buffer: 1},
 			audit.Timing{Batch: 1, Linger: time.Nanosecond, Wait: time.Hour})
 		for range 2 {
-			trail.Observe(t.Context(), settled("k"))
+			trail.Observe(t.Context(), completion("k"))
 			synctest.Wait()
 		}
 		done := make(chan time.Duration)
@@ -159,7 +159,7 @@ func TestManyObserveAtOnce(t *testing.T) {
 		for w := range workers {
 			all.Go(func() {
 				for i := range each {
-					trail.Observe(t.Context(), settled(fmt.Sprint(w, "-", i)))
+					trail.Observe(t.Context(), completion(fmt.Sprint(w, "-", i)))
 					time.Sleep(time.Duration(w%4) * time.Millisecond)
 					_ = trail.Counts()
 				}

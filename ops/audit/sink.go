@@ -93,7 +93,8 @@ func (f *File) Reopen() error {
 	if f.file != nil {
 		_ = f.file.Close() // Nothing is buffered.
 	}
-	f.file, f.lines = file, &lines{w: file, torn: torn}
+	f.file = file
+	f.lines = &lines{w: file, torn: torn}
 	return nil
 }
 

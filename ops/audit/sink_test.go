@@ -24,7 +24,8 @@ type full struct {
 }
 
 func (f *full) Write(p []byte) (int, error) {
-	if f.calls++; f.calls == 1 {
+	f.calls++
+	if f.calls == 1 {
 		n, _ := f.Buffer.Write(p[:5])
 		return n, errors.New("full")
 	}

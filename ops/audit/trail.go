@@ -20,6 +20,11 @@ import (
 
 // A Trail appends observations to a sink. It is safe for concurrent use. It runs one goroutine until [Trail.Close], and
 // a second one during each call to the sink.
+//
+// Invariants:
+//   - The sink gets the entries in the order of their IDs, and never two calls at a time.
+//   - A sink cannot stop a worker: [Trail.Observe] drops an entry before it waits longer than 10 ms.
+//   - Each dropped entry is counted. Until the trail ends, an [EventDropped] entry also marks its place.
 type Trail struct {
 	sink   Sink
 	cfg    Config
@@ -28,7 +33,7 @@ type Trail struct {
 
 	appended, failures, refused atomic.Int64
 
-	hurry     chan struct{} // ends the wait for a full batch
+	hurry     chan struct{} // Flush uses it to end the wait for a full batch
 	closing   chan struct{} // closed when Close begins
 	expired   chan struct{} // closed when Close has timed out
 	done      chan struct{} // closed when nothing is appended any more
@@ -66,7 +71,9 @@ func (t *Trail) Observe(_ context.Context, o dedupe.Observation) {
 	}
 	e := EntryOf(o)
 	if t.cfg.Details {
-		e.Key, e.Labels, e.Failure = o.Key.ID, maps.Clone(o.Labels), bounded(o.Failure)
+		e.Key = o.Key.ID
+		e.Labels = maps.Clone(o.Labels)
+		e.Failure = bounded(o.Failure)
 	}
 	ok, room := t.q.push(e)
 	if ok {
@@ -99,6 +106,9 @@ func (t *Trail) pushWithin(e Entry, room <-chan struct{}) (ok, waited bool) {
 	return false, false
 }
 
+// flushPoll is short, because a function on AWS Lambda pays for the time that Flush waits.
+const flushPoll = 2 * time.Millisecond
+
 // Flush waits until no entry is buffered, or until ctx ends. Its error then says how many are left.
 // Call it before the process is frozen, as on AWS Lambda. The trail stays open.
 func (t *Trail) Flush(ctx context.Context) error {
@@ -107,20 +117,20 @@ func (t *Trail) Flush(ctx context.Context) error {
 		switch {
 		case left == 0:
 			return nil
-		case ctx.Err() != nil || t.over():
+		case ctx.Err() != nil || t.hasExpired():
 			return fmt.Errorf("audit: %d entries are not appended yet", left)
 		}
 		select {
 		case t.hurry <- struct{}{}:
 		default:
 		}
-		retry.Sleep(ctx, 2*time.Millisecond)
+		retry.Sleep(ctx, flushPoll)
 	}
 }
 
 // Close appends the buffered entries and ends the trail. Later observations are dropped and counted. Close waits until
-// ctx ends, or for 10 s if ctx has no deadline. Its error then says how many entries were not
-// appended. It is safe to call again.
+// ctx ends, or for 10 s if ctx has no deadline. Its error then says how many entries were not appended.
+// It is safe to call again.
 //
 // Close the sink yourself afterwards. If Close failed, a sink that ignores its context may still be running.
 func (t *Trail) Close(ctx context.Context) error {
@@ -169,23 +179,25 @@ func (t *Trail) Counts() Counts {
 
 // Config holds the settings of a [Trail]. A zero field means its default.
 type Config struct {
-	// Buffer is how many entries can wait in memory, not counting those being appended. Most take less than 1 KiB.
-	// Default 1,024.
+	// Buffer is how many entries can wait for a slow sink. Raise it if [Trail.Counts] shows dropped entries.
+	// Default: 1,024. Most entries take less than 1 KiB of memory.
 	Buffer int
-	// Details adds raw keys, labels and the texts of handlers' errors, which the console then shows. They may be
-	// personal data, and the trail outlives the records. [dedupe.Config].HideErrors still hides the texts.
+	// Details lets the console show raw keys, labels and the texts of handlers' errors. Set it only if the trail may
+	// hold personal data, because it outlives the records. [dedupe.Config].HideErrors still hides the texts.
 	Details bool
-	// Everything also records renewals, step marks and answered duplicates. By default the trail records only state
-	// changes, operators' decisions and incidents.
+	// Everything adds renewals, step marks and answered duplicates. Set it if you must account for each delivery.
+	// Default: only state changes, operators' decisions and incidents.
 	Everything bool
 
-	// Logger gets warnings about dropped entries and sink failures, at most once a minute.
-	// [Trail.Counts] shows them at once. Default: [slog.Default].
+	// Logger gets warnings about dropped entries and a failing sink. Default: [slog.Default].
+	// It gets at most one a minute, while [Trail.Counts] shows them at once.
 	Logger *slog.Logger
 }
 
+const defaultBuffer = 1024
+
 func (c Config) withDefaults() Config {
-	c.Buffer = cmp.Or(c.Buffer, 1024)
+	c.Buffer = cmp.Or(c.Buffer, defaultBuffer)
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}
@@ -261,7 +273,7 @@ func (t *Trail) gather() {
 func (t *Trail) deliver(batch []Entry) bool {
 	size, pause := len(batch), t.timing.MinBackoff
 	for len(batch) > 0 {
-		if t.over() {
+		if t.hasExpired() {
 			return false
 		}
 		part := batch[:min(size, len(batch))]
@@ -269,7 +281,8 @@ func (t *Trail) deliver(batch []Entry) bool {
 		if err == nil {
 			t.appended.Add(int64(len(part)))
 			t.q.finish(len(part))
-			batch, pause = batch[len(part):], t.timing.MinBackoff
+			batch = batch[len(part):]
+			pause = t.timing.MinBackoff
 			continue
 		}
 		t.failures.Add(1)
@@ -291,8 +304,8 @@ func (t *Trail) deliver(batch []Entry) bool {
 	return true
 }
 
-// over reports whether Close has timed out. Appends must then stop, so that its count stays true.
-func (t *Trail) over() bool {
+// hasExpired reports whether Close has timed out. Appends must then stop, so that its count stays true.
+func (t *Trail) hasExpired() bool {
 	select {
 	case <-t.expired:
 		return true
@@ -360,18 +373,18 @@ func (t *Trail) report(err error) {
 	c := t.Counts()
 	due := t.logged.at.IsZero() || time.Since(t.logged.at) >= logEvery
 	if due && (err != nil || c.Dropped != t.logged.dropped) {
-		t.say(c, err)
+		t.warn(c, err)
 	}
 }
 
 // reportRest is the final report. It ignores logEvery.
 func (t *Trail) reportRest() {
 	if c := t.Counts(); c.Dropped != t.logged.dropped || c.Failures != t.logged.failures {
-		t.say(c, nil)
+		t.warn(c, nil)
 	}
 }
 
-func (t *Trail) say(c Counts, err error) {
+func (t *Trail) warn(c Counts, err error) {
 	args := []any{
 		"dropped", c.Dropped - t.logged.dropped, "dropped_total", c.Dropped, "failures", c.Failures - t.logged.failures,
 		"waiting", c.Waiting, "refused_total", c.Refused,

@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// settled is what the ledger tells of an operation that has been completed.
-func settled(id string) dedupe.Observation {
+// completion is what the ledger tells of an operation that has been completed.
+func completion(id string) dedupe.Observation {
 	return dedupe.Observation{
 		Key:   dedupe.Key{Tenant: "acme", Operation: "refund", ID: id},
 		Event: "complete", From: store.StateInProgress,
@@ -44,7 +44,7 @@ func TestSinkThatEndsItsGoroutineIsCalledAgain(t *testing.T) {
 			return nil
 		}}
 		trail := start(t, sink, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))})
-		trail.Observe(t.Context(), settled("k"))
+		trail.Observe(t.Context(), completion("k"))
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if c := trail.Counts(); c.Failures != 2 || c.Appended != 1 || len(sink.entries) != 1 {
@@ -75,7 +75,7 @@ func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
 				trail := start(t, sink, audit.Config{},
 					audit.Timing{Batch: 2, AppendTimeout: 20 * time.Second})
 				for i := range 5 {
-					trail.Observe(t.Context(), settled(fmt.Sprint("k", i)))
+					trail.Observe(t.Context(), completion(fmt.Sprint("k", i)))
 				}
 				synctest.Wait() // the first two are at the sink
 				ctx := t.Context()
@@ -111,14 +111,14 @@ func TestDropsAfterCloseAreCountedOnly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		trail := start(t, &kept{before: func([]audit.Entry) error { return errors.New("down") }}, audit.Config{})
-		trail.Observe(t.Context(), settled("k"))
+		trail.Observe(t.Context(), completion("k"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := trail.Close(ctx); err == nil {
 			t.Error("Close says nothing of what was not appended")
 		}
 		synctest.Wait()
-		trail.Observe(t.Context(), settled("k"))
+		trail.Observe(t.Context(), completion("k"))
 		if c := trail.Counts(); c.Waiting != 1 || c.Dropped != 1 {
 			t.Errorf("got %+v", c)
 		}
@@ -133,7 +133,7 @@ func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 		sink := &kept{before: func([]audit.Entry) error { <-gate; return nil }}
 		trail := start(t, sink, audit.Config{}, audit.Timing{Batch: 1, Linger: time.Nanosecond})
 		for range 2 {
-			trail.Observe(t.Context(), settled("k"))
+			trail.Observe(t.Context(), completion("k"))
 			time.Sleep(time.Millisecond)
 		}
 		closed := make(chan error)
@@ -141,7 +141,7 @@ func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 		synctest.Wait()
 		gate <- struct{}{}
 		synctest.Wait() // the last one is at the sink
-		trail.Observe(t.Context(), settled("k"))
+		trail.Observe(t.Context(), completion("k"))
 		close(gate)
 		if err := <-closed; err != nil {
 			t.Fatal(err)
@@ -165,7 +165,7 @@ func TestSinkIsToldToEnd(t *testing.T) {
 		})
 		trail := start(t, sink, audit.Config{},
 			audit.Timing{Linger: time.Nanosecond, AppendTimeout: 10 * time.Second, MinBackoff: time.Second})
-		trail.Observe(t.Context(), settled("k"))
+		trail.Observe(t.Context(), completion("k"))
 		time.Sleep(12 * time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
@@ -202,7 +202,7 @@ func TestGapOfARefusedEntryKeepsItsIDAndTime(t *testing.T) {
 		}}
 		trail := start(t, sink, audit.Config{})
 		for i := range 3 {
-			o := settled(fmt.Sprint("k", i))
+			o := completion(fmt.Sprint("k", i))
 			if i == 1 {
 				o.Event = "fail"
 			}
@@ -237,7 +237,7 @@ func TestASinkThatRefusesEverythingIsPausedFor(t *testing.T) {
 			return audit.ErrRefused
 		}), audit.Config{},
 			audit.Timing{MinBackoff: time.Second, MaxBackoff: 4 * time.Second})
-		trail.Observe(t.Context(), settled("k"))
+		trail.Observe(t.Context(), completion("k"))
 		time.Sleep(20 * time.Second) // refused, its gap is: 1, 2, 4, 4, 4, 4 s
 		if c, n := trail.Counts(), calls.Load(); n < 5 || n > 8 || c.Refused != 1 || c.Waiting != 1 {
 			t.Errorf("%d calls in 20 s, %+v", n, c)

@@ -184,7 +184,7 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 		burst := func() {
 			// One at the sink, one in the buffer, three dropped; in the second burst, the buffer also takes the gap.
 			for range 5 {
-				trail.Observe(t.Context(), settled("k"))
+				trail.Observe(t.Context(), completion("k"))
 				synctest.Wait()
 			}
 		}
@@ -218,7 +218,7 @@ func TestATrailWithoutDropsAndFailuresLogsNothing(t *testing.T) {
 		said := &basetest.Page{}
 		trail := start(t, &kept{}, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))})
 		for i := range 300 {
-			trail.Observe(t.Context(), settled(fmt.Sprint("k", i)))
+			trail.Observe(t.Context(), completion(fmt.Sprint("k", i)))
 			time.Sleep(time.Second)
 		}
 		if err := trail.Close(t.Context()); err != nil || said.String() != "" {
@@ -234,7 +234,7 @@ func TestASinkThatHangsIsLoggedOnceItIsLateAndThenEachLogEvery(t *testing.T) {
 		sink, release := stuck()
 		trail := start(t, sink, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{Linger: time.Nanosecond, AppendTimeout: 5 * time.Second})
-		trail.Observe(t.Context(), settled("k"))
+		trail.Observe(t.Context(), completion("k"))
 		time.Sleep(6 * time.Second)
 		if !strings.Contains(said.String(), "not answered within 5s") {
 			t.Errorf("after 6 s: logged %q", said)
@@ -267,7 +267,7 @@ func TestALoggerThatPanicsEndsNothing(t *testing.T) {
 			return nil
 		}}
 		trail := start(t, sink, audit.Config{Logger: slog.New(brokenHandler{slog.DiscardHandler})})
-		trail.Observe(t.Context(), settled("k"))
+		trail.Observe(t.Context(), completion("k"))
 		if err := trail.Close(t.Context()); err != nil || len(sink.entries) != 1 {
 			t.Errorf("got %v, %+v", err, sink.entries)
 		}

@@ -48,7 +48,7 @@ func wantUntouched(t *testing.T, w *world) {
 	consoletest.Equal(t, "looks at dead letters", w.Queue.Opens.Load(), 0)
 }
 
-func TestEveryRouteNeedsItsRight(t *testing.T) {
+func TestEveryEndpointNeedsItsRight(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		needs := map[string]console.Rights{
 			"/theme": console.See, "/result": console.SeeResults, "/look": console.Redrive,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -24,7 +25,7 @@ type confirmation struct {
 	Path          string // "decide" or "redrive"
 	Verb, Queue   string
 	Title, Button string
-	Ready         []step
+	Ready         []rowAction
 	Skipped       []outcome
 	Warnings      []string
 	Harmless      bool // No row can pay again, so all go at once without a typed number.
@@ -37,8 +38,8 @@ type confirmation struct {
 	Problem        string // what the person must correct
 }
 
-// A step is the action on one row.
-type step struct {
+// A rowAction is the action on one row.
+type rowAction struct {
 	Item          string // names the row as the person saw it
 	Before, After store.Record
 	Then          string
@@ -73,7 +74,7 @@ func skipped(key dedupe.Key, why string) outcome {
 
 // outcomeOf reports a write. then describes its success.
 func outcomeOf(key dedupe.Key, then string, err error) outcome {
-	_, stands := errors.AsType[*operator.UnauditedError](err)
+	_, stands := errors.AsType[*audit.UnauditedError](err)
 	switch {
 	case err == nil:
 		return done(key, then)
@@ -108,7 +109,7 @@ func (f *confirmation) page(status int) page {
 	return page{template: "confirm", Title: "Confirm", Data: f, status: status}
 }
 
-// carryOut does only the first step, unless the person asked for all.
+// carryOut acts only on the first row, unless the person asked for all.
 func (c *Console) carryOut(ctx context.Context, v visit, f confirmation) page {
 	all := v.form.Has("all")
 	switch {
@@ -145,7 +146,8 @@ func (c *Console) carryOut(ctx context.Context, v visit, f confirmation) page {
 // publish stores a report and redirects to it, so that reloading the page repeats nothing.
 func (c *Console) publish(r report) page {
 	c.watcher.outdated.Store(true)
-	r.At, r.Verdict = time.Now(), verdict{Tone: r.Outcomes[0].Tone, Text: r.Outcomes[0].Text}
+	r.At = time.Now()
+	r.Verdict = verdict{Tone: r.Outcomes[0].Tone, Text: r.Outcomes[0].Text}
 	counts := map[string]int{}
 	for _, o := range r.Outcomes {
 		counts[strings.ToLower(o.Text)]++

@@ -27,21 +27,23 @@ import (
 type Config struct {
 	// Desk gives access to records, the audit trail and queues. It is required. Without its Trail, people can only See.
 	Desk *operator.Desk
-	// Scope limits the console to one tenant, one operation or both. Default: all records.
+	// Scope limits the console to one tenant, one operation or both. Set it for people who may not see the others.
+	// Default: all records.
 	Scope operator.Scope
-	// Who identifies the sender of a request. It is called concurrently. An error is logged and answered with 401.
-	// Always set Who behind a proxy, whose requests can look local.
+	// Who connects the console to your sign-in: it returns the name and rights of a request's sender.
+	// Always set it behind a proxy, whose requests can look local. Default: this machine's users may See.
+	// It is called concurrently. An error is logged and answered with 401.
 	Who func(*http.Request) (Person, error)
-	// Hosts are the names that browsers reach the console by, on any port. Other names are answered with 421.
-	// Hosts needs Who. Default: localhost and loopback addresses.
+	// Hosts are the names that browsers reach the console by, on any port. Set it to serve other machines.
+	// Default: localhost and loopback addresses. Other names are answered with 421. Hosts needs Who.
 	Hosts []string
-	// SecondPerson turns each decision or redrive that can pay again or skip a step into a proposal. Another person
-	// with the right Decide must approve it within an hour. SecondPerson needs Who.
+	// SecondPerson keeps one person's mistake from paying twice. Each decision or redrive that can pay again or skip a
+	// step becomes a proposal. Another person with the right Decide must approve it within an hour. It needs Who.
 	SecondPerson bool
 	// Links returns links for an operation's page: to the provider, logs or a trace. It is called concurrently.
 	// Everybody who may see the page sees them, so keep the result and the steps' ids out of them.
 	Links func(store.Record) []Link
-	// Logger is told of failed requests. Default: [slog.Default].
+	// Logger gets the errors of failed requests. Default: [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -71,7 +73,7 @@ func (cfg Config) routingProblems() (errs []error) {
 	for _, name := range slices.Sorted(maps.Keys(cfg.Desk.Routing)) {
 		if cfg.Desk.Queues[name] == nil {
 			errs = append(errs, fmt.Errorf("the name %q is in Desk.Routing: use it in Desk.Queues too", name))
-		} else if err := cfg.routingOf(name).Validate(); err != nil {
+		} else if err := oncall.CheckRouting(cfg.routingOf(name)); err != nil {
 			errs = append(errs, fmt.Errorf("the Routing of %q: %w", name, err))
 		}
 	}
@@ -87,6 +89,12 @@ func (cfg Config) routingOf(queue string) operator.Routing {
 }
 
 // A Console is an [http.Handler] that works under any prefix. It is safe for concurrent use.
+//
+// Invariants:
+//   - Host, origin, person and right are checked before a request reads anything but the assets.
+//   - A GET never scans the table, receives a message, or writes a record or an audit entry.
+//   - A form names each record with the revision that the person saw, so it cannot act on one that has changed.
+//   - A restart forgets proposals, reports and which letters are held. It loses no message and no decision.
 type Console struct {
 	cfg     Config
 	desk    oncall.Desk
@@ -128,7 +136,7 @@ func New(cfg Config) (*Console, error) {
 		c.watcher.queues = append(c.watcher.queues, watchedQueue{name: name, hideCounts: shared && len(cfg.Hosts) > 0})
 	}
 	c.mux.HandleFunc("GET /assets/{file}", serveAsset)
-	for _, r := range c.routes() {
+	for _, r := range c.endpoints() {
 		c.mux.Handle(r.pattern, c.guarded(r))
 	}
 	return c, nil

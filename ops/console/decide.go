@@ -41,7 +41,8 @@ func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, erro
 		ProviderID: v.field("provider-id"), NoProviderID: v.field("no-provider-id") != "",
 	}
 	items, err := v.items()
-	if f.NeedsID = f.Verb == string(operator.VerbFinishStep); f.NeedsID && len(items) > 1 {
+	f.NeedsID = f.Verb == string(operator.VerbFinishStep)
+	if f.NeedsID && len(items) > 1 {
 		return f, statusError{http.StatusBadRequest, "Each step has its own id, so answer for one at a time."}
 	}
 	for _, item := range items {
@@ -70,22 +71,27 @@ func (c *Console) addDecision(f *confirmation, rec store.Record) {
 		f.Skipped = append(f.Skipped, skipped(rec.Key, "It does not allow this. "+strings.Join(advice.Text, " ")))
 		return
 	}
-	choice, proposed := advice.Choices[i], c.cfg.SecondPerson && (plan.CanPayAgain || plan.NeedsSkipSteps)
-	f.Title, f.Button, f.NeedsResend = choice.When, buttonFor(dec.Verb, rec), f.NeedsResend || plan.NeedsResend
+	choice := advice.Choices[i]
+	proposed := c.cfg.SecondPerson && (plan.CanPayAgain || plan.NeedsSkipSteps)
+	f.Title = choice.When
+	f.Button = buttonFor(dec.Verb, rec)
+	f.NeedsResend = f.NeedsResend || plan.NeedsResend
 	dec.SkipSteps = plan.NeedsSkipSteps // The words of the choice say so.
-	dec.ProviderID, dec.NoProviderID = f.ProviderID, f.NoProviderID
+	dec.ProviderID = f.ProviderID
+	dec.NoProviderID = f.NoProviderID
 	f.warn(plan.Warning)
 	if proposed {
 		f.Button = "Propose"
 		f.warn("This can pay again or skip a step, so a second person must approve it.")
 	}
 	do := func(ctx context.Context, by operator.Actor) outcome {
-		if dec.By = by; proposed {
+		dec.By = by
+		if proposed {
 			return c.propose(ctx, rec.Key.Hash(), proposal{Decision: dec, Plan: plan, Title: choice.When})
 		}
 		return c.write(ctx, plan, dec)
 	}
-	f.Ready = append(f.Ready, step{itemOf(rec), rec, plan.After, plan.Then, do})
+	f.Ready = append(f.Ready, rowAction{Item: itemOf(rec), Before: rec, After: plan.After, Then: plan.Then, do: do})
 }
 
 func buttonFor(verb operator.Verb, rec store.Record) string {
@@ -161,7 +167,9 @@ func (c *Console) propose(ctx context.Context, id string, p proposal) outcome {
 	if err := c.desk.Announce(ctx, p.By, eventPropose+string(p.Verb), p.Before); err != nil {
 		return outcomeOf(key, "", err)
 	}
-	p.ID, p.At, p.answered = rand.Text(), time.Now(), new(atomic.Bool)
+	p.ID = rand.Text()
+	p.At = time.Now()
+	p.answered = new(atomic.Bool)
 	c.proposals.put(id, p)
 	const detail = "Nothing has changed yet. Ask a second person to approve it."
 	return outcome{label: label{"Proposed", toneInfo}, Key: key, Detail: detail}

@@ -28,7 +28,7 @@ type changedQueue struct {
 	change func(*queue.Message)
 }
 
-func (q changedQueue) Open(ctx context.Context) (*operator.Route, error) {
+func (q changedQueue) Open(ctx context.Context) (*operator.Redriver, error) {
 	route, err := q.Queue.Open(ctx)
 	q.Source = route.Dead
 	route.Dead = q

@@ -139,9 +139,13 @@ func contentOf(l oncall.Letter) *content {
 
 // indented lays out small JSON. Deep nesting would multiply its size.
 func indented(body []byte) []byte {
+	const mostBytes, mostBrackets = maxBody / 4, 200
+	brackets := bytes.Count(body, []byte("[")) + bytes.Count(body, []byte("{"))
+	if len(body) > mostBytes || brackets > mostBrackets || !utf8.Valid(body) {
+		return body
+	}
 	var out bytes.Buffer
-	if len(body) > maxBody/4 || bytes.Count(body, []byte("["))+bytes.Count(body, []byte("{")) > 200 ||
-		!utf8.Valid(body) || json.Indent(&out, body, "", "  ") != nil || out.Len() > maxBody {
+	if err := json.Indent(&out, body, "", "  "); err != nil || out.Len() > maxBody {
 		return body
 	}
 	return out.Bytes()
@@ -178,7 +182,8 @@ func excerptOf(data []byte, limit int) excerpt {
 	var text strings.Builder
 	for len(data) > 0 && text.Len() < limit {
 		r, size := utf8.DecodeRune(data)
-		if data = data[size:]; unicode.IsGraphic(r) || isSpace(r) {
+		data = data[size:]
+		if unicode.IsGraphic(r) || isSpace(r) {
 			text.WriteRune(r)
 		} else {
 			fmt.Fprintf(&text, `\u%04x`, r)

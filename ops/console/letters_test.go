@@ -346,7 +346,7 @@ func TestAWrongRoutingIsRefused(t *testing.T) {
 // twoTopics has a destination only for the letter with the key "from-us".
 type twoTopics struct{ operator.Queue }
 
-func (q twoTopics) Open(ctx context.Context) (*operator.Route, error) {
+func (q twoTopics) Open(ctx context.Context) (*operator.Redriver, error) {
 	route, err := q.Queue.Open(ctx)
 	route.Name = "orders.eu, orders.us"
 	route.To = func(m *queue.Message) (string, error) {

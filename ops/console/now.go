@@ -12,6 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+const rowsOnAScreen = 8
+
 // nowPage answers one question: do I have to do something?
 type nowPage struct {
 	snapshot
@@ -42,7 +44,8 @@ type group struct {
 func (c *Console) showNow(ctx context.Context, _ visit) (page, error) {
 	s := c.watcher.look(ctx)
 	n := nowPage{
-		snapshot: s, Groups: c.groupRows(s.rows), More: max(0, len(s.waiting)-maxRows), Long: len(s.rows) > 8,
+		snapshot: s, Groups: c.groupRows(s.rows), More: max(0, len(s.waiting)-maxRows),
+		Long:      len(s.rows) > rowsOnAScreen,
 		Proposals: slices.DeleteFunc(c.proposals.all(), proposal.over),
 		Waits:     histogram(s.waiting), Trend: trendOf(s.samples),
 	}
@@ -91,14 +94,17 @@ func (c *Console) splitByChoices(cause oncall.Cause, rows []row) (groups []group
 		g.Text = c.statusLabel(r.Record).Text
 		if g.Urgent {
 			step, _ := r.Interrupted()
-			g.Tone, g.Step, g.Choices = toneWarn, step.Step, c.desk.Advise(r.Record).Choices
+			g.Tone = toneWarn
+			g.Step = step.Step
+			g.Choices = c.desk.Advise(r.Record).Choices
 			g.HalfDone = r.HalfDone() && cause == oncall.CauseExhausted // Its choices set such a row apart.
 		}
 		i := slices.IndexFunc(groups, func(h group) bool {
 			return h.Text == g.Text && h.Step == g.Step && slices.Equal(h.Choices, g.Choices)
 		})
 		if i < 0 {
-			i, groups = len(groups), append(groups, g)
+			i = len(groups)
+			groups = append(groups, g)
 		}
 		groups[i].Rows = append(groups[i].Rows, r)
 	}
@@ -181,20 +187,22 @@ func histogram(waiting []store.Record) []bar {
 	for i := range bars {
 		b := &bars[i]
 		b.Height = max(2, height*b.Count/most)
-		b.X, b.Y = i*pitch, -b.Height
+		b.X = i * pitch
+		b.Y = -b.Height
 	}
 	return bars
 }
 
 // A trend shows how the length of the attention list has moved. Its points lie in a square of 100 units.
 type trend struct {
-	Runs     []run
-	Since    time.Time
-	From, To int
+	Stretches []stretch
+	Since     time.Time
+	From, To  int
 }
 
-// A run is a line through samples without a gap. The console takes none while nobody watches, or while a look fails.
-type run struct {
+// A stretch is a line through samples without a gap.
+// The console takes no sample while nobody watches, or while a look fails.
+type stretch struct {
 	Points             string
 	Left, Right, Width int
 }
@@ -207,16 +215,20 @@ func trendOf(samples []sample) *trend {
 	if len(samples) < 2 || most == 0 {
 		return nil
 	}
+	const shortestGap = 3 * lookEvery
+	const loneWidth = 3 // A lone sample is a narrow column.
 	first, last := samples[0], samples[len(samples)-1]
 	t := &trend{Since: first.at, From: first.waiting, To: last.waiting}
 	for i, s := range samples {
 		x, y := percent(first.at, s.at, last.at), 100-100*s.waiting/most
-		if i == 0 || s.at.Sub(samples[i-1].at) > 3*lookEvery {
-			left := x - 3 // A lone sample is a narrow column.
-			t.Runs = append(t.Runs, run{Points: fmt.Sprintf("%d,%d ", left, y), Left: left})
+		if i == 0 || s.at.Sub(samples[i-1].at) > shortestGap {
+			left := x - loneWidth
+			t.Stretches = append(t.Stretches, stretch{Points: fmt.Sprintf("%d,%d ", left, y), Left: left})
 		}
-		r := &t.Runs[len(t.Runs)-1]
-		r.Points, r.Right, r.Width = r.Points+fmt.Sprintf("%d,%d ", x, y), x, x-r.Left
+		r := &t.Stretches[len(t.Stretches)-1]
+		r.Points = r.Points + fmt.Sprintf("%d,%d ", x, y)
+		r.Right = x
+		r.Width = x - r.Left
 	}
 	return t
 }

@@ -88,7 +88,9 @@ func (c *Console) describeOperation(ctx context.Context, rec store.Record) opera
 	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec)}
 	o.Ask = len(o.Advice.Choices) > 0 && (rec.State == store.StateUnknown || rec.State == store.StateInProgress ||
 		oncall.DoubtIsUnanswered(rec))
-	o.Status, o.Steps, o.HasQueue = c.statusLabel(rec), c.desk.Steps(rec), c.trayOf(rec.Key.Operation) != nil
+	o.Status = c.statusLabel(rec)
+	o.Steps = c.desk.Steps(rec)
+	o.HasQueue = c.trayOf(rec.Key.Operation) != nil
 	o.Steps = append(o.Steps, droppedSteps(rec, o.Story.Events)...)
 	o.Attempt = max(o.Attempt, o.Story.Attempts) // The record's count starts again when a retry is allowed.
 	if i := slices.IndexFunc(o.Steps, func(s oncall.Step) bool { return s.Interrupted }); i >= 0 {
@@ -116,7 +118,8 @@ type historyPage struct {
 // showHistory leads to the operation's own page if it can. Otherwise it shows what the audit trail knows.
 func (c *Console) showHistory(ctx context.Context, v visit) (page, error) {
 	h := historyPage{KeyHash: v.field("hash")}
-	h.Tenant, h.Operation = v.form.Get("tenant"), v.form.Get("operation")
+	h.Tenant = v.form.Get("tenant")
+	h.Operation = v.form.Get("operation")
 	if c.desk.Archive == nil || h.KeyHash == "" || !c.cfg.Scope.Has(h.Key) {
 		return page{}, oncall.ErrNotFound
 	}

@@ -88,7 +88,7 @@ func (c *Console) planRedrive(v visit, t *tray) (confirmation, error) {
 
 // addRedrive adds a plain redrive, a proposal, or the approval of another person's proposal.
 func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
-	s := step{Item: l.Item, Before: l.Record, Then: l.Why}
+	s := rowAction{Item: l.Item, Before: l.Record, Then: l.Why}
 	s.do = func(ctx context.Context, by operator.Actor) outcome { return c.sendBack(ctx, t, l, by, c.include(who)) }
 	if l.Fate == oncall.FateFailed {
 		s.Then = "its record becomes retryable, and it runs again"
@@ -109,13 +109,15 @@ func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 	switch p, send := c.proposalFor(l), s.do; {
 	case !c.cfg.SecondPerson || !l.CanPayAgain:
 	case p != nil && !p.isBy(who) && who.may(Decide):
-		f.Button, s.Then = "Approve and redrive", "You approve the proposal of "+p.By.Name+". "+sentence(s.Then)
+		f.Button = "Approve and redrive"
+		s.Then = "You approve the proposal of " + p.By.Name + ". " + sentence(s.Then)
 		s.do = func(ctx context.Context, by operator.Actor) outcome {
 			by.Reason += " (" + p.credit() + ")"
 			return send(ctx, by)
 		}
 	default:
-		f.Button, s.Then = "Propose", "A second person must approve. "+sentence(s.Then)
+		f.Button = "Propose"
+		s.Then = "A second person must approve. " + sentence(s.Then)
 		s.do = func(ctx context.Context, by operator.Actor) outcome {
 			return c.propose(ctx, l.proposalID(), proposal{
 				Decision: operator.Decision{Verb: oncall.VerbRedrive, By: by},

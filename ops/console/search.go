@@ -36,7 +36,8 @@ func (c *Console) search(ctx context.Context, v visit) (page, error) {
 		return page{location: "./"}, nil
 	}
 	keys, hash := oncall.Parse(s.Scope, s.Query)
-	s.Hash, s.Ask = hash, hash == "" && len(keys) == 0
+	s.Hash = hash
+	s.Ask = hash == "" && len(keys) == 0
 	if key, ok := c.keys.get(hash); ok && s.Has(key) {
 		keys = append(keys, key)
 	}
@@ -133,7 +134,9 @@ func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
 		s.state = scanState{Hash: hash}
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	s.cancel, s.state.Running, s.state.Err = cancel, true, nil
+	s.cancel = cancel
+	s.state.Running = true
+	s.state.Err = nil
 	go func(state scanState) {
 		defer cancel()
 		state.Err = s.run(ctx, store, c.cfg.Scope, &state)
@@ -152,7 +155,8 @@ func (s *scanner) run(ctx context.Context, records store.Traits, scope operator.
 		if err != nil {
 			return err
 		}
-		state.Read, state.next = state.Read+got.Read, got.Next
+		state.Read = state.Read + got.Read
+		state.next = got.Next
 		for _, rec := range got.Records {
 			if rec.Key.Hash() == state.Hash && scope.Has(rec.Key) {
 				state.Found = rec.Key

@@ -34,7 +34,8 @@ func (c *Console) storyOf(ctx context.Context, rec store.Record) story {
 	s := story{Missing: "This console reads no audit table, so earlier attempts and decisions are missing."}
 	if c.desk.Archive != nil {
 		entries, err := audit.History(ctx, c.desk.Archive, rec.Key)
-		if s.tell(entries); err != nil {
+		s.tell(entries)
+		if err != nil {
 			s.Missing = "The audit trail could not be read: " + err.Error()
 		}
 	}
@@ -104,7 +105,8 @@ func (e event) beginsAttempt() bool {
 
 func (e event) isClaim() bool { return e.Event == "claim" }
 
-// insert adds what the record knows. Its times are whole milliseconds. Within one, only a claim comes earlier.
+// insert adds an event that only the record knows, in order of time.
+// A record's times are cut to milliseconds, so a claim of the same millisecond counts as earlier.
 func (s *story) insert(entry audit.Entry, l label) {
 	at := 0
 	for i, e := range s.Events {
@@ -115,6 +117,7 @@ func (s *story) insert(entry audit.Entry, l label) {
 	s.Events = slices.Insert(s.Events, at, event{Entry: entry, label: l})
 }
 
+// arrange cuts the events into chapters.
 func (s *story) arrange() {
 	attempt := "Last attempt"
 	for i, e := range s.Events {
@@ -130,7 +133,8 @@ func (s *story) arrange() {
 			s.Chapters = append(s.Chapters, chapter{})
 		}
 		last := &s.Chapters[len(s.Chapters)-1]
-		last.label, last.Events = label{title, e.Tone}, append(last.Events, e)
+		last.label = label{title, e.Tone}
+		last.Events = append(last.Events, e)
 		if e.IsOutcome() && last.Took == 0 {
 			last.Took = e.Duration
 		}

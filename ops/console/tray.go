@@ -17,10 +17,15 @@ import (
 
 const (
 	maxLetters = 50
+	maxReason  = 64 // bytes
 	maxHold    = 15 * time.Minute
 )
 
 // A tray holds the dead letters that somebody has received from one queue. All people see the same tray.
+//
+// Invariants:
+//   - mu guards all fields below it. It is held during a redrive, so two people cannot send the same letter.
+//   - While batch is set, timer runs, and hands the letters back at until. So a closed tab holds none for long.
 type tray struct {
 	queue   string // its name in Desk.Queues
 	routing operator.Routing
@@ -45,7 +50,7 @@ func (l letter) Harmless() bool { return l.Goes(oncall.Include{}) && !l.CanPayAg
 // DeadFor is the reason's code, as logs and the command line spell it.
 // A producer can forge it, so it is cut short.
 func (l letter) DeadFor() string {
-	return cmp.Or(excerptOf([]byte(l.Message.DeadFor), 64).Text, "Moved by the broker")
+	return cmp.Or(excerptOf([]byte(l.Message.DeadFor), maxReason).Text, "Moved by the broker")
 }
 
 // withTray locks the tray that the form names.
@@ -76,7 +81,8 @@ func (c *Console) trayOf(operation string) *tray {
 }
 
 func (c *Console) lookAtLetters(ctx context.Context, v visit, t *tray) (page, error) {
-	err, name := c.fill(ctx, v, t), url.QueryEscape(t.queue)
+	err := c.fill(ctx, v, t)
+	name := url.QueryEscape(t.queue)
 	if len(t.letters) == 0 {
 		return page{location: "letters?none=" + name}, err
 	}
@@ -95,7 +101,9 @@ func (c *Console) fill(ctx context.Context, v visit, t *tray, ids ...string) err
 	if err != nil {
 		return err
 	}
-	t.batch, t.by, t.until = batch, v.Name, cmp.Or(batch.Until, time.Now().Add(maxHold))
+	t.batch = batch
+	t.by = v.Name
+	t.until = cmp.Or(batch.Until, time.Now().Add(maxHold))
 	for _, l := range batch.Letters {
 		l.Why = strings.ReplaceAll(l.Why, " with --refused", "") // The console needs no flag for that.
 		t.letters = append(t.letters, letter{Letter: l, Item: rand.Text()})
@@ -132,6 +140,7 @@ func (t *tray) handBack(ctx context.Context) error {
 		return nil
 	}
 	t.timer.Stop()
-	t.batch, t.letters = nil, nil
+	t.batch = nil
+	t.letters = nil
 	return batch.Close(ctx)
 }

@@ -23,6 +23,10 @@ const (
 
 // A watcher shares one look at the attention list and the queues among all tabs. Requests drive it, so a console that
 // nobody watches makes no calls.
+//
+// Invariants:
+//   - A failed look keeps the rows of the last good one, and sets Err. A failure never looks like an empty list.
+//   - Unknown outcomes come first, so no backlog can push one off the page.
 type watcher struct {
 	desk   oncall.Desk
 	scope  operator.Scope
@@ -88,9 +92,12 @@ func (w *watcher) look(ctx context.Context) snapshot {
 		calls.Go(func() { s.Queues[i] = w.count(ctx, q) })
 	}
 	unknown, err := w.desk.Unknown(ctx, w.scope)
-	if s.Err, s.OthersErr, s.UnsentErr = err, nil, nil; err == nil {
-		// Unknown outcomes come first, so that no backlog can push one off the page.
-		s.At, s.waiting = s.tried, slices.Concat(unknown, w.listBacklog(ctx, s, unknown))
+	s.Err = err
+	s.OthersErr = nil
+	s.UnsentErr = nil
+	if err == nil {
+		s.At = s.tried
+		s.waiting = slices.Concat(unknown, w.listBacklog(ctx, s, unknown))
 		s.rows = w.loadRows(ctx, s.waiting[:min(len(s.waiting), maxRows)])
 		if s.OthersErr == nil && s.UnsentErr == nil { // Otherwise the count is too low, and looks like a recovery.
 			s.samples = append(s.samples[max(0, len(s.samples)-maxSamples):], sample{s.At, len(s.waiting)})
@@ -110,7 +117,9 @@ func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []store.
 	}
 	others, othersErr := w.desk.Waiting(ctx, w.scope)
 	unsent, more, unsentErr := w.desk.Unsent(ctx, w.scope)
-	s.OthersErr, s.UnsentErr, s.partial = othersErr, unsentErr, more || othersErr != nil || unsentErr != nil
+	s.OthersErr = othersErr
+	s.UnsentErr = unsentErr
+	s.partial = more || othersErr != nil || unsentErr != nil
 	return append(slices.DeleteFunc(others, func(rec store.Record) bool { return listed[rec.Key] }), unsent...)
 }
 
@@ -126,12 +135,12 @@ func (w *watcher) count(ctx context.Context, q watchedQueue) queueState {
 }
 
 func (w *watcher) loadRows(ctx context.Context, listed []store.Record) []row {
-	const lanes = 8
+	const readers = 8
 	rows := make([]row, len(listed))
 	var calls sync.WaitGroup
-	for lane := range lanes {
+	for reader := range readers {
 		calls.Go(func() {
-			for i := lane; i < len(rows); i += lanes {
+			for i := reader; i < len(rows); i += readers {
 				rows[i] = w.loadRow(ctx, listed[i])
 			}
 		})

@@ -46,7 +46,8 @@ func (c *Console) readWork(ctx context.Context, fresh time.Time) workRead {
 	defer cancel()
 	r := workRead{At: time.Now()}
 	entries, more, err := c.desk.Archive.Outcomes(ctx, chartStart(r.At, widestBar), maxOutcomes)
-	if r.Err = err; more && len(entries) > 0 {
+	r.Err = err
+	if more && len(entries) > 0 {
 		r.Cut = entries[0].Time
 	}
 	r.entries = slices.DeleteFunc(entries, func(e audit.Entry) bool {
@@ -81,13 +82,16 @@ func (c *Console) showWork(ctx context.Context, v visit) (page, error) {
 }
 
 func (c *Console) fillWork(w *workPage, r workRead, most int) {
-	w.workRead, w.Readable, w.Chart = r, c.desk.Archive != nil, throughputOf(r)
+	w.workRead = r
+	w.Readable = c.desk.Archive != nil
+	w.Chart = throughputOf(r)
 	rows := c.rowsOf(r.entries)
 	w.OnlyHashes = len(rows) > 0 && !slices.ContainsFunc(r.entries, func(e audit.Entry) bool { return e.Key != "" })
 	rows = slices.DeleteFunc(rows, func(row workRow) bool {
 		return w.State != "" && !slices.Contains(row.states, w.State) || !row.mentions(w.Query)
 	})
-	w.Rows, w.More = rows[:min(len(rows), most)], max(0, len(rows)-most)
+	w.Rows = rows[:min(len(rows), most)]
+	w.More = max(0, len(rows)-most)
 }
 
 // rowsOf returns one row for each operation, the newest first.
@@ -97,12 +101,14 @@ func (c *Console) rowsOf(entries []audit.Entry) (rows []workRow) {
 		i, seen := places[e.KeyHash]
 		if !seen {
 			state, _ := store.ParseState(e.To)
-			i, places[e.KeyHash] = len(rows), len(rows)
+			i = len(rows)
+			places[e.KeyHash] = len(rows)
 			rows = append(rows, workRow{Entry: e, Badge: stateLabel(state)})
 		}
 		row := &rows[i]
 		known, _ := c.keys.get(e.KeyHash)
-		row.Key, row.states = cmp.Or(row.Key, e.Key, known.ID), append(row.states, e.To)
+		row.Key = cmp.Or(row.Key, e.Key, known.ID)
+		row.states = append(row.states, e.To)
 		if row.Labels == nil {
 			row.Labels = e.Labels
 		}
@@ -126,8 +132,11 @@ func (r workRow) mentions(query string) bool {
 }
 
 const (
-	chartBars = 48
-	widestBar = 30 * time.Minute // so the chart covers a day at most
+	chartBars    = 48
+	barUnits     = 10 // the width of a bar in the SVG
+	chartTicks   = 4
+	outcomeKinds = 4                // completed, retryable, unknown and failed
+	widestBar    = 30 * time.Minute // so the chart covers a day at most
 )
 
 // A throughput shows outcomes over time. Its SVG is 100 units high, and has 10 units for each bar.
@@ -184,9 +193,9 @@ func throughputOf(r workRead) *throughput {
 	add(store.StateCompleted, "took effect")
 	add(store.StateRetryable, "did not finish; may run again")
 	add(store.StateUnknown, "may have taken effect")
-	add(store.StateFailed, "will not be retried")
+	add(store.StateFailed, "ended for good")
 	start := chartStart(r.At, t.Width)
-	var counts [chartBars][4]int
+	var counts [chartBars][outcomeKinds]int
 	for _, e := range r.entries {
 		if kind := slices.IndexFunc(t.Totals, func(t total) bool { return t.State == e.To }); kind >= 0 {
 			n := &counts[min(max(0, e.Time.Sub(start)/t.Width), chartBars-1)] // A worker's clock may be ahead.
@@ -196,7 +205,7 @@ func throughputOf(r workRead) *throughput {
 		}
 	}
 	if !r.Cut.IsZero() {
-		t.Unread = 10 * min(chartBars, max(0, float64(r.Cut.Sub(start))/float64(t.Width)))
+		t.Unread = barUnits * min(chartBars, max(0, float64(r.Cut.Sub(start))/float64(t.Width)))
 	}
 	layout := "15:04"
 	if t.Width < time.Minute {
@@ -204,21 +213,21 @@ func throughputOf(r workRead) *throughput {
 	}
 	clock := func(bar int) string { return start.Add(time.Duration(bar) * t.Width).UTC().Format(layout) }
 	for i, n := range counts {
-		t.Columns = append(t.Columns, t.column(10*i, clock(i)+" UTC", n))
+		t.Columns = append(t.Columns, t.column(barUnits*i, clock(i)+" UTC", n))
 	}
-	for i := 0; i < chartBars; i += chartBars / 4 {
+	for i := 0; i < chartBars; i += chartBars / chartTicks {
 		t.Ticks = append(t.Ticks, clock(i))
 	}
 	return t
 }
 
 // column keeps a single failure visible among thousands of completions.
-func (t *throughput) column(x int, title string, counts [4]int) column {
+func (t *throughput) column(x int, title string, counts [outcomeKinds]int) column {
 	const least = 2
 	c, top := column{X: x, Title: title}, 100.0
 	for kind, n := range counts {
 		if n > 0 {
-			height := max(least, (100-3*least)*float64(n)/float64(t.Most))
+			height := max(least, (100-(outcomeKinds-1)*least)*float64(n)/float64(t.Most))
 			top -= height
 			c.Blocks = append(c.Blocks, block{t.Totals[kind].Tone, top, height})
 			c.Title += fmt.Sprintf("\n%s: %s", t.Totals[kind].Text, number(n))

@@ -26,13 +26,15 @@ type Statement struct {
 
 	Lines []Line // of one export or several, which may overlap: see [ReadStatement]
 
-	// Steps are the steps that these providers perform. Only they can be missing. "pay" covers each round "pay/<id>".
+	// Steps are the steps that these providers perform. Set it, or a step without any line may go unnoticed.
+	// Only these steps can be missing. "pay" covers each round "pay/<id>".
 	// Default: each step that a line belongs to, or all steps if there is none.
 	Steps []string
 	// From and To say that the lines are complete from From until before To. Only a step in that period can be missing.
 	// Default: the period that the lines' records prove.
 	From, To time.Time
-	// MaxLatency is how long a request can take to show in a statement. Default: one hour.
+	// MaxLatency is how long a request can take to show in a statement. Raise it if the provider books in batches,
+	// or recent payments are reported as missing. Default: one hour.
 	MaxLatency time.Duration
 
 	// Progress, if set, is told how many records each page of the scan has read. It may wait, to slow the scan down.

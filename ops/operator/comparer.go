@@ -55,7 +55,7 @@ type effect struct {
 	lines        []int32
 }
 
-// A vagueRecord may have had steps or keys that it does not show.
+// A vagueRecord may have had steps or keys that it no longer shows. Its lines are searched for after the scan.
 type vagueRecord struct {
 	key      store.Key
 	most     counters
@@ -317,7 +317,8 @@ func (c *comparer) reportMissing() {
 			c.report(Missing, &e, nil)
 		}
 	}
-	c.found.From, c.found.To = from, to
+	c.found.From = from
+	c.found.To = to
 	c.found.Steps = c.Steps
 	if len(c.Steps) == 0 {
 		c.found.Steps = slices.Sorted(maps.Keys(c.booked))

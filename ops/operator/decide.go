@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,8 +29,18 @@ const (
 	VerbDismiss    Verb = "dismiss"     // Nobody needs to watch it, or to send its outgoing messages.
 )
 
-// An Actor says who acts, and why.
+// An Actor says who acts, and why. Both go into the audit trail, and both are required.
 type Actor struct{ Name, Reason string }
+
+func (a Actor) check() error {
+	switch {
+	case blank(a.Reason):
+		return fmt.Errorf("%w: give a reason", ErrIncomplete)
+	case blank(a.Name):
+		return fmt.Errorf("%w: say who decides", ErrIncomplete)
+	}
+	return nil
+}
 
 // A Decision is a person's change to one record.
 type Decision struct {
@@ -50,16 +61,8 @@ type Decision struct {
 	Result *dedupe.Result
 }
 
-// ErrIncomplete ("the decision is incomplete") means that a required field is empty. The error's text names the field.
-var ErrIncomplete = decision.ErrIncomplete
-
-// An UnauditedError means that a decision stands, but the entry with its outcome was not stored. The trail has the
-// entry from before the decision. Get it with errors.AsType[*operator.UnauditedError]. It is a struct with these
-// fields:
-//
-//	Entry audit.Entry // the missing entry
-//	Err   error       // the trail's error, which Unwrap returns
-type UnauditedError = decision.UnauditedError
+// ErrIncomplete means that a required field is empty. The error's text names the field.
+var ErrIncomplete = errors.New("the decision is incomplete")
 
 // Decide stores an audit entry, writes the decision, and stores a second entry with the outcome.
 // It returns the new record.
@@ -68,10 +71,13 @@ type UnauditedError = decision.UnauditedError
 // unless the operation is in doubt or an attempt is running. Noticing that costs a read.
 //
 // The record is unchanged after [ErrIncomplete], [dedupe.ErrRefused] and [store.ErrConflict].
-// The decision stands after an [UnauditedError]. After any other error, load the record to see what happened.
+// The decision stands after an [audit.UnauditedError]. After any other error, load the record to see what happened.
 func (d *Desk) Decide(ctx context.Context, rec store.Record, dec Decision) (store.Record, error) {
 	plan, err := d.Plan(rec, dec)
-	if err = cmp.Or(err, dec.check(plan)); err != nil {
+	if err != nil {
+		return rec, err
+	}
+	if err := cmp.Or(dec.By.check(), dec.check(plan)); err != nil {
 		return rec, err
 	}
 	if err := decision.Announce(ctx, d.Trail, dec.By.Name, dec.By.Reason, string(dec.Verb), rec); err != nil {
@@ -85,8 +91,6 @@ func (d *Desk) Decide(ctx context.Context, rec store.Record, dec Decision) (stor
 
 func (dec Decision) check(p Plan) error {
 	switch {
-	case blank(dec.By.Reason):
-		return fmt.Errorf("%w: give a reason", ErrIncomplete)
 	case dec.Revision == "":
 		return fmt.Errorf("%w: give the revision of the record that was shown", ErrIncomplete)
 	case p.NeedsSecondEffect && !dec.SecondEffect:
@@ -113,13 +117,15 @@ func (dec Decision) event(rec store.Record) rules.Event {
 	switch dec.Verb {
 	case VerbFinishStep:
 		e := resolve(store.StateRetryable, nil)
-		e.Happened, e.ID = true, dec.ProviderID
+		e.Happened = true
+		e.ID = dec.ProviderID
 		return e
 	case VerbResolve:
 		if dec.Result == nil || rec.State != store.StateCompleted {
 			return resolve(store.StateCompleted, dec.Result)
 		}
-		o.Action, o.Result = rules.ActionCorrect, new(*dec.Result)
+		o.Action = rules.ActionCorrect
+		o.Result = new(*dec.Result)
 		if rec.Result != nil {
 			o.Result.Status = cmp.Or(o.Result.Status, rec.Result.Status)
 		}
@@ -150,9 +156,11 @@ type Plan struct {
 	Then          string // the consequence, as a sentence
 	Warning       string // what to consider first; may be empty
 
-	// CanPayAgain means that the operation may have taken effect, and can run again after this decision, now or later.
-	// A finished step counts as an effect. A failed record counts too,
-	// because a person may have declared that failure. So do new keys for the provider, whatever the record shows.
+	// CanPayAgain means that a second effect may follow this decision, now or later. Ask for a second person's approval
+	// then. It is true if the operation can run again, and one of these holds:
+	//   - It is in doubt, half done or completed.
+	//   - It has failed. A person may have declared that failure wrongly.
+	//   - It gets new downstream keys, which the provider cannot recognise.
 	CanPayAgain bool
 
 	NeedsResend       bool // the message is gone, so the decision must say who sends it again
@@ -192,7 +200,8 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 		NeedsSkipSteps: dec.Verb == VerbResolve && decision.MayHaveStepsLeft(rec),
 	}
 	if dec.Verb == VerbAllowRetry {
-		p.NeedsResend, p.NeedsSecondEffect = decision.OutcomeKnown(rec), rec.State == store.StateCompleted
+		p.NeedsResend = decision.OutcomeKnown(rec)
+		p.NeedsSecondEffect = rec.State == store.StateCompleted
 	}
 	if dec.Verb == VerbAllowRetry || dec.Verb == VerbFinishStep {
 		p.Redelivery = redelivery(rec, d.ledger().Now())
@@ -220,8 +229,10 @@ func redelivery(rec store.Record, now time.Time) time.Duration {
 	if rec.State == store.StateUnknown {
 		since = decision.WaitingSince(rec, now)
 	}
-	wait := min(max(now.Sub(since), 30*time.Second), time.Hour)
-	return (wait + wait/10).Round(time.Second)
+	const shortest, longest = 30 * time.Second, time.Hour
+	wait := min(max(now.Sub(since), shortest), longest)
+	jitter := wait / 10
+	return (wait + jitter).Round(time.Second)
 }
 
 // stepsWarning says what a decision means for the steps that have finished, and for those that have not run.

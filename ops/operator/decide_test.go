@@ -86,7 +86,7 @@ func TestAnOutcomeEntryIsRetriedAndThenReturned(t *testing.T) {
 				return errDown
 			})
 			_, err := d.Decide(ctx, rec, operator.Decision{Verb: operator.VerbFail, By: ann, Revision: rec.Revision})
-			_, unaudited := errors.AsType[*operator.UnauditedError](err)
+			_, unaudited := errors.AsType[*audit.UnauditedError](err)
 			if unaudited != lost || err != nil && !strings.Contains(err.Error(), `"to":"failed"`) {
 				t.Errorf("got %v, want an error with the entry: %t", err, lost)
 			}

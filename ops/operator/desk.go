@@ -15,17 +15,25 @@ import (
 
 // A Desk holds everything that an operator works with. Only Ledger is required.
 // A Desk is safe for concurrent use as long as its fields do not change.
+//
+// Invariants:
+//   - No record changes before Trail has stored an entry that says who acts, and why.
+//   - A decision is written only on the record that the person saw, or on one that was only refused again since.
+//   - An import writes only where there is no record.
+//   - List, Compare and the methods that begin with Plan write nothing.
 type Desk struct {
+	// Ledger gives access to the records. Build it on the workers' store.
 	Ledger *dedupe.Ledger
-	// Trail stores the audit entries of all decisions, in place of the ledger's Observe callback.
-	// It must be safe for concurrent use. A desk without a Trail is read-only.
+	// Trail stores the audit entries of decisions, in place of the ledger's Observe callback. Set it to allow changes.
+	// Default: none, so the desk is read-only. It must be safe for concurrent use.
 	Trail audit.Sink
-	// Archive reads the audit trail back.
+	// Archive reads the audit trail back. Set it to let a console show histories, recent work and decisions.
 	Archive audit.Reader
-	// Queues are the queues or topics, by the name of their operation.
+	// Queues let a console count and redrive dead letters. Each is listed under the name of its operation.
 	// List a queue with several operations once, under any name, and give it a Routing.
 	Queues map[string]Queue
-	// Routing says which operations a queue carries, by its name in Queues. Default: the operation of that name.
+	// Routing says which operations a queue carries. Set it if the queue's worker has routes.
+	// Its keys are those of Queues. Default: the one operation of that name.
 	Routing map[string]Routing
 }
 
@@ -38,6 +46,8 @@ type Scope struct{ Tenant, Operation string }
 func (s Scope) Has(k dedupe.Key) bool {
 	return (s.Operation == "" || k.Operation == s.Operation) && (s.Tenant == "" || k.Tenant == s.Tenant)
 }
+
+const defaultListLimit = 100
 
 // A Filter selects records for [Desk.List].
 type Filter struct {
@@ -53,7 +63,7 @@ type Filter struct {
 // On DynamoDB the unknown state costs 8 index queries and the attention list 24, plus one read per record.
 // Any other state scans the store.
 func (d *Desk) List(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {
-	f.Limit = cmp.Or(max(f.Limit, 0), 100)
+	f.Limit = cmp.Or(max(f.Limit, 0), defaultListLimit)
 	queries := []store.Query{{Attention: true, Unknown: true}}
 	if f.State == store.StateAbsent {
 		queries = append(queries, store.Query{Attention: true})
@@ -74,7 +84,8 @@ func (d *Desk) List(ctx context.Context, f Filter) (found []store.Record, more b
 			if err != nil {
 				return nil, false, err
 			}
-			if loaded[rec.Key] = true; f.admits(rec, d.ledger().Now()) {
+			loaded[rec.Key] = true
+			if f.admits(rec, d.ledger().Now()) {
 				found = append(found, rec)
 			}
 		}
@@ -103,7 +114,8 @@ func (d *Desk) scan(ctx context.Context, f Filter) (found []store.Record, more b
 				found = append(found, rec)
 			}
 		}
-		if q.Page = page.Next; q.Page == "" || len(found) > f.Limit {
+		q.Page = page.Next
+		if q.Page == "" || len(found) > f.Limit {
 			return found[:min(len(found), f.Limit)], len(found) > f.Limit, nil
 		}
 	}

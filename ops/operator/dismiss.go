@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -106,7 +107,7 @@ func (d *Desk) Dismiss(ctx context.Context, plan Dismissal, by Actor, perSecond 
 			done.leave(rec.Key, "it has changed since the preview")
 			continue
 		}
-		if _, unaudited := errors.AsType[*UnauditedError](err); err == nil || unaudited {
+		if _, unaudited := errors.AsType[*audit.UnauditedError](err); err == nil || unaudited {
 			done.Jobs = append(done.Jobs, after)
 		}
 		if err != nil {

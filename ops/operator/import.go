@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -34,8 +35,10 @@ type Import struct {
 
 // Pace limits and shows the progress of a long run. The zero value does neither.
 type Pace struct {
-	PerSecond float64 // the most keys to handle in a second
-	Progress  func()  // is called after each key, by one goroutine at a time
+	// PerSecond is the most keys to handle in a second. Set it to leave the store's capacity to the workers.
+	PerSecond float64
+	// Progress feeds a progress bar. It is called after each key, by one goroutine at a time.
+	Progress func()
 }
 
 // PlanImport reads the record of each key, and changes nothing. A repeated key counts once.
@@ -45,7 +48,7 @@ func (d *Desk) PlanImport(ctx context.Context, keys []dedupe.Key, pace Pace) (Im
 	if err != nil {
 		return Import{}, err
 	}
-	found, err := pace.each(ctx, keys, func(key dedupe.Key) (finding, error) { return d.lookUp(ctx, key) })
+	found, err := pace.each(ctx, keys, func(key dedupe.Key) (finding, error) { return d.findingOf(ctx, key) })
 	if err != nil {
 		return Import{}, err
 	}
@@ -63,8 +66,8 @@ func (d *Desk) PlanImport(ctx context.Context, keys []dedupe.Key, pace Pace) (Im
 func (d *Desk) Import(ctx context.Context, plan Import, by Actor, pace Pace) (Import, error) {
 	done := plan
 	done.New = nil
-	if blank(by.Reason) {
-		return done, fmt.Errorf("%w: give a reason", ErrIncomplete)
+	if err := by.check(); err != nil {
+		return done, err
 	}
 	keys, err := d.distinctKeys(plan.New) // The caller may have made the plan by hand.
 	if err != nil {
@@ -121,13 +124,13 @@ func (d *Desk) announceImport(ctx context.Context, keys []dedupe.Key, by Actor) 
 
 // afterWrite says what has become of a key whose import returned err.
 func (d *Desk) afterWrite(ctx context.Context, key dedupe.Key, err error) (finding, error) {
-	if _, unaudited := errors.AsType[*UnauditedError](err); err == nil || unaudited {
+	if _, unaudited := errors.AsType[*audit.UnauditedError](err); err == nil || unaudited {
 		return finding{kind: keyIsNew}, err
 	}
 	if !engine.IsAny(err, store.ErrConflict, store.ErrDamaged, store.ErrNewerSchema) {
 		return finding{}, err
 	}
-	found, loadErr := d.lookUp(ctx, key)
+	found, loadErr := d.findingOf(ctx, key)
 	if found.kind == keyIsNew { // The record in the way has expired since, so the key is still unprotected.
 		return finding{}, err
 	}
@@ -150,7 +153,7 @@ const (
 	keyIsUnreadable
 )
 
-func (d *Desk) lookUp(ctx context.Context, key dedupe.Key) (finding, error) {
+func (d *Desk) findingOf(ctx context.Context, key dedupe.Key) (finding, error) {
 	rec, err := d.Ledger.Load(ctx, key)
 	switch {
 	case engine.IsAny(err, store.ErrDamaged, store.ErrNewerSchema):
@@ -238,7 +241,7 @@ func (p Pace) waitForTurn(ctx context.Context, began time.Time, turn int) {
 func firstOrUnaudited(errs []error) error {
 	var kept []error
 	for i, err := range errs {
-		if _, unaudited := errors.AsType[*UnauditedError](err); i == 0 || unaudited {
+		if _, unaudited := errors.AsType[*audit.UnauditedError](err); i == 0 || unaudited {
 			kept = append(kept, err)
 		}
 	}

@@ -162,7 +162,7 @@ func TestImportStopsIfTheTrailLosesAnEntry(t *testing.T) {
 			return nil
 		})
 		done, err := d.Import(t.Context(), operator.Import{New: lostKeys(5)}, ann, operator.Pace{PerSecond: 1})
-		if _, unaudited := errors.AsType[*operator.UnauditedError](err); !unaudited || len(done.New) != 1 {
+		if _, unaudited := errors.AsType[*audit.UnauditedError](err); !unaudited || len(done.New) != 1 {
 			t.Errorf("got %+v, %v, want the first key and its missing entry", done, err)
 		}
 	})

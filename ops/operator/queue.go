@@ -2,10 +2,6 @@ package operator
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/queue"
@@ -16,15 +12,15 @@ import (
 type Queue interface {
 	// Depth counts messages without receiving any.
 	Depth(ctx context.Context) (Depth, error)
-	// Open prepares to receive dead letters. The caller closes the route's Dead source.
-	Open(ctx context.Context) (*Route, error)
+	// Open prepares to receive dead letters. The caller closes the redriver's Dead source.
+	Open(ctx context.Context) (*Redriver, error)
 }
 
 // Depth holds approximate message counts. A count is -1 if the broker cannot tell.
 type Depth struct{ Waiting, InFlight, Dead int64 }
 
-// A Route leads from the dead letters back to their queue.
-type Route struct {
+// A Redriver receives the dead letters of a [Queue], and sends them back.
+type Redriver struct {
 	Name string       // the destination, or a list of them
 	Dead queue.Source // delivers the dead letters
 	// To returns a letter's own destination. Its error tells a person why the letter must stay.
@@ -51,40 +47,4 @@ type Routing struct {
 	// Untyped is the operation of the letters without Operation-Name. Set it if the worker has no routes.
 	// Leave it empty if the worker has a RoutingKey, which the tools cannot read.
 	Untyped string
-}
-
-// OperationOf returns the operation that a message's attribute Operation-Name asks for, or "" if that is not known.
-func (r Routing) OperationOf(m *queue.Message) string {
-	name, _, err := m.Attribute(queue.DefaultOperationAttribute)
-	switch {
-	case err != nil:
-		return ""
-	case name == "":
-		return r.Untyped
-	case r.Types[name] != "":
-		return r.Types[name]
-	case slices.Contains(r.Operations, name):
-		return name
-	}
-	return ""
-}
-
-// Validate reports each operation that Types or Untyped names, but Operations lacks.
-func (r Routing) Validate() error {
-	var errs []error
-	if len(r.Operations) == 0 || slices.Contains(r.Operations, "") {
-		errs = append(errs, errors.New("name each of the queue's operations"))
-	}
-	if r.Untyped != "" && !slices.Contains(r.Operations, r.Untyped) {
-		errs = append(errs, fmt.Errorf("messages without a type ask for %q: list it among the operations", r.Untyped))
-	}
-	for _, name := range slices.Sorted(maps.Keys(r.Types)) {
-		switch operation := r.Types[name]; {
-		case name == "":
-			errs = append(errs, errors.New("a type is empty: name that operation as the untyped one"))
-		case !slices.Contains(r.Operations, operation):
-			errs = append(errs, fmt.Errorf("the type %q asks for %q: list it among the operations", name, operation))
-		}
-	}
-	return errors.Join(errs...)
 }

@@ -25,24 +25,26 @@ const (
 type Config struct {
 	// System names where messages come from: [SQS], [Kafka], or another name. Required.
 	System string
-	// Destination names the queue or topic. Leave it empty if each process or tenant has its own.
+	// Destination names the queue or topic in spans and metrics. Leave it empty if each process or tenant has its own,
+	// because each name adds series.
 	Destination string
 
-	// Tenants is how many tenants get their own series, in order of arrival. The rest count as "other".
-	// Default 0: tenants are not told apart.
+	// Tenants splits the counters by tenant. Set it to see whose messages fail. Default 0: tenants are not told apart.
+	// This many tenants get their own series, in order of arrival, and the rest count as "other". At most 1,000.
 	Tenants int
 	// NewTraces starts a trace for each delivery and links it to the producer's trace. Use it if messages are queued
-	// for a long time.
+	// for a long time. Default: a delivery continues the producer's trace.
 	NewTraces bool
 
-	// Logger gets an Info event for each change of state and each answered duplicate. Default: none.
-	// docs/operations.md lists the fields.
+	// Logger gets an Info event for each change of state and each answered duplicate. Set it to follow an operation in
+	// your logs. Default: no events. docs/operations.md lists the fields.
 	Logger *slog.Logger
 
-	// MeterProvider and TracerProvider default to OpenTelemetry's global ones.
+	// MeterProvider and TracerProvider receive the metrics and spans. Default: OpenTelemetry's global ones.
 	MeterProvider  metric.MeterProvider
 	TracerProvider trace.TracerProvider
-	// Propagator reads a message's trace from its attributes. Default: W3C's traceparent and tracestate.
+	// Propagator reads a trace from a message's attributes, and writes it to outgoing messages. Set it if your
+	// producers use another format, such as X-Ray's. Default: W3C's traceparent and tracestate.
 	Propagator propagation.TextMapPropagator
 }
 

@@ -44,8 +44,9 @@ func (t *Telemetry) delivered(ctx context.Context, e consumer.Event) {
 	if !ok {
 		return // the delivery was handed back or lost before it started
 	}
-	took := min(time.Since(d.began), e.Duration) // The event leaves out an ack that waited for its batch.
-	if e.Ran {                                   // count only messages that reached the application
+	// The event's duration leaves out an ack that waited for its batch.
+	took := min(time.Since(d.began), e.Duration)
+	if e.Ran { // Only messages that reached the handler count as processed.
 		of := labels{messaging: true, operation: l.operation, errorType: errorType(e)}
 		t.count.process.Record(ctx, took.Seconds(), t.of(of).record...)
 	}
@@ -181,7 +182,7 @@ func (t *Telemetry) reconciled(ctx context.Context, e reconcile.Event) {
 	if e.Took > 0 && e.Kind != reconcile.KindScanLate {
 		t.count.questions.Record(ctx, e.Took.Seconds(), t.of(labels{operation: l.operation}).record...)
 	}
-	switch e.Kind { //nolint:exhaustive // the others are as it should be, or told by the ledger too
+	switch e.Kind { //nolint:exhaustive // The others are normal, or the ledger reports them too.
 	case reconcile.KindGivenUp:
 		t.incident(ctx, l.operation, reconcilerGaveUp)
 	case reconcile.KindHung:
@@ -198,7 +199,8 @@ func (t *Telemetry) log(ctx context.Context, o dedupe.Observation) {
 	if t.cfg.Logger == nil || o.From == o.To && !replayed || !t.cfg.Logger.Enabled(ctx, slog.LevelInfo) {
 		return
 	}
-	attrs := make([]slog.Attr, 0, 14)
+	const mostAttrs = 14
+	attrs := make([]slog.Attr, 0, mostAttrs)
 	text := func(name, value string) {
 		if value != "" {
 			attrs = append(attrs, slog.String(name, value))

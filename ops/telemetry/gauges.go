@@ -29,7 +29,7 @@ type gauges struct {
 	extendFailures, settleFailures metric.Int64ObservableCounter
 }
 
-func newGauges(m *making) *gauges {
+func newGauges(m *observables) *gauges {
 	return &gauges{
 		began: time.Now(),
 
@@ -64,8 +64,8 @@ func newGauges(m *making) *gauges {
 	}
 }
 
-// with gives the labels of one operation's series.
-func with(operation string, labels ...attribute.KeyValue) metric.MeasurementOption {
+// labelsOf gives the labels of one operation's series.
+func labelsOf(operation string, labels ...attribute.KeyValue) metric.MeasurementOption {
 	return metric.WithAttributes(append(labels, operationKey.String(operationLabel(operation)))...)
 }
 
@@ -79,8 +79,8 @@ func (g *gauges) observe(o metric.Observer, h *consumer.Health) {
 		}
 	}
 	for operation, b := range h.OtherUnsent {
-		o.ObserveInt64(g.unsent, int64(b.Unsent), with(operation))
-		o.ObserveFloat64(g.unsentAge, since(b.UnsentSince), with(operation))
+		o.ObserveInt64(g.unsent, int64(b.Unsent), labelsOf(operation))
+		o.ObserveFloat64(g.unsentAge, secondsSince(b.UnsentSince), labelsOf(operation))
 	}
 }
 
@@ -90,33 +90,33 @@ func (g *gauges) observeWorker(o metric.Observer, operation string, h *consumer.
 	for part, works := range map[string]bool{
 		"receiving": h.Receiving, "source": h.ReceiveErr == nil, "store": h.StoreErr == nil, "progress": h.Live(),
 	} {
-		o.ObserveInt64(g.up, one(works), with(operation, partKey.String(part)))
+		o.ObserveInt64(g.up, oneIf(works), labelsOf(operation, partKey.String(part)))
 	}
-	o.ObserveFloat64(g.receiveAge, since(h.LastReceive), with(operation))
-	o.ObserveFloat64(g.pausedAge, since(h.PausedSince), with(operation))
+	o.ObserveFloat64(g.receiveAge, secondsSince(h.LastReceive), labelsOf(operation))
+	o.ObserveFloat64(g.pausedAge, secondsSince(h.PausedSince), labelsOf(operation))
 }
 
 func (g *gauges) observeMessages(o metric.Observer, operation string, w *consumer.Work) {
-	all := with(operation)
+	all := labelsOf(operation)
 	o.ObserveInt64(g.held, int64(w.Held), all)
 	o.ObserveInt64(g.parked, int64(w.Parked), all)
 	o.ObserveInt64(g.blocked, int64(w.BlockedGroups), all)
-	o.ObserveFloat64(g.blockedAge, since(w.BlockedSince), all)
+	o.ObserveFloat64(g.blockedAge, secondsSince(w.BlockedSince), all)
 	o.ObserveInt64(g.extendFailures, w.ExtendFailures, all)
 	o.ObserveInt64(g.settleFailures, w.SettleFailures, all)
 }
 
 func (g *gauges) observeHandlers(o metric.Observer, operation string, w *consumer.Work) {
-	o.ObserveInt64(g.up, one(w.ProviderErr == nil), with(operation, partKey.String("provider")))
-	all := with(operation)
+	o.ObserveInt64(g.up, oneIf(w.ProviderErr == nil), labelsOf(operation, partKey.String("provider")))
+	all := labelsOf(operation)
 	o.ObserveInt64(g.running, int64(w.Running), all)
 	o.ObserveInt64(g.hung, int64(w.HungHandlers), all)
 	o.ObserveInt64(g.leftBehind, int64(w.LeftBehind), all)
 	o.ObserveInt64(g.unwritten, int64(w.Unwritten), all)
 	o.ObserveInt64(g.unusable, int64(w.UnusableRecords), all)
-	o.ObserveFloat64(g.runningAge, since(w.RunningSince), all)
-	o.ObserveFloat64(g.failingAge, since(w.FailingSince), all)
-	o.ObserveFloat64(g.unwrittenAge, since(w.UnwrittenSince), all)
+	o.ObserveFloat64(g.runningAge, secondsSince(w.RunningSince), all)
+	o.ObserveFloat64(g.failingAge, secondsSince(w.FailingSince), all)
+	o.ObserveFloat64(g.unwrittenAge, secondsSince(w.UnwrittenSince), all)
 }
 
 func (g *gauges) observeReconciler(o metric.Observer, operation string, w *consumer.Work) {
@@ -124,19 +124,19 @@ func (g *gauges) observeReconciler(o metric.Observer, operation string, w *consu
 		g.reconciles.Store(operation, true)
 	}
 	if _, ok := g.reconciles.Load(operation); ok {
-		o.ObserveInt64(g.up, one(w.Reconciling), with(operation, partKey.String("reconciler")))
+		o.ObserveInt64(g.up, oneIf(w.Reconciling), labelsOf(operation, partKey.String("reconciler")))
 	}
 	g.observeBacklog(o, operation, &w.Backlog)
 }
 
 func (g *gauges) observeBacklog(o metric.Observer, operation string, b *reconcile.Backlog) {
-	all := with(operation)
+	all := labelsOf(operation)
 	o.ObserveInt64(g.questions, b.HungQuestions, all)
-	o.ObserveFloat64(g.readAge, min(since(g.began), ageOfCount(b)), all)
+	o.ObserveFloat64(g.readAge, min(secondsSince(g.began), ageOfCount(b)), all)
 	g.observeList(o, operation, b)
 	if !b.ScannedAt.IsZero() {
 		o.ObserveInt64(g.abandoned, int64(b.Abandoned), all)
-		o.ObserveFloat64(g.abandonedAge, since(b.InProgressSince), all)
+		o.ObserveFloat64(g.abandonedAge, secondsSince(b.InProgressSince), all)
 	}
 }
 
@@ -145,12 +145,12 @@ func ageOfCount(b *reconcile.Backlog) float64 {
 	if b.ListedAt.IsZero() {
 		return math.Inf(1)
 	}
-	return since(b.ListedAt)
+	return secondsSince(b.ListedAt)
 }
 
 // observeList exports a zero only while the count is fresh. Any other number stays, so that its alert goes on.
 func (g *gauges) observeList(o metric.Observer, operation string, b *reconcile.Backlog) {
-	all, fresh := with(operation), b.Fresh()
+	all, fresh := labelsOf(operation), b.Fresh()
 	count := func(gauge metric.Int64ObservableGauge, n int, labels metric.MeasurementOption) {
 		if fresh || n > 0 {
 			o.ObserveInt64(gauge, int64(n), labels)
@@ -158,11 +158,11 @@ func (g *gauges) observeList(o metric.Observer, operation string, b *reconcile.B
 	}
 	age := func(gauge metric.Float64ObservableGauge, oldest time.Time) {
 		if fresh || !oldest.IsZero() {
-			o.ObserveFloat64(gauge, since(oldest), all)
+			o.ObserveFloat64(gauge, secondsSince(oldest), all)
 		}
 	}
-	count(g.listed, b.Listed-b.People, with(operation, leftToKey.String("reconciler")))
-	count(g.listed, b.People, with(operation, leftToKey.String("people")))
+	count(g.listed, b.Listed-b.People, labelsOf(operation, leftToKey.String("reconciler")))
+	count(g.listed, b.People, labelsOf(operation, leftToKey.String("people")))
 	count(g.unknown, b.Unknown, all)
 	count(g.unsent, b.Unsent, all)
 	age(g.listedAge, b.ListedSince)

@@ -52,7 +52,8 @@ func newRig(t *testing.T, cfg telemetry.Config) *rig {
 	cfg.TracerProvider = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(r.spans))
 	r.tracer = cfg.TracerProvider.Tracer("application")
 	var err error
-	if r.Telemetry, err = telemetry.New(cfg); err != nil {
+	r.Telemetry, err = telemetry.New(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return r

@@ -16,6 +16,10 @@ import (
 )
 
 // A Telemetry records metrics and traces. It is safe for concurrent use, and consumers of one source can share it.
+//
+// Invariants:
+//   - A producer cannot add series without bound. No label holds a key, a message's id or type, or an error's text.
+//   - The callbacks that a configuration has already are still called.
 type Telemetry struct {
 	cfg       Config
 	meter     metric.Meter
@@ -43,7 +47,8 @@ func New(cfg Config) (*Telemetry, error) {
 		t.messaging = append(t.messaging, semconv.MessagingDestinationName(cfg.Destination))
 	}
 	var err error
-	if t.count, err = newInstruments(t.meter); err != nil {
+	t.count, err = newInstruments(t.meter)
+	if err != nil {
 		return nil, fmt.Errorf("telemetry: making the instruments: %w", err)
 	}
 	return t, nil

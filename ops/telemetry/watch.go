@@ -17,33 +17,36 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// making collects new instruments and their errors.
-type making struct {
+// observables collects the instruments of one callback, and the errors of making them.
+type observables struct {
 	meter metric.Meter
 	all   []metric.Observable
 	errs  []error
 }
 
-func (m *making) gauge(name, unit, text string) metric.Int64ObservableGauge {
+func (m *observables) gauge(name, unit, text string) metric.Int64ObservableGauge {
 	g, err := m.meter.Int64ObservableGauge(name, metric.WithUnit(unit), metric.WithDescription(text))
-	m.all, m.errs = append(m.all, g), append(m.errs, err)
+	m.all = append(m.all, g)
+	m.errs = append(m.errs, err)
 	return g
 }
 
-func (m *making) seconds(name, text string) metric.Float64ObservableGauge {
+func (m *observables) seconds(name, text string) metric.Float64ObservableGauge {
 	g, err := m.meter.Float64ObservableGauge(name, metric.WithUnit("s"), metric.WithDescription(text))
-	m.all, m.errs = append(m.all, g), append(m.errs, err)
+	m.all = append(m.all, g)
+	m.errs = append(m.errs, err)
 	return g
 }
 
-func (m *making) counter(name, unit, text string) metric.Int64ObservableCounter {
+func (m *observables) counter(name, unit, text string) metric.Int64ObservableCounter {
 	c, err := m.meter.Int64ObservableCounter(name, metric.WithUnit(unit), metric.WithDescription(text))
-	m.all, m.errs = append(m.all, c), append(m.errs, err)
+	m.all = append(m.all, c)
+	m.errs = append(m.errs, err)
 	return c
 }
 
 // register has f called at each collection.
-func (m *making) register(f metric.Callback) error {
+func (m *observables) register(f metric.Callback) error {
 	if err := errors.Join(m.errs...); err != nil {
 		return fmt.Errorf("telemetry: making the instruments: %w", err)
 	}
@@ -74,7 +77,7 @@ func (t *Telemetry) NewConsumer(cfg consumer.Config) (*consumer.Consumer, error)
 }
 
 func (t *Telemetry) watchHealth(c *consumer.Consumer) error {
-	m := &making{meter: t.meter}
+	m := &observables{meter: t.meter}
 	g := newGauges(m)
 	var first sync.Once
 	return m.register(func(ctx context.Context, o metric.Observer) error {
@@ -85,15 +88,15 @@ func (t *Telemetry) watchHealth(c *consumer.Consumer) error {
 	})
 }
 
-func one(works bool) int64 {
+func oneIf(works bool) int64 {
 	if works {
 		return 1
 	}
 	return 0
 }
 
-// since returns the seconds since t, or 0 if t is zero.
-func since(t time.Time) float64 {
+// secondsSince returns the seconds since t, or 0 if t is zero.
+func secondsSince(t time.Time) float64 {
 	if t.IsZero() {
 		return 0
 	}
@@ -102,11 +105,13 @@ func since(t time.Time) float64 {
 
 // WatchAudit exports how many audit entries were appended, dropped or refused, and how many are waiting.
 func (t *Telemetry) WatchAudit(trail *audit.Trail) error {
-	m := &making{meter: t.meter}
+	m := &observables{meter: t.meter}
 	entries := m.counter("claimonce.audit.entries", "{entry}", "Audit entries that were appended, dropped or refused.")
 	waiting := m.gauge("claimonce.audit.waiting", "{entry}", "Entries that are not appended yet.")
 	kind := func(name string) metric.MeasurementOption { return metric.WithAttributes(kindKey.String(name)) }
-	appended, dropped, refused := kind("appended"), kind("dropped"), kind("refused")
+	appended := kind("appended")
+	dropped := kind("dropped")
+	refused := kind("refused")
 	return m.register(func(_ context.Context, o metric.Observer) error {
 		c := trail.Counts()
 		o.ObserveInt64(entries, c.Appended, appended)
@@ -120,7 +125,7 @@ func (t *Telemetry) WatchAudit(trail *audit.Trail) error {
 // WatchReconciler exports the backlog of a runner that has no consumer, such as that of an HTTP route.
 // Without it, no alert tells you that one of the operation's records waits for a person.
 func (t *Telemetry) WatchReconciler(operation string, runner *reconcile.Runner) error {
-	m := &making{meter: t.meter}
+	m := &observables{meter: t.meter}
 	g := newGauges(m)
 	t.beginOperationAtZero(context.Background(), operation)
 	return m.register(func(_ context.Context, o metric.Observer) error {
@@ -132,19 +137,19 @@ func (t *Telemetry) WatchReconciler(operation string, runner *reconcile.Runner) 
 // WatchRelay exports how many records have unsent messages, and when the relay last read its list.
 // The series have the label claimonce.part "relay", because a reconciler of the same process counts too.
 func (t *Telemetry) WatchRelay(relay *outbox.Relay) error {
-	m := &making{meter: t.meter}
+	m := &observables{meter: t.meter}
 	g := newGauges(m)
 	began := time.Now()
 	return m.register(func(_ context.Context, o metric.Observer) error {
 		for operation, b := range relay.Backlogs() {
-			labels := with(operation, partKey.String("relay"))
+			labels := labelsOf(operation, partKey.String("relay"))
 			if b.ListedAt.IsZero() { // Before the relay has looked, a zero would be a guess.
-				o.ObserveFloat64(g.readAge, since(began), labels)
+				o.ObserveFloat64(g.readAge, secondsSince(began), labels)
 				continue
 			}
-			o.ObserveFloat64(g.readAge, since(b.ListedAt), labels)
+			o.ObserveFloat64(g.readAge, secondsSince(b.ListedAt), labels)
 			o.ObserveInt64(g.unsent, int64(b.Unsent), labels)
-			o.ObserveFloat64(g.unsentAge, since(b.UnsentSince), labels)
+			o.ObserveFloat64(g.unsentAge, secondsSince(b.UnsentSince), labels)
 		}
 		return nil
 	})
@@ -163,7 +168,7 @@ type partition = struct {
 
 // watchPartitions exports the lag of each Kafka partition, and how long its offset has stood still.
 func (t *Telemetry) watchPartitions(from func() []partition) error {
-	m := &making{meter: t.meter}
+	m := &observables{meter: t.meter}
 	lag := m.gauge("claimonce.partition.lag", "{message}", "Messages of the partition that are not done.")
 	open := m.gauge("claimonce.partition.open", "{message}", "Messages that were read and are not done.")
 	still := m.seconds("claimonce.partition.stalled.age", "Time that the offset has stood still despite open work.")
@@ -177,7 +182,7 @@ func (t *Telemetry) watchPartitions(from func() []partition) error {
 				o.ObserveInt64(lag, max(p.End-p.Position, 0), of)
 			}
 			o.ObserveInt64(open, int64(p.Open), of)
-			o.ObserveFloat64(still, since(p.Since), of)
+			o.ObserveFloat64(still, secondsSince(p.Since), of)
 		}
 		return nil
 	})
@@ -185,7 +190,7 @@ func (t *Telemetry) watchPartitions(from func() []partition) error {
 
 // watchBatches counts the batch calls of an SQS source, and their entries.
 func (t *Telemetry) watchBatches(from func() (calls, entries int64)) error {
-	m := &making{meter: t.meter}
+	m := &observables{meter: t.meter}
 	calls := m.counter("claimonce.batch.calls", "{call}", "Calls that carry several messages.")
 	entries := m.counter("claimonce.batch.entries", "{entry}", "Messages carried by batch calls.")
 	of := metric.WithAttributes(kindKey.String("sqs"))

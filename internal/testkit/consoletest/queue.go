@@ -50,7 +50,7 @@ func (q *Queue) Depth(context.Context) (operator.Depth, error) {
 }
 
 // Open implements [operator.Queue].
-func (q *Queue) Open(context.Context) (*operator.Route, error) {
+func (q *Queue) Open(context.Context) (*operator.Redriver, error) {
 	q.Opens.Add(1)
 	dead := countedSource{q.dead.Source(), &q.Closes}
 	send := func(ctx context.Context, m *queue.Message) error {
@@ -61,7 +61,7 @@ func (q *Queue) Open(context.Context) (*operator.Route, error) {
 		_, err := dead.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked})
 		return err
 	}
-	return &operator.Route{Name: "refunds", Dead: dead, Send: send}, nil
+	return &operator.Redriver{Name: "refunds", Dead: dead, Send: send}, nil
 }
 
 type countedSource struct {

@@ -51,7 +51,8 @@ func (t *Table) setup(ctx context.Context) (Report, error) {
 	if err != nil {
 		return rep, err
 	}
-	if rep.Problems = checkTable(d); len(rep.Problems) > 0 {
+	rep.Problems = checkTable(d)
+	if len(rep.Problems) > 0 {
 		return rep, nil // The table may belong to another program.
 	}
 	return rep, t.addTTL(ctx, &rep)

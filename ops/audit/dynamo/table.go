@@ -36,21 +36,32 @@ const (
 	layout        = "2006-01-02T15:04:05.000000000Z"
 )
 
+// defaultRetention covers a year, and the audit that follows it.
+const defaultRetention = 400 * 24 * time.Hour
+
 // Config holds the settings of a [Table]. A zero field means its default.
 type Config struct {
-	// Retention is the minimum time an entry is kept, counted from the entry's time. TTL works in whole seconds and may
-	// delete the entry days later. Use [KeepForever] to never delete. Default 400 days.
+	// Retention is how long an entry is kept. Set it to what your auditors ask for, or to [KeepForever].
+	// Default: 400 days. It counts from the entry's time, and DynamoDB's TTL may delete the entry days later.
 	Retention time.Duration
 }
 
-// A Table is an [audit.Sink] on a DynamoDB table. It is safe for concurrent use.
+// A Table is an [audit.Sink] and an [audit.Reader] on a DynamoDB table. It is safe for concurrent use.
+//
+// Invariants:
+//   - An item's key depends only on its entry, so a repeated append adds nothing.
+//   - Each entry that names an operator has a copy among the decisions, where no worker's policy allows a write.
+//     An entry without that copy is read as [audit.Entry.Unverified].
 type Table struct {
 	client *dynamodb.Client
 	table  string
 	cfg    Config
 }
 
-var _ audit.Sink = (*Table)(nil)
+var (
+	_ audit.Sink   = (*Table)(nil)
+	_ audit.Reader = (*Table)(nil)
+)
 
 // New builds a sink with a copy of the client. It makes no call.
 func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
@@ -62,14 +73,14 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 		errs = append(errs, errors.New("the table has no name"))
 	}
 	if cfg.Retention < 0 && cfg.Retention != KeepForever {
-		errs = append(errs, fmt.Errorf("%s is %v; it must be positive, 0 for the default, or KeepForever",
-			"Retention", cfg.Retention))
+		errs = append(errs, fmt.Errorf("the Retention is %v; it must be positive, 0 for the default, or KeepForever",
+			cfg.Retention))
 	}
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("audit/dynamo: the sink cannot be built: %w", errors.Join(errs...))
 	}
 	if cfg.Retention == 0 {
-		cfg.Retention = 400 * 24 * time.Hour
+		cfg.Retention = defaultRetention
 	}
 	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) { o.HTTPClient = awsclient.WrapHTTP(o.HTTPClient) })
 	return &Table{client: own, table: table, cfg: cfg}, nil
@@ -104,14 +115,16 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 }
 
 func (t *Table) write(ctx context.Context, puts []types.WriteRequest) error {
-	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
+	const firstWait, longestWait = 50 * time.Millisecond, time.Second
+	for wait := firstWait; ; wait = min(2*wait, longestWait) {
 		out, err := t.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
 			RequestItems: map[string][]types.WriteRequest{t.table: puts},
 		})
 		if err != nil {
 			return err
 		}
-		if puts = out.UnprocessedItems[t.table]; len(puts) == 0 {
+		puts = out.UnprocessedItems[t.table]
+		if len(puts) == 0 {
 			return nil
 		}
 		select {

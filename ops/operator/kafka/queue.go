@@ -24,20 +24,22 @@ import (
 // A redrive returns each letter to the topic that it came from, if that is Topic or one of Config.MoreTopics.
 // Other letters stay, because another topic can mean another operation or another provider.
 type Queue struct {
-	// Topic is the topic that the worker consumes.
+	// Topic is the topic that the worker consumes. It is required.
 	Topic string
 	// Config is the worker's configuration. It must name a DeadLetter topic.
 	// Group is used only to count the waiting messages, and may be empty.
 	Config kafka.Config
-	// Renamed sends the letters of a topic that is gone to its successor. It maps the old name to one of the topics.
+	// Renamed sends the letters of a topic that is gone to its successor. Set it after you have renamed a topic.
+	// It maps the old name to Topic, or to one of Config.MoreTopics.
 	Renamed map[string]string
-	// RedriveGroup remembers the redriven letters. Default "claimonce-redrive-" plus the dead-letter topic's name.
+	// RedriveGroup is the consumer group that remembers which letters went back. Set it if your ACLs need another name.
+	// A new group sees all letters again. Default: "claimonce-redrive-" plus the dead-letter topic's name.
 	RedriveGroup string
 }
 
 const (
 	joinTime = 15 * time.Second // how long a new group member may wait for its first record
-	maxHeld  = 1 << 17
+	maxHeld  = 1 << 17          // A look holds each letter that it passes, so this bounds how far it can read.
 )
 
 func (q Queue) redriveGroup() string {
@@ -60,7 +62,7 @@ func (q Queue) check() error {
 }
 
 // Open implements [operator.Queue]. Letters are held until the source is closed.
-func (q Queue) Open(context.Context) (*operator.Route, error) {
+func (q Queue) Open(context.Context) (*operator.Redriver, error) {
 	if err := q.check(); err != nil {
 		return nil, err
 	}
@@ -77,7 +79,8 @@ func (q Queue) Open(context.Context) (*operator.Route, error) {
 		}
 		return dead.Redrive(ctx, m, topic, q.formerNames(topic)...)
 	}
-	return &operator.Route{Name: strings.Join(q.topics(), ", "), Dead: dead, Join: joinTime, To: to, Send: send}, nil
+	name := strings.Join(q.topics(), ", ")
+	return &operator.Redriver{Name: name, Dead: dead, Join: joinTime, To: to, Send: send}, nil
 }
 
 // destination returns the topic for a letter that came from origin. Another program's letter has no origin.

@@ -23,13 +23,14 @@ import (
 type Queue struct {
 	Client *awssqs.Client
 	URL    string // the worker's queue
-	// DeadLetterURL is the dead-letter queue. Without it, each call first reads the queue's redrive policy.
+	// DeadLetterURL names the dead-letter queue. Set it if the queue has no redrive policy, or to save a call.
+	// Default: the queue that the redrive policy names, which each call then reads first.
 	DeadLetterURL string
 }
 
 const (
-	holdTime = 15 * time.Minute
-	pollTime = 2 * time.Second
+	holdTime = 15 * time.Minute // long enough for a person to read the preview and decide
+	pollTime = 2 * time.Second  // short, so that a look at an empty queue ends soon
 	// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
 	longestRetention = 14 * 24 * time.Hour
 )
@@ -58,7 +59,7 @@ func (q Queue) Depth(ctx context.Context) (operator.Depth, error) {
 }
 
 // Open implements [operator.Queue].
-func (q Queue) Open(ctx context.Context) (*operator.Route, error) {
+func (q Queue) Open(ctx context.Context) (*operator.Redriver, error) {
 	deadURL, err := q.deadLetterURL(ctx)
 	if err != nil {
 		return nil, err
@@ -77,7 +78,7 @@ func (q Queue) Open(ctx context.Context) (*operator.Route, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &operator.Route{
+	return &operator.Redriver{
 		Name: path.Base(q.URL), Dead: dead, Hold: holdTime, FIFO: fifo,
 		Send: func(ctx context.Context, m *queue.Message) error { return dead.Redrive(ctx, m, q.URL) },
 	}, nil

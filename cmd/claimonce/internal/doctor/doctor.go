@@ -97,7 +97,9 @@ func (c *checkup) standIn(source queue.Source) consumer.Config {
 	cfg := consumer.Config{Source: source, Store: c.Store, Ledger: c.Ledger, Logger: slog.New(slog.DiscardHandler)}
 	nothing := consumer.Job(func(context.Context, any) error { return nil })
 	if only := c.Worker.Scope().Operation; only != "" {
-		cfg.Operation, cfg.Handler, cfg.Recovery = only, nothing, dedupe.AtMostOnce()
+		cfg.Operation = only
+		cfg.Handler = nothing
+		cfg.Recovery = dedupe.AtMostOnce()
 		return cfg
 	}
 	for _, name := range c.Worker.Operations {

@@ -118,7 +118,8 @@ func (c *checkup) probeQueue(ctx context.Context, check *pathcheck.Check) error 
 	}
 	if strings.HasSuffix(url, ".fifo") {
 		id := string(check.Attributes()[0].Value)
-		in.MessageGroupId, in.MessageDeduplicationId = &id, &id
+		in.MessageGroupId = &id
+		in.MessageDeduplicationId = &id
 	}
 	_, err = c.Worker.SQS.SendMessage(ctx, in)
 	return err

@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/pathbody"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/timetext"
@@ -190,7 +191,8 @@ func latestOffsets(ctx context.Context, client *kgo.Client, topic string) (map[i
 // messageOf converts the parts of a record that determine its key and age.
 func messageOf(r *kgo.Record) *queue.Message {
 	m := &queue.Message{ID: fmt.Sprintf("%s/%d/%d", r.Topic, r.Partition, r.Offset), Body: r.Value, SentAt: r.Timestamp}
-	m.Topic, m.RecordKey = r.Topic, r.Key
+	m.Topic = r.Topic
+	m.RecordKey = r.Key
 	for _, h := range r.Headers {
 		m.Attributes = append(m.Attributes, queue.Attribute{Name: h.Key, Value: h.Value, Binary: !utf8.Valid(h.Value)})
 	}
@@ -204,7 +206,7 @@ func (c *checkup) operationOf(m *queue.Message) string {
 	if len(routing.Operations) == 1 {
 		routing.Untyped = routing.Operations[0]
 	}
-	return routing.OperationOf(m)
+	return oncall.OperationOf(routing, m)
 }
 
 // typeOf says which operation a sampled message asks for. It says nothing if that is the worker's only one.

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	operatorsqs "github.com/claimonce/claimonce/ops/operator/sqs"
 )
@@ -44,12 +45,12 @@ func (s *Settings) HasBroker() bool {
 
 // Check finds missing and contradictory flags. It makes no call.
 func (s *Settings) Check() error {
-	routing := s.Routing
+	routingErr := oncall.CheckRouting(s.Routing)
 	switch {
 	case len(s.Operations) == 0:
 		return errors.New("set --operation to the Operation in the worker's consumer.Config, or of one of its Routes")
-	case routing.Validate() != nil:
-		return fmt.Errorf("--type and --untyped must fit --operation: %w", routing.Validate())
+	case routingErr != nil:
+		return fmt.Errorf("--type and --untyped must fit --operation: %w", routingErr)
 	case s.Queue == "" && len(s.Kafka.Topics) == 0:
 		return errors.New("set --queue for SQS, or --brokers, --topic and --dead-letters for Kafka")
 	case s.Queue == "":
@@ -91,7 +92,8 @@ func (s *Settings) sqsQueue(ctx context.Context) (operator.Queue, error) {
 	}
 	defer func() { _ = source.Close(ctx) }() // It holds no messages.
 	if cfg.DeadLetterURL == "" {
-		if cfg.DeadLetterURL, err = source.DeadLetterURL(ctx); err != nil || cfg.DeadLetterURL == "" {
+		cfg.DeadLetterURL, err = source.DeadLetterURL(ctx)
+		if err != nil || cfg.DeadLetterURL == "" {
 			return nil, cmp.Or(err, ErrNoDeadLetters)
 		}
 	}

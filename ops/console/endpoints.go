@@ -26,15 +26,16 @@ const (
 	maxForm      = 1 << 20 // bytes
 )
 
-type route struct {
+// An endpoint is a URL of the console, with the right that it needs.
+type endpoint struct {
 	pattern string
 	needs   Rights
 	handle  func(context.Context, visit) (page, error)
 }
 
-// routes is the only place that grants access. All paths have one segment, so relative links work on every page.
-func (c *Console) routes() []route {
-	return []route{
+// endpoints is the only place that grants access. All paths have one segment, so relative links work on every page.
+func (c *Console) endpoints() []endpoint {
+	return []endpoint{
 		{"GET /{$}", See, c.showNow},
 		{"GET /operation", See, c.showOperation},
 		{"GET /work", See, c.showWork},
@@ -79,13 +80,13 @@ type statusError struct {
 
 func (e statusError) Error() string { return e.text }
 
-func (c *Console) guarded(rt route) http.HandlerFunc {
+func (c *Console) guarded(e endpoint) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 		var p page
-		v, err := c.check(r, rt.needs)
+		v, err := c.check(r, e.needs)
 		if err == nil {
-			p, err = c.run(r, rt, v)
+			p, err = c.run(r, e, v)
 		}
 		if err != nil {
 			p = c.errorPage(r.Context(), err)
@@ -108,7 +109,7 @@ func (c *Console) check(r *http.Request, needs Rights) (visit, error) {
 	return visit{person, r.Form}, err
 }
 
-func (c *Console) run(r *http.Request, rt route, v visit) (page, error) {
+func (c *Console) run(r *http.Request, e endpoint, v visit) (page, error) {
 	c.serving.RLock()
 	defer c.serving.RUnlock()
 	if c.closed {
@@ -121,7 +122,7 @@ func (c *Console) run(r *http.Request, rt route, v visit) (page, error) {
 	// A closed tab must not cut off a decision, or a look that other tabs share.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 	defer cancel()
-	return rt.handle(ctx, v)
+	return e.handle(ctx, v)
 }
 
 func (c *Console) errorPage(ctx context.Context, err error) page {
@@ -129,7 +130,8 @@ func (c *Console) errorPage(ctx context.Context, err error) page {
 	if known, ok := errors.AsType[statusError](err); ok {
 		p.status = known.status
 	} else if errors.Is(err, oncall.ErrNotFound) {
-		p.status, p.Title = http.StatusNotFound, "No such operation"
+		p.status = http.StatusNotFound
+		p.Title = "No such operation"
 	} else {
 		c.cfg.Logger.ErrorContext(ctx, "console: request failed", "err", err)
 	}
@@ -163,7 +165,7 @@ type frame struct {
 
 const themeCookie = "claimonce-theme"
 
-// serveAsset needs no sign-in. An escaped slash gets past the route's pattern, so it serves only names that it finds.
+// serveAsset needs no sign-in. An escaped slash gets past the pattern, so it serves only names that it finds.
 func serveAsset(w http.ResponseWriter, r *http.Request) {
 	name := "assets/" + r.PathValue("file")
 	if _, err := fs.Stat(files, name); err != nil { // Stat refuses "." and ".." in a name.
@@ -185,7 +187,8 @@ func parsePages() (*template.Template, error) {
 
 func (c *Console) render(w http.ResponseWriter, r *http.Request, who Person, p page) {
 	if p.theme != "" {
-		setCookie(w, themeCookie, p.theme, "", 365*24*60*60)
+		const aYear = 365 * 24 * 60 * 60 // seconds
+		setCookie(w, themeCookie, p.theme, "", aYear)
 	}
 	if p.location != "" {
 		redirect(w, p.location)
