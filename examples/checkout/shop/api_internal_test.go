@@ -52,3 +52,33 @@ func TestOrderIsRefusedAfterACrashOfTheAPI(t *testing.T) {
 		}
 	})
 }
+
+// The page offers a new order only after "paid" or "failed", so a charge that may have happened must be neither.
+func TestStatusSaysFailedOnlyIfNothingWasCharged(t *testing.T) {
+	t.Parallel()
+	s := Shop{Customer: func(*http.Request) string { return "ann" }}
+	records := memory.New()
+	mux, _, apiErr := s.routes(records, dedupe.Config{})
+	worker, workerErr := dedupe.NewLedger(records, dedupe.Config{})
+	if err := errors.Join(apiErr, workerErr); err != nil {
+		t.Fatal(err)
+	}
+	for order, c := range map[string]struct {
+		bank error
+		want string
+	}{
+		"charged":  {nil, `{"status":"paid","receipt":"ch_1"}`},
+		"declined": {dedupe.Permanent(errors.New("no funds")), `{"status":"failed"}`},
+		"timeout":  {context.DeadlineExceeded, `{"status":"confirming"}`},
+		"not-sent": {dedupe.NotCommitted(errors.New("connection refused")), `{"status":"pending"}`},
+	} {
+		key := dedupe.Key{Tenant: "ann", Operation: operationCharge, ID: order}
+		_, _ = dedupe.Do(t.Context(), worker, key, []byte("{}"), dedupe.AtMostOnce(), // The record has the outcome.
+			func(context.Context, *dedupe.Operation) (string, error) { return "ch_1", c.bank })
+		w := httptest.NewRecorder()
+		mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/payments/"+order, nil))
+		if got := strings.TrimSpace(w.Body.String()); got != c.want {
+			t.Errorf("%s: got %s, want %s", order, got, c.want)
+		}
+	}
+}
