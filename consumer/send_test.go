@@ -22,7 +22,7 @@ import (
 
 func TestOutgoingIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var out workertest.PostOffice
+		var out workertest.Sender
 		r.Config.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 			r.Queue.Journal.Add("send %s", d.Messages[0].Body)
 			return out.Send(ctx, d)
@@ -65,7 +65,7 @@ func TestOutgoingIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		const failures = 6
-		out := workertest.PostOffice{Fail: func(call int) error {
+		out := workertest.Sender{Fail: func(call int) error {
 			switch {
 			case call == 2:
 				panic("a bug in the sender")
@@ -110,7 +110,7 @@ func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 func TestOutgoingThatCannotBeSentForADay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var mended atomic.Bool
-		out := workertest.PostOffice{Fail: func(int) error {
+		out := workertest.Sender{Fail: func(int) error {
 			if mended.Load() {
 				return nil
 			}
@@ -157,7 +157,7 @@ func TestOutgoingOfALostMessage(t *testing.T) {
 // If a stop comes after the completion, the outgoing messages are still sent, within a time limit.
 func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var out workertest.PostOffice
+		var out workertest.Sender
 		r.Config.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 			if err := wait(ctx, 18*time.Second); err != nil { // Drain is 15 s.
 				return err
@@ -179,7 +179,7 @@ func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 // If the outgoing messages are lost, the incoming message must neither return forever nor vanish.
 func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var out workertest.PostOffice
+		var out workertest.Sender
 		r.Config.Ledger.Sender = outbox.SendFunc(out.Send)
 		rec := r.abandoned("k", store.Rerun, 1)
 		rec.State, rec.Outgoing, rec.Result = store.StateCompleted, 1, &dedupe.Result{}

@@ -20,7 +20,7 @@ import (
 
 type (
 	line       = ledgertest.Line
-	postOffice = ledgertest.PostOffice
+	postOffice = ledgertest.Sender
 )
 
 const bodyA = ledgertest.Body

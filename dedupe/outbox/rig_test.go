@@ -8,7 +8,7 @@ import (
 )
 
 type (
-	postOffice = ledgertest.PostOffice
+	postOffice = ledgertest.Sender
 	xor        = ledgertest.XOR
 )
 

@@ -13,7 +13,7 @@ import (
 type (
 	blobs      = ledgertest.Blobs
 	panicking  = ledgertest.Panicking
-	postOffice = ledgertest.PostOffice
+	postOffice = ledgertest.Sender
 	xor        = ledgertest.XOR
 )
 

@@ -6,7 +6,7 @@ type (
 	fault      = ledgertest.Fault
 	line       = ledgertest.Line
 	panicking  = ledgertest.Panicking
-	postOffice = ledgertest.PostOffice
+	postOffice = ledgertest.Sender
 	xor        = ledgertest.XOR
 )
 

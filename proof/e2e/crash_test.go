@@ -330,7 +330,7 @@ func TestCloudRandomFaults(t *testing.T) {
 // DDB-01 with messages to send: answers to completion and dispatch are lost; one run, and every message with one id.
 func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		var out workertest.PostOffice
+		var out workertest.Sender
 		r.Config.Ledger.Sender, r.Handle = outbox.SendFunc(out.Send), workertest.Replies
 		drop := awstest.DropAnswer("PutItem")
 		drop.Times = 8

@@ -11,29 +11,29 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// PostOffice is a sender that keeps its messages. The next calls return the errors in Fail, but still send.
-type PostOffice struct {
+// A Sender keeps its messages. The next calls return the errors in Fail, but still send.
+type Sender struct {
 	mu   sync.Mutex
 	Sent []store.Dispatch
 	Fail []error
 }
 
 // Send implements [store.Sender].
-func (p *PostOffice) Send(_ context.Context, d store.Dispatch) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.Sent = append(p.Sent, d)
-	if len(p.Fail) > 0 {
-		err := p.Fail[0]
-		p.Fail = p.Fail[1:]
+func (s *Sender) Send(_ context.Context, d store.Dispatch) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Sent = append(s.Sent, d)
+	if len(s.Fail) > 0 {
+		err := s.Fail[0]
+		s.Fail = s.Fail[1:]
 		return err
 	}
 	return nil
 }
 
-// Config returns a config that sends through p.
-func (p *PostOffice) Config() dedupe.Config {
-	return dedupe.Config{Sender: outbox.SendFunc(p.Send)}
+// Config returns a config that sends through s.
+func (s *Sender) Config() dedupe.Config {
+	return dedupe.Config{Sender: outbox.SendFunc(s.Send)}
 }
 
 // SendingTo returns a function that sends one message to each destination.
@@ -52,10 +52,10 @@ func SendingTo(t *testing.T, to ...string) func(*dedupe.Operation) {
 }
 
 // Sealing returns a ledger that encrypts with [XOR], and the sender of its messages.
-func Sealing(t *testing.T) (*PostOffice, *dedupe.Ledger) {
+func Sealing(t *testing.T) (*Sender, *dedupe.Ledger) {
 	t.Helper()
-	office := &PostOffice{}
-	cfg := office.Config()
+	sender := &Sender{}
+	cfg := sender.Config()
 	cfg.Results = Keeper(t, results.Config{Codec: XOR{}})
-	return office, NewLedger(t, NewRegister(), dedupe.AtLeastOnce(), cfg)
+	return sender, NewLedger(t, NewRegister(), dedupe.AtLeastOnce(), cfg)
 }

@@ -129,38 +129,38 @@ func Await(t *testing.T, check *pathcheck.Check, s store.Store) (pathbody.Arriva
 	return details, err
 }
 
-// PostOffice is a sender that can fail and keeps what it was given.
-type PostOffice struct {
+// A Sender keeps its messages, and can be made to fail.
+type Sender struct {
 	mu    sync.Mutex
 	Sent  []store.Dispatch
 	Calls int
-	Fail  func(call int) error // before it does something
+	Fail  func(call int) error // runs before each send
 }
 
 // Send implements [store.Sender].
-func (o *PostOffice) Send(_ context.Context, d store.Dispatch) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.Calls++
-	if o.Fail != nil {
-		if err := o.Fail(o.Calls); err != nil {
+func (s *Sender) Send(_ context.Context, d store.Dispatch) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Calls++
+	if s.Fail != nil {
+		if err := s.Fail(s.Calls); err != nil {
 			return err
 		}
 	}
-	o.Sent = append(o.Sent, d)
+	s.Sent = append(s.Sent, d)
 	return nil
 }
 
 // All returns all dispatches.
-func (o *PostOffice) All() []store.Dispatch {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return slices.Clone(o.Sent)
+func (s *Sender) All() []store.Dispatch {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.Sent)
 }
 
 // IDs returns the ids of all sent messages, in order.
-func (o *PostOffice) IDs() (ids []string) {
-	for _, d := range o.All() {
+func (s *Sender) IDs() (ids []string) {
+	for _, d := range s.All() {
 		for _, m := range d.Messages {
 			ids = append(ids, m.ID)
 		}
