@@ -1,0 +1,157 @@
+// Package broker stands for the client library of a message broker. It keeps its queues in memory.
+package broker
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Retention is how long a queue keeps a message.
+const Retention = 7 * 24 * time.Hour
+
+// The broker's errors.
+var (
+	ErrNoQueue = errors.New("no such queue")
+	ErrExpired = errors.New("the receipt has expired")
+)
+
+// A Message is one delivery of a message.
+type Message struct {
+	ID         string
+	Receipt    string // names this delivery
+	Headers    map[string]string
+	Body       []byte
+	SentAt     time.Time
+	Deliveries int
+}
+
+// A Client is safe for concurrent use.
+type Client struct {
+	mu      sync.Mutex
+	queues  map[string][]*stored
+	changed chan struct{} // closed and replaced when a message may have become visible
+}
+
+type stored struct {
+	Message
+
+	visibleAt time.Time
+}
+
+// New returns a broker with these empty queues.
+func New(queues ...string) *Client {
+	c := &Client{queues: map[string][]*stored{}, changed: make(chan struct{})}
+	for _, name := range queues {
+		c.queues[name] = nil
+	}
+	return c
+}
+
+// Publish returns the new message's id once the message is durable.
+func (c *Client) Publish(_ context.Context, queue string, headers map[string]string, body []byte) (string, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, ok := c.queues[queue]; !ok {
+		return "", ErrNoQueue
+	}
+	m := Message{ID: rand.Text(), Headers: maps.Clone(headers), Body: slices.Clone(body), SentAt: time.Now()}
+	c.queues[queue] = append(c.queues[queue], &stored{Message: m, visibleAt: m.SentAt})
+	c.wake()
+	return m.ID, nil
+}
+
+// Pull waits for up to limit messages, and hides them from other callers for a while.
+func (c *Client) Pull(ctx context.Context, queue string, limit int, hideFor time.Duration) ([]Message, error) {
+	for ctx.Err() == nil {
+		got, changed, wait := c.take(queue, limit, hideFor)
+		if len(got) > 0 {
+			return got, nil
+		}
+		select {
+		case <-changed:
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
+	}
+	return nil, ctx.Err()
+}
+
+func (c *Client) take(queue string, limit int, hideFor time.Duration) ([]Message, <-chan struct{}, time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := c.queues[queue]
+	slices.SortStableFunc(all, func(a, b *stored) int { return a.visibleAt.Compare(b.visibleAt) })
+	var got []Message
+	for _, s := range all[:min(limit, len(all))] {
+		if wait := time.Until(s.visibleAt); wait > 0 {
+			return got, c.changed, wait
+		}
+		s.Receipt = rand.Text()
+		s.Deliveries++
+		s.visibleAt = time.Now().Add(hideFor)
+		m := s.Message
+		m.Headers = maps.Clone(m.Headers)
+		m.Body = slices.Clone(m.Body)
+		got = append(got, m)
+	}
+	return got, c.changed, Retention
+}
+
+// Touch hides a pulled message for d from now.
+func (c *Client) Touch(_ context.Context, queue, receipt string, d time.Duration) error {
+	return c.change(queue, receipt, func(s *stored) { s.visibleAt = time.Now().Add(d) })
+}
+
+// Release gives a pulled message back. It is visible again after d.
+func (c *Client) Release(_ context.Context, queue, receipt string, d time.Duration) error {
+	return c.change(queue, receipt, func(s *stored) {
+		s.visibleAt = time.Now().Add(max(d, 0))
+		s.Receipt = ""
+	})
+}
+
+// Delete removes a pulled message.
+func (c *Client) Delete(_ context.Context, queue, receipt string) error {
+	return c.change(queue, receipt, func(s *stored) {
+		c.queues[queue] = slices.DeleteFunc(c.queues[queue], func(other *stored) bool { return other == s })
+	})
+}
+
+// Count returns how many messages of a queue are visible, and how many are hidden.
+func (c *Client) Count(_ context.Context, queue string) (visible, hidden int64, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all, ok := c.queues[queue]
+	if !ok {
+		return 0, 0, ErrNoQueue
+	}
+	for _, s := range all {
+		if s.visibleAt.After(time.Now()) {
+			hidden++
+		}
+	}
+	return int64(len(all)) - hidden, hidden, nil
+}
+
+func (c *Client) change(queue, receipt string, f func(*stored)) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.queues[queue] {
+		if s.Receipt == receipt && s.visibleAt.After(time.Now()) {
+			f(s)
+			c.wake()
+			return nil
+		}
+	}
+	return ErrExpired
+}
+
+func (c *Client) wake() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}

@@ -1,0 +1,35 @@
+package pigeon
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// Queue implements [operator.Queue], with the settings of the worker's source.
+type Queue Config
+
+// Depth implements [operator.Queue].
+func (q Queue) Depth(ctx context.Context) (operator.Depth, error) {
+	waiting, inFlight, err := q.Client.Count(ctx, q.Queue)
+	dead, held, deadErr := q.Client.Count(ctx, q.DeadLetters)
+	depth := operator.Depth{Waiting: waiting, InFlight: inFlight, Dead: dead + held}
+	return depth, explain("count", errors.Join(err, deadErr))
+}
+
+// Open implements [operator.Queue].
+func (q Queue) Open(context.Context) (*operator.Route, error) {
+	const hold = 15 * time.Minute // A person needs time to read the letters.
+	dead := New(Config{Client: q.Client, Queue: q.DeadLetters, Visibility: hold})
+	send := func(ctx context.Context, m *queue.Message) error {
+		d, err := dead.deliveryOf(m)
+		if err != nil {
+			return err
+		}
+		return explain("redrive", dead.move(ctx, d, q.Queue, d.headersOfCopy(m.Identity)))
+	}
+	return &operator.Route{Name: q.Queue, Dead: dead, Send: send, Hold: hold}, nil
+}

@@ -1,0 +1,197 @@
+package pigeon_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/adaptertest"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/proof/doctest/pigeon"
+	"github.com/claimonce/claimonce/proof/doctest/pigeon/broker"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func TestPigeonKeepsTheContract(t *testing.T) {
+	t.Parallel()
+	adaptertest.Run(t, adaptertest.Rig{
+		New:         newQueue,
+		Visibility:  30 * time.Second,
+		Grain:       time.Millisecond,
+		FakeTime:    true,
+		AnyBytes:    true,
+		EmptyValues: true,
+		Untyped:     true,
+	})
+}
+
+func newQueue(context.Context) (*adaptertest.Queue, error) {
+	client := broker.New("work", "dead")
+	cfg := pigeon.Config{Client: client, Queue: "work", DeadLetters: "dead", Visibility: 30 * time.Second}
+	return &adaptertest.Queue{
+		Open: func(context.Context) (queue.Source, error) { return pigeon.New(cfg), nil },
+		Send: func(ctx context.Context, m queue.Message) (string, error) {
+			headers := map[string]string{}
+			for _, a := range m.Attributes {
+				headers[a.Name] = string(a.Value)
+			}
+			return client.Publish(ctx, "work", headers, m.Body)
+		},
+		DeadLetters: func(ctx context.Context) ([]adaptertest.Dead, error) { return deadLetters(ctx, client) },
+	}, nil
+}
+
+func deadLetters(ctx context.Context, client *broker.Client) (all []adaptertest.Dead, err error) {
+	n, _, err := client.Count(ctx, "dead")
+	if n == 0 {
+		return nil, err
+	}
+	letters, err := client.Pull(ctx, "dead", int(n), 0)
+	for _, l := range letters {
+		d := adaptertest.Dead{Message: queue.Message{Body: l.Body}}
+		for name, value := range l.Headers {
+			d.Message.Attributes = append(d.Message.Attributes, queue.Attribute{Name: name, Value: []byte(value)})
+		}
+		d.Letter.Reason = l.Headers[deadletter.AttributeReason]
+		d.Letter.Detail = l.Headers[deadletter.AttributeDetail]
+		d.Letter.Identity = l.Headers[deadletter.AttributeIdentity]
+		d.Letter.Attempts, _ = strconv.Atoi(l.Headers[deadletter.AttributeAttempts])
+		all = append(all, d)
+	}
+	return all, err
+}
+
+// A shop has a queue of refunds with one message. Each refund sends a receipt.
+type shop struct {
+	t       *testing.T
+	cfg     pigeon.Config
+	records *memory.Store
+	down    bool // Each attempt fails.
+	paid    int
+}
+
+func newShop(t *testing.T) *shop {
+	t.Helper()
+	client := broker.New("refunds", "dead", "receipts")
+	cfg := pigeon.Config{Client: client, Queue: "refunds", DeadLetters: "dead", Visibility: 30 * time.Second}
+	s := &shop{t: t, cfg: cfg, records: memory.New()}
+	_, err := client.Publish(t.Context(), "refunds", map[string]string{"Idempotency-Key": "r-1"}, []byte(`{}`))
+	s.need(err)
+	return s
+}
+
+func (s *shop) need(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *shop) refund(ctx context.Context, op *dedupe.Operation, _ any) (string, error) {
+	if s.down {
+		return "", dedupe.NotCommitted(errors.New("a bug"))
+	}
+	s.paid++
+	return "re_1", outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts", Body: []byte(`{}`)})
+}
+
+func (s *shop) work() {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Hour)
+	defer cancel()
+	cfg := s.cfg
+	config := consumer.Config{
+		Operation: "refund", Store: s.records, Handler: consumer.JSON(s.refund), Recovery: dedupe.AtMostOnce(),
+		Logger: slog.New(slog.DiscardHandler),
+	}
+	config.Source = pigeon.New(cfg)
+	config.Ledger.Sender = pigeon.Sender{Client: cfg.Client}
+	s.need(consumer.Run(ctx, config))
+}
+
+func (s *shop) pull(name string) broker.Message {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Hour)
+	defer cancel()
+	got, err := s.cfg.Client.Pull(ctx, name, 1, time.Hour)
+	s.need(err)
+	return got[0]
+}
+
+// redrive sends the one dead letter back, with the code that the console and the command line use.
+func (s *shop) redrive() {
+	s.t.Helper()
+	ctx, cfg := s.t.Context(), s.cfg
+	ledger, err := dedupe.NewLedger(s.records, dedupe.Config{})
+	s.need(err)
+	desk := &operator.Desk{Ledger: ledger, Trail: &audit.Memory{}}
+	desk.Queues = map[string]operator.Queue{"refund": pigeon.Queue(cfg)}
+	routing := operator.Routing{Operations: []string{"refund"}}
+	batch, err := oncall.Desk{Desk: desk}.Look(ctx, desk.Queues["refund"], oncall.Selection{Routing: routing})
+	s.need(err)
+	if len(batch.Letters) != 1 || batch.Letters[0].Record.Key.ID != "r-1" {
+		s.t.Fatalf("got the letters %+v, want one with the record of r-1", batch.Letters)
+	}
+	s.need(batch.Redrive(ctx, batch.Letters[0], operator.Actor{Name: "ann", Reason: "fixed"}, oncall.Include{}))
+	s.need(batch.Close(ctx))
+}
+
+func TestRedrivenRefundIsPaidAndSendsItsReceipt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newShop(t)
+		s.down = true
+		s.work()
+		if depth, err := pigeon.Queue(s.cfg).Depth(t.Context()); err != nil || depth != (operator.Depth{Dead: 1}) {
+			t.Fatalf("got %+v and %v, want only a dead letter", depth, err)
+		}
+		s.down = false
+		s.redrive()
+		s.work()
+		if key := s.pull("receipts").Headers[queue.DefaultKeyAttribute]; s.paid != 1 || key == "" {
+			t.Errorf("got %d payments and a receipt with the key %q, want 1 and a key", s.paid, key)
+		}
+	})
+}
+
+// A paid refund has a dead letter too. That is sent back after the record has expired.
+func TestCopyWithoutItsFirstTimePaysTwice(t *testing.T) {
+	t.Parallel()
+	for keepsTime, want := range map[bool]int{false: 2, true: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, s := t.Context(), newShop(t)
+			client := s.cfg.Client
+			source := pigeon.New(s.cfg)
+			messages, err := source.Receive(ctx, 1)
+			s.need(err)
+			_, err = source.Settle(ctx, messages[0], queue.Disposal{Disposition: queue.DeadLettered})
+			s.need(err)
+			_, err = client.Publish(ctx, "refunds", map[string]string{"Idempotency-Key": "r-1"}, []byte(`{}`))
+			s.need(err)
+			s.work()
+			time.Sleep(40 * 24 * time.Hour)
+
+			dead := s.pull("dead")
+			if !keepsTime {
+				delete(dead.Headers, deadletter.AttributeSent) // Wrong: the copy now looks new.
+			}
+			_, err = client.Publish(ctx, "refunds", dead.Headers, dead.Body)
+			s.need(err)
+			s.work()
+			if s.paid != want {
+				t.Errorf("with the first time %t: got %d payments, want %d", keepsTime, s.paid, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,45 @@
+package pigeon
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/claimonce/claimonce/proof/doctest/pigeon/broker"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Sender implements [store.Sender]. An outgoing message's To is the name of a queue.
+type Sender struct{ Client *broker.Client }
+
+// Describe implements [store.Sender].
+func (Sender) Describe() store.SenderTraits { return store.SenderTraits{} }
+
+// Check implements [store.Sender].
+func (Sender) Check(d store.Dispatch) error {
+	for _, o := range d.Messages {
+		if o.Group != "" {
+			return fmt.Errorf("pigeon: %w: the broker keeps no order; leave Group empty", queue.ErrSetup)
+		}
+	}
+	return nil
+}
+
+// Send implements [store.Sender].
+func (s Sender) Send(ctx context.Context, d store.Dispatch) error {
+	for _, o := range d.Messages {
+		headers := map[string]string{}
+		maps.Copy(headers, o.Attributes)
+		headers[queue.DefaultKeyAttribute] = o.Key
+		headers[queue.DefaultTenantAttribute] = d.Key.Tenant
+		headers[queue.DefaultOperationAttribute] = o.Operation
+		headers[queue.DefaultCreatedAtAttribute] = o.CreatedAt.UTC().Format(time.RFC3339Nano)
+		maps.DeleteFunc(headers, func(_, value string) bool { return value == "" })
+		if _, err := s.Client.Publish(ctx, o.To, headers, o.Body); err != nil {
+			return explain("send to "+o.To, err)
+		}
+	}
+	return nil
+}
