@@ -45,7 +45,9 @@ const lastReceives = 4
 func (r Receives) used() int { return max(r.Used, 1) }
 
 // Spare reports whether the message may go back only to save time. That may use a quarter of its receives.
-func (r Receives) Spare() bool { return r.Limit == 0 || r.used() <= r.Limit/4 }
+func (r Receives) Spare() bool { return r.Limit == 0 || r.used() <= r.spare() }
+
+func (r Receives) spare() int { return r.Limit / 4 }
 
 // Last reports whether this is one of the last four deliveries. The message must then not go back to make room.
 func (r Receives) Last() bool { return r.Limit > 0 && r.Limit-r.used() < lastReceives }
@@ -57,9 +59,11 @@ func (r Receives) Last() bool { return r.Limit > 0 && r.Limit-r.used() < lastRec
 // Without a limit it grows as with 100, since each receive is a call that costs money.
 func (r Receives) InOutage() time.Duration {
 	const first, last = 15 * time.Second, time.Hour
-	n, rungs := float64(r.used()), float64(max(cmp.Or(r.Limit, 100)-2, 1))
-	most := float64(last / first)
-	factor := min(max(n, math.Pow(most, (n-1)/rungs)), most)
+	const assumedLimit = 100
+	// No delay follows the last receive, so a limit of 5 has 4 delays, and 3 rises between them.
+	rises := float64(max(cmp.Or(r.Limit, assumedLimit)-2, 1))
+	n, most := float64(r.used()), float64(last/first)
+	factor := min(max(n, math.Pow(most, (n-1)/rises)), most)
 	return min(retry.Spread(time.Duration(factor*float64(first))), last)
 }
 
@@ -71,8 +75,9 @@ func (r Receives) AfterHandBack() time.Duration {
 	if r.Spare() || r.used() >= r.Limit { // After the last delivery, waiting only delays the dead letter.
 		return 0
 	}
-	beyondSpare := r.used() - r.Limit/4
-	return retry.Spread(retry.Doubled(25*time.Second, 16*time.Minute, 3*(beyondSpare-1)))
+	const first, longest, doublingsPerReceive = 25 * time.Second, 16 * time.Minute, 3
+	beyondSpare := r.used() - r.spare()
+	return retry.Spread(retry.Doubled(first, longest, doublingsPerReceive*(beyondSpare-1)))
 }
 
 // AfterFailureInBatch lengthens a back-off before each of the last four deliveries.
@@ -119,13 +124,15 @@ func (b Backoff) AfterFailure(attempt int) time.Duration {
 
 // AfterPanic is for the head of a group. A panic is no outage, so all attempts fit into 25 minutes.
 func (b Backoff) AfterPanic(attempt, attempts int) time.Duration {
-	return min(b.AfterFailure(attempt), 25*time.Minute/time.Duration(attempts))
+	const allAttempts = 25 * time.Minute
+	return min(b.AfterFailure(attempt), allAttempts/time.Duration(attempts))
 }
 
 // AfterSetupFault grows with the fault's age, because such an attempt is not counted and its back-off would not grow.
 // A day takes about 60 deliveries.
 func AfterSetupFault(backoff, age time.Duration) time.Duration {
-	return max(backoff, min(age, 30*time.Minute))
+	const longest = 30 * time.Minute
+	return max(backoff, min(age, longest))
 }
 
 // AfterRefusal is the least time that a worker holds a refused message before it tries again. It grows with the wait.

@@ -27,6 +27,7 @@ func (s *Scheduler) Check(now time.Time) error {
 	return errors.Join(c...)
 }
 
+// A checker collects the invariants that do not hold, by their numbers in the package comment.
 type checker []error
 
 func (c *checker) must(invariant int, holds bool, format string, args ...any) {
@@ -38,14 +39,15 @@ func (c *checker) must(invariant int, holds bool, format string, args ...any) {
 func (c *checker) counts(s *Scheduler) {
 	var inState [states]int
 	var inPlace [places]Load
-	held, halfDone, jobs := map[Class]int{}, map[string]int{}, map[string]int{}
+	held := map[Class]int{}
+	halfDone, jobs := map[string]int{}, map[string]int{} // by operation
 	for i, e := range s.held {
 		c.must(1, e.index == i, "%v is at %d, not at %d", e.Owner, i, e.index)
 		inState[e.state]++
 		inPlace[e.place].add(e)
 		held[e.Class]++
 		halfDone[e.Class.Operation] += oneIf(e.halfDone)
-		jobs[e.Class.Operation] += oneIf(e.state == Running || e.state == Hung)
+		jobs[e.Class.Operation] += oneIf(e.state.hasJob())
 	}
 	c.must(1, inState == s.inState, "the states are %v, not %v", inState, s.inState)
 	c.must(1, inPlace == s.inPlace, "the places are %v, not %v", inPlace, s.inPlace)

@@ -16,19 +16,26 @@ type class struct {
 	name           Class
 	operation      *operation
 	first, retries line
-	held           int
-	successes      uint64
+	held           int    // its entries, in any state
+	successes      uint64 // so far; an entry compares them to learn whether it was refused alone
 }
 
 // A line is a list of Ready entries, and the controller that says how fast they start.
 //
-// A start takes one credit. A success returns two, a refusal or a failed retry none, and any other end one.
+// A start takes one credit (spend). The end of the try then changes the line as follows (learn):
+//
+//	the try                   credit returned    the gap
+//	succeeded                 2                  is the shortest again, in both lines of the class
+//	was refused               0                  doubles with each lap of the retries, up to the longest
+//	failed, as a retry        0                  stays
+//	ended in any other way    1                  stays
+//
 // So a line runs at full speed while at least half of its tries succeed. Without credit, one entry starts in each gap.
 type line struct {
 	class    *class
-	ready    []*Entry
-	halfDone int // of the ready entries
-	running  int
+	ready    []*Entry // in the order of their starts
+	halfDone int      // of the ready entries
+	running  int      // entries that it has started, and that still have their slot
 
 	credit   int
 	gap      time.Duration
@@ -39,9 +46,15 @@ type line struct {
 }
 
 const (
+	// shortestGap allows five probes a second. A class has two lines, which makes the ten calls of the promise F3.
 	shortestGap = 200 * time.Millisecond
-	// longestGap is how soon work resumes after an outage.
+	// longestGap is how soon work resumes after an outage. That is the promise F4.
 	longestGap = 15 * time.Second
+
+	// successCredit pays for the successful try, and for one that is refused.
+	successCredit = 2
+	// neutralCredit returns what the start has taken, so the try changes nothing.
+	neutralCredit = 1
 )
 
 // fullCredit lets a line fill all slots with successes even if every second try is refused, and adds a reserve for
@@ -51,6 +64,7 @@ func (s *Scheduler) fullCredit() int {
 	return 2*s.cfg.Slots + reserve
 }
 
+// joinClass counts an entry in its class, and makes the class if this is its only entry.
 func (s *Scheduler) joinClass(e *Entry, now time.Time) {
 	c := s.classes[e.Class]
 	if c == nil {
@@ -103,18 +117,18 @@ func (l *line) remove(e *Entry) {
 	}
 }
 
-// judge lets a line learn from one of its tries.
-func (s *Scheduler) judge(e *Entry, r Result, now time.Time) {
+// learn changes a line's credit and gap after one of its tries. The comment on [line] has the rules.
+func (s *Scheduler) learn(e *Entry, r Result, now time.Time) {
 	l := e.line
 	switch {
 	case r.Verdict == Succeeded:
-		s.judgeSuccess(e, now)
+		s.learnSuccess(e, now)
 	case r.Verdict == Refused:
-		s.judgeRefusal(e, r, now)
+		s.learnRefusal(e, r, now)
 	case r.Verdict == Failed && l.isRetries():
 		l.failedAt = now
 	default: // A first failure is neutral too. Its message moves to the retries, and the next may be healthy.
-		s.earn(l, 1)
+		s.earn(l, neutralCredit)
 	}
 	s.offerTurn(&e.class.first)
 	s.offerTurn(&e.class.retries)
@@ -122,11 +136,13 @@ func (s *Scheduler) judge(e *Entry, r Result, now time.Time) {
 
 func (s *Scheduler) earn(l *line, credit int) { l.credit = min(l.credit+credit, s.fullCredit()) }
 
-func (s *Scheduler) judgeSuccess(e *Entry, now time.Time) {
+func (s *Scheduler) learnSuccess(e *Entry, now time.Time) {
 	c := e.class
-	s.earn(e.line, 2)
+	s.earn(e.line, successCredit)
 	c.successes++
-	c.first.gap, c.retries.gap = shortestGap, shortestGap
+	// The provider serves this class again, so neither line needs to probe slowly.
+	c.first.gap = shortestGap
+	c.retries.gap = shortestGap
 	// If one class has recovered, the others probably have too. The next need not wait for its probe.
 	if e.Refused() && s.nextProbe.After(now) {
 		s.nextProbe = now
@@ -134,7 +150,8 @@ func (s *Scheduler) judgeSuccess(e *Entry, now time.Time) {
 	}
 }
 
-func (s *Scheduler) judgeRefusal(e *Entry, r Result, now time.Time) {
+// learnRefusal returns no credit, so a line whose tries are all refused soon has none, and only probes.
+func (s *Scheduler) learnRefusal(e *Entry, r Result, now time.Time) {
 	c, l := e.class, e.line
 	l.failedAt = now
 	if l.isRetries() {
@@ -162,6 +179,7 @@ func (s *Scheduler) judgeRefusal(e *Entry, r Result, now time.Time) {
 	}
 }
 
+// slowDown lets a line only probe, and not before the pause or the longest gap is over.
 func (l *line) slowDown(pause time.Duration, now time.Time) {
 	l.credit = 0
 	l.gap = max(l.gap, min(pause, longestGap))

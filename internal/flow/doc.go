@@ -9,15 +9,32 @@
 // Nobody can tell whether a provider is down, or only refuses some messages. So the scheduler does not guess. It keeps
 // apart the messages that may fail for different reasons, and slows down only those that fail.
 //
-//   - A [Class] is an operation and a tenant. No class learns from another.
-//   - A class has two lines, for first tries and for retries. A start takes one credit of its line, and a success
-//     returns two. A line without credit starts a message now and then (class.go).
-//   - Classes share the slots equally (turn.go). An operation can have limits of its own (turn.go).
-//   - A message that waits for its class sits in the waiting room, so that the worker can receive past it.
-//     If that room is full, the largest class gives a message back (room.go).
-//   - Apart from that, the worker holds only what it can start soon (prefetch.go).
+// # Words
 //
-// # States of a delivery
+//	entry          The scheduler's view of one delivery: an [Entry].
+//	slot           The right to run one job. There are as many as the worker has handlers.
+//	lane           Entries that must run one at a time: a FIFO group, or the copies of a key. The first is its head.
+//	class          The entries of one operation and one tenant. No class learns from another.
+//	line           The heads of one class that wait for a slot. A class has two: for first tries, and for retries.
+//	credit         How many entries a line may start at full speed. A start takes one, and a success returns two.
+//	gap            The time between two starts of a line without credit. Such a start is a probe.
+//	turn           A line's chance to get the next free slot.
+//	room           How many more messages the worker may receive.
+//	waiting room   Holds the entries that are held back, so that they take no room. Each has a seat there.
+//
+// # The way of an entry
+//
+//  1. [Scheduler.Room] has allowed the receive. [Scheduler.Add] takes the entry in.
+//  2. [Scheduler.Lead] puts the head of a lane into a line (joinLine). [Scheduler.Follow] lets the others wait.
+//  3. [Scheduler.Start] picks a line (nextTurn), takes a credit (spend), and gives the line's first entry a slot.
+//  4. [Scheduler.Finish] frees the slot, and changes the line's credit and gap (learn).
+//  5. A refused entry is Delayed, and gets a seat (admit). [Scheduler.Advance] later leads it again, as in step 2.
+//  6. Any other entry is Settling, until the broker has answered and the worker calls [Scheduler.Remove].
+//
+// An entry can also go back to the broker while it waits (giveBack). The worker learns that from
+// [Scheduler.TakeReturns].
+//
+// # States of an entry
 //
 //	                               Advance: the delay is over
 //	                        ┌────────────────────────────────────┐
@@ -35,12 +52,13 @@
 //
 // # Places
 //
-// Apart from its state, an entry has a place, which says whether it keeps the worker from receiving (room.go):
+// The state says what an entry does. Its place says whether it keeps the worker from receiving:
 //
-//	ordinary   It takes the room of one slot. Every entry begins here.
-//	waiting    It, or its lane's head, was held back. It keeps that seat until it ends, goes back or runs for long.
-//	queued     It arrived behind its lane's head on a shared queue. It becomes ordinary as the head.
-//	resting    Its job has returned. It becomes ordinary if it is Ready again.
+//	ordinary   It takes room. Every entry begins here. Only these count fully against [Scheduler.Room].
+//	waiting    It has a seat, because it or its lane's head was held back. It keeps the seat until it ends, goes back
+//	           or runs for long.
+//	queued     It arrived behind its lane's head on a shared queue. It becomes ordinary when it is the head.
+//	resting    Its job has returned, so the next message may be fetched. It becomes ordinary if it is Ready again.
 //
 // # Invariants
 //
@@ -58,4 +76,23 @@
 //
 // One thing is promised to nobody: that the worker can receive. If the waiting room is full of messages that may not go
 // back, it stops, because a pause is better than a dead letter.
+//
+// # From a symptom to its rule
+//
+// Each rule has one home in the code, and a script in testdata that shows it at work. A failing script prints what it
+// expected beside what the scheduler did. To look inside, add the command "lines" or "places" to the script.
+//
+//	symptom                                        rule                              script
+//	too many calls to a provider that is down      spend, learnRefusal, startTime    outage.txt
+//	a slow recovery after an outage                learnSuccess, longestGap          outage.txt
+//	a healthy class is slow                        learn, fullCredit                 credit.txt
+//	Retry-After is ignored, or stops a class       line.slowDown                     retry-after.txt
+//	one tenant, or the retries, take all slots     compareTurns                      turns.txt
+//	slots stay free although entries are ready     offerTurn, wake                   any: invariant 7
+//	the worker stops receiving in an outage        wantsSeat, admit                  waiting-room.txt
+//	an outage makes dead letters                   mayOverflow, and package away     waiting-room.txt
+//	the worker holds too much, or starves          Room, rest, pace.prefetch         prefetch.txt
+//	messages wait here while other workers idle    shouldPassOn                      passing-on.txt
+//	a route exceeds its Workers                    operation.atJobLimit              operation-slots.txt
+//	too many operations are half done              operation.atHalfDoneLimit         half-done.txt
 package flow

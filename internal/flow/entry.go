@@ -26,7 +26,11 @@ func (s State) String() string {
 	return enum.Name(s, "behind", "ready", "delayed", "running", "hung", "settling")
 }
 
+// hasJob reports whether an entry in this state counts against its operation's limit of jobs.
+func (s State) hasJob() bool { return s == Running || s == Hung }
+
 // An Entry is what the scheduler knows of one delivery. Set the exported fields before [Scheduler.Add].
+// Only the scheduler changes the others.
 type Entry struct {
 	Class    Class
 	Size     int // in bytes
@@ -44,7 +48,7 @@ type Entry struct {
 	line  *line // in which it waits or last waited
 
 	arrivedAt time.Time
-	hasRun    bool
+	hasRun    bool // It has started at least once, so it no longer counts as prefetched.
 
 	refusals           int    // in this delivery
 	successesAtRefusal uint64 // class.successes at its last refusal
@@ -90,7 +94,7 @@ func (l *Lane) add(e *Entry) {
 
 func (l *Lane) remove(e *Entry) { l.entries = without(l.entries, e) }
 
-// without keeps the order of the others.
+// without removes e, which must be in entries. It keeps the order of the others.
 func without(entries []*Entry, e *Entry) []*Entry {
 	i := slices.Index(entries, e)
 	return slices.Delete(entries, i, i+1)

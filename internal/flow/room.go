@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/internal/enum"
 )
 
-// A place says which part of the worker's room an entry takes. Only ordinary entries keep the worker from receiving.
+// A place says whether an entry counts against [Scheduler.Room]. The package comment says how entries change places.
 type place uint8
 
 const (
@@ -35,6 +35,7 @@ func (l *Load) remove(e *Entry) {
 	l.Bytes -= e.Size
 }
 
+// setPlace is the only function that changes a place, so the counts follow it.
 func (s *Scheduler) setPlace(e *Entry, to place) {
 	s.inPlace[e.place].remove(e)
 	s.inPlace[to].add(e)
@@ -51,20 +52,24 @@ const (
 // Room returns how many more messages the worker may receive. It is negative if the worker holds too many.
 // docs/adr/0031-prefetch.md gives the reasons.
 func (s *Scheduler) Room(now time.Time) int {
+	// Each slot allows one ordinary entry. A hung entry is ordinary too, but has given its slot away.
 	room := s.cfg.Slots + s.inState[Hung] - s.inPlace[ordinary].Messages
 	if !s.cfg.Shared {
 		return room + Batch // No other worker could run the spare ones.
 	}
 	forBatches, forCalls := s.pace.prefetch(s.cfg.Slots, now)
 	// Resting entries and the prefetch for batches share two batches, so that slow acks cannot pile up.
-	return room + forCalls + min(forBatches, 2*Batch-s.inPlace[resting].Messages)
+	leftByResting := 2*Batch - s.inPlace[resting].Messages
+	return room + forCalls + min(forBatches, leftByResting)
 }
 
 // queue gives the room of an entry behind its lane's head to a lane that can run. There is room for the rest of a
 // batch behind each head. A source that is not shared may deliver a long lane without a pause, so it gets none.
 func (s *Scheduler) queue(e *Entry) {
-	q := s.inPlace[queued]
-	if s.cfg.Shared && q.Messages < (Batch-1)*(s.cfg.Slots+Batch) && q.Bytes+e.Size <= maxQueuedBytes {
+	all := s.inPlace[queued]
+	mostHeads := s.cfg.Slots + Batch
+	fits := all.Messages < (Batch-1)*mostHeads && all.Bytes+e.Size <= maxQueuedBytes
+	if s.cfg.Shared && fits {
 		s.setPlace(e, queued)
 	}
 }
@@ -84,16 +89,17 @@ func (s *Scheduler) wantsSeat(e *Entry) bool {
 	switch {
 	case !s.HeldBack(e):
 		return false
-	case e.Refused():
+	case e.Refused(): // The refusal may be meant for this message alone.
 		return true
 	case e.class.operation.atJobLimit() && s.receives(e).Last():
 		// Each restart costs every held message a receive. A healthy backlog can last for many restarts.
 		return false
-	case s.cfg.SeveralOperations:
+	case s.cfg.SeveralOperations: // Another operation may be healthy.
 		return true
 	case e.class.operation.atLimit(): // All tenants are at the limit.
 		return false
 	}
+	// Its line has no credit. Only a new message in the other line, or of another tenant, could start instead.
 	return e.line.isRetries() || s.cfg.SeveralTenants
 }
 

@@ -29,34 +29,44 @@ type Config struct {
 	Seed uint64
 }
 
-// A Scheduler is the flow control of one worker. The package comment states its invariants.
-// It is not safe for concurrent use, and the times that it is given must not go back.
+// A Scheduler is the flow control of one worker. It has no lock: the worker calls it only under its own mutex.
+// The times that it is given must not go back.
 //
-// After any event, the caller must act on three things: [Scheduler.TakeReturns], [Scheduler.WakeAt] and
-// [Scheduler.Start].
+// The package comment lists the invariants. These four habits keep them:
+//
+//   - Only setState changes an entry's state, and only setPlace its place. So the counts follow each change.
+//   - Whatever may let a line start is followed by offerTurn, or by wake. Otherwise the line would wait for ever.
+//   - Whatever waits for a time asks for it with due or wake. Advance forgets wakeAt, and asks for each time again.
+//   - After any event, the caller acts on [Scheduler.TakeReturns], [Scheduler.WakeAt] and [Scheduler.Start].
 type Scheduler struct {
 	cfg  Config
 	dice *rand.Rand
 
-	held    []*Entry
-	inState [states]int
-	inPlace [places]Load
+	held    []*Entry     // all entries, in no order
+	inState [states]int  // counts held by state
+	inPlace [places]Load // counts held by place
 
 	classes    map[Class]*class
 	operations map[string]*operation
 
 	turns     []*line   // the lines that may be able to start an entry
 	nextProbe time.Time // when any class may next start a retry without credit
-	resumedAt time.Time
+	resumedAt time.Time // see Resume
 	pace      pace
 
-	returns []Return
-	wakeAt  time.Time
+	returns []Return  // for the next TakeReturns
+	wakeAt  time.Time // see WakeAt
 }
+
+// The default size of the waiting room. docs/guarantees.md promises it.
+const (
+	waitingRoomMessages = 2000
+	waitingRoomBytes    = 32 << 20
+)
 
 // New returns a scheduler that holds nothing.
 func New(cfg Config) *Scheduler {
-	cfg.WaitingRoom = cmp.Or(cfg.WaitingRoom, Load{Messages: 2000, Bytes: 32 << 20})
+	cfg.WaitingRoom = cmp.Or(cfg.WaitingRoom, Load{Messages: waitingRoomMessages, Bytes: waitingRoomBytes})
 	return &Scheduler{
 		cfg:        cfg,
 		dice:       rand.New(rand.NewPCG(cfg.Seed, 0)), //nolint:gosec // It spreads retries, and guards nothing.
@@ -67,7 +77,8 @@ func New(cfg Config) *Scheduler {
 
 // Add holds a delivery that has arrived. It is Behind, and either Lead, Follow or Settle must come next.
 func (s *Scheduler) Add(e *Entry, lane *Lane, now time.Time) {
-	e.arrivedAt, e.since = now, now
+	e.arrivedAt = now
+	e.since = now
 	e.index = len(s.held)
 	s.held = append(s.held, e)
 	s.inState[Behind]++
@@ -90,7 +101,8 @@ func (s *Scheduler) Lead(e *Entry, now time.Time) {
 	s.admit(e, now)
 }
 
-// Follow lets an entry that has just arrived wait behind the head of its lane.
+// Follow lets an entry that has just arrived wait behind the head of its lane. It cannot start soon, so it should not
+// keep the worker from receiving: it shares its head's stay in the waiting room, or else it is queued.
 func (s *Scheduler) Follow(e, head *Entry, now time.Time) {
 	if head.place == waiting {
 		s.seat(e, now)
@@ -127,7 +139,7 @@ func (s *Scheduler) Finish(e *Entry, r Result, now time.Time) {
 	if r.Verdict != Refused { // A quick refusal does not show that the next job would be quick.
 		s.pace.jobEnded(e.since, now)
 	}
-	s.judge(e, r, now)
+	s.learn(e, r, now)
 	if r.Keep {
 		s.setState(e, Delayed, now)
 		e.dueAt = now.Add(r.Delay)
@@ -153,7 +165,7 @@ func (s *Scheduler) Settle(e *Entry, now time.Time) {
 
 // Remove forgets a Settling entry.
 func (s *Scheduler) Remove(e *Entry) {
-	last := len(s.held) - 1
+	last := len(s.held) - 1 // The last entry fills the hole.
 	moved := s.held[last]
 	moved.index = e.index
 	s.held[e.index] = moved
@@ -191,6 +203,7 @@ func (s *Scheduler) Advance(now time.Time, inHandlers int) {
 			roomHasSeats = s.admit(e, now)
 		}
 	}
+	// A line that had to wait has left the list of turns. Its gap or its limit may be over now.
 	for _, e := range s.held {
 		if e.state == Ready {
 			s.offerTurn(e.line)
@@ -218,10 +231,16 @@ func (s *Scheduler) setState(e *Entry, to State, now time.Time) {
 	if to == Running {
 		e.line.running++
 	}
-	e.class.operation.jobs += oneIf(to == Running || to == Hung) - oneIf(e.state == Running || e.state == Hung)
+	if e.state.hasJob() {
+		e.class.operation.jobs--
+	}
+	if to.hasJob() {
+		e.class.operation.jobs++
+	}
 	s.inState[e.state]--
 	s.inState[to]++
-	e.state, e.since = to, now
+	e.state = to
+	e.since = now
 }
 
 // due reports whether t has come. If not, it asks for an Advance at t.
@@ -233,6 +252,7 @@ func (s *Scheduler) due(t, now time.Time) bool {
 	return true
 }
 
+// wake asks for an Advance no later than t.
 func (s *Scheduler) wake(t time.Time) {
 	if s.wakeAt.IsZero() || t.Before(s.wakeAt) {
 		s.wakeAt = t

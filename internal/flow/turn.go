@@ -19,7 +19,7 @@ func (s *Scheduler) Start(now time.Time) *Entry {
 		return nil
 	}
 	e := l.ready[0]
-	if l.class.operation.atHalfDoneLimit() {
+	if l.class.operation.atHalfDoneLimit() { // startTime has made sure that the line has a half-done entry.
 		e = l.ready[slices.IndexFunc(l.ready, func(e *Entry) bool { return e.halfDone })]
 	}
 	s.spend(l, now)
@@ -30,11 +30,12 @@ func (s *Scheduler) Start(now time.Time) *Entry {
 		s.wake(now) // The operation's other entries now need seats in the waiting room.
 	}
 	if e.place == waiting {
-		s.wake(now.Add(longRun))
+		s.wake(now.Add(longRun)) // If it still runs then, it loses its seat.
 	}
 	return e
 }
 
+// spend pays for one start. Without credit the start is a probe, and the next must wait for a whole gap.
 func (s *Scheduler) spend(l *line, now time.Time) {
 	l.gapBegan = now
 	if l.credit == 0 {
@@ -58,18 +59,11 @@ func (s *Scheduler) offerTurn(l *line) {
 }
 
 // nextTurn returns the line that starts next, or nil.
-//
-// A line that must wait leaves the list of turns until the next event of its class, or until Advance.
-// So a thousand refused classes cost a healthy one no time.
 func (s *Scheduler) nextTurn(now time.Time) (next *line) {
 	if s.slotsBusy() {
 		return nil
 	}
-	s.turns = slices.DeleteFunc(s.turns, func(l *line) bool {
-		at, ok := s.startTime(l)
-		l.hasTurn = ok && s.due(at, now)
-		return !l.hasTurn
-	})
+	s.dropWaitingLines(now)
 	for _, l := range s.turns {
 		// A line at its operation's limit stays in the list, because the next free slot may come from another tenant.
 		if !l.class.operation.atJobLimit() && (next == nil || compareTurns(l, next, now) < 0) {
@@ -77,6 +71,18 @@ func (s *Scheduler) nextTurn(now time.Time) (next *line) {
 		}
 	}
 	return next
+}
+
+// dropWaitingLines takes the lines that cannot start now off the list of turns, and asks to be woken at their time.
+//
+// Such a line returns with the next event of its class, or with Advance. So a thousand refused classes cost a healthy
+// one no time.
+func (s *Scheduler) dropWaitingLines(now time.Time) {
+	s.turns = slices.DeleteFunc(s.turns, func(l *line) bool {
+		at, ok := s.startTime(l)
+		l.hasTurn = ok && s.due(at, now)
+		return !l.hasTurn
+	})
 }
 
 func (s *Scheduler) slotsBusy() bool { return s.inState[Running] >= s.cfg.Slots }
@@ -100,10 +106,10 @@ func (s *Scheduler) startTime(l *line) (at time.Time, ok bool) {
 // The wait decides among equals, such as when there is only one slot.
 func compareTurns(a, b *line, now time.Time) int {
 	return cmp.Or(
-		cmp.Compare(a.class.running(), b.class.running()),
-		cmp.Compare(a.running*a.cost(), b.running*b.cost()),
-		cmp.Compare(b.waited(now), a.waited(now)),
-		cmp.Compare(a.cost(), b.cost()),
+		cmp.Compare(a.class.running(), b.class.running()),   // The class with fewer slots goes first.
+		cmp.Compare(a.running*a.cost(), b.running*b.cost()), // Then the line that is further below its share.
+		cmp.Compare(b.waited(now), a.waited(now)),           // Then the line that has waited longer.
+		cmp.Compare(a.cost(), b.cost()),                     // Then first tries.
 	)
 }
 
@@ -117,6 +123,7 @@ func (l *line) cost() int {
 	return 1
 }
 
+// waited is the time since the line's last start. It passes more slowly for retries, in proportion to their share.
 func (l *line) waited(now time.Time) time.Duration {
 	return now.Sub(l.gapBegan) / time.Duration(l.cost())
 }
@@ -146,6 +153,7 @@ func (o *operation) atHalfDoneLimit() bool { return o.maxHalfDone > 0 && o.halfD
 
 func (o *operation) atLimit() bool { return o.atJobLimit() || o.atHalfDoneLimit() }
 
+// countHalfDone counts a refused entry against MaxHalfDone, until it is Settling.
 func (s *Scheduler) countHalfDone(e *Entry) {
 	if s.cfg.MaxHalfDone > 0 && !e.halfDone {
 		e.halfDone = true
