@@ -15,40 +15,53 @@ import (
 )
 
 // A Delivery is a message that the worker holds, from its arrival until it is settled. Its methods are for its [Job].
+// The package comment has a diagram of its states.
+//
+// Invariants:
+//
+//   - At most one goroutine owns the delivery, and only the owner calls its job. A goroutine of the pool owns it from
+//     awaitDelivery until it is Delayed or released. A waiting delivery has no owner, until endLocked or
+//     takeBehindLocked picks one to settle it. Ownership passes under Worker.mu. StartRun names the one exception.
+//   - The job may run several times, but the delivery is settled once.
+//   - No handler starts once Lost returns an error, because another worker may have the message.
+//   - No extension is under way when a nack is sent. It would hide the message again.
 type Delivery struct {
 	Message  *queue.Message
 	Received time.Time
 	// Key orders deliveries that have no group: those with the same non-empty Key run one at a time.
+	// Only [Processor].Accept may set it.
 	Key string
-	// Class keeps the failures of some messages from slowing down the others.
+	// Class keeps the failures of some messages from slowing down the others. Only [Processor].Accept may set it.
 	Class flow.Class
 
-	w           *Worker
-	job         Job
-	lane        *lane
-	backsBefore uint64 // order.backs when the receive began
+	// These do not change after Worker.accept.
+	w             *Worker
+	job           Job
+	lane          *lane
+	returnsBefore uint64 // order.returns when the receive began
 
-	// Worker.mu guards these.
-	entry     flow.Entry
-	index     int       // in Worker.held
-	passedOn  bool      // It goes back because all slots are taken for long.
-	lingers   bool      // Its ack may wait for others.
-	hungSince time.Time // when its handler was first seen to ignore its context
-	extendAt  time.Time // zero if no extension is to come
-	decidedAt time.Time // when its job returned for the last time
-	extension *extension
+	// Worker.mu guards these. The owner may read passedOn, lingers and decidedAt without it.
+	entry     flow.Entry // the state
+	index     int        // in Worker.held
+	passedOn  bool       // It goes back because all slots are taken for long.
+	lingers   bool       // Its ack may wait for others, to share a call to the broker.
+	hungSince time.Time  // when its handler was first seen to ignore its context
+	extendAt  time.Time  // zero if no extension is to come
+	decidedAt time.Time  // when its job returned for the last time
+	extension *extension // nil unless one is under way
 
-	// These belong to the goroutine that runs or settles the delivery.
+	// These belong to the owner.
 	end      settlement
 	skipping <-chan struct{} // lane.skipping when the settling began
 	values   context.Context //nolint:containedctx // See SetValues.
 	skipped  bool
-	try      try
+	report   runReport
 	refusals
 
+	// These synchronise themselves, so that a run needs no Worker.mu for them.
 	started     atomic.Bool
 	startWithin atomic.Int64 // nanoseconds after Received; 0 if there is no visibility timeout
-	supervision atomic.Int64 // see detached
+	runState    atomic.Int64 // see detached
 	lost        atomic.Pointer[error]
 	handler     runningHandler
 }
@@ -94,6 +107,7 @@ func (d *Delivery) Lost() error {
 	return nil
 }
 
+// loseLocked notes that another worker may have the message, and ends the handler's context. The first cause stays.
 func (d *Delivery) loseLocked(cause error) {
 	if d.lost.CompareAndSwap(nil, &cause) {
 		d.extendAt = time.Time{}
@@ -119,7 +133,7 @@ func (d *Delivery) StoreContext() context.Context { return d.withValues(d.w.stor
 // SendContext is for calls after a success, which go on during a stop. In a batch it ends [Config].Grace after Context,
 // because the caller's time is then over.
 func (d *Delivery) SendContext() context.Context {
-	if d.w.finite {
+	if d.w.oneBatch {
 		return d.withValues(d.w.grace)
 	}
 	return context.WithoutCancel(d.Context())
@@ -167,17 +181,20 @@ type sharedTimeout struct {
 }
 
 func (s *sharedTimeout) context() context.Context {
+	const contextsPerLimit = 16
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.latest == nil || time.Since(s.made) > s.limit/16 {
+	if s.latest == nil || time.Since(s.made) > s.limit/contextsPerLimit {
 		ctx, cancel := context.WithTimeout(s.parent, s.limit) //nolint:gosec // See the next line.
 
 		_ = cancel // Other calls may still use ctx, so only its timeout or its parent may end it.
-		s.latest, s.made = ctx, time.Now()
+		s.latest = ctx
+		s.made = time.Now()
 	}
 	return s.latest
 }
 
+// ended returns a copy of ctx that has ended already.
 func ended(ctx context.Context, cause error) context.Context {
 	ctx, cancel := context.WithCancelCause(ctx)
 	cancel(cause)
@@ -196,8 +213,11 @@ type Signals struct {
 	Abandon <-chan struct{}
 }
 
-// detached is the value of Delivery.supervision after the drain has given up on the handler.
-// Otherwise the value is 0, or during a run one more than the nanoseconds from Received to its start.
+// Delivery.runState is one atomic value, so that the end of a run and the end of the drain cannot both win:
+//
+//	0          No handler runs.
+//	positive   A run is between StartRun and EndRun. It began that many nanoseconds after Received, less one.
+//	detached   The drain has given up on the run, and has settled the delivery without it.
 const detached = -1
 
 // StartRun announces that the job runs a handler and records its outcome. Until EndRun, [Health] counts it as running.
@@ -211,13 +231,13 @@ func (d *Delivery) StartRun() Signals {
 	} else if err := d.Lost(); err != nil {
 		s.Context = ended(s.Context, err)
 	}
-	d.supervision.Store(int64(time.Since(d.Received)) + 1)
+	d.runState.Store(int64(time.Since(d.Received)) + 1)
 	return s
 }
 
 // EndRun must be deferred after StartRun. If the worker has abandoned the delivery, it ends the goroutine.
 func (d *Delivery) EndRun() {
-	if since := d.supervision.Load(); since == detached || !d.supervision.CompareAndSwap(since, 0) {
+	if since := d.runState.Load(); since == detached || !d.runState.CompareAndSwap(since, 0) {
 		runtime.Goexit()
 	}
 }
@@ -225,7 +245,7 @@ func (d *Delivery) EndRun() {
 // detachLocked abandons the deliveries that are still running. It returns what the log may say about each.
 func (w *Worker) detachLocked() (left [][]any) {
 	for _, d := range w.held {
-		if since := d.supervision.Load(); since > 0 && d.supervision.CompareAndSwap(since, detached) {
+		if since := d.runState.Load(); since > 0 && d.runState.CompareAndSwap(since, detached) {
 			left = append(left, append(w.routeOf(d.Class), "key_hash", d.job.KeyHash()))
 			w.pool.alive.Done()
 			err := errors.New("handler did not return in time")
@@ -235,6 +255,7 @@ func (w *Worker) detachLocked() (left [][]any) {
 	return left
 }
 
+// A runningHandler lets the worker interrupt a call of the application, and see whether that call ignores it.
 type runningHandler struct {
 	mu     sync.Mutex
 	cancel context.CancelCauseFunc
@@ -251,7 +272,8 @@ func (d *Delivery) StartHandler(ctx context.Context, cancel context.CancelCauseF
 	h := &d.handler
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.ctx, h.cancel = ctx, cancel
+	h.ctx = ctx
+	h.cancel = cancel
 	if cause := d.lost.Load(); cause != nil {
 		cancel(*cause)
 	}

@@ -1,43 +1,87 @@
 // Package worker is the runtime of a consumer. It receives messages, keeps their order, runs them and stops cleanly.
-// It knows nothing about idempotency records.
+// It knows nothing about idempotency records: package consumer supplies those through [Processor] and [Job].
 //
-// # Life of a message
+// # The way of a message
 //
-//  1. The [Worker] receives from the [queue.Source] while it has room (receive.go).
-//  2. Each message becomes a [Delivery], and the [Processor] makes a [Job] for it (processor.go).
-//  3. The delivery joins a lane, a waiting line for its group or, without a group, for its key (order.go).
-//  4. At the head of its lane, it waits for one of [Config].Workers slots (schedule.go).
-//  5. A goroutine of the pool runs the job, which returns a [queue.Disposal] (schedule.go).
-//  6. The same goroutine frees the slot and settles the message with the source (settle.go).
+// One goroutine receives (receive.go):
 //
-// [Handle] does steps 2 to 6 for one batch that the caller has received.
+//  1. Worker.receive waits until [flow.Scheduler.Room] allows more messages, and calls [queue.Source].Receive.
+//  2. Worker.accept makes a [Delivery] of each message, and [Processor].Accept makes its [Job].
+//  3. order.join puts the delivery into a lane: that of its group or, without a group, that of its key.
+//     Worker.holdLocked hands it to the scheduler and to the monitor.
+//  4. Worker.advanceLocked makes the lane's first delivery its head. The head waits for its turn in the scheduler.
 //
-// One timer watches all held messages and has their visibility timeouts extended (monitor.go, monitor.go).
-// One mutex guards all scheduling. Callers of a method named ...Locked must hold it.
+// A goroutine of the pool does the rest (schedule.go, settle.go, lane.go):
+//
+//  5. Worker.actLocked sees that a head can start, and wakes the goroutine. Worker.awaitDelivery gets the head and a
+//     slot from [flow.Scheduler.Start].
+//  6. Delivery.run calls [Job].Run. There package consumer claims the key, runs the handler and records the outcome:
+//     see job.process in consumer/process.go. Run returns a [queue.Disposal].
+//  7. Worker.freeSlot reports the result to [flow.Scheduler.Finish]. If the job has returned [Postpone], the worker
+//     keeps the message, and goes on with step 5 after the delay.
+//  8. Otherwise Delivery.settle calls [queue.Source].Settle, which acks, nacks or dead-letters the message.
+//  9. Delivery.afterSettle forgets the delivery, and goes on with step 4 for the rest of its lane.
+//
+// [Handle] does steps 2 to 9 for one batch that the caller has received.
+//
+// # States of a delivery
+//
+// The state is that of the delivery's [flow.Entry]. The arrows name the worker's functions that change it.
+//
+//	   accept ──► Behind ─────────────────────────────┐ takeBehindLocked: its head went back, or is slow
+//	                │ advanceLocked                   │
+//	                ▼                                 │
+//	      ┌─────► Ready ──────────────────────────────┤ endLocked: it is lost, the worker stops or pauses,
+//	      │         │ awaitDelivery                   │ or the scheduler gives it back
+//	checkAll        ▼           checkAll              │
+//	      │       Running ────────────────► Hung      │
+//	      │         │                        │        │
+//	      │         ├────────────────────────┘        │
+//	      │         │ freeSlot                        │
+//	      │         ├─────────────────────────────────┤ the job has returned a disposal
+//	      │         ▼ the job has returned Postpone   │
+//	      └────── Delayed ────────────────────────────┤ endLocked, as from Ready
+//	                                                  ▼
+//	                                               Settling ──► releaseLocked
+//
+// At the end of a stop, detachLocked also moves a Running or Hung delivery to Settling, although its job goes on.
+//
+// # Goroutines and locks
+//
+//   - The receiver is the goroutine of [Worker.Run].
+//   - The pool has a goroutine for each job that runs or is being settled, and keeps them for later jobs.
+//   - The monitor is one timer for all held messages. It has their visibility timeouts extended, notices lost messages
+//     and hung handlers, and calls [flow.Scheduler.Advance] (monitor.go).
+//   - Background goroutines make the other calls: extensions, pings, and the nacks that no job has decided.
+//
+// Worker.mu guards all scheduling, and callers of a method named ...Locked must hold it. The comments on [Worker] and
+// [Delivery] say which fields it guards, and state the invariants.
 //
 // # Flow control
 //
 // Package flow decides how many messages the worker holds, which one starts next, and which go back. The worker tells
 // it of each event, and does what it says (schedule.go). Package away says how long a message then stays away.
+// If the wrong message starts, or too many or too few do, begin with the table of symptoms in package flow.
+// The scheduler can only be as right as its input, which comes from Worker.newScheduler and Delivery.result.
 //
 // A job reports that the provider or the store has refused its message (refusal.go). The worker holds that message,
-// so it uses up no receives, and its class slows down. If the store fails a ping too, nothing is received or started
-// until it answers (outage.go, outage.go).
+// so it uses up no receives, and its class slows down. If the store fails a ping too, the circuit breaker opens:
+// nothing is received or started until the store answers (outage.go, circuit.go).
 //
 // # Order
 //
 // A lane runs one delivery at a time, and lanes run in parallel. If the head of a lane is nacked, the deliveries behind
-// it are nacked too, and return no earlier than the head. If they take up room that other lanes need, they are also
-// nacked after the head has run for ten seconds (lane.go).
-// A waiting delivery whose visibility timeout has ended is abandoned instead, and a redelivery takes its place.
+// it are skipped: they are nacked without a run, and return no earlier than the head. If they take up room that other
+// lanes need, they are also skipped after the head has run for ten seconds (lane.go).
+// A waiting delivery whose visibility timeout has ended is abandoned instead, and a redelivery takes its position.
 //
 // # Failures
 //
 // No failure ends a running worker. [Worker.Health] reports the current problems.
 //
 //   - If Receive fails, the worker retries with a back-off.
-//   - If the broker takes a message back, the handler's context ends (delivery.go).
-//   - A handler that ignores its ended context is left behind. Other messages get its slot and its room (schedule.go).
+//   - If the broker takes a message back, the delivery is lost, and the handler's context ends (delivery.go).
+//   - A handler that ignores its ended context is left behind. Other messages get its slot and its room (monitor.go).
 //   - A panic in a job or a source costs only that call.
 //   - A message that cannot be dead-lettered is nacked. It is never deleted.
 //

@@ -50,6 +50,7 @@ func newStages(stop context.Context) stages {
 }
 
 // drain goes through the stages after stop has ended. It returns as soon as all work is done.
+// forHandlers is the time until their contexts end. forSettling is the time after [Config].Grace.
 func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	done := make(chan struct{})
 	go func() { // A call that ignores its context must not hold up the stop.
@@ -61,7 +62,8 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	}()
 	defer w.endGrace()
 	defer w.endWork(context.Canceled)
-	report := time.Tick(5 * time.Second)
+	const reportEvery = 5 * time.Second
+	report := time.Tick(reportEvery)
 
 	if w.awaitDrained(done, report, forHandlers, "their contexts end") {
 		return

@@ -20,7 +20,7 @@ type Health struct {
 	Stalled     error
 
 	Work // of all operations together
-	// Operations has the work of each [flow.Class].Operation. One without messages and troubles may be missing.
+	// Operations has the work of each [flow.Class].Operation. One without messages and failures may be missing.
 	Operations map[string]Work
 }
 
@@ -73,11 +73,11 @@ func (w *Worker) Health() Health {
 
 // progress collects the facts from which [Health] is made.
 type progress struct {
-	health   Health                     // without the work, which snapshot counts
-	ended    [queue.Abandoned + 1]int64 // deliveries by disposition
-	movedAt  time.Time                  // when a delivery last arrived, became due, finished or was settled
-	askedAt  time.Time                  // when the last receive began
-	failedAt time.Time                  // when a receive last failed
+	health     Health                     // without the work, which snapshot counts
+	ended      [queue.Abandoned + 1]int64 // deliveries by disposition
+	progressAt time.Time                  // when a delivery last arrived, became due, finished or was settled
+	askedAt    time.Time                  // when the last receive began
+	failedAt   time.Time                  // when a receive last failed
 
 	checkingSince time.Time // when the running check or ping began; zero if none runs
 }
@@ -98,7 +98,7 @@ func (w *Worker) snapshot() (h Health, oldest *Delivery) {
 	defer w.mu.Unlock()
 	h = w.health
 	h.LastReceive = latest(h.LastReceive, polledAt)
-	h.Receiving = h.Receiving && w.circuit.reasons&tooManyHung == 0
+	h.Receiving = h.Receiving && !w.circuit.has(tooManyHung)
 	if w.store.announced {
 		h.StoreErr = w.store.err
 	}
@@ -114,7 +114,7 @@ func (w *Worker) snapshot() (h Health, oldest *Delivery) {
 func (w *Worker) countWorkLocked(h *Health, now time.Time) (oldest *Delivery) {
 	h.Operations = map[string]Work{}
 	for _, operation := range slices.Sorted(maps.Keys(w.operations)) { // The order keeps ProviderErr steady.
-		h.count(operation, w.troubledWorkLocked(w.operations[operation], now))
+		h.count(operation, w.failingWorkLocked(w.operations[operation], now))
 	}
 	w.order.eachBlocked(now, func(operation string, since time.Time) {
 		h.count(operation, Work{BlockedGroups: 1, BlockedSince: since})
@@ -129,7 +129,7 @@ func (w *Worker) countWorkLocked(h *Health, now time.Time) (oldest *Delivery) {
 	return oldest
 }
 
-func (w *Worker) troubledWorkLocked(t *operationTroubles, now time.Time) Work {
+func (w *Worker) failingWorkLocked(t *operationFailures, now time.Time) Work {
 	work := Work{ExtendFailures: t.extendFailures, SettleFailures: t.settleFailures}
 	if t.provider.announced {
 		work.ProviderErr = t.provider.err
@@ -145,7 +145,7 @@ func (w *Worker) heldWorkLocked(d *Delivery) Work {
 	if w.flow.HeldBack(&d.entry) {
 		work.Parked = 1
 	}
-	if after := d.supervision.Load(); after > 0 {
+	if after := d.runState.Load(); after > 0 {
 		work.Running = 1
 		work.RunningSince = d.Received.Add(time.Duration(after - 1))
 	}
@@ -164,7 +164,8 @@ func (w *Worker) receivingRecoveredLocked(lastAnswer time.Time) bool {
 		return lastAnswer.After(w.failedAt)
 	}
 	// An empty queue gives no other sign of life than a receive that lasts a while without failing.
-	return w.askedAt.After(w.failedAt) && time.Since(w.askedAt) >= 30*time.Second
+	const aWhile = 30 * time.Second
+	return w.askedAt.After(w.failedAt) && time.Since(w.askedAt) >= aWhile
 }
 
 func latest(a, b time.Time) time.Time {
@@ -182,7 +183,7 @@ func Earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// This file says when only a restart can help the worker.
+// The rest of this file says when only a restart can help the worker.
 
 // HungTooLong is how long one call may ignore its ended context while other work goes on. Its operation never ends
 // without a restart, but a restart leaves its outcome unknown. So this outlasts Linux's 15 minutes of TCP retries.
@@ -203,12 +204,12 @@ func (w *Worker) stalledLocked(h Health, sourceStuck error) error {
 	case sourceStuck != nil:
 		return sourceStuck
 	}
-	movedAt := latest(w.movedAt, w.circuit.clearedAt)
-	if err := w.stalledWorkLocked(h, movedAt); err != nil {
+	progressAt := latest(w.progressAt, w.circuit.clearedAt)
+	if err := w.stalledWorkLocked(h, progressAt); err != nil {
 		return err
 	}
-	shouldPoll := w.traits.LastPoll != nil && h.ReceiveErr == nil && h.Held < w.cfg.Workers && w.circuit.reasons == 0
-	silent := time.Since(latest(movedAt, latest(h.LastReceive, w.askedAt)))
+	shouldPoll := w.traits.LastPoll != nil && h.ReceiveErr == nil && h.Held < w.cfg.Workers && !w.circuit.open()
+	silent := time.Since(latest(progressAt, latest(h.LastReceive, w.askedAt)))
 	if shouldPoll && silent >= w.patience() {
 		return fmt.Errorf("the source has had neither an answer from the broker nor an error for %v",
 			silent.Round(time.Second))
@@ -217,11 +218,12 @@ func (w *Worker) stalledLocked(h Health, sourceStuck error) error {
 }
 
 // stalledWorkLocked looks at the messages that the worker holds.
-func (w *Worker) stalledWorkLocked(h Health, movedAt time.Time) error {
+func (w *Worker) stalledWorkLocked(h Health, progressAt time.Time) error {
 	// Messages may wait for the slot of a healthy handler as long as it takes.
 	busy := h.Running > h.HungHandlers && h.Running >= w.cfg.Workers
-	waits := slices.ContainsFunc(w.held, w.shouldMoveLocked)
-	if still := time.Since(movedAt); still >= w.patience() && (waits && !busy || h.LeftBehind >= w.cfg.Workers) {
+	waits := slices.ContainsFunc(w.held, w.expectsProgressLocked)
+	stuck := waits && !busy || h.LeftBehind >= w.cfg.Workers
+	if still := time.Since(progressAt); stuck && still >= w.patience() {
 		return fmt.Errorf("nothing has moved for %v: %d messages are held, %d handlers run, "+
 			"and %d of these go on although they were told to end",
 			still.Round(time.Second), h.Held, h.Running, h.HungHandlers)
@@ -262,16 +264,16 @@ func (w *Worker) hungOperationLocked(atLeast time.Duration) (operation string, o
 	return "", false
 }
 
-// shouldMoveLocked reports whether a delivery waits for anything but its handler, its delay or an outage.
-func (w *Worker) shouldMoveLocked(d *Delivery) bool {
-	storeUp := w.circuit.reasons&storeDown == 0
+// expectsProgressLocked reports whether a delivery waits for anything but its handler, its delay or an outage.
+func (w *Worker) expectsProgressLocked(d *Delivery) bool {
+	storeUp := !w.circuit.has(storeDown)
 	switch d.entry.State() {
 	case flow.Behind:
 		return storeUp && !w.staysBehindLocked(d)
 	case flow.Ready:
 		return storeUp && !w.flow.HeldBack(&d.entry)
 	case flow.Running, flow.Hung:
-		return d.supervision.Load() == 0
+		return d.runState.Load() == 0
 	case flow.Delayed:
 		return false
 	case flow.Settling:

@@ -16,7 +16,8 @@ const laneWait = 10 * time.Second
 // advanceLocked gives the lane its next head, if it has a delivery.
 func (w *Worker) advanceLocked(l *lane, now time.Time) {
 	head, wait, early := w.order.next(l, now)
-	l.head, l.since = head, now
+	l.head = head
+	l.since = now
 	switch {
 	case head == nil:
 	case early:
@@ -27,8 +28,8 @@ func (w *Worker) advanceLocked(l *lane, now time.Time) {
 	}
 }
 
-// finish settles the head of a lane as d.end says, and lets the lane go on.
-func (d *Delivery) finish() {
+// settleHead settles the head of a lane as d.end says, and lets the lane go on.
+func (d *Delivery) settleHead() {
 	if d.skipping != nil { // Only one goroutine at a time settles a lane's deliveries, so they keep their order.
 		<-d.skipping
 	}
@@ -38,31 +39,42 @@ func (d *Delivery) finish() {
 // afterSettle makes the rest of the lane follow a head that went back to the queue.
 // A later message of a group must not overtake it, and a duplicate must not cut its back-off short.
 func (d *Delivery) afterSettle(fault error) {
-	w, l, s := d.w, d.lane, &d.end
+	w, l := d.w, d.lane
 	defer w.unsettled.Done()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.releaseLocked(d, fault)
-	gone := s.Disposition == queue.Acked || s.Disposition == queue.DeadLettered || s.moved && d.Message.Group != "" &&
-		!d.skipped
-	if gone || d.replacedLocked() {
+	if d.laneMayPass() || d.replacedLocked() {
 		w.order.done(l, d)
-	} else if wait := w.keepPlaceLocked(d); !d.skipped {
-		rest := w.takeBehindLocked(l)
-		w.mu.Unlock()
-		w.skip(rest, wait)
-		w.mu.Lock()
-		now = time.Now()
+	} else {
+		wait := w.keepPositionLocked(d)
+		if !d.skipped { // Behind a skipped head, order.next decides for each delivery whether it came too early.
+			rest := w.takeBehindLocked(l)
+			w.mu.Unlock() // The lane keeps its head meanwhile, so nothing that arrives can start.
+			w.skip(rest, wait)
+			w.mu.Lock()
+			now = time.Now()
+		}
 	}
 	w.advanceLocked(l, now)
 	w.actLocked()
+}
+
+// laneMayPass reports whether a settled message has left its queue, so that later ones need not wait for it.
+func (d *Delivery) laneMayPass() bool {
+	s := &d.end
+	if s.Disposition == queue.Acked || s.Disposition == queue.DeadLettered {
+		return true
+	}
+	return s.moved && d.Message.Group != "" && !d.skipped
 }
 
 // replacedLocked reports whether the delivery was lost before it ran, and its message has arrived again.
 // The newer delivery then becomes the head, so the lane has no reason to go back to the queue.
 func (d *Delivery) replacedLocked() bool {
 	l := d.lane
-	return d.end.Disposition == queue.Abandoned && !d.Started() && d.Lost() != nil && len(l.line[l.find(d)].here) > 1
+	lostUnstarted := d.end.Disposition == queue.Abandoned && !d.Started() && d.Lost() != nil
+	return lostUnstarted && len(l.positions[l.find(d)].here) > 1
 }
 
 // skipIfSlowLocked nacks the deliveries that have waited too long behind the head.
@@ -70,10 +82,10 @@ func (d *Delivery) replacedLocked() bool {
 func (w *Worker) skipIfSlowLocked(d *Delivery, now time.Time) {
 	l := d.lane
 	since := latest(l.since, w.circuit.clearedAt)
-	if w.circuit.reasons&storeDown != 0 || w.finite || l.skipping != nil || l.head.entry.State() == flow.Settling {
+	if w.circuit.has(storeDown) || w.oneBatch || l.skipping != nil || l.head.entry.State() == flow.Settling {
 		return
 	}
-	if w.circuit.reasons&handBack != 0 {
+	if w.circuit.has(handBack) {
 		head := &l.head.entry
 		if head.State() == flow.Ready || head.State() == flow.Delayed {
 			return // The head is about to be handed back, and takes its lane with it.
@@ -83,7 +95,8 @@ func (w *Worker) skipIfSlowLocked(d *Delivery, now time.Time) {
 	if !w.dueLocked(since.Add(laneWait), now) || w.staysBehindLocked(d) {
 		return
 	}
-	rest, done := w.takeBehindLocked(l), make(chan struct{})
+	rest := w.takeBehindLocked(l)
+	done := make(chan struct{})
 	l.skipping = done
 	w.background.Go(func() {
 		defer close(done)
@@ -99,7 +112,7 @@ func (w *Worker) skipIfSlowLocked(d *Delivery, now time.Time) {
 func (w *Worker) staysBehindLocked(d *Delivery) bool {
 	e := &d.entry
 	switch {
-	case w.circuit.reasons&handBack != 0:
+	case w.circuit.has(handBack):
 		return false
 	case e.InWaitingRoom(): // It keeps nobody waiting, and nacks would use up its receives in an outage.
 		return true
@@ -109,6 +122,7 @@ func (w *Worker) staysBehindLocked(d *Delivery) bool {
 	return !w.flow.CanSpareReceive(e)
 }
 
+// takeBehindLocked makes the caller the owner of the deliveries that wait behind a lane's head. It must skip them.
 func (w *Worker) takeBehindLocked(l *lane) (rest []*Delivery) {
 	for _, d := range l.deliveries() {
 		if d.entry.State() == flow.Behind {
@@ -127,7 +141,7 @@ func (w *Worker) skip(deliveries []*Delivery, delay time.Duration) {
 		fault := guard.Call(d.settle)
 		w.locked(func() {
 			w.releaseLocked(d, fault)
-			delay = w.keepPlaceLocked(d)
+			delay = w.keepPositionLocked(d)
 			w.roomChanged()
 		})
 		w.unsettled.Done()
@@ -141,17 +155,18 @@ func (d *Delivery) followerNack(delay time.Duration) queue.Disposal {
 	return how
 }
 
-// keepPlaceLocked notes that a message went back to the queue, and returns how long it may stay away.
-func (w *Worker) keepPlaceLocked(d *Delivery) time.Duration {
+// keepPositionLocked notes that a message went back to the queue, and returns how long it may stay away.
+func (w *Worker) keepPositionLocked(d *Delivery) time.Duration {
 	wait := d.returnsAfter()
 	if d.stopping() { // The message will not return to this worker.
 		w.order.done(d.lane, d)
 	} else {
-		w.order.back(d.lane, d, !d.skipped && !d.passedOn, wait, time.Now())
+		w.order.wentBack(d.lane, d, !d.skipped && !d.passedOn, wait, time.Now())
 	}
 	return wait
 }
 
+// returnsAfter returns how long a message that was not acked stays away. The rest of its lane must stay away as long.
 func (d *Delivery) returnsAfter() time.Duration {
 	s := &d.end
 	if d.Message.Group == "" || s.Disposition == queue.Nacked && s.err == nil {

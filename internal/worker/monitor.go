@@ -26,12 +26,16 @@ const (
 	checkEvery = 5 * time.Second
 	// watchAfter saves the watcher for messages that are done quickly.
 	watchAfter = 10 * time.Millisecond
+	// heldPerMillisecond is how many held deliveries earn the monitor a millisecond of rest after a check.
+	heldPerMillisecond = 100
 )
 
 // checkAtLocked makes the monitor look at all deliveries no later than t.
 func (w *Worker) checkAtLocked(t time.Time) {
 	m := &w.monitor
-	if t = latest(t, m.restsTo); len(w.held) == 0 || !m.at.IsZero() && !t.Before(m.at) {
+	t = latest(t, m.restsTo)
+	firesInTime := !m.at.IsZero() && !t.Before(m.at)
+	if firesInTime || len(w.held) == 0 {
 		return
 	}
 	m.at = t
@@ -54,6 +58,8 @@ func (w *Worker) dueLocked(t, now time.Time) bool {
 	return true
 }
 
+// checkAll is what the timer calls. It does all that has become due, in the worker and in the scheduler.
+// It forgets the timer's time, so whatever still waits must ask again, with dueLocked or checkAtLocked.
 func (w *Worker) checkAll() {
 	if isClosed(w.abandon) { // The remaining deliveries are stuck, and must become visible to other workers.
 		return
@@ -61,7 +67,8 @@ func (w *Worker) checkAll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	w.monitor.at, w.monitor.restsTo = time.Time{}, now.Add(time.Duration(len(w.held)/100)*time.Millisecond)
+	w.monitor.at = time.Time{}
+	w.monitor.restsTo = now.Add(time.Duration(len(w.held)/heldPerMillisecond) * time.Millisecond)
 	w.checkAtLocked(now.Add(checkEvery))
 	w.watchLocked() // This comes first, so that a channel that closes during the check causes another.
 	for _, d := range w.held {
@@ -70,11 +77,12 @@ func (w *Worker) checkAll() {
 	delayed := w.flow.Count(flow.Delayed)
 	w.flow.Advance(now, int(w.pool.inHandlers.Load()))
 	if w.flow.Count(flow.Delayed) < delayed {
-		w.movedAt = now
+		w.progressAt = now
 	}
 	w.actLocked()
 }
 
+// checkLocked does what has become due for one delivery.
 func (w *Worker) checkLocked(d *Delivery, now time.Time) {
 	if isClosed(d.Message.Revoked) {
 		d.loseLocked(errRevoked)
@@ -99,7 +107,8 @@ func (w *Worker) leaveBehindIfHungLocked(d *Delivery, now time.Time) {
 	if d.stopping() || !d.hung() {
 		return
 	}
-	if d.hungSince = cmp.Or(d.hungSince, now); w.dueLocked(d.hungSince.Add(w.cfg.Grace), now) {
+	d.hungSince = cmp.Or(d.hungSince, now)
+	if w.dueLocked(d.hungSince.Add(w.cfg.Grace), now) {
 		w.flow.Hang(&d.entry)
 		w.countHungLocked()
 		w.logLater(slog.LevelError, "a handler ignores its ended context; other messages get its slot",
@@ -117,9 +126,11 @@ func (w *Worker) watchLocked() {
 			if !m.unwatched(c) || isClosed(c) {
 				continue
 			}
-			if m.watchers[c] = old[c]; old[c] == nil {
-				m.watchers[c] = w.watch(c)
+			stop := old[c]
+			if stop == nil {
+				stop = w.watch(c)
 			}
+			m.watchers[c] = stop
 			delete(old, c)
 		}
 	}
@@ -159,6 +170,7 @@ type extension struct {
 // extendEvery is a third of the visibility timeout, so that two extensions may fail.
 func (w *Worker) extendEvery() time.Duration { return w.visibility / 3 }
 
+// startExtensionLocked is the heartbeat: it has the message's visibility timeout extended, in a new goroutine.
 func (d *Delivery) startExtensionLocked() {
 	w, asked := d.w, time.Now()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.stop), w.extendEvery())
@@ -169,7 +181,8 @@ func (d *Delivery) startExtensionLocked() {
 		defer cancel()
 		err := w.source.extend(ctx, d.Message)
 		w.locked(func() {
-			if d.extension = nil; !d.extendAt.IsZero() {
+			d.extension = nil
+			if !d.extendAt.IsZero() { // Otherwise the delivery was settled or lost meanwhile.
 				d.extendedLocked(asked, err)
 				w.checkAtLocked(d.extendAt) // If the delivery is lost, that means at once.
 			}
@@ -187,14 +200,15 @@ func (d *Delivery) extendedLocked(asked time.Time, err error) {
 		d.extendAt = d.extendAt.Add(d.extendAt.Truncate(every).Sub(d.extendAt))
 	}
 	switch {
-	case errors.Is(err, queue.ErrHandedOver) && d.Started():
+	case errors.Is(err, queue.ErrHandedOver) && d.Started(): // A running handler may finish, but none may start.
 	case errors.Is(err, queue.ErrHandedOver):
 		d.loseLocked(fmt.Errorf("%w: %w", queue.ErrNotHeld, err))
 	case errors.Is(err, queue.ErrNotHeld):
 		d.loseLocked(err)
 	case err != nil:
-		d.w.troublesOfLocked(d).extendFailures++
-		d.extendAt = time.Now().Add(every / 4)
+		d.w.failuresOfLocked(d).extendFailures++
+		const retriesPerPeriod = 4
+		d.extendAt = time.Now().Add(every / retriesPerPeriod)
 	}
 	if d.overdue() { // Even a successful extension comes too late now.
 		d.loseLocked(errVisibilityEnded)
@@ -205,7 +219,8 @@ func (d *Delivery) extendedLocked(asked time.Time, err error) {
 
 // stopExtendingLocked returns a channel that is closed when the last extension has returned, or nil if none runs.
 func (d *Delivery) stopExtendingLocked() <-chan struct{} {
-	if d.extendAt = (time.Time{}); d.extension == nil {
+	d.extendAt = time.Time{}
+	if d.extension == nil {
 		return nil
 	}
 	d.extension.cancel()
@@ -215,7 +230,8 @@ func (d *Delivery) stopExtendingLocked() <-chan struct{} {
 // hiddenAt notes when the broker hid the message.
 // The last tenth of the visibility timeout is not trusted, because the broker's answer took time to arrive.
 func (d *Delivery) hiddenAt(t time.Time) {
-	d.startWithin.Store(int64(t.Sub(d.Received) + d.w.visibility/10*9))
+	trusted := d.w.visibility / 10 * 9
+	d.startWithin.Store(int64(t.Sub(d.Received) + trusted))
 }
 
 // overdue reports whether it is too late to start the handler.

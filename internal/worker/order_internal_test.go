@@ -16,16 +16,16 @@ func TestLongLineKeepsHeldMessages(t *testing.T) {
 	t.Parallel()
 	var o order
 	l := o.join(inGroup("head"))
-	for i := 1; i <= maxLine; i++ {
+	for i := 1; i <= maxPositions; i++ {
 		o.join(inGroup(strconv.Itoa(i)))
 	}
 	all := l.deliveries()
-	for _, h := range all[1:maxLine] {
-		o.back(l, h, false, 0, time.Time{})
+	for _, h := range all[1:maxPositions] {
+		o.wentBack(l, h, false, 0, time.Time{})
 	}
-	again := inGroup(all[maxLine-1].Message.ID)
+	again := inGroup(all[maxPositions-1].Message.ID)
 	o.join(again)
-	o.back(l, all[maxLine], false, 0, time.Time{})
+	o.wentBack(l, all[maxPositions], false, 0, time.Time{})
 	if !slices.Contains(l.deliveries(), again) {
 		t.Error("the redelivered message left its lane, so nobody would ever ack it")
 	}
@@ -37,7 +37,7 @@ func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
 	a, b, c := inGroup(""), inGroup(""), inGroup("")
 	l := o.join(a)
 	o.join(b)
-	o.back(l, a, true, 0, time.Time{})
+	o.wentBack(l, a, true, 0, time.Time{})
 	o.join(c)
 	if !slices.Equal(l.deliveries(), []*Delivery{b, c}) {
 		t.Error("the newest message is not last in its lane")
@@ -51,9 +51,9 @@ func TestMessageThatLostItsPlaceIsNotOvertaken(t *testing.T) {
 		var o order
 		gone, first, second := inGroup("second"), inGroup("first"), inGroup("second")
 		l := o.join(gone)
-		o.back(l, gone, false, 0, time.Time{})
+		o.wentBack(l, gone, false, 0, time.Time{})
 		if !sameAnswer {
-			first.backsBefore, first.Message.Receives, second.Received = o.backs, 2, time.Unix(1, 0)
+			first.returnsBefore, first.Message.Receives, second.Received = o.returns, 2, time.Unix(1, 0)
 		}
 		o.join(first)
 		o.join(second)

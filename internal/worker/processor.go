@@ -14,7 +14,8 @@ type Processor interface {
 	Check(ctx context.Context) error
 	// Start is called once, after Check has passed. It may start background work with [Worker.Go].
 	Start(ctx context.Context)
-	// Accept makes the job for a delivery, and may set d.Key. It is called in order of arrival and must not block.
+	// Accept makes the job for a delivery, and may set d.Key and d.Class.
+	// It is called in order of arrival, on the receiver's goroutine, and must not block.
 	Accept(d *Delivery) Job
 	// Ping reports whether the store answers. The worker calls it after [Delivery.StoreFailed] until it succeeds.
 	Ping(ctx context.Context) error

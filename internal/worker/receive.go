@@ -22,13 +22,13 @@ func (w *Worker) receive(ctx context.Context) {
 	defer w.locked(func() { w.health.Receiving = false })
 	backoff := brokerBackoff()
 	for w.awaitRoom(); ctx.Err() == nil; w.awaitRoom() {
-		receiving, room, backsBefore := w.beginReceive(w.fetching())
+		receiving, room, returnsBefore := w.beginReceive(w.fetching())
 		if room <= 0 {
 			continue
 		}
 		msgs, err := w.source.receive(receiving, room)
 		interrupted := receiving.Err() != nil || ctx.Err() != nil
-		w.accept(msgs, backsBefore)
+		w.accept(msgs, returnsBefore)
 		switch {
 		case err == nil:
 			backoff.Reset()
@@ -42,8 +42,9 @@ func (w *Worker) receive(ctx context.Context) {
 	}
 }
 
-// beginReceive also returns how many messages have gone back so far. The source's answer may not reflect later nacks.
-func (w *Worker) beginReceive(fetching int) (ctx context.Context, room int, backsBefore uint64) {
+// beginReceive returns the context and the size of the next receive. It also returns how many messages have gone back
+// so far, because the source's answer may not reflect later nacks: see order.next.
+func (w *Worker) beginReceive(fetching int) (ctx context.Context, room int, returnsBefore uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := &w.circuit
@@ -53,9 +54,10 @@ func (w *Worker) beginReceive(fetching int) (ctx context.Context, room int, back
 			c.receiving, c.interrupt = context.WithCancel(w.work)
 		}
 	}
-	return c.receiving, room, w.order.backs
+	return c.receiving, room, w.order.returns
 }
 
+// fetching returns how many messages the source is already fetching in the background.
 func (w *Worker) fetching() (n int) {
 	if ask := w.traits.Fetching; ask != nil {
 		_ = guard.Call(func() { n = ask() })
@@ -64,24 +66,30 @@ func (w *Worker) fetching() (n int) {
 }
 
 func (w *Worker) receiveFailed(err error) {
-	w.locked(func() { w.health.ReceiveErr, w.failedAt = err, time.Now() })
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.health.ReceiveErr = err
+	w.failedAt = time.Now()
 }
 
 // accept puts all messages into their lanes before it starts any lane.
 // Otherwise a head could fail and leave before the next message of its group joins, and that one would overtake it.
-func (w *Worker) accept(msgs []*queue.Message, backsBefore uint64) {
+func (w *Worker) accept(msgs []*queue.Message, returnsBefore uint64) {
 	if len(msgs) == 0 {
 		return
 	}
-	now, batch := time.Now(), make([]*Delivery, len(msgs))
+	now := time.Now()
+	batch := make([]*Delivery, len(msgs))
 	for i, m := range msgs {
-		batch[i] = &Delivery{Message: m, Received: now, w: w, backsBefore: backsBefore}
+		batch[i] = &Delivery{Message: m, Received: now, w: w, returnsBefore: returnsBefore}
 		batch[i].job = w.processor.Accept(batch[i])
 	}
 	w.unsettled.Add(len(batch))
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.movedAt, w.health.LastReceive, w.health.ReceiveErr = now, now, nil
+	w.progressAt = now
+	w.health.LastReceive = now
+	w.health.ReceiveErr = nil
 	for _, d := range batch {
 		d.lane = w.order.join(d)
 		w.holdLocked(d)
@@ -101,7 +109,7 @@ func (w *Worker) accept(msgs []*queue.Message, backsBefore uint64) {
 // roomLocked returns how many messages the worker may receive now. The source is already fetching some for the room
 // that the worker had before. It would have to hand them back, even those with no receive to spare.
 func (w *Worker) roomLocked(fetching int) int {
-	if w.circuit.reasons != 0 {
+	if w.circuit.open() {
 		return 0
 	}
 	return max(w.flow.Room(time.Now()), fetching)
@@ -131,6 +139,7 @@ func (w *Worker) awaitRoom() {
 	}
 }
 
+// roomChanged makes awaitRoom look again. It never blocks.
 func (w *Worker) roomChanged() {
 	select {
 	case w.room <- struct{}{}:
@@ -148,13 +157,15 @@ func sizeOf(m *queue.Message) int {
 
 // holdLocked puts a new delivery under the scheduler and the monitor.
 func (w *Worker) holdLocked(d *Delivery) {
-	d.index, w.held = len(w.held), append(w.held, d)
+	d.index = len(w.held)
+	w.held = append(w.held, d)
 	d.entry = flow.Entry{Class: d.Class, Size: sizeOf(d.Message), Receives: d.Message.Receives, Owner: d}
 	w.flow.Add(&d.entry, &d.lane.members, d.Received)
 	check := checkEvery
 	if w.visibility > 0 {
 		d.hiddenAt(d.Received)
-		d.extendAt, check = d.Received.Add(w.extendEvery()), min(check, w.extendEvery())
+		d.extendAt = d.Received.Add(w.extendEvery())
+		check = min(check, w.extendEvery())
 	}
 	if w.monitor.unwatched(d.Message.Revoked) || w.monitor.unwatched(d.Message.HandedOver) {
 		check = watchAfter
@@ -168,17 +179,19 @@ func (w *Worker) releaseLocked(d *Delivery, fault error) time.Time {
 		w.logLater(slog.LevelError, "the Observe callback failed, or the logger did", "err", fault)
 	}
 	d.stopExtendingLocked()
-	last := len(w.held) - 1
-	w.held[d.index], w.held[last].index = w.held[last], d.index
-	w.held[last], w.held = nil, w.held[:last]
+	last := len(w.held) - 1 // The last delivery fills the hole.
+	w.held[last].index = d.index
+	w.held[d.index] = w.held[last]
+	w.held[last] = nil
+	w.held = w.held[:last]
 	w.flow.Remove(&d.entry)
 	w.noteReleaseLocked(d)
 	if d.end.err != nil {
-		w.troublesOfLocked(d).settleFailures++
+		w.failuresOfLocked(d).settleFailures++
 	}
 	w.ended[d.end.Disposition]++
-	w.movedAt = time.Now()
-	return w.movedAt
+	w.progressAt = time.Now()
+	return w.progressAt
 }
 
 // safeSource turns a source's panic into an error. Otherwise it would end the process with all running handlers.

@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A try is what a job reports about one run.
-type try struct {
+// A runReport is what a job reports about one run. Delivery.result turns it into a verdict for the scheduler.
+type runReport struct {
 	succeeded bool
 
 	refusal    error
@@ -38,18 +38,19 @@ func (d *Delivery) Probing() bool { return d.providerRefused && !d.RefusedAlone(
 func (d *Delivery) RefusedAlone() bool { return d.entry.RefusedAlone() }
 
 // ProviderAnswered reports that the handler has succeeded.
-func (d *Delivery) ProviderAnswered() { d.try.succeeded = true }
+func (d *Delivery) ProviderAnswered() { d.report.succeeded = true }
 
 // ProviderFailed reports that the provider has refused the message. The job should return the result.
 // The message does not run again before retryAfter. halfDone says that an earlier step has taken effect.
 func (d *Delivery) ProviderFailed(err error, retryAfter time.Duration, halfDone bool) queue.Disposal {
-	return d.refuse(try{refusal: err, retryAfter: retryAfter, halfDone: halfDone})
+	return d.refuse(runReport{refusal: err, retryAfter: retryAfter, halfDone: halfDone})
 }
 
 // StoreAnswered reports that a write to the store was answered.
 func (d *Delivery) StoreAnswered() {
 	w := d.w
-	d.ownFailures, d.storeRefused = 0, false
+	d.ownFailures = 0
+	d.storeRefused = false
 	w.storeAnswered.Store(true)
 	w.locked(w.storeIsBackLocked)
 }
@@ -64,15 +65,15 @@ func (d *Delivery) StoreFailed(err error) (how queue.Disposal, ownFault bool) {
 		d.ownFailures++
 	}
 	d.storeRefused = true
-	return d.refuse(try{refusal: err, byStore: true}), d.ownFailures >= maxOwnFailures
+	return d.refuse(runReport{refusal: err, byStore: true}), d.ownFailures >= maxOwnFailures
 }
 
 // refuse keeps the message in the worker, so that waiting costs it no receive.
-func (d *Delivery) refuse(t try) queue.Disposal {
-	if d.w.finite {
+func (d *Delivery) refuse(t runReport) queue.Disposal {
+	if d.w.oneBatch {
 		return d.batchNack(t.retryAfter)
 	}
-	d.try = t
+	d.report = t
 	d.providerRefused = d.providerRefused || !t.byStore
 	d.retryAt = time.Now().Add(t.retryAfter)
 	slowly := d.RefusedAlone() && !t.byStore // The store's tries are limited by their number instead.
@@ -81,14 +82,17 @@ func (d *Delivery) refuse(t try) queue.Disposal {
 
 // result tells the scheduler how a run has ended.
 func (d *Delivery) result() flow.Result {
-	t, kept := &d.try, d.end.Disposition == postponed
+	t := &d.report
+	kept := d.end.Disposition == postponed
 	r := flow.Result{Keep: kept, Delay: d.end.Delay}
 	switch {
 	case t.succeeded:
 		r.Verdict = flow.Succeeded
 	case t.refusal != nil && kept: // Otherwise the job has given the message up, or has panicked after its report.
-		r.Verdict, r.RetryAfter, r.HalfDone = flow.Refused, t.retryAfter, t.halfDone
-	case d.Started() && d.end.Disposition == queue.Nacked && !d.w.finite: // A batch has no time to slow down.
+		r.Verdict = flow.Refused
+		r.RetryAfter = t.retryAfter
+		r.HalfDone = t.halfDone
+	case d.Started() && d.end.Disposition == queue.Nacked && !d.w.oneBatch: // A batch has no time to slow down.
 		r.Verdict = flow.Failed
 	}
 	return r

@@ -12,21 +12,27 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// This file connects the worker to its [flow.Scheduler]. The scheduler decides, and the worker acts.
+// This file connects the worker to its [flow.Scheduler], and has the pool that runs the jobs.
+// The scheduler decides, and the worker acts.
 
 func (w *Worker) newScheduler(traits queue.Traits) *flow.Scheduler {
 	return flow.New(flow.Config{
-		Slots: w.cfg.Workers, SlotsOf: w.cfg.WorkersOf, MaxHalfDone: w.cfg.MaxHalfDone,
-		// A batch has nothing more to receive, so it has no other class to look for.
-		SeveralTenants: w.cfg.SeveralTenants && !w.finite, SeveralOperations: w.cfg.SeveralOperations && !w.finite,
-		Shared: traits.Shared && !w.finite, MaxReceives: traits.MaxReceives,
-		Seed: rand.Uint64(), //nolint:gosec // It spreads retries, and guards nothing.
+		Slots:       w.cfg.Workers,
+		SlotsOf:     w.cfg.WorkersOf,
+		MaxHalfDone: w.cfg.MaxHalfDone,
+		// A batch has nothing more to receive, so it has no other class to look for, and nothing to prefetch.
+		SeveralTenants:    w.cfg.SeveralTenants && !w.oneBatch,
+		SeveralOperations: w.cfg.SeveralOperations && !w.oneBatch,
+		Shared:            traits.Shared && !w.oneBatch,
+		MaxReceives:       traits.MaxReceives,
+		Seed:              rand.Uint64(), //nolint:gosec // It spreads retries, and guards nothing.
 	})
 }
 
 func deliveryOf(e *flow.Entry) *Delivery { return e.Owner.(*Delivery) } //nolint:forcetypeassert // set by holdLocked
 
-// actLocked does what the scheduler wants. It must follow every event that the scheduler is told of.
+// actLocked does what the scheduler wants after an event: it nacks what was given back, starts what can start, sets the
+// timer, and lets the receiver look for room.
 func (w *Worker) actLocked() {
 	for _, r := range w.flow.TakeReturns() {
 		d := deliveryOf(r.Entry)
@@ -37,7 +43,7 @@ func (w *Worker) actLocked() {
 			w.endLocked(d, settlement{Disposal: Nack(0)})
 		}
 	}
-	w.callLocked()
+	w.wakePoolLocked()
 	if at := w.flow.WakeAt(); !at.IsZero() {
 		w.checkAtLocked(at)
 	}
@@ -50,21 +56,22 @@ func (w *Worker) actLocked() {
 // afterEvent lets tests check the scheduler's invariants.
 var afterEvent func(*Worker) //nolint:gochecknoglobals // Only a test sets it, before any worker exists.
 
-// leadLocked lets the head of a lane wait for its turn.
+// leadLocked lets the head of a lane wait for its turn, unless the worker has a reason to hand it back.
 func (w *Worker) leadLocked(d *Delivery, now time.Time) {
-	if w.circuit.reasons == 0 || !w.dismissLocked(d) {
-		w.flow.Lead(&d.entry, now)
+	if w.circuit.open() && w.dismissLocked(d) {
+		return
 	}
+	w.flow.Lead(&d.entry, now)
 }
 
-func (w *Worker) mayStartLocked() bool { return w.circuit.reasons == 0 && !isClosed(w.stopped) }
+func (w *Worker) mayStartLocked() bool { return !w.circuit.open() && !isClosed(w.stopped) }
 
 // dismissLocked ends a waiting head that cannot run here any more, and reports whether it did.
 func (w *Worker) dismissLocked(d *Delivery) bool {
 	switch lost := d.Lost(); {
 	case lost != nil:
 		w.endLocked(d, settlement{Disposal: queue.Disposal{Disposition: queue.Abandoned}, err: lost})
-	case w.circuit.reasons&handBack != 0:
+	case w.circuit.has(handBack):
 		w.endLocked(d, settlement{Disposal: d.HandBack()})
 	default:
 		return false
@@ -72,18 +79,19 @@ func (w *Worker) dismissLocked(d *Delivery) bool {
 	return true
 }
 
-// endLocked settles the head of a lane without asking its job.
+// endLocked settles the head of a lane without asking its job. A new goroutine makes the call to the source.
 func (w *Worker) endLocked(d *Delivery, s settlement) {
-	w.movedAt = time.Now()
-	w.flow.Settle(&d.entry, w.movedAt)
-	d.end, d.skipping = s, d.lane.skipping
-	w.background.Go(d.finish)
+	w.progressAt = time.Now()
+	w.flow.Settle(&d.entry, w.progressAt)
+	d.end = s
+	d.skipping = d.lane.skipping
+	w.background.Go(d.settleHead)
 }
 
 // HandBack returns the nack for a message that a stop or a pause has kept from running, or has interrupted.
 func (d *Delivery) HandBack() queue.Disposal {
 	w := d.w
-	if !w.finite {
+	if !w.oneBatch {
 		return d.orderedNack(d.Receives().AfterHandBack())
 	}
 	// If the store has answered nothing during a whole batch, it seems to hang. Each invocation would cost a receive.
@@ -113,7 +121,8 @@ func (d *Delivery) orderedNack(delay time.Duration) queue.Disposal {
 func (d *Delivery) batchNack(retryAfter time.Duration) queue.Disposal {
 	receives := d.Receives()
 	if receives.Limit == 0 { // The outage may have kept the source from reading its limit, so assume a small one.
-		receives.Limit = 5
+		const smallLimit = 5
+		receives.Limit = smallLimit
 	}
 	return Nack(max(retryAfter, receives.InOutage()))
 }
@@ -126,23 +135,23 @@ func (d *Delivery) Receives() away.Receives {
 // A pool is the set of goroutines that run jobs. Each one runs a job, settles its message and takes the next.
 // Only running a job takes one of the Workers slots, so a slow ack holds up no other message.
 type pool struct {
-	idle    int  // goroutines waiting for work
-	calling bool // A goroutine is on its way to take work.
-	closed  bool
-	work    sync.Cond
-	alive   sync.WaitGroup
+	idle   int  // goroutines waiting for work
+	waking bool // A goroutine is on its way to awaitDelivery.
+	closed bool
+	work   sync.Cond      // on Worker.mu; idle goroutines wait for it
+	alive  sync.WaitGroup // counts the goroutines, but for those that the drain has left behind
 
 	inHandlers atomic.Int32 // jobs that are in their handler now. The others claim or record.
 }
 
-// callLocked gets a goroutine if a job may be able to start. It calls only one, which calls the next in turn.
+// wakePoolLocked wakes or starts a goroutine if a job can start. It wakes only one, which wakes the next in turn.
 // So quick jobs run one after the other on the same goroutine, and wake nobody in vain.
-func (w *Worker) callLocked() {
+func (w *Worker) wakePoolLocked() {
 	p := &w.pool
-	if p.calling || !w.mayStartLocked() || !w.flow.CanStart(time.Now()) {
+	if p.waking || !w.mayStartLocked() || !w.flow.CanStart(time.Now()) {
 		return
 	}
-	p.calling = true
+	p.waking = true
 	if p.idle > 0 {
 		p.idle--
 		p.work.Signal()
@@ -152,26 +161,30 @@ func (w *Worker) callLocked() {
 	go w.serve()
 }
 
-// serve is the life of one goroutine. If a handler ends it, callLocked starts another when there is work.
+// serve is the life of one goroutine. If a handler ends it, wakePoolLocked starts another when there is work.
 func (w *Worker) serve() {
 	var current *Delivery // nil while idle, so that a settled message can be collected
 	defer func() {
-		if current == nil || current.supervision.Load() != detached { // Otherwise the drain no longer waits for it.
+		if current == nil || current.runState.Load() != detached { // Otherwise the drain no longer waits for it.
 			w.pool.alive.Done()
 		}
 	}()
-	for current = w.take(true); current != nil; current = w.take(false) {
+	for current = w.awaitDelivery(true); current != nil; current = w.awaitDelivery(false) {
 		current.run() // It does not return if the delivery was detached.
 		current = nil
 	}
 }
 
-// take waits for a delivery and a slot. It returns nil when the pool is closed.
-func (w *Worker) take(called bool) *Delivery {
+// awaitDelivery waits for a delivery and a slot. It returns nil when the pool is closed.
+// woken says that wakePoolLocked has sent this goroutine. Otherwise it comes from its last job.
+func (w *Worker) awaitDelivery(woken bool) *Delivery {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for p := &w.pool; !p.closed; called = true {
-		p.calling = p.calling && !called
+	p := &w.pool
+	for !p.closed {
+		if woken {
+			p.waking = false
+		}
 		var next *flow.Entry
 		if w.mayStartLocked() {
 			next = w.flow.Start(time.Now())
@@ -182,6 +195,7 @@ func (w *Worker) take(called bool) *Delivery {
 		}
 		p.idle++
 		p.work.Wait()
+		woken = true
 	}
 	return nil
 }
@@ -190,15 +204,17 @@ func (w *Worker) take(called bool) *Delivery {
 func (d *Delivery) run() {
 	guard.Finally(func() {
 		if lost := d.Lost(); lost != nil {
-			d.end.Disposition, d.end.err = queue.Abandoned, lost
+			d.end.Disposition = queue.Abandoned
+			d.end.err = lost
 		} else {
 			d.end.Disposal = d.job.Run()
 		}
 	}, d.afterRun)
 }
 
+// afterRun frees the slot, and then settles the delivery. fault says that the job has panicked or ended its goroutine.
 func (d *Delivery) afterRun(fault error) {
-	if d.supervision.Load() == detached {
+	if d.runState.Load() == detached {
 		return
 	}
 	if fault != nil {
@@ -206,20 +222,22 @@ func (d *Delivery) afterRun(fault error) {
 		_ = guard.Call(func() { d.end.Disposal = d.job.Recover(fault) })
 	}
 	if d.w.freeSlot(d) {
-		d.finish()
+		d.settleHead()
 	}
 }
 
-// freeSlot reports whether the delivery is to be settled now. Otherwise its job will run again.
+// freeSlot tells the scheduler how a run has ended, and reports whether the delivery is to be settled now.
+// Otherwise the caller no longer owns the delivery: its job will run again, or dismissLocked has ended it.
 func (w *Worker) freeSlot(d *Delivery) (settle bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	defer w.actLocked()
-	now, result := time.Now(), d.result()
+	now := time.Now()
+	result := d.result()
 	w.flow.Finish(&d.entry, result, now)
-	w.noteTryLocked(d, result.Verdict, now)
-	w.movedAt = now
-	d.try = try{}
+	w.noteRunLocked(d, result.Verdict, now)
+	w.progressAt = now
+	d.report = runReport{}
 	if !d.hungSince.IsZero() {
 		d.hungSince = time.Time{}
 		w.countHungLocked()
@@ -229,16 +247,17 @@ func (w *Worker) freeSlot(d *Delivery) (settle bool) {
 		w.dismissLocked(d)
 		return false
 	}
-	d.skipping, d.decidedAt = d.lane.skipping, now
+	d.skipping = d.lane.skipping
+	d.decidedAt = now
 	// The next message of a group, or a copy of the key, would wait for a lingering ack.
-	d.lingers = w.traits.Shared && !w.finite && d.end.Disposition == queue.Acked &&
+	d.lingers = w.traits.Shared && !w.oneBatch && d.end.Disposition == queue.Acked &&
 		d.Message.Group == "" && d.lane.alone()
 	return true
 }
 
 // countHungLocked stops the worker while it has as many hung handlers as slots, because each may hold resources.
 func (w *Worker) countHungLocked() {
-	w.movedAt = time.Now()
+	w.progressAt = time.Now()
 	w.blockLocked(tooManyHung, w.flow.Count(flow.Hung) >= w.cfg.Workers)
 }
 

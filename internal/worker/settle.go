@@ -13,8 +13,8 @@ import (
 type settlement struct {
 	queue.Disposal
 
-	moved bool
-	err   error
+	moved bool  // The source has moved a nacked message to a retry topic, so its group need not wait for it.
+	err   error // why the delivery was lost, or why the source could not settle it
 }
 
 // settle carries out d.end, and tells the job how it turned out.
@@ -22,7 +22,8 @@ func (d *Delivery) settle() {
 	s := &d.end
 	if lost := d.Lost(); d.skipped && lost != nil {
 		// A lane makes one call at a time. If useless nacks are slow, the group's next batch lapses behind them.
-		s.Disposition, s.err = queue.Abandoned, lost
+		s.Disposition = queue.Abandoned
+		s.err = lost
 	}
 	wanted, cause := s.Disposition, s.err
 	ctx := d.tellSource()
@@ -36,7 +37,7 @@ func (d *Delivery) settle() {
 	d.job.Settled(ctx, s.Disposal, errors.Join(cause, s.err))
 }
 
-// tellSource returns the context that it used.
+// tellSource is the only caller of the source's Settle. It returns the context that it used.
 func (d *Delivery) tellSource() context.Context {
 	s := &d.end
 	// A job that decides nothing must not lose the message.
@@ -46,7 +47,8 @@ func (d *Delivery) tellSource() context.Context {
 	// A late extension would hide the message again.
 	if s.Disposition == queue.Nacked || s.Disposition == queue.Abandoned {
 		var extending <-chan struct{}
-		if d.w.locked(func() { extending = d.stopExtendingLocked() }); extending != nil {
+		d.w.locked(func() { extending = d.stopExtendingLocked() })
+		if extending != nil {
 			<-extending
 		}
 	}
@@ -68,7 +70,8 @@ func (d *Delivery) deadLetterFailed() {
 	err := fmt.Errorf("%s: %w", s.Reason, s.err)
 	// Another worker has the message now.
 	if errors.Is(err, queue.ErrNotHeld) {
-		s.Disposal, s.err = queue.Disposal{Disposition: queue.Abandoned}, err
+		s.Disposal = queue.Disposal{Disposition: queue.Abandoned}
+		s.err = err
 		return
 	}
 	s.Disposal = queue.Disposal{

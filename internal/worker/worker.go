@@ -20,39 +20,62 @@ import (
 )
 
 // A Worker runs the messages of one source through a [Processor]. Its methods are safe for concurrent use.
+//
+// Invariants:
+//
+//   - A delivery is in held, in its lane and in the scheduler from holdLocked until releaseLocked. It is released once.
+//   - Only the head of a lane runs. The next delivery becomes the head only after the source has answered for this one.
+//   - Only a job acks or dead-letters a message. By itself the worker nacks or abandons, so it never loses a message.
+//   - While the circuit has a reason, no receive begins and no job starts.
+//   - Whatever may let a job start is followed by actLocked, at once or through the monitor. Otherwise a slot would
+//     stay free although a delivery is ready.
+//   - No call to the source, the store or the application is made under mu, not even to the logger: see logLater.
+//     So a call that hangs holds up only its own goroutine.
+//
+// The holder of mu may take runningHandler.mu, and may call [Job].KeyHash. Neither may take mu in turn.
 type Worker struct {
+	// These do not change once Run or Handle has begun.
 	source    safeSource
 	processor Processor
 	cfg       Config
 	log       *slog.Logger
-	finite    bool // It serves one call of Handle.
-	startedAt time.Time
-	used      atomic.Bool
+	oneBatch  bool // It serves one call of Handle, so it receives nothing and cannot hold a message for long.
 
-	storeAnswered atomic.Bool // at least once
+	// These synchronise themselves.
+	used          atomic.Bool    // Run was called.
+	storeAnswered atomic.Bool    // at least once
+	room          chan struct{}  // holds a token if there may be more room than before
+	unsettled     sync.WaitGroup // counts the deliveries; the drain waits for them first
+	background    sync.WaitGroup // counts the goroutines outside the pool; the drain waits for them last
 
-	room       chan struct{} // holds a token if there may be more room than before
-	unsettled  sync.WaitGroup
-	background sync.WaitGroup
-
-	// mu guards this block. No call to the source, the store or the application is made under it.
+	// mu guards this block.
 	mu      sync.Mutex
-	held    []*Delivery
+	held    []*Delivery     // in no order
 	order   order           // Which delivery of each lane is next?
 	flow    *flow.Scheduler // Which lane is next, and how many deliveries may be held? begin sets it.
 	circuit circuit         // May anything start?
 	pool    pool
 	monitor monitor
-	troubles
+	outages
 	progress
 
-	// begin sets the rest.
+	// begin sets the rest, before any delivery exists.
 	stages
-	traits        queue.Traits
+	startedAt     time.Time
+	traits        queue.Traits  // Health may run before begin, so it reads them under mu.
 	visibility    time.Duration // 0 if the source has no visibility timeout
 	storeTimeout  sharedTimeout
 	settleTimeout sharedTimeout
 }
+
+const (
+	// checkTimeout ends a check whose connection has died in silence.
+	checkTimeout = 2 * time.Minute
+	// settleCallTimeout does the same for an ack, a nack or a dead letter.
+	settleCallTimeout = 30 * time.Second
+	// shortestVisibility keeps a message's extensions to four a second.
+	shortestVisibility = 750 * time.Millisecond
+)
 
 // New builds a worker. Its error names every wrong setting.
 func New(source queue.Source, p Processor, cfg Config) (*Worker, error) {
@@ -65,7 +88,7 @@ func New(source queue.Source, p Processor, cfg Config) (*Worker, error) {
 	}
 	w := &Worker{source: safeSource{source}, processor: p, cfg: cfg, log: cfg.Logger, room: make(chan struct{}, 1)}
 	w.pool.work.L = &w.mu
-	w.operations = map[string]*operationTroubles{}
+	w.operations = map[string]*operationFailures{}
 	return w, nil
 }
 
@@ -120,9 +143,6 @@ func (w *Worker) check(ctx context.Context) error {
 	}
 }
 
-// checkTimeout ends a check whose connection has died in silence.
-const checkTimeout = 2 * time.Minute
-
 func (w *Worker) checkOnce(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -130,17 +150,22 @@ func (w *Worker) checkOnce(ctx context.Context) (err error) {
 	return err
 }
 
+// begin makes the worker ready for deliveries. It comes after the check, because only then does a source know its
+// traits.
 func (w *Worker) begin(stop context.Context) {
 	traits := w.source.inner.Describe()
 	if traits.Visibility > 0 {
-		w.visibility = max(traits.Visibility, 750*time.Millisecond) // at most four extensions a second
+		w.visibility = max(traits.Visibility, shortestVisibility)
 	}
-	w.stages, w.startedAt = newStages(stop), time.Now()
+	w.stages = newStages(stop)
+	w.startedAt = time.Now()
 	w.storeTimeout = sharedTimeout{parent: w.work, limit: w.cfg.StoreTimeout}
-	w.settleTimeout = sharedTimeout{parent: context.WithoutCancel(stop), limit: 30 * time.Second}
+	w.settleTimeout = sharedTimeout{parent: context.WithoutCancel(stop), limit: settleCallTimeout}
 	w.locked(func() {
-		w.traits, w.flow = traits, w.newScheduler(traits)
-		w.health.Receiving, w.movedAt = true, time.Now()
+		w.traits = traits
+		w.flow = w.newScheduler(traits)
+		w.health.Receiving = true
+		w.progressAt = time.Now()
 	})
 	w.background.Go(func() {
 		<-w.stopped
@@ -220,13 +245,14 @@ func Handle(ctx context.Context, source queue.Source, p Processor, cfg Config, m
 	if err != nil {
 		return err
 	}
-	w.finite = true
+	w.oneBatch = true
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	starting := ctx
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		starting, cancel = context.WithDeadline(ctx, deadline.Add(-min(w.cfg.Drain, time.Until(deadline)/3)))
+		lastThird := time.Until(deadline) / 3
+		starting, cancel = context.WithDeadline(ctx, deadline.Add(-min(w.cfg.Drain, lastThird)))
 		defer cancel()
 	}
 	w.begin(starting)
