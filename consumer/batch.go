@@ -164,7 +164,8 @@ func (b *batch) check(ctx context.Context) error {
 func (b *batch) Accept(d *worker.Delivery) worker.Job {
 	j := b.c.newJob(d)
 	j.asks = true
-	j.batchBegan, j.batchEnds = b.began, b.deadline
+	j.batchBegan = b.began
+	j.batchEnds = b.deadline
 	inBatch := &batchJob{job: j, b: b, slowest: b.slowestOf(j.route), portions: b.portionsOf(j.route)}
 	b.jobs = append(b.jobs, inBatch)
 	return inBatch
@@ -181,26 +182,41 @@ type batchJob struct {
 }
 
 func (j *batchJob) Run() queue.Disposal {
-	b, began := j.b, time.Now()
+	b := j.b
+	began := time.Now()
 	if b.checkErr != nil {
 		j.Event.Err = b.checkErr
 		d, _ := j.StoreFailed(b.checkErr)
 		return d
 	}
-	// The deadline would cut the handler off, and its outcome would be unknown.
-	if slowest := time.Duration(j.slowest.Load()); !b.deadline.IsZero() && b.deadline.Sub(began) < slowest+slowest/4 {
+	if !j.fitsFrom(began) {
 		return worker.Nack(0)
 	}
 	j.portions.tried.Add(1)
 	j.running.Store(true)
 	defer j.running.Store(false)
 	d := j.job.Run()
-	for took := int64(time.Since(began)); j.Started(); {
-		if old := j.slowest.Load(); took <= old || j.slowest.CompareAndSwap(old, took) {
-			break
-		}
+	if j.Started() {
+		j.noteDuration(time.Since(began))
 	}
 	return j.spareFollowers(d)
+}
+
+// fitsFrom reports whether the route's slowest run so far would end before the deadline, with a quarter to spare.
+// Otherwise the deadline might cut the handler off, and its outcome would be unknown.
+func (j *batchJob) fitsFrom(now time.Time) bool {
+	slowest := time.Duration(j.slowest.Load())
+	return j.b.deadline.IsZero() || j.b.deadline.Sub(now) >= slowest+slowest/4
+}
+
+// noteDuration keeps the longest of the route's runs, which may end at the same time.
+func (j *batchJob) noteDuration(took time.Duration) {
+	for {
+		old := j.slowest.Load()
+		if int64(took) <= old || j.slowest.CompareAndSwap(old, int64(took)) {
+			return
+		}
+	}
 }
 
 // spareFollowers dead-letters a failed head that has no delivery left. Each of its returns has also cost the messages
@@ -219,6 +235,7 @@ func (j *batchJob) spareFollowers(d queue.Disposal) queue.Disposal {
 	return letter
 }
 
+// Explain also chooses the delay of a nack, because the worker's usual delays would use up the receives too quickly.
 func (j *batchJob) Explain(d queue.Disposal) queue.Disposal {
 	switch {
 	case d.Disposition != queue.Nacked, j.Skipped(): // A skipped message returns with the one before it.

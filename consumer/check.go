@@ -26,29 +26,38 @@ func (c *Consumer) check(ctx context.Context) error {
 // checkHandling checks all that a message needs. err includes storeErr.
 func (c *Consumer) checkHandling(ctx context.Context) (storeErr, err error) {
 	errs := c.unrouted.cfg.checkParts(ctx)
-	err = errors.Join(append(errs, c.checkWindow(ctx, errs[0]))...)
+	err = errors.Join(append(errs, c.checkWindow(ctx, errs[sourcePart]))...)
 	if reason := c.unrouted.cfg.AcceptOlderThanWindow; reason != "" {
 		c.log.WarnContext(ctx, "messages older than the window are run: an effect may be repeated", "reason", reason)
 	}
 	c.checked.Store(err == nil)
-	return errs[1], err
+	return errs[storePart], err
 }
+
+// The indexes of the answers of checkParts.
+const (
+	sourcePart = iota
+	storePart
+	senderPart
+	blobsPart
+)
 
 // checkParts asks the source, the store, the sender and the blob store, and returns their answers in that order.
 // It asks them all at once, so a silent one cannot use up the time of the others.
 func (c *Config) checkParts(ctx context.Context) []error {
 	checks := []func(context.Context) error{
-		nil, nil, nil,
-		func(ctx context.Context) error { return engine.CheckSetup(ctx, engine.KeeperOf(c.Ledger.Results)) },
+		blobsPart: func(ctx context.Context) error {
+			return engine.CheckSetup(ctx, engine.KeeperOf(c.Ledger.Results))
+		},
 	}
 	if c.Source != nil {
-		checks[0] = c.Source.Describe().Check
+		checks[sourcePart] = c.Source.Describe().Check
 	}
 	if c.Store != nil {
-		checks[1] = c.Store.Describe().Check
+		checks[storePart] = c.Store.Describe().Check
 	}
 	if c.Ledger.Sender != nil {
-		checks[2] = c.Ledger.Sender.Describe().CheckSetup
+		checks[senderPart] = c.Ledger.Sender.Describe().CheckSetup
 	}
 	errs := make([]error, len(checks))
 	var all sync.WaitGroup
@@ -64,7 +73,8 @@ func (c *Config) checkParts(ctx context.Context) []error {
 // otherProblems is for settings that [New] has refused. It adds what a person would only hear at the next start,
 // and closes the source.
 func (c *Config) otherProblems(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	const patience = 10 * time.Second // Run has failed already, so a silent part must not delay its error.
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	errs := slices.DeleteFunc(c.checkParts(ctx), func(err error) bool { return !errors.Is(err, queue.ErrSetup) })
 	if c.Source != nil {
@@ -94,7 +104,7 @@ func (c *Consumer) checkWindow(ctx context.Context, sourceErr error) error {
 		}
 	}
 	window, skew := c.unrouted.ledger.Rules().Window, c.unrouted.ledger.Rules().SkewMargin
-	need := min(longest, queue.Forever-2*skew) + 2*skew
+	need := min(longest, queue.Forever-2*skew) + 2*skew // The min keeps the sum from overflowing.
 	const orAccept = "or give a reason in Advanced.AcceptShortWindow"
 	switch {
 	case window > need:

@@ -64,7 +64,7 @@ type unwritable struct{}
 
 func (unwritable) MarshalJSON() ([]byte, error) { panic(secretCard) }
 
-func TestPanicWhileComparedDataIsWrittenIsARefusal(t *testing.T) {
+func TestPanicWhileComparedDataIsWrittenMakesTheMessageInvalid(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Compare = func(context.Context, *queue.Message) (any, error) { return unwritable{}, nil }
 		r.Queue.Send(message("k", `{"amount":1}`))

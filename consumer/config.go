@@ -20,67 +20,99 @@ import (
 // Config holds the settings of a [Consumer]. The first five are required, unless Routes replaces three of them.
 // For the others, a zero value is the default.
 type Config struct {
-	// Operation names the work, such as "refund". Consumers with the same operation and store share their keys.
+	// Operation names the work, such as "refund". It is part of the key of each record, so consumers with the same
+	// operation and store share their keys, and the same key can start a refund and a mail.
+	// Never rename it: earlier records would not be found, and duplicates would run again.
 	Operation string
-	// Source delivers the messages, for example sqs.Queue(url). A source serves one consumer.
+	// Source delivers the messages, for example sqs.Queue(url). Each consumer needs a source of its own, because Run
+	// closes it. Many sources may read one queue.
 	Source queue.Source
-	// Store keeps the records, for example dynamo.Table(name).
+	// Store keeps the record of each key, for example dynamo.Table(name). The records are what recognises a duplicate,
+	// so all workers of an operation must use the same table.
 	Store store.Store
-	// Handler does the work. Make it with [Call], [Job], [JSON], [Decode] or [Raw].
+	// Handler does the work. Make it with [Call] for one request to a provider, with [Job] for work without a result,
+	// or with [JSON] for several steps. [Decode] and [Raw] are for bodies that are not JSON.
 	Handler Handler
-	// Recovery says what happens if a worker dies during an effect, or if the handler returns a plain error.
+	// Recovery says what happens if nobody knows whether an effect took place: a worker has died during it, or the
+	// handler has returned a plain error. Choose by what your provider can do:
+	//
+	//   - It accepts an idempotency key: [dedupe.SameKey].
+	//   - It can be searched for a key: [reconcile.LookUp] or [reconcile.Void].
+	//   - Neither, and a repeat does no harm: [dedupe.AtLeastOnce].
+	//   - Neither, and a person must decide: [dedupe.AtMostOnce].
+	//
+	// There is no default, because a wrong guess would pay twice.
 	Recovery dedupe.Recovery
 
-	// Routes replace Operation, Handler and Recovery if the source carries several operations.
-	// A consumer without routes runs only the messages that name no operation, or its own.
+	// Routes let one queue carry several operations, each with its own handler and recovery. Set them in place of
+	// Operation, Handler and Recovery. Default: none, and the consumer runs only the messages that name no operation,
+	// or its own.
 	Routes []Route
-	// RoutingKey says where a message's type is, which picks its route. Default: the attribute or header
-	// "Operation-Name". For other people's events, use [KeyField] with one pointer, or [KeyFunc]. Types appear in logs.
+	// RoutingKey says where a message's type is, which picks its route. Set it for other people's events, with
+	// [KeyField] and one pointer, or with [KeyFunc]. Default: the attribute or header "Operation-Name".
+	// It needs Routes. Types appear in logs.
 	//
 	// A message of an unknown type waits for a deploy until it is 30 minutes old, and is then dead-lettered.
 	// A KeyFunc can ignore a type instead. On SQS, that deletes its messages for every worker of the queue.
 	RoutingKey Key
 
-	// Key says where a message's idempotency key is. Default: the attribute or header "Idempotency-Key".
-	// If the producer cannot add one, use [KeyField] or [KeyFunc].
+	// Key says where a message's idempotency key is. Messages with the same key are duplicates of one operation.
+	// If the producer cannot add an attribute, take an id from the body with [KeyField] or [KeyFunc].
+	// Default: the attribute or header "Idempotency-Key".
 	Key Key
-	// Tenant says where a message's tenant comes from. Default: all keys share one scope, and a message with the
-	// attribute "Tenant" is dead-lettered. Use [TenantAttribute] or [TenantField] to give each its own keys.
+	// Tenant gives each customer account its own keys, so that two of them can both have an "order-17". It also keeps
+	// one tenant's outage from slowing down the others. Set it with [TenantAttribute] or [TenantField] if you serve
+	// several accounts. Default: all keys share one scope, and a message with the attribute "Tenant" is dead-lettered.
 	Tenant Tenant
 
-	// Workers is how many handlers run at a time. Default 16. On SQS, the worker holds only the messages that it can
-	// start soon, and those that follow them in a FIFO group. On Kafka, it holds 10 more than it has handlers.
-	// While the provider or the store refuses messages, it holds up to 2,000 more, or 32 MiB.
+	// Workers is how many handlers run at a time. Raise it if the queue grows while handlers mostly wait. Lower it if
+	// they need much memory, or if the provider allows few calls at a time. Default 16.
+	//
+	// It also decides how many messages the process holds. On SQS, those are the ones that it can start soon, and the
+	// ones that follow them in a FIFO group. On Kafka, it holds 10 more than it has handlers. While the provider or the
+	// store refuses messages, it holds up to 2,000 more, or 32 MiB.
 	Workers int
-	// Timeout ends the context of a handler that hangs. Default: one hour. [NoTimeout] lifts it.
+	// Timeout ends the context of a handler that hangs, so that its message can be tried again. Set it well above your
+	// slowest healthy run, or to [NoTimeout] if a run can take any time. Default: one hour.
+	//
 	// A handler that then fails has used an attempt, and the Recovery decides as after any error.
 	// The worker keeps the operation and its message until the handler returns, so a late success counts.
 	// The log names a handler that has run for half its Timeout, or for ten minutes if that is sooner.
 	Timeout time.Duration
-	// Drain is how long handlers may go on after a stop. Default 15 s, so that a stop ends within 28 s even if calls
-	// or handlers hang. Raise it if handlers need longer, and allow Drain + 15 s between SIGTERM and SIGKILL.
+	// Drain lets running handlers finish after a stop, so that a deploy leaves no outcome in doubt. Raise it if
+	// handlers need longer, and allow Drain + 15 s between SIGTERM and SIGKILL. Default 15 s, so that a stop ends
+	// within 28 s even if calls or handlers hang. [Consumer.Handle] has another default.
 	Drain time.Duration
 
-	// Logger gets each failed attempt with its error, other problems, and a summary of each busy minute.
-	// It sees keys only as hashes, and no bodies. See also Ledger.HideErrors. Default: [slog.Default].
+	// Logger tells you what goes wrong: it gets each failed attempt with its error, other problems, and a summary of
+	// each busy minute. Set it to choose the log's format or level. Default: [slog.Default].
+	//
+	// It sees keys only as hashes, and no bodies. If your errors quote personal data, set Ledger.HideErrors.
 	// The ledger, reconciler, source, store and sender use it too, unless they have their own.
 	Logger *slog.Logger
-	// Observe is told how each delivery ended. It is called concurrently and must not block.
+	// Observe is told how each delivery ended. Set it to keep your own metrics, or to wait for a message in a test.
+	// Default: none. It is called concurrently and must not block.
 	Observe func(context.Context, Event)
 
-	// Ledger holds the settings for records. Here Window defaults to 29 days, or more if a topic keeps its records
-	// longer. Source defaults to the name of the queue or topic, and Fingerprint to the handler's format.
+	// Ledger holds the settings for records. Use it to change how long keys are remembered or how many attempts an
+	// operation gets, or to add a sender for outgoing messages.
+	//
+	// The consumer chooses three of its defaults. Window is 29 days, or more if a topic keeps its records
+	// longer. Source is the name of the queue or topic. Fingerprint follows the handler's format.
 	Ledger dedupe.Config
+
+	// Advanced is embedded, so that you can write cfg.Backoff. In a literal, write Advanced: consumer.Advanced{...}.
 	Advanced
 }
 
 // Advanced holds the settings that few applications change.
 type Advanced struct {
-	// CreatedAt says where the operation's creation time is. Default: the attribute or header "Operation-Created-At",
-	// or else the broker's time.
+	// CreatedAt says where the operation's creation time is. That time keeps a message from running again after its
+	// record has expired. Set it if the time is in the body, because a redrive or a bridge resets the broker's time.
+	// Default: the attribute or header "Operation-Created-At", or else the broker's time.
 	CreatedAt CreatedAt
-	// Compare returns the data that tells a duplicate from another request under the same key. Default: the body.
-	// Set it if the body changes on each sending, because it is encrypted or points to a payload in S3.
+	// Compare returns the data that tells a duplicate from another request under the same key. Set it if the body
+	// changes on each sending, because it is encrypted or points to a payload in S3. Default: the body.
 	// A []byte is compared as it is, and any other value as its JSON.
 	//
 	// It is called concurrently, before each claim, and its context ends after a lease. An error dead-letters the
@@ -92,38 +124,56 @@ type Advanced struct {
 	// If you change what it returns, duplicates of earlier messages are dead-lettered as key reuse. None runs again.
 	Compare func(ctx context.Context, m *queue.Message) (any, error)
 
-	// Backoff is the delay after the first failed attempt. It doubles up to BackoffMax, and jitter takes off up to
-	// half. Defaults 1 s and 10 min, so the default Ledger.AttemptBound of 25 lasts 78 to 157 minutes.
-	Backoff, BackoffMax time.Duration
-	// PendingBound is how long a message waits for an unknown outcome before it is dead-lettered.
-	// Its record still needs attention then. Default: the source's recommendation, or 24 h.
+	// Backoff is the delay after the first failed attempt, which gives a passing fault time to end. Raise it if your
+	// failures usually last minutes. Default 1 s. It doubles with each attempt, and jitter takes off up to half.
+	Backoff time.Duration
+	// BackoffMax is the longest delay between two attempts. Lower it to retry sooner after a long fault. The attempts
+	// then run out sooner too: with the defaults, the 25 of Ledger.AttemptBound last 78 to 157 minutes.
+	// Default 10 min, or Backoff if that is longer.
+	BackoffMax time.Duration
+	// PendingBound is how long a message waits for its unknown outcome to be resolved. Raise it if your people or
+	// finders need longer. Lower it if the later messages of a group cannot wait that long.
+	// Default: the source's recommendation, or 24 h.
+	// After that time the message is dead-lettered, and its record still needs attention.
 	PendingBound time.Duration
-	// SkipPending dead-letters a group's first message at once if its outcome is unknown. Later messages may then take
-	// effect before it. By default the group waits until the outcome is resolved or PendingBound is over.
+	// SkipPending keeps a group moving if the outcome of its first message is unknown: that message is dead-lettered
+	// at once. Set it only if later messages may take effect before it.
+	// Default: the group waits until the outcome is resolved or PendingBound is over.
 	SkipPending bool
 
-	// AcceptShortWindow allows a Ledger.Window that is shorter than the source's longest redelivery.
-	// Late duplicates then run again. Set it to your reason, which is logged.
+	// AcceptShortWindow lets the consumer start although Ledger.Window is shorter than the source's longest redelivery.
+	// Use it only if a late duplicate may run again. Set it to your reason, which is logged.
+	// Default: such a consumer refuses to start.
 	AcceptShortWindow string
 	// AcceptOlderThanWindow runs messages that have no record, and are older than the window or than 29 days.
-	// If they have run before, they run again. Set it to your reason, which is logged.
+	// Use it for an old backlog that you know has never run: a message that has run before runs again.
+	// Set it to your reason, which is logged. Default: such messages are dead-lettered.
 	AcceptOlderThanWindow string
 
-	// Reconciling tunes the reconciler, which lists and counts the records that need a person.
-	// Under reconcile.LookUp and reconcile.Void it also asks the provider.
+	// Reconciling tunes the reconciler, which lists and counts the records that need a person. Under reconcile.LookUp
+	// and reconcile.Void it also asks the provider. Change it if your finders are slow, or if the scan of a large table
+	// is late or costs too much. Default: see [reconcile.Config].
 	Reconciling reconcile.Config
-	// MaxHalfDone limits the operations that an outage of the provider leaves between two steps, such as payouts whose
-	// money is reserved. It counts for each worker process, across tenants. At the limit, only those operations run.
-	// It bounds money, so it holds back healthy tenants too. Running handlers can add up to Workers to the count.
-	// Default: no limit. docs/payouts.md explains the price.
+	// MaxHalfDone limits the operations that an outage of the provider leaves between two steps. Set it if such
+	// operations tie up money, as payouts do whose amount is reserved. Default: no limit.
+	//
+	// It counts for each worker process, across tenants. At the limit, only the half-done operations run, so it holds
+	// back healthy tenants too. Running handlers can add up to Workers to the count. docs/payouts.md explains the price.
 	MaxHalfDone int
-	// KeyLimit slows down tenants that create many keys. Use limit.New.
+	// KeyLimit slows down tenants that create many keys. Set it if one tenant's flood could starve the others or fill
+	// the table. Make it with limit.New. Default: no limit.
 	KeyLimit KeyLimiter
-	// Start adds values, such as a span, to the contexts of a delivery. It is called once, before the claim.
+	// Start adds values to the contexts of a delivery. Set it to begin a span, or to pass on a producer's trace id.
+	// Default: none. It is called once for each delivery, before the claim.
 	Start func(ctx context.Context, m *queue.Message) context.Context
 }
 
-const defaultWorkers = 16
+const (
+	defaultWorkers      = 16
+	defaultBackoff      = time.Second
+	defaultBackoffMax   = 10 * time.Minute
+	defaultPendingBound = 24 * time.Hour
+)
 
 func (c Config) withDefaults() Config {
 	var source queue.Traits
@@ -137,9 +187,9 @@ func (c Config) withDefaults() Config {
 		c.CreatedAt = CreatedAtAttribute(queue.DefaultCreatedAtAttribute)
 	}
 	c.Workers = cmp.Or(c.Workers, defaultWorkers)
-	c.Backoff = cmp.Or(c.Backoff, time.Second)
-	c.BackoffMax = cmp.Or(c.BackoffMax, max(10*time.Minute, c.Backoff))
-	c.PendingBound = cmp.Or(c.PendingBound, source.PendingBound, 24*time.Hour)
+	c.Backoff = cmp.Or(c.Backoff, defaultBackoff)
+	c.BackoffMax = cmp.Or(c.BackoffMax, max(defaultBackoffMax, c.Backoff))
+	c.PendingBound = cmp.Or(c.PendingBound, source.PendingBound, defaultPendingBound)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
 	c.Drain = cmp.Or(c.Drain, worker.DefaultDrain)

@@ -199,7 +199,7 @@ func (s *recovering) check(context.Context) error {
 	return nil
 }
 
-func TestTroubleAtTheStartPasses(t *testing.T) {
+func TestPassingFaultAtTheStartIsWaitedOut(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		src := &recovering{Queue: r.Queue, fails: 5}
 		r.Source = src
@@ -213,7 +213,7 @@ func TestTroubleAtTheStartPasses(t *testing.T) {
 	})
 }
 
-func TestStoppedWhileTheStartIsInTrouble(t *testing.T) {
+func TestStopWhileTheStartWaitsOutAFault(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Source = &recovering{Queue: r.Queue, fails: 1000}
 		r.Work(time.Minute)

@@ -27,7 +27,8 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	case fate == engine.FateKeyReuse && j.route.cfg.Compare == nil && a.AddsOnlyNulls(j.request):
 		d = deadLetter(deadletter.KeyReuse, letter.OnlyNullsAdded)
 	case fate.Final():
-		if d = finalLetter(fate, rec); fate == engine.FateKeyReuse && j.Message.Unopened != "" {
+		d = finalLetter(fate, rec)
+		if fate == engine.FateKeyReuse && j.Message.Unopened != "" {
 			d.Detail = withHint(j.Message, d.Detail) // An envelope differs with each sending.
 		}
 	case fate == engine.FatePending:
@@ -38,7 +39,8 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	default:
 		d = worker.Nack(j.route.backoff().AfterFailure(max(rec.Attempt, 1)))
 	}
-	if d.Attempts = rec.Attempt; fate == engine.FateExhausted { // The record has already started to count anew.
+	d.Attempts = rec.Attempt
+	if fate == engine.FateExhausted { // The record has already started to count anew.
 		d.Attempts = j.route.ledger.Rules().AttemptBound
 	}
 	return d
@@ -53,7 +55,8 @@ func (j *job) afterRun(op *engine.Operation, r *engine.Report) (d queue.Disposal
 		// A late ack does no harm, but anything else could disturb the message's next worker.
 		d.Disposition = queue.Abandoned
 	case fate.Final():
-		if d = finalLetter(fate, &r.Record); r.NoticeErr != nil {
+		d = finalLetter(fate, &r.Record)
+		if r.NoticeErr != nil {
 			d.Detail = "its notice failed, so tell the customer by hand; " + d.Detail // A source may cut a long detail.
 		}
 	case fate == engine.FatePending:
@@ -79,6 +82,7 @@ func (j *job) pending(rec store.Record, giveUp bool) queue.Disposal {
 	return worker.Nack(j.route.pendingDelay(rec))
 }
 
+// waitedEnough reports whether a message has waited for an unknown outcome as long as PendingBound allows.
 func (j *job) waitedEnough(rec store.Record) bool {
 	// A first delivery may come from a redrive. It hears the reconciler's next answer before it is dead-lettered again.
 	if j.Message.Receives == 1 && j.route.untilNextQuestion(rec) > 0 {
@@ -101,10 +105,10 @@ func (r *route) pendingDelay(rec store.Record) time.Duration {
 
 // untilNextQuestion is not positive if the reconciler is absent, is late or has given up.
 func (r *route) untilNextQuestion(rec store.Record) time.Duration {
-	if r.reconciler == nil {
+	if !r.hasFinders {
 		return 0
 	}
-	return r.reconciler.AskFrom(rec).Sub(r.ledger.Now())
+	return r.runner.AskFrom(rec).Sub(r.ledger.Now())
 }
 
 func (r *route) unknownFor(rec store.Record) time.Duration {
@@ -132,7 +136,8 @@ func (j *job) sendOutgoing(rec store.Record) (d queue.Disposal) {
 		e.Sent = rec.Outgoing
 		return queue.Disposal{Disposition: queue.Acked}
 	}
-	e.Unsent, e.Err = true, errors.Join(e.Err, err)
+	e.Unsent = true
+	e.Err = errors.Join(e.Err, err)
 	switch waited := j.route.ledger.Now().Sub(rec.EndedAt); {
 	case j.Lost() != nil:
 		d.Disposition = queue.Abandoned

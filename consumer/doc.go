@@ -59,4 +59,8 @@
 //   - consumer/pathcheck finds bridges that strip attributes. Every consumer answers its test messages.
 //   - consumer/limit slows down tenants that create too many keys.
 //   - ops/telemetry turns [Event] and [Health] into metrics and traces.
+//
+// # Reading the code
+//
+// The file process.go begins with the way of a message, function by function.
 package consumer

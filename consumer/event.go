@@ -18,7 +18,7 @@ type Event struct {
 	Reason      string         // why it was dead-lettered: see package deadletter
 	Invalid     string         // why it can never run, even if it was not dead-lettered
 	Delay       time.Duration  // how long a nacked message stays away
-	Duration    time.Duration  // the time since it was received, without an ack that waited for its batch
+	Duration    time.Duration  // from its receipt to its end; the time that its ack waited for others is left out
 	Err         error          // from the handler, the store or the source
 
 	Ran        bool // The handler was called.

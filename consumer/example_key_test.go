@@ -3,16 +3,111 @@ package consumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
+	"testing/fstest"
+	"time"
 
+	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
 
+// The producers are moving to another attribute. A key counts as the same under both names.
+func ExampleKeyAttribute() {
+	cfg := printingConfig()
+	cfg.Key = consumer.KeyAttribute("Idempotency-Key", "Order-Id")
+	deliver(cfg,
+		withAttributes(`{}`, "Order-Id", "order-17"),
+		withAttributes(`{}`, "Idempotency-Key", "order-17"))
+	// Output:
+	// running the key "order-17" of the tenant ""
+	// acked
+	// acked as a duplicate
+}
+
+// The producer sets no attributes, so the key and the tenant come from the body. Each shop has its own keys.
+func ExampleKeyField() {
+	cfg := printingConfig()
+	cfg.Key = consumer.KeyField("/order/id")
+	cfg.Tenant = consumer.TenantField("/shop")
+	deliver(cfg,
+		memory.Message{Body: []byte(`{"shop": "north", "order": {"id": 17}}`)},
+		memory.Message{Body: []byte(`{"shop": "south", "order": {"id": 17}}`)})
+	// Output:
+	// running the key "17" of the tenant "north"
+	// acked
+	// running the key "17" of the tenant "south"
+	// acked
+}
+
+// The message's id catches only redeliveries. A message that is sent twice has two ids, and runs twice.
+func ExampleMessageIDAsKey() {
+	cfg := printingConfig()
+	cfg.Key = consumer.MessageIDAsKey()
+	cfg.Handler = consumer.Job(func(context.Context, struct{}) error {
+		fmt.Println("running")
+		return nil
+	})
+	m := memory.Message{Body: []byte(`{}`)}
+	deliver(cfg, m, m)
+	// Output:
+	// running
+	// acked
+	// running
+	// acked
+}
+
+// A message must name its tenant. Otherwise it could pass for a duplicate of another tenant's.
+func ExampleTenantAttribute() {
+	cfg := printingConfig()
+	cfg.Tenant = consumer.TenantAttribute("Tenant")
+	deliver(cfg,
+		withAttributes(`{}`, "Idempotency-Key", "order-17", "Tenant", "north"),
+		withKey("order-17", `{}`))
+	// Output:
+	// running the key "order-17" of the tenant "north"
+	// acked
+	// dead letter: tenant_missing
+}
+
+// This worker serves the queue of one shop, and shares its table with the workers of other shops.
+func ExampleFixedTenant() {
+	cfg := printingConfig()
+	cfg.Tenant = consumer.FixedTenant("north")
+	deliver(cfg, withKey("order-17", `{}`))
+	// Output:
+	// running the key "order-17" of the tenant "north"
+	// acked
+}
+
+// The order is years old, although its message is new. It may have run before, and its record may have expired.
+// Each of the three settings finds the same time.
+func ExampleCreatedAt() {
+	const ordered = "1999-12-24T18:00:00Z"
+	m := withAttributes(`{"ordered_at": "`+ordered+`"}`, "Idempotency-Key", "order-17", "Ordered-At", ordered)
+	for _, where := range []consumer.CreatedAt{
+		consumer.CreatedAtAttribute("Ordered-At"),
+		consumer.CreatedAtField("/ordered_at"),
+		consumer.CreatedAtFunc(func(m *queue.Message) (time.Time, error) {
+			text, _, _ := m.Attribute("Ordered-At")
+			return time.Parse(time.RFC3339, text)
+		}),
+	} {
+		cfg := printingConfig()
+		cfg.CreatedAt = where
+		deliver(cfg, m)
+	}
+	// Output:
+	// dead letter: older_than_window
+	// dead letter: older_than_window
+	// dead letter: older_than_window
+}
+
 // The identity of a CloudEvent is in two Kafka headers.
 func ExampleKeyFunc() {
-	var cfg consumer.Config
+	cfg := printingConfig()
 	cfg.Key = consumer.KeyFunc(func(m *queue.Message) (key string, ignore bool, err error) {
 		if kind, _, _ := m.Attribute("ce_type"); kind == "com.example.ping" {
 			return "", true, nil
@@ -24,13 +119,28 @@ func ExampleKeyFunc() {
 		source, _, err := m.Attribute("ce_source") // An id is unique only within its source.
 		return source, err
 	})
-	_, _ = consumer.New(cfg)
+	deliver(cfg,
+		withAttributes(`{}`, "ce_type", "com.example.order", "ce_source", "shop", "ce_id", "17"),
+		withAttributes(`{}`, "ce_type", "com.example.ping"))
+	// Output:
+	// running the key "17" of the tenant "shop"
+	// acked
+	// acked
 }
 
 // Each sending stores the payload under a new name, so the payloads are compared, not the bodies.
 func ExampleAdvanced_compare() {
-	var cfg consumer.Config
-	var load func(ctx context.Context, pointer []byte) ([]byte, error) // You write this.
+	payloads := fstest.MapFS{ // These stand for objects in S3.
+		"first":  {Data: []byte(`{"refund": "12.00"}`)},
+		"second": {Data: []byte(`{"refund": "12.00"}`)},
+		"third":  {Data: []byte(`{"refund": "99.00"}`)},
+	}
+	load := func(_ context.Context, pointer []byte) ([]byte, error) { return payloads.ReadFile(string(pointer)) }
+
+	cfg := printingConfig()
+	cfg.Handler = consumer.Raw(func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
+		return dedupe.Result{}, nil
+	})
 	cfg.Compare = func(ctx context.Context, m *queue.Message) (any, error) {
 		payload, err := load(ctx, m.Body)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Use your store's error for a deleted payload.
@@ -38,5 +148,9 @@ func ExampleAdvanced_compare() {
 		}
 		return payload, err // A plain error dead-letters the message.
 	}
-	_, _ = consumer.New(cfg)
+	deliver(cfg, withKey("order-17", "first"), withKey("order-17", "second"), withKey("order-17", "third"))
+	// Output:
+	// acked
+	// acked as a duplicate
+	// dead letter: idempotency_key_reuse
 }

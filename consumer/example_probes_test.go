@@ -3,19 +3,36 @@ package consumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/signal"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// Several consumers in one process share their probes, and stop together.
+// A consumer that has not started is live, but not ready.
 func ExampleProbes() {
+	mails := newMailer(memory.New(memory.Config{}), nil)
+	probes := consumer.Probes(mails)
+	for _, path := range []string{"/livez", "/readyz"} {
+		answer := httptest.NewRecorder()
+		probes.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, path, nil))
+		fmt.Print(path, " ", answer.Code, " ", answer.Body)
+	}
+	// Output:
+	// /livez 200 welcome-mail: not receiving
+	// /readyz 503 welcome-mail: not receiving
+}
+
+// Several consumers in one process share their probes, and stop together.
+func ExampleProbes_severalConsumers() {
 	var refunds, mails *consumer.Consumer // Build each with consumer.New.
 	consumers := []*consumer.Consumer{refunds, mails}
 

@@ -22,41 +22,46 @@ type identity struct {
 	ignore  bool      // The message asks for none.
 }
 
-// identify returns as much as it found, even if it refuses the message.
-func (r *route) identify(m *queue.Message) (id identity, refused *refusalError) {
+// identify returns as much as it found, even if the message is invalid.
+func (r *route) identify(m *queue.Message) (id identity, invalid *invalidError) {
 	id.key = dedupe.Key{Tenant: r.cfg.Tenant.fixed, Operation: r.cfg.Operation}
 	if m.Fault != nil { // The fault explains any missing attribute, so it comes first.
-		return id, refusal(deadletter.MalformedBody, m.Fault)
+		return id, invalidAs(deadletter.MalformedBody, m.Fault)
 	}
-	if id.ignore = m.Ignore; id.ignore {
+	if m.Ignore {
+		id.ignore = true
 		return id, nil
 	}
 	text, ignore, err := r.cfg.Key.read(m)
-	if id.ignore = ignore; ignore { // It needs no tenant.
+	if ignore { // It needs no tenant.
+		id.ignore = true
 		return id, nil
 	}
-	var tenantErr error
-	if id.key.Tenant, tenantErr = r.cfg.Tenant.read(m); tenantErr != nil {
-		return id, refusal(deadletter.MissingTenant, tenantErr)
+	tenant, tenantErr := r.cfg.Tenant.read(m)
+	id.key.Tenant = tenant
+	if tenantErr != nil {
+		return id, invalidAs(deadletter.MissingTenant, tenantErr)
 	}
-	if id.key.ID = text; err == nil && r.cfg.Key.derive != nil {
-		err = id.key.Validate(keytext.Characters)
-	} else if err == nil {
-		err = r.validateAttributeKey(id.key)
+	id.key.ID = text
+	if err == nil {
+		err = r.validateKey(id.key)
 	}
 	switch {
 	case errors.Is(err, dedupe.ErrMissingKey):
-		return id, refusal(deadletter.MissingKey, err)
+		return id, invalidAs(deadletter.MissingKey, err)
 	case err != nil:
-		return id, refusal(deadletter.MalformedKey, err)
+		return id, invalidAs(deadletter.MalformedKey, err)
 	}
-	id.created, refused = r.createdAt(m)
-	return id, refused
+	id.created, invalid = r.createdAt(m)
+	return id, invalid
 }
 
-// validateAttributeKey also names the way to accept a key that no alphabet can hold.
+// validateKey checks a key's characters. If no alphabet can hold an attribute's key, the error advises a KeyFunc.
 // It doesn't if KeyCharacters is set: a KeyFunc may respell those characters, and known keys would then run again.
-func (r *route) validateAttributeKey(key dedupe.Key) error {
+func (r *route) validateKey(key dedupe.Key) error {
+	if r.cfg.Key.derive != nil { // Such a key is encoded already.
+		return key.Validate(keytext.Characters)
+	}
 	err := r.ledger.ValidateKey(key)
 	if err == nil || r.cfg.Ledger.KeyCharacters != "" || r.cfg.Key.messageID {
 		return err
@@ -83,22 +88,22 @@ func withHint(m *queue.Message, text string) string {
 	return strings.TrimSuffix(text+"; "+m.Hint, "; ")
 }
 
-// refusal returns nil if err is nil. An error that is a refusal already keeps its reason.
-func refusal(reason string, err error) *refusalError {
-	if r, ok := errors.AsType[*refusalError](err); ok || err == nil {
+// invalidAs returns nil if err is nil. An error that has a reason already keeps it.
+func invalidAs(reason string, err error) *invalidError {
+	if r, ok := errors.AsType[*invalidError](err); ok || err == nil {
 		return r
 	}
-	return &refusalError{Reason: reason, Err: err}
+	return &invalidError{Reason: reason, Err: err}
 }
 
-// A refusalError says why a message can never run.
-type refusalError struct {
+// An invalidError says why a message can never run.
+type invalidError struct {
 	Reason string // a code of package deadletter
 	Err    error
 }
 
 // Error begins with the reason.
-func (r *refusalError) Error() string {
+func (r *invalidError) Error() string {
 	if text := r.Err.Error(); strings.HasPrefix(text, r.Reason) {
 		return text
 	}
@@ -106,7 +111,7 @@ func (r *refusalError) Error() string {
 }
 
 // Unwrap returns Err.
-func (r *refusalError) Unwrap() error { return r.Err }
+func (r *invalidError) Unwrap() error { return r.Err }
 
 // Tenant says where a message's tenant comes from. Each tenant has its own keys.
 // Take it from a message only if you trust the producers: whoever sets it reaches that tenant's keys.
@@ -201,7 +206,7 @@ func (e noTenantError) Unwrap() error { return dedupe.ErrMissingKey }
 // dead-lettered, because the record of an earlier run may have expired.
 type CreatedAt struct {
 	attribute string
-	clock     string                                  // where read finds the time, for a refusal
+	clock     string                                  // where read finds the time, for the dead letter
 	read      func(*queue.Message) (time.Time, error) // Zero means that the message does not say.
 	problem   error
 }
@@ -253,10 +258,10 @@ func CreatedAtFunc(f func(m *queue.Message) (time.Time, error)) CreatedAt {
 }
 
 // createdAt returns the time by which a message's age is judged. It is zero if nobody knows.
-func (r *route) createdAt(m *queue.Message) (time.Time, *refusalError) {
+func (r *route) createdAt(m *queue.Message) (time.Time, *invalidError) {
 	created, err := r.cfg.CreatedAt.read(m)
 	if err != nil {
-		return time.Time{}, refusal(deadletter.MalformedCreated, err)
+		return time.Time{}, invalidAs(deadletter.MalformedCreated, err)
 	}
 	// If the producer's clock is fast, the message would look young for too long.
 	if created.IsZero() || !m.SentAt.IsZero() && created.After(r.ledger.Now().Add(r.ledger.Rules().SkewMargin)) {
@@ -265,14 +270,14 @@ func (r *route) createdAt(m *queue.Message) (time.Time, *refusalError) {
 	return created, nil
 }
 
-// refuseAsTooOld names the clock, because a message that was sent a moment ago can carry an old time.
-func (j *job) refuseAsTooOld(tooOld error) queue.Disposal {
+// rejectAsTooOld names the clock, because a message that was sent a moment ago can carry an old time.
+func (j *job) rejectAsTooOld(tooOld error) queue.Disposal {
 	clock := j.route.cfg.CreatedAt.clock
 	if j.created.Equal(j.Message.SentAt) {
 		clock = cmp.Or(j.Message.Clock, "when the broker got the message") +
 			"; if the operation was first requested later, let the worker's CreatedAt read that time"
 	}
-	return j.refuse(deadletter.OlderThanWindow, fmt.Errorf("%w; that time is %s", tooOld, clock))
+	return j.reject(deadletter.OlderThanWindow, fmt.Errorf("%w; that time is %s", tooOld, clock))
 }
 
 // checkAge returns an error if a message is too old for a new record. Without a time, it returns nil.

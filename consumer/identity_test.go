@@ -22,7 +22,7 @@ import (
 )
 
 // What can never run is dead-lettered with its reason: never let through, never deleted without a copy.
-func TestRefusals(t *testing.T) {
+func TestInvalidMessagesAreDeadLettered(t *testing.T) {
 	key := queue.DefaultKeyAttribute
 	for _, c := range []struct {
 		name   string

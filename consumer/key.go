@@ -112,7 +112,7 @@ func (k Key) read(m *queue.Message) (id string, ignore bool, err error) {
 // callWithCopy runs a function of the application. Its error may quote the body, so it counts as a decoder's.
 func callWithCopy(name string, m *queue.Message, f func(*queue.Message) error) error {
 	if err := guard.Err(func() error { return f(ownCopy(m)) }); err != nil {
-		return &refusalError{Reason: deadletter.MalformedBody, Err: fmt.Errorf("%s: %w", name, err)}
+		return &invalidError{Reason: deadletter.MalformedBody, Err: fmt.Errorf("%s: %w", name, err)}
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func fieldError(m *queue.Message, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, jsonvalue.ErrNoJSON):
-		return refusal(deadletter.MalformedBody, err)
+		return invalidAs(deadletter.MalformedBody, err)
 	case errors.Is(err, jsonvalue.ErrAbsent):
 		return fmt.Errorf("%w: %s", dedupe.ErrMissingKey, withHint(m, err.Error()))
 	}

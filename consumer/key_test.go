@@ -69,7 +69,7 @@ func TestHintOfAMissingKeyOrTenant(t *testing.T) {
 }
 
 // A message that its source could not read is refused for that, whatever seems to be there or missing.
-func TestFaultOfAMessageIsARefusal(t *testing.T) {
+func TestFaultOfAMessageMakesItInvalid(t *testing.T) {
 	for name, attributes := range map[string][]queue.Attribute{
 		"with a key": {attr(queue.DefaultKeyAttribute, "k")}, "without": nil,
 	} {
@@ -221,7 +221,7 @@ func TestCreationTimeInTheBody(t *testing.T) {
 	}
 }
 
-func TestRefusalForAgeNamesItsClock(t *testing.T) {
+func TestTooOldLetterNamesItsClock(t *testing.T) {
 	const old = "1999-01-01T00:00:00Z"
 	byFunc := func(*queue.Message) (time.Time, error) { return time.Parse(time.RFC3339, old) }
 	for clock, createdAt := range map[string]consumer.CreatedAt{
@@ -244,7 +244,7 @@ func TestRefusalForAgeNamesItsClock(t *testing.T) {
 	}
 }
 
-func TestRefusalForAgeNamesTheSourcesClockAndARemedy(t *testing.T) {
+func TestTooOldLetterNamesTheSourcesClockAndARemedy(t *testing.T) {
 	for given, want := range map[string]string{"": "when the broker got", "a sundial": "a sundial"} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			log := r.logged()

@@ -69,11 +69,12 @@ func deadLetter(reason, detail string) queue.Disposal {
 // letterIdentity tells the tools where a dead letter's record is, so that they need none of the worker's settings.
 func (j *job) letterIdentity(d queue.Disposal) string {
 	key := j.Event.Key
-	if j.refusal != nil && j.refusal.Reason == deadletter.MalformedKey { // The worker used no key.
+	if j.invalid != nil && j.invalid.Reason == deadletter.MalformedKey { // The worker used no key.
 		key.ID = ""
 	}
 	id := letter.IdentityOf(key, j.owner)
-	id.CreatedAt, id.NoEffect = j.created.UTC(), j.noEffect
+	id.CreatedAt = j.created.UTC()
+	id.NoEffect = j.noEffect
 	id.OnlyNulls = d.Detail == letter.OnlyNullsAdded
 	if !j.created.IsZero() && j.route.cfg.AcceptOlderThanWindow == "" {
 		id.RunBy = id.CreatedAt.Add(j.route.ledger.Rules().MaxAge())

@@ -70,7 +70,7 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 }
 
 // What was refused without a look at a record has no history, but says what to do.
-func TestDeadLetterOfARefusalSaysWhatToDo(t *testing.T) {
+func TestDeadLetterOfAnInvalidMessageSaysWhatToDo(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", errors.New("not reached")

@@ -29,7 +29,7 @@ func (c *Consumer) logStart(ctx context.Context) {
 	}
 	shared := c.unrouted
 	store := cmp.Or(shared.cfg.Store.Describe().Name, fmt.Sprintf("%T", shared.cfg.Store))
-	asks := slices.IndexFunc(c.routes, func(r *route) bool { return r.reconciler != nil })
+	asks := slices.IndexFunc(c.routes, func(r *route) bool { return r.hasFinders })
 	attrs := []any{
 		"from", cmp.Or(shared.cfg.Source.Describe().Name, fmt.Sprintf("%T", shared.cfg.Source)),
 		"workers", c.worker.Config().Workers, "store", store, "finders", asks >= 0,

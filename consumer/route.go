@@ -22,13 +22,17 @@ import (
 // A route is an ordinary operation with its own records. So it can move to another queue without running anything
 // twice, and other routes go on while its handler returns [dedupe.Unavailable].
 type Route struct {
-	// These three are required, and mean what they do in [Config].
+	// Operation names the route's work, such as "refund", and is part of the key of each of its records. Required.
+	// Never rename it: earlier records would not be found, and duplicates would run again. Add to Types instead.
 	Operation string
-	Handler   Handler
-	Recovery  dedupe.Recovery
+	// Handler does the route's work: see [Config].Handler. Required.
+	Handler Handler
+	// Recovery says what happens if a worker dies during the route's effect: see [Config].Recovery. Required.
+	// Each route has its own, because a mail may be sent twice where a refund may not.
+	Recovery dedupe.Recovery
 
-	// Types are the values of [Config].RoutingKey that ask for this operation. Default: Operation.
-	// The type "" stands for messages that have none.
+	// Types are the values of [Config].RoutingKey that ask for this operation. Set them if the producers' name for
+	// the work differs from yours, or has changed. Default: Operation. The type "" stands for messages that have none.
 	//
 	// The types of a route share their keys. So list a renamed type beside its old name, or its duplicates would run
 	// again. Give another kind of work its own route, or it could pass for a duplicate.
@@ -38,23 +42,39 @@ type Route struct {
 	// On SQS, other routes pass this one's backlog only if the queue allows enough receives: set 100.
 	Workers int
 
-	// Each of the others replaces the consumer's setting of that name. A zero value keeps the consumer's.
-	Key          Key
-	Tenant       Tenant
-	Timeout      time.Duration
-	CreatedAt    CreatedAt
-	Compare      func(ctx context.Context, m *queue.Message) (any, error)
-	AttemptBound int                // of Config.Ledger
-	Fingerprint  fingerprint.Config // of Config.Ledger, as a whole
-
-	// Transactional is Ledger.Transactional. It speaks of one handler, so with routes it can be set only here.
+	// Key says where this route's messages have their idempotency key. Set it if their producer puts it elsewhere than
+	// the other producers do. Default: [Config].Key.
+	Key Key
+	// Tenant says where this route's messages name their tenant. Set it if that differs from the other routes.
+	// Default: [Config].Tenant.
+	Tenant Tenant
+	// Timeout ends the context of this route's handler if it hangs. Set it if the route is much quicker or slower than
+	// the others, as a mail is beside a report. Default: [Config].Timeout.
+	Timeout time.Duration
+	// CreatedAt says where this route's messages have their creation time. Set it if that differs from the other
+	// routes. Default: [Advanced].CreatedAt.
+	CreatedAt CreatedAt
+	// Compare returns the data that tells a duplicate from another request. Set it if only this route's bodies change
+	// with each sending. Default: [Advanced].Compare, whose rules hold here too.
+	Compare func(ctx context.Context, m *queue.Message) (any, error)
+	// AttemptBound is how many attempts an operation gets before its message is dead-lettered. Lower it for work that
+	// is worthless when it is late, such as a login code. Default: that of [Config].Ledger.
+	AttemptBound int
+	// Fingerprint says which parts of a body tell a duplicate from another request. Set it if this route's bodies have
+	// fields that change with each sending, such as a trace id. Default: that of [Config].Ledger.
+	// It replaces that setting as a whole, so repeat the Secret if there is one.
+	Fingerprint fingerprint.Config
+	// Transactional declares that this route's handler has no effect outside the transaction that completes its
+	// record: see [dedupe.Config]. Default: false. It speaks of one handler, so with routes it can be set only here.
 	Transactional bool
 }
 
 // of returns the settings of a consumer that has only this route's operation.
 func (r Route) of(c Config) Config {
 	c.Routes = nil
-	c.Operation, c.Handler, c.Recovery = r.Operation, r.Handler, r.Recovery
+	c.Operation = r.Operation
+	c.Handler = r.Handler
+	c.Recovery = r.Recovery
 	replace(&c.Key, r.Key)
 	replace(&c.Tenant, r.Tenant)
 	replace(&c.Timeout, r.Timeout)
@@ -75,7 +95,7 @@ func replace[T any](setting *T, with T) {
 func isZero[T any](v T) bool { return reflect.ValueOf(&v).Elem().IsZero() }
 
 // A route is one operation of a consumer, with all that its messages need. A consumer without Routes has one.
-// Only its atomic fields change after New.
+// After New, only proven changes, and the ledger's window if the source knows that only at the check.
 type route struct {
 	cfg    Config // with its defaults, and without Routes
 	log    *slog.Logger
@@ -86,7 +106,7 @@ type route struct {
 	proven atomic.Bool // Its handler has succeeded in this process.
 
 	runner     *reconcile.Runner // lists and counts the operation's records, under every recovery
-	reconciler *reconcile.Runner // the same runner, or nil if the recovery has no finders
+	hasFinders bool              // The runner also asks the provider.
 }
 
 // newRoute returns a route even if a setting is wrong, so that the caller can look for more problems.
@@ -104,7 +124,8 @@ func newRoute(cfg Config) (*route, error) {
 	r.ledger, _ = r.ledger.With(engine.PlanOf(cfg.Recovery))
 	if r.ledger != nil && r.ledger.Config().Plan.Finders != nil && cfg.Ledger.Source != "" {
 		var err error
-		r.reconciler, err = r.newRunner()
+		r.hasFinders = true
+		r.runner, err = r.newRunner() // Consumer.buildReconciler makes the runners that have no finders.
 		problems = append(problems, err)
 	}
 	return r, errors.Join(problems...)
@@ -117,7 +138,8 @@ func (r *route) buildLedger() error {
 		return err
 	}
 	l := engine.LedgerOf(ledger)
-	r.cfg.Ledger.Lease, r.tuning = l.Rules().Lease, l.Tuning() // with their defaults
+	r.cfg.Ledger.Lease = l.Rules().Lease // with its default
+	r.tuning = l.Tuning()
 	// A stop must not wait for the ledger or the reconciler longer than for the handlers.
 	r.tuning.OutcomeTimeout = r.tuning.StopTimeout
 	r.tuning.AskDrain = min(r.tuning.AskDrain, r.cfg.Drain)

@@ -33,7 +33,8 @@ func newRouter(cfg Config, routes []*route) (r router, p setting.Problems) {
 		p.If(!cfg.RoutingKey.isZero(), "RoutingKey needs Routes; make the operation a route, and list its Types")
 		// Even this worker refuses another operation's message. Otherwise a rolling deploy that adds a route for mails
 		// would have the old workers run those mails as refunds.
-		r.byType[""], r.byType[cfg.Operation] = routes[0], routes[0]
+		r.byType[""] = routes[0]
+		r.byType[cfg.Operation] = routes[0]
 		return r, p
 	}
 	p.If(r.key.problem != nil, "RoutingKey: %w", r.key.problem)
@@ -60,12 +61,12 @@ func newRouter(cfg Config, routes []*route) (r router, p setting.Problems) {
 // errUnknownType says that a newer worker may know the message's type.
 var errUnknownType = errors.New("this worker has no route for the type")
 
-// find returns the message's route. If there is none, refused says why, unless the message is to be ignored.
-func (r *router) find(m *queue.Message) (to *route, refused *refusalError) {
+// find returns the message's route. If there is none, invalid says why, unless the message is to be ignored.
+func (r *router) find(m *queue.Message) (to *route, invalid *invalidError) {
 	untyped := r.byType[""]
 	switch {
 	case m.Fault != nil || m.Ignore: // Its attributes may be unreadable, so only a sole route can own it.
-		return r.sole(), refusal(deadletter.MalformedBody, m.Fault)
+		return r.sole(), invalidAs(deadletter.MalformedBody, m.Fault)
 	case untyped != nil && r.key.lacksAttribute(m): // This spares the usual message the making of an error.
 		return untyped, nil
 	}
@@ -81,7 +82,7 @@ func (r *router) find(m *queue.Message) (to *route, refused *refusalError) {
 		return nil, r.missingType(m)
 	}
 	const longest = 100
-	return nil, refusal(deadletter.UnknownOperation, fmt.Errorf("%w %.*q", errUnknownType, longest, name))
+	return nil, invalidAs(deadletter.UnknownOperation, fmt.Errorf("%w %.*q", errUnknownType, longest, name))
 }
 
 // sole returns the route that takes every message that this worker can run, or nil if there are several.
@@ -112,21 +113,21 @@ func (r *router) namedTypes() map[string]string {
 }
 
 // unreadableType keeps the reason of an error that may quote the body, so that the log leaves it out.
-func unreadableType(err error) *refusalError {
-	if r, ok := errors.AsType[*refusalError](err); ok {
-		return &refusalError{Reason: r.Reason, Err: fmt.Errorf("RoutingKey: %w", r.Err)}
+func unreadableType(err error) *invalidError {
+	if r, ok := errors.AsType[*invalidError](err); ok {
+		return &invalidError{Reason: r.Reason, Err: fmt.Errorf("RoutingKey: %w", r.Err)}
 	}
 	text := strings.TrimPrefix(err.Error(), dedupe.ErrMalformedKey.Error()+": ")
-	return refusal(deadletter.UnknownOperation, errors.New("the message's type cannot be read: "+text))
+	return invalidAs(deadletter.UnknownOperation, errors.New("the message's type cannot be read: "+text))
 }
 
-func (r *router) missingType(m *queue.Message) *refusalError {
+func (r *router) missingType(m *queue.Message) *invalidError {
 	where := "RoutingKey finds no type in the message"
 	if r.key.attributes != nil {
 		where = "the message has no attribute " + r.key.attributes[0] + ", which names its operation"
 	}
 	text := where + `; have the producer send it, or add "" to the Types of the route that such messages ask for`
-	return refusal(deadletter.UnknownOperation, errors.New(withHint(m, text)))
+	return invalidAs(deadletter.UnknownOperation, errors.New(withHint(m, text)))
 }
 
 // lacksAttribute reports whether the key comes from attributes, and the message has none of them.
@@ -139,16 +140,16 @@ func (k Key) lacksAttribute(m *queue.Message) bool {
 
 // awaitDeploy gives a rolling deploy time to bring a worker that knows the message's type.
 func (j *job) awaitDeploy() (d queue.Disposal, waits bool) {
-	if !errors.Is(j.refusal, errUnknownType) {
+	if !errors.Is(j.invalid, errUnknownType) {
 		return d, false
 	}
 	delay, waits := j.Receives().UntilDeploy(j.Message.SentAt, time.Now())
 	if !waits {
 		return d, false
 	}
-	j.Event.Err = j.refusal
+	j.Event.Err = j.invalid
 	j.c.log.WarnContext(j.Context(), "a message waits for a worker that knows its type; it is dead-lettered when it "+
-		"is 30 minutes old", "err", j.refusal.Err, "message_id", j.Message.ID, "in", delay.Round(time.Second))
+		"is 30 minutes old", "err", j.invalid.Err, "message_id", j.Message.ID, "in", delay.Round(time.Second))
 	d = worker.Nack(delay)
 	// It has not failed, so a retry topic must not let its group pass it. Without a group it should move there,
 	// or many such messages would fill the source's memory and hold up every route.

@@ -101,7 +101,9 @@ func (j *job) Interrupted() bool {
 func (l *timeLimit) warnAgainAfter(d time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if deadline, limited := l.ctx.Deadline(); l.returned || l.ctx.Err() != nil || limited && time.Until(deadline) <= 0 {
+	deadline, limited := l.ctx.Deadline()
+	over := l.ctx.Err() != nil || limited && time.Until(deadline) <= 0
+	if l.returned || over {
 		return false
 	}
 	l.warning.Reset(d)

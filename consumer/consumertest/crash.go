@@ -59,7 +59,8 @@ import (
 //   - An outgoing message that your broker would refuse.
 func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	t.Helper()
-	calm, began, ended := &crashes{}, false, false
+	calm := &crashes{}
+	var began, ended bool
 	passed := t.Run("no crash", func(t *testing.T) {
 		began = true
 		defer func() { ended = true }()

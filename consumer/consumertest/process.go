@@ -41,8 +41,12 @@ type process struct {
 
 func (w *Worker) start(cfg consumer.Config, records *memory.Store, o *Outcome) (p *process, err error) {
 	p = &process{Store: records, w: w, outcome: o}
-	cfg.Source, cfg.Store, cfg.Logger = source{&p.disposal}, p, slog.New(slog.NewTextHandler(p, nil))
-	cfg.Ledger.Sender, cfg.Ledger.Results, cfg.KeyLimit = outbox.SendFunc(p.send), nil, nil
+	cfg.Source = source{&p.disposal}
+	cfg.Store = p
+	cfg.Logger = slog.New(slog.NewTextHandler(p, nil))
+	cfg.Ledger.Sender = outbox.SendFunc(p.send)
+	cfg.Ledger.Results = nil
+	cfg.KeyLimit = nil
 	p.cfg = cfg
 	if observe := cfg.Observe; observe != nil {
 		cfg.Observe = func(ctx context.Context, e consumer.Event) {
@@ -56,7 +60,8 @@ func (w *Worker) start(cfg consumer.Config, records *memory.Store, o *Outcome) (
 }
 
 func (p *process) deliver(ctx context.Context, m queue.Message) (e consumer.Event, _ error) {
-	m.Body, m.Attributes = bytes.Clone(m.Body), slices.Clone(m.Attributes)
+	m.Body = bytes.Clone(m.Body)
+	m.Attributes = slices.Clone(m.Attributes)
 	batch, err := p.consumer.Handle(countRequests(ctx, &p.requests), []*queue.Message{&m})
 	if err = cmp.Or(context.Cause(ctx), err); err != nil {
 		return e, err

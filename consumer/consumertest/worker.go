@@ -59,7 +59,8 @@ func (w *Worker) Run(cfg consumer.Config, messages ...queue.Message) End {
 	w.Outcomes = make([]Outcome, len(messages))
 	for i, m := range messages {
 		w.messages++
-		m.ID, m.SentAt = cmp.Or(m.ID, "message-"+strconv.Itoa(w.messages)), cmp.Or(m.SentAt, time.Now())
+		m.ID = cmp.Or(m.ID, "message-"+strconv.Itoa(w.messages))
+		m.SentAt = cmp.Or(m.SentAt, time.Now())
 		o := &w.Outcomes[i]
 		if err := w.follow(cfg, m, o); err != nil {
 			w.t.Fatalf("consumertest: %s: %v", m.ID, err)
@@ -122,7 +123,7 @@ type End string
 const (
 	Completed    End = "completed"     // Its operation is done, by this message or by an earlier one with its key.
 	Ignored      End = "ignored"       // It was acked without a run, as consumer.KeyFunc can ask.
-	DeadLettered End = "dead-lettered" // It was refused, or its operation failed. Some steps may have taken effect.
+	DeadLettered End = "dead-lettered" // It is invalid, or its operation failed. Some steps may have taken effect.
 	Unknown      End = "unknown"       // It was dead-lettered, and a person must find out whether it took effect.
 	Waiting      End = "still waiting" // It is in the queue after 100 deliveries, as in an outage of the provider.
 )
@@ -145,18 +146,24 @@ func (o *Outcome) note(e consumer.Event, d queue.Disposal, rec store.Record) (le
 	}
 	switch acked := d.Disposition == queue.Acked; {
 	case acked && rec.State == store.StateCompleted:
-		o.End, o.Err = Completed, nil
+		o.End = Completed
+		o.Err = nil
 		if rec.Result != nil {
 			o.Result = string(rec.Result.Body)
 		}
 	case acked:
-		o.End, o.Err = Ignored, nil
+		o.End = Ignored
+		o.Err = nil
 	case d.Disposition != queue.DeadLettered:
 		return false
 	case rec.State == store.StateUnknown:
-		o.End, o.Reason, o.Detail = Unknown, d.Reason, d.Detail
+		o.End = Unknown
+		o.Reason = d.Reason
+		o.Detail = d.Detail
 	default:
-		o.End, o.Reason, o.Detail = DeadLettered, d.Reason, d.Detail
+		o.End = DeadLettered
+		o.Reason = d.Reason
+		o.Detail = d.Detail
 	}
 	return true
 }
@@ -257,7 +264,8 @@ func (p *process) ask(ctx context.Context, rec store.Record) (found bool, _ erro
 	cfg := p.cfg.Reconciling
 	cfg.ScanEvery = reconcile.NeverScan
 	cfg.Observe = func(_ context.Context, e reconcile.Event) {
-		found, p.outcome.Err = found || e.Found, cmp.Or(e.Err, p.outcome.Err)
+		found = found || e.Found
+		p.outcome.Err = cmp.Or(e.Err, p.outcome.Err)
 	}
 	operation := rec.Key.Operation
 	r, err := reconcile.New(p.consumer.Ledger(), operation, recoveryOf(operation, p.cfg), cfg)

@@ -15,11 +15,14 @@ import (
 
 // Config holds the settings of [New].
 type Config struct {
-	// PerSecond is the steady rate of new keys for each tenant in this process. Required.
+	// PerSecond is the steady rate of new keys for each tenant in this process. Set it above the rate of your busiest
+	// honest tenant, divided by the number of processes. Required.
 	PerSecond float64
-	// Burst is how many keys an idle tenant may create at once. Default PerSecond, at least 1.
+	// Burst is how many keys an idle tenant may create at once. Raise it if tenants send their work in batches.
+	// Default PerSecond, at least 1.
 	Burst int
-	// Of returns a tenant's own limit, or zero for the limit above. It must not block. Default: none.
+	// Of returns a tenant's own limit, or zero for the limit above. Set it if some tenants may send more than others.
+	// Default: none. It must not block.
 	Of func(tenant string) (perSecond float64, burst int)
 }
 
@@ -36,6 +39,7 @@ type buckets struct {
 // A tenant has a limiter for its keys, and another that spaces out the return of its nacked messages.
 type tenant struct{ keys, line *rate.Limiter }
 
+// rested reports whether the tenant is like a new one, so that forgetting it changes nothing.
 func (t tenant) rested() bool {
 	return t.keys.Tokens() >= float64(t.keys.Burst()) && t.line.Tokens() >= 1
 }

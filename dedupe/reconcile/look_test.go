@@ -92,7 +92,7 @@ func TestHint(t *testing.T) {
 	})
 }
 
-// Ended in a question whose answer is there: the answer is written. One that is cancelled settles nothing.
+// Ended in a question whose answer is there: the answer is written. One that is cancelled resolves nothing.
 func TestEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -215,8 +215,8 @@ func TestOPS12_AfterAnOutage(t *testing.T) {
 	})
 }
 
-// A wrong id, a panic and an error settle nothing.
-func TestAnswersThatSettleNothing(t *testing.T) {
+// A wrong id, a panic and an error resolve nothing.
+func TestAnswersThatResolveNothing(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		by   dedupe.Recovery

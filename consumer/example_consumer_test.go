@@ -1,0 +1,127 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"log/slog"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// New is for a program that needs the consumer itself, here to check its set-up before it runs.
+func ExampleNew() {
+	mails := memory.New(memory.Config{})
+	mails.Send(memory.Message{
+		Attributes: map[string]string{"Idempotency-Key": "user-1"},
+		Body:       []byte(`{"to": "ann@example.com"}`),
+	})
+	ctx, stop := context.WithCancel(context.Background()) // In a program: signal.NotifyContext.
+	defer stop()
+
+	worker, err := consumer.New(consumer.Config{
+		Operation: "welcome-mail",
+		Source:    mails.Source(),
+		Store:     records.New(),
+		Recovery:  dedupe.AtLeastOnce(),
+		Handler: consumer.Job(func(_ context.Context, mail struct{ To string }) error {
+			fmt.Println("mail to", mail.To)
+			return nil
+		}),
+		Logger:  slog.New(slog.DiscardHandler),
+		Observe: func(context.Context, consumer.Event) { stop() },
+	})
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	fmt.Println("check:", worker.Check(ctx))
+	fmt.Println("run:", worker.Run(ctx))
+	// Output:
+	// check: <nil>
+	// mail to ann@example.com
+	// run: <nil>
+}
+
+// A paused worker receives nothing. Pause it while your provider is being maintained.
+func ExampleConsumer_Pause() {
+	mails := memory.New(memory.Config{})
+	mails.Send(withKey("user-1", `{"to": "ann@example.com"}`))
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	worker := newMailer(mails, func(context.Context, consumer.Event) { stop() })
+
+	worker.Pause()
+	ended := make(chan error)
+	go func() { ended <- worker.Run(ctx) }()
+	fmt.Println("paused:", !worker.Health().PausedSince.IsZero())
+
+	worker.Resume()
+	fmt.Println("run:", <-ended)
+	// Output:
+	// paused: true
+	// mail to ann@example.com
+	// run: <nil>
+}
+
+// A worker is ready only while it receives. It is live unless a restart would help.
+func ExampleConsumer_Health() {
+	mails := memory.New(memory.Config{})
+	mails.Send(withKey("user-1", `{"to": "ann@example.com"}`))
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	var worker *consumer.Consumer
+	show := func(when string) {
+		h := worker.Health()
+		fmt.Printf("%s: ready %v, live %v\n", when, h.Ready(), h.Live())
+	}
+	worker = newMailer(mails, func(context.Context, consumer.Event) {
+		show("at work")
+		stop()
+	})
+
+	if err := worker.Run(ctx); err != nil {
+		log.Print(err)
+	}
+	show("stopped")
+	// Output:
+	// mail to ann@example.com
+	// at work: ready true, live true
+	// stopped: ready false, live true
+}
+
+// The worker's ledger answers whether an operation is done.
+func ExampleConsumer_Ledger() {
+	refund := func(context.Context, string, struct{}) (id string, err error) { return "re_1", nil }
+	cfg := consumer.Config{Operation: "refund", Handler: consumer.Call(refund), Recovery: dedupe.AtMostOnce()}
+	worker := deliver(cfg, withKey("order-17", `{}`))
+
+	key := dedupe.Key{Operation: "refund", ID: "order-17"}
+	status, err := dedupe.StatusOf[string](context.Background(), worker.Ledger(), key)
+	fmt.Println(status.Phase, status.Value, err)
+	// Output:
+	// acked
+	// done re_1 <nil>
+}
+
+// A program that only calls Handle has no reconciler. A sweep on a schedule counts what waits for a person.
+func ExampleConsumer_Sweep() {
+	refund := func(context.Context, string, struct{}) (id string, err error) { return "", errors.New("timeout") }
+	cfg := consumer.Config{Operation: "refund", Handler: consumer.Call(refund), Recovery: dedupe.AtMostOnce()}
+	cfg.Reconciling.ScanRate = 1_000_000 // A table in memory needs no pauses.
+	worker := deliver(cfg, withKey("order-17", `{}`))
+
+	if err := worker.Sweep(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	if backlog := worker.Health().Backlog; backlog.Fresh() {
+		fmt.Println("left to people:", backlog.People)
+	}
+	// Output:
+	// nacked
+	// left to people: 1
+}

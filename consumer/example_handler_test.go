@@ -1,0 +1,106 @@
+package consumer_test
+
+import (
+	"context"
+	"encoding/xml"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A mail has no result, and a rare second mail does no harm.
+func ExampleJob() {
+	type Email struct{ To string }
+	send := func(_ context.Context, e Email) error {
+		fmt.Println("mail to", e.To)
+		return nil
+	}
+	cfg := consumer.Config{Operation: "welcome-mail", Handler: consumer.Job(send), Recovery: dedupe.AtLeastOnce()}
+
+	m := withKey("user-1", `{"to": "ann@example.com"}`)
+	deliver(cfg, m, m)
+	// Output:
+	// mail to ann@example.com
+	// acked
+	// acked as a duplicate
+}
+
+// A payout has two effects, so each gets a step. A body that does not fit the type never reaches the handler.
+func ExampleJSON() {
+	type Payout struct{ Cents int }
+	pay := func(ctx context.Context, op *dedupe.Operation, p Payout) (string, error) {
+		hold, err := dedupe.Step(ctx, op, "reserve", func(context.Context, string) (string, error) {
+			fmt.Println("reserving", p.Cents) // Pass the step's key to your provider.
+			return "hold_1", nil
+		})
+		if err != nil {
+			return "", err
+		}
+		return dedupe.Step(ctx, op, "transfer", func(context.Context, string) (string, error) {
+			fmt.Println("transferring", hold)
+			return "tr_1", nil
+		})
+	}
+	cfg := consumer.Config{Operation: "payout", Handler: consumer.JSON(pay), Recovery: dedupe.SameKey(24 * time.Hour)}
+
+	deliver(cfg, withKey("p-1", `{"cents": 4200}`), withKey("p-2", `{"cents": "many"}`))
+	// Output:
+	// reserving 4200
+	// transferring hold_1
+	// acked
+	// dead letter: body_malformed
+}
+
+// The bodies are XML. The decoder runs before the claim, so a malformed body leaves no record.
+func ExampleDecode() {
+	type Invoice struct {
+		Number string `xml:"number"`
+	}
+	decode := func(m *queue.Message) (invoice Invoice, err error) {
+		err = xml.Unmarshal(m.Body, &invoice)
+		return invoice, err
+	}
+	file := func(_ context.Context, _ *dedupe.Operation, invoice Invoice) (string, error) {
+		fmt.Println("filing", invoice.Number)
+		return "filed", nil
+	}
+	cfg := consumer.Config{Operation: "file", Handler: consumer.Decode(decode, file), Recovery: dedupe.AtLeastOnce()}
+
+	deliver(cfg, withKey("i-1", "<invoice><number>2026-17</number></invoice>"), withKey("i-2", "<invoice>"))
+	// Output:
+	// filing 2026-17
+	// acked
+	// dead letter: body_malformed
+}
+
+// The handler needs the body's bytes as they are.
+func ExampleRaw() {
+	archive := func(_ context.Context, _ *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
+		fmt.Println("archiving", len(m.Body), "bytes")
+		return dedupe.Result{}, nil
+	}
+	cfg := consumer.Config{Operation: "archive", Handler: consumer.Raw(archive), Recovery: dedupe.AtLeastOnce()}
+
+	deliver(cfg, withKey("scan-1", "%PDF-1.7"))
+	// Output:
+	// archiving 8 bytes
+	// acked
+}
+
+// A Job gets only the body. Its context has the message and the key.
+func ExampleFromContext() {
+	send := func(ctx context.Context, _ struct{}) error {
+		language, _, _ := consumer.FromContext(ctx).Attribute("Language")
+		fmt.Println("mail for", consumer.KeyFromContext(ctx).ID, "in", language)
+		return nil
+	}
+	cfg := consumer.Config{Operation: "welcome-mail", Handler: consumer.Job(send), Recovery: dedupe.AtLeastOnce()}
+
+	deliver(cfg, withAttributes(`{}`, "Idempotency-Key", "user-1", "Language", "French"))
+	// Output:
+	// mail for user-1 in French
+	// acked
+}

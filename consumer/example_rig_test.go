@@ -1,0 +1,92 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"log/slog"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// This file has what the short examples share.
+
+// printingConfig has a handler that prints its key.
+func printingConfig() consumer.Config {
+	return consumer.Config{
+		Operation: "print",
+		Recovery:  dedupe.AtLeastOnce(),
+		Handler: consumer.Job(func(ctx context.Context, _ struct{}) error {
+			key := consumer.KeyFromContext(ctx)
+			fmt.Printf("running the key %q of the tenant %q\n", key.ID, key.Tenant)
+			return nil
+		}),
+	}
+}
+
+// newMailer builds a consumer that sends welcome mails. observe may be nil.
+func newMailer(q *memory.Queue, observe func(context.Context, consumer.Event)) *consumer.Consumer {
+	c, err := consumer.New(consumer.Config{
+		Operation: "welcome-mail",
+		Source:    q.Source(),
+		Store:     records.New(),
+		Recovery:  dedupe.AtLeastOnce(),
+		Handler: consumer.Job(func(_ context.Context, mail struct{ To string }) error {
+			fmt.Println("mail to", mail.To)
+			return nil
+		}),
+		Logger:  slog.New(slog.DiscardHandler),
+		Observe: observe,
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	return c
+}
+
+func withKey(key, body string) memory.Message { return withAttributes(body, "Idempotency-Key", key) }
+
+// withAttributes takes pairs of a name and a value.
+func withAttributes(body string, pairs ...string) memory.Message {
+	m := memory.Message{Body: []byte(body), Attributes: map[string]string{}}
+	for i := 0; i < len(pairs); i += 2 {
+		m.Attributes[pairs[i]] = pairs[i+1]
+	}
+	return m
+}
+
+// deliver runs the messages one by one, with a queue and a store in memory. It prints how each has ended.
+func deliver(cfg consumer.Config, messages ...memory.Message) *consumer.Consumer {
+	q := memory.New(memory.Config{})
+	cfg.Source = q.Source()
+	cfg.Store = records.New()
+	cfg.Logger = slog.New(slog.DiscardHandler)
+	c, err := consumer.New(cfg)
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, m := range messages {
+		q.Send(m)
+		received, err := cfg.Source.Receive(context.Background(), 1)
+		if err != nil {
+			log.Fatal(err)
+		}
+		batch, err := c.Handle(context.Background(), received)
+		if err != nil {
+			log.Fatal(err)
+		}
+		switch e := batch.Events[0]; {
+		case e.Disposition == queue.DeadLettered:
+			fmt.Println("dead letter:", e.Reason)
+		case e.Replayed:
+			fmt.Println(e.Disposition, "as a duplicate")
+		default:
+			fmt.Println(e.Disposition)
+		}
+	}
+	return c
+}
