@@ -158,7 +158,8 @@ type Advanced struct {
 	// operations tie up money, as payouts do whose amount is reserved. Default: no limit.
 	//
 	// It counts for each worker process, across tenants. At the limit, only the half-done operations run, so it holds
-	// back healthy tenants too. Running handlers can add up to Workers to the count. docs/payouts.md explains the price.
+	// back healthy tenants too. Running handlers can add up to Workers to the count.
+	// docs/payouts.md explains the price.
 	MaxHalfDone int
 	// KeyLimit slows down tenants that create many keys. Set it if one tenant's flood could starve the others or fill
 	// the table. Make it with limit.New. Default: no limit.

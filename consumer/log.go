@@ -54,8 +54,12 @@ type summary struct {
 
 func (c *Consumer) logSummary(ctx context.Context) {
 	s := &c.summary
-	completed, duplicates, unknown := s.completed.Swap(0), s.duplicates.Swap(0), s.unknown.Swap(0)
-	returned, dead, ignored := s.returned.Swap(0), s.deadLettered.Swap(0), s.ignored.Swap(0)
+	completed := s.completed.Swap(0)
+	duplicates := s.duplicates.Swap(0)
+	unknown := s.unknown.Swap(0)
+	returned := s.returned.Swap(0)
+	dead := s.deadLettered.Swap(0)
+	ignored := s.ignored.Swap(0)
 	if completed+duplicates+unknown+returned+dead+ignored > 0 {
 		c.log.InfoContext(ctx, "deliveries in the last minute", "completed", completed, "duplicates", duplicates,
 			"unknown", unknown, "returned", returned, "dead_lettered", dead, "ignored", ignored)

@@ -70,6 +70,7 @@ func (f *function) handle(ctx context.Context, records []record) (leftRunning st
 	return batch.LeftRunning, leftOf(batch.Events)
 }
 
+// adopt makes the event's records messages of the source, as if it had received them. It may take half of the time.
 func (f *function) adopt(ctx context.Context, records []record) ([]*queue.Message, error) {
 	arn, received := records[0].EventSourceARN, make([]types.Message, len(records))
 	for i, r := range records {
@@ -77,7 +78,8 @@ func (f *function) adopt(ctx context.Context, records []record) ([]*queue.Messag
 			return nil, errOtherEvent
 		}
 		for name, a := range r.MessageAttributes { // SQS does not support lists, so a dead letter must not have them.
-			a.StringListValues, a.BinaryListValues = nil, nil
+			a.StringListValues = nil
+			a.BinaryListValues = nil
 			r.MessageAttributes[name] = a
 		}
 		received[i] = r.Message
@@ -108,6 +110,7 @@ type messagesLeft struct { //nolint:errname // Lambda's log shows this name.
 	silent         bool   // SQS has not answered a call for one of them.
 }
 
+// leftOf returns a [messagesLeft] if any message must come back, and otherwise nil.
 func leftOf(events []consumer.Event) error {
 	m := &messagesLeft{all: len(events)}
 	for _, e := range events {

@@ -27,10 +27,11 @@ import (
 //	1.0 s                      the function stops waiting, and flushes
 //	0.1 s                      it stops waiting for the flush
 const (
-	reserve     = 7 * time.Second
-	storeMargin = 2 * time.Second
-	settleTime  = 800 * time.Millisecond // after the store's calls; consumer.Consumer.Handle waits as long
-	lastSecond  = time.Second
+	reserve        = 7 * time.Second
+	storeMargin    = 2 * time.Second
+	settleTime     = 800 * time.Millisecond // after the store's calls; consumer.Consumer.Handle waits as long
+	lastSecond     = time.Second
+	responseMargin = 100 * time.Millisecond
 
 	leastTime = 9 * time.Second // A timeout of 10 s leaves a little less than that.
 	flushTime = 5 * time.Second
@@ -71,7 +72,13 @@ func Sweep(cfg consumer.Config, flush ...func(context.Context) error) func(conte
 	}
 }
 
-// A function holds what all invocations of a process share.
+// A function holds what all invocations of a process share. Only process changes after newFunction.
+//
+// Invariants:
+//
+//   - An invocation succeeds only if each of its messages is acked or dead-lettered, because Lambda then deletes them.
+//   - An invocation returns before its timeout, whichever call hangs.
+//   - Nothing of an invocation is left for Lambda to freeze. If something still runs, the process ends instead.
 type function struct {
 	source   adopter
 	consumer *consumer.Consumer
@@ -83,8 +90,8 @@ type function struct {
 
 func newFunction(cfg consumer.Config, flush []func(context.Context) error) *function {
 	f := &function{flush: flush, metrics: newMetrics(&cfg), process: process{exit: exitNow}}
-	var ok bool
-	if f.source, ok = cfg.Source.(adopter); !ok {
+	adopts, ok := cfg.Source.(adopter)
+	if !ok {
 		f.unfit = fmt.Errorf("onlambda: %w: Source is %T; use sqs.Queue(url), or a wrapper that embeds it",
 			queue.ErrSetup, cfg.Source)
 		return f
@@ -94,6 +101,7 @@ func newFunction(cfg consumer.Config, flush []func(context.Context) error) *func
 			"half-done operations; remove MaxHalfDone, or run the worker in a container", queue.ErrSetup)
 		return f
 	}
+	f.source = adopts
 	cfg.Source = source{f.source, make(chan struct{}, atOnce)}
 	f.consumer, f.unfit = consumer.New(cfg)
 	return f
@@ -129,7 +137,7 @@ func (f *function) invoke(ctx context.Context, do work) error {
 	if !errors.Is(err, errLate) { // Otherwise the work still runs, and may yet write to reported.
 		leftRunning = reported
 	}
-	flushErr := await(deadline.Add(-lastSecond/10), func() error { return f.flushAll(ctx, deadline) })
+	flushErr := await(deadline.Add(-responseMargin), func() error { return f.flushAll(ctx, deadline) })
 	if errors.Is(flushErr, errLate) {
 		leftRunning = cmp.Or(leftRunning, "a flush")
 	}
@@ -142,7 +150,8 @@ func (f *function) invoke(ctx context.Context, do work) error {
 
 // await returns errLate if f has not returned by the deadline.
 func await(deadline time.Time, f func() error) error {
-	done, late := make(chan error, 1), time.NewTimer(time.Until(deadline))
+	done := make(chan error, 1)
+	late := time.NewTimer(time.Until(deadline))
 	defer late.Stop()
 	go func() { done <- guard.Err(f) }()
 	select {
@@ -153,9 +162,10 @@ func await(deadline time.Time, f func() error) error {
 	}
 }
 
+// flushAll gives each flush an equal share of the remaining time, and goes on after an error.
 func (f *function) flushAll(ctx context.Context, deadline time.Time) (errs error) {
 	for i, flush := range f.flush {
-		share := (time.Until(deadline) - lastSecond/5) / time.Duration(len(f.flush)-i) // One may hang.
+		share := (time.Until(deadline) - 2*responseMargin) / time.Duration(len(f.flush)-i) // One may hang.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(share, flushTime))
 		if err := guard.Err(func() error { return flush(ctx) }); err != nil {
 			errs = errors.Join(errs, fmt.Errorf("onlambda: flush %d of %d: %w", i+1, len(f.flush), err))

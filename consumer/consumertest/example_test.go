@@ -39,6 +39,23 @@ func Example() {
 	// operation_failed no address
 }
 
+// With routes, the type of each message picks its handler.
+func ExampleMessageOfType() {
+	route := func(operation string) consumer.Route {
+		handler := consumer.Job(func(context.Context, struct{}) error {
+			fmt.Println("running", operation)
+			return nil
+		})
+		return consumer.Route{Operation: operation, Handler: handler, Recovery: dedupe.AtLeastOnce()}
+	}
+	cfg := consumer.Config{Routes: []consumer.Route{route("welcome-mail"), route("reminder")}}
+
+	fmt.Println(consumertest.New(t).Run(cfg, consumertest.MessageOfType("reminder", "user-1", `{}`)))
+	// Output:
+	// running reminder
+	// completed
+}
+
 func ExampleEveryCrash() {
 	_ = func(t *testing.T) { // func TestPayout(t *testing.T)
 		consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {

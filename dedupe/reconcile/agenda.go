@@ -23,14 +23,15 @@ type agenda struct {
 
 type entry struct {
 	key   dedupe.Key
-	then  next
+	then  nextLook
 	place int // the index in waiting, or running
 }
 
+// running is the place of an entry that is being worked on.
 const running = -1
 
-// next is when to look at a record again; the zero time means that this runner knows of none.
-type next struct {
+// A nextLook says when to look at a record again. Its zero value forgets the record, until something finds it again.
+type nextLook struct {
 	at     time.Time
 	unsent int // how often in a row its messages could not be sent
 	unread int // how often in a row it could not be loaded
@@ -47,7 +48,7 @@ func (a *agenda) hint(key dedupe.Key, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.entries[key] == nil {
-		a.add(key, next{at: now})
+		a.add(key, nextLook{at: now})
 	}
 }
 
@@ -55,7 +56,7 @@ func (a *agenda) hint(key dedupe.Key, now time.Time) {
 func (a *agenda) hurry(key dedupe.Key, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	then := next{at: now}
+	then := nextLook{at: now}
 	if e := a.entries[key]; e != nil {
 		if e.place == running {
 			return
@@ -68,7 +69,7 @@ func (a *agenda) hurry(key dedupe.Key, now time.Time) {
 }
 
 // first returns the earliest record, whether it is due, and when. The time is zero if the agenda is empty.
-func (a *agenda) first(now time.Time) (key dedupe.Key, due bool, next time.Time) {
+func (a *agenda) first(now time.Time) (key dedupe.Key, due bool, at time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.waiting) == 0 {
@@ -93,7 +94,7 @@ func (a *agenda) later(rec store.Record, now time.Time) bool {
 }
 
 // begin marks a record as running and returns its plan. ok is false if it is running already.
-func (a *agenda) begin(key dedupe.Key) (then next, ok bool) {
+func (a *agenda) begin(key dedupe.Key) (then nextLook, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	e := a.entries[key]
@@ -102,7 +103,7 @@ func (a *agenda) begin(key dedupe.Key) (then next, ok bool) {
 		e = &entry{key: key}
 		a.entries[key] = e
 	case e.place == running:
-		return next{}, false
+		return nextLook{}, false
 	default:
 		heap.Remove(&a.waiting, e.place)
 	}
@@ -111,7 +112,7 @@ func (a *agenda) begin(key dedupe.Key) (then next, ok bool) {
 }
 
 // end keeps when to look again; a zero time forgets the record.
-func (a *agenda) end(key dedupe.Key, then next) {
+func (a *agenda) end(key dedupe.Key, then nextLook) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.entries, key)
@@ -120,7 +121,7 @@ func (a *agenda) end(key dedupe.Key, then next) {
 	}
 }
 
-func (a *agenda) add(key dedupe.Key, then next) {
+func (a *agenda) add(key dedupe.Key, then nextLook) {
 	if len(a.entries) >= maxAgenda {
 		return
 	}
@@ -148,7 +149,8 @@ func (b byTime) Less(i, j int) bool { return b[i].then.at.Before(b[j].then.at) }
 // Swap implements [heap.Interface].
 func (b byTime) Swap(i, j int) {
 	b[i], b[j] = b[j], b[i]
-	b[i].place, b[j].place = i, j
+	b[i].place = i
+	b[j].place = j
 }
 
 // Push implements [heap.Interface].

@@ -100,13 +100,17 @@ func (g *Group) show(last listCount) {
 	if last.Ended.IsZero() {
 		return
 	}
-	at := local(g.first().ledger, last.Ended)
+	at := localTime(g.first().ledger, last.Ended)
 	for _, r := range g.runners {
 		t := last.Count[r.operation]
 		r.backlog.change(func(b *Backlog) {
-			b.Listed, b.People, b.Unknown = t.Listed, t.People, t.Unknown
-			b.ListedSince, b.ListedAt = t.Since, at
-			b.Unsent, b.UnsentSince = t.Unsent, t.UnsentSince
+			b.Listed = t.Listed
+			b.People = t.People
+			b.Unknown = t.Unknown
+			b.ListedSince = t.Since
+			b.ListedAt = at
+			b.Unsent = t.Unsent
+			b.UnsentSince = t.UnsentSince
 		})
 	}
 	others := map[string]Backlog{}
@@ -151,7 +155,9 @@ func (l *scanner) publish() {
 	for _, r := range l.runners {
 		last := l.LastCount[r.operation]
 		r.backlog.change(func(b *Backlog) {
-			b.Abandoned, b.InProgressSince, b.ScannedAt = last.Records, last.Since, l.LastEnded
+			b.Abandoned = last.Records
+			b.InProgressSince = last.Since
+			b.ScannedAt = l.LastEnded
 		})
 	}
 }

@@ -44,7 +44,7 @@ func bookmarkOf[T any](g *Group, purpose string) *bookmark[T] {
 // changed says that there is one, and that another process has written it since this one last read or wrote.
 func (b *bookmark[T]) load(ctx context.Context) (at T, changed bool, _ error) {
 	var rec store.Record
-	err := contained(func() (err error) {
+	err := recovering(func() (err error) {
 		rec, err = b.ledger.Load(ctx, b.rec.Key)
 		return err
 	})
@@ -74,17 +74,17 @@ func (b *bookmark[T]) save(ctx context.Context, at T) error {
 	if b.rec.State == store.StateAbsent {
 		expect = store.AbsentAt(now)
 	}
-	next := store.Record{
+	rec := store.Record{
 		Schema: store.SchemaVersion, Key: b.rec.Key, Fingerprint: engine.Bookmark, Revision: rand.Text(),
 		State: store.StateCompleted, Mode: store.Rerun, Result: &store.Result{Body: body},
 		CreatedAt: now, ClaimedAt: now, ExpiresAt: now.Add(keepBookmark),
 	}
-	err = contained(func() error {
-		_, err := b.ledger.Store().Swap(ctx, next.Key, expect, next)
+	err = recovering(func() error {
+		_, err := b.ledger.Store().Swap(ctx, rec.Key, expect, rec)
 		return err
 	})
 	if err == nil {
-		b.rec = next
+		b.rec = rec
 	}
 	return err
 }

@@ -16,32 +16,42 @@ const NeverScan time.Duration = -1
 // Config holds the settings of a [Runner]. A zero value means the default.
 // The waits between questions follow from the ledger's Lease: see [dedupe.Config].
 type Config struct {
-	// AskTimeout is the timeout for a question, and for sending outgoing messages. Default 30 s.
+	// AskTimeout ends a question whose finder hangs, and also the sending of outgoing messages. Raise it if your
+	// provider's search is slow: a question that runs out of time has no answer, but counts. Default 30 s.
+	//
 	// So that questions about a record never overlap, they are at least AskTimeout + 15 s + 2 × SkewMargin apart.
 	AskTimeout time.Duration
-	// GiveUp is the number of questions after which a record is left to people. It stays unknown and on the attention
-	// list, and the runner reports [KindGivenUp]. Every question counts, even if a stop, a crash or a store error cuts
-	// the question off. Default 30, which takes about a day.
+	// GiveUp is the number of questions after which a record is left to people. Lower it to bring in a person sooner.
+	// Raise it if your provider's search can be down for longer. Default 30, which takes about a day.
+	//
+	// The record then stays unknown and on the attention list, and the runner reports [KindGivenUp].
+	// Every question counts, even if a stop, a crash or a store error cuts the question off.
 	GiveUp int
 
-	// ScanEvery is how often all records are scanned, or [NeverScan]. At the default ScanRate, a million records take
-	// 2.8 h. If a scan cannot keep up, the runner reports [KindScanLate]. Then raise ScanRate or ScanEvery.
-	// Default 1 h.
+	// ScanEvery is how often all records are scanned. Only the scan finds an operation whose worker and message are
+	// both gone. Lower it to find those sooner, or raise it to pay for fewer reads. Default 1 h.
+	//
+	// [NeverScan] turns the scan off. If a scan cannot keep up, the runner reports [KindScanLate].
 	ScanEvery time.Duration
-	// ScanRate is the most records that the scan reads per second. DynamoDB bills half a read unit per 4 KiB. So 100
-	// records a second cost 13 units a second at 1 KiB each, 1,250 at 100 KiB, and 5,000 at the largest size.
-	// Default 100.
+	// ScanRate keeps the scan from using up the table's capacity: it is the most records that the scan reads per
+	// second. Raise it if the scan is late. Default 100, at which a million records take 2.8 h.
+	//
+	// DynamoDB bills half a read unit per 4 KiB. So 100 records a second cost 13 units a second at 1 KiB each, 1,250 at
+	// 100 KiB, and 5,000 at the largest size.
 	ScanRate int
 
-	// Observe gets every [Event]. It is called from many goroutines and must not block.
+	// Observe gets every [Event]. Set it to keep your own metrics, or to tell a person of [KindGivenUp] and
+	// [KindListed]. Default: none, and events only go to the ledger's logger.
+	// It is called from many goroutines and must not block.
 	Observe func(ctx context.Context, e Event)
 }
 
 func (c Config) withDefaults() Config {
-	c.AskTimeout = cmp.Or(c.AskTimeout, 30*time.Second)
+	const defaultAskTimeout, defaultScanEvery, defaultScanRate = 30 * time.Second, time.Hour, 100
+	c.AskTimeout = cmp.Or(c.AskTimeout, defaultAskTimeout)
 	c.GiveUp = cmp.Or(c.GiveUp, engine.DefaultGiveUp)
-	c.ScanEvery = cmp.Or(c.ScanEvery, time.Hour)
-	c.ScanRate = cmp.Or(c.ScanRate, 100)
+	c.ScanEvery = cmp.Or(c.ScanEvery, defaultScanEvery)
+	c.ScanRate = cmp.Or(c.ScanRate, defaultScanRate)
 	return c
 }
 
@@ -59,6 +69,6 @@ func (c Config) problems() (p setting.Problems) {
 // segments returns how many parts the scan divides the table into. Each costs at least one call. Small ones spread the
 // reads evenly over ScanEvery. Only frequent scans get fewer.
 func (c Config) segments() int {
-	const most = 256
-	return int(min(max(c.ScanEvery/(2*time.Second), 1), most))
+	const most, shortestShare = 256, 2 * time.Second
+	return int(min(max(c.ScanEvery/shortestShare, 1), most))
 }

@@ -85,7 +85,7 @@ func (g *Group) Run(ctx context.Context) error {
 func (g *Group) Check(ctx context.Context) error {
 	first := g.first()
 	try := func(q store.Query) error {
-		return contained(func() error {
+		return recovering(func() error {
 			_, err := first.ledger.List(ctx, q)
 			return err
 		})

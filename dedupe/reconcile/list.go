@@ -22,8 +22,8 @@ const (
 	unknownLooks = 1000
 	// otherLooks is that number for the records that need no question. They are counted without being loaded.
 	otherLooks = 100
-	// samePage is how often a failing page is tried before it is given up.
-	samePage = 3
+	// maxTries is how often a failing page, segment or bookmark is tried before it is given up.
+	maxTries = 3
 	// foreignPatience is how long a record may wait for another source before it counts as left to people.
 	// That source may have been renamed or shut down.
 	foreignPatience = time.Hour
@@ -44,7 +44,7 @@ type reader struct {
 	*Group
 	reading
 
-	// met has the attention list's records from the pages that were read since the last fold.
+	// met has the attention list's records from the pages that were read since the last countUnknown.
 	met map[*Runner]*candidates
 }
 
@@ -59,7 +59,7 @@ type reading struct {
 
 // candidates are the listed records of one runner that it may have to load.
 type candidates struct {
-	unknown []listEntry // all of them, because the fold must say whom each waits for
+	unknown []listEntry // all of them, because countUnknown must say whom each waits for
 	others  []listEntry // those that the runner has not seen yet; only the newest are kept
 }
 
@@ -90,11 +90,11 @@ func (l *reader) readAll(ctx context.Context) error {
 
 // advance reads one page, and reports whether the reading has ended. After an error, the next call retries the page.
 func (l *reader) advance(ctx context.Context) (ended bool, _ error) {
-	if l.Failed >= samePage { // The page itself may be at fault.
+	if l.Failed >= maxTries { // The page itself may be at fault.
 		l.reading = reading{}
 	}
 	var page store.Listing
-	err := contained(func() (err error) {
+	err := recovering(func() (err error) {
 		q := store.Query{Attention: !l.Unsent, Relay: l.Unsent, Page: l.Page, Limit: listPage}
 		page, err = l.first().ledger.List(ctx, q)
 		return err
@@ -109,7 +109,8 @@ func (l *reader) advance(ctx context.Context) (ended bool, _ error) {
 		l.note(rec)
 	}
 	l.Read += max(page.Read, len(page.Records))
-	l.Page, l.Failed = page.Next, 0
+	l.Page = page.Next
+	l.Failed = 0
 	if l.Page != "" {
 		return false, nil
 	}
@@ -149,8 +150,8 @@ func (l *reader) add(operation string, t tally) {
 	l.Count[operation] = l.Count[operation].plus(t)
 }
 
-// fold counts the unknown outcomes that were met. Call it after the runners have had time to look at them.
-func (l *reader) fold() {
+// countUnknown counts the unknown outcomes that were met. Call it after the runners have had time to look at them.
+func (l *reader) countUnknown() {
 	for r, met := range l.met {
 		for _, e := range met.unknown {
 			one := tally{Listed: 1, Unknown: 1, Since: e.at}
@@ -176,18 +177,18 @@ func (l *reader) finish() listCount {
 func (r *Runner) mayGetItsAnswer(rec store.Record) bool {
 	waited := r.ledger.Now().Sub(rec.AttentionAt)
 	switch {
-	case r.rest.has(foreign(rec)):
+	case r.learnt.has(foreign(rec)):
 		return waited < foreignPatience
-	case !r.asks() || r.rest.has(listed(rec)):
+	case !r.asks() || r.learnt.has(listed(rec)):
 		return false
 	}
-	return r.rest.has(awaited(rec)) || waited < lookPatience
+	return r.learnt.has(awaited(rec)) || waited < lookPatience
 }
 
 // needsLook is false if a listed record is left to others, or if the runner has planned when to look at it.
 func (r *Runner) needsLook(e listEntry) bool {
 	rec := e.record()
-	return !r.rest.has(listed(rec)) && !r.agenda.later(rec, time.Now())
+	return !r.learnt.has(listed(rec)) && !r.agenda.later(rec, time.Now())
 }
 
 // pick chooses the records to load: first up to limit unknown outcomes, then the newest of the others.

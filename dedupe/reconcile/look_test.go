@@ -20,7 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// The question waits for the maximum latency from the end of the lease, or from the owner's last write if that came later.
+// The question waits for the maximum latency from the end of the lease, or from the owner's last write if that came
+// later.
 func TestTheQuestionWaitsForTheMaxLatency(t *testing.T) {
 	t.Parallel()
 	for name, late := range map[string]time.Duration{"crash": 0, "its owner wrote after its lease": 61 * time.Second} {
@@ -206,8 +207,8 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 	}
 }
 
-// Times of records are of the ledger's clock: where this machine's is known to be wrong, the maximum latency is neither cut
-// short nor drawn out.
+// Times of records are of the ledger's clock: where this machine's is known to be wrong, the maximum latency is neither
+// cut short nor drawn out.
 func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
 	t.Parallel()
 	for name, ahead := range map[string]time.Duration{"ahead": 10 * time.Minute, "behind": -10 * time.Minute} {

@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-var storms = flag.Uint64("storms", basetest.SeedCount(5, 15), "how many storms of each kind; a thousand take a few minutes")
+var storms = flag.Uint64("storms", basetest.SeedCount(5, 15),
+	"how many storms of each kind; a thousand take a few minutes")
 
 const stormOperations = 6
 

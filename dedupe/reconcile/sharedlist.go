@@ -73,8 +73,9 @@ func (s *sharedList) run(ctx context.Context) {
 
 // adopt takes over another process's count. This process's own half-done reading is then out of date.
 func (s *sharedList) adopt(count listCount) {
-	s.fold()
-	s.reading, s.last = reading{}, count
+	s.countUnknown()
+	s.reading = reading{}
+	s.last = count
 	s.show(count)
 }
 
@@ -94,7 +95,7 @@ func (s *sharedList) step(ctx context.Context) (time.Duration, error) {
 		return s.pace(s.Read - before), nil
 	}
 	s.look(ctx)
-	s.fold()
+	s.countUnknown()
 	if err != nil {
 		s.lease.release(ctx) // The fault may be this process's own.
 		s.renewAt = time.Time{}

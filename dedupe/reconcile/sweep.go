@@ -72,7 +72,7 @@ func (g *Group) sweepList(ctx, begun context.Context, working *sync.WaitGroup, a
 	err := l.readAll(reading)
 	outOfTime := reading.Err() != nil
 	at.After = g.sweepRecords(ctx, begun, working, l, at.After)
-	l.fold()
+	l.countUnknown()
 	if err == nil {
 		at.Last = l.finish()
 	} else {
@@ -131,14 +131,18 @@ func shareOf(ctx context.Context, parts, of int) (context.Context, context.Cance
 	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(of)*time.Duration(parts))
 }
 
+// sweepTable goes on with the last scan, or begins one if that is due. It reads until the scan or ctx ends.
 func (g *Group) sweepTable(ctx context.Context, at *sweepPosition, f found) error {
-	every, of, now := g.first().cfg.ScanEvery, g.first().tuning.ScanSegments, g.first().ledger.Now()
+	every, of := g.first().cfg.ScanEvery, g.first().tuning.ScanSegments
+	now := g.first().ledger.Now()
 	if every == NeverScan {
 		return nil
 	}
 	// A schedule that has the same period may come a little early.
 	if at.Left <= 0 && now.Sub(at.Began) >= every-every/10 {
-		at.Began, at.Left, at.Page = now, of, ""
+		at.Began = now
+		at.Left = of
+		at.Page = ""
 		at.Count = nil
 	}
 	for at.Left > 0 && ctx.Err() == nil {
@@ -160,7 +164,8 @@ func (g *Group) sweepPage(ctx context.Context, segment int, at *sweepPosition, f
 	page, err := l.readPage(ctx, f)
 	switch {
 	case err == nil:
-		at.Page, at.Failed = page.Next, 0
+		at.Page = page.Next
+		at.Failed = 0
 		at.Count = l.Count
 		_ = g.first().paced(ctx, page) // The caller notices that the time is over.
 	case ctx.Err() != nil:
@@ -168,11 +173,14 @@ func (g *Group) sweepPage(ctx context.Context, segment int, at *sweepPosition, f
 	default:
 		at.Failed++
 	}
-	if err == nil && page.Next == "" || at.Failed >= samePage {
-		at.Left, at.Page, at.Failed = at.Left-1, "", 0
+	if err == nil && page.Next == "" || at.Failed >= maxTries {
+		at.Left = at.Left - 1
+		at.Page = ""
+		at.Failed = 0
 	}
 	if at.Left == 0 {
-		at.LastCount, at.LastEnded = at.Count, g.first().ledger.Now()
+		at.LastCount = at.Count
+		at.LastEnded = g.first().ledger.Now()
 	}
 	return err
 }

@@ -82,7 +82,9 @@ func (o *order) join(d *Delivery) *lane {
 		o.idle--
 	}
 	// A message without an ID can be recognised only as the first to return to an idle lane.
-	i := slices.IndexFunc(l.positions, func(p position) bool { return p.id == d.Message.ID && (p.id != "" || !l.running) })
+	i := slices.IndexFunc(l.positions, func(p position) bool {
+		return p.id == d.Message.ID && (p.id != "" || !l.running)
+	})
 	if i < 0 {
 		i = len(l.positions)
 		l.positions = append(l.positions, position{id: d.Message.ID})
@@ -216,7 +218,9 @@ func (o *order) wentBack(l *lane, d *Delivery, head bool, wait time.Duration, no
 // eachBlocked calls f for each group whose head went back and is not done yet. f gets the head's operation.
 func (o *order) eachBlocked(now time.Time, f func(operation string, since time.Time)) {
 	for name, l := range o.lanes {
-		l.positions = slices.DeleteFunc(l.positions, func(p position) bool { return p.away() && now.Sub(p.due) > awayMemory })
+		l.positions = slices.DeleteFunc(l.positions, func(p position) bool {
+			return p.away() && now.Sub(p.due) > awayMemory
+		})
 		if len(l.positions) == 0 && !l.running {
 			delete(o.lanes, name)
 			o.idle--
