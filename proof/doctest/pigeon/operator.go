@@ -21,7 +21,7 @@ func (q Queue) Depth(ctx context.Context) (operator.Depth, error) {
 }
 
 // Open implements [operator.Queue].
-func (q Queue) Open(context.Context) (*operator.Route, error) {
+func (q Queue) Open(context.Context) (*operator.Redriver, error) {
 	const hold = 15 * time.Minute // A person needs time to read the letters.
 	dead := New(Config{Client: q.Client, Queue: q.DeadLetters, Visibility: hold})
 	send := func(ctx context.Context, m *queue.Message) error {
@@ -31,5 +31,5 @@ func (q Queue) Open(context.Context) (*operator.Route, error) {
 		}
 		return explain("redrive", dead.move(ctx, d, q.Queue, d.headersOfCopy(m.Identity)))
 	}
-	return &operator.Route{Name: q.Queue, Dead: dead, Send: send, Hold: hold}, nil
+	return &operator.Redriver{Name: q.Queue, Dead: dead, Send: send, Hold: hold}, nil
 }
