@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -43,6 +44,20 @@ func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOldWorkRunsAgainWithoutALookup(t *testing.T) {
+	t.Parallel()
+	bank := &referenceProvider{paid: map[string]int{"old": 1}}
+	cfg := consumer.Config{Operation: "refund", Handler: refundBlindly(bank), Recovery: dedupe.AtMostOnce()}
+	consumertest.New(t).Run(cfg, consumertest.Message("old", OldRefund{Reference: "old"}))
+	if got := bank.paid["old"]; got != 2 {
+		t.Errorf("got %d payments, want 2", got)
+	}
+}
+
+func refundBlindly(bank *referenceProvider) consumer.Handler {
+	return consumer.Call(bank.Refund) // Wrong: the old consumer's refunds have no records.
 }
 
 type OldRefund struct{ Reference string }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
@@ -18,11 +20,23 @@ import (
 )
 
 type Entry struct {
-	ID     string
-	Amount int
+	ID      string
+	Account string
+	Amount  int
 }
 
-var _ = consumer.JSON(book)
+// docs/postgres.md. postgres_test.go runs its handlers.
+func _(store store.Store) consumer.Config {
+	cfg := consumer.Config{
+		Operation: "book",
+		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
+		Store:     store,
+		Handler:   consumer.JSON(book),
+		Recovery:  dedupe.AtLeastOnce(),
+		Ledger:    dedupe.Config{Transactional: true},
+	}
+	return cfg
+}
 
 func book(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
 	return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {

@@ -6,9 +6,12 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -63,4 +66,53 @@ func TestClientErrorAfterATimeoutHidesACharge(t *testing.T) {
 	if got := postPayment(route, "ann").Code; got != http.StatusPaymentRequired || len(bank.keys) != 1 {
 		t.Errorf("the retry: got status %d after %d charges, want 402 after 1", got, len(bank.keys))
 	}
+}
+
+func TestEdgeAroundARouterRecordsItsRedirect(t *testing.T) {
+	t.Parallel()
+	e, err := edge.New(records.New(), edge.Config{Tenant: userName})
+	if err != nil {
+		t.Fatal(err)
+	}
+	router := http.NewServeMux()
+	router.Handle("POST /payments/", http.RedirectHandler("/payments", http.StatusMovedPermanently))
+	router.HandleFunc("POST /payments", func(http.ResponseWriter, *http.Request) { t.Error("Ann was charged") })
+	server := e.Once("pay", dedupe.AtMostOnce(), router) // Wrong: the router's own answers are recorded.
+
+	postPayment(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.URL.Path += "/"
+		server.ServeHTTP(w, r)
+	}), "ann")
+	if got := postPayment(server, "ann").Code; got != http.StatusUnprocessableEntity {
+		t.Errorf("the corrected request: got status %d, want 422", got)
+	}
+}
+
+func TestTimeOfASignatureLetsAnOldEventRunAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		createdAt := func(r *http.Request, _ []byte) (time.Time, error) {
+			return time.Parse(time.RFC3339, r.Header.Get("Signed-At")) // Wrong: each redelivery is signed anew.
+		}
+		e, err := edge.New(records.New(), edge.Config{OneTenant: true, Webhook: &edge.WebhookConfig{
+			Verify: func(*http.Request, []byte) error { return nil }, Key: edge.KeyField("/id"), CreatedAt: createdAt,
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		runs := 0
+		route := e.Once("ship", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			runs++
+			w.WriteHeader(http.StatusNoContent)
+		}))
+		for range 2 {
+			req := httptest.NewRequest(http.MethodPost, "/webhooks", strings.NewReader(`{"id":"evt_1"}`))
+			req.Header.Set("Signed-At", time.Now().Format(time.RFC3339))
+			route.ServeHTTP(httptest.NewRecorder(), req)
+			workertest.Elapse(60 * 24 * time.Hour)
+		}
+		if runs != 2 {
+			t.Errorf("got %d runs, want 2", runs)
+		}
+	})
 }

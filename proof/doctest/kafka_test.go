@@ -153,6 +153,44 @@ func TestTopicPicksTheRouteAndTopicsOfOneRouteShareTheirKeys(t *testing.T) {
 	})
 }
 
+func oneRouteForBothRegions(cfg *consumer.Config, depot *cluster) {
+	route := consumer.Route{
+		Operation: "ship", Types: []string{"orders.eu", "orders.us"}, // Wrong: each region has its own order-17.
+		Handler: consumer.Job(depot.Ship), Recovery: dedupe.AtLeastOnce(),
+	}
+	cfg.Routes = []consumer.Route{route}
+}
+
+func oneRouteForEachRegion(cfg *consumer.Config, depot *cluster) {
+	cfg.Routes = []consumer.Route{{
+		Operation: "ship", Types: []string{"orders.eu"},
+		Handler: consumer.Job(depot.Ship), Recovery: dedupe.AtLeastOnce(),
+	}, {
+		Operation: "ship-us", Types: []string{"orders.us"},
+		Handler: consumer.Job(depot.Ship), Recovery: dedupe.AtLeastOnce(),
+	}}
+}
+
+func TestRegionsThatNumberTheirOwnOrdersNeedARouteEach(t *testing.T) {
+	t.Parallel()
+	for want, setRoutes := range map[int]func(*consumer.Config, *cluster){
+		1: oneRouteForBothRegions, 2: oneRouteForEachRegion,
+	} {
+		onCluster(t, func(t *testing.T, k *cluster) {
+			k.produce("orders.eu", "order-17", []byte("{}"))
+			k.produce("orders.us", "order-17", []byte("{}"))
+			cfg := routedByTopic(k, &busyBank{k: k})
+			setRoutes(&cfg, k)
+			k.cfg.MoreTopics = []string{"orders.us"}
+			cfg.Source = kafka.Topic("orders.eu", k.cfg)
+			k.work(cfg)
+			if len(k.effects) != want {
+				t.Errorf("got the shipments %q, want %d", k.effects, want)
+			}
+		})
+	}
+}
+
 func (k *cluster) Save(context.Context, shopOrder) error { return k.note("save") }
 
 func (k *cluster) Delete(_ context.Context, customer string) error {

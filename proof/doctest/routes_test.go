@@ -115,6 +115,41 @@ func skippingViews(shop *storefront) consumer.Config {
 	return cfg
 }
 
+func skippingTheUnknown(shop *storefront) consumer.Config {
+	cfg := threeRoutes(shop)
+	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (name string, ignore bool, err error) {
+		name, _, err = m.Attribute("Operation-Name")
+		known := name == "refund" || name == "mail" || name == "invoice"
+		return name, !known, err // Wrong: this also skips the next new type.
+	})
+	return cfg
+}
+
+type Job struct {
+	Kind  string
+	Order shopOrder
+}
+
+func TestSwitchInOneHandlerLosesTheSecondJobOfAnOrder(t *testing.T) {
+	t.Parallel()
+	shop := &storefront{}
+	mailer, pdf := shop, shop
+	cfg := consumer.Config{Operation: "job", Recovery: dedupe.AtLeastOnce()}
+	cfg.Handler = consumer.Job(func(ctx context.Context, job Job) error {
+		switch job.Kind { // Wrong: all kinds share one set of keys.
+		case "invoice":
+			return pdf.Render(ctx, job.Order)
+		default:
+			return mailer.Send(ctx, job.Order)
+		}
+	})
+	end := consumertest.New(t).Run(cfg,
+		consumertest.Message("order-17", Job{Kind: "invoice"}), consumertest.Message("order-17", Job{Kind: "mail"}))
+	if end != consumertest.DeadLettered || !slices.Equal(shop.effects, []string{"invoice"}) {
+		t.Errorf("got %s with the effects %v, want a dead letter and only the invoice", end, shop.effects)
+	}
+}
+
 func TestRoutesOfTheGuide(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -131,6 +166,8 @@ func TestRoutesOfTheGuide(t *testing.T) {
 		"renamed": {renamedInOneRoute, []string{"refund", "order.refund"}, []string{"refund"}},
 		"events":  {otherPeoplesEvents, []string{"", ""}, []string{"refund"}},
 		"skipped": {skippingViews, []string{"page-view", "mail"}, []string{"mail"}},
+
+		"a new type is deleted": {skippingTheUnknown, []string{"voucher", "mail"}, []string{"mail"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
