@@ -65,7 +65,9 @@ func (p Promise) String() string {
 
 // brokenBy checks a single decision. [model.broken] checks the promises that need the whole state.
 func (b *catalogue) brokenBy(rec store.Record, o input, d rules.Decision) (p Promise) {
-	v, owns, s := o.verb, o.owns, o.clock
+	v := o.verb
+	owns := o.owns
+	s := o.clock
 	// Expiry is judged by a correct clock.
 	counts := rec.State != store.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(now()))
 	byOwner := v > claim && v < endOfOwnerVerbs && v != withdraw && v != withdrawKnown && v != withdrawBefore

@@ -1,2 +1,2 @@
-// Package producertest holds SendTx and the relay to the same tests on DynamoDB and PostgreSQL, with real kills.
+// Package producertest runs the same tests of SendTx and the relay on DynamoDB and PostgreSQL, with real kills.
 package producertest

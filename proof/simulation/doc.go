@@ -2,9 +2,8 @@
 // adapters and store on in-process servers.
 //
 // A seed decides the requests and their timing, each call's faults, and which worker dies, pauses or has its clock
-// changed. After the storm the system must come to rest. Books that claimonce never sees then show whether each
-// operation took effect as docs/guarantees.md promises. proof/docs/simulation.md says how, and how exactly, a seed
-// repeats.
+// changed. After the storm the system must come to rest. The provider's own list then shows whether each operation
+// took effect as docs/guarantees.md promises. proof/docs/simulation.md says how to repeat a seed.
 //
 // Read storms_test.go (the promises), then simulation_test.go (one seed), network_test.go (the faults) and
 // verdict_test.go. flow_test.go checks something else: the promises of flow control, while classes are refused.

@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 )
 
-// unknownCredentials has well-formed credentials that belong to no account.
+// unknownCredentials returns well-formed credentials that belong to no account.
 func unknownCredentials() aws.CredentialsProvider {
 	return credentials.NewStaticCredentialsProvider("AKIAVERIFYAWSVERIFYA", "none", "")
 }
