@@ -67,3 +67,97 @@ func ExampleSameKey() {
 	// receipt="" ok=false payments=1
 	// receipt="re_1" ok=true payments=1
 }
+
+// The bank refuses the call, and says when to come back.
+func ExampleRetryAfter() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+			return "", dedupe.RetryAfter(dedupe.Unavailable(errors.New("too many requests")), 90*time.Second)
+		})
+	}
+	key := dedupe.Key{Operation: "refund", ID: "order-17"}
+	reply, _ := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(), refund)
+	fmt.Println(reply.Next == dedupe.NextRetry, reply.RetryAfter)
+	// Output: true 1m30s
+}
+
+// This bank stores a refusal under its key, so the retry needs another key.
+func ExampleRetryWithNewKey() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	refusedKey := ""
+	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
+			if refusedKey == "" || refusedKey == key {
+				refusedKey = key
+				return "", dedupe.RetryWithNewKey(errors.New("the account is locked for a moment"))
+			}
+			return "re_1", nil
+		})
+	}
+	key := dedupe.Key{Operation: "refund", ID: "order-17"}
+	for range 2 {
+		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(), refund)
+		fmt.Printf("receipt=%q ok=%t\n", reply.Value, err == nil)
+	}
+	// Output:
+	// receipt="" ok=false
+	// receipt="re_1" ok=true
+}
+
+// Unknown stops the retries, even under a recovery that would allow them.
+func ExampleUnknown() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+			fmt.Println("calling the bank")
+			return "", dedupe.Unknown(errors.New("the bank says: under manual review"))
+		})
+	}
+	key := dedupe.Key{Operation: "refund", ID: "order-17"}
+	for range 2 {
+		_, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.SameKey(24*time.Hour), refund)
+		fmt.Println("unknown:", errors.Is(err, dedupe.ErrOutcomePending))
+	}
+	// Output:
+	// calling the bank
+	// unknown: true
+	// unknown: true
+}
+
+// The customer is told once, and only after the record says that nothing will happen.
+func ExampleGiveUp() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	sorry := func(context.Context) error {
+		fmt.Println("sorry, we could not pay your refund")
+		return nil
+	}
+	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+			return "", dedupe.GiveUp(dedupe.NotCommitted(errors.New("the account is closed")), sorry)
+		})
+	}
+	key := dedupe.Key{Operation: "refund", ID: "order-17"}
+	for range 2 {
+		_, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(), refund)
+		if failed, ok := errors.AsType[*dedupe.FailedError](err); ok {
+			fmt.Println(failed.Reason)
+		}
+	}
+	// Output:
+	// sorry, we could not pay your refund
+	// given_up: the account is closed
+	// given_up: the account is closed
+}

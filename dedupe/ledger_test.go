@@ -111,7 +111,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	for o := dedupe.OutcomeClaimed; o <= dedupe.OutcomeRefused; o++ {
 		seen[o.String()] = true
 	}
-	for c := rules.CausePlainError; c <= rules.CauseGivenUp; c++ {
+	for c := rules.CausePlainError; c <= rules.CauseWithdrawn; c++ {
 		seen[c.String()] = true
 	}
 	for a := rules.ActionAllowRetry; a <= rules.ActionCorrect; a++ {

@@ -9,6 +9,7 @@ import (
 )
 
 // An Operation is a handler's view of its claim. It is safe for concurrent use until the handler returns.
+// Only a ledger makes one: to test a handler, call it through [Do] on a memory store, or use package consumertest.
 type Operation struct{ operationFront }
 
 type operationFront = engine.Front[*engine.Operation]

@@ -53,11 +53,14 @@ func (r *Result) Clone() *Result {
 		return nil
 	}
 	c := *r
-	c.Body, c.Headers, c.BlobDigest = slices.Clone(r.Body), maps.Clone(r.Headers), slices.Clone(r.BlobDigest)
+	c.Body = slices.Clone(r.Body)
+	c.Headers = maps.Clone(r.Headers)
+	c.BlobDigest = slices.Clone(r.BlobDigest)
 	c.Outgoing = slices.Clone(r.Outgoing)
 	for i := range c.Outgoing {
 		o := &c.Outgoing[i]
-		o.Attributes, o.Body = maps.Clone(o.Attributes), slices.Clone(o.Body)
+		o.Attributes = maps.Clone(o.Attributes)
+		o.Body = slices.Clone(o.Body)
 	}
 	return &c
 }

@@ -16,7 +16,7 @@ import (
 //     fit gets [ErrTooLarge]. After any other error the write may have landed. The ledger then repeats the call, and
 //     treats a conflict with its own revision as success. A store that retries by itself must return such a conflict
 //     like any other.
-//  2. If a worker gives up on a claim that may have landed, the ledger releases it. The store need not help.
+//  2. If a claim may have landed although its answer never came, the ledger withdraws it. The store need not help.
 //  3. Swap and Load are linearizable per key, so Load is strongly consistent. Records round-trip exactly: see [Record].
 //     Load and conflicts return an expired record until it is replaced or deleted.
 //  4. A store reads no clock, starts no goroutine and closes no client that it was given. It shares no slice or map

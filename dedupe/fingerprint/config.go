@@ -21,7 +21,7 @@ var ErrMalformed = errors.New("malformed body")
 
 // Config holds the rules for comparing requests. The zero value is strict JSON with nothing left out.
 type Config struct {
-	// Format is how bodies are read. Default: JSON.
+	// Format is how bodies are read. Choose Raw if they are not JSON. Default: JSON.
 	Format Format
 
 	// Volatile lists members and elements to ignore because they change on a retry. Each entry is a JSON Pointer (RFC

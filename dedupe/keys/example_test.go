@@ -50,3 +50,30 @@ func ExampleFor() {
 	fmt.Println(first == second, err)
 	// Output: true <nil>
 }
+
+// Once an operation has finished, the producer forgets its key. The next operation of that name gets a new one.
+func ExampleFileSaver_Forget() {
+	dir, err := os.MkdirTemp("", "pending")
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	saver, err := keys.File(dir)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+
+	ctx := context.Background()
+	first, _ := keys.For(ctx, saver, "top-up", keys.UUIDv4)
+	_, err = saver.CreatedAt(ctx, "top-up") // Send this time with each attempt.
+	fmt.Println("saved:", err == nil)
+	fmt.Println("forgotten:", saver.Forget(ctx, "top-up") == nil)
+	second, _ := keys.For(ctx, saver, "top-up", keys.UUIDv4)
+	fmt.Println("new key:", first != second)
+	// Output:
+	// saved: true
+	// forgotten: true
+	// new key: true
+}

@@ -143,3 +143,38 @@ func ExampleJudge() {
 	fmt.Println("declined:", errors.Is(err, dedupe.ErrDeclined))
 	// Output: declined: true
 }
+
+// An SDK hides the response, and tells only its status.
+func ExampleStatusError() {
+	bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusPaymentRequired)
+	}))
+	defer bank.Close()
+	sdkCharge := func(ctx context.Context, key string) (status int, err error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL+"/charges/"+key, nil)
+		if err != nil {
+			return 0, err
+		}
+		resp, err := bank.Client().Do(req)
+		if err != nil {
+			return 0, err
+		}
+		return resp.StatusCode, errors.Join(errors.New("the card was declined"), resp.Body.Close())
+	}
+
+	charge := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "charge", func(ctx context.Context, key string) (string, error) {
+			status, err := sdkCharge(ctx, key)
+			return "", provider.StatusError(ctx, status, nil, err)
+		})
+	}
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	key := dedupe.Key{Operation: "charge", ID: "order-17"}
+	_, err = dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(), charge)
+	fmt.Println("failed for good:", errors.Is(err, dedupe.ErrFailed))
+	// Output: failed for good: true
+}

@@ -77,7 +77,9 @@ func (k *keeping) EncodeMessage(ctx context.Context, key dedupe.Key, n int, o *d
 // DecodeMessage implements [engine.Keeper].
 func (k *keeping) DecodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.Outgoing) error {
 	body, err := k.decode(ctx, key, encoded{o.Body, o.Encoding, o.Size}, messageEnvelope(*o, n))
-	o.Body, o.Encoding, o.Size = body, "", 0
+	o.Body = body
+	o.Encoding = ""
+	o.Size = 0
 	return err
 }
 
@@ -133,7 +135,8 @@ func (k *keeping) encode(ctx context.Context, key dedupe.Key, plain []byte, v en
 	if plain == nil {
 		e.encoding = nilName
 	}
-	e.encoding, e.size = strings.TrimPrefix(e.encoding+"+"+c.Name(), "+"), len(plain)
+	e.encoding = strings.TrimPrefix(e.encoding+"+"+c.Name(), "+")
+	e.size = len(plain)
 	body, err := callCodec(ctx, c.Seal, key, e.body, v.binding(key, e))
 	if err != nil {
 		return encoded{}, fmt.Errorf("codec %s cannot seal: %w", c.Name(), err)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
@@ -39,4 +40,25 @@ func Example() {
 	// Output:
 	// the first link to report-17 <nil>
 	// a fresh link to report-17 <nil>
+}
+
+// A duplicate never gets a link that has expired.
+func ExampleValidUntil() {
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	expired := time.Now().Add(-time.Minute)
+	export := func(_ context.Context, op *dedupe.Operation) (string, error) {
+		results.ValidUntil(op, expired)
+		return "a signed link", nil
+	}
+	key := dedupe.Key{Operation: "export", ID: "report-17"}
+	for range 2 {
+		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), export)
+		fmt.Printf("%q omitted=%t %v\n", reply.Value, reply.Omitted, err)
+	}
+	// Output:
+	// "a signed link" omitted=false <nil>
+	// "" omitted=true <nil>
 }

@@ -19,9 +19,11 @@ import (
 
 // Config holds the settings of a [dedupe.Keeper]. With the zero value, it only compresses.
 type Config struct {
-	// Blobs stores bodies above the ledger's MaxResult. If it takes more than half a Lease, the body is left out.
+	// Blobs stores bodies above the ledger's MaxResult. Set it if duplicates must get large results. Default: none.
+	// If it takes more than half a Lease, the body is left out.
 	Blobs BlobStore
-	// Codec seals the bodies of results and outgoing messages. No body is then stored or accepted unsealed.
+	// Codec seals the bodies of results and outgoing messages. Set it if they are secret, or if others can write to
+	// the table. No body is then stored or accepted unsealed. Default: none.
 	Codec Codec
 	// AcceptUnsealed replays and sends unsealed bodies although Codec is set. Use it for one Window after you add a
 	// Codec. Meanwhile, anyone who can write to the store can forge results and messages.
@@ -31,6 +33,7 @@ type Config struct {
 	Regenerate func(ctx context.Context, rec store.Record) (dedupe.Result, error)
 }
 
+// keeping is the [engine.Keeper] behind a [dedupe.Keeper].
 type keeping struct {
 	cfg     Config
 	hanging atomic.Int64 // calls of the codec or the blob store that timed out and have not returned
@@ -55,14 +58,18 @@ func (k *keeping) Keep(
 	// The timeout is generous: the lease is renewed meanwhile, and a dropped body is lost for good.
 	ctx, cancel := context.WithTimeout(ctx, cfg.Lease/2)
 	defer cancel()
-	key, id, expires, limit, plain := rec.Key, blobID(rec.Key, writer), blobExpiry(l, rec), cfg.MaxResult, res
+	// The closure gets these copies, so that the record and the settings stay off the heap.
+	key, limit, plain := rec.Key, cfg.MaxResult, res
+	id := blobID(rec.Key, writer)
+	expires := blobExpiry(l, rec)
 	return k.inTime(ctx, func() (dedupe.Result, error) {
 		res, err := k.encodeResult(ctx, key, plain)
 		if err != nil || k.cfg.Blobs == nil || len(res.Body) <= limit {
 			return res, err
 		}
 		err = k.putBlob(ctx, id, res.Body, expires)
-		res.Blob, res.BlobDigest, res.Body = id, digestOf(res.Body), nil
+		res.Blob, res.BlobDigest = id, digestOf(res.Body)
+		res.Body = nil
 		return res, err
 	})
 }
@@ -93,7 +100,8 @@ func (k *keeping) Fetch(
 		return k.regenerate(ctx, rec.Clone())
 	}
 	if res.Blob != "" {
-		if res, err = k.getBlob(ctx, l, rec.Key, res); err != nil || res.Unavailable {
+		res, err = k.getBlob(ctx, l, rec.Key, res)
+		if err != nil || res.Unavailable {
 			return res, err
 		}
 	}
@@ -224,7 +232,9 @@ func (k *keeping) getBlob(
 	case err != nil:
 		return res, fmt.Errorf("reading the blob: %w", err)
 	case bytes.Equal(digestOf(data), res.BlobDigest):
-		res.Body, res.Blob, res.BlobDigest = data, "", nil
+		res.Body = data
+		res.Blob = ""
+		res.BlobDigest = nil
 		return res, nil
 	default:
 		l.Config().Logger.ErrorContext(ctx, "a blob does not match its digest",

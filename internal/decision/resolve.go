@@ -65,7 +65,7 @@ func Preview(l *dedupe.Ledger, seen store.Record, ev rules.Event) (store.Record,
 		return seen, &engine.Error{Op: ev.Name(), Key: seen.Key, Err: err}
 	}
 	d := engine.LedgerOf(l).Rules().Step(&seen, ev, engine.LedgerOf(l).Now())
-	if err := d.Refusal(); err != nil {
+	if err := d.Err(); err != nil {
 		return seen, &engine.Error{Op: ev.Name(), Key: seen.Key, Err: err}
 	}
 	return *d.Next, nil

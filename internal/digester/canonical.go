@@ -100,7 +100,8 @@ func (p *parser) value(here place) error {
 		return p.fail(-1, reasonNothing)
 	}
 	// Copy the selection, because the enclosing objects will reorder their members.
-	p.chosen, p.found = p.out[start:], true
+	p.chosen = p.out[start:]
+	p.found = true
 	if start > 0 {
 		p.chosen = bytes.Clone(p.chosen)
 	}
@@ -132,7 +133,8 @@ func (p *parser) anyValue(here place) error {
 }
 
 func (p *parser) nested(here place, end byte, inner func(place) error) error {
-	if p.depth++; p.depth > maxDepth {
+	p.depth++
+	if p.depth > maxDepth {
 		return p.fail(p.at, reasonDepth)
 	}
 	p.out = append(p.out, p.body[p.at])
@@ -194,7 +196,8 @@ func (p *parser) item(here, inner place, drop bool, before int) error {
 	if err := p.value(inner); err != nil {
 		return err
 	}
-	if p.ignoring = ignoring; drop {
+	p.ignoring = ignoring
+	if drop {
 		p.out, p.values = p.out[:before], values
 	}
 	return nil
@@ -247,7 +250,8 @@ func (p *parser) member(here place, first int) error {
 	if err := p.item(here, inner, drop, before); err != nil {
 		return err
 	}
-	m.to, m.dropped = len(p.out), drop
+	m.to = len(p.out)
+	m.dropped = drop
 	m.from = min(from, m.to)
 	p.members = append(p.members, m)
 	return nil

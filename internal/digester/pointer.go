@@ -57,7 +57,8 @@ func (p place) enter(token []byte) (place, bool) {
 		}
 	}
 	if p.onPath && len(p.selected) > 0 && p.selected[0] == string(token) {
-		inner.onPath, inner.selected = true, p.selected[1:]
+		inner.onPath = true
+		inner.selected = p.selected[1:]
 	}
 	return inner, false
 }

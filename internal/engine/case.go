@@ -83,7 +83,8 @@ func (c *Case) Resolve(ctx context.Context, answer rules.Resolve) (store.Record,
 	if answer.Result != nil {
 		answer.Result = new(c.ledger.Keep(ctx, c.Record, c.take.Token, *answer.Result))
 	}
-	answer.Token, answer.Voided = c.take.Token, c.take.Voids
+	answer.Token = c.take.Token
+	answer.Voided = c.take.Voids
 	return c.ledger.Apply(ctx, c.Record, answer)
 }
 

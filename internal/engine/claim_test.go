@@ -102,7 +102,7 @@ func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
 }
 
 // The worker's context has ended, but the claim may have landed: the release goes out on a context of its own.
-func TestClaimGivenUpSinceItsContextEnded(t *testing.T) {
+func TestClaimWithdrawnSinceItsContextEnded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ln := &line{Register: newRegister()}
@@ -120,7 +120,7 @@ func TestClaimGivenUpSinceItsContextEnded(t *testing.T) {
 }
 
 // The try is bounded: a store that hangs must not hold the worker.
-func TestClaimGivenUpInBoundedTime(t *testing.T) {
+func TestClaimWithdrawnInBoundedTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ln := &line{Register: newRegister()}

@@ -123,7 +123,7 @@ func CheckSetup(ctx context.Context, part any) error {
 }
 
 // A SetupFault is a call of the handler that was refused with [store.ErrSetup], in an attempt that then failed.
-// The operation notes the refusal itself, so an ErrSetup that the handler got elsewhere never counts.
+// The operation notes the error itself, so an ErrSetup that the handler got elsewhere never counts.
 // Neither does a step that conflicts with an earlier attempt: that concerns one record, which a person must soon see.
 type SetupFault struct {
 	Err error
@@ -134,10 +134,11 @@ type SetupFault struct {
 	Age time.Duration
 }
 
-// setupPatience is how long a fault that is not certain costs no attempt. A bad message must not wait for ever.
+// setupPatience limits how long a suspected misconfiguration doesn't count as an attempt.
+// The cause may be a bad message instead, which must reach a person.
 const setupPatience = 24 * time.Hour
 
-// Misconfigured returns an error that matches [store.ErrSetup], for a call that no message can get past.
+// Misconfigured returns an error that matches [store.ErrSetup], for a setting that fails every message.
 func Misconfigured(why string) error { return &settingError{why} }
 
 type settingError struct{ why string }
@@ -146,27 +147,30 @@ func (e *settingError) Error() string { return store.ErrSetup.Error() + ": " + e
 
 func (e *settingError) Is(target error) bool { return target == store.ErrSetup }
 
-// Refuse returns err, the answer to a call of the handler. It notes an error that matches [store.ErrSetup].
-func (op *Operation) Refuse(err error) error {
+// NoteSetupError remembers err as the attempt's [SetupFault] if it matches [store.ErrSetup]. It returns err.
+// Pass it the error of a call that the handler has made, such as outbox.Send.
+func (op *Operation) NoteSetupError(err error) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
-	return op.refuseLocked(err)
+	return op.noteSetupErrorLocked(err)
 }
 
-func (op *Operation) refuseLocked(err error) error {
+func (op *Operation) noteSetupErrorLocked(err error) error {
 	if !errors.Is(err, store.ErrSetup) {
 		return err
 	}
-	if _, certain := errors.AsType[*settingError](err); op.refusal == nil || certain {
-		op.refusal = &SetupFault{Err: err, Certain: certain, Age: op.claim.ClaimedAt.Sub(op.claim.FirstAttemptAt)}
+	_, certain := errors.AsType[*settingError](err)
+	if op.setupFault == nil || certain {
+		op.setupFault = &SetupFault{Err: err, Certain: certain, Age: op.claim.ClaimedAt.Sub(op.claim.FirstAttemptAt)}
 	}
 	return err
 }
 
-// blame returns the fault that the set-up may have in a failed attempt, and the error that counts as the handler's.
+// blame decides whether a wrong set-up has failed the attempt. If so, it returns that fault.
+// It also returns the error that counts as the handler's.
 func (op *Operation) blame(herr error, c Conditions) (*SetupFault, error) {
 	op.mu.Lock()
-	f := op.refusal
+	f := op.setupFault
 	op.mu.Unlock()
 	if f == nil || herr == nil || !c.WatchesSetup {
 		return nil, herr

@@ -12,7 +12,7 @@ import (
 
 // hasOpenStatus reports whether err holds a status of gRPC, Connect or Twirp that leaves open whether the server has
 // acted. Each of them gives one code to a refused connection, and to one that broke after the effect. A step's tap
-// cannot settle that: grpc-go does not use net/http, and the others may get the code from a proxy, or after a header.
+// cannot decide that: grpc-go does not use net/http, and the others may get the code from a proxy, or after a header.
 //
 // So while such a provider is down, no call counts as "not begun", and the recovery decides each of them.
 func hasOpenStatus(err error) bool {

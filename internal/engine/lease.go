@@ -72,7 +72,9 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 		op.trust.lose()
 		return outcome.ErrLeaseLost
 	case w.Write:
-		op.rec, op.ends, op.wroteAt = w.Next, nil, started
+		op.rec = w.Next
+		op.ends = nil
+		op.wroteAt = started
 		op.trust.extend(started, op.ledger.cfg.Lease-op.ledger.cfg.OwnerMargin)
 	}
 	return nil
@@ -96,7 +98,8 @@ func (op *Operation) renewOnce(ctx context.Context) (renewed bool) {
 	if err != nil || !w.Write {
 		return false
 	}
-	op.rec, op.wroteAt = w.Next, started
+	op.rec = w.Next
+	op.wroteAt = started
 	return true
 }
 
@@ -137,7 +140,8 @@ func (h *heartbeat) run() {
 	}
 	ctx, end := context.WithCancelCause(context.WithoutCancel(h.ctx))
 	defer end(nil)
-	h.end, h.ended = end, make(chan struct{})
+	h.end = end
+	h.ended = make(chan struct{})
 	h.mu.Unlock()
 	defer close(h.ended)
 	every := h.op.ledger.cfg.RenewEvery

@@ -25,16 +25,16 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
 	cfg.Observe = func(context.Context, dedupe.Observation) { runtime.Goexit() }
 	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		settled := make(chan engine.Report, 1)
+		reported := make(chan engine.Report, 1)
 		op := claim(t, l, bodyA).Operation
-		go func() { settled <- ledgertest.Run(t.Context(), op, lasting(5*time.Minute)) }()
+		go func() { reported <- ledgertest.Run(t.Context(), op, lasting(5*time.Minute)) }()
 		for range 4 {
 			time.Sleep(time.Minute)
 			if rec := ln.Get(key); !rec.LockedUntil.After(time.Now()) {
 				t.Fatalf("the lease lapsed at %v", rec.LockedUntil)
 			}
 		}
-		if s := <-settled; s.State != store.StateCompleted {
+		if s := <-reported; s.State != store.StateCompleted {
 			t.Errorf("got %v, %v, want completed", s.State, s.Err)
 		}
 	})
@@ -122,14 +122,14 @@ func TestDDB13_ErrorOfTheSetUpIsNotRepeatedAtOnce(t *testing.T) {
 		op := claim(t, l, bodyA).Operation
 		m.broken.Store(true)
 		m.calls.Store(0)
-		settled := make(chan engine.Report, 1)
-		go func() { settled <- ledgertest.Run(t.Context(), op, returning(nil)) }()
+		reported := make(chan engine.Report, 1)
+		go func() { reported <- ledgertest.Run(t.Context(), op, returning(nil)) }()
 		time.Sleep(time.Minute)
 		if n := m.calls.Load(); n < 10 || n > 60 {
 			t.Errorf("%d calls in a minute, want it tried again, with pauses", n)
 		}
 		m.broken.Store(false)
-		if s := <-settled; s.State != store.StateCompleted {
+		if s := <-reported; s.State != store.StateCompleted {
 			t.Errorf("got %v, %v, want completed once it is mended", s.State, s.Err)
 		}
 	})

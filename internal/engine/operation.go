@@ -17,6 +17,16 @@ import (
 )
 
 // An Operation is a claim that this process owns. Handlers see it as a dedupe.Operation.
+//
+// It serves one attempt: [Operation.Start], [Operation.Call] and [Operation.Finish] run once each, in that order.
+// Meanwhile the heartbeat, and any goroutine of the handler, use it too.
+//
+// Invariants:
+//   - Every write carries owner. Once the record has another owner, the rules refuse all of them.
+//   - Only one write is under way at a time, and each starts from rec.
+//   - A step's effect starts only after the rules have accepted its Begin, and while trust has time left.
+//   - A step's end waits in ends until a write has carried it. So the rules' view of the steps is rec plus ends.
+//   - Once ended is set, no step begins, and no message or transaction joins the completion.
 type Operation struct {
 	// These fields do not change once the handler has started.
 	ledger      *Ledger
@@ -33,26 +43,26 @@ type Operation struct {
 	stepCalls atomic.Int32 // calls of Step that have not returned
 
 	// These fields belong to the goroutine that calls Start, Call and Finish.
-	beat       *heartbeat // nil if the handler must not start
-	res        store.Result
+	beat       *heartbeat   // nil if the handler must not start
+	res        store.Result // res and err are the handler's return
 	err        error
 	conditions Conditions
 
 	// writing allows one write at a time, so that a renewal cannot conflict with the completion.
 	// It guards the fields below it.
 	writing writeLock
-	rec     *store.Record
-	tokens  tokens       // left over from the claim
-	ends    []store.Mark // what has become of the steps since the last write
-	wroteAt time.Time    // when the last successful write was first sent, by this machine's clock
+	rec     *store.Record // as this owner has last written it
+	tokens  tokens        // left over from the claim
+	ends    []store.Mark  // what has become of the steps since the last write
+	wroteAt time.Time     // when the last successful write was first sent, by this machine's clock
 
 	mu         sync.Mutex // guards the fields below it
 	steps      stepsRun
-	additions  *store.Result
+	additions  *store.Result // see Amend and Restrict
 	tx         store.Transaction
 	ended      bool // the handler has returned, or was abandoned
 	onRejected func(error) error
-	refusal    *SetupFault
+	setupFault *SetupFault
 }
 
 func newOperation(l *Ledger, rec *store.Record, started time.Time) *Operation {
@@ -91,7 +101,8 @@ func (op *Operation) write(
 			w, err = tried.last.unchanged(op.rec), fmt.Errorf("%w with %s", errStorePanicked, guard.Text(v))
 		}
 	}()
-	tried.own, tried.tokens = op.rec, op.tokens
+	tried.own = op.rec
+	tried.tokens = op.tokens
 	defer func() { op.tokens = tried.tokens }()
 	return op.ledger.advance(ctx, op.rec, sameEvent(ev), again, tried)
 }
@@ -272,5 +283,6 @@ func (l *writeLock) unlock() {
 	if l.freed != nil {
 		close(l.freed)
 	}
-	l.held, l.freed = false, nil
+	l.held = false
+	l.freed = nil
 }

@@ -63,7 +63,7 @@ func TestStoreThatPanics(t *testing.T) {
 					t.Error("got no error from the step, want one")
 				}
 				if rec := ln.Get(key); rec.State != s.State {
-					t.Errorf("the record is %v, and the settlement says %v", rec.State, s.State)
+					t.Errorf("the record is %v, and the report says %v", rec.State, s.State)
 				}
 			})
 		})

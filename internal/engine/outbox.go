@@ -46,8 +46,11 @@ func (l *Ledger) Append(
 		if n >= MaxMessages {
 			return list, fmt.Errorf("an operation sends at most %d messages: let another worker fan out", MaxMessages)
 		}
-		o.ID, o.CreatedAt = messageID(rec, all, o), l.Now().UTC().Truncate(time.Millisecond)
-		o.Key, o.Encoding, o.Size = cmp.Or(o.Key, o.ID), "", 0
+		o.ID = messageID(rec, all, o)
+		o.CreatedAt = l.Now().UTC().Truncate(time.Millisecond)
+		o.Key = cmp.Or(o.Key, o.ID)
+		o.Encoding = ""
+		o.Size = 0
 		o.Accepted = false
 		all = append(all, cloneMessage(o))
 		if l.cfg.Results == nil {
@@ -133,7 +136,8 @@ func sizeOf(messages []store.Outgoing) (size int) {
 }
 
 func cloneMessage(o store.Outgoing) store.Outgoing {
-	o.Attributes, o.Body = maps.Clone(o.Attributes), slices.Clone(o.Body)
+	o.Attributes = maps.Clone(o.Attributes)
+	o.Body = slices.Clone(o.Body)
 	return o
 }
 
@@ -285,7 +289,7 @@ func (l *Ledger) Relay(ctx context.Context, rec store.Record, courier Courier) (
 	ev := rules.Dispatched{Owner: rec.Owner, Epoch: rec.ReplyEpoch}
 	w, err := l.apply(ctx, rec, ev)
 	if err == nil {
-		err = w.Refusal()
+		err = w.Err()
 	}
 	if err != nil {
 		return false, &Error{Op: ev.Name(), Key: rec.Key, Err: err}

@@ -57,14 +57,14 @@ func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		work, stop := context.WithCancel(t.Context())
-		settle, over := context.WithCancel(t.Context())
+		grace, over := context.WithCancel(t.Context())
 		op := claim(t, l, bodyA).Operation
 		ln.Set(neverArrives)
 		done := make(chan engine.Report, 1)
 		go func() {
 			done <- ledgertest.RunWith(work, op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, nil
-			}, engine.Conditions{Grace: settle})
+			}, engine.Conditions{Grace: grace})
 		}()
 		time.Sleep(time.Minute)
 		stop()
@@ -117,7 +117,7 @@ func (r refusing) Swap(
 }
 
 // At shutdown the outcome is retried for a while. Then the run returns without releasing the key.
-func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
+func TestOutcomeRetriesEndAWhileAfterTheContext(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation

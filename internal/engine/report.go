@@ -35,7 +35,7 @@ type Report struct {
 }
 
 // Panicked reports whether the handler has panicked.
-func (s *Report) Panicked() bool { return isPanic(s.HandlerErr) }
+func (r *Report) Panicked() bool { return isPanic(r.HandlerErr) }
 
 func isPanic(err error) bool {
 	_, ok := errors.AsType[*outcome.PanicError](err)
@@ -43,25 +43,25 @@ func isPanic(err error) bool {
 }
 
 // Failure returns why the run did not complete the operation, or nil.
-func (s *Report) Failure(key store.Key) error {
+func (r *Report) Failure(key store.Key) error {
 	wrap := func(err error) error { return &Error{Op: "run", Key: key, Err: err} }
 	switch {
-	case s.Err != nil && s.HandlerErr == nil:
+	case r.Err != nil && r.HandlerErr == nil:
 		// The effect happened, but was not recorded. A retry with the same key will find out more.
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, s.Err))
-	case s.Err != nil:
-		return wrap(fmt.Errorf("%w: %w", s.Err, s.HandlerErr))
-	case s.HandlerErr == nil:
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, r.Err))
+	case r.Err != nil:
+		return wrap(fmt.Errorf("%w: %w", r.Err, r.HandlerErr))
+	case r.HandlerErr == nil:
 		return nil
-	case s.State == store.StateFailed:
-		failed := &outcome.FailedError{Reason: s.Record.Reason, HalfDone: s.Record.HalfDone()}
-		return wrap(fmt.Errorf("%w: %w", failed, s.HandlerErr))
-	case s.State == store.StateUnknown:
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, s.HandlerErr))
-	case s.Outcome == outcome.Exhausted:
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrExhausted, s.HandlerErr))
+	case r.State == store.StateFailed:
+		failed := &outcome.FailedError{Reason: r.Record.Reason, HalfDone: r.Record.HalfDone()}
+		return wrap(fmt.Errorf("%w: %w", failed, r.HandlerErr))
+	case r.State == store.StateUnknown:
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, r.HandlerErr))
+	case r.Outcome == outcome.Exhausted:
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrExhausted, r.HandlerErr))
 	}
-	return wrap(s.HandlerErr)
+	return wrap(r.HandlerErr)
 }
 
 // A Fate says what the record means for the message that asked for the operation.

@@ -94,7 +94,11 @@ func withoutBody(res store.Result, why string) store.Result {
 func (l *Ledger) replayable(res store.Result) store.Result {
 	res = *res.Clone()
 	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
-	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Unavailable = "", 0, "", nil, false
+	res.Encoding = ""
+	res.Size = 0
+	res.Blob = ""
+	res.BlobDigest = nil
+	res.Unavailable = false
 	maps.DeleteFunc(res.Headers, func(name, _ string) bool {
 		return !oneOf(name, "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language",
 			"Content-Security-Policy", "ETag", "Last-Modified", "Link", "Location", "Vary", "X-Content-Type-Options",
@@ -104,7 +108,8 @@ func (l *Ledger) replayable(res store.Result) store.Result {
 		res.Headers = nil
 	}
 	if res.Replay != store.ReplayStored {
-		res.Body, res.Headers = nil, nil
+		res.Body = nil
+		res.Headers = nil
 		if res.Replay != store.ReplayRegenerated {
 			res.Replay = store.ReplayNever // This is the safe reading of a misspelt value.
 		}
@@ -138,7 +143,9 @@ func (l *Ledger) Result(ctx context.Context, rec store.Record) (store.Result, er
 	if err != nil {
 		return store.Result{}, &Error{Op: "result", Key: rec.Key, Err: err}
 	}
-	res.Encoding, res.Size, res.Outgoing = "", 0, nil
+	res.Encoding = ""
+	res.Size = 0
+	res.Outgoing = nil
 	return res, nil
 }
 
@@ -227,7 +234,8 @@ func (op *Operation) finishResult(ctx context.Context, res *store.Result) {
 	res.Outgoing = nil
 	op.mu.Lock()
 	if a := op.additions; a != nil {
-		res.Outgoing, res.Replay = a.Outgoing, cmp.Or(a.Replay, res.Replay)
+		res.Outgoing = a.Outgoing
+		res.Replay = cmp.Or(a.Replay, res.Replay)
 		if !a.ValidUntil.IsZero() {
 			res.ValidUntil = a.ValidUntil
 		}
@@ -247,11 +255,11 @@ func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (sto
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	if err := op.checkOpenLocked(); err != nil {
-		return op.refuseLocked(op.wrap("together", err))
+		return op.noteSetupErrorLocked(op.wrap("together", err))
 	}
 	tx, err := join(op.ledger.store, op.tx)
 	if err != nil {
-		return op.refuseLocked(op.wrap("together", err))
+		return op.noteSetupErrorLocked(op.wrap("together", err))
 	}
 	op.tx = tx
 	return nil
@@ -261,7 +269,8 @@ func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (sto
 func (op *Operation) discard(ctx context.Context) {
 	op.mu.Lock()
 	tx := op.tx
-	op.tx, op.ended = nil, true
+	op.tx = nil
+	op.ended = true
 	op.mu.Unlock()
 	if tx == nil {
 		return

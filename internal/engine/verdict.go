@@ -213,7 +213,8 @@ func doubtIfCutShort(ctx context.Context, err error) error {
 }
 
 // reportsCause reports whether err holds cause, and the handler has not vouched for that part of err.
-// [Unavailable] is no such word, because handlers put it around any error of a call.
+// A verdict such as [NotCommitted] vouches for the error that it wraps. [Unavailable] does not, because handlers put it
+// around any error of a call.
 func reportsCause(err, cause error) bool {
 	switch e := err.(type) { //nolint:errorlint // as in classify
 	case *Error, *verdictError:

@@ -176,7 +176,7 @@ func (l *Ledger) Apply(ctx context.Context, seen store.Record, ev rules.Event) (
 		w, err = l.apply(ctx, seen, r)
 	}
 	if err == nil {
-		err = w.Refusal()
+		err = w.Err()
 	}
 	if err != nil {
 		return seen, &Error{Op: ev.Name(), Key: seen.Key, Err: err}
@@ -189,10 +189,12 @@ func (l *Ledger) apply(ctx context.Context, seen store.Record, ev rules.Event) (
 	switch e := ev.(type) {
 	case rules.Resolve:
 		e.Reason = cut(e.Reason, rules.MaxReason)
-		ev, tried.once = e, true
+		ev = e
+		tried.once = true
 	case rules.Override:
 		e.Reason = cut(e.Reason, rules.MaxReason)
-		ev, tried.once = e, true
+		ev = e
+		tried.once = true
 	case rules.Take, rules.Dispatched:
 	case rules.Claim, rules.Renew, rules.Begin, rules.Complete, rules.Fail, rules.Release, rules.Suspect:
 		return applied{}, errors.New("only an owner writes this event; use Ledger.Claim")

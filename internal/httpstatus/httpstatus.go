@@ -57,7 +57,8 @@ func Read(status int, header http.Header, body []byte) Meaning {
 		}
 	}
 	if header.Get(HeaderReplayed) == "true" {
-		m.Retry, m.Replayed = false, true
+		m.Retry = false
+		m.Replayed = true
 	}
 	return m
 }

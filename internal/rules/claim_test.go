@@ -17,7 +17,7 @@ import (
 )
 
 // An unanswered claim is given back. Even if its write lands, nobody waits for a handler that never started.
-func TestClaimGivenUp(t *testing.T) {
+func TestClaimWithdrawn(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string

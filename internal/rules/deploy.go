@@ -61,7 +61,8 @@ func (m *machine) passOn(next *store.Record, why string) Decision {
 	next.Attempt++
 	d := m.countedRelease(next, why, 0)
 	if d.Outcome == outcome.Applied {
-		d.Outcome, d.Why = outcome.Refused, why
+		d.Outcome = outcome.Refused
+		d.Why = why
 	}
 	return d
 }

@@ -119,7 +119,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	case 6:
 		return rules.Fail{Owner: owner, Reason: "no", Ends: ends}
 	case 7, 8:
-		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseGivenUp)
+		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseWithdrawn)
 		return rules.Release{
 			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0, Refused: r.pick(2) == 0,
 			Delay: one(r, 0, time.Minute, 1<<62), Ends: ends, GivesUp: len(rec.Marks)%2 == rec.Attempt%2,

@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// override carries out a person's decision. None applies while the owner is presumed alive.
 func (m *machine) override(e Override) Decision {
 	next := clone(m.rec)
 	switch {
@@ -28,13 +29,17 @@ func (m *machine) override(e Override) Decision {
 	case e.Action == ActionForget && m.rec.HalfDone():
 		return m.refuse("a step has taken effect, so its key cannot serve another request")
 	case e.Action == ActionForget:
-		next.Fingerprint, next.Marks, next.Labels = "", nil, nil
+		next.Fingerprint = ""
+		next.Marks = nil
+		next.Labels = nil
 		return m.overridden(next, e)
 	case e.Action == ActionDismiss && m.rec.Undispatched(): // The messages were sent by hand, or are unwanted.
 		return m.write(m.sent(next), outcome.Applied)
 	case e.Action == ActionDismiss && m.rec.State == store.StateRetryable:
 		endRefusals(next)
-		next.NeedsAttention, next.AttentionAt, next.ExpiresAt = 0, time.Time{}, m.expiry(next)
+		next.NeedsAttention = 0
+		next.AttentionAt = time.Time{}
+		next.ExpiresAt = m.expiry(next)
 		return m.write(next, outcome.Applied)
 	case e.Action == ActionDismiss:
 		return m.refuse("only a retryable record or unsent messages can be dismissed; resolve an unknown outcome")
@@ -75,7 +80,9 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 		next.KeyEpoch++
 	}
 	next.MayHaveEffect = !noEffect
-	next.Owner, next.Attempt, next.FirstAttemptAt = e.NewOwner, 0, time.Time{}
+	next.Owner = e.NewOwner
+	next.Attempt = 0
+	next.FirstAttemptAt = time.Time{}
 	next.KeyExpiresAt = time.Time{}
 	if RefusedPlain(m.rec) { // The person vouches that the present handler has these steps: see whyStepsWouldRepeat.
 		next.Handler = store.HandlerPlain
@@ -88,8 +95,10 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 	return m.write(m.toRetryable(next, e.Reason, 0), outcome.Applied)
 }
 
+// sent records that no outgoing message waits any more, so that the record can expire.
 func (m *machine) sent(next *store.Record) *store.Record {
-	next.DispatchedAt, next.AttentionAt = m.now, time.Time{}
+	next.DispatchedAt = m.now
+	next.AttentionAt = time.Time{}
 	dropAttempt(next)
 	if next.ExpiresAt.IsZero() {
 		next.ExpiresAt = m.expiry(next)

@@ -41,8 +41,11 @@ func learnIDs(next *store.Record, ends []store.Mark) {
 // dropAttempt removes what only a running operation needs. Most records are completed ones, and DynamoDB bills each
 // KiB. The lease stays while messages are unsent, because a reconciler leaves them to their owner until it ends.
 func dropAttempt(next *store.Record) {
-	next.Handler, next.Source = store.HandlerPlain, ""
-	next.OwnerWroteAt, next.FirstAttemptAt, next.KeyExpiresAt = time.Time{}, time.Time{}, time.Time{}
+	next.Handler = store.HandlerPlain
+	next.Source = ""
+	next.OwnerWroteAt = time.Time{}
+	next.FirstAttemptAt = time.Time{}
+	next.KeyExpiresAt = time.Time{}
 	if !next.Undispatched() {
 		next.LockedUntil = time.Time{}
 	}
@@ -77,6 +80,7 @@ func (m *machine) imported(e Override) Decision {
 		Fence: m.now.UnixMilli(), CreatedAt: m.now, ClaimedAt: m.now,
 	}
 	next = m.toCompleted(next, nil)
-	next.ImportedBy, next.Reason = e.Operator, e.Reason
+	next.ImportedBy = e.Operator
+	next.Reason = e.Reason
 	return m.write(next, outcome.Applied)
 }

@@ -94,7 +94,7 @@ func halfDone() store.Record {
 	return r
 }
 
-func settledRetryable() store.Record {
+func resolvedRetryable() store.Record {
 	return with(retryable(), func(r *store.Record) {
 		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = store.Reconcile,
 			store.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
@@ -200,9 +200,9 @@ func tableEvents() []namedEvent {
 		e.Draining = true
 		return e
 	}
-	givenUp := func(expected string) rules.Release {
+	withdrawn := func(expected string) rules.Release {
 		return rules.Release{
-			Owner: "lost", Cause: rules.CauseGivenUp, Reason: "given up", Claim: &stranger, Expected: expected,
+			Owner: "lost", Cause: rules.CauseWithdrawn, Reason: "withdrawn", Claim: &stranger, Expected: expected,
 		}
 	}
 	reconciler := func(to store.State, voided bool) rules.Resolve {
@@ -255,13 +255,13 @@ func tableEvents() []namedEvent {
 		},
 		{"release never started", "the owner's handler was never started", release("own", rules.CauseNeverStarted)},
 		{
-			"release given up", "the owner cancels a claim that got no response",
-			release("own", rules.CauseGivenUp),
+			"release withdrawn", "the owner cancels a claim that got no response",
+			release("own", rules.CauseWithdrawn),
 		},
 		{"release stranger", "a plain error of a former owner", release("old", rules.CausePlainError)},
-		{"given up, absence expected", "a cancelled claim that expected no record", givenUp("")},
-		{"given up, revision expected", "a cancelled claim that expected the current revision", givenUp("r1")},
-		{"given up, other revision", "a cancelled claim that expected an older revision", givenUp("r0")},
+		{"withdrawn, absence expected", "a cancelled claim that expected no record", withdrawn("")},
+		{"withdrawn, revision expected", "a cancelled claim that expected the current revision", withdrawn("r1")},
+		{"withdrawn, other revision", "a cancelled claim that expected an older revision", withdrawn("r0")},
 		{"suspect", "Unknown, by the owner", rules.Suspect{Owner: "own", Reason: "reset"}},
 		{
 			"suspect drain", "Unknown, by the owner, whose worker stops",
@@ -322,7 +322,7 @@ var groups = map[string]string{
 	"beats":    "renew; renew not begun; begin; begin again",
 	"failures": "fail; fail declined",
 	"releases": "release error; release not begun; release not committed; release drain; " +
-		"release drain not committed; release never started; release given up",
+		"release drain not committed; release never started; release withdrawn",
 	"takes": "take; take voids; take again",
 	"answers": "resolve completed; resolve retryable; resolve failed; resolve voided; " +
 		"resolve voided failed; resolve unknown; resolve stranger; resolve nobody",

@@ -25,7 +25,7 @@ type Decision struct {
 	Write      bool            // Next must be written, provided that the stored record is unchanged
 	RetryAfter time.Duration   // for outcome.Busy: the rest of the other owner's lease, plus the skew margin
 	Note       outcome.Note
-	Why        string    // why the event was refused, and what to do: see [Decision.Refusal]
+	Why        string    // why the event was refused, and what to do: see [Decision.Err]
 	Until      time.Time // when to try a refused event again, if that is known
 }
 
@@ -79,7 +79,12 @@ func (r Rules) ExpiredAt(rec store.Record, now time.Time) bool {
 // written and subtracted here, so that neither a fast nor a slow clock ends a window early.
 func (r Rules) AbsenceTime(now time.Time) time.Time { return now.Add(-r.SkewMargin) }
 
-// machine is one call of Step. It never changes rec. Its helpers change the clone called next in place.
+// machine is one call of Step.
+//
+// Invariants:
+//   - rec never changes. A rule clones it, calls the clone next, and lets its helpers change that in place.
+//   - now is in UTC and cut to the millisecond, as every stored time is.
+//   - Each rule ends in stay, refuse or write.
 type machine struct {
 	Rules
 
@@ -146,8 +151,8 @@ func clone(r *store.Record) *store.Record {
 	return c
 }
 
-// Refusal returns an error that wraps [outcome.ErrRefused] and says why the event was refused, or nil if it was not.
-func (d Decision) Refusal() error {
+// Err returns an error that wraps [outcome.ErrRefused] and says why the event was refused, or nil if it was not.
+func (d Decision) Err() error {
 	why := d.Why
 	if why == "" {
 		return nil

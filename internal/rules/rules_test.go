@@ -284,16 +284,16 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 		"alive, by a person": {
 			inProgress(running), "override: allow-retry", "presumed alive until 2000-01-01T00:00:15Z",
 		},
-		"may run again":     {inProgress(over), "take", "the next delivery of its message"},
-		"retryable":         {retryable(), "take", "waits for its message until"},
-		"retryable, listed": {with(retryable(), exhausted), "take", "send its message again"},
-		"retryable again":   {retryable(), "resolve to retryable", "retryable already"},
-		"settled":           {completed(), "take", "its outcome is known"},
-		"settled, answered": {completed(), "resolve to failed", "with Override, as claimonce allow-retry does"},
+		"may run again":      {inProgress(over), "take", "the next delivery of its message"},
+		"retryable":          {retryable(), "take", "waits for its message until"},
+		"retryable, listed":  {with(retryable(), exhausted), "take", "send its message again"},
+		"retryable again":    {retryable(), "resolve to retryable", "retryable already"},
+		"finished":           {completed(), "take", "its outcome is known"},
+		"finished, answered": {completed(), "resolve to failed", "with Override, as claimonce allow-retry does"},
 		"no answer": {
 			unknown(store.Reconcile), "resolve to unknown", "completed, failed or retryable, not unknown",
 		},
-		"forgotten before settled":   {unknown(store.Reconcile), "override: forget", "resolve it first"},
+		"forgotten before resolved":  {unknown(store.Reconcile), "override: forget", "resolve it first"},
 		"dismissed before retryable": {unknown(store.Reconcile), "override: dismiss", "only a retryable record"},
 		"forgotten when half done":   {halfDone(), "override: forget", "a step has taken effect"},
 		"no action":                  {retryable(), "override: invalid", "no such action"},
@@ -316,7 +316,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 }
 
 // If a reconciler's or operator's result is too large, the resolution is stored without it.
-func TestSettlementNeverFailsForSize(t *testing.T) {
+func TestOutcomeNeverFailsForSize(t *testing.T) {
 	t.Parallel()
 	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *store.Result) (store.Record, error){
 		"reconciler": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {

@@ -77,10 +77,10 @@ func startStates() []startState {
 			rec:  with(retryable(), doubtful, tried(48*time.Hour)),
 		},
 		{
-			name: "retryable, attempt bound reached by settled attempts",
-			rec:  with(settledRetryable(), attempt(attemptBound)),
+			name: "retryable, attempt bound reached by resolved attempts",
+			rec:  with(resolvedRetryable(), attempt(attemptBound)),
 		},
-		{name: "retryable out of unknown by a void", rec: with(settledRetryable(), generation(1))},
+		{name: "retryable out of unknown by a void", rec: with(resolvedRetryable(), generation(1))},
 		{name: "retryable, half done", rec: halfDone()},
 		{name: "retryable, exhausted", rec: with(retryable(), attempt(0), exhausted)},
 		{name: "retryable, fingerprint forgotten by an operator", rec: with(retryable(), forgotten)},

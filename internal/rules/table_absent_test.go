@@ -27,14 +27,14 @@ func absentCells() []row {
 						"lease +1m, heard now, window 168h, first attempt now, new record",
 				},
 				{
-					"beats; former owners; failures; releases; given up, revision expected; given up, " +
+					"beats; former owners; failures; releases; withdrawn, revision expected; withdrawn, " +
 						"other revision; suspect; suspect drain",
 					"lost",
 				},
 				{"complete; complete stranger", "lost [effect by lost owner]"},
 				{
-					"given up, absence expected",
-					"applied → retryable: fingerprint v1:a, mode reconcile, owner lost, fence, reason given up, " +
+					"withdrawn, absence expected",
+					"applied → retryable: fingerprint v1:a, mode reconcile, owner lost, fence, reason withdrawn, " +
 						"heard now, window 168h, listed +24h, new record, expires +168h0m5s",
 				},
 				{"takes; answers; operator's answers; overrides", "refused"},
@@ -63,15 +63,15 @@ func absentCells() []row {
 					"claimed → in_progress: fingerprint v2:a, mode reconcile, owner new, fence, no result, " +
 						"lease +1m, heard now, first attempt now, new record, expires never",
 				},
-				{"beats; former owners; failures; releases; given up, other revision; suspect; suspect drain", "lost"},
+				{"beats; former owners; failures; releases; withdrawn, other revision; suspect; suspect drain", "lost"},
 				{"complete", "repeated"},
 				{"complete stranger", "lost [effect by lost owner]"},
 				{
-					"given up, absence expected",
-					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, no result, reason given up, " +
+					"withdrawn, absence expected",
+					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, no result, reason withdrawn, " +
 						"lease never, heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
-				{"given up, revision expected", "applied → completed"},
+				{"withdrawn, revision expected", "applied → completed"},
 				{"takes; answers; operator's answers; overrides", "refused"},
 			},
 		},
@@ -101,12 +101,12 @@ func absentCells() []row {
 				{"complete", "lost [effect by lost owner]"},
 				{"failures", "repeated"},
 				{
-					"given up, absence expected",
-					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason given up, " +
+					"withdrawn, absence expected",
+					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason withdrawn, " +
 						"lease never, " +
 						"heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
-				{"given up, revision expected", "applied → failed"},
+				{"withdrawn, revision expected", "applied → failed"},
 			},
 		},
 		{
@@ -134,12 +134,12 @@ func absentCells() []row {
 				},
 				{"complete", "lost [effect by lost owner]"},
 				{
-					"given up, absence expected",
-					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason given up, " +
+					"withdrawn, absence expected",
+					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason withdrawn, " +
 						"lease never, " +
 						"heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
-				{"given up, revision expected", "applied → retryable"},
+				{"withdrawn, revision expected", "applied → retryable"},
 			},
 		},
 	}

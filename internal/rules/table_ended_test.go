@@ -10,7 +10,7 @@ func endedCells() []row {
 				{"claim other", "mismatch"},
 				{
 					"beats; renew stranger; begin stranger; fail stranger; release stranger; suspect stranger; " +
-						"dispatched stranger; failures; releases; given up, absence expected; given up, " +
+						"dispatched stranger; failures; releases; withdrawn, absence expected; withdrawn, " +
 						"other revision; suspect; suspect drain",
 					"lost",
 				},
@@ -18,7 +18,7 @@ func endedCells() []row {
 				{"complete", "repeated"},
 				{"complete stranger", "lost [effect by lost owner]"},
 				{"dispatched before", "repeated"},
-				{"given up, revision expected", "applied → completed"},
+				{"withdrawn, revision expected", "applied → completed"},
 				{"takes; answers; operator's answers; override dismiss", "refused"},
 				{
 					"override allow-retry",
@@ -101,7 +101,7 @@ func endedCells() []row {
 				{"operator completed", "applied → completed: owner ops, result 201, no reason, expires +168h0m5s"},
 				{"failures", "repeated"},
 				{"dispatched before", "lost"},
-				{"given up, revision expected", "applied → failed"},
+				{"withdrawn, revision expected", "applied → failed"},
 				{
 					"override allow-retry",
 					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +

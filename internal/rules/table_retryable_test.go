@@ -18,7 +18,7 @@ func retryableCells() []row {
 						"listed never, expires never",
 				},
 				{
-					"beats; former owners; failures; releases; given up, absence expected; given up, other revision",
+					"beats; former owners; failures; releases; withdrawn, absence expected; withdrawn, other revision",
 					"lost",
 				},
 				{
@@ -26,7 +26,7 @@ func retryableCells() []row {
 					"applied → completed: result 201, no reason, listed never, expires +168h0m5s [contradicted]",
 				},
 				{"complete stranger", "lost [effect by lost owner]"},
-				{"given up, revision expected", "applied → retryable"},
+				{"withdrawn, revision expected", "applied → retryable"},
 				{
 					"suspect",
 					"applied → unknown: reason reset, heard now, troubled unknown, listed now, " +

@@ -8,7 +8,7 @@ func unknownCells() []row {
 			cells: []cell{
 				{"claim; claim own; claim older", "pending"},
 				{"claim other", "mismatch"},
-				{"beats; former owners; given up, absence expected; given up, other revision", "lost"},
+				{"beats; former owners; withdrawn, absence expected; withdrawn, other revision", "lost"},
 				{
 					"complete",
 					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
@@ -27,10 +27,10 @@ func unknownCells() []row {
 				},
 				{"release not begun", "applied → retryable: marks cleared, reason busy, heard now, listed now"},
 				{
-					"release never started; release given up",
+					"release never started; release withdrawn",
 					"applied → retryable: attempt 0, marks cleared, reason busy, heard now, listed now",
 				},
-				{"given up, revision expected", "applied → unknown"},
+				{"withdrawn, revision expected", "applied → unknown"},
 				{"take", "applied → unknown: taken by new, taken until +1m, asked 1"},
 				{"take voids", "applied → unknown: generation 1, taken by void:new, taken until +1m, asked 1"},
 				{"take again", "applied → unknown: generation 1, taken by void:rec, taken until +1m, asked 1"},
@@ -117,7 +117,7 @@ func unknownCells() []row {
 				},
 				{"release not begun", "applied → retryable: marks charge in_doubt, reason busy, heard now, listed now"},
 				{
-					"release never started; release given up",
+					"release never started; release withdrawn",
 					"applied → retryable: attempt 0, marks charge in_doubt, reason busy, heard now, listed now",
 				},
 			},
@@ -145,7 +145,7 @@ func unknownCells() []row {
 				{"release error; release not committed", "applied → retryable: reason busy, heard now, listed now"},
 				{"release not begun", "applied → retryable: marks charge in_doubt, reason busy, heard now, listed now"},
 				{
-					"release drain; release drain not committed; release never started; release given up",
+					"release drain; release drain not committed; release never started; release withdrawn",
 					"applied → retryable: attempt 0, reason busy, heard now, listed now",
 				},
 				{
@@ -179,7 +179,7 @@ func unknownCells() []row {
 						"troubled exhausted and unknown, listed now",
 				},
 				{
-					"release never started; release given up",
+					"release never started; release withdrawn",
 					"applied → retryable: attempt 0, marks reserve finished (h1), reason busy, heard now, listed now",
 				},
 				{
@@ -230,7 +230,7 @@ func unknownCells() []row {
 						"listed now",
 				},
 				{
-					"release drain not committed; release never started; release given up",
+					"release drain not committed; release never started; release withdrawn",
 					"applied → retryable: attempt 0, reason busy, heard now, no taken by, taken until never, " +
 						"asked no more, listed now",
 				},

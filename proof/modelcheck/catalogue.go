@@ -255,7 +255,7 @@ func (b *catalogue) eventsAt(p progress) [verbs]rules.Event {
 		return rules.Release{Owner: mine, Cause: cause, Ends: ends, GivesUp: true}
 	}
 	withdrawn := func(expected string) rules.Release {
-		return rules.Release{Owner: mine, Cause: rules.CauseGivenUp, Claim: &c, Expected: expected}
+		return rules.Release{Owner: mine, Cause: rules.CauseWithdrawn, Claim: &c, Expected: expected}
 	}
 	resolve := func(to store.State, voided bool) rules.Resolve {
 		return rules.Resolve{Token: theirs, To: to, Voided: voided}

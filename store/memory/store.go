@@ -69,7 +69,8 @@ func (s *Store) swap(ctx context.Context, key store.Key, expect store.Expect, ne
 		return store.ErrConflict
 	case stored == &s.absent:
 		stored = new(store.Record)
-		s.records[key], s.sorted = stored, nil
+		s.records[key] = stored
+		s.sorted = nil
 	}
 	store.CopyRecord(stored, next)
 	*current = *next

@@ -69,7 +69,7 @@ func join[T transaction, R any](
 		err = engine.Misconfigured("a transaction needs pool_max_conns of at least 2")
 	}
 	if err != nil {
-		return result, engine.OperationOf(op).Refuse(wrap("transaction", err))
+		return result, engine.OperationOf(op).NoteSetupError(wrap("transaction", err))
 	}
 	// While f runs, the placeholder refuses a completion. It also refuses a second transaction, which could deadlock.
 	placeholder := &completion{store: s, cause: errUnfinished}

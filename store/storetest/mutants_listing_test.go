@@ -2,7 +2,6 @@ package storetest_test
 
 import (
 	"context"
-	"strings"
 	"testing"
 	"time"
 
@@ -64,6 +63,10 @@ func listingMutants() map[string]breakage {
 		return l
 	}
 	return map[string]breakage{
+		"its List is missing from the traits": {
+			rules: []string{"traits"},
+			make:  func() func() (store.Store, error) { return shared(undescribed{memory.New()}) },
+		},
 		"the list leaves one out": lists("attention list", func(s *lister) { s.attention = without }),
 		"the list repeats itself": lists("attention list", func(s *lister) { s.attention = twice }),
 		"the list has no next page": lists("attention list", func(s *lister) {
@@ -134,15 +137,6 @@ func (plain) Describe() store.Traits { return store.Traits{} }
 type undescribed struct{ *memory.Store }
 
 func (undescribed) Describe() store.Traits { return store.Traits{} }
-
-// A method that is not in the traits would never be called, and nobody would know.
-func TestMethodThatIsMissingFromTheTraitsIsNoticed(t *testing.T) {
-	t.Parallel()
-	err := ruleNamed(t, "traits").Check(t.Context(), storetest.Rig{Open: shared(undescribed{memory.New()})})
-	if err == nil || !strings.Contains(err.Error(), "a method List, but its traits lack it") {
-		t.Errorf("got %v, want it to speak of List", err)
-	}
-}
 
 // What a store cannot do is skipped and named, not passed over.
 func TestRulesOfAbilitiesSayWhatTheyDidNotAsk(t *testing.T) {

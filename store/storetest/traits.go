@@ -1,6 +1,10 @@
 package storetest
 
-import "reflect"
+import (
+	"reflect"
+
+	"github.com/claimonce/claimonce/store"
+)
 
 func traitRules() []storeRule {
 	return []storeRule{
@@ -14,7 +18,15 @@ func traitRules() []storeRule {
 
 // describesItsMethods finds a safeguard that a store's author has written, but has left out of the traits.
 func describesItsMethods(p *probe) {
-	s := p.open().Store
+	h := p.open()
+	p.wantTraits("before the first call", h.Store) // A ledger reads them as soon as it is built.
+	key := newKey()
+	h.swap(store.AbsentAt(noon()), claimed(key))
+	h.load(key)
+	p.wantTraits("after a write and a read", h.Store)
+}
+
+func (p *probe) wantTraits(when string, s store.Store) {
 	traits := s.Describe()
 	for _, trait := range []struct {
 		name string
@@ -27,7 +39,8 @@ func describesItsMethods(p *probe) {
 		{"InheritLogger", traits.InheritLogger != nil},
 	} {
 		if _, written := reflect.TypeOf(s).MethodByName(trait.name); written && !trait.set {
-			p.errorf("the store has a method %s, but its traits lack it, so nothing would call it", trait.name)
+			p.errorf("%s: the store has a method %s, but its traits lack it, so nothing would call it",
+				when, trait.name)
 		}
 	}
 }

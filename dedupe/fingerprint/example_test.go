@@ -1,0 +1,35 @@
+package fingerprint_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// A retry has a new time of sending, and is still the same request. Another amount is not.
+func Example() {
+	rules := fingerprint.Config{Volatile: []string{"/sent_at"}}
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{Fingerprint: rules})
+	if err != nil {
+		log.Fatal(err)
+	}
+	book := func(context.Context, *dedupe.Operation) (string, error) { return "booked", nil }
+	key := dedupe.Key{Operation: "book", ID: "order-17"}
+	for _, request := range []string{
+		`{"cents":4200,"sent_at":"09:00"}`,
+		`{"sent_at":"09:05","cents":4200}`,
+		`{"cents":9900,"sent_at":"09:10"}`,
+	} {
+		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(request), dedupe.AtLeastOnce(), book)
+		fmt.Printf("duplicate=%t reused=%t\n", reply.Replayed, errors.Is(err, dedupe.ErrKeyReuse))
+	}
+	// Output:
+	// duplicate=false reused=false
+	// duplicate=true reused=false
+	// duplicate=false reused=true
+}
