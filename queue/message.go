@@ -22,8 +22,8 @@ type Message struct {
 	Body       []byte    // nil and empty differ where the broker can tell them apart
 	SentAt     time.Time // by the broker's clock; zero if unknown
 	Receives   int       // the number of deliveries, including this one; 0 if unknown
-	// AskedAt is when the source asked the broker, if an earlier call of Receive did that. Only groups need it.
-	// Without it, the message could overtake one that was nacked in between.
+	// AskedAt is when the poll began that brought the message. Set it only if the message has a Group, and an earlier
+	// call of Receive started that poll. Without it, the message could overtake one that was nacked in between.
 	AskedAt time.Time
 	// Clock says where SentAt comes from, unless that is simply the broker's clock. A refusal for age quotes it.
 	Clock string

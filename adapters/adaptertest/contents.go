@@ -144,10 +144,12 @@ func noAliases(t *probe) {
 	w := t.worker()
 	body, value := []byte("body"), []byte("value")
 	t.sendMessage(queue.Message{Body: body, Attributes: []queue.Attribute{{Name: "Bytes", Value: value, Binary: true}}})
-	body[0], value[0] = 'X', 'X'
+	body[0] = 'X'
+	value[0] = 'X'
 	m := w.one()
 	t.wantUntouched(m, "the sender")
-	m.Body[0], m.Attributes[0].Value[0] = 'Y', 'Y'
+	m.Body[0] = 'Y'
+	m.Attributes[0].Value[0] = 'Y'
 	w.nack(m, 0)
 	m = w.one()
 	t.wantUntouched(m, "a handler")

@@ -15,7 +15,7 @@ func Check(ctx context.Context, rig Rig) error {
 	}
 	var all []error
 	for _, p := range promises() {
-		o := p.ask(ctx, &rig)
+		o := p.run(ctx, &rig)
 		if err := ctx.Err(); err != nil {
 			return errors.Join(append(all, err)...)
 		}

@@ -12,29 +12,29 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-func givingUp() []promise {
+func cancelling() []promise {
 	return []promise{
 		{
-			"calls given up",
+			"cancelled calls",
 			"every call returns soon after its context ended, and its message is not lost",
-			callsGivenUp,
+			cancelledCalls,
 		},
-		{"asking given up", "Check and MaxRedelivery return soon after their context ended", askingGivenUp},
+		{"cancelled questions", "Check and MaxRedelivery return soon after their context ended", cancelledQuestions},
 	}
 }
 
-func callsGivenUp(t *probe) {
+func cancelledCalls(t *probe) {
 	w := t.worker()
 	msgs := w.sent(5) // one for each call
-	_ = w.giveUp("ack", msgs[0], w.Ack)
-	_ = w.giveUp("nack", msgs[1], func(ctx context.Context, m *queue.Message) error { return w.Nack(ctx, m, 0) })
+	_ = w.callCancelled("ack", msgs[0], w.Ack)
+	_ = w.callCancelled("nack", msgs[1], func(ctx context.Context, m *queue.Message) error { return w.Nack(ctx, m, 0) })
 	if w.extends() {
-		_ = w.giveUp("extend", msgs[2], w.Extend)
+		_ = w.callCancelled("extend", msgs[2], w.Extend)
 	}
-	_ = w.giveUp("abandon", msgs[3], w.Abandon)
+	_ = w.callCancelled("abandon", msgs[3], w.Abandon)
 	copied := errors.New("there are no dead letters")
 	if t.queue.DeadLetters != nil {
-		copied = w.giveUp("dead letter", msgs[4], func(ctx context.Context, m *queue.Message) error {
+		copied = w.callCancelled("dead letter", msgs[4], func(ctx context.Context, m *queue.Message) error {
 			return w.DeadLetter(ctx, m, queue.Disposal{Reason: deadletter.Permanent})
 		})
 	}
@@ -67,8 +67,8 @@ func (t *probe) comeBack(want map[string]bool) {
 	}
 }
 
-// giveUp makes a call with a cancelled context. The call may still take effect.
-func (w *worker) giveUp(what string, m *queue.Message, call func(context.Context, *queue.Message) error) error {
+// callCancelled makes a call with a cancelled context. The call may still take effect.
+func (w *worker) callCancelled(what string, m *queue.Message, call func(context.Context, *queue.Message) error) error {
 	w.keep(m) // the calls before may have used the visibility up
 	ctx, cancel := context.WithCancel(w.t.ctx)
 	cancel()
@@ -88,7 +88,7 @@ func (t *probe) hasDead(m *queue.Message) bool {
 	return false
 }
 
-func askingGivenUp(t *probe) {
+func cancelledQuestions(t *probe) {
 	w := t.worker()
 	traits := w.Describe()
 	checks, knows := traits.Check != nil, traits.MaxRedelivery != nil

@@ -132,14 +132,14 @@ func hangs(s *bent) {
 	}
 }
 
-func givingUpMutants() []mutant {
+func cancelMutants() []mutant {
 	// hangs is what a call to a broker that is away does which does not look at its context.
 	hangs := func(ctx context.Context) {
 		if ctx.Err() != nil {
 			elapse(time.Hour)
 		}
 	}
-	const calls, asking = "calls given up", "asking given up"
+	const calls, asking = "cancelled calls", "cancelled questions"
 	return []mutant{
 		{
 			"an ack that is given up hangs", calls + "|one gives up",

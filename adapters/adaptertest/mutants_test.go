@@ -26,7 +26,7 @@ type mutant struct {
 
 func mutants() []mutant {
 	return slices.Concat(contentMutants(), receiveMutants(), delayMutants(),
-		ackMutants(), givingUpMutants(), loseMutants(), closeMutants(), otherMutants())
+		ackMutants(), cancelMutants(), loseMutants(), closeMutants(), otherMutants())
 }
 
 // broken runs the whole suite and lists the promises that failed.
@@ -313,7 +313,8 @@ func contentMutants() []mutant {
 			}
 		}), nil},
 		{"the time is that of receipt", "same message|sent at", onMessages(func(m *queue.Message) {
-			if m.SentAt = time.Now(); m.Receives > 1 {
+			m.SentAt = time.Now()
+			if m.Receives > 1 {
 				m.SentAt = m.SentAt.Add(time.Second)
 			}
 		}), nil},

@@ -32,12 +32,12 @@ type outcome struct {
 	skipped  string // the reason for skipping
 }
 
-// ask checks a promise on a queue of its own.
-func (p promise) ask(ctx context.Context, rig *Rig) outcome {
+// run checks a promise on a queue of its own.
+func (p promise) run(ctx context.Context, rig *Rig) outcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t := &probe{rig: rig, ctx: ctx}
-	t.apart(func() {
+	t.inGoroutine(func() {
 		q, err := rig.New(ctx)
 		if err != nil || q == nil || q.Open == nil || q.Send == nil {
 			t.Fatalf("the rig's queue: got %+v, %v, want one with Open and Send", q, err)
@@ -45,9 +45,9 @@ func (p promise) ask(ctx context.Context, rig *Rig) outcome {
 		t.queue = q
 		p.check(t)
 	})
-	t.apart(t.closeAll)
+	t.inGoroutine(t.closeAll)
 	cancel()
-	if rig.FakeTime && t.found() {
+	if rig.FakeTime && t.hasProblems() {
 		elapse(aDay)
 	}
 	t.mu.Lock() // a hanging call may still report a problem
@@ -58,14 +58,14 @@ func (p promise) ask(ctx context.Context, rig *Rig) outcome {
 // aDay gives hanging calls time to end. A call that outlives its bubble causes a panic, which hides the findings.
 const aDay = 24 * time.Hour
 
-func (t *probe) found() bool {
+func (t *probe) hasProblems() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.problems) > 0
 }
 
-// apart runs f in its own goroutine, which Fatalf and Skipf can end.
-func (t *probe) apart(f func()) {
+// inGoroutine runs f in its own goroutine, which Fatalf and Skipf can end.
+func (t *probe) inGoroutine(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -47,7 +47,7 @@ func runOne(t *testing.T, p promise, rig *Rig) {
 	var o outcome
 	ask := func(t *testing.T) {
 		t.Helper()
-		o = p.ask(t.Context(), rig)
+		o = p.run(t.Context(), rig)
 		if err := p.verdict(o, rig); err != nil {
 			t.Fatal(err)
 		}
@@ -95,7 +95,7 @@ func promises() []promise {
 	for _, part := range [][]promise{
 		abilities(), // first, because they take longest on real time
 		contents(), sizes(), identity(), receiving(), hiding(), settling(),
-		givingUp(), losing(), crashing(), closing(), stopping(),
+		cancelling(), losing(), crashing(), closing(), stopping(),
 		groups(), deadLetters(),
 	} {
 		all = append(all, part...)
@@ -122,9 +122,10 @@ type Rig struct {
 	// Visibility is how long a received message stays hidden, and so how soon a dead worker's messages return. The
 	// checks need at least one second, or three on real time. It is required even if the broker has no such timeout.
 	Visibility time.Duration
-	// Grain is the unit in which the broker counts delays. It is required.
+	// Grain is the unit in which the broker counts delays, so a message may come this much late. It is required.
 	Grain time.Duration
 	// FakeTime makes [Run] check each promise in a testing/synctest bubble, where messages must arrive on time.
+	// Set it if the broker runs in the test's process: the checks are then stricter, and need no real waiting.
 	FakeTime bool
 
 	// Groups means that the queue keeps each group's messages in order.

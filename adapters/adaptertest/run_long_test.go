@@ -85,7 +85,7 @@ func TestABrokenPromiseFailsItsSubtest(t *testing.T) {
 // What hangs for good ends the process, but not before it is said which promise that breaks.
 func TestACallThatNeverReturnsIsNamed(t *testing.T) {
 	t.Parallel()
-	err := wantLines(t, "hangs", "calls given up: sources promise",
+	err := wantLines(t, "hangs", "cancelled calls: sources promise",
 		"abandon with a cancelled context has not returned")
 	if err == nil {
 		t.Error("it passes, want that it fails")

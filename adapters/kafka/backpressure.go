@@ -17,13 +17,22 @@ func (l load) with(r *record) load { return load{l.records + 1, l.bytes + int64(
 
 func (l load) without(r *record) load { return l.less(load{}.with(r)) }
 
-// hold counts a record against the memory limits. The caller holds mu.
-func (s *Source) hold(r *record) {
-	s.held, r.part.held = s.held.with(r), r.part.held.with(r)
+func (l load) dividedBy(n int) load { return load{l.records / n, l.bytes / int64(n)} }
+
+func (l load) exceeds(o load) bool { return l.records > o.records || l.bytes > o.bytes }
+
+func (s *Source) limit() load { return load{s.cfg.MaxRecords, s.cfg.MaxBytes} }
+
+// countMemory counts a record against the memory limits. The caller holds mu.
+func (s *Source) countMemory(r *record) {
+	s.held = s.held.with(r)
+	r.part.held = r.part.held.with(r)
 }
 
-func (s *Source) forget(r *record) {
-	s.held, r.part.held = s.held.without(r), r.part.held.without(r)
+// freeMemory stops counting a record, and wakes the poll loop. The caller holds mu.
+func (s *Source) freeMemory(r *record) {
+	s.held = s.held.without(r)
+	r.part.held = r.part.held.without(r)
 	signal(s.room)
 }
 
@@ -48,12 +57,14 @@ func (s *Source) awaitRoom(ctx context.Context) int {
 }
 
 // roomNow is how many more records the unpaused partitions may take. A quarter stays free, so that others can go on if
-// these get stuck. One record is always allowed, so that no partition starves.
+// these get congested. One record is always allowed, so that no partition starves.
 func (s *Source) roomNow() int {
-	most := s.open()
-	taken := s.held.less(load{s.cfg.MaxRecords, s.cfg.MaxBytes}.less(most))
+	most := s.roomOfUnpaused()
+	ofPaused := s.limit().less(most)
+	taken := s.held.less(ofPaused)
 	if len(s.parts) > 1 {
-		most = most.less(load{most.records / 4, most.bytes / 4})
+		const quarter = 4
+		most = most.less(most.dividedBy(quarter))
 	}
 	n := 0
 	if most.bytes > taken.bytes {
@@ -65,9 +76,9 @@ func (s *Source) roomNow() int {
 	return max(n, 0)
 }
 
-// open returns the memory that paused partitions leave for the others.
-func (s *Source) open() load {
-	most := load{s.cfg.MaxRecords, s.cfg.MaxBytes}
+// roomOfUnpaused returns the memory that paused partitions leave for the others.
+func (s *Source) roomOfUnpaused() load {
+	most := s.limit()
 	for _, p := range s.parts {
 		if p.paused {
 			most = most.less(p.held)
@@ -76,33 +87,44 @@ func (s *Source) open() load {
 	return most
 }
 
-// measure finds stuck partitions, once a second. A partition is stuck if memory is full, handlers are idle, and it
-// holds more than its share of records that will not finish soon.
-func (s *Source) measure() {
+const (
+	// A partition's backlog is the time, in seconds, that its held records would take at its recent rate.
+	// The two limits are far apart, so that a partition does not flip between congested and not.
+	longBacklog  = 10
+	shortBacklog = 2
+	// rateSmoothing averages a partition's rate over about this many seconds.
+	rateSmoothing = 4
+	// leastRate stands in for a rate of zero.
+	leastRate = 0.01
+)
+
+// findCongested runs once a second. A partition becomes congested if memory is full, no record is ready for a
+// handler, and the partition holds over half of its share in records that will not finish soon.
+func (s *Source) findCongested() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	starving := len(s.parts) > 1 && s.roomNow() == 0 && s.ready.empty()
 	// Some records may never finish. Their partition must go on when memory is free again, or they would block it.
-	roomy := s.held.records <= s.cfg.MaxRecords/2 && s.held.bytes <= s.cfg.MaxBytes/2
-	most := s.open()
+	halfFree := !s.held.exceeds(s.limit().dividedBy(2))
+	room := s.roomOfUnpaused()
 	for _, p := range s.parts {
-		p.pace += (float64(p.finished) - p.pace) / 4
+		p.rate += (float64(p.finished) - p.rate) / rateSmoothing
 		p.finished = 0
-		lasts := float64(p.held.records) / max(p.pace, 0.01) // seconds
-		parts := len(s.parts)
+		backlog := float64(p.held.records) / max(p.rate, leastRate)
+		halfShare := room.dividedBy(2 * len(s.parts))
+		quarterShare := halfShare.dividedBy(2)
 		switch {
-		case starving && lasts > 10 &&
-			(p.held.records > most.records/(2*parts) || p.held.bytes > most.bytes/int64(2*parts)):
-			p.stuck = true
-		case roomy, lasts < 2, p.held.records <= most.records/(4*parts) && p.held.bytes <= most.bytes/int64(4*parts):
-			p.stuck = false
+		case starving && backlog > longBacklog && p.held.exceeds(halfShare):
+			p.congested = true
+		case halfFree, backlog < shortBacklog, !p.held.exceeds(quarterShare):
+			p.congested = false
 		}
 	}
 }
 
-// balance pauses partitions while they are stuck or their tracker is full.
+// pauseAndResume pauses partitions while they are congested or their tracker is full.
 // A pause discards fetched records, so a source that is merely busy stops polling instead.
-func (s *Source) balance() {
+func (s *Source) pauseAndResume() {
 	s.toggling.take() // a pause must not arrive after the partition was taken away
 	defer s.toggling.give()
 	pause, resume := s.toggles(time.Now())
@@ -118,27 +140,29 @@ func (s *Source) balance() {
 // betweenToggles is the shortest time between pausing and resuming a partition.
 const betweenToggles = time.Second
 
+// toggles marks the partitions that must be paused or resumed now, and returns them.
 func (s *Source) toggles(now time.Time) (pause, resume map[string][]int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.parts {
-		if p.left || p.tracker == nil || now.Sub(p.pausedAt) < betweenToggles {
+		if p.revoked || p.tracker == nil || now.Sub(p.pausedAt) < betweenToggles {
 			continue
 		}
 		switch {
-		case !p.paused && (p.stuck || len(p.late) > 0 || p.tracker.Near()):
-			pause = with(pause, p.topicPartition)
-		case p.paused && !p.stuck && len(p.late) == 0 && p.tracker.Ample():
-			resume = with(resume, p.topicPartition)
+		case !p.paused && (p.congested || len(p.untracked) > 0 || p.tracker.Near()):
+			pause = addPartition(pause, p.topicPartition)
+		case p.paused && !p.congested && len(p.untracked) == 0 && p.tracker.Ample():
+			resume = addPartition(resume, p.topicPartition)
 		default:
 			continue
 		}
-		p.paused, p.pausedAt = !p.paused, now
+		p.paused = !p.paused
+		p.pausedAt = now
 	}
 	return pause, resume
 }
 
-func with(all map[string][]int32, tp topicPartition) map[string][]int32 {
+func addPartition(all map[string][]int32, tp topicPartition) map[string][]int32 {
 	if all == nil {
 		all = map[string][]int32{}
 	}

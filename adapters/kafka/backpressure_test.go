@@ -51,7 +51,7 @@ func later(_ context.Context, free <-chan struct{}) error {
 }
 
 // Whatever a partition has that cannot be run for now, others go on, and memory stays bounded.
-func TestStuckPartitionsLeaveRoomForOthers(t *testing.T) {
+func TestCongestedPartitionsLeaveRoomForOthers(t *testing.T) {
 	t.Parallel()
 	const most = 200
 	for name, c := range map[string]struct {

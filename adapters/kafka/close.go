@@ -80,7 +80,7 @@ func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
 		s.giveUpAll(committing)
 		s.leaveGroup(leaving, client)
 	}
-	if s.unfit == nil {
+	if s.setupErr == nil {
 		s.side.close()
 	}
 }
@@ -89,14 +89,14 @@ func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
 func (s *Source) giveUpAll(ctx context.Context) {
 	s.committing.take()
 	defer s.committing.give()
-	parts := s.owned()
+	parts := s.assignedPartitions()
 	s.mu.Lock()
 	for _, p := range parts {
-		s.leave(p)
+		s.markRevoked(p)
 	}
 	s.mu.Unlock()
 	s.commit(ctx, parts, true)
-	s.end(parts)
+	s.dropPartitions(parts)
 }
 
 // leaveGroup closes the client, which leaves the group and so frees the partitions at once.

@@ -17,9 +17,10 @@ import (
 )
 
 const (
+	// commitTime limits a commit with all its tries.
 	commitTime = 5 * time.Second
-	// metadataLimit is the default of the broker's offset.metadata.max.bytes.
-	metadataLimit = 4096
+	// defaultCommitLimit is the default of the broker's offset.metadata.max.bytes.
+	defaultCommitLimit = 4096
 	// worthAMap is the number of finished records above the position from which a map is cheaper than redelivery.
 	worthAMap = 32
 	// mostInACommit keeps a request below 1 MiB. The broker stores it as one batch and refuses a larger one.
@@ -35,6 +36,7 @@ type position struct {
 }
 
 // commit commits each partition's position, with a map of the finished records above it.
+// last says that the source is about to give the partitions up.
 // The caller holds committing, and never passes a partition that another member may own.
 func (s *Source) commit(ctx context.Context, parts []*partition, last bool) {
 	all := s.positions(parts, last)
@@ -45,7 +47,7 @@ func (s *Source) commit(ctx context.Context, parts []*partition, last bool) {
 	defer cancel()
 	for try := 0; ; try++ {
 		if tooLarge := s.send(ctx, all); len(tooLarge) > 0 {
-			s.spareMetadata(ctx, tooLarge)
+			s.halveCommitLimit(ctx, tooLarge)
 			s.send(ctx, tooLarge)
 		}
 		// Retry a partition's final commit, because uncommitted records are delivered again.
@@ -58,16 +60,17 @@ func (s *Source) commit(ctx context.Context, parts []*partition, last bool) {
 	}
 }
 
+// A partition's last commit is repeated this often, and with this wait.
 const (
 	lastTries    = 5
 	betweenTries = 300 * time.Millisecond
 )
 
-// spareMetadata lowers the metadata limit after the broker has refused a commit.
-func (s *Source) spareMetadata(ctx context.Context, refused []position) {
+// halveCommitLimit lowers the metadata limit after the broker has refused a commit.
+func (s *Source) halveCommitLimit(ctx context.Context, refused []position) {
 	s.mu.Lock()
-	first := s.metadata == metadataLimit
-	s.metadata /= 2
+	first := s.commitLimit == defaultCommitLimit
+	s.commitLimit /= 2
 	s.mu.Unlock()
 	if first {
 		s.cfg.Logger.WarnContext(ctx, "the broker takes less metadata with a commit than it does by default, "+
@@ -87,14 +90,15 @@ func (s *Source) positions(parts []*partition, last bool) (all []position) {
 		}
 		offset, epoch, ok := p.tracker.Base()
 		above := p.tracker.Above()
-		p.delays, p.inherited = p.delays.Pending(offset, now), p.inherited.Pending(offset, now)
+		p.delays = p.delays.Pending(offset, now)
+		p.inherited = p.inherited.Pending(offset, now)
 		withMap := above > 0 && last || above >= worthAMap || len(p.delays)+len(p.inherited) > 0
 		if !ok || offset == p.committed && !withMap {
 			continue
 		}
 		x := position{part: p, offset: offset, epoch: epoch}
 		if withMap {
-			x.metadata = offsets.Encode(p.tracker, slices.Concat(p.inherited, p.delays), p.topicID, s.metadata)
+			x.metadata = offsets.Encode(p.tracker, slices.Concat(p.inherited, p.delays), p.topicID, s.commitLimit)
 		}
 		p.dirty = above > 0 && !withMap // The last commit still owes the map.
 		all = append(all, x)
@@ -102,17 +106,17 @@ func (s *Source) positions(parts []*partition, last bool) (all []position) {
 	return all
 }
 
-// send returns the positions whose metadata was refused, without that metadata.
+// send commits positions. It returns those whose metadata was too large, without that metadata.
 // It makes the request itself, because the client's own commit would wait for a running rebalance.
 func (s *Source) send(ctx context.Context, all []position) (tooLarge []position) {
 	for some := range slices.Chunk(all, mostInACommit) {
-		answers, err := s.commitThere(ctx, some)
+		answers, err := s.commitToSameTopics(ctx, some)
 		for _, x := range some {
 			answer, answered := answers[x.part.topicPartition]
 			if !answered {
 				answer = cmp.Or(err, errNoAnswer)
 			}
-			if s.committed(x, answer) {
+			if s.noteCommit(x, answer) {
 				x.metadata = ""
 				tooLarge = append(tooLarge, x)
 			}
@@ -123,8 +127,8 @@ func (s *Source) send(ctx context.Context, all []position) (tooLarge []position)
 
 var errNoAnswer = errors.New("the broker's response omits this partition")
 
-// committed records the broker's answer. The next commit includes a failed position again.
-func (s *Source) committed(x position, err error) (tooLarge bool) {
+// noteCommit records the broker's answer. The next commit includes a failed position again.
+func (s *Source) noteCommit(x position, err error) (tooLarge bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
@@ -135,7 +139,7 @@ func (s *Source) committed(x position, err error) (tooLarge bool) {
 	if errors.Is(err, kerr.OffsetMetadataTooLarge) && x.metadata != "" {
 		return true
 	}
-	if s.closed || passes(err) {
+	if s.closed || isExpected(err) {
 		s.cfg.Logger.Debug("a position was not committed", "partition", x.part.String(), "offset", x.offset, "err", err)
 	} else {
 		s.cfg.Logger.Warn("a position was not committed; "+
@@ -145,8 +149,9 @@ func (s *Source) committed(x position, err error) (tooLarge bool) {
 	return false
 }
 
-// passes reports whether err comes from a change of the group, or from a recreated topic, which Receive reports.
-func passes(err error) bool {
+// isExpected reports whether err needs no warning. It comes from a rebalance, or from a recreated topic, which
+// Receive reports.
+func isExpected(err error) bool {
 	for _, e := range []error{
 		kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID,
 		kerr.StaleMemberEpoch, kerr.FencedMemberEpoch, kerr.UnknownTopicID,
@@ -158,18 +163,19 @@ func passes(err error) bool {
 	return false
 }
 
-// commitThere commits only to the topics that were read. Before Kafka 4.2 a commit goes by name, so a recreated topic
-// would get the old position and its first records would never run. With those brokers it checks the topic's id first.
-func (s *Source) commitThere(ctx context.Context, all []position) (map[topicPartition]error, error) {
+// commitToSameTopics commits only to the topics that were read.
+// Before Kafka 4.2 a commit goes by name, so a recreated topic would get the old position, and its first records would
+// never run. With those brokers it checks the topic's id first.
+func (s *Source) commitToSameTopics(ctx context.Context, all []position) (map[topicPartition]error, error) {
 	answers := map[topicPartition]error{}
 	if !s.commitsByID.Load() {
-		now, err := s.ask(ctx)
+		now, err := s.fetchMetadata(ctx)
 		if err != nil {
 			return nil, err
 		}
 		s.learn(now)
 		all = slices.DeleteFunc(slices.Clone(all), func(x position) bool {
-			if s.stillThere(x.part, now) {
+			if s.isSameTopic(x.part, now) {
 				return false
 			}
 			answers[x.part.topicPartition] = kerr.UnknownTopicID // as newer brokers answer
@@ -189,17 +195,17 @@ func (s *Source) commitThere(ctx context.Context, all []position) (map[topicPart
 }
 
 // learn updates the topic ids for later assignments, because a topic may have been recreated.
-func (s *Source) learn(now *facts) {
+func (s *Source) learn(now *topicMetadata) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if now.missed == nil {
-		s.facts = now
+	if now.unusable == nil {
+		s.topicMetadata = now
 	}
 }
 
-// stillThere is also true if the broker gives no id.
+// isSameTopic reports whether a partition's topic is the one that was read. It is also true if the broker gives no id.
 // Brokers before Kafka 2.8 have none, and a broker that refuses to describe a topic refuses the commit too.
-func (s *Source) stillThere(p *partition, now *facts) bool {
+func (s *Source) isSameTopic(p *partition, now *topicMetadata) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id, unknown := now.ids[p.topic], [16]byte{}
@@ -222,12 +228,17 @@ func (s *Source) request(all []position) *kmsg.OffsetCommitRequest {
 		i, known := topics[x.part.topic]
 		if !known {
 			t := kmsg.NewOffsetCommitRequestTopic()
-			t.Topic, t.TopicID = x.part.topic, x.part.topicID
+			t.Topic = x.part.topic
+			t.TopicID = x.part.topicID
 			i = len(req.Topics)
-			topics[x.part.topic], req.Topics = i, append(req.Topics, t)
+			topics[x.part.topic] = i
+			req.Topics = append(req.Topics, t)
 		}
 		p := kmsg.NewOffsetCommitRequestTopicPartition()
-		p.Partition, p.Offset, p.LeaderEpoch, p.Metadata = x.part.partition, x.offset, x.epoch, &x.metadata
+		p.Partition = x.part.partition
+		p.Offset = x.offset
+		p.LeaderEpoch = x.epoch
+		p.Metadata = &x.metadata
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
 	return req
@@ -249,7 +260,7 @@ func (s *Source) answers(resp *kmsg.OffsetCommitResponse) map[topicPartition]err
 	out := map[topicPartition]error{}
 	for _, t := range resp.Topics {
 		name := t.Topic
-		for topic, id := range s.facts.ids {
+		for topic, id := range s.topicMetadata.ids {
 			if name == "" && id == t.TopicID {
 				name = topic
 			}

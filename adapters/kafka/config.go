@@ -35,7 +35,7 @@ const (
 type Config struct {
 	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092.
 	Brokers []string
-	// Group is the consumer group.
+	// Group is the consumer group. Kafka stores the positions under this name, so a new group reads from the start.
 	Group string
 	// DeadLetter is the topic for messages that cannot run.
 	DeadLetter string
@@ -45,17 +45,20 @@ type Config struct {
 	//
 	// One operation has one set of idempotency keys, whichever topic brings them. [queue.Message].Topic names it.
 	MoreTopics []string
-	// Retry names a topic for messages that must wait longer than 30 s. Only this group may use it. A message that
-	// moves there loses its place in its key's order. By default messages wait in memory and hold up their key.
+	// Retry names a topic for messages that must wait longer than 30 s. Set it if a waiting message must not hold up
+	// its key. The price is that the message loses its place in its key's order.
+	// By default messages wait in memory. Only this group may use the topic.
 	Retry string
-	// Order of records within a partition. Default [OrderKey].
+	// Order says which records of a partition wait for each other. Change it if records of different keys depend on
+	// each other, or if order does not matter at all. Default: [OrderKey].
 	Order Order
 	// SkipTombstones acks each record that has a key and a null value, without a run. Set it if deletions mean nothing
 	// to your handler. By default a tombstone is a message whose Body is nil. docs/kafka.md shows how to handle it.
 	SkipTombstones bool
 
-	// MaxRecords and MaxBytes limit the running and waiting records in memory. One poll may exceed MaxBytes.
-	// If partitions are stuck, each may add one more record. The defaults are 8192 and 64 MiB.
+	// MaxRecords and MaxBytes limit the running and waiting records in memory. Raise them if handlers are idle while
+	// many records wait for their key or their next attempt. The defaults are 8192 and 64 MiB.
+	// One poll may exceed MaxBytes, and each paused partition may add one more record.
 	MaxRecords int
 	MaxBytes   int64
 	// Retention is how long the topics keep a record, for the window check. Set it only if the broker does not say.
@@ -66,21 +69,30 @@ type Config struct {
 	Options []kgo.Opt
 	// Hooks are installed on the consuming client, for example to collect metrics. The other clients get none.
 	Hooks []kgo.Hook
-	// Logger gets warnings and errors. Default: the consumer's logger.
+	// Logger gets the source's warnings and errors. Set it to keep them apart. Default: the consumer's logger.
 	Logger *slog.Logger
 }
 
+const (
+	defaultMaxRecords = 8192
+	defaultMaxBytes   = 64 << 20
+	// mostRecords is the limit of Config.MaxRecords.
+	mostRecords = 1 << 20
+)
+
 func (c Config) withDefaults() Config {
 	if c.MaxRecords == 0 {
-		c.MaxRecords = 8192
+		c.MaxRecords = defaultMaxRecords
 	}
 	if c.MaxBytes == 0 {
-		c.MaxBytes = 64 << 20
+		c.MaxBytes = defaultMaxBytes
 	}
 	if c.Logger == nil {
 		c.Logger = latelog.New()
 	}
-	c.Brokers, c.Options, c.Hooks = slices.Clone(c.Brokers), slices.Clone(c.Options), slices.Clone(c.Hooks)
+	c.Brokers = slices.Clone(c.Brokers)
+	c.Options = slices.Clone(c.Options)
+	c.Hooks = slices.Clone(c.Hooks)
 	c.MoreTopics = slices.Clone(c.MoreTopics)
 	return c
 }
@@ -106,11 +118,11 @@ func (c Config) validate(topics []string) error {
 	p.If(c.Retry != "" && (c.Retry == c.DeadLetter || slices.Contains(topics, c.Retry)),
 		"Retry is one of the other topics; give it one of its own")
 	p.If(c.Order > OrderNone, "Order is %d; it is OrderKey, OrderPartition or OrderNone", c.Order)
-	p.If(c.MaxRecords < 0 || c.MaxRecords > 1<<20,
-		"MaxRecords is %d; it must be positive, and at most %d (0 means the default)", c.MaxRecords, 1<<20)
+	p.If(c.MaxRecords < 0 || c.MaxRecords > mostRecords,
+		"MaxRecords is %d; it must be positive, and at most %d (0 means the default)", c.MaxRecords, mostRecords)
 	p.If(c.MaxBytes < 0, "MaxBytes is %d; it must be positive (0 means the default)", c.MaxBytes)
 	p.If(c.Retention < 0, "Retention is %v; it must be positive (0 means what the broker says)", c.Retention)
-	return errors.Join(append(p, refuse(c.Options, owned()))...)
+	return errors.Join(append(p, checkOptions(c.Options, sourceOwns()))...)
 }
 
 func checkBrokers(p *setting.Problems, brokers []string) {
@@ -126,8 +138,8 @@ func isTopic(name string) bool {
 
 var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 
-// owned maps each option that the source must control to advice for the user.
-func owned() map[string]string {
+// sourceOwns maps each option that the source must control to advice for the user.
+func sourceOwns() map[string]string {
 	const callbacks = "the source needs it; see Source.Partitions"
 	const topic = "give the name to kafka.Topic, and any others to Config.MoreTopics; patterns are not supported"
 	const commits = "the source commits what is done, and nothing else"
@@ -156,21 +168,22 @@ func owned() map[string]string {
 	}
 }
 
-// refuse detects owned options by comparing a client with opts to a default client. Neither makes a call.
-func refuse(opts []kgo.Opt, owned map[string]string) error {
-	plain, err := idle(nil)
+// checkOptions returns an error for each reserved option in opts.
+// Options are opaque, so it compares a client that has them to a default client. Neither makes a call.
+func checkOptions(opts []kgo.Opt, reserved map[string]string) error {
+	plain, err := offlineClient(nil)
 	if err != nil {
 		return err
 	}
 	defer plain.Close()
-	with, err := idle(opts)
+	with, err := offlineClient(opts)
 	if err != nil {
 		return fmt.Errorf("options: %w", withoutGroup(err))
 	}
 	defer with.Close()
 	var errs []error
 	grouped := !sameValue(plain.OptValue(kgo.ConsumerGroup), with.OptValue(kgo.ConsumerGroup))
-	for name, instead := range owned {
+	for name, instead := range reserved {
 		if grouped && (strings.HasPrefix(name, "OnPartitions") || name == "AutoCommitCallback") {
 			continue // a group implies some options; they are checked once the user removes the group
 		}
@@ -198,14 +211,15 @@ func withoutGroup(err error) error {
 
 var errIdle = errors.New("this client is only asked for its options")
 
-func idle(opts []kgo.Opt) (*kgo.Client, error) {
+// offlineClient returns a client that cannot connect, only to read its options.
+func offlineClient(opts []kgo.Opt) (*kgo.Client, error) {
 	for _, o := range opts {
 		if o == nil {
 			return nil, errors.New("one of Options is nil")
 		}
 	}
-	refuse := func(context.Context, string, string) (net.Conn, error) { return nil, errIdle }
-	all := append(append([]kgo.Opt{}, opts...), kgo.DialTLSConfig(nil), kgo.Dialer(refuse), kgo.WithLogger(nil))
+	noDial := func(context.Context, string, string) (net.Conn, error) { return nil, errIdle }
+	all := append(append([]kgo.Opt{}, opts...), kgo.DialTLSConfig(nil), kgo.Dialer(noDial), kgo.WithLogger(nil))
 	return kgo.NewClient(all...)
 }
 
@@ -234,19 +248,25 @@ const largestProduce = 64 << 20
 // Duplicates are harmless, so it exceeds the client's default of one minute.
 const rewind = 10 * time.Minute
 
+const (
+	// fetchWait is short, because a partition that is resumed waits for the fetch under way.
+	fetchWait = 500 * time.Millisecond
+	// largestFetch bounds the memory that a fetch takes beside Config.MaxBytes.
+	largestFetch = 16 << 20
+)
+
 // groupOptions are for the client that consumes.
 func (s *Source) groupOptions() []kgo.Opt {
 	defaults := []kgo.Opt{
 		kgo.ClientID("claimonce"), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.FetchMaxWait(500 * time.Millisecond), // a partition that is resumed waits for the fetch under way
-		kgo.FetchMaxBytes(16 << 20),
+		kgo.FetchMaxWait(fetchWait), kgo.FetchMaxBytes(largestFetch),
 	}
 	return append(append(defaults, s.cfg.Options...),
 		kgo.SeedBrokers(s.cfg.Brokers...), kgo.ConsumerGroup(s.cfg.Group), kgo.ConsumeTopics(s.consumed()...),
 		kgo.ConsumeResetOffset(kgo.RewindOffset(rewind)), kgo.WithDecompressor(newDecompressor(s.side.client)),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.WithHooks(append(slices.Clone(s.cfg.Hooks), pollHook{&s.lastPoll})...),
-		kgo.OnPartitionsAssigned(s.assigned), kgo.OnOffsetsFetched(s.fetchedOffsets),
-		kgo.OnPartitionsRevoked(s.revoked), kgo.OnPartitionsLost(s.lost))
+		kgo.OnPartitionsAssigned(s.onAssigned), kgo.OnOffsetsFetched(s.onFetchedOffsets),
+		kgo.OnPartitionsRevoked(s.onRevoked), kgo.OnPartitionsLost(s.onLost))
 }

@@ -47,7 +47,7 @@ func appendExplanation(all []kgo.RecordHeader, d queue.Disposal) []kgo.RecordHea
 	return all
 }
 
-// stubOf is a dead letter without the value. It names the record's real position, whatever its headers claim.
+// stubOf is a dead letter without the value. It names the record's real location, whatever its headers claim.
 func (s *Source) stubOf(r *record, d queue.Disposal, key []byte, headers []kgo.RecordHeader) *kgo.Record {
 	rest := &content{offset: r.offset, sent: r.sentAt(), key: key, headers: headers}
 	stub := s.copyOf(&record{content: rest, part: r.part}, s.cfg.DeadLetter)
@@ -62,7 +62,7 @@ func (s *Source) stillHeld(r *record) error {
 	switch {
 	case s.closed:
 		return errClosed
-	case r.state != out || r.part.left:
+	case r.state != out || r.part.revoked:
 		return queue.ErrNotHeld
 	}
 	return nil

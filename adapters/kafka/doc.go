@@ -53,8 +53,8 @@
 // # Memory
 //
 // [Config].MaxRecords and MaxBytes limit the unfinished records. A full source stops polling but stays in its group,
-// however long its handlers take. It pauses a partition whose stuck records take room from others. It also pauses one
-// whose position lags by over 65,536 records, or by 16,384 if over 900 of them are open.
+// however long its handlers take. It pauses a partition whose waiting records take room from others. It also pauses
+// one whose position lags by over 65,536 records, or by 16,384 if over 900 of them are open.
 //
 // If a position stands still for five minutes, the source logs a warning, unless the consumer pauses.
 // [Source.Partitions] has the same facts for metrics.
@@ -77,16 +77,8 @@
 // # Dead letters
 //
 // A dead letter keeps the record's key, value (even null) and headers.
-// The record is done once the copy is accepted. These headers are added, so producers must not use their prefix:
-//
-//	Claimonce-Reason    a short code
-//	Claimonce-Detail    a sentence for people, at most 500 bytes
-//	Claimonce-Attempts  how often the handler ran
-//	Claimonce-Identity  JSON: operation, tenant, key, key_hash (as in logs) and created_at
-//	Claimonce-History   JSON: state, first_attempt_at, finished, in_doubt and redrive (advice)
-//	Claimonce-Source    the original topic/partition/offset
-//	Claimonce-Sent      the original timestamp, as in 2026-01-31T12:00:00.000Z
-//	Claimonce-Group     the consumer group that copied it
+// The record is done once the copy is accepted. Package [deadletter] lists the headers that the copy gets, such as
+// Claimonce-Reason. Producers must not use their prefix.
 //
 // To run it again, use `claimonce redrive`, which returns each letter to its own topic. Or copy it back with all its
 // headers, so that it keeps its age.

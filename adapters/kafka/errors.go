@@ -74,16 +74,16 @@ func isThrottledLogin(err error) bool {
 	return errors.Is(err, kerr.SaslAuthenticationFailed) && strings.Contains(err.Error(), "Too many connects")
 }
 
-// ended exposes the context's error, however the client has wrapped it.
-func ended(ctx context.Context, err error) error {
+// withContextError exposes the context's error, however the client has wrapped it.
+func withContextError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	return err
 }
 
-// unanswered adds what to look at to an error that has no advice yet.
-func unanswered(err error, brokers []string) error {
+// withBrokerAdvice adds what to look at to an error that has no advice yet.
+func withBrokerAdvice(err error, brokers []string) error {
 	if err == nil || errors.Is(err, queue.ErrSetup) {
 		return err
 	}

@@ -31,12 +31,12 @@ func (s *Source) MemberID() string {
 // CopyOf is a record as the source copies it to another topic, and ReadBack what it then takes for the original.
 func CopyOf(r *kgo.Record, group, topic string) *kgo.Record {
 	s := &Source{cfg: Config{Group: group}}
-	return s.copyOf(&record{content: copyOf(r), part: &partition{topicPartition: topicPartition{r.Topic, r.Partition}}},
-		topic)
+	from := &partition{topicPartition: topicPartition{r.Topic, r.Partition}}
+	return s.copyOf(&record{content: newContent(r), part: from}, topic)
 }
 
 func ReadBack(r *kgo.Record) (original []kgo.RecordHeader, source string, sent time.Time, fault error) {
-	c := copyOf(r)
+	c := newContent(r)
 	if c.copied == nil {
 		return c.headers, "", c.sent, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -16,32 +17,36 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// facts holds the broker's metadata about the topics.
-type facts struct {
-	ids    map[string][16]byte
-	gone   map[string]bool // topics that do not exist
-	missed error           // why some topics cannot be used
+// topicMetadata holds the broker's metadata about the topics.
+type topicMetadata struct {
+	ids      map[string][16]byte
+	gone     map[string]bool // topics that do not exist
+	unusable error           // why some topics cannot be used
 }
 
-// topicTime is how long to wait for a missing topic to appear.
-const topicTime = 5 * time.Second
+const (
+	// topicTime is how long to wait for a missing topic to appear.
+	topicTime        = 5 * time.Second
+	betweenQuestions = 250 * time.Millisecond
+)
 
-// whileNew repeats a question about an unknown topic, because a new topic takes a moment to reach every broker.
-func whileNew(ctx context.Context, ask func() error) {
+// retryWhileUnknown repeats a question about an unknown topic.
+// A new topic takes a moment to reach every broker.
+func retryWhileUnknown(ctx context.Context, ask func() error) {
 	for end := time.Now().Add(topicTime); errors.Is(ask(), kerr.UnknownTopicOrPartition); {
-		if !time.Now().Before(end) || !retry.Sleep(ctx, topicTime/20) {
+		if !time.Now().Before(end) || !retry.Sleep(ctx, betweenQuestions) {
 			return
 		}
 	}
 }
 
-// known returns the topics' metadata, which it fetches on first use.
-func (s *Source) known(ctx context.Context) (*facts, error) {
-	if s.unfit != nil {
-		return nil, s.unfit
+// metadata returns the topics' metadata, which it fetches on first use.
+func (s *Source) metadata(ctx context.Context) (*topicMetadata, error) {
+	if s.setupErr != nil {
+		return nil, s.setupErr
 	}
 	s.mu.Lock()
-	f, closed := s.facts, s.closed
+	f, closed := s.topicMetadata, s.closed
 	s.mu.Unlock()
 	if f != nil {
 		return f, nil
@@ -50,9 +55,9 @@ func (s *Source) known(ctx context.Context) (*facts, error) {
 		return nil, fmt.Errorf("kafka: %w", errClosed)
 	}
 	var err error
-	whileNew(ctx, func() error {
-		if f, err = s.ask(ctx); err == nil {
-			err = f.missed
+	retryWhileUnknown(ctx, func() error {
+		if f, err = s.fetchMetadata(ctx); err == nil {
+			err = f.unusable
 		}
 		return err
 	})
@@ -61,11 +66,11 @@ func (s *Source) known(ctx context.Context) (*facts, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.facts = f
+	s.topicMetadata = f
 	return f, nil
 }
 
-func (s *Source) ask(ctx context.Context) (*facts, error) {
+func (s *Source) fetchMetadata(ctx context.Context) (*topicMetadata, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.IncludeTopicAuthorizedOperations = true
 	for _, topic := range s.allTopics() {
@@ -75,9 +80,9 @@ func (s *Source) ask(ctx context.Context) (*facts, error) {
 	}
 	resp, err := req.RequestWith(ctx, s.side.client)
 	if err != nil {
-		return nil, unanswered(s.explain("ask about the topics", ended(ctx, err)), s.cfg.Brokers)
+		return nil, withBrokerAdvice(s.explain("ask about the topics", withContextError(ctx, err)), s.cfg.Brokers)
 	}
-	f := &facts{ids: map[string][16]byte{}, gone: map[string]bool{}}
+	f := &topicMetadata{ids: map[string][16]byte{}, gone: map[string]bool{}}
 	var errs []error
 	for _, t := range resp.Topics {
 		if t.Topic == nil {
@@ -96,7 +101,7 @@ func (s *Source) ask(ctx context.Context) (*facts, error) {
 			}
 		}
 	}
-	f.missed = errors.Join(errs...)
+	f.unusable = errors.Join(errs...)
 	return f, nil
 }
 
@@ -113,13 +118,13 @@ func (s *Source) needed(topic string) []kmsg.ACLOperation {
 
 // allows tests a bit field of permissions. A broker that does not report them sends the lowest int32.
 func allows(field int32, op kmsg.ACLOperation) bool {
-	return field == -1<<31 || field == 0 || field>>op&1 == 1
+	return field == math.MinInt32 || field == 0 || field>>op&1 == 1
 }
 
 // Check verifies the settings, that the topics exist, and that the worker may use them and the group.
 // The error wraps [queue.ErrSetup] if only a person can fix it.
 func (s *Source) Check(ctx context.Context) error {
-	_, err := s.known(ctx)
+	_, err := s.metadata(ctx)
 	switch {
 	case err == nil:
 		err = s.checkConfigs(ctx)
@@ -131,13 +136,14 @@ func (s *Source) Check(ctx context.Context) error {
 
 func (s *Source) checkGroup(ctx context.Context) error {
 	req := kmsg.NewPtrDescribeGroupsRequest()
-	req.Groups, req.IncludeAuthorizedOperations = []string{s.cfg.Group}, true
+	req.Groups = []string{s.cfg.Group}
+	req.IncludeAuthorizedOperations = true
 	resp, err := req.RequestWith(ctx, s.side.client)
 	if kerr.IsRetriable(err) {
 		return nil // a new cluster briefly has no coordinator; joining will reveal any problem
 	}
 	if err != nil {
-		return s.explain("ask about the group "+s.cfg.Group, ended(ctx, err))
+		return s.explain("ask about the group "+s.cfg.Group, withContextError(ctx, err))
 	}
 	for _, g := range resp.Groups {
 		err := kerr.ErrorForCode(g.ErrorCode)
@@ -153,11 +159,11 @@ func (s *Source) checkGroup(ctx context.Context) error {
 type topicConfig struct {
 	compacted bool
 	retention time.Duration
-	told      bool // the broker reported the settings
+	reported  bool // the broker reported the settings
 }
 
 func (s *Source) configs(ctx context.Context, topics ...string) (all map[string]topicConfig, err error) {
-	whileNew(ctx, func() error {
+	retryWhileUnknown(ctx, func() error {
 		all, err = s.askConfigs(ctx, topics)
 		return err
 	})
@@ -170,14 +176,14 @@ func (s *Source) askConfigs(ctx context.Context, topics []string) (map[string]to
 		return map[string]topicConfig{}, nil // not fatal here; see maxRedelivery
 	}
 	if err != nil && len(all) == 0 {
-		return nil, s.explain("ask how long the topics keep records", ended(ctx, err))
+		return nil, s.explain("ask how long the topics keep records", withContextError(ctx, err))
 	}
 	out := map[string]topicConfig{}
 	for _, r := range all {
 		if kerr.IsRetriable(r.Err) { // the broker is not ready, or does not know a new topic yet
 			return nil, fmt.Errorf("kafka: ask how long the topic %s keeps records: %w", r.Name, r.Err)
 		}
-		c := topicConfig{told: r.Err == nil}
+		c := topicConfig{reported: r.Err == nil}
 		for _, x := range r.Configs {
 			switch x.Key {
 			case "cleanup.policy":
@@ -201,8 +207,8 @@ func retentionOf(text string) time.Duration {
 
 // maxRedelivery ignores the Retry topic, because a record keeps its age there.
 func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
-	if s.unfit != nil || s.cfg.Retention > 0 {
-		return s.cfg.Retention, s.unfit
+	if s.setupErr != nil || s.cfg.Retention > 0 {
+		return s.cfg.Retention, s.setupErr
 	}
 	configs, err := s.configs(ctx, s.topics...)
 	if err != nil {
@@ -217,7 +223,7 @@ func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
 func (s *Source) longestOf(configs map[string]topicConfig) (longest time.Duration, _ error) {
 	for _, topic := range s.topics {
 		switch c := configs[topic]; {
-		case !c.told:
+		case !c.reported:
 			return 0, fmt.Errorf("kafka: the topic %s: %w: the broker does not say how long it keeps records; "+
 				"grant the worker DESCRIBE_CONFIGS on the topic, or set Config.Retention", topic, queue.ErrSetup)
 		case c.compacted:
@@ -235,6 +241,7 @@ const (
 	usualRetention = 7 * day
 )
 
+// window is [queue.Traits].Window. It adds a day, because Kafka deletes only whole segments.
 func (s *Source) window() time.Duration {
 	if s.cfg.Retention > 0 {
 		return s.cfg.Retention + day
@@ -247,11 +254,15 @@ func (s *Source) window() time.Duration {
 	return usualRetention + day
 }
 
+// longestHoldUp is how long a message with an unknown outcome may hold up its key and its partition's position.
+const longestHoldUp = 15 * time.Minute
+
+// pendingBound is [queue.Traits].PendingBound.
 func (s *Source) pendingBound() time.Duration {
 	if s.cfg.Retry != "" {
 		return day
 	}
-	return 15 * time.Minute
+	return longestHoldUp
 }
 
 // checkConfigs rejects settings that would lose dead letters or retries, and learns how long the topics keep records.
@@ -269,10 +280,11 @@ func (s *Source) checkConfigs(ctx context.Context) error {
 		}
 	}
 	longest, _ := s.longestOf(configs) // maxRedelivery reports the error.
-	if retry := configs[s.cfg.Retry]; retry.told && !retry.compacted && retry.retention < min(longest, usualRetention) {
+	ofRetry := configs[s.cfg.Retry]
+	if ofRetry.reported && !ofRetry.compacted && ofRetry.retention < min(longest, usualRetention) {
 		errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: "+
 			"it keeps records for %v, so those that wait there could be lost; raise its retention.ms to that of "+
-			"the consumed topic, or a week", s.cfg.Retry, queue.ErrSetup, retry.retention))
+			"the consumed topic, or a week", s.cfg.Retry, queue.ErrSetup, ofRetry.retention))
 	}
 	s.noteLongest(longest)
 	return errors.Join(errs...)

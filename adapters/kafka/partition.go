@@ -19,18 +19,23 @@ func (tp topicPartition) String() string { return fmt.Sprintf("%s/%d", tp.topic,
 
 // A partition is one assignment of a Kafka partition to this worker.
 // Each assignment gets a new one, so late acks from an earlier assignment cannot count. The source's mutex guards it.
+//
+// Invariants:
+//   - Each record that the tracker counts as open is in one place: ready, delayed, behind the head of its line, or
+//     handed out. Once the partition is revoked, only those that are handed out remain.
+//   - Records reach the tracker in the order of their offsets. So while untracked has any, new ones join it.
 type partition struct {
 	topicPartition
 
-	source  *Source
-	retries bool // belongs to the Retry topic
-	topicID [16]byte
-	tracker *offsets.Tracker // nil until the committed offset is known
-	lines   map[string]*line
-	late    []*record     // polled while the tracker was full
-	gone    chan struct{} // closed on revocation; unstarted records then belong to the next owner
-	left    bool          // whether gone is closed
-	endedAt time.Time
+	source     *Source
+	retries    bool // belongs to the Retry topic
+	topicID    [16]byte
+	tracker    *offsets.Tracker // nil until the committed offset is known
+	lines      map[string]*line
+	untracked  []*record     // polled while the tracker was full
+	handedOver chan struct{} // closed on revocation; unstarted records then belong to the next owner
+	revoked    bool          // whether handedOver is closed
+	revokedAt  time.Time     // when it was revoked
 
 	assignedAt time.Time
 	fault      error // why the client has stopped reading the partition
@@ -43,22 +48,22 @@ type partition struct {
 	last int64 // the highest offset that was polled, -1 before the first
 	end  int64 // the high watermark, as last heard
 
-	committed int64     // -1: not known
-	dirty     bool      // something is done that no commit has recorded
-	movedAt   time.Time // when the position moved last, had something to wait for, or the consumer was paused
-	toldAt    time.Time // when a stall was last reported
-	paused    bool
-	pausedAt  time.Time // when the partition was last paused or resumed
-	stuck     bool      // see measure
-	finished  int       // records finished since the last measurement
-	pace      float64   // finished records per second
+	committed  int64     // -1: not known
+	dirty      bool      // something is done that no commit has recorded
+	movedAt    time.Time // when the current wait began: see Partition.Since
+	reportedAt time.Time // when a stall was last reported
+	paused     bool
+	pausedAt   time.Time // when the partition was last paused or resumed
+	congested  bool      // it takes memory from other partitions: see findCongested
+	finished   int       // records finished since the last measurement
+	rate       float64   // finished records per second
 }
 
 func (s *Source) newPartition(tp topicPartition) *partition {
 	return &partition{
 		topicPartition: tp, source: s, retries: tp.topic == s.cfg.Retry,
-		topicID: s.facts.ids[tp.topic], lines: map[string]*line{},
-		gone: make(chan struct{}), last: -1, committed: -1, movedAt: time.Now(), assignedAt: time.Now(),
+		topicID: s.topicMetadata.ids[tp.topic], lines: map[string]*line{},
+		handedOver: make(chan struct{}), last: -1, committed: -1, movedAt: time.Now(), assignedAt: time.Now(),
 	}
 }
 
@@ -99,7 +104,8 @@ func (p *partition) status() Partition {
 	if base, _, ok := p.tracker.Base(); ok {
 		s.Position = base
 	}
-	if s.Open = p.tracker.Open() + len(p.late); s.Open > 0 {
+	s.Open = p.tracker.Open() + len(p.untracked)
+	if s.Open > 0 {
 		s.Since = p.movedAt
 	}
 	return s
@@ -158,11 +164,11 @@ func (s *Source) tick(ctx context.Context) {
 		s.commitAll(ctx)
 		if now := time.Now(); now.Sub(measured) >= time.Second {
 			measured = now
-			s.measure()
+			s.findCongested()
 			s.repeatFaults()
 		}
-		s.balance()
-		for _, p := range s.standing(time.Now()) {
+		s.pauseAndResume()
+		for _, p := range s.stalled(time.Now()) {
 			s.cfg.Logger.Warn("a partition stands still: its oldest record is not done; "+
 				"look at what its operation waits for: a handler, its next attempt, or an unknown outcome",
 				"topic", p.Topic, "partition", p.Partition, "offset", p.Position,
@@ -174,11 +180,10 @@ func (s *Source) tick(ctx context.Context) {
 func (s *Source) commitAll(ctx context.Context) {
 	s.committing.take()
 	defer s.committing.give()
-	s.commit(ctx, s.owned(), false)
+	s.commit(ctx, s.assignedPartitions(), false)
 }
 
-// owned returns the currently assigned partitions.
-func (s *Source) owned() (all []*partition) {
+func (s *Source) assignedPartitions() (all []*partition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.parts {
@@ -187,40 +192,42 @@ func (s *Source) owned() (all []*partition) {
 	return all
 }
 
-// breathes exceeds a consumer's longest back-off after a failed Receive.
-const breathes = time.Minute
+// pausedAfter is how long without a Receive means that the consumer is paused.
+// It exceeds a consumer's longest back-off after a failed Receive.
+const pausedAfter = time.Minute
 
-// standing returns the partitions that have neither moved nor been reported for stallAfter.
+// stalled returns the partitions that have neither moved nor been reported for stallAfter.
 // It returns none while the consumer pauses.
-func (s *Source) standing(now time.Time) (all []Partition) {
-	paused := s.asking.Load() == 0 && s.running(s.owned()) == 0 // nobody asks for a record, or has one
+func (s *Source) stalled(now time.Time) (all []Partition) {
+	paused := s.asking.Load() == 0 && s.running(s.assignedPartitions()) == 0 // nobody asks for a record, or has one
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.cool(now)
-	if paused && now.Sub(s.askedAt) > breathes {
+	s.forgetRevoked(now)
+	if paused && now.Sub(s.askedAt) > pausedAfter {
 		for _, p := range s.parts {
 			p.movedAt = now
 		}
 	}
-	for _, r := range s.parked { // waiting in the Retry topic is not a stall
+	for _, r := range s.delayed { // waiting in the Retry topic is not a stall
 		if first, _, _ := r.part.tracker.Base(); r.part.retries && r.receives == 0 && r.offset == first {
 			r.part.movedAt = now
 		}
 	}
 	for _, p := range s.parts {
 		since := p.movedAt
-		if p.toldAt.After(since) {
-			since = p.toldAt
+		if p.reportedAt.After(since) {
+			since = p.reportedAt
 		}
 		if st := p.status(); st.Open > 0 && now.Sub(since) >= s.stallAfter {
-			p.toldAt = now
+			p.reportedAt = now
 			all = append(all, st)
 		}
 	}
 	return sorted(all)
 }
 
-// This file finds the states in which the client never reads a partition again, although the broker would let it.
+// The rest of this file finds the states in which the client never reads a partition again,
+// although the broker would let it.
 
 const (
 	// offsetTries is how often in a row the source joins its group again because a committed offset was refused.
@@ -231,18 +238,18 @@ const (
 	droppedFor = 5 * time.Minute
 )
 
-// rejoinIfRefusedLocked returns the error that makes the client join again. It is the only way to repeat the
-// question, because the client drops a partition whose offset was refused. refusal is nil if all offsets came.
-func (s *Source) rejoinIfRefusedLocked(refusal error) error {
-	if refusal == nil {
-		s.offsetRefusals = 0
+// rejoinAfterFailureLocked returns the error that makes the client join again. It is the only way to repeat the
+// question, because the client drops a partition whose offset was refused. failure is nil if all offsets came.
+func (s *Source) rejoinAfterFailureLocked(failure error) error {
+	if failure == nil {
+		s.offsetFailures = 0
 		return nil
 	}
-	s.offsetRefusals++
-	if s.offsetRefusals > offsetTries {
+	s.offsetFailures++
+	if s.offsetFailures > offsetTries {
 		return nil
 	}
-	return refusal
+	return failure
 }
 
 // noticeRecreation asks whether a topic has another id than when the source joined. The client keeps the old id for
@@ -257,14 +264,15 @@ func (s *Source) noticeRecreation(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	now, err := s.ask(ctx)
+	now, err := s.fetchMetadata(ctx)
 	if err != nil {
 		return // The next refused fetch asks again.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, topic := range s.consumed() {
-		before, id, unknown := s.joinedIDs[topic], now.ids[topic], [16]byte{}
+		var unknown [16]byte
+		before, id := s.joinedIDs[topic], now.ids[topic]
 		if before != unknown && id != unknown && id != before {
 			s.recreated = fmt.Errorf("kafka: the topic %s was recreated, and only a new process reads it", topic)
 		}

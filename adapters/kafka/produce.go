@@ -61,7 +61,7 @@ func (p *producer) produce(ctx context.Context, r *kgo.Record) error {
 	defer cancel()
 	// The ping reveals causes that the client keeps to itself, such as a wrong password.
 	if why := p.client.Ping(ask); why != nil {
-		return ended(inTime, why)
+		return withContextError(inTime, why)
 	}
 	return err
 }
@@ -92,7 +92,7 @@ func produceBy(ctx context.Context, client *kgo.Client, r *kgo.Record) error {
 		case ctx.Err() != nil:
 			return err
 		case errors.Is(err, kerr.UnknownTopicID): // the topic was recreated, which the client never notices
-			forget(ctx, client, r.Topic)
+			purgeTopic(ctx, client, r.Topic)
 		case !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded):
 			return err
 		}
@@ -100,8 +100,8 @@ func produceBy(ctx context.Context, client *kgo.Client, r *kgo.Record) error {
 	return err
 }
 
-// forget drops a client's cached metadata for a topic.
-func forget(ctx context.Context, client *kgo.Client, topic string) {
+// purgeTopic drops a client's cached metadata for a topic.
+func purgeTopic(ctx context.Context, client *kgo.Client, topic string) {
 	over := make(chan struct{})
 	go func() { // this blocks during a metadata request
 		client.PurgeTopicsFromProducing(topic)

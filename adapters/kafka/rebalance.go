@@ -14,7 +14,7 @@ import (
 
 // The client calls these callbacks one at a time, and does not poll meanwhile.
 
-func (s *Source) assigned(ctx context.Context, _ *kgo.Client, added map[string][]int32) {
+func (s *Source) onAssigned(ctx context.Context, _ *kgo.Client, added map[string][]int32) {
 	if len(added) > 0 {
 		s.cfg.Logger.InfoContext(ctx, "partitions assigned", "group", s.cfg.Group, "partitions", added)
 	}
@@ -24,33 +24,33 @@ func (s *Source) assigned(ctx context.Context, _ *kgo.Client, added map[string][
 		for _, n := range partitions {
 			tp := topicPartition{topic, n}
 			if old := s.parts[tp]; old != nil {
-				s.leave(old)
+				s.markRevoked(old)
 			}
 			s.parts[tp] = s.newPartition(tp)
 		}
 	}
 }
 
-// fetchedOffsets runs before the first record of a new assignment arrives.
-func (s *Source) fetchedOffsets(_ context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
+// onFetchedOffsets runs before the first record of a new assignment arrives.
+func (s *Source) onFetchedOffsets(_ context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var refusal error
+	var failure error
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			s.begin(topicPartition{t.Topic, p.Partition}, p.ErrorCode, p.Offset, p.Metadata)
-			refusal = cmp.Or(refusal, kerr.ErrorForCode(p.ErrorCode))
+			failure = cmp.Or(failure, kerr.ErrorForCode(p.ErrorCode))
 		}
 	}
 	for _, g := range resp.Groups {
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
 				s.begin(topicPartition{t.Topic, p.Partition}, p.ErrorCode, p.Offset, p.Metadata)
-				refusal = cmp.Or(refusal, kerr.ErrorForCode(p.ErrorCode))
+				failure = cmp.Or(failure, kerr.ErrorForCode(p.ErrorCode))
 			}
 		}
 	}
-	return s.rejoinIfRefusedLocked(refusal)
+	return s.rejoinAfterFailureLocked(failure)
 }
 
 // begin starts a partition's tracker from the committed map, and from this process's memory of a recent assignment.
@@ -63,18 +63,20 @@ func (s *Source) begin(tp topicPartition, errorCode int16, committed int64, meta
 	if metadata != nil {
 		known, p.inherited = offsets.Decode(*metadata, p.topicID, committed)
 	}
-	if old := s.warm[tp]; old != nil {
+	if old := s.recentlyRevoked[tp]; old != nil {
 		if old.topicID == p.topicID && old.tracker != nil {
 			known = offsets.Merge(old.tracker.Kept(), known)
 		}
-		delete(s.warm, tp)
+		delete(s.recentlyRevoked, tp)
 	}
-	p.tracker, p.committed, p.fault = offsets.New(committed, known), committed, nil
+	p.tracker = offsets.New(committed, known)
+	p.committed = committed
+	p.fault = nil
 }
 
-// revoked hands unstarted messages over, waits a while for running handlers, and commits a last time.
+// onRevoked hands unstarted messages over, waits a while for running handlers, and commits a last time.
 // Slower handlers go on under their leases, because cancelling them would leave their outcomes unknown.
-func (s *Source) revoked(ctx context.Context, client *kgo.Client, taken map[string][]int32) {
+func (s *Source) onRevoked(ctx context.Context, client *kgo.Client, taken map[string][]int32) {
 	parts := s.release(client, taken)
 	if len(parts) == 0 {
 		return
@@ -83,15 +85,15 @@ func (s *Source) revoked(ctx context.Context, client *kgo.Client, taken map[stri
 	s.committing.take()
 	defer s.committing.give()
 	s.commit(ctx, parts, true)
-	s.end(parts)
+	s.dropPartitions(parts)
 }
 
-// lost drops partitions without a commit, because another member may already own them.
-func (s *Source) lost(_ context.Context, client *kgo.Client, taken map[string][]int32) {
+// onLost drops partitions without a commit, because another member may already own them.
+func (s *Source) onLost(_ context.Context, client *kgo.Client, taken map[string][]int32) {
 	parts := s.release(client, taken)
 	s.committing.take() // the broker refuses a commit in flight, and no other may follow
 	defer s.committing.give()
-	s.end(parts)
+	s.dropPartitions(parts)
 }
 
 // release stops reading partitions and gives up their unstarted records.
@@ -102,7 +104,7 @@ func (s *Source) release(client *kgo.Client, taken map[string][]int32) (parts []
 	for topic, partitions := range taken {
 		for _, n := range partitions {
 			if p := s.parts[topicPartition{topic, n}]; p != nil {
-				s.leave(p)
+				s.markRevoked(p)
 				parts = append(parts, p)
 			}
 		}
@@ -114,18 +116,20 @@ func (s *Source) release(client *kgo.Client, taken map[string][]int32) (parts []
 	return parts
 }
 
-// leave marks a partition as revoked. The caller holds mu.
-func (s *Source) leave(p *partition) {
-	if p.left {
+// markRevoked leaves a partition's unstarted records to its next owner. The caller holds mu.
+func (s *Source) markRevoked(p *partition) {
+	if p.revoked {
 		return
 	}
-	p.left = true
-	close(p.gone)
+	p.revoked = true
+	close(p.handedOver)
 	s.held = s.held.less(p.held.less(p.out)) // running records stay in memory until they finish
 	p.held = p.out
-	p.late, p.lines, p.endedAt = nil, nil, time.Now()
+	p.untracked = nil
+	p.lines = nil
+	p.revokedAt = time.Now()
 	s.ready.drop(p)
-	s.parked.drop(p)
+	s.delayed.drop(p)
 	signal(s.room)
 }
 
@@ -165,30 +169,33 @@ func (s *Source) drain() time.Duration {
 		return s.drainFor
 	}
 	if limit, ok := s.client.OptValue(kgo.RebalanceTimeout).(time.Duration); ok {
-		return min(limit/4, longestDrain)
+		const quarter = 4
+		return min(limit/quarter, longestDrain)
 	}
 	return longestDrain
 }
 
-// end stops all further commits for the partitions.
-func (s *Source) end(parts []*partition) {
+// dropPartitions stops all further commits for the partitions, and remembers their acks for a while.
+func (s *Source) dropPartitions(parts []*partition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range parts {
 		if s.parts[p.topicPartition] == p {
 			delete(s.parts, p.topicPartition)
-			s.warm[p.topicPartition] = p
+			s.recentlyRevoked[p.topicPartition] = p
 		}
 	}
 }
 
-// keepWarm is how long the source remembers a revoked partition's acks. Most partitions return after a broker restart.
-const keepWarm = 5 * time.Minute
+// rememberRevokedFor is how long the source remembers a revoked partition's acks.
+// Most partitions return after a broker restart.
+const rememberRevokedFor = 5 * time.Minute
 
-func (s *Source) cool(now time.Time) {
-	for tp, p := range s.warm {
-		if now.Sub(p.endedAt) > keepWarm {
-			delete(s.warm, tp)
+// forgetRevoked forgets the partitions that have not come back in time. The caller holds mu.
+func (s *Source) forgetRevoked(now time.Time) {
+	for tp, p := range s.recentlyRevoked {
+		if now.Sub(p.revokedAt) > rememberRevokedFor {
+			delete(s.recentlyRevoked, tp)
 		}
 	}
 }

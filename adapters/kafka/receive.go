@@ -52,7 +52,7 @@ func (s *Source) join(ctx context.Context) error {
 		return nil
 	}
 	// The maps in commits need the topics' ids.
-	if _, err := s.known(ctx); err != nil {
+	if _, err := s.metadata(ctx); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -70,7 +70,7 @@ func (s *Source) join(ctx context.Context) error {
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	s.client = client
 	s.stopTasks = end
-	s.joinedIDs = s.facts.ids
+	s.joinedIDs = s.topicMetadata.ids
 	s.tasks.Go(func() { s.poll(life) })
 	s.tasks.Go(func() { s.tick(life) })
 	s.tasks.Go(func() { s.learnEnds(life) })
@@ -86,8 +86,8 @@ func (s *Source) take(limit int) (got []*record, next time.Time, err error) {
 	}
 	now := time.Now()
 	s.askedAt = now
-	for len(s.parked) > 0 && !s.parked[0].due.After(now) {
-		s.ready.push(heap.Pop(&s.parked).(*record)) //nolint:forcetypeassert // nothing else is pushed
+	for len(s.delayed) > 0 && !s.delayed[0].due.After(now) {
+		s.ready.push(heap.Pop(&s.delayed).(*record)) //nolint:forcetypeassert // nothing else is pushed
 	}
 	got = make([]*record, min(limit, s.ready.size()))
 	for i := range got {
@@ -98,10 +98,11 @@ func (s *Source) take(limit int) (got []*record, next time.Time, err error) {
 		got[i] = r
 	}
 	if len(got) == 0 {
-		err, s.fault = s.fault, nil
+		err = s.fault
+		s.fault = nil
 	}
-	if len(s.parked) > 0 {
-		next = s.parked[0].due
+	if len(s.delayed) > 0 {
+		next = s.delayed[0].due
 	}
 	return got, next, err
 }
@@ -131,13 +132,13 @@ func (s *Source) poll(ctx context.Context) {
 		}
 		fetches := s.client.PollRecords(ctx, n)
 		// Take the records in before AllowRebalance, or they could count for their partition's next assignment.
-		s.takeIn(fetches)
+		s.admitFetches(fetches)
 		s.client.AllowRebalance()
-		s.balance()
+		s.pauseAndResume()
 	}
 }
 
-func (s *Source) takeIn(fetches kgo.Fetches) {
+func (s *Source) admitFetches(fetches kgo.Fetches) {
 	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
 		if f.Err != nil {
 			s.fetchFailed(f.Topic, f.Partition, f.Err)
@@ -147,7 +148,7 @@ func (s *Source) takeIn(fetches kgo.Fetches) {
 		}
 		copies := make([]*content, len(f.Records))
 		for i, r := range f.Records {
-			copies[i] = copyOf(r)
+			copies[i] = newContent(r)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -206,7 +207,8 @@ func (s *Source) readFailed(tp topicPartition, err error) {
 	if now.Sub(s.failedAt) > faultStands {
 		s.failingSince = now
 	}
-	s.failedAt, s.fault = now, s.explain("read "+tp.String(), err)
+	s.failedAt = now
+	s.fault = s.explain("read "+tp.String(), err)
 	signal(s.wake)
 }
 
@@ -214,29 +216,33 @@ func (s *Source) readFailed(tp topicPartition, err error) {
 // commit lay beyond its end. Other records may now have the same offsets, so the old state is void.
 func (s *Source) admit(p *partition, c *content) *partition {
 	if p.tracker == nil {
-		p.tracker, p.fault = offsets.New(-1, nil), nil
+		p.tracker = offsets.New(-1, nil)
+		p.fault = nil
 	}
 	if c.offset < p.next() {
 		s.cfg.Logger.Warn("the position of a partition was moved back; reread messages count as duplicates",
 			"topic", p.topic, "partition", p.partition, "to", c.offset, "from", p.next())
-		s.leave(p)
+		s.markRevoked(p)
 		before := p
 		p = s.newPartition(p.topicPartition)
-		p.tracker, p.paused, p.pausedAt = offsets.New(-1, nil), before.paused, before.pausedAt
+		p.tracker = offsets.New(-1, nil)
+		p.paused = before.paused
+		p.pausedAt = before.pausedAt
 		// Before Kafka 3.1 a recreated topic looks like the old one, so the next commit must ask for its id.
 		p.topicID = [16]byte{}
 		s.parts[p.topicPartition] = p
 	}
 	p.last = c.offset
 	r := &record{content: c, part: p}
-	s.hold(r)
-	if len(p.late) > 0 || !s.track(r) {
-		p.late = append(p.late, r)
+	s.countMemory(r)
+	if len(p.untracked) > 0 || !s.track(r) {
+		p.untracked = append(p.untracked, r)
 	}
 	return p
 }
 
-// track reports false if the partition's tracker has no room for the record yet.
+// track adds a record to its partition's tracker, and schedules it unless it is done or must wait in a line.
+// It reports false if the tracker has no room for the record yet.
 func (s *Source) track(r *record) bool {
 	p := r.part
 	idle := p.tracker.Open() == 0
@@ -245,7 +251,7 @@ func (s *Source) track(r *record) bool {
 		return false
 	case offsets.Skip: // done in an earlier assignment
 		p.dirty = true
-		s.forget(r)
+		s.freeMemory(r)
 		return true
 	case offsets.Take:
 	}
@@ -256,7 +262,7 @@ func (s *Source) track(r *record) bool {
 		if r.copied.group != "" && r.copied.group != s.cfg.Group { // another group shares the topic
 			p.tracker.Done(r.offset)
 			p.dirty = true
-			s.forget(r)
+			s.freeMemory(r)
 			return true
 		}
 		r.due = credibleDue(r.copied.due)
@@ -267,12 +273,14 @@ func (s *Source) track(r *record) bool {
 	if committed := credibleDue(p.inherited.Due(r.offset, time.Time{})); committed.After(r.due) {
 		r.due = committed
 	}
-	if r.line = p.lineOf(r); r.line != nil {
-		if r.line.queue = append(r.line.queue, r); len(r.line.queue) > 1 {
+	r.line = p.lineOf(r)
+	if r.line != nil {
+		r.line.queue = append(r.line.queue, r)
+		if len(r.line.queue) > 1 { // finish schedules it when its turn comes.
 			return true
 		}
 	}
-	s.place(r)
+	s.schedule(r)
 	return true
 }
 
@@ -314,10 +322,10 @@ func (p *partition) lineOf(r *record) *line {
 	return l
 }
 
-// place queues a record for delivery when it is due.
-func (s *Source) place(r *record) {
+// schedule queues a record for delivery when it is due.
+func (s *Source) schedule(r *record) {
 	if !r.due.IsZero() && r.due.After(time.Now()) {
-		heap.Push(&s.parked, r)
+		heap.Push(&s.delayed, r)
 	} else {
 		s.ready.push(r)
 	}
@@ -327,8 +335,8 @@ func (s *Source) place(r *record) {
 // catchUp admits the records that arrived while the tracker was full.
 func (s *Source) catchUp(p *partition) {
 	n := 0
-	for n < len(p.late) && s.track(p.late[n]) {
+	for n < len(p.untracked) && s.track(p.untracked[n]) {
 		n++
 	}
-	p.late = slices.Delete(p.late, 0, n)
+	p.untracked = slices.Delete(p.untracked, 0, n)
 }

@@ -46,36 +46,45 @@ type content struct {
 	copied     *copyHeaders // nil without Claimonce- headers
 }
 
-// perRecord is a record's approximate memory overhead in bytes.
-const perRecord = 400
+// These are the approximate bytes that a record and a header take beside their content.
+const (
+	perRecord = 400
+	perHeader = 40
+)
 
-func copyOf(r *kgo.Record) *content {
+func newContent(r *kgo.Record) *content {
 	n := len(r.Key) + len(r.Value)
 	for _, h := range r.Headers {
 		n += len(h.Key) + len(h.Value)
 	}
-	c := &content{offset: r.Offset, epoch: r.LeaderEpoch, size: n + perRecord + 40*len(r.Headers)}
+	c := &content{offset: r.Offset, epoch: r.LeaderEpoch, size: n + perRecord + perHeader*len(r.Headers)}
 	if r.Timestamp.UnixMilli() > 0 {
 		c.sent = r.Timestamp
 	}
-	bytes := make([]byte, 0, n)
-	keep := func(b []byte) []byte {
-		if b == nil {
-			return nil // not the same as empty
-		}
-		from := len(bytes)
-		bytes = append(bytes, b...)
-		return bytes[from:len(bytes):len(bytes)]
-	}
-	c.key, c.value = keep(r.Key), keep(r.Value)
+	memory := make(arena, 0, n)
+	c.key = memory.clone(r.Key)
+	c.value = memory.clone(r.Value)
 	if len(r.Headers) > 0 {
 		c.headers = make([]kgo.RecordHeader, len(r.Headers))
 		for i, h := range r.Headers {
-			c.headers[i] = kgo.RecordHeader{Key: h.Key, Value: keep(h.Value)}
+			c.headers[i] = kgo.RecordHeader{Key: h.Key, Value: memory.clone(h.Value)}
 		}
 	}
 	c.copied = readCopyHeaders(c.headers)
 	return c
+}
+
+// An arena holds the copies of a record's key, value and headers in one allocation.
+type arena []byte
+
+// clone keeps nil apart from empty. Appending to the result cannot overwrite the next copy.
+func (a *arena) clone(b []byte) []byte {
+	if b == nil {
+		return nil
+	}
+	from := len(*a)
+	*a = append(*a, b...)
+	return slices.Clip((*a)[from:])
 }
 
 // A line holds the records of one key or partition that must run in order. Only its head can be delivered.
@@ -85,15 +94,16 @@ type line struct {
 	queue []*record
 }
 
-// id returns a record's location. A record in the Retry topic keeps its original location.
+// id returns the message's id, which is its location. A record in the Retry topic keeps its original location.
 func (r *record) id() string {
 	if r.isRetry() {
 		return r.copied.source
 	}
-	return r.position()
+	return r.location()
 }
 
-func (r *record) position() string {
+// location returns where the record is, as in refunds/3/1042.
+func (r *record) location() string {
 	b := make([]byte, 0, 128) // A constant size stays on the stack.
 	b = append(append(b, r.part.topic...), '/')
 	b = append(strconv.AppendInt(b, int64(r.part.partition), 10), '/')
@@ -112,23 +122,17 @@ func (r *record) message() *queue.Message {
 	for _, h := range headers {
 		n += len(h.Value)
 	}
-	bytes := make([]byte, 0, n)
-	keep := func(b []byte) []byte {
-		if b == nil {
-			return nil
-		}
-		from := len(bytes)
-		bytes = append(bytes, b...)
-		return bytes[from:len(bytes):len(bytes)]
-	}
-	m := &queue.Message{ID: r.id(), Body: keep(r.value), SentAt: r.sentAt(), Receives: r.receives, Receipt: r}
+	memory := make(arena, 0, n)
+	m := &queue.Message{ID: r.id(), Body: memory.clone(r.value), SentAt: r.sentAt(), Receives: r.receives, Receipt: r}
 	m.Clock = recordClock
-	m.Topic, m.RecordKey = r.firstTopic(), keep(r.key)
+	m.Topic = r.firstTopic()
+	m.RecordKey = memory.clone(r.key)
 	if r.line != nil {
 		m.Group = r.line.group
 	}
 	if r.copied != nil {
-		m.Fault, m.Identity = r.copied.fault, r.copied.Identity
+		m.Fault = r.copied.fault
+		m.Identity = r.copied.Identity
 		if !r.part.retries { // in the Retry topic, the reason only explains the delay
 			m.DeadFor = r.copied.Reason
 		}
@@ -137,15 +141,16 @@ func (r *record) message() *queue.Message {
 		m.Fault = r.strayFault()
 	}
 	if m.Fault == nil && r.isTombstone() { // A stub has no value either.
-		m.Ignore, m.Hint = r.part.source.cfg.SkipTombstones, tombstoneHint
+		m.Ignore = r.part.source.cfg.SkipTombstones
+		m.Hint = tombstoneHint
 	}
 	if len(headers) > 0 {
 		m.Attributes = make([]queue.Attribute, len(headers))
 		for i, h := range headers {
-			m.Attributes[i] = queue.Attribute{Name: h.Key, Value: keep(h.Value), Binary: !utf8.Valid(h.Value)}
+			m.Attributes[i] = queue.Attribute{Name: h.Key, Value: memory.clone(h.Value), Binary: !utf8.Valid(h.Value)}
 		}
 	}
-	m.HandedOver = r.part.gone
+	m.HandedOver = r.part.handedOver
 	return m
 }
 
@@ -169,10 +174,14 @@ func (f *fifo) push(r *record) { f.all = append(f.all, r) }
 func (f *fifo) pop() *record {
 	r := f.all[f.head]
 	f.all[f.head] = nil
-	if f.head++; f.empty() {
-		f.all, f.head = f.all[:0], 0
-	} else if f.head > 1024 && f.head > len(f.all)/2 {
-		f.all, f.head = slices.Delete(f.all, 0, f.head), 0
+	f.head++
+	const worthMoving = 1024
+	if f.empty() {
+		f.all = f.all[:0]
+		f.head = 0
+	} else if f.head > worthMoving && f.head > len(f.all)/2 {
+		f.all = slices.Delete(f.all, 0, f.head)
+		f.head = 0
 	}
 	return r
 }

@@ -39,11 +39,15 @@ type SenderConfig struct {
 // ownRoom is reserved for the sender's headers and the record's framing.
 const ownRoom = 4 << 10
 
+// usualMessageBytes fits the default of a topic's max.message.bytes.
+const usualMessageBytes = 1_000_000
+
 func (c SenderConfig) withDefaults() SenderConfig {
 	if c.MaxBytes == 0 {
-		c.MaxBytes = 1_000_000
+		c.MaxBytes = usualMessageBytes
 	}
-	c.Brokers, c.Options = slices.Clone(c.Brokers), slices.Clone(c.Options)
+	c.Brokers = slices.Clone(c.Brokers)
+	c.Options = slices.Clone(c.Options)
 	return c
 }
 
@@ -52,7 +56,7 @@ func (c SenderConfig) validate() error {
 	checkBrokers(&p, c.Brokers)
 	p.If(c.MaxBytes < 2*ownRoom || c.MaxBytes > largestProduce,
 		"MaxBytes is %d; it must be from %d to %d (0 means the default)", c.MaxBytes, 2*ownRoom, largestProduce)
-	return errors.Join(append(p, refuse(c.Options, senderOwns()))...)
+	return errors.Join(append(p, checkOptions(c.Options, senderOwns()))...)
 }
 
 // senderOwns maps each option that the sender must control to advice for the user.
@@ -123,9 +127,9 @@ func (c SenderConfig) options() []kgo.Opt {
 type Sender struct {
 	*producer
 
-	cfg   SenderConfig
-	unfit error // the wrong settings; there is no producer then
-	end   func()
+	cfg      SenderConfig
+	setupErr error // the wrong settings; there is no producer then
+	end      func()
 }
 
 // NewSender returns a sender. It makes no call. A consumer calls [Sender.CheckSetup] at its start.
@@ -136,7 +140,7 @@ func NewSender(cfg SenderConfig) *Sender {
 		s.producer, err = newProducer(s.cfg.options())
 	}
 	if err != nil {
-		s.unfit = fmt.Errorf("kafka: sender: %w: %w", queue.ErrSetup, err)
+		s.setupErr = fmt.Errorf("kafka: sender: %w: %w", queue.ErrSetup, err)
 		return s
 	}
 	s.end = sync.OnceFunc(s.close)
@@ -149,16 +153,16 @@ func (s *Sender) Describe() store.SenderTraits { return store.SenderTraits{Check
 // CheckSetup verifies the settings, and that a broker accepts the user.
 // A missing topic shows only with its first message.
 func (s *Sender) CheckSetup(ctx context.Context) error {
-	if s.unfit != nil {
-		return s.unfit
+	if s.setupErr != nil {
+		return s.setupErr
 	}
-	return unanswered(explain("sender: reach the brokers", s.client.Ping(ctx)), s.cfg.Brokers)
+	return withBrokerAdvice(explain("sender: reach the brokers", s.client.Ping(ctx)), s.cfg.Brokers)
 }
 
 // Close waits for messages in flight until ctx ends, then closes the client. Unfinished and later sends fail.
 // A second Close does no harm. If the brokers collect client metrics, Close can take two seconds longer.
 func (s *Sender) Close(ctx context.Context) error {
-	if s.unfit != nil {
+	if s.setupErr != nil {
 		return nil //nolint:nilerr // A sender with wrong settings has no client to close.
 	}
 	err := errors.Join(s.client.Flush(ctx), s.alone.Flush(ctx))
@@ -199,7 +203,8 @@ func inLines(all []*kgo.Record) (lines [][]*kgo.Record) {
 		i, ok := at[n]
 		if !ok {
 			i = len(lines)
-			at[n], lines = i, append(lines, nil)
+			at[n] = i
+			lines = append(lines, nil)
 		}
 		lines[i] = append(lines[i], r)
 	}
@@ -243,8 +248,8 @@ func (s *Sender) Check(d store.Dispatch) error {
 }
 
 func (s *Sender) records(d store.Dispatch) (all []*kgo.Record, err error) {
-	if s.unfit != nil {
-		return nil, s.unfit
+	if s.setupErr != nil {
+		return nil, s.setupErr
 	}
 	for i, o := range d.Messages {
 		if err := s.check(o); err != nil {
@@ -279,10 +284,12 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 // headerFraming is the most bytes that encode the lengths of a header's name and value.
 const headerFraming = 10
 
+const longestName = 256
+
 // badName returns why a header name is invalid, or "".
 func badName(name string) string {
 	switch {
-	case name == "" || len(name) > 256:
+	case name == "" || len(name) > longestName:
 		return "must have 1 to 256 bytes"
 	case !utf8.ValidString(name):
 		return "is not valid UTF-8"

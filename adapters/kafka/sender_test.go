@@ -231,7 +231,8 @@ func TestSenderSendsWhatItsCheckAccepts(t *testing.T) {
 		o.Key = strings.Repeat("k", 255)
 		low, high := 0, 1_000_000
 		for low < high { // the largest body
-			if o.Body = basetest.Noise(low + (high-low+1)/2); x.Check(dispatch(o)) == nil {
+			o.Body = basetest.Noise(low + (high-low+1)/2)
+			if x.Check(dispatch(o)) == nil {
 				low = len(o.Body)
 			} else {
 				high = len(o.Body) - 1

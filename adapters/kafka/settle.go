@@ -43,7 +43,7 @@ func (s *Source) Settle(ctx context.Context, m *queue.Message, d queue.Disposal)
 	case queue.DeadLettered:
 		return false, s.deadLetter(ctx, r, m, d)
 	case queue.Abandoned:
-		return false, s.park(r, m, queue.Disposal{Delay: abandonedFor})
+		return false, s.requeue(r, m, queue.Disposal{Delay: abandonedFor})
 	}
 	return false, fmt.Errorf("kafka: settle message %s: invalid disposition %d", m.ID, d.Disposition)
 }
@@ -69,30 +69,32 @@ func (s *Source) ack(ctx context.Context, r *record, m *queue.Message) error {
 // finish marks a record as done. The caller holds mu.
 func (s *Source) finish(r *record) {
 	p := r.part
-	s.takeBack(r, done)
+	s.endDelivery(r, done)
 	p.finished++
-	if p.dirty = true; p.tracker.Done(r.offset) {
+	p.dirty = true
+	if p.tracker.Done(r.offset) {
 		p.movedAt = time.Now()
 	}
-	s.forget(r)
-	if p.left {
+	s.freeMemory(r)
+	if p.revoked {
 		return
 	}
 	if l := r.line; l != nil {
 		l.queue[0] = nil
-		if l.queue = l.queue[1:]; len(l.queue) == 0 {
+		l.queue = l.queue[1:]
+		if len(l.queue) == 0 {
 			delete(p.lines, l.key)
 		} else {
-			s.place(l.queue[0])
+			s.schedule(l.queue[0])
 		}
 	}
-	if len(p.late) > 0 {
+	if len(p.untracked) > 0 {
 		s.catchUp(p)
 	}
 }
 
-// takeBack ends a delivery.
-func (s *Source) takeBack(r *record, to state) {
+// endDelivery changes the state of a record that was handed out. The caller holds mu.
+func (s *Source) endDelivery(r *record, to state) {
 	if r.state == out {
 		r.part.out = r.part.out.without(r)
 		signal(s.settled)
@@ -103,20 +105,23 @@ func (s *Source) takeBack(r *record, to state) {
 func (s *Source) nack(ctx context.Context, r *record, m *queue.Message, d queue.Disposal) (moved bool, err error) {
 	d.Delay = min(d.Delay, away.Longest) // The next owner would not believe a later time.
 	if !d.KeepOrder && s.goesToRetry(r, d.Delay) {
-		if err := s.copyToRetry(ctx, r, d); err == nil {
+		err := s.copyToRetry(ctx, r, d)
+		if err == nil {
 			return true, nil
-		} else if ctx.Err() == nil {
+		}
+		if ctx.Err() == nil {
 			s.cfg.Logger.WarnContext(ctx, "a message could not be copied to the Retry topic; it waits in memory",
 				"topic", s.cfg.Retry, "message_id", m.ID, "err", err)
 		}
 	}
-	return false, s.park(r, m, d)
+	return false, s.requeue(r, m, d)
 }
 
 // abandonedFor is how long an abandoned message stays away.
 const abandonedFor = 30 * time.Second
 
-func (s *Source) park(r *record, m *queue.Message, d queue.Disposal) error {
+// requeue ends a delivery, and keeps the record in memory for its next one.
+func (s *Source) requeue(r *record, m *queue.Message, d queue.Disposal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -125,24 +130,25 @@ func (s *Source) park(r *record, m *queue.Message, d queue.Disposal) error {
 	case s.closed:
 		return fmt.Errorf("kafka: hand back message %s: %w", m.ID, errClosed)
 	}
-	s.takeBack(r, returned)
+	s.endDelivery(r, returned)
 	due := time.Now().Add(max(d.Delay, 0))
 	// Only the delay after a failed attempt is committed. Other early deliveries run no handler.
 	if d.Delay > 0 && d.Backoff {
-		r.part.delays, r.part.dirty = r.part.delays.With(r.offset, due), true
+		r.part.delays = r.part.delays.With(r.offset, due)
+		r.part.dirty = true
 	}
 	if r.isBatch() {
 		r.part.fault = r.copied.fault
 	}
-	if r.part.left { // its next owner has it
-		s.forget(r)
+	if r.part.revoked { // its next owner has it
+		s.freeMemory(r)
 		return nil
 	}
 	again := &record{content: r.content, receives: r.receives, part: r.part, line: r.line, due: due}
 	if r.line != nil {
 		r.line.queue[0] = again
 	}
-	s.place(again)
+	s.schedule(again)
 	return nil
 }
 
@@ -153,12 +159,16 @@ func (s *Source) goesToRetry(r *record, delay time.Duration) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return r.state == out && !r.part.left && !s.closed && (delay > parkFor || s.waitHere() > s.cfg.MaxRecords/4)
+	if r.state != out || r.part.revoked || s.closed {
+		return false
+	}
+	const quarter = 4
+	return delay > longestDelayInMemory || s.delayedInMemory() > s.cfg.MaxRecords/quarter
 }
 
-// waitHere counts the delayed messages in memory, except those from the Retry topic.
-func (s *Source) waitHere() (n int) {
-	for _, r := range s.parked {
+// delayedInMemory counts the delayed messages in memory, except those from the Retry topic.
+func (s *Source) delayedInMemory() (n int) {
+	for _, r := range s.delayed {
 		if !r.part.retries {
 			n++
 		}
@@ -181,5 +191,5 @@ func (s *Source) copyToRetry(ctx context.Context, r *record, d queue.Disposal) e
 	return nil
 }
 
-// parkFor is how long a message may wait in memory if there is a Retry topic.
-const parkFor = 30 * time.Second
+// longestDelayInMemory is how long a message may wait in memory if there is a Retry topic.
+const longestDelayInMemory = 30 * time.Second

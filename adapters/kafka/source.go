@@ -9,61 +9,76 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Source is a member of a consumer group. It implements [queue.Source].
+// Source is a member of a consumer group. It implements [queue.Source]. Give each consumer its own.
 type Source struct {
-	topics []string // the first topic, then Config.MoreTopics
-	cfg    Config
-	traits queue.Traits // the constant traits
-	side   *producer    // writes dead letters, asks about topics
-	unfit  error        // the wrong settings; side is nil then
+	// The poll loop admits fetched records to their partition. From there each goes to ready, to delayed, or behind
+	// an earlier record of its key. Receive hands the ready ones out, Settle finishes them, and tick commits.
+	//
+	// Invariants:
+	//   - A commit passes a record only if it is acked, copied to another topic, or another group's retry.
+	//   - The source commits only while it holds committing, and never a partition that it has given up.
+	//   - held is the sum of the loads of all partitions. A revoked one counts only with its running records.
+	//   - committing and toggling are taken before mu, and mu is never held during a network call.
+
+	topics   []string // the first topic, then Config.MoreTopics
+	cfg      Config
+	traits   queue.Traits // the constant traits
+	side     *producer    // writes dead letters and retries, and asks about topics
+	setupErr error        // why the settings cannot work; side is nil then
 
 	stallAfter time.Duration // how long a partition with open records may stand still before it is logged
 	drainFor   time.Duration // replaces the derived time in tests
 
-	lastPoll atomic.Pointer[time.Time] // nil: never
-	asking   atomic.Int32              // calls of Receive under way
+	lastPoll    atomic.Pointer[time.Time] // nil before the first answer
+	asking      atomic.Int32              // calls of Receive under way
+	commitsByID atomic.Bool               // The broker commits by topic id.
+	tasks       sync.WaitGroup            // poll, tick and learnEnds
 
 	// committing is held during commits and while partitions are given up.
 	// A broker accepts any member's commit for any partition, so a late commit would move the next owner back.
-	committing  turn
-	commitsByID atomic.Bool // the broker commits by topic id
+	committing turn
+	// toggling is held while partitions are paused, resumed or revoked.
+	toggling turn
 
-	mu        sync.Mutex // never held during a network call
-	closed    bool
-	client    *kgo.Client // the group's member; nil before the first Receive
-	stopTasks context.CancelFunc
-	tasks     sync.WaitGroup
-	facts     *facts        // nil until the broker was asked
-	longest   time.Duration // the longest redelivery known so far
-	parts     map[topicPartition]*partition
-	warm      map[topicPartition]*partition // recently revoked
-	ready     fifo                          // may be handed out
-	parked    dueHeap                       // wait for their time
-	held      load                          // what is in memory
-	askedAt   time.Time                     // when Receive last looked for records
-	metadata  int                           // the broker's limit for commit metadata, in characters
-	fault     error                         // the last poll's error; returned by the next Receive without records
-	// These are the times of the first and the latest error of unreadable partitions.
-	failingSince, failedAt time.Time
-	wake                   chan struct{} // wakes Receive
-	room                   chan struct{} // wakes the poll loop
-	settled                chan struct{} // wakes a waiting rebalance
-	closing                chan struct{} // closed when Close starts
-	isClosed               chan struct{} // closed when Close has finished
+	wake     chan struct{} // wakes Receive
+	room     chan struct{} // wakes the poll loop
+	settled  chan struct{} // wakes a rebalance that waits for handlers
+	closing  chan struct{} // closed when Close starts
+	isClosed chan struct{} // closed when Close has finished
 
-	// partition.go explains these. mu guards them too.
-	offsetRefusals int                 // assignments in a row in which a committed offset was refused
+	mu            sync.Mutex // guards the rest
+	closed        bool
+	client        *kgo.Client // the group's member; nil before the first Receive
+	stopTasks     context.CancelFunc
+	topicMetadata *topicMetadata // nil until the broker was asked
+	longest       time.Duration  // the longest redelivery known so far
+	commitLimit   int            // the broker's limit for a commit's metadata, in characters
+
+	parts           map[topicPartition]*partition // the assigned partitions
+	recentlyRevoked map[topicPartition]*partition // kept in case they come back
+	ready           fifo                          // records that may be handed out
+	delayed         dueHeap                       // records that wait for their time
+	held            load                          // all records in memory
+	askedAt         time.Time                     // when Receive last looked for records
+
+	fault        error     // the last poll's error; returned by the next Receive without records
+	failingSince time.Time // the first of the recent errors of unreadable partitions
+	failedAt     time.Time // the latest of them
+
+	// These tell whether only a restart helps: see Source.stuck.
+	offsetFailures int                 // assignments in a row in which a committed offset was refused
 	joinedIDs      map[string][16]byte // the topics' ids when the client was made
 	idRefused      bool                // A fetch has failed because of a topic's id.
-	recreated      error
-
-	toggling turn // held while partitions are paused and resumed
+	recreated      error               // A topic has another id by now.
 }
+
+const defaultStallAfter = 5 * time.Minute
 
 // Topic returns a source for a topic. It makes no call, and joins its group with the first Receive.
 //
@@ -76,8 +91,8 @@ func Topic(name string, cfg Config) *Source {
 	cfg = cfg.withDefaults()
 	topics := append([]string{name}, cfg.MoreTopics...)
 	s := &Source{
-		topics: topics, cfg: cfg, stallAfter: 5 * time.Minute, parts: map[topicPartition]*partition{},
-		warm: map[topicPartition]*partition{}, metadata: metadataLimit,
+		topics: topics, cfg: cfg, stallAfter: defaultStallAfter, parts: map[topicPartition]*partition{},
+		recentlyRevoked: map[topicPartition]*partition{}, commitLimit: defaultCommitLimit,
 		committing: make(turn, 1), toggling: make(turn, 1), wake: make(chan struct{}, 1),
 		room: make(chan struct{}, 1), settled: make(chan struct{}, 1),
 		closing: make(chan struct{}), isClosed: make(chan struct{}),
@@ -92,7 +107,7 @@ func Topic(name string, cfg Config) *Source {
 		s.side, err = newProducer(cfg.sideOptions(), kgo.ProducerBatchMaxBytes(largestProduce))
 	}
 	if err != nil {
-		s.unfit = fmt.Errorf("kafka: the topic %s: %w: %w", name, queue.ErrSetup, err)
+		s.setupErr = fmt.Errorf("kafka: the topic %s: %w: %w", name, queue.ErrSetup, err)
 	}
 	return s
 }
@@ -114,7 +129,8 @@ func (*Source) Extend(context.Context, *queue.Message) error { return nil }
 
 var errClosed = errors.New("the source is closed")
 
-// A turn is a lock that is held during calls.
+// A turn is a lock that is held during network calls. It is a channel, because fake time in tests stands still while
+// a goroutine waits for a mutex.
 type turn chan struct{}
 
 func (t turn) take() { t <- struct{}{} }
@@ -152,8 +168,8 @@ type pollHook struct{ at *atomic.Pointer[time.Time] }
 
 // OnBrokerRead implements [kgo.HookBrokerRead].
 func (h pollHook) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
-	const fetch, heartbeat, consumerGroupHeartbeat = 1, 12, 68
-	if err == nil && (key == fetch || key == heartbeat || key == consumerGroupHeartbeat) {
+	request := kmsg.Key(key)
+	if err == nil && (request == kmsg.Fetch || request == kmsg.Heartbeat || request == kmsg.ConsumerGroupHeartbeat) {
 		// Keep the monotonic reading, in case the clock is set back.
 		now := time.Now()
 		h.at.Store(&now)

@@ -108,7 +108,8 @@ func (x *team) start() *member {
 	cfg := x.kafka
 	cfg.Options = append(append([]kgo.Opt{}, cfg.Options...), kgo.Dialer(m.cable.DialContext))
 	var err error
-	if m.source, err = cfg.checked(x.t.Context()); err != nil {
+	m.source, err = cfg.checked(x.t.Context())
+	if err != nil {
 		x.t.Fatal(err)
 	}
 	settings := x.cfg

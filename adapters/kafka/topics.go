@@ -24,9 +24,9 @@ func (s *Source) consumed() []string {
 	return all
 }
 
-// topicOf returns the topic of a position such as refunds/3/1042. A topic's name has no slash.
-func topicOf(position string) string {
-	topic, _, _ := strings.Cut(position, "/")
+// topicOf returns the topic of a location such as refunds/3/1042. A topic's name has no slash.
+func topicOf(location string) string {
+	topic, _, _ := strings.Cut(location, "/")
 	return topic
 }
 
@@ -41,7 +41,7 @@ func (r *record) firstTopic() string {
 // isRetry reports whether the record is a worker's copy in the Retry topic.
 func (r *record) isRetry() bool { return r.part.retries && r.copied != nil && r.copied.source != "" }
 
-// origin returns the position that a dead letter names. A redriven record keeps the position of its first sending,
+// origin returns the location that a dead letter names. A redriven record keeps the location of its first sending,
 // but only within its topic. Otherwise a producer could have its letter redriven to a topic that it may not write to.
 func (r *record) origin() string {
 	if r.copied != nil && topicOf(r.copied.source) == r.firstTopic() {

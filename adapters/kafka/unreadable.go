@@ -18,7 +18,8 @@ const usualRatio = 64
 
 var errFetchAgain = errors.New("this fetch has grown too large in memory")
 
-// A decompressor guards the client's own decompressor against two kinds of input.
+// A decompressor guards the client's own decompressor against two kinds of input: a damaged batch, which the client
+// would fetch for ever, and a fetch whose batches together would fill the memory.
 type decompressor struct {
 	inner  kgo.Decompressor
 	budget int64
@@ -86,10 +87,12 @@ func (s *Source) skipBatch(r *record) {
 	s.mu.Lock()
 	p.tracker.Add(end-1, r.epoch) // If the tracker is full, the next record moves the position.
 	p.tracker.Done(end - 1)
-	p.last, p.dirty, p.fault = end-1, true, nil
-	left := p.left
+	p.last = end - 1
+	p.dirty = true
+	p.fault = nil
+	revoked := p.revoked
 	s.mu.Unlock()
-	if !left {
+	if !revoked {
 		s.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.partition: {Epoch: r.epoch, Offset: end}}})
 	}
 }

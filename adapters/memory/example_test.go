@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -31,4 +32,45 @@ func Example() {
 	// waiting or held: 1
 	// <nil>
 	// waiting or held: 0
+}
+
+// A test can look at the dead letters that a worker has written.
+func ExampleQueue_DeadLetters() {
+	q := memory.New(memory.Config{})
+	q.Send(memory.Message{Body: []byte(`{"amount":4200}`)}) // It has no key.
+
+	ctx, src := context.Background(), q.Source()
+	msgs, err := src.Receive(ctx, 1)
+	if err != nil {
+		panic(err)
+	}
+	how := queue.Disposal{Disposition: queue.DeadLettered, Reason: deadletter.MissingKey}
+	if _, err := src.Settle(ctx, msgs[0], how); err != nil {
+		panic(err)
+	}
+
+	for _, dead := range q.DeadLetters() {
+		fmt.Printf("%s: %s\n", dead.Letter.Reason, dead.Body)
+	}
+	// Output: idempotency_key_missing: {"amount":4200}
+}
+
+// Take a message away from its worker, to test what a rebalance does to a handler.
+func ExampleQueue_Revoke() {
+	q := memory.New(memory.Config{})
+	id := q.Send(memory.Message{Body: []byte(`{}`)})[0]
+
+	ctx := context.Background()
+	msgs, err := q.Source().Receive(ctx, 1)
+	if err != nil {
+		panic(err)
+	}
+	q.Revoke(id)
+	<-msgs[0].Revoked // A worker now cancels the handler.
+
+	if _, err := q.Source().Receive(ctx, 1); err != nil { // Another worker gets the message at once.
+		panic(err)
+	}
+	fmt.Println("deliveries:", q.Receives(id))
+	// Output: deliveries: 2
 }

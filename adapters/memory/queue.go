@@ -12,12 +12,14 @@ import (
 
 // Config holds the settings of a [Queue]; the zero value is ready for use.
 type Config struct {
-	Visibility time.Duration // how long a received message is hidden; default 30 s
+	// Visibility is how long a received message is hidden. Lower it if a test waits for a redelivery on real time.
+	// Default: 30 s.
+	Visibility time.Duration
 }
 
 // Message is a message to be sent.
 type Message struct {
-	Group      string // "" = no order
+	Group      string // messages of one group come in order; empty means no order
 	Attributes map[string]string
 	Binary     map[string][]byte // attributes that are declared as bytes
 	Body       []byte
@@ -26,7 +28,8 @@ type Message struct {
 
 // clone returns a deep copy, so that the caller and the queue share no memory.
 func (m Message) clone() Message {
-	m.Attributes, m.Body = maps.Clone(m.Attributes), slices.Clone(m.Body)
+	m.Attributes = maps.Clone(m.Attributes)
+	m.Body = slices.Clone(m.Body)
 	m.Binary = maps.Clone(m.Binary)
 	for name, v := range m.Binary {
 		m.Binary[name] = slices.Clone(v)
@@ -44,15 +47,21 @@ type Dead struct {
 
 // Queue is a queue that any number of sources share. It is safe for concurrent use.
 type Queue struct {
+	// Invariants:
+	//   - A message is in messages until it is acked or dead-lettered, also while a source holds it.
+	//   - A receipt counts only while it names the message's current delivery, and the message is still hidden.
+	//   - The queue shares no memory with its callers.
+
 	cfg Config
 
 	mu       sync.Mutex
 	messages []*message // in the order of sending
 	dead     []Dead
-	serial   int
+	serial   int           // numbers messages and deliveries
 	changed  chan struct{} // closed and replaced when a message may have become visible
 }
 
+// A message is a sent message and its state in the queue.
 type message struct {
 	Message
 
@@ -65,10 +74,19 @@ type message struct {
 	revoked  chan struct{} // closed when the queue revokes the delivery
 }
 
+// handBack ends the current delivery, so that its receipt no longer counts.
+func (m *message) handBack(visible time.Time) {
+	m.visible = visible
+	m.holder = nil
+	m.delivery = 0
+}
+
+const defaultVisibility = 30 * time.Second
+
 // New makes an empty queue.
 func New(cfg Config) *Queue {
 	if cfg.Visibility <= 0 {
-		cfg.Visibility = 30 * time.Second
+		cfg.Visibility = defaultVisibility
 	}
 	return &Queue{cfg: cfg, changed: make(chan struct{})}
 }
@@ -128,7 +146,7 @@ func (q *Queue) Revoke(id string) bool {
 	}
 	m := q.messages[i]
 	close(m.revoked)
-	m.visible, m.holder, m.delivery = time.Now(), nil, 0
+	m.handBack(time.Now())
 	q.wake()
 	return true
 }
@@ -166,7 +184,10 @@ func (q *Queue) take(s *source, limit int) (got []*message, changed <-chan struc
 		}
 		q.serial++
 		m.receives++
-		m.visible, m.delivery, m.holder, m.revoked = now.Add(q.cfg.Visibility), q.serial, s, make(chan struct{})
+		m.visible = now.Add(q.cfg.Visibility)
+		m.delivery = q.serial
+		m.holder = s
+		m.revoked = make(chan struct{})
 		held := *m
 		got = append(got, &held)
 	}

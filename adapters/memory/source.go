@@ -84,9 +84,8 @@ func (q *Queue) views(messages []*message) []*queue.Message {
 	for _, m := range messages {
 		v := &queue.Message{
 			ID: m.id, Group: m.Group, Body: slices.Clone(m.Body), SentAt: m.sent,
-			Receives: m.receives, Identity: m.Identity, Receipt: receipt{q, m.id, m.delivery},
+			Receives: m.receives, Identity: m.Identity, Revoked: m.revoked, Receipt: receipt{q, m.id, m.delivery},
 		}
-		v.Revoked = m.revoked
 		for name, value := range m.Attributes {
 			v.Attributes = append(v.Attributes, queue.Attribute{Name: name, Value: []byte(value)})
 		}
@@ -148,10 +147,7 @@ func (q *Queue) gone(id string) bool {
 func (q *Queue) removeLocked(i int) { q.messages = slices.Delete(q.messages, i, i+1) }
 
 func (s *source) nack(m *queue.Message, delay time.Duration) error {
-	return s.change(m, func(i int) {
-		x := s.q.messages[i]
-		x.visible, x.holder, x.delivery = time.Now().Add(max(delay, 0)), nil, 0
-	})
+	return s.change(m, func(i int) { s.q.messages[i].handBack(time.Now().Add(max(delay, 0))) })
 }
 
 // Extend implements [queue.Source].
@@ -175,10 +171,7 @@ func (s *source) Close(context.Context) error {
 	now := time.Now()
 	for _, m := range s.q.messages {
 		if m.holder == s {
-			m.holder, m.delivery = nil, 0
-			if m.visible.After(now) {
-				m.visible = now
-			}
+			m.handBack(now)
 		}
 	}
 	s.q.wake()

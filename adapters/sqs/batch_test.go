@@ -111,7 +111,7 @@ func TestThrottledEntryIsSentAgain(t *testing.T) {
 }
 
 // Who reads a receipt handle in a log could delete the message.
-func TestErrorsVeilTheHandle(t *testing.T) {
+func TestErrorsDoNotShowTheHandle(t *testing.T) {
 	for _, status := range []int{http.StatusOK, http.StatusBadRequest} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			var handles []string

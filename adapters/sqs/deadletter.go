@@ -28,13 +28,13 @@ func (s *Source) deadLetter(ctx context.Context, m *queue.Message, how queue.Dis
 		return err
 	}
 	// If the delivery is lost, the worker that has the message now makes the copy.
-	if err := d.now().over(); err != nil {
+	if err := d.currentState().errIfEnded(); err != nil {
 		return s.explain(what, err)
 	}
 	if err := s.stillHeld(ctx, m, d); err != nil {
 		return err
 	}
-	f, err := s.known(ctx)
+	f, err := s.settings(ctx)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,9 @@ func (s *Source) deadLetter(ctx context.Context, m *queue.Message, how queue.Dis
 }
 
 // sendLetter sends a copy, or stubs if no copy is possible. A message that stayed would hold up its FIFO group.
-func (s *Source) sendLetter(ctx context.Context, f facts, id string, d *delivery, content letterAttributes) error {
+func (s *Source) sendLetter(
+	ctx context.Context, f queueSettings, id string, d *delivery, content letterAttributes,
+) error {
 	attrs, err := content.within(f.deadLetterSize - len(d.body))
 	if err == nil {
 		in := d.input(f.deadLetterURL, d.body, attrs)
@@ -66,7 +68,7 @@ func (s *Source) sendLetter(ctx context.Context, f facts, id string, d *delivery
 	return s.sendStubs(ctx, f, id, d, content)
 }
 
-// input builds a request that sends to the delivery's group.
+// input builds the request for a copy of the message. The copy stays in the message's group.
 func (d *delivery) input(url, body string, attrs map[string]types.MessageAttributeValue) *sqs.SendMessageInput {
 	in := &sqs.SendMessageInput{QueueUrl: &url, MessageBody: &body, MessageAttributes: attrs}
 	fifoFields(in, d.system[string(types.MessageSystemAttributeNameMessageGroupId)])
@@ -86,7 +88,8 @@ func (d *delivery) trace() map[string]types.MessageSystemAttributeValue {
 	}
 }
 
-// stillHeld asks SQS if the visibility timeout may have ended. Otherwise two workers could each send a copy.
+// stillHeld makes sure that no other worker has the message, or each could send a copy.
+// It asks SQS only if the visibility timeout may have ended.
 func (s *Source) stillHeld(ctx context.Context, m *queue.Message, d *delivery) error {
 	switch {
 	case d.isHidden(time.Now()):
@@ -114,7 +117,9 @@ func refusesContent(err error) bool {
 }
 
 // sendStubs dead-letters a message that cannot be copied. SQS keeps no original, so the stubs carry it in parts.
-func (s *Source) sendStubs(ctx context.Context, f facts, id string, d *delivery, content letterAttributes) error {
+func (s *Source) sendStubs(
+	ctx context.Context, f queueSettings, id string, d *delivery, content letterAttributes,
+) error {
 	text, err := d.asJSON()
 	if err != nil {
 		return err
@@ -177,7 +182,7 @@ func splitText(text string, size int) (parts []string) {
 
 // DeadLetterURL returns the URL of the queue's dead-letter queue, or "" if it has none.
 func (s *Source) DeadLetterURL(ctx context.Context) (string, error) {
-	f, err := s.known(ctx)
+	f, err := s.settings(ctx)
 	return f.deadLetterURL, err
 }
 
@@ -192,7 +197,7 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string)
 	if err != nil {
 		return err
 	}
-	if err := d.now().over(); err != nil { // another receiver may hold it now
+	if err := d.currentState().errIfEnded(); err != nil { // another receiver may hold it now
 		return s.explain(what, err)
 	}
 	if err := sameKind(queueURL, s.url); err != nil {

@@ -22,7 +22,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// maxAttributes: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-messages.html
+// maxAttributes is the most attributes of one message.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-messages.html
 const maxAttributes = 10
 
 var errNoRoom = errors.New("the reason does not fit beside the message's attributes")
@@ -121,17 +122,18 @@ func (l letterAttributes) with(own map[string]string) (map[string]types.MessageA
 // It never picks one of ours, which is among the originals only if it is unreadable.
 func (l letterAttributes) leastNeeded() string {
 	id := letter.ParseIdentity(l.disposal.Identity)
+	const unneeded, needed, usualName = 0, 1, 2
 	need := func(name string) int {
 		value := aws.ToString(l.original[name].StringValue)
 		at, err := time.Parse(time.RFC3339, value)
 		switch {
 		case strings.EqualFold(name, queue.DefaultKeyAttribute), strings.EqualFold(name, queue.DefaultTenantAttribute),
 			strings.EqualFold(name, queue.DefaultOperationAttribute):
-			return 2
+			return usualName
 		case value != "" && (value == id.ID || value == id.Tenant), err == nil && at.Equal(id.CreatedAt):
-			return 1
+			return needed
 		}
-		return 0
+		return unneeded
 	}
 	names := slices.DeleteFunc(slices.Collect(maps.Keys(l.original)), letter.IsReserved)
 	if len(names) == 0 {
@@ -259,6 +261,7 @@ func (o *originalAttributes) unfold(text string) error {
 	return o.putBack(raw)
 }
 
+// putBack restores the message's own attribute that was folded in.
 func (o *originalAttributes) putBack(raw json.RawMessage) error {
 	list, err := jsonvalue.ReadObject(string(raw))
 	if err != nil || len(list) != 1 {
@@ -269,7 +272,7 @@ func (o *originalAttributes) putBack(raw json.RawMessage) error {
 	if err != nil {
 		return err
 	}
-	if letter.IsReserved(name) { // we never fold our own, and a forged timestamp would hide the real one
+	if letter.IsReserved(name) { // We never fold our own, and a forged time would hide the real one.
 		return errors.New("the attribute in it is a dead letter's own")
 	}
 	if have, ok := o.values[name]; ok && !sameValue(have, v) {
@@ -280,6 +283,7 @@ func (o *originalAttributes) putBack(raw json.RawMessage) error {
 	return nil
 }
 
+// readValue reads an attribute's value in the format of SNS.
 func readValue(raw json.RawMessage) (v types.MessageAttributeValue, err error) {
 	fields, err := jsonvalue.ReadObject(string(raw))
 	if err != nil {
@@ -298,7 +302,8 @@ func readValue(raw json.RawMessage) (v types.MessageAttributeValue, err error) {
 		v.StringValue = &value
 		return v, nil
 	}
-	if v.BinaryValue, err = base64.StdEncoding.Strict().DecodeString(value); err != nil {
+	v.BinaryValue, err = base64.StdEncoding.Strict().DecodeString(value)
+	if err != nil {
 		return v, errors.New("its binary value is not base64")
 	}
 	return v, nil
@@ -310,7 +315,7 @@ func sameValue(a, b types.MessageAttributeValue) bool {
 		bytes.Equal(a.BinaryValue, b.BinaryValue)
 }
 
-// foldIn encodes our attributes as one JSON object. It includes the message's attribute name, unless that is "".
+// foldIn encodes our attributes as one JSON object. Unless name is empty, it adds that attribute of the message.
 func foldIn(own map[string]string, name string, v types.MessageAttributeValue) (string, error) {
 	folded := map[string]any{}
 	for n, value := range own {

@@ -346,14 +346,14 @@ func TestDeadLetterTellsItsHistory(t *testing.T) {
 	t.Parallel()
 	past := letter.History{
 		State:          store.StateUnknown,
-		FirstAttemptAt: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC), Redrive: "settle the record",
+		FirstAttemptAt: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC), Redrive: "resolve the record",
 		InDoubt: "charge", Finished: "reserve",
 	}
 	how := queue.Disposal{
 		Reason: deadletter.Pending, Detail: "why", Identity: "hash", Attempts: 2, History: past.String(),
 	}
 	want := `{"state":"unknown","first_attempt_at":"2026-01-31T12:00:00.000Z","in_doubt":"charge",` +
-		`"finished":"reserve","redrive":"settle the record"}`
+		`"finished":"reserve","redrive":"resolve the record"}`
 	// Five of the letter's without it; no time of sending here.
 	for own, history := range map[int]string{0: want, 4: want, 5: ""} {
 		original := map[string]types.MessageAttributeValue{}

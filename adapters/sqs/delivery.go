@@ -16,13 +16,18 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A delivery is the receipt of a message.
+// A delivery is one receipt of a message. It is the Receipt of a [queue.Message].
+//
+// Invariants:
+//   - The state only moves forward, in the order of its constants.
+//   - At most one change of its visibility is under way, and none starts once the state has left open.
+//   - The fields above turn don't change after the message is handed out.
 type delivery struct {
 	source     *Source
 	handle     string
 	received   time.Time          // start of the poll; the twelve-hour limit starts no earlier
 	body       string             // as received, because a handler may change the message
-	original   originalAttributes // the typed attributes from before any dead-lettering
+	original   originalAttributes // from before any dead-lettering
 	unreadable error              // why original could not be read
 	sent       time.Time          // when first sent; zero if unknown
 	undated    bool               // the only timestamp is the queue's
@@ -33,12 +38,13 @@ type delivery struct {
 	// Without it, a cancelled extension could arrive after the nack and hide the message again.
 	turn chan struct{}
 
-	mu    sync.Mutex
-	state state
-	until time.Time // hidden at least until then
-	told  bool      // the twelve-hour warning was logged
+	mu     sync.Mutex
+	state  state
+	until  time.Time // hidden at least until then
+	warned bool      // the twelve-hour warning was logged
 }
 
+// state says how far a delivery has come. A later constant overrides an earlier one.
 type state int
 
 const (
@@ -48,8 +54,8 @@ const (
 	deleted
 )
 
-// over returns an error if the delivery has ended.
-func (s state) over() error {
+// errIfEnded returns an error if the delivery has ended.
+func (s state) errIfEnded() error {
 	switch s {
 	case open:
 		return nil
@@ -70,39 +76,39 @@ func (s *Source) newDelivery(m *types.Message, asked, hidden time.Time) *deliver
 	return d
 }
 
-// enter takes the turn. It fails if the delivery is no longer ours.
-func (d *delivery) enter(ctx context.Context) error {
+// takeTurn waits until no other change of visibility is under way. It fails if the delivery is no longer ours.
+func (d *delivery) takeTurn(ctx context.Context) error {
 	select {
 	case d.turn <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if err := d.now().over(); err != nil {
+	if err := d.currentState().errIfEnded(); err != nil {
 		<-d.turn
 		return err
 	}
 	return nil
 }
 
-func (d *delivery) leave(s state) {
-	d.become(s)
+func (d *delivery) endTurn(s state) {
+	d.advance(s)
 	<-d.turn
 }
 
-func (d *delivery) now() state {
+func (d *delivery) currentState() state {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.state
 }
 
-// become changes the state, unless it is already final.
-func (d *delivery) become(s state) {
+// advance changes the state, unless the delivery is further already.
+func (d *delivery) advance(s state) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.state = max(d.state, s)
 }
 
-func (d *delivery) hiddenUntil(t time.Time) {
+func (d *delivery) setHiddenUntil(t time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.until = t
@@ -114,12 +120,12 @@ func (d *delivery) isHidden(now time.Time) bool {
 	return d.until.After(now)
 }
 
-// settledBy returns a delivery's state after a nack that returned err.
-func settledBy(err error) state {
+// stateAfterNack returns a delivery's state after a nack that returned err.
+func stateAfterNack(err error) state {
 	switch {
 	case err == nil:
 		return returned
-	case handleIsOver(err):
+	case isHandleRejected(err):
 		return lost
 	}
 	return open
@@ -155,8 +161,8 @@ func (s *Source) takeHeld() []*delivery {
 	return held
 }
 
-// view converts a message for the consumer. It sorts the attributes by name, because SQS sends them as a map.
-func view(m *types.Message, d *delivery) *queue.Message {
+// messageOf converts a message for the consumer. It sorts the attributes by name, because SQS sends them as a map.
+func messageOf(m *types.Message, d *delivery) *queue.Message {
 	v := &queue.Message{ID: aws.ToString(m.MessageId), Body: []byte(aws.ToString(m.Body)), Receipt: d}
 	for name, a := range m.MessageAttributes {
 		v.Attributes = append(v.Attributes, attributeOf(name, a))
@@ -176,7 +182,8 @@ func view(m *types.Message, d *delivery) *queue.Message {
 		v.Fault = fmt.Errorf("sqs: it was a dead letter: %w", d.unreadable)
 	}
 	backdate(v, d.original.Sent, "when the message was first sent, before it became a dead letter")
-	if d.undated = d.original.Sent.IsZero() && !arrived.IsZero() && v.SentAt.Equal(arrived); d.undated {
+	d.undated = d.original.Sent.IsZero() && !arrived.IsZero() && v.SentAt.Equal(arrived)
+	if d.undated {
 		backdate(v, arrived.Add(-d.source.cfg.KeptBefore), "when SQS got the message, less the source's KeptBefore")
 	}
 	v.DeadFor = d.original.Reason
@@ -218,15 +225,17 @@ func (s *Source) Adopt(ctx context.Context, queueARN string, received []types.Me
 	if err := s.connected.Do(ctx); err != nil {
 		return nil, err
 	}
-	f, _ := s.known(ctx) // The consumer's check reports the error, and nacks the messages.
+	f, _ := s.settings(ctx) // The consumer's check reports the error, and nacks the messages.
 	now, visibility := time.Now(), s.knownVisibility()
 	var msgs, stale []*queue.Message
 	for i := range received {
 		m := &received[i]
 		d := s.newDelivery(m, now.Add(-longestHandover), firstReceive(m).Add(f.visibility))
-		v := view(m, d)
-		v.Group, msgs = groupOf(s.url, m), append(msgs, v)
-		// The worker trusts nine tenths of the timeout. A later receive has no timestamp, and so looks older.
+		v := messageOf(m, d)
+		v.Group = groupOf(s.url, m)
+		msgs = append(msgs, v)
+		// The worker starts a handler only in the first nine tenths of the timeout, so that much must be left.
+		// SQS tells only the time of the first receive. A redelivery therefore looks stale, and is renewed.
 		if f.visibility > 0 && !d.isHidden(now.Add(visibility/10*9)) {
 			stale = append(stale, v)
 		}

@@ -67,8 +67,8 @@
 //
 // The source copies body, attributes, reason and identity to the dead-letter queue, and then deletes the message.
 // It uses the queue from the redrive policy, unless you set [Config].DeadLetterURL.
-// The copy gets the attributes Claimonce-Reason, -Detail, -Attempts, -Identity, -Source and -Sent, and -History if the
-// operation has a record and there is room. If they do not fit, Claimonce-Dead-Letter holds them as one JSON object.
+// Package [deadletter] lists the attributes that the copy gets. It has Claimonce-History only if the operation has a
+// record and there is room. If the attributes don't fit, Claimonce-Dead-Letter holds them as one JSON object.
 // Producers must not use the prefix Claimonce-, in any case.
 //
 // The copy carries the time of its first sending, so it keeps its age after a redrive. A message that SQS moved itself

@@ -52,7 +52,8 @@ const S3 Envelope = 3
 
 // unwrap removes the envelopes for the consumer. A dead letter keeps them.
 func (e Envelope) unwrap(m *queue.Message, body string) {
-	if body = e.unwrapSNS(m, body); m.Fault == nil && m.Hint == "" {
+	body = e.unwrapSNS(m, body)
+	if m.Fault == nil && m.Hint == "" {
 		e.unwrapEvent(m, body)
 		e.readS3(m, body)
 	}
@@ -61,7 +62,8 @@ func (e Envelope) unwrap(m *queue.Message, body string) {
 // backdate makes sent the message's time of sending if it is earlier. clock says where it comes from.
 func backdate(m *queue.Message, sent time.Time, clock string) {
 	if !letter.Earlier(m.SentAt, sent).Equal(m.SentAt) {
-		m.SentAt, m.Clock = sent, clock
+		m.SentAt = sent
+		m.Clock = clock
 	}
 }
 
@@ -78,7 +80,7 @@ func mayBeSNS(body string) bool {
 	return strings.Contains(body, `"TopicArn"`) && strings.HasPrefix(strings.TrimLeft(body, " \t\r\n"), "{")
 }
 
-// unwrapSNS returns the new body.
+// unwrapSNS opens an SNS notification and returns its payload. It returns any other body as it is.
 func (e Envelope) unwrapSNS(m *queue.Message, body string) string {
 	if !mayBeSNS(body) {
 		return body
@@ -87,12 +89,14 @@ func (e Envelope) unwrapSNS(m *queue.Message, body string) string {
 	kind := snsKind(object)
 	switch {
 	case kind == kindSubscription:
-		m.Unopened, m.Hint = "Message", hintSubscription
+		m.Unopened = "Message"
+		m.Hint = hintSubscription
 		return body
 	case kind != kindNotification:
 		return body
 	case e == 0:
-		m.Unopened, m.Hint = "Message", hintNotification
+		m.Unopened = "Message"
+		m.Hint = hintNotification
 		return body
 	}
 	var n notification
@@ -140,7 +144,8 @@ func readNotification(o jsonvalue.Object) (n notification, err error) {
 			return n, err
 		}
 	}
-	if n.message, err = o.Text("Message"); err != nil {
+	n.message, err = o.Text("Message")
+	if err != nil {
 		return n, err
 	}
 	if o.Has("Timestamp") {
@@ -148,7 +153,8 @@ func readNotification(o jsonvalue.Object) (n notification, err error) {
 		if err != nil {
 			return n, err
 		}
-		if n.sent, err = time.Parse(time.RFC3339, stamp); err != nil || n.sent.IsZero() {
+		n.sent, err = time.Parse(time.RFC3339, stamp)
+		if err != nil || n.sent.IsZero() {
 			return n, errors.New("its Timestamp is not a time such as 2026-01-31T12:00:00.000Z")
 		}
 	}
@@ -194,6 +200,7 @@ func readAttribute(m jsonvalue.Member, twice bool) (a queue.Attribute, err error
 const hintEventBridge = "the message looks like an EventBridge event: " +
 	`open the queue with sqs.Queue(url, sqs.EventBridge), and set the worker's Key to consumer.KeyField("/your_id")`
 
+// unwrapEvent opens an EventBridge event. A source without that envelope only adds a hint.
 func (e Envelope) unwrapEvent(m *queue.Message, body string) {
 	if !strings.Contains(body, `"detail-type"`) {
 		return
@@ -203,7 +210,8 @@ func (e Envelope) unwrapEvent(m *queue.Message, body string) {
 	case !event.Has("detail-type") || !event.Has("source") || !event.Has("id"):
 		return
 	case e != EventBridge:
-		m.Unopened, m.Hint = "detail", hintEventBridge
+		m.Unopened = "detail"
+		m.Hint = hintEventBridge
 		return
 	case err == nil:
 		err = openEvent(m, event)
@@ -224,7 +232,8 @@ func openEvent(m *queue.Message, event jsonvalue.Object) error {
 		if !event.Has(member) {
 			continue
 		}
-		if values[name], err = event.Text(member); err != nil {
+		values[name], err = event.Text(member)
+		if err != nil {
 			return err
 		}
 		m.Attributes = append(m.Attributes, queue.Attribute{Name: "EventBridge-" + name, Value: []byte(values[name])})
@@ -344,6 +353,7 @@ func isS3Test(body string) bool {
 	return err == nil && o.AnyText("Service", "Amazon S3") && o.AnyText("Event", "s3:TestEvent") && !o.Has("Records")
 }
 
+// readS3 says which parts of an S3 event a repeat has too. A source without that envelope only adds a hint.
 func (e Envelope) readS3(m *queue.Message, body string) {
 	test := isS3Test(body)
 	switch {

@@ -57,7 +57,8 @@ func TestNotificationIsOpened(t *testing.T) {
 		}
 		got := map[string]string{}
 		for _, a := range m.Attributes {
-			if got[a.Name] = string(a.Value); a.Binary != (a.Name == "Logo") {
+			got[a.Name] = string(a.Value)
+			if a.Binary != (a.Name == "Logo") {
 				t.Errorf("attribute %s: binary %v", a.Name, a.Binary)
 			}
 		}

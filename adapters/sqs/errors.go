@@ -58,8 +58,8 @@ func (s *Source) explainOf(what, name string, err error) error {
 	}
 	switch {
 	case errors.Is(err, queue.ErrNotHeld):
-	case handleIsOver(err):
-		return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrNotHeld, lossOf(err), err)
+	case isHandleRejected(err):
+		return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrNotHeld, whyHandleRejected(err), err)
 	default:
 		if hint := advice(err); hint != "" {
 			return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrSetup, hint, err)
@@ -71,23 +71,23 @@ func (s *Source) explainOf(what, name string, err error) error {
 	return fmt.Errorf("%s: %w", where, err)
 }
 
-// handleIsOver reports whether SQS rejected the receipt handle, which ends the delivery.
-func handleIsOver(err error) bool { return lossOf(err) != "" }
+// isHandleRejected reports whether SQS rejected the receipt handle, which ends the delivery.
+func isHandleRejected(err error) bool { return whyHandleRejected(err) != "" }
 
-// lossOf says why a receipt handle is no longer valid, or returns "".
+// whyHandleRejected says why a receipt handle is no longer valid, or returns "".
 // SQS answers InvalidParameterValue both for such a handle and for a visibility beyond twelve hours, and only the text
 // tells them apart. It checks codes as well as types, because batch entries and other servers give no typed errors.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
-func lossOf(err error) string {
+func whyHandleRejected(err error) string {
 	const (
-		noLonger  = "its receipt handle is no longer valid"
-		notFlying = "it is not in flight: its visibility ended, or it was deleted"
-		expired   = "its receipt handle has expired: its visibility ended before it was settled"
+		invalid     = "its receipt handle is no longer valid"
+		notInFlight = "it is not in flight: its visibility ended, or it was deleted"
+		expired     = "its receipt handle has expired: its visibility ended before it was settled"
 	)
 	code, text := codeOf(err), strings.ToLower(err.Error())
 	switch {
 	case code == "MessageNotInflight" || isType[*types.MessageNotInflight](err):
-		return notFlying
+		return notInFlight
 	case code == "ReceiptHandleIsInvalid" || isType[*types.ReceiptHandleIsInvalid](err):
 	case code != "InvalidParameterValue" ||
 		!strings.Contains(text, "receipthandle") && !strings.Contains(text, "receipt handle"):
@@ -97,9 +97,9 @@ func lossOf(err error) string {
 	case strings.Contains(text, "expired"):
 		return expired
 	case strings.Contains(text, "not available") || strings.Contains(text, "does not exist"):
-		return notFlying
+		return notInFlight
 	}
-	return noLonger
+	return invalid
 }
 
 func isType[E error](err error) bool {
@@ -155,37 +155,38 @@ func isKeyFault(err error) bool {
 	return false
 }
 
-// veil removes receipt handles from an error's text. A reader of the log could use one to delete the message.
-func veil(err error, handles []string) error {
+// redact removes receipt handles from an error's text. A reader of the log could use one to delete the message.
+func redact(err error, handles []string) error {
 	if err == nil {
 		return nil
 	}
 	text := err.Error()
-	clean := text
+	redacted := text
 	for _, h := range handles {
-		clean = without(clean, h)
+		redacted = withoutSecret(redacted, h)
 	}
-	if clean == text {
+	if redacted == text {
 		return err
 	}
-	return &veiled{err, clean}
+	return &redactedError{err, redacted}
 }
 
-func without(text, secret string) string {
+func withoutSecret(text, secret string) string {
 	if secret == "" {
 		return text
 	}
 	return strings.ReplaceAll(text, secret, "…")
 }
 
-type veiled struct {
+// A redactedError has another text than the error that it wraps.
+type redactedError struct {
 	err  error
 	text string
 }
 
-func (v *veiled) Error() string { return v.text }
+func (v *redactedError) Error() string { return v.text }
 
-func (v *veiled) Unwrap() error { return v.err }
+func (v *redactedError) Unwrap() error { return v.err }
 
 // quotaHint explains a quota error. Nothing is lost, because the consumer retries with a back-off.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html

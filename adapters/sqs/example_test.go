@@ -3,46 +3,131 @@ package sqs_test
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
-// New uses a client that you have configured. This one talks to an SQS in the process.
-func ExampleNew() {
-	ctx := context.Background()
-	client := awssqs.New(awssqs.Options{
+// localClient returns a client of an SQS that runs in this process.
+func localClient() *awssqs.Client {
+	return awssqs.New(awssqs.Options{
 		Region:      "us-east-1",
 		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient:  awstest.New().Client(),
 	})
-	refunds, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: aws.String("refunds")})
-	if err != nil {
-		panic(err)
-	}
-	_, err = client.SendMessage(ctx, &awssqs.SendMessageInput{
-		QueueUrl: refunds.QueueUrl, MessageBody: aws.String(`{"cents":4200}`),
-	})
-	if err != nil {
-		panic(err)
-	}
+}
 
-	source, err := sqs.New(client, *refunds.QueueUrl, sqs.Config{})
-	if err != nil {
-		panic(err)
+// createQueue makes a queue with these messages, and returns its URL.
+func createQueue(client *awssqs.Client, name string, bodies ...string) string {
+	ctx := context.Background()
+	url := must(client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name})).QueueUrl
+	for _, body := range bodies {
+		must(client.SendMessage(ctx, &awssqs.SendMessageInput{QueueUrl: url, MessageBody: aws.String(body)}))
 	}
+	return *url
+}
 
-	// Normally you pass the source to consumer.New, and the consumer makes these calls.
-	msgs, err := source.Receive(ctx, 1)
+func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
 	}
-	_, err = source.Settle(ctx, msgs[0], queue.Disposal{Disposition: queue.Acked})
-	fmt.Println(string(msgs[0].Body), err, source.Close(ctx))
-	// Output: {"cents":4200} <nil> <nil>
+	return v
+}
+
+// Queue makes no call, and takes its client from the SDK's environment. The result is the Source of a consumer.Config.
+func ExampleQueue() {
+	const url = "https://sqs.eu-west-1.amazonaws.com/123456789012/refunds"
+	source := sqs.Queue(url, sqs.SNS, sqs.Config{Visibility: time.Minute})
+
+	traits := source.Describe()
+	fmt.Println(traits.Name)
+	fmt.Println(traits.Visibility)
+	// Output:
+	// the queue refunds of the account 123456789012 in eu-west-1
+	// 1m0s
+}
+
+// New uses a client that you have configured.
+func ExampleNew() {
+	ctx, client := context.Background(), localClient()
+	refunds := createQueue(client, "refunds", `{"cents":4200}`)
+	dead := createQueue(client, "refunds-dead")
+
+	source := must(sqs.New(client, refunds, sqs.Config{DeadLetterURL: dead}))
+
+	// Normally you pass the source to a consumer, which makes these calls.
+	fmt.Println("check:", source.Check(ctx))
+	m := must(source.Receive(ctx, 1))[0]
+	fmt.Println(string(m.Body))
+	must(source.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked}))
+	fmt.Println("close:", source.Close(ctx))
+	// Output:
+	// check: <nil>
+	// {"cents":4200}
+	// close: <nil>
+}
+
+// Send a dead letter back, so that it keeps its age. Unlike claimonce redrive, this does not look at its record.
+func ExampleSource_Redrive() {
+	ctx, client := context.Background(), localClient()
+	refunds := createQueue(client, "refunds", `{"cents":4200}`)
+	work := must(sqs.New(client, refunds, sqs.Config{DeadLetterURL: createQueue(client, "refunds-dead")}))
+	first := must(work.Receive(ctx, 1))[0]
+	must(work.Settle(ctx, first, queue.Disposal{Disposition: queue.DeadLettered, Reason: deadletter.Exhausted}))
+
+	dead := must(sqs.New(client, must(work.DeadLetterURL(ctx)), sqs.Config{}))
+	letter := must(dead.Receive(ctx, 1))[0]
+	fmt.Println(letter.DeadFor, dead.Redrive(ctx, letter, refunds))
+
+	again := must(work.Receive(ctx, 1))[0]
+	fmt.Println(string(again.Body), "is as old as before:", again.SentAt.Equal(first.SentAt))
+	fmt.Println(dead.Close(ctx), work.Close(ctx))
+	// Output:
+	// attempts_exhausted <nil>
+	// {"cents":4200} is as old as before: true
+	// <nil> <nil>
+}
+
+// A consumer calls S3Key if its Key is consumer.KeyFunc(sqs.S3Key).
+func ExampleS3Key() {
+	m := &queue.Message{Body: []byte(`{"Records": [{
+		"eventName": "ObjectCreated:Put",
+		"s3": {"bucket": {"name": "photos"}, "object": {"key": "cat.jpg", "sequencer": "0066DA1CBF104C0D51"}}
+	}]}`)}
+	key, _, err := sqs.S3Key(m)
+	fmt.Println(key, err)
+	// Output: photos/cat.jpg@ObjectCreated:Put@0066DA1CBF104C0D51 <nil>
+}
+
+// A sender publishes the messages that a handler has given to outbox.Send.
+func ExampleNewSender() {
+	ctx, client := context.Background(), localClient()
+	receipts := createQueue(client, "receipts")
+
+	sender := sqs.NewSender(sqs.SenderConfig{Client: client})
+
+	// Normally the sender is the Ledger.Sender of a consumer.Config, and the ledger makes this call.
+	fmt.Println(sender.Send(ctx, store.Dispatch{
+		Key:      store.Key{Operation: "refund", ID: "refund-17"},
+		Messages: []store.Outgoing{{To: receipts, Key: "receipt-17", Body: []byte(`{"cents":4200}`)}},
+	}))
+
+	source := must(sqs.New(client, receipts, sqs.Config{}))
+	for _, a := range must(source.Receive(ctx, 1))[0].Attributes {
+		fmt.Printf("%s: %s\n", a.Name, a.Value)
+	}
+	fmt.Println(source.Close(ctx))
+	// Output:
+	// <nil>
+	// Idempotency-Key: receipt-17
+	// Operation-Key: refund-17
+	// <nil>
 }

@@ -263,7 +263,8 @@ func (a *asked) receive(attempt string) []types.Message {
 		QueueUrl: a.queue, MaxNumberOfMessages: 10, VisibilityTimeout: 60,
 		WaitTimeSeconds: 1, ReceiveRequestAttemptId: &attempt,
 	})
-	if a.err = err; err != nil {
+	a.err = err
+	if err != nil {
 		return nil
 	}
 	return out.Messages

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -40,7 +39,7 @@ const letterRoom = 8 << 10
 // Check makes no call. So it cannot detect a missing queue, or one that takes less than 1 MiB.
 func (s *Sender) Check(d store.Dispatch) error {
 	// The region comes from the environment, which nobody may have read yet.
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), callTime)
 	defer cancel()
 	if err := s.connected.Do(ctx); err != nil {
 		return guard.Loggable(err)
@@ -168,7 +167,8 @@ func (p *post) address(tenant string, o dedupe.Outgoing) {
 // isGroup reports whether s is a valid MessageGroupId.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessage.html
 func isGroup(s string) bool {
-	return s != "" && len(s) <= 128 && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
+	const longest = 128
+	return s != "" && len(s) <= longest && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
 // textOK reports whether SQS accepts a text as a body or as an attribute's value.

@@ -17,6 +17,7 @@ import (
 )
 
 const (
+	// maxPolls is the most polls that run at a time.
 	maxPolls = 32
 	// extraWait is how long a poll waits during a backlog. Zero would mean the queue's own setting.
 	extraWait = time.Second
@@ -40,9 +41,11 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 		s.startPolls(ctx, ask, visibility)
 		select {
 		case p := <-s.answers:
-			if msgs, err := s.collect(ctx, p, limit); len(msgs) > 0 || err != nil {
-				return msgs, err // after a cancellation too: the consumer hands back what it does not start
-			} else if p.err == nil {
+			msgs, err := s.collect(ctx, p, limit)
+			if len(msgs) > 0 || err != nil {
+				return msgs, err // Also after a cancellation: the consumer hands back what it does not start.
+			}
+			if p.err == nil {
 				ask = 1 // The queue is idle. The limit may stem from quick jobs, and the next ones may be slow.
 			}
 		case <-s.pollGone:
@@ -55,6 +58,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 	return nil, fmt.Errorf("sqs: receive from %s: %w", nameOf(s.url), ctx.Err())
 }
 
+// inheritPolls marks the polls that earlier calls of Receive have left running.
 func (s *Source) inheritPolls() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,7 +89,7 @@ func (s *Source) startPolls(ctx context.Context, limit int, visibility time.Dura
 	}
 	if len(s.polls) == 0 {
 		p := &poll{size: min(limit, batchLimit), wait: s.cfg.WaitTime, visibility: visibility}
-		if s.brisk && limit > 1 { // Room that quick jobs have earned lasts only a second.
+		if s.backlog && limit > 1 { // The worker's prefetch expires after a second, so poll no longer than that.
 			p.wait = extraWait
 		}
 		s.startLocked(ctx, p)
@@ -101,8 +105,9 @@ func (s *Source) startPolls(ctx context.Context, limit int, visibility time.Dura
 // adaptLocked allows one more poll after each prompt and full answer, and fewer when the backlog ends.
 func (s *Source) adaptLocked(p *poll, took time.Duration) {
 	n := len(p.msgs)
-	switch s.brisk = n > 0 && took <= promptAnswer; {
-	case !s.brisk:
+	s.backlog = n > 0 && took <= promptAnswer
+	switch {
+	case !s.backlog:
 		s.extraPolls = 0
 	case n < p.size:
 		s.extraPolls /= 2
@@ -136,7 +141,7 @@ type poll struct {
 	size             int
 	wait, visibility time.Duration
 	started          time.Time
-	cut              context.CancelFunc
+	cancel           context.CancelFunc
 	inherited        bool // An earlier call of Receive started it.
 
 	msgs    []*queue.Message
@@ -146,12 +151,14 @@ type poll struct {
 
 func (s *Source) startLocked(ctx context.Context, p *poll) {
 	// Without a timeout, a silent network would stop all receiving.
-	ctx, cut := context.WithTimeout(context.WithoutCancel(ctx), p.wait+callTime)
-	p.started, p.cut = time.Now(), cut
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.wait+callTime)
+	p.started = time.Now()
+	p.cancel = cancel
 	s.polls = append(s.polls, p)
 	s.tasks.Go(func() { s.run(ctx, p) })
 }
 
+// fetching is [queue.Traits].Fetching.
 func (s *Source) fetching() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,17 +176,20 @@ func (s *Source) forget(p *poll) int {
 	return len(s.polls)
 }
 
+// run makes a poll's call. It passes the answer to a Receive, or else hands the messages back.
 func (s *Source) run(ctx context.Context, p *poll) {
-	defer p.cut()
+	defer p.cancel()
 	out, err := s.receive(ctx, p)
 	answered := time.Now()
 	var got []*delivery
-	if p.err = err; err == nil {
-		got, p.msgs = make([]*delivery, len(out.Messages)), make([]*queue.Message, len(out.Messages))
+	p.err = err
+	if err == nil {
+		got = make([]*delivery, len(out.Messages))
+		p.msgs = make([]*queue.Message, len(out.Messages))
 		for i := range out.Messages { // not under the lock: an envelope can be a megabyte of JSON
 			m := &out.Messages[i]
 			got[i] = s.newDelivery(m, p.started, answered.Add(p.visibility))
-			p.msgs[i] = view(m, got[i])
+			p.msgs[i] = messageOf(m, got[i])
 			p.msgs[i].Group = groupOf(s.url, m)
 		}
 	}
@@ -199,11 +209,11 @@ func (s *Source) run(ctx context.Context, p *poll) {
 	case s.pollGone <- struct{}{}:
 	default:
 	}
-	s.giveBack(context.WithoutCancel(ctx), got)
+	s.handBack(context.WithoutCancel(ctx), got)
 }
 
 // offer reports whether a Receive took the answer in time. The worker counts the visibility timeout from Receive's
-// return and keeps a tenth in reserve, so an answer may wait for half of that.
+// return and keeps a tenth in reserve. So an answer may wait for half of that reserve, and at most for a second.
 func (s *Source) offer(p *poll, stopped <-chan struct{}) bool {
 	keep := min(p.visibility/20, time.Second)
 	p.expires = time.Now().Add(keep)
@@ -219,7 +229,7 @@ func (s *Source) offer(p *poll, stopped <-chan struct{}) bool {
 func (s *Source) receive(ctx context.Context, p *poll) (*sqs.ReceiveMessageOutput, error) {
 	in := s.receiveInput(p)
 	if isFIFO(s.url) {
-		nameAttempt(in) // A retry then gets the messages of the attempt that it repeats.
+		setAttemptID(in) // A retry then gets the messages of the attempt that it repeats.
 		return s.client.ReceiveMessage(ctx, in)
 	}
 	// A retry after a lost response would leave that response's messages hidden, and nobody would notice.
@@ -247,12 +257,12 @@ func (s *Source) atMost(ctx context.Context, limit int, msgs []*queue.Message) [
 	}
 	var more []*delivery
 	for _, m := range msgs[limit:] {
-		more = append(more, m.Receipt.(*delivery)) //nolint:forcetypeassert // made by view
+		more = append(more, m.Receipt.(*delivery)) //nolint:forcetypeassert // messageOf made it.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closed { // else Close does it
-		s.tasks.Go(func() { s.giveBack(context.WithoutCancel(ctx), more) })
+		s.tasks.Go(func() { s.handBack(context.WithoutCancel(ctx), more) })
 	}
 	return msgs[:limit]
 }
@@ -267,19 +277,20 @@ func (s *Source) handBackDelay(ds []*delivery) (delay time.Duration) {
 	return delay
 }
 
-// giveBack returns messages that no worker has run, in order. If that fails, they return after their visibility
+// handBack returns messages that no worker has run, in order. If that fails, they return after their visibility
 // timeout.
-func (s *Source) giveBack(ctx context.Context, ds []*delivery) {
+func (s *Source) handBack(ctx context.Context, ds []*delivery) {
 	delay := s.handBackDelay(ds)
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
 	for len(ds) > 0 {
 		n := min(len(ds), batchLimit)
 		var batch []*delivery
-		var hides []hide
+		var changes []visibilityChange
 		for _, d := range ds[:n] {
-			if d.enter(ctx) == nil {
-				batch, hides = append(batch, d), append(hides, hide{d.handle, wholeSeconds(delay)})
+			if d.takeTurn(ctx) == nil {
+				batch = append(batch, d)
+				changes = append(changes, visibilityChange{d.handle, wholeSeconds(delay)})
 			}
 		}
 		ds = ds[n:]
@@ -287,8 +298,8 @@ func (s *Source) giveBack(ctx context.Context, ds []*delivery) {
 			continue
 		}
 		var failed error
-		s.hideBatch(ctx, hides, func(i int, err error) {
-			batch[i].leave(settledBy(err))
+		s.changeVisibilityBatch(ctx, changes, func(i int, err error) {
+			batch[i].endTurn(stateAfterNack(err))
 			if err != nil {
 				failed = err
 			}
@@ -301,7 +312,7 @@ func (s *Source) giveBack(ctx context.Context, ds []*delivery) {
 	}
 }
 
-// nameAttempt gives a FIFO poll an id, so that a retry after a lost answer gets the same messages and handles.
+// setAttemptID gives a FIFO poll an id, so that a retry after a lost answer gets the same messages and handles.
 // Otherwise their groups would stand still until the visibility timeout ends.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
-func nameAttempt(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = aws.String(rand.Text()) }
+func setAttemptID(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = aws.String(rand.Text()) }

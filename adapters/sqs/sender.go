@@ -21,7 +21,8 @@ import (
 
 // SenderConfig holds the settings of a [Sender]. Zero means the default.
 type SenderConfig struct {
-	// Client is copied. Default: the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on).
+	// Client is the SDK's client. Set it to choose credentials or a region in code. The sender keeps a copy.
+	// Default: a client from the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on).
 	Client *sqs.Client
 }
 
@@ -39,13 +40,15 @@ func reservedBySender() []string {
 	}
 }
 
+const longestName = 256
+
 // badName returns why SQS would reject an attribute name, or "".
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func badName(name string) string {
 	low := strings.ToLower(name)
 	other := func(r rune) bool { return !isAlphanumeric(r) && !strings.ContainsRune("_-.", r) }
 	switch {
-	case name == "" || len(name) > 256:
+	case name == "" || len(name) > longestName:
 		return "must have 1 to 256 characters"
 	case strings.ContainsFunc(name, other):
 		return "may have letters, digits, _ - and . only"
@@ -237,12 +240,12 @@ func batches(posts []post) (all [][]post) {
 func (s *Sender) sendBatch(ctx context.Context, queue string, posts []post) []error {
 	errs := make([]error, len(posts))
 	report := func(i int, err error) { errs[i] = s.explain(queue, err) }
-	repeatEntries(ctx, s.log.With("queue", nameOf(queue)), make([]string, len(posts)), report,
-		func(ctx context.Context, open []int) (answer, error) {
+	retryEntries(ctx, s.log.With("queue", nameOf(queue)), make([]string, len(posts)), report,
+		func(ctx context.Context, open []int) (batchResult, error) {
 			in := &sqs.SendMessageBatchInput{QueueUrl: &queue}
 			for p, i := range open {
 				e := posts[i].entry
-				e.Id = position(p)
+				e.Id = entryID(p)
 				in.Entries = append(in.Entries, e)
 			}
 			return s.call(ctx, in)
@@ -251,23 +254,24 @@ func (s *Sender) sendBatch(ctx context.Context, queue string, posts []post) []er
 }
 
 // call splits a batch that the server rejects as too long. Some servers have a lower limit than AWS.
-func (s *Sender) call(ctx context.Context, in *sqs.SendMessageBatchInput) (answer, error) {
+func (s *Sender) call(ctx context.Context, in *sqs.SendMessageBatchInput) (batchResult, error) {
 	out, err := s.client.SendMessageBatch(ctx, in)
 	if n := len(in.Entries); codeOf(err) == "BatchRequestTooLong" && n > 1 {
-		var all answer
+		var all batchResult
 		for _, part := range [][]types.SendMessageBatchRequestEntry{in.Entries[:n/2], in.Entries[n/2:]} {
 			a, err := s.call(ctx, &sqs.SendMessageBatchInput{QueueUrl: in.QueueUrl, Entries: part})
 			if err != nil {
-				return answer{}, err
+				return batchResult{}, err
 			}
-			all.done, all.failed = append(all.done, a.done...), append(all.failed, a.failed...)
+			all.done = append(all.done, a.done...)
+			all.failed = append(all.failed, a.failed...)
 		}
 		return all, nil
 	}
 	if err != nil {
-		return answer{}, err
+		return batchResult{}, err
 	}
-	a := answer{failed: out.Failed}
+	a := batchResult{failed: out.Failed}
 	for _, e := range out.Successful {
 		a.done = append(a.done, aws.ToString(e.Id))
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// facts are a queue's own settings.
-type facts struct {
+// queueSettings are the settings that SQS keeps for a queue and its dead-letter queue.
+type queueSettings struct {
 	visibility, retention time.Duration
 	maxReceives           int // after which SQS itself moves a message; 0: never
 	deadLetterURL         string
@@ -33,11 +33,11 @@ const (
 	largestMessage    = 1 << 20
 )
 
-// known reads the facts once. After a failure the next caller tries again.
+// settings asks SQS for the queue's settings, once. After a failure the next caller tries again.
 // Close cancels the call, so that a slow server cannot hold up a stopping worker.
-func (s *Source) known(ctx context.Context) (facts, error) {
+func (s *Source) settings(ctx context.Context) (queueSettings, error) {
 	s.mu.Lock()
-	f := s.facts
+	f := s.queueSettings
 	s.mu.Unlock()
 	if f != nil {
 		return *f, nil
@@ -45,37 +45,37 @@ func (s *Source) known(ctx context.Context) (facts, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
 	defer context.AfterFunc(s.open, cancel)() //nolint:contextcheck // of the source, not of the call
-	found, err := s.ask(ctx)
+	found, err := s.readSettings(ctx)
 	if err != nil && s.open.Err() != nil {
-		return facts{}, s.explain("ask for the attributes of", errClosed) // Close cancelled the call
+		return queueSettings{}, s.explain("ask for the attributes of", errClosed) // Close cancelled the call
 	}
 	if err != nil {
-		return facts{}, err
+		return queueSettings{}, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.facts = &found
+	s.queueSettings = &found
 	return found, nil
 }
 
-func (s *Source) ask(ctx context.Context) (facts, error) {
+func (s *Source) readSettings(ctx context.Context) (queueSettings, error) {
 	if err := s.connected.Do(ctx); err != nil {
-		return facts{}, err
+		return queueSettings{}, err
 	}
 	attrs, err := s.attributes(ctx, s.url)
 	if err != nil {
-		return facts{}, err
+		return queueSettings{}, err
 	}
-	f := facts{
+	f := queueSettings{
 		visibility: seconds(attrs, types.QueueAttributeNameVisibilityTimeout, defaultVisibility),
 		retention:  seconds(attrs, types.QueueAttributeNameMessageRetentionPeriod, longestRetention),
 	}
 	if f.visibility < minVisibility && s.cfg.Visibility == 0 {
-		return facts{}, fmt.Errorf("sqs: %w: %s hides a received message for %v only; "+
+		return queueSettings{}, fmt.Errorf("sqs: %w: %s hides a received message for %v only; "+
 			"set its visibility timeout, or Config.Visibility, to at least %v",
 			queue.ErrSetup, nameOf(s.url), f.visibility, minVisibility)
 	}
-	err = s.askDeadLetters(ctx, &f, attrs[string(types.QueueAttributeNameRedrivePolicy)])
+	err = s.readDeadLetterSettings(ctx, &f, attrs[string(types.QueueAttributeNameRedrivePolicy)])
 	return f, err
 }
 
@@ -98,10 +98,11 @@ func seconds(attrs map[string]string, name types.QueueAttributeName, unknown tim
 	return time.Duration(n) * time.Second
 }
 
-// askDeadLetters finds the dead-letter queue. A missing queue is an error, but unreadable settings are not.
-func (s *Source) askDeadLetters(ctx context.Context, f *facts, policy string) error {
+// readDeadLetterSettings finds the dead-letter queue. A missing queue is an error, but unreadable settings are not.
+func (s *Source) readDeadLetterSettings(ctx context.Context, f *queueSettings, policy string) error {
 	target, err := s.readPolicy(f, policy)
-	if f.deadLetterURL = s.cfg.DeadLetterURL; f.deadLetterURL == "" {
+	f.deadLetterURL = s.cfg.DeadLetterURL
+	if f.deadLetterURL == "" {
 		if err == nil && target != "" {
 			f.deadLetterURL, err = s.urlOf(ctx, target)
 		}
@@ -123,7 +124,8 @@ func (s *Source) askDeadLetters(ctx context.Context, f *facts, policy string) er
 		return fmt.Errorf("the dead-letter queue of %s: %w", nameOf(s.url), err)
 	}
 	f.deadLetterRetention = seconds(dead, types.QueueAttributeNameMessageRetentionPeriod, longestRetention)
-	if f.deadLetterSize, err = strconv.Atoi(dead[string(types.QueueAttributeNameMaximumMessageSize)]); err != nil {
+	f.deadLetterSize, err = strconv.Atoi(dead[string(types.QueueAttributeNameMaximumMessageSize)])
+	if err != nil {
 		f.deadLetterSize = largestMessage
 	}
 	return nil
@@ -131,7 +133,7 @@ func (s *Source) askDeadLetters(ctx context.Context, f *facts, policy string) er
 
 // readPolicy gives the ARN that a redrive policy names, "" if there is none.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
-func (s *Source) readPolicy(f *facts, policy string) (target string, err error) {
+func (s *Source) readPolicy(f *queueSettings, policy string) (target string, err error) {
 	if policy == "" {
 		return "", nil
 	}
@@ -149,32 +151,33 @@ func (s *Source) readPolicy(f *facts, policy string) (target string, err error) 
 
 // urlOf finds a queue by its ARN: arn:aws:sqs:region:account:name.
 func (s *Source) urlOf(ctx context.Context, arn string) (string, error) {
+	const account, name, fields = 4, 5, 6
 	parts := strings.Split(arn, ":")
-	if len(parts) != 6 {
+	if len(parts) != fields {
 		return "", fmt.Errorf("sqs: %w: the redrive policy of %s names %q, which is not a queue ARN; "+
 			"set Config.DeadLetterURL", queue.ErrSetup, nameOf(s.url), arn)
 	}
-	in := &sqs.GetQueueUrlInput{QueueName: &parts[5], QueueOwnerAWSAccountId: &parts[4]}
+	in := &sqs.GetQueueUrlInput{QueueName: &parts[name], QueueOwnerAWSAccountId: &parts[account]}
 	out, err := s.client.GetQueueUrl(ctx, in)
 	if err != nil {
-		return "", s.explainOf("look for the dead-letter queue of "+nameOf(s.url)+",", parts[5], err)
+		return "", s.explainOf("look for the dead-letter queue of "+nameOf(s.url)+",", parts[name], err)
 	}
 	return aws.ToString(out.QueueUrl), nil
 }
 
-// visibility also makes sure that the client exists.
+// visibility returns the visibility timeout for a poll. It also makes sure that the client exists.
 func (s *Source) visibility(ctx context.Context) (time.Duration, error) {
 	if s.cfg.Visibility > 0 {
 		return s.cfg.Visibility, s.connected.Do(ctx)
 	}
-	f, err := s.known(ctx)
+	f, err := s.settings(ctx)
 	return f.visibility, err
 }
 
 // maxRedelivery is how long after its sending a message can come back from the queue or its dead-letter queue.
 // On FIFO queues the retentions add up, because SQS resets a message's time when it moves it.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
-func (f facts) maxRedelivery(queueURL string) time.Duration {
+func (f queueSettings) maxRedelivery(queueURL string) time.Duration {
 	if isFIFO(queueURL) {
 		return f.retention + f.deadLetterRetention
 	}
@@ -182,23 +185,24 @@ func (f facts) maxRedelivery(queueURL string) time.Duration {
 }
 
 // checkKind applies sameKind to the dead-letter queue of the redrive policy.
-func (s *Source) checkKind(f *facts) error {
+func (s *Source) checkKind(f *queueSettings) error {
 	if err := sameKind(s.url, f.deadLetterURL); err != nil {
 		return fmt.Errorf("sqs: %w: %w", queue.ErrSetup, err)
 	}
 	return nil
 }
 
+// knownVisibility makes no call. It assumes the default of SQS until the queue's settings are read.
 func (s *Source) knownVisibility() time.Duration {
 	if s.cfg.Visibility > 0 {
 		return s.cfg.Visibility
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.facts == nil {
+	if s.queueSettings == nil {
 		return defaultVisibility
 	}
-	return s.facts.visibility
+	return s.queueSettings.visibility
 }
 
 // maxRedelivery counts from the sending, like the retention, so it includes any delivery delay.
@@ -207,7 +211,7 @@ func (s *Source) knownVisibility() time.Duration {
 // still works. A message that SQS's redrive policy moved does not: only its producer's timestamp or Config.KeptBefore
 // can tell its age.
 func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
-	f, err := s.known(ctx)
+	f, err := s.settings(ctx)
 	return f.maxRedelivery(s.url), err
 }
 
@@ -218,14 +222,14 @@ const fewReceives = 2 * engine.DefaultAttemptBound
 // Check verifies the settings and the SDK's environment. It also verifies that the queue and its dead-letter queue
 // exist, and that the worker may read their attributes.
 func (s *Source) Check(ctx context.Context) error {
-	f, err := s.known(ctx)
+	f, err := s.settings(ctx)
 	if err == nil {
 		s.warned.Do(func() { s.warn(ctx, f) })
 	}
 	return err
 }
 
-func (s *Source) warn(ctx context.Context, f facts) {
+func (s *Source) warn(ctx context.Context, f queueSettings) {
 	if f.deadLetterURL == "" {
 		s.cfg.Logger.WarnContext(ctx,
 			"the queue has no dead-letter queue: messages that can never run stay until they expire; "+

@@ -35,16 +35,16 @@ func (s *Source) ack(ctx context.Context, m *queue.Message, lingerUntil <-chan s
 	if err != nil {
 		return err
 	}
-	switch d.now() {
+	switch d.currentState() {
 	case deleted:
 		return nil
 	case returned:
 		return s.explain(what, errSettled)
-	case open, lost: // try even if lost: the outcome may be recorded, and nobody else may have the message yet
+	case open, lost: // Try even if it is lost. The outcome is recorded, and nobody else may have the message yet.
 	}
 	return s.explain(what, s.deletes.do(ctx, d.handle, lingerUntil, func(err error) {
 		if err == nil {
-			d.become(deleted)
+			d.advance(deleted)
 			s.drop(d)
 		}
 	}))
@@ -56,13 +56,14 @@ func (s *Source) nack(ctx context.Context, m *queue.Message, delay time.Duration
 	if err != nil {
 		return err
 	}
-	if err := d.enter(ctx); err != nil {
+	if err := d.takeTurn(ctx); err != nil {
 		return s.explain(what, err)
 	}
-	delay = max(min(min(delay, maxVisibility)+time.Second-1, d.left()), 0)
-	return s.explain(what, s.hides.do(ctx, hide{d.handle, wholeSeconds(delay)}, nil, func(err error) {
-		st := settledBy(err)
-		d.leave(st)
+	delay = min(delay, maxVisibility) + time.Second - 1 // wholeSeconds then rounds up.
+	delay = max(min(delay, d.longestTimeout()), 0)
+	return s.explain(what, s.changes.do(ctx, visibilityChange{d.handle, wholeSeconds(delay)}, nil, func(err error) {
+		st := stateAfterNack(err)
+		d.endTurn(st)
 		if st != open {
 			s.drop(d)
 		}
@@ -80,35 +81,35 @@ func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 	if err != nil {
 		return err
 	}
-	if err := d.enter(ctx); err != nil {
+	if err := d.takeTurn(ctx); err != nil {
 		return s.explain(what, err)
 	}
-	left := d.left()
+	left := d.longestTimeout()
 	if left < time.Second { // a timeout of zero would hand the message back
-		d.leave(open)
-		s.tellOfTheLimit(ctx, m, d)
+		d.endTurn(open)
+		s.warnOfTwelveHours(ctx, m, d)
 		return s.explain(what, queue.ErrHandedOver)
 	}
 	n := wholeSeconds(min(s.knownVisibility(), left))
-	return s.explain(what, s.hides.do(ctx, hide{d.handle, n}, nil, func(err error) {
-		st := settledBy(err)
+	return s.explain(what, s.changes.do(ctx, visibilityChange{d.handle, n}, nil, func(err error) {
+		st := stateAfterNack(err)
 		if err == nil {
 			st = open
-			d.hiddenUntil(time.Now().Add(time.Duration(n) * time.Second))
+			d.setHiddenUntil(time.Now().Add(time.Duration(n) * time.Second))
 		}
-		d.leave(st)
+		d.endTurn(st)
 		if st != open {
 			s.drop(d)
 		}
 	}))
 }
 
-func (s *Source) tellOfTheLimit(ctx context.Context, m *queue.Message, d *delivery) {
+func (s *Source) warnOfTwelveHours(ctx context.Context, m *queue.Message, d *delivery) {
 	d.mu.Lock()
-	told := d.told
-	d.told = true
+	warned := d.warned
+	d.warned = true
 	d.mu.Unlock()
-	if !told {
+	if !warned {
 		s.cfg.Logger.WarnContext(ctx, "a message can be hidden no longer: "+
 			"SQS hides it for twelve hours after its receipt at most; its handler, if it runs, goes on; "+
 			"the message comes back, waits for the record's lease, and is answered from the record",
@@ -123,8 +124,8 @@ var errTwelveHours = fmt.Errorf("%w: SQS hides a message for %v at most after it
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
 func (d *delivery) hideable() time.Duration { return maxVisibility - time.Since(d.received) }
 
-// left returns the longest visibility timeout that is safe to request.
-func (d *delivery) left() time.Duration { return d.hideable() - leftMargin }
+// longestTimeout returns the longest visibility timeout that is safe to request.
+func (d *delivery) longestTimeout() time.Duration { return d.hideable() - timeoutMargin }
 
-// leftMargin allows for the wait for a batch, because SQS rejects a timeout that ends beyond its limit.
-const leftMargin = 2 * time.Second
+// timeoutMargin allows for the wait for a batch, because SQS rejects a timeout that ends beyond its limit.
+const timeoutMargin = 2 * time.Second

@@ -70,7 +70,8 @@ func ParseIdentity(text string) (id Identity) {
 func (id Identity) String() string {
 	text, err := json.Marshal(id)
 	if err != nil { // JSON has no time after the year 9999.
-		id.CreatedAt, id.RunBy = time.Time{}, time.Time{}
+		id.CreatedAt = time.Time{}
+		id.RunBy = time.Time{}
 		return id.String()
 	}
 	return strings.NewReplacer("\ufffe", `\ufffe`, "\uffff", `\uffff`).Replace(string(text)) // SQS refuses these two.

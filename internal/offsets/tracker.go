@@ -5,13 +5,18 @@ import "math/bits"
 // These limits say how far above the base an offset may be. A commit's metadata can hold any pattern within dense, and
 // any pattern with few open offsets within the window. So the map always fits.
 const (
-	window = 1 << 16
-	dense  = 1 << 14
-	few    = 900
+	window = 1 << 16 // the longest span
+	dense  = 1 << 14 // the longest span if many offsets are open
+	few    = 900     // open offsets
 )
 
 // A Tracker serves one assignment of one partition.
 // It is never reused, so late acks from an earlier assignment cannot count. It is not safe for concurrent use.
+//
+// Invariants:
+//   - Every offset below base is done, so base is safe to commit. It never moves back.
+//   - From base to next, an offset is open or has its bit in done. All other bits are zero.
+//   - base is open unless it equals next, and next-base is at most window. So the ring never wraps onto itself.
 type Tracker struct {
 	base, next int64 // all below base is done; next is one above the highest offset that was added
 	open       int   // added and not done
@@ -33,9 +38,15 @@ type epochFrom struct {
 func New(committed int64, restored *Map) *Tracker {
 	t := &Tracker{epoch: -1, baseEpoch: -1, restored: restored}
 	if committed >= 0 {
-		t.base, t.next, t.started = committed, committed, true
+		t.startAt(committed)
 	}
 	return t
+}
+
+func (t *Tracker) startAt(offset int64) {
+	t.base = offset
+	t.next = offset
+	t.started = true
 }
 
 // An Admission tells the caller of [Tracker.Add] what to do with a record.
@@ -53,12 +64,12 @@ const (
 func (t *Tracker) Add(offset int64, epoch int32) Admission {
 	switch {
 	case !t.started:
-		t.base, t.next, t.started = offset, offset, true
+		t.startAt(offset)
 	case offset < t.next:
 		return Skip
 	}
-	if t.open == 0 { // base == next
-		t.base, t.next = offset, offset
+	if t.open == 0 { // All is done, so the base can jump over a gap of any size.
+		t.startAt(offset)
 	} else if span := offset + 1 - t.base; span > window || span > dense && t.open >= few {
 		return Full
 	}
@@ -137,7 +148,10 @@ func (t *Tracker) Near() bool {
 // Ample reports whether the tracker has plenty of room.
 func (t *Tracker) Ample() bool { return t.Span() <= dense/2 || t.Span() <= window/2 && t.open <= few/2 }
 
-func (t *Tracker) set(offset int64) { i := offset & (window - 1); t.done[i>>6] |= 1 << (i & 63) }
+func (t *Tracker) set(offset int64) {
+	i := offset & (window - 1)
+	t.done[i>>6] |= 1 << (i & 63)
+}
 
 func (t *Tracker) isSet(offset int64) bool {
 	i := offset & (window - 1)
