@@ -1,12 +1,13 @@
-# Compares the allocations and calls of a message with the committed figures. Only a comparison builds the peers.
+# Compares the allocations and calls of a message with the committed figures, and tests the benchmarks' own counting.
+# Of the peers it builds only Watermill, for the handler of docs/own-loop.md.
 # shellcheck shell=bash
 
 step_bench() {
-  check 'bench: go vet' in_bench go vet "${BENCH_PACKAGES[@]}"
+  check 'bench: go vet' in_bench go vet -tags long "${BENCH_PACKAGES[@]}"
   if check "install golangci-lint $GOLANGCI_LINT_VERSION" need_golangci; then
     check 'bench: golangci-lint' in_bench "$(golangci_path)" run -c ../../.golangci.yml "${BENCH_PACKAGES[@]}"
   fi
-  check 'bench: go test' in_bench go test "${BENCH_PACKAGES[@]}"
+  check 'bench: go test' in_bench go test -tags long "${BENCH_PACKAGES[@]}"
   check 'what a message costs has not grown' in_bench timeout 600 go run . check
   check 'a comparison of a million records fits into 500 MiB' make bench-books
   check 'a short soak finds a planted leak' finds_a_leak
@@ -21,7 +22,8 @@ finds_a_leak() {
   grep -q 'grows with the messages' <<<"$said"
 }
 
-BENCH_PACKAGES=(. ./byhand ./contest ./contenders/... ./guard ./pgbill ./report ./server ./soak ./task)
+BENCH_PACKAGES=(. ./byhand ./contest ./contenders/... ./crash ./guard ./pgbill ./report ./server ./soak ./task
+  ./peers/watermillguide)
 
 # -mod=mod lets this module's go.mod follow the root's.
 in_bench() (cd proof/bench && GOWORK=off GOFLAGS=-mod=mod "$@")

@@ -21,16 +21,16 @@ func check(ctx context.Context, args []string) error {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	hall, err := contest.Open(ctx)
+	harness, err := contest.Open(ctx)
 	if err != nil {
 		return err
 	}
 	got := guard.Figures{}
 	var errs []error
 	for _, c := range contest.Select(contest.Own(), "claimonce") {
-		errs = append(errs, least(ctx, hall, c, got))
+		errs = append(errs, least(ctx, harness, c, got))
 	}
-	if err := errors.Join(append(errs, hall.Close())...); err != nil {
+	if err := errors.Join(append(errs, harness.Close())...); err != nil {
 		return err
 	}
 	if *rewrite {
@@ -52,24 +52,24 @@ func check(ctx context.Context, args []string) error {
 	return nil
 }
 
-// least takes the lowest of three runs: what else the machine does adds polls and repeats, and takes none away.
-func least(ctx context.Context, hall *contest.Hall, c contest.Contender, into guard.Figures) error {
-	if err := hall.Build(ctx, c); err != nil {
+// least takes the lowest of three runs: other load on the machine can only add polls and retries.
+func least(ctx context.Context, harness *contest.Harness, c contest.Contender, into guard.Figures) error {
+	if err := harness.Build(ctx, c); err != nil {
 		return err
 	}
 	p := contest.Plan{Workers: 50}
 	p.Messages = 2000
 	// Slow calls fill the batches equally on every machine.
-	p.Latency, p.Deletes, p.Receives = 10*time.Millisecond, 10*time.Millisecond, 10*time.Millisecond
+	p.SetLatency(10 * time.Millisecond)
 	for range 3 {
-		r, err := hall.Run(ctx, c, p)
+		r, err := harness.Run(ctx, c, p)
 		if err != nil {
 			return err
 		}
 		f := contest.Sum(c, []contest.Run{r})
 		name := c.Transport + " " + c.Name
 		into.Least(name+": allocations", f.Mallocs)
-		if c.Transport == "SQS" {
+		if c.Transport == contest.SQS {
 			into.Least(name+": calls", f.AllCalls())
 			into.Least(name+": write units", f.Units)
 		}

@@ -11,87 +11,130 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/claimonce/claimonce/proof/bench/contest"
 	"github.com/claimonce/claimonce/proof/bench/report"
 )
 
-// compare runs all contenders and writes the pages.
+// A comparison holds the flags of the command compare.
+type comparison struct {
+	rounds, messages, records, workers int
+	latency, receives                  time.Duration
+	only, brokers, out, profiles       string
+}
+
+// compare runs the parts of the comparison one after another. Each part renews only its own figures.
 func compare(ctx context.Context, args []string) error {
-	flags := flag.NewFlagSet("compare", flag.ContinueOnError)
-	rounds := flags.Int("rounds", 5, "how often each contender runs; the medians count")
-	messages := flags.Int("messages", 10_000, "of each run over SQS, and on PostgreSQL")
-	records := flags.Int("records", 100_000, "of each run over Kafka")
-	workers := flags.Int("workers", 64, "handlers at a time")
-	latency := flags.Duration("latency", 0, "added to each call of DynamoDB and SQS; AWS's take some milliseconds")
-	receives := flags.Duration("receives", 0, "added to each ReceiveMessage; default: the same as -latency")
-	only := flags.String("only", "",
-		"contenders whose transport and name hold this, or one of several parts with commas between them")
-	brokers := flags.String("brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
-		"an Apache Kafka to use, host:port with commas; default: one in the server process")
-	out := flags.String("out", "", "folder for the table in Markdown and the plots; default: none are written")
-	profiles := flags.String("profiles", "",
-		"folder for a profile of the CPU of each contender; a profile costs a little itself")
-	if err := flags.Parse(args); err != nil {
+	var c comparison
+	if err := c.parse(args); err != nil {
 		return err
 	}
-	all := slices.Concat(contest.Own(), contest.Peers())
-	if *receives > 0 {
-		all = slices.Insert(all, 0, contest.OneReceive())
+	contenders := c.contenders()
+	withCrashes, withPostgres := c.wants("crashes"), c.wants("PostgreSQL")
+	if len(contenders) == 0 && !withCrashes && !withPostgres {
+		return fmt.Errorf("no contender or part is called %q", c.only)
 	}
-	slices.SortStableFunc(all, contest.Contender.Compare)
-	if *brokers == "" {
-		all = slices.DeleteFunc(all, func(c contest.Contender) bool {
-			if c.ApacheOnly {
-				fmt.Fprintf(os.Stderr, "%s is left out: it needs an Apache Kafka (make kafka-up)\n", c.Name)
-			}
-			return c.ApacheOnly
-		})
+	var errs []error
+	if withCrashes {
+		errs = append(errs, runPart(ctx, "./peers/crashes", "-out", c.out))
 	}
-	all = contest.Select(all, *only)
-	withPostgres := len(contest.Select([]contest.Contender{{Transport: "PostgreSQL"}}, *only)) > 0
-	switch {
-	case len(all) == 0 && withPostgres:
-		return comparePostgres(ctx, *messages, *out)
-	case len(all) == 0:
-		return fmt.Errorf("no contender is called %q", *only)
-	}
-	hall, err := contest.Open(ctx)
-	if err != nil {
-		return err
-	}
-	figures, errs := hall.Rounds(ctx, all, *rounds, func(c contest.Contender) contest.Plan {
-		p := contest.Plan{Workers: *workers, Profiles: *profiles}
-		p.Latency, p.Deletes, p.Receives = *latency, *latency, cmp.Or(*receives, *latency)
-		if p.Messages = *messages; c.Transport == "Kafka" {
-			p.Messages = *records
-			if *brokers != "" {
-				p.Brokers = strings.Split(*brokers, ",")
-			}
-		}
-		return p
-	}, os.Stderr)
-	page := report.Page{
-		Machine: report.ThisMachine(), Rounds: *rounds, Messages: *messages, Records: *records,
-		Workers: *workers, OwnKafka: *brokers != "", Figures: figures,
-	}
-	errs = append(errs, hall.Close(), page.Table(os.Stdout))
-	if *out != "" {
-		errs = append(errs, page.Write(*out))
+	if len(contenders) > 0 {
+		errs = append(errs, c.costs(ctx, contenders))
 	}
 	if withPostgres {
-		errs = append(errs, comparePostgres(ctx, *messages, *out))
+		errs = append(errs, runPart(ctx, "./peers/postgres", "-messages", strconv.Itoa(c.messages), "-out", c.out))
 	}
 	return errors.Join(errs...)
 }
 
-// comparePostgres runs a program of its own, so that only a comparison compiles River.
-func comparePostgres(ctx context.Context, messages int, out string) error {
-	args := []string{"run", "./peers/postgres", "-messages", strconv.Itoa(messages), "-out", out}
+func (c *comparison) parse(args []string) error {
+	flags := flag.NewFlagSet("compare", flag.ContinueOnError)
+	flags.IntVar(&c.rounds, "rounds", 5, "how often each contender runs; the medians count")
+	flags.IntVar(&c.messages, "messages", 10_000, "of each run over SQS, and on PostgreSQL")
+	flags.IntVar(&c.records, "records", 100_000, "of each run over Kafka")
+	flags.IntVar(&c.workers, "workers", 64, "handlers at a time")
+	flags.DurationVar(&c.latency, "latency", 0, "added to each call of DynamoDB and SQS; AWS's take some milliseconds")
+	flags.DurationVar(&c.receives, "receives", 0, "added to each ReceiveMessage; default: the same as -latency")
+	flags.StringVar(&c.only, "only", "",
+		`parts (crashes, sqs, kafka, postgres) or contenders ("sqs claimonce"), with commas between them`)
+	flags.StringVar(&c.brokers, "brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
+		"an Apache Kafka to use, host:port with commas; default: a fake in the server process")
+	flags.StringVar(&c.out, "out", "", "folder of the pages to renew; default: the tables are only printed")
+	flags.StringVar(&c.profiles, "profiles", "",
+		"folder for a CPU profile of each contender; profiling costs a little itself")
+	return flags.Parse(args)
+}
+
+// wants reports whether -only selects a part that has its own program.
+func (c *comparison) wants(part string) bool {
+	return len(contest.Select([]contest.Contender{{Transport: part}}, c.only)) > 0
+}
+
+// contenders lists those whose costs are to be measured.
+func (c *comparison) contenders() []contest.Contender {
+	all := slices.Concat(contest.Own(), contest.Peers())
+	if c.receives > 0 {
+		all = slices.Insert(all, 0, contest.OneReceive())
+	}
+	slices.SortStableFunc(all, contest.Contender.Compare)
+	return slices.DeleteFunc(contest.Select(all, c.only), func(one contest.Contender) bool {
+		leftOut := one.ApacheOnly && c.brokers == ""
+		if leftOut {
+			fmt.Fprintf(os.Stderr, "%s is left out: it needs an Apache Kafka (make kafka-up)\n", one.Name)
+		}
+		return leftOut
+	})
+}
+
+// costs measures CPU, throughput and calls.
+func (c *comparison) costs(ctx context.Context, contenders []contest.Contender) error {
+	harness, err := contest.Open(ctx)
+	if err != nil {
+		return err
+	}
+	figures, errs := harness.Rounds(ctx, contenders, c.rounds, c.plan, os.Stderr)
+	page := report.Page{
+		Machine: report.ThisMachine(), Rounds: c.rounds, Messages: c.messages, Records: c.records,
+		Workers: c.workers, ApacheKafka: c.brokers != "", Figures: figures,
+	}
+	errs = append(errs, harness.Close(), page.Table(os.Stdout))
+	if c.out == "" {
+		return errors.Join(errs...)
+	}
+	// The pages show complete runs without added latency. An experiment or an interrupted run must not replace them.
+	usual := c.latency == 0 && c.receives == 0 && c.profiles == "" && ctx.Err() == nil
+	for _, transport := range contest.Transports() {
+		if usual && contest.Covers(figures, transport) {
+			errs = append(errs, page.Write(c.out, transport))
+		} else {
+			fmt.Fprintf(os.Stderr, "The published figures for %s stay as they are.\n", transport)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (c *comparison) plan(of contest.Contender) contest.Plan {
+	p := contest.Plan{Workers: c.workers, Profiles: c.profiles}
+	p.Messages = c.messages
+	p.SetLatency(c.latency)
+	p.Receives = cmp.Or(c.receives, c.latency)
+	if of.Transport == contest.Kafka {
+		p.Messages = c.records
+		if c.brokers != "" {
+			p.Brokers = strings.Split(c.brokers, ",")
+		}
+	}
+	return p
+}
+
+// runPart runs a part that is a program of its own, so that only a comparison compiles River.
+func runPart(ctx context.Context, program string, args ...string) error {
+	args = append([]string{"run", program}, args...)
 	cmd := exec.CommandContext(ctx, "go", args...) //nolint:gosec // our own program
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("comparing on PostgreSQL: %w", err)
+		return fmt.Errorf("%s: %w", program, err)
 	}
 	return nil
 }

@@ -33,14 +33,16 @@ func scale(ctx context.Context, args []string) error {
 	}
 	numbers := map[string][]int{}
 	for name, list := range lists {
-		var err error
-		if numbers[name], err = parse(list); err != nil {
+		parsed, err := parse(list)
+		if err != nil {
 			return fmt.Errorf("-%s: %w", name, err)
 		}
+		numbers[name] = parsed
 	}
 	s := scaling{Scaling: report.Scaling{Machine: report.ThisMachine(), Rounds: *rounds, Messages: *messages}}
 	var err error
-	if s.hall, err = contest.Open(ctx); err != nil {
+	s.harness, err = contest.Open(ctx)
+	if err != nil {
 		return err
 	}
 	for _, ms := range numbers["latencies"] {
@@ -61,24 +63,25 @@ func scale(ctx context.Context, args []string) error {
 		p.Records = n
 		return p
 	})
-	s.errs = append(s.errs, s.hall.Close(), s.Tables(os.Stdout))
-	if *out != "" {
-		s.errs = append(s.errs, s.Write(*out))
+	s.errs = append(s.errs, s.harness.Close(), s.Tables(os.Stdout))
+	if err := errors.Join(s.errs...); err != nil || *out == "" {
+		return err // A failed run must not replace the page.
 	}
-	return errors.Join(s.errs...)
+	return s.Write(*out)
 }
 
 type scaling struct {
 	report.Scaling
 
-	hall *contest.Hall
-	errs []error
+	harness *contest.Harness
+	errs    []error
 }
 
-// plan: a run is to take some two seconds, also where one handler waits twice for each message.
+// plan sends fewer messages if calls are slow, so that a run takes about two seconds.
 func (s *scaling) plan(workers int, latency time.Duration) contest.Plan {
 	p := contest.Plan{Workers: workers}
-	p.Messages, p.Latency, p.Deletes, p.Receives = s.Messages, latency, latency, latency
+	p.Messages = s.Messages
+	p.SetLatency(latency)
 	if latency > 0 {
 		p.Messages = min(s.Messages, workers*int(time.Second/latency))
 	}
@@ -88,7 +91,7 @@ func (s *scaling) plan(workers int, latency time.Duration) contest.Plan {
 func (s *scaling) series(ctx context.Context, of report.Series, xs []int, plan func(int) contest.Plan) {
 	for _, x := range xs {
 		own := contest.Select(contest.Own(), "sqs loop,sqs claimonce$")
-		figures, failed := s.hall.Rounds(ctx, own, s.Rounds, func(contest.Contender) contest.Plan {
+		figures, failed := s.harness.Rounds(ctx, own, s.Rounds, func(contest.Contender) contest.Plan {
 			return plan(x)
 		}, os.Stderr)
 		s.errs = append(s.errs, failed...)

@@ -52,7 +52,7 @@ func (q *Queue) Receive(ctx context.Context) ([]types.Message, error) {
 	return out.Messages, nil
 }
 
-// Key is the operation's.
+// Key returns a message's idempotency key.
 func Key(m types.Message) string {
 	return aws.ToString(m.MessageAttributes[task.KeyAttribute].StringValue)
 }
@@ -66,7 +66,7 @@ func (q *Queue) Close() {
 	<-q.idle
 }
 
-// delete: what it does not achieve is delivered again, and found done.
+// delete ignores errors, because a message that stays is delivered again, and is then a duplicate.
 func (q *Queue) delete(handles []string) {
 	entries := make([]types.DeleteMessageBatchRequestEntry, len(handles))
 	for i := range handles {

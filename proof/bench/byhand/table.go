@@ -17,7 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// A Table of operations.
+// A Table holds a record for each operation.
 type Table struct {
 	client *dynamodb.Client
 	name   string
@@ -39,7 +39,9 @@ type Claim struct {
 
 // Claim makes the caller the owner of an operation, unless it is done or another owner's lease runs.
 func (t Table) Claim(ctx context.Context, key string, body []byte) (Claim, error) {
-	owner, now, digest := rand.Text(), time.Now(), sha256.Sum256(body)
+	owner := rand.Text()
+	now := time.Now()
+	digest := sha256.Sum256(body)
 	_, err := t.client.PutItem(ctx, &dynamodb.PutItemInput{
 		TableName: &t.name,
 		Item: map[string]types.AttributeValue{

@@ -33,7 +33,8 @@ func Sum(c Contender, runs []Run) Figures {
 		return out
 	}
 	cpu := each(func(r Run, n float64) float64 { return r.CPU * 1e6 / n })
-	f.CPU, f.CPUMin, f.CPUMax = median(cpu), cpu[0], cpu[len(cpu)-1]
+	f.CPU = median(cpu)
+	f.CPUMin, f.CPUMax = cpu[0], cpu[len(cpu)-1]
 	f.Throughput = median(each(func(r Run, n float64) float64 { return n / r.Wall }))
 	f.Mallocs = median(each(func(r Run, n float64) float64 { return float64(r.Mallocs) / n }))
 	f.Bytes = median(each(func(r Run, n float64) float64 { return float64(r.Bytes) / n }))

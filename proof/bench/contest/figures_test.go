@@ -29,6 +29,19 @@ func TestSumTakesMediansForEachMessage(t *testing.T) {
 	}
 }
 
+func TestOnlyACompleteRunCoversItsTransport(t *testing.T) {
+	t.Parallel()
+	for wanted, want := range map[string]bool{"": true, "sqs": true, "kafka": false, "claimonce,loop": false} {
+		var figures []contest.Figures
+		for _, c := range contest.Select(append(contest.Own(), contest.Peers()...), wanted) {
+			figures = append(figures, contest.Figures{Contender: c})
+		}
+		if got := contest.Covers(figures, contest.SQS); got != want {
+			t.Errorf("a run of %q covers SQS: got %v, want %v", wanted, got, want)
+		}
+	}
+}
+
 func TestEveryContenderSaysWhatItLacks(t *testing.T) {
 	t.Parallel()
 	for _, c := range contest.Peers() {

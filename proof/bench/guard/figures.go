@@ -77,9 +77,11 @@ func Read(file string) (Figures, error) {
 		if i < 0 {
 			return nil, fmt.Errorf("%s: the line %q has no figure", file, line)
 		}
-		if f[line[:i]], err = strconv.ParseFloat(strings.TrimSpace(line[i+2:]), 64); err != nil {
+		figure, err := strconv.ParseFloat(strings.TrimSpace(line[i+2:]), 64)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}
+		f[line[:i]] = figure
 	}
 	return f, nil
 }

@@ -1,8 +1,7 @@
-// Package report writes figures for people: a table, and bars.
+// Package report writes figures for people, as tables and plots.
 package report
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -16,54 +15,57 @@ import (
 	"github.com/claimonce/claimonce/proof/bench/contest"
 )
 
-// A Page is about one comparison.
+// A Page has the figures of one comparison of costs.
 type Page struct {
 	Machine                            string
 	Rounds, Messages, Records, Workers int
-	OwnKafka                           bool // not the one in the server process
+	ApacheKafka                        bool // not the broker in the server process
 	Figures                            []contest.Figures
 }
 
-const head = `# claimonce beside others
-
-Written by ` + "`make bench-compare`" + `; how it measures, and what each figure means, is in
-[proof/bench/README.md](../proof/bench/README.md). Figures of different runs cannot be
-compared with each other, the ratios within one can.
-
-%s. Medians of %d rounds, %d handlers at a time, over SQS %d messages a run and over Kafka %d%s.
-`
-
-// Write makes comparison.md and a plot for each transport in a folder.
-func (p Page) Write(folder string) error {
-	var b bytes.Buffer
-	broker := ""
-	if p.OwnKafka {
-		broker = ", of an Apache Kafka"
+// Write renews the figures of one transport in a folder: its block of comparison.md, and its plot. For SQS it also
+// renews the ratios in performance.md.
+func (p Page) Write(folder, transport string) error {
+	figures := p.of(transport)
+	name := strings.ToLower(transport)
+	plot := "comparison-" + name + ".svg"
+	title := "CPU of the client for each message over " + transport + ", µs"
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s\n\n![%s](%s)\n\n", p.caption(transport), title, plot)
+	if err := table(&b, figures); err != nil {
+		return err
 	}
-	fmt.Fprintf(&b, head, p.Machine, p.Rounds, p.Workers, p.Messages, p.Records, broker)
-	var errs []error
-	for _, transport := range []string{"SQS", "Kafka"} {
-		figures := p.of(transport)
-		if len(figures) == 0 {
-			continue
-		}
-		plot := "comparison-" + strings.ToLower(transport) + ".svg"
-		title := "CPU of the client for each message over " + transport + ", µs"
-		fmt.Fprintf(&b, "\n## %s\n\n![%s](%s)\n\n", transport, title, plot)
-		errs = append(errs, table(&b, figures), save(filepath.Join(folder, plot), bars(title, figures)))
+	if err := renew(filepath.Join(folder, comparisonPage), map[string]string{name: b.String()}); err != nil {
+		return err
 	}
-	return errors.Join(append(errs, save(filepath.Join(folder, "comparison.md"), b.Bytes()))...)
+	if err := save(filepath.Join(folder, plot), bars(title, figures)); err != nil || transport != contest.SQS {
+		return err
+	}
+	return renew(filepath.Join(folder, performancePage), map[string]string{"ratios": ratios(figures)})
+}
+
+// caption says how a transport's figures were measured. Each transport has its own, since it can be measured alone.
+func (p Page) caption(transport string) string {
+	load := fmt.Sprintf("%d messages a run", p.Messages)
+	switch {
+	case transport == contest.Kafka && p.ApacheKafka:
+		load = fmt.Sprintf("%d records a run, from Apache Kafka", p.Records)
+	case transport == contest.Kafka:
+		load = fmt.Sprintf("%d records a run, from franz-go's fake broker", p.Records)
+	}
+	return fmt.Sprintf("%s.\nMedians of %d rounds, with %d handlers at a time and %s.",
+		p.Machine, p.Rounds, p.Workers, load)
 }
 
 // Table writes the same figures without the plots.
 func (p Page) Table(w io.Writer) error {
 	fmt.Fprintf(w, "%s\n", p.Machine)
 	var errs []error
-	for _, transport := range []string{"SQS", "Kafka"} {
+	for _, transport := range contest.Transports() {
 		if figures := p.of(transport); len(figures) > 0 {
 			fmt.Fprintf(w, "\n%s\n\n", transport)
 			errs = append(errs, table(w, figures))
-			fmt.Fprint(w, ratios(figures))
+			fmt.Fprint(w, "\n", ratios(figures))
 		}
 	}
 	return errors.Join(errs...)
@@ -79,14 +81,7 @@ func (p Page) of(transport string) []contest.Figures {
 	return out
 }
 
-func save(file string, text []byte) error {
-	if err := os.WriteFile(file, text, 0o644); err != nil { //nolint:gosec // a page for everybody
-		return fmt.Errorf("writing the report: %w", err)
-	}
-	return nil
-}
-
-// table: the first contender is what the others are compared with.
+// table compares each contender with the first.
 func table(w io.Writer, figures []contest.Figures) error {
 	var b strings.Builder
 	b.WriteString("| | CPU µs a message (range) | of the first | messages/s | allocations | peak MiB | " +
@@ -101,7 +96,7 @@ func table(w io.Writer, figures []contest.Figures) error {
 	return err
 }
 
-// known: the JVM does not count allocations, a Kafka elsewhere no calls, and Kafka has no write units.
+// known writes a dash for a figure that was not measured, such as the allocations of the JVM.
 func known(format string, v float64) string {
 	if v == 0 {
 		return "–"
@@ -133,7 +128,7 @@ func ratios(figures []contest.Figures) string {
 		return ""
 	}
 	var b strings.Builder
-	b.WriteString("\n| claimonce against | CPU a message | messages/s |\n|---|--:|--:|\n")
+	b.WriteString("| claimonce against | CPU a message | messages/s |\n|---|--:|--:|\n")
 	for _, name := range []string{"loop by hand", "Benthos, completion by hand", "Watermill, completion by hand"} {
 		if other, ok := byName[name]; ok {
 			fmt.Fprintf(&b, "| %s | %.2f | %.2f |\n", name, own.CPU/other.CPU, own.Throughput/other.Throughput)
@@ -142,7 +137,7 @@ func ratios(figures []contest.Figures) string {
 	return b.String()
 }
 
-// ThisMachine is what a reader has to know of it.
+// ThisMachine describes the machine, for the caption of a table.
 func ThisMachine() string {
 	model := "an unknown processor"
 	if info, err := os.ReadFile("/proc/cpuinfo"); err == nil {

@@ -16,7 +16,7 @@ import (
 
 const (
 	partitions = 8
-	keys       = 1000 // of Kafka: what is ordered
+	keys       = 1000 // distinct Kafka keys; records with one key run in order
 )
 
 // A broker has one topic, and one for dead letters. The consumer group has the topic's name.
@@ -29,22 +29,23 @@ type broker struct {
 	asked   map[string]*kfake.FaultHandle
 }
 
-func newBroker(ctx context.Context, o Order) (*broker, error) {
+func newBroker(ctx context.Context, req Request) (*broker, error) {
 	b := &broker{
-		addrs:   o.Brokers,
+		addrs:   req.Brokers,
 		topic:   "refunds-" + strconv.FormatInt(time.Now().UnixNano(), 36),
-		records: o.Messages,
+		records: req.Messages,
 		asked:   map[string]*kfake.FaultHandle{},
 	}
-	if len(o.Brokers) == 0 {
+	if len(req.Brokers) == 0 {
 		var err error
-		if b.own, err = kfake.NewCluster(kfake.NumBrokers(1)); err != nil {
+		b.own, err = kfake.NewCluster(kfake.NumBrokers(1))
+		if err != nil {
 			return nil, fmt.Errorf("the broker: %w", err)
 		}
 		b.addrs = b.own.ListenAddrs()
 	}
-	if err := b.fill(ctx, o.Messages); err != nil {
-		b.close()
+	if err := b.fill(ctx, req.Messages); err != nil {
+		b.Close()
 		return nil, err
 	}
 	if b.own != nil {
@@ -57,7 +58,8 @@ func newBroker(ctx context.Context, o Order) (*broker, error) {
 
 func (b *broker) fill(ctx context.Context, records int) error {
 	var err error
-	if b.client, err = kgo.NewClient(kgo.SeedBrokers(b.addrs...), kgo.DefaultProduceTopic(b.topic)); err != nil {
+	b.client, err = kgo.NewClient(kgo.SeedBrokers(b.addrs...), kgo.DefaultProduceTopic(b.topic))
+	if err != nil {
 		return fmt.Errorf("the client: %w", err)
 	}
 	retention := "604800000" // a week
@@ -82,18 +84,18 @@ func (b *broker) fill(ctx context.Context, records int) error {
 	return nil
 }
 
-func (b *broker) task() task.Task {
+func (b *broker) Task() task.Task {
 	return task.Task{Brokers: b.addrs, Topic: b.topic, DeadLetter: b.topic + "-dead"}
 }
 
-// left: committed positions say what was done.
+// left counts the records behind the committed offsets.
 func (b *broker) left(ctx context.Context) (int, error) {
 	offsets, err := kadm.NewClient(b.client).FetchOffsets(ctx, b.topic)
 	if err != nil {
-		return 0, fmt.Errorf("the committed positions: %w", err)
+		return 0, fmt.Errorf("the committed offsets: %w", err)
 	}
 	n := b.records
-	offsets.Each(func(o kadm.OffsetResponse) { n -= int(max(0, o.At)) })
+	offsets.Each(func(req kadm.OffsetResponse) { n -= int(max(0, req.At)) })
 	return n, nil
 }
 
@@ -109,7 +111,7 @@ func (b *broker) tally(ctx context.Context) (Tally, error) {
 	return t, nil
 }
 
-func (b *broker) close() {
+func (b *broker) Close() {
 	if b.client != nil {
 		if b.own == nil {
 			_, _ = kadm.NewClient(b.client).DeleteTopics(context.Background(), b.topic, b.topic+"-dead")

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -17,42 +18,49 @@ import (
 )
 
 const (
-	table = "operations"
-	queue = "refunds"
+	table           = "operations"
+	queue           = "refunds"
+	deadLetterQueue = "refunds-dead"
 )
 
-// A cloud has one queue and one table. Each run gets a new one, so that no run pays for what another has left.
-type cloud struct {
+// A Cloud has one queue and one table. Each run gets a new one, so that no run pays for what another has left.
+type Cloud struct {
 	server   *awstest.Server
 	listener *awstest.Listener
+	client   *sqs.Client
 	url      string // of the queue
-	before   int    // records
+
+	// The set-up has caused these, so a tally subtracts them.
+	before   int // records
 	units    float64
 	requests int
 }
 
-func newCloud(ctx context.Context, o Order) (*cloud, error) {
-	c := &cloud{server: awstest.New()}
+// NewCloud serves a queue and a table on the loopback interface, and fills them as the request says.
+func NewCloud(ctx context.Context, req Request) (*Cloud, error) {
+	c := &Cloud{server: awstest.New()}
 	var err error
-	if c.listener, err = c.server.Listen("127.0.0.1:0"); err != nil {
+	c.listener, err = c.server.Listen("127.0.0.1:0")
+	if err != nil {
 		return nil, err
 	}
-	if err := c.fill(ctx, o); err != nil {
-		c.close()
+	if err := c.fill(ctx, req); err != nil {
+		c.Close()
 		return nil, err
 	}
-	c.delay(o.Latency, func(call awstest.Call) bool { return call.Service == "dynamodb" })
-	c.delay(o.Receives, func(call awstest.Call) bool { return call.Operation == "ReceiveMessage" })
-	c.delay(o.Deletes, func(call awstest.Call) bool {
+	c.delay(req.Latency, func(call awstest.Call) bool { return call.Service == "dynamodb" })
+	c.delay(req.Receives, func(call awstest.Call) bool { return call.Operation == "ReceiveMessage" })
+	c.delay(req.Deletes, func(call awstest.Call) bool {
 		return call.Service == "sqs" && call.Operation != "ReceiveMessage"
 	})
 	u := c.server.Usage(table)
-	c.units, c.requests = u.Write, u.Requests
+	c.units = u.Write
+	c.requests = u.Requests
 	c.server.ResetCalls()
 	return c, nil
 }
 
-func (c *cloud) delay(d time.Duration, match func(awstest.Call) bool) {
+func (c *Cloud) delay(d time.Duration, match func(awstest.Call) bool) {
 	if d > 0 {
 		f := awstest.Delay("", d, 0)
 		f.Match = match
@@ -60,37 +68,73 @@ func (c *cloud) delay(d time.Duration, match func(awstest.Call) bool) {
 	}
 }
 
-func (c *cloud) fill(ctx context.Context, o Order) error {
+func (c *Cloud) fill(ctx context.Context, req Request) error {
 	cfg := task.Task{Endpoint: c.listener.URL()}.AWS()
 	cfg.HTTPClient = c.server.Client() // in the caller's goroutine
 	tables := dynamodb.NewFromConfig(cfg)
 	if _, err := dynamo.Setup(ctx, tables, table); err != nil {
 		return err
 	}
-	if err := c.addRecords(ctx, tables, o.Records); err != nil {
+	if err := c.addRecords(ctx, tables, req.Records); err != nil {
 		return err
 	}
-	client := sqs.NewFromConfig(cfg)
-	dead, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: aws.String(queue + "-dead")})
-	if err != nil {
-		return fmt.Errorf("the queue for dead letters: %w", err)
+	c.client = sqs.NewFromConfig(cfg)
+	if err := c.createQueues(ctx, cmp.Or(req.Visibility, defaultVisibility)); err != nil {
+		return err
 	}
-	arn, err := client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
+	return send(ctx, c.client, c.url, req.Messages)
+}
+
+const defaultVisibility = 30 * time.Second
+
+func (c *Cloud) createQueues(ctx context.Context, visibility time.Duration) error {
+	dead, err := c.client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: aws.String(deadLetterQueue)})
+	if err != nil {
+		return fmt.Errorf("the dead-letter queue: %w", err)
+	}
+	arn, err := c.client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
 		QueueUrl: dead.QueueUrl, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
 	})
 	if err != nil {
-		return fmt.Errorf("the name of the queue for dead letters: %w", err)
+		return fmt.Errorf("the ARN of the dead-letter queue: %w", err)
 	}
-	made, err := client.CreateQueue(ctx,
-		&sqs.CreateQueueInput{QueueName: aws.String(queue), Attributes: map[string]string{
-			"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`,
-				arn.Attributes["QueueArn"]),
-		}})
+	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`, arn.Attributes["QueueArn"])
+	attributes := map[string]string{
+		"RedrivePolicy":     policy,
+		"VisibilityTimeout": strconv.Itoa(int(visibility.Seconds())),
+	}
+	made, err := c.client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: aws.String(queue), Attributes: attributes})
 	if err != nil {
 		return fmt.Errorf("the queue: %w", err)
 	}
 	c.url = aws.ToString(made.QueueUrl)
-	return send(ctx, client, c.url, o.Messages)
+	return nil
+}
+
+// SendMessage adds one message with an idempotency key.
+func (c *Cloud) SendMessage(ctx context.Context, key, body string) error {
+	input := &sqs.SendMessageInput{QueueUrl: &c.url, MessageBody: &body, MessageAttributes: keyAttribute(key)}
+	if _, err := c.client.SendMessage(ctx, input); err != nil {
+		return fmt.Errorf("sending: %w", err)
+	}
+	return nil
+}
+
+// Keys lists the idempotency keys of the messages in the queue, hidden ones included, and of the dead letters.
+func (c *Cloud) Keys() (queued, deadLetters []string) {
+	for _, m := range c.server.Messages(queue) {
+		queued = append(queued, m.Attributes[task.KeyAttribute])
+	}
+	for _, m := range c.server.Messages(deadLetterQueue) {
+		deadLetters = append(deadLetters, m.Attributes[task.KeyAttribute])
+	}
+	return queued, deadLetters
+}
+
+func keyAttribute(key string) map[string]types.MessageAttributeValue {
+	return map[string]types.MessageAttributeValue{
+		task.KeyAttribute: {DataType: aws.String("String"), StringValue: &key},
+	}
 }
 
 func send(ctx context.Context, client *sqs.Client, url string, messages int) error {
@@ -99,9 +143,7 @@ func send(ctx context.Context, client *sqs.Client, url string, messages int) err
 		for ; i < messages && len(entries) < 10; i++ {
 			entries = append(entries, types.SendMessageBatchRequestEntry{
 				Id: aws.String(strconv.Itoa(len(entries))), MessageBody: aws.String(body(i)),
-				MessageAttributes: map[string]types.MessageAttributeValue{
-					task.KeyAttribute: {DataType: aws.String("String"), StringValue: aws.String(key(i))},
-				},
+				MessageAttributes: keyAttribute(key(i)),
 			})
 		}
 		out, err := client.SendMessageBatch(ctx, &sqs.SendMessageBatchInput{QueueUrl: &url, Entries: entries})
@@ -116,13 +158,14 @@ func key(i int) string { return fmt.Sprintf("0194f6a0-0000-4000-8000-%012d", i) 
 
 func body(i int) string { return fmt.Sprintf(`{"charge":"ch_%d","amount":%d}`, i, i%10_000+1) }
 
-func (c *cloud) task() task.Task {
+// Task tells a contender where the queue and the table are.
+func (c *Cloud) Task() task.Task {
 	return task.Task{Endpoint: c.listener.URL(), QueueURL: c.url, Table: table}
 }
 
-func (c *cloud) left(context.Context) (int, error) { return len(c.server.Messages(queue)), nil }
+func (c *Cloud) left(context.Context) (int, error) { return len(c.server.Messages(queue)), nil }
 
-func (c *cloud) tally(context.Context) (Tally, error) {
+func (c *Cloud) tally(context.Context) (Tally, error) {
 	u := c.server.Usage(table)
 	t := Tally{
 		Left: len(c.server.Messages(queue)), Records: len(c.server.Items(table)) - c.before,
@@ -145,4 +188,5 @@ func (c *cloud) tally(context.Context) (Tally, error) {
 	return t, nil
 }
 
-func (c *cloud) close() { _ = c.listener.Close() }
+// Close ends the server.
+func (c *Cloud) Close() { _ = c.listener.Close() }

@@ -11,7 +11,7 @@ import (
 )
 
 // addRecords puts completed operations into the table, about as large as the real ones, whose keys no message has.
-func (c *cloud) addRecords(ctx context.Context, client *dynamodb.Client, n int) error {
+func (c *Cloud) addRecords(ctx context.Context, client *dynamodb.Client, n int) error {
 	expires := strconv.FormatInt(time.Now().Add(24*time.Hour).Unix(), 10)
 	for i := 0; i < n; {
 		var puts []types.WriteRequest

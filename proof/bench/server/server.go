@@ -1,5 +1,5 @@
 // Package server serves the contenders a Kafka broker, and awstest's SQS and DynamoDB over loopback HTTP. It is a
-// separate process, so its cost is not charged to them. It reads one [Order] per line from standard input and answers
+// separate process, so its cost is not charged to them. It reads one [Request] per line from standard input and answers
 // each with a line: first a task, then a tally of the requests.
 package server
 
@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/proof/bench/task"
 )
 
-// An Order asks for a fresh queue or topic with messages, or with Tally for what became of the last one.
-type Order struct {
+// A Request asks for a fresh queue or topic with messages, or with Tally for what became of the last one.
+type Request struct {
 	Tally bool
 	// Left asks for only the tally's Left field. Counting records copies the table and blocks the server.
 	Left      bool
@@ -25,7 +25,16 @@ type Order struct {
 	Latency   time.Duration // of each DynamoDB call, on top of what it takes here
 	Receives  time.Duration // the same for each ReceiveMessage
 	Deletes   time.Duration // the same for all other SQS calls
-	Brokers   []string      // of a Kafka to use instead of the one in this process
+	// Visibility is the queue's visibility timeout. The default is that of SQS, 30 s.
+	Visibility time.Duration
+	Brokers    []string // of a Kafka to use instead of the one in this process
+}
+
+// SetLatency makes every call to SQS and DynamoDB take d longer.
+func (req *Request) SetLatency(d time.Duration) {
+	req.Latency = d
+	req.Receives = d
+	req.Deletes = d
 }
 
 // An Answer has one of its fields.
@@ -44,40 +53,40 @@ type Tally struct {
 	Requests int            // to DynamoDB
 }
 
-// A stand is what one run is about.
-type stand interface {
-	task() task.Task
+// A backend is the queue or the topic of one run.
+type backend interface {
+	Task() task.Task
 	tally(context.Context) (Tally, error)
 	left(context.Context) (int, error)
-	close()
+	Close()
 }
 
 // Serve answers until its input ends.
 func Serve(ctx context.Context, r io.Reader, w io.Writer) error {
-	orders, answers := json.NewDecoder(r), json.NewEncoder(w)
-	var now stand
+	requests, answers := json.NewDecoder(r), json.NewEncoder(w)
+	var now backend
 	defer func() {
 		if now != nil {
-			now.close()
+			now.Close()
 		}
 	}()
 	for {
-		var o Order
-		if err := orders.Decode(&o); errors.Is(err, io.EOF) {
+		var req Request
+		if err := requests.Decode(&req); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
-			return fmt.Errorf("an order: %w", err)
+			return fmt.Errorf("a request: %w", err)
 		}
-		if !o.Tally && now != nil {
-			now.close()
+		if !req.Tally && now != nil {
+			now.Close()
 			now = nil
 		}
 		var a Answer
 		var err error
-		if o.Tally {
-			a, err = tally(ctx, now, o)
-		} else if now, err = prepare(ctx, o); err == nil {
-			t := now.task()
+		if req.Tally {
+			a, err = tally(ctx, now, req)
+		} else if now, err = prepare(ctx, req); err == nil {
+			t := now.Task()
 			a.Task = &t
 		}
 		if err != nil {
@@ -89,11 +98,11 @@ func Serve(ctx context.Context, r io.Reader, w io.Writer) error {
 	}
 }
 
-func tally(ctx context.Context, s stand, o Order) (Answer, error) {
+func tally(ctx context.Context, s backend, req Request) (Answer, error) {
 	if s == nil {
-		return Answer{}, errors.New("nothing was ordered before")
+		return Answer{}, errors.New("no run has been prepared")
 	}
-	if o.Left {
+	if req.Left {
 		n, err := s.left(ctx)
 		return Answer{Tally: &Tally{Left: n}}, err
 	}
@@ -101,12 +110,12 @@ func tally(ctx context.Context, s stand, o Order) (Answer, error) {
 	return Answer{Tally: &t}, err
 }
 
-func prepare(ctx context.Context, o Order) (stand, error) {
-	switch o.Transport {
+func prepare(ctx context.Context, req Request) (backend, error) {
+	switch req.Transport {
 	case "SQS":
-		return newCloud(ctx, o)
+		return NewCloud(ctx, req)
 	case "Kafka":
-		return newBroker(ctx, o)
+		return newBroker(ctx, req)
 	}
-	return nil, fmt.Errorf("the transport %q is none", o.Transport)
+	return nil, fmt.Errorf("the transport %q is unknown", req.Transport)
 }

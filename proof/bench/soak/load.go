@@ -58,7 +58,7 @@ func load(n int) message {
 	return m
 }
 
-// effective: it takes effect, once.
+// effective reports whether the message must take effect.
 func (m message) effective() bool { return m.key != "" && m.request.Do != doDecline }
 
 // handle is what both handlers do. The error is nil where the operation took effect.

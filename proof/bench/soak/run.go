@@ -25,10 +25,10 @@ type Result struct {
 	Sent    int
 }
 
-// settle is how long the worker may take for what is left when the load ends: the longest way is a second attempt.
-const settle = 2 * time.Minute
+// drainLimit is how long the worker may take to finish its backlog after the load ends. It allows for a retry.
+const drainLimit = 2 * time.Minute
 
-// Run does all of it. Besides growth, which [Result.Trends] tells, a lost or repeated operation is an error.
+// Run sends the load and samples the worker. A lost or repeated operation is an error. [Result.Verdict] judges growth.
 func Run(ctx context.Context, p Plan) (Result, error) {
 	r := Result{Plan: p}
 	queue, err := contest.Open(ctx)
@@ -43,12 +43,12 @@ func Run(ctx context.Context, p Plan) (Result, error) {
 	return r, errors.Join(err, queue.Close(), topic.Close())
 }
 
-func (r *Result) run(ctx context.Context, queue, topic *contest.Hall) error {
-	q, err := queue.Ask(server.Order{Transport: "SQS"})
+func (r *Result) run(ctx context.Context, queue, topic *contest.Harness) error {
+	q, err := queue.Ask(server.Request{Transport: "SQS"})
 	if err != nil {
 		return err
 	}
-	t, err := topic.Ask(server.Order{Transport: "Kafka"})
+	t, err := topic.Ask(server.Request{Transport: "Kafka"})
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,8 @@ func (r *Result) run(ctx context.Context, queue, topic *contest.Hall) error {
 		err = emptied(alive, queue, topic, s)
 	}
 	out, ended := w.end()
-	r.Sum, r.Sent = out.sum, s.next
+	r.Sum = out.sum
+	r.Sent = s.next
 	for _, one := range out.samples { // what comes later is no load
 		if one.After <= r.Plan.For {
 			r.Samples = append(r.Samples, one)
@@ -87,17 +88,17 @@ func (r *Result) run(ctx context.Context, queue, topic *contest.Hall) error {
 }
 
 // emptied waits until no message is left.
-func emptied(ctx context.Context, queue, topic *contest.Hall, s *sender) error {
-	ctx, cancel := context.WithTimeout(ctx, settle)
+func emptied(ctx context.Context, queue, topic *contest.Harness, s *sender) error {
+	ctx, cancel := context.WithTimeout(ctx, drainLimit)
 	defer cancel()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
-		q, err := queue.Ask(server.Order{Tally: true, Left: true})
+		q, err := queue.Ask(server.Request{Tally: true, Left: true})
 		if err != nil {
 			return err
 		}
-		t, err := topic.Ask(server.Order{Tally: true, Left: true})
+		t, err := topic.Ask(server.Request{Tally: true, Left: true})
 		if err != nil {
 			return err
 		}
@@ -110,7 +111,7 @@ func emptied(ctx context.Context, queue, topic *contest.Hall, s *sender) error {
 		case <-tick.C:
 		case <-ctx.Done():
 			return fmt.Errorf("%d messages and %d records are left %v after the last was sent",
-				q.Tally.Left, records, settle)
+				q.Tally.Left, records, drainLimit)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 func main() { task.Main(run) }
 
-func run(ctx context.Context, t task.Task, lap *task.Lap) error {
+func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	orders := map[string]kafka.Order{
 		task.OrderByKey: kafka.OrderKey, task.OrderByPartition: kafka.OrderPartition, task.NoOrder: kafka.OrderNone,
 	}
@@ -30,7 +30,7 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 		DeadLetter: t.DeadLetter, Order: order, Logger: logger,
 	})
 	handler := consumer.JSON(func(_ context.Context, _ *dedupe.Operation, r task.Refund) (task.Receipt, error) {
-		return lap.Handle(r)
+		return meter.Handle(r)
 	})
 	c, err := consumer.New(consumer.Config{
 		Operation: "refund", Source: topic, Store: memory.New(), Handler: handler,
@@ -39,6 +39,6 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	if err != nil {
 		return err
 	}
-	lap.Begin()
+	meter.Begin()
 	return c.Run(ctx)
 }

@@ -16,7 +16,7 @@ import (
 
 func main() { task.Main(run) }
 
-func run(ctx context.Context, t task.Task, lap *task.Lap) error {
+func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(t.Brokers...), kgo.ConsumerGroup(t.Topic), kgo.ConsumeTopics(t.Topic),
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
@@ -26,7 +26,7 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 		return fmt.Errorf("the client: %w", err)
 	}
 	defer client.Close()
-	lap.Begin()
+	meter.Begin()
 	for ctx.Err() == nil {
 		fetches := client.PollRecords(ctx, 10_000)
 		fetches.EachError(func(_ string, _ int32, err error) {
@@ -38,7 +38,7 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 			partitions.Go(func() {
 				for _, r := range p.Records {
-					if _, err := lap.HandleBody(r.Value); err != nil {
+					if _, err := meter.HandleBody(r.Value); err != nil {
 						fmt.Fprintln(os.Stderr, err)
 					}
 				}

@@ -12,18 +12,18 @@ import (
 
 func main() { task.Main(run) }
 
-func run(ctx context.Context, t task.Task, lap *task.Lap) error {
+func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	cfg := t.AWS()
 	table, queue := byhand.Open(cfg, t.Table), byhand.OpenQueue(cfg, t.QueueURL)
-	lap.Begin()
+	meter.Begin()
 	byhand.Loop(ctx, t.Workers, queue.Receive, func(ctx context.Context, m types.Message) error {
-		return handle(ctx, table, queue, lap, m)
+		return handle(ctx, table, queue, meter, m)
 	})
 	queue.Close()
 	return nil
 }
 
-func handle(ctx context.Context, table byhand.Table, queue *byhand.Queue, lap *task.Lap, m types.Message) error {
+func handle(ctx context.Context, table byhand.Table, queue *byhand.Queue, meter *task.Meter, m types.Message) error {
 	key, body := byhand.Key(m), []byte(*m.Body)
 	claim, err := table.Claim(ctx, key, body)
 	if err != nil {
@@ -35,7 +35,7 @@ func handle(ctx context.Context, table byhand.Table, queue *byhand.Queue, lap *t
 		}
 		return nil // else somebody works on it
 	}
-	receipt, err := lap.HandleBody(body)
+	receipt, err := meter.HandleBody(body)
 	if err != nil {
 		return err
 	}

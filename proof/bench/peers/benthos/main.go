@@ -33,12 +33,18 @@ output:
   drop: {}
 cache_resources:
   - label: operations
-    operations: {}
+    %s
 logger:
   level: ERROR
 `
 
-func run(ctx context.Context, t task.Task, lap *task.Lap) error {
+// The caches: ours on DynamoDB, and the one from the example in the processor's documentation.
+const (
+	tableCache  = "operations: {}"
+	memoryCache = "memory: {default_ttl: 60s}"
+)
+
+func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	cfg := t.AWS()
 	table := &cache{table: byhand.Open(cfg, t.Table), completes: t.Variant == task.CompletionByHand}
 	env, none := service.NewEnvironment(), service.NewConfigSpec()
@@ -55,21 +61,25 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 		return fmt.Errorf("the cache: %w", err)
 	}
 	newHandler := func(*service.ParsedConfig, *service.Resources) (service.Processor, error) {
-		return &handler{lap, table}, nil
+		return &handler{meter, table}, nil
 	}
 	err = env.RegisterProcessor("refund", none, newHandler)
 	if err != nil {
 		return fmt.Errorf("the handler: %w", err)
 	}
+	keys := tableCache
+	if t.Variant == task.KeysInMemory {
+		keys = memoryCache
+	}
 	builder := env.NewStreamBuilder()
-	if err := builder.SetYAML(fmt.Sprintf(config, t.Workers)); err != nil {
+	if err := builder.SetYAML(fmt.Sprintf(config, t.Workers, keys)); err != nil {
 		return fmt.Errorf("the configuration: %w", err)
 	}
 	stream, err := builder.Build()
 	if err != nil {
 		return fmt.Errorf("the stream: %w", err)
 	}
-	lap.Begin()
+	meter.Begin()
 	ended := make(chan error, 1)
 	go func() { ended <- stream.Run(context.WithoutCancel(ctx)) }()
 	select {

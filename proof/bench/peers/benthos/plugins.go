@@ -26,7 +26,8 @@ func (*input) Connect(context.Context) error { return nil }
 func (i *input) Read(ctx context.Context) (*service.Message, service.AckFunc, error) {
 	for len(i.got) == 0 {
 		var err error
-		if i.got, err = i.queue.Receive(ctx); err != nil {
+		i.got, err = i.queue.Receive(ctx)
+		if err != nil {
 			return nil, nil, err
 		}
 	}
@@ -96,7 +97,7 @@ func (c *cache) complete(ctx context.Context, key string, result any) error {
 
 // A handler is the last processor.
 type handler struct {
-	lap   *task.Lap
+	meter *task.Meter
 	table *cache
 }
 
@@ -105,7 +106,7 @@ func (h *handler) Process(ctx context.Context, m *service.Message) (service.Mess
 	if err != nil {
 		return nil, fmt.Errorf("the body: %w", err)
 	}
-	receipt, err := h.lap.HandleBody(body)
+	receipt, err := h.meter.HandleBody(body)
 	if err != nil {
 		return nil, err
 	}

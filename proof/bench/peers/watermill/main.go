@@ -18,25 +18,29 @@ import (
 
 func main() { task.Main(run) }
 
-func run(ctx context.Context, t task.Task, lap *task.Lap) error {
+func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
 	if err != nil {
 		return fmt.Errorf("the router: %w", err)
 	}
 	cfg := t.AWS()
 	repo := &repository{table: byhand.Open(cfg, t.Table), completes: t.Variant == task.CompletionByHand}
-	router.AddMiddleware((&middleware.Deduplicator{
+	deduplicator := &middleware.Deduplicator{
 		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute),
-		Repository: repo, Timeout: 10 * time.Second,
-	}).Middleware)
+		Timeout:    time.Minute, // the documented default
+	}
+	if t.Variant != task.KeysInMemory { // Watermill's own repository is the default.
+		deduplicator.Repository = repo
+	}
+	router.AddMiddleware(deduplicator.Middleware)
 	router.AddConsumerHandler("refund", t.QueueURL, newSubscriber(cfg, t.Workers), func(m *message.Message) error {
-		receipt, err := lap.HandleBody(m.Payload)
+		receipt, err := meter.HandleBody(m.Payload)
 		if err != nil || !repo.completes {
 			return err
 		}
 		return repo.complete(context.WithoutCancel(m.Context()), m.Metadata[task.KeyAttribute], receipt)
 	})
-	lap.Begin()
+	meter.Begin()
 	go func() {
 		<-ctx.Done()
 		if err := router.Close(); err != nil {

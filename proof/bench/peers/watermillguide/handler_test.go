@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -19,7 +21,6 @@ import (
 )
 
 // This file runs the Watermill handler of docs/own-loop.md. It is here because this module already needs Watermill.
-// CI builds no peer, so run it after a change, in proof/bench: GOWORK=off go test ./peers/watermillguide
 
 // slowBank ignores keys. It pays each request, and its first answer is lost.
 type slowBank struct{ paid map[string]int }
@@ -40,19 +41,24 @@ func (b *slowBank) find(_ context.Context, q reconcile.Question) (id string, fou
 	return "re_1", b.paid[q.Key] > 0, nil
 }
 
-// deadLetters counts what is published to it.
-type deadLetters struct{ count int }
+// deadLetters keeps the reason of each message that is published to it.
+type deadLetters struct{ reasons []string }
 
 func (d *deadLetters) Publish(_ string, messages ...*message.Message) error {
-	d.count += len(messages)
+	for _, m := range messages {
+		d.reasons = append(d.reasons, m.Metadata.Get("Reason"))
+	}
 	return nil
 }
 
 func (*deadLetters) Close() error { return nil }
 
-func refundHandler(ledger *dedupe.Ledger, bank *slowBank, publisher message.Publisher) message.NoPublishHandlerFunc {
-	refund, recovery := bank.refund, reconcile.LookUp(2*time.Minute, reconcile.Step("refund", bank.find))
-	log := slog.New(slog.DiscardHandler)
+func addHandler(
+	router *message.Router, subscriber message.Subscriber, publisher message.Publisher,
+	ledger *dedupe.Ledger, bank *slowBank,
+) {
+	refund := bank.refund
+	recovery := reconcile.LookUp(2*time.Minute, reconcile.Step("refund", bank.find))
 	handle := func(m *message.Message) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(m.Context()), 30*time.Second)
 		defer cancel()
@@ -62,17 +68,13 @@ func refundHandler(ledger *dedupe.Ledger, bank *slowBank, publisher message.Publ
 		case dedupe.NextDelete:
 			return nil
 		case dedupe.NextDeadLetter:
-			log.Warn("dead letter", "err", err)
+			m.Metadata.Set("Reason", err.Error())
 			return publisher.Publish("refunds.dead", m.Copy())
-		case dedupe.NextRetry:
-			select { // Watermill's nack has no delay, so wait here.
-			case <-time.After(reply.RetryAfter):
-			case <-m.Context().Done():
-			}
 		}
 		return fmt.Errorf("refund: %w", err)
 	}
-	return handle
+	retry := middleware.Retry{MaxRetries: 10, InitialInterval: time.Minute, Multiplier: 2, MaxInterval: time.Hour}
+	router.AddConsumerHandler("refund", "refunds", subscriber, handle).AddMiddleware(retry.Middleware)
 }
 
 func TestWatermillHandlerPaysOnce(t *testing.T) {
@@ -86,9 +88,21 @@ func TestWatermillHandlerPaysOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		bank, dead := &slowBank{paid: map[string]int{}}, &deadLetters{}
+		deliveries := 0
+		router.AddMiddleware(func(next message.HandlerFunc) message.HandlerFunc {
+			return func(m *message.Message) ([]*message.Message, error) {
+				deliveries++
+				if deliveries > 3 { // Fake time stands still while a nacked message spins, so end that here.
+					t.Error("a message was nacked, and came back at once")
+					return nil, nil
+				}
+				return next(m)
+			}
+		})
+		bank := &slowBank{paid: map[string]int{}}
+		dead := &deadLetters{}
 		broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
-		router.AddConsumerHandler("refund", "refunds", broker, refundHandler(ledger, bank, dead))
+		addHandler(router, broker, dead, ledger, bank)
 		stopped := make(chan error)
 		go func() { stopped <- router.Run(t.Context()) }()
 		<-router.Running()
@@ -109,11 +123,14 @@ func TestWatermillHandlerPaysOnce(t *testing.T) {
 		for _, n := range bank.paid {
 			payments += n
 		}
+		if payments != 1 {
+			t.Errorf("got %d payments, want 1", payments)
+		}
 		if took := time.Since(began); took < 2*time.Minute {
 			t.Errorf("the refund took %v of fake time, want it to wait for the finder", took)
 		}
-		if payments != 1 || dead.count != 1 {
-			t.Errorf("got %d payments and %d dead letters, want 1 and the one without a key", payments, dead.count)
+		if len(dead.reasons) != 1 || !strings.Contains(dead.reasons[0], dedupe.ErrMissingKey.Error()) {
+			t.Errorf("got dead letters for %q, want one for the missing key", dead.reasons)
 		}
 	})
 }

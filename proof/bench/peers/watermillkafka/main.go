@@ -18,7 +18,7 @@ import (
 
 func main() { task.Main(run) }
 
-func run(ctx context.Context, t task.Task, lap *task.Lap) error {
+func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
 	if err != nil {
 		return fmt.Errorf("the router: %w", err)
@@ -41,10 +41,10 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 		Repository: seen, Timeout: time.Second,
 	}).Middleware)
 	router.AddConsumerHandler("refund", t.Topic, sub, func(m *message.Message) error {
-		_, err := lap.HandleBody(m.Payload)
+		_, err := meter.HandleBody(m.Payload)
 		return err
 	})
-	lap.Begin()
+	meter.Begin()
 	go func() {
 		<-ctx.Done()
 		if err := router.Close(); err != nil {

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -22,54 +21,62 @@ import (
 // ServerCommand is how this program is told to be the server.
 const ServerCommand = "serve"
 
-// A Hall is where contests take place: the server process, and the built programs.
-type Hall struct {
-	folder  string // of the built programs
-	process *exec.Cmd
-	in      io.WriteCloser
-	orders  *json.Encoder
-	answers *json.Decoder
+// A Harness holds the server process and the built programs. The server prepares one run at a time, so a Harness is not
+// safe for concurrent use.
+type Harness struct {
+	folder   string // of the built programs
+	process  *exec.Cmd
+	in       io.WriteCloser
+	requests *json.Encoder
+	answers  *json.Decoder
 }
 
 // Open starts the server. Close ends it.
-func Open(ctx context.Context) (*Hall, error) {
+func Open(ctx context.Context) (*Harness, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("finding this program: %w", err)
 	}
-	h := &Hall{process: exec.CommandContext(ctx, self, ServerCommand)} //nolint:gosec // this program
+	h := &Harness{process: exec.CommandContext(ctx, self, ServerCommand)} //nolint:gosec // this program
 	h.process.Stderr = os.Stderr
-	if h.in, err = h.process.StdinPipe(); err != nil {
+	h.in, err = h.process.StdinPipe()
+	if err != nil {
 		return nil, fmt.Errorf("the server: %w", err)
 	}
 	out, err := h.process.StdoutPipe()
 	if err != nil {
 		return nil, fmt.Errorf("the server: %w", err)
 	}
-	if h.folder, err = os.MkdirTemp("", "claimonce-bench"); err != nil {
+	h.folder, err = os.MkdirTemp("", "claimonce-bench")
+	if err != nil {
 		return nil, fmt.Errorf("a place for programs: %w", err)
 	}
 	if err := h.process.Start(); err != nil {
 		return nil, errors.Join(fmt.Errorf("the server: %w", err), os.RemoveAll(h.folder))
 	}
-	h.orders, h.answers = json.NewEncoder(h.in), json.NewDecoder(out)
+	h.requests = json.NewEncoder(h.in)
+	h.answers = json.NewDecoder(out)
 	return h, nil
 }
 
-// Close ends the server and forgets the programs.
-func (h *Hall) Close() error {
+// Close ends the server and deletes the built programs.
+func (h *Harness) Close() error {
 	return errors.Join(h.in.Close(), h.process.Wait(), os.RemoveAll(h.folder))
 }
 
 // Build compiles a contender's program. The error says why it cannot take part.
-func (h *Hall) Build(ctx context.Context, c Contender) error {
-	//nolint:gosec // a folder of this module
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", h.program(c), "./"+c.Program)
-	if script := filepath.Join(c.Program, "build.sh"); exists(script) {
-		cmd = exec.CommandContext(ctx, "bash", script, h.program(c)) //nolint:gosec // a file of this module
+func (h *Harness) Build(ctx context.Context, c Contender) error {
+	return Build(ctx, c.Program, h.program(c))
+}
+
+// Build compiles the program in a folder of this module, and writes it to a file.
+func Build(ctx context.Context, folder, file string) error {
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", file, "./"+folder) //nolint:gosec // a folder of this module
+	if script := filepath.Join(folder, "build.sh"); exists(script) {
+		cmd = exec.CommandContext(ctx, "bash", script, file) //nolint:gosec // a file of this module
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s cannot be built: %w\n%s", c.Program, err, out)
+		return fmt.Errorf("%s cannot be built: %w\n%s", folder, err, out)
 	}
 	return nil
 }
@@ -79,12 +86,14 @@ func exists(file string) bool {
 	return err == nil
 }
 
-func (h *Hall) program(c Contender) string { return filepath.Join(h.folder, filepath.Base(c.Program)) }
+func (h *Harness) program(c Contender) string {
+	return filepath.Join(h.folder, filepath.Base(c.Program))
+}
 
-// Ask gives the server an order: for [Hall.Run] and for loads that are no contest.
-func (h *Hall) Ask(o server.Order) (server.Answer, error) {
+// Ask sends the server a request, and waits for its answer. The soak uses it without [Harness.Run].
+func (h *Harness) Ask(req server.Request) (server.Answer, error) {
 	var a server.Answer
-	if err := h.orders.Encode(o); err != nil {
+	if err := h.requests.Encode(req); err != nil {
 		return a, fmt.Errorf("asking the server: %w", err)
 	}
 	if err := h.answers.Decode(&a); err != nil {
@@ -98,13 +107,13 @@ func (h *Hall) Ask(o server.Order) (server.Answer, error) {
 
 // A Plan is the size of a run.
 type Plan struct {
-	server.Order
+	server.Request
 	Workers   int
 	Processes int    // 0 means 1
 	Profiles  string // folder for profiles of the CPU, one for each contender; none if empty
 }
 
-// A Run is one contender's, once.
+// A Run holds what one contender did in one round.
 type Run struct {
 	Plan  Plan
 	Tally server.Tally
@@ -112,14 +121,16 @@ type Run struct {
 }
 
 // Run has one contender do the work of a plan, and refuses figures of work that was not done.
-func (h *Hall) Run(ctx context.Context, c Contender, p Plan) (Run, error) {
+func (h *Harness) Run(ctx context.Context, c Contender, p Plan) (Run, error) {
 	p.Transport = c.Transport
-	prepared, err := h.Ask(p.Order)
+	prepared, err := h.Ask(p.Request)
 	if err != nil {
 		return Run{}, err
 	}
 	t := *prepared.Task
-	t.Messages, t.Workers, t.Variant = p.Messages, p.Workers, c.Variant
+	t.Messages = p.Messages
+	t.Workers = p.Workers
+	t.Variant = c.Variant
 	if p.Profiles != "" {
 		name := strings.ToLower(strings.NewReplacer(" ", "-", ",", "").Replace(c.Transport + " " + c.Name))
 		t.Profile = filepath.Join(p.Profiles, name+".pprof")
@@ -133,12 +144,12 @@ func (h *Hall) Run(ctx context.Context, c Contender, p Plan) (Run, error) {
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", c.Name, err)
 	}
-	a, err := h.Ask(server.Order{Tally: true})
+	a, err := h.Ask(server.Request{Tally: true})
 	if err != nil {
 		return r, err
 	}
 	r.Tally = *a.Tally
-	if r.Tally.Left > 0 || r.Handled < p.Messages || c.Transport == sqs && r.Tally.Records != p.Messages {
+	if r.Tally.Left > 0 || r.Handled < p.Messages || c.Transport == SQS && r.Tally.Records != p.Messages {
 		return r, fmt.Errorf("%s has not done the work: of %d messages it handled %d, left %d, and wrote %d records",
 			c.Name, p.Messages, r.Handled, r.Tally.Left, r.Tally.Records)
 	}
@@ -148,14 +159,13 @@ func (h *Hall) Run(ctx context.Context, c Contender, p Plan) (Run, error) {
 // start runs one process to its end. stdin, if any, ends a shared run.
 func start(ctx context.Context, program string, t task.Task, stdin io.Reader) (task.Report, error) {
 	var r task.Report
-	arg, err := json.Marshal(t)
+	cmd, err := t.Command(ctx, program)
 	if err != nil {
-		return r, fmt.Errorf("the task: %w", err)
+		return r, err
 	}
-	cmd := exec.CommandContext(ctx, program, string(arg)) //nolint:gosec // built by Build
 	var out, problems bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &problems
-	cmd.Env = append(os.Environ(), task.StartedVariable+"="+strconv.FormatInt(time.Now().UnixNano(), 10))
+	cmd.Stdin = stdin
+	cmd.Stdout, cmd.Stderr = &out, &problems
 	if err := cmd.Run(); err != nil {
 		return r, fmt.Errorf("%w\n%s", err, problems.Bytes()[:min(2000, problems.Len())])
 	}
@@ -168,7 +178,7 @@ func start(ctx context.Context, program string, t task.Task, stdin io.Reader) (t
 
 // Rounds runs the contenders in turn, several times, so that other load on the machine affects them all. Each round
 // starts with a different contender. A contender that fails is dropped, and its error is returned.
-func (h *Hall) Rounds(
+func (h *Harness) Rounds(
 	ctx context.Context, all []Contender, rounds int, plan func(Contender) Plan, progress io.Writer,
 ) ([]Figures, []error) {
 	runs, out := make([][]Run, len(all)), make([]error, len(all))
@@ -207,7 +217,7 @@ func (h *Hall) Rounds(
 }
 
 // together lets several processes share the messages. It polls the server for the backlog; these polls are not counted.
-func (h *Hall) together(ctx context.Context, c Contender, t task.Task, processes int) (task.Report, error) {
+func (h *Harness) together(ctx context.Context, c Contender, t task.Task, processes int) (task.Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t.Shared = true
@@ -242,11 +252,11 @@ func (h *Hall) together(ctx context.Context, c Contender, t task.Task, processes
 	return sum, errors.Join(errs...)
 }
 
-func (h *Hall) emptied(ctx context.Context) error {
+func (h *Harness) emptied(ctx context.Context) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		a, err := h.Ask(server.Order{Tally: true, Left: true})
+		a, err := h.Ask(server.Request{Tally: true, Left: true})
 		if err != nil || a.Tally.Left == 0 {
 			return err
 		}
@@ -258,7 +268,7 @@ func (h *Hall) emptied(ctx context.Context) error {
 	}
 }
 
-// add: of times that pass side by side the longest counts.
+// add combines the reports of processes that ran side by side. Their costs add up, and the longest time counts.
 func add(a, b task.Report) task.Report {
 	return task.Report{
 		CPU: a.CPU + b.CPU, Mallocs: a.Mallocs + b.Mallocs, Bytes: a.Bytes + b.Bytes,

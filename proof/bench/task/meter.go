@@ -16,11 +16,11 @@ import (
 	"time"
 )
 
-// limit is for one run: a contender that has lost a message would wait for it for ever.
+// limit ends a run, because a contender that has lost a message would wait for it for ever.
 const limit = 10 * time.Minute
 
-// A Lap counts the messages of a run and measures it.
-type Lap struct {
+// A Meter counts the messages of a run and measures it.
+type Meter struct {
 	task    Task
 	stop    context.CancelFunc
 	profile *os.File // nil: none is asked for
@@ -31,14 +31,14 @@ type Lap struct {
 }
 
 // Main runs a contender. The context ends once enough messages are handled. run must then acknowledge them and return.
-func Main(run func(context.Context, Task, *Lap) error) {
-	if err := lap(run); err != nil {
+func Main(run func(context.Context, Task, *Meter) error) {
+	if err := measure(run); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func lap(run func(context.Context, Task, *Lap) error) error {
+func measure(run func(context.Context, Task, *Meter) error) error {
 	if len(os.Args) != 2 {
 		return errors.New("this program is started by the comparison: make bench-compare")
 	}
@@ -50,7 +50,7 @@ func lap(run func(context.Context, Task, *Lap) error) error {
 	defer cancel()
 	ctx, stop := context.WithCancel(timed)
 	defer stop()
-	l := &Lap{task: t, stop: stop}
+	m := &Meter{task: t, stop: stop}
 	if t.Shared {
 		go func() {
 			_, _ = io.Copy(io.Discard, os.Stdin)
@@ -59,63 +59,69 @@ func lap(run func(context.Context, Task, *Lap) error) error {
 	}
 	if t.Profile != "" {
 		var err error
-		if l.profile, err = os.Create(t.Profile); err != nil {
+		m.profile, err = os.Create(t.Profile)
+		if err != nil {
 			return fmt.Errorf("the profile: %w", err)
 		}
 	}
-	if err := run(ctx, t, l); err != nil {
+	if err := run(ctx, t, m); err != nil {
 		return err
 	}
-	if l.profile != nil {
+	if m.profile != nil {
 		pprof.StopCPUProfile()
-		if err := l.profile.Close(); err != nil {
+		if err := m.profile.Close(); err != nil {
 			return fmt.Errorf("the profile: %w", err)
 		}
 	}
 	if timed.Err() != nil {
-		return fmt.Errorf("after %v only %d of %d messages were handled", limit, l.handled.Load(), t.Messages)
+		return fmt.Errorf("after %v only %d of %d messages were handled", limit, m.handled.Load(), t.Messages)
 	}
-	return l.report(os.Stdout)
+	return m.report(os.Stdout)
 }
 
 // Begin starts the measurement: call it when all is set up, before the first message is asked for.
-func (l *Lap) Begin() {
-	if l.profile != nil {
-		if err := pprof.StartCPUProfile(l.profile); err != nil {
+func (m *Meter) Begin() {
+	if m.profile != nil {
+		if err := pprof.StartCPUProfile(m.profile); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 		}
 	}
-	l.began = used()
+	m.began = used()
 }
 
-// Handle is the handler of every contender: it does nothing but count.
-func (l *Lap) Handle(r Refund) (Receipt, error) {
+// Handle is the handler of every contender. If the task has a provider, it pays there, and passes the charge as the
+// idempotency key. Otherwise it only counts.
+func (m *Meter) Handle(r Refund) (Receipt, error) {
 	if r.Charge == "" {
 		return Receipt{}, errors.New("a refund of nothing")
 	}
-	n := l.handled.Add(1)
-	if n == 1 {
-		l.first.Store(time.Now().UnixNano())
+	if m.task.Provider != "" {
+		id, err := m.task.Payer().Pay(context.Background(), r.Charge, r)
+		return Receipt{ID: id}, err
 	}
-	if l.task.Shared {
-		l.last.Store(time.Now().UnixNano())
-	} else if n == int64(l.task.Messages) {
-		l.last.Store(time.Now().UnixNano())
-		l.stop()
+	n := m.handled.Add(1)
+	if n == 1 {
+		m.first.Store(time.Now().UnixNano())
+	}
+	if m.task.Shared {
+		m.last.Store(time.Now().UnixNano())
+	} else if n == int64(m.task.Messages) {
+		m.last.Store(time.Now().UnixNano())
+		m.stop()
 	}
 	return Receipt{ID: r.Charge}, nil
 }
 
 // HandleBody is Decode and Handle.
-func (l *Lap) HandleBody(body []byte) (Receipt, error) {
+func (m *Meter) HandleBody(body []byte) (Receipt, error) {
 	r, err := Decode(body)
 	if err != nil {
 		return Receipt{}, err
 	}
-	return l.Handle(r)
+	return m.Handle(r)
 }
 
-func (l *Lap) report(w io.Writer) error {
+func (m *Meter) report(w io.Writer) error {
 	end := used()
 	start, err := started()
 	if err != nil {
@@ -126,9 +132,9 @@ func (l *Lap) report(w io.Writer) error {
 		return err
 	}
 	return json.NewEncoder(w).Encode(Report{
-		CPU: (end.cpu - l.began.cpu).Seconds(), Wall: time.Unix(0, l.last.Load()).Sub(l.began.at).Seconds(),
-		StartUp: time.Unix(0, l.first.Load()).Sub(start).Seconds(), Peak: peak,
-		Mallocs: end.mallocs - l.began.mallocs, Bytes: end.bytes - l.began.bytes, Handled: int(l.handled.Load()),
+		CPU: (end.cpu - m.began.cpu).Seconds(), Wall: time.Unix(0, m.last.Load()).Sub(m.began.at).Seconds(),
+		StartUp: time.Unix(0, m.first.Load()).Sub(start).Seconds(), Peak: peak,
+		Mallocs: end.mallocs - m.began.mallocs, Bytes: end.bytes - m.began.bytes, Handled: int(m.handled.Load()),
 	})
 }
 
@@ -152,7 +158,7 @@ func OwnCPU() time.Duration {
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
-// peakMemory is VmHWM: what getrusage calls the maximum a process inherits from the one that started it.
+// peakMemory reads VmHWM. The maximum that getrusage reports is of no use, since a process inherits it from its parent.
 func peakMemory() (uint64, error) {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {

@@ -1,0 +1,196 @@
+package crash
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/proof/bench/task"
+)
+
+const (
+	// trialLimit ends a trial whose contender never empties its queue. Such a trial has no result.
+	trialLimit = 9 * time.Minute
+	// holdLimit is how long a handler may be held for its kill. It is below every timeout and lease of a contender, so
+	// that a slow machine makes a trial fail, and cannot change its counts.
+	holdLimit = 20 * time.Second
+
+	ackPoll     = 20 * time.Millisecond
+	backlogPoll = time.Second
+)
+
+// A Trial runs one contender against one provider.
+//
+// Its counts depend on the script and not on timing, because each kill interrupts exactly one refund:
+//   - One worker runs at a time, and it runs one handler at a time.
+//   - The handler is held at the script's point until its process is dead.
+//   - The kill waits until the worker has acked every message that it has finished.
+type Trial struct {
+	Program     string // the path of the contender's built program
+	Variant     string
+	SearchFirst bool // see [task.Task]
+	Provider    Provider
+	Queue       Queue // empty, and for this trial alone
+	Script      []Refund
+}
+
+// Run plays the script, waits until the contender has nothing left to do, and counts.
+func (t Trial) Run(ctx context.Context) (Tally, error) {
+	b, err := newBank(t.Provider, t.Script)
+	if err != nil {
+		return nil, err
+	}
+	listener := httptest.NewServer(b)
+	defer listener.Close()
+	ctx, cancel := context.WithTimeout(ctx, trialLimit)
+	defer cancel() // This kills a worker that an error has left running, before the listener waits for its requests.
+
+	r := &run{Trial: t, bank: b, task: t.Queue.Task()}
+	r.task.Variant = t.Variant
+	r.task.Provider = listener.URL
+	r.task.SearchFirst = t.SearchFirst
+	r.task.Workers = 1
+	r.task.Shared = true
+	if err := r.play(ctx); err != nil {
+		return nil, err
+	}
+	evidence, err := r.finish(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return Count(t.Script, evidence)
+}
+
+// A run is the state of a running trial.
+type run struct {
+	Trial
+
+	bank   *bank
+	task   task.Task
+	worker *worker // the one that is alive
+}
+
+// play sends the script's messages, and makes its mishaps happen.
+func (r *run) play(ctx context.Context) (err error) {
+	r.worker, err = startWorker(ctx, r.Program, r.task)
+	if err != nil {
+		return err
+	}
+	for _, refund := range r.Script {
+		if err := r.playOne(ctx, refund); err != nil {
+			return fmt.Errorf("%s, %v: %w", refund.Charge, refund.Mishap, err)
+		}
+	}
+	return nil
+}
+
+func (r *run) playOne(ctx context.Context, refund Refund) error {
+	message := task.Refund{Charge: refund.Charge, Amount: 4200}
+	if err := r.Queue.Send(ctx, message); err != nil {
+		return err
+	}
+	switch {
+	case refund.Mishap == SentTwice:
+		return r.Queue.Send(ctx, message)
+	case refund.Mishap.Kills():
+		return r.replaceWorker(ctx)
+	}
+	return nil
+}
+
+// replaceWorker kills the worker once its handler is held, and starts the next.
+func (r *run) replaceWorker(ctx context.Context) (err error) {
+	select {
+	case <-r.bank.held:
+	case <-r.worker.ended:
+		return r.worker.failure()
+	case <-ctx.Done():
+		return fmt.Errorf("waiting for the handler: %w", ctx.Err())
+	}
+	if err := r.awaitAcks(ctx); err != nil {
+		return err
+	}
+	if err := r.worker.kill(); err != nil {
+		return err
+	}
+	r.worker, err = startWorker(ctx, r.Program, r.task)
+	return err
+}
+
+// awaitAcks waits until the messages that this worker has finished are gone. Many contenders ack in batches, and luck
+// would otherwise decide how many finished messages a kill brings back.
+func (r *run) awaitAcks(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, holdLimit)
+	defer cancel()
+	finished := r.bank.takeFinished()
+	isFinished := func(charge string) bool { return slices.Contains(finished, charge) }
+	err := r.poll(ctx, ackPoll, func() (bool, error) {
+		queued, _, err := r.Queue.Backlog(ctx)
+		return !slices.ContainsFunc(queued, isFinished), err
+	})
+	if err != nil {
+		return fmt.Errorf("waiting for the acks of %v: %w", finished, err)
+	}
+	return nil
+}
+
+// finish waits until only a person could change an outcome. It stops the worker before it reads the evidence, since a
+// handler may still pay after its message is gone.
+func (r *run) finish(ctx context.Context) (e Evidence, err error) {
+	err = r.poll(ctx, backlogPoll, func() (bool, error) {
+		e, err = r.evidence(ctx)
+		return len(e.ForAPerson) == len(e.Queued), err
+	})
+	if err != nil {
+		return e, fmt.Errorf("waiting for the messages %v: %w", e.Queued, err)
+	}
+	if err := r.worker.stop(); err != nil {
+		return e, err
+	}
+	return r.evidence(ctx)
+}
+
+func (r *run) evidence(ctx context.Context) (e Evidence, err error) {
+	e.Statement = r.bank.statement()
+	e.Queued, e.DeadLetters, err = r.Queue.Backlog(ctx)
+	if err != nil {
+		return e, err
+	}
+	for _, charge := range e.Queued {
+		needsPerson, err := r.Queue.NeedsPerson(ctx, charge)
+		if err != nil || !needsPerson {
+			return e, err // One open message shows that the trial is not over.
+		}
+		e.ForAPerson = append(e.ForAPerson, charge)
+	}
+	return e, nil
+}
+
+// poll asks until done says yes. The worker must stay alive meanwhile.
+func (r *run) poll(ctx context.Context, every time.Duration, done func() (bool, error)) error {
+	tick := time.NewTicker(every)
+	defer tick.Stop()
+	for {
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		select {
+		case <-tick.C:
+		case <-r.worker.ended:
+			return errors.Join(ctx.Err(), r.worker.failure())
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// A Result is the tally of one trial.
+type Result struct {
+	Contender   string
+	Provider    Provider
+	SearchFirst bool // the handler had a search that the contender does not bring
+	Tally       Tally
+}
