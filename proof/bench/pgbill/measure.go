@@ -34,10 +34,13 @@ type Bill struct {
 	HeapOnly                     float64 // the share of the updates that wrote to no index
 }
 
+// keySuffix ends the key of each message.
+const keySuffix = "-6b0d-4c7e-9a51-2f3d8c7b1e90"
+
 // Key returns a key that looks like a UUID. The keys come in no order, as random ones do.
 func Key(i int) string {
 	const spread = 2654435761 // odd, so that no two keys are equal
-	return fmt.Sprintf("%08x-6b0d-4c7e-9a51-2f3d8c7b1e90", i*spread%(1<<32))
+	return fmt.Sprintf("%08x%s", i*spread%(1<<32), keySuffix)
 }
 
 // Book is the handler's own write.
@@ -109,15 +112,18 @@ func (m meter) run(ctx context.Context, c Contender) (roundTrips int64, err erro
 
 // The disk is the table with its indexes, less the pages that hold no row. Later rows fill those, and a busy server
 // adds up to 4 MB of them at once, which would blur the figure of a short run.
+// Only the rows of messages count, since claimonce's table also holds a reconciler's bookmarks.
 const selectTable = `SELECT live, n_tup_upd::float8 / live, n_tup_hot_upd::float8 / greatest(n_tup_upd, 1),
 	(pg_total_relation_size(relid) - pg_relation_size(relid) + pages * current_setting('block_size')::float8) / live
 	FROM pg_stat_user_tables,
-		(SELECT count(*) AS live, count(DISTINCT (ctid::text::point)[0]) AS pages FROM %[1]s) AS heap
+		(SELECT count(*) AS live, count(DISTINCT (ctid::text::point)[0]) AS pages FROM %[1]s AS r
+			WHERE strpos(r::text, $1) > 0) AS heap
 	WHERE relid = '%[1]s'::regclass`
 
 func (m meter) readTable(ctx context.Context, table string) (b Bill, err error) {
 	var rows int
-	err = m.admin.QueryRow(ctx, fmt.Sprintf(selectTable, table)).Scan(&rows, &b.Updates, &b.HeapOnly, &b.Disk)
+	statement := fmt.Sprintf(selectTable, table)
+	err = m.admin.QueryRow(ctx, statement, keySuffix).Scan(&rows, &b.Updates, &b.HeapOnly, &b.Disk)
 	if err == nil && rows != m.messages {
 		err = fmt.Errorf("%s has %d rows for %d messages", table, rows, m.messages)
 	}

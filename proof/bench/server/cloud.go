@@ -31,7 +31,6 @@ type Cloud struct {
 	url      string // of the queue
 
 	// The set-up has caused these, so a tally subtracts them.
-	before   int // records
 	units    float64
 	requests int
 }
@@ -154,7 +153,10 @@ func send(ctx context.Context, client *sqs.Client, url string, messages int) err
 	return nil
 }
 
-func key(i int) string { return fmt.Sprintf("0194f6a0-0000-4000-8000-%012d", i) }
+// keyPrefix begins the key of each message.
+const keyPrefix = "0194f6a0-0000-4000-8000-"
+
+func key(i int) string { return fmt.Sprintf("%s%012d", keyPrefix, i) }
 
 func body(i int) string { return fmt.Sprintf(`{"charge":"ch_%d","amount":%d}`, i, i%10_000+1) }
 
@@ -168,7 +170,7 @@ func (c *Cloud) left(context.Context) (int, error) { return len(c.server.Message
 func (c *Cloud) tally(context.Context) (Tally, error) {
 	u := c.server.Usage(table)
 	t := Tally{
-		Left: len(c.server.Messages(queue)), Records: len(c.server.Items(table)) - c.before,
+		Left: len(c.server.Messages(queue)), Records: c.records(),
 		Units: u.Write - c.units, Requests: u.Requests - c.requests, Calls: map[string]int{},
 	}
 	named := 0

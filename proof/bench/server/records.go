@@ -4,11 +4,23 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
+
+// records counts the records of messages. The table also holds those of addRecords, and a reconciler's bookmarks.
+func (c *Cloud) records() int {
+	n := 0
+	for _, item := range c.server.Items(table) {
+		if id, _ := item["id"].(string); strings.Contains(id, keyPrefix) {
+			n++
+		}
+	}
+	return n
+}
 
 // addRecords puts completed operations into the table, about as large as the real ones, whose keys no message has.
 func (c *Cloud) addRecords(ctx context.Context, client *dynamodb.Client, n int) error {
@@ -29,6 +41,5 @@ func (c *Cloud) addRecords(ctx context.Context, client *dynamodb.Client, n int) 
 			return fmt.Errorf("filling the table: %w, %d left", err, len(out.UnprocessedItems))
 		}
 	}
-	c.before = n
 	return nil
 }

@@ -47,7 +47,7 @@ type Answer struct {
 // A Tally is what became of a run's messages, and what it asked for.
 type Tally struct {
 	Left     int            // messages that are neither deleted nor committed
-	Records  int            // in the table, without those that were there before
+	Records  int            // in the table, for the keys of these messages
 	Calls    map[string]int // by operation; none for a Kafka elsewhere
 	Units    float64        // of DynamoDB's write capacity
 	Requests int            // to DynamoDB
