@@ -264,8 +264,8 @@ func (e *exporter) admit(rec store.Record) bool {
 }
 
 func (e *exporter) printSummary() error {
-	for _, doubt := range e.doubts() {
-		e.warn(errors.New(doubt))
+	for _, caveat := range e.caveats() {
+		e.warn(errors.New(caveat))
 	}
 	if e.asJSON {
 		return e.print(map[string]int{
@@ -297,17 +297,17 @@ func (e *exporter) printSummary() error {
 	return nil
 }
 
-// doubts lists the reasons why the table may not hold the whole period.
-func (e *exporter) doubts() (doubts []string) {
+// caveats lists the reasons why the table may not hold the whole period.
+func (e *exporter) caveats() (caveats []string) {
 	if e.done.To.After(e.done.Began) {
-		doubts = append(doubts, "the period is not over yet, so more records may end in it")
+		caveats = append(caveats, "the period is not over yet, so more records may end in it")
 	}
 	remembered := e.now().Add(-cmp.Or(e.done.Window, e.ledger().Rules().Window))
 	if !e.from.IsZero() && e.from.Before(remembered) {
-		doubts = append(doubts, "records that ended before "+remembered.UTC().Format(time.RFC3339)+
+		caveats = append(caveats, "records that ended before "+remembered.UTC().Format(time.RFC3339)+
 			" may have expired, and be gone")
 	}
-	return doubts
+	return caveats
 }
 
 // readsPerRemoval is how much slower than the scan --remove works, because a write costs more than a read.
@@ -363,7 +363,8 @@ func (e *exporter) prune(ctx context.Context, line exportedCopy) error {
 		return err
 	}
 	kept := max(rules.Window, rec.Window) + 2*rules.SkewMargin
-	done, count := false, &e.removed
+	done := false
+	count := &e.removed
 	switch {
 	case rules.ExpiredAt(rec, now):
 		done, err = e.store.Remove(ctx, rec, rules.AbsenceTime(now))

@@ -100,7 +100,8 @@ func noKey(cmd *cobra.Command, args []string) error {
 
 // completeKey offers the keys on the attention list to the shell.
 func (a *app) completeKey(cmd *cobra.Command, args []string, _ string) (ids []string, _ cobra.ShellCompDirective) {
-	ctx, cancel := context.WithTimeout(cmd.Context(), 3*time.Second)
+	const timeout = 3 * time.Second // A person waits at the prompt.
+	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
 	if len(args) > 0 || a.connect(ctx) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp

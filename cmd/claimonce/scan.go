@@ -140,7 +140,8 @@ func (a *app) purgeTable(ctx context.Context, s scanFlags, dryRun bool) error {
 			Page: at, ExpiredBy: engine.LedgerOf(a.desk.Ledger).Rules().AbsenceTime(a.now()), DryRun: dryRun,
 			Wait: func(ctx context.Context) error { return pace(ctx, s.rate) },
 		})
-		read, deleted = read+page.Read, deleted+page.Deleted
+		read += page.Read
+		deleted += page.Deleted
 		return page.Next, page.Read, err
 	})
 	word := "deleted"

@@ -105,7 +105,8 @@ func produce(ctx context.Context, k *worker.Kafka, m trialMessage) error {
 	for _, a := range m.attributes() {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: a.Name, Value: a.Value})
 	}
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	const timeout = 20 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := client.ProduceSync(ctx, r).FirstErr(); err != nil {
 		return fmt.Errorf("sending to %s failed; check --brokers and that the topic exists, "+

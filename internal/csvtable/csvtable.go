@@ -110,18 +110,18 @@ type header struct {
 }
 
 func findHeader(text string, columns []string) (header, error) {
-	var h header
+	offset := 0
 	for line := range strings.Lines(text) {
-		for _, h.separator = range separators {
-			cells, err := newReader(strings.NewReader(line), h.separator).Read()
+		for _, separator := range separators {
+			cells, err := newReader(strings.NewReader(line), separator).Read()
 			if err == nil && positions(cells, columns) != nil {
-				return h, nil
+				return header{offset: offset, separator: separator}, nil
 			}
 		}
-		h.offset += len(line)
+		offset += len(line)
 	}
 	first, _, _ := strings.Cut(text, "\n")
-	return h, fmt.Errorf("%w has the columns %q; the first line is %.200q",
+	return header{}, fmt.Errorf("%w has the columns %q; the first line is %.200q",
 		ErrNoHeader, columns, strings.TrimSpace(first))
 }
 

@@ -144,9 +144,8 @@ func Write(w io.Writer, keys []store.Key) error {
 	return csv.NewWriter(w).WriteAll(rows)
 }
 
-// This file refuses the spellings that a worker may not use. A worker respells the ids that it takes from a body or a
+// check refuses the spellings that a worker may not use. A worker respells the ids that it takes from a body or a
 // function. A record under the id's own spelling would protect nothing, and nobody would notice.
-
 func (o Options) check(key store.Key) error {
 	err := key.Validate(keytext.Characters + o.Characters)
 	// A comma joins the fields of a key. A quote is more likely the file's than the key's, and err says so.

@@ -226,7 +226,7 @@ func trendOf(samples []sample) *trend {
 			t.Stretches = append(t.Stretches, stretch{Points: fmt.Sprintf("%d,%d ", left, y), Left: left})
 		}
 		r := &t.Stretches[len(t.Stretches)-1]
-		r.Points = r.Points + fmt.Sprintf("%d,%d ", x, y)
+		r.Points += fmt.Sprintf("%d,%d ", x, y)
 		r.Right = x
 		r.Width = x - r.Left
 	}

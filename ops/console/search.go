@@ -155,7 +155,7 @@ func (s *scanner) run(ctx context.Context, records store.Traits, scope operator.
 		if err != nil {
 			return err
 		}
-		state.Read = state.Read + got.Read
+		state.Read += got.Read
 		state.next = got.Next
 		for _, rec := range got.Records {
 			if rec.Key.Hash() == state.Hash && scope.Has(rec.Key) {

@@ -26,6 +26,13 @@ const (
 	recordBytes = 600 // a finished record with a short key and no result, including DynamoDB's overhead
 	inlineBytes = 450 // the largest result that fits into the record's write unit
 	month       = 30 * 24 * time.Hour
+
+	writeUnitBytes     = 1024
+	scanUnitBytes      = 8192 // A scan costs half a read unit for each 4 KiB.
+	listUnits          = 16   // to read the two lists once
+	leastScanUnits     = 128  // to scan an empty table
+	scanRate           = 100  // records a second: the default of reconcile.Config.ScanRate
+	sqsCallsPerMessage = 2    // a receive and a delete
 )
 
 // A Bill covers 30 days.
@@ -40,7 +47,7 @@ type Bill struct {
 }
 
 // units returns the cost of a write that stores the completed record, or that the record refuses.
-func (l Load) units() float64 { return 1 + math.Ceil(float64(l.Result-inlineBytes)/1024) }
+func (l Load) units() float64 { return 1 + math.Ceil(float64(l.Result-inlineBytes)/writeUnitBytes) }
 
 // Writes returns the write units of one operation.
 func (l Load) Writes() float64 {
@@ -59,9 +66,9 @@ func (l Load) Bill() Bill {
 	// The workers together read the two lists every minute and scan every hour.
 	b.Items = l.Rate * l.Window.Seconds()
 	size := float64(recordBytes + l.Result)
-	scans := min(month.Hours(), month.Seconds()*100/max(b.Items, 1))
-	b.ReadUnits = 16*month.Minutes() + scans*max(128, b.Items*size/8192)
-	b.SQSRequests = deliveries*2/l.Batch + b.Operations*float64(l.Messages)
+	scans := min(month.Hours(), month.Seconds()*scanRate/max(b.Items, 1))
+	b.ReadUnits = listUnits*month.Minutes() + scans*max(leastScanUnits, b.Items*size/scanUnitBytes)
+	b.SQSRequests = deliveries*sqsCallsPerMessage/l.Batch + b.Operations*float64(l.Messages)
 	b.StorageGB = b.Items * size / 1e9
 	sqs := l.Prices.SQS
 	if l.FIFO {

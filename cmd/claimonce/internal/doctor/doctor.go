@@ -43,6 +43,7 @@ type Config struct {
 	ProbeTo  string        // where to send it; default the worker's queue or topic
 }
 
+// A checkup is one run of the doctor. It changes no record and deletes no message, so it is safe in production.
 type checkup struct {
 	Config
 	Report

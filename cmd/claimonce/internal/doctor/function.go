@@ -24,11 +24,13 @@ func (c *checkup) function(ctx context.Context, queue sqsclient.Attributes) {
 	}
 	c.checked("the function " + c.Function + " and its mapping")
 	var window time.Duration
-	arn, mapped := queue[string(sqstypes.QueueAttributeNameQueueArn)], false
+	arn := queue[string(sqstypes.QueueAttributeNameQueueArn)]
+	mapped := false
 	for _, m := range mappings {
 		source := aws.ToString(m.EventSourceArn)
 		if source == arn {
-			mapped, window = true, seconds(m.MaximumBatchingWindowInSeconds)
+			mapped = true
+			window = seconds(m.MaximumBatchingWindowInSeconds)
 			c.mapping(m)
 		}
 		c.wrong(source != arn && isEnabled(m), fmt.Sprintf("the function also gets events from %q: "+
@@ -66,9 +68,10 @@ func (c *checkup) timeouts(timeout, window, hidden time.Duration) {
 		"each invocation fails", timeout), fix)
 	c.note(timeout >= least && timeout < advised,
 		fmt.Sprintf("the function's timeout is only %v, and handlers are cut off 7 s before it", timeout), fix)
-	enough := 6*timeout + window
+	const timeoutsHidden = 6 // as AWS advises
+	enough := timeoutsHidden*timeout + window
 	if timeout < least {
-		enough = 6*advised + window // The advice must still hold after the fix above.
+		enough = timeoutsHidden*advised + window // The advice must still hold after the fix above.
 	}
 	fix = fmt.Sprintf("set VisibilityTimeout to %.0f s", enough.Seconds())
 	c.wrong(hidden < timeout, fmt.Sprintf("the queue hides a message for %v, but the function may run for %v: "+

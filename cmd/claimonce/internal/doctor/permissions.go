@@ -78,7 +78,8 @@ func (c *checkup) described(ctx context.Context) bool {
 	return true
 }
 
-// sqsPermissions makes calls with values that SQS must refuse. If SQS denies access, the permission is missing.
+// sqsPermissions makes calls with values that SQS must refuse, such as 11 messages or a delay of 901 s.
+// If SQS denies access, the permission is missing.
 // Any other error proves little, because SQS may check the values first.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
 func (c *checkup) sqsPermissions(ctx context.Context, url, deadURL string) {

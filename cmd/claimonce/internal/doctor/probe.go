@@ -135,7 +135,8 @@ func (c *checkup) probeTopic(ctx context.Context, check *pathcheck.Check) error 
 	for _, at := range c.probeAttributes(check) {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: at.Name, Value: at.Value})
 	}
-	sending, cancel := context.WithTimeout(ctx, 20*time.Second)
+	const timeout = 20 * time.Second
+	sending, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return client.ProduceSync(sending, r).FirstErr()
 }

@@ -46,8 +46,16 @@ func (c *checkup) queues(ctx context.Context, url string, home *sqs.Source) {
 	c.checked("its dead letters")
 }
 
-// maxInFlight: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
-const maxInFlight = 120_000
+const (
+	// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
+	maxInFlight    = 120_000
+	nearlyFull     = maxInFlight * 8 / 10
+	maxMessageSize = 1 << 20
+
+	// A visibility timeout between these two needs no remark.
+	leastVisibility = 10 * time.Second
+	mostLeases      = 5
+)
 
 func (c *checkup) receiveCount(q sqsclient.Attributes) {
 	attempts := cmp.Or(c.Ledger.AttemptBound, engine.DefaultAttemptBound)
@@ -57,7 +65,8 @@ func (c *checkup) receiveCount(q sqsclient.Attributes) {
 	// The worker's own check reports an unreadable policy.
 	_ = json.Unmarshal([]byte(q[string(types.QueueAttributeNameRedrivePolicy)]), &policy)
 	most, _ := strconv.Atoi(policy.Max.String())
-	enough := min(max(100, attempts+50), 1000) // Each wait is a receive too. 1,000 is the limit of SQS.
+	const advised, forWaits, limitOfSQS = 100, 50, 1000 // Each wait is a receive too.
+	enough := min(max(advised, attempts+forWaits), limitOfSQS)
 	fix := fmt.Sprintf("set maxReceiveCount to %d", enough)
 	switch {
 	case most > 0 && most <= attempts:
@@ -78,11 +87,11 @@ func (c *checkup) queue(q sqsclient.Attributes) {
 	lease := cmp.Or(c.Ledger.Lease, time.Minute)
 	hidden := q.Duration(types.QueueAttributeNameVisibilityTimeout)
 	polls := c.Function == "" // A function has other rules for the visibility timeout.
-	c.note(polls && hidden > 5*lease,
+	c.note(polls && hidden > mostLeases*lease,
 		fmt.Sprintf("the queue hides a message for %v, much longer than the lease of %v: "+
 			"if a worker dies, its messages wait that long", hidden, lease),
 		"set VisibilityTimeout to the lease: the worker renews both while it runs; on Lambda, pass --function")
-	c.note(polls && hidden > 0 && hidden < 10*time.Second,
+	c.note(polls && hidden > 0 && hidden < leastVisibility,
 		fmt.Sprintf("the queue hides a message for only %v: "+
 			"the worker must extend that constantly, and a short pause causes duplicates", hidden),
 		"set VisibilityTimeout to 30 s or more")
@@ -91,7 +100,7 @@ func (c *checkup) queue(q sqsclient.Attributes) {
 			"it drops a second operation with the same body within five minutes, whatever its key",
 		"switch ContentBasedDeduplication off and send the operation's key as MessageDeduplicationId")
 	busy := q.Int(types.QueueAttributeNameApproximateNumberOfMessagesNotVisible)
-	c.wrong(busy > maxInFlight*8/10,
+	c.wrong(busy > nearlyFull,
 		fmt.Sprintf("%d messages are in flight, and SQS stops delivering at %d", busy, maxInFlight),
 		"look for consumers that hold messages for a long time")
 }
@@ -103,9 +112,9 @@ func (c *checkup) deadLetters(queue, dead sqsclient.Attributes) {
 		fmt.Sprintf("the dead-letter queue takes %d bytes, the queue %d: a large message does not fit",
 			room, size),
 		"raise the dead-letter queue's MaximumMessageSize to 1 MiB")
-	const reason = 8 << 10
+	const reason = 8 << 10 // bytes that a dead letter's attributes can add
 	fix := "raise the dead-letter queue's MaximumMessageSize to 1 MiB"
-	if size+reason > 1<<20 {
+	if size+reason > maxMessageSize {
 		fix = fmt.Sprintf("set the queue's MaximumMessageSize to %d", room-reason)
 	}
 	c.note(size > 0 && room >= size && room < size+reason,

@@ -26,7 +26,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-const sampleSize, sampleTimeout = 10, 5 * time.Second
+const (
+	sampleSize    = 10
+	sampleTimeout = 5 * time.Second
+)
 
 // sampleQueue receives real messages, to find the producers' mistakes with keys.
 func (c *checkup) sampleQueue(ctx context.Context, source queue.Source, ledger *dedupe.Ledger) {
@@ -65,7 +68,8 @@ func (c *checkup) message(ctx context.Context, ledger *dedupe.Ledger, m *queue.M
 	id, keyed, err := m.Attribute(name)
 	tenant, _, tenantErr := m.Attribute(c.TenantAttribute)
 	key := dedupe.Key{Tenant: cmp.Or(tenant, c.Worker.Tenant), Operation: c.operationOf(m), ID: id}
-	switch err = cmp.Or(m.Fault, err, tenantErr); {
+	err = cmp.Or(m.Fault, err, tenantErr)
+	switch {
 	case err != nil:
 	case tenant == "" && c.TenantAttribute != "":
 		err = fmt.Errorf("%s: the message has no attribute %s", deadletter.MissingTenant, c.TenantAttribute)

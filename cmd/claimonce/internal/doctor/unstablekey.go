@@ -31,7 +31,8 @@ func unstableID(m *queue.Message, key string, own ...string) (name string, lives
 			continue
 		}
 		if is := lifetimeOf(a.Name); is > lives {
-			name, lives = "the attribute "+a.Name, is
+			name = "the attribute " + a.Name
+			lives = is
 		}
 	}
 	return name, lives
@@ -68,11 +69,12 @@ func lifetimeOf(name string) lifetime {
 
 // holds reports whether value is the key or has it as a part, as in 00-TRACE-SPAN-01. A short key must match whole.
 func holds(value, key string) bool {
+	const shortestPart = 8
 	if value == key {
 		return true
 	}
 	before, after, found := strings.Cut(value, key)
 	inWord := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
-	return found && len(key) >= 8 && !strings.ContainsFunc(before[max(0, len(before)-1):], inWord) &&
+	return found && len(key) >= shortestPart && !strings.ContainsFunc(before[max(0, len(before)-1):], inWord) &&
 		!strings.ContainsFunc(after[:min(1, len(after))], inWord)
 }
