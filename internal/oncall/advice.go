@@ -39,7 +39,7 @@ const (
 	// A record does not say where its message is. It may still be in its queue.
 	ifDeadLetter = "If its message is a dead letter"
 	// Nor can a record know that it comes from a backup, and that its operation went on afterwards.
-	ifRestored = "After a restore or a failover it may have been paid since, so follow docs/restore.md first."
+	ifRestored = "If the store was restored or has failed over, first follow docs/restore.md: it may be paid by now."
 )
 
 // Advise says what a whole record means and what a person can do. It makes no call.

@@ -51,7 +51,7 @@ func hintFor(cause oncall.Cause) string {
 	case oncall.CauseHalfDone:
 		return "A step took effect, and the rest runs at the next delivery. Redrive the message if it is a dead letter."
 	case oncall.CauseExhausted:
-		return "Fix the cause, then redrive the dead letter. A duplicate can still run it, so do nothing by hand."
+		return "Fix the cause, then redrive it. A duplicate can still run it, so do nothing by hand."
 	case oncall.CauseRefused:
 		return "It is still retried, so do nothing by hand. Fix the cause, or open it to stop it."
 	case oncall.CauseUnsent:

@@ -191,7 +191,7 @@ func throughputOf(r workRead) *throughput {
 		t.Totals = append(t.Totals, total{label: stateLabel(s), State: s.String(), Meaning: meaning})
 	}
 	add(store.StateCompleted, "took effect")
-	add(store.StateRetryable, "did not finish; may run again")
+	add(store.StateRetryable, "may run again")
 	add(store.StateUnknown, "may have taken effect")
 	add(store.StateFailed, "ended for good")
 	start := chartStart(r.At, t.Width)
