@@ -32,6 +32,7 @@ type Digester struct {
 	known map[string]*rules // own and previous ones, by scheme
 }
 
+// rules is one [fingerprint.Config], checked and compiled. Its scheme begins each digest that it makes.
 type rules struct {
 	scheme   string
 	format   fingerprint.Format
@@ -57,7 +58,8 @@ func New(cfg fingerprint.Config) (*Digester, error) {
 // addBothFormats keeps records readable when only the format changes. A consumer picks the format by the kind of its
 // handler, so a Config does not always say which format its records have.
 func (d *Digester) addBothFormats(cfg fingerprint.Config) {
-	for _, cfg.Format = range []fingerprint.Format{fingerprint.JSON, fingerprint.Raw} {
+	for _, format := range []fingerprint.Format{fingerprint.JSON, fingerprint.Raw} {
+		cfg.Format = format
 		if r, err := compile(cfg, ""); err == nil && d.known[r.scheme] == nil {
 			d.known[r.scheme] = r
 		}

@@ -85,7 +85,8 @@ func oracleObject(dec *json.Decoder, depth int, same sameName) (string, error) {
 				return "", errors.New("duplicate")
 			}
 		}
-		if members[name], err = oracleValue(dec, depth, same); err != nil {
+		members[name], err = oracleValue(dec, depth, same)
+		if err != nil {
 			return "", err
 		}
 	}

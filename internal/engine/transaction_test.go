@@ -431,7 +431,8 @@ func (tx *openTx) join(store store.Store, _ store.Transaction) (store.Transactio
 }
 
 func (tx *openTx) Swap(ctx context.Context, k dedupe.Key, e store.Expect, next store.Record) (store.Record, error) {
-	if tx.calls += "swap "; tx.err != nil {
+	tx.calls += "swap "
+	if tx.err != nil {
 		return store.Record{}, tx.err
 	}
 	return tx.store.Swap(ctx, k, e, next)
