@@ -193,7 +193,8 @@ func (s *recovering) Describe() queue.Traits {
 }
 
 func (s *recovering) check(context.Context) error {
-	if s.fails--; s.fails >= 0 {
+	s.fails--
+	if s.fails >= 0 {
 		return errBroken
 	}
 	return nil

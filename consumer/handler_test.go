@@ -210,7 +210,8 @@ func TestWorkerWarnsUntilItsHandlerHasShownAStep(t *testing.T) {
 // job returns a Job that ends with these errors in turn, and then succeeds. It adds each message to got.
 func job(got *[]order, ends ...error) consumer.Handler {
 	return consumer.Job(func(_ context.Context, o order) error {
-		if *got = append(*got, o); len(*got) <= len(ends) {
+		*got = append(*got, o)
+		if len(*got) <= len(ends) {
 			return ends[len(*got)-1]
 		}
 		return nil

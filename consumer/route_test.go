@@ -193,7 +193,8 @@ func TestUnknownTypeWithoutATrustedTimeIsDeadLetteredToo(t *testing.T) {
 	for _, ahead := range []time.Duration{0, 1000 * time.Hour} {
 		inShop(t, func(_ *testing.T, s *shop) {
 			s.ask("typo", "k")
-			if s.Queue.Entries[0].Message.SentAt = (time.Time{}); ahead > 0 {
+			s.Queue.Entries[0].Message.SentAt = (time.Time{})
+			if ahead > 0 {
 				s.Queue.Entries[0].Message.SentAt = time.Now().Add(ahead)
 			}
 			s.work(s.cfg, 40*time.Minute)

@@ -30,7 +30,7 @@ type Observation struct {
 	Failure     string        // the handler's error, as logs and spans may show it: see [Config].HideErrors
 	Err         error         // the store failed, but the write may have landed; Outcome is 0 and To is From
 
-	// Labels are the operation's labels. An outcome still has them, although it drops them from the record.
+	// Labels are the operation's labels.
 	Labels map[string]string
 	// Steps are those that an attempt began, without their Text. They come with its outcome, or with [NoteAbandoned].
 	Steps []store.Mark

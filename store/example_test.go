@@ -2,8 +2,10 @@ package store_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store"
@@ -73,4 +75,66 @@ func ExampleRecord() {
 	// Output:
 	// unknown: half done=true in doubt=true
 	// ask the provider about transfer with the key 0f84f939-86b0-4fc7-b42c-05180de8e8ec
+}
+
+// A store is a register: of two writers that expect the same, only the first succeeds.
+func ExampleExpect() {
+	ctx := context.Background()
+	records := memory.New()
+	key := store.Key{Operation: "refund", ID: "order-17"}
+	write := func(expect store.Expect, revision string) {
+		next := store.Record{Key: key, State: store.StateInProgress, Revision: revision}
+		_, err := records.Swap(ctx, key, expect, next)
+		fmt.Println(revision, "conflict:", errors.Is(err, store.ErrConflict))
+	}
+	write(store.AbsentAt(time.Now()), "r1")
+	write(store.AbsentAt(time.Now()), "r2")
+	write(store.AtRevision("r1"), "r3")
+	write(store.AtRevision("r1"), "r4")
+	// Output:
+	// r1 conflict: false
+	// r2 conflict: true
+	// r3 conflict: false
+	// r4 conflict: true
+}
+
+// A store writes the key as one id, and gets its parts back.
+func ExampleParseStoreID() {
+	id := store.Key{Tenant: "acme", Operation: "refund", ID: "order-17"}.StoreID()
+	key, err := store.ParseStoreID(id)
+	fmt.Println(key.Tenant, key.Operation, key.ID, err)
+	// Output: acme refund order-17 <nil>
+}
+
+// A store writes states as words. A word that it cannot parse means that the record is damaged.
+func ExampleParseState() {
+	fmt.Println(store.ParseState("completed"))
+	fmt.Println(store.ParseMode("rerun"))
+	fmt.Println(store.ParseStepState("finished"))
+	_, ok := store.ParseState("paid")
+	fmt.Println(ok)
+	// Output:
+	// completed true
+	// rerun true
+	// finished true
+	// false
+}
+
+// A store that keeps records in memory copies them, so that it shares no slice or map with its caller.
+func ExampleCopyRecord() {
+	given := store.Record{Marks: []store.Mark{{Step: "pay"}}}
+	var kept store.Record
+	store.CopyRecord(&kept, &given)
+	given.Marks[0].Step = "changed"
+	fmt.Println(kept.Marks[0].Step)
+	// Output: pay
+}
+
+// Keys in base64 are fine. A line break is not, because it could forge a line of the log.
+func ExampleValidateCharacters() {
+	fmt.Println(store.ValidateCharacters("+/=") == nil)
+	fmt.Println(store.ValidateCharacters("\n") == nil)
+	// Output:
+	// true
+	// false
 }

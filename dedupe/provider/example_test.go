@@ -1,6 +1,7 @@
 package provider_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -177,4 +178,44 @@ func ExampleStatusError() {
 	_, err = dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(), charge)
 	fmt.Println("failed for good:", errors.Is(err, dedupe.ErrFailed))
 	// Output: failed for good: true
+}
+
+// A 422 is usually a decline. This bank also sends it for a key that an earlier request has used, which may have paid.
+func ExampleInDoubt() {
+	bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"code":"KEY_REUSED"}`, http.StatusUnprocessableEntity)
+	}))
+	defer bank.Close()
+	judge := provider.Judge(func(r provider.Response) provider.Mark {
+		if bytes.Contains(r.Body, []byte("KEY_REUSED")) {
+			return provider.InDoubt
+		}
+		return nil
+	})
+
+	capture := func(ctx context.Context, key string) (string, error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL+"/captures/"+key, nil)
+		if err != nil {
+			return "", dedupe.NotCommitted(err)
+		}
+		resp, err := bank.Client().Do(req)
+		if err == nil {
+			defer func() { _ = resp.Body.Close() }()
+		}
+		return "", judge.Error(ctx, resp, err)
+	}
+
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	key := dedupe.Key{Operation: "capture", ID: "o-53"}
+	_, _ = dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "capture", capture)
+		})
+	status, err := dedupe.StatusOf[string](context.Background(), ledger, key)
+	fmt.Println(status.Phase, err)
+	// Output: unknown <nil>
 }

@@ -441,7 +441,7 @@ func TestAskIfDueAsksOnlyAboutADueRecordOfItsOwnOperation(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			return r.AskIfDue(t.Context(), recordOf(t, l, 1))
+			return engine.AskerOf(r)(t.Context(), recordOf(t, l, 1))
 		}
 		if asks("pay") {
 			t.Error("it asked before the maximum latency was over")

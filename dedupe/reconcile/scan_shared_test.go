@@ -149,7 +149,8 @@ func (p *process) serving(operations ...string) *process {
 		}
 		p.runners = append(p.runners, r)
 	}
-	if p.group, err = reconcile.NewGroup(p.runners...); err != nil {
+	p.group, err = reconcile.NewGroup(p.runners...)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return p

@@ -42,7 +42,8 @@ func (c HTTPClient) Do(r *http.Request) (*http.Response, error) {
 	if r.Body != nil && r.Body != http.NoBody {
 		plain := *r
 		var err error
-		if plain.Body, err = bodyOf(r); err != nil {
+		plain.Body, err = bodyOf(r)
+		if err != nil {
 			return nil, err
 		}
 		r = &plain

@@ -114,14 +114,16 @@ func Fields(pointers []string) (func(body []byte) (string, error), error) {
 	fields := make([]jsonvalue.Field, len(pointers))
 	for i, pointer := range pointers {
 		var err error
-		if fields[i], err = jsonvalue.NewField(pointer); err != nil {
+		fields[i], err = jsonvalue.NewField(pointer)
+		if err != nil {
 			return nil, err
 		}
 	}
 	return func(body []byte) (_ string, err error) {
 		parts := make([]string, len(fields))
 		for i, field := range fields {
-			if parts[i], err = field.Read(body); err != nil {
+			parts[i], err = field.Read(body)
+			if err != nil {
 				return "", err
 			}
 		}

@@ -206,8 +206,11 @@ func (p *worker) reconcile(verb string, args []string) {
 		answer := rules.Resolve{To: store.StateRetryable, Reason: "asked the provider"}
 		if args[0] == "happened" {
 			answer.Happened, answer.ID = true, "found"
-		} else if answer.To, _ = store.ParseState(args[0]); answer.To == store.StateCompleted {
-			answer.Result = &store.Result{Status: 299}
+		} else {
+			answer.To, _ = store.ParseState(args[0])
+			if answer.To == store.StateCompleted {
+				answer.Result = &store.Result{Status: 299}
+			}
 		}
 		_, err := p.taken.Resolve(ctx, answer)
 		p.say("resolve: %s", result(err, "done"))

@@ -152,7 +152,8 @@ func TestGroupsRunInParallelAndOneByOne(t *testing.T) {
 		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			g := consumer.FromContext(ctx).Group
 			mu.Lock()
-			if busy[g]++; busy[g] > 1 {
+			busy[g]++
+			if busy[g] > 1 {
 				t.Errorf("%d of group %s run at a time", busy[g], g)
 			}
 			mu.Unlock()

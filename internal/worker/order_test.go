@@ -344,7 +344,8 @@ type overlapping struct {
 }
 
 func (o *overlapping) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
-	switch o.calls++; o.calls {
+	o.calls++
+	switch o.calls {
 	case 1:
 		head, err := o.fakeQueue.Receive(ctx, 1)
 		o.answer, _, _ = o.Take(1)

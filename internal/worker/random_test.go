@@ -156,7 +156,8 @@ type process struct {
 func (s *storm) start() *process {
 	p := &process{s: s}
 	var err error
-	if p.Worker, err = worker.New(s, p, worker.Config{Workers: 1 << s.roll("workers", 5)}); err != nil {
+	p.Worker, err = worker.New(s, p, worker.Config{Workers: 1 << s.roll("workers", 5)})
+	if err != nil {
 		s.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(s.t.Context())

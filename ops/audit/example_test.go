@@ -144,3 +144,24 @@ func refund(trail *audit.Trail) {
 		panic(err)
 	}
 }
+
+// Your own observer can write the same entries as a trail does.
+func ExampleEntryOf() {
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{
+		Observe: func(_ context.Context, o dedupe.Observation) {
+			entry := audit.EntryOf(o)
+			fmt.Println(entry.From, "→", entry.To)
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	send := func(context.Context, *dedupe.Operation) (string, error) { return "sent", nil }
+	key := dedupe.Key{Operation: "mail", ID: "user-17"}
+	if _, err := dedupe.Do(context.Background(), ledger, key, []byte("{}"), dedupe.AtLeastOnce(), send); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// absent → in_progress
+	// in_progress → completed
+}

@@ -54,7 +54,8 @@ func (r retryOnce) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	_ = resp.Body.Close()
 	again := req.Clone(req.Context())
-	if again.Body, err = req.GetBody(); err != nil {
+	again.Body, err = req.GetBody()
+	if err != nil {
 		return nil, err
 	}
 	return r.next.RoundTrip(again)

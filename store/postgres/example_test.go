@@ -95,7 +95,7 @@ func ExampleSQLTx() {
 	log.Println(reply.Value, err)
 }
 
-// A job saves a payout and orders it in one transaction. With database/sql, call SendSQLTx in the same way.
+// A job saves a payout and orders it in one transaction.
 func ExampleSendTx() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
@@ -120,6 +120,42 @@ func ExampleSendTx() {
 		return err
 	})
 	if err != nil && !errors.Is(err, outbox.ErrDuplicate) {
+		log.Fatal(err) // It is safe to run the job again.
+	}
+	if err := outbox.Flush(ctx, ledger, key); err != nil {
+		log.Println("the relay will send it:", err)
+	}
+}
+
+// The same job with database/sql.
+func ExampleSendSQLTx() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	sender := outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil }) // Use an SQS or Kafka sender.
+	ledger, err := dedupe.NewLedger(postgres.New(pool), dedupe.Config{Sender: sender})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	key := store.Key{Operation: "request-payout", ID: "4711"}
+	save := func() error {
+		tx, err := stdlib.OpenDBFromPool(pool).BeginTx(ctx, nil)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = tx.Rollback() }() // It does nothing after a commit.
+		if err := postgres.SendSQLTx(ctx, ledger, tx, key, store.Outgoing{To: "payouts"}); err != nil {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, `INSERT INTO payouts (id) VALUES ($1)`, key.ID); err != nil {
+			return err
+		}
+		return tx.Commit()
+	}
+	if err := save(); err != nil && !errors.Is(err, outbox.ErrDuplicate) {
 		log.Fatal(err) // It is safe to run the job again.
 	}
 	if err := outbox.Flush(ctx, ledger, key); err != nil {

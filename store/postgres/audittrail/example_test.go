@@ -2,6 +2,8 @@ package audittrail_test
 
 import (
 	"context"
+	"fmt"
+	"io/fs"
 	"log"
 	"os"
 	"time"
@@ -28,4 +30,14 @@ func ExampleNew() {
 	go table.RunSweeper(ctx, 400*24*time.Hour, nil) // Without a sweeper, entries stay for ever.
 
 	log.Println(table.Decisions(ctx, time.Now().AddDate(0, 0, -7))) // what operators did this week
+}
+
+// Give these files to your own migration tool.
+func ExampleMigrations() {
+	names, err := fs.Glob(audittrail.Migrations(), "*.sql")
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(names[0])
+	// Output: 001_create_claimonce_audit.sql
 }
