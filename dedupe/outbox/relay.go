@@ -39,6 +39,9 @@ type Relay struct {
 // Name at least one, because other services with other brokers may share the table. Its error lists every problem.
 func NewRelay(l *dedupe.Ledger, operations ...string) (*Relay, error) {
 	ledger := engine.LedgerOf(l)
+	if ledger == nil {
+		return nil, errors.New("outbox: the relay's ledger is nil or empty; make it with dedupe.NewLedger")
+	}
 	lists := ledger.Store().Describe().List != nil
 	var problems setting.Problems
 	problems.If(!lists, "the store %T cannot list its records", ledger.Store())

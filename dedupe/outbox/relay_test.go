@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -345,4 +346,13 @@ func TestFrozenMessagesDoNotStarveTheirDestination(t *testing.T) {
 		d.startRelay(t)
 		d.wantFirstWithin(t, 10*time.Minute)
 	})
+}
+
+func TestRelayNeedsALedgerFromNewLedger(t *testing.T) {
+	t.Parallel()
+	for _, l := range []*dedupe.Ledger{nil, {}} {
+		if _, err := outbox.NewRelay(l, "ship"); err == nil || !strings.Contains(err.Error(), "dedupe.NewLedger") {
+			t.Errorf("got %v, want an error that names dedupe.NewLedger", err)
+		}
+	}
 }

@@ -131,6 +131,7 @@ func TestOPS11_SettingsThatCannotBeRight(t *testing.T) {
 		cfg config
 	}{
 		"the ledger is nil":         {nil, "pay", by, settings},
+		"dedupe.NewLedger":          {&dedupe.Ledger{}, "pay", by, settings},
 		"the operation has no name": {l, "", by, settings},
 		"Recovery is required":      {l, "pay", dedupe.Recovery{}, settings},
 		"needs a function":          {l, "pay", reconcile.Void(maxLatency, reconcile.Step("pay", nil)), settings},
