@@ -49,7 +49,7 @@ func TestEventsTellOutcomesApart(t *testing.T) {
 		elapse(20 * time.Minute)
 		w.Stop()
 		got := w.Counts()
-		if got.Refused[deadletter.MissingKey] != 3 || got.DeadLettered[deadletter.MissingKey] != 3 ||
+		if got.Invalid[deadletter.MissingKey] != 3 || got.DeadLettered[deadletter.MissingKey] != 3 ||
 			got.Outcomes[dedupe.OutcomeMismatch] != 3 || got.DeadLettered[deadletter.KeyReuse] != 3 {
 			t.Errorf("got %+v, want three missing keys and three reused ones", got)
 		}
@@ -74,7 +74,7 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 		w := r.Start()
 		elapse(time.Minute)
 		w.Stop()
-		if n := w.Counts(); n.Refused[deadletter.MissingKey] != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
+		if n := w.Counts(); n.Invalid[deadletter.MissingKey] != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
 			t.Errorf("counts %+v, want a missing key, a nack, no dead letter", n)
 		}
 		want := "could not be dead-lettered; it will come back"
@@ -96,8 +96,8 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 		elapse(5 * time.Second)
 		w.Stop()
 		want := map[string]int{deadletter.MalformedBody: 1, deadletter.OlderThanWindow: 1}
-		if n := w.Counts(); !maps.Equal(n.Refused, want) {
-			t.Errorf("refused %v, want %v", n.Refused, want)
+		if n := w.Counts(); !maps.Equal(n.Invalid, want) {
+			t.Errorf("invalid %v, want %v", n.Invalid, want)
 		}
 	})
 }

@@ -227,8 +227,8 @@ func (s *stepContext) crashesAt(format string, passed *atomic.Int32) bool {
 	return true
 }
 
-// This file finds a step whose function uses the handler's context in place of its own. Such a step cannot stop its
-// client's retry. No crash shows that, because a fake provider gives the client no reason to retry.
+// The code below finds a step whose function uses the handler's context in place of its own. Such a step cannot stop
+// its client's retry. No crash shows that, because a fake provider gives the client no reason to retry.
 
 // countRequests counts the HTTP requests that leave with the returned context, or with one that is derived from it.
 func countRequests(ctx context.Context, count *atomic.Int64) context.Context {

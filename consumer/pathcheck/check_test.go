@@ -137,7 +137,7 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 				if !e.PathCheck || e.Disposition != queue.Acked {
 					t.Errorf("told %+v, want a path check that was acked", e)
 				}
-				if n := w.Counts(); n.PathChecks != 1 || n.Refused[deadletter.MissingKey] != 0 || n.Ran != 0 {
+				if n := w.Counts(); n.PathChecks != 1 || n.Invalid[deadletter.MissingKey] != 0 || n.Ran != 0 {
 					t.Errorf("counts %+v, want one path check and nothing else", n)
 				}
 				for _, secret := range m.Attributes {

@@ -75,7 +75,7 @@ func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		if got := r.Backlog(); got.Listed != 1 || got.Unknown != 0 {
-			t.Errorf("after it was settled: %+v, want the other one", got)
+			t.Errorf("after it was resolved: %+v, want the other one", got)
 		}
 	})
 }

@@ -54,7 +54,7 @@ func differ(a, b store.Store) bool {
 
 func (r *Runner) alone() *Group { return &Group{runners: []*Runner{r}} }
 
-// first is the runner whose store and settings the scan uses, and which reports the scan's troubles.
+// first is the runner whose store and settings the scan uses, and which reports the scan's errors.
 func (g *Group) first() *Runner { return g.runners[0] }
 
 // runnerOf returns nil for a record of another operation.

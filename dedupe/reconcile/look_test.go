@@ -257,8 +257,8 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 	})
 }
 
-// One question that hangs keeps one goroutine for itself and nothing else: others go on being settled, and its record
-// is asked about again when it has returned.
+// One question that hangs keeps one goroutine for itself and nothing else: others go on being resolved, and its
+// record is asked about again when it has returned.
 func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

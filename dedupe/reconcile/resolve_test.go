@@ -333,7 +333,7 @@ func TestOPS12_WhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 		})
 		r := newRunner(t, l, lookUp(b.lookUp), settings)
 		if c, _ := r.RunOnce(ctx); c.Retryable != 0 {
-			t.Fatalf("%+v, want none settled", c)
+			t.Fatalf("%+v, want none resolved", c)
 		}
 		store.failing(func(string) error { return nil })
 		if c, err := r.RunOnce(t.Context()); err != nil || c.Retryable != 1 {

@@ -64,8 +64,8 @@ func TestBackOffAndGivingUp(t *testing.T) {
 	})
 }
 
-// Three runners of three processes over one table: found by the index and by the scan, asked about once, settled once,
-// whatever answers of the table are lost.
+// Three runners of three processes over one table: found by the index and by the scan, asked about once,
+// resolved once, whatever answers of the table are lost.
 func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 			}
 		}
 		if b.questions() != 40 || w.of(reconcile.KindResolved) != 40 {
-			t.Errorf("%d questions and %d settled, want 40 of each", b.questions(), w.of(reconcile.KindResolved))
+			t.Errorf("%d questions and %d resolved, want 40 of each", b.questions(), w.of(reconcile.KindResolved))
 		}
 	})
 }

@@ -176,13 +176,13 @@ func TestStoreOutage(t *testing.T) {
 					with(func(c *config) { c.Observe = w.observe })))()
 				time.Sleep(10 * time.Minute)
 				if w.of(reconcile.KindError) == 0 || w.of(reconcile.KindResolved) != 0 {
-					t.Errorf("told %d errors and %d settled, want errors only",
+					t.Errorf("told %d errors and %d resolved, want errors only",
 						w.of(reconcile.KindError), w.of(reconcile.KindResolved))
 				}
 				store.failing(func(string) error { return nil })
 				time.Sleep(10 * time.Minute)
 				if n := w.of(reconcile.KindResolved); n != 10 || b.questions() != 10 {
-					t.Errorf("%d settled with %d questions, want 10 and 10", n, b.questions())
+					t.Errorf("%d resolved with %d questions, want 10 and 10", n, b.questions())
 				}
 			})
 		})

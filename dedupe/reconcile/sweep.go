@@ -174,7 +174,7 @@ func (g *Group) sweepPage(ctx context.Context, segment int, at *sweepPosition, f
 		at.Failed++
 	}
 	if err == nil && page.Next == "" || at.Failed >= maxTries {
-		at.Left = at.Left - 1
+		at.Left--
 		at.Page = ""
 		at.Failed = 0
 	}

@@ -10,9 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// parser writes a body's canonical form in a single pass. It sorts an object's members at the closing brace, so it
-// builds no tree and needs only a small multiple of the body's size.
-// A parser writes the canonical form of one body in a single pass.
+// A parser writes the canonical form of one body in a single pass. It builds no tree, so it needs only a small
+// multiple of the body's size.
 //
 // It appends each value to out as it reads it. It takes a value back if that is to be left out, and sorts an object's
 // members when the object ends. names and members are stacks: an object pops its own entries at its end.

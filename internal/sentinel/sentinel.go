@@ -9,6 +9,7 @@ import (
 
 var (
 	// ErrDraining is the cause of a handler's cancelled context when its worker stops.
+	// It is here for package worker, which may import nothing of dedupe.
 	ErrDraining = outcome.ErrDraining
 	// ErrRelayed matches a failure to send messages that a running relay will send.
 	ErrRelayed = errors.New("left to the relay")

@@ -65,7 +65,7 @@ func TestPathCheckInTheCloud(t *testing.T) {
 		w.Stop()
 		r.WantNoHandler()
 		r.cloud.wantEmpty()
-		if n := w.Counts(); n.PathChecks != 4 || len(n.Refused) != 0 {
+		if n := w.Counts(); n.PathChecks != 4 || len(n.Invalid) != 0 {
 			t.Errorf("counts %+v, want four checks and no missing key", n)
 		}
 	})

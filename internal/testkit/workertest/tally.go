@@ -20,7 +20,7 @@ type Counts struct {
 	Nacked, Ran, Panicked, HandedBack, TooOld, Limited, PathChecks, Sent, Unsent int
 
 	Outcomes              map[dedupe.Outcome]int
-	DeadLettered, Refused map[string]int // by reason
+	DeadLettered, Invalid map[string]int // by reason
 }
 
 // Observe records an event.
@@ -34,7 +34,7 @@ func (t *Tally) Observe(_ context.Context, e consumer.Event) {
 func (t *Tally) Counts() Counts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n := Counts{Outcomes: make(map[dedupe.Outcome]int), DeadLettered: map[string]int{}, Refused: map[string]int{}}
+	n := Counts{Outcomes: make(map[dedupe.Outcome]int), DeadLettered: map[string]int{}, Invalid: map[string]int{}}
 	for _, e := range t.events {
 		for sum, happened := range map[*int]bool{
 			&n.Nacked: e.Disposition == queue.Nacked, &n.Ran: e.Ran, &n.Panicked: e.Panicked, &n.TooOld: e.TooOld,
@@ -50,7 +50,7 @@ func (t *Tally) Counts() Counts {
 			n.DeadLettered[e.Reason]++
 		}
 		if e.Invalid != "" {
-			n.Refused[e.Invalid]++
+			n.Invalid[e.Invalid]++
 		}
 	}
 	return n
