@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -29,7 +30,7 @@ import (
 const (
 	reserve        = 7 * time.Second
 	storeMargin    = 2 * time.Second
-	settleTime     = 800 * time.Millisecond // after the store's calls; consumer.Consumer.Handle waits as long
+	settleTime     = worker.BatchSettleTime // after the store's calls
 	lastSecond     = time.Second
 	responseMargin = 100 * time.Millisecond
 

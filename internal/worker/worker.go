@@ -262,6 +262,6 @@ func Handle(ctx context.Context, source queue.Source, p Processor, cfg Config, m
 		stop()
 	})
 	<-ctx.Done()
-	w.drain(0, batchSettleTime)
+	w.drain(0, BatchSettleTime)
 	return nil
 }
