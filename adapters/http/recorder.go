@@ -24,7 +24,7 @@ const maxHeld = 8 << 20
 //
 // Invariants:
 //   - status is 0 until the handler writes one. From then on, status stays, and written is set.
-//   - Nothing reaches client before send. Only an event stream, a body over maxHeld and a hijack call it early.
+//   - Nothing reaches client before send or a hijack. Only an event stream and a body over maxHeld call send early.
 //   - A partial response is never stored.
 type recorder struct {
 	client  http.ResponseWriter

@@ -28,7 +28,7 @@ import (
 //
 // Invariants:
 //   - While a command runs, out and err escape whatever could steer a terminal. Keys and errors come from strangers.
-//   - The desk is read-only until openTrail, which a command calls only after the person has consented.
+//   - The desk is read-only until openTrail, which a command calls only after consent: --apply, --yes or --decide.
 type app struct {
 	backend
 

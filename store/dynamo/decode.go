@@ -186,7 +186,7 @@ func (d *decoder) mode() store.Mode {
 	}
 	m, ok := store.ParseMode(s)
 	if !ok {
-		d.fail(attrMode, "is not a known recovery mode")
+		d.fail(attrMode, "is not a known recovery")
 	}
 	return m
 }
