@@ -208,10 +208,10 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 			s.does("redrive --yes "+onSQS, exitRefused)
 			s.wantSays("redrive "+onSQS, "waits for the finder of “"+old+"”", "asks the same provider")
 			for _, format := range []string{"", " --json"} { // This is the preview that the person confirms.
-				s.wantSays("redrive --refused "+onSQS+format, "the finder of “"+old+"” goes to “refunds”",
+				s.wantSays("redrive --invalid "+onSQS+format, "the finder of “"+old+"” goes to “refunds”",
 					"only if the finder of “refunds” asks the same provider")
 			}
-			s.does("redrive --refused --yes "+onSQS, 0)
+			s.does("redrive --invalid --yes "+onSQS, 0)
 		},
 		"send again": func(s *shop, _ *string) { s.send("order-1") },
 		"the pasted line": func(s *shop, source *string) {

@@ -114,7 +114,7 @@ func (d *drill) badDeploy() {
 
 func theReasonIsFound(d *drill) {
 	d.badDeploy()
-	d.sees("redrive", "body_malformed", subject, "--refused")
+	d.sees("redrive", "body_malformed", subject, "--invalid")
 	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
 }
 

@@ -46,17 +46,18 @@ Idempotency-Key and Tenant (or --tenant), and the message's id. If it finds no r
 
 redrive never guesses an operation. A letter that may belong to any is shown with the operation ?,
 and goes back without a look at its record. So do those with the reason operation_unknown, once you
-add --refused. The worker still checks each against its record.
+add --invalid. The worker still checks each against its record.
 
-A dead letter stays if its outcome is unknown (resolve it first), or if it would be refused again,
-for example for a missing key. Correct the worker, then add --refused. --failed allows a retry
-only for a letter that a worker wrote.
+A dead letter stays if its outcome is unknown (resolve it first), or if the worker cannot accept it,
+for example for a missing key. Correct the worker, then add --invalid. A letter whose provider was
+down or refused the call needs no flag, unless its operation has failed for good. --failed then
+allows a retry, but only for a letter that a worker wrote.
 
---refused also sends back a letter that waits for the finder of a renamed queue. The worker that gets
+--invalid also sends back a letter that waits for the finder of a renamed queue. The worker that gets
 it asks its own finder, which must ask the same provider. The preview names the old source and the
 new queue, so that you can compare them.
 
-A letter's age matters only if it has no record. It is then refused if it is older than the window.
+A letter's age matters only if it has no record. It is then invalid if it is older than the window.
 
 Give keys to redrive only those operations. You can interrupt redrive and run it again at any time.
 On a FIFO queue it sees at most ten messages of a group at a time.
@@ -78,7 +79,7 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 	_ = cmd.RegisterFlagCompletionFunc("only",
 		cobra.FixedCompletions(letter.Reasons(), cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&r.include.Failed, "failed", false, "also send back failed operations, and allow their retry")
-	f.BoolVar(&r.include.Refused, "refused", false, "also send back messages that the worker refused, once it is fixed")
+	f.BoolVar(&r.include.Invalid, "invalid", false, "also send back messages that the worker could not accept")
 	renamedTopicFlag(cmd, &w.Kafka)
 	f.IntVar(&r.Limit, "limit", 1000, "handle at most this many dead letters")
 	f.DurationVar(&r.Idle, "idle", 5*time.Second, "stop receiving when no dead letter has arrived for this long")
@@ -160,9 +161,9 @@ func (a *app) suggestRest(r *redriveFlags, letters []oncall.Letter) {
 		case l.Fate == oncall.FateFailed:
 			in.Failed = true
 			flags = append(flags, "--failed")
-		case l.Fate == oncall.FateRefused:
-			in.Refused = true
-			flags = append(flags, "--refused")
+		case l.Fate == oncall.FateInvalid:
+			in.Invalid = true
+			flags = append(flags, "--invalid")
 		}
 		if l.Goes(in) && l.NeedsWarning() {
 			consent = nil
@@ -172,7 +173,7 @@ func (a *app) suggestRest(r *redriveFlags, letters []oncall.Letter) {
 		flags = append(flags, "--reason", "the cause is mended")
 	}
 	if in != r.include {
-		a.suggest("For the failed or refused letters, mend the cause and then run", append(flags, consent...)...)
+		a.suggest("For the failed or invalid letters, mend the cause and then run", append(flags, consent...)...)
 	}
 }
 
@@ -246,9 +247,9 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 	switch {
 	case l.Unreadable:
 		v.State = "unreadable"
-	case l.Fate == oncall.FateRefused && v.Condition != "":
+	case l.Fate == oncall.FateInvalid && v.Condition != "":
 		v.Why = "it waits for the finder of “" + l.Record.Source + "”; " + oncall.ThenAsksItsFinder
-	case l.Fate == oncall.FateRefused && v.Goes && strings.Contains(l.Why, "--refused"):
+	case l.Fate == oncall.FateInvalid && v.Goes && strings.Contains(l.Why, "--invalid"):
 		v.Why = "the worker checks it again, and runs it if the cause is mended"
 	case l.Fate == oncall.FateFailed && v.Goes && l.NoEffect:
 		v.Why = "it failed without an effect; it becomes retryable, then runs again with new downstream keys"

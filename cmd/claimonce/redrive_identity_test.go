@@ -111,7 +111,7 @@ func TestALetterWithoutAKeyIsRedrivenOnceTheWorkerIsCorrected(t *testing.T) {
 		s.work(20 * time.Second)
 		s.wantSays("redrive "+flags, "the worker's Key setting", "0 to send back, 2 stay")
 		s.change = fromTheBody
-		s.does("redrive --refused --limit 1 --yes "+flags, 0)
+		s.does("redrive --invalid --limit 1 --yes "+flags, 0)
 		s.console("--decide "+flags, func(b consoletest.Page) {
 			previewRedrive(b).Has("No key").Press("Redrive", "reason=fixed").Reads("Done")
 		})
@@ -152,7 +152,7 @@ func TestAForgedIdentityChangesNoRecordAndLosesNoLetter(t *testing.T) {
 		s.put(s.queue, order("by-attribute"), queue.DefaultKeyAttribute, "victim", "Tenant", "acme")
 		s.put(s.queue, order("unpaid"), deadletter.AttributeIdentity, letter.IdentityOf(keyOf("paid"), "").String())
 		s.overReceive()
-		s.does("redrive --failed --refused --reason all --yes "+onlyRefunds, exitRefused)
+		s.does("redrive --failed --invalid --reason all --yes "+onlyRefunds, exitRefused)
 		s.work(time.Minute)
 		consoletest.Equal(t, "revision", s.wantState(keyOf("victim"), store.StateFailed).Revision, before.Revision)
 		consoletest.Equal(t, "dead letters", s.dead(), 2)
@@ -196,7 +196,7 @@ func TestARedriveMakesNoMessageYounger(t *testing.T) {
 		s.wantSays("redrive --failed --reason late "+onSQS, "1 to send back") // It still has its record.
 		time.Sleep(time.Hour)
 		s.wantSays("redrive --failed --reason late "+onSQS, "older than the window", "0 to send back")
-		s.does("redrive --refused --yes "+onSQS, 0)
+		s.does("redrive --invalid --yes "+onSQS, 0)
 		s.work(time.Minute)
 		s.wantSays("redrive "+onSQS, deadletter.OlderThanWindow)
 		consoletest.Equal(t, "runs", s.runs["order-declined"], 1)

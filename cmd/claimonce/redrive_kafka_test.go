@@ -62,7 +62,7 @@ func TestRedriveOnKafka(t *testing.T) {
 			r.does(line+" --yes", exitRefused) // one stays
 		}
 		r.wantRedriven(client, "order-1")
-		r.does(line+" --refused --yes", 0)
+		r.does(line+" --invalid --yes", 0)
 		r.wantRedriven(client, "order-2")
 		r.does(line, 0)
 	})
@@ -119,7 +119,7 @@ func (s sharedLetters) wantRecords(eu, us int64) {
 func TestRedriveSendsNoLetterToAnotherTopic(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openSharedLetters(r)
-		out := r.does(s.redrive+" --topic eu --refused --failed --reason mended --yes", exitRefused)
+		out := r.does(s.redrive+" --topic eu --invalid --failed --reason mended --yes", exitRefused)
 		if want := `it came from the topic "us", which is not named`; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
 		}
@@ -206,7 +206,7 @@ func TestRedriveWarnsOfATombstone(t *testing.T) {
 		}
 		redrive := "redrive -o refund --topic customers --dead-letters refunds.dead --brokers " + brokers
 		wantTexts(t, r.does(redrive, 0), "set SkipTombstones")
-		for _, line := range []string{redrive, redrive + " --refused"} {
+		for _, line := range []string{redrive, redrive + " --invalid"} {
 			if out := r.does(line, 0); strings.Count(out, "a late tombstone") != 1 {
 				t.Errorf("%s: got %s, want one warning of a late tombstone", line, out)
 			}

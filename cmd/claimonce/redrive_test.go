@@ -301,7 +301,7 @@ func TestOneRedriveNamesTheNextAndRaisesNoFalseAlarm(t *testing.T) {
 		if s.dead() != 0 {
 			t.Errorf("got %s, want both letters sent back", out)
 		}
-		for _, part := range []string{"!", "redrive with --refused", "4:acme"} {
+		for _, part := range []string{"!", "redrive with --invalid", "4:acme"} {
 			if strings.Contains(out, part) {
 				t.Errorf("got %s, want it without %q", out, part)
 			}
@@ -349,7 +349,7 @@ func TestAnOldLetterGoesBackOnlyWhileItHasARecord(t *testing.T) {
 
 		s.down, s.runs = false, map[string]int{}
 		s.wantSays("redrive "+flags, "1 to send back", "older than the window")
-		s.does("redrive --refused --yes "+flags, 0)
+		s.does("redrive --invalid --yes "+flags, 0)
 		s.work(time.Minute)
 		s.wantState(keyOf("order-kept"), store.StateCompleted)
 		consoletest.Equal(s.t, "runs with a record", s.runs["order-kept"], 1)

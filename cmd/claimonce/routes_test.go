@@ -99,9 +99,9 @@ func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
 		send(`{"type":"refund","order":"order-17"}`)
 		send(`{"type":"mail","order":"order-17"}`)
 		s.work(35 * time.Minute)
-		s.wantSays("redrive "+flags, deadletter.UnknownOperation, "0 to send back, 1 stay", "--refused --yes")
-		s.wantSilence("redrive --refused "+flags, "took effect", "goes!")
-		s.does("redrive --refused --yes "+flags, 0)
+		s.wantSays("redrive "+flags, deadletter.UnknownOperation, "0 to send back, 1 stay", "--invalid --yes")
+		s.wantSilence("redrive --invalid "+flags, "took effect", "goes!")
+		s.does("redrive --invalid --yes "+flags, 0)
 		s.change = func(c *consumer.Config) {
 			typeInTheBody(c)
 			c.Key = consumer.KeyField("/order")
@@ -124,7 +124,7 @@ func TestALetterOfAnUnknownTypeKeepsTheIDThatIsItsKey(t *testing.T) {
 		s.work(3 * time.Second)
 		s.change, s.down = nil, false
 		s.work(35 * time.Minute)
-		s.wantSays("redrive --refused --yes "+onSQS, deadletter.UnknownOperation, "refunds: 1")
+		s.wantSays("redrive --invalid --yes "+onSQS, deadletter.UnknownOperation, "refunds: 1")
 		s.change = newer
 		s.work(time.Minute)
 		s.wantState(keyOf(first), store.StateCompleted)

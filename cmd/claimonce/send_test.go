@@ -71,7 +71,7 @@ func TestSendNamesAnOperationOnlyIfItsFlagDoes(t *testing.T) {
 		s.wantState(keyOf("named"), store.StateAbsent)
 
 		// The name outlasts the wait, the dead letter and the redrive.
-		s.does("redrive --refused --yes "+flags, 0)
+		s.does("redrive --invalid --yes "+flags, 0)
 		s.change = withMail
 		s.work(time.Minute)
 		s.wantState(mailKey("named"), store.StateCompleted)
@@ -88,7 +88,7 @@ func TestAMessageWithTenAttributesKeepsItsOperationsName(t *testing.T) {
 		s.put(s.queue, "1", ten...)
 		s.work(35 * time.Minute)
 		consoletest.Equal(t, "the letter's", s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"], "mail")
-		s.does("redrive --refused --yes -o mail --queue refunds", 0)
+		s.does("redrive --invalid --yes -o mail --queue refunds", 0)
 		consoletest.Equal(t, "the copy's", s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
 		s.change = withMail
 		s.work(time.Minute)

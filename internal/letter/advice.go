@@ -49,20 +49,20 @@ func Advice(reason string) string {
 		return "mend what keeps its outgoing messages from being sent, then move the message back " +
 			"to its queue: it is replayed and they are sent"
 	case deadletter.MalformedBody:
-		return "correct the producer, or fix the handler's type and then redrive with --refused"
+		return "correct the producer, or fix the handler's type and then redrive with --invalid"
 	case deadletter.MalformedKey:
-		return "let the worker accept the key (Ledger.KeyCharacters or Key) and then redrive with --refused; " +
+		return "let the worker accept the key (Ledger.KeyCharacters or Key) and then redrive with --invalid; " +
 			"if the producer resends it under another key instead, delete this letter, or it runs twice"
 	case deadletter.MissingKey:
-		return "correct the worker's Key setting and then redrive with --refused, or correct the producer"
+		return "correct the worker's Key setting and then redrive with --invalid, or correct the producer"
 	case deadletter.MalformedCreated:
 		return "resend it with the same key and a time such as 2026-01-31T12:00:00Z, " +
-			"or let the worker's CreatedAt read it and then redrive with --refused"
+			"or let the worker's CreatedAt read it and then redrive with --invalid"
 	case deadletter.UnknownOperation:
 		return "give the message's type a route (for a renamed type, the one that it had) " +
-			"and then redrive with --refused, or correct the producer"
+			"and then redrive with --invalid, or correct the producer"
 	case deadletter.MissingTenant:
-		return "make the producer and the worker's Tenant setting agree, then redrive with --refused or resend it"
+		return "make the producer and the worker's Tenant setting agree, then redrive with --invalid or resend it"
 	case deadletter.OutgoingLost:
 		return "a redrive does not help; send the outgoing messages by hand"
 	}

@@ -43,13 +43,13 @@ type Batch struct {
 // Include adds letters to a redrive that would otherwise stay.
 type Include struct {
 	Failed  bool // [FateFailed]: allow a retry first. This needs a reason and can pay again.
-	Refused bool // [FateRefused]: the worker has been fixed
+	Invalid bool // [FateInvalid]: the worker has been fixed
 }
 
 // Goes reports whether a redrive sends the letter back.
 func (l Letter) Goes(in Include) bool {
 	return l.Fate == FateRuns || l.Fate == FateAnswered ||
-		l.Fate == FateFailed && in.Failed || l.Fate == FateRefused && in.Refused
+		l.Fate == FateFailed && in.Failed || l.Fate == FateInvalid && in.Invalid
 }
 
 // Redrive stores an audit entry, reads the record again, and sends one of the batch's letters back. No error loses the

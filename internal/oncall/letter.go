@@ -26,7 +26,7 @@ const (
 	FateRuns                 // Its operation would run again.
 	FateAnswered             // Its operation is done or under way, so the record would answer it.
 	FateFailed               // It would fail again from its record, unless a retry is allowed first.
-	FateRefused              // It would be refused again, unless the worker has changed. That is harmless.
+	FateInvalid              // The worker would not accept it, unless that worker has changed. That is harmless.
 )
 
 // A Letter is a dead letter with the preview of its redrive.
@@ -109,13 +109,13 @@ func (l Letter) fate(hint hint, now time.Time) (Fate, string) {
 	case rec.Role != store.RolePerform && rec.Fingerprint != "":
 		return FateStays, letter.Advice(deadletter.SharedName)
 	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow, rules.TooOld(&rec, hint.RunBy, now):
-		return FateRefused, "it is older than the window: " + letter.Advice(deadletter.OlderThanWindow)
+		return FateInvalid, "it is older than the window: " + letter.Advice(deadletter.OlderThanWindow)
 	case reason == deadletter.KeyReuse && rec.Fingerprint != "" && hint.OnlyNulls:
-		return FateRefused, letter.OnlyNullsAdded
+		return FateInvalid, letter.OnlyNullsAdded
 	case l.isTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
-		return FateRefused, l.Message.Hint + "; then redrive with --refused"
-	case refusedEarly(reason), reason == deadletter.KeyReuse && rec.Fingerprint != "":
-		return FateRefused, letter.Advice(reason)
+		return FateInvalid, l.Message.Hint + "; then redrive with --invalid"
+	case isInvalid(reason), reason == deadletter.KeyReuse && rec.Fingerprint != "":
+		return FateInvalid, letter.Advice(reason)
 	case reason == deadletter.OutgoingLost && rec.Undispatched():
 		return FateStays, letter.Advice(reason)
 	case rules.GivenUp(&rec): // After an outage, a redrive of all failed letters would pay those who ordered again.
@@ -125,12 +125,12 @@ func (l Letter) fate(hint hint, now time.Time) (Fate, string) {
 			"make sure that they belong together, then allow a retry and look again"
 	case rec.State == store.StateUnknown && rec.Source != "" && waitsForFinder(rec, now) && now.After(rec.TakenUntil):
 		// Whoever gets the message may ask. After a queue was renamed, nobody else will.
-		return FateRefused, "nobody knows whether " + inQuestion(rec) + " took effect, and it waits for " +
-			theFinder(rec) + ": if that source is gone, redrive it with --refused, " +
+		return FateInvalid, "nobody knows whether " + inQuestion(rec) + " took effect, and it waits for " +
+			theFinder(rec) + ": if that source is gone, redrive it with --invalid, " +
 			"but only to a worker whose finder asks the same provider"
 	case rules.RefusedJob(&rec) || rules.RefusedPlain(&rec):
-		return FateRefused, "the worker's handler could repeat a step: " +
-			"deploy the handler and the recovery that began its steps, then redrive with --refused"
+		return FateInvalid, "the worker's handler could repeat a step: " +
+			"deploy the handler and the recovery that began its steps, then redrive with --invalid"
 	case l.Unplaced():
 		return FateRuns, "no worker wrote this letter, and it may belong to any operation of the queue; " +
 			"the worker finds its record if there is one, and otherwise runs it"
@@ -144,7 +144,7 @@ func (l Letter) fate(hint hint, now time.Time) (Fate, string) {
 func (l Letter) hadNoEffect(hint hint, now time.Time) bool {
 	if l.Record.State == store.StateAbsent { // Within the window, an earlier run would have left a record.
 		byWorker := !hint.guessed || lacksRoute(l.Message)
-		return refusedEarly(l.Message.DeadFor) && byWorker && !hint.tooOld(now)
+		return isInvalid(l.Message.DeadFor) && byWorker && !hint.tooOld(now)
 	}
 	return l.Record.State == store.StateFailed && hint.NoEffect && hint.Proves(l.Record)
 }
@@ -154,8 +154,8 @@ func lacksRoute(m *queue.Message) bool {
 	return m.DeadFor == deadletter.UnknownOperation && m.Identity != ""
 }
 
-// refusedEarly reports whether the worker refused the message before its claim, as it will until it is changed.
-func refusedEarly(reason string) bool {
+// isInvalid reports whether the reason stopped the message before its claim, as it will until the worker is changed.
+func isInvalid(reason string) bool {
 	return slices.Contains([]string{
 		deadletter.MissingKey, deadletter.MalformedKey, deadletter.MissingTenant, deadletter.MalformedCreated,
 		deadletter.MalformedBody, deadletter.UnknownOperation,

@@ -219,7 +219,7 @@ func TestTheRedriveOfAnotherSourcesLetterNamesBothEnds(t *testing.T) {
 				pass(time.Hour)
 				w.Queue.Add("order-17")
 				w.Open(operation("order-17")).Has("was renamed", `Source: "the queue old",`, "Copy")
-				previewRedrive(w).Lacks("--refused").
+				previewRedrive(w).Lacks("--invalid").
 					Has("the finder of “the queue old” goes to “refunds”", "only if", "asks the same provider")
 			})
 		})

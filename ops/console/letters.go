@@ -35,7 +35,7 @@ type queueLetters struct {
 
 // include treats a failed operation's redrive as the decision that it contains: it allows a retry.
 func (c *Console) include(p Person) oncall.Include {
-	return oncall.Include{Failed: p.may(Decide), Refused: true}
+	return oncall.Include{Failed: p.may(Decide), Invalid: true}
 }
 
 func (c *Console) showLetters(ctx context.Context, v visit) (page, error) {

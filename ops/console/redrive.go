@@ -95,7 +95,7 @@ func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 		plan, _ := c.desk.Plan(l.Record, operator.Decision{Verb: operator.VerbAllowRetry}) // The write checks again.
 		f.warn(plan.Warning)
 	}
-	if l.Fate == oncall.FateRefused && l.Condition != "" {
+	if l.Fate == oncall.FateInvalid && l.Condition != "" {
 		s.Then = oncall.ThenAsksItsFinder
 	}
 	if l.To != t.batch.Queue { // There are several topics.

@@ -105,7 +105,7 @@ func (c *Console) fill(ctx context.Context, v visit, t *tray, ids ...string) err
 	t.by = v.Name
 	t.until = cmp.Or(batch.Until, time.Now().Add(maxHold))
 	for _, l := range batch.Letters {
-		l.Why = strings.ReplaceAll(l.Why, " with --refused", "") // The console needs no flag for that.
+		l.Why = strings.ReplaceAll(l.Why, " with --invalid", "") // The console needs no flag for that.
 		t.letters = append(t.letters, letter{Letter: l, Item: rand.Text()})
 	}
 	t.timer = time.AfterFunc(time.Until(t.until), func() {

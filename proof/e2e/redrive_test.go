@@ -169,11 +169,11 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		}{
 			"exhausted": {oncall.FateRuns, 2, deadletter.Exhausted},
 			"declined":  {oncall.FateFailed, 0, deadletter.Failed},
-			"unknown":   {oncall.FateRefused, 0, deadletter.Pending}, // It waits for the finder of its source.
+			"unknown":   {oncall.FateInvalid, 0, deadletter.Pending}, // It waits for the finder of its source.
 			"finished":  {oncall.FateAnswered, 0, ""},
-			"reused":    {oncall.FateRefused, 0, deadletter.KeyReuse},
-			"garbled":   {oncall.FateRefused, 0, deadletter.MalformedBody},
-			"no key":    {oncall.FateRefused, 0, deadletter.MissingKey},
+			"reused":    {oncall.FateInvalid, 0, deadletter.KeyReuse},
+			"garbled":   {oncall.FateInvalid, 0, deadletter.MalformedBody},
+			"no key":    {oncall.FateInvalid, 0, deadletter.MissingKey},
 		}
 		for id := range want {
 			switch id {
@@ -266,7 +266,7 @@ func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
 		}
 		elapse(2 * time.Hour)
-		if d, err := preview(t, c, m); err != nil || d.Fate != oncall.FateRefused || !strings.Contains(d.Why, "older") {
+		if d, err := preview(t, c, m); err != nil || d.Fate != oncall.FateInvalid || !strings.Contains(d.Why, "older") {
 			t.Errorf("got %+v, %v, want it refused for its age", d, err)
 		}
 	})
@@ -276,7 +276,7 @@ func TestRedriveDoesNotPromiseARunWithoutTheTenant(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		m := &queue.Message{Identity: letter.IdentityOf(keyOf(""), "").String(), DeadFor: deadletter.MissingTenant}
 		d, err := preview(t, r.Consumer(), m)
-		if err != nil || d.Fate != oncall.FateRefused || !strings.Contains(d.Why, "Tenant setting") {
+		if err != nil || d.Fate != oncall.FateInvalid || !strings.Contains(d.Why, "Tenant setting") {
 			t.Errorf("got %+v, %v, want it refused with a word about the setting", d, err)
 		}
 	})

@@ -126,7 +126,7 @@ func (s *site) node(script, argument string) {
 
 func (s *site) redriveRefused() {
 	s.t.Helper()
-	s.run(s.tool("CLAIMONCE_COMMAND"), "redrive", "--operation", "refund", "--queue", "refunds", "--refused", "--yes")
+	s.run(s.tool("CLAIMONCE_COMMAND"), "redrive", "--operation", "refund", "--queue", "refunds", "--invalid", "--yes")
 }
 
 // work runs a worker until it has settled n messages, and returns their events. change may be nil.
