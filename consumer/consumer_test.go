@@ -184,7 +184,7 @@ func TestUSR23_StoreAndSenderInheritTheLogger(t *testing.T) {
 
 // LIF-15: five messages, the third panics with a nil dereference.
 func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
-	for _, mode := range []string{"rerun", "reconcile"} {
+	for _, mode := range []string{"rerun", "no_rerun"} {
 		t.Run(mode, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var log page

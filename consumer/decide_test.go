@@ -108,7 +108,7 @@ func TestPendingIsListedBeforeItIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Recovery = dedupe.AtMostOnce()
 		r.Config.PendingBound = time.Nanosecond
-		r.Store.Put(r.abandoned("k", store.Reconcile, 1))
+		r.Store.Put(r.abandoned("k", store.NoRerun, 1))
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Hour)
 		got := r.Queue.Journal.All()

@@ -212,7 +212,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 		{"exhausted", func(r *rig) {
 			r.Store.Put(r.secretly(store.Rerun, 9))
 		}},
-		{"abandoned", func(r *rig) { r.Store.Put(r.secretly(store.Reconcile, 1)) }},
+		{"abandoned", func(r *rig) { r.Store.Put(r.secretly(store.NoRerun, 1)) }},
 		{"lease lost", func(r *rig) {
 			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				rec := r.Store.Record(keyOf(secretKey))

@@ -53,7 +53,7 @@ func TestUSR24_DoSaysWhatBecomesOfTheMessage(t *testing.T) {
 
 func TestUSR24_DoSaysHowLongToWait(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		wantWait := func(err error, want time.Duration) {
 			t.Helper()
 			if got := wantNext(t, l, err, dedupe.NextRetry).RetryAfter; got != want {
@@ -105,7 +105,7 @@ func TestUSR24_DefaultWindowOutlastsSQS(t *testing.T) {
 func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
 	t.Parallel()
 	for body, want := range map[string]error{"": nil, `{"id":7}`: dedupe.ErrNoResult, `{} {}`: dedupe.ErrNoResult} {
-		bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+		bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			wantNext(t, l, errors.New("timeout"), dedupe.NextRetry)
 			seen, res := lookedAt(t.Context(), l, key), &dedupe.Result{Body: []byte(body)}
 			if _, err := decision.Resolve(t.Context(), l, seen, "ann", "paid", store.StateCompleted, res); err != nil {

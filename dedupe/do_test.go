@@ -189,7 +189,7 @@ func TestDoReplaysWithoutABody(t *testing.T) {
 		"none": nil, "status only": {Status: 200}, "omitted": {Omitted: store.OmittedTooLarge},
 	} {
 		reg := newRegister()
-		l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
+		l := newLedger(t, reg, byMode["no_rerun"], dedupe.Config{})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		if _, err := decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 			"ann", "looked", store.StateCompleted, res); err != nil {

@@ -79,7 +79,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 			t.Errorf("state %d: %q does not parse", s, s)
 		}
 	}
-	for m := store.Rerun; m <= store.Reconcile; m++ {
+	for m := store.Rerun; m <= store.NoRerun; m++ {
 		if got, ok := store.ParseMode(m.String()); !ok || got != m {
 			t.Errorf("mode %d: %q does not parse", m, m)
 		}
@@ -98,7 +98,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 		}
 	}
 	names := []string{
-		(store.StateUnknown + 1).String(), (store.Reconcile + 1).String(),
+		(store.StateUnknown + 1).String(), (store.NoRerun + 1).String(),
 		dedupe.Outcome(0).String(), dedupe.Outcome(99).String(),
 		rules.Cause(0).String(), rules.Action(0).String(),
 	}

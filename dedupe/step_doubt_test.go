@@ -228,7 +228,7 @@ func TestForgetIsRefusedWhileAStepIsInDoubt(t *testing.T) {
 		w.faults["pay"] = []string{"timeout"}
 		_, _ = w.deliver(w.steps("pay"))
 		time.Sleep(3 * day)
-		w.plan.Mode = store.Reconcile // The provider no longer knows the key.
+		w.plan.Mode = store.NoRerun // The provider no longer knows the key.
 		forget := rules.Override{
 			Action: rules.ActionForget, Operator: "ann", Reason: "tidy",
 			NewOwner: "ann",
@@ -296,7 +296,7 @@ func TestAnotherRecoveryKeepsTheProvidersMemory(t *testing.T) {
 				}
 				time.Sleep(3 * day)
 				// The provider no longer honours the key, but a search finds it.
-				w.plan.Mode, w.faults["pay"] = store.Reconcile, nil
+				w.plan.Mode, w.faults["pay"] = store.NoRerun, nil
 				w.recovery = after
 				_, _ = w.deliver(w.steps("pay"))
 				w.want("effects", &w.effects, "pay")

@@ -35,22 +35,26 @@ func ParseState(s string) (state State, ok bool) {
 	return StateAbsent, false
 }
 
-// Mode says what may run again after a worker has died. The application chooses it: see dedupe.Recovery.
+// Mode says what may run again after a worker has died. The application's dedupe.Recovery decides it:
+//
+//	AtLeastOnce, SameKey   Rerun
+//	LookUp, Void           RerunUnlessBegun
+//	AtMostOnce             NoRerun
 type Mode uint8
 
 // The recovery modes. Stores keep their names, not their numbers.
 const (
 	Rerun            Mode = iota + 1 // run the handler again
 	RerunUnlessBegun                 // run it again unless a step is open
-	Reconcile                        // always treat the outcome as unknown
+	NoRerun                          // always treat the outcome as unknown
 )
 
 // String gives the mode's name as documented and stored.
-func (m Mode) String() string { return enum.Name(m-1, "rerun", "rerun_unless_begun", "reconcile") }
+func (m Mode) String() string { return enum.Name(m-1, "rerun", "rerun_unless_begun", "no_rerun") }
 
 // ParseMode is the inverse of [Mode.String]; ok is false for anything else.
 func ParseMode(s string) (mode Mode, ok bool) {
-	for m := Rerun; m <= Reconcile; m++ {
+	for m := Rerun; m <= NoRerun; m++ {
 		if m.String() == s {
 			return m, true
 		}

@@ -105,7 +105,7 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 // unprotected reports whether only the handler's status says that it had no effect, where a repeat would do harm.
 // Many handlers answer 400 to any error, and a webhook's sender would then repeat their effect for days.
 func (x *exchange) unprotected(op *engine.Operation) bool {
-	return x.ledger.Config().Plan.Mode == store.Reconcile && !op.CalledAStep()
+	return x.ledger.Config().Plan.Mode == store.NoRerun && !op.CalledAStep()
 }
 
 // respellsPath reports whether the response looks like a router's correction of slashes or case. The key cannot be

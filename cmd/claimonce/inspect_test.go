@@ -131,7 +131,7 @@ func TestAResultFromEchoIsShownAsItIs(t *testing.T) {
 func recordNamed(name string, key dedupe.Key) store.Record {
 	now := time.Now()
 	rec := store.Record{
-		Key: key, Schema: store.SchemaVersion, Revision: "r", Fingerprint: "f", Owner: "o", Mode: store.Reconcile,
+		Key: key, Schema: store.SchemaVersion, Revision: "r", Fingerprint: "f", Owner: "o", Mode: store.NoRerun,
 		CreatedAt: now, ClaimedAt: now, LockedUntil: now.Add(time.Minute), Window: 24 * time.Hour,
 	}
 	state, cause, _ := strings.Cut(name, ", ")

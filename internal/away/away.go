@@ -136,6 +136,7 @@ func AfterSetupFault(backoff, age time.Duration) time.Duration {
 }
 
 // AfterRefusal is the least time that a worker holds a refused message before it tries again. It grows with the wait.
+// It is not the back-off of an outage: package flow limits the rate of calls for the whole class.
 //
 // In an outage it stays short, because each try may be the one that finds the provider back. If its class has succeeded
 // meanwhile, the refusal is probably meant for this message alone, and its tries should not crowd out others.

@@ -18,7 +18,7 @@ import (
 // The answer is bound to the write that took the record: any change in between makes it void.
 func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err != nil || c.Record.TakenUntil.Sub(c.Record.OwnerWroteAt) != time.Minute {
@@ -40,7 +40,7 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 // Answers lost on their way are recognised.
 func TestReconcileWithLostAnswers(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		ln.Fail(loseAnswer)
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Voids: true})
@@ -95,7 +95,7 @@ func TestObserveThatPanics(t *testing.T) {
 // Anybody can read the owner's token from a record. Apply must not let them act as the owner.
 func TestApplyRefusesAnOwnersEvents(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		seen := claim(t, l, bodyA).Record
 		_, err := ledgertest.Engine(l).Apply(t.Context(), seen,
 			rules.Release{Owner: seen.Owner, Cause: rules.CauseNotCommitted})

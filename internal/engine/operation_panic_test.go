@@ -156,7 +156,7 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("é", 210_000)
 		reg := newRegister()
-		l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
+		l := newLedger(t, reg, byMode["no_rerun"], dedupe.Config{})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err == nil {
@@ -201,7 +201,7 @@ func TestFirstClaimOfAWrongClock(t *testing.T) {
 	for _, off := range []time.Duration{-time.Hour, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			ln := &line{Register: newRegister()}
-			l := newLedger(t, ln, byMode["reconcile"], dedupe.Config{})
+			l := newLedger(t, ln, byMode["no_rerun"], dedupe.Config{})
 			a := claim(t, l, bodyA)
 			ln.Mu.Lock()
 			ln.Skew = off // known from now on

@@ -28,8 +28,8 @@ func lasting(d time.Duration) ledgertest.Handler {
 
 func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		other := newLedger(t, ln.Register, byMode["reconcile"], dedupe.Config{})
+	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		other := newLedger(t, ln.Register, byMode["no_rerun"], dedupe.Config{})
 		a := claim(t, l, bodyA)
 		done := make(chan engine.Report, 1)
 		go func() { done <- ledgertest.Run(t.Context(), a.Operation, lasting(10*time.Minute)) }()
@@ -217,7 +217,7 @@ func TestLIF01_KilledWorkerBlocksForALeaseOnly(t *testing.T) {
 		want     dedupe.Outcome
 	}{
 		"rerun": {byMode["rerun"], dedupe.OutcomeClaimed}, "nothing begun": {byMode["marked"], dedupe.OutcomeClaimed},
-		"reconcile": {byMode["reconcile"], dedupe.OutcomePending},
+		"no_rerun": {byMode["no_rerun"], dedupe.OutcomePending},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := dedupe.Config{Lease: 30 * time.Second, Window: 72 * time.Hour}
@@ -248,7 +248,7 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 		},
 	} {
 		for mode, want := range map[string]store.State{
-			"rerun": store.StateRetryable, "marked": store.StateRetryable, "reconcile": store.StateUnknown,
+			"rerun": store.StateRetryable, "marked": store.StateRetryable, "no_rerun": store.StateUnknown,
 		} {
 			t.Run(name+", "+mode, func(t *testing.T) {
 				bubble(t, byMode[mode], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
@@ -268,7 +268,7 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 // A run whose context is over before it starts is given back too: a worker that stops must not use up attempts.
 func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		a := claim(t, l, bodyA)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(dedupe.ErrDraining)

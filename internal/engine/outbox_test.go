@@ -59,7 +59,7 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 func TestTakeOfASeenRecord(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
+	l := newLedger(t, reg, byMode["no_rerun"], dedupe.Config{})
 	inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 	seen := lookedAt(t.Context(), l, key)
 	reg.Calls()

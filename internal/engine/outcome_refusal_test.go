@@ -28,7 +28,7 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 		want  string
 	}{
 		"one step":          {"marked", 1, out, options{}, "retryable 0 unavailable"},
-		"wrapped":           {"reconcile", 0, fmt.Errorf("pay: %w", out), options{}, "retryable 0 unavailable"},
+		"wrapped":           {"no_rerun", 0, fmt.Errorf("pay: %w", out), options{}, "retryable 0 unavailable"},
 		"two steps":         {"marked", 2, out, options{}, "retryable 0 unavailable half done"},
 		"two steps, rerun":  {"rerun", 2, out, options{}, "retryable 0 unavailable half done"},
 		"timeout":           {"marked", 1, dedupe.Unavailable(timeout), options{}, "unknown 1 unavailable"},
@@ -109,7 +109,7 @@ func TestHandlerOnTheCallersGoroutine(t *testing.T) {
 
 func TestCutOffHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation
 		ctx, _ := op.Start(t.Context())
 		op.Call(ctx, func(ctx context.Context, _ *engine.Operation) (dedupe.Result, error) {

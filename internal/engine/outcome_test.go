@@ -153,7 +153,7 @@ func TestOutcomeWhoseAnswersAreLostIsRecognised(t *testing.T) {
 		"completion":          {"rerun", nil, store.StateCompleted, dedupe.OutcomeApplied},
 		"failure":             {"rerun", dedupe.Permanent(boom), store.StateFailed, dedupe.OutcomeApplied},
 		"release":             {"marked", boom, store.StateRetryable, dedupe.OutcomeApplied},
-		"doubt":               {"reconcile", boom, store.StateUnknown, dedupe.OutcomeApplied},
+		"doubt":               {"no_rerun", boom, store.StateUnknown, dedupe.OutcomeApplied},
 		"release, bound of 1": {"bound", boom, store.StateRetryable, dedupe.OutcomeExhausted},
 	} {
 		for _, outage := range []time.Duration{time.Second, 10 * time.Minute} {

@@ -67,7 +67,7 @@ func TestBeginNeedsTheLease(t *testing.T) {
 		},
 		"answers lost": func(ln *line) { ln.Set(loseAnswer) },
 	} {
-		for _, mode := range []string{"marked", "reconcile"} {
+		for _, mode := range []string{"marked", "no_rerun"} {
 			t.Run(name+", "+mode, func(t *testing.T) {
 				bubble(t, byMode[mode], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 					op := claim(t, l, bodyA).Operation

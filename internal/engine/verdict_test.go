@@ -97,7 +97,7 @@ func TestVerdicts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for mode, want := range map[string]store.State{
-				"rerun": c.rerun, "marked": c.marked, "begun": c.begun, "reconcile": c.recon,
+				"rerun": c.rerun, "marked": c.marked, "begun": c.begun, "no_rerun": c.recon,
 			} {
 				recovery := byMode[strings.Replace(mode, "begun", "marked", 1)]
 				s := inHandler(t, newLedger(t, newRegister(), recovery, dedupe.Config{}),

@@ -87,6 +87,7 @@ func (c *checker) line(s *Scheduler, l *line, now time.Time) {
 	name, halfDone := l.class.name, 0
 	for _, e := range l.ready {
 		c.must(2, e.state == Ready && e.line == l, "%v is %v, but in a line of %v", e.Owner, e.state, name)
+		c.must(2, l.isRetries() || !e.Refused(), "%v was refused, but is among the first tries of %v", e.Owner, name)
 		halfDone += oneIf(e.halfDone)
 	}
 	c.must(1, halfDone == l.halfDone, "a line of %v has %d half done, not %d", name, halfDone, l.halfDone)

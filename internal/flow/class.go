@@ -26,11 +26,15 @@ type class struct {
 //
 //	the try                   credit returned    the gap
 //	succeeded                 2                  is the shortest again, in both lines of the class
-//	was refused               0                  doubles with each lap of the retries, up to the longest
+//	was refused, as a retry   0                  doubles with each lap of the retries, up to the longest
+//	was refused at first      0                  is the shortest again, because any new message may be healthy
 //	failed, as a retry        0                  stays
 //	ended in any other way    1                  stays
 //
 // So a line runs at full speed while at least half of its tries succeed. Without credit, one entry starts in each gap.
+//
+// A lap tries every held message once, so a large backlog backs off slowly. The longest gap comes after about 21 s for
+// each message: after seven minutes with 20 messages, and after twelve hours with 2,000.
 type line struct {
 	class    *class
 	ready    []*Entry // in the order of their starts
@@ -46,9 +50,9 @@ type line struct {
 }
 
 const (
-	// shortestGap allows five probes a second. A class has two lines, which makes the ten calls of the promise F3.
+	// shortestGap allows five probes a second. A class has two lines, so it makes at most ten calls a second.
 	shortestGap = 200 * time.Millisecond
-	// longestGap is how soon work resumes after an outage. That is the promise F4.
+	// longestGap is how soon work resumes after an outage.
 	longestGap = 15 * time.Second
 
 	// successCredit pays for the successful try, and for one that is refused.
@@ -87,15 +91,17 @@ func (s *Scheduler) leaveClass(e *Entry) {
 
 func (l *line) isRetries() bool { return l == &l.class.retries }
 
-// joinLine puts a Ready entry at the end of its line. A redelivery counts as a retry, since it may have failed
-// elsewhere.
+// isRetry reports whether the entry was refused here, or was delivered before and so may have failed elsewhere.
+func (e *Entry) isRetry() bool { return e.Refused() || e.Receives > 1 }
+
+// joinLine puts a Ready entry at the end of its line.
 //
 // After its first refusal, an entry joins at a random position. Messages that are always refused tend to come in runs,
 // and after an outage each of them would cost the healthy ones behind the run a whole gap. Later it joins at the end,
 // so no entry passes another twice.
 func (s *Scheduler) joinLine(e *Entry) {
 	l := &e.class.first
-	if e.Refused() || e.Receives > 1 {
+	if e.isRetry() {
 		l = &e.class.retries
 	}
 	at := len(l.ready)

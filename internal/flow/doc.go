@@ -16,6 +16,7 @@
 //	lane           Entries that must run one at a time: a FIFO group, or the copies of a key. The first is its head.
 //	class          The entries of one operation and one tenant. No class learns from another.
 //	line           The heads of one class that wait for a slot. A class has two: for first tries, and for retries.
+//	retry          An entry that was refused here, or that the broker has delivered before.
 //	credit         How many entries a line may start at full speed. A start takes one, and a success returns two.
 //	gap            The time between two starts of a line without credit. Such a start is a probe.
 //	turn           A line's chance to get the next free slot.
@@ -65,7 +66,8 @@
 // [Scheduler.Check] tests these, and the tests call it after every event.
 //
 //  1. Each count equals the number of entries that it counts, and a class exists while it has an entry.
-//  2. An entry is in a line if and only if it is Ready. A Ready or Running entry is ordinary or waiting.
+//  2. An entry is in a line if and only if it is Ready, and a refused one is never among the first tries. A Ready or
+//     Running entry is ordinary or waiting.
 //  3. A lane has at most one entry that is Ready, Delayed, Running or Hung.
 //  4. No more entries are Running than there are slots, and no operation has more jobs than its limit.
 //  5. A line's credit is between zero and full, and its gap is between the shortest and the longest.
@@ -83,7 +85,7 @@
 // expected beside what the scheduler did. To look inside, add the command "lines" or "places" to the script.
 //
 //	symptom                                        rule                              script
-//	too many calls to a provider that is down      spend, learnRefusal, startTime    outage.txt
+//	too many calls to a provider that is down      joinLine, spend, learnRefusal     outage.txt
 //	a slow recovery after an outage                learnSuccess, longestGap          outage.txt
 //	a healthy class is slow                        learn, fullCredit                 credit.txt
 //	Retry-After is ignored, or stops a class       line.slowDown                     retry-after.txt
@@ -91,7 +93,7 @@
 //	slots stay free although entries are ready     offerTurn, wake                   any: invariant 7
 //	the worker stops receiving in an outage        wantsSeat, admit                  waiting-room.txt
 //	an outage makes dead letters                   mayOverflow, and package away     waiting-room.txt
-//	the worker holds too much, or starves          Room, rest, pace.prefetch         prefetch.txt
+//	the worker holds too much, or starves          Room, rest, pace.prefetch         prefetch.txt, turns.txt
 //	messages wait here while other workers idle    shouldPassOn                      passing-on.txt
 //	a route exceeds its Workers                    operation.atJobLimit              operation-slots.txt
 //	too many operations are half done              operation.atHalfDoneLimit         half-done.txt

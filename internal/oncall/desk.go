@@ -173,7 +173,7 @@ func Recovery(rec store.Record) string {
 		return ""
 	}
 	switch rec.Mode {
-	case store.Reconcile:
+	case store.NoRerun:
 		return "AtMostOnce"
 	case store.RerunUnlessBegun:
 		return "LookUp or Void"

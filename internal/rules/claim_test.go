@@ -118,8 +118,8 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 
 func TestClockThatIsSetBackDamagesNoRecord(t *testing.T) {
 	t.Parallel()
-	limits := ledgertest.Engine(newLedger(t, records.New(), byMode["reconcile"], dedupe.Config{})).Rules()
-	first := rules.Claim{Owner: "w", Fingerprint: "f", Mode: store.Reconcile}
+	limits := ledgertest.Engine(newLedger(t, records.New(), byMode["no_rerun"], dedupe.Config{})).Rules()
+	first := rules.Claim{Owner: "w", Fingerprint: "f", Mode: store.NoRerun}
 	rec := *limits.Step(&store.Record{Key: key}, first, noon).Next
 	rec.Revision = "r"
 	begun := *limits.Step(&rec, rules.Begin{Owner: "w", Step: "pay"}, noon.Add(-2*time.Minute)).Next

@@ -98,7 +98,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	claim := rules.Claim{
 		Owner: one(r, "o1", "o2", "o3", rec.Owner+"x"), Fingerprint: one(r, requestA, requestA, requestA, requestB),
 		Equivalent: one(r, nil, nil, []string{requestAOld}),
-		Mode:       one(r, store.Rerun, store.RerunUnlessBegun, store.Reconcile), Transactional: r.pick(4) == 0,
+		Mode:       one(r, store.Rerun, store.RerunUnlessBegun, store.NoRerun), Transactional: r.pick(4) == 0,
 		Labels:  map[string]string{"amount": "12.00"},
 		Handler: one(r, store.HandlerPlain, store.HandlerPlain, store.HandlerSteps, store.HandlerCall),
 		Job:     r.pick(6) == 0, Source: one(r, "", "", "cards"), KeyedStep: r.pick(3) == 0,

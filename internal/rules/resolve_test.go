@@ -20,7 +20,7 @@ func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
 	t.Parallel()
 	for _, s := range startStates() {
 		reg := newRegister()
-		l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
+		l := newLedger(t, reg, byMode["no_rerun"], dedupe.Config{})
 		if s.rec.State != store.StateAbsent {
 			reg.Put(atNow(s.rec))
 		}
@@ -43,7 +43,7 @@ func TestAskFrom(t *testing.T) {
 		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
 		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
 	} {
-		taken := with(unknown(store.Reconcile), func(r *store.Record) {
+		taken := with(unknown(store.NoRerun), func(r *store.Record) {
 			r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote)
 		})
 		if got := taken.AskFrom(30 * time.Second); !got.Equal(in(c.want)) {
@@ -57,8 +57,8 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	var seen []dedupe.Observation
 	cfg := dedupe.Config{Observe: func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }}
 	reg := newRegister()
-	reg.Put(atNow(unknown(store.Reconcile)))
-	l := newLedger(t, reg, byMode["reconcile"], cfg)
+	reg.Put(atNow(unknown(store.NoRerun)))
+	l := newLedger(t, reg, byMode["no_rerun"], cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
 		"resolve without who": second(decision.Resolve(ctx, l,
@@ -109,7 +109,7 @@ func second(_ store.Record, err error) error { return err }
 // A clock that is known to be off takes nothing, and says so.
 func TestTakeWithABadClockSaysSo(t *testing.T) {
 	t.Parallel()
-	ledgertest.InBubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	ledgertest.InBubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		claim(t, l, bodyA)
 		time.Sleep(time.Hour)
 		ln.Skew = time.Minute

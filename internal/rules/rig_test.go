@@ -45,7 +45,7 @@ func rerunWithin(memory time.Duration) dedupe.Recovery {
 	return dedupe.SameKey(memory)
 }
 
-// This file builds the records of the tables.
+// The code below builds the records of the tables.
 
 func windowOf(d time.Duration) change { return func(r *store.Record) { r.Window = d } }
 
@@ -96,7 +96,7 @@ func halfDone() store.Record {
 
 func resolvedRetryable() store.Record {
 	return with(retryable(), func(r *store.Record) {
-		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = store.Reconcile,
+		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = store.NoRerun,
 			store.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
 	})
 }
@@ -185,12 +185,12 @@ type namedEvent struct {
 
 // tableEvents lists every event in every variant that the rules tell apart.
 func tableEvents() []namedEvent {
-	claim := rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.Reconcile}
+	claim := rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.NoRerun}
 	other, own, older := claim, claim, claim
 	other.Fingerprint = requestB
 	own.Owner = "own"
 	older.Fingerprint, older.Equivalent = "v2:a", []string{requestAOld, requestA}
-	stranger := rules.Claim{Owner: "lost", Fingerprint: requestA, Mode: store.Reconcile}
+	stranger := rules.Claim{Owner: "lost", Fingerprint: requestA, Mode: store.NoRerun}
 	res := &store.Result{Status: 201, Body: []byte(`{"id":2}`)}
 	release := func(owner string, c rules.Cause) rules.Release {
 		return rules.Release{Owner: owner, Cause: c, Reason: "busy", Delay: time.Minute}
@@ -217,7 +217,7 @@ func tableEvents() []namedEvent {
 	notBegun := []store.Mark{{Step: "charge", State: store.StepNotBegun}}
 	declined := []store.Mark{{Step: "charge", State: store.StepDeclined, Text: "no"}}
 	return []namedEvent{
-		{"claim", "a new claim for the same request, in mode reconcile", claim},
+		{"claim", "a new claim for the same request, in mode no_rerun", claim},
 		{"claim other", "a new claim for another request", other},
 		{"claim own", "the owner retries its claim after a lost response", own},
 		{"claim older", "a new claim whose digest under an older scheme is the stored one", older},

@@ -236,7 +236,7 @@ func TestEveryRefusalSaysWhy(t *testing.T) {
 		for name, decide := range decisions() {
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
-				l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
+				l := newLedger(t, reg, byMode["no_rerun"], dedupe.Config{})
 				seen := store.Record{Key: key}
 				if s.rec.State != store.StateAbsent {
 					seen = atNow(s.rec)
@@ -270,7 +270,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 				nil, 0, time.Time{}, "", time.Time{}
 		}}, changes...)...)
 	}
-	taken := with(unknown(store.Reconcile), func(r *store.Record) {
+	taken := with(unknown(store.NoRerun), func(r *store.Record) {
 		r.TakenBy, r.TakenUntil = "another", in(time.Minute)
 	})
 	for name, c := range map[string]struct {
@@ -291,10 +291,10 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 		"finished":           {completed(), "take", "its outcome is known"},
 		"finished, answered": {completed(), "resolve to failed", "with Override, as claimonce allow-retry does"},
 		"no answer": {
-			unknown(store.Reconcile), "resolve to unknown", "completed, failed or retryable, not unknown",
+			unknown(store.NoRerun), "resolve to unknown", "completed, failed or retryable, not unknown",
 		},
-		"forgotten before resolved":  {unknown(store.Reconcile), "override: forget", "resolve it first"},
-		"dismissed before retryable": {unknown(store.Reconcile), "override: dismiss", "only a retryable record"},
+		"forgotten before resolved":  {unknown(store.NoRerun), "override: forget", "resolve it first"},
+		"dismissed before retryable": {unknown(store.NoRerun), "override: dismiss", "only a retryable record"},
 		"forgotten when half done":   {halfDone(), "override: forget", "a step has taken effect"},
 		"no action":                  {retryable(), "override: invalid", "no such action"},
 	} {
@@ -306,7 +306,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 					seen = atNow(seen)
 					reg.Put(seen)
 				}
-				err := decisions()[c.decide](t.Context(), newLedger(t, reg, byMode["reconcile"], dedupe.Config{}), seen)
+				err := decisions()[c.decide](t.Context(), newLedger(t, reg, byMode["no_rerun"], dedupe.Config{}), seen)
 				if !errors.Is(err, outcome.ErrRefused) || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("got %v, want it to say %q", err, c.want)
 				}
@@ -338,7 +338,7 @@ func TestOutcomeNeverFailsForSize(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				ln := &line{Register: newRegister()}
-				l := newLedger(t, small{ln}, byMode["reconcile"], dedupe.Config{})
+				l := newLedger(t, small{ln}, byMode["no_rerun"], dedupe.Config{})
 				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 				rec, err := resolve(t, l, &store.Result{Status: 201, Body: []byte(incompressible(1000))})
 				if err != nil || rec.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {

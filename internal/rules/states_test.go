@@ -115,7 +115,7 @@ func startStates() []startState {
 			name: "in_progress, half done, lease running",
 			rec:  with(running(store.RerunUnlessBegun), marks(halfDone().Marks)),
 		},
-		{name: "in_progress, reconcile, lease running", rec: running(store.Reconcile)},
+		{name: "in_progress, reconcile, lease running", rec: running(store.NoRerun)},
 
 		{
 			name: "in_progress, rerun, lease over within the margin",
@@ -147,7 +147,7 @@ func startStates() []startState {
 		{name: "in_progress, begun, lease over", rec: with(abandoned(store.RerunUnlessBegun), marks(begun))},
 		{
 			name: "in_progress, reconcile, last attempt, lease over",
-			rec:  with(abandoned(store.Reconcile), attempt(attemptBound)),
+			rec:  with(abandoned(store.NoRerun), attempt(attemptBound)),
 		},
 
 		{name: "unknown, begun", rec: with(unknown(store.RerunUnlessBegun), marks(begun))},
@@ -160,11 +160,11 @@ func startStates() []startState {
 		{name: "unknown, half done, begun", rec: with(unknown(store.RerunUnlessBegun), marks(secondBegun))},
 		{
 			name: "unknown, reconcile, taken by a reconciler",
-			rec:  with(unknown(store.Reconcile), takenFor(10*time.Second)),
+			rec:  with(unknown(store.NoRerun), takenFor(10*time.Second)),
 		},
 		{
 			name: "unknown, reconcile, the reconciler's lease over",
-			rec:  with(unknown(store.Reconcile), takenFor(-skewMargin-time.Millisecond)),
+			rec:  with(unknown(store.NoRerun), takenFor(-skewMargin-time.Millisecond)),
 		},
 
 		{name: "completed", rec: completed()},

@@ -215,7 +215,7 @@ func (w *world) duration(s string) time.Duration {
 
 // operator decides by the ledger's calls for people.
 func (w *world) operator(what string) {
-	ledger := newLedger(w.t, w.reg, byMode["reconcile"], dedupe.Config{Window: window})
+	ledger := newLedger(w.t, w.reg, byMode["no_rerun"], dedupe.Config{Window: window})
 	ctx := context.Background()
 	var err error
 	if state, ok := store.ParseState(what); ok {

@@ -8,22 +8,22 @@ func absentCells() []row {
 			cells: []cell{
 				{
 					"claim",
-					"claimed → in_progress: fingerprint v1:a, mode reconcile, owner new, fence, attempt 1, " +
+					"claimed → in_progress: fingerprint v1:a, mode no_rerun, owner new, fence, attempt 1, " +
 						"lease +1m, heard now, window 168h, first attempt now, new record",
 				},
 				{
 					"claim other",
-					"claimed → in_progress: fingerprint v1:b, mode reconcile, owner new, fence, attempt 1, " +
+					"claimed → in_progress: fingerprint v1:b, mode no_rerun, owner new, fence, attempt 1, " +
 						"lease +1m, heard now, window 168h, first attempt now, new record",
 				},
 				{
 					"claim own",
-					"claimed → in_progress: fingerprint v1:a, mode reconcile, owner own, fence, attempt 1, " +
+					"claimed → in_progress: fingerprint v1:a, mode no_rerun, owner own, fence, attempt 1, " +
 						"lease +1m, heard now, window 168h, first attempt now, new record",
 				},
 				{
 					"claim older",
-					"claimed → in_progress: fingerprint v2:a, mode reconcile, owner new, fence, attempt 1, " +
+					"claimed → in_progress: fingerprint v2:a, mode no_rerun, owner new, fence, attempt 1, " +
 						"lease +1m, heard now, window 168h, first attempt now, new record",
 				},
 				{
@@ -34,7 +34,7 @@ func absentCells() []row {
 				{"complete; complete stranger", "lost [effect by lost owner]"},
 				{
 					"withdrawn, absence expected",
-					"applied → retryable: fingerprint v1:a, mode reconcile, owner lost, fence, reason withdrawn, " +
+					"applied → retryable: fingerprint v1:a, mode no_rerun, owner lost, fence, reason withdrawn, " +
 						"heard now, window 168h, listed +24h, new record, expires +168h0m5s",
 				},
 				{"takes; answers; operator's answers; overrides", "refused"},
@@ -45,22 +45,22 @@ func absentCells() []row {
 			cells: []cell{
 				{
 					"claim",
-					"claimed → in_progress: mode reconcile, owner new, fence, no result, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, no result, lease +1m, heard now, " +
 						"first attempt now, new record, expires never",
 				},
 				{
 					"claim other",
-					"claimed → in_progress: fingerprint v1:b, mode reconcile, owner new, fence, no result, " +
+					"claimed → in_progress: fingerprint v1:b, mode no_rerun, owner new, fence, no result, " +
 						"lease +1m, heard now, first attempt now, new record, expires never",
 				},
 				{
 					"claim own",
-					"claimed → in_progress: mode reconcile, fence, no result, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, fence, no result, lease +1m, heard now, " +
 						"first attempt now, new record, expires never",
 				},
 				{
 					"claim older",
-					"claimed → in_progress: fingerprint v2:a, mode reconcile, owner new, fence, no result, " +
+					"claimed → in_progress: fingerprint v2:a, mode no_rerun, owner new, fence, no result, " +
 						"lease +1m, heard now, first attempt now, new record, expires never",
 				},
 				{"beats; former owners; failures; releases; withdrawn, other revision; suspect; suspect drain", "lost"},
@@ -68,7 +68,7 @@ func absentCells() []row {
 				{"complete stranger", "lost [effect by lost owner]"},
 				{
 					"withdrawn, absence expected",
-					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, no result, reason withdrawn, " +
+					"applied → retryable: mode no_rerun, owner lost, fence, attempt 0, no result, reason withdrawn, " +
 						"lease never, heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
 				{"withdrawn, revision expected", "applied → completed"},
@@ -80,29 +80,29 @@ func absentCells() []row {
 			cells: []cell{
 				{
 					"claim",
-					"claimed → in_progress: mode reconcile, owner new, fence, no reason, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, no reason, lease +1m, heard now, " +
 						"first attempt now, new record, expires never",
 				},
 				{
 					"claim other",
-					"claimed → in_progress: fingerprint v1:b, mode reconcile, owner new, fence, no reason, " +
+					"claimed → in_progress: fingerprint v1:b, mode no_rerun, owner new, fence, no reason, " +
 						"lease +1m, heard now, first attempt now, new record, expires never",
 				},
 				{
 					"claim own",
-					"claimed → in_progress: mode reconcile, fence, no reason, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, fence, no reason, lease +1m, heard now, " +
 						"first attempt now, new record, expires never",
 				},
 				{
 					"claim older",
-					"claimed → in_progress: fingerprint v2:a, mode reconcile, owner new, fence, no reason, " +
+					"claimed → in_progress: fingerprint v2:a, mode no_rerun, owner new, fence, no reason, " +
 						"lease +1m, heard now, first attempt now, new record, expires never",
 				},
 				{"complete", "lost [effect by lost owner]"},
 				{"failures", "repeated"},
 				{
 					"withdrawn, absence expected",
-					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason withdrawn, " +
+					"applied → retryable: mode no_rerun, owner lost, fence, attempt 0, reason withdrawn, " +
 						"lease never, " +
 						"heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
@@ -114,28 +114,28 @@ func absentCells() []row {
 			cells: []cell{
 				{
 					"claim",
-					"claimed → in_progress: mode reconcile, owner new, fence, no reason, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, no reason, lease +1m, heard now, " +
 						"listed never, first attempt now, new record, expires never",
 				},
 				{
 					"claim other",
-					"claimed → in_progress: fingerprint v1:b, mode reconcile, owner new, fence, no reason, " +
+					"claimed → in_progress: fingerprint v1:b, mode no_rerun, owner new, fence, no reason, " +
 						"lease +1m, heard now, listed never, first attempt now, new record, expires never",
 				},
 				{
 					"claim own",
-					"claimed → in_progress: mode reconcile, fence, no reason, lease +1m, heard now, listed never, " +
+					"claimed → in_progress: mode no_rerun, fence, no reason, lease +1m, heard now, listed never, " +
 						"first attempt now, new record, expires never",
 				},
 				{
 					"claim older",
-					"claimed → in_progress: fingerprint v2:a, mode reconcile, owner new, fence, no reason, " +
+					"claimed → in_progress: fingerprint v2:a, mode no_rerun, owner new, fence, no reason, " +
 						"lease +1m, heard now, listed never, first attempt now, new record, expires never",
 				},
 				{"complete", "lost [effect by lost owner]"},
 				{
 					"withdrawn, absence expected",
-					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason withdrawn, " +
+					"applied → retryable: mode no_rerun, owner lost, fence, attempt 0, reason withdrawn, " +
 						"lease never, " +
 						"heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},

@@ -8,13 +8,13 @@ func retryableCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"claimed → in_progress: mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, no reason, lease +1m, " +
 						"heard now, listed never, expires never",
 				},
 				{"claim other", "mismatch"},
 				{
 					"claim own",
-					"claimed → in_progress: mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, fence, attempt 2, no reason, lease +1m, heard now, " +
 						"listed never, expires never",
 				},
 				{
@@ -61,12 +61,12 @@ func retryableCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"claimed → in_progress: mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, no reason, lease +1m, " +
 						"heard now, window 168h, listed never, expires never",
 				},
 				{
 					"claim own",
-					"claimed → in_progress: mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, fence, attempt 2, no reason, lease +1m, heard now, " +
 						"window 168h, listed never, expires never",
 				},
 			},
@@ -107,12 +107,12 @@ func retryableCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"claimed → in_progress: mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, no reason, lease +1m, " +
 						"heard now, listed never, key expires now, expires never",
 				},
 				{
 					"claim own",
-					"claimed → in_progress: mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, fence, attempt 2, no reason, lease +1m, heard now, " +
 						"listed never, key expires now, expires never",
 				},
 			},
@@ -122,12 +122,12 @@ func retryableCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"claimed → in_progress: mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, no reason, lease +1m, " +
 						"heard now, listed never, key expires -1h, expires never",
 				},
 				{
 					"claim own",
-					"claimed → in_progress: mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, fence, attempt 2, no reason, lease +1m, heard now, " +
 						"listed never, key expires -1h, expires never",
 				},
 			},
@@ -138,12 +138,12 @@ func retryableCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"claimed → in_progress: mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, no reason, lease +1m, " +
 						"heard now, listed never, expires never",
 				},
 				{
 					"claim own",
-					"claimed → in_progress: mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, " +
+					"claimed → in_progress: mode no_rerun, fence, attempt 2, no reason, lease +1m, heard now, " +
 						"listed never, expires never",
 				},
 			},

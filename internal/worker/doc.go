@@ -54,8 +54,8 @@
 //     and hung handlers, and calls [flow.Scheduler.Advance] (monitor.go).
 //   - Background goroutines make the other calls: extensions, pings, and the nacks that no job has decided.
 //
-// Worker.mu guards all scheduling, and callers of a method named ...Locked must hold it. The comments on [Worker] and
-// [Delivery] say which fields it guards, and state the invariants.
+// Worker.mu guards all scheduling, and callers of a method named ...Locked must hold it. No such method releases it.
+// The comments on [Worker] and [Delivery] say which fields it guards, and state the invariants.
 //
 // # Flow control
 //

@@ -328,7 +328,7 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 		"same key":             {dedupe.SameKey(24 * time.Hour), true, store.StateRetryable, 2},
 		"rerun, nothing begun": {lookUp, false, store.StateRetryable, 2},
 		"rerun unless, begun":  {lookUp, true, store.StateUnknown, 1},
-		"reconcile":            {dedupe.AtMostOnce(), false, store.StateUnknown, 1},
+		"no_rerun":             {dedupe.AtMostOnce(), false, store.StateUnknown, 1},
 		"unknown, it says":     {lookUp, true, store.StateUnknown, 1},
 		"not committed":        {lookUp, true, store.StateRetryable, 2},
 	} {
@@ -368,7 +368,7 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 				if got := int(runs.Load()); got != c.runs {
 					t.Errorf("got %d runs of the effect, want %d", got, c.runs)
 				}
-				if name == "reconcile" { // It asks nobody, so it waits for a person.
+				if name == "no_rerun" { // It asks nobody, so it waits for a person.
 					r.WantState("k", store.StateUnknown)
 					return
 				}

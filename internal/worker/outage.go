@@ -1,18 +1,15 @@
 package worker
 
 import (
-	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/flow"
-	"github.com/claimonce/claimonce/internal/guard"
-	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// outages say what the provider and the store refuse. They serve logs and [Health], and the scheduler ignores them.
+// outages say what the provider and the store refuse. They serve logs and [Health], and start the pings of the store.
+// They slow nothing down: package flow does that.
 type outages struct {
 	store   outage
 	pinging bool
@@ -174,40 +171,4 @@ func (w *Worker) endOutageLocked(t *outage, text string, args ...any) {
 		w.logLater(slog.LevelInfo, text, append(args, "after", time.Since(t.since).Round(time.Second))...)
 	}
 	*t = outage{}
-}
-
-// pingUntilUp stops the worker while a ping fails. Unlike a provider, the store can be asked without a message.
-func (w *Worker) pingUntilUp(stop context.Context) {
-	backoff := retry.Backoff{Base: 100 * time.Millisecond, Top: 15 * time.Second}
-	for w.pingFails(stop) && retry.Sleep(stop, backoff.Next()) {
-		continue
-	}
-}
-
-// pingFails pings once, and opens or closes the circuit.
-func (w *Worker) pingFails(stop context.Context) bool {
-	var err error
-	w.checking(func() { err = w.ping(stop) })
-	down := err != nil && stop.Err() == nil
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.pinging = down
-	changed := w.blockLocked(storeDown, down)
-	if down {
-		w.store.note(err, time.Now())
-		w.announceStoreLocked()
-	} else if changed && err == nil {
-		w.storeIsBackLocked()
-	}
-	return down
-}
-
-func (w *Worker) ping(ctx context.Context) (err error) {
-	const pingTimeout = 5 * time.Second
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
-	defer cancel()
-	if fault := guard.Call(func() { err = w.processor.Ping(ctx) }); fault != nil {
-		return fmt.Errorf("the store %w", fault)
-	}
-	return err
 }

@@ -285,11 +285,11 @@ func (j *job) decide() queue.Disposal {
 		return j.backOff()
 	case s.providerDown.Load() || s.chance(j.Key, 5) || j.Class.Tenant == "bad" && !s.calm.Load():
 		delay := time.Duration(s.roll(j.Key, 10)/9) * 10 * time.Minute
-		return j.ProviderFailed(errStorm, delay, s.chance(j.Key, 10))
+		return j.ProviderRefused(errStorm, delay, s.chance(j.Key, 10))
 	case s.chance(j.Key, 5):
 		end = queue.DeadLettered
 	default:
-		j.ProviderAnswered()
+		j.HandlerSucceeded()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

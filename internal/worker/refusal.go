@@ -37,12 +37,12 @@ func (d *Delivery) Probing() bool { return d.providerRefused && !d.RefusedAlone(
 // RefusedAlone reports whether the message was refused before, and another of its class has succeeded since.
 func (d *Delivery) RefusedAlone() bool { return d.entry.RefusedAlone() }
 
-// ProviderAnswered reports that the handler has succeeded.
-func (d *Delivery) ProviderAnswered() { d.report.succeeded = true }
+// HandlerSucceeded reports a success, which lets the message's class speed up.
+func (d *Delivery) HandlerSucceeded() { d.report.succeeded = true }
 
-// ProviderFailed reports that the provider has refused the message. The job should return the result.
+// ProviderRefused reports that the provider has refused the message. The job should return the result.
 // The message does not run again before retryAfter. halfDone says that an earlier step has taken effect.
-func (d *Delivery) ProviderFailed(err error, retryAfter time.Duration, halfDone bool) queue.Disposal {
+func (d *Delivery) ProviderRefused(err error, retryAfter time.Duration, halfDone bool) queue.Disposal {
 	return d.refuse(runReport{refusal: err, retryAfter: retryAfter, halfDone: halfDone})
 }
 
@@ -76,8 +76,8 @@ func (d *Delivery) refuse(t runReport) queue.Disposal {
 	d.report = t
 	d.providerRefused = d.providerRefused || !t.byStore
 	d.retryAt = time.Now().Add(t.retryAfter)
-	slowly := d.RefusedAlone() && !t.byStore // The store's tries are limited by their number instead.
-	return Postpone(max(t.retryAfter, away.AfterRefusal(time.Since(d.Received), slowly)))
+	alone := d.RefusedAlone() && !t.byStore // The store's tries are limited by their number instead.
+	return Postpone(max(t.retryAfter, away.AfterRefusal(time.Since(d.Received), alone)))
 }
 
 // result tells the scheduler how a run has ended.

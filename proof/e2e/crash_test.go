@@ -60,7 +60,7 @@ func listed(t *testing.T, l *dedupe.Ledger) (keys []dedupe.Key) {
 // choice. Where it may not, its message is put aside with the reason, its record is listed, and after a redrive the
 // answer of the bank is its outcome.
 func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
-	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun, store.Reconcile} {
+	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun, store.NoRerun} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				b, at := newBank(), make(chan struct{})
@@ -100,7 +100,7 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 				w = r.Start()
 				// The workers together read the list once a minute.
 				elapse(90 * time.Second)
-				if mode == store.Reconcile { // The record's own mode leaves it to a person.
+				if mode == store.NoRerun { // The record's own mode leaves it to a person.
 					seen := r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					_, err := decision.Resolve(t.Context(), w.Ledger(), seen, "ann", "paid", store.StateCompleted, nil)
 					if err != nil {
@@ -125,7 +125,7 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 // LIF-01: a worker dies between claim and completion. Its record keeps others off for the lease, not for the window,
 // and the message is neither lost nor deleted meanwhile.
 func TestLIF01_KilledWorker(t *testing.T) {
-	for _, mode := range []store.Mode{store.Rerun, store.Reconcile} {
+	for _, mode := range []store.Mode{store.Rerun, store.NoRerun} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				r.Config.Recovery = inMode(mode)
@@ -142,7 +142,7 @@ func TestLIF01_KilledWorker(t *testing.T) {
 				}
 				elapse(3 * time.Minute)
 				w.Stop()
-				if mode == store.Reconcile {
+				if mode == store.NoRerun {
 					r.WantRuns("k", 1)
 					r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					if len(r.cloud.left()) != 1 || len(r.cloud.letters()) != 0 {

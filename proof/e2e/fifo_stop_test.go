@@ -90,7 +90,7 @@ func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 	}{
 		{store.Rerun, store.StateRetryable, []string{"a1", "a1", "a2"}},
 		{store.RerunUnlessBegun, store.StateRetryable, []string{"a1", "a1", "a2"}},
-		{store.Reconcile, store.StateUnknown, []string{"a1"}},
+		{store.NoRerun, store.StateUnknown, []string{"a1"}},
 	} {
 		t.Run(c.mode.String(), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
@@ -114,7 +114,7 @@ func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 					t.Errorf("the handler's context ended with %v, want ErrDraining", cause)
 				}
 				r.cloud.wantState(keyOf("a1"), c.state)
-				if n := w.Health().BlockedGroups; c.mode != store.Reconcile && n != 0 {
+				if n := w.Health().BlockedGroups; c.mode != store.NoRerun && n != 0 {
 					t.Errorf("%d groups blocked by a stop", n)
 				}
 				other := r.Start()

@@ -177,9 +177,9 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 	}{
 		{store.Rerun, 0},
 		{store.RerunUnlessBegun, 0},
-		{store.Reconcile, 0},
+		{store.NoRerun, 0},
 		{store.RerunUnlessBegun, 25 * time.Second},
-		{store.Reconcile, 25 * time.Second},
+		{store.NoRerun, 25 * time.Second},
 	} {
 		t.Run(fmt.Sprintf("%v, pauses of %v", c.mode, c.pause), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {

@@ -78,9 +78,9 @@ func TestLIF02_PlainErrorAndNotCommitted(t *testing.T) {
 		runs  int
 	}{
 		{store.Rerun, errPlain, store.StateCompleted, 2},
-		{store.Reconcile, errPlain, store.StateUnknown, 1},
+		{store.NoRerun, errPlain, store.StateUnknown, 1},
 		{store.RerunUnlessBegun, errPlain, store.StateUnknown, 1},
-		{store.Reconcile, dedupe.NotCommitted(errPlain), store.StateCompleted, 2},
+		{store.NoRerun, dedupe.NotCommitted(errPlain), store.StateCompleted, 2},
 		{store.RerunUnlessBegun, fmt.Errorf("wrapped: %w", dedupe.NotCommitted(errPlain)), store.StateCompleted, 2},
 	} {
 		t.Run(fmt.Sprint(c.mode, c.state), func(t *testing.T) {

@@ -56,7 +56,7 @@ func TestSQS02_RedeliveryWhileTheHandlerRuns(t *testing.T) {
 // SQS-20: a record in progress of a worker that died: while its lease runs the message is put back; then it is run
 // again, or its outcome is unknown. It is never deleted while its operation is unfinished.
 func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
-	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun, store.Reconcile} {
+	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun, store.NoRerun} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				r.Config.Recovery = inMode(mode)
@@ -73,7 +73,7 @@ func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
 				}
 				elapse(5 * time.Minute)
 				w.Stop()
-				if mode == store.Reconcile {
+				if mode == store.NoRerun {
 					r.WantRuns("k", 0)
 					r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					if len(r.cloud.left()) != 1 {

@@ -46,7 +46,7 @@ var (
 func inMode(mode store.Mode) dedupe.Recovery {
 	return map[store.Mode]dedupe.Recovery{
 		store.Rerun: dedupe.AtLeastOnce(), store.RerunUnlessBegun: ledgertest.Marked(),
-		store.Reconcile: dedupe.AtMostOnce(),
+		store.NoRerun: dedupe.AtMostOnce(),
 	}[mode]
 }
 

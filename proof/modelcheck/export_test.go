@@ -14,7 +14,7 @@ import (
 // returns "". The model is valid only if no rule reads what a shape leaves out.
 func Compare(seed uint64, steps int) string {
 	r := rand.New(rand.NewPCG(seed, 1))
-	modes := [...]store.Mode{store.Rerun, store.RerunUnlessBegun, store.Reconcile}
+	modes := [...]store.Mode{store.Rerun, store.RerunUnlessBegun, store.NoRerun}
 	mode := modes[r.IntN(len(modes))]
 	handlers := [...]store.HandlerKind{store.HandlerPlain, store.HandlerSteps, store.HandlerCall}
 	c := rules.Claim{Mode: mode, Handler: handlers[r.IntN(len(handlers))]}

@@ -114,7 +114,7 @@ func (m *model) returns(s *state, i int, v verb, end ending, does string) {
 
 // isJob reports whether the handler has its effect without a step.
 func (w *World) isJob() bool {
-	return w.Provider == Transaction || !w.Payout && w.Mode == store.Reconcile && w.Provider == Plain
+	return w.Provider == Transaction || !w.Payout && w.Mode == store.NoRerun && w.Provider == Plain
 }
 
 // handler returns the kind of handler that a ledger would store.
@@ -125,7 +125,7 @@ func (w *World) handler() store.HandlerKind {
 		return store.HandlerPlain
 	case !w.Payout:
 		return store.HandlerCall
-	case atLeastOnce, w.Mode == store.Reconcile:
+	case atLeastOnce, w.Mode == store.NoRerun:
 		return store.HandlerPlain
 	}
 	return store.HandlerSteps

@@ -41,8 +41,8 @@ func TestLedgerUnderEveryFault(t *testing.T) {
 		{"rerun, recognises", store.Rerun, modelcheck.Recognises},
 		{"rerun_unless_begun, plain, looks up", store.RerunUnlessBegun, modelcheck.Plain},
 		{"rerun_unless_begun, voids", store.RerunUnlessBegun, modelcheck.Voids},
-		{"reconcile, plain, looks up", store.Reconcile, modelcheck.Plain},
-		{"reconcile, voids", store.Reconcile, modelcheck.Voids},
+		{"reconcile, plain, looks up", store.NoRerun, modelcheck.Plain},
+		{"reconcile, voids", store.NoRerun, modelcheck.Voids},
 	} {
 		for _, s := range []script{oneStep, twoSteps, declinedTransfer} {
 			maxFaults := ledgerFaults

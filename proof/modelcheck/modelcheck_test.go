@@ -112,7 +112,7 @@ func table() []row {
 		{name: "rerun, transaction", mode: store.Rerun, psp: modelcheck.Transaction, pause: modelcheck.Any},
 	}
 	own := len(rows)
-	for _, mode := range []store.Mode{store.RerunUnlessBegun, store.Reconcile} {
+	for _, mode := range []store.Mode{store.RerunUnlessBegun, store.NoRerun} {
 		rows = append(rows, []row{
 			{
 				name: "plain, nobody answers: at most once, with any clock",

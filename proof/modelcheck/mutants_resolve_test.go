@@ -47,7 +47,7 @@ func resolveMutants() []mutant {
 		},
 		{
 			name: "unknown forgets when the lease ended", breaks: modelcheck.Once,
-			mode: store.Reconcile, psp: modelcheck.Plain,
+			mode: store.NoRerun, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Short },
 			after: func(_ record, _ event, now time.Time, d *rules.Decision) {
 				if d.Write && d.Next.State == store.StateUnknown {
@@ -57,7 +57,7 @@ func resolveMutants() []mutant {
 		},
 		{
 			name: "a reconciler may say failed without a void", breaks: modelcheck.NoFalseNothing,
-			mode: store.Reconcile, psp: modelcheck.Recognises,
+			mode: store.NoRerun, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, now time.Time, d *rules.Decision) {
 				if r, ok := ev.(rules.Resolve); ok && d.Write && r.To == store.StateRetryable && r.Operator == "" {
@@ -67,7 +67,7 @@ func resolveMutants() []mutant {
 		},
 		{
 			name: "what was looked up leaves no doubt", breaks: modelcheck.NoFalseNothing,
-			mode: store.Reconcile, psp: modelcheck.Recognises,
+			mode: store.NoRerun, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.Pause, w.Errors = modelcheck.Any, 1 },
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Resolve](ev) {
@@ -77,7 +77,7 @@ func resolveMutants() []mutant {
 		},
 		{
 			name: "nobody takes what was abandoned", breaks: modelcheck.NoneStranded,
-			mode: store.Reconcile, psp: modelcheck.Plain,
+			mode: store.NoRerun, psp: modelcheck.Plain,
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Take](ev) && rec.State == store.StateInProgress {
 					*d = rules.Decision{Next: &rec, Outcome: outcome.Refused}

@@ -109,7 +109,7 @@ func claimMutants() []mutant {
 		},
 		{
 			name: "a claim runs what is unknown", breaks: modelcheck.Once,
-			mode: store.Reconcile, psp: modelcheck.Plain,
+			mode: store.NoRerun, psp: modelcheck.Plain,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Claim](*ev) && rec.State == store.StateUnknown {
 					rec.State = store.StateRetryable
@@ -127,7 +127,7 @@ func claimMutants() []mutant {
 		},
 		{
 			name: "a record in progress expires", breaks: modelcheck.NoFalseNothing,
-			mode: store.Reconcile, psp: modelcheck.Plain,
+			mode: store.NoRerun, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Windows = 1 },
 			after: func(_ record, ev event, now time.Time, d *rules.Decision) {
 				if is[rules.Claim](ev) && d.Outcome == outcome.Claimed {
@@ -235,7 +235,7 @@ func ownerMutants() []mutant {
 		},
 		{
 			name:   "a late completion is refused after the record was resolved",
-			breaks: modelcheck.OwnerHeard, mode: store.Reconcile, psp: modelcheck.Plain,
+			breaks: modelcheck.OwnerHeard, mode: store.NoRerun, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Complete](ev) && rec.State == store.StateRetryable {
@@ -245,7 +245,7 @@ func ownerMutants() []mutant {
 		},
 		{
 			name:   "a late doubt overwrites what was resolved as completed",
-			breaks: modelcheck.CompletedStays, mode: store.Reconcile, psp: modelcheck.Plain,
+			breaks: modelcheck.CompletedStays, mode: store.NoRerun, psp: modelcheck.Plain,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Suspect](*ev) && rec.State == store.StateCompleted {
 					rec.State = store.StateInProgress

@@ -24,7 +24,7 @@ func TestSkippedStatesHideNothing(t *testing.T) {
 	t.Parallel()
 	people := payout(1, 2, faults{BadRequests: 1, Errors: 1, People: 1, Windows: 1, Takes: 1, Clock: 1})
 	people.Mode, people.Provider = store.RerunUnlessBegun, modelcheck.Voids
-	for _, w := range []modelcheck.World{small(store.Reconcile, modelcheck.Recognises), people} {
+	for _, w := range []modelcheck.World{small(store.NoRerun, modelcheck.Recognises), people} {
 		if got, want := modelcheck.Situations(w, true), modelcheck.Situations(w, false); got != want {
 			t.Errorf("%+v: got %d situations, want %d", w, got, want)
 		}

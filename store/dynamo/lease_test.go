@@ -192,7 +192,7 @@ func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 		"rerun":                             {dedupe.AtLeastOnce(), false, dedupe.OutcomeClaimed},
 		"rerun unless begun, nothing begun": {ledgertest.Marked(), false, dedupe.OutcomeClaimed},
 		"rerun unless begun, begun":         {ledgertest.Marked(), true, dedupe.OutcomePending},
-		"reconcile":                         {dedupe.AtMostOnce(), false, dedupe.OutcomePending},
+		"no_rerun":                          {dedupe.AtMostOnce(), false, dedupe.OutcomePending},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

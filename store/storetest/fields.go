@@ -48,7 +48,7 @@ func states(p *probe) {
 		rec.State = state
 		p.roundTrip(state.String(), hs, rec)
 	}
-	for mode := store.Rerun; mode <= store.Reconcile; mode++ {
+	for mode := store.Rerun; mode <= store.NoRerun; mode++ {
 		rec := claimed(newKey())
 		rec.Mode = mode
 		p.roundTrip(mode.String(), hs, rec)

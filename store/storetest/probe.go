@@ -155,7 +155,7 @@ func claimed(key store.Key) store.Record {
 	now := noon()
 	return store.Record{
 		Schema: store.SchemaVersion, Key: key, Fingerprint: "j1:0123456789abcdef",
-		State: store.StateInProgress, Mode: store.Reconcile,
+		State: store.StateInProgress, Mode: store.NoRerun,
 		Revision: newRevision(), Owner: newRevision(), Fence: now.UnixMilli(), Attempt: 1,
 		LockedUntil: now.Add(time.Minute), OwnerWroteAt: now, FirstAttemptAt: now, CreatedAt: now, ClaimedAt: now,
 	}

@@ -119,7 +119,7 @@ func Marked() dedupe.Recovery {
 
 // ByMode has one recovery for each mode.
 var ByMode = map[string]dedupe.Recovery{
-	"rerun": dedupe.AtLeastOnce(), "marked": Marked(), "reconcile": dedupe.AtMostOnce(),
+	"rerun": dedupe.AtLeastOnce(), "marked": Marked(), "no_rerun": dedupe.AtMostOnce(),
 }
 
 // NewLedger returns a ledger that claims under a recovery, as a consumer's does.

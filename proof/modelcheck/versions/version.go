@@ -51,7 +51,7 @@ func (r Recovery) hasFinders() bool { return r >= LookUp }
 func (r Recovery) mode() store.Mode {
 	switch {
 	case r == AtMostOnce:
-		return store.Reconcile
+		return store.NoRerun
 	case r.hasFinders():
 		return store.RerunUnlessBegun
 	}
