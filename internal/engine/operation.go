@@ -104,8 +104,14 @@ func (op *Operation) write(
 	tried.own = op.rec
 	tried.tokens = op.tokens
 	defer func() { op.tokens = tried.tokens }()
-	return op.ledger.advance(ctx, op.rec, sameEvent(ev), again, tried)
+	return op.ledger.advance(context.WithValue(ctx, ownersWrite{}, true), op.rec, sameEvent(ev), again, tried)
 }
+
+type ownersWrite struct{}
+
+// IsOwnersWrite reports whether a store's call comes from an attempt that this process has claimed.
+// The record cannot tell, because whoever ends an abandoned attempt writes its owner's token too.
+func IsOwnersWrite(ctx context.Context) bool { return ctx.Value(ownersWrite{}) != nil }
 
 func (op *Operation) wrap(call string, err error) error {
 	return &Error{Op: call, Key: op.key, Err: err}

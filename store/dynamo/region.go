@@ -121,8 +121,11 @@ func (s *Store) judgeRegion(
 			"use a client for %[1]s, or fail over as docs/restore.md says", active)}, nil
 	}
 	t, err := describe(ctx)
-	switch {
-	case err != nil && !ddbtable.Forbidden(err):
+	unanswered := err != nil && !ddbtable.Forbidden(err)
+	switch last := s.guard.last.Load(); {
+	case unanswered && readErr == nil && last.admits(): // Not even a new replica would stop this process.
+		return last.regionVerdict, nil
+	case unanswered:
 		return regionVerdict{}, err
 	case err == nil && len(t.Replicas) == 0:
 		return regionVerdict{}, nil

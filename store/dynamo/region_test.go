@@ -377,6 +377,50 @@ func TestLostRaceWithAnotherWorkersAttemptOpensNoWayIntoTheStandby(t *testing.T)
 	})
 }
 
+// The next delivery keeps the dead attempt's token when it marks the record unknown.
+func TestAttemptWhoseLastWriteFailedOpensNoWayIntoTheStandby(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		g.create(east)
+		old := g.process(east)
+		ctx, stop := context.WithCancel(g.Context())
+		var endOutage func()
+		_, err := dedupe.Do(ctx, newLedger(g.T, old, dedupe.Config{}), keyAt(0), []byte(`{}`), dedupe.AtLeastOnce(),
+			func(context.Context, *dedupe.Operation) (int, error) {
+				endOutage = g.server.Inject(awstest.Throttle("PutItem"))
+				stop()
+				return 0, nil
+			})
+		endOutage()
+		rec, _ := old.Load(g.Context(), keyAt(0))
+		if err == nil || rec.State != store.StateInProgress {
+			g.Fatalf("got %v and the state %v, want an outcome that was not recorded", err, rec.State)
+		}
+		if err := g.process(west).Activate(g.Context()); err != nil {
+			g.Fatal(err)
+		}
+		pass(time.Hour)
+		rec.State = store.StateUnknown
+		_, err = old.Swap(g.Context(), rec.Key, store.AtRevision(rec.Revision), rec)
+		if !errors.Is(err, store.ErrSetup) {
+			g.Errorf("got %v, want ErrSetup", err)
+		}
+	})
+}
+
+// AWS allows few such calls, and no answer to one could stop a process that is already writing.
+func TestFailingDescriptionStopsNoWriterOfATableThatNamesNoRegion(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		s := g.process(east)
+		g.pays(s)
+		g.server.Inject(awstest.FailBefore("DescribeTable", http.StatusBadRequest, "ThrottlingException"))
+		pass(time.Hour)
+		g.pays(s)
+		if err := g.pay(g.process(east), nil); err == nil {
+			g.Error("a new process: got a payment, want none until it knows that there are no replicas")
+		}
+	})
+}
+
 func TestRoleThatMayNotDescribeIsStillGuardedOrWarned(t *testing.T) {
 	onGlobe(t, func(g *globe) {
 		g.described = replicated

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -35,9 +35,8 @@ const warnRegionUnread = "its active region cannot be read, so writes will stop 
 //     process with an older verdict knows no more than a new one.
 //   - An attempt that was claimed here may write until it ends. Its effect happens anyway, and must be recorded.
 type regionGuard struct {
-	last   atomic.Pointer[datedVerdict] // nil before the first
-	turn   chan struct{}                // lets one caller read for all
-	owners sync.Map                     // the tokens of this store's attempts that are in progress
+	last atomic.Pointer[datedVerdict] // nil before the first
+	turn chan struct{}                // lets one caller read for all
 }
 
 // A datedVerdict is never changed, only replaced.
@@ -54,37 +53,14 @@ func newRegionGuard() *regionGuard { return &regionGuard{turn: make(chan struct{
 // wallNow leaves out the monotonic clock, which may stand still while Lambda is frozen.
 func wallNow() time.Time { return time.Now().Round(0) }
 
-// guarded makes the write of next, if this region may make it. write returns a record only with a conflict.
-func (s *Store) guarded(
-	ctx context.Context, next *store.Record, write func() (*store.Record, error),
-) (*store.Record, error) {
-	if _, running := s.guard.owners.Load(next.Owner); !running {
+// guarded makes a write, if this region may make it. write returns a record only with a conflict.
+func (s *Store) guarded(ctx context.Context, write func() (*store.Record, error)) (*store.Record, error) {
+	if !engine.IsOwnersWrite(ctx) {
 		if err := s.admit(ctx); err != nil {
 			return nil, err
 		}
 	}
-	current, err := write()
-	switch {
-	case err == nil:
-		s.guard.followAttempt(next, next)
-	case errors.Is(err, store.ErrConflict):
-		s.guard.followAttempt(next, current)
-	}
-	return current, err
-}
-
-// followAttempt updates owners after the write of next. stored is the record that the table holds now, or nil.
-//
-// Only a write that leaves the record in progress adds a token. A write that ends an abandoned attempt also carries
-// the owner's token, but comes from somebody else.
-func (g *regionGuard) followAttempt(next, stored *store.Record) {
-	running := next.Owner != "" && stored != nil && stored.Owner == next.Owner && stored.State == store.StateInProgress
-	switch {
-	case !running:
-		g.owners.Delete(next.Owner)
-	case next.State == store.StateInProgress:
-		g.owners.Store(next.Owner, nil)
-	}
+	return write()
 }
 
 // admit returns an error unless the client's region may write.
@@ -143,7 +119,7 @@ func (s *Store) keepAfterFailure(ctx context.Context, last *datedVerdict, cause 
 
 // renew keeps the verdict of a read, and returns it as it applies to this process.
 func (g *regionGuard) renew(v regionVerdict) regionVerdict {
-	if last := g.last.Load(); last != nil && last.refusal == nil && errors.Is(v.refusal, errNoRegion) {
+	if last := g.last.Load(); last.admits() && errors.Is(v.refusal, errNoRegion) {
 		v = regionVerdict{warning: warnNoRegion} // A replica was added. Its region is refused, so this one may go on.
 	}
 	now := wallNow()
@@ -175,6 +151,9 @@ func (g *regionGuard) takeTurn(ctx context.Context) (taken bool, _ error) {
 		return false, context.Cause(ctx)
 	}
 }
+
+// admits reports whether the verdict allows writes, whatever its age. A nil verdict does not.
+func (v *datedVerdict) admits() bool { return v != nil && v.refusal == nil }
 
 // counts reports whether a write may rely on the verdict if a read fails. A nil verdict never counts.
 func (v *datedVerdict) counts() bool {

@@ -36,7 +36,7 @@ func (s *Store) SwapWith(
 	if len(with) == 0 {
 		return s.Swap(ctx, key, expect, next)
 	}
-	current, err := s.guarded(ctx, &next, func() (*store.Record, error) {
+	current, err := s.guarded(ctx, func() (*store.Record, error) {
 		return s.swapWith(ctx, key, expect, &next, with)
 	})
 	if err != nil {
