@@ -333,6 +333,16 @@ func TestCompressionHidesNoCodeFromTheJudge(t *testing.T) {
 	}
 }
 
+// With StatusError, the judge would miss KEY_REUSED, and a payment would count as declined.
+func TestAdviceAboutAnEmptyChunkedBodyDoesNotBlindTheJudge(t *testing.T) {
+	t.Parallel()
+	resp := &http.Response{StatusCode: http.StatusOK, ContentLength: -1, Body: http.NoBody}
+	err := provider.Judge(judgeBank).Error(t.Context(), resp, nil)
+	if err == nil || strings.Contains(err.Error(), "StatusError") || !strings.Contains(err.Error(), "keep the judge") {
+		t.Errorf("got %v, want the advice to keep the judge for the statuses with a body", err)
+	}
+}
+
 func TestJudgeTellsAMissingBodyFromAnEmptyOne(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
