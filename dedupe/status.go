@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -100,7 +101,8 @@ func checkSpelling(ctx context.Context, ledger *Ledger, key Key) error {
 		return err
 	}
 	return fmt.Errorf("dedupe: status %s: %w: a worker has stored this id under another spelling; "+
-		"write %% as %%25 and a comma as %%2C, as docs/keys.md says", key, ErrMalformedKey)
+		"if you passed it as the body has it, write %% as %%25 and a comma as %%2C, as docs/keys.md says",
+		key, ErrMalformedKey)
 }
 
 func phaseOf(rec store.Record) Phase {
@@ -111,7 +113,7 @@ func phaseOf(rec store.Record) Phase {
 		return PhaseDone
 	case rec.State == store.StateFailed && rec.HalfDone():
 		return PhasePartlyDone
-	case rec.State == store.StateFailed && rec.ReplyEpoch > 0: // An allow-retry or a forget has raised it.
+	case rules.RerunFailed(&rec):
 		return PhaseRerunFailed
 	case rec.State == store.StateFailed:
 		return PhaseFailed

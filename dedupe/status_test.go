@@ -55,7 +55,10 @@ func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(_ *testing.T, w *world) {
 		w.faults["pay"] = []string{"decline"}
-		_, _ = w.deliver(w.steps("pay"))
+		_, err := w.deliver(w.steps("pay"))
+		if failed, ok := errors.AsType[*dedupe.FailedError](err); !ok || failed.MayHaveEffect {
+			w.t.Errorf("Do: got %v, want a failure without an effect", err)
+		}
 		w.wantStatus(dedupe.PhaseFailed, nil)
 	})
 	inEachWorld(t, func(_ *testing.T, w *world) {
@@ -92,6 +95,10 @@ func TestStatusDoesNotSayFailedOfAPaidOperationThatWasReopened(t *testing.T) {
 			}
 		}
 		w.wantStatus(dedupe.PhaseRerunFailed, nil)
+		_, err := w.deliver(w.steps("pay"))
+		if failed, ok := errors.AsType[*dedupe.FailedError](err); !ok || !failed.MayHaveEffect {
+			t.Errorf("Do: got %v, want a warning against a new key", err)
+		}
 	})
 }
 

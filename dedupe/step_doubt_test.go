@@ -253,7 +253,7 @@ func TestDoTellsAHalfDoneFailure(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := w.deliver(w.steps("debit", "pay"))
-		if f, ok := errors.AsType[*dedupe.FailedError](err); !ok || !f.HalfDone {
+		if f, ok := errors.AsType[*dedupe.FailedError](err); !ok || !f.MayHaveEffect {
 			t.Errorf("got %v after the effects %v, want a half-done failure", err, w.effects)
 		}
 	}, "LookUp")

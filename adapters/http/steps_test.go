@@ -98,6 +98,30 @@ func TestClientTakesNoHalfDoneOperationForAFailure(t *testing.T) {
 	})
 }
 
+// The record forgets the paid run when a person reopens it.
+func TestNoAnswerDeniesThePaymentOfAReopenedOperation(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	allowRetry := func() {
+		t.Helper()
+		rec := ledgertest.LookedAt(t.Context(), r.Edge.Ledger(), r.Key())
+		allow := rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "pay again", NewOwner: "ann"}
+		if _, err := ledgertest.Engine(r.Edge.Ledger()).Apply(t.Context(), rec, allow); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.Connect(r.Once(charge, say(200, receipt)))
+	r.Want("200")
+	allowRetry()
+	r.decide(rules.Resolve{To: store.StateFailed, NewOwner: "bob"})
+	r.Want("500 rerun_failed replayed")
+
+	allowRetry()
+	r.Connect(r.Once(edgetest.Decline, say(402, "nothing was charged")))
+	r.Want("500 rerun_failed")
+	r.Want("500 rerun_failed replayed")
+}
+
 func TestSwallowedDoubtIsNoSuccessIfTheStepMayRunAgain(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New()).under(dedupe.SameKey(dedupe.Forever))

@@ -65,14 +65,17 @@ func (e *InProgressError) Is(target error) bool { return target == ErrInProgress
 
 // A FailedError is the stored failure of an operation. It matches [ErrFailed].
 type FailedError struct {
-	Reason   string // why the operation failed
-	HalfDone bool   // a person has failed it although a step had taken effect, so never repeat it with a new key
+	// Reason says why the operation failed.
+	Reason string
+	// MayHaveEffect says that you must never repeat the operation with a new key. A person has failed it after a step
+	// had taken effect, or had let it run again after a run that may have paid. If it is false, nothing has happened.
+	MayHaveEffect bool
 }
 
 // Error implements error.
 func (e *FailedError) Error() string {
-	if e.HalfDone {
-		return fmt.Sprintf("%v after a step had taken effect, so never repeat it with a new key: %s", ErrFailed,
+	if e.MayHaveEffect {
+		return fmt.Sprintf("%v, but it may have had an effect, so never repeat it with a new key: %s", ErrFailed,
 			e.Reason)
 	}
 	return fmt.Sprintf("%v: %s", ErrFailed, e.Reason)

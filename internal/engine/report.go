@@ -54,14 +54,17 @@ func (r *Report) Failure(key store.Key) error {
 	case r.HandlerErr == nil:
 		return nil
 	case r.State == store.StateFailed:
-		failed := &outcome.FailedError{Reason: r.Record.Reason, HalfDone: r.Record.HalfDone()}
-		return wrap(fmt.Errorf("%w: %w", failed, r.HandlerErr))
+		return wrap(fmt.Errorf("%w: %w", failureOf(r.Record), r.HandlerErr))
 	case r.State == store.StateUnknown:
 		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, r.HandlerErr))
 	case r.Outcome == outcome.Exhausted:
 		return wrap(fmt.Errorf("%w: %w", outcome.ErrExhausted, r.HandlerErr))
 	}
 	return wrap(r.HandlerErr)
+}
+
+func failureOf(rec store.Record) *outcome.FailedError {
+	return &outcome.FailedError{Reason: rec.Reason, MayHaveEffect: rec.HalfDone() || rules.RerunFailed(&rec)}
 }
 
 // A Fate says what the record means for the message that asked for the operation.

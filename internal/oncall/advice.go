@@ -210,9 +210,13 @@ func (a *Advice) failed(rec store.Record) {
 		a.offer(operator.VerbAllowRetry, "The customer still wants this one", decision.ThenRetryable(rec))
 		return
 	}
-	if rec.HalfDone() {
+	switch {
+	case rec.HalfDone():
 		a.say("It failed after a step had taken effect.", decision.HalfDone(rec))
-	} else {
+	case rules.RerunFailed(&rec):
+		a.say("It failed after a person had let it run again.",
+			"An earlier run may have taken effect: only the audit trail still knows.")
+	default:
 		a.say("It failed without an effect.")
 	}
 	a.say(decision.ThenFailed, "You can still let it run.")

@@ -122,3 +122,14 @@ func TestAdviceOnARefusedOperationNeverInvitesASecondEffect(t *testing.T) {
 		}
 	}
 }
+
+// The record forgets a paid run when a person reopens it.
+func TestAdviceDeniesNoEffectOfAReopenedOperation(t *testing.T) {
+	t.Parallel()
+	d, r := newDesk(nil)
+	r = must(d.Plan(r, operator.Decision{Verb: operator.VerbAllowRetry})).After
+	r = must(d.Plan(r, operator.Decision{Verb: operator.VerbFail})).After
+	if text := fmt.Sprint(oncall.Desk{Desk: d}.Advise(r).Text); !strings.Contains(text, "may have taken effect") {
+		t.Errorf("got %s, want a warning about the earlier run", text)
+	}
+}

@@ -95,6 +95,10 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 	return m.write(m.toRetryable(next, e.Reason, 0), outcome.Applied)
 }
 
+// RerunFailed reports whether an operation has failed after a person's allow-retry or forget.
+// The record has forgotten the earlier run, which may have paid. So never tell anybody that it had no effect.
+func RerunFailed(rec *store.Record) bool { return rec.State == store.StateFailed && rec.ReplyEpoch > 0 }
+
 // sent records that no outgoing message waits any more, so that the record can expire.
 func (m *machine) sent(next *store.Record) *store.Record {
 	next.DispatchedAt = m.now
