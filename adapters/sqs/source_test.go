@@ -84,7 +84,9 @@ func TestQueueNeedsAProfileThatExists(t *testing.T) {
 func TestQueueChecksTheQueue(t *testing.T) {
 	endpoint, queue := listen(t)
 	for _, name := range []string{"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_SQS"} {
-		basetest.SetAWSEnv(t, map[string]string{name: endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
+		basetest.SetAWSEnv(t, map[string]string{
+			name: endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+		})
 		s := adapter.Queue(queue)
 		err := s.Check(t.Context())
 		if err != nil {

@@ -17,7 +17,7 @@ type frontOf[T any] interface {
 }
 
 // As puts a value behind a new public type, as in As[dedupe.Ledger](ledger).
-func As[Public any, T any, P interface {
+func As[Public, T any, P interface {
 	*Public
 	set(value T)
 }](value T) *Public {

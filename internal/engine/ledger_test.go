@@ -20,7 +20,6 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
-	memstore "github.com/claimonce/claimonce/store/memory"
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -50,7 +49,7 @@ func TestValuesFollowTheLease(t *testing.T) {
 
 // BenchmarkOperation measures fingerprint, claim, one step and completion.
 func BenchmarkOperation(b *testing.B) {
-	records, ctx, body := memstore.New(), b.Context(), []byte(bodyA)
+	records, ctx, body := records.New(), b.Context(), []byte(bodyA)
 	l := newLedger(b, records, dedupe.SameKey(dedupe.Forever), dedupe.Config{Window: 7 * 24 * time.Hour})
 	handler := func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "id", nil })

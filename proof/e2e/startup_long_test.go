@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
@@ -118,10 +117,10 @@ func handleTwoMessages(t *testing.T, queueURL, repliesURL string) {
 	var deliveries atomic.Int32
 	err := consumer.Run(ctx, consumer.Config{
 		Operation: "refund",
-		Source:    adapter.Queue(queueURL, adapter.Config{WaitTime: time.Second}),
+		Source:    sqs.Queue(queueURL, sqs.Config{WaitTime: time.Second}),
 		Store:     dynamo.Table(table),
 		Recovery:  dedupe.AtLeastOnce(),
-		Ledger:    dedupe.Config{Sender: adapter.NewSender(adapter.SenderConfig{})},
+		Ledger:    dedupe.Config{Sender: sqs.NewSender(sqs.SenderConfig{})},
 		Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ struct{}) (string, error) {
 			return "done", outbox.Send(ctx, op, dedupe.Outgoing{To: repliesURL, Key: "reply-1", Body: []byte(`{}`)})
 		}),
