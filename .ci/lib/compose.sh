@@ -1,6 +1,6 @@
-# The Kafka of localstack/docker-compose.yml without its container: the same version from its jars, set up from the service's environment
-# by the program that the image does it with, and ready when the service's health check says so. Only the folder of its data and the
-# address on which it listens are this machine's.
+# The Kafka of localstack/docker-compose.yml without its container: the same version from its jars, set up from the
+# service's environment by the program that the image does it with, and ready when the service's health check says so.
+# Only the folder of its data and the address on which it listens are this machine's.
 # shellcheck shell=bash
 
 COMPOSE_FILE=localstack/docker-compose.yml

@@ -1,8 +1,9 @@
-# Runs the commands of a Markdown page as a reader would: exactly as printed, in order, in one shell, with an empty HOME.
+# Runs the commands of a Markdown page as a reader would: exactly as printed, in order, in one shell, with an empty
+# HOME.
 # shellcheck shell=bash
 
-# run_page FILE [NAME=VALUE...]: the values are what the reader is told to have beforehand, nothing of our own environment.
-# A page whose commands clone the repository begins in an empty folder, any other in a fresh clone.
+# run_page FILE [NAME=VALUE...]: the values are what the reader is told to have beforehand, nothing of our own
+# environment. A page whose commands clone the repository begins in an empty folder, any other in a fresh clone.
 run_page() {
   local page=$1 work blocks start rc=0 count
   shift

@@ -34,8 +34,8 @@ step() {
   printf -- '--- %s: %s (%d s)\n' "$1" "$word" "$took"
 }
 
-# computed keeps in COMPUTED how many seconds of processor time all that this shell has waited for has used: a step that uses little of it
-# waits. Not by a pipe or a substitution: a subshell has children of its own.
+# computed keeps in COMPUTED how many seconds of processor time all that this shell has waited for has used: a step that
+# uses little of it waits. Not by a pipe or a substitution: a subshell has children of its own.
 computed() {
   times >"$RUN_DIR/times"
   COMPUTED=$(awk 'NR == 2 { for (i = 1; i <= 2; i++) { split($i, t, /[ms]/); all += 60 * t[1] + t[2] } printf "%d", all }' "$RUN_DIR/times")

@@ -92,8 +92,8 @@ exports() {
   printf 'export CLAIMONCE_KAFKA_DIR=%q\n' "$DIR"
 }
 
-# free_ports N [FIRST] prints the first of N free ports in a row. Unless told which, it looks below those that the kernel gives
-# to outgoing connections: a node that was stopped must find its ports free again.
+# free_ports N [FIRST] prints the first of N free ports in a row. Unless told which, it looks below those that the
+# kernel gives to outgoing connections: a node that was stopped must find its ports free again.
 free_ports() {
   python3 - "$@" <<'END'
 import random, socket, sys

@@ -15,8 +15,8 @@ launch() { # NODE
   until pid_of "$1" >/dev/null || ! kill -0 "$!" 2>/dev/null; do sleep 0.02; done
 }
 
-# pid_of prints the node's process id, if that process still is this node: ids are given anew, and a program of somebody else
-# must not be ended. A zombie has no command line and counts as ended.
+# pid_of prints the node's process id, if that process still is this node: ids are given anew, and a program of somebody
+# else must not be ended. A zombie has no command line and counts as ended.
 pid_of() { # NODE
   local pid
   pid=$(cat "$DIR/node$1/pid" 2>/dev/null) || return 1

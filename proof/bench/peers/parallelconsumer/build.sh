@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Makes the contender on the JVM. Needs Java 17 or newer, and Maven to fetch the jars, each of which must be the one that jars.sha256 names.
+# Makes the contender on the JVM. Needs Java 17 or newer, and Maven to fetch the jars, each of which must be the one
+# that jars.sha256 names.
 #
 #   bash build.sh PROGRAM   what to start is written to PROGRAM, the rest to PROGRAM.d
 #   bash build.sh lock      rewrites jars.sha256, after pom.xml was changed
