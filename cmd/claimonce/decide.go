@@ -76,8 +76,12 @@ handler still calls the steps that were begun. That handler may then go on with 
 		Example: `  claimonce allow-retry 4:acme6:refundorder-17 --reason 'not in their list after an hour'`,
 	}, dec)
 	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if the outcome is known)")
-	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "let a completed operation take effect again")
+	secondEffectFlag(cmd, dec)
 	return cmd
+}
+
+func secondEffectFlag(cmd *cobra.Command, dec *operator.Decision) {
+	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "let a completed operation take effect again")
 }
 
 func (a *app) fail() *cobra.Command {
@@ -92,12 +96,18 @@ the same key can run again once the record has expired. Both repeat the finished
 	}, &operator.Decision{Verb: operator.VerbFail})
 }
 
+// notForErasure is for people who take forget by its name.
+const notForErasure = "forget is not for erasing personal data. For that, read docs/security.md#personal-data."
+
 func (a *app) forget() *cobra.Command {
 	dec := &operator.Decision{Verb: operator.VerbForget}
 	cmd := a.decision(&cobra.Command{
 		Short: "Free a key for a corrected request",
 		Long: `forget lets a corrected request use the key of a completed, failed or retryable operation. Normally a
-different request with the same key is refused.
+different request with the same key is refused. Afterwards the next request with that key runs, even
+a late duplicate of the old one. So a completed operation needs --second-effect: it can pay again.
+
+` + notForErasure + `
 
 forget refuses an operation in doubt: its outcome is unknown, or an attempt may have taken effect.
 The corrected request could pay beside that attempt. Ask the provider first. If nothing took effect,
@@ -107,12 +117,14 @@ forget also refuses a half-done operation, because its finished steps would run 
 		Example: `  claimonce forget 4:acme6:refundorder-17 --reason 'wrong amount' --resend 'the shop, corrected'`,
 		PreRunE: func(*cobra.Command, []string) error {
 			if dec.Resend == "" {
-				return usage("say with --resend who sends the corrected request: nothing else will run it")
+				return usage("say with --resend who sends the corrected request: nothing else will run it. %s",
+					notForErasure)
 			}
 			return nil
 		},
 	}, dec)
 	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the corrected request (required)")
+	secondEffectFlag(cmd, dec)
 	return cmd
 }
 
@@ -201,8 +213,7 @@ func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decisio
 	case err != nil:
 		return err
 	case plan.NeedsSecondEffect && !dec.SecondEffect:
-		return refused("it took effect at %s, and a retry would repeat that. If you want this, add --second-effect",
-			timestamp(a.now(), rec.ClaimedAt))
+		return a.refuseSecondEffect(rec, dec.Verb)
 	case plan.NeedsSkipSteps && !dec.SkipSteps:
 		return refused("resolve completes the whole operation, and skips all further steps. If you want this, add " +
 			"--skip-steps. If only the interrupted step took effect, use claimonce finish-step")
@@ -227,6 +238,14 @@ func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decisio
 	}
 	fmt.Fprintln(a.err, "done")
 	return a.printIfJSON(rec)
+}
+
+func (a *app) refuseSecondEffect(rec store.Record, verb operator.Verb) error {
+	text := "it took effect at " + timestamp(a.now(), rec.ClaimedAt) + ", and even a late duplicate would repeat that."
+	if verb == operator.VerbForget {
+		text += " " + notForErasure
+	}
+	return refused("%s If you want a second effect, add --second-effect", text)
 }
 
 func (a *app) printPlan(p operator.Plan) {

@@ -25,7 +25,7 @@ const (
 	VerbResolve    Verb = "resolve"     // The whole operation is done, and its handler never runs again.
 	VerbAllowRetry Verb = "allow-retry" // It had no effect beyond its finished steps, and may run again.
 	VerbFail       Verb = "fail"        // It had no effect beyond its finished steps, and must never run.
-	VerbForget     Verb = "forget"      // A different request may use its key. It must not be in doubt or half done.
+	VerbForget     Verb = "forget"      // Any request may use its key, even a duplicate. This erases no personal data.
 	VerbDismiss    Verb = "dismiss"     // Nobody needs to watch it, or to send its outgoing messages.
 )
 
@@ -198,10 +198,11 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 		Warning:     warnings(dec, rec),
 		CanPayAgain: decision.CanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
 		NeedsSkipSteps: dec.Verb == VerbResolve && decision.MayHaveStepsLeft(rec),
+		// Whatever the verb, only the completion keeps a duplicate from taking effect again.
+		NeedsSecondEffect: rec.State == store.StateCompleted && next.State != store.StateCompleted,
 	}
 	if dec.Verb == VerbAllowRetry {
 		p.NeedsResend = decision.OutcomeKnown(rec)
-		p.NeedsSecondEffect = rec.State == store.StateCompleted
 	}
 	if dec.Verb == VerbAllowRetry || dec.Verb == VerbFinishStep {
 		p.Redelivery = redelivery(rec, d.ledger().Now())
@@ -277,7 +278,8 @@ func warning(dec Decision, rec store.Record) string {
 	case verb == VerbAllowRetry && decision.RetryableWithoutEffect(rec):
 		return "The record says that it had " + noEffect + ". If that is wrong, new keys cause a second one."
 	case verb == VerbAllowRetry && !rec.Finished():
-		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
+		return "First check at the provider that it had " + noEffect + ". " +
+			"Then make sure that no request is still in flight. Otherwise a retry can cause a second effect."
 	case verb == VerbFail:
 		return "Make sure that no request to the provider is still in flight. It could still take effect. " +
 			"A client may now pay under a new key, and this key can run again once its record has expired."

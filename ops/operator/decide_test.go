@@ -70,6 +70,19 @@ func TestEachSafeguardStopsASecondPayment(t *testing.T) {
 	}
 }
 
+func TestACompletedOperationIsForgottenOnlyWithConsentToASecondEffect(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(nil)
+	forget := operator.Decision{Verb: operator.VerbForget, By: ann, Revision: rec.Revision, Resend: "nobody"}
+	if _, err := d.Decide(t.Context(), rec, forget); !errors.Is(err, operator.ErrIncomplete) {
+		t.Fatalf("got %v, want %v", err, operator.ErrIncomplete)
+	}
+	wantState(t, d, store.StateCompleted)
+	forget.SecondEffect = true
+	must(d.Decide(t.Context(), rec, forget))
+	wantState(t, d, store.StateRetryable)
+}
+
 func TestAnOutcomeEntryIsRetriedAndThenReturned(t *testing.T) {
 	t.Parallel()
 	for failures, lost := range map[int]bool{3: false, 1000: true} {
@@ -126,6 +139,7 @@ func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 func TestEachStepTowardsASecondEffectWarns(t *testing.T) {
 	t.Parallel()
 	desk, rec := newDesk(errDown)
+	wantWarning(t, desk, rec, operator.VerbAllowRetry, "First check at the provider")
 	wantWarning(t, desk, rec, operator.VerbAllowRetry, "in flight")
 	wantWarning(t, desk, rec, operator.VerbFail, "in flight")
 	fail := operator.Decision{Verb: operator.VerbFail, By: ann, Revision: rec.Revision}
