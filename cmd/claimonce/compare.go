@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -36,8 +37,12 @@ With --keys it reads no records, as after a restore. It derives the steps' keys 
 producer's keys, and prints those whose steps were all booked. All else goes to standard error. The
 list has one key in each line, or is CSV with the columns tenant and key. A third column, steps, may
 name each key's own steps, such as "pay/line-1 pay/line-2". A key with a booked --compensation is
-never printed as paid. A refused request must not count as paid either, so --keys needs --only or
---all-paid.`
+never printed as paid.
+
+--keys also needs a column with each line's status, and you must class every value in it. Name the
+paid ones with --only, and the others with --not-paid. A pending payment counts as paid.
+
+Repeats of --only for one column mean "or". With several columns, a line must fit them all.`
 
 // A comparison is one run of the compare command.
 type comparison struct {
@@ -51,12 +56,12 @@ type comparison struct {
 
 	// These belong to --keys.
 	keys          string
-	allPaid       bool
+	notPaid       []string
 	compensations []string
 	spelling      keylist.Options
 
 	files   []string
-	leftOut int // lines, by --only
+	leftOut map[string]int // how many lines --only has left out, by their column=value
 }
 
 func (a *app) compare() *cobra.Command {
@@ -65,9 +70,10 @@ func (a *app) compare() *cobra.Command {
 		Example: `  claimonce compare --operation refund statement.csv
   claimonce compare -o refund --reference 'End to end' --id Booking --only Status=paid may.csv june.csv
   claimonce compare -o refund --step refund --from 2026-06-01 --to 2026-06-03 monday.csv tuesday.csv
-  claimonce compare -o refund --step refund --keys sent.txt --only Status=paid statement.csv > paid.txt`,
+  claimonce compare -o refund --step refund --keys sent.txt statement.csv \
+    --only Status=paid --only Status=pending --not-paid Status=declined > paid.txt`,
 	}
-	c := &comparison{app: a}
+	c := &comparison{app: a, leftOut: map[string]int{}}
 	c.addFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, files []string) error {
 		c.files = files
@@ -93,7 +99,7 @@ func (c *comparison) addFlags(cmd *cobra.Command) {
 	c.scopeFlags(cmd, &s.Scope)
 	f.StringVar(&c.columns.Reference, "reference", "reference", "`column` with the step's key; '' if there is none")
 	f.StringVar(&c.columns.ID, "id", "id", "`column` with the provider's id; '' if there is none")
-	f.StringArrayVar(&c.only, "only", nil, "read only lines with this `column=value`; repeat it for more")
+	f.StringArrayVar(&c.only, "only", nil, "read only lines with this `column=value`; repeats for a column mean \"or\"")
 	f.StringSliceVar(&s.Steps, "step", nil,
 		"`name` of a step that the provider performs; repeatable (default: those booked)")
 	f.Var((*instant)(&s.From), "from", "the statement is complete from this time, or day in UTC (default: guessed)")
@@ -103,7 +109,8 @@ func (c *comparison) addFlags(cmd *cobra.Command) {
 	f.BoolVar(&c.showIDs, "result", false, "also show the ids that the records hold, which may be their results")
 	numberVar(f, &c.rate, "rate", 5000, "read at most this `number` of records per second; 0 means no limit")
 	f.StringVar(&c.keys, "keys", "", "print the paid keys of this `file`, and read no records")
-	f.BoolVar(&c.allPaid, "all-paid", false, "with --keys: confirm that no line is a refused request")
+	f.StringArrayVar(&c.notPaid, "not-paid", nil,
+		"with --keys: lines with this `column=value` have moved no money, and never will; repeatable")
 	f.StringSliceVar(&c.compensations, "compensation", nil,
 		"with --keys: `name` of a step that runs only after a decline; repeat it for more")
 	spellingFlags(cmd, &c.spelling)
@@ -124,11 +131,12 @@ func (c *comparison) checkFlags(cmd *cobra.Command) error {
 		return usage("--to must be after --from; for one day, give the next day as --to")
 	case len(c.compensations) > 0 && c.keys == "":
 		return usage("--compensation needs --keys; records show their own steps")
-	case c.allPaid && c.keys == "":
-		return usage("--all-paid needs --keys; records show which requests were refused")
-	case c.keys != "" && len(c.only) == 0 && !c.allPaid: // No record can contradict such a line.
+	case len(c.notPaid) > 0 && c.keys == "":
+		return usage("--not-paid needs --keys; without it, --only is enough")
+	case c.keys != "" && len(c.only) == 0: // No record can contradict such a line.
 		return usage("a refused request would count as paid, and an import would lose its payment: " +
-			"leave such lines out with --only, or add --all-paid if there are none")
+			"name each paid status, as in --only Status=paid --only Status=pending. " +
+			"If a statement has no such column, add one")
 	case s.MaxLatency == 0:
 		return usage("--max-latency must be more than 0")
 	}
@@ -137,6 +145,11 @@ func (c *comparison) checkFlags(cmd *cobra.Command) error {
 			return usage("--%s has no use with --keys, which reads every line and no record", name)
 		}
 	}
+	return c.parseFilters()
+}
+
+// parseFilters refuses a --not-paid that would leave no line out, because its lines would count as paid.
+func (c *comparison) parseFilters() error {
 	c.columns.Only = map[string][]string{}
 	for _, only := range c.only {
 		column, value, ok := strings.Cut(only, "=")
@@ -146,14 +159,36 @@ func (c *comparison) checkFlags(cmd *cobra.Command) error {
 		column = strings.ToLower(column)
 		c.columns.Only[column] = append(c.columns.Only[column], value)
 	}
+	for _, cell := range c.notPaid {
+		column, _, ok := strings.Cut(strings.ToLower(cell), "=")
+		if !ok || c.columns.Only[column] == nil {
+			return usage("--not-paid needs a column that --only names too, and a value, as in status=declined")
+		}
+		if containsFold(c.only, cell) {
+			return usage("%s is in both --only and --not-paid; remove one", shellQuote(cell))
+		}
+	}
 	return nil
+}
+
+func containsFold(all []string, text string) bool {
+	return slices.ContainsFunc(all, func(s string) bool { return strings.EqualFold(s, text) })
+}
+
+func (c *comparison) linesLeftOut() (sum int) {
+	for _, n := range c.leftOut {
+		sum += n
+	}
+	return sum
 }
 
 func (c *comparison) readStatements() error {
 	for _, name := range c.files {
 		err := c.withFile(name, func(r io.Reader) error {
 			lines, leftOut, err := operator.ReadStatement(name, r, c.columns)
-			c.leftOut += leftOut
+			for cell, n := range leftOut {
+				c.leftOut[cell] += n
+			}
 			if c.statement.Lines == nil { // A copy of a million lines would take 56 MB.
 				c.statement.Lines = lines
 			} else {
@@ -168,10 +203,29 @@ func (c *comparison) readStatements() error {
 			return err
 		}
 	}
-	if c.leftOut > 0 && len(c.statement.Lines) == 0 { // A misspelled value must not look like books that agree.
-		return usage("--only leaves none of the %d lines; check its values", c.leftOut)
+	if c.keys != "" {
+		return c.checkLeftOut()
+	}
+	if len(c.leftOut) > 0 && len(c.statement.Lines) == 0 { // A misspelled value must not look like books that agree.
+		return usage("--only leaves none of the %d lines; check its values", c.linesLeftOut())
 	}
 	return nil
+}
+
+// checkLeftOut lets --keys drop a line only if a person has called it not paid. No record shows the mistake otherwise.
+func (c *comparison) checkLeftOut() error {
+	var unclassed []string
+	for _, cell := range slices.Sorted(maps.Keys(c.leftOut)) {
+		if !containsFold(c.notPaid, cell) {
+			unclassed = append(unclassed, fmt.Sprintf("%s (%s)", shellQuote(cell), counted(c.leftOut[cell], "line")))
+		}
+	}
+	if len(unclassed) == 0 {
+		return nil
+	}
+	return usage("say whether these lines are paid: %s. Add --only for each value whose money has moved or "+
+		"still may, such as a pending payment. Add --not-paid only if it never will, because such a key can run again",
+		strings.Join(unclassed, ", "))
 }
 
 func (a *app) withFile(name string, read func(io.Reader) error) error {
@@ -245,10 +299,11 @@ func (c *comparison) findPaid() error {
 	if err := c.printPaid(found.Paid); err != nil {
 		return err
 	}
+	c.printUnpaid(found.Unpaid)
 	c.printOrders("COMPENSATED", found.Compensated, ifCompensated)
 	c.printOrders("PARTLY PAID", found.Partly, ifPartlyPaid)
 	c.printDifferences(c.err, found.Differences)
-	fmt.Fprintf(c.err, "Read %s: %d paid, %d partly paid, %d compensated, %d not in the statement.\n",
+	fmt.Fprintf(c.err, "Read %s: %d paid, %d partly paid, %d compensated, %d not paid.\n",
 		counted(len(orders), "key"), len(found.Paid), len(found.Partly), len(found.Compensated), len(found.Unpaid))
 	c.printUncompared(c.err, found.Foreign)
 	if slices.ContainsFunc(found.Differences, func(d operator.Difference) bool { return d.Kind == operator.NoRecord }) {
@@ -302,6 +357,19 @@ const (
 	ifPartlyPaid  = "A worker may repeat their booked steps, and an import would skip the others.\n" +
 		"Those may be in an earlier statement, or were declined."
 )
+
+// printUnpaid lists every key, because an outdated statement looks like a complete one. Only the provider can tell.
+func (c *comparison) printUnpaid(keys []dedupe.Key) {
+	if len(keys) == 0 {
+		return
+	}
+	fmt.Fprintln(c.err, "NOT PAID")
+	for _, key := range keys {
+		fmt.Fprintln(c.err, key.StoreID())
+	}
+	fmt.Fprint(c.err, "\nA worker may pay these keys. If the statement is outdated, some of them are paid already.\n"+
+		"Look up the newest at the provider, before any worker starts.\n\n")
+}
 
 func (c *comparison) printOrders(title string, all []operator.PartlyPaid, warning string) {
 	if len(all) == 0 {

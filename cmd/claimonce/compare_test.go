@@ -86,7 +86,7 @@ func TestCompareReadsABanksOverlappingExports(t *testing.T) {
 
 func TestCompareRefusesBadInputBeforeItScans(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
-		keys := " --all-paid --keys " + r.file("keys.txt", "order-1\n")
+		keys := " --only id=1 --keys " + r.file("keys.txt", "order-1\n")
 		r.input = "reference,id\na,1\n"
 		r.server.ResetCalls()
 		for _, c := range []struct {
@@ -104,8 +104,10 @@ func TestCompareRefusesBadInputBeforeItScans(t *testing.T) {
 			{"-" + keys, "--step refund", exitUsage},
 			{"- --step refund --from 2000-01-02" + keys, "no use with --keys", exitUsage},
 			{"- --step refund --keys " + r.file("keys.txt", "order-1\n"), "would count as paid", exitUsage},
-			{"- --all-paid", "needs --keys", exitUsage},
-			{"- --step refund --all-paid --keys " + r.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
+			{"- --not-paid id=2", "needs --keys", exitUsage},
+			{"- --step refund --not-paid status=declined" + keys, "that --only names too", exitUsage},
+			{"- --step refund --not-paid ID=1" + keys, "in both", exitUsage},
+			{"- --step refund --only id=1 --keys " + r.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
 			{r.file("cut.csv", "reference,id\na,1\nb\n"), "line 3: it has 1 cells", exitFailed},
 		} {
 			if out := r.does("compare -o refund "+c.flags, c.code); !strings.Contains(out, c.want) {
@@ -121,15 +123,15 @@ func TestCompareRefusesBadInputBeforeItScans(t *testing.T) {
 func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.server = nil
-		r.input = "reference,id\n"
+		r.input = "reference,id,status\n"
 		book := func(tenant, id string, steps ...string) {
 			for _, step := range steps {
 				rec := store.Record{Key: dedupe.Key{Tenant: tenant, Operation: "refund", ID: id}}
-				r.input += rec.DownstreamKey(step, 0) + "," + id + step + "\n"
+				r.input += rec.DownstreamKey(step, 0) + "," + id + step + ",paid\n"
 			}
 		}
 		book("", "a", "hold", "pay")
-		const line = "compare -o refund --step hold --all-paid - --keys "
+		const line = "compare -o refund --step hold --only status=paid - --keys "
 		code, out, errs := r.run(line + r.file("keys.txt", "a\nb\n") + " --step pay")
 		if code != exitDone || out != "a\n" {
 			t.Errorf("got exit %d and %q, want only a; %s", code, out, errs)
@@ -152,19 +154,42 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 	})
 }
 
-func TestCompareCountsNoRefusedRequestAsPaid(t *testing.T) {
+func TestCompareNeedsEveryStatusClassedToFindPaidKeys(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.input = "reference,id,status\n"
-		for _, status := range []string{"paid", "refused"} {
+		for _, status := range []string{"paid", "Pending", "refused"} {
 			rec := store.Record{Key: dedupe.Key{Operation: "refund", ID: status}}
 			r.input += rec.DownstreamKey("refund", 0) + ",re_" + status + "," + status + "\n"
 		}
-		line := "compare -o refund --step refund - --keys " + r.file("keys.txt", "paid\nrefused\n")
-		if code, out, _ := r.run(line); code != exitUsage || out != "" {
-			t.Errorf("without --only: got exit %d and %q, want no key", code, out)
+		line := "compare -o refund --step refund - --keys " + r.file("keys.txt", "paid\nPending\nrefused\nlate\n")
+		for flags, want := range map[string]string{
+			"":                    "would count as paid",
+			" --only status=paid": "status=pending (1 line), status=refused (1 line)",
+			" --only status=paid --not-paid status=refused": "paid: status=pending (1 line).",
+		} {
+			if code, out, errs := r.run(line + flags); code != exitUsage || out != "" || !strings.Contains(errs, want) {
+				t.Errorf("%q: got exit %d, %q and %q, want no key and %q", flags, code, out, errs, want)
+			}
 		}
-		if code, out, errs := r.run(line + " --only status=paid"); code != exitDone || out != "paid\n" {
-			t.Errorf("got exit %d and %q, want only the paid key; %s", code, out, errs)
+		code, out, errs := r.run(line + " --only status=paid --only status=pending --not-paid Status=Refused")
+		if code != exitDone || out != "paid\nPending\n" {
+			t.Errorf("got exit %d and %q, want the paid and the pending key; %s", code, out, errs)
+		}
+		wantTexts(t, errs, "NOT PAID\n0:6:refundrefused\n0:6:refundlate\n", "outdated")
+	})
+}
+
+func TestCompareCountsTheStepsThatAreTooRecentToCheck(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		time.Sleep(time.Hour)
+		r.input = "reference,id\n" + r.refund("order-1", "re_1", nil) + ",re_1\n"
+		time.Sleep(9 * time.Hour)
+		r.refund("order-2", "re_2", nil)
+		const day = "compare -o refund --from 2000-01-01 --to 2000-01-02 -"
+		wantTexts(t, r.does(day, exitDone), "No differences, but 1 step could not be checked.")
+		time.Sleep(2 * time.Hour)
+		if out := r.does(day, exitDiffers); strings.Contains(out, "Not checked") {
+			t.Errorf("got %s, want the step only as missing", out)
 		}
 	})
 }
@@ -172,14 +197,14 @@ func TestCompareCountsNoRefusedRequestAsPaid(t *testing.T) {
 // As a --step, the release would make each paid key look partly paid. Left out, it would hide that a hold is gone.
 func TestCompareTellsACompensatedKeyFromAPartlyPaidOne(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
-		r.input = "reference,id\n"
+		r.input = "reference,id,status\n"
 		for id, steps := range map[string]string{"paid": "hold pay", "undone": "hold release", "late": "release"} {
 			for step := range strings.FieldsSeq(steps) {
 				rec := store.Record{Key: dedupe.Key{Operation: "refund", ID: id}}
-				r.input += rec.DownstreamKey(step, 0) + "," + id + step + "\n"
+				r.input += rec.DownstreamKey(step, 0) + "," + id + step + ",paid\n"
 			}
 		}
-		line := "compare -o refund --step hold,pay --compensation release --all-paid - --keys " +
+		line := "compare -o refund --step hold,pay --compensation release --only status=paid - --keys " +
 			r.file("keys.txt", "paid\nundone\nlate\nnew\n")
 		code, out, errs := r.run(line)
 		if code != exitDiffers || out != "paid\n" || !strings.Contains(errs, "0 partly paid, 2 compensated, 1 not") {

@@ -43,11 +43,18 @@ func (c *comparison) printComparison(found operator.Comparison) error {
 	c.printDifferences(c.out, found.Differences)
 	c.printCoverage(c.out, found)
 	if len(found.Differences) == 0 {
-		fmt.Fprintln(c.out, "No differences.")
+		fmt.Fprintln(c.out, allClear(found))
 		return nil
 	}
-	printMeanings(c.out, found)
+	c.printMeanings(c.out, found)
 	return nil
+}
+
+func allClear(found operator.Comparison) string {
+	if found.Unchecked > 0 {
+		return fmt.Sprintf("No differences, but %s could not be checked.", counted(found.Unchecked, "step"))
+	}
+	return "No differences."
 }
 
 func (c *comparison) printDifferences(w io.Writer, all []operator.Difference) {
@@ -88,7 +95,7 @@ func (c *comparison) placeOf(line operator.Line) string {
 
 // printCoverage says what was compared and what was not, so that "no differences" promises no more than it should.
 func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
-	lines := counted(len(c.statement.Lines)+c.leftOut, "line")
+	lines := counted(len(c.statement.Lines)+c.linesLeftOut(), "line")
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
 		lines, counted(found.Records, "record"), c.statement.Operation, counted(found.Agreed, "step"))
 	if found.Repeats > 0 {
@@ -111,6 +118,10 @@ func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
 		fmt.Fprintln(w, line)
 	}
 	c.printUncompared(w, found.Foreign)
+	if found.Unchecked > 0 {
+		fmt.Fprintf(w, "Not checked: %s without a line, which may be too recent for this statement.\n",
+			counted(found.Unchecked, "step"))
+	}
 	if found.From.IsZero() {
 		fmt.Fprintln(w, "Did not look for missing effects. That needs --from and --to, more than --max-latency apart.")
 		return
@@ -121,8 +132,8 @@ func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
 }
 
 func (c *comparison) printUncompared(w io.Writer, foreign []operator.Line) {
-	if c.leftOut > 0 {
-		fmt.Fprintf(w, "Not compared: %s that --only leaves out.\n", counted(c.leftOut, "line"))
+	if len(c.leftOut) > 0 {
+		fmt.Fprintf(w, "Not compared: %s that --only leaves out.\n", counted(c.linesLeftOut(), "line"))
 	}
 	if len(foreign) == 0 {
 		return
@@ -140,9 +151,10 @@ func (c *comparison) printUncompared(w io.Writer, foreign []operator.Line) {
 }
 
 // printMeanings never advises a new run: a statement that lacks a line does not prove that nothing was paid.
-func printMeanings(w io.Writer, found operator.Comparison) {
+func (c *comparison) printMeanings(w io.Writer, found operator.Comparison) {
 	meanings := map[operator.Kind]string{
-		operator.Twice:      "It took effect more than once. If the provider agrees, reverse all but the record's id.",
+		operator.Twice: "It took effect more than once. If the provider agrees, keep one booking and reverse the " +
+			"others. Keep the one with the record's id, or the first if the record has no id.",
 		operator.Denied:     "It took effect, although its record denies that. Don't let it run again.",
 		operator.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
 		operator.NoRecord:   "Its record was lost or has expired, or it is a second payment or another system's.",
@@ -151,6 +163,11 @@ func printMeanings(w io.Writer, found operator.Comparison) {
 	if found.Agreed == 0 {
 		meanings[operator.Twice] += " But nothing agrees, so check --id first."
 		meanings[operator.NoRecord] += " But nothing agrees, so check --reference and --table first."
+	}
+	if len(c.only) == 0 {
+		const hint = " If a line is a refused request, leave it out with --only."
+		meanings[operator.Twice] += hint
+		meanings[operator.Denied] += hint
 	}
 	if found.Imported > 0 {
 		meanings[operator.NoRecord] += " An imported record needs --step, and shows no rounds."

@@ -339,3 +339,26 @@ func TestOneRequestUnderTwoKeysShowsInTheExport(t *testing.T) {
 		}
 	})
 }
+
+func TestExportShowsAnOpenStepAsInDoubt(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		var text string
+		_, _ = dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("open"), []byte(`{}`), dedupe.AtMostOnce(),
+			func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+					text, _ = r.export("--unfinished", "open.jsonl")
+					return "re_1", nil
+				})
+			})
+		wantTexts(t, text, `"state":"in_progress"`, `"in_doubt":true`)
+	})
+}
+
+func TestExportSaysWhyAnImportedKeyHasNoResult(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.input = "lost\n"
+		r.does("import -o refund --reason restored --by ann --yes -", exitDone)
+		text, _ := r.export("--result", "all.csv")
+		wantTexts(t, text, ",imported,restored,ann")
+	})
+}

@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -47,9 +48,11 @@ type storedBody struct {
 }
 
 func (e *exporter) lineOf(ctx context.Context, rec store.Record) exportLine {
-	line := exportLine{view: e.viewOf(rec), InDoubt: !rec.Finished() && rec.InDoubt()}
+	line := exportLine{view: e.viewOf(rec), InDoubt: decision.InDoubt(rec)}
 	if res := rec.Result; res != nil {
 		line.Result = &exportedResult{Status: res.Status, ContentType: res.ContentType, Missing: res.Omitted}
+	} else if rec.Imported() {
+		line.Result = &exportedResult{Missing: "imported"}
 	}
 	if !e.withResult {
 		return line

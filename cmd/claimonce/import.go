@@ -25,16 +25,19 @@ const importHelp = `import records a list of one operation's keys as done, after
 Their messages are then duplicates, whatever their body. So import only operations whose steps have
 all happened. docs/restore.md is the guide.
 
+With --failed, import records the keys as failed without an effect, as after a decline. Their messages
+then get the failure, until a person allows a retry. Completed records stay completed.
+
 The list has one key in each line, or is CSV with the header tenant,key. compare --keys prints such a
 list. The name - is standard input.
 
 import never replaces a record, so you can interrupt it and run it again. If a key has a record that is
-not completed, that operation could still run. import then prints the command that closes the record,
-and exits with 3, also in a preview. Run those commands before any worker starts. Standard output
-has nothing else.
+not completed (or failed, with --failed), that operation could still run. import then prints the command
+that closes the record, and exits with 3, also in a preview. Run those commands before any worker
+starts. Standard output has nothing else.
 
 Each key costs one read, at ten times the --rate. A new key also costs one write and one audit entry.
-To take back a wrong import, use allow-retry --second-effect.
+To take back a wrong import, use allow-retry. A key that was imported as done needs --second-effect.
 
 Without --apply or --yes, this is only a preview.`
 
@@ -51,6 +54,7 @@ type importer struct {
 	scope    operator.Scope
 	by       operator.Actor
 	consent  *consent
+	failed   bool
 	window   time.Duration
 	rate     float64
 	spelling keylist.Options
@@ -60,14 +64,17 @@ type importer struct {
 
 func (a *app) importKeys() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "import FILE", Short: "Record a list of keys as done, as after a restore", Long: importHelp,
+		Use: "import FILE", Short: "Record a list of keys as done or failed, as after a restore",
+		Long: importHelp,
 		Example: `  claimonce import --operation refund --reason 'paid before the restore of 3 June' paid.txt
-  claimonce import -o refund --reason 'paid by the old consumer' --window 90d paid.txt --yes`,
+  claimonce import -o refund --reason 'paid by the old consumer' --window 90d paid.txt --yes
+  claimonce import -o refund --failed --reason 'declined before the restore' failed.txt`,
 	}
 	im := &importer{app: a, consent: consentFlags(cmd), window: rules.DefaultWindow}
 	f := cmd.Flags()
 	a.scopeFlags(cmd, &im.scope)
 	a.actorFlags(cmd, &im.by, "`text` for the records and the audit trail (required)")
+	f.BoolVar(&im.failed, "failed", false, "record the keys as failed without an effect, not as done")
 	durationVar(f, &im.window, "window", "keep the records this long, if your workers' window is longer")
 	numberVar(f, &im.rate, "rate", defaultImportRate, "write at most this `number` per second; 0 means no limit")
 	spellingFlags(cmd, &im.spelling)
@@ -145,7 +152,11 @@ func (im *importer) open(ctx context.Context) (err error) {
 
 func (im *importer) importAll(ctx context.Context, keys []dedupe.Key) error {
 	pace, finish := im.pace(len(keys), "keys read", im.rate*readsPerWrite)
-	plan, err := im.desk.PlanImport(ctx, keys, pace)
+	planImport, as := im.desk.PlanImport, "done"
+	if im.failed {
+		planImport, as = im.desk.PlanFailedImport, "failed"
+	}
+	plan, err := planImport(ctx, keys, pace)
 	finish()
 	if err != nil {
 		return err
@@ -154,13 +165,14 @@ func (im *importer) importAll(ctx context.Context, keys []dedupe.Key) error {
 	if len(plan.New) == 0 {
 		return im.report(plan, "")
 	}
-	ok, err := im.consent.given(ctx, im.app, counted(len(plan.New), "key")+" to record as done.")
+	ok, err := im.consent.given(ctx, im.app, counted(len(plan.New), "key")+" to record as "+as+".")
 	if err != nil {
 		return err
 	}
 	if !ok {
-		im.suggest("Nothing was changed. To do it", im.consentFlag())
-		return im.report(plan, "new")
+		left := im.report(plan, "new") // Below the suggestion, its commands would seem to be part of that.
+		im.suggest("Nothing was changed. To import the new keys", im.consentFlag())
+		return left
 	}
 	if err := im.openTrail(ctx); err != nil {
 		return err
@@ -182,16 +194,22 @@ func (im *importer) pace(keys int, what string, rate float64) (_ operator.Pace, 
 
 // printPreview shows one key in full. Under a wrong operation or tenant, an import succeeds and protects nothing.
 func (im *importer) printPreview(plan operator.Import, keys int) {
-	fmt.Fprintf(im.err, "Read %s: %d without a record, %d completed, %d unfinished, %d unreadable.\n",
-		counted(keys, "key"), len(plan.New), plan.Completed, len(plan.Unfinished), len(plan.Unreadable))
+	ended := fmt.Sprintf("%d completed", plan.Completed)
+	then := "are duplicates"
+	if plan.AsFailed {
+		ended += fmt.Sprintf(", %d failed", plan.Failed)
+		then = "get a failure"
+	}
+	fmt.Fprintf(im.err, "Read %s: %d without a record, %s, %d unfinished, %d unreadable.\n",
+		counted(keys, "key"), len(plan.New), ended, len(plan.Unfinished), len(plan.Unreadable))
 	if len(plan.New) == 0 {
 		return
 	}
 	first := plan.New[0]
 	fmt.Fprintf(im.err, "The first new key is %q, of the operation %q and the tenant %q.\n",
 		first.ID, first.Operation, first.Tenant)
-	fmt.Fprintf(im.err, "For %s, messages with the new keys are duplicates, and none of their steps runs.\n",
-		(*duration)(&im.window))
+	fmt.Fprintf(im.err, "For %s, messages with the new keys %s, and none of their steps runs.\n",
+		(*duration)(&im.window), then)
 	if len(plan.New) == keys {
 		fmt.Fprintln(im.err, "No key has a record. If some should, check the table, --operation and --tenant.")
 	}
@@ -203,7 +221,8 @@ func (im *importer) report(result operator.Import, action string) error {
 		if err := im.printImportJSON(result, action); err != nil {
 			return err
 		}
-	} else {
+	} else if len(result.Unfinished) > 0 {
+		fmt.Fprintln(im.err, "\nimport leaves the unfinished records alone. Each of these commands closes one at once:")
 		for _, rec := range result.Unfinished {
 			fmt.Fprintf(im.out, "%s # %s\n", im.closeCommand(rec), oncall.StateName(rec.State))
 		}
@@ -219,17 +238,22 @@ func (im *importer) report(result operator.Import, action string) error {
 	return errors.Join(left...)
 }
 
-// closeCommand skips the record's steps, because the person has listed its key as done.
+// closeCommand ends a record as the person has listed its key. If that is done, no further step may run.
 func (im *importer) closeCommand(rec store.Record) string {
+	verb, flags := "resolve", []string{"--skip-steps"}
+	if im.failed {
+		verb, flags = "fail", nil
+	}
 	return shellQuote(slices.Concat(
-		[]string{"claimonce", "resolve", rec.Key.StoreID()},
+		[]string{"claimonce", verb, rec.Key.StoreID()},
 		im.target,
-		[]string{"--skip-steps", "--reason", im.by.Reason},
+		flags,
+		[]string{"--reason", im.by.Reason},
 		[]string{"--if-revision", fmt.Sprintf("%.8s", decision.Revision(rec)), "--yes"},
 	)...)
 }
 
-// An importView is one key of import --json. Keys that were completed before are left out.
+// An importView is one key of import --json. Keys that need nothing are left out.
 type importView struct {
 	ID      string `json:"id"`
 	Action  string `json:"action"` // "new" in a preview, "imported" afterwards, "unfinished" or "unreadable"

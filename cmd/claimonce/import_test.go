@@ -60,6 +60,61 @@ func TestImportRecordsNewKeysAndNamesTheUnfinishedOnes(t *testing.T) {
 	})
 }
 
+func TestImportAsFailedClosesEachKeyThatIsNotCompleted(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("done", true, nil)
+		r.leave("unknown", true, errReset)
+		r.leave("waiting", true, dedupe.NotCommitted(errReset))
+		r.leave("declined", true, dedupe.Permanent(errReset))
+		r.input = "done\nlost\nunknown\nwaiting\ndeclined\n"
+		const line = "import -o refund -t acme --failed --reason declined -"
+		r.does(line, exitRefused)
+		_, script, _ := r.run(line + " --yes")
+		r.runScript(script)
+		r.does(line, exitDone)
+		r.does("inspect lost -o refund -t acme", exitDone)
+		r.golden("import-failed")
+		r.wantState(keyOf("done"), store.StateCompleted)
+		for _, id := range []string{"lost", "unknown", "waiting", "declined"} {
+			r.wantState(keyOf(id), store.StateFailed)
+		}
+	})
+}
+
+func TestAKeyImportedAsFailedRunsOnlyAfterAPersonAllowsIt(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		r.input = "order-1\n"
+		r.does("import -o refund -t acme --failed --reason declined --yes -", exitDone)
+		s.send("order-1")
+		s.work(time.Minute)
+		r.does("redrive -o refund --queue refunds --yes", exitRefused)
+		s.work(time.Minute)
+		consoletest.Equal(t, "runs", s.runs["order-1"], 0)
+		consoletest.Equal(t, "dead letters", s.dead(), 1)
+
+		r.does("redrive -o refund --queue refunds --failed --reason reopened --yes", exitDone)
+		s.work(time.Minute)
+		consoletest.Equal(t, "runs", s.runs["order-1"], 1)
+		consoletest.Equal(t, "imported", r.wantState(keyOf("order-1"), store.StateCompleted).Imported(), false)
+	})
+}
+
+func TestAPaidListOverrulesAnImportedFailure(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		r.input = "order-1\n"
+		const line = "import -o refund -t acme --reason restored --yes -"
+		r.does(line+" --failed", exitDone)
+		_, script, _ := r.run(line)
+		r.runScript(script)
+		r.does(line, exitDone)
+		s.send("order-1")
+		s.work(time.Minute)
+		consoletest.Equal(t, "runs and dead letters", s.runs["order-1"]+s.dead(), 0)
+	})
+}
+
 func TestImportRefusesAListThatWouldProtectNothing(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		before := r.standing()

@@ -39,7 +39,11 @@ func (b *carelessBank) book(order, step, key string) (id string) {
 	defer b.mu.Unlock()
 	b.booked[order+" "+step]++
 	id = fmt.Sprintf("%s/%s/%d", order, step, b.booked[order+" "+step])
-	b.statements[step] += key + "," + id + "\n"
+	status := "paid"
+	if order == "lost" {
+		status = "pending"
+	}
+	b.statements[step] += key + "," + id + "," + status + "\n"
 	return id
 }
 
@@ -117,6 +121,7 @@ func (d *restoreDrill) loseRecords() {
 	d.deliver("retryable", failing(noteStep, refused))
 	d.deliver("new-keys", failing(noteStep, refused))
 	d.deliver("unpaid", failing(noteStep, refused))
+	d.deliver("declined", failing(noteStep, refused))
 	d.deliver("half-done", failing(payStep, refused))
 	d.deliver("still-half-done", failing(payStep, refused))
 	d.deliver("in-doubt", failing(noteStep, errReset))
@@ -135,6 +140,8 @@ func (d *restoreDrill) loseRecords() {
 		d.deliver(order, nil)
 	}
 	d.deliver("lost-half-done", failing(payStep, refused))
+	d.deliver("declined", failing(noteStep, dedupe.Permanent(errReset)))
+	d.deliver("lost-declined", failing(noteStep, dedupe.Permanent(errReset)))
 	stop()
 	restore()
 	d.wantState(refundKey("lost"), store.StateAbsent)
@@ -181,15 +188,17 @@ func (d *restoreDrill) read(path string) string {
 	return string(text)
 }
 
-// guideCommands returns the lines of the guide's shell blocks, except those for AWS.
-func (d *restoreDrill) guideCommands() (lines []string) {
+// guideCommands returns the commands of the guide's shell blocks between two headings, except those for AWS.
+func (d *restoreDrill) guideCommands(from, to string) (lines []string) {
+	_, text, _ := strings.Cut(d.read("../../docs/restore.md"), from)
+	text, _, _ = strings.Cut(text, to)
 	var forAWS, inBlock bool
-	for line := range strings.Lines(d.read("../../docs/restore.md")) {
+	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
 		switch line = strings.TrimSpace(line); {
 		case strings.HasPrefix(line, "```"):
 			inBlock = line == "```sh"
 		case strings.HasPrefix(line, "##"):
-			forAWS = strings.Contains(line, "DynamoDB") || strings.Contains(line, "Terraform")
+			forAWS = strings.Contains(line, "DynamoDB")
 		case inBlock && !forAWS:
 			lines = append(lines, line)
 		}
@@ -221,11 +230,13 @@ func (d *restoreDrill) shell(line string) (code int, stderr string) {
 
 func (d *restoreDrill) followGuide() {
 	d.write("sent.txt", strings.Join(slices.Sorted(maps.Keys(d.bank.sent)), "\n"))
-	d.write("notes.csv", "reference,id\n"+d.bank.statements[noteStep])
-	d.write("bank.csv", "reference,id\n"+d.bank.statements[payStep])
+	d.write("notes.csv", "reference,id,status\n"+d.bank.statements[noteStep])
+	d.write("bank.csv", "reference,id,status\n"+d.bank.statements[payStep])
+	d.write("failed.txt", "declined\nlost-declined\n")
 	var codes []int
-	commands := d.guideCommands()
-	for _, line := range append(commands, commands[len(commands)-2:]...) { // It says to repeat the last two.
+	paid := d.guideCommands("## 1.", "## 5.")
+	failed := d.guideCommands("## 5.", "## Terraform")
+	for _, line := range slices.Concat(paid, paid[len(paid)-2:], failed, failed) { // It says to repeat each import.
 		code, stderr := d.shell(line)
 		codes = append(codes, code)
 		if code == exitDiffers {
@@ -233,6 +244,7 @@ func (d *restoreDrill) followGuide() {
 		}
 	}
 	want := []int{exitDone, exitDiffers, exitRefused, exitRefused, exitDone, exitDone, exitDone}
+	want = append(want, exitRefused, exitDone, exitDone, exitDone) // for the failures
 	if !slices.Equal(codes, want) {
 		d.t.Errorf("got the exit codes %v, want %v:\n%s", codes, want, d.log.String())
 	}
@@ -282,6 +294,10 @@ func TestPostgresRestoreByTheGuidePaysNothingTwice(t *testing.T) {
 	d := newRestoreDrill(t)
 	d.loseRecords()
 	d.followGuide()
+	for _, order := range []string{"declined", "lost-declined"} {
+		d.deliver(order, nil) // A duplicate must not pay it. Only the retry that a person allows below may.
+		d.wantState(refundKey(order), store.StateFailed)
+	}
 	d.resendAll()
 	for order := range d.bank.sent {
 		d.wantState(refundKey(order), store.StateCompleted)
@@ -291,6 +307,27 @@ func TestPostgresRestoreByTheGuidePaysNothingTwice(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestPostgresRestoreByTheRecipeForACall(t *testing.T) {
+	d := newRestoreDrill(t)
+	statement := "reference,id,status\n"
+	for _, status := range []string{"paid", "pending", "declined"} {
+		stepKey := store.Record{Key: refundKey(status)}.DownstreamKey("refund", 0)
+		statement += stepKey + ",re_" + status + "," + status + "\n"
+	}
+	d.write("bank.csv", statement)
+	d.write("sent.txt", "paid\npending\ndeclined\nwaiting\n")
+	d.write("failed.txt", "declined\n")
+	for _, line := range d.guideCommands("## In short", "## 1.") {
+		if code, stderr := d.shell(line); code != exitDone {
+			t.Fatalf("%s: got exit %d, want 0:\n%s", line, code, stderr)
+		}
+	}
+	d.wantState(refundKey("paid"), store.StateCompleted)
+	d.wantState(refundKey("pending"), store.StateCompleted)
+	d.wantState(refundKey("declined"), store.StateFailed)
+	d.wantState(refundKey("waiting"), store.StateAbsent)
 }
 
 // This shows that each of the drill's cases is a danger.

@@ -211,6 +211,8 @@ func (a *Advice) failed(rec store.Record) {
 		return
 	}
 	switch {
+	case rec.Imported():
+		a.say("It was imported as failed, so its record has no steps. A retry would run them all.")
 	case rec.HalfDone():
 		a.say("It failed after a step had taken effect.", decision.HalfDone(rec))
 	case rules.RerunFailed(&rec):

@@ -146,7 +146,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	}
 	return rules.Override{
 		Action:   one(r, rules.ActionAllowRetry, rules.ActionForget, rules.ActionDismiss, rules.ActionImport),
-		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""),
+		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""), Failed: r.pick(2) == 1,
 	}
 }
 

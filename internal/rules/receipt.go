@@ -67,7 +67,7 @@ func forgetRun(next *store.Record) {
 	}
 }
 
-// imported records a key as done although nothing has run. It never replaces a record, whatever its state.
+// imported records a key as done or failed although nothing has run. It never replaces a record, whatever its state.
 func (m *machine) imported(e Override) Decision {
 	switch {
 	case e.Operator == "":
@@ -79,7 +79,11 @@ func (m *machine) imported(e Override) Decision {
 		Key: m.rec.Key, Owner: e.NewOwner, Window: m.Window.Truncate(time.Millisecond),
 		Fence: m.now.UnixMilli(), CreatedAt: m.now, ClaimedAt: m.now,
 	}
-	next = m.toCompleted(next, nil)
+	if e.Failed {
+		next = m.toFailed(next, e.Reason)
+	} else {
+		next = m.toCompleted(next, nil)
+	}
 	next.ImportedBy = e.Operator
 	next.Reason = e.Reason
 	return m.write(next, outcome.Applied)

@@ -74,6 +74,11 @@ func importCases() []stepCase {
 	imported := *startState{}.rules().Step(&store.Record{Key: key}, imports, ago(lease)).Next
 	anybody := imports
 	anybody.Operator = ""
+	asFailed := imports
+	asFailed.Failed = true
+	declined := *startState{}.rules().Step(&store.Record{Key: key}, asFailed, ago(lease)).Next
+	overruled := *startState{}.rules().Step(&declined, byPerson(store.StateCompleted), ago(lease)).Next
+	anyRequest := rules.Claim{Owner: "new", Fingerprint: requestB}
 	const hasRecord = "refused: it has a record"
 	return []stepCase{
 		{"A key without a record is recorded as done", store.Record{Key: key}, imports, "applied → completed"},
@@ -84,10 +89,19 @@ func importCases() []stepCase {
 		{"So is a failed one", failed(), imports, hasRecord},
 		{"A person can complete a failed one", failed(), byPerson(store.StateCompleted), "applied → completed"},
 		{"A second import changes nothing", imported, imports, hasRecord},
-		{"Any request is a duplicate", imported, rules.Claim{Owner: "new", Fingerprint: requestB}, "replay"},
+		{"Any request is a duplicate", imported, anyRequest, "replay"},
 		{
 			"A person can let it run", imported, byOverride(rules.ActionAllowRetry),
 			"applied → retryable: key epoch 1, doubtful",
 		},
+		{"A key can be imported as failed", store.Record{Key: key}, asFailed, "applied → failed"},
+		{"That replaces no record either", retryable(), asFailed, hasRecord},
+		{"Any request gets that failure", declined, anyRequest, "failed"},
+		{
+			"A person can let it run, with new keys", declined, byOverride(rules.ActionAllowRetry),
+			"applied → retryable: key epoch 1, may expire",
+		},
+		{"A person can complete it", declined, byPerson(store.StateCompleted), "applied → completed"},
+		{"Any request is then a duplicate", overruled, anyRequest, "replay"},
 	}
 }

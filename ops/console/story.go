@@ -193,6 +193,8 @@ func describe(e audit.Entry) label {
 		return label{"Refused by the rules", ""}
 	case e.Answer != "":
 		return label{"Decided: " + describeAnswer(e, state), state.Tone}
+	case e.Operator != "" && e.From == store.StateAbsent.String() && e.To == store.StateFailed.String():
+		return label{"Imported it as failed", state.Tone}
 	case e.Operator != "" && e.From == store.StateAbsent.String():
 		return label{"Imported it as done", state.Tone}
 	case e.Operator != "" && e.From == e.To:

@@ -84,6 +84,9 @@ type Comparison struct {
 	// No Steps means all steps.
 	Steps    []string
 	From, To time.Time
+	// Unchecked counts the steps that took effect and have no line, but are too recent to be called missing.
+	// If nothing is left of the period, it counts the older ones too.
+	Unchecked int
 
 	Read     int // records of all operations
 	Records  int // records in the scope
@@ -154,14 +157,18 @@ type Columns struct {
 	Only map[string][]string
 }
 
-// ReadStatement reads a statement in CSV, and counts the lines that Only leaves out. file names it in lines and errors.
+// ReadStatement reads a statement in CSV. file names it in lines and errors.
+//
+// leftOut counts the lines that Only leaves out, by the cell that is the cause, in lower case: "status=declined".
+// Check those before you call [FindPaid]. If a pending payment is left out, its order looks unpaid, and is paid again.
 //
 // The header is the first line that has all the columns. It shows the separator: a comma, a semicolon, a tab or a bar.
 // If any line below it is malformed, ReadStatement returns only an error with the numbers of those lines.
-func ReadStatement(file string, r io.Reader, c Columns) (lines []Line, leftOut int, _ error) {
+func ReadStatement(file string, r io.Reader, c Columns) (lines []Line, leftOut map[string]int, _ error) {
 	if c.Reference == "" && c.ID == "" {
-		return nil, 0, errors.New("operator: name the statement's column of references, or that of ids")
+		return nil, nil, errors.New("operator: name the statement's column of references, or that of ids")
 	}
+	leftOut = map[string]int{}
 	filters := slices.Sorted(maps.Keys(c.Only))
 	names := slices.Concat(filters, []string{c.Reference, c.ID})
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
@@ -174,7 +181,7 @@ func ReadStatement(file string, r io.Reader, c Columns) (lines []Line, leftOut i
 		}
 		for _, name := range filters {
 			if !slices.ContainsFunc(c.Only[name], func(v string) bool { return strings.EqualFold(v, cell(name)) }) {
-				leftOut++
+				leftOut[strings.ToLower(name+"="+cell(name))]++
 				return nil
 			}
 		}
@@ -185,7 +192,7 @@ func ReadStatement(file string, r io.Reader, c Columns) (lines []Line, leftOut i
 		return nil
 	})
 	if err != nil {
-		return nil, 0, fmt.Errorf("the statement %s: %w", file, err)
+		return nil, nil, fmt.Errorf("the statement %s: %w", file, err)
 	}
 	return lines, leftOut, nil
 }

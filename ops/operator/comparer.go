@@ -307,13 +307,16 @@ func (c *comparer) noteUnbooked(e *effect) {
 func (c *comparer) reportMissing() {
 	from, to := c.surePeriod()
 	for _, u := range c.unbooked {
-		if u.begun < from.UnixMilli() || u.ended >= to.UnixMilli() {
+		if u.begun < from.UnixMilli() {
 			continue
 		}
 		parts := strings.SplitN(u.text, packed, 4)
 		key := store.Key{Tenant: parts[0], Operation: c.Operation, ID: parts[1]}
 		e := effect{key: key, step: parts[2], id: parts[3]}
-		if len(c.Steps) > 0 || len(c.booked) == 0 || c.booked[withoutRound(e.step)] {
+		expected := len(c.Steps) > 0 || len(c.booked) == 0 || c.booked[withoutRound(e.step)]
+		if expected && u.ended >= to.UnixMilli() {
+			c.found.Unchecked++
+		} else if expected {
 			c.report(Missing, &e, nil)
 		}
 	}

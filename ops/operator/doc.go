@@ -57,6 +57,7 @@
 //	done, err := desk.Import(ctx, plan, operator.Actor{Name: "ann", Reason: "restore of 3 June"}, operator.Pace{})
 //
 // An import never replaces a record. Resolve each record in done.Unfinished before any worker starts.
+// For operations that have failed, make the plan with [Desk.PlanFailedImport].
 //
 // # Dead letters
 //

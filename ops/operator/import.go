@@ -22,13 +22,17 @@ import (
 // importCalls is how many keys are read or written at a time. One at a time, a million keys would take half a day.
 const importCalls = 16
 
-// An Import sorts the keys of operations that are done by what the store knows about them. Lists keep their order.
+// An Import sorts the keys of operations that have ended by what the store knows about them. Lists keep their order.
 type Import struct {
+	// AsFailed says that the operations have failed without an effect. Otherwise they are done.
+	AsFailed bool
+
 	New       []dedupe.Key // They have no record, or [Desk.Import] has given them one.
 	Completed int          // how many have a completed record already, from a run or from an earlier import
+	Failed    int          // how many have a failed record already; only with AsFailed
 
-	// Unfinished records deny an effect that has happened, so each can still pay twice. A failed record counts, because
-	// a redrive can run it. Close each with [VerbResolve] before any worker starts.
+	// Unfinished records can still run, so close each before any worker starts: with [VerbFail] if AsFailed is set, and
+	// otherwise with [VerbResolve]. The failed record of a done operation counts, because a redrive can run it.
 	Unfinished []store.Record
 	Unreadable []Left // Their records are damaged, or from a newer version.
 }
@@ -44,6 +48,16 @@ type Pace struct {
 // PlanImport reads the record of each key, and changes nothing. A repeated key counts once.
 // A malformed key is an error, because the record of a misspelled key would protect nothing.
 func (d *Desk) PlanImport(ctx context.Context, keys []dedupe.Key, pace Pace) (Import, error) {
+	return d.planImport(ctx, Import{}, keys, pace)
+}
+
+// PlanFailedImport is [Desk.PlanImport] for operations that have failed without an effect, such as declined payments.
+// Their messages and requests then get the failure, until a person allows a retry.
+func (d *Desk) PlanFailedImport(ctx context.Context, keys []dedupe.Key, pace Pace) (Import, error) {
+	return d.planImport(ctx, Import{AsFailed: true}, keys, pace)
+}
+
+func (d *Desk) planImport(ctx context.Context, plan Import, keys []dedupe.Key, pace Pace) (Import, error) {
 	keys, err := d.distinctKeys(keys)
 	if err != nil {
 		return Import{}, err
@@ -52,11 +66,12 @@ func (d *Desk) PlanImport(ctx context.Context, keys []dedupe.Key, pace Pace) (Im
 	if err != nil {
 		return Import{}, err
 	}
-	return Import{}.with(keys, found), nil
+	return plan.with(keys, found), nil
 }
 
 // Import records the new keys of a plan as done. Their messages and requests are then duplicates, whatever their body,
 // and get no result. So import only operations whose steps have all happened. docs/restore.md is the guide.
+// A plan of [Desk.PlanFailedImport] records its keys as failed instead.
 //
 // It never replaces a record. If a key has got one since the plan, the result sorts the key by that record. An imported
 // record expires after the ledger's window, but not before 29 days: a worker runs a message of up to that age.
@@ -82,7 +97,7 @@ func (d *Desk) Import(ctx context.Context, plan Import, by Actor, pace Pace) (Im
 	if err := d.announceImport(ctx, keys, by); err != nil {
 		return done, err
 	}
-	event := rules.Override{Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason}
+	event := rules.Override{Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason, Failed: plan.AsFailed}
 	found, err := pace.each(ctx, keys, func(key dedupe.Key) (finding, error) {
 		_, err := decision.Write(ctx, ledger, d.Trail, store.Record{Key: key}, event, by.Reason)
 		return d.afterWrite(ctx, key, err)
@@ -181,7 +196,11 @@ func (im Import) with(keys []dedupe.Key, found []finding) Import {
 		case keyIsCompleted:
 			im.Completed++
 		case keyIsUnfinished:
-			im.Unfinished = append(im.Unfinished, *f.unfinished)
+			if im.AsFailed && f.unfinished.State == store.StateFailed {
+				im.Failed++
+			} else {
+				im.Unfinished = append(im.Unfinished, *f.unfinished)
+			}
 		case keyIsUnreadable:
 			im.Unreadable = append(im.Unreadable, Left{keys[i], whyUnreadable})
 		case keyNotHandled:

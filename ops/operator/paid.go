@@ -24,7 +24,7 @@ func (o Order) isCompensation(step string) bool { return slices.Contains(o.Compe
 type Payments struct {
 	Paid   []dedupe.Key // Every step was booked, so these are safe to import.
 	Partly []PartlyPaid // An import would skip their other steps, and a new run would repeat the booked ones.
-	Unpaid []dedupe.Key // No step was booked.
+	Unpaid []dedupe.Key // No step was booked, or the statement is outdated. Ask the provider about these.
 
 	// Compensated orders have a booked compensation. Their other steps must never run: a hold, say, is gone.
 	Compensated []PartlyPaid
@@ -43,6 +43,7 @@ type PartlyPaid struct {
 
 // FindPaid says which orders the lines have paid, after their records were lost. It derives the steps' keys from the
 // orders alone, and reads no store. Give it each key once, and the lines of all providers.
+// Each line counts as paid, so leave out the refused requests, and keep the pending ones.
 func FindPaid(orders []Order, lines []Line) (Payments, error) {
 	booked := make([][][]int32, len(orders)) // the lines of each step of each order
 	for i, order := range orders {
