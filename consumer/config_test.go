@@ -378,7 +378,8 @@ func TestStartReportsAllProblemsAtOnce(t *testing.T) {
 			cfg := r.configWith(job(new([]order)))
 			cfg.Workers, cfg.Source, r.Store.CheckErr = workers, checked{r.Queue, missing("queue")}, missing("table")
 			cfg.Ledger.Sender = missingPart{name: "broker"}
-			cfg.Ledger.Results, _ = results.New(results.Config{Blobs: missingPart{name: "bucket"}})
+			wrapped := struct{ results.BlobStore }{missingPart{name: "bucket"}} // A wrapper must not hide the check.
+			cfg.Ledger.Results, _ = results.New(results.Config{Blobs: wrapped})
 			wantSetup(t, consumer.Run(t.Context(), cfg), want...)
 			if !r.Queue.Closed {
 				t.Error("got an open source, want it closed")

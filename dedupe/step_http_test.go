@@ -123,6 +123,8 @@ func (r remote) Swap(ctx context.Context, k store.Key, expect store.Expect, next
 	return r.Store.Swap(ctx, k, expect, next)
 }
 
+func (remote) CheckSetup(context.Context) error { return nil }
+
 func (r remote) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
 	return errors.Join(postAll(ctx, r.url), r.Blobs.Put(ctx, id, data, expires))
 }

@@ -201,6 +201,8 @@ func TestASilentStoreEndsNoProcess(t *testing.T) {
 // silentBlobs is a blob store whose writes never answer.
 type silentBlobs struct{ results.BlobStore }
 
+func (silentBlobs) CheckSetup(context.Context) error { return nil }
+
 func (silentBlobs) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error {
 	<-ctx.Done()
 	return ctx.Err()

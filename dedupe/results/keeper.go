@@ -169,18 +169,19 @@ func (k *keeping) inTime(ctx context.Context, keep func() (dedupe.Result, error)
 	}
 }
 
-// A BlobStore stores bodies that are too large for a record: see store/s3blob. Both methods are safe for concurrent
+// A BlobStore stores bodies that are too large for a record: see store/s3blob. All methods are safe for concurrent
 // use, and return an error promptly when ctx ends.
 //
 // An id has 67 bytes: lower-case hexadecimal digits and one slash. It is never reused for other data.
-//
-// If the store has a method CheckSetup(context.Context) error, a consumer calls it at its start.
 type BlobStore interface {
 	// Put stores data durably, whole or not at all. It may be repeated with the same id and data.
 	// The blob may be deleted after expires, never before. Zero means never.
 	Put(ctx context.Context, id string, data []byte, expires time.Time) error
 	// Get returns the whole blob. If there is none, the error wraps [ErrNoBlob].
 	Get(ctx context.Context, id string) ([]byte, error)
+	// CheckSetup asks whether the store can work at all. A consumer calls it at its start. The error wraps
+	// [dedupe.ErrSetup] if only a person can fix it. A store with nothing to check returns nil.
+	CheckSetup(ctx context.Context) error
 }
 
 // ErrNoBlob says that a blob does not exist, for example because it has expired.
@@ -248,4 +249,9 @@ func (k *keeping) getBlob(
 }
 
 // CheckSetup passes a consumer's start check on to the blob store.
-func (k *keeping) CheckSetup(ctx context.Context) error { return engine.CheckSetup(ctx, k.cfg.Blobs) }
+func (k *keeping) CheckSetup(ctx context.Context) error {
+	if k.cfg.Blobs == nil {
+		return nil
+	}
+	return k.cfg.Blobs.CheckSetup(ctx)
+}

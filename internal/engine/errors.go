@@ -114,9 +114,9 @@ func cut(s string, size int) string {
 	return s[:size]
 }
 
-// CheckSetup runs the start check of a [Keeper] or a blob store, if it has one.
-func CheckSetup(ctx context.Context, part any) error {
-	if c, ok := part.(interface{ CheckSetup(context.Context) error }); ok {
+// CheckSetup runs the start check of a [Keeper], which may be nil.
+func CheckSetup(ctx context.Context, keeper Keeper) error {
+	if c, ok := keeper.(interface{ CheckSetup(context.Context) error }); ok {
 		return c.CheckSetup(ctx)
 	}
 	return nil

@@ -93,6 +93,8 @@ type shelf struct {
 	blobs map[string][]byte
 }
 
+func (*shelf) CheckSetup(context.Context) error { return nil }
+
 func (s *shelf) Put(_ context.Context, id string, data []byte, _ time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,6 +21,8 @@ type heap struct {
 	data map[string][]byte
 }
 
+func (*heap) CheckSetup(context.Context) error { return nil }
+
 func (h *heap) Put(ctx context.Context, id string, data []byte, _ time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

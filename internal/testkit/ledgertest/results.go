@@ -33,6 +33,9 @@ func (b *Blobs) SetDown(err error) {
 	b.Down = err
 }
 
+// CheckSetup finds nothing wrong.
+func (*Blobs) CheckSetup(context.Context) error { return nil }
+
 // Put implements [results.BlobStore].
 func (b *Blobs) Put(_ context.Context, id string, data []byte, expires time.Time) error {
 	b.mu.Lock()
@@ -111,6 +114,9 @@ func (Panicking) Seal(context.Context, dedupe.Key, []byte, []byte) ([]byte, erro
 
 // Open implements [results.Codec].
 func (Panicking) Open(context.Context, dedupe.Key, []byte, []byte) ([]byte, error) { panic("open") }
+
+// CheckSetup finds nothing wrong.
+func (Panicking) CheckSetup(context.Context) error { return nil }
 
 // Put implements [results.BlobStore].
 func (Panicking) Put(context.Context, string, []byte, time.Time) error { panic("put") }
