@@ -115,8 +115,10 @@ func (s *Store) deleteIf(ctx context.Context, id types.AttributeValue, c conditi
 	return err == nil, err
 }
 
-// Strip removes the result, the labels and the provider's ids from a finished record that never expires because a
-// reconciler voided some of its keys. A half-done record keeps its ids. Call Strip after exporting the record.
+// Strip applies only to a finished record that never expires, because a reconciler voided some of its keys.
+// It leaves every other record unchanged, so it is no way to erase personal data: see docs/security.md.
+//
+// It removes the result, the labels and the provider's ids. A half-done record keeps its ids. Export the record first.
 // Duplicates then find the body "archived". The record stays, because a new record would start with the voided keys.
 // done is false if there is nothing to remove, the result may still be needed, or the record has changed.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {

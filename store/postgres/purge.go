@@ -39,8 +39,10 @@ func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Tim
 	return deleted == 1, wrap("remove", err)
 }
 
-// Strip removes the result, the labels and the provider's ids from a finished record that never expires because a
-// reconciler voided some of its keys. A half-done record keeps its ids. Call Strip after exporting the record.
+// Strip applies only to a finished record that never expires, because a reconciler voided some of its keys.
+// It leaves every other record unchanged, so it is no way to erase personal data: see docs/security.md.
+//
+// It removes the result, the labels and the provider's ids. A half-done record keeps its ids. Export the record first.
 // done is false for any other record, or if the record has changed.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
 	return strip.Record(ctx, s, rec)
