@@ -92,7 +92,7 @@ func unknownCells() []row {
 				},
 				{
 					"fail declined",
-					"applied → unknown: marks charge in_doubt (no), reason refused (declined, " +
+					"applied → unknown: marks charge in_doubt (no), reason refused (" +
 						"but an earlier attempt may have taken effect), heard now, troubled unknown and declined, " +
 						"listed now",
 				},
@@ -132,13 +132,13 @@ func unknownCells() []row {
 				},
 				{
 					"fail",
-					"exhausted → retryable: attempt 0, reason refused (declined, " +
+					"exhausted → retryable: attempt 0, reason refused (" +
 						"but an earlier attempt may have taken effect), heard now, troubled exhausted and unknown, " +
 						"listed now",
 				},
 				{
 					"fail declined",
-					"exhausted → retryable: attempt 0, marks charge in_doubt (no), reason refused (declined, " +
+					"exhausted → retryable: attempt 0, marks charge in_doubt (no), reason refused (" +
 						"but an earlier attempt may have taken effect), heard now, troubled exhausted and unknown, " +
 						"listed now",
 				},
@@ -175,7 +175,7 @@ func unknownCells() []row {
 				{
 					"fail declined",
 					"exhausted → retryable: attempt 0, marks reserve finished (h1) + charge declined (no), " +
-						"reason refused (declined, but an earlier step has taken effect), heard now, " +
+						"reason refused (but an earlier step has taken effect), heard now, " +
 						"troubled exhausted and unknown, listed now",
 				},
 				{
