@@ -134,7 +134,9 @@ func (a *app) finishStep() *cobra.Command {
 		Short: "Record that the interrupted step took effect",
 		Long: `finish-step marks the interrupted step as finished. Use it when the provider shows that the step took
 effect. The step never runs again, and the handler goes on after it at the next delivery. Until then
-the operation is listed as half done. If its message is a dead letter, redrive it.
+the operation stays on the attention list. If its message is a dead letter, redrive it.
+
+For a Call, prefer finish-step to resolve: its duplicates then get the provider's id as their result.
 
 Give the id that the step would have returned. The handler and its later steps get that id, and you
 cannot correct it afterwards.`,
@@ -149,7 +151,7 @@ cannot correct it afterwards.`,
 		switch {
 		case *step == "":
 			return usage("name the interrupted step with --step; claimonce inspect shows it")
-		case dec.ProviderID == "…" || (dec.ProviderID == "") != dec.NoProviderID: // The advice prints the dots.
+		case dec.ProviderID == blankToFill || (dec.ProviderID == "") != dec.NoProviderID:
 			return usage("later steps get the provider's id: give either --provider-id or --no-provider-id")
 		}
 		return nil

@@ -124,7 +124,7 @@ func TestUSR20_ResolveCorrectsAStoredResult(t *testing.T) {
 		for _, r.input = range []string{long.String(), "7" + long.String(), `{"id":"right"}`} {
 			r.does("resolve k -o refund -t acme --reason typo --result - --audit-table trail --yes", 0)
 			out := r.does("inspect k -o refund -t acme --result --audit-table trail", 0)
-			for _, want := range []string{r.input, digest, "override  by ann:  typo"} {
+			for _, want := range []string{r.input, digest, "decided  by ann:  typo"} {
 				if !strings.Contains(out, want) {
 					t.Errorf("got %s, want %s in it", out, want)
 				}

@@ -167,8 +167,9 @@ func labelsText(labels map[string]string) string {
 	return strings.Join(pairs, " ")
 }
 
+// stepStatus says nothing about an empty id, because the ids of a completed operation are only hidden.
 func stepStatus(s oncall.Step) string {
-	if s.State == store.StepFinished {
+	if s.ProviderID != "" {
 		return s.Status + " with the id " + shellQuote(s.ProviderID)
 	}
 	return s.Status

@@ -69,7 +69,7 @@ func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 		r.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes",
 			"if still queued, comes back within about 22m")
 		r.wantSays("inspect order-1 -o refund -t acme",
-			"If a retry was allowed just now, wait", "on Kafka with --brokers")
+			"about as long as it had waited before the decision", "on Kafka with --brokers")
 	})
 }
 
@@ -93,9 +93,9 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.send("order-declined")
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateUnknown)
-		s.wantSays("list --attention", "the account is closed (declined")
+		s.wantSays("list --attention", "the account is closed (but")
 		s.wantSays("inspect order-declined -o refund -t acme",
-			"(declined, but an earlier attempt may have taken effect)", "A retry was allowed before, and it ran again",
+			"(but an earlier attempt may have taken effect)", "A retry was allowed before, and it ran again",
 			"until a person resolves it")
 		s.does("fail order-declined -o refund -t acme --reason unpaid --yes", 0)
 		s.wantState(keyOf("order-declined"), store.StateFailed)

@@ -49,12 +49,20 @@ func (a *app) find(
 	case !errors.Is(err, oncall.ErrNotFound):
 		return rec, err
 	case hash == "":
-		return rec, fmt.Errorf("%w. Check --table, --operation and --tenant", err)
+		return rec, fmt.Errorf("%w. Check %s, --operation and --tenant. %s", err, a.storeFlag(), oncall.IfRestored)
 	case scan:
 		return a.scanForHash(ctx, s, hash)
 	}
 	return rec, exitError{exitNothing, fmt.Errorf(
 		"this hash is not on the attention list; to search the whole table: claimonce inspect %s --scan", arg)}
+}
+
+// storeFlag names the flag that chooses where the records are.
+func (a *app) storeFlag() string {
+	if a.postgresURL() != "" {
+		return "--postgres"
+	}
+	return "--table"
 }
 
 func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (store.Record, error) {

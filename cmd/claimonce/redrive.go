@@ -104,9 +104,12 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 	return cmd
 }
 
+// blankToFill stands in a printed command for a value that only the person knows.
+const blankToFill = "…"
+
 func (r *redriveFlags) check() error {
 	switch {
-	case r.include.Failed && strings.TrimSpace(r.by.Reason) == "":
+	case r.include.Failed && (strings.TrimSpace(r.by.Reason) == "" || r.by.Reason == blankToFill):
 		return usage("--failed allows retries: say why with --reason")
 	case r.Limit < 1 || r.Limit > 100_000:
 		return usage("--limit is %d; it must be from 1 to 100,000", r.Limit)
@@ -151,10 +154,10 @@ func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *oncall.B
 	return nil
 }
 
-// suggestRest prints the command for the letters that only lack a flag. If one needs a warning, it is a preview.
+// suggestRest prints the command for the letters that only lack a flag. It is a preview, because it takes them all.
 func (a *app) suggestRest(r *redriveFlags, letters []oncall.Letter) {
 	var flags []string
-	in, consent := r.include, []string{a.consentFlag()}
+	in := r.include
 	for _, l := range letters {
 		switch {
 		case l.Goes(in):
@@ -165,15 +168,13 @@ func (a *app) suggestRest(r *redriveFlags, letters []oncall.Letter) {
 			in.Invalid = true
 			flags = append(flags, "--invalid")
 		}
-		if l.Goes(in) && l.NeedsWarning() {
-			consent = nil
-		}
 	}
 	if in.Failed && r.by.Reason == "" {
-		flags = append(flags, "--reason", "the cause is mended")
+		flags = append(flags, "--reason", blankToFill)
 	}
 	if in != r.include {
-		a.suggest("For the failed or invalid letters, mend the cause and then run", append(flags, consent...)...)
+		a.suggest("For the failed or invalid letters, mend the cause and then preview (add keys to take only some)",
+			flags...)
 	}
 }
 

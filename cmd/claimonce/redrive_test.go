@@ -280,7 +280,7 @@ func nextCommand(t *testing.T, out string) string {
 	t.Helper()
 	all := strings.Split(out, "\n  claimonce ")
 	line, _, _ := strings.Cut(all[len(all)-1], "\n")
-	args, err := words("claimonce " + line)
+	args, err := words("claimonce " + strings.ReplaceAll(line, blankToFill, "mended"))
 	if err != nil || len(all) == 1 {
 		t.Fatalf("got %s and %v, want a next command", out, err)
 	}
@@ -297,7 +297,9 @@ func TestOneRedriveNamesTheNextAndRaisesNoFalseAlarm(t *testing.T) {
 		s.send("order-declined")
 		s.send("")
 		s.work(time.Minute)
-		out := r.does(nextCommand(t, r.does("redrive -o refund --queue refunds", 0)), 0)
+		preview := r.does(nextCommand(t, r.does("redrive -o refund --queue refunds", 0)), 0)
+		consoletest.Equal(t, "dead letters after the preview", s.dead(), 2)
+		out := preview + r.does(nextCommand(t, preview), 0)
 		if s.dead() != 0 {
 			t.Errorf("got %s, want both letters sent back", out)
 		}

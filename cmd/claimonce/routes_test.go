@@ -99,7 +99,7 @@ func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
 		send(`{"type":"refund","order":"order-17"}`)
 		send(`{"type":"mail","order":"order-17"}`)
 		s.work(35 * time.Minute)
-		s.wantSays("redrive "+flags, deadletter.UnknownOperation, "0 to send back, 1 stay", "--invalid --yes")
+		s.wantSays("redrive "+flags, deadletter.UnknownOperation, "0 to send back, 1 stay", " --invalid\n")
 		s.wantSilence("redrive --invalid "+flags, "took effect", "goes!")
 		s.does("redrive --invalid --yes "+flags, 0)
 		s.change = func(c *consumer.Config) {

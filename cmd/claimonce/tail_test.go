@@ -46,8 +46,8 @@ func TestTailReadsATrail(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.input = "torn\n" + string(trail)
-		start := "2000-01-01 00:00:00  acme  refund  " + keyOf("k").Hash() + "  resolve  "
-		want := start + "intended  by ann:  paid\n" + start + "unknown → completed  by ann:  paid\n"
+		start := "2000-01-01 00:00:00  acme  refund  " + keyOf("k").Hash() + "  "
+		want := start + "resolve  intended  by ann:  paid\n" + start + "decided  unknown → completed  by ann:  paid\n"
 		if out := r.does("tail -", 0); out != want {
 			t.Errorf("got %q, want %q", out, want)
 		}

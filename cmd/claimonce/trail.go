@@ -153,8 +153,17 @@ func inScope(s operator.Scope, e audit.Entry) bool {
 	return e.Event == audit.EventDropped || s.Has(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation})
 }
 
+// eventName hides the rules' name for a person's decision, because "resolve" would pass for that command.
+// The entry before it names the command that the person ran.
+func eventName(e audit.Entry) string {
+	if e.Operator != "" && e.Outcome == dedupe.OutcomeApplied.String() {
+		return "decided"
+	}
+	return e.Event
+}
+
 func entryLine(e audit.Entry) string {
-	words := []string{e.Time.UTC().Format(time.DateTime), e.Tenant, e.Operation, e.KeyHash, e.Event}
+	words := []string{e.Time.UTC().Format(time.DateTime), e.Tenant, e.Operation, e.KeyHash, eventName(e)}
 	if e.Event == audit.EventDropped {
 		words = append(words, fmt.Sprintf("%d entries are missing here", e.Dropped))
 	}

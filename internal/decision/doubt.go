@@ -115,10 +115,19 @@ func Refused(rec store.Record) bool {
 // TheStep names a step in a sentence.
 func TheStep(m store.Mark) string { return "step “" + m.Step + "”" }
 
+// NoEffectLeft reports whether the record shows every effect of the operation: it is completed, or it is a Call whose
+// step has finished. A delivery then cannot pay, even if the record comes from a backup.
+func NoEffectLeft(rec store.Record) bool {
+	return rec.State == store.StateCompleted || rules.IsCall(&rec) && rec.HalfDone()
+}
+
 // HalfDone returns a sentence that names the finished steps, or "" unless the operation is half done.
 func HalfDone(rec store.Record) string {
 	if !rec.HalfDone() {
 		return ""
+	}
+	if NoEffectLeft(rec) {
+		return "Its only " + TheStep(rec.Marks[0]) + " took effect."
 	}
 	var names []string
 	for _, m := range rec.Marks {

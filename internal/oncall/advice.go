@@ -38,9 +38,14 @@ const (
 	nothingToDo = "There is nothing to do."
 	// A record does not say where its message is. It may still be in its queue.
 	ifDeadLetter = "If its message is a dead letter"
-	// Nor can a record know that it comes from a backup, and that its operation went on afterwards.
-	ifRestored = "If the store was restored or has failed over, first follow docs/restore.md: it may be paid by now."
+	// This is the back-off from which [operator.Plan] estimates the Redelivery.
+	whenItReturns = "A queued message returns by itself. " +
+		"That takes about as long as it had waited before the decision, and at most about an hour."
 )
+
+// IfRestored warns a person who may let an operation run. A store cannot know that it comes from a backup, and that the
+// operation went on afterwards.
+const IfRestored = "If the store was restored or has failed over, first follow docs/restore.md: it may be paid by now."
 
 // Advise says what a whole record means and what a person can do. It makes no call.
 func (d Desk) Advise(rec store.Record) Advice {
@@ -60,8 +65,8 @@ func (d Desk) Advise(rec store.Record) Advice {
 	case store.StateAbsent:
 		a.say("Nothing is stored under this key.")
 	}
-	if len(a.Choices) > 0 && rec.State != store.StateCompleted {
-		a.say(ifRestored)
+	if len(a.Choices) > 0 && !decision.NoEffectLeft(rec) {
+		a.say(IfRestored)
 	}
 	return a
 }
@@ -190,15 +195,17 @@ func whenItRuns(rec store.Record, cause Cause) []string {
 			"If its message was just redriven, wait.",
 			"Otherwise fix the cause, then redrive the message or have its producer send it again.",
 		}
+	case decision.NoEffectLeft(rec):
+		return []string{"Its next delivery completes it, and does not call the provider.", whenItReturns}
 	case cause == CauseHalfDone:
 		return []string{
-			"The handler goes on when its message arrives, which can take an hour.",
+			"The handler goes on when its message arrives.", whenItReturns,
 			"If the message is a dead letter, redrive it. If it is gone, have its producer send it again.",
 		}
 	case cause == CauseRetryable:
 		return []string{
-			"It runs again when its message arrives.", "If a retry was allowed just now, wait: that can take an hour.",
-			"Otherwise redrive the message or have its producer send it again.",
+			"It runs again when its message arrives.", whenItReturns,
+			"If the message is a dead letter, redrive it. If it is gone, have its producer send it again.",
 		}
 	}
 	return []string{"It runs again when its message arrives.", nothingToDo}
@@ -278,6 +285,10 @@ func (a *Advice) offerAnswers(rec store.Record) {
 		a.offer(operator.VerbFinishStep, subject+" took effect", decision.ThenFinished)
 	} else {
 		a.offerCompletion(rec)
+	}
+	if interrupted && rules.IsCall(&rec) { // Two choices are then true at once.
+		a.say("It has only this step. If that took effect, answer for the step: duplicates then get the provider's id.",
+			"Answer for the whole operation only if its message or request will never come again.")
 	}
 	switch {
 	case decision.Refused(rec):

@@ -123,6 +123,26 @@ func TestAdviceOnARefusedOperationNeverInvitesASecondEffect(t *testing.T) {
 	}
 }
 
+func TestAdviceOnACallSaysWhichAnswerToGiveAndThenRaisesNoAlarm(t *testing.T) {
+	t.Parallel()
+	for handler, isCall := range map[store.HandlerKind]bool{store.HandlerCall: true, store.HandlerSteps: false} {
+		d, rec := newDesk(errDown)
+		desk := oncall.Desk{Desk: d}
+		rec.Handler = handler
+		rec.Marks = []store.Mark{{Step: rec.Key.Operation, State: store.StepInDoubt, At: rec.ClaimedAt}}
+		if text := fmt.Sprint(desk.Advise(rec).Text); strings.Contains(text, "answer for the step") != isCall {
+			t.Errorf("%v, unknown: got %s", handler, text)
+		}
+		rec = must(d.Plan(rec, operator.Decision{Verb: operator.VerbFinishStep, ProviderID: "re_91"})).After
+		text := fmt.Sprint(desk.Status(rec), desk.Advise(rec).Text)
+		for _, alarm := range []string{"half done", oncall.IfRestored} {
+			if strings.Contains(text, alarm) == isCall {
+				t.Errorf("%v, answered: got %s, want %q: %t", handler, text, alarm, !isCall)
+			}
+		}
+	}
+}
+
 // The record forgets a paid run when a person reopens it.
 func TestAdviceDeniesNoEffectOfAReopenedOperation(t *testing.T) {
 	t.Parallel()

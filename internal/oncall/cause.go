@@ -49,6 +49,9 @@ func causeOf(rec store.Record, r rules.Rules, now time.Time) Cause {
 	case running, !rec.RefusedSince.IsZero(), decision.AwaitsNextAttempt(rec, r, now):
 		return CauseRetrying
 	case rec.HalfDone() && rec.FirstAttemptAt.IsZero() && decision.HasMessage(rec): // It has not run since the answer.
+		if decision.NoEffectLeft(rec) {
+			return CauseRetryable
+		}
 		return CauseHalfDone
 	case rec.NeedsAttention&store.AttentionExhausted != 0:
 		return CauseExhausted
