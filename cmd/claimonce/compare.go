@@ -110,7 +110,7 @@ func (c *comparison) addFlags(cmd *cobra.Command) {
 	numberVar(f, &c.rate, "rate", 5000, "read at most this `number` of records per second; 0 means no limit")
 	f.StringVar(&c.keys, "keys", "", "print the paid keys of this `file`, and read no records")
 	f.StringArrayVar(&c.notPaid, "not-paid", nil,
-		"with --keys: lines with this `column=value` have moved no money, and never will; repeatable")
+		"with --keys: lines with this `column=value` never move money; repeatable")
 	f.StringSliceVar(&c.compensations, "compensation", nil,
 		"with --keys: `name` of a step that runs only after a decline; repeat it for more")
 	spellingFlags(cmd, &c.spelling)

@@ -91,7 +91,9 @@ func (a *app) fail() *cobra.Command {
 finished steps, and that no request is still in flight. fail does not undo finished steps.
 
 Its messages go to the dead-letter queue with your reason. A client may then pay under a new key, and
-the same key can run again once the record has expired. Both repeat the finished steps.`,
+the same key can run again once the record has expired. Both repeat the finished steps.
+
+For a key without a record, use import --failed.`,
 		Example: `  claimonce fail 4:acme6:refundorder-17 --reason 'the account is closed; paid by cheque'`,
 	}, &operator.Decision{Verb: operator.VerbFail})
 }
