@@ -3,7 +3,6 @@ package localtest_test
 import (
 	"context"
 	"os"
-	"os/exec"
 	"testing"
 
 	"github.com/claimonce/claimonce/consumer"
@@ -35,13 +34,8 @@ func ExampleStack_Run() {
 func ExampleStack_Wait() {
 	_ = func(t *testing.T) { // func TestProgramOnSQS(t *testing.T)
 		stack := localtest.New(t)
-		worker := exec.CommandContext(t.Context(), "./worker") // It is killed when the test ends.
-		worker.Env = append(os.Environ(), stack.Env...)
-		worker.Env = append(worker.Env, "QUEUE_URL="+stack.QueueURL, "TABLE="+stack.Table)
-		if err := worker.Start(); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = worker.Wait() })
+		env := append(os.Environ(), stack.Env...)
+		startProgram(t, append(env, "QUEUE_URL="+stack.QueueURL, "TABLE="+stack.Table))
 
 		stack.Send(consumertest.Message("user-1", `{"to": "ann@example.com"}`))
 		stack.Wait()
@@ -49,4 +43,10 @@ func ExampleStack_Wait() {
 			t.Errorf("got %d dead letters, want none", len(dead))
 		}
 	}
+}
+
+// startProgram stands for your own function. Use exec.CommandContext with t.Context, so the program ends with the test.
+func startProgram(t *testing.T, env []string) {
+	t.Helper()
+	t.Log("starting ./worker with", len(env), "variables")
 }
