@@ -123,6 +123,7 @@ var (
 // printed are the commands that a page tells its reader to type. Between backticks a command without arguments is a
 // name, but not in the runbooks: what stands there is copied at night.
 func printed(page, text string) []string {
+	text = strings.ReplaceAll(text, "\\\n", "") // A shell joins continued lines.
 	var found []string
 	for _, m := range codeSpan.FindAllStringSubmatch(text, -1) {
 		line := strings.ReplaceAll(m[1], "\n", " ")
