@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/timetext"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -135,14 +136,8 @@ func (c *Consumer) warnOfSlowTakeover(ctx context.Context) {
 }
 
 func inDays(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d == queue.Forever:
+	if d == queue.Forever {
 		return "for ever"
-	case d < 2*day:
-		return d.String()
-	case d%day == 0:
-		return fmt.Sprintf("%d days", d/day)
 	}
-	return fmt.Sprintf("%d days and %v", d/day, d%day)
+	return timetext.InDays(d)
 }

@@ -2,6 +2,7 @@ package dedupe_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -116,4 +117,32 @@ func TestDoRefusesATimeThatWasNeverSet(t *testing.T) {
 	if !errors.Is(err, dedupe.ErrOlderThanWindow) {
 		t.Errorf("got %v, want %v", err, dedupe.ErrOlderThanWindow)
 	}
+}
+
+func TestRefusalForAgeCountsInDays(t *testing.T) {
+	t.Parallel()
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
+	_, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.CreatedAt(time.Unix(0, 0)))
+	if err == nil || !strings.HasSuffix(err.Error(), "about 29 days") {
+		t.Errorf("got %v, want the limit in days", err)
+	}
+}
+
+// Such an operation would still look young after its record has expired.
+func TestDoRefusesATimeMoreThanADayAhead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
+		for _, created := range []time.Time{time.Now().Add(day + time.Second), time.Unix(time.Now().UnixMilli(), 0)} {
+			reply, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.CreatedAt(created))
+			if !errors.Is(err, dedupe.ErrMalformedCreatedAt) || reply.Next != dedupe.NextDeadLetter {
+				t.Errorf("%v: got %+v and %v, want %v", created, reply, err, dedupe.ErrMalformedCreatedAt)
+			}
+		}
+		corrected := dedupe.CreatedAt(time.Now().Add(day))
+		reply, err := ledgertest.Do(t.Context(), l, key, hundred, give(receipt{"r1"}, nil), corrected)
+		if err != nil || reply.Replayed {
+			t.Errorf("one day ahead: got %+v and %v, want a first run", reply, err)
+		}
+	})
 }

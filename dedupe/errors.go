@@ -38,6 +38,9 @@ var (
 	// ErrOlderThanWindow ("older_than_window"): the record of the operation's first run may have expired, so a run
 	// could repeat the effect. A retry cannot help. See [CreatedAt].
 	ErrOlderThanWindow = outcome.ErrOlderThanWindow
+	// ErrMalformedCreatedAt ("created_at_malformed"): the time of [CreatedAt] is more than a day ahead. Correct the
+	// time, and keep the key.
+	ErrMalformedCreatedAt = outcome.ErrMalformedCreatedAt
 	// ErrDeclined ("the step was declined"): the provider refused a [Step] for good, so the handler may compensate its
 	// earlier steps.
 	ErrDeclined = outcome.ErrDeclined
@@ -61,7 +64,7 @@ var (
 	ErrDraining = outcome.ErrDraining
 )
 
-// An InProgressError says how long to wait for another attempt. It matches [ErrInProgress].
+// An InProgressError says how long the lease of another attempt lasts. It matches [ErrInProgress].
 // Get it with errors.AsType[*dedupe.InProgressError]. See [outcome.InProgressError] for its fields.
 type InProgressError = outcome.InProgressError
 

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/httpstatus"
 	"github.com/claimonce/claimonce/internal/jsonvalue"
 	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/setting"
 )
 
@@ -95,10 +96,6 @@ func (w *WebhookConfig) problems() error {
 	return errors.Join(p...)
 }
 
-// maxEventLead allows for a wrong clock or time zone. An event from further ahead would never be too old, so it would
-// run again after its record has expired.
-const maxEventLead = 24 * time.Hour
-
 // admitWebhook returns the body of a request that is signed, has a key and is not too old.
 func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 	body, err := x.readBody()
@@ -128,7 +125,7 @@ func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 	if err != nil || created.IsZero() { // The error may quote the body.
 		return nil, createdAtMalformed("The event's time cannot be read.")
 	}
-	if created.After(x.ledger.Now().Add(maxEventLead)) {
+	if created.After(x.ledger.Now().Add(rules.MaxLead)) {
 		x.ledger.Config().Logger.ErrorContext(ctx, "a webhook's time is more than a day ahead; make Webhook.CreatedAt "+
 			"return when the event happened, and check its unit: milliseconds need time.UnixMilli",
 			"operation", x.operation)

@@ -27,6 +27,8 @@ var (
 	ErrNoResult = errors.New("completed_without_result")
 	// ErrOlderThanWindow means that the record of the operation's first run may have expired.
 	ErrOlderThanWindow = errors.New("older_than_window")
+	// ErrMalformedCreatedAt means that the operation's creation time is more than a day ahead.
+	ErrMalformedCreatedAt = errors.New("created_at_malformed")
 )
 
 // ErrRefused means that the record's state does not allow a call.
@@ -57,7 +59,7 @@ type InProgressError struct {
 
 // Error implements error.
 func (e *InProgressError) Error() string {
-	return fmt.Sprintf("%v: retry after %v", ErrInProgress, e.RetryAfter)
+	return fmt.Sprintf("%v: another attempt is running, and its lease has %v left", ErrInProgress, e.RetryAfter)
 }
 
 // Is matches [ErrInProgress].

@@ -1,4 +1,5 @@
 // Package timetext reads an operation's creation time, so that the worker and the tools refuse it in the same words.
+// It also writes long durations for people.
 package timetext
 
 import (
@@ -50,4 +51,16 @@ func Parse(place, text string) (time.Time, error) {
 func lacksOnlyZone(text string) bool {
 	_, err := time.Parse(time.RFC3339, text+"Z")
 	return err == nil
+}
+
+// InDays writes a duration of two days or more in days, because nobody recognises 696h0m0s.
+func InDays(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d < 2*day:
+		return d.String()
+	case d%day == 0:
+		return fmt.Sprintf("%d days", d/day)
+	}
+	return fmt.Sprintf("%d days and %v", d/day, d%day)
 }
