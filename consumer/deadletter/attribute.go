@@ -31,7 +31,7 @@ const (
 
 // AttributeFolded exists only on SQS, where a message has at most ten attributes. If those above don't fit beside the
 // message's own, this one holds them all as a JSON object. If the message has ten, one of them moves into the object
-// too, under "Attributes".
+// too, under "Attributes". [Read] understands both forms.
 const AttributeFolded = "Claimonce-Dead-Letter"
 
 // These headers exist only on Kafka.

@@ -1,7 +1,7 @@
-// Package deadletter names the attributes of a dead letter, and the reasons for which a consumer writes one.
+// Package deadletter reads dead letters. It also names their attributes, and the reasons for them.
 //
 // A dead letter is a copy of the message, plus attributes that explain it. On Kafka they are headers.
-// Use these names in a program that reads dead letters, and in a source that writes them.
+// A program gets them with [Read]. A source that writes dead letters uses their names.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 package deadletter

@@ -1,38 +1,50 @@
 package deadletter_test
 
 import (
-	"encoding/json"
+	"context"
 	"fmt"
+	"log"
+	"time"
 
+	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 )
 
-// Read a dead letter in a program of your own, for example to open a ticket.
-func Example() {
-	// These are a letter's attributes, as your SQS client returns them.
-	attributes := map[string]string{
-		"Claimonce-Reason":   "attempts_exhausted",
-		"Claimonce-Attempts": "5",
-		"Claimonce-Identity": `{"operation":"refund","key":"refund-17"}`,
-	}
+// List the dead letters of an SQS queue, and leave them there.
+func ExampleRead() {
+	ctx := context.Background()
+	client, url := queueWithLetters(0, 5) // The second letter has so many attributes that ours are folded.
 
-	// On SQS, a message with many attributes has ours folded into one.
-	if folded, ok := attributes[deadletter.AttributeFolded]; ok {
-		var members map[string]any
-		if err := json.Unmarshal([]byte(folded), &members); err != nil {
-			panic(err)
+	// Each letter stays hidden for the Visibility, so it must outlast the listing. On a FIFO queue, a hidden letter
+	// also hides the later ones of its group.
+	dead, err := sqs.New(client, url, sqs.Config{Visibility: 5 * time.Minute, WaitTime: time.Second})
+	if err != nil {
+		log.Fatal(err)
+	}
+	for {
+		poll, cancel := context.WithTimeout(ctx, 3*time.Second) // Receive waits until there is a message.
+		messages, err := dead.Receive(poll, 10)
+		quiet := poll.Err() != nil
+		cancel()
+		if err != nil && !quiet {
+			log.Fatal(err)
 		}
-		for name, value := range members {
-			attributes[name] = fmt.Sprint(value)
+		if len(messages) == 0 {
+			break
+		}
+		for _, m := range messages {
+			letter, err := deadletter.Read(m)
+			if err != nil {
+				log.Print(err) // The letter has all that was readable.
+			}
+			fmt.Println(letter.Reason, letter.Key, letter.Attempts)
 		}
 	}
-
-	var identity struct{ Operation, Key string }
-	if err := json.Unmarshal([]byte(attributes[deadletter.AttributeIdentity]), &identity); err != nil {
-		panic(err)
+	// Nothing was settled, so Close makes all letters visible again.
+	if err := dead.Close(ctx); err != nil {
+		log.Fatal(err)
 	}
-	if attributes[deadletter.AttributeReason] == deadletter.Exhausted {
-		fmt.Println(identity.Operation, identity.Key, "failed", attributes[deadletter.AttributeAttempts], "times")
-	}
-	// Output: refund refund-17 failed 5 times
+	// Unordered output:
+	// attempts_exhausted refund-1 25
+	// attempts_exhausted refund-2 25
 }

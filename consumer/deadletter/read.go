@@ -1,0 +1,96 @@
+package deadletter
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/claimonce/claimonce/internal/jsonvalue"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A Letter says why a message is a dead letter. A field is empty if the message does not say: for example, a letter
+// that SQS itself has moved has no reason.
+//
+// A producer can forge all of it. Use it to tell people, and never to decide whether an effect has happened.
+type Letter struct {
+	Reason   string // such as [Exhausted]
+	Detail   string // a sentence for people; it may quote the payload
+	Attempts int    // how often the handler ran
+	History  string // see [AttributeHistory]
+	Source   string // see [AttributeSource]
+
+	// These name the letter's record.
+	Operation string
+	Tenant    string
+	Key       string
+}
+
+// Read returns what a dead letter says about itself, on any broker. Prefer it to [queue.Message.Attribute], which finds
+// nothing if SQS had room only for [AttributeFolded]. With a client of your own, fill in only m.Attributes.
+//
+// If an attribute is unreadable, Read returns an error together with all that it could read.
+func Read(m *queue.Message) (Letter, error) {
+	r := reader{message: m}
+	r.unfold()
+	identity := r.identity()
+	l := Letter{
+		Reason:    cmp.Or(m.DeadFor, r.text(AttributeReason)),
+		Detail:    r.text(AttributeDetail),
+		Attempts:  r.attempts(),
+		History:   r.text(AttributeHistory),
+		Source:    r.text(AttributeSource),
+		Operation: identity.Operation,
+		Tenant:    identity.Tenant,
+		Key:       identity.Key,
+	}
+	return l, r.err
+}
+
+// A reader collects its errors, so that one bad attribute hides no other.
+type reader struct {
+	message *queue.Message
+	folded  jsonvalue.Object
+	err     error
+}
+
+// check notes a failure without its cause, which could quote the attribute's value.
+func (r *reader) check(name string, err error) {
+	if err != nil {
+		r.err = errors.Join(r.err, fmt.Errorf("deadletter: the attribute %s cannot be read", name))
+	}
+}
+
+func (r *reader) unfold() {
+	text := r.text(AttributeFolded)
+	if text == "" {
+		return
+	}
+	folded, err := jsonvalue.ReadObject(text)
+	r.check(AttributeFolded, err)
+	r.folded = folded
+}
+
+// text prefers an attribute to its folded copy, as the SQS source does.
+func (r *reader) text(name string) string {
+	value, ok, err := r.message.Attribute(name)
+	if !ok && r.folded.Has(name) {
+		value, err = r.folded.Text(name)
+	}
+	r.check(name, err)
+	return value
+}
+
+func (r *reader) attempts() int {
+	n, err := strconv.Atoi(cmp.Or(r.text(AttributeAttempts), "0"))
+	r.check(AttributeAttempts, err)
+	return n
+}
+
+func (r *reader) identity() (id struct{ Operation, Tenant, Key string }) {
+	text := cmp.Or(r.message.Identity, r.text(AttributeIdentity), "{}")
+	r.check(AttributeIdentity, json.Unmarshal([]byte(text), &id))
+	return id
+}
