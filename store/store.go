@@ -26,7 +26,8 @@ import (
 //  7. Describe offers everything else, such as lists and a check of the set-up: see [Traits].
 //
 // To wrap a store, embed it. The wrapper then has the same traits, because Describe is part of this interface.
-// Only dynamo.Together, postgres.Tx and their siblings need the concrete type embedded. They refuse any other wrapper.
+// For dynamo.Together, postgres.Tx and their siblings, embed *dynamo.Store or *postgres.Store in place of this
+// interface. They refuse any other wrapper. Package dynamo has an example that times a store's calls.
 //
 // All methods are safe for concurrent use. When the context ends, they return promptly with an error that wraps the
 // context's error and is not a conflict. Package storetest checks a store against this contract.
@@ -42,8 +43,8 @@ type Store interface {
 
 // Traits describe a store. Leave out those that do not apply.
 //
-// claimonce uses only these fields, and looks for no other method. So a wrapper that has a List or a Check of its own
-// must put it into the traits of the store that it wraps.
+// claimonce calls these fields, and never a method of the same name. So a wrapper that has a List or a Check of its own
+// must put it into the traits of the store that it wraps. Transactions are no trait: see [Store].
 type Traits struct {
 	// Name identifies the table in logs. It must hold no secret.
 	Name string

@@ -93,8 +93,8 @@ func newFunction(cfg consumer.Config, flush []func(context.Context) error) *func
 	f := &function{flush: flush, metrics: newMetrics(&cfg), process: process{exit: exitNow}}
 	adopts, ok := cfg.Source.(adopter)
 	if !ok {
-		f.unfit = fmt.Errorf("onlambda: %w: Source is %T; use sqs.Queue(url), or a wrapper that embeds it",
-			queue.ErrSetup, cfg.Source)
+		f.unfit = fmt.Errorf("onlambda: %w: Source is %T; use sqs.Queue(url), "+
+			"or a wrapper that embeds *sqs.Source in place of queue.Source", queue.ErrSetup, cfg.Source)
 		return f
 	}
 	if cfg.MaxHalfDone != 0 {

@@ -46,7 +46,8 @@ func transactorOf(records store.Store) (transactor, error) {
 	if t, ok := records.(transactor); ok {
 		return t, nil
 	}
-	return nil, engine.Misconfigured(fmt.Sprintf("the store %T cannot commit DynamoDB writes", records))
+	return nil, engine.Misconfigured(fmt.Sprintf("the store %T cannot commit DynamoDB writes; "+
+		"use a *dynamo.Store, or a wrapper that embeds *dynamo.Store in place of store.Store", records))
 }
 
 // A transaction is a [store.Transaction]: the writes that wait for the operation's completion.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -35,6 +36,10 @@ func TestTogetherCommitsTheWritesOfAllCalls(t *testing.T) {
 		}
 		if err := sell(memory.New()); !errors.Is(err, store.ErrSetup) {
 			t.Errorf("another store: got %v, want ErrSetup", err)
+		}
+		err := sell(struct{ store.Store }{r.store})
+		if !errors.Is(err, store.ErrSetup) || !strings.Contains(err.Error(), "embeds *dynamo.Store") {
+			t.Errorf("a wrapper of the interface: got %v, want ErrSetup with the type to embed", err)
 		}
 		if err := sell(r.store); err != nil || r.count(t, "a") != "1" || r.count(t, "b") != "1" {
 			t.Errorf("got %v and counts %q, %q, want 1 each", err, r.count(t, "a"), r.count(t, "b"))

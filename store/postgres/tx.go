@@ -112,7 +112,8 @@ func storeOf(l *engine.Ledger) (*Store, error) {
 	if s, ok := l.Store().(interface{ self() *Store }); ok {
 		return s.self(), nil
 	}
-	return nil, engine.Misconfigured(fmt.Sprintf("the store is a %T: use a *postgres.Store", l.Store()))
+	return nil, engine.Misconfigured(fmt.Sprintf("the store is a %T: "+
+		"use a *postgres.Store, or a wrapper that embeds *postgres.Store in place of store.Store", l.Store()))
 }
 
 // self lets storeOf see through a wrapper that embeds the store.

@@ -10,7 +10,7 @@ func traitRules() []storeRule {
 	return []storeRule{
 		{
 			"traits",
-			"Rule 7: Describe offers everything else, because claimonce looks for no other method.",
+			"Rule 7: Describe offers everything else, because claimonce calls a trait and never its method.",
 			describesItsMethods,
 		},
 	}

@@ -1,0 +1,79 @@
+package dynamo_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// A timed store reports how long its calls take. It embeds *dynamo.Store, because store.Store has no transactions.
+type timed struct {
+	*dynamo.Store
+
+	observe func(call string, took time.Duration) // It is called concurrently.
+}
+
+func (t timed) since(call string, start time.Time) { t.observe(call, time.Since(start)) }
+
+func (t timed) Load(ctx context.Context, key store.Key) (store.Record, error) {
+	defer t.since("Load", time.Now())
+	return t.Store.Load(ctx, key)
+}
+
+func (t timed) Swap(ctx context.Context, key store.Key, expect store.Expect, next store.Record) (store.Record, error) {
+	defer t.since("Swap", time.Now())
+	return t.Store.Swap(ctx, key, expect, next)
+}
+
+// SwapWith commits the writes of dynamo.Together. They don't pass through the wrapper's Swap.
+func (t timed) SwapWith(
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record, with []types.TransactWriteItem,
+) (store.Record, error) {
+	defer t.since("SwapWith", time.Now())
+	return t.Store.SwapWith(ctx, key, expect, next, with)
+}
+
+// Describe replaces the trait List, because claimonce would never call a method List of the wrapper.
+func (t timed) Describe() store.Traits {
+	traits := t.Store.Describe()
+	list := traits.List
+	traits.List = func(ctx context.Context, q store.Query) (store.Listing, error) {
+		defer t.since("List", time.Now())
+		return list(ctx, q)
+	}
+	return traits
+}
+
+// A wrapper times the reads, writes, transactions and lists of a store.
+func ExampleStore_wrapper() {
+	ctx := context.Background()
+	_, table := emulatedTables(ctx) // On AWS, use dynamo.Table("claimonce").
+	records := timed{Store: table, observe: func(call string, _ time.Duration) { fmt.Println(call) }}
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{Transactional: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	key := dedupe.Key{Operation: "book", ID: "entry-1"}
+	handler := func(_ context.Context, op *dedupe.Operation) (string, error) { return book(op, "acc-1", "12.50") }
+	if _, err := dedupe.Do(ctx, ledger, key, []byte("12.50"), dedupe.AtLeastOnce(), handler); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := ledger.Load(ctx, key); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := records.Describe().List(ctx, store.Query{}); err != nil { // A reconciler makes this call.
+		log.Fatal(err)
+	}
+	// Output:
+	// Swap
+	// SwapWith
+	// Load
+	// List
+}
