@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/ddbtable"
@@ -50,6 +51,23 @@ func TestGoldenItemsOfSchema1(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The Terraform module writes this item too. A release that overlooked it would let a standby region pay.
+func TestActiveRegionOfVersion01IsFound(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		pinned, err := os.ReadFile("../../proof/compat/v0.1/dynamo-region.json")
+		if err != nil {
+			g.Fatal(err)
+		}
+		put := &dynamodb.PutItemInput{TableName: new("claimonce"), Item: unwire(g.T, pinned)}
+		if _, err := g.client(east).PutItem(g.Context(), put); err != nil {
+			g.Fatal(err)
+		}
+		if got, err := g.process(west).ActiveRegion(g.Context()); got != east || err != nil {
+			g.Errorf("got the region %q and the error %v, want %s", got, err, east)
+		}
+	})
 }
 
 func TestUnsetFieldsAreLeftOut(t *testing.T) {
