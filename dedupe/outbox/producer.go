@@ -21,7 +21,7 @@ var ErrDuplicate = errors.New("these messages were already stored")
 // applications call postgres.SendTx or dynamo.SendTx. swap is [store.Store.Swap] in the application's transaction.
 //
 // If the key was used within the ledger's window, the error wraps [ErrDuplicate], or [dedupe.ErrKeyReuse] if the
-// messages differ.
+// messages differ. It wraps [dedupe.ErrFailed] if a person has recorded the key as failed.
 func Stage(
 	ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing,
 	swap func(expect store.Expect, next store.Record) (store.Record, error),
@@ -40,6 +40,8 @@ func Stage(
 		switch {
 		case d.Outcome == dedupe.OutcomeReplay: // An imported record answers any role.
 			return ErrDuplicate
+		case d.Outcome == dedupe.OutcomeFailed:
+			return engine.FailureOf(seen)
 		case d.Next.Role != claim.Role:
 			return dedupe.ErrOtherRole
 		case d.Outcome != dedupe.OutcomeClaimed:

@@ -54,7 +54,7 @@ func (r *Report) Failure(key store.Key) error {
 	case r.HandlerErr == nil:
 		return nil
 	case r.State == store.StateFailed:
-		return wrap(fmt.Errorf("%w: %w", failureOf(r.Record), r.HandlerErr))
+		return wrap(fmt.Errorf("%w: %w", FailureOf(r.Record), r.HandlerErr))
 	case r.State == store.StateUnknown:
 		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, r.HandlerErr))
 	case r.Outcome == outcome.Exhausted:
@@ -63,7 +63,8 @@ func (r *Report) Failure(key store.Key) error {
 	return wrap(r.HandlerErr)
 }
 
-func failureOf(rec store.Record) *outcome.FailedError {
+// FailureOf returns the error that a caller gets from a failed record.
+func FailureOf(rec store.Record) *outcome.FailedError {
 	return &outcome.FailedError{Reason: rec.Reason, MayHaveEffect: rec.HalfDone() || rules.RerunFailed(&rec)}
 }
 
