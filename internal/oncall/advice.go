@@ -219,7 +219,8 @@ func (a *Advice) failed(rec store.Record) {
 	}
 	switch {
 	case rec.Imported():
-		a.say("It was imported as failed, so its record has no steps. A retry would run them all.")
+		a.say("It was imported as failed, so its record has no steps. A retry would run them all.",
+			decision.MayBeReordered) // The lost record may have been given up.
 	case rec.HalfDone():
 		a.say("It failed after a step had taken effect.", decision.HalfDone(rec))
 	case rules.RerunFailed(&rec):
