@@ -16,7 +16,6 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -30,7 +29,7 @@ import (
 const (
 	reserve        = 7 * time.Second
 	storeMargin    = 2 * time.Second
-	settleTime     = worker.BatchSettleTime // after the store's calls
+	settleTime     = retry.BatchSettleTime // after the store's calls
 	lastSecond     = time.Second
 	responseMargin = 100 * time.Millisecond
 

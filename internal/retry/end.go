@@ -50,3 +50,7 @@ func BeforeEnd(ctx context.Context, d time.Duration) time.Duration {
 	}
 	return min(d, time.Until(end))
 }
+
+// BatchSettleTime is how long the messages of a batch may take to be settled, once the time for their outcomes is over.
+// It is short, because a batch may have a hard deadline. The worker keeps it, and a Lambda function plans with it.
+const BatchSettleTime = 800 * time.Millisecond

@@ -24,8 +24,6 @@ const (
 	stopTime = 28 * time.Second
 	// leastCloseTime is what the source gets after a long drain.
 	leastCloseTime = 5 * time.Second
-	// BatchSettleTime replaces settleTime in [Handle], whose caller may have a hard deadline, as AWS Lambda does.
-	BatchSettleTime = 800 * time.Millisecond
 )
 
 // stages are the four signals of a stop, in the order in which they come.

@@ -262,6 +262,6 @@ func Handle(ctx context.Context, source queue.Source, p Processor, cfg Config, m
 		stop()
 	})
 	<-ctx.Done()
-	w.drain(0, BatchSettleTime)
+	w.drain(0, retry.BatchSettleTime)
 	return nil
 }

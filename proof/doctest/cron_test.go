@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"log"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -52,7 +52,7 @@ func payInterest(ctx context.Context, ledger *dedupe.Ledger, bank InterestBank, 
 			switch reply.Next {
 			case dedupe.NextDelete: // It is paid, by this run or by another.
 			case dedupe.NextRetry:
-				slog.Warn("interest is still open", "account", account, "err", err)
+				log.Printf("the interest of account %s is still open: %v", account, err)
 				again = append(again, account)
 			case dedupe.NextDeadLetter:
 				refused = errors.Join(refused, fmt.Errorf("account %s: %w", account, err))
