@@ -123,7 +123,7 @@ func TestRefusalForAgeCountsInDays(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 	_, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.CreatedAt(time.Unix(0, 0)))
-	if err == nil || !strings.HasSuffix(err.Error(), "about 29 days") {
+	if err == nil || !strings.HasSuffix(err.Error(), "the age limit is 28 days and 23h59m50s") {
 		t.Errorf("got %v, want the limit in days", err)
 	}
 }
