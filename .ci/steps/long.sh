@@ -4,8 +4,8 @@
 
 step_long() {
   local packages
-  # TestRunInAnotherProcess is the child process of other tests.
-  EXCEPT=TestRunInAnotherProcess tagged_run 'processes and real time' long .
+  # TestRunInAnotherProcess is the child process of other tests. The step bench runs the tests of its own module.
+  EXCEPT=TestRunInAnotherProcess tagged_run 'processes and real time' long . ':!proof/bench'
   mapfile -t packages < <(packages_matching 'basetest\.(FirstSeed|SeedCount|Seeds)\(' '*_test.go')
   tests 'other seeds' -- "${GO_TEST_RACE[@]}" -timeout 20m "${packages[@]}"
 }
