@@ -17,6 +17,7 @@ func FuzzStep(f *testing.F) {
 	for seed := range uint64(8) {
 		f.Add(randomScript(seed))
 	}
+	f.Add(randomScript(724302745)) // An imported failure becomes retryable by an owner's report.
 	f.Fuzz(play)
 }
 

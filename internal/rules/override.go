@@ -71,7 +71,6 @@ func (m *machine) correct(e Override) Decision {
 func (m *machine) overridden(next *store.Record, e Override) Decision {
 	endRefusals(next)
 	forgetRun(next)
-	next.ImportedBy = "" // Its fingerprint stays empty until a request runs.
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.NeedsAttention |= store.AttentionUnknown
 	}
