@@ -4,7 +4,8 @@
 step_lint() {
   local all tagged
   mapfile -t all < <(modules | sed 's|$|/...|') # the linter does not know the pattern "work"
-  mapfile -t tagged < <(packages_matching '^//go:build.*(kill|long|proof)' '*.go')
+  # The step bench lints its own module.
+  mapfile -t tagged < <(packages_matching '^//go:build.*(kill|long|proof)' '*.go' | grep -v '^./proof/bench/')
   check "install golangci-lint $GOLANGCI_LINT_VERSION" need_golangci || return
   check 'the linter accepts .golangci.yml' "$(golangci_path)" config verify
   check 'golangci-lint' "$(golangci_path)" run "${all[@]}" # with all tags of .golangci.yml

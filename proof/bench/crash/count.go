@@ -60,11 +60,11 @@ func Count(script []Refund, e Evidence) (Tally, error) {
 			return nil, fmt.Errorf("%s is still queued, so its outcome is open", charge)
 		}
 	}
-	tally := Tally{}
+	tally := make(Tally)
 	for _, r := range script {
 		outcome := e.outcome(r.Charge, payments[r.Charge])
 		if tally[outcome] == nil {
-			tally[outcome] = map[Mishap]int{}
+			tally[outcome] = make(map[Mishap]int)
 		}
 		tally[outcome][r.Mishap]++
 	}
