@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/jsonvalue"
-	"github.com/claimonce/claimonce/internal/letter"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -61,7 +61,7 @@ func (e Envelope) unwrap(m *queue.Message, body string) {
 
 // backdate makes sent the message's time of sending if it is earlier. clock says where it comes from.
 func backdate(m *queue.Message, sent time.Time, clock string) {
-	if !letter.Earlier(m.SentAt, sent).Equal(m.SentAt) {
+	if !retry.Earliest(m.SentAt, sent).Equal(m.SentAt) {
 		m.SentAt = sent
 		m.Clock = clock
 	}

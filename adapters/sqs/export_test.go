@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/internal/letter"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -38,7 +38,7 @@ func NextLetter(
 ) (map[string]types.MessageAttributeValue, error) {
 	p, _ := readOriginal(received)
 	return letterAttributes{
-		disposal: d, source: "work", sent: letter.Earlier(sent, p.Sent), original: p.values,
+		disposal: d, source: "work", sent: retry.Earliest(sent, p.Sent), original: p.values,
 	}.within(largestMessage)
 }
 

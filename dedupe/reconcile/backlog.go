@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -76,17 +77,9 @@ type tally struct {
 func (t tally) plus(u tally) tally {
 	return tally{
 		Listed: t.Listed + u.Listed, People: t.People + u.People, Unknown: t.Unknown + u.Unknown,
-		Since: earliest(t.Since, u.Since), Unsent: t.Unsent + u.Unsent,
-		UnsentSince: earliest(t.UnsentSince, u.UnsentSince),
+		Since: retry.Earliest(t.Since, u.Since), Unsent: t.Unsent + u.Unsent,
+		UnsentSince: retry.Earliest(t.UnsentSince, u.UnsentSince),
 	}
-}
-
-// earliest ignores a zero time.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // A listCount is the result of a whole reading of the lists. A bookmark stores it for other processes.
@@ -146,7 +139,7 @@ func (p *position) count(rec store.Record) {
 	}
 	sum := p.Count[rec.Key.Operation]
 	sum.Records++
-	sum.Since = earliest(sum.Since, rec.LockedUntil)
+	sum.Since = retry.Earliest(sum.Since, rec.LockedUntil)
 	p.Count[rec.Key.Operation] = sum
 }
 

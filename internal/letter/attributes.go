@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -68,7 +69,8 @@ func (m *Marks) Read(name, value string) error {
 		if err != nil {
 			return err
 		}
-		m.Sent = Earlier(m.Sent, sent)
+		// Any producer can set a timestamp, so one may make a message older, but never younger.
+		m.Sent = retry.Earliest(m.Sent, sent)
 	}
 	return nil
 }
@@ -97,13 +99,4 @@ func ParseTime(name, value string) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("its attribute %s is not a time such as 2026-01-31T12:00:00.000Z", name)
 	}
 	return t, nil
-}
-
-// Earlier returns the earlier of two times, and ignores a zero time.
-// Any producer can set a timestamp, so one may make a message older, but never younger.
-func Earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }

@@ -54,3 +54,11 @@ func BeforeEnd(ctx context.Context, d time.Duration) time.Duration {
 // BatchSettleTime is how long the messages of a batch may take to be settled, once the time for their outcomes is over.
 // It is short, because a batch may have a hard deadline. The worker keeps it, and a Lambda function plans with it.
 const BatchSettleTime = 800 * time.Millisecond
+
+// Earliest returns the earlier of two times. A zero time means that there is none, as with [End].
+func Earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}

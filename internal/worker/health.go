@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/flow"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -49,9 +50,9 @@ func (w *Work) add(more Work) {
 	w.BlockedGroups += more.BlockedGroups
 	w.ExtendFailures += more.ExtendFailures
 	w.SettleFailures += more.SettleFailures
-	w.RunningSince = Earliest(w.RunningSince, more.RunningSince)
-	w.FailingSince = Earliest(w.FailingSince, more.FailingSince)
-	w.BlockedSince = Earliest(w.BlockedSince, more.BlockedSince)
+	w.RunningSince = retry.Earliest(w.RunningSince, more.RunningSince)
+	w.FailingSince = retry.Earliest(w.FailingSince, more.FailingSince)
+	w.BlockedSince = retry.Earliest(w.BlockedSince, more.BlockedSince)
 	if w.ProviderErr == nil {
 		w.ProviderErr = more.ProviderErr
 	}
@@ -170,14 +171,6 @@ func (w *Worker) receivingRecoveredLocked(lastAnswer time.Time) bool {
 
 func latest(a, b time.Time) time.Time {
 	if b.After(a) {
-		return b
-	}
-	return a
-}
-
-// Earliest returns the earlier of two times. A zero time means that there is none.
-func Earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
