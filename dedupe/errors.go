@@ -47,8 +47,8 @@ var (
 	// ErrSkipped ("the step is skipped"): an earlier attempt fell back from this [Step] to another, so the handler must
 	// do so again.
 	ErrSkipped = outcome.ErrSkipped
-	// ErrRefused ("refused by the record's state"): the record's state does not allow the call.
-	ErrRefused = outcome.ErrRefused
+	// ErrNotAllowed ("not allowed by the record's state"): the record's state does not allow the call.
+	ErrNotAllowed = outcome.ErrNotAllowed
 	// ErrSetup ("set-up cannot work"): a person must fix something, such as a missing table, queue or permission.
 	ErrSetup = store.ErrSetup
 )

@@ -108,7 +108,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 		}
 	}
 	seen := map[string]bool{}
-	for o := dedupe.OutcomeClaimed; o <= dedupe.OutcomeRefused; o++ {
+	for o := dedupe.OutcomeClaimed; o <= dedupe.OutcomeNotAllowed; o++ {
 		seen[o.String()] = true
 	}
 	for c := rules.CausePlainError; c <= rules.CauseWithdrawn; c++ {

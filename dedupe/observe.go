@@ -82,19 +82,19 @@ func Observers(all ...func(context.Context, Observation)) func(context.Context, 
 // An Outcome is the answer to a claim or another event. 0 means none. See [outcome.Outcome] for its methods.
 type Outcome = outcome.Outcome
 
-// The outcomes. A claim has one of the first seven, or OutcomeRefused.
+// The outcomes. A claim has one of the first seven, or OutcomeNotAllowed.
 const (
-	OutcomeClaimed   = outcome.Claimed   // the caller owns the operation and is to run it
-	OutcomeReplay    = outcome.Replay    // completed: answer from the stored result
-	OutcomeFailed    = outcome.Failed    // failed: answer from the stored failure
-	OutcomeBusy      = outcome.Busy      // another owner is presumed alive
-	OutcomePending   = outcome.Pending   // unknown: to be reconciled
-	OutcomeExhausted = outcome.Exhausted // out of attempts: dead-letter it; operators see it listed
-	OutcomeMismatch  = outcome.Mismatch  // same key, other request or role: refused for good
-	OutcomeApplied   = outcome.Applied   // the event was recorded
-	OutcomeRepeated  = outcome.Repeated  // it had been recorded before; nothing to do
-	OutcomeLost      = outcome.Lost      // the record is not the caller's (any more)
-	OutcomeRefused   = outcome.Refused   // the record's state does not allow it
+	OutcomeClaimed    = outcome.Claimed    // the caller owns the operation and is to run it
+	OutcomeReplay     = outcome.Replay     // completed: answer from the stored result
+	OutcomeFailed     = outcome.Failed     // failed: answer from the stored failure
+	OutcomeBusy       = outcome.Busy       // another owner is presumed alive
+	OutcomePending    = outcome.Pending    // unknown: to be reconciled
+	OutcomeExhausted  = outcome.Exhausted  // out of attempts: dead-letter it; operators see it listed
+	OutcomeMismatch   = outcome.Mismatch   // same key, other request or role: refused for good
+	OutcomeApplied    = outcome.Applied    // the event was recorded
+	OutcomeRepeated   = outcome.Repeated   // it had been recorded before; nothing to do
+	OutcomeLost       = outcome.Lost       // the record is not the caller's (any more)
+	OutcomeNotAllowed = outcome.NotAllowed // the record's state does not allow it
 )
 
 // A Note reports incidents, in addition to the outcome. 0 means none.

@@ -233,8 +233,8 @@ func TestForgetIsRefusedWhileAStepIsInDoubt(t *testing.T) {
 			Action: rules.ActionForget, Operator: "ann", Reason: "tidy",
 			NewOwner: "ann",
 		}
-		if err := w.decide(forget); !errors.Is(err, dedupe.ErrRefused) {
-			t.Errorf("got %v, want %v", err, dedupe.ErrRefused)
+		if err := w.decide(forget); !errors.Is(err, dedupe.ErrNotAllowed) {
+			t.Errorf("got %v, want %v", err, dedupe.ErrNotAllowed)
 		}
 		_, _ = w.deliver(w.steps("pay"))
 		w.want("effects", &w.effects, "pay")

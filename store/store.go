@@ -116,7 +116,7 @@ var (
 	ErrTooLarge = errors.New("record too large for the store")
 	// ErrRejected: one of the application's writes in a [Transaction] was refused, so this try wrote nothing.
 	// An earlier, delayed try can still be committed until the record changes.
-	ErrRejected = errors.New("a write in the transaction was refused")
+	ErrRejected = errors.New("a write in the transaction was rejected")
 	// ErrAborted: a [Transaction] was rolled back through no fault of its writes, as after a deadlock or a restart.
 	// It wraps [ErrRejected], but the handler's OnRejected does not see it.
 	ErrAborted = fmt.Errorf("%w for now", ErrRejected)

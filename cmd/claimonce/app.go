@@ -201,7 +201,7 @@ func (a *app) exit(ctx context.Context, err error) int {
 		code = exitUsage
 	case ctx.Err() != nil:
 		code = exitStopped
-	case errors.Is(err, dedupe.ErrRefused), errors.Is(err, store.ErrConflict):
+	case errors.Is(err, dedupe.ErrNotAllowed), errors.Is(err, store.ErrConflict):
 		code = exitRefused
 	}
 	a.warn(err)

@@ -68,7 +68,7 @@ operation.
 It runs when its message next arrives: from the queue, from a redrive or from its producer. Finished
 steps don't run again. It gets new provider keys unless an earlier attempt is in doubt.
 
-If the provider refused the step after a doubt, allow-retry makes that refusal a decline. The step
+If the provider declined the step after a doubt, allow-retry makes that decline count. The step
 then does not run again, and the handler may compensate.
 
 If the operation's reason begins with steps_not_vouched_for, you also vouch that the deployed

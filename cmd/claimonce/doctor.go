@@ -22,7 +22,7 @@ something is wrong.
 
 To check the worker's permissions, use its credentials, --as-worker and the queue's URL instead of
 its name. doctor then makes calls that can never succeed, and looks at why they are refused. This
-proves that a permission is missing. Only --sample and --probe prove that messages can be received.
+proves that a permission is missing. Only --sample and --path-check prove that messages arrive.
 
 --function checks a worker on AWS Lambda: the function's timeout, the queue's visibility timeout and
 the event source mapping. It does not check the function's role or its schedule.
@@ -31,17 +31,17 @@ the event source mapping. It does not check the function's role or its schedule.
 which raises their receive count. On Kafka it reads the latest records without a consumer group.
 It reads only attributes. A key may be in the body, so a missing one is wrong only with --key-attribute.
 
---probe sends one message and waits for a running worker to report whether key, tenant and time
+--path-check sends one message and waits for a running worker to report whether key, tenant and time
 arrived. No handler runs for it. Use it if a bridge or a topic on the way might strip attributes.
 
 If the worker has routes, repeat --operation for each. doctor then tries the records of each, and
---sample counts the types of message. --probe sends one message for each operation. It reports which
-operations the worker serves, and whether the attribute Operation-Name arrived.`,
+--sample counts the types of message. --path-check sends one message for each operation. It reports
+which operations the worker serves, and whether the attribute Operation-Name arrived.`,
 		Example: `  claimonce doctor --operation refund --queue refunds
   claimonce doctor -o refund --queue refunds --window 45d --lease 2m --attempts 10 --sample
-  claimonce doctor -o refund -o mail --queue jobs --sample --probe 1m
+  claimonce doctor -o refund -o mail --queue jobs --sample --path-check 1m
   claimonce doctor -o refund --queue refunds --function claimonce-refunds
-  claimonce doctor -o refund --queue refunds --probe 1m --probe-to orders
+  claimonce doctor -o refund --queue refunds --path-check 1m --path-check-to orders
   claimonce doctor -o refund --queue https://sqs.eu-west-1.amazonaws.com/123456789012/refunds --as-worker
   claimonce doctor -o refund --brokers localhost:9092 --topic refunds --dead-letters refunds.dead`,
 	}
@@ -59,8 +59,9 @@ operations the worker serves, and whether the attribute Operation-Name arrived.`
 	f.StringVar(&cfg.Function, "function", "", "`name` of the worker's function on AWS Lambda")
 	f.BoolVar(&cfg.Sample, "sample", false, "also check some messages")
 	f.BoolVar(&cfg.AsWorker, "as-worker", false, "these are the worker's credentials: check its SQS permissions too")
-	durationVar(f, &cfg.Probe, "probe", "send a test message, and wait this long for a worker's answer")
-	f.StringVar(&cfg.ProbeTo, "probe-to", "", "`name` of the queue or topic that producers send to, if it differs")
+	durationVar(f, &cfg.PathCheck, "path-check", "send a test message, and wait this long for a worker's answer")
+	f.StringVar(&cfg.PathCheckTo, "path-check-to", "",
+		"`name` of the queue or topic that producers send to, if it differs")
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return a.connectDoctor(cmd.Context(), &cfg) }
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
 		cfg.Store = a.store

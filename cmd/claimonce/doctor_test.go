@@ -352,25 +352,25 @@ func TestDoctorTellsPeople(t *testing.T) {
 	})
 }
 
-// A probe shows whether key, tenant and time arrive at a worker that runs, and that none does.
-func TestDoctorProbesTheRealPath(t *testing.T) {
+// A path check shows whether key, tenant and time arrive at a worker that runs, and that none does.
+func TestDoctorChecksTheRealPath(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)
-		probe := func(flags, says string) {
+		checkPath := func(flags, says string) {
 			t.Helper()
-			_, out, errs := s.run("doctor -o refund --queue refunds --probe 1m --json " + flags)
+			_, out, errs := s.run("doctor -o refund --queue refunds --path-check 1m --json " + flags)
 			if !strings.Contains(out, says) {
 				t.Errorf("got %s%s, want it to say %q", out, errs, says)
 			}
 		}
-		probe("", "no worker has answered")
+		checkPath("", "no worker has answered")
 		over := make(chan struct{})
 		go func() {
 			defer close(over)
 			s.work(5 * time.Minute)
 		}()
-		probe("", "arrived at a worker as they were sent")
-		probe("--tenant-attribute Tenant", "not all arrived") // this worker does not take it from there
+		checkPath("", "arrived at a worker as they were sent")
+		checkPath("--tenant-attribute Tenant", "not all arrived") // this worker does not take it from there
 		<-over
 		if len(s.runs) != 0 {
 			t.Errorf("handlers ran for %v", s.runs)

@@ -144,7 +144,7 @@ func (f fields) attempts(v view) {
 		f.line("step", s.Step+": "+s.status)
 		f.time("  begun", s.At)
 		f.text("  provider's id", s.ProviderID)
-		f.text("  refusal", s.Refusal)
+		f.text("  declined", s.DeclineReason)
 		for _, key := range s.Keys {
 			f.line("  provider's key", key)
 		}

@@ -72,7 +72,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("allow-retry old"+of, 0)
 		does("dismiss old"+of, 0)
 		does("forget closed --resend ann"+of, 0)
-		does("doctor -o refund --queue refunds --sample --probe 1m", exitFailed) // no worker answers
+		does("doctor -o refund --queue refunds --sample --path-check 1m", exitFailed) // no worker answers
 		r.visit = func(b consoletest.Page) { previewRedrive(b).Press("Do the first one, then ask again", "reason=ok") }
 		does("console --decide -o refund -t acme --queue refunds", 0)
 		does("redrive -o refund -t acme --queue refunds --failed --reason open --yes", exitRefused)

@@ -213,7 +213,7 @@ func TestDoctorAcceptsAKeyInTheBody(t *testing.T) {
 			defer close(over)
 			s.work(time.Minute)
 		}()
-		s.wantSays("doctor --probe 1m "+onSQS, "the probe arrived")
+		s.wantSays("doctor --path-check 1m "+onSQS, "the path check arrived")
 		<-over
 	})
 }

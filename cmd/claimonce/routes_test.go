@@ -188,13 +188,13 @@ func TestDoctorTellsWhichOperationsTheWorkerServes(t *testing.T) {
 		var worker sync.WaitGroup
 		defer worker.Wait()
 		worker.Go(func() { s.work(5 * time.Minute) })
-		s.wantSays("doctor --probe 1m -o mail "+onSQS, `"mail": the probe`, `"refund": the probe`,
+		s.wantSays("doctor --path-check 1m -o mail "+onSQS, `"mail": the path check`, `"refund": the path check`,
 			`--operation "refund" --operation "mail" --type "order.refund=refund"`)
 		for flags, want := range map[string]string{
 			"-o invoice":       `serves only ["refund" "mail"]`,
 			"--untyped refund": "another operation's record",
 		} {
-			if out := s.does("doctor --probe 1m "+onSQS+" "+flags, exitFailed); !strings.Contains(out, want) {
+			if out := s.does("doctor --path-check 1m "+onSQS+" "+flags, exitFailed); !strings.Contains(out, want) {
 				t.Errorf("%s: got\n%s\nwant %q", flags, out, want)
 			}
 		}

@@ -61,11 +61,11 @@ type view struct {
 }
 
 type stepView struct {
-	Step       string    `json:"step"`
-	At         time.Time `json:"at"`
-	State      string    `json:"state"` // open, in_doubt, not_begun, finished or declined
-	ProviderID string    `json:"provider_id,omitempty"`
-	Refusal    string    `json:"refusal,omitempty"`
+	Step          string    `json:"step"`
+	At            time.Time `json:"at"`
+	State         string    `json:"state"` // open, in_doubt, not_begun, finished or declined
+	ProviderID    string    `json:"provider_id,omitempty"`
+	DeclineReason string    `json:"decline_reason,omitempty"`
 	// Keys that the provider may know the effect by, the newest first.
 	Keys []string `json:"downstream_keys"`
 
@@ -107,8 +107,9 @@ func (a *app) viewOf(rec store.Record) view {
 func stepViews(steps []oncall.Step) (views []stepView) {
 	for _, s := range steps {
 		views = append(views, stepView{
-			Step: s.Step, At: s.At, State: s.State.String(), ProviderID: s.ProviderID, Refusal: s.Refusal, Keys: s.Keys,
-			status: s.Status,
+			Step: s.Step, At: s.At, State: s.State.String(), ProviderID: s.ProviderID, Keys: s.Keys,
+			DeclineReason: s.DeclineReason,
+			status:        s.Status,
 		})
 	}
 	return views

@@ -31,8 +31,8 @@ var (
 	ErrMalformedCreatedAt = errors.New("created_at_malformed")
 )
 
-// ErrRefused means that the record's state does not allow a call.
-var ErrRefused = errors.New("refused by the record's state")
+// ErrNotAllowed means that the record's state does not allow a call.
+var ErrNotAllowed = errors.New("not allowed by the record's state")
 
 // Errors of a step.
 var (

@@ -18,7 +18,7 @@
 //	its tenant makes too many keys                      OverKeyLimit
 //	its lane's head is slow                             BehindSlowHead
 //	its batch had no time left                          UntriedInBatch
-//	its dead letter was refused                         AfterRefusedLetter
+//	its dead letter was rejected                        AfterRejectedLetter
 //
 // Most delays have a random part, so that messages that left together do not return together.
 package away
@@ -196,5 +196,5 @@ func UntriedInBatch(portion int64, batchTime time.Duration, receives int) time.D
 	return (time.Duration(portion) * apart % longest).Truncate(time.Second)
 }
 
-// AfterRefusedLetter is for a message that the dead-letter queue will not take until a person acts.
-const AfterRefusedLetter = 5 * time.Minute
+// AfterRejectedLetter is for a message that the dead-letter queue will not take until a person acts.
+const AfterRejectedLetter = 5 * time.Minute

@@ -105,9 +105,9 @@ func MayHaveStepsLeft(rec store.Record) bool {
 	return rec.State != store.StateCompleted && (hasSteps || mayHideAStep)
 }
 
-// Refused reports whether the provider has refused the interrupted step after a doubt.
-// A person who allows a retry then makes that refusal a decline.
-func Refused(rec store.Record) bool {
+// DeclinedAfterDoubt reports whether the provider has declined the interrupted step after a doubt.
+// A person who allows a retry then makes that decline count.
+func DeclinedAfterDoubt(rec store.Record) bool {
 	step, _ := rec.Interrupted()
 	return step.Text != ""
 }
@@ -150,7 +150,7 @@ func noteAnswer(e *audit.Entry, before store.Record, ev rules.Event) {
 	if answer.Happened {
 		e.Answer = AnswerFinished
 		e.ProviderID = strings.ToValidUTF8(answer.ID, "")
-	} else if answer.To == store.StateRetryable && Refused(before) {
+	} else if answer.To == store.StateRetryable && DeclinedAfterDoubt(before) {
 		e.Answer = AnswerDeclined
 	}
 }

@@ -92,7 +92,7 @@ func keepCorrection(
 ) (*dedupe.Result, error) {
 	if KeeperOf(l).LosesSeal(rec) {
 		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
-			dedupe.ErrRefused, rec.State)
+			dedupe.ErrNotAllowed, rec.State)
 	}
 	kept := l.Keep(ctx, rec, o.NewOwner, *o.Result)
 	if kept.Omitted != o.Result.Omitted {
@@ -135,8 +135,8 @@ func ThenResolved(rec store.Record) string {
 func ThenRetryable(rec store.Record) string {
 	then := "The next message or request with this key runs."
 	switch {
-	case Refused(rec):
-		return "The step counts as declined. At the next delivery the handler gets the refusal, and may compensate."
+	case DeclinedAfterDoubt(rec):
+		return "The step counts as declined. At the next delivery the handler gets the decline, and may compensate."
 	case RetryableWithoutEffect(rec):
 		then = "The next message or request with this key runs with new provider keys."
 	}

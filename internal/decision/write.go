@@ -63,7 +63,7 @@ func auditOutcome(ctx context.Context, trail audit.Sink, e audit.Entry) error {
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, audit.ErrRefused) || !retry.Sleep(ctx, time.Second) {
+		if errors.Is(err, audit.ErrRejected) || !retry.Sleep(ctx, time.Second) {
 			return &audit.UnauditedError{Entry: e, Err: err}
 		}
 	}

@@ -43,7 +43,7 @@ type TakeOptions struct {
 // Take reserves a record whose outcome is unknown or whose lease has expired. Call it before you ask the provider:
 // after this write, the old owner can begin no step. It costs a read and a write.
 //
-// The error wraps [outcome.ErrRefused] if there is nothing to reconcile: the outcome is known, the owner is alive,
+// The error wraps [outcome.ErrNotAllowed] if there is nothing to reconcile: the outcome is known, the owner is alive,
 // another reconciler has the record, or the operation may run again. In the last case it may wrap [ErrListed] too.
 func Take(ctx context.Context, l *Ledger, key store.Key, opts TakeOptions) (*Case, error) {
 	if opts.For <= 0 {
@@ -65,7 +65,7 @@ func Take(ctx context.Context, l *Ledger, key store.Key, opts TakeOptions) (*Cas
 		return nil, err
 	}
 	if rec.State != store.StateUnknown {
-		err = fmt.Errorf("%w %s: %w; send its message again", outcome.ErrRefused, rec.State, ErrListed)
+		err = fmt.Errorf("%w %s: %w; send its message again", outcome.ErrNotAllowed, rec.State, ErrListed)
 		return nil, &Error{Op: "take", Key: key, Err: err}
 	}
 	return &Case{Record: rec, ledger: l, take: take}, nil

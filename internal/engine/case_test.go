@@ -114,7 +114,7 @@ func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	t.Parallel()
 	_, l := sealing(t)
 	first := completing(t, l, dedupe.Result{Body: []byte("wrong")}, sendingTo(t, "mails"))
-	if _, err := decision.Override(t.Context(), l, first, correction("right")); !errors.Is(err, dedupe.ErrRefused) {
+	if _, err := decision.Override(t.Context(), l, first, correction("right")); !errors.Is(err, dedupe.ErrNotAllowed) {
 		t.Fatalf("with unsent messages: got %v, want a refusal", err)
 	}
 	rec, err := ledgertest.Engine(l).Dispatch(t.Context(), first, false)

@@ -187,7 +187,7 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 				t.Errorf("clock ahead by %v: got %v after %v, want busy", ahead, a.Outcome, a.RetryAfter)
 			}
 			_, err := engine.Take(t.Context(), ledgertest.Engine(bad), key, engine.TakeOptions{})
-			if !errors.Is(err, dedupe.ErrRefused) {
+			if !errors.Is(err, dedupe.ErrNotAllowed) {
 				t.Errorf("clock ahead by %v: take: got %v, want refused", ahead, err)
 			}
 			skewed.Skew = 4 * time.Second // within the margin

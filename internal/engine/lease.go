@@ -66,7 +66,7 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	switch {
 	case err != nil:
 		return err
-	case w.Outcome == outcome.Refused:
+	case w.Outcome == outcome.NotAllowed:
 		return &misuseError{w.Why}
 	case w.Outcome != outcome.Applied:
 		op.trust.lose()

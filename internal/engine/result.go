@@ -154,7 +154,7 @@ func (l *Ledger) storedResult(rec store.Record) (store.Result, error) {
 	switch res := rec.Result; {
 	case rec.State != store.StateCompleted && (rec.State != store.StateFailed || res == nil):
 		return store.Result{}, fmt.Errorf("%w %s: only a completed operation has a result",
-			outcome.ErrRefused, rec.State)
+			outcome.ErrNotAllowed, rec.State)
 	case res == nil:
 		return store.Result{Omitted: store.OmittedNotKnown}, nil
 	case res.Replay == store.ReplayRegenerated:

@@ -167,7 +167,7 @@ func (t *tokens) next() string {
 //   - A [rules.Take] or a [rules.Dispatched] is decided again if the record has changed.
 //   - All other events belong to an owner: see [Ledger.Claim].
 //
-// If the rules refuse the event, the error wraps [outcome.ErrRefused] and says why.
+// If the rules refuse the event, the error wraps [outcome.ErrNotAllowed] and says why.
 func (l *Ledger) Apply(ctx context.Context, seen store.Record, ev rules.Event) (store.Record, error) {
 	w, err := l.apply(ctx, seen, ev)
 	if r, ok := ev.(rules.Resolve); ok && r.Result != nil && errors.Is(err, store.ErrTooLarge) {

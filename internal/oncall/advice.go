@@ -123,7 +123,7 @@ func (a *Advice) retryable(rec store.Record) {
 		a.dismissed(rec)
 		return
 	}
-	if rules.RefusedJob(&rec) || rules.RefusedPlain(&rec) {
+	if rules.DisallowedJob(&rec) || rules.DisallowedPlain(&rec) {
 		a.otherHandler(rec)
 		return
 	}
@@ -173,7 +173,7 @@ func (a *Advice) otherHandler(rec store.Record) {
 		a.askProvider(rec)
 		return
 	}
-	if rules.RefusedPlain(&rec) {
+	if rules.DisallowedPlain(&rec) {
 		a.offer(operator.VerbAllowRetry, "The deployed handler still calls the same steps", decision.ThenRetryable(rec))
 	}
 	a.offer(operator.VerbFail, "It must stop here, half done or compensated", decision.ThenFailed)
@@ -292,9 +292,9 @@ func (a *Advice) offerAnswers(rec store.Record) {
 			"Answer for the whole operation only if its message or request will never come again.")
 	}
 	switch {
-	case decision.Refused(rec):
-		a.offer(operator.VerbAllowRetry, subject+" had no effect, so its refusal stands", decision.ThenRetryable(rec))
-	case rules.RefusedPlain(&rec):
+	case decision.DeclinedAfterDoubt(rec):
+		a.offer(operator.VerbAllowRetry, subject+" had no effect, so its decline stands", decision.ThenRetryable(rec))
+	case rules.DisallowedPlain(&rec):
 		a.offer(operator.VerbAllowRetry, subject+" had no effect, and the deployed handler still calls the same steps",
 			decision.ThenRetryable(rec))
 	case rec.State != store.StateRetryable:

@@ -55,13 +55,14 @@ func (l Letter) Goes(in Include) bool {
 // Redrive stores an audit entry, reads the record again, and sends one of the batch's letters back. No error loses the
 // message. It never just deletes a letter, even of a completed operation: only the worker knows its true key.
 //
-// The error wraps [dedupe.ErrRefused] if the letter must stay, and [queue.ErrNotHeld] if the batch no longer holds it.
+// The error wraps [dedupe.ErrNotAllowed] if the letter must stay.
+// It wraps [queue.ErrNotHeld] if the batch no longer holds the letter.
 // It wraps [store.ErrConflict] if the record has changed since the look, and now allows a second effect.
 // After an [audit.UnauditedError] the letter has been sent.
 func (b *Batch) Redrive(ctx context.Context, l Letter, by operator.Actor, in Include) error {
 	switch {
 	case !l.Goes(in):
-		return fmt.Errorf("%w %s: %s", dedupe.ErrRefused, l.Record.State, l.Why)
+		return fmt.Errorf("%w %s: %s", dedupe.ErrNotAllowed, l.Record.State, l.Why)
 	case l.Fate == FateFailed && strings.TrimSpace(by.Reason) == "":
 		return fmt.Errorf("%w: give a reason", operator.ErrIncomplete)
 	}

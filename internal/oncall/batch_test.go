@@ -17,9 +17,9 @@ func TestABatchRefusesLettersThatMustStay(t *testing.T) {
 		in   oncall.Include
 		want error
 	}{
-		{oncall.FateStays, oncall.Include{Failed: true, Invalid: true}, dedupe.ErrRefused},
-		{oncall.FateFailed, oncall.Include{Invalid: true}, dedupe.ErrRefused},
-		{oncall.FateInvalid, oncall.Include{Failed: true}, dedupe.ErrRefused},
+		{oncall.FateStays, oncall.Include{Failed: true, Invalid: true}, dedupe.ErrNotAllowed},
+		{oncall.FateFailed, oncall.Include{Invalid: true}, dedupe.ErrNotAllowed},
+		{oncall.FateInvalid, oncall.Include{Failed: true}, dedupe.ErrNotAllowed},
 		{oncall.FateFailed, oncall.Include{Failed: true}, operator.ErrIncomplete},
 	} {
 		letter := oncall.Letter{Fate: c.fate}

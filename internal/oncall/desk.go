@@ -203,11 +203,11 @@ const NoEffect = "tried, no effect"
 type Step struct {
 	store.Mark
 
-	Status      string // finished, declined, in doubt, running or NoEffect
-	Interrupted bool
-	ProviderID  string
-	Refusal     string
-	Keys        []string // the keys that the provider may know it by, the newest first
+	Status        string // finished, declined, in doubt, running or NoEffect
+	Interrupted   bool
+	ProviderID    string
+	DeclineReason string
+	Keys          []string // the keys that the provider may know it by, the newest first
 }
 
 // Steps explains the steps of a record, in their order. It leaves out the ids of a completed operation, because an id
@@ -227,7 +227,7 @@ func (d Desk) Steps(rec store.Record) []Step {
 func (d Desk) StepsWithIDs(rec store.Record) (steps []Step) {
 	running := rec.State == store.StateInProgress && d.Advise(rec).Cause != CauseAbandoned
 	for _, m := range rec.Marks {
-		s := Step{Mark: m, Status: m.State.String(), Refusal: m.Text, Keys: rec.DownstreamKeys(m.Step)}
+		s := Step{Mark: m, Status: m.State.String(), DeclineReason: m.Text, Keys: rec.DownstreamKeys(m.Step)}
 		switch m.State {
 		case store.StepNotBegun:
 			s.Status = NoEffect
@@ -239,7 +239,7 @@ func (d Desk) StepsWithIDs(rec store.Record) (steps []Step) {
 			}
 		case store.StepFinished:
 			s.ProviderID = m.Text
-			s.Refusal = ""
+			s.DeclineReason = ""
 			s.Keys = append(s.Keys, earlierKeys(rec, m.Step)...)
 		case store.StepDeclined:
 			s.Keys = append(s.Keys, earlierKeys(rec, m.Step)...)
@@ -264,8 +264,8 @@ func earlierKeys(rec store.Record, step string) (keys []string) {
 // MaxProviderID is the longest id of a step, in bytes.
 const MaxProviderID = rules.MaxStepID
 
-// Refused is [decision.Refused].
-func Refused(rec store.Record) bool { return decision.Refused(rec) }
+// DeclinedAfterDoubt is [decision.DeclinedAfterDoubt].
+func DeclinedAfterDoubt(rec store.Record) bool { return decision.DeclinedAfterDoubt(rec) }
 
 // DoubtIsUnanswered is [decision.DoubtIsUnanswered].
 func DoubtIsUnanswered(rec store.Record) bool { return decision.DoubtIsUnanswered(rec) }

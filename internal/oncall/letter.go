@@ -128,7 +128,7 @@ func (l Letter) fate(hint hint, now time.Time) (Fate, string) {
 		return FateInvalid, "nobody knows whether " + inQuestion(rec) + " took effect, and it waits for " +
 			theFinder(rec) + ": if that source is gone, redrive it with --invalid, " +
 			"but only to a worker whose finder asks the same provider"
-	case rules.RefusedJob(&rec) || rules.RefusedPlain(&rec):
+	case rules.DisallowedJob(&rec) || rules.DisallowedPlain(&rec):
 		return FateInvalid, "the worker's handler could repeat a step: " +
 			"deploy the handler and the recovery that began its steps, then redrive with --invalid"
 	case l.Unplaced():

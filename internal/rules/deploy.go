@@ -55,13 +55,13 @@ func whyStepsWouldRepeat(rec *store.Record, e Claim) string {
 	return ""
 }
 
-// passOn refuses a claim, and leaves the operation to another version of the worker, as in a rolling deploy.
+// passOn disallows a claim, and leaves the operation to another version of the worker, as in a rolling deploy.
 // The attempt counts, so the operation reaches a person if no such worker comes.
 func (m *machine) passOn(next *store.Record, why string) Decision {
 	next.Attempt++
 	d := m.countedRelease(next, why, 0)
 	if d.Outcome == outcome.Applied {
-		d.Outcome = outcome.Refused
+		d.Outcome = outcome.NotAllowed
 		d.Why = why
 	}
 	return d
@@ -83,14 +83,14 @@ func IsCall(rec *store.Record) bool {
 	return rec.Handler == store.HandlerCall && len(rec.Marks) == 1 && rec.Marks[0].Step == rec.Key.Operation
 }
 
-// RefusedJob reports whether the last claim was refused because its handler is a Job.
-func RefusedJob(rec *store.Record) bool { return refusedFor(rec, reasonJob) }
+// DisallowedJob reports whether the last claim was disallowed because its handler is a Job.
+func DisallowedJob(rec *store.Record) bool { return disallowedFor(rec, reasonJob) }
 
-// RefusedPlain reports whether the last claim was refused because its handler may lack the steps that were begun.
+// DisallowedPlain reports whether the last claim was disallowed because its handler may lack the steps that were begun.
 // [ActionAllowRetry] lets such a handler run.
-func RefusedPlain(rec *store.Record) bool { return refusedFor(rec, reasonPlain) }
+func DisallowedPlain(rec *store.Record) bool { return disallowedFor(rec, reasonPlain) }
 
-func refusedFor(rec *store.Record, reason string) bool {
+func disallowedFor(rec *store.Record, reason string) bool {
 	return rec.State == store.StateRetryable && len(rec.Marks) > 0 && hasCodeOf(rec, reason)
 }
 

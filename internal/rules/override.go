@@ -15,9 +15,9 @@ func (m *machine) override(e Override) Decision {
 	case e.Action == ActionImport:
 		return m.imported(e)
 	case m.absent():
-		return m.refuse(whyAbsent)
+		return m.disallow(whyAbsent)
 	case m.rec.State == store.StateInProgress && !m.leaseOver():
-		return m.refuseUntil(m.rec.LockedUntil, whyAlive)
+		return m.disallowUntil(m.rec.LockedUntil, whyAlive)
 	case e.Action == ActionAllowRetry:
 		return m.overridden(next, e)
 	case e.Action == ActionCorrect:
@@ -25,9 +25,9 @@ func (m *machine) override(e Override) Decision {
 	case e.Action == ActionForget && (m.rec.State == store.StateInProgress || m.rec.InDoubt()):
 		// With the old step keys, the provider would answer the corrected request with the old payment.
 		// With new ones, both could take effect.
-		return m.refuse("it may have had an effect: resolve it first, then forget it")
+		return m.disallow("it may have had an effect: resolve it first, then forget it")
 	case e.Action == ActionForget && m.rec.HalfDone():
-		return m.refuse("a step has taken effect, so its key cannot serve another request")
+		return m.disallow("a step has taken effect, so its key cannot serve another request")
 	case e.Action == ActionForget:
 		next.Fingerprint = ""
 		next.Marks = nil
@@ -42,22 +42,22 @@ func (m *machine) override(e Override) Decision {
 		next.ExpiresAt = m.expiry(next)
 		return m.write(next, outcome.Applied)
 	case e.Action == ActionDismiss:
-		return m.refuse("only a retryable record or unsent messages can be dismissed; resolve an unknown outcome")
+		return m.disallow("only a retryable record or unsent messages can be dismissed; resolve an unknown outcome")
 	}
-	return m.refuse("there is no such action")
+	return m.disallow("there is no such action")
 }
 
 // correct replaces a stored result. The record stays completed throughout, so no duplicate can run.
 func (m *machine) correct(e Override) Decision {
 	switch {
 	case m.rec.State != store.StateCompleted:
-		return m.refuse("only a completed operation has a result to correct")
+		return m.disallow("only a completed operation has a result to correct")
 	case e.Result == nil || len(e.Result.Outgoing) > 0:
-		return m.refuse("a correction needs a Result without outgoing messages")
+		return m.disallow("a correction needs a Result without outgoing messages")
 	case m.rec.Undispatched():
-		return m.refuse("its messages are not sent yet; wait for that, or dismiss them")
+		return m.disallow("its messages are not sent yet; wait for that, or dismiss them")
 	case m.rec.Result != nil && m.rec.Result.Replay != store.ReplayStored:
-		return m.refuse("its handler forbids storing the result")
+		return m.disallow("its handler forbids storing the result")
 	}
 	next := withoutResult(clone(m.rec))
 	if m.rec.Outgoing > 0 {
@@ -84,7 +84,7 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 	next.Attempt = 0
 	next.FirstAttemptAt = time.Time{}
 	next.KeyExpiresAt = time.Time{}
-	if RefusedPlain(m.rec) { // The person vouches that the present handler has these steps: see whyStepsWouldRepeat.
+	if DisallowedPlain(m.rec) { // The person vouches that the present handler has these steps: see whyStepsWouldRepeat.
 		next.Handler = store.HandlerPlain
 	}
 	closeSteps(next)

@@ -71,9 +71,9 @@ func forgetRun(next *store.Record) {
 func (m *machine) imported(e Override) Decision {
 	switch {
 	case e.Operator == "":
-		return m.refuse("an import must say who makes it")
+		return m.disallow("an import must say who makes it")
 	case !m.absent():
-		return m.refuse("it has a record, which an import never replaces")
+		return m.disallow("it has a record, which an import never replaces")
 	}
 	next := &store.Record{
 		Key: m.rec.Key, Owner: e.NewOwner, Window: m.Window.Truncate(time.Millisecond),

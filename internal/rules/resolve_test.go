@@ -28,7 +28,7 @@ func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
 		switch taken := reg.Get(key).TakenBy != s.rec.TakenBy; {
 		case taken && (err != nil || c == nil || c.Record.State != store.StateUnknown):
 			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
-		case !taken && (!errors.Is(err, outcome.ErrRefused) || c != nil):
+		case !taken && (!errors.Is(err, outcome.ErrNotAllowed) || c != nil):
 			t.Errorf("%s: not taken, but got %v, %v", s.name, c, err)
 		}
 	}
@@ -75,7 +75,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked",
 		})),
 	} {
-		if err == nil || errors.Is(err, outcome.ErrRefused) {
+		if err == nil || errors.Is(err, outcome.ErrNotAllowed) {
 			t.Errorf("%s: got %v, want an error that asks for it", name, err)
 		}
 	}
@@ -99,7 +99,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 		t.Errorf("observed %+v; want who, why, and who sends again", seen)
 	}
 	err := second(decision.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateRetryable, nil))
-	if !errors.Is(err, outcome.ErrRefused) || seen[3].Outcome != outcome.Refused || seen[3].Err != nil {
+	if !errors.Is(err, outcome.ErrNotAllowed) || seen[3].Outcome != outcome.NotAllowed || seen[3].Err != nil {
 		t.Errorf("a refusal is an outcome, not a failure of the store: %+v", seen[3])
 	}
 }
@@ -114,7 +114,7 @@ func TestTakeWithABadClockSaysSo(t *testing.T) {
 		time.Sleep(time.Hour)
 		ln.Skew = time.Minute
 		_, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
-		if !errors.Is(err, outcome.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
+		if !errors.Is(err, outcome.ErrNotAllowed) || !strings.Contains(err.Error(), "clock is off") {
 			t.Errorf("got %v, want that the clock is off", err)
 		}
 	})

@@ -25,8 +25,8 @@ type Decision struct {
 	Write      bool            // Next must be written, provided that the stored record is unchanged
 	RetryAfter time.Duration   // for outcome.Busy: the rest of the other owner's lease, plus the skew margin
 	Note       outcome.Note
-	Why        string    // why the event was refused, and what to do: see [Decision.Err]
-	Until      time.Time // when to try a refused event again, if that is known
+	Why        string    // why the event is not allowed, and what to do: see [Decision.Err]
+	Until      time.Time // when to try such an event again, if that is known
 }
 
 // Step is the state machine: it decides what an event does to a record. It holds every rule, does no I/O and reads no
@@ -59,7 +59,7 @@ func (r Rules) Step(rec *store.Record, ev Event, now time.Time) Decision {
 	case Dispatched:
 		return m.dispatched(e)
 	}
-	return m.refuse("there is no such event")
+	return m.disallow("there is no such event")
 }
 
 // by remembers which message used up the attempts, in case its worker dies before the message is deleted.
@@ -84,7 +84,7 @@ func (r Rules) AbsenceTime(now time.Time) time.Time { return now.Add(-r.SkewMarg
 // Invariants:
 //   - rec never changes. A rule clones it, calls the clone next, and lets its helpers change that in place.
 //   - now is in UTC and cut to the millisecond, as every stored time is.
-//   - Each rule ends in stay, refuse or write.
+//   - Each rule ends in stay, disallow or write.
 type machine struct {
 	Rules
 
@@ -94,12 +94,12 @@ type machine struct {
 
 func (m *machine) stay(o outcome.Outcome) Decision { return Decision{Next: m.rec, Outcome: o} }
 
-func (m *machine) refuse(why string) Decision {
-	return Decision{Next: m.rec, Outcome: outcome.Refused, Why: why}
+func (m *machine) disallow(why string) Decision {
+	return Decision{Next: m.rec, Outcome: outcome.NotAllowed, Why: why}
 }
 
-func (m *machine) refuseUntil(t time.Time, why string) Decision {
-	d := m.refuse(why)
+func (m *machine) disallowUntil(t time.Time, why string) Decision {
+	d := m.disallow(why)
 	d.Until = t.Add(m.SkewMargin)
 	return d
 }
@@ -151,7 +151,7 @@ func clone(r *store.Record) *store.Record {
 	return c
 }
 
-// Err returns an error that wraps [outcome.ErrRefused] and says why the event was refused, or nil if it was not.
+// Err returns an error that wraps [outcome.ErrNotAllowed] and says why, or nil if the event is allowed.
 func (d Decision) Err() error {
 	why := d.Why
 	if why == "" {
@@ -160,5 +160,5 @@ func (d Decision) Err() error {
 	if !d.Until.IsZero() {
 		why += " until " + d.Until.UTC().Format(time.RFC3339) + "; come back then"
 	}
-	return fmt.Errorf("%w %s: %s", outcome.ErrRefused, d.Next.State, why)
+	return fmt.Errorf("%w %s: %s", outcome.ErrNotAllowed, d.Next.State, why)
 }

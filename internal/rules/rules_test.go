@@ -189,7 +189,7 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 					done, err = decision.Override(t.Context(), l, rec, e)
 				}
 				if (err == nil) != (ferr == nil) ||
-					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, outcome.ErrRefused)) {
+					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, outcome.ErrNotAllowed)) {
 					t.Errorf("%s, %s: previewed %v, done %v", s.name, ev.Name(), ferr, err)
 				}
 				if previewed.State != done.State || !previewed.ExpiresAt.Equal(done.ExpiresAt) ||
@@ -229,7 +229,7 @@ func decisions() map[string]func(context.Context, *dedupe.Ledger, store.Record) 
 }
 
 // In whatever state a decision is refused, the error says which state and what to do.
-func TestEveryRefusalSaysWhy(t *testing.T) {
+func TestEveryDisallowedEventSaysWhy(t *testing.T) {
 	t.Parallel()
 	says := map[string]bool{}
 	for _, s := range startStates() {
@@ -243,10 +243,10 @@ func TestEveryRefusalSaysWhy(t *testing.T) {
 					reg.Put(seen)
 				}
 				err := decide(t.Context(), l, seen)
-				if !errors.Is(err, outcome.ErrRefused) {
+				if !errors.Is(err, outcome.ErrNotAllowed) {
 					return
 				}
-				_, why, ok := strings.Cut(err.Error(), outcome.ErrRefused.Error())
+				_, why, ok := strings.Cut(err.Error(), outcome.ErrNotAllowed.Error())
 				_, why, also := strings.Cut(why, ": ")
 				if !ok || !also || len(why) < 10 {
 					t.Errorf("%s, %s: the error %q does not say why", s.name, name, err)
@@ -260,7 +260,7 @@ func TestEveryRefusalSaysWhy(t *testing.T) {
 	}
 }
 
-func TestRefusalsSayWhatToDo(t *testing.T) {
+func TestDisallowedEventsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	running := func(r *store.Record) { r.LockedUntil = in(10 * time.Second) }
 	over := func(r *store.Record) { r.LockedUntil = ago(time.Minute) }
@@ -307,7 +307,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 					reg.Put(seen)
 				}
 				err := decisions()[c.decide](t.Context(), newLedger(t, reg, byMode["no_rerun"], dedupe.Config{}), seen)
-				if !errors.Is(err, outcome.ErrRefused) || !strings.Contains(fmt.Sprint(err), c.want) {
+				if !errors.Is(err, outcome.ErrNotAllowed) || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("got %v, want it to say %q", err, c.want)
 				}
 			})

@@ -57,11 +57,11 @@ func TestRulesForSteps(t *testing.T) {
 	}
 }
 
-// stepVerdict is [verdictOf] without times, tokens, modes and reasons. A refusal shows its first clause.
+// stepVerdict is [verdictOf] without times, tokens, modes and reasons. Of a Why, it shows the first clause.
 func stepVerdict(before store.Record, d rules.Decision) string {
-	if d.Outcome == outcome.Refused && !d.Write {
+	if d.Outcome == outcome.NotAllowed && !d.Write {
 		why, _, _ := strings.Cut(strings.ReplaceAll(d.Why, ";", ","), ",")
-		return "refused: " + why
+		return "not allowed: " + why
 	}
 	next := before
 	next.State, next.Marks, next.Labels = d.Next.State, d.Next.Marks, d.Next.Labels

@@ -237,9 +237,9 @@ func result(err error, fine string) string {
 		return fine
 	}
 	if e, ok := errors.AsType[*engine.Error](err); ok {
-		return "refused: " + e.Err.Error()
+		return e.Err.Error()
 	}
-	return "refused: " + err.Error()
+	return err.Error()
 }
 
 // noteRecord prints the record if it was written since it was last printed.

@@ -37,7 +37,7 @@ func absentCells() []row {
 					"applied → retryable: fingerprint v1:a, mode no_rerun, owner lost, fence, reason withdrawn, " +
 						"heard now, window 168h, listed +24h, new record, expires +168h0m5s",
 				},
-				{"takes; answers; operator's answers; overrides", "refused"},
+				{"takes; answers; operator's answers; overrides", "not_allowed"},
 			},
 		},
 		{
@@ -72,7 +72,7 @@ func absentCells() []row {
 						"lease never, heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
 				{"withdrawn, revision expected", "applied → completed"},
-				{"takes; answers; operator's answers; overrides", "refused"},
+				{"takes; answers; operator's answers; overrides", "not_allowed"},
 			},
 		},
 		{

@@ -20,7 +20,7 @@ func answerCases() []stepCase {
 		r.NeedsAttention |= store.AttentionDeclined
 	})
 	const paid = "applied → retryable: attempt 0, marks hold finished (h1) + pay finished (p1)"
-	const noStep = "refused: no step was interrupted"
+	const noStep = "not allowed: no step was interrupted"
 	return []stepCase{
 		{
 			"A reconciler's \"happened\" finishes the step, and gives the attempt back",
@@ -35,7 +35,7 @@ func answerCases() []stepCase {
 		{"It cannot complete the operation", paying, happened(byPerson(store.StateCompleted), "p1"), noStep},
 		{
 			"The provider's id is limited", paying, happened(no, strings.Repeat("x", rules.MaxStepID+1)),
-			"refused: the provider's id is longer than 256 bytes",
+			"not allowed: the provider's id is longer than 256 bytes",
 		},
 		{
 			"After a look-up, a step that was not found stays in doubt", paying, notFound,
@@ -47,7 +47,7 @@ func answerCases() []stepCase {
 		},
 		{
 			"A reconciler cannot fail a half-done operation",
-			paying, voided(store.StateFailed), "refused: a step has taken effect",
+			paying, voided(store.StateFailed), "not allowed: a step has taken effect",
 		},
 		{
 			"A person can, and the finished steps stay", paying, byPerson(store.StateFailed),
@@ -56,7 +56,7 @@ func answerCases() []stepCase {
 		{
 			"No reconciler takes a step that was refused after a doubt", refused,
 			rules.Take{Token: "new", For: time.Minute},
-			"refused: it was declined after an attempt in doubt",
+			"not allowed: it was declined after an attempt in doubt",
 		},
 		{
 			"If a person says that it did not happen, the refusal becomes a decline", refused, no,
@@ -79,7 +79,7 @@ func answerCases() []stepCase {
 		{"A reconciler's answer never makes a decline", asked("pay in_doubt no"), notFound, "applied → retryable"},
 		{
 			"Without a refusal, a retryable record needs no such answer",
-			having(retryable(), "pay in_doubt"), no, "refused: it is retryable already",
+			having(retryable(), "pay in_doubt"), no, "not allowed: it is retryable already",
 		},
 	}
 }
@@ -110,16 +110,19 @@ func overrideCases() []stepCase {
 		},
 		{
 			"A half-done operation cannot be forgotten",
-			having(retryable(), held), forget, "refused: a step has taken effect",
+			having(retryable(), held), forget, "not allowed: a step has taken effect",
 		},
-		{"Not even after a person has failed it", having(failed(), held), forget, "refused: a step has taken effect"},
+		{
+			"Not even after a person has failed it",
+			having(failed(), held), forget, "not allowed: a step has taken effect",
+		},
 		{
 			"Neither can one in doubt, because its keys would serve another request",
-			having(retryable(), "pay in_doubt"), forget, "refused: it may have had an effect: resolve it first",
+			having(retryable(), "pay in_doubt"), forget, "not allowed: it may have had an effect: resolve it first",
 		},
 		{
 			"Not even if no mark names its step", with(retryable(), inMode(store.Rerun), doubtful, keyed),
-			forget, "refused: it may have had an effect: resolve it first",
+			forget, "not allowed: it may have had an effect: resolve it first",
 		},
 		{
 			"A job whose repeat is harmless can be forgotten, and gets new keys",

@@ -25,7 +25,7 @@ func keyCases() []stepCase {
 	pay := rules.Begin{Owner: "own", Step: "pay"}
 	waiting := with(having(unknown(store.RerunUnlessBegun), "pay open"), keyed)
 	voids := rules.Take{Token: "new", For: time.Minute, Voids: true}
-	const noFinder = "refused: it waits for the finder of another source or recovery"
+	const noFinder = "not allowed: it waits for the finder of another source or recovery"
 	return []stepCase{
 		{"An attempt that relies on the key may run", inDoubt, withKey, "claimed → in_progress: attempt 2"},
 		{"Any other attempt leaves it to a person", inDoubt, keyless, "pending → unknown: troubled unknown"},
@@ -64,7 +64,7 @@ func handlerCases() []stepCase {
 	job, plain := claimBy(store.HandlerPlain), claimBy(store.HandlerPlain)
 	job.Job = true
 	found := rules.Resolve{Token: "rec", To: store.StateCompleted, Result: &store.Result{}}
-	const passedOn, onlyTheStep = "refused → retryable: attempt 2", "refused: its handler may have more to do"
+	const passedOn, onlyTheStep = "not_allowed → retryable: attempt 2", "not allowed: its handler may have more to do"
 	return []stepCase{
 		{"A Job never runs over a finished step, and the attempt counts", having(retryable(), held), job, passedOn},
 		{"Nor over a step in doubt", having(retryable(), "pay in_doubt"), job, passedOn},
@@ -105,7 +105,7 @@ func sourceCases() []stepCase {
 		{"A reconciler takes the records of its source", waiting, takeFor("cards"), "applied → unknown: generation 1"},
 		{
 			"It takes no other", waiting, takeFor("wallets"),
-			"refused: it waits for the finder of another source or recovery",
+			"not allowed: it waits for the finder of another source or recovery",
 		},
 		{
 			"It lists the abandoned run of another source, and keeps its keys",
@@ -120,17 +120,17 @@ func ageCases() []stepCase {
 	old.RunBy = ago(time.Second)
 	allowed := func(r *store.Record) { r.ReplyEpoch = 1 }
 	later := func(r *store.Record) { r.CreatedAt = noon }
-	const refused, goesOn = "refused: it is older than the window", "claimed → in_progress: attempt 2"
+	const notAllowed, goesOn = "not allowed: it is older than the window", "claimed → in_progress: attempt 2"
 	return []stepCase{
-		{"An old request gets no new record", store.Record{Key: key}, old, refused},
-		{"An expired record counts as none", expire(completed()), old, refused},
+		{"An old request gets no new record", store.Record{Key: key}, old, notAllowed},
+		{"An expired record counts as none", expire(completed()), old, notAllowed},
 		{"With a record, it is replayed", completed(), old, "replay"},
 		{"Or it goes on", retryable(), old, goesOn},
-		{"A record that came too late may have replaced an expired one", with(retryable(), later), old, refused},
+		{"A record that came too late may have replaced an expired one", with(retryable(), later), old, notAllowed},
 		{"Its begun work still goes on", with(having(retryable(), held), later), old, goesOn},
 		{"So does a retry that a person has allowed", with(retryable(), later, allowed), old, goesOn},
 		{"So does its doubt", with(having(retryable(), "pay in_doubt"), later), old, goesOn},
-		{"A forget frees that key only for a young request", with(retryable(), later, forgotten), old, refused},
+		{"A forget frees that key only for a young request", with(retryable(), later, forgotten), old, notAllowed},
 	}
 }
 
@@ -181,12 +181,12 @@ func TestCodesOfRefusalsAreStable(t *testing.T) {
 	job.Reason, plain.Reason = "job_over_steps: other words", "steps_not_vouched_for: other words"
 	keyless := unknown(store.Rerun)
 	keyless.Reason = "key_not_relied_on: other words"
-	if !rules.RefusedJob(&job) || !rules.RefusedPlain(&plain) || !rules.LostItsKey(&keyless) {
+	if !rules.DisallowedJob(&job) || !rules.DisallowedPlain(&plain) || !rules.LostItsKey(&keyless) {
 		t.Error("got a code that is no longer recognised")
 	}
 	stepless := retryable()
 	stepless.Reason = plain.Reason // A handler's error may quote the refusal of another operation.
-	if rules.RefusedPlain(&stepless) {
+	if rules.DisallowedPlain(&stepless) {
 		t.Error("got a refusal for a record without steps")
 	}
 }

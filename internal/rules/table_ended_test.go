@@ -19,7 +19,7 @@ func endedCells() []row {
 				{"complete stranger", "lost [effect by lost owner]"},
 				{"dispatched before", "repeated"},
 				{"withdrawn, revision expected", "applied → completed"},
-				{"takes; answers; operator's answers; override dismiss", "refused"},
+				{"takes; answers; operator's answers; override dismiss", "not_allowed"},
 				{
 					"override allow-retry",
 					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason " +
@@ -57,7 +57,7 @@ func endedCells() []row {
 			name: "completed, messages sent", like: "completed, messages to send",
 			cells: []cell{
 				{"dispatched", "repeated"},
-				{"override dismiss", "refused"},
+				{"override dismiss", "not_allowed"},
 				{
 					"override allow-retry",
 					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason " +

@@ -63,7 +63,7 @@ func TestLastAttemptIsTheOneThatExhausts(t *testing.T) {
 	const day = 24 * time.Hour
 	limits := startState{}.rules()
 	for _, n := range []int{1, attemptBound - 1, attemptBound, attemptBound + 1} {
-		for _, outage := range []change{attempt(n), refusedFor(day - time.Millisecond), refusedFor(day)} {
+		for _, outage := range []change{attempt(n), disallowedFor(day - time.Millisecond), disallowedFor(day)} {
 			for _, refused := range []bool{false, true} {
 				rec := with(marked(), attempt(n), outage)
 				release := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Refused: refused}

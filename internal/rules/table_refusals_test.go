@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// refusedFor has been refused for d, and is listed if that is long enough.
-func refusedFor(d time.Duration) change {
+// disallowedFor has been refused for d, and is listed if that is long enough.
+func disallowedFor(d time.Duration) change {
 	return func(r *store.Record) {
 		r.RefusedSince, r.AttentionAt, r.ExpiresAt = ago(d), ago(d-4*time.Hour), time.Time{}
 		if d > 4*time.Hour {
@@ -24,7 +24,7 @@ func refusal(ends ...string) rules.Release {
 
 func refusalCases() []stepCase {
 	const day = 24 * time.Hour
-	listed, waiting := with(marked(), refusedFor(5*time.Hour)), with(retryable(), refusedFor(5*time.Hour))
+	listed, waiting := with(marked(), disallowedFor(5*time.Hour)), with(retryable(), disallowedFor(5*time.Hour))
 	unlisted := func(r *store.Record) { r.NeedsAttention = 0 }
 	return []stepCase{
 		{"A refusal costs no attempt", marked(), refusal(), "applied → retryable: attempt 0"},
@@ -33,7 +33,7 @@ func refusalCases() []stepCase {
 			"applied → retryable: attempt 0",
 		},
 		{
-			"After four hours of refusals, it is listed", with(marked(), refusedFor(4*time.Hour)), refusal(),
+			"After four hours of refusals, it is listed", with(marked(), disallowedFor(4*time.Hour)), refusal(),
 			"applied → retryable: attempt 0, troubled refused [long refused]",
 		},
 		{
@@ -42,12 +42,12 @@ func refusalCases() []stepCase {
 			"applied → retryable: troubled refused [long refused]",
 		},
 		{
-			"Refusals are free for a day", with(marked(), refusedFor(day-time.Millisecond)), refusal(),
+			"Refusals are free for a day", with(marked(), disallowedFor(day-time.Millisecond)), refusal(),
 			"applied → retryable: attempt 0",
 		},
-		{"Then they count", with(marked(), refusedFor(day)), refusal(), "applied → retryable"},
+		{"Then they count", with(marked(), disallowedFor(day)), refusal(), "applied → retryable"},
 		{
-			"The last attempt changes the reason", with(marked(), refusedFor(day), attempt(attemptBound)), refusal(),
+			"The last attempt changes the reason", with(marked(), disallowedFor(day), attempt(attemptBound)), refusal(),
 			"exhausted → retryable: attempt 0, troubled exhausted",
 		},
 		{"It stays listed while it runs", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
@@ -57,7 +57,7 @@ func refusalCases() []stepCase {
 			"applied → retryable",
 		},
 		{
-			"It leaves the list when a step finishes", with(marked("hold open"), refusedFor(day)), refusal(held),
+			"It leaves the list when a step finishes", with(marked("hold open"), disallowedFor(day)), refusal(held),
 			"applied → retryable: attempt 0, marks hold finished (h1), troubled no more",
 		},
 		{
@@ -71,7 +71,7 @@ func refusalCases() []stepCase {
 func TestClockOfRefusals(t *testing.T) {
 	t.Parallel()
 	const long = 5 * time.Hour
-	runs, waits := with(marked(), refusedFor(long)), with(retryable(), refusedFor(long))
+	runs, waits := with(marked(), disallowedFor(long)), with(retryable(), disallowedFor(long))
 	lastTried := func(d time.Duration) change { return func(r *store.Record) { r.OwnerWroteAt = ago(d) } }
 	accepts := func(r *store.Record) { r.Role = store.RoleAccept }
 	act := func(a rules.Action) rules.Override { return rules.Override{Action: a, Operator: "ann"} }
@@ -91,7 +91,7 @@ func TestClockOfRefusals(t *testing.T) {
 		"a finished step":             {runs, rules.Renew{Owner: "own", Ends: steps(held)}, stopped},
 		"a declined step":             {runs, rules.Renew{Owner: "own", Ends: steps("hold declined no")}, stopped},
 		"the next step's refusal":     {runs, refusal(held), noon},
-		"a step that finished before": {with(marked(held), refusedFor(long)), refusal(held), ago(long)},
+		"a step that finished before": {with(marked(held), disallowedFor(long)), refusal(held), ago(long)},
 		"a completion":                {runs, rules.Complete{Owner: "own"}, stopped},
 		"a failure":                   {waits, rules.Resolve{To: store.StateFailed, Operator: "ann"}, stopped},
 		"an unknown outcome":          {runs, rules.Suspect{Owner: "own"}, stopped},
@@ -120,7 +120,7 @@ func TestRefusedOperationNeedsAttentionFourHoursAfterItsFirstRefusal(t *testing.
 	slow := refusal()
 	slow.Delay = 12 * time.Hour
 	for _, since := range []time.Duration{0, time.Hour, 4 * time.Hour, 20 * time.Hour} {
-		rec := with(marked(), refusedFor(since))
+		rec := with(marked(), disallowedFor(since))
 		got := startState{}.rules().Step(&rec, slow, noon).Next.AttentionAt
 		if want := ago(since).Add(4 * time.Hour); !got.Equal(want) {
 			t.Errorf("refused for %v: got the date %v, want %v", since, got, want)

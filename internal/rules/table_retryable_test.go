@@ -37,7 +37,7 @@ func retryableCells() []row {
 					"applied → unknown: attempt 0, reason reset, heard now, troubled unknown, listed now, " +
 						"expires never [contradicted]",
 				},
-				{"takes; answers; operator retryable; operator unknown", "refused"},
+				{"takes; answers; operator retryable; operator unknown", "not_allowed"},
 				{
 					"operator completed",
 					"applied → completed: owner ops, result 201, no reason, listed never, expires +168h0m5s",
@@ -98,7 +98,7 @@ func retryableCells() []row {
 					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, listed +24h, first " +
 						"attempt never, expires never",
 				},
-				{"override forget", "refused"},
+				{"override forget", "not_allowed"},
 			},
 		},
 		{

@@ -34,7 +34,7 @@ func unknownCells() []row {
 				{"take", "applied → unknown: taken by new, taken until +1m, asked 1"},
 				{"take voids", "applied → unknown: generation 1, taken by void:new, taken until +1m, asked 1"},
 				{"take again", "applied → unknown: generation 1, taken by void:rec, taken until +1m, asked 1"},
-				{"answers; operator unknown; override forget; override dismiss", "refused"},
+				{"answers; operator unknown; override forget; override dismiss", "not_allowed"},
 				{
 					"operator completed",
 					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
@@ -234,7 +234,7 @@ func unknownCells() []row {
 					"applied → retryable: attempt 0, reason busy, heard now, no taken by, taken until never, " +
 						"asked no more, listed now",
 				},
-				{"take; take voids", "refused"},
+				{"take; take voids", "not_allowed"},
 				{"take again", "applied → unknown: taken until +1m"},
 				{
 					"operator completed",

@@ -79,7 +79,7 @@ func (d *Delivery) deadLetterFailed() {
 		Attempts: s.Attempts,
 	}
 	if errors.Is(err, queue.ErrNoDeadLetter) || errors.Is(err, queue.ErrCopied) || errors.Is(err, queue.ErrSetup) {
-		s.Delay = away.AfterRefusedLetter
+		s.Delay = away.AfterRejectedLetter
 	}
 	d.tellSource()
 	s.err = errors.Join(err, s.err)

@@ -15,7 +15,7 @@ import (
 
 // EventDropped is the Event of an entry that marks missing entries. It has one of three causes:
 //   - The buffer was full.
-//   - The sink refused an entry for good: see [ErrRefused].
+//   - The sink rejected an entry for good: see [ErrRejected].
 //   - A [Reader] could not decode a stored entry.
 const EventDropped = "dropped"
 
@@ -26,7 +26,7 @@ const EventDropped = "dropped"
 // says how the write ended.
 type Entry struct {
 	// ID is the trail's random name plus a sequence number. It is unique and stays the same when an append is retried.
-	// Sorted as text, the IDs of one process are in order. The marker for a refused entry keeps that entry's ID and
+	// Sorted as text, the IDs of one process are in order. The marker for a rejected entry keeps that entry's ID and
 	// time. A marker for dropped entries gets a new ID, because they never had one.
 	ID string `json:"id"`
 	// Time is when the entry was made, by this machine's clock, in UTC.

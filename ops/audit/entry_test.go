@@ -68,7 +68,7 @@ func TestEverythingAddsWhatChangesNothing(t *testing.T) {
 		"lost":                    {still("complete", dedupe.OutcomeLost, nil), false},
 		"incident":                {with(func(o *dedupe.Observation) { o.Note = dedupe.NoteAbandoned }), true},
 		"refused decision": {
-			with(func(o *dedupe.Observation) { o.Operator, o.Outcome = "kim", dedupe.OutcomeRefused }), true,
+			with(func(o *dedupe.Observation) { o.Operator, o.Outcome = "kim", dedupe.OutcomeNotAllowed }), true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -12,14 +12,14 @@ import (
 	"syscall"
 )
 
-// ErrRefused marks a sink error that no retry can fix, for example because an entry is too large. When a sink's error
-// wraps it, the trail appends the entries one by one. Each entry that is still refused is replaced by an [EventDropped]
-// entry that keeps only its ID and time.
-var ErrRefused = errors.New("the entries can never be appended")
+// ErrRejected marks a sink error that no retry can fix, for example because an entry is too large. When a sink's error
+// wraps it, the trail appends the entries one by one. Each entry that is still rejected is replaced by an
+// [EventDropped] entry that keeps only its ID and time.
+var ErrRejected = errors.New("the entries can never be appended")
 
 // A Sink keeps entries. A trail calls it from one goroutine at a time, in order.
 type Sink interface {
-	// Append stores all entries durably and in order, or returns an error. Unless the error wraps [ErrRefused], the
+	// Append stores all entries durably and in order, or returns an error. Unless the error wraps [ErrRejected], the
 	// trail retries the same entries, so some may be stored twice under one ID. The error is logged and must not quote
 	// entries. Append must return promptly when ctx ends, and must not change entries or keep the slice.
 	Append(ctx context.Context, entries []Entry) error
@@ -49,7 +49,7 @@ func (l *lines) Append(_ context.Context, entries []Entry) error {
 	for _, e := range entries {
 		line, err := json.Marshal(e)
 		if err != nil {
-			return fmt.Errorf("%w: %w", ErrRefused, err)
+			return fmt.Errorf("%w: %w", ErrRejected, err)
 		}
 		data = append(append(data, line...), '\n')
 	}

@@ -79,7 +79,7 @@ func TestJSONLinesRefuseWhatIsNoJSON(t *testing.T) {
 	err := audit.JSONLines(&w).Append(t.Context(), []audit.Entry{
 		{ID: "a"}, {Time: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)},
 	})
-	if !errors.Is(err, audit.ErrRefused) || w.Len() > 0 {
+	if !errors.Is(err, audit.ErrRejected) || w.Len() > 0 {
 		t.Errorf("got %q, %v", w.String(), err)
 	}
 }
@@ -185,7 +185,7 @@ func TestLogTellsOfAHandlerThatFails(t *testing.T) {
 	t.Parallel()
 	sink := audit.Log(slog.New(fullHandler{slog.DiscardHandler}))
 	err := sink.Append(t.Context(), []audit.Entry{{Event: "claim"}})
-	if !errors.Is(err, errFull) || errors.Is(err, audit.ErrRefused) {
+	if !errors.Is(err, errFull) || errors.Is(err, audit.ErrRejected) {
 		t.Errorf("got %v", err)
 	}
 }

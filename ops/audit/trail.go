@@ -31,7 +31,7 @@ type Trail struct {
 	timing timing
 	q      *queue
 
-	appended, failures, refused atomic.Int64
+	appended, failures, rejected atomic.Int64
 
 	hurry     chan struct{} // Flush uses it to end the wait for a full batch
 	closing   chan struct{} // closed when Close begins
@@ -163,7 +163,7 @@ func (t *Trail) Close(ctx context.Context) error {
 type Counts struct {
 	Appended int64 // entries that the sink has stored, including markers
 	Dropped  int64 // entries that found no room, or came after Close
-	Refused  int64 // entries that the sink can never take: see ErrRefused
+	Rejected int64 // entries that the sink can never take: see ErrRejected
 	Failures int64 // calls of the sink that failed
 	Waiting  int   // entries in the buffer or on their way to the sink
 }
@@ -172,7 +172,7 @@ type Counts struct {
 func (t *Trail) Counts() Counts {
 	waiting, dropped := t.q.count()
 	return Counts{
-		Appended: t.appended.Load(), Dropped: dropped, Refused: t.refused.Load(),
+		Appended: t.appended.Load(), Dropped: dropped, Rejected: t.rejected.Load(),
 		Failures: t.failures.Load(), Waiting: waiting,
 	}
 }
@@ -287,14 +287,14 @@ func (t *Trail) deliver(batch []Entry) bool {
 		}
 		t.failures.Add(1)
 		t.report(err)
-		switch refused := errors.Is(err, ErrRefused); {
-		case refused && len(part) > 1:
+		switch rejected := errors.Is(err, ErrRejected); {
+		case rejected && len(part) > 1:
 			size = 1 // Find the entry that is at fault.
-		case refused && part[0].Event != EventDropped:
-			t.refused.Add(1)
+		case rejected && part[0].Event != EventDropped:
+			t.rejected.Add(1)
 			e := part[0]
 			part[0] = Entry{ID: e.ID, Time: e.Time, Event: EventDropped, Dropped: 1, DroppedSince: e.Time}
-		default: // A sink that refuses even the marker is down.
+		default: // A sink that rejects even the marker is down.
 			if !t.sleep(pause) {
 				return false
 			}
@@ -387,7 +387,7 @@ func (t *Trail) reportRest() {
 func (t *Trail) warn(c Counts, err error) {
 	args := []any{
 		"dropped", c.Dropped - t.logged.dropped, "dropped_total", c.Dropped, "failures", c.Failures - t.logged.failures,
-		"waiting", c.Waiting, "refused_total", c.Refused,
+		"waiting", c.Waiting, "rejected_total", c.Rejected,
 	}
 	if err != nil {
 		args = append(args, "err", err)

@@ -187,15 +187,15 @@ type sinkFunc func(context.Context, []audit.Entry) error
 func (f sinkFunc) Append(ctx context.Context, entries []audit.Entry) error { return f(ctx, entries) }
 
 // The gap that stands for it says when and which, so that the numbers have no hole, and nothing else.
-func TestGapOfARefusedEntryKeepsItsIDAndTime(t *testing.T) {
+func TestGapOfARejectedEntryKeepsItsIDAndTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var refused audit.Entry
+		var rejected audit.Entry
 		sink := &kept{before: func(entries []audit.Entry) error {
 			for _, e := range entries {
 				if e.Event == "fail" {
-					refused = e
-					return fmt.Errorf("no: %w", audit.ErrRefused)
+					rejected = e
+					return fmt.Errorf("no: %w", audit.ErrRejected)
 				}
 			}
 			return nil
@@ -216,30 +216,30 @@ func TestGapOfARefusedEntryKeepsItsIDAndTime(t *testing.T) {
 			t.Fatalf("got %+v", sink.entries)
 		}
 		gap, want := sink.entries[1], audit.Entry{
-			ID: refused.ID, Time: refused.Time, Event: audit.EventDropped, Dropped: 1, DroppedSince: refused.Time,
+			ID: rejected.ID, Time: rejected.Time, Event: audit.EventDropped, Dropped: 1, DroppedSince: rejected.Time,
 		}
 		if fmt.Sprint(gap) != fmt.Sprint(want) {
 			t.Errorf("got %+v\nwant %+v", gap, want)
 		}
-		if c := trail.Counts(); c.Refused != 1 || c.Dropped != 0 || c.Appended != 3 {
+		if c := trail.Counts(); c.Rejected != 1 || c.Dropped != 0 || c.Appended != 3 {
 			t.Errorf("got %+v", c)
 		}
 	})
 }
 
-// What a sink refuses is tried again only where it may be the fault of another entry.
-func TestASinkThatRefusesEverythingIsPausedFor(t *testing.T) {
+// What a sink rejects is tried again only where it may be the fault of another entry.
+func TestASinkThatRejectsEverythingIsPausedFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32
 		trail := start(t, sinkFunc(func(context.Context, []audit.Entry) error {
 			calls.Add(1)
-			return audit.ErrRefused
+			return audit.ErrRejected
 		}), audit.Config{},
 			audit.Timing{MinBackoff: time.Second, MaxBackoff: 4 * time.Second})
 		trail.Observe(t.Context(), completion("k"))
-		time.Sleep(20 * time.Second) // refused, its gap is: 1, 2, 4, 4, 4, 4 s
-		if c, n := trail.Counts(), calls.Load(); n < 5 || n > 8 || c.Refused != 1 || c.Waiting != 1 {
+		time.Sleep(20 * time.Second) // rejected, its gap is: 1, 2, 4, 4, 4, 4 s
+		if c, n := trail.Counts(), calls.Load(); n < 5 || n > 8 || c.Rejected != 1 || c.Waiting != 1 {
 			t.Errorf("%d calls in 20 s, %+v", n, c)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

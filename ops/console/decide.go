@@ -99,7 +99,7 @@ func buttonFor(verb operator.Verb, rec store.Record) string {
 		"finish-step": "Mark the step as finished", "resolve": "Mark as completed", "allow-retry": "Let it run again",
 		"fail": "Mark as failed",
 	}
-	if oncall.Refused(rec) {
+	if oncall.DeclinedAfterDoubt(rec) {
 		words["allow-retry"] = "Mark the step as declined"
 	}
 	return cmp.Or(words[string(verb)], sentence(string(verb)))

@@ -59,8 +59,8 @@ func TestAnAllowedRetryMakesARefusalADecline(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		payout := interrupt(t, w, dedupe.SameKey(dedupe.Forever))
 		payout.Deliver(t.Context(), dedupe.Permanent(consoletest.ErrDown))
-		w.Open(operation("p-1")).Has("The provider refused it", "In doubt", transferred).
-			Click("The step “transfer” had no effect, so its refusal stands").Has("may compensate").
+		w.Open(operation("p-1")).Has("The provider declined it", "In doubt", transferred).
+			Click("The step “transfer” had no effect, so its decline stands").Has("may compensate").
 			Press("Mark the step as declined", "reason=not listed").
 			Click("p-1").Has("Declined", "Decided: the step “transfer” is declined")
 		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "unreserve(reserve_1)")

@@ -190,7 +190,7 @@ func describe(e audit.Entry) label {
 			eventPropose + "finish-step": "Proposed that the step “" + e.Step + "” took effect",
 		}[e.Event], "Started “"+e.Event+"”; no outcome is recorded"), ""}
 	case e.Operator != "" && e.Outcome != dedupe.OutcomeApplied.String():
-		return label{"Refused by the rules", ""}
+		return label{"Not allowed by the rules", ""}
 	case e.Answer != "":
 		return label{"Decided: " + describeAnswer(e, state), state.Tone}
 	case e.Operator != "" && e.From == store.StateAbsent.String() && e.To == store.StateFailed.String():

@@ -70,7 +70,7 @@ var ErrIncomplete = errors.New("the decision is incomplete")
 // The decision holds only for the record that the person saw. Further refusals by the provider don't count as a change,
 // unless the operation is in doubt or an attempt is running. Noticing that costs a read.
 //
-// The record is unchanged after [ErrIncomplete], [dedupe.ErrRefused] and [store.ErrConflict].
+// The record is unchanged after [ErrIncomplete], [dedupe.ErrNotAllowed] and [store.ErrConflict].
 // The decision stands after an [audit.UnauditedError]. After any other error, load the record to see what happened.
 func (d *Desk) Decide(ctx context.Context, rec store.Record, dec Decision) (store.Record, error) {
 	plan, err := d.Plan(rec, dec)
@@ -147,7 +147,7 @@ func (dec Decision) event(rec store.Record) rules.Event {
 // vouchesForSteps reports whether allowing a retry says that the deployed handler has the record's steps.
 // A step that the provider has refused needs its answer first.
 func vouchesForSteps(rec store.Record) bool {
-	return rules.RefusedPlain(&rec) && !decision.Refused(rec)
+	return rules.DisallowedPlain(&rec) && !decision.DeclinedAfterDoubt(rec)
 }
 
 // A Plan is the preview of a [Decision].
@@ -172,7 +172,7 @@ type Plan struct {
 }
 
 // Plan previews a decision. It makes no call, and only the Verb is required.
-// Its error wraps [dedupe.ErrRefused] if the rules forbid the decision, or [store.ErrConflict] for another Revision.
+// Its error wraps [dedupe.ErrNotAllowed] if the rules forbid the decision, or [store.ErrConflict] for another Revision.
 func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 	if dec.Revision != "" && dec.Revision != rec.Revision {
 		return Plan{}, decision.ErrChanged
@@ -182,12 +182,12 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 	if e, ok := ev.(rules.Resolve); ok && rec.Finished() && !rules.OverrulesFailure(&rec, e) {
 		return Plan{}, fmt.Errorf("%w %s: its outcome is known; to correct a completed operation, resolve it with "+
 			"a result; only allow-retry or forget lets it run again",
-			dedupe.ErrRefused, rec.State)
+			dedupe.ErrNotAllowed, rec.State)
 	}
 	if dec.Verb == VerbForget && rec.InDoubt() { // The rules refuse it too, but cannot name the way out.
 		return Plan{}, fmt.Errorf("%w %s: it is in doubt, so a corrected request could pay a second time. "+
 			"Ask the provider. If it took effect, use finish-step or resolve. If not, use fail and then forget",
-			dedupe.ErrRefused, rec.State)
+			dedupe.ErrNotAllowed, rec.State)
 	}
 	next, err := decision.Preview(d.Ledger, rec, ev)
 	if err != nil {

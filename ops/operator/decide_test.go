@@ -53,7 +53,7 @@ func TestEachSafeguardStopsASecondPayment(t *testing.T) {
 		"old revision":  {func() { dec.Revision = "old" }, store.ErrConflict},
 		"no resend":     {func() { dec.Resend = " " }, operator.ErrIncomplete},
 		"not confirmed": {func() { dec.SecondEffect = false }, operator.ErrIncomplete},
-		"unknown verb":  {func() { dec.Verb = "delete" }, dedupe.ErrRefused},
+		"unknown verb":  {func() { dec.Verb = "delete" }, dedupe.ErrNotAllowed},
 	} {
 		var rec store.Record
 		d, rec = newDesk(nil)
@@ -176,7 +176,7 @@ func TestAllowRetryGivesNewKeysOnlyIfNoAttemptHadAnEffect(t *testing.T) {
 	allow := operator.Decision{Verb: operator.VerbAllowRetry, By: ann, Revision: rec.Revision, Resend: "ann"}
 	doubtful := rec
 	doubtful.MayHaveEffect = true
-	if _, err := d.Plan(doubtful, allow); !errors.Is(err, dedupe.ErrRefused) {
+	if _, err := d.Plan(doubtful, allow); !errors.Is(err, dedupe.ErrNotAllowed) {
 		t.Errorf("in doubt: got %v, want a refusal", err)
 	}
 	after, err := d.Decide(t.Context(), rec, allow)

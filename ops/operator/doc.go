@@ -26,7 +26,7 @@
 //
 // [Desk.Decide] stores an audit entry before it writes the record. If the trail is down, nothing is decided.
 // If the record has changed, the error wraps [store.ErrConflict]. If the rules forbid the decision, for example
-// because the worker is alive, the error wraps [dedupe.ErrRefused].
+// because the worker is alive, the error wraps [dedupe.ErrNotAllowed].
 //
 // A [Plan] says in CanPayAgain whether a second effect may follow. A desk does not enforce an approval for that; the
 // console can.

@@ -157,7 +157,7 @@ func TestImportStopsIfTheTrailLosesAnEntry(t *testing.T) {
 		d, _ := newDesk(nil)
 		d.Trail = sink(func(_ context.Context, e audit.Entry) error {
 			if e.KeyHash != "" {
-				return audit.ErrRefused
+				return audit.ErrRejected
 			}
 			return nil
 		})

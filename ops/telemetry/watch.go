@@ -103,20 +103,20 @@ func secondsSince(t time.Time) float64 {
 	return max(time.Since(t).Seconds(), 0)
 }
 
-// WatchAudit exports how many audit entries were appended, dropped or refused, and how many are waiting.
+// WatchAudit exports how many audit entries were appended, dropped or rejected, and how many are waiting.
 func (t *Telemetry) WatchAudit(trail *audit.Trail) error {
 	m := &observables{meter: t.meter}
-	entries := m.counter("claimonce.audit.entries", "{entry}", "Audit entries that were appended, dropped or refused.")
+	entries := m.counter("claimonce.audit.entries", "{entry}", "Audit entries that were appended, dropped or rejected.")
 	waiting := m.gauge("claimonce.audit.waiting", "{entry}", "Entries that are not appended yet.")
 	kind := func(name string) metric.MeasurementOption { return metric.WithAttributes(kindKey.String(name)) }
 	appended := kind("appended")
 	dropped := kind("dropped")
-	refused := kind("refused")
+	rejected := kind("rejected")
 	return m.register(func(_ context.Context, o metric.Observer) error {
 		c := trail.Counts()
 		o.ObserveInt64(entries, c.Appended, appended)
 		o.ObserveInt64(entries, c.Dropped, dropped)
-		o.ObserveInt64(entries, c.Refused, refused)
+		o.ObserveInt64(entries, c.Rejected, rejected)
 		o.ObserveInt64(waiting, int64(c.Waiting))
 		return nil
 	})

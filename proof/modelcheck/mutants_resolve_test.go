@@ -80,7 +80,7 @@ func resolveMutants() []mutant {
 			mode: store.NoRerun, psp: modelcheck.Plain,
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Take](ev) && rec.State == store.StateInProgress {
-					*d = rules.Decision{Next: &rec, Outcome: outcome.Refused}
+					*d = rules.Decision{Next: &rec, Outcome: outcome.NotAllowed}
 				}
 			},
 		},

@@ -232,7 +232,7 @@ func (m *model) hears(s *state, i int, a decision, c skew) {
 	switch {
 	case w.doing == begin:
 		m.begun(s, i, a)
-		if a.outcome == outcome.Refused {
+		if a.outcome == outcome.NotAllowed {
 			d.broken |= NoneStranded // This handler is correct, so it could never go on.
 		}
 	case w.doing == claim && a.outcome == outcome.Claimed:

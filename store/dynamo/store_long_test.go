@@ -25,8 +25,8 @@ func TestStoreKeepsTheContractWhereRefusalsBringNoItem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	storetest.Run(t, storetest.Rig{
-		Open:              func() (store.Store, error) { return r.silent(t), nil },
-		ReadsAfterRefusal: true,
+		Open:               func() (store.Store, error) { return r.silent(t), nil },
+		ReadsAfterConflict: true,
 	})
 }
 

@@ -200,7 +200,7 @@ func (h *history) record(worker int, key store.Key, c call, a answer, called, re
 	} else if first, ok := h.seen[a.revision]; !ok || returned < first {
 		h.seen[a.revision] = returned
 	}
-	if a.kind == refused && h.p.rig.ReadsAfterRefusal && a.revision != c.next.revision {
+	if a.kind == refused && h.p.rig.ReadsAfterConflict && a.revision != c.next.revision {
 		read := call{start: c.start, end: c.end}
 		h.calls[key] = append(h.calls[key], read.answered(worker, answer{loaded, a.revision}))
 		a = answer{kind: refusedUnseen}

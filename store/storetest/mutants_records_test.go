@@ -106,7 +106,7 @@ func fieldMutants() map[string]breakage {
 				return rec, err
 			}
 		})
-		list["conflicts without "+name] = answering("refusal shows what is stored",
+		list["conflicts without "+name] = answering("conflict shows what is stored",
 			func(current store.Record, err error, _ store.Record) (store.Record, error) {
 				if errors.Is(err, store.ErrConflict) {
 					zeroField(&current, name)

@@ -49,8 +49,8 @@ func registerMutants() map[string]breakage {
 				return m.Store.Swap(ctx, key, expect, next)
 			}
 		}),
-		"last writer wins": judging("refusal writes nothing", func(store.Expect, store.Record) bool { return true }),
-		"a conflict writes all the same": broken("refusal writes nothing", func(m *mutant) {
+		"last writer wins": judging("conflict writes nothing", func(store.Expect, store.Record) bool { return true }),
+		"a conflict writes all the same": broken("conflict writes nothing", func(m *mutant) {
 			m.swap = func(
 				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
 			) (store.Record, error) {
@@ -61,7 +61,7 @@ func registerMutants() map[string]breakage {
 				return current, err
 			}
 		}),
-		"a conflict on nothing writes": broken("refusal writes nothing", func(m *mutant) {
+		"a conflict on nothing writes": broken("conflict writes nothing", func(m *mutant) {
 			m.swap = func(
 				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
 			) (store.Record, error) {
@@ -72,23 +72,23 @@ func registerMutants() map[string]breakage {
 				return current, err
 			}
 		}),
-		"a conflict hides the current record": answering("refusal shows what is stored",
+		"a conflict hides the current record": answering("conflict shows what is stored",
 			func(_ store.Record, err error, _ store.Record) (store.Record, error) { return store.Record{}, err }),
-		"a conflict hides the result": answering("refusal shows what is stored",
+		"a conflict hides the result": answering("conflict shows what is stored",
 			func(current store.Record, err error, _ store.Record) (store.Record, error) {
 				current.Result = nil
 				return current, err
 			}),
-		"a conflict shows what was to be written": answering("refusal shows what is stored",
+		"a conflict shows what was to be written": answering("conflict shows what is stored",
 			func(_ store.Record, err error, next store.Record) (store.Record, error) { return next, err }),
-		"a conflict is another error": answering("refusal shows what is stored",
+		"a conflict is another error": answering("conflict shows what is stored",
 			func(current store.Record, err error, _ store.Record) (store.Record, error) {
 				if errors.Is(err, store.ErrConflict) {
 					err = errors.New("conditional check failed")
 				}
 				return current, err
 			}),
-		"a conflict on nothing is success": answering("refusal shows what is stored",
+		"a conflict on nothing is success": answering("conflict shows what is stored",
 			func(current store.Record, err error, _ store.Record) (store.Record, error) {
 				if errors.Is(err, store.ErrConflict) && current.State == store.StateAbsent {
 					err = nil

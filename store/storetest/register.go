@@ -18,14 +18,14 @@ func registerRules() []storeRule {
 			write,
 		},
 		{
-			"refusal writes nothing",
+			"conflict writes nothing",
 			"If expect is not met, Swap writes nothing and returns the stored record with ErrConflict.",
-			refusalWrites,
+			conflictWrites,
 		},
 		{
-			"refusal shows what is stored",
+			"conflict shows what is stored",
 			"A refused Swap returns the whole stored record, or the zero Record if there is none.",
-			refusalShows,
+			conflictShows,
 		},
 		{"revision", "AtRevision expects the stored record to have exactly this revision.", revision},
 		{
@@ -74,19 +74,19 @@ func refusals(stored store.Record) map[string]store.Expect {
 	return all
 }
 
-func refusalWrites(p *probe) {
-	eachRefusal(p, func(h handle, what string, expect store.Expect, rec, stored store.Record) {
+func conflictWrites(p *probe) {
+	eachConflict(p, func(h handle, what string, expect store.Expect, rec, stored store.Record) {
 		_, _ = h.Swap(p.ctx, rec.Key, expect, rec) // the next rule checks the result
 		h.stored(what, rec.Key, stored)
 	})
 }
 
-func refusalShows(p *probe) {
-	eachRefusal(p, handle.conflict)
+func conflictShows(p *probe) {
+	eachConflict(p, handle.conflict)
 }
 
-// eachRefusal provokes every kind of refusal against every kind of stored record.
-func eachRefusal(p *probe, check func(h handle, what string, expect store.Expect, rec, stored store.Record)) {
+// eachConflict provokes every kind of refusal against every kind of stored record.
+func eachConflict(p *probe, check func(h handle, what string, expect store.Expect, rec, stored store.Record)) {
 	hs := p.handles(2)
 	for _, key := range []store.Key{newKey(), newKey(), newKey()} {
 		check(hs[0], "nothing is stored, a revision is expected",

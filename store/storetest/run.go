@@ -56,9 +56,9 @@ type Rig struct {
 	Open func() (store.Store, error)
 	// Known excuses rules that this store or its server is known to break, such as an emulator. It lists them by name.
 	Known map[string]Known
-	// ReadsAfterRefusal allows for a server that does not return the record that refused a Swap. Set it if the store
+	// ReadsAfterConflict allows for a server that does not return the record that refused a Swap. Set it if the store
 	// then makes a consistent read. That read may find a later record, even the expected one, and callers then retry.
-	ReadsAfterRefusal bool
+	ReadsAfterConflict bool
 	// Repeats allows for a store that retries calls whose responses were lost, any number of times. Set it if your test
 	// loses responses; otherwise it has no effect.
 	//

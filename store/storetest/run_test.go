@@ -107,8 +107,8 @@ func TestLostAnswersAreNoFault(t *testing.T) {
 	})
 }
 
-// A store that asks what refused it may be told what came later: see ReadsAfterRefusal.
-func TestReadsAfterRefusals(t *testing.T) {
+// A store that asks what refused it may be told what came later: see ReadsAfterConflict.
+func TestReadsAfterConflicts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		late := func() func() (store.Store, error) {
@@ -128,7 +128,7 @@ func TestReadsAfterRefusals(t *testing.T) {
 			return shared(m)
 		}
 		for seed := range basetest.Seeds(t, 5) {
-			rig := storetest.Rig{Open: late(), ReadsAfterRefusal: true, Seed: seed}
+			rig := storetest.Rig{Open: late(), ReadsAfterConflict: true, Seed: seed}
 			if err := ruleNamed(t, "linearizable").Check(t.Context(), rig); err != nil {
 				t.Error(err)
 			}
@@ -138,7 +138,7 @@ func TestReadsAfterRefusals(t *testing.T) {
 		} {
 			t.Log(name)
 			_ = wantBroken(t, "linearizable",
-				storetest.Rig{Open: workerMutants()[name].make(), ReadsAfterRefusal: true})
+				storetest.Rig{Open: workerMutants()[name].make(), ReadsAfterConflict: true})
 		}
 	})
 }
@@ -166,7 +166,7 @@ func TestNoRuleIsKeptByAStoreThatAnswersWithErrorsAlone(t *testing.T) {
 	}{
 		"loads fail": {func(m *mutant, err error) {
 			m.load = func(context.Context, store.Key) (store.Record, error) { return store.Record{}, err }
-		}, []string{"refusal shows what is stored", "leaves what it is given"}},
+		}, []string{"conflict shows what is stored", "leaves what it is given"}},
 		"swaps fail": {func(m *mutant, err error) {
 			m.swap = func(context.Context, store.Key, store.Expect, store.Record) (store.Record, error) {
 				return store.Record{}, err

@@ -32,7 +32,7 @@ func Run(t *testing.T, create func(*testing.T) Table) {
 		"repeated entries are stored once":   repeated,
 		"gaps and decisions since a time":    sinceATime,
 		"the newest outcomes have no holes":  func(t *testing.T, table Table) { WantOutcomes(t, table) },
-		"an impossible entry is refused":     refused,
+		"an impossible entry is rejected":    rejected,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, create(t)) })
 	}
@@ -111,13 +111,13 @@ func sinceATime(t *testing.T, table Table) {
 	}
 }
 
-func refused(t *testing.T, table Table) {
+func rejected(t *testing.T, table Table) {
 	list := Entries(Key(1), 2)
 	list[0].Time = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)
 	list[1].ID = strings.Repeat("x", 1<<20)
 	for i := range list {
-		if err := table.Append(t.Context(), list[i:i+1]); !errors.Is(err, audit.ErrRefused) {
-			t.Errorf("entry %d: got %v, want ErrRefused", i, err)
+		if err := table.Append(t.Context(), list[i:i+1]); !errors.Is(err, audit.ErrRejected) {
+			t.Errorf("entry %d: got %v, want ErrRejected", i, err)
 		}
 	}
 }

@@ -147,12 +147,12 @@ func TestIntegrationATableThatIsNotTheTrails(t *testing.T) {
 	}
 }
 
-func TestIntegrationEntriesThatAreTooLargeAreRefused(t *testing.T) {
+func TestIntegrationEntriesThatAreTooLargeAreRejected(t *testing.T) {
 	t.Parallel()
 	table, _ := otherServer(t).made(t, dynamo.Config{})
 	list := tabletest.Entries(tabletest.Key(1), 3)
 	list[1].Reason = strings.Repeat("x", 500<<10)
-	if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRefused) {
+	if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRejected) {
 		t.Errorf("got %v", err)
 	}
 }

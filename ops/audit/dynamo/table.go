@@ -94,7 +94,7 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 	for _, e := range entries {
 		it, err := t.item(e)
 		if err != nil {
-			return fmt.Errorf("%w: %w", audit.ErrRefused, err)
+			return fmt.Errorf("%w: %w", audit.ErrRejected, err)
 		}
 		puts = append(puts, types.WriteRequest{PutRequest: &types.PutRequest{Item: it}})
 		if e.Operator != "" {
@@ -219,7 +219,7 @@ func causeOf(err error) error {
 		return fmt.Errorf("%w: the credentials are not accepted or lack the permission: %w", dedupe.ErrSetup, err)
 	case "ValidationException":
 		if strings.Contains(coded.ErrorMessage(), "size") {
-			return fmt.Errorf("%w: %w", audit.ErrRefused, err)
+			return fmt.Errorf("%w: %w", audit.ErrRejected, err)
 		}
 		return fmt.Errorf("%w: perhaps the table has other keys than Setup gives it, see Check: %w",
 			dedupe.ErrSetup, err)

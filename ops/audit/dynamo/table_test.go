@@ -208,7 +208,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 						t.Errorf("%s: got %v, want it to say %q", code, err, part)
 					}
 				}
-				if errors.Is(err, dedupe.ErrSetup) != (c.is != nil) || errors.Is(err, audit.ErrRefused) {
+				if errors.Is(err, dedupe.ErrSetup) != (c.is != nil) || errors.Is(err, audit.ErrRejected) {
 					t.Errorf("%s: got %v", code, err)
 				}
 			}
@@ -217,8 +217,8 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	})
 }
 
-// The whole batch is refused for one entry; the trail then finds out which.
-func TestAnEntryThatCanNeverBeKeptIsRefused(t *testing.T) {
+// The whole batch is rejected for one entry; the trail then finds out which.
+func TestAnEntryThatCanNeverBeKeptIsRejected(t *testing.T) {
 	t.Parallel()
 	table := made(t, clientOf(awstest.New()), dynamo.Config{})
 	for name, change := range map[string]func(*audit.Entry){
@@ -228,7 +228,7 @@ func TestAnEntryThatCanNeverBeKeptIsRefused(t *testing.T) {
 	} {
 		list := tabletest.Entries(tabletest.Key(1), 3)
 		change(&list[1])
-		if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRefused) {
+		if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRejected) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -399,7 +399,7 @@ func TestEntriesThatStayUnprocessedAreAnErrorWhenTheContextEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		err := table.Append(ctx, tabletest.Entries(tabletest.Key(1), 7))
-		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, audit.ErrRefused) ||
+		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, audit.ErrRejected) ||
 			!strings.Contains(err.Error(), "3 entries are left unprocessed") {
 			t.Errorf("got %v", err)
 		}

@@ -377,10 +377,10 @@ groups:
 
       - alert: ClaimonceAuditDropped
         expr: |
-          sum by (job) (increase(claimonce_audit_entries_total{claimonce_kind=~"dropped|refused"}[15m])) > 0
+          sum by (job) (increase(claimonce_audit_entries_total{claimonce_kind=~"dropped|rejected"}[15m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: The audit trail has gaps
           description: >-
-            Entries found no room, or the sink refused them.
+            Entries found no room, or the sink rejected them.
           runbook_url: docs/operations.md#claimonceauditdropped

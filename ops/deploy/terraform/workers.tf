@@ -17,7 +17,7 @@ locals {
     for name, worker in var.workers : name => concat(
       local.record_ids[name],
       # Workers use these ids to check the table and to answer claimonce doctor.
-      [for operation in worker.operations : "0:${length(operation)}:${operation}~probe"],
+      [for operation in worker.operations : "0:${length(operation)}:${operation}~ping"],
       # Scans and scheduled sweeps note here how far they have come, and what they have counted.
       [for operation in worker.operations : "0:${length(operation)}:${operation}~sweep-*"],
       ["~check", "0:20:claimonce-path-check*"],

@@ -124,7 +124,7 @@ func (m *model) ifApplied(s state, e event) {
 
 // allowRetry lets the operation run again. A person who reads that a plain handler was refused vouches for its steps.
 func (m *model) allowRetry(s state) {
-	s.vouched = s.vouched || rules.RefusedPlain(&m.entries[s.record].Record)
+	s.vouched = s.vouched || rules.DisallowedPlain(&m.entries[s.record].Record)
 	m.ifApplied(s, event{verb: allowRetry})
 }
 

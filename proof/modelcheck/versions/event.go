@@ -219,5 +219,5 @@ func (m *model) decide(id recordID, e event) decision {
 // readsReason reports whether a decision may depend on the record's reason. Only allow-retry reads it, to learn which
 // handler was refused.
 func (m *model) readsReason(rec *store.Record) bool {
-	return m.Overrides > 0 && (rules.RefusedPlain(rec) || rules.RefusedJob(rec))
+	return m.Overrides > 0 && (rules.DisallowedPlain(rec) || rules.DisallowedJob(rec))
 }

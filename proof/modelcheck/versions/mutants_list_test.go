@@ -299,7 +299,7 @@ func vouchMutants() []mutant {
 		{
 			name: "allow-retry vouches for a plain handler after a Job was refused", breaks: model.Once,
 			world: withOverride(among(steps, plain, version(model.AtMostOnce, model.Job))),
-			step:  vouchesIf(rules.RefusedJob),
+			step:  vouchesIf(rules.DisallowedJob),
 		},
 	}
 }

@@ -60,7 +60,7 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 	}
 	t.table.ResetIfReadOnly(err)
 	if errors.Is(err, store.ErrTooLarge) {
-		err = errors.Join(audit.ErrRefused, err)
+		err = errors.Join(audit.ErrRejected, err)
 	}
 	return wrap("append", err)
 }
@@ -69,7 +69,7 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 func (t *Table) queue(ctx context.Context, batch *pgx.Batch, e audit.Entry) error {
 	data, err := json.Marshal(e)
 	if err != nil {
-		return errors.Join(audit.ErrRefused, err)
+		return errors.Join(audit.ErrRejected, err)
 	}
 	var outcome *string
 	if e.IsOutcome() {

@@ -34,13 +34,13 @@ type Config struct {
 
 	Ledger dedupe.Config // the worker's
 
-	// The attributes that a sample and a probe check. Without KeyAttribute, the key may be anywhere.
+	// The attributes that a sample and a path check check. Without KeyAttribute, the key may be anywhere.
 	KeyAttribute, TenantAttribute, CreatedAtAttribute string
 
-	Sample   bool          // also check some messages
-	AsWorker bool          // the credentials are the worker's, which needs more permissions than an operator
-	Probe    time.Duration // if set, send a test message and wait this long for a worker
-	ProbeTo  string        // where to send it; default the worker's queue or topic
+	Sample      bool          // also check some messages
+	AsWorker    bool          // the credentials are the worker's, which needs more permissions than an operator
+	PathCheck   time.Duration // if set, send a test message and wait this long for a worker
+	PathCheckTo string        // where to send it; default the worker's queue or topic
 }
 
 // A checkup is one run of the doctor. It changes no record and deletes no message, so it is safe in production.
@@ -59,8 +59,8 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	if !c.AsWorker && c.Worker.Queue != "" {
 		c.Skipped = append(c.Skipped, "whether a worker may delete messages and send dead letters (--as-worker)")
 	}
-	if c.Probe == 0 {
-		c.Skipped = append(c.Skipped, "whether a worker receives (--probe 1m)")
+	if c.PathCheck == 0 {
+		c.Skipped = append(c.Skipped, "whether a worker receives (--path-check 1m)")
 	}
 	return c.Report, cmp.Or(context.Cause(ctx), err)
 }
@@ -87,8 +87,8 @@ func (c *checkup) run(ctx context.Context) error {
 	} else if c.Sample {
 		c.sampleQueue(ctx, source, cons.Ledger())
 	}
-	if c.Probe > 0 {
-		return c.probe(ctx)
+	if c.PathCheck > 0 {
+		return c.checkPath(ctx)
 	}
 	return nil
 }

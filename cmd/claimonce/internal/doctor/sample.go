@@ -237,7 +237,7 @@ func (c *checkup) typeOf(m *queue.Message) []Finding {
 	}}
 }
 
-// routes reports the routes of a worker that has answered a probe, and the flags that contradict them.
+// routes reports the routes of a worker that has answered a path check, and the flags that contradict them.
 func (c *checkup) routes(a pathbody.Arrival) {
 	actual := operator.Routing{Operations: a.Serves(), Types: map[string]string{}, Untyped: a.Types[""]}
 	for name, operation := range a.Types {

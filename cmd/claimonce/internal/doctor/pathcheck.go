@@ -18,22 +18,22 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// probe sends one message for each operation over the real path, because each route reads its own attributes.
+// checkPath sends one message for each operation over the real path, because each route reads its own attributes.
 // It reports which attributes reached a worker, and which operations that serves. No handler runs.
-func (c *checkup) probe(ctx context.Context) error {
+func (c *checkup) checkPath(ctx context.Context) error {
 	var checks []*pathcheck.Check
 	for _, operation := range c.Worker.Operations {
-		check, err := c.sendProbe(ctx, operation)
+		check, err := c.sendCheck(ctx, operation)
 		if err != nil {
 			return err
 		}
 		checks = append(checks, check)
 	}
-	waiting, cancel := context.WithTimeout(ctx, c.Probe)
+	waiting, cancel := context.WithTimeout(ctx, c.PathCheck)
 	defer cancel()
 	arrivals, errs := make([]pathcheck.Arrival, len(checks)), make([]error, len(checks))
 	var all sync.WaitGroup
-	for i, check := range checks { // One after the other, a lost probe would use up the time of the rest.
+	for i, check := range checks { // One after the other, a lost path check would use up the time of the rest.
 		all.Go(func() { arrivals[i], errs[i] = check.Await(waiting, c.Store) })
 	}
 	all.Wait()
@@ -49,7 +49,7 @@ func (c *checkup) probe(ctx context.Context) error {
 	return nil
 }
 
-func (c *checkup) sendProbe(ctx context.Context, operation string) (*pathcheck.Check, error) {
+func (c *checkup) sendCheck(ctx context.Context, operation string) (*pathcheck.Check, error) {
 	tenant := ""
 	if c.TenantAttribute != "" {
 		tenant = "path-check-" + pathbody.NewToken()
@@ -59,12 +59,12 @@ func (c *checkup) sendProbe(ctx context.Context, operation string) (*pathcheck.C
 		return nil, err
 	}
 	if c.Worker.Queue == "" {
-		err = c.probeTopic(ctx, check)
+		err = c.sendToTopic(ctx, check)
 	} else {
-		err = c.probeQueue(ctx, check)
+		err = c.sendToQueue(ctx, check)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the probe cannot be sent: %w", err)
+		return nil, fmt.Errorf("the path check cannot be sent: %w", err)
 	}
 	return check, nil
 }
@@ -76,8 +76,8 @@ func (c *checkup) arrived(a pathbody.Arrival) {
 	}
 	lost := c.lost(a)
 	c.wrong(lost, a.String(), "let every bridge, topic and gateway on the way pass the attributes on")
-	c.note(a.OK(), of+"the probe's key, tenant and time arrived at a worker as they were sent", "")
-	c.note(!lost && !a.OK(), of+"the probe arrived at a worker, with every attribute that the worker reads", "")
+	c.note(a.OK(), of+"the path check's key, tenant and time arrived at a worker as they were sent", "")
+	c.note(!lost && !a.OK(), of+"the path check arrived at a worker, with every attribute that the worker reads", "")
 }
 
 // lost accepts that a worker ignores an attribute, for example for a key in the body, unless a flag has named it.
@@ -89,8 +89,8 @@ func (c *checkup) lost(a pathbody.Arrival) bool {
 		bad(a.CreatedAt, c.CreatedAtAttribute != queue.DefaultCreatedAtAttribute) || bad(a.Type, false)
 }
 
-// probeAttributes gives the check's attributes the names that the flags ask for.
-func (c *checkup) probeAttributes(check *pathcheck.Check) []queue.Attribute {
+// checkAttributes gives the check's attributes the names that the flags ask for.
+func (c *checkup) checkAttributes(check *pathcheck.Check) []queue.Attribute {
 	names := map[string]string{
 		queue.DefaultKeyAttribute: c.KeyAttribute, queue.DefaultTenantAttribute: c.TenantAttribute,
 		queue.DefaultCreatedAtAttribute: c.CreatedAtAttribute,
@@ -102,8 +102,8 @@ func (c *checkup) probeAttributes(check *pathcheck.Check) []queue.Attribute {
 	return all
 }
 
-func (c *checkup) probeQueue(ctx context.Context, check *pathcheck.Check) error {
-	url, err := c.Worker.QueueURL(ctx, cmp.Or(c.ProbeTo, c.Worker.Queue))
+func (c *checkup) sendToQueue(ctx context.Context, check *pathcheck.Check) error {
+	url, err := c.Worker.QueueURL(ctx, cmp.Or(c.PathCheckTo, c.Worker.Queue))
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (c *checkup) probeQueue(ctx context.Context, check *pathcheck.Check) error 
 		QueueUrl: &url, MessageBody: aws.String(string(check.Body())),
 		MessageAttributes: map[string]types.MessageAttributeValue{},
 	}
-	for _, at := range c.probeAttributes(check) {
+	for _, at := range c.checkAttributes(check) {
 		in.MessageAttributes[at.Name] = types.MessageAttributeValue{
 			DataType: aws.String("String"), StringValue: aws.String(string(at.Value)),
 		}
@@ -125,14 +125,14 @@ func (c *checkup) probeQueue(ctx context.Context, check *pathcheck.Check) error 
 	return err
 }
 
-func (c *checkup) probeTopic(ctx context.Context, check *pathcheck.Check) error {
+func (c *checkup) sendToTopic(ctx context.Context, check *pathcheck.Check) error {
 	client, err := c.Worker.Kafka.Client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	r := &kgo.Record{Topic: cmp.Or(c.ProbeTo, c.Worker.Kafka.Topics[0]), Value: check.Body()}
-	for _, at := range c.probeAttributes(check) {
+	r := &kgo.Record{Topic: cmp.Or(c.PathCheckTo, c.Worker.Kafka.Topics[0]), Value: check.Body()}
+	for _, at := range c.checkAttributes(check) {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: at.Name, Value: at.Value})
 	}
 	const timeout = 20 * time.Second
