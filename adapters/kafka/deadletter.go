@@ -179,6 +179,20 @@ func (c *content) originalHeaders() []kgo.RecordHeader {
 	return c.headers
 }
 
+// LetterAttributes gives [deadletter.Read] our headers, which the message lacks.
+// A record of the Retry topic is no dead letter: its headers only explain the delay.
+func (r *record) LetterAttributes() (ours []queue.Attribute) {
+	if r.part.retries {
+		return nil
+	}
+	for _, h := range r.headers {
+		if letter.IsReserved(h.Key) {
+			ours = append(ours, queue.Attribute{Name: h.Key, Value: slices.Clone(h.Value)})
+		}
+	}
+	return ours
+}
+
 // sentAt returns when the record was first sent.
 func (c *content) sentAt() time.Time {
 	if c.copied != nil && !c.copied.Sent.IsZero() {

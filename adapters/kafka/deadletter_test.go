@@ -267,6 +267,47 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 	})
 }
 
+// The source hides our headers from handlers. A program that reads dead letters must get them all the same.
+func TestReadGetsTheWholeLetterFromTheSource(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, err := newBroker(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.send(t.Context(), "work", queue.Message{Body: []byte("a")}); err != nil {
+			t.Fatal(err)
+		}
+		want := deadletter.Letter{
+			Reason: deadletter.Exhausted, Detail: "busy \xff", Attempts: 25, History: `{"state":"retryable"}`,
+			Operation: "refund", Key: "a",
+		}
+		work := b.config().source()
+		m := takeAll(t, work)[0]
+		want.Source = m.ID
+		err = work.DeadLetter(t.Context(), m, queue.Disposal{
+			Reason: want.Reason, Detail: want.Detail, Attempts: want.Attempts, History: want.History,
+			Identity: `{"operation":"refund","key":"a"}`,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg := b.config()
+		cfg.Group, cfg.Topic, cfg.DeadLetter, cfg.Order = "tickets", "dead", "work", kafka.OrderNone
+		dead := cfg.source()
+		m = takeAll(t, dead)[0]
+		if got, err := deadletter.Read(m); got != want || err != nil {
+			t.Errorf("got %+v and %v, want %+v", got, err, want)
+		}
+		if len(m.Attributes) != 0 {
+			t.Errorf("got the attributes %+v, want none of ours", m.Attributes)
+		}
+		if err := errors.Join(work.Close(t.Context()), dead.Close(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
 // FuzzDeadLetter: a record that was dead-lettered, moved back and dead-lettered again is what its producer sent, where
 // and when it did.
 func FuzzDeadLetter(f *testing.F) {

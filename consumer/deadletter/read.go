@@ -29,13 +29,17 @@ type Letter struct {
 }
 
 // Read returns what a dead letter says about itself, on any broker. Prefer it to [queue.Message.Attribute], which finds
-// nothing if SQS had room only for [AttributeFolded]. With a client of your own, fill in only m.Attributes.
+// nothing if SQS had room only for [AttributeFolded], or if the source hides our attributes, as Kafka's does.
+// With a client of your own, fill in only m.Attributes.
 //
 // If an attribute is unreadable, Read returns an error together with all that it could read.
 func Read(m *queue.Message) (Letter, error) {
 	r := reader{message: m}
+	if receipt, ok := m.Receipt.(hidingReceipt); ok {
+		r.message = &queue.Message{Attributes: receipt.LetterAttributes()}
+	}
 	r.unfold()
-	identity := r.identity()
+	identity := r.identity(m.Identity)
 	l := Letter{
 		Reason:    cmp.Or(m.DeadFor, r.text(AttributeReason)),
 		Detail:    r.text(AttributeDetail),
@@ -48,6 +52,9 @@ func Read(m *queue.Message) (Letter, error) {
 	}
 	return l, r.err
 }
+
+// A hidingReceipt comes from a source that keeps our attributes out of a message, so that no handler sees them.
+type hidingReceipt interface{ LetterAttributes() []queue.Attribute }
 
 // A reader collects its errors, so that one bad attribute hides no other.
 type reader struct {
@@ -89,8 +96,8 @@ func (r *reader) attempts() int {
 	return n
 }
 
-func (r *reader) identity() (id struct{ Operation, Tenant, Key string }) {
-	text := cmp.Or(r.message.Identity, r.text(AttributeIdentity), "{}")
+func (r *reader) identity(fromSource string) (id struct{ Operation, Tenant, Key string }) {
+	text := cmp.Or(fromSource, r.text(AttributeIdentity), "{}")
 	r.check(AttributeIdentity, json.Unmarshal([]byte(text), &id))
 	return id
 }
