@@ -148,3 +148,6 @@ func ThenRetryable(rec store.Record) string {
 
 // MayBeReordered warns whoever lets an operation run that its handler has given up.
 const MayBeReordered = "The customer may have been told, and may have ordered again under a new key."
+
+// EarlierRun warns whoever looks at an operation that has failed after an allow-retry or a forget.
+const EarlierRun = "An earlier run may have taken effect: only the audit trail still knows."

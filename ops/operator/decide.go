@@ -195,7 +195,7 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 	}
 	p := Plan{
 		Before: rec, After: next, Then: consequence(dec.Verb, rec),
-		Warning:     warnings(dec, rec),
+		Warning:     warnings(dec, rec, next),
 		CanPayAgain: decision.CanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
 		NeedsSkipSteps: dec.Verb == VerbResolve && decision.MayHaveStepsLeft(rec),
 		// Whatever the verb, only the completion keeps a duplicate from taking effect again.
@@ -261,9 +261,36 @@ func handlerWarning(verb Verb, rec store.Record) string {
 	return "You vouch that the deployed handler still calls the same steps. If it does not, it repeats their effects."
 }
 
+// requestWarning is for a decision that ends an operation which waits for any request.
+func requestWarning(verb Verb, rec store.Record) string {
+	if verb != VerbResolve && verb != VerbFail || rec.Finished() || rec.Fingerprint != "" {
+		return ""
+	}
+	return "Its record knows no request, so no request with this key runs afterwards, even a corrected one."
+}
+
+// earlierRunWarning is for a new run of a failed operation whose record has forgotten a run before that failure.
+func earlierRunWarning(verb Verb, rec store.Record) string {
+	if verb != VerbAllowRetry && verb != VerbForget || !rules.RerunFailed(&rec) {
+		return ""
+	}
+	return decision.EarlierRun
+}
+
+// unsentWarning is for every verb, because a new run drops the old result together with its messages.
+func unsentWarning(before, after store.Record) string {
+	if !before.Undispatched() || after.Undispatched() {
+		return ""
+	}
+	return fmt.Sprintf("This drops its unsent messages (%d).", before.Outgoing)
+}
+
 // warnings joins all that a person should consider before a decision.
-func warnings(dec Decision, rec store.Record) string {
-	all := []string{stepsWarning(dec.Verb, rec), handlerWarning(dec.Verb, rec), warning(dec, rec)}
+func warnings(dec Decision, rec, next store.Record) string {
+	all := []string{
+		stepsWarning(dec.Verb, rec), handlerWarning(dec.Verb, rec), earlierRunWarning(dec.Verb, rec),
+		warning(dec, rec), requestWarning(dec.Verb, rec), unsentWarning(rec, next),
+	}
 	return strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), " ")
 }
 
@@ -293,12 +320,10 @@ func warning(dec Decision, rec store.Record) string {
 		return "Its handler gave it up. " + decision.MayBeReordered + " Both would then take effect."
 	case rec.State == store.StateFailed:
 		return "A failed operation runs again with new provider keys. Make sure that it had " + noEffect + "."
-	case rec.State != store.StateCompleted:
+	case rec.State != store.StateCompleted, verb == VerbDismiss:
 		return ""
 	case verb == VerbResolve:
 		return "This replaces the stored result and drops its headers."
-	case verb == VerbDismiss:
-		return fmt.Sprintf("This drops its unsent messages (%d).", rec.Outgoing)
 	}
 	return "IT TOOK EFFECT ALREADY. The next run causes a second effect."
 }

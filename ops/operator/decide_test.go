@@ -249,6 +249,41 @@ func TestAllowRetryAnswersARefusedStepBeforeItVouchesForAHandler(t *testing.T) {
 	}
 }
 
+// The first effect stands, but its messages go with its result. Taking the retry back does not restore them.
+func TestEachDecisionThatDropsUnsentMessagesSaysSo(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(nil)
+	rec.Outgoing = 2
+	for _, verb := range []operator.Verb{operator.VerbAllowRetry, operator.VerbForget, operator.VerbDismiss} {
+		wantWarning(t, d, rec, verb, "drops its unsent messages (2)")
+	}
+	wantWarning(t, d, rec, operator.VerbForget, "second effect")
+}
+
+// The corrected request may be on its way. After a resolve it is acked without a run, and leaves no dead letter.
+func TestEndingAForgottenOperationWarnsThatTheCorrectedRequestNeverRuns(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(nil)
+	forgotten := must(d.Plan(rec, operator.Decision{Verb: operator.VerbForget})).After
+	retried := must(d.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})).After
+	for _, verb := range []operator.Verb{operator.VerbResolve, operator.VerbFail} {
+		wantWarning(t, d, forgotten, verb, "even a corrected one")
+		if got := must(d.Plan(retried, operator.Decision{Verb: verb})).Warning; strings.Contains(got, "corrected") {
+			t.Errorf("%s with a known request: got the warning %q", verb, got)
+		}
+	}
+}
+
+// A fail that takes back a second effect hides the first one. No flag then guards the retry, so the preview must.
+func TestRetryOfAReopenedFailureWarnsOfTheEarlierRun(t *testing.T) {
+	t.Parallel()
+	d, _ := newDesk(nil)
+	insist(t.Context(), d, key, operator.VerbForget, operator.VerbFail)
+	for _, verb := range []operator.Verb{operator.VerbAllowRetry, operator.VerbForget} {
+		wantWarning(t, d, must(d.Ledger.Load(t.Context(), key)), verb, "earlier run may have taken effect")
+	}
+}
+
 // A new run of a completed operation repeats its steps, so no preview may say that the handler builds on them.
 func TestNoPreviewCallsACompletedOperationHalfDone(t *testing.T) {
 	t.Parallel()
