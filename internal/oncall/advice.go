@@ -224,8 +224,7 @@ func (a *Advice) failed(rec store.Record) {
 	case rec.HalfDone():
 		a.say("It failed after a step had taken effect.", decision.HalfDone(rec))
 	case rules.RerunFailed(&rec):
-		a.say("It failed after a person had let it run again.",
-			"An earlier run may have taken effect: only the audit trail still knows.")
+		a.say("It failed after a person had let it run again.", decision.EarlierRun)
 	default:
 		a.say("It failed without an effect.")
 	}
@@ -235,15 +234,22 @@ func (a *Advice) failed(rec store.Record) {
 }
 
 func (a *Advice) completed(rec store.Record) {
-	if rec.Imported() {
-		a.say("It was imported as done, so its record has neither steps nor a result.",
-			"Until the record expires, any message or request with its key is a duplicate, whatever its body.")
-		return
-	}
-	if a.Cause != CauseUnsent {
+	switch {
+	case a.Cause == CauseUnsent:
+		a.unsent(rec)
+	case rec.Imported() && rec.Result == nil:
+		a.say("It was imported as done, so its record has neither steps nor a result.")
+	case rec.Imported():
+		a.say("It was imported, so its record has no steps. A person has given it its result.")
+	default:
 		a.say("It took effect.", decision.ThenCompleted)
-		return
 	}
+	if rec.Fingerprint == "" { // It was imported or forgotten, and no request has run since.
+		a.say("Until the record expires, any message or request with its key is a duplicate, whatever its body.")
+	}
+}
+
+func (a *Advice) unsent(rec store.Record) {
 	sender := "The next delivery"
 	if rec.AwaitsRelay() && rec.Role == store.RoleAccept {
 		sender = "A relay"

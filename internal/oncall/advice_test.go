@@ -153,3 +153,27 @@ func TestAdviceDeniesNoEffectOfAReopenedOperation(t *testing.T) {
 		t.Errorf("got %s, want a warning about the earlier run", text)
 	}
 }
+
+// A person can change an imported record, and can complete a forgotten one. The advice must follow the record.
+func TestAdviceOnACompletedRecordWithoutARequestSaysWhatItHolds(t *testing.T) {
+	t.Parallel()
+	d, _ := newDesk(nil)
+	imported := store.Record{State: store.StateCompleted, ImportedBy: "ann"}
+	withResult, unsent := imported, imported
+	withResult.Result = &store.Result{Body: []byte(`"re_1"`)}
+	unsent.Outgoing = 1
+	for name, c := range map[string]struct {
+		rec       store.Record
+		says, not string
+	}{
+		"imported":      {imported, "neither steps nor a result", "not sent"},
+		"with a result": {withResult, "no steps", "nor a result"},
+		"unsent":        {unsent, "not sent yet", "nor a result"},
+		"forgotten":     {store.Record{State: store.StateCompleted, ReplyEpoch: 1}, "It took effect", "imported"},
+	} {
+		text := strings.Join(oncall.Desk{Desk: d}.Advise(c.rec).Text, " ")
+		if !strings.Contains(text, c.says) || strings.Contains(text, c.not) || !strings.Contains(text, "whatever its") {
+			t.Errorf("%s: got %q, want %q and that any body is a duplicate, without %q", name, text, c.says, c.not)
+		}
+	}
+}
