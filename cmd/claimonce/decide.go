@@ -245,7 +245,11 @@ func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decisio
 }
 
 func (a *app) refuseSecondEffect(rec store.Record, verb operator.Verb) error {
-	text := "it took effect at " + timestamp(a.now(), rec.ClaimedAt) + ", and even a late duplicate would repeat that."
+	when := "at " + timestamp(a.now(), rec.ClaimedAt)
+	if rec.Mode == 0 { // Nobody has claimed it, so that is the time of its import. The provider shows nothing there.
+		when = "before a person recorded it at " + timestamp(a.now(), rec.EndedAt)
+	}
+	text := "it took effect " + when + ", and even a late duplicate would repeat that."
 	if verb == operator.VerbForget {
 		text += " " + notForErasure
 	}

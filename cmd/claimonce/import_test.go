@@ -162,6 +162,24 @@ func TestWorkerAnswersAnImportedKeyUntilAPersonTakesItBack(t *testing.T) {
 	})
 }
 
+// Whoever finds no payment at the time of the import would conclude that there is none, and consent to a second one.
+func TestRefusalOfASecondEffectDoesNotDateAPaymentByItsImport(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.input = "order-1\n"
+		const key = " order-1 -o refund -t acme --reason mistake --yes"
+		r.does("import -o refund -t acme --reason restored --yes -", exitDone)
+		for range 2 { // In the second round, a retry has been allowed and taken back.
+			for _, verb := range []string{"forget", "allow-retry"} {
+				if out := r.does(verb+key+" --resend shop", exitRefused); !strings.Contains(out, "took effect before") {
+					t.Errorf("%s: got %q, want an effect before the import", verb, out)
+				}
+			}
+			r.does("allow-retry"+key+" --resend shop --second-effect", exitDone)
+			r.does("resolve"+key, exitDone)
+		}
+	})
+}
+
 // A record cannot know that it comes from a backup.
 func TestAdviceToRunAgainWarnsOfARestore(t *testing.T) {
 	onCall(t, func(_ *testing.T, r *rig) {
