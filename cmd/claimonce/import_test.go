@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store"
@@ -78,6 +79,23 @@ func TestImportAsFailedClosesEachKeyThatIsNotCompleted(t *testing.T) {
 		for _, id := range []string{"lost", "unknown", "waiting", "declined"} {
 			r.wantState(keyOf(id), store.StateFailed)
 		}
+	})
+}
+
+// After a restore, the letters are older than the imported records. That is no reason to let them run.
+func TestALetterFromBeforeTheImportOfItsFailureStays(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.put(s.queue+"-dlq", "1", deadletter.AttributeReason, deadletter.Permanent,
+			deadletter.AttributeIdentity, `{"operation":"refund","tenant":"acme","key":"order-1"}`)
+		r.input = "order-1\n"
+		r.does("import -o refund -t acme --failed --reason declined --yes -", exitDone)
+		out := r.does("redrive -o refund --queue refunds --failed --reason reopened --yes", exitRefused)
+		if want := "imported it as failed, so leave the letter"; !strings.Contains(out, want) {
+			t.Errorf("got %q, want %q", out, want)
+		}
+		consoletest.Equal(t, "dead letters", s.dead(), 1)
+		r.wantState(keyOf("order-1"), store.StateFailed)
 	})
 }
 

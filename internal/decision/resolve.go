@@ -143,6 +143,9 @@ func ThenRetryable(rec store.Record) string {
 	if rec.HalfDone() {
 		then += " Finished steps don't run again."
 	}
+	if rec.Fingerprint == "" { // See rules.TooOld.
+		then += " One that was older than the window when this record was made does not run."
+	}
 	return then
 }
 

@@ -120,6 +120,9 @@ func (l Letter) fate(hint hint, now time.Time) (Fate, string) {
 		return FateStays, letter.Advice(reason)
 	case rules.GivenUp(&rec): // After an outage, a redrive of all failed letters would pay those who ordered again.
 		return FateStays, "its handler gave it up: " + letter.Advice(deadletter.GivenUp)
+	case rec.State == store.StateFailed && rec.Imported() && !l.Proven: // The letter is older than the record.
+		return FateStays, "a person has imported it as failed, so leave the letter or delete it; " +
+			"only if it is still owed, and nobody has ordered it again, allow a retry and look again"
 	case rec.State == store.StateFailed && !l.Proven: // A producer could name somebody else's record.
 		return FateStays, "this record has failed, but no worker wrote this letter for that run; " +
 			"make sure that they belong together, then allow a retry and look again"

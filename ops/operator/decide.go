@@ -269,12 +269,15 @@ func requestWarning(verb Verb, rec store.Record) string {
 	return "Its record knows no request, so no request with this key runs afterwards, even a corrected one."
 }
 
-// earlierRunWarning is for a new run of a failed operation whose record has forgotten a run before that failure.
+// earlierRunWarning is for an operation whose record has forgotten a run, because a person has let it run again.
 func earlierRunWarning(verb Verb, rec store.Record) string {
-	if verb != VerbAllowRetry && verb != VerbForget || !rules.RerunFailed(&rec) {
-		return ""
+	switch {
+	case verb == VerbFail && rec.ReplyEpoch > 0 && rec.MayHaveEffect:
+		return decision.EarlierRun + " If it did, use resolve: a redrive of failed letters would repeat it."
+	case (verb == VerbAllowRetry || verb == VerbForget) && rules.RerunFailed(&rec):
+		return decision.EarlierRun
 	}
-	return decision.EarlierRun
+	return ""
 }
 
 // unsentWarning is for every verb, because a new run drops the old result together with its messages.

@@ -284,6 +284,14 @@ func TestRetryOfAReopenedFailureWarnsOfTheEarlierRun(t *testing.T) {
 	}
 }
 
+// Whoever takes a second effect back must restore the completion. A failure would invite the next retry.
+func TestFailOfAReopenedOperationAdvisesResolve(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(nil)
+	reopened := must(d.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})).After
+	wantWarning(t, d, reopened, operator.VerbFail, "If it did, use resolve")
+}
+
 // A new run of a completed operation repeats its steps, so no preview may say that the handler builds on them.
 func TestNoPreviewCallsACompletedOperationHalfDone(t *testing.T) {
 	t.Parallel()

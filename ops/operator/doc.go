@@ -20,8 +20,8 @@
 //	rec, err = desk.Decide(ctx, rec, decision)
 //
 // Answer for the step that [store.Record.Interrupted] returns: [VerbFinishStep] if it took effect, and
-// [VerbAllowRetry] if it did not. The handler goes on at the next delivery. If the provider refused the step after a
-// doubt, allowing a retry makes that refusal a decline. [VerbResolve] completes the whole operation, and skips all
+// [VerbAllowRetry] if it did not. The handler goes on at the next delivery. If the provider declined the step after a
+// doubt, allowing a retry makes that decline count. [VerbResolve] completes the whole operation, and skips all
 // further steps.
 //
 // [Desk.Decide] stores an audit entry before it writes the record. If the trail is down, nothing is decided.
