@@ -24,7 +24,7 @@ const (
 	PhasePending Phase = "pending"
 	// PhaseUnknown means that an attempt may have taken effect, and nobody knows yet.
 	PhaseUnknown Phase = "unknown"
-	// PhaseDone means that the operation has taken effect.
+	// PhaseDone means that the operation has taken effect. A payment that the provider has accepted as pending counts.
 	PhaseDone Phase = "done"
 	// PhaseFailed means that the operation had no effect, and runs again only if a person says so.
 	PhaseFailed Phase = "failed"

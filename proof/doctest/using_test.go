@@ -125,6 +125,74 @@ func TestFinderThatDropsItsErrorPaysTwice(t *testing.T) {
 	wantRefunds(t, cfg, bank, consumertest.Completed, 2)
 }
 
+// A searchEntry is what a bank's search knows about a key.
+type searchEntry struct{ ID, Status string }
+
+// A listingBank gives every request one status, lists it in its search, and loses its first answer.
+type listingBank struct {
+	keyLog
+
+	status string
+}
+
+func newListingBank(status string) *listingBank {
+	return &listingBank{keyLog: keyLog{loses: 1}, status: status}
+}
+
+func (b *listingBank) Refund(_ context.Context, key string, _ Refund) (string, error) {
+	id, err := b.execute(key)
+	if err == nil && b.status == "declined" {
+		return "", dedupe.Permanent(errChargeDisputed)
+	}
+	return id, err
+}
+
+func (b *listingBank) Search(_ context.Context, key string) (searchEntry, error) {
+	if !slices.Contains(b.keys, key) {
+		return searchEntry{}, nil
+	}
+	return searchEntry{ID: "id-" + key, Status: b.status}, nil
+}
+
+// wantRequests runs one refund, and checks its end and how often the bank was asked to pay it.
+func (b *listingBank) wantRequests(t *testing.T, find reconcile.FindFunc, wantEnd consumertest.End, want int) {
+	t.Helper()
+	cfg := consumer.Config{
+		Operation: "refund", Handler: consumer.Call(b.Refund), Recovery: reconcile.LookUp(maxLatency, find),
+	}
+	if end := consumertest.New(t).Run(cfg, refundMessage); end != wantEnd || len(b.keys) != want {
+		t.Errorf("%s: got %s with %d requests, want %s with %d", b.status, end, len(b.keys), wantEnd, want)
+	}
+}
+
+func TestFinderThatFindsADeclineLosesTheRefund(t *testing.T) {
+	t.Parallel()
+	bank := newListingBank("declined")
+	find := func(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+		entry, err := bank.Search(ctx, q.Key)
+		return entry.ID, entry.ID != "", err // Wrong: this also finds a declined request.
+	}
+	bank.wantRequests(t, find, consumertest.Completed, 1)
+}
+
+func finderOfStatuses(bank *listingBank) reconcile.FindFunc {
+	find := func(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+		entry, err := bank.Search(ctx, q.Key)
+		if err != nil || entry.Status == "declined" {
+			return "", false, err
+		}
+		return entry.ID, entry.ID != "", nil
+	}
+	return find
+}
+
+func TestFinderThatReadsTheStatusRepeatsOnlyADecline(t *testing.T) {
+	t.Parallel()
+	pending, declined := newListingBank("pending"), newListingBank("declined")
+	pending.wantRequests(t, finderOfStatuses(pending), consumertest.Completed, 1)
+	declined.wantRequests(t, finderOfStatuses(declined), consumertest.Unknown, 2)
+}
+
 func TestTimeoutThatIsMarkedNotCommittedPaysTwice(t *testing.T) {
 	t.Parallel()
 	bank := bankThatLosesAnAnswer()
