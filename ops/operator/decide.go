@@ -273,7 +273,8 @@ func requestWarning(verb Verb, rec store.Record) string {
 func earlierRunWarning(verb Verb, rec store.Record) string {
 	switch {
 	case verb == VerbFail && rec.ReplyEpoch > 0 && rec.MayHaveEffect:
-		return decision.EarlierRun + " If it did, use resolve: a redrive of failed letters would repeat it."
+		return decision.EarlierRun +
+			" If it did, and no further effect is owed, use resolve: a redrive of failed letters would repeat it."
 	case (verb == VerbAllowRetry || verb == VerbForget) && rules.RerunFailed(&rec):
 		return decision.EarlierRun
 	}

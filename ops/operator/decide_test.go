@@ -289,7 +289,7 @@ func TestFailOfAReopenedOperationAdvisesResolve(t *testing.T) {
 	t.Parallel()
 	d, rec := newDesk(nil)
 	reopened := must(d.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})).After
-	wantWarning(t, d, reopened, operator.VerbFail, "If it did, use resolve")
+	wantWarning(t, d, reopened, operator.VerbFail, "no further effect is owed, use resolve")
 }
 
 // A new run of a completed operation repeats its steps, so no preview may say that the handler builds on them.
