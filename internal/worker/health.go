@@ -81,6 +81,9 @@ type progress struct {
 	failedAt   time.Time                  // when a receive last failed
 
 	checkingSince time.Time // when the running check or ping began; zero if none runs
+	// excusedAt is when the monitor last saw a good reason to stand still, such as a long handler. A stall counts from
+	// then. Otherwise the worker would seem dead in the moment after that reason has ended, and be restarted.
+	excusedAt time.Time
 }
 
 // snapshot also returns the delivery that has been running longest.
@@ -212,11 +215,7 @@ func (w *Worker) stalledLocked(h Health, sourceStuck error) error {
 
 // stalledWorkLocked looks at the messages that the worker holds.
 func (w *Worker) stalledWorkLocked(h Health, progressAt time.Time) error {
-	// Messages may wait for the slot of a healthy handler as long as it takes.
-	busy := h.Running > h.HungHandlers && h.Running >= w.cfg.Workers
-	waits := slices.ContainsFunc(w.held, w.expectsProgressLocked)
-	stuck := waits && !busy || h.LeftBehind >= w.cfg.Workers
-	if still := time.Since(progressAt); stuck && still >= w.patience() {
+	if still := time.Since(latest(progressAt, w.excusedAt)); still >= w.patience() && w.shouldMoveLocked() {
 		return fmt.Errorf("nothing has moved for %v: %d messages are held, %d handlers run, "+
 			"and %d of these go on although they were told to end",
 			still.Round(time.Second), h.Held, h.Running, h.HungHandlers)
@@ -232,6 +231,23 @@ func (w *Worker) stalledWorkLocked(h Health, progressAt time.Time) error {
 		}
 	}
 	return nil
+}
+
+// shouldMoveLocked reports whether the held messages have no good reason to stand still.
+func (w *Worker) shouldMoveLocked() bool {
+	if w.flow.Count(flow.Hung) >= w.cfg.Workers {
+		return true
+	}
+	running, healthy := 0, false
+	for _, d := range w.held {
+		if d.runState.Load() > 0 {
+			running++
+			healthy = healthy || !d.hung()
+		}
+	}
+	// Messages may wait for the slot of a healthy handler as long as it takes.
+	busy := healthy && running >= w.cfg.Workers
+	return !busy && slices.ContainsFunc(w.held, w.expectsProgressLocked)
 }
 
 // checking runs the start's check or a ping. Nothing starts until it returns, so a call that hangs is a stall.

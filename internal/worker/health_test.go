@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Hours of idleness, long handlers and messages that wait for them do not count as a stall.
@@ -59,6 +61,46 @@ func TestNoStall(t *testing.T) {
 					}
 				}
 				r.Store.Fail(nil)
+				w.Stop()
+			})
+		})
+	}
+}
+
+// The hour for which a handler was healthy is no part of a stall, whatever takes a moment after it.
+func TestTheEndOfALongHandlerIsNoStall(t *testing.T) {
+	const aMoment = 4 * time.Second
+	for name, set := range map[string]func(r *rig){
+		"it is slow to return after its timeout": func(r *rig) {
+			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+				<-ctx.Done()
+				elapse(aMoment)
+				return "", ctx.Err()
+			}
+		},
+		"its message is slow to send": func(r *rig) {
+			r.Config.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, _ store.Dispatch) error {
+				return wait(ctx, aMoment)
+			})
+			r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+				if err := wait(ctx, time.Hour-time.Second); err != nil {
+					return "", err
+				}
+				return "done", outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts"})
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Workers = 1
+				r.Config.Timeout = time.Hour
+				set(r)
+				r.SendMany("k", 3)
+				w := r.Start()
+				elapse(time.Hour + time.Second)
+				if h := w.Health(); !h.Live() {
+					t.Errorf("stalled: %v", h.Stalled)
+				}
 				w.Stop()
 			})
 		})

@@ -79,6 +79,9 @@ func (w *Worker) checkAll() {
 	if w.flow.Count(flow.Delayed) < delayed {
 		w.progressAt = now
 	}
+	if !w.shouldMoveLocked() {
+		w.excusedAt = now
+	}
 	w.actLocked()
 }
 
