@@ -21,12 +21,12 @@ help:
 more:
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' Makefile
 
-check: #! while you work: format, vet and tests, in about two minutes; needs only Go
+check: #! while you work: format, vet and tests, in about four minutes; needs only Go
 	"$(shell go env GOROOT)/bin/gofmt" -d .
 	go vet -tags integration,kill,long,proof $(PKG)
 	go test $(PKG)
 
-gate: #! before a pull request: the checks that every change must pass, in about 25 minutes
+gate: #! before a pull request: the checks that every change must pass, in 15 to 25 minutes
 	bash .ci/run
 
 ci: #! before a release, or after a change of the core: everything, in about two hours
