@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -64,6 +65,7 @@ var interruptions = map[string]func(s *site, cfg consumer.Config){
 }
 
 func TestNoDeployRepeatsAnEffect(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	names := slices.Sorted(maps.Keys(versionsOf(&fakeBank{})))
 	for _, from := range names {

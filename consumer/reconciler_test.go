@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -299,6 +300,7 @@ func (s *cutOff) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next 
 }
 
 func TestOneProcessListsAnOperationWhoseWorkerAndMessageAreGone(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	underEveryRecovery(t, func(t *testing.T, d refundDesk) {
 		table := &cutOff{Store: d.table}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -54,6 +55,7 @@ func TestAHealthySourceKeepsAllPromises(t *testing.T) {
 }
 
 func TestEachMutantBreaksItsPromises(t *testing.T) {
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	for _, m := range mutants() {
 		t.Run(m.name, func(t *testing.T) {

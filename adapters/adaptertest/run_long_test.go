@@ -17,14 +17,14 @@ import (
 // runVar names what another process of these tests plays: a test cannot see what became of its subtests' subtests.
 const runVar = "CLAIMONCE_ADAPTERTEST_RUN"
 
-// TestRunInAnotherProcess has sources that are broken, so that it is skipped where nobody looks at its output.
+// TestRunInAnotherProcess is the child process of the tests below. Its sources are broken, so alone it does nothing.
 func TestRunInAnotherProcess(t *testing.T) {
 	t.Parallel()
 	var bend func(*bent)
 	known := map[string]adaptertest.Known{}
 	switch os.Getenv(runVar) {
 	case "":
-		t.Skip("the tests below run it")
+		return
 	case "known":
 		bend = func(s *bent) { s.check = func(context.Context) error { return errors.New("nothing there") } }
 		known["check"] = adaptertest.Known{Why: "it is away"}

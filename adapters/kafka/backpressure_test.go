@@ -52,6 +52,7 @@ func later(_ context.Context, free <-chan struct{}) error {
 
 // Whatever a partition has that cannot be run for now, others go on, and memory stays bounded.
 func TestCongestedPartitionsLeaveRoomForOthers(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	const most = 200
 	for name, c := range map[string]struct {
@@ -108,6 +109,7 @@ func TestCongestedPartitionsLeaveRoomForOthers(t *testing.T) {
 
 // Ten thousand keys wait, more than there is room for: memory stays bounded, and another partition goes on.
 func TestTenThousandKeysThatWait(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 10_000
@@ -220,6 +222,7 @@ func TestPauseKeepsPartitions(t *testing.T) {
 //
 //nolint:paralleltest // see above
 func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
+	basetest.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size, of, each = 10 << 10, 4000, 40
 		x := newTeam(t, 1)
@@ -274,6 +277,7 @@ func (f *fetched) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kg
 
 // A source that is full reads nothing twice.
 func TestNothingIsFetchedTwiceUnderLoad(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, keys := range map[string]int{"few keys": 4, "many keys": 10_000} {
 		t.Run(name, func(t *testing.T) {

@@ -16,12 +16,14 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
 // No restart mends a broker, and none is needed by a worker that rightly waits: whatever of these lasts for half an
 // hour, liveness checks are content.
 func TestLiveWhateverTheBrokerDoes(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	group := []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.FindCoordinator}
 	for name, begins := range map[string]func(*team, *member){

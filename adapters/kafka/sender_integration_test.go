@@ -98,6 +98,7 @@ func wantSetup(t *testing.T, err error, text string) {
 }
 
 func TestServerRefusesSenderWithoutRights(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	topic := "t-" + rand.Text()
 	client, err := kgo.NewClient(kgo.SeedBrokers(addresses(t, "CLAIMONCE_KAFKA_BROKERS")...))

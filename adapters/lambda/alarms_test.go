@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/alarmtest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -188,6 +189,7 @@ func incidentsOfAnOperation() map[string]incident {
 }
 
 func TestEachWayToBeStuckPagesWithinThirtyMinutes(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	incidents := incidentsOfTheFunction()
 	maps.Copy(incidents, incidentsOfAnOperation())

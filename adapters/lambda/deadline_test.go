@@ -14,6 +14,7 @@ import (
 	onlambda "github.com/claimonce/claimonce/adapters/lambda"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -46,6 +47,7 @@ func TestNoHandlerStartsInTheLastThird(t *testing.T) {
 }
 
 func TestABatchThatIsFarTooLargeMakesNoDeadLetter(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, window := range []time.Duration{0, time.Minute} {
 		inBubble(t, "refunds", func(_ *testing.T, r *rig) {

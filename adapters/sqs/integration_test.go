@@ -23,6 +23,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awsclient"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -170,6 +171,7 @@ func TestServerCheck(t *testing.T) {
 var shortPolls = adapter.Config{WaitTime: 2 * time.Second}
 
 func TestServerContract(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, shortPolls, false, patience(t))
 	rig.Known = knownOf(t, false)
@@ -177,6 +179,7 @@ func TestServerContract(t *testing.T) {
 }
 
 func TestServerContractOfAFIFOQueue(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, shortPolls, true, patience(t))
 	rig.Known = knownOf(t, true)
@@ -243,6 +246,7 @@ func deviates() map[string][]string {
 
 // SQS-13: what the server does with deduplication is told, whatever it is.
 func TestSQS13_ServerDeviations(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	server := serverName(t)
 	expected, known := deviates()[server]

@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -255,6 +256,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 }
 
 func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		last := errReset
 		s.longLoop(&last)

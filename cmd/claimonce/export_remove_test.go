@@ -69,6 +69,7 @@ func TestExportCopiesBeforeItRemoves(t *testing.T) {
 
 // After its export, the key ran again and that record expired too. Nobody has a copy of the second record.
 func TestRemovalLeavesARecordThatTheFileLacks(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, r *rig) {
 		r.fillPages()
 		time.Sleep(30 * day)

@@ -19,6 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
@@ -176,6 +177,7 @@ func TestResultsAreExportedAsJSONOrText(t *testing.T) {
 }
 
 func TestAnInterruptedExportLeavesNoFileThatLooksComplete(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, r *rig) {
 		r.fillPages()
 		time.Sleep(30 * day)

@@ -20,6 +20,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 const manual = "../../docs/cli.md"
@@ -213,6 +215,7 @@ func pages(t *testing.T) map[string]string {
 
 // Every command that a page prints is understood: its flags exist, and what it needs is there.
 func TestPrintedCommandsAreUnderstood(t *testing.T) {
+	basetest.SkipIfShort(t)
 	all := pages(t)
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()

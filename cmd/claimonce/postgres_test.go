@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/letter"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
@@ -93,7 +94,10 @@ func TestPostgresOperatorLooksAndDecides(t *testing.T) {
 
 func TestPostgresExportsAndPurges(t *testing.T) { exportsAndPurges(t, pgtest.URL) }
 
-func TestExportsAndPurgesBehindPgBouncer(t *testing.T) { exportsAndPurges(t, pgtest.BouncerURL) }
+func TestExportsAndPurgesBehindPgBouncer(t *testing.T) {
+	basetest.SkipIfShort(t)
+	exportsAndPurges(t, pgtest.BouncerURL)
+}
 
 func exportsAndPurges(t *testing.T, newURL func(testing.TB) string) {
 	r, pool := onPostgres(t, newURL)
@@ -128,6 +132,7 @@ func TestPostgresDoctorWithKafkaNeedsNoAWS(t *testing.T) {
 }
 
 func TestPostgresRedrivesByTheRecord(t *testing.T) {
+	basetest.SkipIfShort(t)
 	r, _ := onPostgres(t, pgtest.URL)
 	client, brokers := openTopics(r, "refunds", "refunds.dead")
 	for id, err := range map[string]error{"lost": dedupe.Unknown(errReset), "declined": dedupe.Permanent(errReset)} {

@@ -23,6 +23,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
@@ -89,6 +90,7 @@ func (s *shop) work(d time.Duration) {
 		Advanced: consumer.Advanced{PendingBound: time.Minute},
 		Logger:   slog.New(slog.DiscardHandler),
 	}
+	ledgertest.QuietReconciler(&cfg.Ledger)
 	if s.source != nil {
 		cfg.Source = s.source()
 	}
@@ -338,6 +340,7 @@ func TestAnUnreadableRecordIsNotPrintedAsAbsent(t *testing.T) {
 
 // The window is a day, so that the brokers still have the letters when it is over.
 func TestAnOldLetterGoesBackOnlyWhileItHasARecord(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		s.down = true
 		s.change = func(c *consumer.Config) {
@@ -382,6 +385,7 @@ func TestRedriveSaysIfARetryOnlyAddsNulls(t *testing.T) {
 
 // SQS cuts a letter's detail, and the record's reason comes first in it.
 func TestTheLetterOfALongLoopKeepsItsWarningAndItsIdentity(t *testing.T) {
+	basetest.SkipIfShort(t)
 	long := errors.New(strings.Repeat("no ", rules.MaxReason))
 	for _, last := range []error{dedupe.NotCommitted(long), dedupe.Permanent(long), long} {
 		onCall(t, func(t *testing.T, r *rig) {

@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -91,6 +92,7 @@ func TestNoRecordIsReadForAMovedLetterWithoutAType(t *testing.T) {
 }
 
 func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		s.change = func(c *consumer.Config) {
 			typeInTheBody(c)

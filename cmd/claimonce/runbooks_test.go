@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -60,6 +61,7 @@ func drills() map[string][]func(*drill) {
 
 // The commands come from the page, so a runbook cannot gain or change a command that no drill runs.
 func TestRunbooksEndTheirIncidents(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	books := runbooks(t, readFile(t, runbookPage))
 	for heading := range drills() {

@@ -11,6 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -61,6 +62,7 @@ func TestSendOnKafka(t *testing.T) {
 }
 
 func TestSendNamesAnOperationOnlyIfItsFlagDoes(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, _ func(string)) {
 		s.env["CLAIMONCE_OPERATION"] = "mail"
 		to := strings.NewReplacer("-o refund", "", "--dead-letters refunds.dead", "").Replace(flags)

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -102,6 +103,7 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 
 // Records of other operations, and those that are left to people, cost nothing or next to nothing.
 func TestWhatIsNotOursIsNotRead(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, b := &counted{Store: memory.New()}, newBank()
@@ -199,6 +201,7 @@ func TestObserveAndStop(t *testing.T) {
 
 // However often nobody knows, the pause stays at its longest.
 func TestLongestPause(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t, memory.New(), marked)

@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -199,6 +200,7 @@ func TestCountThatCannotBeRenewedTurnsStaleAndKeepsItsNumbers(t *testing.T) {
 }
 
 func TestSlowProviderLeavesTheCountFresh(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	inFleet(t, func(_ *testing.T, f *fleet) {
 		f.put("a", "tired", 1, exhausted)

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -260,6 +261,7 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 // One question that hangs keeps one goroutine for itself and nothing else: others go on being resolved, and its
 // record is asked about again when it has returned.
 func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t, memory.New(), marked)
@@ -343,6 +345,7 @@ func setOwner(t *testing.T, records *memory.Store, owner string) {
 
 // What cannot be sent is tried less and less often, and what never can be is left to people, who are told once.
 func TestWhatCannotBeSent(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		err         error

@@ -28,6 +28,7 @@ const stormOperations = 6
 // are paused for as long as the kind of provider allows, at any point. Whatever happens, each operation is paid once,
 // sends its one message, and ends completed.
 func TestStorms(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, k := range map[string]provider{
 		"voids":           {voids: true, pause: 7200},

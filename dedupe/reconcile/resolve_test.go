@@ -373,6 +373,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 
 // While too many questions hang nothing is taken: a record must not be given up without having been asked about.
 func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t, memory.New(), marked)

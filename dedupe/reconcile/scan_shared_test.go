@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -315,6 +316,7 @@ func TestAnotherProcessTakesTheScanOver(t *testing.T) {
 }
 
 func TestProcessesThatKeepCrashingGetThroughTheTable(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	inFleet(t, func(_ *testing.T, f *fleet) {
 		keys := f.abandon(source, "a", 100)

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -18,6 +19,7 @@ import (
 
 // Records that nobody will ever ask for again: their messages are gone.
 func TestWhatNoListHolds(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		recovery dedupe.Recovery
@@ -211,6 +213,7 @@ func TestStoreThatListsNothing(t *testing.T) {
 
 // Processes that are restarted all the time find everything between them, though each sees little.
 func TestTheScanOfShortLives(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l, b := newLedger(t, memory.New(), marked), newBank()
@@ -292,6 +295,7 @@ func TestTheScanPassesOverWhatItCannotRead(t *testing.T) {
 
 // A table that is too large for ScanEvery is told of, once in a pass; one that is not is not.
 func TestAScanThatTakesTooLong(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for records, want := range map[int]int{1200: 6, 400: 0} { // passes of 20 min in two hours
 		synctest.Test(t, func(t *testing.T) {

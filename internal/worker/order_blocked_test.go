@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memory"
@@ -175,6 +176,7 @@ func (*manyGroups) Describe() queue.Traits { return queue.Traits{} }
 func (*manyGroups) Close(context.Context) error { return nil }
 
 func TestBlockedGroupsAreBounded(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Handle = workertest.Fails(dedupe.RetryAfter(errPlain, time.Hour))
 		c, err := workertest.New(workertest.Operation, &manyGroups{n: 10_200}, memory.New(),

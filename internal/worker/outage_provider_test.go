@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -296,6 +297,7 @@ func TestHandleStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
 }
 
 func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for name, tenant := range map[string]consumer.Tenant{"no tenants": {}, "two": consumer.TenantAttribute("Tenant")} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -314,6 +316,7 @@ func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
 }
 
 func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(0)
 		r.Config.Ledger.AttemptBound, r.Config.Workers, r.Queue.Visibility = 3, 1, time.Hour

@@ -213,6 +213,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 
 // OPS-06: 100,000 messages are offered to a worker of zero-valued settings.
 func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *rig) {
 		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all
 		for i := range 100_000 {

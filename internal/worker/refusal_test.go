@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -29,6 +30,7 @@ func (r *rig) denyRecords(prefix string) {
 }
 
 func TestHealthyWorkWaitsAFifthOfASecondForEachRefusedMessage(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for _, refuser := range []string{"provider", "store"} {
 		for _, tenants := range []int{0, 1, 2} {
 			t.Run(fmt.Sprint(refuser, ", tenants: ", tenants), func(t *testing.T) {
@@ -191,6 +193,7 @@ func (r *rig) wantDeliveries(most int) {
 }
 
 func TestThreeHoursOfOutageWithAFullRoomNeedFiveDeliveries(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for name, tenant := range map[string]consumer.Tenant{"no tenants": {}, "one": consumer.TenantAttribute("Tenant")} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -239,6 +242,7 @@ func (r *rig) reserveFirst() *atomic.Int64 {
 }
 
 func TestOutageLeavesNoMoreHalfDoneThanAllowed(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for _, most := range []int{1, 30} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			r.Config.Workers, r.Config.MaxHalfDone = 4, most

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -139,6 +140,7 @@ func BenchmarkCompareAMillion(b *testing.B) {
 }
 
 func TestAComparisonCostsWhatTheGuideSays(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/books.md")
 	if err != nil {

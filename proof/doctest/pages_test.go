@@ -20,6 +20,7 @@ func TestMain(m *testing.M) {
 // A block must be whole lines of a Go file, apart from their indentation. So a comment cannot stand in for code.
 // If no example has the lines, put them into a function in this package.
 func TestEachGoBlockIsCompiled(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	code := readCode(t, find(t, ".go")...)
 	fenced, blocks := regexp.MustCompile("(?s)```go(\n.*?)```"), 0

@@ -97,6 +97,7 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 				}
 
 				r.Config.Recovery = b.lookUp(maxLatency)
+				ledgertest.Tuning(&r.Config.Ledger).ListEvery = 0 // The default.
 				w = r.Start()
 				// The workers together read the list once a minute.
 				elapse(90 * time.Second)
@@ -160,6 +161,7 @@ func TestLIF01_KilledWorker(t *testing.T) {
 
 // A run that lasted for long keeps its message away no longer than a short one, once its worker is gone.
 func TestKilledWorkerAfterALongRun(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		visibility    string
 		lease, within time.Duration

@@ -122,6 +122,7 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 // SQS-11: a job of seven minutes whose key is sent again after six, when the queue no longer recognises even the same
 // deduplication id. Two workers; the key alone keeps the second from running.
 func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for name, second := range map[string]struct{ group, id string }{
 		"same group, same id":   {"a", "id"},
 		"same group, other id":  {"a", "other"},
@@ -366,6 +367,7 @@ func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (st
 // Groups, faults of every call, handlers that fail, and deployments, on the real adapter and store: the effects of each
 // group are in the order of its messages, each once, and only what can never succeed is a dead letter.
 func TestFIFORandomFaults(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for seed := range basetest.Seeds(t, basetest.SeedCount(1, 3)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) { fifoRandomFaults(t, r, seed) })

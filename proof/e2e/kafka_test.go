@@ -23,6 +23,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -261,6 +262,7 @@ func (k *topic) produce(kafkaKey string, ids ...string) {
 // A worker died after its payment, and the message is gone. So only a worker of the same source may ask the bank.
 // Another list of topics is the same source. Another first topic is not, even in the same group: it may pay elsewhere.
 func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		before, after []string
 		resolved      bool

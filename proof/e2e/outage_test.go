@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
 
 func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, r *rig) {
 		o := r.Outage(time.Hour)
 		r.cloud.useFIFO("300", 1) // One nack would make a dead letter.
@@ -32,6 +34,7 @@ func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
 }
 
 func TestOutageOnKafkaSurvivesARebalance(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onTopic(t, func(t *testing.T, r *rig, k *topic) {
 		o := r.Outage(20 * time.Minute)
 		k.fill("k", 50)
@@ -89,6 +92,7 @@ func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
 
 // Each process passes its refused messages on to the next one that stops.
 func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for maxReceives, restarts := range map[int]int{2: 1, 5: 8} {
 		inCloud(t, func(_ *testing.T, r *rig) {
 			r.cloud.maxReceives(maxReceives)
@@ -106,6 +110,7 @@ func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
 // The provider refuses one message for a while, and serves all others. A queue with receives to spare must neither hide
 // that message for long after a short outage, nor use up its attempts in three hours. Crashes have raised its count.
 func TestMessageThatIsRefusedAloneReturnsInTime(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for outage, grace := range map[time.Duration]time.Duration{
 		3 * time.Minute: 2 * time.Minute, 3 * time.Hour: 70 * time.Minute,
 	} {

@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -149,6 +150,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 
 // For each kind of dead letter, the preview matches what a redrive really does.
 func TestRedriveForeseesWhatHappens(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.PendingBound = ledgertest.Marked(), 2, time.Minute
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {

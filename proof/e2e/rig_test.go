@@ -61,6 +61,7 @@ func newRig(t *testing.T) *rig {
 	t.Helper()
 	r := &rig{Rig: workertest.NewRig(t)}
 	ledgertest.Tuning(&r.Config.Ledger).ScanSegments = 2 // The table is small.
+	ledgertest.QuietReconciler(&r.Config.Ledger)
 	r.Open = func() (queue.Source, store.Store) {
 		if r.cloud == nil {
 			return cmp.Or[queue.Source](r.Source, r.Queue), r.Store

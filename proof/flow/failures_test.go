@@ -1,4 +1,4 @@
-//go:build proof
+//go:build long && !race
 
 package flow_test
 
@@ -63,7 +63,7 @@ func TestNewWorkKeepsItsTurnsWhenFailuresEndTogether(t *testing.T) {
 // The flow control slows failing retries down, but they must still use up their attempts.
 func TestFailingMessagesEndAsDeadLetters(t *testing.T) {
 	t.Parallel()
-	inCase(t, "500 messages that always fail", setup{secondTier: true}, func(w *world) {
+	inCase(t, "500 messages that always fail", setup{heavy: true}, func(w *world) {
 		w.refuse = func(job) error { return errTimeout }
 		w.add(500, payment, "failing")
 		w.start(1, consumer.Config{})

@@ -1,4 +1,4 @@
-//go:build proof
+//go:build long && !race
 
 package flow_test
 
@@ -23,32 +23,32 @@ func TestBacklogOutlastsAnOutage(t *testing.T) {
 		lasts, refusal time.Duration
 		minutes        float64
 	}{
-		{"20 minutes, 4,000 messages", setup{secondTier: true}, 4000, short, 0, 4},
+		{"20 minutes, 4,000 messages", setup{heavy: true}, 4000, short, 0, 4},
 		{"20 minutes, 4,000 messages of one tenant", setup{tenants: true}, 4000, short, 0, 4},
 		{"an hour, 20 messages", setup{}, 20, time.Hour, 0, 1},
-		{"an hour, 3,000 messages, FIFO", setup{fifo: true, secondTier: true}, 3000, time.Hour, 0, 20},
+		{"an hour, 3,000 messages, FIFO", setup{fifo: true, heavy: true}, 3000, time.Hour, 0, 20},
 		{
 			"an hour, 3,000 messages, FIFO, 5 receives",
-			setup{fifo: true, maxReceives: 5, secondTier: true},
+			setup{fifo: true, maxReceives: 5, heavy: true},
 			3000, time.Hour, 0, 20,
 		},
-		{"an hour, 3,000 messages, Kafka", setup{kafka: true, secondTier: true}, 3000, time.Hour, 0, 20},
+		{"an hour, 3,000 messages, Kafka", setup{kafka: true, heavy: true}, 3000, time.Hour, 0, 20},
 		{
 			"three hours, 2,300 messages, 5 receives",
-			setup{maxReceives: 5, secondTier: true},
+			setup{maxReceives: 5, heavy: true},
 			2300, 3 * time.Hour, 0, 20,
 		},
 		{
 			"three hours, 2,300 messages, 5 receives, refusals of 5 s",
-			setup{maxReceives: 5, secondTier: true},
+			setup{maxReceives: 5, heavy: true},
 			2300, 3 * time.Hour, 5 * time.Second, 20,
 		},
 		{
 			"six hours, 4,000 messages of one tenant, 5 receives",
-			setup{maxReceives: 5, tenants: true, secondTier: true},
+			setup{maxReceives: 5, tenants: true, heavy: true},
 			4000, long, 0, 20,
 		},
-		{"six hours, 4,000 messages of one tenant", setup{tenants: true, secondTier: true}, 4000, long, 0, 30},
+		{"six hours, 4,000 messages of one tenant", setup{tenants: true, heavy: true}, 4000, long, 0, 30},
 	} {
 		inCase(t, "outage of "+c.name, c.setup, func(w *world) {
 			w.downUntil(c.lasts)

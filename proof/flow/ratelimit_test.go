@@ -1,4 +1,4 @@
-//go:build proof
+//go:build long && !race
 
 package flow_test
 
@@ -23,11 +23,11 @@ func TestRateLimitIsUsedWithFewCalls(t *testing.T) {
 		calls, time float64
 	}{
 		{"5 a second, 4,000 messages", setup{}, 4000, 5, withHeader, 2.2, 1.4},
-		{"5 a second, 4,000 of one tenant", setup{tenants: true, secondTier: true}, 4000, 5, withHeader, 2.2, 1.4},
-		{"5 a second, 4,000 messages, no `Retry-After`", setup{secondTier: true}, 4000, 5, errRefused, 3, 2},
-		{"2 a second, 2,000 messages, 5 receives", setup{maxReceives: 5, secondTier: true}, 2000, 2, withHeader, 3, 2},
-		{"50 a second, 8,000 messages", setup{secondTier: true}, 8000, 50, withHeader, 3, 2},
-		{"10 a second, 20,000 messages", setup{secondTier: true}, 20000, 10, withHeader, 3, 2},
+		{"5 a second, 4,000 of one tenant", setup{tenants: true, heavy: true}, 4000, 5, withHeader, 2.2, 1.4},
+		{"5 a second, 4,000 messages, no `Retry-After`", setup{heavy: true}, 4000, 5, errRefused, 3, 2},
+		{"2 a second, 2,000 messages, 5 receives", setup{maxReceives: 5, heavy: true}, 2000, 2, withHeader, 3, 2},
+		{"50 a second, 8,000 messages", setup{heavy: true}, 8000, 50, withHeader, 3, 2},
+		{"10 a second, 20,000 messages", setup{heavy: true}, 20000, 10, withHeader, 3, 2},
 	} {
 		inCase(t, "rate limit of "+c.name, c.setup, func(w *world) {
 			w.limitRate(c.rate, c.answer)
@@ -86,7 +86,7 @@ func TestBacklogOfALimitedRouteMakesNoDeadLetter(t *testing.T) {
 	const each = time.Second
 	for limit, mails := range map[int]int{5: 10_000, 100: 1_000} {
 		title := fmt.Sprintf("%d jobs of a route with two handlers, receive limit %d", mails, limit)
-		inCase(t, title, setup{maxReceives: limit, secondTier: true}, func(w *world) {
+		inCase(t, title, setup{maxReceives: limit, heavy: true}, func(w *world) {
 			route := func(name string, workers int) consumer.Route {
 				return consumer.Route{
 					Operation: name, Workers: workers,

@@ -1,4 +1,4 @@
-//go:build proof
+//go:build long && !race
 
 package flow_test
 
@@ -144,10 +144,10 @@ func TestRetryTopicKeepsTheOrderInAnOutage(t *testing.T) {
 		setup
 		kinds []string
 	}{
-		{"no tenants", setup{secondTier: true}, []string{"away"}},
+		{"no tenants", setup{heavy: true}, []string{"away"}},
 		{"one tenant", setup{tenants: true}, []string{"away"}},
-		{"three tenants down", setup{tenants: true, secondTier: true}, kinds("away", 3)},
-		{"one of three tenants down", setup{tenants: true, secondTier: true}, []string{"away", "healthy0", "healthy1"}},
+		{"three tenants down", setup{tenants: true, heavy: true}, kinds("away", 3)},
+		{"one of three tenants down", setup{tenants: true, heavy: true}, []string{"away", "healthy0", "healthy1"}},
 	} {
 		c.kafka, c.retryTopic = true, true
 		inCase(t, "outage of a minute with a retry topic, "+c.name, c.setup, func(w *world) {

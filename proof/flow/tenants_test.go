@@ -1,4 +1,4 @@
-//go:build proof
+//go:build long && !race
 
 package flow_test
 
@@ -48,7 +48,7 @@ func TestHealthyTenantPassesAFullRoom(t *testing.T) {
 		{"a refused message each second for an hour, SQS", setup{}, 3600, 0, time.Second},
 	} {
 		c.tenants = true
-		c.secondTier = c.every > 0
+		c.heavy = c.every > 0
 		inCase(t, "healthy tenant behind "+c.name, c.setup, func(w *world) {
 			w.downUntil(0)
 			w.start(1, consumer.Config{})
@@ -85,7 +85,7 @@ func TestSlowRefusalsLeaveAHealthyTenantItsShare(t *testing.T) {
 // An IAM condition or a throttled partition can refuse the claims of one tenant only.
 func TestStoreThatRefusesOneTenantMakesNoDeadLetter(t *testing.T) {
 	t.Parallel()
-	inWorld(t, setup{tenants: true, maxReceives: 5, visibility: 7200, secondTier: true}, func(w *world) {
+	inWorld(t, setup{tenants: true, maxReceives: 5, visibility: 7200, heavy: true}, func(w *world) {
 		const n, lasts = 3, 4 * time.Hour
 		w.inject(awstest.FailBefore("", 400, "AccessDeniedException"), func(c awstest.Call) bool {
 			return c.Service == "dynamodb" && bytes.Contains(c.Body, []byte(":away")) && w.now() < lasts
@@ -105,7 +105,7 @@ func TestStoreThatRefusesOneTenantMakesNoDeadLetter(t *testing.T) {
 // The probes of all tenants share five starts a second.
 func TestManyTenantsShareTheirProbes(t *testing.T) {
 	t.Parallel()
-	inCase(t, "500 tenants down for an hour", setup{tenants: true, secondTier: true}, func(w *world) {
+	inCase(t, "500 tenants down for an hour", setup{tenants: true, heavy: true}, func(w *world) {
 		const n = 1000
 		w.downUntil(time.Hour)
 		w.add(n, payment, kinds("away", 500)...)

@@ -1,4 +1,4 @@
-//go:build proof
+//go:build long && !race
 
 package flow_test
 
@@ -31,6 +31,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -54,8 +55,8 @@ type setup struct {
 
 	// cheap saves CPU in cases of many hours. The records are in memory, and visibility defaults to two hours.
 	cheap bool
-	// secondTier marks a case that needs many seconds of CPU. The flag -short skips it.
-	secondTier bool
+	// heavy marks a case that needs many seconds of CPU. The flag -short skips it.
+	heavy bool
 	// tenants gives each kind of job a tenant of its own.
 	tenants bool
 }
@@ -109,8 +110,8 @@ func inCase(t *testing.T, title string, s setup, f func(*world)) {
 
 func runWorld(t *testing.T, s setup, f func(*world)) {
 	t.Helper()
-	if s.secondTier && testing.Short() {
-		t.Skip("this case belongs to the second tier")
+	if s.heavy {
+		basetest.SkipIfShort(t)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())

@@ -18,6 +18,12 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
+// A test sends this many messages, of which at least this many are malformed.
+var (
+	messages  = basetest.Size(300, 17_000)
+	malformed = basetest.Size(150, 10_000)
+)
+
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	m.Run()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -113,6 +114,7 @@ func (c *cloud) send(t *testing.T, s *shot) (id string) {
 }
 
 func TestHostileMessagesOverSQS(t *testing.T) {
+	basetest.SkipIfShort(t)
 	overSQS(t, "SQS", 1, sqs.Config{}, ownOfSQS(), func(s *shot) *shot { return s })
 }
 
@@ -204,6 +206,7 @@ func enveloped(s *shot) *shot {
 }
 
 func TestHostileMessagesInEnvelopes(t *testing.T) {
+	basetest.SkipIfShort(t)
 	const part = 3 // the adapter is the same
 	overSQS(t, "SQS in SNS envelopes", part, sqs.Config{Envelope: sqs.SNS}, ownOfSNS(), enveloped)
 }

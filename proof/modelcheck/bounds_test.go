@@ -1,9 +1,62 @@
-//go:build !proof && !race
-
 package modelcheck_test
 
-import "github.com/claimonce/claimonce/proof/modelcheck"
+import (
+	"testing"
 
-const ledgerFaults = 2 // at a time
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/proof/modelcheck"
+)
 
-func bounds(r row) []modelcheck.World { return append(r.smallPayout(), r.world(small(r.mode, r.psp))) }
+var ledgerFaults = basetest.Size(2, 3) // at a time
+
+// bounds returns the worlds in which a row is searched.
+func bounds(r row) []modelcheck.World {
+	if basetest.Exhaustive {
+		return largeWorlds(r)
+	}
+	w := small(r.mode, r.psp)
+	// The race detector makes a search twenty times slower, and has nothing to find in one goroutine.
+	if r.breaks == 0 && (basetest.Race || testing.Short()) {
+		w.LostCalls = 0
+	}
+	return append(r.smallPayout(), r.world(w))
+}
+
+// smallPayout is the payout that go test tries, in one row each for SameKey, LookUp, Void and AtMostOnce.
+func (r row) smallPayout() []modelcheck.World {
+	switch r.name {
+	case "rerun, recognises", "rerun_unless_begun, plain, looks up, timing holds", "rerun_unless_begun, voids",
+		"reconcile, plain, looks up, timing holds":
+		return []modelcheck.World{r.withPeople(payout(1, 2, faults{BadRequests: 1, Errors: 1, Takes: 1, People: 1}))}
+	}
+	return nil
+}
+
+// largeWorlds are three worlds for each row. All faults in one would be billions of states, and would mostly repeat
+// these.
+func largeWorlds(r row) []modelcheck.World {
+	crowd := modelcheck.World{
+		Workers: 3, Deliveries: 2, Attempts: 2, Crashes: 1, LostCalls: 1, BadRequests: 1, Reconcilers: 1, Takes: 1,
+	}
+	errs, life := crowd, crowd
+	crowd.FastOnes = true
+	errs.Errors = 1
+	// A long life, in which people and a second reconciler take part.
+	life.Workers, life.BadRequests, life.Reconcilers, life.Takes, life.People, life.Windows = 2, 0, 2, 2, 1, 1
+	if r.breaks != 0 {
+		return []modelcheck.World{r.world(errs)}
+	}
+	return append(payouts(r), r.world(crowd), r.world(errs), r.withPeople(life))
+}
+
+// payouts are three more worlds for each row that protects steps: rival workers, a failing store, and people.
+func payouts(r row) []modelcheck.World {
+	if r.beside&modelcheck.Once != 0 || r.psp == modelcheck.Transaction {
+		return nil
+	}
+	return []modelcheck.World{
+		r.world(payout(2, 2, faults{Crashes: 1, BadRequests: 1, Errors: 1, Takes: 1})),
+		r.world(payout(2, 1, faults{Crashes: 1, LostCalls: 1, Errors: 1, Takes: 1, FastOnes: true})),
+		r.withPeople(payout(1, 3, faults{Crashes: 1, BadRequests: 1, Errors: 1, Takes: 1, People: 1, Windows: 1})),
+	}
+}

@@ -32,6 +32,7 @@ var key = store.Key{Tenant: "t", Operation: "refund", ID: "k"}
 // TestLedgerUnderEveryFault drives the real ledger, not a model of it: one operation, and fault at any of its calls,
 // in every combination. However it goes, the operation takes effect once, and its record says so in the end.
 func TestLedgerUnderEveryFault(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, r := range []struct {
 		name string

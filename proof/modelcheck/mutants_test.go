@@ -55,6 +55,7 @@ func (m mutant) world() modelcheck.World {
 // TestMutantsAreCaught breaks one rule at a time. With the real Step, a search that goes two steps further must not
 // find what gives the mutant away.
 func TestMutantsAreCaught(t *testing.T) {
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	all := mutants()
 	t.Cleanup(func() {

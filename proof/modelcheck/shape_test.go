@@ -1,4 +1,4 @@
-//go:build long || proof
+//go:build long
 
 package modelcheck_test
 

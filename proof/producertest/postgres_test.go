@@ -16,6 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
@@ -60,6 +61,7 @@ func TestProducerOnPostgres(t *testing.T) {
 }
 
 func TestProducerBehindPgBouncer(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	producesOnce(t, onPostgres(t, pgtest.BouncerURL(t)))
 }

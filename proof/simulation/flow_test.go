@@ -10,10 +10,11 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-var mixes = flag.Uint64("mixes", defaultMixes, "how many mixes of troubled classes")
+var mixes = flag.Uint64("mixes", basetest.Size[uint64](4, 100), "how many mixes of troubled classes")
 
 // Whatever is refused, the promises F1 to F6 of docs/guarantees.md hold. promises_test.go has a check for each.
 func TestFlow(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for seed := range basetest.Seeds(t, *mixes) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

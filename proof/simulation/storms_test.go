@@ -17,7 +17,7 @@ import (
 
 var (
 	oneSeed = flag.Int64("seed", -1, "blow this storm only, and print all that happened")
-	seeds   = flag.Uint64("seeds", defaultSeeds, "how many storms")
+	seeds   = flag.Uint64("seeds", basetest.Size[uint64](18, 2000), "how many storms")
 )
 
 // tooLong is for a storm that takes a second at most, on a machine that does much else.
@@ -44,6 +44,9 @@ func TestStorms(t *testing.T) {
 	}
 	for i, r := range all {
 		t.Run(r.name, func(t *testing.T) {
+			if r.recovery != lookUp || !r.payout { // With -short, only the rows that use most of the code remain.
+				basetest.SkipIfShort(t)
+			}
 			t.Parallel()
 			for seed := range chosen {
 				if seed%uint64(len(all)) == uint64(i) && !t.Failed() {

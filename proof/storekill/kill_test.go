@@ -1,4 +1,4 @@
-//go:build kill
+//go:build integration
 
 package storekill_test
 

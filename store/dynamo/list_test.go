@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/ddbtable"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -112,6 +113,7 @@ func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 
 // The filter expression and Finds say the same, to the millisecond; segments divide the table.
 func TestScanFindsWhatFindsSays(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

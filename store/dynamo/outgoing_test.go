@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -105,6 +106,7 @@ func (r rig) lasting(t *testing.T) (lasting, all int) {
 // Result and messages share one item. Near its limit the body may be left out, but the operation completes, every
 // message goes out, and the record still has room to say so.
 func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	message := store.Outgoing{To: "replies", Body: make([]byte, engine.MaxBytes-100)}
 	r, sent := newRig(t), 0

@@ -185,6 +185,7 @@ func (e env) opener(t *testing.T, cfg dynamo.Config) func() (store.Store, error)
 
 // Reads that are not consistent are old here, by more than passes between a write and the look at it.
 func TestStoreKeepsTheContract(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	wantContractKept(t, dynamo.Config{})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
@@ -55,6 +56,7 @@ func TestLostAnswerWaitsForASlowCommit(t *testing.T) {
 }
 
 func TestSilentConnectionDoesNotKeepTheRecordLocked(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	p := &proxy{marker: aCommit, faults: []fault{goSilent, none}}
 	b := newBank(t, p.install)

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
@@ -109,6 +110,7 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 }
 
 func TestWaitForAConnectionEnds(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		recovery      dedupe.Recovery
@@ -202,6 +204,7 @@ func TestReaderMayStayOnAReadOnlyServer(t *testing.T) {
 }
 
 func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair, sent := pooltest.NewPair(t), 0
 	cfg := dedupe.Config{Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil })}

@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
@@ -55,6 +56,7 @@ func (b bank) try(t *testing.T, patience time.Duration, h handler) error {
 }
 
 func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		interrupt, settings string
@@ -94,6 +96,7 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 }
 
 func TestBeginWaitsForTheStandby(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair := pooltest.NewPair(t)
 	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.AtMostOnce(), dedupe.Config{})
@@ -114,6 +117,7 @@ func TestBeginWaitsForTheStandby(t *testing.T) {
 }
 
 func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		t.Parallel()
@@ -146,6 +150,7 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 
 // After a restart, the primary shows the commits that were still waiting.
 func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair, sent, message := pooltest.NewPair(t), 0, store.Outgoing{To: "entries"}
 	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.AtLeastOnce(), dedupe.Config{
@@ -194,6 +199,7 @@ func (f afterClaim) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQ
 type isClaim struct{}
 
 func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair := pooltest.NewPair(t)
 	bankOn(t, pooltest.Connect(t, pair.Primary))
@@ -221,6 +227,7 @@ func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
+	basetest.SkipIfShort(t)
 	pair := pooltest.NewPair(t)
 	b := bankOn(t, pooltest.Connect(t, pair.Primary))
 	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return b.store, nil }})
@@ -272,6 +279,7 @@ func (o outage) endAfterOutcome(t *testing.T, run func()) {
 }
 
 func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	cfg := ledgertest.Tuned(dedupe.Config{}, engine.Tuning{RenewEvery: time.Second})
 	o, provider := newOutage(t, dedupe.AtMostOnce(), cfg), payer{}
@@ -293,6 +301,7 @@ func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
 }
 
 func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	o, provider := newOutage(t, ledgertest.Marked(), dedupe.Config{}), payer{}
 	o.endAfterOutcome(t, func() {
@@ -308,6 +317,7 @@ func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
 }
 
 func TestClaimIsGivenUpWhileManyCallsWaitForTheStandby(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	o, provider := newOutage(t, dedupe.AtMostOnce(), dedupe.Config{}), payer{}
 	o.Cut()

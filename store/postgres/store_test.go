@@ -19,6 +19,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
@@ -120,6 +121,7 @@ func TestStoreKeepsTheContract(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
+	basetest.SkipIfShort(t)
 	p := &proxy{marker: aRecord, faults: []fault{3: loseAnswer, 10: loseRequest}}
 	b := newBank(t, p.install)
 	storetest.Run(t, storetest.Rig{
@@ -150,6 +152,7 @@ func (s repeating) Swap(
 
 // If one of its processes is killed, PostgreSQL ends all others and recovers from its log. So the test runs alone.
 func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		b := newBank(t)
 		// Three COMMITs kill their own process. A folder remembers each, because the database will not.
@@ -165,11 +168,13 @@ func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractBehindPgBouncer(t *testing.T) {
+	basetest.SkipIfShort(t)
 	b := bankOn(t, pooltest.Connect(t, pgtest.BouncerURL(t)))
 	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return b.store, nil }})
 }
 
 func TestLostCommitsBehindPgBouncer(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	booksOnceWhenCommitsAreLost(t, pgtest.BouncerURL)
 }

@@ -3,6 +3,7 @@ package storetest_test
 import (
 	"testing"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -10,6 +11,7 @@ import (
 
 // The test that every store has.
 func TestMemoryKeepsTheContract(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	s := memory.New() // a store on a database would be opened on one fresh table here
 	storetest.Run(t, storetest.Rig{

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -68,6 +69,7 @@ func all() map[string]breakage {
 }
 
 func TestEachMutantFailsTheRuleThatItBreaks(t *testing.T) {
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	for name, b := range all() {
 		t.Run(name, func(t *testing.T) {

@@ -8,9 +8,11 @@ import (
 	"log/slog"
 	"reflect"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -109,6 +111,17 @@ func Tuning(cfg *dedupe.Config) *engine.Tuning {
 func Tuned(cfg dedupe.Config, v engine.Tuning) dedupe.Config {
 	*Tuning(&cfg) = v
 	return cfg
+}
+
+// QuietReconciler makes a worker read the attention list every 20 minutes, and not every minute. An hour of fake time
+// is free, but each read costs 32 queries through the AWS SDK. A redelivered message still prompts a lookup at once.
+//
+// With the tag long it does nothing, so that at night reconcilers meet workers as often as in production.
+func QuietReconciler(cfg *dedupe.Config) {
+	if !basetest.Long {
+		Tuning(cfg).ListEvery = 20 * time.Minute
+		Tuning(cfg).ScanSegments = 2
+	}
 }
 
 // Marked is a recovery that marks every step, and makes an interrupted one unknown. It has no finders, so it accepts

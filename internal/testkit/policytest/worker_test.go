@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/policytest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
@@ -58,6 +59,7 @@ func (r *rig) work(
 	if err != nil {
 		r.Fatal(err)
 	}
+	ledgertest.QuietReconciler(&cfg.Ledger)
 	c, err := workertest.New("refund", source, store, consumer.JSON(handle), cfg)
 	if err != nil {
 		r.Fatal(err)
@@ -119,6 +121,7 @@ func book(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
 }
 
 func TestPolicyOfTheWorker(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inBubble(t, func(r *rig) {
 		_, err := r.tables.CreateTable(r.Context(), &dynamodb.CreateTableInput{
 			TableName: aws.String(books), BillingMode: types.BillingModePayPerRequest,
@@ -177,6 +180,7 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 		url := policytest.MakeQueues(r.T, r.queues, "refunds")
 		r.send(url, "lost-1", "lost-2", "large-1", "plain-1")
 		shared := dedupe.Config{Source: "refunds"}
+		ledgertest.QuietReconciler(&shared)
 		r.work(url, r.store(dynamo.Config{}), consumer.Config{
 			Recovery: ledgertest.Marked(), Advanced: consumer.Advanced{PendingBound: time.Minute}, Ledger: shared,
 		}, refund)

@@ -21,6 +21,7 @@ type mutant struct {
 
 // TestMutantsAreCaught removes one rule at a time. The real Step must keep the promise in the same world.
 func TestMutantsAreCaught(t *testing.T) {
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	all := slices.Concat(callMutants(), sourceMutants(), keyMutants(), keyDateMutants(), crashMutants(),
 		errorMutants(), firstStepMutants(), begunStepMutants(), vouchMutants(), forgetMutants(), expiryMutants(),

@@ -48,6 +48,7 @@ func consumers(versions ...model.Version) (all []model.Version) {
 }
 
 func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, w := range worlds() {
 		t.Run(name, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/internal/testkit/tabletest"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -39,6 +40,7 @@ func TestTableKeepsTheContract(t *testing.T) {
 }
 
 func TestTableKeepsTheContractBehindPgBouncer(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	open := func(t *testing.T) *audittrail.Table { return made(t, pooltest.Connect(t, pgtest.BouncerURL(t))) }
 	tabletest.Run(t, func(t *testing.T) tabletest.Table { return open(t) })
@@ -134,6 +136,7 @@ func keepsEntriesForTheRetention(t *testing.T, table *audittrail.Table) {
 
 // An operator's change follows its entry. A failover must not keep the change and lose the entry.
 func TestAppendWaitsForTheStandby(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair := pooltest.NewPair(t)
 	table, entries := made(t, pooltest.Connect(t, pair.Primary)), tabletest.Entries(tabletest.Key(1), 1)

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
@@ -108,6 +109,7 @@ func TestReleasesShareATable(t *testing.T) {
 func TestManyProcessesUpgradeAtOnce(t *testing.T) { upgradeAtOnce(t, pgtest.URL) }
 
 func TestManyProcessesUpgradeAtOnceBehindPgBouncer(t *testing.T) {
+	basetest.SkipIfShort(t)
 	upgradeAtOnce(t, pgtest.BouncerURL)
 }
 

@@ -1,0 +1,34 @@
+package basetest
+
+import "testing"
+
+// Exhaustive reports whether searches and simulations use their largest bounds. The race detector would make those
+// take hours.
+const Exhaustive = Long && !Race
+
+// Size returns exhaustive in an [Exhaustive] run, and usual otherwise.
+func Size[T any](usual, exhaustive T) T {
+	if Exhaustive {
+		return exhaustive
+	}
+	return usual
+}
+
+// nightly starts the only reasons for which CI lets a test skip. See .ci/lib/tally.py.
+const nightly = "left to the nightly run: "
+
+// SkipIfShort skips a slow test under -short.
+func SkipIfShort(tb testing.TB) {
+	tb.Helper()
+	if testing.Short() {
+		tb.Skip(nightly + "run it without -short")
+	}
+}
+
+// SkipUnlessLong acts like the build tag long, for a test whose file is needed by other tests too.
+func SkipUnlessLong(tb testing.TB) {
+	tb.Helper()
+	if !Long {
+		tb.Skip(nightly + "run it with -tags long")
+	}
+}

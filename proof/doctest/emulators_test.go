@@ -1,0 +1,28 @@
+package doctest_test
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// CI checks the lists against the servers, so a warning that no list has is out of date.
+func TestEmulatorsWarningsAreKnownToCI(t *testing.T) {
+	t.Parallel()
+	warnings := regexp.MustCompile("(?m)^\\| (\\w+) \\| .+ \\| (`.+`) \\|$").
+		FindAllStringSubmatch(read(t, "../docs/emulators.md"), -1)
+	if len(warnings) == 0 {
+		t.Fatal("got no warning that names a check, want some")
+	}
+	promises := read(t, "../../adapters/sqs/testdata/servers.txt")
+	for _, w := range warnings {
+		server := strings.ToLower(w[1])
+		facts := read(t, "../verifyaws/known/"+server+".txt")
+		for id := range strings.SplitSeq(strings.ReplaceAll(w[2], "`", ""), ", ") {
+			promise := regexp.MustCompile(`(?m)^` + server + ` \| \w+ \| ` + regexp.QuoteMeta(id) + ` \|`)
+			if !strings.Contains(facts, "\n"+id+" ") && !promise.MatchString(promises) {
+				t.Errorf("the page warns of %q on %s, but no list has that difference", id, server)
+			}
+		}
+	}
+}

@@ -1,8 +1,0 @@
-//go:build !proof
-
-package dynamo_test
-
-const (
-	historyRounds   = 1
-	roundsElsewhere = 1
-)
