@@ -1,4 +1,4 @@
-# Apache Kafka for a step; proof/tools/kafka says what it is like. In a step:
+# Apache Kafka for a part; proof/tools/kafka says what it is like. In a part:
 #
 #   check 'install Kafka' need_kafka || return
 #   if check 'start Kafka' start_kafka 1; then

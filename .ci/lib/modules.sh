@@ -1,8 +1,8 @@
 # The modules of go.work. The pattern "work" names all their packages, while ./... stops at the first nested go.mod.
 # shellcheck shell=bash
 
-# These modules have heavy dependencies. They stay outside go.work, and their steps run with GOWORK=off.
-# shellcheck disable=SC2034 # the step frame uses it
+# These modules have heavy dependencies. They stay outside go.work, and are tested with GOWORK=off.
+# shellcheck disable=SC2034 # lint/repo uses it
 OUTSIDE_WORK=(examples/stripe proof/bench proof/clients proof/routers proof/tools/lambda proof/tools/terraform)
 
 modules() { go list -m -f '{{.Dir}}'; }
@@ -16,5 +16,5 @@ in_each_module() {
   done <<<"$folders"
 }
 
-# packages_matching REGEXP PATHSPEC prints the folders that have a matching file, as patterns for the go command.
-packages_matching() { git grep -l --untracked -E "$1" -- "$2" | sed 's|^|./|; s|/[^/]*$||' | sort -u; }
+# packages_matching REGEXP PATHSPEC... prints the folders that have a matching file, as patterns for the go command.
+packages_matching() { git grep -l --untracked -E "$1" -- "${@:2}" | sed 's|^|./|; s|/[^/]*$||' | sort -u; }

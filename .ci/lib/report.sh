@@ -1,4 +1,4 @@
-# Counts what passed and failed. A step is a group of checks; every check and every Go test counts once.
+# Counts what passed and failed. Every check and every Go test counts once.
 # shellcheck shell=bash
 
 RUN_DIR=$(mktemp -d "${TMPDIR:-/tmp}/claimonce-ci.XXXXXX")
@@ -6,7 +6,7 @@ PASSED=0
 FAILED=0
 SKIPPED=0
 FAILURES=()
-FAILED_STEPS=()
+FAILED_PARTS=()
 TIMES=()
 
 pass() { PASSED=$((PASSED + 1)); }
@@ -17,24 +17,25 @@ fail() {
   printf 'FAIL  %s\n' "$1"
 }
 
-# step NAME runs step_NAME in this shell, so that servers it starts outlive its checks, and prints what it took.
-step() {
-  local from=$SECONDS before=$FAILED used
+# run_part JOB/PART runs a part in this shell, so that its servers outlive its checks, and prints what it took.
+run_part() {
+  local from=$SECONDS before=$FAILED counted=$((PASSED + FAILED)) used
   computed
   used=$COMPUTED
   printf '\n=== %s%s\n' "$1" "${CLAIMONCE_SEED:+ (CLAIMONCE_SEED=$CLAIMONCE_SEED)}"
-  "step_$1"
+  "${1/\//_}"
+  [ "$((PASSED + FAILED))" -gt "$counted" ] || fail "$1 checked nothing"
   local took=$((SECONDS - from)) word=ok
   if [ "$FAILED" -ne "$before" ]; then
     word=FAILED
-    FAILED_STEPS+=("$1")
+    FAILED_PARTS+=("$1")
   fi
   computed
-  TIMES+=("$(printf '%-12s %4d s  %4d s of processors  %s' "$1" "$took" "$((COMPUTED - used))" "$word")")
+  TIMES+=("$(printf '%-21s %4d s  %4d s of processors  %s' "$1" "$took" "$((COMPUTED - used))" "$word")")
   printf -- '--- %s: %s (%d s)\n' "$1" "$word" "$took"
 }
 
-# computed keeps in COMPUTED how many seconds of processor time all that this shell has waited for has used: a step that
+# computed keeps in COMPUTED how many seconds of processor time all that this shell has waited for has used: a part that
 # uses little of it waits. Not by a pipe or a substitution: a subshell has children of its own.
 computed() {
   times >"$RUN_DIR/times"
@@ -64,21 +65,7 @@ check() {
   return "$rc"
 }
 
-# tests TITLE COMMAND... runs a command that prints go test -json and adds every test to the counts.
-tests() {
-  local title=$1 counts
-  shift
-  counts=$(mktemp "$RUN_DIR/counts.XXXXXX")
-  python3 .ci/lib/gotests.py --counts "$counts" "$@"
-  count "$title" "$counts"
-}
-
-# GO_TEST_RACE is go test -json under the race detector, guarded against the detector's own crash.
-# It leaves vet to the step lint.
-# shellcheck disable=SC2034 # the steps use it
-GO_TEST_RACE=(go test -race -vet=off -json -count=1 -exec "python3 '$ROOT/.ci/lib/racecrash.py' '$RUN_DIR/notices'")
-
-# count TITLE FILE adds what gotests.py has counted.
+# count TITLE FILE adds the line "passed failed skipped" of a file.
 count() {
   local passed failed skipped
   if ! read -r passed failed skipped <"$2"; then
@@ -97,13 +84,12 @@ count() {
 summary() {
   printf '\n=== summary\n'
   printf '%s\n' "${TIMES[@]}"
-  printf '%-12s %4d s\n' total "$SECONDS"
+  printf '%-21s %4d s\n' total "$SECONDS"
   [ ! -s "$RUN_DIR/notices" ] || cat "$RUN_DIR/notices"
   [ "$SKIPPED" -eq 0 ] || printf '%d tests were skipped\n' "$SKIPPED"
   [ "$FAILED" -eq 0 ] || printf 'failed: %s\n' "${FAILURES[@]}"
-  [ "$FAILED" -eq 0 ] || printf 'to repeat the failed steps: CLAIMONCE_SEED=%d bash .ci/run %s\n' \
-    "$SEED" "${FAILED_STEPS[*]}"
-  [ "$((PASSED + FAILED))" -gt 0 ] || fail 'nothing was run'
+  [ "${#FAILED_PARTS[@]}" -eq 0 ] || printf 'to repeat the failed parts: CLAIMONCE_SEED=%d bash .ci/run %s\n' \
+    "$SEED" "${FAILED_PARTS[*]}"
   printf '%d passed, %d failed\n' "$PASSED" "$FAILED"
   [ "$FAILED" -eq 0 ]
 }

@@ -5,17 +5,37 @@ CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/claimonce"
 # shellcheck source=/dev/null
 . proof/tools/versions.env
 
-golangci_path() {
-  # Built per Go release too: a linter built by an older Go refuses a module that asks for a newer one.
-  printf '%s/golangci-lint/%s-%s/golangci-lint' "$CACHE" "$GOLANGCI_LINT_VERSION" "$(go env GOVERSION)"
-}
+# The path names the Go release too: a linter built by an older Go refuses a module that asks for a newer one.
+go_tool_path() { printf '%s/%s/%s-%s/%s' "$CACHE" "$1" "$2" "$(go env GOVERSION)" "$1"; } # NAME VERSION
+
+need_go_tool() { [ -x "$1" ] || GOBIN=${1%/*} retry go install "${@:2}"; } # PATH FLAG... PACKAGE@VERSION
+
+ACTIONLINT=$(go_tool_path actionlint "$ACTIONLINT_VERSION")
+GOLANGCI=$(go_tool_path golangci-lint "$GOLANGCI_LINT_VERSION")
+GOTESTSUM=$(go_tool_path gotestsum "$GOTESTSUM_VERSION")
+GOVULNCHECK=$(go_tool_path govulncheck "$GOVULNCHECK_VERSION")
+PROMTOOL=$(go_tool_path promtool "$PROMETHEUS_VERSION")
+
+need_actionlint() { need_go_tool "$ACTIONLINT" "github.com/rhysd/actionlint/cmd/actionlint@$ACTIONLINT_VERSION"; }
 
 need_golangci() {
-  local path
-  path=$(golangci_path)
-  [ -x "$path" ] && return 0
-  mkdir -p "${path%/*}" || return 1
-  GOBIN=${path%/*} retry go install "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$GOLANGCI_LINT_VERSION"
+  need_go_tool "$GOLANGCI" "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$GOLANGCI_LINT_VERSION"
+}
+
+need_gotestsum() { need_go_tool "$GOTESTSUM" "gotest.tools/gotestsum@$GOTESTSUM_VERSION"; }
+
+need_govulncheck() { need_go_tool "$GOVULNCHECK" "golang.org/x/vuln/cmd/govulncheck@$GOVULNCHECK_VERSION"; }
+
+# Without service discovery, which is most of it, promtool builds in some three minutes of one processor.
+need_promtool() {
+  need_go_tool "$PROMTOOL" -tags remove_all_sd "github.com/prometheus/prometheus/cmd/promtool@$PROMETHEUS_VERSION"
+}
+
+have() {
+  local name
+  for name in "$@"; do
+    command -v "$name" >/dev/null || { printf 'not on PATH: %s\n' "$name" && return 1; }
+  done
 }
 
 # apt_install PACKAGE... installs Debian packages on a CI machine. A person's machine is left as it is.

@@ -1,0 +1,24 @@
+# The README's commands, among them go test work, in a fresh clone of the last commit.
+# shellcheck shell=bash
+
+docs_readme() {
+  if ! check 'README.md is there' test -s README.md; then return; fi
+  run_page README.md
+  check 'examples/worker: every operation took effect once' worker_pays_once
+  check 'examples/oncall: the statement leads to the one second payment' statement_shows_second_payment
+}
+
+statement_shows_second_payment() {
+  timeout 300 go run ./examples/oncall -books >"$RUN_DIR/books.out" <<'END'
+claimonce compare --operation refund statement.csv || echo "exit $?"
+END
+  cat "$RUN_DIR/books.out"
+  grep -qE '^twice +0:6:refundorder-123 +pay-back' "$RUN_DIR/books.out" &&
+    grep -q 'as recorded: 39 steps' "$RUN_DIR/books.out" && grep -qx 'exit 5' "$RUN_DIR/books.out"
+}
+
+# timeout signals the whole group, so that the program that go run started ends with it.
+worker_pays_once() { # FLAG...
+  timeout 300 go run ./examples/worker -json "$@" | tee "$RUN_DIR/worker.out"
+  python3 .ci/lib/worker.py "$RUN_DIR/worker.out"
+}

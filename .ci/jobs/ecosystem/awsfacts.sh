@@ -1,0 +1,72 @@
+# The assumptions of proof/docs/aws-facts.md, on five emulators.
+# awstest has no known difference, and those of the others are in proof/verifyaws/known.
+# awstest fills in where a server lacks SQS or DynamoDB.
+# shellcheck shell=bash
+
+ecosystem_awsfacts() {
+  local port ours
+  check 'verifyaws and awsserve build' \
+    go build -o "$RUN_DIR/" ./proof/verifyaws ./localstack/awstest/internal/awsserve || return
+  port=$(free_port)
+  ours=http://127.0.0.1:$port
+  if check 'start awstest' start_awstest "$port"; then
+    aws_facts awstest "$ours" "$ours"
+    with_server localstack facts_of_others "$ours"
+  fi
+  stop awstest
+}
+
+# LocalStack is checked in the background, because its check waits for a minute and hardly computes.
+facts_of_others() { # AWSTEST LOCALSTACK
+  aws_facts_hold localstack "$2" "$1" >"$RUN_DIR/beside" 2>&1 &
+  local beside=$!
+  with_server ministack facts_of_ministack
+  with_server moto facts_of_moto "$1"
+  wait "$beside"
+  check 'what localstack does of proof/docs/aws-facts.md' ended "$?" "$RUN_DIR/beside"
+  tail -n 1 "$RUN_DIR/localstack.facts"
+}
+
+facts_of_ministack() { # MINISTACK
+  aws_facts ministack "$1" "$1"
+  differential ministack "$1" "$1"
+}
+
+facts_of_moto() { # AWSTEST MOTO
+  aws_facts moto "$2" "$2"
+  differential moto "$2" "$2"
+  with_server dynalite facts_of_dynalite "$1" "$2"
+}
+
+facts_of_dynalite() { # AWSTEST MOTO DYNALITE
+  aws_facts dynalite "$1" "$3"
+  differential dynalite "$2" "$3" # The tests need another SQS than awstest's.
+}
+
+start_awstest() { # PORT
+  start_server awstest "$1" "http://127.0.0.1:$1/_localstack/health" "$RUN_DIR/awsserve" -addr "127.0.0.1:$1"
+}
+
+# differential sends the same random calls to awstest and to other servers.
+# The seed stays fixed: the lists of known differences are checked against its calls.
+differential() { # NAME SQS DYNAMO
+  CLAIMONCE_SEED='' CLAIMONCE_SQS_ENDPOINT=$2 CLAIMONCE_DYNAMO_ENDPOINT=$3 \
+    go_test "awstest against $1" -tags integration ./localstack/awstest
+}
+
+ended() { cat "$2" && return "$1"; } # STATUS OUTPUT
+
+# aws_facts NAME SQS DYNAMO checks one server and prints the counts.
+aws_facts() {
+  check "what $1 does of proof/docs/aws-facts.md" aws_facts_hold "$@"
+  tail -n 1 "$RUN_DIR/$1.facts"
+}
+
+aws_facts_hold() { # NAME SQS DYNAMO
+  local known=proof/verifyaws/known/$1.txt rc=0
+  [ "$1" != awstest ] || known=''
+  AWS_ENDPOINT_URL_SQS=$2 AWS_ENDPOINT_URL_DYNAMODB=$3 \
+    timeout 400 "$RUN_DIR/verifyaws" -yes -known "$known" >"$RUN_DIR/$1.facts" || rc=$?
+  grep -vE '^A[0-9]+ +(holds|not checked|known difference)' "$RUN_DIR/$1.facts" || true
+  return "$rc"
+}

@@ -1,0 +1,32 @@
+# Other people's routers and clients, a mock of Stripe, and producers in Python and Node.
+# shellcheck shell=bash
+
+ecosystem_clients() {
+  # The tag leaves out a codec of gin's that is slow to build.
+  go_test_module 'the middleware and the console under chi, echo and gin' proof/routers -tags nomsgpack ./...
+  go_test_module 'retrying clients pay once in a step that no key protects' proof/clients ./...
+  with_server stripe stripe_tests
+  producer_tests
+}
+
+# These are the producers of docs/other-languages.md, with their official SDKs.
+producer_tests() {
+  check 'install boto3' need_venv producers || return
+  check "install AWS's SDK for Node" need_npm producers || return
+  check 'build the command line' go build -o "$RUN_DIR/claimonce" ./cmd/claimonce || return
+  check 'build the local server' go build -o "$RUN_DIR/setup" ./localstack/setup || return
+  CLAIMONCE_PYTHON=$(venv_path producers)/bin/python CLAIMONCE_NODE_MODULES=$(npm_path producers)/node_modules \
+    CLAIMONCE_COMMAND=$RUN_DIR/claimonce CLAIMONCE_SETUP=$RUN_DIR/setup \
+    go_test_integration 'producers in Python and Node' ./proof/languages
+}
+
+stripe_tests() { # URL
+  CLAIMONCE_STRIPE_ENDPOINT=$1 go_test_module 'examples/stripe, with lost requests and responses' examples/stripe ./...
+}
+
+# The package's own command listens on all addresses. Its API has no page that answers without a key.
+start_stripe() { # PORT
+  start_server stripe "$1" "http://sk_test_mock:@127.0.0.1:$1/v1/charges" \
+    node -e 'require(process.argv[1]).createExpressApp().listen(Number(process.argv[2]), "127.0.0.1")' \
+    "$(npm_path stripe)/node_modules/stripe-stateful-mock" "$1"
+}

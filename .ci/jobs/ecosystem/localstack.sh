@@ -1,0 +1,89 @@
+# The setup program, the worker and the commands of localstack/README.md.
+# They use the ports that the page names.
+# shellcheck shell=bash
+
+LOCAL_ENDPOINT=http://127.0.0.1:4566
+LOCAL_QUEUE=$LOCAL_ENDPOINT/000000000000/claimonce-refunds
+
+ecosystem_localstack() {
+  local kind
+  if check 'localstack/README.md: the server that needs Go alone' start_local; then
+    check 'localstack/setup on it' setup_local
+    check 'examples/worker on it: every operation took effect once' local_worker
+  fi
+  stop local
+  check 'install ministack' need_venv ministack || return
+  if check 'start ministack on 4566' start_ministack 4566; then
+    check 'localstack/setup creates queue, dead-letter queue and table' setup_local
+    check 'localstack/setup again changes nothing' setup_local
+    check 'localstack/setup names what differs' setup_names_difference
+    check 'localstack/ready.d/10-claimonce.sh runs the set-up program' ready_hook
+    check 'examples/worker over SQS and DynamoDB: every operation took effect once' same_requests first
+    for kind in -sns -fifo '-fifo -sns'; do
+      # shellcheck disable=SC2086 # one word for each flag
+      check "examples/worker $kind: every operation took effect once" local_worker $kind
+    done
+    check 'examples/worker again, same requests: it paid nothing' same_requests again
+    check 'the provider was asked once an operation over both runs' cmp "$RUN_DIR/first.journal" "$RUN_DIR/again.journal"
+    with_server localstack on_localstack
+  fi
+  stop ministack
+  # The page's commands are run where both servers are; without one of them, they would only fail for another reason.
+  if check 'install check-jsonschema' need_venv check-jsonschema && check 'install Kafka' need_kafka &&
+    check 'start the Kafka of the compose file on 9092' start_composed_kafka &&
+    check 'start ministack on 4566 again, empty' start_ministack 4566; then
+    run_page localstack/README.md
+  fi
+  stop ministack
+  stop composed-kafka
+}
+
+# The page's own command, but built before: go run would leave the server behind when it is stopped.
+start_local() {
+  grep -qx '    go run ./localstack/setup -local -port 4566' localstack/README.md || return
+  go build -o "$RUN_DIR/local" ./localstack/setup || return
+  cd "$RUN_DIR" || return
+  start_server local 4566 "$LOCAL_ENDPOINT/_localstack/health" ./local -local -port 4566 || return
+  wait_ready local "file://$RUN_DIR/claimonce.env" # written when the queue and the table exist
+}
+
+setup_local() {
+  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go run ./localstack/setup || return
+  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go run ./localstack/setup -queue claimonce-refunds.fifo
+}
+
+setup_names_difference() {
+  local output
+  if output=$(AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go run ./localstack/setup -max-receive-count 7 2>&1); then
+    printf 'it ended with 0:\n%s\n' "$output"
+    return 1
+  fi
+  printf '%s\n' "$output"
+  grep -q 'maxReceiveCount' <<<"$output"
+}
+
+ready_hook() {
+  CGO_ENABLED=0 go build -o "$RUN_DIR/setup" ./localstack/setup
+  CLAIMONCE_SETUP="$RUN_DIR/setup" AWS_ENDPOINT_URL=$LOCAL_ENDPOINT sh localstack/ready.d/10-claimonce.sh
+}
+
+local_worker() { AWS_ENDPOINT_URL=$LOCAL_ENDPOINT worker_pays_once "$@"; } # FLAG...
+
+# Both runs send the same keys (-run) to one provider's books (-journal), so that the second meets only duplicates.
+same_requests() { # NAME
+  local_worker -source sqs -store dynamo -queue-url "$LOCAL_QUEUE" -table claimonce -run ci -journal "$RUN_DIR/journal"
+  cp "$RUN_DIR/journal" "$RUN_DIR/$1.journal"
+}
+
+on_localstack() { # URL
+  check "examples/worker on LocalStack's SQS: every operation took effect once" worker_on_localstack "$1"
+  AWS_ENDPOINT_URL_SQS=$1 go_test "the page's test on LocalStack's SQS" -tags long ./localstack/localtest
+  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go_test "the page's test on ministack" -tags long ./localstack/localtest
+}
+
+# ministack keeps the records, because LocalStack would have to download its DynamoDB.
+worker_on_localstack() { # URL
+  export AWS_ENDPOINT_URL=$LOCAL_ENDPOINT AWS_ENDPOINT_URL_SQS=$1
+  go run ./localstack/setup
+  worker_pays_once
+}

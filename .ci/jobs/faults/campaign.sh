@@ -1,0 +1,57 @@
+# Workers on SQS and Kafka are killed and paused, while the provider counts effects.
+# CLAIMONCE_CAMPAIGN_ARGS holds the ARGS of make campaign.
+# shellcheck shell=bash
+
+faults_campaign() {
+  check 'install Kafka' need_kafka || return
+  check 'build campaign and provider' go build -o "$RUN_DIR/bin/" ./proof/campaign ./proof/provider || return
+  if check 'start Kafka' start_kafka 1; then with_server ministack campaigns; fi
+  stop_kafka
+}
+
+campaigns() { # ENDPOINT
+  local args
+  read -ra args <<<"${CLAIMONCE_CAMPAIGN_ARGS:-}"
+  eval "$(kafka_variables)"
+  export CLAIMONCE_SQS_ENDPOINT=$1 CLAIMONCE_DYNAMO_ENDPOINT=$1 CLAIMONCE_CAMPAIGN_PROVIDER=$RUN_DIR/bin/provider
+  CLAIMONCE_CAMPAIGN_SERVERS="$(campaign_servers)"
+  export CLAIMONCE_CAMPAIGN_SERVERS
+  if "$RUN_DIR/bin/campaign" "${args[@]}"; then # not by check, since a person wants to see it
+    pass
+  else
+    fail 'campaign'
+  fi
+  [ ${#args[@]} -eq 0 ] || return 0
+  check 'a campaign in which most workers run a Call' \
+    "$RUN_DIR/bin/campaign" -calls -operations 1000 -duration 30s -trouble 1s
+  check 'a campaign whose workers run every delivery finds double effects of each step' planted
+  check 'a campaign whose workers take a wrong route loses operations' misrouted
+}
+
+campaign_servers() {
+  printf 'SQS and DynamoDB are ministack %s, Kafka is Apache Kafka %s with one node' \
+    "$(sed -n 's/^ministack==\([^ ]*\).*/\1/p' proof/tools/python/ministack.txt)" \
+    "$(sed -n 's|.*<kafka.version>\(.*\)</kafka.version>.*|\1|p' proof/tools/kafka/pom.xml)"
+}
+
+planted() {
+  local output
+  if output=$("$RUN_DIR/bin/campaign" -planted -operations 400 -duration 20s -workers 2 2>&1); then
+    printf 'it found nothing:\n%s\n' "$output"
+    return 1
+  fi
+  printf '%s\n' "$output"
+  grep -qE 'campaign: [1-9][0-9]* double effects' <<<"$output" &&
+    grep -qE 'differences from the statement +[1-9]' <<<"$output" &&
+    grep -qE 'double holds +[1-9]' <<<"$output" && grep -qE 'double payments +[1-9]' <<<"$output"
+}
+
+misrouted() {
+  local output
+  if output=$("$RUN_DIR/bin/campaign" -misrouted -operations 300 -duration 15s -workers 2 2>&1); then
+    printf 'it found nothing:\n%s\n' "$output"
+    return 1
+  fi
+  printf '%s\n' "$output"
+  grep -qE 'lost operations +[1-9]' <<<"$output" && grep -qE 'nobody asked of their route +[1-9]' <<<"$output"
+}

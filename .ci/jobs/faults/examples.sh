@@ -1,0 +1,16 @@
+# examples/checkout and examples/payout, with random faults in real time.
+# shellcheck shell=bash
+
+# Each program's exit status is its verdict.
+faults_examples() {
+  check 'build both examples' go build -o "$RUN_DIR/" ./examples/checkout ./examples/payout || return
+  check 'a worker that guesses is caught charging twice' checkout_catches
+  check 'one charge for each of 1,000 payments, through 1,000 kills' "$RUN_DIR/checkout" -json
+  check '500 payouts with crashes, timeouts and declines' "$RUN_DIR/payout" -json -seed "$CLAIMONCE_SEED"
+}
+
+checkout_catches() {
+  local report
+  if report=$("$RUN_DIR/checkout" -json -payments 50 -guess); then return 1; fi
+  grep '"double_charges":[1-9]' <<<"$report"
+}

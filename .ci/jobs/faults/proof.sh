@@ -1,0 +1,17 @@
+# The model check, the simulation and the flow targets at their largest, and fuzzing.
+# shellcheck shell=bash
+
+# Without the race detector, the tag long selects the largest bounds. The tests add their figures to one table.
+faults_proof() {
+  local -x CLAIMONCE_PROOF_TABLE=$RUN_DIR/proof.table
+  go_test 'interleavings, storms, hostile input and outages' -tags long -timeout 60m \
+    ./proof/modelcheck/... ./proof/{simulation,hostile,flow,doctest}
+  with_server ministack histories
+  check 'fuzzing' bash .ci/fuzz.sh 2s
+  printf '\n'
+  cat "$CLAIMONCE_PROOF_TABLE"
+}
+
+histories() { # URL
+  CLAIMONCE_DYNAMO_ENDPOINT=$1 go_test 'histories on awstest and ministack' -tags integration,long ./store/dynamo
+}

@@ -1,0 +1,20 @@
+# Linters and formatters for Go, the shell scripts and the workflows.
+# shellcheck shell=bash
+
+lint_code() {
+  local all
+  check 'shell scripts parse' scripts_parse
+  if check "install actionlint $ACTIONLINT_VERSION" need_actionlint; then check 'actionlint' "$ACTIONLINT"; fi
+  mapfile -t all < <(modules | sed 's|$|/...|') # the linter does not know the pattern "work"
+  check "install golangci-lint $GOLANGCI_LINT_VERSION" need_golangci || return
+  check 'the linter accepts .golangci.yml' "$GOLANGCI" config verify
+  check 'golangci-lint' "$GOLANGCI" run "${all[@]}" # with both build tags
+  check 'formatting' "$GOLANGCI" fmt --diff ./...   # walks the folders, so it reaches every module
+}
+
+scripts_parse() {
+  local file scripts=(.ci/run .ci/*.sh .ci/lib/*.sh .ci/jobs/*/*.sh proof/tools/kafka/*.sh proof/bench/peers/*/*.sh)
+  for file in "${scripts[@]}"; do bash -n "$file"; done
+  for file in localstack/ready.d/*.sh; do sh -n "$file"; done
+  if command -v shellcheck >/dev/null; then shellcheck --severity=warning "${scripts[@]}" localstack/ready.d/*.sh; fi
+}

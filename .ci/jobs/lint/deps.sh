@@ -1,0 +1,74 @@
+# Users compile only what they import, and keep their own versions of other libraries.
+# See docs/adr/0002-modules.md.
+# shellcheck shell=bash
+
+OWN=github.com/claimonce/claimonce
+AWS_SDK='github.com/aws/(aws-sdk-go-v2|smithy-go)'
+FRANZ_GO='github.com/twmb/franz-go/pkg/(kadm|kbin|kerr|kgo|kmsg|kversion|sasl)'
+FRANZ_GO+='|github.com/(klauspost/compress|pierrec/lz4/v4)'
+FAKE_KAFKA=github.com/twmb/franz-go/pkg/kfake
+
+lint_deps() {
+  check "a worker changes no version of the user's other libraries" worker_keeps_versions
+  # shellcheck disable=SC2046 # one word for each package
+  check 'the core compiles from the standard library alone' only "$OWN" $(go list ./dedupe/... | grep -v /keys$) \
+    ./queue ./consumer ./adapters/http/... ./ops/operator ./ops/console ./ops/audit ./localstack/awstest
+  check 'SQS and DynamoDB compile only the AWS SDK' only "$AWS_SDK" \
+    ./adapters/sqs ./adapters/lambda ./ops/operator/sqs ./store/dynamo ./store/s3blob ./ops/audit/dynamo
+  check 'Kafka compiles only franz-go' only "$FRANZ_GO" ./adapters/kafka
+  check 'PostgreSQL compiles only pgx' only 'github.com/jackc|golang.org/x/(sync|text)' \
+    ./store/postgres ./store/postgres/audittrail
+  check 'queue does not compile dedupe' without "$OWN/dedupe" ./queue ./adapters/memory
+  # shellcheck disable=SC2046 # one word for each package
+  check 'operator and adapters, but for Lambda, do not compile consumer' without "$OWN/consumer" ./ops/operator/... \
+    $(go list ./adapters/... | grep -v /lambda$)
+  # shellcheck disable=SC2046 # one word for each package
+  check 'only tests, examples and the setup command compile the fake Kafka' without '.*/kfake' \
+    $(go list work | grep -vE "^$OWN/(examples/|localstack/setup\$)")
+  check 'the test suites that users import do not compile go-cmp' without '.*/go-cmp/.*' \
+    ./store/storetest ./adapters/adaptertest ./consumer/consumertest ./localstack/localtest
+  check 'the command line and a worker compile no test server' without '.*/(awstest|kfake)' \
+    ./cmd/claimonce ./examples/quickstart
+  check "the README's first command compiles no exporter" only "$AWS_SDK|$FRANZ_GO|$FAKE_KAFKA" ./examples/worker
+  check "telemetry compiles neither OpenTelemetry's SDK nor a client" without \
+    '(go.opentelemetry.io/otel/(sdk|exporters)|github.com/(prometheus|aws|twmb))(/.*)?' ./ops/telemetry
+  # shellcheck disable=SC2046 # one word for each package
+  check "only the command line compiles Lambda's SDK" without 'github.com/aws/aws-sdk-go-v2/service/lambda.*' \
+    $(go list work | grep -v "^$OWN/cmd/")
+  check 'a program without S3 does not compile it' without 'github.com/aws/aws-sdk-go-v2/service/s3.*' \
+    ./consumer ./adapters/sqs ./store/dynamo ./ops/audit/dynamo
+}
+
+# A user has the oldest possible version of each library, and adds a worker on SQS, Kafka and DynamoDB.
+# The libraries are empty stand-ins, since Go selects versions by their numbers alone.
+worker_keeps_versions() {
+  local library libraries=(github.com/jackc/pgx/v5@v5.0.0 go.opentelemetry.io/otel@v0.0.1
+    github.com/prometheus/client_golang@v0.0.1 github.com/spf13/cobra@v0.0.1)
+  export GOWORK=off
+  cd "$(mktemp -d "$RUN_DIR/user.XXXXXX")" || return
+  cp "$ROOT"/examples/quickstart/{main,mail}.go "$ROOT/go.sum" .
+  printf 'package main\nimport _ "%s"\n' "$OWN/adapters/kafka" >imports.go
+  go mod init example.com/user
+  go mod edit -replace "$OWN=$ROOT"
+  for library in "${libraries[@]}"; do
+    mkdir -p "${library%@*}"
+    printf 'module %s\n' "${library%@*}" >"${library%@*}/go.mod"
+    printf 'package library\n' >"${library%@*}/library.go"
+    printf 'import _ "%s"\n' "${library%@*}" >>imports.go
+    go mod edit -require "$library" -replace "${library%@*}=./${library%@*}"
+  done
+  retry go mod tidy
+  diff <(printf '%s\n' "${libraries[@]}") <(go list -m -f '{{.Path}}@{{.Version}}' "${libraries[@]%@*}")
+}
+
+only() { # ALLOWED-PREFIXES PACKAGE...
+  local compiled
+  compiled=$(go list -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' "${@:2}")
+  ! grep -vE "^($OWN|$1)(/|\$)" <<<"$compiled"
+}
+
+without() { # FORBIDDEN-PACKAGES PACKAGE...
+  local compiled
+  compiled=$(go list -deps "${@:2}")
+  ! grep -xE "$1" <<<"$compiled"
+}

@@ -1,0 +1,96 @@
+# The repository itself: modules, lock files, file sizes, links and the compose file.
+# shellcheck shell=bash
+
+lint_repo() {
+  check 'only a crash of the race detector earns a second run' python3 .ci/lib/racecrash_test.py
+  check 'a skipped test or an empty run counts as a failure' python3 -B .ci/lib/tally_test.py
+  check 'lock files name no registry' locks_neutral
+  check 'go.work lists every module' modules_listed
+  check 'Dependabot watches every module' modules_watched
+  check "the library's go.mod replaces nothing" test -z "$(grep '^replace' go.mod)"
+  check 'every go.mod and go.sum is tidy' in_each_module tidy
+  check 'modules are what go.sum says' go mod verify
+  check 'no Go file over 500 lines' short_files
+  check 'tests sleep in fake time only' sleep_in_bubbles
+  check 'tests that start processes have a build tag' processes_tagged
+  check 'no build constraint hides a test from CI' known_constraints
+  check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
+  check 'nothing tells users to download the unregistered module path' no_download
+  check 'every decision record is listed' decisions_listed
+  check 'the compose file starts the versions that CI runs' compose_versions
+  check "SEC-08: only LocalStack's image gets its token" compose_token
+  if check 'install check-jsonschema' need_venv check-jsonschema; then
+    check 'localstack/docker-compose.yml follows the compose schema' compose_schema localstack/docker-compose.yml
+    check 'localstack/with-token.yml follows the compose schema' compose_schema localstack/with-token.yml
+    check 'the compose schema refuses broken files' compose_schema_refuses
+  fi
+}
+
+# No job would run the tests of a module that is neither in go.work nor known to be outside.
+modules_listed() {
+  diff <(git ls-files --cached --others --exclude-standard '*go.mod' | sort) \
+    <({ modules && printf '%s\n' "${OUTSIDE_WORK[@]}"; } | sed "s|\$|/go.mod|; s|^$ROOT/||" | sort)
+}
+
+modules_watched() {
+  diff <(git ls-files '*go.mod' | sed -E 's|/?go.mod$||' | sort) <(sed -n 's|^ *- /||p' .github/dependabot.yml | sort)
+}
+
+# A diff is a finding; a failure without one is the registry's, and worth another try.
+tidy() {
+  local diff try
+  for try in 1 2 3; do
+    if diff=$(go mod tidy -diff); then return 0; fi
+    if [ -n "$diff" ] || [ "$try" = 3 ]; then break; fi
+    sleep 5
+  done
+  printf '%s\n' "$diff"
+  return 1
+}
+
+# A lock file made behind a mirror would send everybody to that mirror.
+locks_neutral() {
+  if grep -nE '"resolved"|index-url|find-links|trusted-host|https?://[^" ]*\.(whl|tgz|tar\.gz)' \
+    proof/tools/python/*.txt proof/tools/*/package-lock.json; then
+    return 1
+  fi
+}
+
+# Anybody could register this address before the first release.
+no_download() { ! git grep -nE '(go (get|install)|git clone) .*github\.com[/]claimonce'; }
+
+short_files() {
+  local long
+  long=$(git ls-files -z '*.go' | xargs -0 -r wc -l | awk '$1 > 500 && $2 != "total"')
+  [ -z "$long" ] || { printf 'split by subject:\n%s\n' "$long" && return 1; }
+}
+
+# A package whose tests sleep must run them in a bubble of testing/synctest, where that takes no time.
+sleep_in_bubbles() {
+  local file
+  git grep -l 'time\.Sleep(' -- '*_test.go' | while read -r file; do
+    grep -qlE 'testing/synctest' "$(dirname "$file")"/*_test.go ||
+      { printf 'sleeps in real time: %s\n' "$file"; exit 1; }
+  done
+}
+
+# Benchmarks may start processes, since a plain go test does not run them.
+processes_tagged() {
+  local untagged
+  untagged=$(git grep -l '"os/exec"' -- '*_test.go' ':!*bench_test.go' |
+    xargs grep -LE '^//go:build (long|integration)$' || true)
+  [ -z "$untagged" ] || { printf 'add //go:build long to:\n%s\n' "$untagged" && return 1; }
+}
+
+# The jobs find tests by the tags long and integration. Two of them name proof/flow, which avoids the race detector.
+known_constraints() {
+  ! git grep --untracked '^//go:build' -- '*_test.go' |
+    grep -vE -e '://go:build (long|integration|unix)$' -e '^proof/flow/\w+\.go://go:build long && !race$'
+}
+
+decisions_listed() {
+  local file
+  for file in docs/adr/0*.md; do
+    grep -qF "(${file##*/})" docs/adr/README.md || { printf 'not in docs/adr/README.md: %s\n' "$file" && return 1; }
+  done
+}

@@ -1,0 +1,29 @@
+# A message's allocations and calls have not grown, and the benchmarks count correctly.
+# Of the peers it builds only Watermill, for the handler of docs/own-loop.md.
+# shellcheck shell=bash
+
+release_bench() {
+  check 'bench: go vet' in_bench go vet -tags long "${BENCH_PACKAGES[@]}"
+  if check "install golangci-lint $GOLANGCI_LINT_VERSION" need_golangci; then
+    check 'bench: golangci-lint' in_bench "$GOLANGCI" run -c ../../.golangci.yml "${BENCH_PACKAGES[@]}"
+  fi
+  go_test_module 'bench: go test' proof/bench -tags long "${BENCH_PACKAGES[@]}"
+  check 'what a message costs has not grown' in_bench timeout 600 go run . check
+  check 'a comparison of a million records fits into 500 MiB' make bench-books
+  check 'a short soak finds a planted leak' finds_a_leak
+}
+
+# The real run takes half an hour: make soak. This shows that it runs, and can fail.
+finds_a_leak() {
+  local said
+  said=$(in_bench timeout 300 go run . soak -for 15s -plant 20000 -out "$RUN_DIR/soak" 2>&1) &&
+    { printf 'it passed:\n%s\n' "$said" && return 1; }
+  printf '%s\n' "$said"
+  grep -q 'grows with the messages' <<<"$said"
+}
+
+BENCH_PACKAGES=(. ./byhand ./contest ./contenders/... ./crash ./guard ./pgbill ./report ./server ./soak ./task
+  ./peers/watermillguide)
+
+# -mod=mod lets this module's go.mod follow the root's.
+in_bench() (cd proof/bench && GOWORK=off GOFLAGS="$GOFLAGS -mod=mod" "$@")

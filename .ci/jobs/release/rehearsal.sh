@@ -1,0 +1,130 @@
+# A release of the last commit, as RELEASING.md describes it. Nothing is published.
+# A user gets the result through a module proxy in a folder.
+# shellcheck shell=bash
+
+# Go escapes capital letters in its caches and proxies, so the address has one.
+TRIAL=github.com/Example/rehearsal
+TRIAL_VERSION=v0.99.0
+# The tests of these packages pin what lies in users' tables and at their providers.
+PINNED=(./store ./store/dynamo ./store/postgres ./internal/digester ./proof/compat)
+
+release_rehearsal() {
+  local work
+  work=$(mktemp -d "$RUN_DIR/release.XXXXXX")
+  check 'modules download' in_each_module retry go mod download || return
+  check 'fresh clone, with an empty origin' trial_clone "$work" || return
+  check 'the script refuses a dirty tree, a bad address and a bad version' in_trial "$work" release_refuses
+  check 'a failed tag leaves the repository as it was' in_trial "$work" release_is_whole_or_absent || return
+  check 'the script tags a release, and pushes nothing' in_trial "$work" release_tags || return
+  check 'the old path is gone, and no stored value held it' in_trial "$work" path_is_replaced
+  check 'the printed command publishes four modules without replace' in_trial "$work" release_publishes || return
+  check 'go get of the library, store/postgres and ops/telemetry builds a program' as_user "$work" user_builds
+  check "the user gets none of our test servers and tools" as_user "$work" user_gets_no_tools
+  check 'go install builds the command line, which knows its version' as_user "$work" user_installs
+  check 'the repository is tidy and builds after the release' in_trial "$work" still_developable
+  check 'stored formats and provider keys are the same' in_trial "$work" formats_are_kept
+}
+
+trial_clone() { # WORK
+  git init --quiet --bare "$1/origin" && git clone --quiet --no-tags "$ROOT" "$1/clone" &&
+    git -C "$1/clone" switch --quiet --create rehearsal && git -C "$1/clone" remote set-url origin "$1/origin"
+}
+
+in_trial() { # WORK FUNCTION
+  export GIT_{AUTHOR,COMMITTER}_{NAME=Rehearsal,EMAIL=rehearsal@example.com} GIT_CONFIG_GLOBAL=/dev/null
+  cd "$1/clone" && "$2"
+}
+
+release_refuses() {
+  touch forgotten
+  refused 'uncommitted changes' "$TRIAL" "$TRIAL_VERSION"
+  rm forgotten
+  refused 'give the address' "https://$TRIAL" "$TRIAL_VERSION"
+  refused 'give a version' "$TRIAL" v2.0.0
+}
+
+# The clone is told to sign its tags with a program that fails.
+release_is_whole_or_absent() {
+  local before
+  before=$(git show-ref)
+  git config tag.gpgSign true && git config gpg.program false
+  refused 'nothing is released' "$TRIAL" "$TRIAL_VERSION"
+  git config --unset tag.gpgSign
+  [ "$(git show-ref)" = "$before" ]
+}
+
+refused() { # MESSAGE ARGUMENT...
+  local output
+  if output=$(bash .ci/release.sh "${@:2}" 2>&1); then printf 'accepted: %s\n' "${*:2}" && return 1; fi
+  grep -F "$1" <<<"$output"
+}
+
+release_tags() {
+  bash .ci/release.sh "$TRIAL" "$TRIAL_VERSION" | tee ../printed || return
+  [ -z "$(git ls-remote origin)$(git status --porcelain)" ] && refused 'exists' "$TRIAL" "$TRIAL_VERSION"
+}
+
+# Apart from imports, the published code may name its path only as OpenTelemetry's scope.
+path_is_replaced() {
+  if git grep -nF "$OWN"; then return 1; fi
+  diff <(echo ops/telemetry/config.go) <(git grep -F "$TRIAL" -- '*.go' ':!*_test.go' ':!examples' ':!proof' |
+    grep -vE '^[^:]+:\s*(//|(import )?(\w+ )?"[^"]+"( //.*)?$)' | cut -d : -f 1)
+}
+
+# Go fills the folder from the pushed tags, as a public proxy does from GitHub.
+release_publishes() {
+  local work=${PWD%/*}
+  bash -ec "$(grep '^  git push' ../printed)" || return
+  (cd "$work" && GOWORK=off GOMODCACHE=$work/proxy GOFLAGS=-modcacherw GOPRIVATE=$TRIAL GONOPROXY=$TRIAL \
+    GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$work/origin.insteadOf" GIT_CONFIG_VALUE_0=https://$TRIAL \
+    go mod download "$TRIAL"{,/store/postgres,/ops/telemetry,/cmd/claimonce}"@$TRIAL_VERSION") || return
+  ! grep -r --include '*.mod' '^replace' "$work/proxy/cache/download"
+}
+
+# The user reaches only two folders: our proxy, and this machine's verified copies of other libraries.
+as_user() { # WORK FUNCTION
+  GOPROXY="file://$1/proxy/cache/download,file://$(go env GOMODCACHE)/cache/download"
+  export GOPROXY GOMODCACHE=$1/modules GOFLAGS="$GOFLAGS -modcacherw" GOBIN=$1/bin GOWORK=off GOSUMDB=off
+  unset GOPRIVATE GONOPROXY # With either, Go may look for a nested module only in the cached library.
+  mkdir -p "$1/user" && cd "$1/user" && "$2"
+}
+
+user_builds() {
+  cp ../clone/examples/quickstart/{main,mail}.go .
+  printf 'package main\n' >imports.go
+  printf 'import _ "%s"\n' "$TRIAL"/{adapters/kafka,store/postgres,ops/telemetry} >>imports.go
+  go mod init example.com/user
+  go get "$TRIAL"{,/store/postgres,/ops/telemetry}"@$TRIAL_VERSION"
+  go get .
+  go build -o worker .
+}
+
+# The library's own go.mod lists kfake, porcupine and go-cmp, so the graph names them (docs/adr/0002-modules.md).
+user_gets_no_tools() {
+  local graph
+  graph=$(go mod graph | cut -d ' ' -f 2 | sort -u)
+  if grep -E "^$TRIAL/(cmd|examples|proof)|golangci|x/vuln|prometheus/prometheus|terraform|lambda|stripe|cobra" \
+    <<<"$graph"; then return 1; fi
+  if grep -E 'kfake|porcupine|go-cmp' go.mod; then return 1; fi
+  without '.*/(kfake|porcupine|go-cmp|localstack|testkit)(/.*)?' .
+}
+
+user_installs() {
+  go install "$TRIAL/cmd/claimonce@$TRIAL_VERSION"
+  "$GOBIN/claimonce" --version | grep -F "$TRIAL_VERSION"
+}
+
+# A new package in the library proves that the nested modules use the checkout, not the release.
+still_developable() {
+  in_each_module tidy
+  go build work
+  mkdir fresh && printf 'package fresh\n' >fresh/fresh.go
+  in_each_module go list "$TRIAL/fresh"
+  rm -r fresh
+  local folder
+  for folder in examples/stripe proof/clients proof/routers; do
+    GOWORK=off go -C "$folder" list -deps ./... >/dev/null
+  done
+}
+
+formats_are_kept() { go test -vet=off "${PINNED[@]}"; }

@@ -1,0 +1,16 @@
+# The worker and the Kafka source on one node of Apache Kafka.
+# shellcheck shell=bash
+
+servers_kafka() { kafka_tests 1 -short ./adapters/kafka; }
+
+kafka_tests() { # NODES ARGUMENT...
+  check 'adapters/kafka has integration tests' integration_packages adapters/kafka
+  check 'install Kafka' need_kafka || return
+  if check 'start Kafka' start_kafka "$1"; then
+    eval "$(kafka_variables)"
+    check 'examples/worker over Kafka: every operation took effect once' \
+      worker_pays_once -source kafka -brokers "$CLAIMONCE_KAFKA_BROKERS"
+    go_test_integration 'Apache Kafka' "${@:2}"
+  fi
+  stop_kafka
+}

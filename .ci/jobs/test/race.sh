@@ -1,0 +1,17 @@
+# The tests of all modules, with -short and the race detector.
+# shellcheck shell=bash
+
+test_race() {
+  local package
+  for package in dedupe dedupe/{reconcile,keys} consumer internal/{rules,engine,worker} store \
+    store/{memory,dynamo,storetest,s3blob} \
+    adapters/{memory,sqs,kafka,adaptertest} ops/{audit,audit/dynamo,telemetry} localstack/awstest \
+    proof/{e2e,verifyaws,killtest,costs,modelcheck,modelcheck/versions,simulation,campaign} \
+    internal/testkit/{psp,killpoint} \
+    examples/{worker,production,quickstart,payout,sqsloop,checkout/shop}; do
+    check "$package has tests" has_tests "$package"
+  done
+  go_test_race 'go test -race -short' -short work
+}
+
+has_tests() { compgen -G "$1/*_test.go" >/dev/null || { printf 'no test in %s\n' "$1" && return 1; }; }

@@ -1,0 +1,34 @@
+# Runs Go tests through gotestsum. A part selects them by package, by -short, and by the tags long and integration.
+# shellcheck shell=bash
+
+# go_test TITLE ARGUMENT... runs go test with these arguments, and adds every test to the counts.
+go_test() {
+  local title=$1 events status=0
+  shift
+  [ -x "$GOTESTSUM" ] || check 'install gotestsum' need_gotestsum || return
+  events=$(mktemp "$RUN_DIR/events.XXXXXX")
+  "$GOTESTSUM" --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile "$events" \
+    -- -timeout 30m "$@" || status=$?
+  python3 "$ROOT/.ci/lib/tally.py" "$events" "$status" >"$events.counts"
+  count "$title" "$events.counts"
+}
+
+# go_test_race adds the race detector, guarded against the detector's own crash. It leaves vet to the job lint.
+go_test_race() { # TITLE ARGUMENT...
+  go_test "$1" -race -vet=off -exec "python3 '$ROOT/.ci/lib/racecrash.py' '$RUN_DIR/notices'" "${@:2}"
+}
+
+# go_test_integration runs one package at a time, because a server that several of them call responds late.
+go_test_integration() { # TITLE ARGUMENT...
+  go_test_race "$1" -tags integration -p 1 "${@:2}"
+}
+
+# go_test_module tests a module outside go.work. With -mod=mod, its go.mod follows the root's.
+go_test_module() { # TITLE FOLDER ARGUMENT...
+  cd "$2" || { fail "$1: there is no folder $2" && return 1; }
+  GOWORK=off go_test "$1" -mod=mod "${@:3}"
+  cd "$ROOT" || exit 1
+}
+
+# integration_packages PATHSPEC... prints the packages that have a matching file with the tag integration.
+integration_packages() { packages_matching '^//go:build integration$' "$@"; }

@@ -1,0 +1,51 @@
+"""Prints "passed failed skipped" for a run of gotestsum: tally.py JSONFILE EXIT-STATUS
+
+Every test and subtest counts once. These count as failures too, although go test may accept them:
+
+- A test that skips, unless package basetest has left it to the nightly run. Subtests may skip, because the contract
+  suites list a server's known differences that way.
+- A run in which no test passed.
+- A run that failed outside its tests, for example in the compiler.
+"""
+
+import collections
+import json
+import sys
+
+NIGHTLY = "left to the nightly run: "
+
+
+def tally(events, status):
+    """Returns how often each result occurred, and the failures that are no failed test."""
+    results = collections.Counter()
+    output = collections.defaultdict(list)
+    problems = []
+    for event in events:
+        if "Test" not in event:
+            continue
+        name = event["Package"] + " " + event["Test"]
+        action = event["Action"]
+        if action == "output":
+            output[name].append(event["Output"])
+        elif action == "skip" and "/" not in event["Test"] and NIGHTLY not in "".join(output[name]):
+            problems.append("%s must not skip:\n%s" % (name, "".join(output[name])))
+        else:
+            results[action] += 1
+    if not results["fail"]:
+        if status != 0:
+            problems.append("exit %d without a failed test" % status)
+        elif not results["pass"]:
+            problems.append("no test passed")
+    return results, problems
+
+
+def main():
+    with open(sys.argv[1], encoding="utf-8", errors="replace") as file:
+        results, problems = tally((json.loads(line) for line in file if line.startswith("{")), int(sys.argv[2]))
+    for problem in problems:
+        print("FAIL ", problem, file=sys.stderr)
+    print(results["pass"], results["fail"] + len(problems), results["skip"])
+
+
+if __name__ == "__main__":
+    main()

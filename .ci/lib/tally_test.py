@@ -1,0 +1,42 @@
+"""A run that has not tested what it should never counts as a success."""
+
+import unittest
+
+from tally import NIGHTLY, tally
+
+
+def test(name, result, output=""):
+    return [{"Package": "p", "Test": name, "Action": action, "Output": output} for action in ("output", result)]
+
+
+def failures(events, status=0):
+    results, problems = tally(events, status)
+    return results["fail"] + len(problems)
+
+
+PASSED = test("TestA", "pass")
+
+
+class Tally(unittest.TestCase):
+    def test_a_failed_test_counts_once(self):
+        self.assertEqual(failures(PASSED + test("TestB", "fail"), status=1), 1)
+
+    def test_a_skip_fails(self):
+        self.assertEqual(failures(PASSED + test("TestB", "skip", "no server")), 1)
+
+    def test_only_the_test_that_is_left_to_the_night_may_skip(self):
+        events = PASSED + test("TestB", "skip", NIGHTLY)
+        self.assertEqual(failures(events), 0)
+        self.assertEqual(failures(events + test("TestC", "skip")), 1)
+
+    def test_a_subtest_may_skip(self):
+        self.assertEqual(failures(test("TestA/known", "skip") + PASSED), 0)
+
+    def test_a_run_without_tests_fails(self):
+        self.assertEqual(failures([{"Package": "p", "Action": "pass"}]), 1)
+
+    def test_a_package_that_does_not_compile_fails(self):
+        self.assertEqual(failures(PASSED, status=1), 1)
+
+
+unittest.main()
