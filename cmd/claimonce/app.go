@@ -134,7 +134,7 @@ Exit codes:
 		title    string
 		commands []*cobra.Command
 	}{
-		{"Investigate", []*cobra.Command{a.console(), a.list(), a.inspect(), a.decisions(), a.tail(), a.doctor()}},
+		{"Investigate", []*cobra.Command{a.console(), a.list(), a.inspect(), a.decisions(), a.doctor()}},
 		{"Decide", []*cobra.Command{
 			a.finishStep(), a.resolve(), a.allowRetry(), a.fail(), a.forget(), a.dismiss(), a.redrive(),
 		}},

@@ -73,7 +73,6 @@ func TestMistakesAreExplained(t *testing.T) {
 			{"purge --apply", exitUsage, "--yes"},
 			{"console --queue a", exitUsage, "--operation"},
 			{"decisions", exitFailed, "--audit-table"},
-			{"tail a b", exitUsage, "one file"},
 		} {
 			code, out, errs := r.run(c.line)
 			if code != c.code || !strings.Contains(errs, c.says) || out != "" && c.code == exitUsage {

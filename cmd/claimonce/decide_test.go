@@ -163,11 +163,8 @@ func TestAPersonAnswersForTheInterruptedStep(t *testing.T) {
 		r.golden("payout")
 
 		r.wantSays("inspect --json"+id, `"labels":{"amount":"12.50`, `"half_done":true`, `"provider_id":"tr_9"`)
-		ctx, stop := context.WithTimeout(t.Context(), time.Second)
-		defer stop()
-		_, tail, _ := r.runIn(ctx, "tail --json")
-		logs := tail + r.does("decisions --json --audit-table trail", 0)
-		if tail == "" || strings.Contains(logs, "EUR") {
+		logs := r.does("decisions --json --audit-table trail", 0)
+		if logs == "" || strings.Contains(logs, "EUR") {
 			t.Errorf("got %s, want the operation without its labels", logs)
 		}
 		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "notify(tr_9)")

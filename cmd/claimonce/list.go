@@ -25,7 +25,9 @@ messages are unsent: a relay's after a minute, and a worker's once its scan has 
 costs 40 index queries of half a read unit each, and one read for each operation shown.
 
 list --state shows the operations in one state. For unknown, it needs 8 such queries. For any other
-state it scans the table until it has found --limit operations, at half a read unit for each 4 KiB.`,
+state it scans the table until it has found --limit operations, at half a read unit for each 4 KiB.
+
+To follow the list, run "watch -n 30 claimonce list --attention".`,
 		Example: `  claimonce list --attention
   claimonce list --attention --operation refund --json
   claimonce list --state in_progress --older-than 1h`,

@@ -102,7 +102,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		for _, name := range []string{
 			"list", "inspect", "finish-step", "resolve", "allow-retry", "fail", "forget", "dismiss", "redrive",
-			"purge", "export", "estimate", "tail", "doctor", "table create", "table check", "console", "decisions",
+			"purge", "export", "estimate", "doctor", "table create", "table check", "console", "decisions",
 			"compare", "import",
 		} {
 			out := r.does(name+" --help", 0)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -88,12 +87,6 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		r.leave("late", false, nil)
 		time.Sleep(30 * 24 * time.Hour)
 		does("purge --yes", 0)
-
-		r.server.ResetCalls()
-		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
-		defer stop()
-		r.runIn(ctx, "tail")
-		ran, calls = append(ran, "claimonce tail"), append(calls, r.server.Calls()...)
 
 		for _, path := range commands(root) {
 			if !slices.Contains(ran, path) {

@@ -120,7 +120,9 @@ func (a *app) decisions() *cobra.Command {
 		Long: `decisions shows the operators' entries in the audit table, the oldest first. It costs one query.
 
 An "intended" entry is stored before each action. If the action writes a record, a second entry
-shows how the write ended.`,
+shows how the write ended.
+
+An audit trail in a file has one line of JSON for each entry. Follow it with "tail -F".`,
 		Example: "  claimonce decisions --audit-table claimonce-audit --since 7d",
 	}
 	scope, since := operator.Scope{}, 24*time.Hour

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -81,4 +83,31 @@ func (r *rig) wantOneIntent(command string) {
 	if intents != 1 {
 		r.t.Errorf("%s: got %d entries before the change, want 1", command, intents)
 	}
+}
+
+func TestDecisionsGoToAFileWithoutAnAuditTable(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("k", true, errReset)
+		r.does("resolve k -o refund -t acme --skip-steps --reason paid --yes", 0)
+		trail, err := os.ReadFile(filepath.Join(r.env["XDG_STATE_HOME"], "claimonce", "audit.jsonl"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for line := range strings.Lines(string(trail)) {
+			var e audit.Entry
+			if err := json.Unmarshal([]byte(line), &e); err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, entryLine(e))
+		}
+		start := "2000-01-01 00:00:00  acme  refund  " + keyOf("k").Hash() + "  "
+		want := []string{
+			start + "resolve  intended  by ann:  paid",
+			start + "decided  unknown → completed  by ann:  paid",
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
 }
