@@ -2,6 +2,8 @@
 //
 // A payment's reference can make it fail as real providers do: see [Payment]. Its journal on disk survives a crash, so
 // tests can count the real payments whatever a worker believes.
+//
+// A test that needs neither HTTP nor these faults calls [Provider.Pay] directly.
 package psp
 
 import (

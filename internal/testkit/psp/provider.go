@@ -40,7 +40,10 @@ type Config struct {
 // DefaultHold is the default delay of late requests and responses.
 const DefaultHold = 2 * time.Second
 
+const defaultMemory = 24 * time.Hour
+
 // Provider simulates a payment provider. It is safe for concurrent use.
+// The zero value is a [Plain] provider without a journal or delays.
 //
 // It writes each decision to its journal before it answers. So no client holds a receipt that a restart forgets.
 type Provider struct {
@@ -49,10 +52,17 @@ type Provider struct {
 
 	mu       sync.Mutex
 	paid     []Receipt
+	paidKeys map[string]bool
+	counts   map[string]int   // of payments, by reference
 	answers  map[string]entry // to the first request of each key
 	voided   map[string]bool
 	requests map[string]int // of a reference
 	held     int            // requests that are on their way
+}
+
+// New returns a provider with the default settings and no journal.
+func New(kind Kind) *Provider {
+	return &Provider{cfg: Config{Kind: kind, Memory: defaultMemory, Hold: DefaultHold}}
 }
 
 // Open returns a provider, restored from its journal.
@@ -61,7 +71,7 @@ func Open(cfg Config) (*Provider, error) {
 		return nil, err
 	}
 	if cfg.Memory == 0 {
-		cfg.Memory = 24 * time.Hour
+		cfg.Memory = defaultMemory
 	}
 	if cfg.Hold == 0 {
 		cfg.Hold = DefaultHold
@@ -70,9 +80,7 @@ func Open(cfg Config) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Provider{
-		cfg: cfg, journal: j, answers: map[string]entry{}, voided: map[string]bool{}, requests: map[string]int{},
-	}
+	p := &Provider{cfg: cfg, journal: j}
 	for _, e := range entries {
 		p.apply(e)
 	}
@@ -89,10 +97,25 @@ func (p *Provider) Payments() []Receipt {
 	return slices.Clone(p.paid)
 }
 
+// makeMaps runs before each write, so that the zero value is usable.
+func (p *Provider) makeMaps() {
+	if p.answers != nil {
+		return
+	}
+	p.paidKeys = map[string]bool{}
+	p.counts = map[string]int{}
+	p.answers = map[string]entry{}
+	p.voided = map[string]bool{}
+	p.requests = map[string]int{}
+}
+
 func (p *Provider) apply(e entry) {
+	p.makeMaps()
 	switch e.Event {
 	case eventPaid:
 		p.paid = append(p.paid, e.receipt())
+		p.paidKeys[e.Payment.Key] = true
+		p.counts[e.Payment.Reference]++
 	case eventVoided:
 		p.voided[e.Payment.Key] = true
 		return
@@ -144,6 +167,7 @@ func (p *Provider) pay(ctx context.Context, pay Payment) (Receipt, error) {
 func (p *Provider) arrived(reference string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.makeMaps()
 	p.requests[reference]++
 	return p.requests[reference]
 }
@@ -203,10 +227,7 @@ func (p *Provider) void(key string) ([]Receipt, error) {
 	if p.cfg.Kind != Voids {
 		return nil, ErrNoVoid
 	}
-	p.mu.Lock()
-	err := p.record(entry{Event: eventVoided, At: time.Now().UTC(), Payment: Payment{Key: key}})
-	p.mu.Unlock()
-	if err != nil {
+	if err := p.Void(key); err != nil {
 		return nil, err
 	}
 	return p.find(key), nil
