@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -118,7 +119,7 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 		}
 		queue.Send(m)
 	}
-	w := &workertest.World{Dice: d, Effects: map[string]int{}}
+	w := &workertest.World{Dice: d}
 	start := func() *workertest.Worker {
 		c, err := workertest.New(operation, flakySource{queue.Source(), d},
 			flakyStore{records, d}, consumer.JSON(w.Handle), consumer.Config{
@@ -149,7 +150,7 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 	}
 	for i := range keys {
 		id := fmt.Sprint("k", i)
-		if n := w.Effects[id]; n != 1 {
+		if n := w.Effects.Count(id); n != 1 {
 			t.Errorf("%s took effect %d times, want once", id, n)
 		}
 	}
@@ -169,7 +170,7 @@ func TestRandomFaultsOfAProvider(t *testing.T) {
 
 func randomProvider(t *testing.T, seed uint64, groups int) {
 	const keys = 20
-	b := &moody{dice: workertest.NewDice(seed), paid: map[string]int{}, replies: map[string]map[string]bool{}}
+	b := &moody{dice: workertest.NewDice(seed), replies: map[string]map[string]bool{}}
 	queue, records := memory.New(memory.Config{}), db.New()
 	for i := range keys * 3 {
 		m := memory.Message{
@@ -208,8 +209,8 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 	}
 	for i := range keys {
 		id := fmt.Sprint("k", i)
-		if b.paid[id] != 1 || len(b.replies[id]) != 1 {
-			t.Errorf("%s was paid %d times and sent %d messages, want one of each", id, b.paid[id], len(b.replies[id]))
+		if paid := b.bank.Count(id); paid != 1 || len(b.replies[id]) != 1 {
+			t.Errorf("%s was paid %d times and sent %d messages, want one of each", id, paid, len(b.replies[id]))
 		}
 	}
 	for rec := range records.All() {
@@ -222,8 +223,8 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 // moody is a provider, and whoever gets the replies.
 type moody struct {
 	dice    *workertest.Dice
+	bank    psp.Provider
 	mu      sync.Mutex
-	paid    map[string]int
 	replies map[string]map[string]bool
 }
 
@@ -247,11 +248,7 @@ func (b *moody) pay(ctx context.Context, op *dedupe.Operation, _ order) (string,
 		return "", errPlain // nothing arrived, but who knows
 	}
 	arrives := b.dice.UpTo(mostMoody)
-	pay := func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.paid[op.Key().ID]++
-	}
+	pay := func() { _, _ = b.bank.Pay("", op.Key().ID) }
 	time.AfterFunc(arrives, pay) // whatever becomes of whoever asked
 	if err := wait(ctx, arrives+time.Millisecond); err != nil {
 		return "", err
@@ -266,9 +263,7 @@ func (b *moody) find(_ context.Context, q reconcile.Question) (string, bool, err
 	if b.dice.Roll(0.3) {
 		return "", false, errBroken
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return "paid", b.paid[q.Operation.ID] > 0, nil
+	return "paid", b.bank.Count(q.Operation.ID) > 0, nil
 }
 
 func (b *moody) send(_ context.Context, d store.Dispatch) error {

@@ -119,7 +119,7 @@ func (s *storm) check(seed uint64) {
 	}
 	paid := s.bank.payments()
 	if s.kind.recognises {
-		paid = len(s.bank.paid) // the same key again is no payment
+		paid = s.bank.KeyCount() // the same key again is no payment
 	}
 	if paid != stormOperations {
 		s.t.Errorf("seed %d: %d payments of %d operations", seed, paid, stormOperations)

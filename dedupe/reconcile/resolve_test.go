@@ -125,8 +125,8 @@ func TestVoidedKeysStayDead(t *testing.T) {
 		if b.pay(old) {
 			t.Error("the request that was on its way was paid")
 		}
-		if got := pay(t, l, b, 1); got != store.StateCompleted || b.paid[old] != 0 || b.payments() != 1 {
-			t.Errorf("%v with %v; want completed, by another key", got, b.paid)
+		if got := pay(t, l, b, 1); got != store.StateCompleted || b.Paid(old) || b.payments() != 1 {
+			t.Errorf("%v with %v; want completed, by another key", got, b.Payments())
 		}
 	})
 }

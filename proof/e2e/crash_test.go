@@ -287,7 +287,7 @@ func TestCloudRandomFaults(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				const keys = 30
-				w := &workertest.World{Dice: workertest.NewDice(seed), Effects: map[string]int{}}
+				w := &workertest.World{Dice: workertest.NewDice(seed)}
 				r.Handle = w.Handle
 				r.Config.Workers = 4
 				r.Config.Drain, r.Config.Ledger.AttemptBound = 5*time.Second, 1000
@@ -320,7 +320,7 @@ func TestCloudRandomFaults(t *testing.T) {
 				}
 				r.cloud.wantEmpty()
 				for i := range keys {
-					if n := w.Effects[fmt.Sprint("k", i)]; n != 1 {
+					if n := w.Effects.Count(fmt.Sprint("k", i)); n != 1 {
 						t.Errorf("k%d took effect %d times, want once", i, n)
 					}
 				}

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -74,21 +75,15 @@ func newRig(t *testing.T) *rig {
 // bank is a provider that recognises no key by itself: each request pays, unless its key is void. It answers look-ups
 // and voids by key.
 type bank struct {
-	mu      sync.Mutex
-	paid    map[string]bool // by downstream key
-	void    map[string]bool
-	effects map[string]int // by operation, as all below
-	asked   map[string]int
-	silent  map[string]bool // nothing is known of it yet
-	takes   time.Duration   // an answer
+	psp.Provider // A payment's reference is its operation's id.
+
+	mu     sync.Mutex
+	asked  map[string]int  // by operation, as is silent
+	silent map[string]bool // nothing is known of it yet
+	takes  time.Duration   // an answer
 }
 
-func newBank() *bank {
-	return &bank{
-		paid: map[string]bool{}, void: map[string]bool{}, effects: map[string]int{},
-		asked: map[string]int{}, silent: map[string]bool{},
-	}
-}
+func newBank() *bank { return &bank{asked: map[string]int{}, silent: map[string]bool{}} }
 
 const charge = "charge"
 
@@ -134,13 +129,9 @@ func succeeds() error { return nil }
 func idOf(ctx context.Context) string { return consumer.KeyFromContext(ctx).ID }
 
 func (b *bank) perform(id, key string) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.void[key] {
-		return dedupe.NotCommitted(errors.New("the key is void"))
+	if _, err := b.Pay(key, id); err != nil {
+		return dedupe.NotCommitted(err)
 	}
-	b.paid[key] = true
-	b.effects[id]++
 	return nil
 }
 
@@ -171,8 +162,10 @@ func (b *bank) finder(void bool) reconcile.FindFunc {
 		if b.silent[q.Operation.ID] {
 			return "", false, errors.New("the bank has not booked it yet")
 		}
-		b.void[q.Key] = b.void[q.Key] || void
-		return "found", b.paid[q.Key], nil
+		if void {
+			_ = b.Void(q.Key) // Only a journal can fail.
+		}
+		return "found", b.Paid(q.Key), nil
 	}
 }
 
@@ -190,9 +183,7 @@ func (b *bank) questions(id string) int {
 
 func (b *bank) wantEffects(t *testing.T, id string, want int) {
 	t.Helper()
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if got := b.effects[id]; got != want {
+	if got := b.Count(id); got != want {
 		t.Errorf("%s was paid %d times, want %d", id, got, want)
 	}
 }

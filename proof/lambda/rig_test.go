@@ -241,12 +241,7 @@ func (b *bank) hasInjected(fault string) bool {
 	return ok
 }
 
-func (b *bank) paid() (orders []string) {
-	for _, receipt := range b.provider.Payments() {
-		orders = append(orders, receipt.Reference)
-	}
-	return orders
-}
+func (b *bank) paid() []string { return b.provider.References() }
 
 // call sends JSON to Lambda's API. The SDK for it would be a large dependency for three calls.
 func call(ctx context.Context, method, url string, in any) (status int, body []byte) {

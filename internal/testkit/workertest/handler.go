@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
 
 // A Handler is what a rig runs for each message.
@@ -103,8 +104,7 @@ const LongStopTimeout = time.Minute
 // A World counts the effects of a handler that fails at random.
 type World struct {
 	Dice    *Dice
-	mu      sync.Mutex
-	Effects map[string]int
+	Effects psp.Provider // A payment's reference is its operation's id.
 }
 
 // Handle takes a random time. It may fail or panic before its effect.
@@ -118,10 +118,8 @@ func (w *World) Handle(ctx context.Context, op *dedupe.Operation, _ Order) (stri
 	if w.Dice.Roll(0.1) {
 		panic("at random")
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.Effects[op.Key().ID]++
-	return "done", nil
+	_, err := w.Effects.Pay("", op.Key().ID)
+	return "done", err
 }
 
 // LookUp makes the worker ask find about the step of [InStep], 30 s after a lease has ended.

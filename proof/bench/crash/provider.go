@@ -132,10 +132,4 @@ func (b *bank) takeFinished() []string {
 }
 
 // statement has the charge of each payment.
-func (b *bank) statement() []string {
-	var charges []string
-	for _, receipt := range b.payments.Payments() {
-		charges = append(charges, receipt.Reference)
-	}
-	return charges
-}
+func (b *bank) statement() []string { return b.payments.References() }
