@@ -13,6 +13,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/smithy-go"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // Problems lists what is wrong with a table's status, and how its keys differ from schema.
@@ -49,7 +51,8 @@ func Active(
 	ctx context.Context, describe func(context.Context) (*types.TableDescription, error),
 	ready func(*types.TableDescription) bool,
 ) (*types.TableDescription, error) {
-	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
+	const firstWait, longestWait = 100 * time.Millisecond, 5 * time.Second
+	for try := 0; ; try++ {
 		t, err := describe(ctx)
 		if _, missing := errors.AsType[*types.ResourceNotFoundException](err); err != nil && !missing {
 			return nil, err
@@ -57,9 +60,7 @@ func Active(
 		if err == nil && ready(t) {
 			return t, nil
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, retry.Doubled(firstWait, longestWait, try)) {
 			return nil, fmt.Errorf("it did not become ACTIVE in time: %w", ctx.Err())
 		}
 	}

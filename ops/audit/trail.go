@@ -271,7 +271,8 @@ func (t *Trail) gather() {
 
 // deliver appends a batch, however long that takes. It returns false if Close has timed out.
 func (t *Trail) deliver(batch []Entry) bool {
-	size, pause := len(batch), t.timing.MinBackoff
+	size := len(batch)
+	pauses := 0 // since the last success
 	for len(batch) > 0 {
 		if t.hasExpired() {
 			return false
@@ -282,7 +283,7 @@ func (t *Trail) deliver(batch []Entry) bool {
 			t.appended.Add(int64(len(part)))
 			t.q.finish(len(part))
 			batch = batch[len(part):]
-			pause = t.timing.MinBackoff
+			pauses = 0
 			continue
 		}
 		t.failures.Add(1)
@@ -295,10 +296,10 @@ func (t *Trail) deliver(batch []Entry) bool {
 			e := part[0]
 			part[0] = Entry{ID: e.ID, Time: e.Time, Event: EventDropped, Dropped: 1, DroppedSince: e.Time}
 		default: // A sink that rejects even the marker is down.
-			if !t.sleep(pause) {
+			if !t.sleep(retry.Doubled(t.timing.MinBackoff, t.timing.MaxBackoff, pauses)) {
 				return false
 			}
-			pause = min(2*pause, t.timing.MaxBackoff)
+			pauses++
 		}
 	}
 	return true

@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/smithy-go"
 
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -168,14 +168,7 @@ const (
 // pause waits longer after each try. It returns false if ctx ends first.
 func pause(ctx context.Context, try int) bool {
 	most := conflictPause << try
-	t := time.NewTimer(most/4 + rand.N(3*most/4)) //nolint:gosec // spreads load, guards nothing
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
+	return retry.Sleep(ctx, most/4+retry.UpTo(3*most/4))
 }
 
 // checkWith refuses writes that must not accompany a record, or that DynamoDB would refuse with an unhelpful message.

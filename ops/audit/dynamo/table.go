@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/internal/ddbtable"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -116,7 +117,7 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 
 func (t *Table) write(ctx context.Context, puts []types.WriteRequest) error {
 	const firstWait, longestWait = 50 * time.Millisecond, time.Second
-	for wait := firstWait; ; wait = min(2*wait, longestWait) {
+	for try := 0; ; try++ {
 		out, err := t.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
 			RequestItems: map[string][]types.WriteRequest{t.table: puts},
 		})
@@ -127,9 +128,7 @@ func (t *Table) write(ctx context.Context, puts []types.WriteRequest) error {
 		if len(puts) == 0 {
 			return nil
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, retry.Doubled(firstWait, longestWait, try)) {
 			return fmt.Errorf("%d entries are left unprocessed: %w", len(puts), ctx.Err())
 		}
 	}
