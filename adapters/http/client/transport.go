@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
-
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/setting"
 )
@@ -114,16 +112,12 @@ func (t *Transport) withDefaults() (*Transport, error) {
 
 func (t *Transport) send(req *http.Request, body []byte) (*http.Response, error) {
 	ctx := req.Context()
-	// A factor of 1 spreads each pause from zero to twice the interval, so half the limits give full jitter.
-	pauses := backoff.ExponentialBackOff{
-		InitialInterval: min(t.Backoff, t.BackoffMax) / 2, MaxInterval: t.BackoffMax / 2,
-		Multiplier: 2, RandomizationFactor: 1,
-	}
 	var v verdict
 	for n := 1; ; n++ {
 		a := t.attempt(req, body)
 		v = a.judge(v.unknown)
-		if v.retry && n < t.Attempts && t.pause(ctx, a.retryAfter(), pauses.NextBackOff()) {
+		jitter := retry.UpTo(retry.Doubled(t.Backoff, t.BackoffMax, n-1))
+		if v.retry && n < t.Attempts && t.pause(ctx, a.retryAfter(), jitter) {
 			a.close()
 			continue
 		}
