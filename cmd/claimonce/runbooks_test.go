@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"path"
-	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -220,8 +220,9 @@ func (d *drill) applies(part string) {
 	d.t.Helper()
 	records, queued := d.server.Items("claimonce"), len(d.server.Messages("refunds"))
 	d.sees(part, "Nothing was changed")
-	if !reflect.DeepEqual(d.server.Items("claimonce"), records) || len(d.server.Messages("refunds")) != queued {
-		d.t.Errorf("the preview of %q has changed a record or the queue", part)
+	diff := difftest.Diff(d.server.Items("claimonce"), records)
+	if diff != "" || len(d.server.Messages("refunds")) != queued {
+		d.t.Errorf("the preview of %q has changed a record or the queue %s", part, diff)
 	}
 	d.types(part, 0, "--apply")
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -55,8 +56,8 @@ func TestSEC06_EveryChangeIsAuditedFirst(t *testing.T) {
 			for _, r.denied = range []string{"sts.", "BatchWriteItem"} {
 				r.does(line, exitFailed)
 			}
-			if !reflect.DeepEqual(before, state()) {
-				t.Errorf("%s acted without an audit entry", command)
+			if diff := difftest.Diff(state(), before); diff != "" {
+				t.Errorf("%s acted without an audit entry %s", command, diff)
 			}
 			r.denied = ""
 			if r.does(line, 0); reflect.DeepEqual(before, state()) {

@@ -3,12 +3,12 @@ package rules_test
 import (
 	"cmp"
 	"math/rand/v2"
-	"reflect"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -69,8 +69,8 @@ func play(t *testing.T, script []byte) {
 		ev := anyEvent(&r, rec)
 		before := rec.Clone()
 		d := rules.Step(&rec, ev, now)
-		if !reflect.DeepEqual(before, rec) {
-			t.Fatalf("step %d, %s: Step changed its input: %v", step, ev.Name(), changes(before, rec, now))
+		if diff := difftest.Diff(rec, before); diff != "" {
+			t.Fatalf("step %d, %s: Step changed its input %s", step, ev.Name(), diff)
 		}
 		for _, wrong := range violations(rules, before, ev, d, now) {
 			t.Errorf("step %d, %s %+v at %v on %+v: %s; got %v %+v",
@@ -214,8 +214,8 @@ func TestStepSharesNothingWithItsInput(t *testing.T) {
 			if c, ok := ev.(rules.Complete); ok {
 				spoil(store.Record{Result: c.Result})
 			}
-			if !reflect.DeepEqual(kept, *d.Next) {
-				t.Errorf("%s, %s: what is written shares memory with what was given", s.name, e.name)
+			if diff := difftest.Diff(*d.Next, kept); diff != "" {
+				t.Errorf("%s, %s: what is written shares memory with what was given %s", s.name, e.name, diff)
 			}
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
@@ -93,11 +93,13 @@ func TestStepCells(t *testing.T) {
 				if got, want := verdictOf(s.rec, d, noon), expected[s.name][e.name]; got != want {
 					t.Errorf("%s (%s):\n got %s\nwant %s", e.name, e.about, got, want)
 				}
-				if !d.Write && !reflect.DeepEqual(*d.Next, before) {
-					t.Errorf("%s: nothing is written, but Next differs: %v", e.name, changes(before, *d.Next, noon))
+				if !d.Write {
+					if diff := difftest.Diff(*d.Next, before); diff != "" {
+						t.Errorf("%s: nothing is written, but Next differs %s", e.name, diff)
+					}
 				}
-				if !reflect.DeepEqual(s.rec, before) {
-					t.Errorf("%s: Step changed its input: %v", e.name, changes(before, s.rec, noon))
+				if diff := difftest.Diff(s.rec, before); diff != "" {
+					t.Errorf("%s: Step changed its input %s", e.name, diff)
 				}
 			}
 		})

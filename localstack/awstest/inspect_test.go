@@ -3,7 +3,6 @@ package awstest_test
 import (
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	ddbtypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -57,8 +57,8 @@ func TestQueueIsLookedAtWithoutReceiving(t *testing.T) {
 			SentAt: start, VisibleAt: start.Add(time.Minute),
 			Receives: 1, InFlight: true, Group: "g",
 		}
-		if !reflect.DeepEqual(q[0], want) {
-			r.Errorf("got %+v\nwant %+v", q[0], want)
+		if diff := difftest.Diff(q[0], want); diff != "" {
+			r.Errorf("the message differs %s", diff)
 		}
 		m := q[2]
 		if m.Body != "delayed" || !m.VisibleAt.Equal(start.Add(10*time.Second)) || m.InFlight || m.Receives != 0 {
@@ -250,8 +250,8 @@ func TestTableIsLookedAtWithoutACall(t *testing.T) {
 		"ss": []string{"a", "b"}, "ns": []json.Number{"1", "2"},
 		"bs": [][]byte{{3}}, "l": []any{map[string]any{"pk": "in"}},
 	}}
-	if fmt.Sprintf("%#v", got) != fmt.Sprintf("%#v", want) {
-		t.Errorf("\n got %#v\nwant %#v", got, want)
+	if diff := difftest.Diff(got, want); diff != "" {
+		t.Errorf("the items differ %s", diff)
 	}
 	got[0]["pk"], got[0]["b"].([]byte)[0] = "changed", 9
 	if again := r.server.Items("tbl")[0]; again["pk"] != "k" || again["b"].([]byte)[0] != 1 {

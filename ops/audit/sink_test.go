@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -156,8 +157,8 @@ func TestLogHasEachFieldOfTheJSONAsAnAttribute(t *testing.T) {
 		}
 		want := fieldsOf(t, lines.Bytes())
 		want["level"], want["msg"], want["service"] = "INFO", "audit", "payouts"
-		if got := fieldsOf(t, logged.Bytes()); !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: got %v\nwant %v", name, got, want)
+		if diff := difftest.Diff(fieldsOf(t, logged.Bytes()), want); diff != "" {
+			t.Errorf("%s: the logged fields differ %s", name, diff)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
@@ -218,8 +219,8 @@ func TestGapOfARejectedEntryKeepsItsIDAndTime(t *testing.T) {
 		gap, want := sink.entries[1], audit.Entry{
 			ID: rejected.ID, Time: rejected.Time, Event: audit.EventDropped, Dropped: 1, DroppedSince: rejected.Time,
 		}
-		if fmt.Sprint(gap) != fmt.Sprint(want) {
-			t.Errorf("got %+v\nwant %+v", gap, want)
+		if diff := difftest.Diff(gap, want); diff != "" {
+			t.Errorf("the marker differs %s", diff)
 		}
 		if c := trail.Counts(); c.Rejected != 1 || c.Dropped != 0 || c.Appended != 3 {
 			t.Errorf("got %+v", c)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -202,8 +202,8 @@ func TestDDB13_CancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 		r.wantStored(t, next.Key, claim)
 		r.put(t, expect, next)
 		current, err := s.SwapWith(t.Context(), next.Key, expect, next, with)
-		if !errors.Is(err, store.ErrConflict) || !reflect.DeepEqual(current, next) {
-			t.Errorf("the record is another: got %+v, %v, want a conflict that shows it", current, err)
+		if diff := difftest.Diff(current, next); !errors.Is(err, store.ErrConflict) || diff != "" {
+			t.Errorf("the record is another: got %v, want a conflict that shows it %s", err, diff)
 		}
 	})
 }
@@ -307,9 +307,9 @@ func TestDDB13_RefusalByItsOwnEffectIsSuccess(t *testing.T) {
 				}
 				s, _ := r.answers(t, "TransactWriteItems", reasons(own, "None", "ConditionalCheckFailed"))
 				current, err := s.SwapWith(t.Context(), next.Key, expect, next, with)
-				if !errors.Is(err, store.ErrConflict) ||
-					errors.Is(err, store.ErrRejected) || !reflect.DeepEqual(current, next) {
-					t.Errorf("got %+v, %v, want a conflict with its own write", current, err)
+				diff := difftest.Diff(current, next)
+				if !errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) || diff != "" {
+					t.Errorf("got %v, want a conflict with its own write %s", err, diff)
 				}
 			})
 		})

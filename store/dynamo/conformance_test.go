@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"maps"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/ddbtable"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -118,8 +118,8 @@ func (e env) load(t *testing.T, key store.Key) store.Record {
 
 func (e env) wantStored(t *testing.T, key store.Key, want store.Record) {
 	t.Helper()
-	if got := e.load(t, key); !reflect.DeepEqual(got, want) {
-		t.Errorf("stored is\n%+v, result %+v\nwant\n%+v, result %+v", got, got.Result, want, want.Result)
+	if diff := difftest.Diff(e.load(t, key), want); diff != "" {
+		t.Errorf("the stored record differs %s", diff)
 	}
 }
 

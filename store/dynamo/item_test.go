@@ -6,7 +6,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/ddbtable"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -46,8 +46,9 @@ func TestGoldenItemsOfSchema1(t *testing.T) {
 			if string(got) != string(want) {
 				t.Errorf("an item of schema 1 is now written as\n%s\nwant\n%s", got, want)
 			}
-			if read, err := dynamo.Decode(rec.Key, unwire(t, want)); err != nil || !reflect.DeepEqual(read, rec) {
-				t.Errorf("read back\n%+v, %v\nwant\n%+v", read, err, rec)
+			read, err := dynamo.Decode(rec.Key, unwire(t, want))
+			if diff := difftest.Diff(read, rec); err != nil || diff != "" {
+				t.Errorf("got the error %v, want the record read back %s", err, diff)
 			}
 		})
 	}
@@ -186,8 +187,8 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 			if !ok || bad.Attribute != c.blamed {
 				t.Fatalf("got error %v, want an ItemError about %s", err, c.blamed)
 			}
-			if !reflect.DeepEqual(got, store.Record{}) {
-				t.Errorf("got a part of the record: %+v", got)
+			if diff := difftest.Diff(got, store.Record{}); diff != "" {
+				t.Errorf("got a part of the record, want none %s", diff)
 			}
 			if strings.Contains(err.Error(), rec.Key.ID) || strings.Contains(err.Error(), "sleeping") {
 				t.Errorf("the error shows stored data: %v", err)
@@ -341,8 +342,8 @@ func FuzzRoundTrip(f *testing.F) {
 		if err != nil {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}
-		if !reflect.DeepEqual(got, rec) {
-			t.Errorf("got\n%+v, result %+v\nwant\n%+v, result %+v", got, got.Result, rec, rec.Result)
+		if diff := difftest.Diff(got, rec); diff != "" {
+			t.Errorf("the decoded record differs %s", diff)
 		}
 	})
 }
@@ -390,8 +391,8 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		again, err := dynamo.Decode(key, record)
-		if err != nil || !reflect.DeepEqual(again, rec) {
-			t.Errorf("read %+v, written and read again %+v, %v", rec, again, err)
+		if diff := difftest.Diff(again, rec); err != nil || diff != "" {
+			t.Errorf("written and read again: got the error %v, want the same record %s", err, diff)
 		}
 	})
 }
@@ -422,8 +423,8 @@ func TestAttributeOfALaterReleaseIsPassedOver(t *testing.T) {
 	record := mustEncode(t, rec)
 	record["colour"] = &types.AttributeValueMemberS{Value: "blue"}
 	read, err := dynamo.Decode(rec.Key, record)
-	if err != nil || !reflect.DeepEqual(read, rec) {
-		t.Fatalf("got %+v, %v, want the record", read, err)
+	if diff := difftest.Diff(read, rec); err != nil || diff != "" {
+		t.Fatalf("got the error %v, want the record %s", err, diff)
 	}
 	if again := mustEncode(t, read); again["colour"] != nil {
 		t.Error("it is written back, although a record has no place for it")

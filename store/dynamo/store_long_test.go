@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"reflect"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -104,8 +104,8 @@ func (w *authors) wantAsked(t *testing.T, stored store.Record) {
 	asked := w.asked[stored.Revision]
 	w.mu.Unlock()
 	got := mustEncode(t, stored)
-	if want := mustEncode(t, asked); !reflect.DeepEqual(got, want) {
-		t.Errorf("stored is %+v, want %+v", stored, asked)
+	if diff := difftest.Diff(got, mustEncode(t, asked)); diff != "" {
+		t.Errorf("the stored item differs %s", diff)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +23,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -402,8 +402,8 @@ func TestServersRefusalOfASizeIsTooLarge(t *testing.T) {
 func (r rig) writes(t *testing.T, expect store.Expect, next store.Record) {
 	t.Helper()
 	r.put(t, expect, next)
-	if want := mustEncode(t, next); !reflect.DeepEqual(r.item(t, next.Key.StoreID()), want) {
-		t.Errorf("stored is %v, want %v", r.item(t, next.Key.StoreID()), want)
+	if diff := difftest.Diff(r.item(t, next.Key.StoreID()), mustEncode(t, next)); diff != "" {
+		t.Errorf("the stored item differs %s", diff)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -122,9 +123,9 @@ func checkTransactions(t *testing.T, r till) {
 	}
 	rival := next.Clone()
 	rival.Revision = "rev-" + rand.Text()
-	if current, err := r.swapWith(t, expect, rival, r.add("s-1")); !errors.Is(err, store.ErrConflict) ||
-		!reflect.DeepEqual(current, next) {
-		t.Errorf("a rival: got %+v, %v, want a conflict that shows the winner", current, err)
+	current, err := r.swapWith(t, expect, rival, r.add("s-1"))
+	if diff := difftest.Diff(current, next); !errors.Is(err, store.ErrConflict) || diff != "" {
+		t.Errorf("a rival: got %v, want a conflict that shows the winner %s", err, diff)
 	}
 	_, err = r.swapWith(t, store.AtRevision(next.Revision), rival, r.add("s-1"), r.sold("s-2"))
 	c, ok := errors.AsType[*dynamo.CancelledError](err)
@@ -153,8 +154,8 @@ func TestTransactionWritesAllOrNothing(t *testing.T) {
 				_, next, expect := r.claimed(t, name)
 				r.requests(t, "the transaction", 1, func() {
 					got, err := r.swapWith(t, expect, next, r.add("s-1"), r.sold("s-2"))
-					if err != nil || !reflect.DeepEqual(got, next) {
-						t.Fatalf("got %+v, %v, want what was written", got, err)
+					if diff := difftest.Diff(got, next); err != nil || diff != "" {
+						t.Fatalf("got the error %v, want the written record %s", err, diff)
 					}
 				})
 				r.wantStored(t, next.Key, next)
@@ -214,9 +215,9 @@ func TestDDB13_ConflictShowsTheWinner(t *testing.T) {
 				winner.Revision = "rev-W"
 				r.put(t, expect, winner)
 				current, err := r.swapWith(t, expect, next, with(r))
-				if !errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) ||
-					!reflect.DeepEqual(current, winner) {
-					t.Errorf("got %+v, %v, want a conflict that shows the winner with its result", current, err)
+				diff := difftest.Diff(current, winner)
+				if !errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) || diff != "" {
+					t.Errorf("got %v, want a conflict that shows the winner with its result %s", err, diff)
 				}
 				if n := r.count(t, "s-1"); n != "0" {
 					t.Errorf("counted %s, want nothing written", n)

@@ -1,11 +1,11 @@
 package memory_test
 
 import (
-	"reflect"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -45,8 +45,8 @@ func TestAllGivesEveryRecordInOrder(t *testing.T) {
 	all := s.All()
 	s.Delete(record("k-3").Key) // All is of the moment of its call
 	want := []store.Record{record("k-1"), record("k-2"), record("k-3")}
-	if got := slices.Collect(all); !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, want %+v", got, want)
+	if diff := difftest.Diff(slices.Collect(all), want); diff != "" {
+		t.Errorf("the records differ %s", diff)
 	}
 }
 
@@ -58,8 +58,8 @@ func TestAllGivesCopies(t *testing.T) {
 		rec.Result.Body[0] = 'X'
 		rec.Result.Headers["ETag"] = "2"
 	}
-	if got, want := slices.Collect(s.All()), []store.Record{record("k-1")}; !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, want what was written: %+v", got, want)
+	if diff := difftest.Diff(slices.Collect(s.All()), []store.Record{record("k-1")}); diff != "" {
+		t.Errorf("the stored record differs from the written one %s", diff)
 	}
 }
 
@@ -71,8 +71,8 @@ func TestDeleteForgetsOneRecord(t *testing.T) {
 	if got, err := s.Load(t.Context(), record("k-1").Key); err != nil || got.State != store.StateAbsent {
 		t.Errorf("got %+v, %v, want nothing", got, err)
 	}
-	if got, want := slices.Collect(s.All()), []store.Record{record("k-2")}; !reflect.DeepEqual(got, want) {
-		t.Errorf("left is %+v, want the other record", got)
+	if diff := difftest.Diff(slices.Collect(s.All()), []store.Record{record("k-2")}); diff != "" {
+		t.Errorf("want only the other record left %s", diff)
 	}
 }
 

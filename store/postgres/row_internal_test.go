@@ -4,10 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"reflect"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -39,8 +39,8 @@ func TestRowsOfVersion01(t *testing.T) {
 		got[0] = fmt.Sprintf(`\x%x`, got[0])
 		got[1] = json.RawMessage(fmt.Sprint(got[1]))
 		want := []any{row.ID, row.Record, row.NeedsAttention, row.AwaitsRelay, row.ClaimedAt, row.ExpiresAt}
-		if got, want := plain(got), plain(want); !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: got columns\n%v\nwant\n%v", row.Key, got, want)
+		if diff := difftest.Diff(plain(got), plain(want)); diff != "" {
+			t.Errorf("%s: the columns differ %s", row.Key, diff)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package policytest_test
 import (
 	"io/fs"
 	"os"
-	"reflect"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/internal/testkit/policytest"
 )
 
@@ -63,8 +63,8 @@ func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
 		}
 		var got tableFile
 		policytest.Read(r.T, "table.json", &got)
-		if !reflect.DeepEqual(got, want) {
-			r.Errorf("table.json has %+v, Setup makes %+v", got, want)
+		if diff := difftest.Diff(got, want); diff != "" {
+			r.Errorf("table.json differs from the table that Setup makes %s", diff)
 		}
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -68,8 +68,9 @@ func whole(t *testing.T, table Table) {
 	e.Failure = "no answer\x00"
 	e.Steps = []audit.Step{{Name: "transfer", Began: e.Time, State: "open"}}
 	Append(t, table, e)
-	if got, err := audit.History(t.Context(), table, Key(1)); err != nil || !reflect.DeepEqual(got, []audit.Entry{e}) {
-		t.Errorf("got %+v, %v\nwant %+v", got, err, e)
+	got, err := audit.History(t.Context(), table, Key(1))
+	if diff := difftest.Diff(got, []audit.Entry{e}); err != nil || diff != "" {
+		t.Errorf("got the error %v, want the entry %s", err, diff)
 	}
 }
 
@@ -104,8 +105,9 @@ func sinceATime(t *testing.T, table Table) {
 	for i, read := range []func(context.Context, time.Time) ([]audit.Entry, error){table.Dropped, table.Decisions} {
 		both := list[2*i : 2*i+2]
 		for since, want := range map[time.Time][]audit.Entry{{}: both, both[1].Time: both[1:]} {
-			if got, err := read(t.Context(), since); err != nil || !reflect.DeepEqual(got, want) {
-				t.Errorf("since %v: got %+v, %v\nwant %+v", since, got, err, want)
+			got, err := read(t.Context(), since)
+			if diff := difftest.Diff(got, want); err != nil || diff != "" {
+				t.Errorf("since %v: got the error %v, want the entries %s", since, err, diff)
 			}
 		}
 	}
@@ -158,8 +160,8 @@ func WantOutcomes(t *testing.T, table interface {
 		if err != nil || more != c.more || len(got) < c.least || len(got) > c.limit || !more && len(got) != c.least {
 			t.Fatalf("%+v: got %d entries, more %v, %v", c, len(got), more, err)
 		}
-		if want := outcomes[len(outcomes)-len(got):]; len(got) > 0 && !reflect.DeepEqual(got, want) {
-			t.Errorf("%+v: got %+v\nwant %+v", c, got, want)
+		if diff := difftest.Diff(got, outcomes[len(outcomes)-len(got):]); len(got) > 0 && diff != "" {
+			t.Errorf("%+v: the entries differ %s", c, diff)
 		}
 	}
 }

@@ -2,10 +2,10 @@ package strip_test
 
 import (
 	"context"
-	"reflect"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/strip"
 )
@@ -53,8 +53,8 @@ func TestLabelsAndIDsAreNotKeptForEver(t *testing.T) {
 		s := &lastWrite{}
 		done, err := strip.Record(t.Context(), s, c.rec)
 		s.rec.Revision = ""
-		if err != nil || !done || !reflect.DeepEqual(s.rec, c.want) {
-			t.Errorf("%s: got %+v, %t, %v, want %+v", name, s.rec, done, err, c.want)
+		if diff := difftest.Diff(s.rec, c.want); err != nil || !done || diff != "" {
+			t.Errorf("%s: got %t and %v, want true and the stripped record %s", name, done, err, diff)
 		}
 		if strip.Allowed(s.rec) {
 			t.Errorf("%s: would be stripped again", name)
