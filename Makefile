@@ -9,9 +9,8 @@ FUZZTIME ?= 30s
 COUNT ?= 1
 PKG ?= work
 BENCH = GOWORK=off GOFLAGS=-mod=mod go -C proof/bench run .
-STEPS = lint long readme integration kafka kill second awsfacts localstack lambda alerts
 
-.PHONY: help more check gate ci build test race stress fmt tidy golden fuzz cover $(STEPS) proof campaign
+.PHONY: help more check gate ci build test race stress fmt tidy golden fuzz cover lint proof campaign
 .PHONY: verify-aws bench bench-books bench-flow bench-compare bench-scale bench-check soak up down kafka-up kafka-down
 
 help:
@@ -21,15 +20,15 @@ help:
 more:
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' Makefile
 
-check: #! while you work: format, vet and tests, in about four minutes; needs only Go
+check: #! while you work: format, vet and the short tests; needs only Go
 	"$(shell go env GOROOT)/bin/gofmt" -d .
-	go vet -tags integration,kill,long,proof $(PKG)
-	go test $(PKG)
+	go vet -tags integration,long $(PKG)
+	go test -short $(PKG)
 
-gate: #! before a pull request: the checks that every change must pass, in 15 to 25 minutes
+gate: #! before a pull request: the four jobs that every change must pass
 	bash .ci/run
 
-ci: #! before a release, or after a change of the core: everything, in about two hours
+ci: #! before a release: also the three nightly jobs; bash .ci/run --list names their parts
 	bash .ci/run all
 
 build: ## compile every package and program
@@ -66,24 +65,13 @@ cover: ## write coverage.out and coverage.html
 	go tool cover -func=coverage.out | tail -n 1
 
 lint: ## run the pinned linters and the format check
-long: ## run the tests that start processes or wait in real time, and the randomised tests with new seeds
-readme: ## run the README's commands in a fresh clone of what is committed
-integration: ## run the integration tests on ministack; needs no container
-kafka: ## run the worker, the integration tests and a storm of rebalances on three nodes of Apache Kafka
-kill: ## kill workers at every point of proof/docs/killpoints.md
-second: ## run the integration tests on dynalite, moto and LocalStack's SQS
-awsfacts: ## check proof/docs/aws-facts.md against five emulators
-localstack: ## set up a queue and a table on ministack, and run the worker there
-lambda: ## run examples/lambda on two emulators of AWS Lambda, with crashes and timeouts
-alerts: ## check ops/deploy and the worker's metrics with promtool and Terraform
-$(STEPS):
-	bash .ci/run $@
+	bash .ci/run lint/code
 
-proof: ## run the model check, the simulation, the tests of all reports and a short campaign
-	bash .ci/run proof campaign
+proof: ## run the model check, the simulation, the flow targets and a short campaign
+	bash .ci/run faults/proof faults/campaign
 
 campaign: ## kill and pause workers while calls get lost, and count effects (ARGS='-operations 100000 -duration 30m')
-	CLAIMONCE_CAMPAIGN_ARGS='$(ARGS)' bash .ci/run campaign
+	CLAIMONCE_CAMPAIGN_ARGS='$(ARGS)' bash .ci/run faults/campaign
 
 verify-aws: ## check proof/docs/aws-facts.md on your AWS account; creates and deletes a table and queues (ARGS=-yes)
 	go run ./proof/verifyaws $(ARGS)
@@ -95,7 +83,7 @@ bench-books: ## compare a million records with a million lines; fails above 500 
 	go test ./proof/costs -run '^$$' -bench CompareAMillion -benchtime 1x
 
 bench-flow: ## measure waits, throughput and the bill in fake time; fails on a missed target
-	go -C proof/flow test -tags proof -timeout 30m
+	go -C proof/flow test -tags long -timeout 30m
 
 bench-compare: ## compare claimonce with a hand-written loop and its peers; writes docs/comparison.md (ARGS=-help)
 	$(BENCH) compare -out ../../docs $(ARGS)

@@ -17,19 +17,25 @@ jobs:
   gate:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [lint, test, docs, servers]
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          fetch-depth: 0 # Some steps clone this checkout.
+          fetch-depth: 0 # Some jobs clone this checkout.
           persist-credentials: false
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: "1.26"
           check-latest: true
+          # Each job compiles other things. The last path gives it a cache of its own.
           cache-dependency-path: |
             **/go.sum
             proof/tools/versions.env
+            .ci/jobs/${{ matrix.job }}/*.sh
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
           python-version: "3.11" # The lock files in proof/tools/python are made with this version.
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ matrix.job }}

@@ -1,4 +1,4 @@
-# The gate, the second tier, and a search for rare faults.
+# All seven jobs, and a search for rare faults.
 # The runner's image also has Node and Chrome, and .ci/run installs PgBouncer.
 name: nightly
 
@@ -14,31 +14,37 @@ jobs:
   all:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [lint, test, docs, servers, faults, ecosystem, release]
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          fetch-depth: 0 # Some steps clone this checkout.
+          fetch-depth: 0 # Some jobs clone this checkout.
           persist-credentials: false
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: "1.26"
           check-latest: true
+          # Each job compiles other things. The last path gives it a cache of its own.
           cache-dependency-path: |
             **/go.sum
             proof/tools/versions.env
+            .ci/jobs/${{ matrix.job }}/*.sh
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
           python-version: "3.11" # The lock files in proof/tools/python are made with this version.
-      - run: bash .ci/run all
+      - run: bash .ci/run ${{ matrix.job }}
 
-  # Five machines repeat the end-to-end tests 30 times each. That nearly always finds a fault of one run in thirty.
+  # Ten machines repeat the end-to-end tests 15 times each. That nearly always finds a fault of one run in thirty.
   repeat:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     strategy:
       fail-fast: false
       matrix:
-        machine: [1, 2, 3, 4, 5]
+        machine: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -48,4 +54,6 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache-dependency-path: "**/go.sum"
-      - run: make stress PKG=./proof/e2e COUNT=30
+      - run: make stress PKG=./proof/e2e COUNT=15
+        env:
+          GOFLAGS: -tags=long # Reconcilers run as often as in production.

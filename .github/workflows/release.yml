@@ -16,7 +16,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          fetch-depth: 0 # Some steps clone this checkout.
+          fetch-depth: 0 # Some jobs clone this checkout.
           persist-credentials: false
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
@@ -33,7 +33,7 @@ jobs:
           git diff --exit-code --stat HEAD^ HEAD -- . ':!*go.mod' ':!*go.sum'
           git switch --detach HEAD^
       - run: bash .ci/run
-      - run: bash .ci/run govulncheck
+      - run: bash .ci/run release/modules
 
   archives:
     needs: gate

@@ -36,7 +36,7 @@ func TestEachGoBlockIsCompiled(t *testing.T) {
 	}
 }
 
-// The step languages runs these files.
+// Package languages runs these files.
 func TestProducersInOtherLanguagesAreTheTestedOnes(t *testing.T) {
 	t.Parallel()
 	page := read(t, "../../docs/other-languages.md")
@@ -183,7 +183,6 @@ func TestEveryReportHasItsTest(t *testing.T) {
 	}
 	carry := 0
 	for name := range tests(t) {
-		// .ci/steps/proof.sh runs them by the same pattern.
 		ids := regexp.MustCompile(`(SQS|DDB|KAF|FPR|KEY|LIF|OPS)\d\d`).FindAllString(name, -1)
 		for _, id := range ids {
 			if !listed[id] {

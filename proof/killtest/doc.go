@@ -2,5 +2,5 @@
 //
 // A table here lists the expected outcomes, and proof/docs/killpoints.md is generated from it. The workers are the
 // program in the folder subject and two examples, run as processes. The evidence is the journal of a separate payment
-// provider process. Run go test -tags kill.
+// provider process. Run go test -tags integration.
 package killtest

@@ -85,7 +85,7 @@ func newRig(t *testing.T, fifo bool) *rig {
 func need(t *testing.T, variable string) string {
 	t.Helper()
 	if os.Getenv(variable) == "" {
-		t.Fatalf("%s is not set: run make lambda", variable)
+		t.Fatalf("%s is not set: run bash .ci/run faults/lambda", variable)
 	}
 	return os.Getenv(variable)
 }

@@ -87,14 +87,14 @@ func (s *site) createQueue(name string, attributes map[string]string) (url strin
 	return *out.QueueUrl
 }
 
-// tool returns a path that the step languages has set.
+// tool returns a path that CI has set.
 func (s *site) tool(variable string) string {
 	s.t.Helper()
 	path := os.Getenv(variable)
 	if path == "" && os.Getenv("CI") == "true" {
 		s.t.Fatalf("%s is not set", variable)
 	} else if path == "" {
-		s.t.Skipf("%s is not set; run bash .ci/run languages", variable)
+		s.t.Skipf("%s is not set; run bash .ci/run ecosystem/clients", variable)
 	}
 	return path
 }

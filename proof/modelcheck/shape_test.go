@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The seeds stay fixed in the second tier too. Rare other histories, such as that of seed 21242, show a known
+// The seeds stay fixed at night too. Rare other histories, such as that of seed 21242, show a known
 // imprecision of the model: a shape forgets the time of an old write, which counts again if a claim makes it unknown.
 func TestShapesKeepWhatCounts(t *testing.T) {
 	t.Parallel()

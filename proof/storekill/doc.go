@@ -1,2 +1,3 @@
-// Package storekill tests a running worker whose store is killed with SIGKILL. Run go test -tags kill.
+// Package storekill tests a running worker whose store is killed with SIGKILL.
+// Run it with: bash .ci/run faults/kill
 package storekill

@@ -104,7 +104,7 @@ func TestEachWayToBeStuckPagesInTime(t *testing.T) {
 			t.Run(name+"/"+platforms[on], func(t *testing.T) {
 				t.Parallel()
 				if promise.ofPrometheus() && *promtool == "" {
-					t.Skip("this needs the flag -promtool: run the step alerts")
+					t.Skip("this needs the flag -promtool: run bash .ci/run ecosystem/deploy")
 				}
 				rec := record(t, on, incidents[name], r, promise.minutes+lasting)
 				deadline := rec.from + promise.minutes

@@ -5,5 +5,5 @@
 // The package does not import pgx, so that this module need not require it.
 //
 // The server's programs must be on the PATH or where Debian puts them. Without them a test skips, or fails if CI=true.
-// Give such tests the build tag integration and "postgres" in their path, so that the CI step postgres finds them.
+// Give such tests the build tag integration and "postgres" in their path, so that the CI job servers finds them.
 package pgtest

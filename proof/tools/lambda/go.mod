@@ -1,4 +1,4 @@
-// This module pins the runtime interface emulator of AWS Lambda, for the step lambda.
+// This module pins the runtime interface emulator of AWS Lambda, for the tests in proof/lambda.
 module github.com/claimonce/claimonce/proof/tools/lambda
 
 go 1.26.6
