@@ -1,0 +1,116 @@
+// Package subprocess supervises child processes that run alongside a test, a proof or a benchmark.
+// For a command that only runs to completion, use [exec.Cmd.Output].
+package subprocess
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+)
+
+// A Process is a started child process. All methods except ReadLine are safe for concurrent use.
+//
+// The child is not reaped before the first call of Done, Wait, Kill or Killed. Until then its process ID cannot be
+// reused, and its output stays readable. Reaping closes Stdin and Stdout, so read the output first.
+type Process struct {
+	// Stdin is the child's standard input. It also closes if the parent crashes, so a child can use EOF to exit.
+	Stdin io.WriteCloser
+	// Stdout is the child's standard output, or nil if the command has its own. The child blocks while the pipe is
+	// full, so set the command's Stdout if the child prints much that nobody reads.
+	Stdout *bufio.Reader
+
+	cmd  *exec.Cmd
+	reap sync.Once
+	done chan struct{} // Read err and cmd.ProcessState only after this is closed.
+	err  error
+}
+
+// Start starts cmd, whose Stdin must be nil. The caller must call Wait or Kill. Tests use [StartInTest].
+func Start(cmd *exec.Cmd) (*Process, error) {
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		return nil, fmt.Errorf("subprocess: opening standard input: %w", err)
+	}
+	p := &Process{Stdin: stdin, cmd: cmd, done: make(chan struct{})}
+	if cmd.Stdout == nil {
+		stdout, err := cmd.StdoutPipe()
+		if err != nil {
+			return nil, fmt.Errorf("subprocess: opening standard output: %w", err)
+		}
+		p.Stdout = bufio.NewReader(stdout)
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("subprocess: starting: %w", err)
+	}
+	return p, nil
+}
+
+// TB is the part of testing.TB that [StartInTest] needs. Programs use this package too, and must not import testing.
+type TB interface {
+	Helper()
+	Fatal(args ...any)
+	Cleanup(f func())
+	Output() io.Writer
+}
+
+// StartInTest starts cmd or fails the test. The test's cleanup kills the child and waits for it.
+// The child's standard error goes to the test's log, unless cmd has its own.
+func StartInTest(t TB, cmd *exec.Cmd) *Process {
+	t.Helper()
+	if cmd.Stderr == nil {
+		cmd.Stderr = t.Output()
+	}
+	p, err := Start(cmd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(p.Kill)
+	return p
+}
+
+// ReadLine waits for the next line of Stdout, and trims its white space. It fails if the child exits first.
+func (p *Process) ReadLine() (string, error) {
+	line, err := p.Stdout.ReadString('\n')
+	return strings.TrimSpace(line), err
+}
+
+// PID returns the child's process ID.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
+// Signal sends a signal, such as SIGTERM, SIGSTOP or SIGCONT. It does not wait for the effect.
+func (p *Process) Signal(sig os.Signal) error { return p.cmd.Process.Signal(sig) }
+
+// Done returns a channel that is closed when the child has exited.
+func (p *Process) Done() <-chan struct{} {
+	p.reap.Do(func() {
+		go func() {
+			defer close(p.done)
+			p.err = p.cmd.Wait()
+		}()
+	})
+	return p.done
+}
+
+// Wait waits for the child to exit. Every call returns the result of [exec.Cmd.Wait].
+func (p *Process) Wait() error {
+	<-p.Done()
+	return p.err
+}
+
+// Kill sends SIGKILL, and waits for the child to exit.
+func (p *Process) Kill() {
+	_ = p.Signal(os.Kill) // The child may have exited already.
+	<-p.Done()
+}
+
+// Killed waits for the child to exit, and reports whether SIGKILL ended it.
+func (p *Process) Killed() bool {
+	<-p.Done()
+	status, ok := p.cmd.ProcessState.Sys().(syscall.WaitStatus)
+	return ok && status.Signaled() && status.Signal() == syscall.SIGKILL
+}
