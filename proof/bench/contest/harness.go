@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/proof/bench/server"
 	"github.com/claimonce/claimonce/proof/bench/task"
 )
@@ -25,8 +26,7 @@ const ServerCommand = "serve"
 // safe for concurrent use.
 type Harness struct {
 	folder   string // of the built programs
-	process  *exec.Cmd
-	in       io.WriteCloser
+	process  *subprocess.Process
 	requests *json.Encoder
 	answers  *json.Decoder
 }
@@ -37,31 +37,25 @@ func Open(ctx context.Context) (*Harness, error) {
 	if err != nil {
 		return nil, fmt.Errorf("finding this program: %w", err)
 	}
-	h := &Harness{process: exec.CommandContext(ctx, self, ServerCommand)} //nolint:gosec // this program
-	h.process.Stderr = os.Stderr
-	h.in, err = h.process.StdinPipe()
-	if err != nil {
-		return nil, fmt.Errorf("the server: %w", err)
-	}
-	out, err := h.process.StdoutPipe()
-	if err != nil {
-		return nil, fmt.Errorf("the server: %w", err)
-	}
+	cmd := exec.CommandContext(ctx, self, ServerCommand) //nolint:gosec // this program
+	cmd.Stderr = os.Stderr
+	h := &Harness{}
 	h.folder, err = os.MkdirTemp("", "claimonce-bench")
 	if err != nil {
 		return nil, fmt.Errorf("a place for programs: %w", err)
 	}
-	if err := h.process.Start(); err != nil {
+	h.process, err = subprocess.Start(cmd)
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("the server: %w", err), os.RemoveAll(h.folder))
 	}
-	h.requests = json.NewEncoder(h.in)
-	h.answers = json.NewDecoder(out)
+	h.requests = json.NewEncoder(h.process.Stdin)
+	h.answers = json.NewDecoder(h.process.Stdout)
 	return h, nil
 }
 
 // Close ends the server and deletes the built programs.
 func (h *Harness) Close() error {
-	return errors.Join(h.in.Close(), h.process.Wait(), os.RemoveAll(h.folder))
+	return errors.Join(h.process.Stdin.Close(), h.process.Wait(), os.RemoveAll(h.folder))
 }
 
 // Build compiles a contender's program. The error says why it cannot take part.

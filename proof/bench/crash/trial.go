@@ -105,7 +105,7 @@ func (r *run) playOne(ctx context.Context, refund Refund) error {
 func (r *run) replaceWorker(ctx context.Context) (err error) {
 	select {
 	case <-r.bank.held:
-	case <-r.worker.ended:
+	case <-r.worker.Done():
 		return r.worker.failure()
 	case <-ctx.Done():
 		return fmt.Errorf("waiting for the handler: %w", ctx.Err())
@@ -179,7 +179,7 @@ func (r *run) poll(ctx context.Context, every time.Duration, done func() (bool, 
 		}
 		select {
 		case <-tick.C:
-		case <-r.worker.ended:
+		case <-r.worker.Done():
 			return errors.Join(ctx.Err(), r.worker.failure())
 		case <-ctx.Done():
 			return ctx.Err()

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/proof/bench/contest"
 	"github.com/claimonce/claimonce/proof/bench/server"
 )
@@ -117,8 +118,7 @@ func emptied(ctx context.Context, queue, topic *contest.Harness, s *sender) erro
 }
 
 type worker struct {
-	process *exec.Cmd
-	in      io.Closer
+	process *subprocess.Process
 	done    chan output
 }
 
@@ -139,20 +139,13 @@ func startWorker(ctx context.Context, w work, died func()) (*worker, error) {
 	}
 	cmd := exec.CommandContext(ctx, self, WorkerCommand, string(arg)) //nolint:gosec // this program
 	cmd.Stderr = os.Stderr
-	in, err := cmd.StdinPipe()
+	process, err := subprocess.Start(cmd)
 	if err != nil {
 		return nil, fmt.Errorf("the worker: %w", err)
 	}
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, fmt.Errorf("the worker: %w", err)
-	}
-	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("the worker: %w", err)
-	}
-	run := &worker{process: cmd, in: in, done: make(chan output, 1)}
+	run := &worker{process: process, done: make(chan output, 1)}
 	go func() {
-		run.done <- read(out)
+		run.done <- read(process.Stdout)
 		died()
 	}()
 	return run, nil
@@ -179,7 +172,7 @@ func read(r io.Reader) output {
 
 // end has the worker stop in good order. What it printed must be read before its exit is waited for.
 func (w *worker) end() (output, error) {
-	_ = w.in.Close()
+	_ = w.process.Stdin.Close()
 	o := <-w.done
 	if err := w.process.Wait(); err != nil {
 		return o, fmt.Errorf("the worker: %w", err)
