@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -27,6 +25,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -44,7 +43,7 @@ type testbed struct {
 	messages *awssqs.Client // bypasses the proxies, for set-up and progress
 	store    *dynamo.Store
 	admin    *kgo.Client
-	bank     *exec.Cmd
+	bank     *subprocess.Process
 	bankURL  string
 	closing  []func() // close calls these
 }
@@ -142,30 +141,20 @@ func (s *testbed) serve(ctx context.Context, h http.Handler) (url string, err er
 
 func (s *testbed) journal() string { return filepath.Join(s.dir, s.name+".journal") }
 
-func (s *testbed) openBank(ctx context.Context) error {
-	s.bank = exec.CommandContext(context.WithoutCancel(ctx), s.options.bank,
+func (s *testbed) openBank(ctx context.Context) (err error) {
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), s.options.bank,
 		"-kind", string(s.provider), "-journal", s.journal(), "-hold", bankHold.String())
-	s.bank.Stderr = os.Stderr
-	out, err := s.bank.StdoutPipe()
+	cmd.Stderr = os.Stderr
+	s.bank, err = subprocess.Start(cmd)
 	if err != nil {
 		return err
 	}
-	if err := s.bank.Start(); err != nil {
-		return err
-	}
-	s.closing = append(s.closing, s.closeBank)
-	line, err := bufio.NewReader(out).ReadString('\n')
+	s.closing = append(s.closing, s.bank.Kill)
+	s.bankURL, err = s.bank.ReadLine()
 	if err != nil {
 		return errors.Join(errors.New("the provider says no address"), err)
 	}
-	s.bankURL = strings.TrimSpace(line)
 	return nil
-}
-
-// closeBank kills the provider, whose journal must survive that.
-func (s *testbed) closeBank() {
-	_ = s.bank.Process.Kill()
-	_ = s.bank.Wait()
 }
 
 func (s *testbed) close() {
