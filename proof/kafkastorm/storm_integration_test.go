@@ -28,6 +28,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -80,7 +81,7 @@ type storm struct {
 	env      []string
 	client   *kgo.Client
 	bank     *bank
-	members  []*exec.Cmd
+	members  []*subprocess.Process
 	sent     int
 	dice     *mathrand.Rand
 }
@@ -188,19 +189,12 @@ func (s *storm) join() {
 		s.t.Fatal(err)
 	}
 	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		s.t.Fatal(err)
-	}
-	s.members = append(s.members, cmd)
-	s.t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
+	s.members = append(s.members, subprocess.StartInTest(s.t, cmd))
 }
 
-func (s *storm) signal(cmd *exec.Cmd, sig syscall.Signal) {
+func (s *storm) signal(p *subprocess.Process, sig syscall.Signal) {
 	s.t.Helper()
-	if err := cmd.Process.Signal(sig); err != nil {
+	if err := p.Signal(sig); err != nil {
 		s.t.Errorf("%v: %v", sig, err)
 	}
 }
@@ -209,22 +203,22 @@ func (s *storm) signal(cmd *exec.Cmd, sig syscall.Signal) {
 func (s *storm) change() {
 	s.t.Helper()
 	i := s.dice.IntN(len(s.members))
-	cmd := s.members[i]
+	p := s.members[i]
 	gone := func() { s.members = append(s.members[:i], s.members[i+1:]...) }
 	switch s.dice.IntN(4) {
 	case 0:
-		s.signal(cmd, syscall.SIGTERM)
+		s.signal(p, syscall.SIGTERM)
 		gone()
 	case 1:
 		s.bank.mu.Lock() // no run of it may begin between the note and its death
-		s.bank.killed[strconv.Itoa(cmd.Process.Pid)] = true
-		s.signal(cmd, syscall.SIGKILL)
+		s.bank.killed[strconv.Itoa(p.PID())] = true
+		s.signal(p, syscall.SIGKILL)
 		s.bank.mu.Unlock()
 		gone()
 	case 2:
-		s.signal(cmd, syscall.SIGSTOP)
+		s.signal(p, syscall.SIGSTOP)
 		time.AfterFunc(time.Duration(2000+s.dice.IntN(5000))*time.Millisecond, func() {
-			_ = cmd.Process.Signal(syscall.SIGCONT)
+			_ = p.Signal(syscall.SIGCONT)
 		})
 	}
 	for len(s.members) < 2 || len(s.members) < most && s.dice.IntN(3) == 0 {

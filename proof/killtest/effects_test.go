@@ -26,7 +26,7 @@ func (w *world) effects(ctx context.Context, t *testing.T) (holds, payments []st
 	if w.row.kind == "" {
 		return nil, entries(t, w.rows(ctx, t))
 	}
-	w.stopProvider()
+	w.bank.Kill() // The provider's journal must survive SIGKILL too.
 	p, err := psp.Open(psp.Config{Kind: w.row.kind, Journal: w.journal()})
 	if err != nil {
 		t.Fatal(err)

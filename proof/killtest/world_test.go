@@ -3,10 +3,8 @@
 package killtest_test
 
 import (
-	"bufio"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,6 +24,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -76,7 +75,7 @@ type world struct {
 	queue, replies string // URLs
 	records, own   string // tables
 	provider       string // URL; empty: none
-	bank           *exec.Cmd
+	bank           *subprocess.Process
 	answers        int // of the person
 
 	messages *awssqs.Client
@@ -120,36 +119,22 @@ func (w *world) journal() string { return filepath.Join(w.dir, "journal") }
 
 func (w *world) startProvider(t *testing.T) {
 	t.Helper()
-	w.bank = exec.CommandContext(context.WithoutCancel(t.Context()), filepath.Join(w.bin, "provider"),
+	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), filepath.Join(w.bin, "provider"),
 		"-kind", string(w.row.kind), "-journal", w.journal(), "-memory",
 		memory.String(), "-hold", w.row.fault.hold().String())
-	w.bank.Stderr = t.Output()
-	out, err := w.bank.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := w.bank.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(w.stopProvider)
-	line, err := bufio.NewReader(out).ReadString('\n')
+	w.bank = subprocess.StartInTest(t, cmd)
+	line, err := w.bank.ReadLine()
 	if err != nil {
 		t.Fatalf("the provider says no address: %v", err)
 	}
-	w.provider = strings.TrimSpace(line)
-}
-
-// stopProvider kills it: its journal is to stand that too.
-func (w *world) stopProvider() {
-	_ = w.bank.Process.Kill()
-	_ = w.bank.Wait()
+	w.provider = line
 }
 
 // memory is how long a forgetful provider knows a key: less than it takes until a second run.
 const memory = 4 * time.Second
 
-// command is the worker, to be killed at a point, or not if it is "".
-func (w *world) command(t *testing.T, killAt string) *exec.Cmd {
+// startWorker starts a worker that kills itself at a point, or never if killAt is "".
+func (w *world) startWorker(t *testing.T, killAt string) *subprocess.Process {
 	t.Helper()
 	args := []string{
 		"-queue", w.queue, "-table", w.records, "-own", w.own, "-replies", w.replies, "-provider", w.provider,
@@ -167,62 +152,36 @@ func (w *world) command(t *testing.T, killAt string) *exec.Cmd {
 		"AWS_ENDPOINT_URL_SQS=" + w.sqs, "AWS_ENDPOINT_URL_DYNAMODB=" + w.dynamo,
 		killpoint.Env + "=" + killAt, "GOMAXPROCS=1",
 	}
-	cmd.Stderr = t.Output()
-	return cmd
+	return subprocess.StartInTest(t, cmd)
 }
 
 // dies runs a worker until it has killed itself.
 func (w *world) dies(ctx context.Context, t *testing.T, at string) {
 	t.Helper()
-	cmd := w.command(t, at)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	died := make(chan error, 1)
-	go func() { died <- cmd.Wait() }()
+	worker := w.startWorker(t, at)
 	select {
-	case err := <-died:
-		exit, ok := errors.AsType[*exec.ExitError](err)
-		if !ok {
-			t.Fatalf("the worker ended with %v before it came to %v", err, at)
-		}
-		if s, ok := exit.Sys().(syscall.WaitStatus); !ok || !s.Signaled() || s.Signal() != syscall.SIGKILL {
-			t.Fatalf("the worker ended with %v, not by its kill at %v", err, at)
+	case <-worker.Done():
+		if !worker.Killed() {
+			t.Fatalf("the worker ended with %v, not by its kill at %v", worker.Wait(), at)
 		}
 	case <-ctx.Done():
-		_ = cmd.Process.Kill()
-		err := <-died
-		t.Fatalf("the worker did not come to %v: %v; it ended with %v", at, context.Cause(ctx), err)
+		worker.Kill()
+		t.Fatalf("the worker did not come to %v: %v; it ended with %v", at, context.Cause(ctx), worker.Wait())
 	}
 }
 
 // survivor runs a worker that is not killed, until end asks it to stop.
 func (w *world) survivor(t *testing.T) (end func()) {
 	t.Helper()
-	cmd := w.command(t, "")
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ended := false
-	t.Cleanup(func() {
-		if !ended {
-			_ = cmd.Process.Kill()
-			_ = cmd.Wait()
-		}
-	})
-	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || strings.TrimSpace(line) != stage.Running {
+	worker := w.startWorker(t, "")
+	if line, err := worker.ReadLine(); err != nil || line != stage.Running {
 		t.Fatalf("the worker does not run: it says %q, %v", line, err)
 	}
 	return func() {
-		ended = true
-		if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		if err := worker.Signal(syscall.SIGTERM); err != nil {
 			t.Error(err)
 		}
-		if err := cmd.Wait(); err != nil {
+		if err := worker.Wait(); err != nil {
 			t.Errorf("the worker that was not killed ended with %v", err)
 		}
 	}

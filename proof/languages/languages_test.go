@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -174,11 +175,8 @@ func TestFileOfTheLocalServerIsEnoughForBothProducers(t *testing.T) {
 func (s *site) serveLocally(folder string) {
 	s.t.Helper()
 	server := exec.CommandContext(s.t.Context(), s.tool("CLAIMONCE_SETUP"), "-local", "-port", "0")
-	server.Dir, server.Env, server.Stderr = folder, s.env, s.t.Output()
-	out, err := server.StdoutPipe()
-	s.must(err)
-	s.must(server.Start())
-	s.t.Cleanup(func() { _ = server.Wait() }) // The end of the test's context has killed it.
+	server.Dir, server.Env = folder, s.env
+	out := subprocess.StartInTest(s.t, server).Stdout
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if strings.Contains(lines.Text(), "source ./claimonce.env") {
 			return

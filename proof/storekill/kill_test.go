@@ -26,6 +26,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awsclient"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -99,7 +100,7 @@ func TestStoreIsKilled(t *testing.T) {
 	}()
 	for _, n := range []int{100, 200} {
 		await(ctx, t, ran.reached[n])
-		server.kill()
+		server.process.Kill()
 		until(ctx, t, func() bool { return w.Health().StoreErr != nil })
 		if h := w.Health(); h.Ready() || !h.Live() {
 			t.Errorf("health %+v, want it not ready, and not to be restarted", h)
@@ -186,7 +187,7 @@ const variable = "CLAIMONCE_DYNALITE"
 
 type server struct {
 	script, dir, port, url string
-	process                *exec.Cmd
+	process                *subprocess.Process
 }
 
 func newServer(t *testing.T) *server {
@@ -209,19 +210,15 @@ func newServer(t *testing.T) *server {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.kill)
 	return s
 }
 
 // start returns when it answers.
 func (s *server) start(ctx context.Context, t *testing.T) {
 	t.Helper()
-	s.process = exec.CommandContext(context.WithoutCancel(ctx), "node", s.script,
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), "node", s.script,
 		"--host", "127.0.0.1", "--port", s.port, "--path", s.dir, "--createTableMs", "0", "--updateTableMs", "0")
-	s.process.Stderr = t.Output()
-	if err := s.process.Start(); err != nil {
-		t.Fatal(err)
-	}
+	s.process = subprocess.StartInTest(t, cmd)
 	until(ctx, t, func() bool {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url, http.NoBody)
 		if err != nil {
@@ -234,16 +231,6 @@ func (s *server) start(ctx context.Context, t *testing.T) {
 		_ = resp.Body.Close()
 		return resp.StatusCode == http.StatusOK
 	})
-}
-
-// kill is SIGKILL: it answers nothing that is on its way.
-func (s *server) kill() {
-	if s.process == nil {
-		return
-	}
-	_ = s.process.Process.Kill()
-	_ = s.process.Wait()
-	s.process = nil
 }
 
 func config(endpoint string) aws.Config {
