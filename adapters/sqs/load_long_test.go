@@ -3,7 +3,6 @@
 package sqs_test
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -22,6 +21,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -47,27 +47,11 @@ func inAnotherProcess(t *testing.T) (endpoint string) {
 	t.Helper()
 	server := exec.CommandContext(t.Context(), os.Args[0])
 	server.Env = append(os.Environ(), serveVariable+"=1")
-	server.Stderr = os.Stderr
-	in, err := server.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := server.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = in.Close()
-		_ = server.Wait()
-	})
-	line, err := bufio.NewReader(out).ReadString('\n')
+	endpoint, err := subprocess.StartInTest(t, server).ReadLine()
 	if err != nil {
 		t.Fatalf("the server does not say where it is: %v", err)
 	}
-	return strings.TrimSpace(line)
+	return endpoint
 }
 
 // The SDK's own HTTP client loses answers of a fast server: see internal/awsclient. Without our own client this
