@@ -4,7 +4,7 @@ Every test and subtest counts once. These count as failures too, although go tes
 
 - A test that skips, unless package basetest has left it to the nightly run. Subtests may skip, because the contract
   suites list a server's known differences that way.
-- A run in which no test passed.
+- A run in which no test passed, or a test binary that started none of its tests.
 - A run that failed outside its tests, for example in the compiler.
 """
 
@@ -20,9 +20,13 @@ def tally(events, status):
     results = collections.Counter()
     output = collections.defaultdict(list)
     problems = []
+    tested = set()
     for event in events:
         if "Test" not in event:
+            if event["Action"] == "pass" and event["Package"] not in tested:
+                problems.append("%s has test files, but ran no test" % event["Package"])
             continue
+        tested.add(event["Package"])
         name = event["Package"] + " " + event["Test"]
         action = event["Action"]
         if action == "output":

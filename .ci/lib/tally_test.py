@@ -33,7 +33,11 @@ class Tally(unittest.TestCase):
         self.assertEqual(failures(test("TestA/known", "skip") + PASSED), 0)
 
     def test_a_run_without_tests_fails(self):
-        self.assertEqual(failures([{"Package": "p", "Action": "pass"}]), 1)
+        self.assertEqual(failures([{"Package": "p", "Action": "skip"}]), 1)
+
+    def test_a_package_that_runs_none_of_its_tests_fails(self):
+        self.assertEqual(failures(PASSED + [{"Package": "p", "Action": "pass"}]), 0)
+        self.assertEqual(failures(PASSED + [{"Package": "q", "Action": "pass"}]), 1)
 
     def test_a_package_that_does_not_compile_fails(self):
         self.assertEqual(failures(PASSED, status=1), 1)

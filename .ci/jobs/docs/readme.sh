@@ -3,6 +3,10 @@
 
 docs_readme() {
   if ! check 'README.md is there' test -s README.md; then return; fi
+  if [ -n "$(git status --porcelain)" ]; then
+    printf 'docs/readme tested the last commit, without your uncommitted changes\n' >>"$RUN_DIR/notices"
+  fi
+  check 'everything compiles' go build work # An empty build cache must not count against the page's time limits.
   run_page README.md
   check 'examples/worker: every operation took effect once' worker_pays_once
   check 'examples/oncall: the statement leads to the one second payment' statement_shows_second_payment

@@ -2,8 +2,7 @@
 # shellcheck shell=bash
 
 ecosystem_clients() {
-  # The tag leaves out a codec of gin's that is slow to build.
-  go_test_module 'the middleware and the console under chi, echo and gin' proof/routers -tags nomsgpack ./...
+  go_test_module 'the middleware and the console under chi, echo and gin' proof/routers ./...
   go_test_module 'retrying clients pay once in a step that no key protects' proof/clients ./...
   with_server stripe stripe_tests
   producer_tests

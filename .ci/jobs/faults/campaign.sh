@@ -10,10 +10,10 @@ faults_campaign() {
 }
 
 campaigns() { # ENDPOINT
-  local args
+  local args CLAIMONCE_KAFKA_{BROKERS,SASL_BROKERS,DIR} CLAIMONCE_CAMPAIGN_SERVERS
   read -ra args <<<"${CLAIMONCE_CAMPAIGN_ARGS:-}"
   eval "$(kafka_variables)"
-  export CLAIMONCE_SQS_ENDPOINT=$1 CLAIMONCE_DYNAMO_ENDPOINT=$1 CLAIMONCE_CAMPAIGN_PROVIDER=$RUN_DIR/bin/provider
+  local -x CLAIMONCE_SQS_ENDPOINT=$1 CLAIMONCE_DYNAMO_ENDPOINT=$1 CLAIMONCE_CAMPAIGN_PROVIDER=$RUN_DIR/bin/provider
   CLAIMONCE_CAMPAIGN_SERVERS="$(campaign_servers)"
   export CLAIMONCE_CAMPAIGN_SERVERS
   if "$RUN_DIR/bin/campaign" "${args[@]}"; then # not by check, since a person wants to see it

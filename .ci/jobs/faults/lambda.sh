@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 
 faults_lambda() {
-  export CLAIMONCE_LAMBDA_RIE=$RUN_DIR/aws-lambda-rie CLAIMONCE_LAMBDA_EXAMPLE=$RUN_DIR/refunds
+  local -x CLAIMONCE_LAMBDA_RIE=$RUN_DIR/aws-lambda-rie CLAIMONCE_LAMBDA_EXAMPLE=$RUN_DIR/refunds
   GOWORK=off check "build AWS's emulator" retry go -C proof/tools/lambda build -o "$RUN_DIR/" tool || return
   check 'build the Lambda example' go build -o "$CLAIMONCE_LAMBDA_EXAMPLE" ./examples/lambda || return
   MORE_SERVICES=,lambda with_server ministack lambda_tests

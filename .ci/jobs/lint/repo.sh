@@ -14,6 +14,8 @@ lint_repo() {
   check 'tests sleep in fake time only' sleep_in_bubbles
   check 'tests that start processes have a build tag' processes_tagged
   check 'no build constraint hides a test from CI' known_constraints
+  check 'no integration test waits for the tag long' integration_is_not_long
+  check 'this script and the workflows run every job' jobs_listed
   check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
   check 'nothing tells users to download the unregistered module path' no_download
   check 'every decision record is listed' decisions_listed
@@ -86,6 +88,17 @@ processes_tagged() {
 known_constraints() {
   ! git grep --untracked '^//go:build' -- '*_test.go' |
     grep -vE -e '://go:build (long|integration|unix)$' -e '^proof/flow/\w+\.go://go:build long && !race$'
+}
+
+# Integration tests run without the tag long at night too, so such a test would never run. Use SkipIfShort there.
+integration_is_not_long() {
+  ! git grep --untracked -l --all-match -e '^//go:build integration' -e SkipUnlessLong -- '*_test.go'
+}
+
+jobs_listed() {
+  diff <(basename -a .ci/jobs/* | sort) <(printf '%s\n' "${GATE[@]}" "${NIGHTLY[@]}" | sort)
+  tr -d , <.github/workflows/gate.yml | grep -F "job: [${GATE[*]}]"
+  tr -d , <.github/workflows/nightly.yml | grep -F "job: [${GATE[*]} ${NIGHTLY[*]}]"
 }
 
 decisions_listed() {

@@ -7,7 +7,7 @@ release_bench() {
   if check "install golangci-lint $GOLANGCI_LINT_VERSION" need_golangci; then
     check 'bench: golangci-lint' in_bench "$GOLANGCI" run -c ../../.golangci.yml "${BENCH_PACKAGES[@]}"
   fi
-  go_test_module 'bench: go test' proof/bench -tags long "${BENCH_PACKAGES[@]}"
+  go_test_module 'bench: go test' proof/bench "${BENCH_PACKAGES[@]}"
   check 'what a message costs has not grown' in_bench timeout 600 go run . check
   check 'a comparison of a million records fits into 500 MiB' make bench-books
   check 'a short soak finds a planted leak' finds_a_leak

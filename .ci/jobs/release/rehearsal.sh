@@ -22,7 +22,7 @@ release_rehearsal() {
   check "the user gets none of our test servers and tools" as_user "$work" user_gets_no_tools
   check 'go install builds the command line, which knows its version' as_user "$work" user_installs
   check 'the repository is tidy and builds after the release' in_trial "$work" still_developable
-  check 'stored formats and provider keys are the same' in_trial "$work" formats_are_kept
+  go_test_in "$work/clone" 'stored formats and provider keys are the same' -vet=off "${PINNED[@]}"
 }
 
 trial_clone() { # WORK
@@ -126,5 +126,3 @@ still_developable() {
     GOWORK=off go -C "$folder" list -deps ./... >/dev/null
   done
 }
-
-formats_are_kept() { go test -vet=off "${PINNED[@]}"; }

@@ -4,6 +4,7 @@
 servers_kafka() { kafka_tests 1 -short ./adapters/kafka; }
 
 kafka_tests() { # NODES ARGUMENT...
+  local CLAIMONCE_KAFKA_{BROKERS,SASL_BROKERS,DIR}
   check 'adapters/kafka has integration tests' integration_packages adapters/kafka
   check 'install Kafka' need_kafka || return
   if check 'start Kafka' start_kafka "$1"; then

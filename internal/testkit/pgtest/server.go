@@ -120,8 +120,8 @@ read -r _
 kill -9 $!
 `
 
-// BouncerURL is [URL] behind a real PgBouncer in transaction mode. End the test's name with "PgBouncer", so that it
-// runs in the CI step pgfaults.
+// BouncerURL is [URL] behind a real PgBouncer in transaction mode. Begin the test with basetest.SkipIfShort, because
+// only the nightly run installs PgBouncer.
 func BouncerURL(tb testing.TB) string {
 	tb.Helper()
 	return Bouncer(tb, URL(tb))

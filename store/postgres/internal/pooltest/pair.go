@@ -36,7 +36,7 @@ type Pair struct {
 	primary, standby *pgxpool.Pool
 }
 
-// NewPair starts both servers. Put "Standby" into the test's name, so that it runs in the CI step pgfaults.
+// NewPair starts both servers. That is slow, so begin the test with basetest.SkipIfShort.
 func NewPair(tb testing.TB) *Pair {
 	tb.Helper()
 	dir := pgtest.Start(tb, pgtest.Initdb, pairScript, "")
