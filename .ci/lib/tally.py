@@ -23,6 +23,8 @@ def tally(events, status):
     tested = set()
     for event in events:
         if "Test" not in event:
+            if "no tests to run" in event.get("Output", ""):  # The package's examples only compile.
+                tested.add(event["Package"])
             if event["Action"] == "pass" and event["Package"] not in tested:
                 problems.append("%s has test files, but ran no test" % event["Package"])
             continue

@@ -39,6 +39,10 @@ class Tally(unittest.TestCase):
         self.assertEqual(failures(PASSED + [{"Package": "p", "Action": "pass"}]), 0)
         self.assertEqual(failures(PASSED + [{"Package": "q", "Action": "pass"}]), 1)
 
+    def test_a_package_may_have_nothing_to_run(self):
+        warning = {"Package": "q", "Action": "output", "Output": "testing: warning: no tests to run\n"}
+        self.assertEqual(failures(PASSED + [warning, {"Package": "q", "Action": "pass"}]), 0)
+
     def test_a_package_that_does_not_compile_fails(self):
         self.assertEqual(failures(PASSED, status=1), 1)
 
