@@ -31,9 +31,11 @@ const (
 	skew         = 2 * time.Second
 	maxLatency   = time.Second
 	firstPause   = time.Second
-	pendingFor   = 2 * time.Second // how long the bank needs for a transfer
 	longestDelay = 2 * time.Second // of a message that a worker hands back
 	playTimeout  = 3 * time.Minute // after which unfinished payouts count as lost
+
+	// pendingFor is how long the bank needs for a transfer. It ends between two polls, so the webhook comes first.
+	pendingFor = 1500 * time.Millisecond
 )
 
 // processes is how many workers serve each queue.
