@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -56,9 +57,8 @@ func TestStoreIsKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	q := newQueue(ctx, t)
-	ran := &runs{
-		of: map[string]int{}, reached: map[int]chan struct{}{100: make(chan struct{}), 200: make(chan struct{})},
-	}
+	ran := &runs{of: map[string]int{}}
+	pausing := &pausingStore{Store: unchecked{records}, paused: make(chan struct{}), resume: make(chan struct{})}
 	var acked atomic.Int64
 	count := func(_ context.Context, e consumer.Event) {
 		if e.Disposition == queue.Acked {
@@ -69,7 +69,7 @@ func TestStoreIsKilled(t *testing.T) {
 		}
 	}
 	cfg := consumer.Config{
-		Operation: "pay", Source: q.source, Store: unchecked{records}, Handler: consumer.Raw(ran.handle),
+		Operation: "pay", Source: q.source, Store: pausing, Handler: consumer.Raw(ran.handle),
 		Observe: count, Recovery: dedupe.AtLeastOnce(), Workers: 8,
 		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		// A claim that was written, and whose answer was lost with the server, holds its key for so long.
@@ -98,9 +98,11 @@ func TestStoreIsKilled(t *testing.T) {
 		}
 		ended <- err
 	}()
-	for _, n := range []int{100, 200} {
-		await(ctx, t, ran.reached[n])
+	defer close(pausing.resume)
+	for range killAtClaims {
+		await(ctx, t, pausing.paused)
 		server.process.Kill()
+		pausing.resume <- struct{}{}
 		until(ctx, t, func() bool { return w.Health().StoreErr != nil })
 		if h := w.Health(); h.Ready() || !h.Live() {
 			t.Errorf("health %+v, want it not ready, and not to be restarted", h)
@@ -141,22 +143,43 @@ func (u unchecked) Describe() store.Traits {
 // Check finds nothing wrong.
 func (unchecked) Check(context.Context) error { return nil }
 
-// runs counts what the handler did, and says when so many have begun.
+// killAtClaims says before which claims the server is killed.
+var killAtClaims = []int64{100, 200}
+
+// A pausingStore holds each of these claims back until the server is dead. A worker learns of an outage from a failed
+// claim. If by chance all its slots were writing outcomes, Health would report Unwritten, and never StoreErr.
+type pausingStore struct {
+	store.Store
+
+	keys           sync.Map // The first write of a key is its claim.
+	claims         atomic.Int64
+	paused, resume chan struct{}
+}
+
+func (p *pausingStore) Swap(
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	_, seen := p.keys.LoadOrStore(key, true)
+	if !seen && next.State == store.StateInProgress && slices.Contains(killAtClaims, p.claims.Add(1)) {
+		select {
+		case p.paused <- struct{}{}:
+			<-p.resume
+		case <-p.resume: // The test has failed.
+		}
+	}
+	return p.Store.Swap(ctx, key, expect, next)
+}
+
+// runs counts how often the handler ran for each key.
 type runs struct {
-	mu      sync.Mutex
-	of      map[string]int
-	all     int
-	reached map[int]chan struct{}
+	mu sync.Mutex
+	of map[string]int
 }
 
 func (r *runs) handle(_ context.Context, op *dedupe.Operation, _ *queue.Message) (dedupe.Result, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.of[op.Key().ID]++
-	r.all++
-	if c := r.reached[r.all]; c != nil {
-		close(c)
-	}
 	return dedupe.Result{}, nil
 }
 
