@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -94,6 +95,7 @@ func TestDuplicateDoesNotRunAfterItsHandlerGaveUp(t *testing.T) {
 }
 
 func TestNobodyGivesUpWhileAnAttemptIsInDoubt(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for name, errs := range map[string][5]error{
 		"the first attempt":  {errPlain, errLocked, errLocked, errLocked, errLocked},
 		"the last attempt":   {errLocked, errLocked, errLocked, errLocked, errPlain},
@@ -128,6 +130,7 @@ func TestHalfDoneOperationIsNotGivenUp(t *testing.T) {
 }
 
 func TestNoAttemptIsTheLastInTheFirstDayOfAnOutage(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inBubble(t, func(_ *testing.T, r *rig) {
 		r.Config.Recovery = dedupe.SameKey(100 * time.Hour)
 		r.Config.Ledger.AttemptBound = 1

@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -358,6 +359,7 @@ func TestUSR06_UnusableRecordIsReported(t *testing.T) {
 
 // Some providers decline one order with 403, which looks like an outage. No reconciler runs under SameKey.
 func TestOperationThatIsAlwaysRefusedReachesAPersonWhoCanFreeItsGroup(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, records := workertest.NewRig(t), memory.New()

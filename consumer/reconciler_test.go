@@ -29,6 +29,7 @@ import (
 // A message that waits for its outcome is received once for each question, not more: it comes back when the answer is
 // there, and soon after.
 func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for _, c := range []struct {
 		lease, maxLatency, takes time.Duration // takes: each question
 		unknown                  int           // so many questions
@@ -269,6 +270,7 @@ func (d refundDesk) wantCountedUntilResolved(within time.Duration) {
 }
 
 func TestWhatWaitsForAPersonIsCountedUntilItIsResolved(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, answer := range map[string]error{
 		"no answer": errors.New("timed out"), "refused for hours": dedupe.Unavailable(errors.New("403")),

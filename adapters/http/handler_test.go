@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/edgetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -23,6 +24,7 @@ import (
 )
 
 func TestAnswersInMemory(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	edgetest.Answers(t, memory.New())
 }

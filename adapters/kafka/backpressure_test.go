@@ -187,6 +187,7 @@ func TestPausedPartitionsComeBack(t *testing.T) {
 
 // A paused worker keeps its partitions, for longer than any session, and does them when it is resumed. Others go on.
 func TestPauseKeepsPartitions(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)

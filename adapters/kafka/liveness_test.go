@@ -360,6 +360,7 @@ func TestDeadLetterTopicMadeAnew(t *testing.T) {
 // A consumer that waits after a failed Receive is not paused: what stands still is told of although another partition
 // cannot be read.
 func TestPositionThatStandsStillBesideAFault(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)

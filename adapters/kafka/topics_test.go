@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -141,6 +142,7 @@ func TestRetryOfAnUnreadTopicWaitsForTheDeploy(t *testing.T) {
 }
 
 func TestRetryOfAnUnreadTopicNeverRuns(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	onTwoTopics(t, func(t *testing.T, x *team) {
 		attempts, _ := x.leaveARetryOfMore()

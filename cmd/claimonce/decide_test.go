@@ -200,6 +200,7 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 
 // The story of a renamed queue: an unknown refund names the old source, and each remedy of the advice resolves it.
 func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
+	basetest.SkipIfShort(t)
 	const old = "the queue old-refunds"
 	for name, remedy := range map[string]func(*shop, *string){
 		"redrive": func(s *shop, _ *string) {

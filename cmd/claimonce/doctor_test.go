@@ -20,6 +20,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/sqsclient"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -110,6 +111,7 @@ func inFlightAre(n int) func(http.Header, []byte) []byte {
 
 // Each mistake is planted alone, and is the only thing that is found wrong.
 func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
+	basetest.SkipIfShort(t)
 	const key = queue.DefaultKeyAttribute
 	for name, c := range map[string]struct {
 		plant func(w *ward) // before the queues are made

@@ -208,6 +208,7 @@ func TestAnInterruptedExportLeavesNoFileThatLooksComplete(t *testing.T) {
 }
 
 func TestALongExportLogsItsProgress(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, r *rig) {
 		r.fillPages()
 		text, printed := r.export("--rate 0.01", "all.csv")

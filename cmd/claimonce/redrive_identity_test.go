@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/letter"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -161,6 +162,7 @@ func TestAForgedIdentityChangesNoRecordAndLosesNoLetter(t *testing.T) {
 }
 
 func TestARedriveKeepsTheFirstMessageID(t *testing.T) {
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)
 		s.change, s.down = func(c *consumer.Config) { c.Key = consumer.MessageIDAsKey() }, true

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -319,6 +320,7 @@ func TestNewMessageNeverCountsAsAccepted(t *testing.T) {
 }
 
 func TestFrozenDestinationDoesNotDelayAnother(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, broken := range []string{"frozen", "sluggish"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -237,6 +237,7 @@ func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
 
 // The scan finds what the ledger's clock says is over, and nothing else.
 func TestTheScanOnAClockThatIsWrong(t *testing.T) {
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := skewed{memory.New(), 30 * time.Hour}

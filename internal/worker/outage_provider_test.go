@@ -337,6 +337,7 @@ func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
 }
 
 func TestFailingTenantStopsNoOtherTenant(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.Outage(0)
 		r.Config.Tenant = consumer.TenantAttribute("Tenant")

@@ -189,6 +189,7 @@ func TestDDB19_ThrottledClaims(t *testing.T) {
 
 // A record that cannot be read is one message's trouble, not the worker's.
 func TestUnreadableRecordStopsNothing(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Store.Script(func(_, id string, _ store.Record) error {
 			if strings.HasPrefix(id, "bad") {

@@ -60,6 +60,7 @@ func listed(t *testing.T, l *dedupe.Ledger) (keys []dedupe.Key) {
 // choice. Where it may not, its message is put aside with the reason, its record is listed, and after a redrive the
 // answer of the bank is its outcome.
 func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
+	basetest.SkipIfShort(t)
 	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun, store.NoRerun} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {

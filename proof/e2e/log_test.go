@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -73,6 +74,7 @@ func TestUSR23_SourceInheritsTheLoggerUnlessItHasOne(t *testing.T) {
 // OPS-08 over the real queue and table: whatever fails of them, nothing that is written for people, nor a dead letter's
 // own attributes, quotes a key or a payload.
 func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
+	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, r *rig) {
 		var out page
 		logger := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
