@@ -23,16 +23,18 @@ go_test_integration() { # TITLE ARGUMENT...
   go_test_race "$1" -tags integration -p 1 "${@:2}"
 }
 
-go_test_in() { # FOLDER TITLE ARGUMENT...
-  cd "$1" || { fail "$2: there is no folder $1" && return 1; }
-  go_test "${@:2}"
+# go_test_in runs in another directory. A subshell would lose the counts.
+go_test_in() { # TITLE FOLDER ARGUMENT...
+  cd "$2" || { fail "$1: there is no folder $2" && return 1; }
+  go_test "$1" "${@:3}"
   cd "$ROOT" || exit 1
 }
 
 # go_test_module tests a module outside go.work. With -mod=mod, its go.mod follows the root's.
-# That happens only at night, so the tag long is set. The tag nomsgpack drops a codec of gin's that is slow to build.
+# Only nightly jobs call it, so it sets the tag long.
+# The tag nomsgpack drops a codec of gin's that is slow to build.
 go_test_module() { # TITLE FOLDER PACKAGE...
-  GOWORK=off go_test_in "$2" "$1" -mod=mod -tags long,nomsgpack "${@:3}"
+  GOWORK=off go_test_in "$1" "$2" -mod=mod -tags long,nomsgpack "${@:3}"
 }
 
 # integration_packages PATHSPEC... prints the packages that have a matching file with the tag integration.

@@ -15,7 +15,7 @@ lint_repo() {
   check 'tests that start processes have a build tag' processes_tagged
   check 'no build constraint hides a test from CI' known_constraints
   check 'no integration test waits for the tag long' integration_is_not_long
-  check 'this script and the workflows run every job' jobs_listed
+  check '.ci/run and the workflows run every job' jobs_listed
   check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
   check 'nothing tells users to download the unregistered module path' no_download
   check 'every decision record is listed' decisions_listed
@@ -84,7 +84,8 @@ processes_tagged() {
   [ -z "$untagged" ] || { printf 'add //go:build long to:\n%s\n' "$untagged" && return 1; }
 }
 
-# The jobs find tests by the tags long and integration. Two of them name proof/flow, which avoids the race detector.
+# The jobs find tests by the tags long and integration. Any other constraint could hide a test from all of them.
+# proof/flow may exclude the race detector, because test/flow and faults/proof run it without.
 known_constraints() {
   ! git grep --untracked '^//go:build' -- '*_test.go' |
     grep -vE -e '://go:build (long|integration|unix)$' -e '^proof/flow/\w+\.go://go:build long && !race$'

@@ -22,7 +22,7 @@ release_rehearsal() {
   check "the user gets none of our test servers and tools" as_user "$work" user_gets_no_tools
   check 'go install builds the command line, which knows its version' as_user "$work" user_installs
   check 'the repository is tidy and builds after the release' in_trial "$work" still_developable
-  go_test_in "$work/clone" 'stored formats and provider keys are the same' -vet=off "${PINNED[@]}"
+  go_test_in 'stored formats and provider keys are the same' "$work/clone" -vet=off "${PINNED[@]}"
 }
 
 trial_clone() { # WORK

@@ -14,7 +14,7 @@ func Size[T any](usual, exhaustive T) T {
 	return usual
 }
 
-// nightly starts the only reasons for which CI lets a test skip. See .ci/lib/tally.py.
+// CI fails a skipped test unless its message has this prefix. Keep it the same as in .ci/lib/tally.py.
 const nightly = "left to the nightly run: "
 
 // SkipIfShort skips a slow test under -short.

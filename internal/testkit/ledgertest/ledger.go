@@ -115,6 +115,7 @@ func Tuned(cfg dedupe.Config, v engine.Tuning) dedupe.Config {
 
 // QuietReconciler makes a worker read the attention list every 20 minutes, and not every minute. An hour of fake time
 // is free, but each read costs 32 queries through the AWS SDK. A redelivered message still prompts a lookup at once.
+// The scan gets only two segments, because a test's table is small.
 //
 // With the tag long it does nothing, so that at night reconcilers meet workers as often as in production.
 func QuietReconciler(cfg *dedupe.Config) {
