@@ -4,7 +4,6 @@ package flow_test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -136,18 +135,25 @@ func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
 	})
 }
 
+// Timeouts are free only once a message has been refused. Until then each costs a receive, so five would dead-letter
+// it. Random timeouts would now and then do that, so each message has a fixed series of answers.
 func TestTimeoutsWithinAnOutageMakeNoDeadLetter(t *testing.T) {
 	t.Parallel()
 	const title = "outage of an hour in which one call in five times out, 5 receives"
 	inCase(t, title, setup{maxReceives: 5}, func(w *world) {
-		r := rand.New(rand.NewPCG(5, 6))
-		w.refuse = func(job) error {
+		calls := map[int]int{}
+		w.refuse = func(j job) error {
 			w.mu.Lock()
 			defer w.mu.Unlock()
+			calls[j.N]++
+			timesOut := (j.N+calls[j.N])%5 == 0
+			if j.N < 5 { // The worst cases: a single refusal, on one of the five receives.
+				timesOut = calls[j.N] != j.N+1
+			}
 			switch {
 			case w.now() >= time.Hour:
 				return nil
-			case r.IntN(5) == 0:
+			case timesOut:
 				return errTimeout
 			}
 			return errRefused
