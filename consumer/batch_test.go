@@ -113,7 +113,7 @@ func TestHandleRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 		defer time.AfterFunc(time.Second, cancel).Stop()
 		wantDispositions(t, r.handleAll(ctx, r.Consumer()), "acked nacked abandoned")
 		r.WantState("paid", store.StateCompleted)
-		if got := r.Store.Record(keyOf("cut")).Attempt; got != 0 {
+		if got := r.Store.Record(keyOf("cut")).Retry.Attempt; got != 0 {
 			t.Errorf("got %d attempts, want the interrupted one given back", got)
 		}
 	})

@@ -34,12 +34,12 @@ func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
 	case fate == engine.FatePending:
 		d = j.pending(*rec, j.waitedEnough(*rec))
 	case fate == engine.FateBusy:
-		ran := j.route.ledger.Now().Sub(rec.ClaimedAt)
-		d = worker.Nack(away.WhileBusy(a.RetryAfter, ran, j.Message.Receives, rec.Attempt))
+		ran := j.route.ledger.Now().Sub(rec.Lease.ClaimedAt)
+		d = worker.Nack(away.WhileBusy(a.RetryAfter, ran, j.Message.Receives, rec.Retry.Attempt))
 	default:
-		d = worker.Nack(j.route.backoff().AfterFailure(max(rec.Attempt, 1)))
+		d = worker.Nack(j.route.backoff().AfterFailure(max(rec.Retry.Attempt, 1)))
 	}
-	d.Attempts = rec.Attempt
+	d.Attempts = rec.Retry.Attempt
 	if fate == engine.FateExhausted { // The record has already started to count anew.
 		d.Attempts = j.route.ledger.Rules().AttemptBound
 	}
@@ -66,9 +66,9 @@ func (j *job) afterRun(op *engine.Operation, r *engine.Report) (d queue.Disposal
 	case r.Delay > 0:
 		d = worker.Nack(r.Delay)
 	case r.Panicked() && j.Message.Group != "": // A panic is no outage, so its group should not wait for hours.
-		d = worker.Nack(j.route.backoff().AfterPanic(r.Record.Attempt, j.route.ledger.Rules().AttemptBound))
+		d = worker.Nack(j.route.backoff().AfterPanic(r.Record.Retry.Attempt, j.route.ledger.Rules().AttemptBound))
 	default:
-		d = worker.Nack(j.route.backoff().AfterFailure(r.Record.Attempt))
+		d = worker.Nack(j.route.backoff().AfterFailure(r.Record.Retry.Attempt))
 	}
 	d.Attempts = op.Attempt()
 	return d
@@ -112,10 +112,10 @@ func (r *route) untilNextQuestion(rec store.Record) time.Duration {
 }
 
 func (r *route) unknownFor(rec store.Record) time.Duration {
-	if rec.AttentionAt.IsZero() {
+	if rec.Attention.At.IsZero() {
 		return 0
 	}
-	return r.ledger.Now().Sub(rec.AttentionAt)
+	return r.ledger.Now().Sub(rec.Attention.At)
 }
 
 const (
@@ -133,7 +133,7 @@ func (j *job) sendOutgoing(rec store.Record) (d queue.Disposal) {
 	defer j.EndCall()
 	_, err := j.route.ledger.Dispatch(ctx, rec, e.Replayed)
 	if err == nil {
-		e.Sent = rec.Outgoing
+		e.Sent = rec.Outbox.Count
 		return queue.Disposal{Disposition: queue.Acked}
 	}
 	e.Unsent = true
@@ -149,9 +149,9 @@ func (j *job) sendOutgoing(rec store.Record) (d queue.Disposal) {
 	default:
 		d = worker.Nack(away.WhileUnsent(waited, cfg.Backoff, j.route.tuning.PendingBackoffMax))
 	}
-	d.Attempts = rec.Attempt
+	d.Attempts = rec.Retry.Attempt
 	j.route.log.WarnContext(ctx, unsentWarning,
-		"key_hash", j.KeyHash(), "messages", rec.Outgoing, "replayed", e.Replayed, "in", d.Delay, "err", err)
+		"key_hash", j.KeyHash(), "messages", rec.Outbox.Count, "replayed", e.Replayed, "in", d.Delay, "err", err)
 	return d
 }
 
@@ -174,7 +174,8 @@ func (j *job) sendIfAbandoned(s worker.Signals, r *engine.Report) {
 		_, err = j.route.ledger.Dispatch(ctx, r.Record, true)
 	}
 	if err != nil {
-		j.route.log.WarnContext(ctx, unsentWarning, "key_hash", j.KeyHash(), "messages", r.Record.Outgoing, "err", err)
+		j.route.log.WarnContext(ctx, unsentWarning,
+			"key_hash", j.KeyHash(), "messages", r.Record.Outbox.Count, "err", err)
 	}
 }
 

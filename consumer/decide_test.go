@@ -75,13 +75,13 @@ func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 		w.Stop()
 		r.WantRuns("k", 1)
 		d := r.WantDead("m-k", deadletter.Pending)
-		if !strings.Contains(d.Detail, "resolve the record") ||
+		if !strings.Contains(d.Detail, "ask the provider") ||
 			!strings.Contains(d.Detail, errPlain.Error()) || d.Identity == "" {
 			t.Errorf("dead letter %+v, want the cause and what to do", d.Disposal)
 		}
 		rec := r.Store.Record(keyOf("k"))
-		if rec.NeedsAttention&store.AttentionUnknown == 0 ||
-			rec.AttentionAt.IsZero() || rec.State != store.StateUnknown {
+		if rec.Attention.Reasons&store.AttentionUnknown == 0 ||
+			rec.Attention.At.IsZero() || rec.State != store.StateUnknown {
 			t.Errorf("record %+v, want it unknown and listed", rec)
 		}
 		r.pendingDelays()
@@ -192,7 +192,7 @@ func TestDeclineAfterALookUpGoesToAPersonAtOnce(t *testing.T) {
 			t.Errorf("got %d records left to people, want 1", got)
 		}
 		rec, err := worker.Ledger().Load(t.Context(), dedupe.Key{Operation: "payout", ID: "order-17"})
-		if err != nil || rec.State != store.StateUnknown || rec.Questions != 0 {
+		if err != nil || rec.State != store.StateUnknown || rec.Reconcile.Attempts != 0 {
 			t.Errorf("got %+v, %v, want an unknown record that no reconciler has taken", rec, err)
 		}
 	})

@@ -117,7 +117,7 @@ func (s *site) want(effects, end string) {
 	s.t.Helper()
 	rec := s.record()
 	got := rec.State.String()
-	if rec.NeedsAttention != 0 {
+	if rec.Attention.Reasons != 0 {
 		got = "listed"
 	}
 	if s.bank.effects() != effects || got != end {

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
@@ -86,7 +86,7 @@ func TestNoDeployRepeatsAnEffect(t *testing.T) {
 					next.Ledger.AttemptBound = 4
 					s.runFor(10*time.Minute, next)
 					rec := s.record()
-					ended := rec.State == store.StateCompleted || rec.NeedsAttention != 0
+					ended := rec.State == store.StateCompleted || rec.Attention.Reasons != 0
 					if got := strings.Count(s.bank.effects(), "refund"); got != 1 || !ended {
 						t.Errorf("%s, %s, then %s: got %d refunds and %s (%s), want one, and completed or listed",
 							from, how, to, got, rec.State, rec.Reason)
@@ -250,8 +250,8 @@ func TestDeployOfALongerMemoryRepeatsNothing(t *testing.T) {
 		before := s.record().Revision
 		s.runFor(time.Hour, versionsOf(s.bank)["SameKey finder, Call"])
 		s.want("refund", "listed")
-		if rec := s.record(); rec.Questions != 0 || rec.Revision != before {
-			t.Errorf("got %d questions and the reason %q, want it left as it was", rec.Questions, rec.Reason)
+		if rec := s.record(); rec.Reconcile.Attempts != 0 || rec.Revision != before {
+			t.Errorf("got %d questions and the reason %q, want it left as it was", rec.Reconcile.Attempts, rec.Reason)
 		}
 	})
 }
@@ -304,7 +304,7 @@ func TestCallDoesNotCompleteOverTheStepsOfALongerHandler(t *testing.T) {
 func allowRetry(t *testing.T, c *consumer.Consumer, rec store.Record) {
 	t.Helper()
 	ev := rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "same steps", Resend: "ann"}
-	if _, err := decision.Override(t.Context(), c.Ledger(), rec, ev); err != nil {
+	if _, err := admin.Override(t.Context(), c.Ledger(), rec, ev); err != nil {
 		t.Fatal(err)
 	}
 }

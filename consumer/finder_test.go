@@ -75,8 +75,9 @@ func TestMessageThatReusesAKeyGivesNoRightToAsk(t *testing.T) {
 		other := memory.New(memory.Config{})
 		sendTo(other, refundKey.ID, `{"items":["another request"]}`)
 		s.runFor(time.Hour, refunder(other, "wallets", &fakeBank{}))
-		if rec := s.record(); rec.Questions != 0 || !rec.AwaitsFinder() {
-			t.Errorf("got %s after %d questions, want it unknown and never asked about", rec.State, rec.Questions)
+		if rec := s.record(); rec.Reconcile.Attempts != 0 || !rec.AwaitsFinder() {
+			t.Errorf("got %s after %d questions, want it unknown and never asked about",
+				rec.State, rec.Reconcile.Attempts)
 		}
 	})
 }
@@ -107,8 +108,9 @@ func TestRecordWaitsForItsSourceAndThenForAPerson(t *testing.T) {
 			}
 		}
 		stop()
-		if got := strings.Count(log.String(), "source=refunds\n"); got != 1 || s.record().Source != "refunds" {
-			t.Errorf("got the source %q and the log %q, want both to name refunds once", s.record().Source, &log)
+		if got := strings.Count(log.String(), "source=refunds\n"); got != 1 || s.record().Recovery.Source != "refunds" {
+			t.Errorf("got the source %q and the log %q, want both to name refunds once",
+				s.record().Recovery.Source, &log)
 		}
 
 		renamed = refunder(memory.New(memory.Config{}), "refunds-v2", s.bank)

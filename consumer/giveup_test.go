@@ -107,8 +107,8 @@ func TestNobodyGivesUpWhileAnAttemptIsInDoubt(t *testing.T) {
 			givingUp(t, func(run int) error { return errs[run-1] }, func(t *testing.T, r *rig) {
 				r.Work(2 * time.Hour)
 				r.wantNotices(0)
-				if rec := r.Store.Record(keyOf("k")); rec.State == store.StateFailed || rec.NeedsAttention == 0 {
-					t.Errorf("got %s with attention %d, want it left to a person", rec.State, rec.NeedsAttention)
+				if rec := r.Store.Record(keyOf("k")); rec.Finished() || rec.Attention.Reasons == 0 {
+					t.Errorf("got %s with attention %d, want it left to a person", rec.State, rec.Attention.Reasons)
 				}
 			})
 		})

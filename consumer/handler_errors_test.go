@@ -232,7 +232,7 @@ func TestRequestThatTheWorkerCutsShortStaysInDoubt(t *testing.T) {
 					return "", dedupe.GiveUp(mark(cutRequest(ctx)), nil)
 				})
 				work()
-				if rec := r.Store.Record(keyOf("k")); !rec.MayHaveEffect {
+				if rec := r.Store.Record(keyOf("k")); !rec.MayHaveEffect() {
 					t.Errorf("got %s (%s), want a doubt", rec.State, rec.Reason)
 				}
 			})
@@ -248,7 +248,7 @@ func TestHandlerCanVouchThatItStoppedBeforeItsRequest(t *testing.T) {
 			return dedupe.Unavailable(dedupe.NotCommitted(context.Cause(ctx)))
 		})
 		work()
-		if rec := r.Store.Record(keyOf("k")); rec.State != store.StateRetryable || rec.MayHaveEffect {
+		if rec := r.Store.Record(keyOf("k")); rec.State != store.StateRetryable || rec.MayHaveEffect() {
 			t.Errorf("got %s (%s), want it retryable without a doubt", rec.State, rec.Reason)
 		}
 	})

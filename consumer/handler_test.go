@@ -79,7 +79,7 @@ func TestRunnerWithoutAWorkerOnlyFinishesTheStepOfACall(t *testing.T) {
 		interruptions["lost answer"](s, versions["LookUp, Call"])
 		time.Sleep(time.Hour)
 		ledger, err := dedupe.NewLedger(s.records, dedupe.Config{
-			Source: s.record().Source, Logger: slog.New(slog.DiscardHandler),
+			Source: s.record().Recovery.Source, Logger: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -255,15 +255,19 @@ func TestJobIsRefusedWhereOnlyStepsAreProtected(t *testing.T) {
 }
 
 // A mail server answers "try later", and then "no such user". Nobody needs to look at that.
-func TestJobFailsOnPermanentAfterAPlainError(t *testing.T) {
+// But the first attempt may have sent the mail, so the job does not count as failed.
+func TestJobIsTerminatedOnPermanentAfterAPlainError(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
 		var got []order
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.runFor(time.Hour, job(&got, errPlain, dedupe.Permanent(errBroken)))
-		r.WantDead("m-k", deadletter.Failed)
-		r.WantState("k", store.StateFailed)
-		if rec := r.Store.Record(keyOf("k")); len(got) != 2 || rec.NeedsAttention != 0 {
+		r.WantDead("m-k", deadletter.Terminated)
+		status, err := dedupe.StatusOf[any](t.Context(), r.Consumer().Ledger(), keyOf("k"))
+		if err != nil || status.Phase != dedupe.PhaseTerminated {
+			t.Errorf("got %+v and the error %v, want terminated", status, err)
+		}
+		if rec := r.Store.Record(keyOf("k")); len(got) != 2 || rec.Attention.Reasons != 0 {
 			t.Errorf("got %d runs and %+v, want 2 runs and a record that needs nobody", len(got), rec)
 		}
 	})

@@ -373,11 +373,11 @@ func TestOperationThatIsAlwaysRefusedReachesAPersonWhoCanFreeItsGroup(t *testing
 		})
 		r.Queue.Send(workertest.Grouped("shop", "51", "52", "53")...)
 		defer r.Start().Stop()
-		desk := operator.Desk{Ledger: r.Consumer().Ledger(), Trail: &audit.Memory{}}
+		client := operator.Client{Ledger: r.Consumer().Ledger(), AuditSink: &audit.Memory{}}
 
 		workertest.Elapse(4*time.Hour + time.Minute)
-		listed, _, err := desk.List(t.Context(), operator.Filter{})
-		if err != nil || len(listed) != 1 || listed[0].Key.ID != "52" || listed[0].Attempt != 0 {
+		listed, _, err := client.List(t.Context(), operator.Filter{})
+		if err != nil || len(listed) != 1 || listed[0].Key.ID != "52" || listed[0].Retry.Attempt != 0 {
 			t.Fatalf("got the list %v, %v; want 52, without a counted attempt", listed, err)
 		}
 		r.WantRuns("53", 0)
@@ -388,14 +388,14 @@ func TestOperationThatIsAlwaysRefusedReachesAPersonWhoCanFreeItsGroup(t *testing
 			t.Fatal("got no retry of the listed operation")
 		}
 		by := operator.Actor{Name: "ann", Reason: "the order was cancelled"}
-		fail := operator.Decision{Verb: operator.VerbFail, By: by, Revision: listed[0].Revision}
-		if _, err := desk.Decide(t.Context(), listed[0], fail); err != nil {
+		terminate := operator.Decision{Verb: operator.VerbTerminate, By: by, Revision: listed[0].Revision}
+		if _, err := client.Decide(t.Context(), listed[0], terminate); err != nil {
 			t.Fatal(err)
 		}
 		runs = r.Ran("52")
 		workertest.Elapse(time.Hour)
 		r.WantRuns("52", runs)
-		r.WantDead("m-52", deadletter.Failed)
+		r.WantDead("m-52", deadletter.Terminated)
 		r.WantRuns("53", 1)
 	})
 }

@@ -23,8 +23,8 @@ func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
 		return deadLetter(deadletter.SharedName, letter.Advice(deadletter.SharedName))
 	case rules.GivenUp(rec):
 		return advisedLetter(deadletter.GivenUp, rec.Reason, rec)
-	case rec.HalfDone():
-		return advisedLetter(deadletter.Failed, rec.Reason, rec)
+	case rec.State == store.StateTerminated:
+		return advisedLetter(deadletter.Terminated, rec.Reason, rec)
 	}
 	return deadLetter(deadletter.Failed, rec.Reason)
 }
@@ -58,6 +58,8 @@ func warningAbout(h letter.History) string {
 		return "its key has taken effect" + never
 	case h.MayHaveEffect:
 		return "its key may have taken effect" + never
+	case h.State == store.StateTerminated:
+		return "its key is terminated, so make sure that it is still owed before you resend it under another key"
 	}
 	return ""
 }
@@ -74,7 +76,6 @@ func (j *job) letterIdentity(d queue.Disposal) string {
 	}
 	id := letter.IdentityOf(key, j.owner)
 	id.CreatedAt = j.created.UTC()
-	id.NoEffect = j.noEffect
 	id.OnlyNulls = d.Detail == letter.OnlyNullsAdded
 	if !j.created.IsZero() && j.route.cfg.AcceptOlderThanWindow == "" {
 		id.RunBy = id.CreatedAt.Add(j.route.ledger.Rules().MaxAge())

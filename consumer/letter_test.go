@@ -29,7 +29,7 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 		redrive string
 	}{
 		"failed": {
-			dedupe.Permanent(errPlain), nil, deadletter.Failed, store.StateFailed, "", 1, "allow a retry first",
+			dedupe.Permanent(errPlain), nil, deadletter.Failed, store.StateFailed, "", 1, "may have ordered again",
 		},
 		"exhausted": {
 			errPlain, nil, deadletter.Exhausted, store.StateRetryable, "", 3, "back to its queue to run it again",
@@ -44,7 +44,7 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 			errPlain,
 			[]string{"reserve", "charge"},
 			deadletter.Pending,
-			store.StateUnknown, "charge", 1, "resolve the record",
+			store.StateUnknown, "charge", 1, "ask the provider",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestDeadLetterOfAnInvalidMessageSaysWhatToDo(t *testing.T) {
 			return "", errors.New("not reached")
 		}
 		other := r.abandoned("k", store.Rerun, 1)
-		other.Marks = []store.Mark{{Step: "reserve", State: store.StepFinished}, {Step: "charge"}}
+		other.Steps = []store.Step{{Name: "reserve", State: store.StepCompleted}, {Name: "charge"}}
 		r.Store.Put(other)
 		r.Queue.Send(queue.Message{ID: "keyless", Body: []byte(`{}`)}, message("k", `{"amount":2}`))
 		r.Work(time.Minute)
@@ -144,8 +144,8 @@ func TestDeadLetterNamesTheFinishedSteps(t *testing.T) {
 		"exhausted in doubt": {sameKey, errPlain, deadletter.Exhausted, "pay/c", "go on with the rest"},
 		"declined":           {lookUp, dedupe.Permanent(errPlain), deadletter.Permanent, "", "by hand"},
 		"declined, same key": {sameKey, dedupe.Permanent(errPlain), deadletter.Permanent, "", "by hand"},
-		"unknown":            {lookUp, errPlain, deadletter.Pending, "pay/c", "resolve the record"},
-		"left to a person":   {dedupe.AtMostOnce(), errPlain, deadletter.Pending, "pay/c", "resolve the record"},
+		"unknown":            {lookUp, errPlain, deadletter.Pending, "pay/c", "ask the provider"},
+		"left to a person":   {dedupe.AtMostOnce(), errPlain, deadletter.Pending, "pay/c", "ask the provider"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -205,6 +205,53 @@ func TestRedriveGoesOnAfterTheFinishedSteps(t *testing.T) {
 		r.WantState("k", store.StateCompleted)
 		if holds != 1 {
 			t.Errorf("got %d holds, want 1", holds)
+		}
+	})
+}
+
+func TestMessageOfATerminatedOperationDoesNotRun(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		handle workertest.Handler
+		runs   int // before the termination
+		says   string
+	}{
+		"still queued": {endsWith(nil), 0, "settled in another way"},
+		"failed":       {endsWith(dedupe.Permanent(errPlain)), 1, "settled in another way"},
+		"given up":     {endsWith(dedupe.GiveUp(dedupe.NotCommitted(errPlain), nil)), 1, "settled in another way"},
+		"half done":    {endsWith(dedupe.Permanent(errPlain), "reserve", "charge"), 1, "never resend it"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Handle = c.handle
+				m := message("k", `{"amount":1}`)
+				for range c.runs {
+					r.Queue.Send(m)
+					r.Work(time.Minute)
+				}
+				ledgertest.Terminate(t, r.Consumer().Ledger(), keyOf("k"))
+				m.ID = "late"
+				r.Queue.Send(m)
+				r.Work(time.Minute)
+				r.WantRuns("k", c.runs)
+				d := r.WantDead("late", deadletter.Terminated)
+				if d.State != store.StateTerminated || !strings.Contains(d.Redrive, c.says) ||
+					!strings.HasPrefix(d.Detail, "paid by check") {
+					t.Errorf("got %+v, want the state, the operator's reason and %q", d, c.says)
+				}
+			})
+		})
+	}
+}
+
+func TestLetterOfAMalformedMessageSaysThatItsKeyIsTerminated(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		ledgertest.Terminate(t, r.Consumer().Ledger(), keyOf("k"))
+		r.Queue.Send(message("k", `no JSON`))
+		r.Work(time.Minute)
+		if d := r.WantDead("m-k", deadletter.MalformedBody); !strings.Contains(d.Detail, "its key is terminated") {
+			t.Errorf("got the detail %q, want a warning against a new key", d.Detail)
 		}
 	})
 }

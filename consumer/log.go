@@ -150,7 +150,8 @@ func (j *job) logDeadLetter(ctx context.Context, d queue.Disposal) {
 // causeOf returns what the log may say about the cause of a dead letter.
 func (j *job) causeOf(d queue.Disposal) string {
 	switch d.Reason {
-	case deadletter.Failed, deadletter.GivenUp, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending:
+	case deadletter.Failed, deadletter.GivenUp, deadletter.Terminated,
+		deadletter.Permanent, deadletter.Exhausted, deadletter.Pending:
 		return cmp.Or(j.failure, j.route.ledger.ShowReason(j.stored))
 	case deadletter.MalformedBody: // The application's decoder or KeyFunc may quote the body.
 		return cmp.Or(j.failure, "the body cannot be decoded; the dead letter has the error")

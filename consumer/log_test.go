@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -72,6 +73,17 @@ func TestAttemptsOfAHeldMessageAreInTheLog(t *testing.T) {
 		r.Work(time.Minute)
 		runs := max(r.Ran("k"), 2) // A single run would prove nothing.
 		wantLines(t, log, `err="smtp: 535 bad password" attempt=1 next="retry when the outage ends"`, runs)
+	})
+}
+
+func TestHideErrorsCoversATerminatedJob(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		log := r.logged()
+		r.Config.Ledger.HideErrors = true
+		r.Queue.Send(message("k", `{}`))
+		r.runFor(time.Hour, job(new([]order), errPlain, dedupe.Permanent(errSMTP)))
+		wantLines(t, log, deadletter.Terminated, 1)
+		wantLines(t, log, "smtp", 0)
 	})
 }
 
@@ -171,8 +183,8 @@ func TestLogGivesTheAdviceForADeadLetterOnce(t *testing.T) {
 			r.Queue.Send(message("k", body))
 			r.Work(time.Second)
 		}
-		wantLines(t, log, `err="the key was used for another request" redrive="compare it with`, 1)
-		wantLines(t, log, `compare it with`, 1)
+		wantLines(t, log, `err="the key was used for another request" redrive="the first request may`, 1)
+		wantLines(t, log, `the first request may`, 1)
 	})
 }
 
@@ -216,7 +228,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 		{"lease lost", func(r *rig) {
 			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				rec := r.Store.Record(keyOf(secretKey))
-				rec.Owner, rec.Revision = "another", "r9"
+				rec.Lease.Owner, rec.Revision = "another", "r9"
 				r.Store.Put(rec)
 				<-ctx.Done()
 				return "", ctx.Err()

@@ -98,7 +98,8 @@ func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.Disposal)
 		}
 		rec := r.Store.Record(keyOf("k"))
-		if rec.State != store.StateRetryable || rec.NeedsAttention&store.AttentionExhausted == 0 || rec.Attempt != 0 {
+		if rec.State != store.StateRetryable || rec.Attention.Reasons&store.AttentionExhausted == 0 ||
+			rec.Retry.Attempt != 0 {
 			t.Errorf("record %+v, want it retryable, listed as exhausted, and at attempt 0", rec)
 		}
 		want := []string{"run k", "store retryable k", "dead m-k attempts_exhausted"}
@@ -133,10 +134,13 @@ func TestExhaustedAtTheClaimIsDeadLettered(t *testing.T) {
 func (r *rig) abandoned(id string, mode store.Mode, attempt int) store.Record {
 	ago := time.Now().Add(-time.Hour).UTC()
 	return store.Record{
-		Schema: store.SchemaVersion, Key: keyOf(id), Fingerprint: r.digest(id),
-		State: store.StateInProgress, Mode: mode,
-		Revision: "r1", Owner: "dead", Fence: ago.UnixMilli(), Attempt: attempt, LockedUntil: ago.Add(time.Minute),
-		OwnerWroteAt: ago, FirstAttemptAt: ago, CreatedAt: ago, ClaimedAt: ago,
+		Schema: store.SchemaVersion, Key: keyOf(id), Fingerprint: r.digest(id), State: store.StateInProgress,
+		Revision: "r1", CreatedAt: ago,
+		Recovery: store.Recovery{Mode: mode},
+		Lease: store.Lease{
+			Owner: "dead", Fence: ago.UnixMilli(), LockedUntil: ago.Add(time.Minute), HeartbeatAt: ago, ClaimedAt: ago,
+		},
+		Retry: store.Retry{Attempt: attempt, FirstAttemptAt: ago},
 	}
 }
 

@@ -215,7 +215,8 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 	}
 	for rec := range records.All() {
 		if rec.State != store.StateCompleted || rec.Undispatched() {
-			t.Errorf("%v is left %v, with %d messages sent at %v", rec.Key, rec.State, rec.Outgoing, rec.DispatchedAt)
+			t.Errorf("%v is left %v, with %d messages sent at %v",
+				rec.Key, rec.State, rec.Outbox.Count, rec.Outbox.DispatchedAt)
 		}
 	}
 }

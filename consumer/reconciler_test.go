@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
@@ -83,9 +83,10 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 func TestRedeliveryTellsTheReconciler(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		dead := r.abandoned("k", store.RerunUnlessBegun, 1)
-		dead.ClaimedAt, dead.OwnerWroteAt, dead.LockedUntil = time.Now(), time.Now(), time.Now().Add(time.Minute)
-		dead.Marks = []store.Mark{{Step: "pay", At: dead.ClaimedAt, State: store.StepOpen}}
-		dead.Handler, dead.Source = store.HandlerCall, r.Queue.Describe().Name
+		dead.Lease.ClaimedAt, dead.Lease.HeartbeatAt = time.Now(), time.Now()
+		dead.Lease.LockedUntil = time.Now().Add(time.Minute)
+		dead.Steps = []store.Step{{Name: "pay", StartedAt: dead.Lease.ClaimedAt, State: store.StepStarted}}
+		dead.Recovery.HandlerKind, dead.Recovery.Source = store.HandlerCall, r.Queue.Describe().Name
 		r.Store.Put(dead)
 		r.LookUp(workertest.Finds(true, nil))
 		ledgertest.Tuning(&r.Config.Ledger).ListEvery = 24 * time.Hour
@@ -194,14 +195,14 @@ func (r *rig) reconciled() func(reconcile.Kind) int {
 	}
 }
 
-// A refundDesk is a table, and the settings of the workers that pay its one refund.
-type refundDesk struct {
+// A refundRig is a table, and the settings of the workers that pay its one refund.
+type refundRig struct {
 	t        *testing.T
 	table    *records.Store
 	recovery dedupe.Recovery
 }
 
-func underEveryRecovery(t *testing.T, test func(t *testing.T, d refundDesk)) {
+func underEveryRecovery(t *testing.T, test func(t *testing.T, d refundRig)) {
 	t.Helper()
 	for name, recovery := range map[string]dedupe.Recovery{
 		"SameKey": dedupe.SameKey(24 * time.Hour), "AtMostOnce": dedupe.AtMostOnce(),
@@ -209,13 +210,13 @@ func underEveryRecovery(t *testing.T, test func(t *testing.T, d refundDesk)) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { test(t, refundDesk{t, records.New(), recovery}) })
+			synctest.Test(t, func(t *testing.T) { test(t, refundRig{t, records.New(), recovery}) })
 		})
 	}
 }
 
 // worker has a queue of its own. That holds the refund's message, unless pay is nil.
-func (d refundDesk) worker(table store.Store, pay func() error) *consumer.Consumer {
+func (d refundRig) worker(table store.Store, pay func() error) *consumer.Consumer {
 	d.t.Helper()
 	q := memory.New(memory.Config{})
 	if pay != nil {
@@ -224,7 +225,7 @@ func (d refundDesk) worker(table store.Store, pay func() error) *consumer.Consum
 	return d.workerOf(q.Source(), table, pay)
 }
 
-func (d refundDesk) workerOf(source queue.Source, table store.Store, pay func() error) *consumer.Consumer {
+func (d refundRig) workerOf(source queue.Source, table store.Store, pay func() error) *consumer.Consumer {
 	d.t.Helper()
 	c, err := consumer.New(consumer.Config{
 		Operation: "refund", Source: source, Store: table, Recovery: d.recovery,
@@ -239,7 +240,7 @@ func (d refundDesk) workerOf(source queue.Source, table store.Store, pay func() 
 }
 
 // wantCountedUntilResolved lets a process that has never seen the message count the refund, and then a sweep.
-func (d refundDesk) wantCountedUntilResolved(within time.Duration) {
+func (d refundRig) wantCountedUntilResolved(within time.Duration) {
 	d.t.Helper()
 	want := func(when string, c *consumer.Consumer, people int) {
 		d.t.Helper()
@@ -260,7 +261,7 @@ func (d refundDesk) wantCountedUntilResolved(within time.Duration) {
 	want("after a sweep", function, 1)
 	rec, err := w.Ledger().Load(d.t.Context(), dedupe.Key{Operation: "refund", ID: "order-17"})
 	if err == nil {
-		_, err = decision.Resolve(d.t.Context(), w.Ledger(), rec, "ann", "paid by hand", store.StateCompleted, nil)
+		_, err = admin.Resolve(d.t.Context(), w.Ledger(), rec, "ann", "paid by hand", store.StateCompleted, nil)
 	}
 	if err != nil {
 		d.t.Fatal(err)
@@ -277,7 +278,7 @@ func TestWhatWaitsForAPersonIsCountedUntilItIsResolved(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+			underEveryRecovery(t, func(t *testing.T, d refundRig) {
 				first := workertest.StartWorker(t, d.worker(d.table, func() error { return answer }))
 				elapse(30 * time.Minute)
 				first.Stop()
@@ -304,7 +305,7 @@ func (s *cutOff) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next 
 func TestOneProcessListsAnOperationWhoseWorkerAndMessageAreGone(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+	underEveryRecovery(t, func(t *testing.T, d refundRig) {
 		table := &cutOff{Store: d.table}
 		dying := workertest.StartWorker(t, d.worker(table, func() error {
 			table.cut.Store(true)
@@ -339,7 +340,7 @@ func (s forbidding) List(ctx context.Context, q store.Query) (store.Listing, err
 // A function that only handles batches never lists. Each refusal would use up a receive of healthy messages.
 func TestBatchNeedsNoPermissionToList(t *testing.T) {
 	t.Parallel()
-	underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+	underEveryRecovery(t, func(t *testing.T, d refundRig) {
 		q := memory.New(memory.Config{})
 		q.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")})
 		source := q.Source()
@@ -360,7 +361,7 @@ func TestBatchNeedsNoPermissionToList(t *testing.T) {
 
 func TestWorkerThatMayNotListDoesNotStart(t *testing.T) {
 	t.Parallel()
-	underEveryRecovery(t, func(t *testing.T, d refundDesk) {
+	underEveryRecovery(t, func(t *testing.T, d refundRig) {
 		for want, refuses := range map[string]func(store.Query) bool{
 			"the attention list cannot be read": func(q store.Query) bool { return q.Attention },
 			"the records cannot be scanned":     func(q store.Query) bool { return !q.Attention },

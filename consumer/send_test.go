@@ -182,7 +182,7 @@ func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 		var out workertest.Sender
 		r.Config.Ledger.Sender = outbox.SendFunc(out.Send)
 		rec := r.abandoned("k", store.Rerun, 1)
-		rec.State, rec.Outgoing, rec.Result = store.StateCompleted, 1, &dedupe.Result{}
+		rec.State, rec.Outbox.Count, rec.Result = store.StateCompleted, 1, &dedupe.Result{}
 		r.Store.Put(rec)
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Minute)

@@ -75,8 +75,8 @@ func (r *rig) restart(d time.Duration) error {
 
 func (r *rig) wantNoAttempt(id string) {
 	r.T.Helper()
-	if rec := r.Store.Record(keyOf(id)); rec.State != store.StateRetryable || rec.Attempt != 0 {
-		r.T.Errorf("got %v after %d attempts, want it retryable with none", rec.State, rec.Attempt)
+	if rec := r.Store.Record(keyOf(id)); rec.State != store.StateRetryable || rec.Retry.Attempt != 0 {
+		r.T.Errorf("got %v after %d attempts, want it retryable with none", rec.State, rec.Retry.Attempt)
 	}
 }
 

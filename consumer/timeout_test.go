@@ -93,7 +93,7 @@ func TestHandlerThatIgnoresItsTimeoutKeepsItsOperationAndItsSuccessCounts(t *tes
 		if h := first.Health(); h.LeftBehind != 1 || !h.Ready() {
 			t.Errorf("got %+v, want a ready worker that has left the handler behind", h)
 		}
-		if !r.Store.Record(keyOf("k")).LockedUntil.After(time.Now()) {
+		if !r.Store.Record(keyOf("k")).Lease.LockedUntil.After(time.Now()) {
 			t.Error("the lease is no longer renewed")
 		}
 		elapse(2 * time.Minute)
@@ -219,7 +219,7 @@ func TestTheEndOfABatchShortensTheTimeout(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			e, attempts := events[0], r.Store.Record(keyOf("k")).Attempt
+			e, attempts := events[0], r.Store.Record(keyOf("k")).Retry.Attempt
 			timedOut := errors.Is(e.Err, context.DeadlineExceeded) && e.Duration.Round(time.Second) == want
 			if !timedOut || e.Delay == 0 || attempts != 1 {
 				t.Errorf("Timeout %v: got %+v and %d attempts, want a timeout after %v, a back-off and 1 attempt",

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
@@ -80,22 +80,21 @@ func TestRecordThatReplacedAnExpiredOneLetsNoOldCallRun(t *testing.T) {
 	}, "LookUp")
 }
 
-// The person sees only the new record. A forget makes room for a corrected request, and vouches for no old one.
 func TestOnlyAllowRetryLetsAnOldCallRunOnALateRecord(t *testing.T) {
 	t.Parallel()
-	for action, effects := range map[rules.Action]string{rules.ActionForget: "", rules.ActionAllowRetry: "pay"} {
-		inEachWorld(t, func(t *testing.T, w *world) {
-			created := dedupe.CreatedAt(time.Now().Add(-30 * day))
-			w.faults["pay"] = []string{"down"}
-			_, _ = w.deliver(w.steps("pay"))
-			o := rules.Override{Action: action, Operator: "ann", Reason: "checked", Resend: "the shop"}
-			if _, err := decision.Override(t.Context(), w.ledger, w.record(), o); err != nil {
-				t.Fatal(err)
-			}
-			_, _ = w.deliver(w.steps("pay"), created)
-			w.want("effects after "+action.String(), &w.effects, effects)
-		}, "LookUp", "SameKey")
-	}
+	inEachWorld(t, func(t *testing.T, w *world) {
+		created := dedupe.CreatedAt(time.Now().Add(-30 * day))
+		w.faults["pay"] = []string{"down"}
+		_, _ = w.deliver(w.steps("pay"))
+		_, _ = w.deliver(w.steps("pay"), created)
+		w.want("effects before the decision", &w.effects, "")
+		o := rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "checked", Resend: "the shop"}
+		if _, err := admin.Override(t.Context(), w.ledger, w.record(), o); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = w.deliver(w.steps("pay"), created)
+		w.want("effects", &w.effects, "pay")
+	}, "LookUp", "SameKey")
 }
 
 // A person could not help here: allow-retry refuses a retryable record that may have had an effect.

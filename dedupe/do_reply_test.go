@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -108,7 +108,7 @@ func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
 		bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			wantNext(t, l, errors.New("timeout"), dedupe.NextRetry)
 			seen, res := lookedAt(t.Context(), l, key), &dedupe.Result{Body: []byte(body)}
-			if _, err := decision.Resolve(t.Context(), l, seen, "ann", "paid", store.StateCompleted, res); err != nil {
+			if _, err := admin.Resolve(t.Context(), l, seen, "ann", "paid", store.StateCompleted, res); err != nil {
 				t.Fatal(err)
 			}
 			reply, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t))

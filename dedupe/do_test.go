@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -191,7 +191,7 @@ func TestDoReplaysWithoutABody(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["no_rerun"], dedupe.Config{})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
-		if _, err := decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+		if _, err := admin.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 			"ann", "looked", store.StateCompleted, res); err != nil {
 			t.Fatal(err)
 		}
@@ -345,13 +345,13 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 		}
 		_, _ = ledgertest.Do(ctx, l, key, hundred, charge)
 		old := lookedAt(ctx, l, key)
-		if _, err := decision.Resolve(ctx, l, old, "ann", "looked", store.StateRetryable, nil); err != nil {
+		if _, err := admin.Resolve(ctx, l, old, "ann", "looked", store.StateRetryable, nil); err != nil {
 			t.Fatal(err)
 		}
 		_, _ = ledgertest.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
 		for name, err := range map[string]error{
-			"resolve": second(decision.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateRetryable, nil)),
-			"override": second(decision.Override(ctx, l, old, rules.Override{
+			"resolve": second(admin.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateRetryable, nil)),
+			"override": second(admin.Override(ctx, l, old, rules.Override{
 				Action: rules.ActionAllowRetry, Operator: "bob", Reason: "old", Resend: "bob",
 			})),
 		} {

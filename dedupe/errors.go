@@ -27,7 +27,8 @@ var (
 	// ErrOutcomePending ("outcome_pending"): nobody knows yet whether the effect happened. Retry later, with the same
 	// key.
 	ErrOutcomePending = outcome.ErrOutcomePending
-	// ErrFailed ("operation_failed"): the operation failed for good: see [FailedError]. A retry cannot help.
+	// ErrFailed ("operation_failed"): the operation has failed or is terminated, so a retry cannot help.
+	// Check MayHaveEffect of the [FailedError] before you offer a new key.
 	ErrFailed = outcome.ErrFailed
 	// ErrExhausted ("attempts_exhausted"): the operation has used up its attempts and needs attention. A later call
 	// runs it again.
@@ -117,7 +118,8 @@ func RetryWithNewKey(err error) error { return engine.RetryWithNewKey(err) }
 // failure. It returns nil if err is nil.
 //
 // If a step has finished, or an earlier attempt may have had an effect, the operation cannot count as failed.
-// It is dead-lettered, and put on the attention list for a person.
+// It is dead-lettered, and put on the attention list for an operator.
+// A consumer.Job under [AtLeastOnce] is terminated instead.
 func Permanent(err error) error { return engine.Permanent(err) }
 
 // GiveUp ends the operation for good, and then calls notify, which can tell the customer. The operation is stored as

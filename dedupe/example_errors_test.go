@@ -158,6 +158,6 @@ func ExampleGiveUp() {
 	}
 	// Output:
 	// sorry, we could not pay your refund
-	// given_up: the account is closed
-	// given_up: the account is closed
+	// the account is closed
+	// the account is closed
 }

@@ -74,7 +74,7 @@ func TestOPS11_ConfigRelations(t *testing.T) {
 
 func TestNamesOfStatesAndModes(t *testing.T) {
 	t.Parallel()
-	for s := store.StateAbsent; s <= store.StateUnknown; s++ {
+	for s := store.StateAbsent; s <= store.StateTerminated; s++ {
 		if got, ok := store.ParseState(s.String()); !ok || got != s {
 			t.Errorf("state %d: %q does not parse", s, s)
 		}
@@ -84,7 +84,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 			t.Errorf("mode %d: %q does not parse", m, m)
 		}
 	}
-	for s := store.StepOpen; s <= store.StepDeclined; s++ {
+	for s := store.StepStarted; s <= store.StepDeclined; s++ {
 		if got, ok := store.ParseStepState(s.String()); !ok || got != s {
 			t.Errorf("step state %d: %q does not parse", s, s)
 		}
@@ -98,7 +98,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 		}
 	}
 	names := []string{
-		(store.StateUnknown + 1).String(), (store.NoRerun + 1).String(),
+		(store.StateTerminated + 1).String(), (store.NoRerun + 1).String(),
 		dedupe.Outcome(0).String(), dedupe.Outcome(99).String(),
 		rules.Cause(0).String(), rules.Action(0).String(),
 	}
@@ -114,7 +114,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	for c := rules.CausePlainError; c <= rules.CauseWithdrawn; c++ {
 		seen[c.String()] = true
 	}
-	for a := rules.ActionAllowRetry; a <= rules.ActionCorrect; a++ {
+	for a := rules.ActionAllowRetry; a <= rules.ActionImport; a++ {
 		seen[a.String()] = true
 	}
 	if len(seen) != 11+4+4 {
@@ -133,8 +133,8 @@ func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
 			outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Key: "order#17"}),
 		)
 	})
-	if report.Record.Outgoing != 2 {
-		t.Fatalf("got %d messages, want 2", report.Record.Outgoing)
+	if report.Record.Outbox.Count != 2 {
+		t.Fatalf("got %d messages, want 2", report.Record.Outbox.Count)
 	}
 	sent := report.Record.Result.Outgoing
 	if sent[0].Key != "order/17" || !strings.HasPrefix(sent[1].Key, "order_17.sha256-") {

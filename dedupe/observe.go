@@ -32,8 +32,9 @@ type Observation struct {
 
 	// Labels are the operation's labels.
 	Labels map[string]string
-	// Steps are those that an attempt began, without their Text. They come with its outcome, or with [NoteAbandoned].
-	Steps []store.Mark
+	// Steps are those that an attempt began, without ProviderID and DeclineReason.
+	// They come with its outcome, or with [NoteAbandoned].
+	Steps []store.Step
 }
 
 // LogValue implements [slog.LogValuer]. It keeps the key's ID out of logs.
@@ -86,7 +87,7 @@ type Outcome = outcome.Outcome
 const (
 	OutcomeClaimed    = outcome.Claimed    // the caller owns the operation and is to run it
 	OutcomeReplay     = outcome.Replay     // completed: answer from the stored result
-	OutcomeFailed     = outcome.Failed     // failed: answer from the stored failure
+	OutcomeFailed     = outcome.Failed     // failed or terminated: answer from the stored failure
 	OutcomeBusy       = outcome.Busy       // another owner is presumed alive
 	OutcomePending    = outcome.Pending    // unknown: to be reconciled
 	OutcomeExhausted  = outcome.Exhausted  // out of attempts: dead-letter it; operators see it listed

@@ -53,11 +53,11 @@ func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (sto
 //
 // The return of effect decides what the step is:
 //
-//	an id of up to 256 bytes    finished    every later attempt gets that id, and effect does not run
-//	Permanent                   declined    every attempt gets an error with its text that matches ErrDeclined
-//	NotCommitted, Unavailable   not begun   Step returns the error, and the step may run again
-//	RetryWithNewKey             not begun   the same, but the step gets a new key
-//	any other error, a panic    in doubt    the attempt is over, and the Recovery decides what follows
+//	an id of up to 256 bytes    completed     every later attempt gets that id, and effect does not run
+//	Permanent                   declined      every attempt gets an error with its text that matches ErrDeclined
+//	NotCommitted, Unavailable   not started   Step returns the error, and the step may run again
+//	RetryWithNewKey             not started   the same, but the step gets a new key
+//	any other error, a panic    in doubt      the attempt is over, and the Recovery decides what follows
 //
 // When the attempt is over, later steps refuse to run, and the handler's return is ignored.
 // If an earlier attempt of the step may have taken effect, every error ends the attempt. [Permanent] is then no

@@ -204,7 +204,7 @@ func (w *world) finish(h payout) dedupe.Reply[string] {
 func (w *world) answer(rec store.Record) {
 	answer := rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "looked", NewOwner: "ann"}
 	if mark, ok := rec.Interrupted(); ok {
-		answer.ID, answer.Happened, _ = w.find(w.t.Context(), reconcile.Question{Key: rec.DownstreamKey(mark.Step, 0)})
+		answer.ID, answer.Happened, _ = w.find(w.t.Context(), reconcile.Question{Key: rec.DownstreamKey(mark.Name, 0)})
 	}
 	direct := ledgertest.Twin(w.t, w.ledger, w.line.Register)
 	if _, err := ledgertest.Engine(direct).Apply(w.t.Context(), rec, answer); err != nil {
@@ -220,7 +220,7 @@ func (w *world) wantEnd(effects, end string) {
 	w.want("effects", &w.effects, effects)
 	rec := w.record()
 	got := rec.State.String()
-	if rec.NeedsAttention != 0 {
+	if rec.Attention.Reasons != 0 {
 		got = "listed"
 	}
 	if got != end {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/keytext"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -26,13 +25,14 @@ const (
 	PhaseUnknown Phase = "unknown"
 	// PhaseDone means that the operation has taken effect. A payment that the provider has accepted as pending counts.
 	PhaseDone Phase = "done"
-	// PhaseFailed means that the operation had no effect, and runs again only if a person says so.
+	// PhaseFailed means that the operation provably had no effect, and that no operator has ended it.
+	// Either the customer orders again or an operator allows a retry, but never both.
 	PhaseFailed Phase = "failed"
-	// PhasePartlyDone means that a person has ended the operation after some of its steps took effect.
+	// PhaseTerminated means that the customer should contact support. An operator has ended the operation, and may have
+	// paid in another way. Or a consumer.Job has ended after an attempt that may have taken effect.
+	PhaseTerminated Phase = "terminated"
+	// PhasePartlyDone means that an operator has terminated the operation after some of its steps took effect.
 	PhasePartlyDone Phase = "partly_done"
-	// PhaseRerunFailed means that a person let the operation run again, and that it has then failed.
-	// An earlier run may have taken effect: only the audit trail still knows.
-	PhaseRerunFailed Phase = "rerun_failed"
 )
 
 // A Status is what is known about one operation. R is the type that its handler returns.
@@ -70,7 +70,7 @@ func StatusOf[R any](ctx context.Context, ledger *Ledger, key Key) (Status[R], e
 		return Status[R]{}, err
 	}
 	status := Status[R]{
-		Phase: phaseOf(rec), ProviderIDs: providerIDs(rec), Labels: maps.Clone(rec.Labels), Reason: rec.Reason,
+		Phase: PhaseOf(rec), ProviderIDs: providerIDs(rec), Labels: maps.Clone(rec.Labels), Reason: rec.Reason,
 		StartedAt: rec.CreatedAt, EndedAt: rec.EndedAt,
 	}
 	if status.Phase != PhaseDone {
@@ -105,16 +105,17 @@ func checkSpelling(ctx context.Context, ledger *Ledger, key Key) error {
 		key, ErrMalformedKey)
 }
 
-func phaseOf(rec store.Record) Phase {
+// PhaseOf returns the phase of a record that [Ledger.Load] has returned.
+func PhaseOf(rec store.Record) Phase {
 	switch {
 	case rec.State == store.StateAbsent:
 		return PhaseNotSeen
 	case rec.State == store.StateCompleted:
 		return PhaseDone
-	case rec.State == store.StateFailed && rec.HalfDone():
+	case rec.Finished() && rec.HalfDone():
 		return PhasePartlyDone
-	case rules.RerunFailed(&rec):
-		return PhaseRerunFailed
+	case rec.State == store.StateTerminated:
+		return PhaseTerminated
 	case rec.State == store.StateFailed:
 		return PhaseFailed
 	case rec.InDoubt():
@@ -125,14 +126,14 @@ func phaseOf(rec store.Record) Phase {
 
 func providerIDs(rec store.Record) map[string]string {
 	var ids map[string]string
-	for _, mark := range rec.Marks {
-		if mark.State != store.StepFinished {
+	for _, mark := range rec.Steps {
+		if mark.State != store.StepCompleted {
 			continue
 		}
 		if ids == nil {
 			ids = map[string]string{}
 		}
-		ids[mark.Step] = mark.Text
+		ids[mark.Name] = mark.ProviderID
 	}
 	return ids
 }

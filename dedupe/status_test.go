@@ -71,7 +71,7 @@ func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 		_, _ = w.deliver(w.steps("reserve", "pay"))
 		reserved := map[string]string{"reserve": "id-reserve"}
 		w.wantStatus(dedupe.PhasePending, reserved)
-		ends := rules.Resolve{To: store.StateFailed, Operator: "ann", Reason: "paid by cheque", NewOwner: "ann"}
+		ends := rules.Resolve{To: store.StateTerminated, Operator: "ann", Reason: "paid by cheque", NewOwner: "ann"}
 		if _, err := ledgertest.Engine(w.ledger).Apply(t.Context(), w.record(), ends); err != nil {
 			t.Fatal(err)
 		}
@@ -81,25 +81,49 @@ func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 	})
 }
 
-// The record forgets the first run, so "failed" would tell a customer who has been paid to order again.
-func TestStatusDoesNotSayFailedOfAPaidOperationThatWasReopened(t *testing.T) {
+// The operator may have paid by hand, so neither the status nor Do may tell the customer to order again.
+func TestTerminatedOperationNeitherRunsNorCountsAsFailed(t *testing.T) {
 	t.Parallel()
-	inEachWorld(t, func(t *testing.T, w *world) {
-		_, _ = w.deliver(w.steps("pay"))
-		for _, decision := range []rules.Event{
-			rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "pay again", NewOwner: "ann"},
-			rules.Resolve{To: store.StateFailed, Operator: "bob", Reason: "not needed", NewOwner: "bob"},
-		} {
-			if _, err := ledgertest.Engine(w.ledger).Apply(t.Context(), w.record(), decision); err != nil {
+	for _, faults := range [][]string{nil, {"down"}, {"decline"}, {"timeout"}} {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			w.faults["pay"] = faults
+			for range faults {
+				_, _ = w.deliver(w.steps("pay"))
+			}
+			ledgertest.Terminate(t, w.ledger, key)
+			reply, err := w.deliver(func(context.Context, *dedupe.Operation) (string, error) {
+				t.Errorf("after %v: the handler ran", faults)
+				return "", nil
+			})
+			failed, ok := errors.AsType[*dedupe.FailedError](err)
+			if !ok || !failed.MayHaveEffect || reply.Next != dedupe.NextDeadLetter {
+				t.Errorf("after %v: got %v and %v, want a dead letter that forbids a new key", faults, reply.Next, err)
+			}
+			if got := w.wantStatus(dedupe.PhaseTerminated, nil); got.Reason != "paid by check" || got.EndedAt.IsZero() {
+				t.Errorf("after %v: got %+v, want the operator's reason and an end", faults, got)
+			}
+		})
+	}
+}
+
+func TestStatusAfterAnAllowedRetryIsDeclined(t *testing.T) {
+	t.Parallel()
+	for first, want := range map[string]dedupe.Phase{"decline": dedupe.PhaseFailed, "timeout": dedupe.PhaseUnknown} {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			w.faults["pay"] = []string{first, "decline"}
+			_, _ = w.deliver(w.steps("pay"))
+			err := w.decide(rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: "ann"})
+			if err != nil {
 				t.Fatal(err)
 			}
-		}
-		w.wantStatus(dedupe.PhaseRerunFailed, nil)
-		_, err := w.deliver(w.steps("pay"))
-		if failed, ok := errors.AsType[*dedupe.FailedError](err); !ok || !failed.MayHaveEffect {
-			t.Errorf("Do: got %v, want a warning against a new key", err)
-		}
-	})
+			_, err = w.deliver(w.steps("pay"))
+			failed, ok := errors.AsType[*dedupe.FailedError](err)
+			if noEffect := ok && !failed.MayHaveEffect; noEffect != (want == dedupe.PhaseFailed) {
+				t.Errorf("after a %s: got %v from Do, want it to agree with the phase %s", first, err, want)
+			}
+			w.wantStatus(want, nil)
+		}, "AtMostOnce", "LookUp")
+	}
 }
 
 func TestStatusHasNoIDsOfAResultThatMustNotBeStored(t *testing.T) {

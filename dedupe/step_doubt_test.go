@@ -75,7 +75,7 @@ func TestStepInDoubtEndsTheAttempt(t *testing.T) {
 						t.Errorf("got %+v, %v; want an error and a retry", reply, err)
 					}
 					w.wantRequests("pay")
-					if rec := w.record(); rec.State == store.StateRetryable && !rec.MayHaveEffect {
+					if rec := w.record(); rec.State == store.StateRetryable && !rec.MayHaveEffect() {
 						t.Error("the record says that nothing happened")
 					}
 					if got := w.finish(handler(w)).Value; got != "id-pay" {
@@ -167,7 +167,7 @@ func TestHandlerCannotCompleteWhileItsStepRuns(t *testing.T) {
 	})
 }
 
-func TestLateOwnersFinishedStepOverrulesAPersonsFail(t *testing.T) {
+func TestLateOwnersCompletedStepIsRecordedOnATerminatedRecord(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(t *testing.T, w *world) {
 		_, err := w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
@@ -175,7 +175,7 @@ func TestLateOwnersFinishedStepOverrulesAPersonsFail(t *testing.T) {
 				w.line.Set(ledgertest.NeverArrives) // The process is paused.
 				time.Sleep(time.Hour)
 				if err := w.decide(rules.Resolve{
-					To: store.StateFailed, Operator: "ann", Reason: "not there",
+					To: store.StateTerminated, Operator: "ann", Reason: "not there",
 					NewOwner: "ann",
 				}); err != nil {
 					t.Error(err)
@@ -187,8 +187,11 @@ func TestLateOwnersFinishedStepOverrulesAPersonsFail(t *testing.T) {
 			}
 			return "", dedupe.Permanent(errors.New("the quote has expired"))
 		})
-		if rec := w.record(); !rec.HalfDone() {
-			t.Errorf("the record is %s without a step after the effects %v; Do said %v", rec.State, w.effects, err)
+		if rec := w.record(); dedupe.PhaseOf(rec) != dedupe.PhasePartlyDone {
+			t.Errorf("got %s after the effects %v, want partly_done", dedupe.PhaseOf(rec), w.effects)
+		}
+		if failed, ok := errors.AsType[*dedupe.FailedError](err); err == nil || ok && !failed.MayHaveEffect {
+			t.Errorf("Do: got %v, want an error that does not deny the effect", err)
 		}
 	}, "AtMostOnce", "LookUp", "SameKey")
 }
@@ -222,32 +225,13 @@ func TestPersonAllowsARetryOfAStepWhoseKeyIsForgotten(t *testing.T) {
 	}, "LookUp")
 }
 
-func TestForgetIsRefusedWhileAStepIsInDoubt(t *testing.T) {
-	t.Parallel()
-	inEachWorld(t, func(t *testing.T, w *world) {
-		w.faults["pay"] = []string{"timeout"}
-		_, _ = w.deliver(w.steps("pay"))
-		time.Sleep(3 * day)
-		w.plan.Mode = store.NoRerun // The provider no longer knows the key.
-		forget := rules.Override{
-			Action: rules.ActionForget, Operator: "ann", Reason: "tidy",
-			NewOwner: "ann",
-		}
-		if err := w.decide(forget); !errors.Is(err, dedupe.ErrNotAllowed) {
-			t.Errorf("got %v, want %v", err, dedupe.ErrNotAllowed)
-		}
-		_, _ = w.deliver(w.steps("pay"))
-		w.want("effects", &w.effects, "pay")
-	}, "SameKey")
-}
-
 func TestDoTellsAHalfDoneFailure(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(t *testing.T, w *world) {
 		w.faults["pay"] = []string{"decline"}
 		_, _ = w.deliver(w.steps("debit", "pay"))
 		if err := w.decide(rules.Resolve{
-			To: store.StateFailed, Operator: "ann", Reason: "stop",
+			To: store.StateTerminated, Operator: "ann", Reason: "stop",
 			NewOwner: "ann",
 		}); err != nil {
 			t.Fatal(err)

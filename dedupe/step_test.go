@@ -162,8 +162,8 @@ func TestSameKeyStopsWhenTheProviderMayHaveForgotten(t *testing.T) {
 		_, _ = w.deliver(w.steps("reserve", "pay"))
 		time.Sleep(24 * time.Hour)
 		_, err := w.deliver(w.steps("reserve", "pay"))
-		if mark, _ := w.record().Interrupted(); !errors.Is(err, dedupe.ErrOutcomePending) || mark.Step != "pay" {
-			t.Errorf("got %v and the interrupted step %q, want pay to wait for a person", err, mark.Step)
+		if mark, _ := w.record().Interrupted(); !errors.Is(err, dedupe.ErrOutcomePending) || mark.Name != "pay" {
+			t.Errorf("got %v and the interrupted step %q, want pay to wait for a person", err, mark.Name)
 		}
 		w.wantRequests("reserve pay")
 	}, "SameKey")
@@ -288,7 +288,7 @@ func TestSuccessCannotLeaveOutAnEarlierStep(t *testing.T) {
 				reply, _ := w.deliver(h)
 				if rec := w.record(); rec.State == store.StateCompleted {
 					t.Errorf("completed as %q with the effects %v; marks %v, attention %v", reply.Value, w.effects,
-						rec.Marks, rec.NeedsAttention)
+						rec.Steps, rec.Attention.Reasons)
 				}
 			}, "SameKey", "LookUp")
 		})

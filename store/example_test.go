@@ -70,7 +70,7 @@ func ExampleRecord() {
 	}
 	fmt.Printf("%s: half done=%t in doubt=%t\n", rec.State, rec.HalfDone(), rec.InDoubt())
 	if step, ok := rec.Interrupted(); ok {
-		fmt.Println("ask the provider about", step.Step, "with the key", rec.DownstreamKeys(step.Step)[0])
+		fmt.Println("ask the provider about", step.Name, "with the key", rec.DownstreamKeys(step.Name)[0])
 	}
 	// Output:
 	// unknown: half done=true in doubt=true
@@ -110,23 +110,23 @@ func ExampleParseStoreID() {
 func ExampleParseState() {
 	fmt.Println(store.ParseState("completed"))
 	fmt.Println(store.ParseMode("rerun"))
-	fmt.Println(store.ParseStepState("finished"))
+	fmt.Println(store.ParseStepState("in_doubt"))
 	_, ok := store.ParseState("paid")
 	fmt.Println(ok)
 	// Output:
 	// completed true
 	// rerun true
-	// finished true
+	// in_doubt true
 	// false
 }
 
 // A store that keeps records in memory copies them, so that it shares no slice or map with its caller.
 func ExampleCopyRecord() {
-	given := store.Record{Marks: []store.Mark{{Step: "pay"}}}
+	given := store.Record{Steps: []store.Step{{Name: "pay"}}}
 	var kept store.Record
 	store.CopyRecord(&kept, &given)
-	given.Marks[0].Step = "changed"
-	fmt.Println(kept.Marks[0].Step)
+	given.Steps[0].Name = "changed"
+	fmt.Println(kept.Steps[0].Name)
 	// Output: pay
 }
 

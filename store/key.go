@@ -27,9 +27,9 @@ const (
 // The zero Key is invalid. IDs may hold personal data, so printing or logging a Key shows only its scope and a hash.
 // Encoding it, as JSON for example, keeps the ID.
 type Key struct {
-	Tenant    string // whose operation it is; may be empty in a system of one tenant
-	Operation string // the application's name of the operation, for example "refund"; required
-	ID        string // the caller's idempotency key, the same on every retry
+	Tenant    string `stored:"tenant"`    // whose operation it is; may be empty in a system of one tenant
+	Operation string `stored:"operation"` // the application's name of the operation, for example "refund"; required
+	ID        string `stored:"id"`        // the caller's idempotency key, the same on every retry
 }
 
 // StoreID encodes the key as one string. Tenant and operation are prefixed with their lengths, so no two keys collide.

@@ -9,47 +9,47 @@ import (
 // An Outgoing is a message that is stored with an operation's completion and sent afterwards: see package outbox.
 type Outgoing struct {
 	// To is the destination: a queue's URL for SQS, a topic for Kafka.
-	To string
+	To string `stored:"to"`
 	// Operation is the operation that the message asks for. Set it if the destination's worker has routes.
 	// A sender puts it into the attribute Operation-Name, which Attributes must not hold.
 	// It has no default, because even a worker without routes refuses a message that names another operation.
-	Operation string
+	Operation string `stored:"operation"`
 	// Key is the message's idempotency key. Any text works, such as the operation's own key. If a worker would refuse
 	// it, it is sent in another spelling that ends in a digest. Any other key is sent unchanged, so a respelled key
 	// stays the same at the next hop. Two keys meet only if one is the other's respelling.
 	// Config.KeyCharacters are sent as they are, so the receiver must allow them too.
 	//
 	// Default: ID. Like a step's key, it stays the same for the same work, even if the record is lost. It changes if an
-	// operator lets a completed operation run again.
-	Key string
+	// operator gives the operation new downstream keys.
+	Key string `stored:"key"`
 	// Group is the group of a FIFO queue, or the key of a Kafka record. It orders the messages of one operation.
 	// Messages of different operations can overtake each other, so give them a version if their order matters.
 	// Include the tenant: a stuck message holds up its whole group. Default: a group for each tenant,
 	// Operation and Key.
-	Group      string
-	Attributes map[string]string
-	Body       []byte
+	Group      string            `stored:"group"`
+	Attributes map[string]string `stored:"attributes"`
+	Body       []byte            `stored:"body"`
 
 	// Package outbox sets the other fields.
 
-	ID        string    // the same each time this message is sent
-	Encoding  string    // as in [Result]; a sender never sees it
-	Size      int       // of Body before encoding
-	CreatedAt time.Time // when the handler added the message
+	ID        string    `stored:"id"`         // the same each time this message is sent
+	Encoding  string    `stored:"encoding"`   // as in [Result]; a sender never sees it
+	Size      int       `stored:"size"`       // of Body before encoding
+	CreatedAt time.Time `stored:"created_at"` // when the handler added the message
 	// Accepted is set if the Sender has accepted this message while another of the record failed. Later tries skip it.
-	Accepted bool
+	Accepted bool `stored:"accepted"`
 }
 
 // AwaitsRelay reports whether the record has unsent messages that no redelivery will send: see outbox.Relay.
 // Stores index these records. The index would cost a worker's record two more writes, so that joins only when a
 // reconciler has failed to send its messages.
 func (r Record) AwaitsRelay() bool {
-	return r.Undispatched() && r.NeedsAttention == 0 && !r.AttentionAt.IsZero()
+	return r.Undispatched() && r.Attention.Reasons == 0 && !r.Attention.At.IsZero()
 }
 
 // Undispatched reports whether the operation took effect and its messages are still to be sent.
 func (r Record) Undispatched() bool {
-	return r.State == StateCompleted && r.Outgoing > 0 && r.DispatchedAt.IsZero()
+	return r.State == StateCompleted && r.Outbox.Count > 0 && r.Outbox.DispatchedAt.IsZero()
 }
 
 // A Sender passes a record's [Outgoing] messages to a broker. The SQS and Kafka adapters each have one.

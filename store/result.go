@@ -10,31 +10,31 @@ import (
 //
 // A [Record] holds the stored form, whose Body may be encoded or kept elsewhere. Read it with the ledger's Result.
 type Result struct {
-	Status      int // an application or HTTP status; 0 if there is none
-	ContentType string
-	Headers     map[string]string // by allow list; never Set-Cookie, Date or hop-by-hop ones
-	Body        []byte            // kept byte for byte
+	Status      int               `stored:"status"` // an application or HTTP status; 0 if there is none
+	ContentType string            `stored:"content_type"`
+	Headers     map[string]string `stored:"headers"` // by allow list; never Set-Cookie, Date or hop-by-hop ones
+	Body        []byte            `stored:"body"`    // kept byte for byte
 	// Omitted says why Body was not stored: see [OmittedTooLarge] and its siblings. The operation is completed anyway.
 	// dedupe.Ledger.Result names three more reasons, which are never stored.
-	Omitted string
+	Omitted string `stored:"omitted"`
 	// Replay says whether duplicates get this Body.
-	Replay Replay
+	Replay Replay `stored:"replay"`
 	// ValidUntil is when Body goes stale, as a signed URL does. Zero means never.
-	ValidUntil time.Time
+	ValidUntil time.Time `stored:"valid_until"`
 	// Outgoing are the messages to send once the operation has completed. Handlers add them with package outbox. Only
 	// reconcilers and operators set this field themselves.
-	Outgoing []Outgoing
+	Outgoing []Outgoing `stored:"outgoing"`
 
 	// Encoding names what was done to Body, in that order, joined by "+": "gzip", the codec's name, or both.
-	Encoding string
+	Encoding string `stored:"encoding"`
 	// Size is the length of Body before encoding, or 0 without an Encoding.
-	Size int
+	Size int `stored:"size"`
 	// Blob is the encoded Body's id in a blob store: see package results. BlobDigest is its SHA-256.
-	Blob       string
-	BlobDigest []byte
+	Blob       string `stored:"blob"`
+	BlobDigest []byte `stored:"blob_digest"`
 
 	// Unavailable means that the blob is missing or damaged. Only the ledger's Result sets it; it is never stored.
-	Unavailable bool
+	Unavailable bool `stored:"-"`
 }
 
 // Replay says how the duplicates of a completed operation are answered. They never run the handler.

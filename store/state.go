@@ -18,22 +18,48 @@ const (
 	StateCompleted               // took effect; the result is replayed
 	StateFailed                  // ended for good without an effect; the failure is replayed
 	StateUnknown                 // the effect may have happened; a reconciler or a person must find out
+	StateTerminated              // ended, but may have had an effect, such as an operator's payment by hand
 )
 
 // String gives the state's name as documented and stored.
 func (s State) String() string {
-	return enum.Name(s, "absent", "in_progress", "retryable", "completed", "failed", "unknown")
+	return enum.Name(s, "absent", "in_progress", "retryable", "completed", "failed", "unknown", "terminated")
 }
 
 // ParseState is the inverse of [State.String]; ok is false for anything else.
 func ParseState(s string) (state State, ok bool) {
-	for st := StateAbsent; st <= StateUnknown; st++ {
+	for st := StateAbsent; st <= StateTerminated; st++ {
 		if st.String() == s {
 			return st, true
 		}
 	}
 	return StateAbsent, false
 }
+
+// Doubt says whether an earlier attempt may have had an effect beyond the completed steps.
+type Doubt string
+
+// The values of a doubt. They are stored. [Record.Validate] refuses any other value.
+const (
+	DoubtNone Doubt = ""
+	DoubtOpen Doubt = "open" // nobody has asked the provider since the last attempt
+	// DoubtResolved means that a reconciler or an operator found no effect, and allowed a retry. The retry keeps its
+	// downstream keys, because a request may still be in flight. The next attempt opens the doubt again.
+	DoubtResolved Doubt = "resolved"
+)
+
+// A ReasonCode names a cause of the record's state that rules or tools depend on. Most records have none.
+type ReasonCode string
+
+// The reason codes. Their values are stored.
+const (
+	ReasonGivenUp            ReasonCode = "given_up"              // failed: the handler returned dedupe.GiveUp
+	ReasonJobMayHaveEffect   ReasonCode = "job_may_have_effect"   // terminated: a Job ended after an attempt in doubt
+	ReasonJobOverSteps       ReasonCode = "job_over_steps"        // retryable: a Job would repeat its steps
+	ReasonStepsNotVouchedFor ReasonCode = "steps_not_vouched_for" // retryable: the new handler may lack its steps
+	ReasonKeyNotReliedOn     ReasonCode = "key_not_relied_on"     // unknown: the new recovery ignores downstream keys
+	ReasonKeyExpired         ReasonCode = "key_expired"           // unknown: the provider may have forgotten the key
+)
 
 // Mode says what may run again after a worker has died. The application's dedupe.Recovery decides it:
 //
@@ -45,7 +71,7 @@ type Mode uint8
 // The recovery modes. Stores keep their names, not their numbers.
 const (
 	Rerun            Mode = iota + 1 // run the handler again
-	RerunUnlessBegun                 // run it again unless a step is open
+	RerunUnlessBegun                 // run it again unless a step is started
 	NoRerun                          // always treat the outcome as unknown
 )
 
@@ -82,29 +108,30 @@ const (
 	RoleAccept  Role = "accept" // an HTTP edge or a producer
 )
 
-// Attention says why a record is on the attention list, which reconcilers and operators read.
-// A retry alone never clears it, or it could hide the problem. A completion, a failure or an operator's dismissal does.
-type Attention uint8
+// An AttentionReason says why a record is on the attention list, which reconcilers and operators read.
+// A retry alone never clears it, or it could hide the problem. Only the end of the operation does.
+type AttentionReason uint8
 
 // The reasons for attention are bit flags.
 const (
-	AttentionExhausted Attention = 1 << iota // the attempts are used up, or no message came for the next one
-	AttentionUnknown                         // the outcome is or was unknown
+	AttentionExhausted AttentionReason = 1 << iota // the attempts are used up, or no message came for the next one
+	AttentionUnknown                               // the outcome is or was unknown
 	// AttentionDeclined marks an unknown record that only a person can resolve: the provider has declined it, but an
 	// earlier attempt may have taken effect. It ends with the state.
 	AttentionDeclined
-	// AttentionRefused marks an operation that has been refused for four hours. It ends with [Record].RefusedSince.
+	// AttentionRefused marks an operation that has been refused for four hours. It ends with [Retry].UnavailableSince.
 	// The next attempt or a reconciler sets it, but the list does not wait for that: see [Record.MayNeedAttention].
 	AttentionRefused
 )
 
-// A Mark is what a [Record] knows about one step. Use the methods of Record to read the marks.
-type Mark struct {
-	Step  string    // the step's name
-	At    time.Time // to the millisecond; no request of the step is older
-	State StepState
-	Text  string // the provider's id if the step is finished, or the provider's refusal
-	Epoch int    // part of the step's key; raised after a refusal that the provider remembers
+// A Step is what a [Record] knows about one step of its handler.
+type Step struct {
+	Name          string    `stored:"name"`
+	StartedAt     time.Time `stored:"started_at"` // no request of the step is older
+	State         StepState `stored:"state"`
+	ProviderID    string    `stored:"provider_id"`    // what a completed step has returned
+	DeclineReason string    `stored:"decline_reason"` // also if an earlier attempt keeps the step in doubt
+	Epoch         int       `stored:"epoch"`          // part of the step's key; raised after a cached error
 }
 
 // StepState says where a step stands.
@@ -112,33 +139,33 @@ type StepState uint8
 
 // The states of a step. Stores keep their names, not their numbers.
 const (
-	StepOpen     StepState = iota // the last attempt began it, and has not reported its end
-	StepNotBegun                  // it has had no effect, and may run again
-	StepInDoubt                   // an earlier attempt of it may have taken effect
-	StepFinished                  // it took effect, and never runs again
-	StepDeclined                  // the provider refused it for good, and it never runs again
+	StepStarted    StepState = iota // the last attempt began it, and has not reported its end
+	StepNotStarted                  // it has had no effect, and may run again
+	StepInDoubt                     // an earlier attempt of it may have taken effect
+	StepCompleted                   // it took effect, and never runs again
+	StepDeclined                    // the provider refused it for good, and it never runs again
 )
 
 // String gives the state's name as documented and stored.
 func (s StepState) String() string {
-	return enum.Name(s, "open", "not_begun", "in_doubt", "finished", "declined")
+	return enum.Name(s, "started", "not_started", "in_doubt", "completed", "declined")
 }
 
 // ParseStepState is the inverse of [StepState.String]; ok is false for anything else.
 func ParseStepState(s string) (state StepState, ok bool) {
-	for st := StepOpen; st <= StepDeclined; st++ {
+	for st := StepStarted; st <= StepDeclined; st++ {
 		if st.String() == s {
 			return st, true
 		}
 	}
-	return StepOpen, false
+	return StepStarted, false
 }
 
-// Interrupted returns the step that is open or in doubt. There is at most one.
+// Interrupted returns the step that is started or in doubt. There is at most one.
 // An unknown record may have none, because some modes do not mark the first step or protect code outside steps.
-func (r Record) Interrupted() (step Mark, ok bool) {
-	for _, m := range r.Marks {
-		if m.State == StepOpen || m.State == StepInDoubt {
+func (r Record) Interrupted() (step Step, ok bool) {
+	for _, m := range r.Steps {
+		if m.State == StepStarted || m.State == StepInDoubt {
 			return m, true
 		}
 	}
@@ -150,12 +177,12 @@ func (r Record) Interrupted() (step Mark, ok bool) {
 func (r Record) AwaitsFinder() bool {
 	_, interrupted := r.Interrupted()
 	open := r.State == StateUnknown || r.State == StateInProgress
-	return open && interrupted && r.Mode == RerunUnlessBegun && r.NeedsAttention&AttentionDeclined == 0
+	return open && interrupted && r.Recovery.Mode == RerunUnlessBegun && r.Attention.Reasons&AttentionDeclined == 0
 }
 
 // HalfDone reports whether a step has taken effect although the operation has not completed.
 // Never tell anybody that such an operation had no effect.
 func (r Record) HalfDone() bool {
-	finished := func(m Mark) bool { return m.State == StepFinished }
-	return r.State != StateCompleted && slices.ContainsFunc(r.Marks, finished)
+	finished := func(m Step) bool { return m.State == StepCompleted }
+	return r.State != StateCompleted && slices.ContainsFunc(r.Steps, finished)
 }

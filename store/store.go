@@ -140,7 +140,7 @@ type Query struct {
 	Limit int    // the most records to read; 0 leaves it to the store
 
 	// Attention asks for the records that [Record.MayNeedAttention]. Unknown narrows them to [StateUnknown], so that
-	// no backlog can hide those. DueBy, if set, leaves out those with a later AttentionAt.
+	// no backlog can hide those. DueBy, if set, leaves out those with a later Attention.At.
 	// The fields below are then ignored.
 	Attention, Unknown bool
 	DueBy              time.Time
@@ -158,7 +158,7 @@ type Query struct {
 
 	// A reconciler's scan finds the records that meet any of these conditions. A zero value finds none.
 	LockedBefore time.Time // in progress, with LockedUntil before this time
-	WaitingSince time.Time // retryable, not on the attention list, with AttentionAt set and before this time
+	WaitingSince time.Time // retryable, not on the attention list, with Attention.At set and before this time
 	Undispatched bool      // see [Record.Undispatched]
 
 	// Segment limits that scan to one of Of parts of the store, counted from 0. If Of is 0, there is one part.
@@ -168,7 +168,7 @@ type Query struct {
 // Finds reports whether the query asks for a record. A store's filter must agree with it.
 func (q Query) Finds(rec Record) bool {
 	if q.Attention {
-		due := q.DueBy.IsZero() || !rec.AttentionAt.After(q.DueBy)
+		due := q.DueBy.IsZero() || !rec.Attention.At.After(q.DueBy)
 		return rec.MayNeedAttention() && due && (!q.Unknown || rec.State == StateUnknown)
 	}
 	if q.Relay {
@@ -176,16 +176,16 @@ func (q Query) Finds(rec Record) bool {
 	}
 	if q.Whole {
 		return (len(q.States) == 0 || slices.Contains(q.States, rec.State)) &&
-			(q.ClaimedBefore.IsZero() || rec.ClaimedAt.Before(q.ClaimedBefore))
+			(q.ClaimedBefore.IsZero() || rec.Lease.ClaimedAt.Before(q.ClaimedBefore))
 	}
 	switch rec.State {
 	case StateInProgress:
-		return rec.LockedUntil.Before(q.LockedBefore)
+		return rec.Lease.LockedUntil.Before(q.LockedBefore)
 	case StateRetryable:
-		return rec.NeedsAttention == 0 && !rec.AttentionAt.IsZero() && rec.AttentionAt.Before(q.WaitingSince)
+		return rec.Attention.Reasons == 0 && !rec.Attention.At.IsZero() && rec.Attention.At.Before(q.WaitingSince)
 	case StateCompleted:
 		return q.Undispatched && rec.Undispatched()
-	case StateAbsent, StateFailed, StateUnknown:
+	case StateAbsent, StateFailed, StateTerminated, StateUnknown:
 	}
 	return false
 }
@@ -193,8 +193,8 @@ func (q Query) Finds(rec Record) bool {
 // A Listing is one page of records.
 type Listing struct {
 	// Unless the query is Whole, Records are partial and hold no result. The two lists promise only Key and
-	// AttentionAt, and the attention list sets State if it is StateUnknown. So records can be counted without a Load.
-	// A scan also sets at least State, LockedUntil, NeedsAttention, Outgoing and DispatchedAt.
+	// Attention.At, and the attention list sets State if it is StateUnknown. So records can be counted without a Load.
+	// A scan also sets at least State, Lease.LockedUntil, Attention.Reasons and Outbox.
 	Records []Record
 	Next    string // the next page, or "" after the last
 	Read    int    // how many records the store read, found or not

@@ -20,12 +20,10 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -257,12 +255,12 @@ func (r *rig) pay(context.Context, *dedupe.Operation, order) (int32, error) {
 	return r.Runs.Add(1), nil
 }
 
-// deliver gives a worker the request's key and body, and returns its queue.
+// deliver gives a worker a key and the request's body, and returns its queue.
 // The preview of a redrive must agree with the worker.
-func (r *rig) deliver() *broker.Queue {
+func (r *rig) deliver(id string) *broker.Queue {
 	q := broker.New(broker.Config{})
 	q.Send(broker.Message{
-		Attributes: map[string]string{"Idempotency-Key": r.Key().ID, "Account": r.Tenant}, Body: []byte(payment),
+		Attributes: map[string]string{"Idempotency-Key": id, "Account": r.Tenant}, Body: []byte(payment),
 	})
 	source := q.Source()
 	batch, receiveErr := source.Receive(r.T.Context(), 1)
@@ -273,19 +271,19 @@ func (r *rig) deliver() *broker.Queue {
 	if err := errors.Join(receiveErr, err); err != nil {
 		r.T.Fatal(err)
 	}
-	desk := oncall.Desk{Desk: &operator.Desk{Ledger: worker.Ledger()}}
-	selection := oncall.Selection{
-		Scope:   operator.Scope{Tenant: r.Tenant},
-		Routing: operator.Routing{Operations: []string{"pay"}, Untyped: "pay"},
+	operator := admin.Client{Ledger: worker.Ledger()}
+	selection := admin.Selection{
+		Scope:   admin.Scope{Tenant: r.Tenant},
+		Routing: admin.Routing{Operations: []string{"pay"}, Untyped: "pay"},
 	}
-	preview, err := desk.Preview(r.T.Context(), selection, batch[0])
+	preview, err := operator.Preview(r.T.Context(), selection, batch[0])
 	if err != nil {
 		r.T.Fatal(err)
 	}
 	if _, err := worker.Handle(r.T.Context(), batch); err != nil {
 		r.T.Fatal(err)
 	}
-	if dead := len(q.DeadLetters()); (preview.Fate == oncall.FateStays) != (dead > 0) {
+	if dead := len(q.DeadLetters()); preview.Goes(admin.Include{}) == (dead > 0) {
 		r.T.Errorf("got the preview %q and %d dead letters, want them to agree", preview.Why, dead)
 	}
 	return q
@@ -296,12 +294,12 @@ func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 	r := newRig(t, memory.New())
 	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 202, r.pay))
 	r.Want("202")
-	dead := r.deliver().DeadLetters()
+	dead := r.deliver(r.Key().ID).DeadLetters()
 	if len(dead) != 1 || dead[0].Letter.Reason != deadletter.SharedName ||
 		!strings.Contains(dead[0].Letter.Detail, "rename the route's operation") {
 		t.Errorf("got the dead letters %+v, want one that says what to rename", dead)
 	}
-	ledger, rec := r.Edge.Ledger(), r.WantRecord(store.StateCompleted, 1)
+	rec := r.WantRecord(store.StateCompleted, 1)
 	worker := ledgertest.NewLedger(t, r.Store, r.Recovery, dedupe.Config{})
 	a, err := ledgertest.Engine(worker).Claim(t.Context(), engine.Request{Key: r.Key(), Digest: rec.Fingerprint})
 	if err = errors.Join(err, a.Err(r.Key())); !errors.Is(err, dedupe.ErrOtherRole) {
@@ -309,13 +307,13 @@ func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 	}
 
 	// The dead letter's advice works.
-	if _, err := ledgertest.Engine(ledger).Apply(t.Context(), rec,
-		rules.Override{Action: rules.ActionForget}); err != nil {
-		t.Fatal(err)
-	}
-	r.deliver()
-	if role := r.WantRecord(store.StateCompleted, 2).Role; role != store.RolePerform {
-		t.Errorf("got the role %q, want the worker's", role)
+	resent := r.Key()
+	resent.ID += "-v2"
+	r.deliver(resent.ID)
+	r.WantRecord(store.StateCompleted, 2)
+	rec = ledgertest.LookedAt(t.Context(), worker, resent)
+	if rec.State != store.StateCompleted || rec.Role != store.RolePerform {
+		t.Errorf("got %s with the role %q, want the worker's completion", rec.State, rec.Role)
 	}
 }
 
@@ -325,7 +323,7 @@ func TestUSR27_EdgeRefusesAWorkersRecord(t *testing.T) {
 	r := newRig(t, memory.New())
 	r.Connect(edge.JSON(r.Edge, "accept", r.Recovery, 202, r.pay))
 	r.Want("202")
-	r.deliver()
+	r.deliver(r.Key().ID)
 	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 202, r.pay))
 	r.Want("500 operation_name_shared")
 	r.WantRecord(store.StateCompleted, 2)
@@ -336,14 +334,14 @@ func TestImportedKeyIsADuplicateForTheEdgeAndTheWorker(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 202, r.pay))
-	desk := &operator.Desk{Ledger: r.Edge.Ledger(), Trail: &audit.Memory{}}
-	plan := operator.Import{New: []dedupe.Key{r.Key()}}
-	by := operator.Actor{Name: "ann", Reason: "paid before the restore"}
-	if _, err := desk.Import(t.Context(), plan, by, operator.Pace{}); err != nil {
+	operator := admin.Client{Ledger: r.Edge.Ledger(), AuditSink: &audit.Memory{}}
+	plan := admin.Import{New: []dedupe.Key{r.Key()}}
+	by := admin.Actor{Name: "ann", Reason: "paid before the restore"}
+	if _, err := operator.Import(t.Context(), plan, by, admin.Pace{}); err != nil {
 		t.Fatal(err)
 	}
 	r.Want("200 result_omitted replayed")
-	if dead := r.deliver().DeadLetters(); len(dead) > 0 {
+	if dead := r.deliver(r.Key().ID).DeadLetters(); len(dead) > 0 {
 		t.Errorf("got the dead letters %+v, want none", dead)
 	}
 	r.WantRecord(store.StateCompleted, 0)

@@ -168,6 +168,8 @@ func (s statusError) Error() string { return fmt.Sprintf("the handler answered %
 // Once a [dedupe.Step] has finished, no answer says that nothing happened. Permanent and a result with a 307, 308 or
 // 4xx then give outcome_pending, and a person decides. If f has undone its steps, return a value that says so.
 //
+// If an operator terminates the operation, clients get 500 operation_terminated, or half_done after a completed step.
+//
 // For a webhook, neither Fail nor a result without a 2xx ends the operation: see [WebhookConfig].
 func JSON[T, R any](
 	e *Edge, operation string, recovery dedupe.Recovery, status int,

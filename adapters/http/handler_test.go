@@ -168,7 +168,7 @@ func TestRequestsWithoutAnEffectNeedNoPerson(t *testing.T) {
 		}
 		rec := r.WantRecord(store.StateRetryable, engine.DefaultAttemptBound)
 		overdue := store.Query{WaitingSince: time.Now().AddDate(1, 0, 0)} // A reconciler would list such a record.
-		if rec.NeedsAttention != 0 || overdue.Finds(rec) || rec.ExpiresAt.IsZero() {
+		if rec.Attention.Reasons != 0 || overdue.Finds(rec) || rec.ExpiresAt.IsZero() {
 			t.Errorf("%d: got %+v, want a record that expires without attention", status, rec)
 		}
 	}
@@ -181,7 +181,7 @@ func TestRequestsThatMayHaveHadAnEffectNeedAPerson(t *testing.T) {
 	r.Post()
 	r.Connect(r.Once(say(429, "")))
 	r.Want("429")
-	if r.WantRecord(store.StateRetryable, 2).NeedsAttention == 0 {
+	if r.WantRecord(store.StateRetryable, 2).Attention.Reasons == 0 {
 		t.Error("got no attention, want the record on the list")
 	}
 }

@@ -76,50 +76,28 @@ func TestFunctionsReturnCannotDenyAFinishedStep(t *testing.T) {
 	}
 }
 
+// wantClientInDoubt sends the request through our client, which must not return a response as the outcome.
+func (r *rig) wantClientInDoubt() {
+	r.T.Helper()
+	req, _ := http.NewRequest(http.MethodPost, "http://shop.test/payments", strings.NewReader(payment))
+	req.Header = http.Header{"Account": {r.Tenant}, "Idempotency-Key": {r.Key().ID}}
+	resp, err := (&client.Transport{Base: r.Client.Transport}).RoundTrip(req)
+	if !errors.Is(err, client.ErrUnknown) {
+		_ = resp.Body.Close()
+		r.T.Errorf("got %s, want ErrUnknown", resp.Status)
+	}
+}
+
 func TestClientTakesNoHalfDoneOperationForAFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New())
-		wantUnknown := func() {
-			t.Helper()
-			req, _ := http.NewRequest(http.MethodPost, "http://shop.test/payments", strings.NewReader(payment))
-			req.Header = http.Header{"Account": {r.Tenant}, "Idempotency-Key": {r.Key().ID}}
-			resp, err := (&client.Transport{Base: r.Client.Transport}).RoundTrip(req)
-			if !errors.Is(err, client.ErrUnknown) {
-				_ = resp.Body.Close()
-				t.Errorf("got %s, want ErrUnknown", resp.Status)
-			}
-		}
 		r.Connect(r.Once(charge, edgetest.InStep("ship", dedupe.Permanent(errDown)), say(402, "")))
-		wantUnknown()
-		r.decide(rules.Resolve{To: store.StateFailed})
+		r.wantClientInDoubt()
+		r.decide(rules.Resolve{To: store.StateTerminated})
 		r.Want("500 half_done replayed")
-		wantUnknown()
+		r.wantClientInDoubt()
 	})
-}
-
-// The record forgets the paid run when a person reopens it.
-func TestNoAnswerDeniesThePaymentOfAReopenedOperation(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, memory.New())
-	allowRetry := func() {
-		t.Helper()
-		rec := ledgertest.LookedAt(t.Context(), r.Edge.Ledger(), r.Key())
-		allow := rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "pay again", NewOwner: "ann"}
-		if _, err := ledgertest.Engine(r.Edge.Ledger()).Apply(t.Context(), rec, allow); err != nil {
-			t.Fatal(err)
-		}
-	}
-	r.Connect(r.Once(charge, say(200, receipt)))
-	r.Want("200")
-	allowRetry()
-	r.decide(rules.Resolve{To: store.StateFailed, NewOwner: "bob"})
-	r.Want("500 rerun_failed replayed")
-
-	allowRetry()
-	r.Connect(r.Once(edgetest.Decline, say(402, "nothing was charged")))
-	r.Want("500 rerun_failed")
-	r.Want("500 rerun_failed replayed")
 }
 
 func TestSwallowedDoubtIsNoSuccessIfTheStepMayRunAgain(t *testing.T) {

@@ -350,7 +350,7 @@ func TestRedirectedWebhookIsLeftToAPerson(t *testing.T) {
 			r.Connect(r.Once(say(status, "")))
 			r.Want(pending)
 			r.Want(pending)
-			if r.WantRecord(store.StateUnknown, 1).NeedsAttention == 0 {
+			if r.WantRecord(store.StateUnknown, 1).Attention.Reasons == 0 {
 				t.Errorf("%d: got no attention, want the record on the list", status)
 			}
 		}

@@ -203,7 +203,7 @@ func TestAHandlerThatUsesUpItsInvocationUsesUpAnAttempt(t *testing.T) {
 		r.send(numbered(9)...)
 		r.poll(mapping{})
 		r.wantPaid(1, numbered(9)...)
-		listed := r.record("slow").NeedsAttention != 0
+		listed := r.record("slow").Attention.Reasons != 0
 		if took := time.Since(began); *runs != 25 || !listed || took < time.Hour {
 			t.Errorf("got %d runs in %v, listed: %t; want 25 with a back-off, and a listed record", *runs, took, listed)
 		}
@@ -221,7 +221,7 @@ func TestAHandlerThatStartedLateKeepsItsAttempt(t *testing.T) {
 		}
 		r.send("a", "b", "c", "d", "late")
 		r.deliver(mapping{}, r.process(), r.receive(10))
-		if attempts := r.record("late").Attempt; *runs != 1 || attempts != 0 {
+		if attempts := r.record("late").Retry.Attempt; *runs != 1 || attempts != 0 {
 			t.Errorf("got %d runs and %d attempts, want 1 and 0", *runs, attempts)
 		}
 	})

@@ -17,10 +17,9 @@ import (
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/awsclient"
-	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/console"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -28,7 +27,7 @@ import (
 //
 // Invariants:
 //   - While a command runs, out and err escape whatever could steer a terminal. Keys and errors come from strangers.
-//   - The desk is read-only until openTrail, which a command calls only after consent: --apply, --yes or --decide.
+//   - The client is read-only until openTrail, which a command calls only after consent: --apply, --yes or --decide.
 type app struct {
 	backend
 
@@ -49,7 +48,7 @@ type app struct {
 	postgres                     string // the flag only; see postgresURL
 	asJSON                       bool
 
-	desk     oncall.Desk
+	client   admin.Client
 	cleanups []func()
 }
 
@@ -135,9 +134,7 @@ Exit codes:
 		commands []*cobra.Command
 	}{
 		{"Investigate", []*cobra.Command{a.console(), a.list(), a.inspect(), a.decisions(), a.doctor()}},
-		{"Decide", []*cobra.Command{
-			a.finishStep(), a.resolve(), a.allowRetry(), a.fail(), a.forget(), a.dismiss(), a.redrive(),
-		}},
+		{"Decide", []*cobra.Command{a.completeStep(), a.resolve(), a.allowRetry(), a.terminate(), a.redrive()}},
 		{"Keep the books", []*cobra.Command{a.export(), a.compare(), a.importKeys()}},
 		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.estimate(), a.send()}},
 	} {
@@ -195,9 +192,9 @@ func (a *app) exit(ctx context.Context, err error) int {
 	switch {
 	case hasCode:
 		code = known.code
-	case errors.Is(err, oncall.ErrNotFound):
+	case errors.Is(err, admin.ErrNotFound):
 		code = exitNothing
-	case !a.begun, errors.Is(err, operator.ErrIncomplete), errors.Is(err, worker.ErrNoDeadLetters):
+	case !a.begun, errors.Is(err, admin.ErrIncomplete), errors.Is(err, worker.ErrNoDeadLetters):
 		code = exitUsage
 	case ctx.Err() != nil:
 		code = exitStopped

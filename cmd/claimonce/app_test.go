@@ -20,6 +20,7 @@ func TestMistakesAreExplained(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("lost", true, errReset)
 		r.leave("done", true, nil)
+		r.leave("declined", true, errDeclined)
 		r.input = `{"id":"re_91"` // a result that was cut off
 		for _, c := range []struct {
 			line string
@@ -45,24 +46,20 @@ func TestMistakesAreExplained(t *testing.T) {
 			{"resolve lost -o refund -t acme --reason x --if-revision z.z --yes", exitRefused, "changed"},
 			{"resolve lost -o refund -t acme --reason x --if-revision= --yes", exitUsage, "is empty"},
 			{"resolve lost -o refund -t acme --reason x --result - --yes", exitUsage, "not valid JSON"},
-			{"resolve done -o refund -t acme --reason x --yes", exitRefused, "completed: its outcome is known"},
-			{"forget lost -o refund -t acme --reason x --resend me --yes", exitRefused, "resolve"},
-			{"forget lost -o refund -t acme --reason x --yes", exitUsage, "--resend"},
-			{"forget done -o refund -t acme --reason x --resend me --yes", exitRefused, "--second-effect"},
-			{"forget done -o refund -t acme --reason x --resend me --yes", exitRefused, "not for erasing"},
-			{"forget done -o refund -t acme --reason x --yes", exitUsage, "not for erasing"},
-			{"dismiss lost -o refund -t acme --reason x --yes", exitRefused, "resolve"},
-			{"fail done -o refund -t acme --reason x --yes", exitRefused, "its outcome is known"},
-			{"allow-retry done -o refund -t acme --reason x --yes", exitRefused, "--second-effect"},
-			{"allow-retry done -o refund -t acme --reason x --second-effect --yes", exitUsage, "--resend"},
+			{"resolve done -o refund -t acme --reason x --yes", exitRefused, "it is completed"},
+			{"resolve done -o refund -t acme --reason x --drop-messages --yes", exitRefused, "no unsent messages"},
+			{"terminate lost -o refund -t acme --reason x --yes", exitRefused, "--verified"},
+			{"terminate lost -o refund -t acme --reason … --verified --yes", exitUsage, "--reason"},
+			{"terminate lots -o refund -t acme --reason x --yes", exitNothing, "--queued"},
+			{"terminate done -o refund -t acme --reason x --verified --yes", exitRefused, "it is completed"},
+			{"allow-retry done -o refund -t acme --reason x --resend me --yes", exitRefused, "never runs again"},
+			{"allow-retry declined -o refund -t acme --reason x --yes", exitUsage, "--resend"},
 			{"redrive", exitUsage, "--operation"},
 			{"redrive -o refund", exitUsage, "--queue"},
 			{"redrive -o refund --queue none", exitFailed, "no queue none"},
 			{"redrive -o refund --queue a --topic b", exitUsage, "one of them"},
 			{"redrive -o refund --queue a --brokers b:9092", exitUsage, "one of them"},
 			{"redrive -o refund --topic b --brokers x:1", exitUsage, "--dead-letters"},
-			{"redrive -o refund --queue a --failed", exitUsage, "--reason"},
-			{"redrive -o refund --queue a --failed --reason …", exitUsage, "--reason"},
 			{"redrive -o refund --queue a --only exhausted", exitUsage, "attempts_exhausted"},
 			{"redrive -o refund --queue a --rate -1", exitUsage, "not a number"},
 			{"estimate --rate NaN", exitUsage, "not a number"},

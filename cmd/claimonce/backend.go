@@ -61,7 +61,7 @@ type backend struct {
 	createTables func(ctx context.Context) ([]tableReport, error)
 }
 
-// connected returns a command's RunE, which sets a.backend and a.desk before it calls run.
+// connected returns a command's RunE, which sets a.backend and a.client before it calls run.
 func (a *app) connected(run func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := a.connect(cmd.Context()); err != nil {
@@ -71,8 +71,15 @@ func (a *app) connected(run func(ctx context.Context, args []string) error) func
 	}
 }
 
-// connect opens a read-only desk. See openTrail.
-func (a *app) connect(ctx context.Context) (err error) {
+// leastWindow leaves each record its own window. A decision keeps a record for the longer of that and the ledger's,
+// and the ledger's default would often be longer.
+const leastWindow = 7 * 24 * time.Hour
+
+// connect opens a read-only client. See openTrail.
+func (a *app) connect(ctx context.Context) error { return a.connectWith(ctx, leastWindow, "") }
+
+// connectWith is [app.connect] for a command that may create records, and so needs these settings of the workers.
+func (a *app) connectWith(ctx context.Context, window time.Duration, keyCharacters string) (err error) {
 	open := a.openDynamoDB
 	if a.postgresURL() != "" {
 		open = a.openPostgres
@@ -81,14 +88,18 @@ func (a *app) connect(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	// A decision keeps a record for the longer of its own window and the ledger's. The default would often be longer.
-	const leastWindow = 7 * 24 * time.Hour
-	ledger, err := dedupe.NewLedger(a.store, dedupe.Config{Window: leastWindow, Logger: slog.New(slog.DiscardHandler)})
-	a.desk.Desk = &operator.Desk{Ledger: ledger, Archive: a.audit}
+	a.client.Ledger, err = dedupe.NewLedger(a.store, dedupe.Config{
+		Window: window, KeyCharacters: keyCharacters, Logger: slog.New(slog.DiscardHandler),
+	})
 	return err
 }
 
-func (a *app) now() time.Time { return engine.LedgerOf(a.desk.Ledger).Now() }
+// publicClient is for the console and for compare. It can make changes only if openTrail was called before.
+func (a *app) publicClient() *operator.Client {
+	return &operator.Client{Ledger: a.client.Ledger, AuditSink: a.client.AuditSink, AuditReader: a.audit}
+}
+
+func (a *app) now() time.Time { return engine.LedgerOf(a.client.Ledger).Now() }
 
 // openDynamoDB makes no call to DynamoDB.
 func (a *app) openDynamoDB(ctx context.Context) (backend, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/csvtable"
 	"github.com/claimonce/claimonce/internal/keylist"
 	"github.com/claimonce/claimonce/internal/retry"
@@ -96,7 +97,7 @@ func (a *app) compare() *cobra.Command {
 
 func (c *comparison) addFlags(cmd *cobra.Command) {
 	f, s := cmd.Flags(), &c.statement
-	c.scopeFlags(cmd, &s.Scope)
+	c.scopeFlags(cmd, (*admin.Scope)(&s.Scope))
 	f.StringVar(&c.columns.Reference, "reference", "reference", "`column` with the step's key; '' if there is none")
 	f.StringVar(&c.columns.ID, "id", "id", "`column` with the provider's id; '' if there is none")
 	f.StringArrayVar(&c.only, "only", nil, "read only lines with this `column=value`; repeats for a column mean \"or\"")
@@ -247,7 +248,7 @@ func (c *comparison) againstRecords(ctx context.Context) error {
 			retry.Sleep(ctx, time.Duration(float64(read)/c.rate*float64(time.Second)))
 		}
 	}
-	found, err := c.desk.Compare(ctx, c.statement)
+	found, err := c.publicClient().Compare(ctx, c.statement)
 	finish()
 	if err != nil {
 		return err
@@ -320,7 +321,7 @@ func (c *comparison) findPaid() error {
 
 func (c *comparison) readOrders() (orders []operator.Order, _ error) {
 	s := c.statement
-	entries, err := c.readKeyList(c.keys, s.Scope, c.spelling)
+	entries, err := c.readKeyList(c.keys, admin.Scope(s.Scope), c.spelling)
 	if err != nil {
 		return nil, err
 	}
@@ -365,7 +366,7 @@ func (c *comparison) printUnpaid(keys []dedupe.Key) {
 	}
 	fmt.Fprintln(c.err, "NOT PAID")
 	for _, key := range keys {
-		fmt.Fprintln(c.err, key.StoreID())
+		fmt.Fprintln(c.err, idAndHash(key))
 	}
 	fmt.Fprint(c.err, "\nA worker may pay these keys. If the statement is outdated, some of them are paid already.\n"+
 		"Look up the newest at the provider, before any worker starts.\n\n")
@@ -378,8 +379,11 @@ func (c *comparison) printOrders(title string, all []operator.PartlyPaid, warnin
 	columns(c.err, func(line func(...string)) {
 		line(title, "BOOKED", "NOT BOOKED")
 		for _, p := range all {
-			line(p.Key.StoreID(), strings.Join(p.Booked, ", "), strings.Join(p.Unbooked, ", "))
+			line(idAndHash(p.Key), strings.Join(p.Booked, ", "), strings.Join(p.Unbooked, ", "))
 		}
 	})
 	fmt.Fprintf(c.err, "\n%s\nAnswer each as docs/restore.md says, before any worker starts.\n\n", warning)
 }
+
+// idAndHash lets an operator find the key of a lost decision, because the audit trail has only its hash.
+func idAndHash(key dedupe.Key) string { return key.StoreID() + " hash:" + key.Hash() }

@@ -144,7 +144,7 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 			t.Errorf("got exit %d and %q, want only acme's a; %s", code, out, errs)
 		}
 		for _, want := range []string{
-			"4:acme6:refundb  hold, pay/1  pay/2", "ahold (line 2)", "1 paid, 1 partly paid",
+			"4:acme6:refundb hash:5fd69c9b3ce31c1c  hold, pay/1  pay/2", "ahold (line 2)", "1 paid, 1 partly paid",
 			"before you import the printed keys",
 		} {
 			if !strings.Contains(errs, want) {
@@ -175,7 +175,8 @@ func TestCompareNeedsEveryStatusClassedToFindPaidKeys(t *testing.T) {
 		if code != exitDone || out != "paid\nPending\n" {
 			t.Errorf("got exit %d and %q, want the paid and the pending key; %s", code, out, errs)
 		}
-		wantTexts(t, errs, "NOT PAID\n0:6:refundrefused\n0:6:refundlate\n", "outdated")
+		hash := func(id string) string { return " hash:" + store.Key{Operation: "refund", ID: id}.Hash() + "\n" }
+		wantTexts(t, errs, "NOT PAID\n0:6:refundrefused"+hash("refused")+"0:6:refundlate"+hash("late"), "outdated")
 	})
 }
 

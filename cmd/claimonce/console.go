@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/ops/operator"
 )
@@ -29,7 +30,7 @@ It listens only on loopback. To reach it from another machine, set --listen and 
   claimonce console -o refund --brokers localhost:9092 --topic refunds --dead-letters refunds.dead --group refunds`,
 	}
 	w := a.workerFlags(cmd)
-	by := operator.Actor{}
+	by := admin.Actor{}
 	f := cmd.Flags()
 	a.actorFlags(cmd, &by, "")
 	f.StringVar(&w.Kafka.Group, "group", "", "the worker's Kafka consumer `group`, to count waiting messages")
@@ -38,24 +39,26 @@ It listens only on loopback. To reach it from another machine, set --listen and 
 	listen := f.String("listen", "127.0.0.1:0", "loopback `address`; port 0 picks a free port")
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
 		person := console.Person{Name: by.Name, Rights: console.See}
-		err := a.addQueue(ctx, w)
-		if err == nil && *decide {
+		if *decide {
 			person.Rights |= console.SeeResults | console.SeeBodies | console.Decide | console.Redrive
-			err = a.openTrail(ctx)
+			if err := a.openTrail(ctx); err != nil {
+				return err
+			}
 		}
-		if err != nil {
+		client := a.publicClient()
+		if err := a.addQueue(ctx, client, w); err != nil {
 			return err
 		}
 		return a.serve(ctx, *listen, console.Config{
-			Desk: a.desk.Desk, Scope: w.Scope(), Logger: a.logger(),
+			Client: client, Scope: operator.Scope(w.Scope()), Logger: a.logger(),
 			Who: func(*http.Request) (console.Person, error) { return person, nil },
 		}, a.printAddress)
 	})
 	return cmd
 }
 
-// addQueue gives the desk the worker's queue, if the flags name one.
-func (a *app) addQueue(ctx context.Context, w *worker.Settings) error {
+// addQueue gives the client the worker's queue, if the flags name one.
+func (a *app) addQueue(ctx context.Context, client *operator.Client, w *worker.Settings) error {
 	if !w.HasBroker() {
 		return nil
 	}
@@ -64,8 +67,8 @@ func (a *app) addQueue(ctx context.Context, w *worker.Settings) error {
 	}
 	q, err := w.OpenQueue(ctx, a.logger())
 	name := strings.Join(w.Operations, ", ")
-	a.desk.Queues = map[string]operator.Queue{name: q}
-	a.desk.Routing = map[string]operator.Routing{name: w.Routing}
+	client.Queues = map[string]operator.Queue{name: q}
+	client.Routing = map[string]operator.Routing{name: operator.Routing(w.Routing)}
 	return err
 }
 

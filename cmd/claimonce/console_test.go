@@ -110,7 +110,7 @@ func (r *rig) wantSameDecisions() {
 	r.does("resolve typed -o refund -t acme --skip-steps --reason ticket~4711 --yes", 0)
 	r.leave("clicked", true, errReset)
 	r.console("--decide", func(b consoletest.Page) {
-		b.Get("").Press(consoletest.AllDone).Press("Mark as completed", "reason=ticket 4711").Reads("Done")
+		b.Get("").Press(consoletest.AllDone).Press("Resolve", "reason=ticket 4711").Reads("Done")
 		b.Get("decisions").Reads("ann", "ticket 4711")
 		b.Get("search?q=4:acme6:refundclicked").Reads("It took effect.", "ticket 4711")
 	})

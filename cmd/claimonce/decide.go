@@ -1,275 +1,222 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
+	"github.com/claimonce/claimonce/internal/keylist"
 	"github.com/claimonce/claimonce/store"
 )
 
-func (a *app) resolve() *cobra.Command {
-	const jsonType = "application/json"
-	dec, res := &operator.Decision{Verb: operator.VerbResolve}, &dedupe.Result{}
-	cmd := a.decision(&cobra.Command{
-		Short: "Record that a whole operation is done",
-		Long: `resolve marks a whole operation as completed. Use it when the provider shows that all of it took
-effect. Its messages then count as duplicates, and its handler never runs again. That also
-overrules a failed record. For a key without a record, use import.
+// A decider is one run of complete-step, resolve, allow-retry or terminate. bulk.go has its methods for many records.
+type decider struct {
+	*app
 
-If the handler may have steps left, resolve needs --skip-steps. To answer only for the interrupted
-step and let the handler go on, use finish-step.
+	cmd      *cobra.Command
+	decision admin.Decision
+	scope    admin.Scope
+	consent  *consent
+	spelling keylist.Options
 
---result sets the result that duplicates get. If the operation is completed already, --result
-corrects the stored result, and nothing runs again. Leave --result out if your consumer has a Codec:
-this program cannot seal, and the consumer refuses an unsealed result.`,
-		Example: `  claimonce resolve 4:acme6:refundorder-17 --reason 're_91 is in their list' --skip-steps
-  echo '{"id":"re_91"}' | claimonce resolve order-17 -o refund -t acme --reason 're_91' --result - --yes`,
-	}, dec)
-	file := cmd.Flags().String("result", "", "`file` with the operation's result, or - for standard input")
-	cmd.Flags().StringVar(&res.ContentType, "content-type", jsonType, "`type` of the result")
-	cmd.Flags().BoolVar(&dec.SkipSteps, "skip-steps", false, "complete it although further steps then never run")
-	cmd.Flags().IntVar(&res.Status, "status", 0, "status `code` of the result, if it has one")
-	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
-		switch *file {
-		case "":
-			return nil
-		case "-":
-			res.Body, err = io.ReadAll(a.in)
-		default:
-			res.Body, err = os.ReadFile(*file)
-		}
-		if err == nil && res.ContentType == jsonType && !json.Valid(res.Body) { // No duplicate could read it.
-			return usage("the result is not valid JSON: correct it, or set --content-type")
-		}
-		dec.Result = res
-		return err
+	revision string // the beginning of the revision that the operator saw
+	step     string // the step that the operator has asked the provider about
+	queued   bool   // a key without a record is no mistake
+	bulk     bulkFlags
+}
+
+// newDecider gives cmd the flags and the behavior that all verbs share.
+func (a *app) newDecider(cmd *cobra.Command, verb admin.Verb) *decider {
+	d := &decider{app: a, cmd: cmd, decision: admin.Decision{Verb: verb}, consent: consentFlags(cmd)}
+	a.scopeFlags(cmd, &d.scope)
+	a.actorFlags(cmd, &d.decision.By, "`text` for the record and the audit trail (required)")
+	cmd.Flags().StringVar(&d.revision, "if-revision", "", "decide only if the record still has this `revision`")
+	cmd.Use = string(verb) + " KEY"
+	cmd.Long += "\n\nWithout --apply or --yes, this is only a preview."
+	cmd.ValidArgsFunction = a.completeKey
+	cmd.Args = func(_ *cobra.Command, args []string) error {
+		return cmp.Or(d.checkForm(), d.checkArgs(args), d.checkFlags())
 	}
-	return cmd
-}
-
-func (a *app) allowRetry() *cobra.Command {
-	dec := &operator.Decision{Verb: operator.VerbAllowRetry}
-	cmd := a.decision(&cobra.Command{
-		Short: "Let an operation run again, from its first unfinished step",
-		Long: `allow-retry lets an operation run again. First check at the provider that the interrupted step
-did not take effect and that no request is still in flight. Without such a step, check the whole
-operation.
-
-It runs when its message next arrives: from the queue, from a redrive or from its producer. Finished
-steps don't run again. It gets new provider keys unless an earlier attempt is in doubt.
-
-If the provider declined the step after a doubt, allow-retry makes that decline count. The step
-then does not run again, and the handler may compensate.
-
-If the operation's reason begins with steps_not_vouched_for, you also vouch that the deployed
-handler still calls the steps that were begun. That handler may then go on with them.`,
-		Example: `  claimonce allow-retry 4:acme6:refundorder-17 --reason 'not in their list after an hour'`,
-	}, dec)
-	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if the outcome is known)")
-	secondEffectFlag(cmd, dec)
-	return cmd
-}
-
-func secondEffectFlag(cmd *cobra.Command, dec *operator.Decision) {
-	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "let a completed operation take effect again")
-}
-
-func (a *app) fail() *cobra.Command {
-	return a.decision(&cobra.Command{
-		Short: "Record that an operation must never run again",
-		Long: `fail marks an operation as failed. First check at the provider that nothing took effect beyond its
-finished steps, and that no request is still in flight. fail does not undo finished steps.
-
-Its messages go to the dead-letter queue with your reason. A client may then pay under a new key, and
-the same key can run again once the record has expired. Both repeat the finished steps.
-
-For a key without a record, use import --failed.`,
-		Example: `  claimonce fail 4:acme6:refundorder-17 --reason 'the account is closed; paid by cheque'`,
-	}, &operator.Decision{Verb: operator.VerbFail})
-}
-
-// notForErasure is for people who take forget by its name.
-const notForErasure = "forget is not for erasing personal data. For that, read docs/security.md#personal-data."
-
-func (a *app) forget() *cobra.Command {
-	dec := &operator.Decision{Verb: operator.VerbForget}
-	cmd := a.decision(&cobra.Command{
-		Short: "Free a key for a corrected request",
-		Long: `forget lets a corrected request use the key of a completed, failed or retryable operation. Normally a
-different request with the same key is refused. Afterwards the next request with that key runs, even
-a late duplicate of the old one. So a completed operation needs --second-effect: it can pay again.
-
-` + notForErasure + `
-
-forget refuses an operation in doubt: its outcome is unknown, or an attempt may have taken effect.
-The corrected request could pay beside that attempt. Ask the provider first. If nothing took effect,
-use fail and then forget. allow-retry does not end the doubt.
-
-forget also refuses a half-done operation, because its finished steps would run again.`,
-		Example: `  claimonce forget 4:acme6:refundorder-17 --reason 'wrong amount' --resend 'the shop, corrected'`,
-		PreRunE: func(*cobra.Command, []string) error {
-			if dec.Resend == "" {
-				return usage("say with --resend who sends the corrected request: nothing else will run it. %s",
-					notForErasure)
-			}
-			return nil
-		},
-	}, dec)
-	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the corrected request (required)")
-	secondEffectFlag(cmd, dec)
-	return cmd
-}
-
-func (a *app) finishStep() *cobra.Command {
-	dec := &operator.Decision{Verb: operator.VerbFinishStep}
-	cmd := a.decision(&cobra.Command{
-		Short: "Record that the interrupted step took effect",
-		Long: `finish-step marks the interrupted step as finished. Use it when the provider shows that the step took
-effect. The step never runs again, and the handler goes on after it at the next delivery. Until then
-the operation stays on the attention list. If its message is a dead letter, redrive it.
-
-For a Call, prefer finish-step to resolve: its duplicates then get the provider's id as their result.
-
-Give the id that the step would have returned. The handler and its later steps get that id, and you
-cannot correct it afterwards.`,
-		Example: `  claimonce finish-step 4:acme6:refundorder-17 --step refund --provider-id re_91 --reason 'listed'`,
-	}, dec)
-	f := cmd.Flags()
-	step := f.String("step", "", "`name` of the interrupted step, as inspect shows it (required)")
-	f.StringVar(&dec.ProviderID, "provider-id", "", "the provider's `id` for the step's effect")
-	f.BoolVar(&dec.NoProviderID, "no-provider-id", false, "give the handler and its later steps an empty id")
-	cmd.PreRunE = func(*cobra.Command, []string) error {
-		dec.ProviderID = strings.TrimSpace(dec.ProviderID)
-		switch {
-		case *step == "":
-			return usage("name the interrupted step with --step; claimonce inspect shows it")
-		case dec.ProviderID == blankToFill || (dec.ProviderID == "") != dec.NoProviderID:
-			return usage("later steps get the provider's id: give either --provider-id or --no-provider-id")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := a.connectWith(cmd.Context(), leastWindow, d.spelling.Characters); err != nil {
+			return err
 		}
-		return nil
+		if d.inBulk() {
+			return d.decideBulk(cmd.Context())
+		}
+		return d.decideOne(cmd.Context(), args[0])
 	}
-	return cmd
+	return d
 }
 
-// checkStep stops a repeated command from answering for a later step.
-func checkStep(cmd *cobra.Command, rec store.Record) error {
-	named := cmd.Flags().Lookup("step")
-	if step, _ := rec.Interrupted(); named != nil && step.Step != named.Value.String() {
-		return refused("the step %q is not in doubt; look again with claimonce inspect %s",
-			named.Value.String(), shellID(rec.Key))
+func (d *decider) checkArgs(args []string) error {
+	if d.inBulk() {
+		return d.checkBulk(args)
+	}
+	return oneKey(d.cmd, args)
+}
+
+func (d *decider) checkFlags() error {
+	switch reason := strings.TrimSpace(d.decision.By.Reason); {
+	case reason == "" || reason == blankToFill:
+		return usage("say why with --reason: it goes into the record and the audit trail")
+	case d.revision == "" && d.cmd.Flags().Changed("if-revision"): // A script's variable was not set.
+		return usage("--if-revision is empty: give the revision that you saw")
 	}
 	return nil
 }
 
-// decision completes a command that changes one record. Its own flags write to dec.
-func (a *app) decision(cmd *cobra.Command, dec *operator.Decision) *cobra.Command {
-	a.decisionFlags(cmd, dec)
-	return cmd
-}
-
-// decisionFlags does the work of [app.decision]. It returns the flags' values, for a command that has a second form.
-func (a *app) decisionFlags(cmd *cobra.Command, dec *operator.Decision) (*operator.Scope, *consent) {
-	cmd.Use = string(dec.Verb) + " KEY"
-	cmd.Args = oneKey
-	cmd.ValidArgsFunction = a.completeKey
-	cmd.Long += "\n\nWithout --apply or --yes, this is only a preview."
-	var scope operator.Scope
-	a.scopeFlags(cmd, &scope)
-	a.actorFlags(cmd, &dec.By, "`text` for the record and the audit trail (required)")
-	c := consentFlags(cmd)
-	revision := cmd.Flags().String("if-revision", "", "decide only if the record still has this `revision`")
-	cmd.RunE = a.connected(func(ctx context.Context, args []string) error {
-		if strings.TrimSpace(dec.By.Reason) == "" {
-			return usage("say why with --reason: it goes into the record and the audit trail")
-		}
-		if *revision == "" && cmd.Flags().Changed("if-revision") { // A script's variable was not set.
-			return usage("--if-revision is empty: give the revision that you saw")
-		}
-		rec, err := a.find(ctx, cmd, scope, args[0], false)
-		if err != nil {
-			return err
-		}
-		if !strings.HasPrefix(decision.Revision(rec), *revision) {
-			return fmt.Errorf("%w; look again with claimonce inspect %s", decision.ErrChanged, shellID(rec.Key))
-		}
-		if err := checkStep(cmd, rec); err != nil {
-			return err
-		}
-		dec.Revision = rec.Revision
-		return a.decide(ctx, rec, *dec, c)
-	})
-	return &scope, c
-}
-
-func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decision, c *consent) error {
-	plan, err := a.desk.Plan(rec, dec)
-	switch {
-	case err != nil:
+func (d *decider) decideOne(ctx context.Context, arg string) error {
+	plan, err := d.planOne(ctx, arg)
+	if err != nil {
 		return err
-	case plan.NeedsSecondEffect && !dec.SecondEffect:
-		return a.refuseSecondEffect(rec, dec.Verb)
-	case plan.NeedsSkipSteps && !dec.SkipSteps:
-		return refused("resolve completes the whole operation, and skips all further steps. If you want this, add " +
-			"--skip-steps. If only the interrupted step took effect, use claimonce finish-step")
-	case plan.NeedsResend && dec.Resend == "":
-		return usage("its message may be gone: say who sends it again, for example --resend 'the shop'")
-	case !a.asJSON:
-		a.printPlan(plan)
 	}
-	ok, err := c.given(ctx, a, "This cannot be undone.")
+	if !d.asJSON {
+		d.printPlan(plan)
+	} else if plan.Warning != "" {
+		fmt.Fprintln(d.err, "warning:", sanitize(plan.Warning))
+	}
+	ok, err := d.consent.given(ctx, d.app, "This cannot be undone.")
 	if err != nil {
 		return err
 	}
 	if !ok {
-		a.suggestApply("--if-revision", fmt.Sprintf("%.8s", decision.Revision(rec)))
-		return a.printIfJSON(plan.After)
+		d.suggestApply("--if-revision", fmt.Sprintf("%.8s", admin.Revision(plan.Before)))
+		return d.printIfJSON(plan.After)
 	}
-	if err := a.openTrail(ctx); err != nil {
+	if err := d.openTrail(ctx); err != nil {
 		return err
 	}
-	if rec, err = a.desk.Decide(ctx, rec, dec); err != nil {
+	d.decision.Revision = plan.Before.Revision
+	rec, err := d.client.Decide(ctx, plan.Before, d.decision)
+	if err != nil {
 		return err
 	}
-	fmt.Fprintln(a.err, "done")
-	return a.printIfJSON(rec)
+	fmt.Fprintln(d.err, "done")
+	return d.printIfJSON(rec)
 }
 
-func (a *app) refuseSecondEffect(rec store.Record, verb operator.Verb) error {
-	when := "at " + timestamp(a.now(), rec.ClaimedAt)
-	if rec.Mode == 0 { // Nobody has claimed it, so that is the time of its import. The provider shows nothing there.
-		when = "before a person recorded it at " + timestamp(a.now(), rec.EndedAt)
+func (d *decider) planOne(ctx context.Context, arg string) (admin.Plan, error) {
+	rec, err := d.load(ctx, arg)
+	if err != nil {
+		return admin.Plan{}, err
 	}
-	text := "it took effect " + when + ", and even a late duplicate would repeat that."
-	if verb == operator.VerbForget {
-		text += " " + notForErasure
+	if !strings.HasPrefix(admin.Revision(rec), d.revision) {
+		return admin.Plan{}, fmt.Errorf("%w; look again with claimonce inspect %s", admin.ErrChanged, shellID(rec.Key))
 	}
-	return refused("%s If you want a second effect, add --second-effect", text)
+	if err := d.checkStep(rec); err != nil {
+		return admin.Plan{}, err
+	}
+	plan, err := d.client.Plan(rec, d.decision)
+	if err != nil {
+		return admin.Plan{}, err
+	}
+	return plan, cmp.Or(missingFlag(plan, d.decision), d.checkRepeat(rec))
 }
 
-func (a *app) printPlan(p operator.Plan) {
+// load returns an absent record only for terminate --queued. Otherwise a misspelled key would look like a success.
+func (d *decider) load(ctx context.Context, arg string) (store.Record, error) {
+	rec, err := d.find(ctx, d.cmd, d.scope, arg, false)
+	switch {
+	case !errors.Is(err, admin.ErrNotFound) || d.decision.Verb != admin.VerbTerminate:
+		return rec, err
+	case !d.queued:
+		return rec, fmt.Errorf("%w If the key is right, and its message is still queued, add --queued", err)
+	}
+	key, err := store.ParseStoreID(arg)
+	if err != nil {
+		key = dedupe.Key{Tenant: d.scope.Tenant, Operation: d.scope.Operation, ID: arg}
+	} else if d.scope.Operation != "" { // No record shows which of the two is meant.
+		return rec, usage("%s can be a key or a whole id: give the whole id, and add --operation=", shellQuote(arg))
+	}
+	if err := d.spelling.Check(key); err != nil {
+		return rec, usage("%w", err)
+	}
+	return store.Record{Key: key}, nil
+}
+
+// checkStep stops a repeated command from answering for a later step.
+func (d *decider) checkStep(rec store.Record) error {
+	if step, _ := rec.Interrupted(); d.step != "" && step.Name != d.step {
+		return refused("the step %q is not in doubt; look again with claimonce inspect %s", d.step, shellID(rec.Key))
+	}
+	return nil
+}
+
+// checkRepeat stops an allow-retry that is repeated without a new preview, as from a shell's history. Since its first
+// run, the retry may have paid, or a colleague may have paid by hand.
+func (d *decider) checkRepeat(rec store.Record) error {
+	unseen := d.decision.Verb == admin.VerbAllowRetry && d.consent.yes && d.revision == ""
+	if unseen && !rec.DecidedAt.IsZero() {
+		return refused("an operator has decided it before, so your check may be out of date. " +
+			"Run this without --yes, check again, and then run the printed command")
+	}
+	return nil
+}
+
+// missingFlag explains a flag that the plan needs and the decision lacks.
+func missingFlag(plan admin.Plan, dec admin.Decision) error {
+	switch {
+	case plan.NeedsVerified && !dec.Verified:
+		return refuseUnverified(plan.Before)
+	case plan.NeedsDropMessages && !dec.DropMessages:
+		return refused("it is completed already, but its outgoing messages are not sent. " +
+			"If they must never be sent, add --drop-messages")
+	case plan.NeedsSkipSteps && !dec.SkipSteps:
+		return refused("resolve completes the whole operation, and skips all further steps. If you want this, add " +
+			"--skip-steps. If only the interrupted step took effect, use claimonce complete-step")
+	case plan.NeedsResend && dec.Resend == "":
+		return usage("its message may be gone: say who sends it again, for example --resend 'the shop'")
+	}
+	return nil
+}
+
+func refuseUnverified(rec store.Record) error {
+	correction := "Send no correction under a new key before that, because both requests could be paid."
+	if rec.HalfDone() {
+		correction = "Even then, never send the whole request or its correction under a new key: " +
+			"that repeats the completed steps."
+	}
+	where := ""
+	if rec.Imported { // The provider shows nothing at the time of the import.
+		where = " about the time before the import"
+	}
+	return refused("%s is not terminated, because %s.\nAsk the provider%s. "+
+		"Add --verified only if it shows %s, and no request is in flight.\n%s",
+		shellID(rec.Key), admin.WhyVerify(rec), where, verifiedFinding(rec), correction)
+}
+
+// verifiedFinding is what the provider must show before an operator gives --verified.
+func verifiedFinding(rec store.Record) string {
+	if rec.HalfDone() {
+		return "no effect beyond the completed steps"
+	}
+	return "no effect"
+}
+
+func (a *app) printPlan(p admin.Plan) {
 	rec := p.Before
 	fmt.Fprintf(a.out, "%s: %s → %s\n", sanitize(rec.Key.StoreID()),
-		oncall.StateName(rec.State), oncall.StateName(p.After.State))
+		admin.StateName(rec.State), admin.StateName(p.After.State))
 	columns(a.out, func(line func(...string)) {
+		if key := rec.Key; rec.State == store.StateAbsent { // Only the operator can see that a part is wrong.
+			line("  key", fmt.Sprintf("%q, of the operation %q and the tenant %q", key.ID, key.Operation, key.Tenant))
+		}
 		if rec.Reason != "" {
 			line("  last reason", rec.Reason)
 		}
 		if len(rec.Labels) > 0 {
 			line("  labels", labelsText(rec.Labels))
 		}
-		after := a.desk.Steps(p.After)
-		for i, step := range a.desk.Steps(rec) {
-			text := step.Step + ": " + stepStatus(step)
+		after := a.client.Steps(p.After)
+		for i, step := range a.client.Steps(rec) {
+			text := step.Name + ": " + stepStatus(step)
 			if step.Interrupted && i < len(after) && !after[i].Interrupted {
 				text += " → " + stepStatus(after[i])
 			}

@@ -50,7 +50,7 @@ func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		r.does("list --attention", 0)
 		r.does("inspect 4:acme6:refundorder-17", 0)
-		const paid = "finish-step 4:acme6:refundorder-17 --step charge --provider-id re_91 --reason it's~listed"
+		const paid = "complete-step 4:acme6:refundorder-17 --step charge --provider-id re_91 --reason it's~listed"
 		r.does(paid, 0)
 		r.wantState(keyOf("order-17"), store.StateUnknown)
 		r.does(paid+" --yes", 0)
@@ -70,7 +70,7 @@ func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 func TestDecisionsAskOnATerminal(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("k", true, errReset)
-		const line = "fail k -o refund -t acme --reason closed --apply"
+		const line = "terminate k --verified -o refund -t acme --reason closed --apply"
 		if out := r.does(line, exitUsage); !strings.Contains(out, "--yes") {
 			t.Errorf("got %q, want it to name --yes", out)
 		}
@@ -82,7 +82,7 @@ func TestDecisionsAskOnATerminal(t *testing.T) {
 		}
 		r.input = "yes\n"
 		r.does(line, 0)
-		if rec := r.wantState(keyOf("k"), store.StateFailed); rec.Reason != "closed" {
+		if rec := r.wantState(keyOf("k"), store.StateTerminated); rec.Reason != "closed" {
 			t.Errorf("got the reason %q", rec.Reason)
 		}
 	})
@@ -106,7 +106,8 @@ func TestAQuestionCanBeInterrupted(t *testing.T) {
 		r.in = silence{over}
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
-		if code, _, errs := r.runIn(ctx, "fail k -o refund -t acme --reason closed --apply"); code != exitStopped {
+		const line = "terminate k --verified -o refund -t acme --reason closed --apply"
+		if code, _, errs := r.runIn(ctx, line); code != exitStopped {
 			t.Errorf("exit %d, %s; want %d", code, errs, exitStopped)
 		}
 		r.wantState(keyOf("k"), store.StateUnknown)
@@ -125,7 +126,7 @@ func TestUSR20_ResolveCorrectsAStoredResult(t *testing.T) {
 		for _, r.input = range []string{long.String(), "7" + long.String(), `{"id":"right"}`} {
 			r.does("resolve k -o refund -t acme --reason typo --result - --audit-table trail --yes", 0)
 			out := r.does("inspect k -o refund -t acme --result --audit-table trail", 0)
-			for _, want := range []string{r.input, digest, "decided  by ann:  typo"} {
+			for _, want := range []string{r.input, digest, "resolve  by ann:  typo"} {
 				if !strings.Contains(out, want) {
 					t.Errorf("got %s, want %s in it", out, want)
 				}
@@ -140,7 +141,7 @@ func TestAPersonAnswersForTheInterruptedStep(t *testing.T) {
 		r.does("table create --audit-table trail", 0)
 		r.log.Reset()
 		const id = " 4:acme6:refundp-1 "
-		const finish = "finish-step" + id + "--reason listed --yes --audit-table trail"
+		const finish = "complete-step" + id + "--reason listed --yes --audit-table trail"
 		payout := consoletest.Payout{
 			Ledger: r.ledger(dedupe.Config{}), Key: keyOf("p-1"), Recovery: dedupe.AtMostOnce(),
 		}
@@ -149,7 +150,7 @@ func TestAPersonAnswersForTheInterruptedStep(t *testing.T) {
 		r.does("list --attention", 0)
 		r.does("inspect"+id, 0)
 		r.does("resolve"+id+"--reason listed --yes", exitRefused)
-		r.does("fail"+id+"--reason closed", 0)
+		r.does("terminate"+id+"--reason closed --verified", 0)
 		r.does(finish+" --provider-id tr_9", exitUsage)
 		r.does(finish+" --step transfer", exitUsage)
 		r.does(finish+" --step transfer --provider-id …", exitUsage)
@@ -158,8 +159,7 @@ func TestAPersonAnswersForTheInterruptedStep(t *testing.T) {
 		r.does(finish+" --step transfer --provider-id tr_9", exitRefused)
 		r.does("list --attention", 0)
 		r.does("inspect"+id+"--audit-table trail", 0)
-		r.does("dismiss"+id+"--reason old", 0)
-		r.does("forget"+id+"--reason wrong --resend me", exitRefused)
+		r.does("terminate"+id+"--reason wrong --yes", exitRefused)
 		r.golden("payout")
 
 		r.wantSays("inspect --json"+id, `"labels":{"amount":"12.50`, `"half_done":true`, `"provider_id":"tr_9"`)
@@ -175,7 +175,7 @@ func TestAPersonAnswersForTheInterruptedStep(t *testing.T) {
 // The customer may have ordered again, so no redrive of all failed letters may pay this one too.
 func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 	onCall(t, func(_ *testing.T, r *rig) {
-		const redrive = "redrive -o refund --queue refunds --failed --reason mended --yes"
+		const redrive = "redrive -o refund --queue refunds --yes"
 		s := openShop(r)
 		s.change = func(cfg *consumer.Config) {
 			cfg.Handler = consumer.JSON(func(context.Context, *dedupe.Operation, any) (string, error) {
@@ -190,7 +190,7 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 		r.wantState(keyOf("order-1"), store.StateFailed)
 
 		r.wantSays("allow-retry order-1 -o refund -t acme --reason asked --resend me --yes",
-			"Both would then take effect")
+			"may have ordered again")
 		r.does(redrive, 0)
 		s.change = nil
 		s.work(time.Minute)
@@ -262,9 +262,9 @@ func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
 		s.work(10 * time.Minute)
 		s.wantSays("redrive "+flags, "p-1", "half done")
 
-		_, command, _ := strings.Cut(s.does("inspect p-1 -o refund -t acme", 0), "\n  claimonce finish-step ")
+		_, command, _ := strings.Cut(s.does("inspect p-1 -o refund -t acme", 0), "\n  claimonce complete-step ")
 		command, _, _ = strings.Cut(command, "\n")
-		args, err := words("claimonce finish-step " + strings.ReplaceAll(command, "…", "tr_9") + " --yes")
+		args, err := words("claimonce complete-step " + strings.ReplaceAll(command, "…", "tr_9") + " --yes")
 		consoletest.Must(s.t, err)
 		if code, out, errs := s.runArgs(s.t.Context(), args); code != 0 {
 			s.t.Fatalf("%q: got exit %d and %s%s, want 0", args, code, out, errs)
@@ -298,7 +298,7 @@ func (s *shop) longLoop(last *error) {
 	}
 }
 
-func TestTimeAloneListsARefusedOperationAndAPersonCanFailItBetweenRetries(t *testing.T) {
+func TestTimeAloneListsARefusedOperationAndItCanBeTerminatedBetweenRetries(t *testing.T) {
 	t.Parallel()
 	onCall(t, func(t *testing.T, r *rig) {
 		key, forbidden := dedupe.Key{Operation: "capture", ID: "o-52"}, dedupe.Unavailable(errors.New("403"))
@@ -308,15 +308,15 @@ func TestTimeAloneListsARefusedOperationAndAPersonCanFailItBetweenRetries(t *tes
 		time.Sleep(time.Minute)
 		wantTexts(t, r.does("list --attention", 0), "retryable, refused for hours", "403", "o-52")
 		wantTexts(t, r.does("inspect o-52 --operation capture", 0),
-			"refused since", "Do nothing by hand", "claimonce fail")
-		wantTexts(t, r.does("inspect o-52 --operation capture --json", 0), `"long_refused":true`, `"refused_since"`)
+			"refused since", "Do nothing by hand", "claimonce terminate")
+		wantTexts(t, r.does("inspect o-52 --operation capture --json", 0), `"long_refused":true`, `"unavailable_since"`)
 
-		const fail = "fail o-52 --operation capture --reason cancelled"
-		suggested := regexp.MustCompile(`--if-revision \w+`).FindString(r.does(fail, 0))
+		const terminate = "terminate o-52 --operation capture --reason cancelled"
+		suggested := regexp.MustCompile(`--if-revision \w+`).FindString(r.does(terminate, 0))
 		wantTexts(t, suggested, "--if-revision")
 		r.attempt(key, forbidden)
-		r.does(fail+" --yes "+suggested, 0)
-		r.wantState(key, store.StateFailed)
+		r.does(terminate+" --yes "+suggested, 0)
+		r.wantState(key, store.StateTerminated)
 		wantTexts(t, r.does("list --attention", 0), "nothing found")
 	})
 }

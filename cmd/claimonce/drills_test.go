@@ -31,6 +31,7 @@ var (
 	errAnswerLost  = errors.New("the answer was lost")  // The provider has paid.
 	errRequestLost = errors.New("the request was lost") // It has not paid, but the worker cannot tell.
 	errNotSent     = dedupe.NotCommitted(errors.New("535 bad password"))
+	errDeclined    = dedupe.Permanent(errors.New("declined"))
 	errForbidden   = dedupe.Unavailable(errors.New("403 forbidden"))
 )
 
@@ -151,7 +152,7 @@ func aKeyIsReused(d *drill) {
 	d.meets(nil)
 	d.put(d.queue, "2", queue.DefaultKeyAttribute, subject)
 	d.wantEnd(store.StateCompleted, 1)
-	d.sees("inspect", "completed", "pay: finished")
+	d.sees("inspect", "completed", "pay: completed")
 }
 
 func theMappingIsDisabled(d *drill) {
@@ -182,7 +183,7 @@ func (d *drill) inDoubt(answer error) {
 
 func itWasPaid(d *drill) {
 	d.inDoubt(errAnswerLost)
-	d.applies("finish-step")
+	d.applies("complete-step")
 	d.sees("list --attention", "half done: redrive it")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
@@ -197,9 +198,9 @@ func itWasNotPaid(d *drill) {
 
 func itMustNotRun(d *drill) {
 	d.inDoubt(errRequestLost)
-	d.applies("fail KEY")
+	d.applies("--verified")
 	d.send(subject)
-	d.wantEnd(store.StateFailed, 0)
+	d.wantEnd(store.StateTerminated, 0)
 }
 
 func allIsDone(d *drill) {
@@ -212,14 +213,59 @@ func allIsDone(d *drill) {
 func itIsUnwanted(d *drill) {
 	d.meets(errNotSent)
 	d.sees("list --attention", d.own["KEY"], "exhausted")
-	d.applies("dismiss")
-	d.wantEnd(store.StateRetryable, 0)
+	d.applies("withdrawn")
+	d.types("redrive", exitRefused, "--apply")
+	d.wantEnd(store.StateTerminated, 0)
 }
 
 func itIsMended(d *drill) {
 	d.meets(errNotSent)
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
+}
+
+// decidesList puts the refund into the runbook's file, runs the command for that file, and redrives.
+func (d *drill) decidesList(file string, answer error) {
+	d.meets(answer)
+	d.own[exampleTime] = listTime()
+	d.own[file] = d.linesFile(file, "tenant,key", "acme,"+subject)
+	d.applies(file)
+	d.applies("redrive")
+	d.wantEnd(store.StateCompleted, 1)
+}
+
+func theListIsStillOwed(d *drill) { d.decidesList("owed.txt", errDeclined) }
+
+func theListIsUnpaid(d *drill) { d.decidesList("unpaid.txt", errRequestLost) }
+
+func theListIsBooked(d *drill) { d.decidesList("booked.txt", errAnswerLost) }
+
+// sendsCorrection checks that only the new key is paid, even if the old request arrives again.
+func (d *drill) sendsCorrection() {
+	d.send(subject + "-v2")
+	d.send(subject)
+	d.wantEnd(store.StateTerminated, 1)
+}
+
+func anExhaustedRequestIsCorrected(d *drill) {
+	d.meets(errNotSent)
+	d.applies("KEY --reason")
+	wantTexts(d.t, d.types("KEY --reason", exitRefused), "it has ended already")
+	d.sendsCorrection()
+}
+
+func aQueuedRequestIsCorrected(d *drill) {
+	d.send(subject)
+	wantTexts(d.t, d.types("KEY --reason", exitNothing), "nothing is stored under this key")
+	d.applies("--queued")
+	d.sendsCorrection()
+}
+
+func aRequestInDoubtIsCorrected(d *drill) {
+	d.meets(errRequestLost)
+	wantTexts(d.t, d.types("KEY --reason", exitRefused), "an attempt may have taken effect")
+	d.applies("--verified")
+	d.sendsCorrection()
 }
 
 func unknownOutcomesAreCounted(d *drill) {
@@ -234,8 +280,8 @@ func oneOrderIsRefused(d *drill) {
 	d.meetsBriefly(errForbidden)
 	time.Sleep(4 * time.Hour)
 	d.wantSays("list --attention", "refused for hours")
-	d.applies("fail")
-	d.wantEnd(store.StateFailed, 0)
+	d.applies("terminate")
+	d.wantEnd(store.StateTerminated, 0)
 	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
 }
 
@@ -271,7 +317,7 @@ func exhaustedJobsPileUp(d *drill) {
 	d.attempt(job("old-job"), errNotSent)
 	time.Sleep(15 * 24 * time.Hour)
 	d.attempt(job("new-job"), errNotSent)
-	d.applies("dismiss")
+	d.applies("terminate")
 	listed := d.does("list --attention", 0)
 	wantTexts(d.t, listed, "new-job")
 	d.wantNo(listed, "old-job")
@@ -367,7 +413,9 @@ func theMessagesAreSentByHand(d *drill) {
 	d.wantSays("list --attention --older-than 1d", "nothing found")
 	d.wantSays("list --attention --operation mail", "nothing found")
 	createQueue()
-	d.applies("dismiss")
+	d.sees("inspect", "--drop-messages")
+	wantTexts(d.t, d.does("resolve --reason sent --yes "+d.own["KEY"], exitRefused), "add --drop-messages")
+	d.applies("--drop-messages")
 	d.send(subject)
 	d.wantReceipts(0)
 }
@@ -381,7 +429,8 @@ func theProvidersKeyIsFound(d *drill) {
 func theAccountIsOpenAgain(d *drill) {
 	d.meets(dedupe.Permanent(errors.New("the account is closed")))
 	d.sees("redrive --operation refund --queue refunds$", "operation_failed", "the account is closed")
-	d.applies("--failed")
+	d.applies("allow-retry")
+	d.applies("claimonce redrive")
 	d.wantEnd(store.StateCompleted, 1)
 }
 

@@ -15,17 +15,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
 const exportHelp = `export writes the records of a period to a new file. Name it NAME.csv for a spreadsheet,
 or NAME.jsonl for one JSON object per line. Without --operation, it writes those of all operations.
 
-A record belongs to the period in which it was completed or failed. An unfinished record has no such
+A record belongs to the period in which it ended. An unfinished record has no such
 time, so export only counts it. --unfinished adds all that began before the period's end.
 
 The file gets its name only when it is complete. Until then it is FILE.partial, and the same command
@@ -51,7 +50,7 @@ type exporter struct {
 	rate   float64
 	resume bool
 	remove bool
-	by     operator.Actor
+	by     admin.Actor
 
 	done              exportPosition
 	removed, stripped int
@@ -59,7 +58,7 @@ type exporter struct {
 
 // exportChoice holds the flags that decide what the file contains. A resumed run must repeat them.
 type exportChoice struct {
-	scope      operator.Scope
+	scope      admin.Scope
 	from, to   time.Time
 	olderThan  time.Duration
 	unfinished bool
@@ -201,7 +200,7 @@ func (e *exporter) fill(ctx context.Context, file *partialFile) error {
 	return err
 }
 
-func (e *exporter) ledger() *engine.Ledger { return engine.LedgerOf(e.desk.Ledger) }
+func (e *exporter) ledger() *engine.Ledger { return engine.LedgerOf(e.client.Ledger) }
 
 // noteDamaged counts an unreadable item, unless its id shows that it is no record of this scope.
 func (e *exporter) noteDamaged(id string, cause error) {
@@ -359,7 +358,7 @@ func (e *exporter) prune(ctx context.Context, line exportedCopy) error {
 		return err
 	}
 	rec, err := e.store.Load(ctx, key)
-	if err != nil || !rec.Finished() || decision.Revision(rec) != line.Revision {
+	if err != nil || !rec.Finished() || admin.Revision(rec) != line.Revision {
 		return err
 	}
 	kept := max(rules.Window, rec.Window) + 2*rules.SkewMargin
@@ -368,7 +367,7 @@ func (e *exporter) prune(ctx context.Context, line exportedCopy) error {
 	switch {
 	case rules.ExpiredAt(rec, now):
 		done, err = e.store.Remove(ctx, rec, rules.AbsenceTime(now))
-	case rec.Generation > 0 && now.Sub(rec.EndedAt) > kept:
+	case rec.Downstream.VoidGeneration > 0 && now.Sub(rec.EndedAt) > kept:
 		done, err = e.store.Strip(ctx, rec)
 		count = &e.stripped
 	}

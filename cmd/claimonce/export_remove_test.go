@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
@@ -118,7 +118,7 @@ func (r *rig) completeVoided(id string, size int) {
 	r.void(id)
 	res := &dedupe.Result{Status: 200, Body: basetest.Noise(size)}
 	time.Sleep(40 * day)
-	_, err := decision.Resolve(t.Context(), l, r.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
+	_, err := admin.Resolve(t.Context(), l, r.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
 		store.StateCompleted, res)
 	if err != nil {
 		t.Fatal(err)
@@ -143,11 +143,12 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 
 			rec := r.wantState(keyOf("k"), store.StateCompleted)
 			res, err := r.ledger(dedupe.Config{}).Result(t.Context(), rec)
-			if err != nil || res.Omitted != store.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
-				t.Errorf("got generation %d, result %+v, %v", rec.Generation, res, err)
+			if err != nil || res.Omitted != store.OmittedArchived || res.Status != 200 ||
+				rec.Downstream.VoidGeneration != 1 {
+				t.Errorf("got generation %d, result %+v, %v", rec.Downstream.VoidGeneration, res, err)
 			}
-			if len(rec.Labels) > 0 || rec.Marks[0].Text != "" {
-				t.Errorf("got %v and %+v, want neither labels nor ids", rec.Labels, rec.Marks)
+			if len(rec.Labels) > 0 || rec.Steps[0].ProviderID != "" {
+				t.Errorf("got %v and %+v, want neither labels nor ids", rec.Labels, rec.Steps)
 			}
 		})
 	}
@@ -155,7 +156,7 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 
 // A line without labels and ids could replace the whole one in somebody's books.
 func TestAStrippedRecordWithoutAResultIsNotExportedAgain(t *testing.T) {
-	for _, verb := range []string{"resolve --skip-steps", "fail"} {
+	for _, verb := range []string{"resolve --skip-steps", "terminate --verified"} {
 		onCall(t, func(t *testing.T, r *rig) {
 			r.void("k")
 			r.does(verb+" k -o refund -t acme --reason looked --yes", 0)

@@ -82,7 +82,7 @@ func TestARecordBelongsToThePeriodInWhichItEnded(t *testing.T) {
 		time.Sleep(day)
 		r.leave("midnight", false, nil)
 		r.leave("open2", true, errReset)
-		r.does("fail late -o refund -t acme --reason looked --yes", 0)
+		r.does("terminate --verified late -o refund -t acme --reason looked --yes", 0)
 		time.Sleep(day)
 
 		const first, second = "--from 2000-01-01 --to 2000-01-02", "--from 2000-01-02 --to 2000-01-03"

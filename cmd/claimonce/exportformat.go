@@ -13,7 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -48,16 +48,16 @@ type storedBody struct {
 }
 
 func (e *exporter) lineOf(ctx context.Context, rec store.Record) exportLine {
-	line := exportLine{view: e.viewOf(rec), InDoubt: decision.InDoubt(rec)}
+	line := exportLine{view: e.viewOf(rec), InDoubt: admin.UnsafeToRepeat(rec)}
 	if res := rec.Result; res != nil {
 		line.Result = &exportedResult{Status: res.Status, ContentType: res.ContentType, Missing: res.Omitted}
-	} else if rec.Imported() {
+	} else if rec.Imported {
 		line.Result = &exportedResult{Missing: "imported"}
 	}
 	if !e.withResult {
 		return line
 	}
-	line.Steps = stepViews(e.desk.StepsWithIDs(rec))
+	line.Steps = stepViews(e.client.StepsWithIDs(rec))
 	if rec.Result != nil {
 		e.addBody(ctx, line.Result, rec)
 	}
@@ -68,7 +68,7 @@ func (e *exporter) lineOf(ctx context.Context, rec store.Record) exportLine {
 func (e *exporter) addBody(ctx context.Context, to *exportedResult, rec store.Record) {
 	stored := rec.Result
 	to.Headers = stored.Headers
-	res, err := e.desk.Result(ctx, rec)
+	res, err := e.client.Result(ctx, rec)
 	switch {
 	case stored.Blob != "":
 		to.Missing = "in_blob_store"
@@ -178,6 +178,7 @@ func (e *exporter) rowOf(line exportLine, step stepView) *csvRow {
 	row.add("tenant", line.Tenant)
 	row.add("key", line.Key)
 	row.add("state", line.State)
+	row.add("phase", string(line.Phase))
 	row.add("half_done", strconv.FormatBool(line.HalfDone))
 	row.add("in_doubt", strconv.FormatBool(line.InDoubt))
 	row.add("created_utc", spreadsheetTime(line.CreatedAt))
@@ -188,7 +189,7 @@ func (e *exporter) rowOf(line exportLine, step stepView) *csvRow {
 	if e.perStep {
 		e.addStep(row, step)
 	} else {
-		e.addFinishedSteps(row, line.Steps)
+		e.addCompletedSteps(row, line.Steps)
 	}
 	if e.withResult {
 		text, missing := resultCell(line.Result)
@@ -196,32 +197,33 @@ func (e *exporter) rowOf(line exportLine, step stepView) *csvRow {
 		row.add("result_missing", missing)
 	}
 	row.add("reason", line.Reason)
-	row.add("imported_by", line.ImportedBy)
+	row.add("ended_by", line.EndedBy)
+	row.add("imported", strconv.FormatBool(line.Imported))
 	row.add("labels", labelsCell(line.Labels))
 	row.add("id", line.ID)
 	return row
 }
 
 func (e *exporter) addStep(row *csvRow, step stepView) {
-	row.add("step", step.Step)
+	row.add("step", step.Name)
 	row.add("step_state", step.State)
-	row.add("step_began_utc", spreadsheetTime(step.At))
+	row.add("step_began_utc", spreadsheetTime(step.StartedAt))
 	row.add("step_keys", strings.Join(step.Keys, " "))
 	if e.withResult {
 		row.add("provider_id", step.ProviderID)
 	}
 }
 
-// addFinishedSteps lists the steps that took effect, and their ids in the same order.
-func (e *exporter) addFinishedSteps(row *csvRow, steps []stepView) {
+// addCompletedSteps lists the steps that took effect, and their ids in the same order.
+func (e *exporter) addCompletedSteps(row *csvRow, steps []stepView) {
 	var names, ids []string
 	for _, step := range steps {
-		if step.State == store.StepFinished.String() {
-			names = append(names, step.Step)
+		if step.State == store.StepCompleted.String() {
+			names = append(names, step.Name)
 			ids = append(ids, cmp.Or(step.ProviderID, "?"))
 		}
 	}
-	row.add("finished_steps", strings.Join(names, " "))
+	row.add("completed_steps", strings.Join(names, " "))
 	if e.withResult {
 		row.add("provider_ids", strings.Join(ids, " "))
 	}

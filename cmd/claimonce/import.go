@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -13,11 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/keylist"
-	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -25,19 +22,21 @@ const importHelp = `import records a list of one operation's keys as done, after
 Their messages are then duplicates, whatever their body. So import only operations whose steps have
 all happened. docs/restore.md is the guide.
 
-With --failed, import records the keys as failed without an effect, as after a decline. Their messages
-then get the failure, until a person allows a retry. Completed records stay completed.
+With --failed, the list has operations that ended unpaid, as after a decline. import records them as
+terminated, so they run only if an operator allows a retry. Completed records stay completed.
 
 The list has one key in each line, or is CSV with the header tenant,key. compare --keys prints such a
 list. The name - is standard input.
 
 import never replaces a record, so you can interrupt it and run it again. If a key has a record that is
-not completed (or failed, with --failed), that operation could still run. import then prints the command
-that closes the record, and exits with 3, also in a preview. Run those commands before any worker
-starts. Standard output has nothing else.
+not completed (or terminated, with --failed), that operation could still run or be ordered again. import
+then prints the command that closes the record, and exits with 3, also in a preview. Run those commands
+before any worker starts. Standard output has nothing else. A printed terminate refuses a record that is
+in doubt or half done, until you have asked the provider.
 
 Each key costs one read, at ten times the --rate. A new key also costs one write and one audit entry.
-To take back a wrong import, use allow-retry. A key that was imported as done needs --second-effect.
+If a key was wrongly imported as done, use terminate --verified. To let a terminated key run, use
+allow-retry.
 
 Without --apply or --yes, this is only a preview.`
 
@@ -51,8 +50,8 @@ const readsPerWrite = 10
 type importer struct {
 	*app
 
-	scope    operator.Scope
-	by       operator.Actor
+	scope    admin.Scope
+	by       admin.Actor
 	consent  *consent
 	failed   bool
 	window   time.Duration
@@ -64,7 +63,7 @@ type importer struct {
 
 func (a *app) importKeys() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "import FILE", Short: "Record a list of keys as done or failed, as after a restore",
+		Use: "import FILE", Short: "Record a list of keys as done or terminated, as after a restore",
 		Long: importHelp,
 		Example: `  claimonce import --operation refund --reason 'paid before the restore of 3 June' paid.txt
   claimonce import -o refund --reason 'paid by the old consumer' --window 90d paid.txt --yes
@@ -74,7 +73,7 @@ func (a *app) importKeys() *cobra.Command {
 	f := cmd.Flags()
 	a.scopeFlags(cmd, &im.scope)
 	a.actorFlags(cmd, &im.by, "`text` for the records and the audit trail (required)")
-	f.BoolVar(&im.failed, "failed", false, "record the keys as failed without an effect, not as done")
+	f.BoolVar(&im.failed, "failed", false, "the keys ended unpaid: record them as terminated, not as done")
 	durationVar(f, &im.window, "window", "keep the records this long, if your workers' window is longer")
 	numberVar(f, &im.rate, "rate", defaultImportRate, "write at most this `number` per second; 0 means no limit")
 	spellingFlags(cmd, &im.spelling)
@@ -86,11 +85,14 @@ func (a *app) importKeys() *cobra.Command {
 		if a.env("CLAIMONCE_OPERATION") != "" { // An id would then also be read as a key, which a customer can choose.
 			im.target = append(im.target, "--operation=")
 		}
-		keys, err := im.readKeys(files[0])
+		keys, err := a.readKeys(files[0], im.scope, im.spelling)
+		if errors.Is(err, errNoKeys) {
+			return fmt.Errorf("%w. If it has, and nothing was paid, you need no import", err)
+		}
 		if err != nil {
 			return err
 		}
-		if err := im.open(cmd.Context()); err != nil {
+		if err := a.connectWith(cmd.Context(), im.window, im.spelling.Characters); err != nil {
 			return err
 		}
 		return im.importAll(cmd.Context(), keys)
@@ -121,16 +123,18 @@ func givenFlags(cmd *cobra.Command, names ...string) (args []string) {
 	return args
 }
 
-func (im *importer) readKeys(file string) ([]dedupe.Key, error) {
-	entries, err := im.readKeyList(file, im.scope, im.spelling)
+var errNoKeys = errors.New("no keys")
+
+// readKeys reads the list of an import or a bulk decision.
+func (a *app) readKeys(file string, s admin.Scope, o keylist.Options) ([]dedupe.Key, error) {
+	entries, err := a.readKeyList(file, s, o)
 	switch {
 	case err != nil:
 		return nil, err
 	case len(entries) == 0: // A command that has failed leaves an empty file, and that must not look like a success.
-		return nil, usage("%s has no keys; check that the command that wrote it has worked. "+
-			"If it has, and nothing was paid, you need no import", file)
+		return nil, usage("%s has %w; check that the command that wrote it has worked", file, errNoKeys)
 	case slices.ContainsFunc(entries, func(e keylist.Entry) bool { return len(e.Steps) > 0 }):
-		return nil, usage("%s names steps, so it is a list for compare --keys; import what compare prints", file)
+		return nil, usage("%s names steps, so it is a list for compare --keys; use what compare prints", file)
 	}
 	keys := make([]dedupe.Key, len(entries))
 	for i, e := range entries {
@@ -139,22 +143,11 @@ func (im *importer) readKeys(file string) ([]dedupe.Key, error) {
 	return keys, nil
 }
 
-// open gives the desk a ledger of its own. The other commands only change records, which carry their window.
-func (im *importer) open(ctx context.Context) (err error) {
-	if err := im.connect(ctx); err != nil {
-		return err
-	}
-	im.desk.Ledger, err = dedupe.NewLedger(im.store, dedupe.Config{
-		Window: im.window, KeyCharacters: im.spelling.Characters, Logger: slog.New(slog.DiscardHandler),
-	})
-	return err
-}
-
 func (im *importer) importAll(ctx context.Context, keys []dedupe.Key) error {
-	pace, finish := im.pace(len(keys), "keys read", im.rate*readsPerWrite)
-	planImport, as := im.desk.PlanImport, "done"
+	pace, finish := im.paceOf(len(keys), "keys read", im.rate*readsPerWrite)
+	planImport, as := im.client.PlanImport, "done"
 	if im.failed {
-		planImport, as = im.desk.PlanFailedImport, "failed"
+		planImport, as = im.client.PlanFailedImport, "terminated"
 	}
 	plan, err := planImport(ctx, keys, pace)
 	finish()
@@ -177,8 +170,8 @@ func (im *importer) importAll(ctx context.Context, keys []dedupe.Key) error {
 	if err := im.openTrail(ctx); err != nil {
 		return err
 	}
-	pace, finish = im.pace(len(plan.New), "keys imported", im.rate)
-	done, err := im.desk.Import(ctx, plan, im.by, pace)
+	pace, finish = im.paceOf(len(plan.New), "keys imported", im.rate)
+	done, err := im.client.Import(ctx, plan, im.by, pace)
 	finish()
 	fmt.Fprintf(im.err, "imported: %d\n", len(done.New))
 	if err != nil {
@@ -187,18 +180,18 @@ func (im *importer) importAll(ctx context.Context, keys []dedupe.Key) error {
 	return im.report(done, "imported")
 }
 
-func (im *importer) pace(keys int, what string, rate float64) (_ operator.Pace, finish func()) {
-	advance, finish := im.progressOf(what, func() int64 { return int64(keys) })
-	return operator.Pace{PerSecond: rate, Progress: func() { advance(1) }}, finish
+func (a *app) paceOf(keys int, what string, rate float64) (_ admin.Pace, finish func()) {
+	advance, finish := a.progressOf(what, func() int64 { return int64(keys) })
+	return admin.Pace{PerSecond: rate, Progress: func() { advance(1) }}, finish
 }
 
 // printPreview shows one key in full. Under a wrong operation or tenant, an import succeeds and protects nothing.
-func (im *importer) printPreview(plan operator.Import, keys int) {
+func (im *importer) printPreview(plan admin.Import, keys int) {
 	ended := fmt.Sprintf("%d completed", plan.Completed)
 	then := "are duplicates"
 	if plan.AsFailed {
-		ended += fmt.Sprintf(", %d failed", plan.Failed)
-		then = "get a failure"
+		ended += fmt.Sprintf(", %d terminated", plan.Terminated)
+		then = "become dead letters"
 	}
 	fmt.Fprintf(im.err, "Read %s: %d without a record, %s, %d unfinished, %d unreadable.\n",
 		counted(keys, "key"), len(plan.New), ended, len(plan.Unfinished), len(plan.Unreadable))
@@ -216,7 +209,7 @@ func (im *importer) printPreview(plan operator.Import, keys int) {
 }
 
 // report prints the keys that still need a person. action says what has become of the new keys.
-func (im *importer) report(result operator.Import, action string) error {
+func (im *importer) report(result admin.Import, action string) error {
 	if im.asJSON {
 		if err := im.printImportJSON(result, action); err != nil {
 			return err
@@ -224,7 +217,7 @@ func (im *importer) report(result operator.Import, action string) error {
 	} else if len(result.Unfinished) > 0 {
 		fmt.Fprintln(im.err, "\nimport leaves the unfinished records alone. Each of these commands closes one at once:")
 		for _, rec := range result.Unfinished {
-			fmt.Fprintf(im.out, "%s # %s\n", im.closeCommand(rec), oncall.StateName(rec.State))
+			fmt.Fprintf(im.out, "%s # %s\n", im.closeCommand(rec), admin.StateName(rec.State))
 		}
 	}
 	var left []error
@@ -239,17 +232,18 @@ func (im *importer) report(result operator.Import, action string) error {
 }
 
 // closeCommand ends a record as the person has listed its key. If that is done, no further step may run.
+// The command never has --verified, because a list of failures does not rule out an earlier payment.
 func (im *importer) closeCommand(rec store.Record) string {
 	verb, flags := "resolve", []string{"--skip-steps"}
 	if im.failed {
-		verb, flags = "fail", nil
+		verb, flags = "terminate", nil
 	}
 	return shellQuote(slices.Concat(
 		[]string{"claimonce", verb, rec.Key.StoreID()},
 		im.target,
 		flags,
 		[]string{"--reason", im.by.Reason},
-		[]string{"--if-revision", fmt.Sprintf("%.8s", decision.Revision(rec)), "--yes"},
+		[]string{"--if-revision", fmt.Sprintf("%.8s", admin.Revision(rec)), "--yes"},
 	)...)
 }
 
@@ -261,7 +255,7 @@ type importView struct {
 	Command string `json:"command,omitempty"` // closes an unfinished record
 }
 
-func (im *importer) printImportJSON(result operator.Import, action string) error {
+func (im *importer) printImportJSON(result admin.Import, action string) error {
 	return errors.Join(
 		printEach(im.app, result.New, func(key dedupe.Key) importView {
 			return importView{ID: key.StoreID(), Action: action}
@@ -269,7 +263,7 @@ func (im *importer) printImportJSON(result operator.Import, action string) error
 		printEach(im.app, result.Unfinished, func(rec store.Record) importView {
 			return importView{rec.Key.StoreID(), "unfinished", rec.State.String(), im.closeCommand(rec)}
 		}),
-		printEach(im.app, result.Unreadable, func(left operator.Left) importView {
+		printEach(im.app, result.Unreadable, func(left admin.Skipped) importView {
 			return importView{ID: left.Key.StoreID(), Action: "unreadable"}
 		}),
 	)
@@ -282,7 +276,7 @@ func spellingFlags(cmd *cobra.Command, o *keylist.Options) {
 	f.BoolVar(&o.ExactTenants, "exact-tenants", false, "accept listed tenants that look misspelled")
 }
 
-func (a *app) readKeyList(file string, s operator.Scope, o keylist.Options) (entries []keylist.Entry, _ error) {
+func (a *app) readKeyList(file string, s admin.Scope, o keylist.Options) (entries []keylist.Entry, _ error) {
 	o.Operation = s.Operation
 	o.Tenant = s.Tenant
 	err := a.withFile(file, func(r io.Reader) (err error) {

@@ -53,7 +53,7 @@ func TestImportRecordsNewKeysAndNamesTheUnfinishedOnes(t *testing.T) {
 
 		for id := range strings.FieldsSeq(r.input) {
 			rec := r.wantState(keyOf(id), store.StateCompleted)
-			consoletest.Equal(t, id+" is imported", rec.Imported(), id == "lost")
+			consoletest.Equal(t, id+" is imported", rec.Imported, id == "lost")
 		}
 		if kept := time.Until(r.wantState(keyOf("lost"), store.StateCompleted).ExpiresAt); kept < 29*24*time.Hour {
 			t.Errorf("the record is kept for %v, want 29 days", kept)
@@ -70,6 +70,7 @@ func TestImportAsFailedClosesEachKeyThatIsNotCompleted(t *testing.T) {
 		r.input = "done\nlost\nunknown\nwaiting\ndeclined\n"
 		const line = "import -o refund -t acme --failed --reason declined -"
 		r.does(line, exitRefused)
+		r.does("terminate unknown -o refund -t acme --verified --reason not~booked --yes", exitDone)
 		_, script, _ := r.run(line + " --yes")
 		r.runScript(script)
 		r.does(line, exitDone)
@@ -77,7 +78,7 @@ func TestImportAsFailedClosesEachKeyThatIsNotCompleted(t *testing.T) {
 		r.golden("import-failed")
 		r.wantState(keyOf("done"), store.StateCompleted)
 		for _, id := range []string{"lost", "unknown", "waiting", "declined"} {
-			r.wantState(keyOf(id), store.StateFailed)
+			r.wantState(keyOf(id), store.StateTerminated)
 		}
 	})
 }
@@ -90,12 +91,12 @@ func TestALetterFromBeforeTheImportOfItsFailureStays(t *testing.T) {
 			deadletter.AttributeIdentity, `{"operation":"refund","tenant":"acme","key":"order-1"}`)
 		r.input = "order-1\n"
 		r.does("import -o refund -t acme --failed --reason declined --yes -", exitDone)
-		out := r.does("redrive -o refund --queue refunds --failed --reason reopened --yes", exitRefused)
-		if want := "imported it as failed, so leave the letter"; !strings.Contains(out, want) {
+		out := r.does("redrive -o refund --queue refunds --yes", exitRefused)
+		if want := "it is terminated (declined)"; !strings.Contains(out, want) {
 			t.Errorf("got %q, want %q", out, want)
 		}
 		consoletest.Equal(t, "dead letters", s.dead(), 1)
-		r.wantState(keyOf("order-1"), store.StateFailed)
+		r.wantState(keyOf("order-1"), store.StateTerminated)
 	})
 }
 
@@ -111,10 +112,11 @@ func TestAKeyImportedAsFailedRunsOnlyAfterAPersonAllowsIt(t *testing.T) {
 		consoletest.Equal(t, "runs", s.runs["order-1"], 0)
 		consoletest.Equal(t, "dead letters", s.dead(), 1)
 
-		r.does("redrive -o refund --queue refunds --failed --reason reopened --yes", exitDone)
+		r.does("allow-retry order-1 -o refund -t acme --resend redrive --reason owed --yes"+r.seen("order-1"), exitDone)
+		r.does("redrive -o refund --queue refunds --yes", exitDone)
 		s.work(time.Minute)
 		consoletest.Equal(t, "runs", s.runs["order-1"], 1)
-		consoletest.Equal(t, "imported", r.wantState(keyOf("order-1"), store.StateCompleted).Imported(), false)
+		consoletest.Equal(t, "imported", r.wantState(keyOf("order-1"), store.StateCompleted).Imported, false)
 	})
 }
 
@@ -172,8 +174,9 @@ func TestWorkerAnswersAnImportedKeyUntilAPersonTakesItBack(t *testing.T) {
 		r.wantSays("list --state completed", "order-1")
 
 		const retry = "allow-retry order-1 -o refund -t acme --reason mistake --resend shop --yes"
-		r.does(retry, exitRefused)
-		r.does(retry+" --second-effect", exitDone)
+		r.does(retry+r.seen("order-1"), exitRefused)
+		r.does("terminate order-1 -o refund -t acme --verified --reason mistake --yes", exitDone)
+		r.does(retry+r.seen("order-1"), exitDone)
 		s.send("order-1")
 		s.work(time.Minute)
 		consoletest.Equal(t, "runs", s.runs["order-1"], 1)
@@ -181,18 +184,15 @@ func TestWorkerAnswersAnImportedKeyUntilAPersonTakesItBack(t *testing.T) {
 }
 
 // Whoever finds no payment at the time of the import would conclude that there is none, and consent to a second one.
-func TestRefusalOfASecondEffectDoesNotDateAPaymentByItsImport(t *testing.T) {
+func TestTerminateDoesNotDateAPaymentByItsImport(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.input = "order-1\n"
 		const key = " order-1 -o refund -t acme --reason mistake --yes"
 		r.does("import -o refund -t acme --reason restored --yes -", exitDone)
 		for range 2 { // In the second round, a retry has been allowed and taken back.
-			for _, verb := range []string{"forget", "allow-retry"} {
-				if out := r.does(verb+key+" --resend shop", exitRefused); !strings.Contains(out, "took effect before") {
-					t.Errorf("%s: got %q, want an effect before the import", verb, out)
-				}
-			}
-			r.does("allow-retry"+key+" --resend shop --second-effect", exitDone)
+			wantTexts(t, r.does("terminate"+key, exitRefused), "the time before the import")
+			r.does("terminate --verified"+key, exitDone)
+			r.does("allow-retry --resend shop"+key+r.seen("order-1"), exitDone)
 			r.does("resolve"+key, exitDone)
 		}
 	})

@@ -12,9 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -22,7 +21,7 @@ func (a *app) inspect() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "inspect KEY", Short: "Show one operation and what you can do about it",
 		Long: `inspect shows an operation's record, its labels, and what you can do. For each step it shows whether it
-is finished, declined or in doubt, with the provider's id and keys. It costs one read.
+is completed, declined or in doubt, with the provider's id and keys. It costs one read.
 
 KEY is the whole id that "list" shows, or the operation's key with --operation and --tenant. If you
 have only a hash from a log or a dead letter, write hash:af23161d126f788c. inspect looks for it on
@@ -35,7 +34,7 @@ With --audit-table it also shows the operation's history.`,
   claimonce inspect hash:af23161d126f788c --scan`,
 		Args: oneKey, ValidArgsFunction: a.completeKey,
 	}
-	var scope operator.Scope
+	var scope admin.Scope
 	a.scopeFlags(cmd, &scope)
 	result := cmd.Flags().Bool("result", false,
 		"also show the result, the provider's ids and the fingerprint, which may reveal personal data")
@@ -54,10 +53,10 @@ func (a *app) printRecord(ctx context.Context, rec store.Record, withResult bool
 	v := a.viewOf(rec)
 	if withResult {
 		v.Fingerprint = rec.Fingerprint
-		v.Steps = stepViews(a.desk.StepsWithIDs(rec))
+		v.Steps = stepViews(a.client.StepsWithIDs(rec))
 	}
 	if withResult && (rec.State == store.StateCompleted || rec.Result != nil) {
-		res, err := a.desk.Result(ctx, rec)
+		res, err := a.client.Result(ctx, rec)
 		if err != nil {
 			return err
 		}
@@ -109,24 +108,21 @@ func (f fields) record(v view) {
 	f.text("labels", labelsText(v.Labels))
 	f.text("hash in logs", v.KeyHash)
 	f.text("fingerprint", v.Fingerprint)
-	f.text("state", v.status)
-	f.time("ended", v.EndedAt)
-	f.text("imported by", v.ImportedBy)
-	f.text("why", v.Reason)
+	f.outcome(v)
 	f.text("source", v.Source)
 	f.text("recovery", v.Recovery)
-	f.time("refused since", v.RefusedSince)
+	f.time("refused since", v.UnavailableSince)
 	if (v.Exhausted || v.WasUnknown || v.LongRefused) && !v.UnderWay {
 		f.time("waiting since", v.AttentionAt)
 	}
 	f.attempts(v)
-	f.time("reconciler until", v.TakenUntil)
-	if v.Outgoing > 0 {
+	f.time("reconciler until", v.ReconcileUntil)
+	if v.OutboxCount > 0 {
 		sent := "not sent yet"
 		if !v.DispatchedAt.IsZero() {
 			sent = "sent " + timestamp(f.now, v.DispatchedAt)
 		}
-		f.line("messages", fmt.Sprintf("%d, %s", v.Outgoing, sent))
+		f.line("messages", fmt.Sprintf("%d, %s", v.OutboxCount, sent))
 	}
 	if v.Result != nil {
 		f.text("result", strings.TrimSpace(string(v.Result.Body)))
@@ -136,20 +132,32 @@ func (f fields) record(v view) {
 	f.text("id", v.ID)
 }
 
+func (f fields) outcome(v view) {
+	f.text("state", v.status)
+	f.text("phase", string(v.Phase))
+	f.time("ended", v.EndedAt)
+	f.text("ended by", v.EndedBy)
+	if v.Imported {
+		f.line("imported", "yes")
+	}
+	f.text("why", v.Reason)
+	f.text("reason code", string(v.ReasonCode))
+}
+
 func (f fields) attempts(v view) {
 	if v.Attempt > 0 {
 		f.line("attempts", strconv.Itoa(v.Attempt))
 	}
 	for _, s := range v.Steps {
-		f.line("step", s.Step+": "+s.status)
-		f.time("  begun", s.At)
+		f.line("step", s.Name+": "+s.status)
+		f.time("  begun", s.StartedAt)
 		f.text("  provider's id", s.ProviderID)
 		f.text("  declined", s.DeclineReason)
 		for _, key := range s.Keys {
 			f.line("  provider's key", key)
 		}
 	}
-	if v.ImportedBy == "" { // Nobody has claimed an imported key.
+	if !v.Imported { // Nobody has claimed an imported key.
 		f.time("first claim", v.CreatedAt)
 		f.time("last claim", v.ClaimedAt)
 	}
@@ -168,7 +176,7 @@ func labelsText(labels map[string]string) string {
 }
 
 // stepStatus says nothing about an empty id, because the ids of a completed operation are only hidden.
-func stepStatus(s oncall.Step) string {
+func stepStatus(s admin.Step) string {
 	if s.ProviderID != "" {
 		return s.Status + " with the id " + shellQuote(s.ProviderID)
 	}
@@ -177,7 +185,7 @@ func stepStatus(s oncall.Step) string {
 
 // printAdvice prints each choice as a command that the user can copy.
 func (a *app) printAdvice(rec store.Record) {
-	advice := a.desk.Advise(rec)
+	advice := a.client.Advise(rec)
 	fmt.Fprintln(a.out)
 	for _, sentence := range advice.Text {
 		fmt.Fprintln(a.out, sanitize(sentence))
@@ -186,48 +194,56 @@ func (a *app) printAdvice(rec store.Record) {
 		fmt.Fprintf(a.out, "\n  %s\n", advice.Setting) // Its quoting has escaped what could steer a terminal.
 	}
 	for _, c := range advice.Choices {
-		fmt.Fprintf(a.out, "\n%s:\n  %s\n", sanitize(c.When), a.commandFor(rec, c.Verb))
+		heading, command := a.commandFor(rec, c)
+		fmt.Fprintf(a.out, "\n%s:\n  %s\n", heading, command)
 	}
 	if advice.InBulk {
-		fmt.Fprintf(a.out, "\nTo preview the dismissal of all such jobs:\n  %s\n", dismissAllCommand(rec.Key))
+		fmt.Fprintf(a.out, "\nTo preview the termination of all such jobs:\n  %s --reason '…'\n",
+			scopedCommand(scopeOf(rec.Key), "terminate", "--exhausted"))
 	}
 }
 
-func dismissAllCommand(key dedupe.Key) string {
-	args := []string{"claimonce", "dismiss", "--exhausted", "--operation", key.Operation}
-	if key.Tenant != "" {
-		args = append(args, "--tenant", key.Tenant)
-	}
-	return shellQuote(args...) + " --reason '…'"
-}
-
-func (a *app) commandFor(rec store.Record, verb operator.Verb) string {
-	if verb == oncall.VerbRedrive {
-		command := redriveCommand(rec.Key)
-		if rec.State == store.StateFailed {
-			command += " --failed --reason '…'"
-		}
+// commandFor returns a choice's command, and the heading that says when to run it.
+func (a *app) commandFor(rec store.Record, c admin.Choice) (heading, command string) {
+	heading = sanitize(c.When)
+	if c.Verb == admin.VerbRedrive {
 		// A record does not say which broker its message came from.
-		return command + "\n  (on Kafka with --brokers, --topic and --dead-letters instead of --queue)"
+		const onKafka = "\n  (on Kafka with --brokers, --topic and --dead-letters instead of --queue)"
+		return heading, redriveCommand(rec.Key) + onKafka
 	}
-	command := fmt.Sprintf("claimonce %s %s --reason '…'", verb, shellID(rec.Key))
+	command = fmt.Sprintf("claimonce %s %s --reason '…'", c.Verb, shellID(rec.Key))
 	step, _ := rec.Interrupted()
-	switch plan, _ := a.desk.Plan(rec, operator.Decision{Verb: verb}); { // The command itself reports a refusal.
-	case verb == operator.VerbFinishStep:
-		command += " --step " + shellQuote(step.Step) + " --provider-id '…'"
+	switch plan, _ := a.client.Plan(rec, admin.Decision{Verb: c.Verb}); { // The command itself reports a refusal.
+	case c.Verb == admin.VerbCompleteStep:
+		command += " --step " + shellQuote(step.Name) + " --provider-id '…'"
+	case plan.NeedsVerified: // Whoever copies the flag must have read what it states.
+		heading += ".\nYou have asked the provider, and it shows " + verifiedFinding(rec)
+		command += " --verified"
+	case plan.NeedsDropMessages:
+		command += " --drop-messages"
 	case plan.NeedsSkipSteps:
 		command += " --skip-steps"
 	case plan.NeedsResend:
 		command += " --resend 'who sends it'"
 	}
-	return command
+	return heading, command
 }
 
 // redriveCommand returns the command that previews an operation's redrive. The user must fill in the queue.
+// It has the tenant beside the id, because a letter that SQS moved may not name its tenant.
 func redriveCommand(key dedupe.Key) string {
-	args := []string{"claimonce", "redrive", key.StoreID(), "--operation", key.Operation}
-	if key.Tenant != "" { // A letter that SQS moved may not name it.
-		args = append(args, "--tenant", key.Tenant)
+	return scopedCommand(scopeOf(key), "redrive", key.StoreID()) + " --queue QUEUE"
+}
+
+func scopeOf(key dedupe.Key) admin.Scope {
+	return admin.Scope{Tenant: key.Tenant, Operation: key.Operation}
+}
+
+// scopedCommand returns a claimonce command with the flags of a scope.
+func scopedCommand(s admin.Scope, args ...string) string {
+	args = append(args, "--operation", s.Operation)
+	if s.Tenant != "" {
+		args = append(args, "--tenant", s.Tenant)
 	}
-	return shellQuote(args...) + " --queue QUEUE"
+	return "claimonce " + shellQuote(args...)
 }

@@ -14,11 +14,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -57,7 +56,7 @@ func TestARetryNeedsNoPerson(t *testing.T) {
 		}
 		time.Sleep(25 * time.Hour) // nobody came
 		r.wantSays(list, "down for good")
-		r.wantSays(inspect, "claimonce dismiss")
+		r.wantSays(inspect, "claimonce terminate")
 	})
 }
 
@@ -80,16 +79,14 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.down = true
 		s.send("order-declined")
 		s.work(time.Minute)
-		s.wantSays("inspect order-declined -o refund -t acme",
-			"claimonce redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue QUEUE --failed")
-		s.wantSays(
-			"redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --failed "+
-				"--reason open --yes", "new downstream keys")
+		s.wantSays("inspect order-declined -o refund -t acme", "claimonce allow-retry 4:acme6:refundorder-declined")
+		s.does("allow-retry order-declined -o refund -t acme --reason open --resend redrive --yes", 0)
+		s.does("redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --yes", 0)
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateFailed)
-		s.does("allow-retry order-declined -o refund -t acme --reason x --resend me --yes", 0)
+		s.does("allow-retry order-declined -o refund -t acme --reason x --resend me --yes"+r.seen("order-declined"), 0)
 		s.leave("order-declined", true, errReset)
-		s.does("allow-retry order-declined -o refund -t acme --reason x --yes", 0)
+		s.does("allow-retry order-declined -o refund -t acme --reason x --yes"+r.seen("order-declined"), 0)
 		s.send("order-declined")
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateUnknown)
@@ -97,8 +94,8 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.wantSays("inspect order-declined -o refund -t acme",
 			"(but an earlier attempt may have taken effect)", "A retry was allowed before, and it ran again",
 			"until a person resolves it")
-		s.does("fail order-declined -o refund -t acme --reason unpaid --yes", 0)
-		s.wantState(keyOf("order-declined"), store.StateFailed)
+		s.does("terminate --verified order-declined -o refund -t acme --reason unpaid --yes", 0)
+		s.wantState(keyOf("order-declined"), store.StateTerminated)
 	})
 }
 
@@ -131,31 +128,34 @@ func TestAResultFromEchoIsShownAsItIs(t *testing.T) {
 func recordNamed(name string, key dedupe.Key) store.Record {
 	now := time.Now()
 	rec := store.Record{
-		Key: key, Schema: store.SchemaVersion, Revision: "r", Fingerprint: "f", Owner: "o", Mode: store.NoRerun,
-		CreatedAt: now, ClaimedAt: now, LockedUntil: now.Add(time.Minute), Window: 24 * time.Hour,
+		Key: key, Schema: store.SchemaVersion, Revision: "r", Fingerprint: "f", CreatedAt: now, Window: 24 * time.Hour,
+		Lease:    store.Lease{Owner: "o", ClaimedAt: now, LockedUntil: now.Add(time.Minute)},
+		Recovery: store.Recovery{Mode: store.NoRerun},
 	}
 	state, cause, _ := strings.Cut(name, ", ")
 	rec.State, _ = store.ParseState(strings.ReplaceAll(state, " ", "_"))
 	if cause != "" || rec.State == store.StateUnknown {
-		rec.NeedsAttention, rec.AttentionAt = store.AttentionUnknown, now
+		rec.Attention.Reasons, rec.Attention.At = store.AttentionUnknown, now
 	}
 	switch cause {
 	case "worker gone":
-		rec.ClaimedAt, rec.LockedUntil = now.Add(-2*time.Hour), now.Add(-time.Hour)
+		rec.Lease.ClaimedAt, rec.Lease.LockedUntil = now.Add(-2*time.Hour), now.Add(-time.Hour)
 	case "running again":
-		rec.Attempt, rec.FirstAttemptAt, rec.OwnerWroteAt = 1, now, now
+		rec.Retry.Attempt, rec.Retry.FirstAttemptAt, rec.Lease.HeartbeatAt = 1, now, now
 	case "attempts exhausted":
-		rec.NeedsAttention = store.AttentionExhausted
+		rec.Attention.Reasons = store.AttentionExhausted
 	case "refused for hours":
-		rec.NeedsAttention, rec.FirstAttemptAt, rec.RefusedSince = store.AttentionRefused, now, now.Add(-5*time.Hour)
+		rec.Attention.Reasons = store.AttentionRefused
+		rec.Retry = store.Retry{FirstAttemptAt: now, UnavailableSince: now.Add(-5 * time.Hour)}
 	case "half done: redrive it":
-		rec.Marks = []store.Mark{{Step: "reserve", State: store.StepFinished, At: now}}
+		rec.Steps = []store.Step{{Name: "reserve", State: store.StepCompleted, StartedAt: now}}
 	case "reconciler asking":
-		rec.TakenUntil = now.Add(time.Minute)
+		rec.Reconcile.Until = now.Add(time.Minute)
 	case "messages not sent":
-		rec.Outgoing = 1
+		rec.Outbox.Count = 1
 	case "given up":
-		rec.Reason, rec.NeedsAttention, rec.AttentionAt = "given_up: the account is locked", 0, time.Time{}
+		rec.ReasonCode = store.ReasonGivenUp
+		rec.Attention = store.Attention{}
 	}
 	return rec
 }
@@ -167,13 +167,13 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 	onCall(t, func(t *testing.T, r *rig) {
 		table, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{})
 		consoletest.Must(t, err)
-		desk := oncall.Desk{Desk: &operator.Desk{Ledger: r.ledger(dedupe.Config{})}}
-		causes, states := map[oncall.Cause]bool{}, map[store.State]bool{}
+		client := admin.Client{Ledger: r.ledger(dedupe.Config{})}
+		causes, states := map[admin.Cause]bool{}, map[store.State]bool{}
 		for i, row := range rows {
 			name, rec := row[1], recordNamed(row[1], keyOf(strconv.Itoa(i)))
 			_, err := table.Swap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec)
 			consoletest.Must(t, err)
-			cause, id := desk.Advise(rec).Cause, rec.Key.StoreID()
+			cause, id := client.Advise(rec).Cause, rec.Key.StoreID()
 			causes[cause], states[rec.State] = true, true
 			consoletest.Equal(t, name+" needs a person", cause.NeedsPerson(), row[2] == "yes")
 			r.wantSays("inspect "+id, "  "+name+"\n")
@@ -181,12 +181,12 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 			r.console("", func(b consoletest.Page) {
 				element := ">" + strings.ToUpper(name[:1]) + name[1:] + "<"
 				b.Get("operation?id=" + url.QueryEscape(id)).Has(element)
-				if rec.NeedsAttention != 0 {
+				if rec.Attention.Reasons != 0 {
 					b.Get("").Has(element)
 				}
 			})
 		}
-		consoletest.Equal(t, "causes in the glossary", len(causes), int(oncall.CauseNone)+1)
-		consoletest.Equal(t, "states in the glossary", len(states), int(store.StateUnknown))
+		consoletest.Equal(t, "causes in the glossary", len(causes), int(admin.CauseNone)+1)
+		consoletest.Equal(t, "states in the glossary", len(states), int(store.StateTerminated))
 	})
 }

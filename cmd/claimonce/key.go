@@ -12,12 +12,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
-func (a *app) scopeFlags(cmd *cobra.Command, s *operator.Scope) {
+func (a *app) scopeFlags(cmd *cobra.Command, s *admin.Scope) {
 	cmd.Flags().StringVarP(&s.Operation, "operation", "o", a.env("CLAIMONCE_OPERATION"),
 		"`name` of the operation (default $CLAIMONCE_OPERATION)")
 	a.tenantFlag(cmd, &s.Tenant)
@@ -32,24 +31,24 @@ var bareHash = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
 // find loads the record that a KEY argument names. With scan, it searches the whole table for a hash.
 func (a *app) find(
-	ctx context.Context, cmd *cobra.Command, s operator.Scope, arg string, scan bool,
+	ctx context.Context, cmd *cobra.Command, s admin.Scope, arg string, scan bool,
 ) (store.Record, error) {
 	if whole, err := store.ParseStoreID(arg); err == nil && s.Operation != "" && !cmd.Flags().Changed("operation") {
 		s.Operation = whole.Operation // An id overrides the default operation, but never the tenant.
 	}
-	keys, hash := oncall.Parse(s, arg)
-	rec, err := a.desk.Find(ctx, s, arg)
+	keys, hash := admin.Parse(s, arg)
+	rec, err := a.client.Find(ctx, s, arg)
 	switch {
-	case errors.Is(err, oncall.ErrNoOperation) && bareHash.MatchString(arg):
+	case errors.Is(err, admin.ErrNoOperation) && bareHash.MatchString(arg):
 		return rec, usage("%w: add --operation, or write hash:%s if this is a hash from a log", err, arg)
-	case errors.Is(err, oncall.ErrNoOperation):
+	case errors.Is(err, admin.ErrNoOperation):
 		return rec, usage(`%w: add --operation (and --tenant), or copy the id from "claimonce list"`, err)
-	case errors.Is(err, oncall.ErrAmbiguous):
+	case errors.Is(err, admin.ErrAmbiguous):
 		return rec, usage("%w: write %s for the first, or add --operation= for the second", err, shellID(keys[0]))
-	case !errors.Is(err, oncall.ErrNotFound):
+	case !errors.Is(err, admin.ErrNotFound):
 		return rec, err
 	case hash == "":
-		return rec, fmt.Errorf("%w. Check %s, --operation and --tenant. %s", err, a.storeFlag(), oncall.IfRestored)
+		return rec, fmt.Errorf("%w. Check %s, --operation and --tenant. %s", err, a.storeFlag(), admin.IfRestored)
 	case scan:
 		return a.scanForHash(ctx, s, hash)
 	}
@@ -65,7 +64,7 @@ func (a *app) storeFlag() string {
 	return "--table"
 }
 
-func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (store.Record, error) {
+func (a *app) scanForHash(ctx context.Context, s admin.Scope, hash string) (store.Record, error) {
 	var key dedupe.Key
 	damaged := func(id string, _ error) { // Load then says what is wrong with it.
 		if its, err := store.ParseStoreID(id); err == nil && its.Hash() == hash && s.Has(its) {
@@ -85,9 +84,9 @@ func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (s
 		return page.Next, page.Read, err
 	})
 	if key.ID == "" {
-		return store.Record{}, cmp.Or(err, oncall.ErrNotFound)
+		return store.Record{}, cmp.Or(err, admin.ErrNotFound)
 	}
-	return a.desk.Load(ctx, key)
+	return a.client.Load(ctx, key)
 }
 
 func shellID(key dedupe.Key) string { return shellQuote(key.StoreID()) }
@@ -114,7 +113,7 @@ func (a *app) completeKey(cmd *cobra.Command, args []string, _ string) (ids []st
 	if len(args) > 0 || a.connect(ctx) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	waiting, _ := a.desk.Waiting(ctx, operator.Scope{}) // A partial list still helps.
+	waiting, _ := a.client.Waiting(ctx, admin.Scope{}) // A partial list still helps.
 	for _, rec := range waiting {
 		if id := rec.Key.StoreID(); sanitize(id) == id {
 			ids = append(ids, id)

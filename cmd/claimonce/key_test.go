@@ -24,7 +24,7 @@ func TestAnOperationIsFoundByTheHashInALog(t *testing.T) {
 			{"inspect hash:0 --scan", exitNothing, "nothing is stored"},
 			{"table create --audit-table trail", 0, "created"},
 			{"resolve " + lost + " --skip-steps --reason paid --audit-table trail --yes", 0, "done"},
-			{"inspect " + lost + " --scan --audit-table trail", 0, "decided  unknown → completed  by ann:  paid"},
+			{"inspect " + lost + " --scan --audit-table trail", 0, "resolve  unknown → completed  by ann:  paid"},
 			{"inspect " + lost + " --scan --audit-table trail --json", 0, `"history":[{`},
 		} {
 			if out := r.does(c.line, c.code); !strings.Contains(out, c.says) {

@@ -8,9 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -32,11 +30,11 @@ To follow the list, run "watch -n 30 claimonce list --attention".`,
   claimonce list --attention --operation refund --json
   claimonce list --state in_progress --older-than 1h`,
 	}
-	var filter operator.Filter
-	f, states := cmd.Flags(), []string{"unknown", "in_progress", "retryable", "failed", "completed"}
+	var filter admin.Filter
+	f, states := cmd.Flags(), []string{"unknown", "in_progress", "retryable", "failed", "terminated", "completed"}
 	a.scopeFlags(cmd, &filter.Scope)
 	attention := f.Bool("attention", false, "list the operations that need a person")
-	state := f.String("state", "", "list the operations in this `state`: "+strings.Join(states, ", "))
+	state := f.String("state", "", "list this `state`: "+strings.Join(states, ", "))
 	durationVar(f, &filter.OlderThan, "older-than", "only if the last claim is older than this, as in 90m or 2d")
 	f.IntVar(&filter.Limit, "limit", 100, "show at most this many")
 	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(states, cobra.ShellCompDirectiveNoFileComp))
@@ -53,7 +51,7 @@ To follow the list, run "watch -n 30 claimonce list --attention".`,
 		return nil
 	}
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
-		recs, more, err := a.desk.List(ctx, filter)
+		recs, more, err := a.client.List(ctx, filter)
 		if err == nil && *attention && !more {
 			recs, more, err = a.appendUnsent(ctx, recs, filter)
 		}
@@ -68,9 +66,9 @@ To follow the list, run "watch -n 30 claimonce list --attention".`,
 // appendUnsent adds the operations whose outgoing messages are unsent. They need a person too, but
 // the store lists them apart.
 func (a *app) appendUnsent(
-	ctx context.Context, recs []store.Record, f operator.Filter,
+	ctx context.Context, recs []store.Record, f admin.Filter,
 ) (all []store.Record, more bool, err error) {
-	unsent, more, err := a.desk.Unsent(ctx, f.Scope)
+	unsent, more, err := a.client.Unsent(ctx, f.Scope)
 	if err != nil {
 		return nil, false, err
 	}
@@ -78,11 +76,11 @@ func (a *app) appendUnsent(
 		if len(recs) == f.Limit {
 			return recs, true, nil
 		}
-		rec, err := a.desk.Ledger.Load(ctx, listed.Key)
+		rec, err := a.client.Ledger.Load(ctx, listed.Key)
 		if err != nil {
 			return nil, false, err
 		}
-		old := f.OlderThan == 0 || a.now().Sub(rec.ClaimedAt) >= f.OlderThan
+		old := f.OlderThan == 0 || a.now().Sub(rec.Lease.ClaimedAt) >= f.OlderThan
 		if rec.AwaitsRelay() && old { // The list may lag behind the record.
 			recs = append(recs, rec)
 		}
@@ -99,7 +97,7 @@ func (a *app) printList(recs []store.Record, more bool) error {
 		return nil
 	}
 	labelled := slices.ContainsFunc(recs, func(rec store.Record) bool { return len(rec.Labels) > 0 })
-	sourced := slices.ContainsFunc(recs, func(rec store.Record) bool { return rec.Source != "" })
+	sourced := slices.ContainsFunc(recs, func(rec store.Record) bool { return rec.Recovery.Source != "" })
 	columns(a.out, func(line func(...string)) {
 		row := func(source, labels string, cells ...string) { // The id stays last, where it is easy to copy.
 			if sourced {
@@ -112,8 +110,8 @@ func (a *app) printList(recs []store.Record, more bool) error {
 		}
 		row("SOURCE", "LABELS", "WAITING", "STATE", "OPERATION", "TENANT", "WHY", "ID")
 		for _, rec := range recs {
-			waiting := age(a.now(), decision.WaitingSince(rec, a.now()))
-			row(rec.Source, labelsText(rec.Labels), waiting, a.desk.Status(rec),
+			waiting := age(a.now(), admin.WaitingSince(rec, a.now()))
+			row(rec.Recovery.Source, labelsText(rec.Labels), waiting, a.client.Status(rec),
 				rec.Key.Operation, rec.Key.Tenant, a.whyListed(rec), shellID(rec.Key))
 		}
 	})
@@ -126,11 +124,11 @@ func (a *app) printList(recs []store.Record, more bool) error {
 
 func (a *app) whyListed(rec store.Record) string {
 	const width = 50
-	why, cause := rec.Reason, a.desk.Advise(rec).Cause
-	if cause == oncall.CauseRetrying || cause == oncall.CauseAbandoned || cause == oncall.CauseHalfDone {
+	why, cause := rec.Reason, a.client.Advise(rec).Cause
+	if cause == admin.CauseRetrying || cause == admin.CauseAbandoned || cause == admin.CauseHalfDone {
 		why = "" // The stored reason is about an earlier attempt.
 	}
-	if rec.HalfDone() && cause != oncall.CauseHalfDone {
+	if rec.HalfDone() && cause != admin.CauseHalfDone {
 		why = strings.TrimSuffix("half done; "+why, "; ")
 	}
 	return truncate(why, width)

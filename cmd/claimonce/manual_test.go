@@ -101,7 +101,7 @@ func block(text string) string {
 func TestEveryCommandExplainsItself(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		for _, name := range []string{
-			"list", "inspect", "finish-step", "resolve", "allow-retry", "fail", "forget", "dismiss", "redrive",
+			"list", "inspect", "complete-step", "resolve", "allow-retry", "terminate", "redrive",
 			"purge", "export", "estimate", "doctor", "table create", "table check", "console", "decisions",
 			"compare", "import",
 		} {

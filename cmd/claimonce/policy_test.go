@@ -64,17 +64,18 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("list --attention", 0)
 		does("list --state unknown", 0)
 		does("inspect 4:acme6:refundpaid", 0)
-		does("finish-step paid --step charge --provider-id re_91"+of, 0)
+		does("complete-step paid --step charge --provider-id re_91"+of, 0)
 		does("resolve paid --skip-steps"+of, 0)
 		does("allow-retry unpaid"+of, 0)
-		does("fail closed"+of, 0)
+		does("terminate --verified closed"+of, 0)
 		does("allow-retry old"+of, 0)
-		does("dismiss old"+of, 0)
-		does("forget closed --resend ann"+of, 0)
+		does("terminate --queued queued"+of, 0)
+		asOf := listTime()
+		does("allow-retry --keys "+r.linesFile("owed.txt", "closed")+" --phase terminated --as-of "+asOf+of, 0)
 		does("doctor -o refund --queue refunds --sample --path-check 1m", exitFailed) // no worker answers
 		r.visit = func(b consoletest.Page) { previewRedrive(b).Press("Do the first one, then ask again", "reason=ok") }
 		does("console --decide -o refund -t acme --queue refunds", 0)
-		does("redrive -o refund -t acme --queue refunds --failed --reason open --yes", exitRefused)
+		does("redrive -o refund -t acme --queue refunds --reason open --yes", exitRefused)
 		does("send --queue refunds order-2 1", 0)
 		does("decisions", 0)
 		r.input = "reference,id\n"

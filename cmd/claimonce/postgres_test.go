@@ -4,12 +4,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -78,16 +80,16 @@ func TestPostgresOperatorLooksAndDecides(t *testing.T) {
 		r.wantSays(line, "lost")
 	}
 	r.console("", func(b consoletest.Page) { b.Get("").Reads("lost") })
-	const fail = "fail lost -o refund -t acme --reason declined --yes"
-	r.does(fail, exitFailed)
+	const terminate = "terminate --verified lost -o refund -t acme --reason declined --yes"
+	r.does(terminate, exitFailed)
 
 	pgtest.Exec(t, pool, `GRANT UPDATE ON claimonce_records TO `+role)
-	r.does(fail, exitFailed)
+	r.does(terminate, exitFailed)
 	r.wantState(keyOf("lost"), store.StateUnknown) // No decision is made that cannot be audited.
 
 	pgtest.Exec(t, pool, `GRANT INSERT ON claimonce_audit TO `+role)
-	r.does(fail, 0)
-	r.wantState(keyOf("lost"), store.StateFailed)
+	r.does(terminate, 0)
+	r.wantState(keyOf("lost"), store.StateTerminated)
 	r.wantSameDecisions()
 	r.wantSays("decisions", role)
 }
@@ -105,9 +107,13 @@ func exportsAndPurges(t *testing.T, newURL func(testing.TB) string) {
 	for id, rec := range map[string]store.Record{
 		"completed": {State: store.StateCompleted, ExpiresAt: old},
 		"retryable": {State: store.StateRetryable, ExpiresAt: old},
-		"voided":    {State: store.StateCompleted, Generation: 1, Result: &dedupe.Result{Body: []byte("1")}},
+		"voided": {
+			State: store.StateCompleted, Result: &dedupe.Result{Body: []byte("1")},
+			Downstream: store.Downstream{VoidGeneration: 1},
+		},
 	} {
-		rec.Schema, rec.Key, rec.Revision, rec.ClaimedAt = store.SchemaVersion, keyOf(id), "1", old
+		rec.Schema, rec.Key, rec.Revision, rec.Lease.ClaimedAt = store.SchemaVersion, keyOf(id), "1", old
+		rec.Fingerprint = "f"
 		if rec.Finished() {
 			rec.EndedAt = old
 		}
@@ -143,12 +149,12 @@ func TestPostgresRedrivesByTheRecord(t *testing.T) {
 		if loadErr != nil {
 			t.Fatal(loadErr)
 		}
-		// Only a letter that a worker wrote for the record's last run may allow a retry.
-		sealed := letter.IdentityOf(key, rec.Owner).String()
+		sealed := letter.IdentityOf(key, rec.Lease.Owner).String()
 		identity := kgo.RecordHeader{Key: deadletter.AttributeIdentity, Value: []byte(sealed)}
 		r.produceDeadLetter(client, id, deadletter.Exhausted, identity)
 	}
-	r.does("redrive -o refund --failed --reason reopened --yes --limit 2 --idle 5m "+
+	r.does("allow-retry declined -o refund --resend redrive --reason owed --yes", 0)
+	r.does("redrive -o refund --reason reopened --yes --limit 2 --idle 5m "+
 		"--topic refunds --dead-letters refunds.dead --brokers "+brokers, exitRefused)
 	r.wantState(dedupe.Key{Operation: "refund", ID: "lost"}, store.StateUnknown)
 	r.wantState(dedupe.Key{Operation: "refund", ID: "declined"}, store.StateRetryable)
@@ -188,5 +194,36 @@ func TestPostgresExportAndCompareNameEachUnreadableRecord(t *testing.T) {
 	r.input = "reference,id\n"
 	if out := r.does("compare -o refund -", exitDiffers); !strings.Contains(out, "3 differences") {
 		t.Errorf("got %q, want each record as unreadable", out)
+	}
+}
+
+// The operator truthfully sees no effect, because the transaction is the effect.
+func TestPostgresTransactionOfAStalledWorkerDoesNotCommitAfterAnEnd(t *testing.T) {
+	for verb, want := range map[string]store.State{
+		"terminate --verified": store.StateTerminated, "resolve --skip-steps": store.StateCompleted,
+	} {
+		t.Run(want.String(), func(t *testing.T) {
+			r, pool := onPostgres(t, pgtest.URL)
+			pgtest.Exec(t, pool, `CREATE TABLE credits (cents int)`)
+			ledger, err := dedupe.NewLedger(r.store, dedupe.Config{Transactional: true})
+			consoletest.Must(t, err)
+			stall := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				rec := r.wantState(keyOf("o1"), store.StateInProgress)
+				for _, at := range []*time.Time{&rec.Lease.ClaimedAt, &rec.Lease.HeartbeatAt, &rec.Lease.LockedUntil} {
+					*at = at.Add(-time.Hour)
+				}
+				_, err := r.store.Swap(ctx, rec.Key, store.AtRevision(rec.Revision), rec)
+				consoletest.Must(t, err)
+				r.does(verb+" o1 -o refund -t acme --reason by~hand --yes", 0)
+				return postgres.Tx(ctx, op, func(tx pgx.Tx) (string, error) {
+					_, err := tx.Exec(ctx, `INSERT INTO credits VALUES (1200)`)
+					return "", err
+				})
+			}
+			_, err = dedupe.Do(t.Context(), ledger, keyOf("o1"), []byte(`{}`), dedupe.AtLeastOnce(), stall)
+			consoletest.Equal(t, verb+": lease lost", errors.Is(err, dedupe.ErrLeaseLost), true)
+			consoletest.Equal(t, verb+": credits", pgtest.Value[int](t, pool, `SELECT count(*) FROM credits`), 0)
+			r.wantState(keyOf("o1"), want)
+		})
 	}
 }

@@ -12,19 +12,17 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/letter"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 type redriveFlags struct {
-	oncall.Selection
+	admin.Selection
 
-	include oncall.Include
-	by      operator.Actor
+	include admin.Include
+	by      admin.Actor
 	rate    float64
 	consent *consent
 }
@@ -50,8 +48,10 @@ add --invalid. The worker still checks each against its record.
 
 A dead letter stays if its outcome is unknown (resolve it first), or if the worker cannot accept it,
 for example for a missing key. Correct the worker, then add --invalid. A letter whose provider was
-down or refused the call needs no flag, unless its operation has failed for good. --failed then
-allows a retry, but only for a letter that a worker wrote.
+down or refused the call needs no flag.
+
+redrive never changes a record. So the letter of a failed or terminated operation stays: its customer
+may have ordered again, or may have been paid by hand. If it is still owed, run allow-retry first.
 
 --invalid also sends back a letter that waits for the finder of a renamed queue. The worker that gets
 it asks its own finder, which must ask the same provider. The preview names the old source and the
@@ -68,17 +68,16 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 		Example: `  claimonce redrive --operation refund --queue refunds
   claimonce redrive -o refund -o mail --type order.refund=refund --queue jobs
   claimonce redrive -o refund --queue refunds --only attempts_exhausted --yes
-  claimonce redrive -o refund --queue refunds --failed --reason 'the account was opened' order-17 --apply
+  claimonce redrive -o refund --queue refunds order-17 --apply
   claimonce redrive -o refund --brokers localhost:9092 --topic refunds --dead-letters refunds.dead --yes`,
 	}
 	r := &redriveFlags{consent: consentFlags(cmd)}
 	w := a.workerFlags(cmd)
 	f := cmd.Flags()
-	a.actorFlags(cmd, &r.by, "`text` for the record and the audit trail (required with --failed)")
+	a.actorFlags(cmd, &r.by, "`text` for the audit trail")
 	f.StringSliceVar(&r.Reasons, "only", nil, "only these `reasons`, as in attempts_exhausted,outcome_pending")
 	_ = cmd.RegisterFlagCompletionFunc("only",
 		cobra.FixedCompletions(letter.Reasons(), cobra.ShellCompDirectiveNoFileComp))
-	f.BoolVar(&r.include.Failed, "failed", false, "also send back failed operations, and allow their retry")
 	f.BoolVar(&r.include.Invalid, "invalid", false, "also send back messages that the worker could not accept")
 	renamedTopicFlag(cmd, &w.Kafka)
 	f.IntVar(&r.Limit, "limit", 1000, "handle at most this many dead letters")
@@ -95,7 +94,11 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 		if err != nil {
 			return err
 		}
-		batch, err := a.desk.Look(ctx, q, r.Selection)
+		redriver, err := q.Open(ctx)
+		if err != nil {
+			return err
+		}
+		batch, err := a.client.Look(ctx, admin.Redriver(*redriver), r.Selection)
 		if err != nil {
 			return err
 		}
@@ -109,8 +112,6 @@ const blankToFill = "…"
 
 func (r *redriveFlags) check() error {
 	switch {
-	case r.include.Failed && (strings.TrimSpace(r.by.Reason) == "" || r.by.Reason == blankToFill):
-		return usage("--failed allows retries: say why with --reason")
 	case r.Limit < 1 || r.Limit > 100_000:
 		return usage("--limit is %d; it must be from 1 to 100,000", r.Limit)
 	case r.Idle < time.Second:
@@ -124,19 +125,22 @@ func (r *redriveFlags) check() error {
 	return nil
 }
 
-func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *oncall.Batch) error {
+func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *admin.Batch) error {
 	if err := a.printLetters(batch.Letters, r.include, a.now()); err != nil {
 		return err
 	}
 	if batch.Others > 0 && len(r.Keys)+len(r.Reasons) == 0 {
 		fmt.Fprintf(a.err, "not shown, because their operation or tenant is another or unknown: %d\n", batch.Others)
 	}
+	if len(batch.Letters) >= r.Limit { // Letters that stay count too, so a second run may get no further.
+		fmt.Fprintf(a.err, "stopped at %d letters, and there may be more: raise --limit\n", r.Limit)
+	}
 	if batch.Untyped > 0 {
 		fmt.Fprintf(a.err, "letters that name no operation, so no record was read: %d; "+
 			"if the worker has no routes, add --untyped with its operation\n", batch.Untyped)
 	}
 	defer a.suggestRest(r, batch.Letters)
-	going := slices.DeleteFunc(slices.Clone(batch.Letters), func(l oncall.Letter) bool { return !l.Goes(r.include) })
+	going := slices.DeleteFunc(slices.Clone(batch.Letters), func(l admin.Letter) bool { return !l.Goes(r.include) })
 	if len(going) > 0 {
 		ok, err := r.consent.given(ctx, a, fmt.Sprintf("%d to send back.", len(going)))
 		if ok {
@@ -154,31 +158,21 @@ func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *oncall.B
 	return nil
 }
 
-// suggestRest prints the command for the letters that only lack a flag. It is a preview, because it takes them all.
-func (a *app) suggestRest(r *redriveFlags, letters []oncall.Letter) {
-	var flags []string
-	in := r.include
-	for _, l := range letters {
-		switch {
-		case l.Goes(in):
-		case l.Fate == oncall.FateFailed:
-			in.Failed = true
-			flags = append(flags, "--failed")
-		case l.Fate == oncall.FateInvalid:
-			in.Invalid = true
-			flags = append(flags, "--invalid")
-		}
+// suggestRest says how to go on with the letters that stay. It prints no command for failed operations, because
+// only the user's own database knows which of them are still owed.
+func (a *app) suggestRest(r *redriveFlags, letters []admin.Letter) {
+	failed := func(l admin.Letter) bool { return l.Fate == admin.FateStays && l.Record.State == store.StateFailed }
+	if slices.ContainsFunc(letters, failed) {
+		fmt.Fprintln(a.err, "\nNo redrive runs a failed operation. Check in your own database which are still owed.\n"+
+			"For one key or a list of them, see claimonce allow-retry --help.")
 	}
-	if in.Failed && r.by.Reason == "" {
-		flags = append(flags, "--reason", blankToFill)
-	}
-	if in != r.include {
-		a.suggest("For the failed or invalid letters, mend the cause and then preview (add keys to take only some)",
-			flags...)
+	invalid := func(l admin.Letter) bool { return l.Fate == admin.FateInvalid }
+	if !r.include.Invalid && slices.ContainsFunc(letters, invalid) {
+		a.suggest("For the invalid letters, fix the cause and then preview (add keys to take only some)", "--invalid")
 	}
 }
 
-func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *oncall.Batch, letters []oncall.Letter) error {
+func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *admin.Batch, letters []admin.Letter) error {
 	if err := a.openTrail(ctx); err != nil {
 		return err
 	}
@@ -189,7 +183,7 @@ func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *oncall.Batch
 			return err
 		}
 		err := batch.Redrive(ctx, l, r.by, r.include)
-		if _, unaudited := errors.AsType[*audit.UnauditedError](err); err == nil || unaudited {
+		if err == nil {
 			sent++
 		}
 		switch id := sanitize(l.Message.ID); {
@@ -231,7 +225,7 @@ type letterView struct {
 	Condition   string `json:"condition,omitempty"` // what must be true of the queue, if the letter goes
 }
 
-func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
+func viewOfLetter(l admin.Letter, in admin.Include) letterView {
 	v := letterView{
 		Message: l.Message.ID, DeadFor: l.Message.DeadFor, State: l.Record.State.String(),
 		SentAt: l.Message.SentAt, Goes: l.Goes(in), Why: l.Why, CanPayAgain: l.Goes(in) && l.NeedsWarning(),
@@ -248,19 +242,10 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 	switch {
 	case l.Unreadable:
 		v.State = "unreadable"
-	case l.Fate == oncall.FateInvalid && v.Condition != "":
-		v.Why = "it waits for the finder of “" + l.Record.Source + "”; " + oncall.ThenAsksItsFinder
-	case l.Fate == oncall.FateInvalid && v.Goes && strings.Contains(l.Why, "--invalid"):
+	case l.Fate == admin.FateInvalid && v.Condition != "":
+		v.Why = "it waits for the finder of “" + l.Record.Recovery.Source + "”; " + admin.ThenAsksItsFinder
+	case l.Fate == admin.FateInvalid && v.Goes && strings.Contains(l.Why, "--invalid"):
 		v.Why = "the worker checks it again, and runs it if the cause is mended"
-	case l.Fate == oncall.FateFailed && v.Goes && l.NoEffect:
-		v.Why = "it failed without an effect; it becomes retryable, then runs again with new downstream keys"
-	case l.Fate == oncall.FateFailed && v.Goes:
-		v.Why = "its failed record becomes retryable, then it runs again with new downstream keys"
-	case l.Fate == oncall.FateFailed:
-		v.Why = "it failed permanently (" + l.Record.Reason + "); to run it anyway, add --failed"
-	}
-	if l.Fate == oncall.FateFailed && l.Record.HalfDone() {
-		v.Why += "; it is half done, and its finished steps don't run again"
 	}
 	if warning := l.TombstoneWarning(); !strings.HasSuffix(v.Why, warning) {
 		v.Why += warning
@@ -269,9 +254,9 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 }
 
 // printLetters prints what a redrive would do with each dead letter.
-func (a *app) printLetters(letters []oncall.Letter, in oncall.Include, now time.Time) error {
+func (a *app) printLetters(letters []admin.Letter, in admin.Include, now time.Time) error {
 	if a.asJSON {
-		return printEach(a, letters, func(l oncall.Letter) letterView { return viewOfLetter(l, in) })
+		return printEach(a, letters, func(l admin.Letter) letterView { return viewOfLetter(l, in) })
 	}
 	if len(letters) == 0 {
 		fmt.Fprintln(a.out, "no dead letters found")
@@ -291,7 +276,7 @@ func (a *app) printLetters(letters []oncall.Letter, in oncall.Include, now time.
 				risky++
 			}
 			if l.Record.State != store.StateAbsent {
-				v.State = oncall.StateName(l.Record.State)
+				v.State = admin.StateName(l.Record.State)
 			} else if !l.Unreadable {
 				v.State = "-"
 			}
@@ -312,7 +297,7 @@ func (a *app) printLetters(letters []oncall.Letter, in oncall.Include, now time.
 	return nil
 }
 
-func countByDestination(letters []oncall.Letter, in oncall.Include) map[string]int {
+func countByDestination(letters []admin.Letter, in admin.Include) map[string]int {
 	counts := map[string]int{}
 	for _, l := range letters {
 		if l.Goes(in) {
@@ -323,7 +308,7 @@ func countByDestination(letters []oncall.Letter, in oncall.Include) map[string]i
 }
 
 // printConditions comes last, so that the person reads it right before the question.
-func (a *app) printConditions(letters []oncall.Letter, in oncall.Include) {
+func (a *app) printConditions(letters []admin.Letter, in admin.Include) {
 	printed := map[string]bool{}
 	for _, l := range letters {
 		if l.Goes(in) && l.Condition != "" && !printed[l.Condition] {

@@ -94,8 +94,9 @@ func TestLettersWithTheKeyInTheBodyAreRedrivenWithoutFlags(t *testing.T) {
 		send(order("order-declined"))
 		s.work(time.Minute)
 		s.down = false
-		s.wantSays("redrive "+flags, "a/1 (acme)", "it runs again\n", "add --failed", "1 to send back, 1 stay")
-		s.does("redrive --failed --reason reopened --yes order-declined "+flags, 0)
+		s.wantSays("redrive "+flags, "a/1 (acme)", "it runs again\n", "allow-retry", "1 to send back, 1 stay")
+		s.does("allow-retry order-declined -o refund -t acme --resend redrive --reason reopened --yes", 0)
+		s.does("redrive --yes order-declined "+flags, 0)
 		s.console("--decide "+flags, func(b consoletest.Page) {
 			previewRedrive(b).Has("a/1").Press("Redrive", "reason=fixed").Reads("Done")
 		})
@@ -153,7 +154,7 @@ func TestAForgedIdentityChangesNoRecordAndLosesNoLetter(t *testing.T) {
 		s.put(s.queue, order("by-attribute"), queue.DefaultKeyAttribute, "victim", "Tenant", "acme")
 		s.put(s.queue, order("unpaid"), deadletter.AttributeIdentity, letter.IdentityOf(keyOf("paid"), "").String())
 		s.overReceive()
-		s.does("redrive --failed --invalid --reason all --yes "+onlyRefunds, exitRefused)
+		s.does("redrive --invalid --reason all --yes "+onlyRefunds, exitRefused)
 		s.work(time.Minute)
 		consoletest.Equal(t, "revision", s.wantState(keyOf("victim"), store.StateFailed).Revision, before.Revision)
 		consoletest.Equal(t, "dead letters", s.dead(), 2)
@@ -187,21 +188,23 @@ func TestARedriveKeepsTheFirstMessageID(t *testing.T) {
 
 func TestARedriveMakesNoMessageYounger(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
-		s := openShop(r)
+		s := &shop{rig: r, queue: newWard(r).open(), runs: map[string]int{}} // It keeps dead letters for 14 days.
 		s.change, s.down = func(c *consumer.Config) {
 			fromTheBody(c)
 			c.Ledger.Window, c.AcceptShortWindow = 24*time.Hour, "a test"
 		}, true
-		s.put(s.queue, order("order-declined"))
-		s.work(time.Minute)
-		time.Sleep(24*time.Hour - time.Minute)
-		s.wantSays("redrive --failed --reason late "+onSQS, "1 to send back") // It still has its record.
+		s.put(s.queue, order("withdrawn"))
+		s.emptiesTheQueue()
+		clear(s.runs)
+		s.does("terminate withdrawn -o refund -t acme --reason withdrawn --yes", 0)
+		time.Sleep(leastWindow - time.Minute)
+		s.wantSays("redrive "+onSQS, "it is terminated") // It still has its record.
 		time.Sleep(time.Hour)
-		s.wantSays("redrive --failed --reason late "+onSQS, "older than the window", "0 to send back")
+		s.wantSays("redrive "+onSQS, "older than the window", "0 to send back")
 		s.does("redrive --invalid --yes "+onSQS, 0)
 		s.work(time.Minute)
 		s.wantSays("redrive "+onSQS, deadletter.OlderThanWindow)
-		consoletest.Equal(t, "runs", s.runs["order-declined"], 1)
+		consoletest.Equal(t, "runs", s.runs["withdrawn"], 0)
 	})
 }
 

@@ -119,7 +119,7 @@ func (s sharedLetters) wantRecords(eu, us int64) {
 func TestRedriveSendsNoLetterToAnotherTopic(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openSharedLetters(r)
-		out := r.does(s.redrive+" --topic eu --invalid --failed --reason mended --yes", exitRefused)
+		out := r.does(s.redrive+" --topic eu --invalid --reason mended --yes", exitRefused)
 		if want := `it came from the topic "us", which is not named`; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
 		}

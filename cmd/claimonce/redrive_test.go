@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
@@ -161,9 +161,10 @@ func TestADeadLetterIsRedrivenAndRunsOnce(t *testing.T) {
 		}
 		s.does("redrive -o refund --queue refunds --yes", exitRefused)
 		s.work(time.Hour)
-		s.does(
-			"redrive -o refund --queue refunds --failed --reason the~account~is~open~again --yes "+
-				"order-declined", 0)
+		// The preview prints an expiry, and the length of a stop depends on the last poll.
+		time.Sleep(time.Until(time.Now().Truncate(time.Hour).Add(10 * time.Minute)))
+		s.does("allow-retry order-declined -o refund -t acme --resend redrive --reason still~owed --yes", 0)
+		s.does("redrive -o refund --queue refunds --yes order-declined", 0)
 		s.work(time.Hour)
 		s.does("redrive -o refund --queue refunds", 0)
 		for id, more := range map[string]int{"order-1": 1, "order-declined": 1, "order-lost": 0} {
@@ -301,6 +302,7 @@ func TestOneRedriveNamesTheNextAndRaisesNoFalseAlarm(t *testing.T) {
 		s.work(time.Minute)
 		preview := r.does(nextCommand(t, r.does("redrive -o refund --queue refunds", 0)), 0)
 		consoletest.Equal(t, "dead letters after the preview", s.dead(), 2)
+		r.does("allow-retry order-declined -o refund -t acme --resend redrive --reason owed --yes", 0)
 		out := preview + r.does(nextCommand(t, preview), 0)
 		if s.dead() != 0 {
 			t.Errorf("got %s, want both letters sent back", out)
@@ -313,27 +315,26 @@ func TestOneRedriveNamesTheNextAndRaisesNoFalseAlarm(t *testing.T) {
 	})
 }
 
-// A person may fail an operation without knowing its outcome. Its next run has new downstream keys.
-func TestAFailureThatAPersonDecidedKeepsItsWarning(t *testing.T) {
+// One letter is older than the termination, and has another reason.
+func TestEveryLetterOfATerminatedOperationStays(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)
 		s.send("order-lost")
 		s.work(time.Hour)
-		r.does("fail 4:acme6:refundorder-lost --reason closed --yes", 0)
+		r.does("terminate --verified 4:acme6:refundorder-lost --reason closed --yes", 0)
 		s.send("order-lost")
 		s.work(time.Minute)
-		out := r.does(nextCommand(t, r.does("redrive -o refund --queue refunds --yes", exitRefused)), 0)
-		if !strings.Contains(out, "2 marked with !") || s.dead() != 2 {
-			t.Errorf("got %s, want a preview that marks both letters", out)
-		}
+		out := r.does("redrive -o refund --queue refunds --invalid --yes", exitRefused)
+		wantTexts(t, out, "it is terminated (closed)", "0 to send back, 2 stay")
+		consoletest.Equal(t, "dead letters", s.dead(), 2)
 	})
 }
 
 // A script could take "absent" to mean that the operation never ran.
 func TestAnUnreadableRecordIsNotPrintedAsAbsent(t *testing.T) {
 	t.Parallel()
-	letter := oncall.Letter{Message: &queue.Message{}, Unreadable: true}
-	if got := viewOfLetter(letter, oncall.Include{}).State; got != "unreadable" {
+	letter := admin.Letter{Message: &queue.Message{}, Unreadable: true}
+	if got := viewOfLetter(letter, admin.Include{}).State; got != "unreadable" {
 		t.Errorf("got %s, want unreadable", got)
 	}
 }
@@ -347,10 +348,17 @@ func TestAnOldLetterGoesBackOnlyWhileItHasARecord(t *testing.T) {
 			fromTheBody(c)
 			c.Ledger.Window, c.AcceptShortWindow = day, "a test"
 		}
+		fixed := s.change
+		s.change = func(c *consumer.Config) {
+			fixed(c)
+			c.Handler = consumer.Call(func(context.Context, string, bool) (string, error) { return "", nil })
+		}
+		send(order("order-malformed"))
+		s.work(time.Minute)
+		s.change = fixed
 		send(order("order-kept"))
-		send(order("order-declined"))
 		s.work(time.Hour)
-		<-time.After(2 * day) // The failure expires. The exhausted refund is listed, so its record stays.
+		<-time.After(2 * day) // Only the exhausted refund has a record, which stays because it is listed.
 
 		s.down, s.runs = false, map[string]int{}
 		s.wantSays("redrive "+flags, "1 to send back", "older than the window")
@@ -359,8 +367,8 @@ func TestAnOldLetterGoesBackOnlyWhileItHasARecord(t *testing.T) {
 		s.wantState(keyOf("order-kept"), store.StateCompleted)
 		consoletest.Equal(s.t, "runs with a record", s.runs["order-kept"], 1)
 		// The redrive has carried the time of the first sending, or this message would have looked new.
-		consoletest.Equal(s.t, "runs without a record", s.runs["order-declined"], 0)
-		s.wantSays("redrive "+flags, "order-declined", deadletter.OlderThanWindow)
+		consoletest.Equal(s.t, "runs without a record", s.runs["order-malformed"], 0)
+		s.wantSays("redrive "+flags, "order-malformed", deadletter.OlderThanWindow)
 	})
 }
 
@@ -377,7 +385,7 @@ func TestRedriveSaysIfARetryOnlyAddsNulls(t *testing.T) {
 			s.work(time.Minute)
 		}
 		out := r.does("redrive -o refund --queue refunds", 0)
-		if strings.Count(out, "only adds null fields") != 1 || strings.Count(out, "compare it with") != 1 {
+		if strings.Count(out, "only adds null fields") != 1 || strings.Count(out, "claimonce terminate") != 1 {
 			t.Errorf("got %s, want one letter with each advice", out)
 		}
 	})

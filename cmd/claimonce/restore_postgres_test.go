@@ -17,6 +17,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -155,7 +156,7 @@ func (d *restoreDrill) endLeases() {
 	for order := range d.bank.sent {
 		rec, err := d.worker.Load(d.t.Context(), refundKey(order))
 		if err == nil && rec.State == store.StateInProgress {
-			rec.LockedUntil = rec.ClaimedAt
+			rec.Lease.LockedUntil = rec.Lease.ClaimedAt
 			_, err = d.store.Swap(d.t.Context(), rec.Key, store.AtRevision(rec.Revision), aged(rec, time.Hour))
 		}
 		if err != nil {
@@ -167,7 +168,7 @@ func (d *restoreDrill) endLeases() {
 func aged(rec store.Record, by time.Duration) store.Record {
 	rec.Revision += "-aged"
 	for _, at := range []*time.Time{
-		&rec.CreatedAt, &rec.ClaimedAt, &rec.FirstAttemptAt, &rec.OwnerWroteAt, &rec.LockedUntil,
+		&rec.CreatedAt, &rec.Lease.ClaimedAt, &rec.Retry.FirstAttemptAt, &rec.Lease.HeartbeatAt, &rec.Lease.LockedUntil,
 	} {
 		*at = at.Add(-by)
 	}
@@ -229,7 +230,7 @@ func (d *restoreDrill) shell(line string) (code int, stderr string) {
 }
 
 func (d *restoreDrill) followGuide() {
-	d.write("sent.txt", strings.Join(slices.Sorted(maps.Keys(d.bank.sent)), "\n"))
+	d.write("sent.txt", strings.Join(slices.Sorted(maps.Keys(d.bank.sent)), "\n")+"\n")
 	d.write("notes.csv", "reference,id,status\n"+d.bank.statements[noteStep])
 	d.write("bank.csv", "reference,id,status\n"+d.bank.statements[payStep])
 	d.write("failed.txt", "declined\nlost-declined\n")
@@ -250,18 +251,18 @@ func (d *restoreDrill) followGuide() {
 	}
 }
 
-// answerPartlyPaid leaves a key to the worker only if its record shows the booked step as finished.
+// answerPartlyPaid leaves a key to the worker only if its record shows the booked step as completed.
 func (d *restoreDrill) answerPartlyPaid(report string) {
 	for line := range strings.Lines(report) {
-		cells := strings.Fields(line) // the id, the booked step and the other step
-		if len(cells) != 3 || cells[1] != noteStep {
+		cells := strings.Fields(line) // the id, its hash, the booked step and the other step
+		if len(cells) != 4 || cells[2] != noteStep {
 			continue
 		}
-		if _, record, _ := d.run("inspect --json " + cells[0]); strings.Contains(record, `"finished"`) {
+		if _, record, _ := d.run("inspect --json " + cells[0]); strings.Contains(record, `"completed"`) {
 			continue
 		}
 		order := strings.TrimPrefix(cells[0], "0:6:refund")
-		d.bank.book(order, cells[2], "by hand")
+		d.bank.book(order, cells[3], "by hand")
 		d.write("paid.txt", d.read(filepath.Join(d.dir, "paid.txt"))+order+"\n")
 	}
 }
@@ -274,7 +275,8 @@ func (d *restoreDrill) resendAll() {
 			d.t.Fatal(err)
 		}
 		if rec.State != store.StateCompleted && rec.State != store.StateAbsent {
-			d.does("allow-retry -o refund --reason advised --resend shop --yes "+order, exitDone)
+			seen := " --if-revision " + admin.Revision(rec)
+			d.does("allow-retry -o refund --reason advised --resend shop --yes "+order+seen, exitDone)
 		}
 		d.deliver(order, nil)
 	}
@@ -296,7 +298,7 @@ func TestPostgresRestoreByTheGuidePaysNothingTwice(t *testing.T) {
 	d.followGuide()
 	for _, order := range []string{"declined", "lost-declined"} {
 		d.deliver(order, nil) // A duplicate must not pay it. Only the retry that a person allows below may.
-		d.wantState(refundKey(order), store.StateFailed)
+		d.wantState(refundKey(order), store.StateTerminated)
 	}
 	d.resendAll()
 	for order := range d.bank.sent {
@@ -326,7 +328,7 @@ func TestPostgresRestoreByTheRecipeForACall(t *testing.T) {
 	}
 	d.wantState(refundKey("paid"), store.StateCompleted)
 	d.wantState(refundKey("pending"), store.StateCompleted)
-	d.wantState(refundKey("declined"), store.StateFailed)
+	d.wantState(refundKey("declined"), store.StateTerminated)
 	d.wantState(refundKey("waiting"), store.StateAbsent)
 }
 

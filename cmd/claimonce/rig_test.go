@@ -25,6 +25,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -190,11 +191,12 @@ func (r *rig) wantState(key dedupe.Key, want store.State) store.Record {
 	return rec
 }
 
-// golden compares the whole session with a file. Revisions are random.
+// golden compares the whole session with a file. Revisions and temporary folders are random.
 func (r *rig) golden(name string) {
 	r.t.Helper()
 	got := regexp.MustCompile(`(--if-revision )[\w-]{8}|("revision":")[\w-]+`).ReplaceAllString(r.log.String(),
 		"${1}${2}REVISION")
+	got = regexp.MustCompile(`--keys \S+/keys.txt`).ReplaceAllString(got, "--keys keys.txt")
 	path := filepath.Join("testdata", name+".txt")
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(got), 0o600); err != nil {
@@ -226,3 +228,10 @@ func wantTexts(t *testing.T, got string, texts ...string) {
 }
 
 const day = 24 * time.Hour
+
+// seen returns the flag that a preview adds for a key's present record.
+func (r *rig) seen(id string) string {
+	rec, err := r.ledger(dedupe.Config{}).Load(r.t.Context(), keyOf(id))
+	consoletest.Must(r.t, err)
+	return " --if-revision " + admin.Revision(rec)
+}

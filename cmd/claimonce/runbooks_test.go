@@ -25,6 +25,7 @@ import (
 const (
 	runbookPage = "../../docs/operations.md"
 	exampleHash = "hash:60f7df2cb9284051" // stands for the hash from a log
+	exampleTime = "2026-06-01T14:30:00Z"  // stands for the time of a list
 	subject     = "order-17"              // the operation that KEY stands for
 	moment      = 10 * time.Second        // a worker handles each visible message in this time
 )
@@ -44,10 +45,14 @@ func drills() map[string][]func(*drill) {
 		"ClaimonceNeedsAPerson": {
 			itWasPaid, itWasNotPaid, itMustNotRun, allIsDone, itIsUnwanted, itIsMended,
 		},
+		"Decide many operations at once": {theListIsStillOwed, theListIsUnpaid, theListIsBooked},
+		"Correct a request": {
+			anExhaustedRequestIsCorrected, aQueuedRequestIsCorrected, aRequestInDoubtIsCorrected,
+		},
 		"The reconciler gets no answer":         {unknownOutcomesAreCounted},
 		"An operation is refused for hours":     {oneOrderIsRefused},
 		"An operation waits for another source": {theQueueWasRenamed, theOldSourceLeftAClaim},
-		"Dismiss exhausted jobs":                {exhaustedJobsPileUp},
+		"Terminate exhausted jobs":              {exhaustedJobsPileUp},
 		"ClaimonceListUnreadable":               {queryingIsDenied, theIndexIsMissing},
 		"ClaimonceOutgoingUnsent": {
 			theDestinationIsMissing, theRefundBecameADeadLetter, theMessagesAreSentByHand,
@@ -229,16 +234,16 @@ func (d *drill) applies(part string) {
 
 // emptiesTheQueue runs the worker until each message is acked or dead-lettered. It skips the back-offs, because an idle
 // worker's polls are slow to emulate.
-func (d *drill) emptiesTheQueue() {
-	d.t.Helper()
+func (s *shop) emptiesTheQueue() {
+	s.t.Helper()
 	for range 10 {
-		d.work(moment)
-		if len(d.server.Messages(path.Base(d.queue))) == 0 {
+		s.work(moment)
+		if len(s.server.Messages(path.Base(s.queue))) == 0 {
 			return
 		}
 		time.Sleep(10 * time.Minute)
 	}
-	d.t.Fatal("got a message that keeps coming back, want an empty queue")
+	s.t.Fatal("got a message that keeps coming back, want an empty queue")
 }
 
 // wantEnd lets the worker run, and checks that the incident is over: nothing is listed or queued any more.

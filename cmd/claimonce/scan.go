@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -116,7 +116,7 @@ a write unit for each KiB deleted.`,
   claimonce purge --yes --rate 500`,
 	}
 	s := scanFlags{}
-	by := operator.Actor{}
+	by := admin.Actor{}
 	c := consentFlags(cmd)
 	s.add(cmd, 200)
 	a.actorFlags(cmd, &by, "`text` for the audit trail")
@@ -137,7 +137,7 @@ func (a *app) purgeTable(ctx context.Context, s scanFlags, dryRun bool) error {
 	read, deleted := 0, 0
 	err := a.scan(ctx, s.from, func(at string) (string, int, error) {
 		page, err := a.store.Purge(ctx, store.Purge{
-			Page: at, ExpiredBy: engine.LedgerOf(a.desk.Ledger).Rules().AbsenceTime(a.now()), DryRun: dryRun,
+			Page: at, ExpiredBy: engine.LedgerOf(a.client.Ledger).Rules().AbsenceTime(a.now()), DryRun: dryRun,
 			Wait: func(ctx context.Context) error { return pace(ctx, s.rate) },
 		})
 		read += page.Read

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -120,7 +120,7 @@ Without --apply or --yes it only shows what would change.`,
 		Example: `  AWS_REGION=eu-west-1 claimonce table activate
   AWS_REGION=eu-west-1 claimonce table activate --apply --reason "eu-central-1 is down"`,
 	}
-	by, c := operator.Actor{}, consentFlags(cmd)
+	by, c := admin.Actor{}, consentFlags(cmd)
 	a.actorFlags(cmd, &by, "`text` for the audit trail")
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error { return a.switchRegion(ctx, by, c) })
 	return cmd
@@ -138,7 +138,7 @@ const beforeSwitch = `Stop the workers in %s first, and wait for replication if 
 arrived here would be paid again. A running worker notices the switch only while replication works.
 `
 
-func (a *app) switchRegion(ctx context.Context, by operator.Actor, c *consent) error {
+func (a *app) switchRegion(ctx context.Context, by admin.Actor, c *consent) error {
 	table, ok := a.store.(*dynamo.Store)
 	if !ok {
 		return usage("only a DynamoDB table has an active region")

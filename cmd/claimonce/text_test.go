@@ -8,7 +8,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -28,10 +28,10 @@ func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("k", true, errReset)
 		rec := r.wantState(keyOf("k"), store.StateUnknown)
-		rec.Key.Tenant, rec.Reason, rec.Marks[0].Step = hostile, hostile, hostile
+		rec.Key.Tenant, rec.Reason, rec.Steps[0].Name = hostile, hostile, hostile
 		rec.Labels = map[string]string{hostile: hostile}
-		rec.Marks = append(rec.Marks, store.Mark{
-			Step: hostile + "2", At: rec.ClaimedAt, State: store.StepFinished, Text: hostile,
+		rec.Steps = append(rec.Steps, store.Step{
+			Name: hostile + "2", StartedAt: rec.Lease.ClaimedAt, State: store.StepCompleted, ProviderID: hostile,
 		})
 		records, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{})
 		if err != nil {
@@ -58,8 +58,8 @@ func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 
 func TestSEC05_ADeadLetterCannotSteerTheTerminal(t *testing.T) {
 	var out strings.Builder
-	letters := []oncall.Letter{{Message: &queue.Message{DeadFor: hostile}, Why: hostile}}
-	if err := (&app{out: &out}).printLetters(letters, oncall.Include{}, time.Time{}); err != nil {
+	letters := []admin.Letter{{Message: &queue.Message{DeadFor: hostile}, Why: hostile}}
+	if err := (&app{out: &out}).printLetters(letters, admin.Include{}, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
 	wantHarmless(t, out.String())

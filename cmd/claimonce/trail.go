@@ -15,14 +15,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
 // actorFlags adds the flags of a command that writes audit entries. Without reasonHelp there is no --reason.
-func (a *app) actorFlags(cmd *cobra.Command, by *operator.Actor, reasonHelp string) {
+func (a *app) actorFlags(cmd *cobra.Command, by *admin.Actor, reasonHelp string) {
 	f := cmd.Flags()
 	if reasonHelp != "" {
 		f.StringVar(&by.Reason, "reason", "", reasonHelp)
@@ -37,7 +36,7 @@ func (a *app) actorFlags(cmd *cobra.Command, by *operator.Actor, reasonHelp stri
 var errNoAuditTable = errors.New("this needs an audit table: set --audit-table or CLAIMONCE_AUDIT_TABLE. " +
 	"To create one: claimonce table create --audit-table NAME")
 
-// openTrail lets the desk make changes.
+// openTrail lets the client make changes.
 func (a *app) openTrail(ctx context.Context) (err error) {
 	trail := signedSink{Sink: a.audit}
 	switch {
@@ -54,7 +53,7 @@ func (a *app) openTrail(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("nothing was changed, because the audit trail cannot be opened: %w", err)
 	}
-	a.desk.Trail = trail
+	a.client.AuditSink = trail
 	return nil
 }
 
@@ -81,11 +80,11 @@ func (a *app) openAuditFile() (audit.Sink, error) {
 }
 
 // announceTable stores the one audit entry of a command that changes the whole table.
-func (a *app) announceTable(ctx context.Context, by operator.Actor, command string) error {
+func (a *app) announceTable(ctx context.Context, by admin.Actor, command string) error {
 	if err := a.openTrail(ctx); err != nil {
 		return err
 	}
-	return a.desk.Announce(ctx, by, command, store.Record{Key: dedupe.Key{Operation: "table " + a.table}})
+	return a.client.Announce(ctx, by, command, store.Record{Key: dedupe.Key{Operation: "table " + a.table}})
 }
 
 // A signedSink adds the caller's verified identity to each entry, because --by accepts any name.
@@ -125,7 +124,7 @@ shows how the write ended.
 An audit trail in a file has one line of JSON for each entry. Follow it with "tail -F".`,
 		Example: "  claimonce decisions --audit-table claimonce-audit --since 7d",
 	}
-	scope, since := operator.Scope{}, 24*time.Hour
+	scope, since := admin.Scope{}, 24*time.Hour
 	a.scopeFlags(cmd, &scope)
 	durationVar(cmd.Flags(), &since, "since", "how far to look back, as in 12h or 7d")
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
@@ -151,29 +150,20 @@ An audit trail in a file has one line of JSON for each entry. Follow it with "ta
 }
 
 // inScope includes the markers of dropped entries, which may belong to any operation.
-func inScope(s operator.Scope, e audit.Entry) bool {
+func inScope(s admin.Scope, e audit.Entry) bool {
 	return e.Event == audit.EventDropped || s.Has(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation})
 }
 
-// eventName hides the rules' name for a person's decision, because "resolve" would pass for that command.
-// The entry before it names the command that the person ran.
-func eventName(e audit.Entry) string {
-	if e.Operator != "" && e.Outcome == dedupe.OutcomeApplied.String() {
-		return "decided"
-	}
-	return e.Event
-}
-
 func entryLine(e audit.Entry) string {
-	words := []string{e.Time.UTC().Format(time.DateTime), e.Tenant, e.Operation, e.KeyHash, eventName(e)}
+	words := []string{e.Time.UTC().Format(time.DateTime), e.Tenant, e.Operation, e.KeyHash, e.Event}
 	if e.Event == audit.EventDropped {
 		words = append(words, fmt.Sprintf("%d entries are missing here", e.Dropped))
 	}
 	if e.From != e.To {
 		words = append(words, e.From+" → "+e.To)
 	}
-	if e.Outcome == decision.OutcomeIntended {
-		words = append(words, decision.OutcomeIntended)
+	if e.Outcome == admin.OutcomeIntended {
+		words = append(words, admin.OutcomeIntended)
 	}
 	if e.Answer != "" {
 		words = append(words, "step "+e.Step+": "+e.Answer, e.ProviderID)

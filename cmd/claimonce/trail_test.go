@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/ops/audit"
 )
@@ -77,7 +77,7 @@ func (r *rig) wantOneIntent(command string) {
 		if err != nil || e.Caller != r.arn || e.Operator != "auditor" || e.Event != command || e.Reason != "why" {
 			r.t.Errorf("got %+v, %v, want %s with name, identity and reason", e, err, command)
 		}
-		if e.Outcome == decision.OutcomeIntended && item["operation"] != "decisions" {
+		if e.Outcome == admin.OutcomeIntended && item["operation"] != "decisions" {
 			intents++
 		}
 	}
@@ -105,7 +105,7 @@ func TestDecisionsGoToAFileWithoutAnAuditTable(t *testing.T) {
 		start := "2000-01-01 00:00:00  acme  refund  " + keyOf("k").Hash() + "  "
 		want := []string{
 			start + "resolve  intended  by ann:  paid",
-			start + "decided  unknown → completed  by ann:  paid",
+			start + "resolve  unknown → completed  by ann:  paid",
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)

@@ -4,24 +4,29 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/digester"
-	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
 
-// view is a record as --json prints it. Scripts depend on the JSON names.
+// view is a record as --json prints it. Scripts depend on the JSON names. A stored field keeps its stored name.
 type view struct {
 	ID        string `json:"id"` // the KEY argument of other commands
 	Tenant    string `json:"tenant,omitempty"`
 	Operation string `json:"operation"`
 	Key       string `json:"key"`
 	KeyHash   string `json:"key_hash"` // as in logs, metrics and dead letters
-	State     string `json:"state"`
 	Role      string `json:"role,omitempty"`
-	Reason    string `json:"reason,omitempty"`
 	Source    string `json:"source,omitempty"` // of the last claim; only its finders are asked
+
+	State      string           `json:"state"`
+	Phase      dedupe.Phase     `json:"phase"` // as dedupe.StatusOf reports it, and as --phase takes it
+	Reason     string           `json:"reason,omitempty"`
+	ReasonCode store.ReasonCode `json:"reason_code,omitempty"`
+	EndedBy    string           `json:"ended_by,omitempty"` // an operator
+	Imported   bool             `json:"imported,omitempty"`
 
 	Labels map[string]string `json:"labels,omitempty"`
 
@@ -33,24 +38,24 @@ type view struct {
 	AttentionAt time.Time `json:"attention_at,omitzero"`
 	UnderWay    bool      `json:"under_way,omitempty"` // still listed, but running again or about to
 
-	Recovery      string     `json:"recovery,omitempty"` // two names if the record fits both
-	Attempt       int        `json:"attempt,omitempty"`
-	MayHaveEffect bool       `json:"may_have_effect,omitempty"` // also if a repeat is harmless
-	HalfDone      bool       `json:"half_done,omitempty"`       // a step took effect
-	Steps         []stepView `json:"steps,omitempty"`
+	Recovery string      `json:"recovery,omitempty"` // two names if the record fits both
+	Attempt  int         `json:"attempt,omitempty"`
+	Doubt    store.Doubt `json:"doubt,omitempty"`     // also if a repeat is harmless
+	HalfDone bool        `json:"half_done,omitempty"` // a step took effect
+	Steps    []stepView  `json:"steps,omitempty"`
 
-	CreatedAt      time.Time `json:"created_at,omitzero"`       // the first claim
-	FirstAttemptAt time.Time `json:"first_attempt_at,omitzero"` // since the last answer of a finder or a person
-	RefusedSince   time.Time `json:"refused_since,omitzero"`
-	ClaimedAt      time.Time `json:"claimed_at,omitzero"`
-	EndedAt        time.Time `json:"ended_at,omitzero"`
-	ImportedBy     string    `json:"imported_by,omitempty"`
-	LockedUntil    time.Time `json:"locked_until,omitzero"`
-	TakenUntil     time.Time `json:"taken_until,omitzero"` // by a reconciler
-	Questions      int       `json:"questions,omitempty"`
-	ExpiresAt      time.Time `json:"expires_at,omitzero"`
+	CreatedAt         time.Time `json:"created_at,omitzero"`       // the first claim
+	FirstAttemptAt    time.Time `json:"first_attempt_at,omitzero"` // since the last answer of a finder or a person
+	UnavailableSince  time.Time `json:"unavailable_since,omitzero"`
+	ClaimedAt         time.Time `json:"claimed_at,omitzero"`
+	EndedAt           time.Time `json:"ended_at,omitzero"`
+	DecidedAt         time.Time `json:"decided_at,omitzero"` // by an operator
+	LockedUntil       time.Time `json:"locked_until,omitzero"`
+	ReconcileUntil    time.Time `json:"reconcile_until,omitzero"`
+	ReconcileAttempts int       `json:"reconcile_attempts,omitempty"`
+	ExpiresAt         time.Time `json:"expires_at,omitzero"`
 
-	Outgoing     int         `json:"outgoing,omitempty"`
+	OutboxCount  int         `json:"outbox_count,omitempty"`
 	DispatchedAt time.Time   `json:"dispatched_at,omitzero"`
 	Result       *resultView `json:"result,omitempty"`
 	Revision     string      `json:"revision,omitempty"` // for --if-revision
@@ -61,9 +66,9 @@ type view struct {
 }
 
 type stepView struct {
-	Step          string    `json:"step"`
-	At            time.Time `json:"at"`
-	State         string    `json:"state"` // open, in_doubt, not_begun, finished or declined
+	Name          string    `json:"name"`
+	StartedAt     time.Time `json:"started_at"`
+	State         string    `json:"state"` // started, in_doubt, not_started, completed or declined
 	ProviderID    string    `json:"provider_id,omitempty"`
 	DeclineReason string    `json:"decline_reason,omitempty"`
 	// Keys that the provider may know the effect by, the newest first.
@@ -80,34 +85,41 @@ type resultView struct {
 }
 
 func (a *app) viewOf(rec store.Record) view {
-	cause := a.desk.Advise(rec).Cause
+	cause := a.client.Advise(rec).Cause
 	v := view{
 		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID,
-		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: cause == oncall.CauseRetrying,
-		LongRefused: cause == oncall.CauseRefused, RefusedSince: rec.RefusedSince,
-		State: rec.State.String(), Reason: rec.Reason, Source: rec.Source, Labels: rec.Labels, HalfDone: rec.HalfDone(),
-		Exhausted:  rec.NeedsAttention&store.AttentionExhausted != 0,
-		WasUnknown: rec.NeedsAttention&store.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
-		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt,
-		FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt, EndedAt: rec.EndedAt, ImportedBy: rec.ImportedBy,
-		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Questions: rec.Questions, ExpiresAt: rec.ExpiresAt,
-		Outgoing: rec.Outgoing, DispatchedAt: rec.DispatchedAt, Revision: decision.Revision(rec),
-		Recovery: oncall.Recovery(rec), status: a.desk.Status(rec),
+		KeyHash: rec.Key.Hash(), Role: string(rec.Role), Source: rec.Recovery.Source, Labels: rec.Labels,
+
+		State: rec.State.String(), Phase: dedupe.PhaseOf(rec), Reason: rec.Reason, ReasonCode: rec.ReasonCode,
+		EndedBy: rec.EndedBy, Imported: rec.Imported, status: a.client.Status(rec),
+
+		Exhausted:   rec.Attention.Reasons&store.AttentionExhausted != 0,
+		WasUnknown:  rec.Attention.Reasons&store.AttentionUnknown != 0,
+		LongRefused: cause == admin.CauseRefused, AttentionAt: rec.Attention.At, UnderWay: cause == admin.CauseRetrying,
+
+		Recovery: admin.Recovery(rec), Attempt: rec.Retry.Attempt, Doubt: rec.Doubt, HalfDone: rec.HalfDone(),
+
+		CreatedAt: rec.CreatedAt, EndedAt: rec.EndedAt, DecidedAt: rec.DecidedAt, ExpiresAt: rec.ExpiresAt,
+		FirstAttemptAt: rec.Retry.FirstAttemptAt, UnavailableSince: rec.Retry.UnavailableSince,
+		ClaimedAt: rec.Lease.ClaimedAt, LockedUntil: rec.Lease.LockedUntil,
+		ReconcileUntil: rec.Reconcile.Until, ReconcileAttempts: rec.Reconcile.Attempts,
+
+		OutboxCount: rec.Outbox.Count, DispatchedAt: rec.Outbox.DispatchedAt, Revision: admin.Revision(rec),
 	}
 	if digester.Keyed(rec.Fingerprint) {
 		v.Fingerprint = rec.Fingerprint
 	}
-	v.Steps = stepViews(a.desk.Steps(rec))
+	v.Steps = stepViews(a.client.Steps(rec))
 	if r := rec.Result; r != nil {
 		v.Result = &resultView{Status: r.Status, ContentType: r.ContentType, Missing: r.Omitted}
 	}
 	return v
 }
 
-func stepViews(steps []oncall.Step) (views []stepView) {
+func stepViews(steps []admin.Step) (views []stepView) {
 	for _, s := range steps {
 		views = append(views, stepView{
-			Step: s.Step, At: s.At, State: s.State.String(), ProviderID: s.ProviderID, Keys: s.Keys,
+			Name: s.Name, StartedAt: s.StartedAt, State: s.State.String(), ProviderID: s.ProviderID, Keys: s.Keys,
 			DeclineReason: s.DeclineReason,
 			status:        s.Status,
 		})

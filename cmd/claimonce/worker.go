@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/sqsclient"
-	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // workerFlags adds the flags that name the worker's operations and its queue or topic.
@@ -60,7 +60,7 @@ func (a *app) connectWorker(ctx context.Context, w *worker.Settings) error {
 }
 
 // routingFlags adds the flags that repeat the worker's routes. They take no lists, because a name may have a comma.
-func (a *app) routingFlags(cmd *cobra.Command, r *operator.Routing) {
+func (a *app) routingFlags(cmd *cobra.Command, r *admin.Routing) {
 	if name := a.env("CLAIMONCE_OPERATION"); name != "" {
 		r.Operations = []string{name}
 	}

@@ -149,12 +149,12 @@ func pointsAround(old, next store.Record) (before, after string) {
 	was, _ := old.Interrupted()
 	step, _ := next.Interrupted()
 	switch running := next.State == store.StateInProgress; {
-	case running && next.Owner != old.Owner:
+	case running && next.Lease.Owner != old.Lease.Owner:
 		return "before the claim", "after the claim"
-	case running && (step.Step == "" || step == was):
+	case running && (step.Name == "" || step == was):
 		return "", ""
 	case running:
-		return beforeStep(old, next, step.Step), "in step " + step.Step + " before its request"
+		return beforeStep(old, next, step.Name), "in step " + step.Name + " before its request"
 	case old.State == store.StateInProgress:
 		return "after the handler has returned", "after the outcome is saved"
 	case old.Undispatched():
@@ -169,9 +169,9 @@ func pointsAround(old, next store.Record) (before, after string) {
 
 // beforeStep names the point before a step's mark. The same write saves the end of the step before it.
 func beforeStep(old, next store.Record, step string) string {
-	for i, mark := range next.Marks {
-		if mark.Step != step && (i >= len(old.Marks) || mark.State != old.Marks[i].State) {
-			return "between the steps " + mark.Step + " and " + step
+	for i, mark := range next.Steps {
+		if mark.Name != step && (i >= len(old.Steps) || mark.State != old.Steps[i].State) {
+			return "between the steps " + mark.Name + " and " + step
 		}
 	}
 	return "before step " + step

@@ -235,7 +235,7 @@ func recoveryOf(operation string, cfg consumer.Config) dedupe.Recovery {
 func (w *Worker) passTime(ctx context.Context, last *process, rec store.Record) error {
 	if rec.State == store.StateInProgress {
 		margin := engine.LedgerOf(last.consumer.Ledger()).Rules().SkewMargin
-		return age(ctx, w.records, rec, rec.LockedUntil.Add(margin))
+		return age(ctx, w.records, rec, rec.Lease.LockedUntil.Add(margin))
 	}
 	for rec.State == store.StateUnknown {
 		p, err := w.start(only(rec.Key.Operation, last.cfg), w.records, last.outcome)
@@ -281,13 +281,14 @@ func (p *process) ask(ctx context.Context, rec store.Record) (found bool, _ erro
 // age makes a record so much older that the moment is just over.
 func age(ctx context.Context, records *memory.Store, rec store.Record, moment time.Time) error {
 	by := max(time.Until(moment)+time.Second, 0).Truncate(time.Millisecond)
-	rec.Marks = slices.Clone(rec.Marks)
+	rec.Steps = slices.Clone(rec.Steps)
 	times := []*time.Time{
-		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
-		&rec.FirstAttemptAt, &rec.RefusedSince, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.EndedAt,
+		&rec.Lease.LockedUntil, &rec.Lease.HeartbeatAt, &rec.Reconcile.Until, &rec.Attention.At,
+		&rec.Retry.FirstAttemptAt, &rec.Retry.UnavailableSince, &rec.Downstream.KeyExpiresAt,
+		&rec.CreatedAt, &rec.Lease.ClaimedAt, &rec.DecidedAt, &rec.EndedAt,
 	}
-	for i := range rec.Marks {
-		times = append(times, &rec.Marks[i].At)
+	for i := range rec.Steps {
+		times = append(times, &rec.Steps[i].StartedAt)
 	}
 	for _, t := range times {
 		if !t.IsZero() {
@@ -321,7 +322,7 @@ func (w *Worker) askAboutAnother(ctx context.Context, last *process, rec store.R
 	if mark, _ := rec.Interrupted(); found {
 		w.t.Errorf("consumertest: the finder of the step %s also finds a key that was never sent, so it would take "+
 			"one operation for another; make it look for Question.Key. "+
-			"If it looks for a label that is unique, use that label's value as the message's key", mark.Step)
+			"If it looks for a label that is unique, use that label's value as the message's key", mark.Name)
 	}
 	return err
 }

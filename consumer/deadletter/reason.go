@@ -12,8 +12,9 @@ const (
 	OlderThanWindow  = "older_than_window"          // the message is so old that its record may have expired
 	MalformedCreated = "created_at_malformed"       // the worker cannot use the operation's creation time
 	UnknownScheme    = "fingerprint_scheme_unknown" // the record's fingerprint was made with other settings
-	Failed           = "operation_failed"           // the operation has failed for good
+	Failed           = "operation_failed"           // the operation has failed permanently, without an effect
 	GivenUp          = "given_up"                   // the handler has ended the operation with dedupe.GiveUp
+	Terminated       = "operation_terminated"       // it has ended, but the customer must not order again
 	Permanent        = "permanent"                  // the failure is final, but a part may have taken effect
 	Exhausted        = "attempts_exhausted"         // the operation has used up its attempts
 	Pending          = "outcome_pending"            // the outcome has been unknown for too long

@@ -64,8 +64,8 @@ func TestFloodingTenantIsSlowedDown(t *testing.T) {
 			id := fmt.Sprint("l", i)
 			r.WantRuns(id, 1)
 			key := dedupe.Key{Tenant: "loud", Operation: workertest.Operation, ID: id}
-			if rec := r.Store.Record(key); rec.Attempt != 1 {
-				t.Errorf("%s has %d attempts, want 1", id, rec.Attempt)
+			if rec := r.Store.Record(key); rec.Retry.Attempt != 1 {
+				t.Errorf("%s has %d attempts, want 1", id, rec.Retry.Attempt)
 			}
 			most = max(most, len(r.Queue.Entry("m-"+id).Receives))
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -26,8 +26,8 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	office, reg := &postOffice{}, newRegister()
 	l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
 	rec := completing(t, l, dedupe.Result{Status: 201}, sendingTo(t, "mails", "books"))
-	if len(office.Sent) != 0 || !rec.Undispatched() || rec.Outgoing != 2 {
-		t.Fatalf("sent %d before anybody asked; the record says %d to send", len(office.Sent), rec.Outgoing)
+	if len(office.Sent) != 0 || !rec.Undispatched() || rec.Outbox.Count != 2 {
+		t.Fatalf("sent %d before anybody asked; the record says %d to send", len(office.Sent), rec.Outbox.Count)
 	}
 	rec, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false)
 	if err != nil || rec.Undispatched() || reg.Get(key).Undispatched() || len(office.Sent) != 1 {
@@ -80,37 +80,17 @@ func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 	}
 }
 
-// An override runs it again as another series: its messages have other ids, and what the first run sent is not taken
-// for them.
-func TestMessagesOfAnOverrideAreNew(t *testing.T) {
+// A retry would lose the unsent messages, or send them again under new ids.
+func TestAllowRetryLeavesTheMessagesOfACompletedOperation(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
 	l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
-	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	_, err := decision.Override(t.Context(), l, before, rules.Override{
+	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+	_, err := admin.Override(t.Context(), l, rec, rules.Override{
 		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "lost", Resend: "ann",
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if rec := reg.Get(key); rec.Outgoing != 0 || rec.Result != nil {
-		t.Errorf("retryable with %d messages", rec.Outgoing)
-	}
-	after := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), before, true); err != nil {
-		t.Fatal(err)
-	}
-	if !reg.Get(key).Undispatched() {
-		t.Error("the messages of the second run pass for sent, since those of the first were")
-	}
-	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), after, false); err != nil {
-		t.Fatal(err)
-	}
-	if reg.Get(key).Undispatched() {
-		t.Error("the messages of the second run were sent, and are still to be sent")
-	}
-	if a, b := office.Sent[0].Messages[0].ID, office.Sent[1].Messages[0].ID; a == b {
-		t.Errorf("both have the id %s: whoever recognises it drops the second", a)
+	if !errors.Is(err, dedupe.ErrNotAllowed) || !reg.Get(key).Undispatched() {
+		t.Errorf("got %v and %+v, want a refusal that keeps the messages", err, reg.Get(key))
 	}
 }
 
@@ -125,8 +105,8 @@ func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 			return herr
 		})
 		_, err := ledgertest.Engine(l).Dispatch(t.Context(), s.Record, false)
-		if err != nil || len(office.Sent) != 0 || reg.Get(key).Outgoing != 0 {
-			t.Errorf("%v: sent %d, %d stored, %v", herr, len(office.Sent), reg.Get(key).Outgoing, err)
+		if err != nil || len(office.Sent) != 0 || reg.Get(key).Outbox.Count != 0 {
+			t.Errorf("%v: sent %d, %d stored, %v", herr, len(office.Sent), reg.Get(key).Outbox.Count, err)
 		}
 	}
 }
@@ -284,7 +264,7 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 	l := newLedger(t, reg, dedupe.AtMostOnce(), office.Config())
 	inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 	answer := func(o dedupe.Outgoing) (store.Record, error) {
-		return decision.Resolve(t.Context(), l, reg.Get(key), "ann", "found it", store.StateCompleted,
+		return admin.Resolve(t.Context(), l, reg.Get(key), "ann", "found it", store.StateCompleted,
 			&dedupe.Result{Body: []byte("1"), Outgoing: []dedupe.Outgoing{o}})
 	}
 	_, err := answer(dedupe.Outgoing{Body: []byte("to nobody")})
@@ -311,9 +291,9 @@ func TestOutgoingInAHandlersResultIsTold(t *testing.T) {
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, l, dedupe.Result{Outgoing: []dedupe.Outgoing{{To: "mails"}}}, sendingTo(t, "books"))
-	if rec.Outgoing != 1 || !strings.Contains(log.String(), "outbox.Send") {
+	if rec.Outbox.Count != 1 || !strings.Contains(log.String(), "outbox.Send") {
 		t.Errorf("%d to send, logged %q; want the one that was given to Send, and the other told",
-			rec.Outgoing, log.String())
+			rec.Outbox.Count, log.String())
 	}
 }
 
@@ -335,8 +315,8 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 	})
 }
 
-// Only the late owner knows its messages. They still go out if the operation was resolved as completed meanwhile.
-func TestLateOwnersMessagesAreSent(t *testing.T) {
+// The operator was told that the messages are not sent, and may have sent them by hand.
+func TestLateOwnersMessagesAreNotSentAfterAnOperatorHasResolved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
@@ -345,7 +325,7 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				sendingTo(t, "mails")(op)
 				rec := reg.Get(key)
-				rec.LockedUntil, rec.OwnerWroteAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
+				rec.Lease.LockedUntil, rec.Lease.HeartbeatAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
 				reg.Put(rec) // as if it had been paused
 				c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 				if err == nil {
@@ -356,10 +336,11 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 				}
 				return dedupe.Result{Body: []byte("own")}, err
 			})
-		if s.State != store.StateCompleted || !s.Record.Undispatched() || string(reg.Get(key).Result.Body) != "own" {
-			t.Fatalf("got %v, %v, unsent %v", s.State, s.Err, s.Record.Undispatched())
+		rec := reg.Get(key)
+		if !errors.Is(s.Err, dedupe.ErrLeaseLost) || rec.Undispatched() || string(rec.Result.Body) != "found" {
+			t.Fatalf("got %v, unsent %v and the result %s", s.Err, rec.Undispatched(), rec.Result.Body)
 		}
-		if _, err := ledgertest.Engine(l).Dispatch(t.Context(), s.Record, false); err != nil || len(office.Sent) != 1 {
+		if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err != nil || len(office.Sent) != 0 {
 			t.Errorf("%v, sent %d times", err, len(office.Sent))
 		}
 	})

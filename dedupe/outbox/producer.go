@@ -21,7 +21,7 @@ var ErrDuplicate = errors.New("these messages were already stored")
 // applications call postgres.SendTx or dynamo.SendTx. swap is [store.Store.Swap] in the application's transaction.
 //
 // If the key was used within the ledger's window, the error wraps [ErrDuplicate], or [dedupe.ErrKeyReuse] if the
-// messages differ. It wraps [dedupe.ErrFailed] if a person has recorded the key as failed.
+// messages differ. It wraps [dedupe.ErrFailed] if an operator has terminated the key.
 func Stage(
 	ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing,
 	swap func(expect store.Expect, next store.Record) (store.Record, error),
@@ -61,7 +61,7 @@ func Stage(
 		if !errors.Is(err, store.ErrConflict) || seen.State == store.StateAbsent {
 			return err
 		}
-		if seen.Owner == claim.Owner { // The store repeated a call whose answer was lost.
+		if seen.Lease.Owner == claim.Owner { // The store repeated a call whose answer was lost.
 			return nil
 		}
 		if err := seen.Validate(); err != nil {

@@ -93,8 +93,8 @@ func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, err error) {
 		var page store.Listing
 		page, err = r.ledger.List(ctx, q)
 		for _, rec := range page.Records {
-			if slices.Contains(r.operations, rec.Key.Operation) && !rec.AttentionAt.After(due) {
-				since[rec.Key] = rec.AttentionAt
+			if slices.Contains(r.operations, rec.Key.Operation) && !rec.Attention.At.After(due) {
+				since[rec.Key] = rec.Attention.At
 			}
 		}
 		if page.Next == "" {

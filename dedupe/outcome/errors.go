@@ -19,7 +19,7 @@ var (
 	ErrInProgress = errors.New("request_in_progress")
 	// ErrOutcomePending means that nobody knows yet whether the effect happened.
 	ErrOutcomePending = errors.New("outcome_pending")
-	// ErrFailed means that the operation failed for good: see [FailedError].
+	// ErrFailed means that the operation has failed or is terminated: see [FailedError].
 	ErrFailed = errors.New("operation_failed")
 	// ErrExhausted means that the operation has used up its attempts.
 	ErrExhausted = errors.New("attempts_exhausted")
@@ -67,10 +67,10 @@ func (e *InProgressError) Is(target error) bool { return target == ErrInProgress
 
 // A FailedError is the stored failure of an operation. It matches [ErrFailed].
 type FailedError struct {
-	// Reason says why the operation failed.
+	// Reason says why the operation failed or was terminated.
 	Reason string
-	// MayHaveEffect says that you must never repeat the operation with a new key. A person has failed it after a step
-	// had taken effect, or had let it run again after a run that may have paid. If it is false, nothing has happened.
+	// MayHaveEffect says that you must never repeat the operation with a new key. The operation is terminated:
+	// a part may have happened, or an operator may have done it by hand. False means that nothing has happened.
 	MayHaveEffect bool
 }
 

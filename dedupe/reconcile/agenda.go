@@ -35,7 +35,7 @@ type nextLook struct {
 	at     time.Time
 	unsent int // how often in a row its messages could not be sent
 	unread int // how often in a row it could not be loaded
-	// stage is the record's AttentionAt when this was planned, or zero. If AttentionAt changes, the plan is obsolete.
+	// stage is the record's Attention.At when this was planned, or zero. If that time changes, the plan is obsolete.
 	stage time.Time
 }
 
@@ -90,7 +90,7 @@ func (a *agenda) later(rec store.Record, now time.Time) bool {
 	case e.place == running:
 		return true
 	}
-	return e.then.at.After(now) && (e.then.stage.IsZero() || e.then.stage.Equal(rec.AttentionAt))
+	return e.then.at.After(now) && (e.then.stage.IsZero() || e.then.stage.Equal(rec.Attention.At))
 }
 
 // begin marks a record as running and returns its plan. ok is false if it is running already.

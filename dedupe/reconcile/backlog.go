@@ -139,7 +139,7 @@ func (p *position) count(rec store.Record) {
 	}
 	sum := p.Count[rec.Key.Operation]
 	sum.Records++
-	sum.Since = retry.Earliest(sum.Since, rec.LockedUntil)
+	sum.Since = retry.Earliest(sum.Since, rec.Lease.LockedUntil)
 	p.Count[rec.Key.Operation] = sum
 }
 

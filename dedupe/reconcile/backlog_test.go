@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -70,7 +70,7 @@ func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := decision.Resolve(t.Context(), l, seen, "ann", "looked", store.StateCompleted, nil); err != nil {
+		if _, err := admin.Resolve(t.Context(), l, seen, "ann", "looked", store.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Minute)
@@ -95,8 +95,8 @@ func TestBacklogOfAbandonedRuns(t *testing.T) {
 		if _, err := r.RunOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.Backlog(); got.Abandoned != 1 || !got.InProgressSince.Equal(rec.LockedUntil) {
-			t.Errorf("got %+v, want one, since %v", got, rec.LockedUntil)
+		if got := r.Backlog(); got.Abandoned != 1 || !got.InProgressSince.Equal(rec.Lease.LockedUntil) {
+			t.Errorf("got %+v, want one, since %v", got, rec.Lease.LockedUntil)
 		}
 	})
 }
@@ -112,13 +112,14 @@ func TestRefusedOperationJoinsTheBacklogAfterFourHoursWithoutAScan(t *testing.T)
 		r := newRunner(t, l, lookUp(newBank().lookUp),
 			with(func(c *config) { c.Observe, c.ScanEvery = w.observe, reconcile.NeverScan }))
 		defer running(t, r)()
-		after := func(d time.Duration, listed int, flags store.Attention) {
+		after := func(d time.Duration, listed int, flags store.AttentionReason) {
 			t.Helper()
 			time.Sleep(d)
 			rec, err := l.Load(t.Context(), keyOf(1))
-			if b := r.Backlog(); err != nil || b.Listed != listed || b.People != listed || rec.NeedsAttention != flags {
+			b := r.Backlog()
+			if err != nil || b.Listed != listed || b.People != listed || rec.Attention.Reasons != flags {
 				t.Errorf("got %+v, flags %b, %v; want %d for people, flags %b",
-					b, rec.NeedsAttention, err, listed, flags)
+					b, rec.Attention.Reasons, err, listed, flags)
 			}
 		}
 		attempt(dedupe.Unavailable(errors.New("403")))

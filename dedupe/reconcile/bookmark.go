@@ -76,8 +76,11 @@ func (b *bookmark[T]) save(ctx context.Context, at T) error {
 	}
 	rec := store.Record{
 		Schema: store.SchemaVersion, Key: b.rec.Key, Fingerprint: engine.Bookmark, Revision: rand.Text(),
-		State: store.StateCompleted, Mode: store.Rerun, Result: &store.Result{Body: body},
-		CreatedAt: now, ClaimedAt: now, ExpiresAt: now.Add(keepBookmark),
+		State: store.StateCompleted, Result: &store.Result{Body: body},
+		CreatedAt: now,
+		ExpiresAt: now.Add(keepBookmark),
+		Recovery:  store.Recovery{Mode: store.Rerun},
+		Lease:     store.Lease{ClaimedAt: now},
 	}
 	err = recovering(func() error {
 		_, err := b.ledger.Store().Swap(ctx, rec.Key, expect, rec)

@@ -76,7 +76,7 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	attrs := []slog.Attr{slog.String("operation", e.Key.Operation)}
 	if e.Key.ID != "" {
 		attrs = append(attrs, slog.String("tenant", e.Key.Tenant), slog.String("key_hash", e.Key.Hash()),
-			slog.String("state", e.State.String()), slog.Int("asks", e.Questions))
+			slog.String("state", e.State.String()), slog.Int("reconcile_attempts", e.Questions))
 	}
 	if e.Took != 0 {
 		attrs = append(attrs, slog.Duration("took", e.Took))

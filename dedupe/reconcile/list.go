@@ -69,7 +69,9 @@ type listEntry struct {
 	at  time.Time
 }
 
-func (e listEntry) record() store.Record { return store.Record{Key: e.key, AttentionAt: e.at} }
+func (e listEntry) record() store.Record {
+	return store.Record{Key: e.key, Attention: store.Attention{At: e.at}}
+}
 
 func (g *Group) newReader() *reader {
 	l := &reader{Group: g, met: map[*Runner]*candidates{}}
@@ -121,17 +123,17 @@ func (l *reader) advance(ctx context.Context) (ended bool, _ error) {
 
 // note counts one record of a page.
 func (l *reader) note(rec store.Record) {
-	r, entry := l.runnerOf(rec.Key), listEntry{rec.Key, rec.AttentionAt}
+	r, entry := l.runnerOf(rec.Key), listEntry{rec.Key, rec.Attention.At}
 	switch {
 	case l.Unsent: // A producer exports no metrics, so its operations are counted too.
-		if l.first().ledger.Now().Sub(rec.AttentionAt) >= sendPatience {
-			l.add(rec.Key.Operation, tally{Unsent: 1, UnsentSince: rec.AttentionAt})
+		if l.first().ledger.Now().Sub(rec.Attention.At) >= sendPatience {
+			l.add(rec.Key.Operation, tally{Unsent: 1, UnsentSince: rec.Attention.At})
 		}
 	case r == nil:
 	case rec.State == store.StateUnknown:
 		l.met[r].unknown = append(l.met[r].unknown, entry)
 	default:
-		l.add(r.operation, tally{Listed: 1, People: 1, Since: rec.AttentionAt})
+		l.add(r.operation, tally{Listed: 1, People: 1, Since: rec.Attention.At})
 		if !r.needsLook(entry) {
 			return
 		}
@@ -175,7 +177,7 @@ func (l *reader) finish() listCount {
 // mayGetItsAnswer reports whether an unknown outcome is known to be in the hands of a reconciler.
 // In doubt a record counts for people. So a backlog that the runner cannot get through hides none of their records.
 func (r *Runner) mayGetItsAnswer(rec store.Record) bool {
-	waited := r.ledger.Now().Sub(rec.AttentionAt)
+	waited := r.ledger.Now().Sub(rec.Attention.At)
 	switch {
 	case r.learnt.has(foreign(rec)):
 		return waited < foreignPatience

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -50,7 +50,7 @@ func TestWhatComesBackFromPeople(t *testing.T) {
 		suspects(t, l, 1)
 		rec, err := l.Load(t.Context(), keyOf(1))
 		if err == nil { // retryable, and still on the list
-			_, err = decision.Resolve(t.Context(), l, rec, "ann", "it is not there", store.StateRetryable, nil)
+			_, err = admin.Resolve(t.Context(), l, rec, "ann", "it is not there", store.StateRetryable, nil)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -74,8 +74,10 @@ func (f *fleet) put(operation, name string, n int, shape func(*store.Record)) {
 	for i := range n {
 		rec := store.Record{
 			Schema: store.SchemaVersion, Key: dedupe.Key{Operation: operation, ID: fmt.Sprint(name, "-", i)},
-			Revision: "r", Fingerprint: "v1:same", Owner: "gone", Source: source, Mode: store.RerunUnlessBegun,
-			CreatedAt: at, ClaimedAt: at, LockedUntil: at, OwnerWroteAt: at, AttentionAt: at,
+			Revision: "r", Fingerprint: "v1:same", CreatedAt: at,
+			Lease:     store.Lease{Owner: "gone", ClaimedAt: at, LockedUntil: at, HeartbeatAt: at},
+			Recovery:  store.Recovery{Source: source, Mode: store.RerunUnlessBegun},
+			Attention: store.Attention{At: at},
 		}
 		shape(&rec)
 		if _, err := f.table.Swap(f.t.Context(), rec.Key, store.AbsentAt(at), rec); err != nil {
@@ -85,21 +87,21 @@ func (f *fleet) put(operation, name string, n int, shape func(*store.Record)) {
 }
 
 func exhausted(rec *store.Record) {
-	rec.State, rec.NeedsAttention = store.StateRetryable, store.AttentionExhausted
+	rec.State, rec.Attention.Reasons = store.StateRetryable, store.AttentionExhausted
 }
 
 func askable(rec *store.Record) {
-	rec.State, rec.NeedsAttention = store.StateUnknown, store.AttentionUnknown
-	rec.Marks = []store.Mark{{Step: step, At: rec.ClaimedAt}}
+	rec.State, rec.Attention.Reasons = store.StateUnknown, store.AttentionUnknown
+	rec.Steps = []store.Step{{Name: step, StartedAt: rec.Lease.ClaimedAt}}
 }
 
 func declinedInDoubt(rec *store.Record) {
 	askable(rec)
-	rec.NeedsAttention |= store.AttentionDeclined
+	rec.Attention.Reasons |= store.AttentionDeclined
 }
 
 func withUnsentMessage(rec *store.Record) {
-	rec.State, rec.Outgoing = store.StateCompleted, 1
+	rec.State, rec.Outbox.Count = store.StateCompleted, 1
 	rec.Result = &store.Result{Outgoing: []store.Outgoing{{To: "q", ID: "m", Key: "m", Body: []byte("one"), Size: 3}}}
 }
 
@@ -248,9 +250,9 @@ func TestProcessWhoseQuestionsAllHangStillListsAndCounts(t *testing.T) {
 		key := f.abandon(source, "a", 1)[0]
 		time.Sleep(70 * time.Minute)
 		rec, err := f.table.Load(t.Context(), key)
-		if b := p.runners[0].Backlog(); err != nil || !b.Fresh() || b.Listed != 21 || rec.Questions != 0 {
+		if b := p.runners[0].Backlog(); err != nil || !b.Fresh() || b.Listed != 21 || rec.Reconcile.Attempts != 0 {
 			t.Errorf("got %+v, %d questions and %v, want the abandoned record listed and not asked about",
-				b, rec.Questions, err)
+				b, rec.Reconcile.Attempts, err)
 		}
 	})
 }
@@ -268,7 +270,7 @@ func TestRecordThatCannotBeLoadedIsForgottenOnceItLeavesTheList(t *testing.T) {
 		time.Sleep(time.Minute)
 		rec, err := f.table.Load(t.Context(), dedupe.Key{Tenant: forbiddenTenant, Operation: "a", ID: "tired-0"})
 		if err == nil {
-			rec.State, rec.NeedsAttention, rec.AttentionAt = store.StateCompleted, 0, time.Time{}
+			rec.State, rec.Attention.Reasons, rec.Attention.At = store.StateCompleted, 0, time.Time{}
 			_, err = f.table.Swap(t.Context(), rec.Key, store.AtRevision(rec.Revision), rec)
 		}
 		time.Sleep(time.Hour)
@@ -325,7 +327,7 @@ func TestMessagesThatTheReconcilerCannotSendAreCountedUntilTheyAreSent(t *testin
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.put("a", "unsent", 1, func(rec *store.Record) {
 			withUnsentMessage(rec)
-			rec.AttentionAt = time.Time{}
+			rec.Attention.At = time.Time{}
 		})
 		var works atomic.Bool
 		start := func() (*reconcile.Runner, func()) {

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -173,7 +173,7 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 			time.Sleep(6 * time.Hour)
 			rec, err := l.Load(t.Context(), keyOf(1))
 			if err == nil {
-				_, err = decision.Resolve(t.Context(), l, rec, "ann", "the bank says no", store.StateRetryable, nil)
+				_, err = admin.Resolve(t.Context(), l, rec, "ann", "the bank says no", store.StateRetryable, nil)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -338,7 +338,7 @@ func setOwner(t *testing.T, records *memory.Store, owner string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rec.Owner = owner
+	rec.Lease.Owner = owner
 	if _, err := records.Swap(t.Context(), rec.Key, store.AtRevision(rec.Revision), rec); err != nil {
 		t.Fatal(err)
 	}

@@ -224,7 +224,7 @@ func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
 		lateStep := sync.OnceFunc(func() {
 			rec := recordOf(t, l, 1)
 			next := rec.Clone()
-			next.Revision, next.Marks = "late", []store.Mark{{Step: step, At: rec.ClaimedAt}}
+			next.Revision, next.Steps = "late", []store.Step{{Name: step, StartedAt: rec.Lease.ClaimedAt}}
 			if _, err := records.Store.Swap(t.Context(), rec.Key, store.AtRevision(rec.Revision), next); err != nil {
 				t.Error(err)
 			}
@@ -236,7 +236,7 @@ func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
 			return nil
 		})
 		find := func(ctx context.Context, q reconcile.Question) (string, bool, error) {
-			if recordOf(t, l, 1).TakenBy == "" {
+			if recordOf(t, l, 1).Reconcile.Owner == "" {
 				t.Error("got a question about a record that nobody has taken")
 			}
 			return b.lookUp(ctx, q)
@@ -394,7 +394,7 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			asks += rec.Questions
+			asks += rec.Reconcile.Attempts
 		}
 		if asks != 5 {
 			t.Errorf("taken %d times, want 5: as often as a question could be put", asks)

@@ -112,7 +112,7 @@ func (s longList) Load(ctx context.Context, key dedupe.Key) (store.Record, error
 	s.loads.Add(1)
 	return store.Record{
 		Schema: store.SchemaVersion, Key: key, State: store.StateRetryable,
-		NeedsAttention: store.AttentionExhausted, AttentionAt: s.at,
+		Attention: store.Attention{Reasons: store.AttentionExhausted, At: s.at},
 	}, nil
 }
 
@@ -122,7 +122,7 @@ func (s longList) List(ctx context.Context, q store.Query) (got store.Listing, e
 	}
 	first, _ := strconv.Atoi(q.Page)
 	for i := first; i < min(first+q.Limit, listedRecords); i++ {
-		got.Records = append(got.Records, store.Record{Key: keyOf(i), AttentionAt: s.at})
+		got.Records = append(got.Records, store.Record{Key: keyOf(i), Attention: store.Attention{At: s.at}})
 	}
 	if first+q.Limit < listedRecords {
 		got.Next = strconv.Itoa(first + q.Limit)

@@ -124,8 +124,9 @@ func TestCountingAHundredThousandListedRecordsIsCheap(t *testing.T) {
 				key.Operation = "pay"
 			}
 			rec := store.Record{
-				Schema: store.SchemaVersion, Key: key, Revision: "r", Fingerprint: "v1:same", Mode: store.Rerun,
-				AttentionAt: at,
+				Schema: store.SchemaVersion, Key: key, Revision: "r", Fingerprint: "v1:same",
+				Recovery:  store.Recovery{Mode: store.Rerun},
+				Attention: store.Attention{At: at},
 			}
 			exhausted(&rec)
 			if _, err := table.Swap(t.Context(), key, store.AbsentAt(at), rec); err != nil {

@@ -177,10 +177,11 @@ func (f *fleet) abandon(source, operation string, n int) (keys []dedupe.Key) {
 	for i := range n {
 		key := dedupe.Key{Operation: operation, ID: fmt.Sprintf("%x-%d-%d", source, now.Unix(), i)}
 		_, err := f.table.Swap(f.t.Context(), key, store.AbsentAt(now), store.Record{
-			Schema: store.SchemaVersion, Key: key, Revision: "r", Fingerprint: "v1:same", Owner: "gone", Source: source,
-			State: store.StateInProgress, Mode: store.RerunUnlessBegun, Attempt: 1,
-			FirstAttemptAt: now, OwnerWroteAt: now,
-			Marks: []store.Mark{{Step: step, At: now}}, CreatedAt: now, ClaimedAt: now, LockedUntil: now,
+			Schema: store.SchemaVersion, Key: key, Revision: "r", Fingerprint: "v1:same", State: store.StateInProgress,
+			Steps: []store.Step{{Name: step, StartedAt: now}}, CreatedAt: now,
+			Lease:    store.Lease{Owner: "gone", HeartbeatAt: now, ClaimedAt: now, LockedUntil: now},
+			Recovery: store.Recovery{Source: source, Mode: store.RerunUnlessBegun},
+			Retry:    store.Retry{Attempt: 1, FirstAttemptAt: now},
 		})
 		if err != nil {
 			f.t.Fatal(err)

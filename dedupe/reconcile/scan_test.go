@@ -64,9 +64,9 @@ func TestWhatNoListHolds(t *testing.T) {
 				}
 				time.Sleep(10 * time.Hour)
 				rec, err := l.Load(t.Context(), keyOf(1))
-				if err != nil || rec.State != c.want || (rec.NeedsAttention != 0) != c.troubled {
+				if err != nil || rec.State != c.want || (rec.Attention.Reasons != 0) != c.troubled {
 					t.Errorf("%v, troubled %v, %v; want %v, troubled: %t",
-						rec.State, rec.NeedsAttention, err, c.want, c.troubled)
+						rec.State, rec.Attention.Reasons, err, c.want, c.troubled)
 				}
 				if want := map[bool]int{true: 1}[c.troubled]; w.of(reconcile.KindListed) != want {
 					t.Errorf("listed %d times, want %d", w.of(reconcile.KindListed), want)

@@ -202,7 +202,7 @@ func digestOf(b []byte) []byte {
 // blobExpiry is a day after the record's expiry. If the completion is written more than a day late, the blob may expire
 // first. Duplicates are then still recognised, but their result is Unavailable.
 func blobExpiry(l *engine.Ledger, rec store.Record) time.Time {
-	if rec.Generation > 0 {
+	if rec.Downstream.VoidGeneration > 0 {
 		return time.Time{} // Such a record never expires.
 	}
 	return l.Now().Add(max(l.Config().Window, rec.Window) + 24*time.Hour).Truncate(time.Second)

@@ -50,11 +50,11 @@ func checkBooks(ctx context.Context, d *drill, stdout, stderr io.Writer) (err er
 
 // retryTooSoon plays a colleague who overlooks a payment in the provider's dashboard, and lets the refund run again.
 func (d *drill) retryTooSoon(ctx context.Context) error {
-	rec, err := d.desk.Ledger.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
+	rec, err := d.operator.Ledger.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
 	if err != nil {
 		return err
 	}
-	_, err = d.desk.Decide(ctx, rec, operator.Decision{
+	_, err = d.operator.Decide(ctx, rec, operator.Decision{
 		Verb: operator.VerbAllowRetry, Revision: rec.Revision,
 		By: operator.Actor{Name: "sam", Reason: "I can't find it in the provider's dashboard"},
 	})
@@ -71,7 +71,7 @@ func (d *drill) retryTooSoon(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if rec, err = d.desk.Ledger.Load(ctx, rec.Key); err != nil {
+		if rec, err = d.operator.Ledger.Load(ctx, rec.Key); err != nil {
 			return err
 		}
 	}

@@ -45,13 +45,13 @@ type drill struct {
 	provider *provider
 	trail    audit.Memory // A real worker uses a table.
 	writer   *audit.Trail
-	desk     *operator.Desk
+	operator *operator.Client
 }
 
 // startDrill starts the workers and waits until the incident has happened.
 func startDrill(ctx context.Context, p *provider) (*drill, error) {
 	d := &drill{server: awstest.New(), failed: make(chan error, 2), staged: make(chan string, 100), provider: p}
-	d.desk = &operator.Desk{Trail: &d.trail, Archive: &d.trail, Queues: map[string]operator.Queue{}}
+	d.operator = &operator.Client{AuditSink: &d.trail, AuditReader: &d.trail, Queues: map[string]operator.Queue{}}
 	socket, err := d.server.Listen("127.0.0.1:0") //nolint:contextcheck // it serves until it is closed
 	if err != nil {
 		return nil, err
@@ -137,8 +137,8 @@ func (d *drill) startWorker(ctx context.Context, name string, cfg consumer.Confi
 	if err != nil {
 		return "", err
 	}
-	d.desk.Ledger = w.Ledger()
-	d.desk.Queues[cfg.Operation] = operatorsqs.Queue{Client: d.client, URL: url}
+	d.operator.Ledger = w.Ledger()
+	d.operator.Queues[cfg.Operation] = operatorsqs.Queue{Client: d.client, URL: url}
 	d.workers.Go(func() {
 		if err := w.Run(ctx); err != nil {
 			d.failed <- err
@@ -182,12 +182,12 @@ func healthyDay(now time.Time) (entries []audit.Entry) {
 		case luck < declinedPercent:
 			entries = append(entries, attempt(e, "fail", "failed", "declined", "the card has expired")...)
 		case luck < declinedPercent+retriedPercent:
-			entries = append(entries, attempt(e, "release", "retryable", "not_begun", "429 Too Many Requests")...)
+			entries = append(entries, attempt(e, "release", "retryable", "not_started", "429 Too Many Requests")...)
 			e.Time = e.Time.Add(5 * time.Second)
 			e.To = "retryable"
 			fallthrough
 		default:
-			entries = append(entries, attempt(e, "complete", "completed", "finished", "")...)
+			entries = append(entries, attempt(e, "complete", "completed", "completed", "")...)
 		}
 		busy := 1.3 - math.Cos((ago.Hours()+3)*math.Pi/12) // The rate peaks once a day.
 		ago -= time.Duration((0.3 + dice.Float64()) * float64(2*time.Minute) / busy)

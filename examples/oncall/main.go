@@ -99,8 +99,8 @@ func serveConsole(ctx context.Context, d *drill, ready func(url string)) error {
 	you := console.Person{Name: "on-call", Rights: console.See | console.Decide | console.Redrive}
 	you.Rights |= console.SeeResults | console.SeeBodies
 	cfg := console.Config{
-		Desk: d.desk,
-		Who:  func(*http.Request) (console.Person, error) { return you, nil }, // Serve's token keeps others out.
+		Client: d.operator,
+		Who:    func(*http.Request) (console.Person, error) { return you, nil }, // Serve's token keeps others out.
 		Links: func(store.Record) []console.Link {
 			return []console.Link{{Text: "Open the provider's dashboard", URL: dashboard.URL}}
 		},

@@ -27,13 +27,13 @@ func (w *world) playPerson(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	desk := &operator.Desk{Ledger: ledger, Trail: audit.JSONLines(io.Discard)}
+	client := &operator.Client{Ledger: ledger, AuditSink: audit.JSONLines(io.Discard)}
 	redriven := map[string]bool{}
 	for sleep(ctx, time.Second) {
-		unknown, _, err := desk.List(ctx, operator.Filter{State: store.StateUnknown, Limit: 1000})
+		unknown, _, err := client.List(ctx, operator.Filter{State: store.StateUnknown, Limit: 1000})
 		for _, rec := range unknown {
 			if needsPerson(rec) {
-				err = errors.Join(err, w.answer(ctx, desk, rec))
+				err = errors.Join(err, w.answer(ctx, client, rec))
 			}
 		}
 		err = errors.Join(err, w.redrive(ctx, ledger, redriven))
@@ -46,8 +46,8 @@ func (w *world) playPerson(ctx context.Context) error {
 
 // needsPerson reports whether the finders are done with a record, and no request can still be on its way.
 func needsPerson(rec store.Record) bool {
-	declinedInDoubt := rec.NeedsAttention&store.AttentionDeclined != 0
-	findersGaveUp := rec.Questions >= giveUp
+	declinedInDoubt := rec.Attention.Reasons&store.AttentionDeclined != 0
+	findersGaveUp := rec.Reconcile.Attempts >= giveUp
 	return (declinedInDoubt || findersGaveUp) && time.Now().After(rec.AskFrom(lateRequests))
 }
 
@@ -55,21 +55,21 @@ func needsPerson(rec store.Record) bool {
 //
 // It searches by the step's keys alone. A record shortens or drops a long label, so a search that needs a label could
 // find nothing, and the retry would pay twice.
-func (w *world) answer(ctx context.Context, desk *operator.Desk, rec store.Record) error {
+func (w *world) answer(ctx context.Context, client *operator.Client, rec store.Record) error {
 	step, _ := rec.Interrupted()
 	d := operator.Decision{
 		Verb: operator.VerbAllowRetry, Revision: rec.Revision,
 		By: operator.Actor{Name: "on call", Reason: "the provider's statement does not have it"},
 	}
-	for _, key := range rec.DownstreamKeys(step.Step) {
+	for _, key := range rec.DownstreamKeys(step.Name) {
 		if e, found := w.books.inStatement(key); found {
-			d.Verb = operator.VerbFinishStep
+			d.Verb = operator.VerbCompleteStep
 			d.ProviderID = e.id
 			d.By.Reason = "the provider's statement has it"
 		}
 	}
-	w.books.tell(rec.Labels["account"], "person: looks for the %s; %s", step.Step, d.By.Reason)
-	_, err := desk.Decide(ctx, rec, d)
+	w.books.tell(rec.Labels["account"], "person: looks for the %s; %s", step.Name, d.By.Reason)
+	_, err := client.Decide(ctx, rec, d)
 	if errors.Is(err, store.ErrConflict) { // A finder was faster.
 		return nil
 	}

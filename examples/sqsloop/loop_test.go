@@ -81,9 +81,9 @@ func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 
 		rec, err := r.ledger.Load(t.Context(), dedupe.Key{Operation: "refund", ID: "k"})
 		r.must(err)
-		desk := operator.Desk{Ledger: r.ledger, Trail: &audit.Memory{}}
-		_, err = desk.Decide(t.Context(), rec, operator.Decision{
-			Verb: operator.VerbFinishStep, By: operator.Actor{Name: "ann", Reason: "paid"}, Revision: rec.Revision,
+		operators := operator.Client{Ledger: r.ledger, AuditSink: &audit.Memory{}}
+		_, err = operators.Decide(t.Context(), rec, operator.Decision{
+			Verb: operator.VerbCompleteStep, By: operator.Actor{Name: "ann", Reason: "paid"}, Revision: rec.Revision,
 			ProviderID: "re_1",
 		})
 		r.must(err)

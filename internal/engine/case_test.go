@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -21,7 +21,7 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
-		if err != nil || c.Record.TakenUntil.Sub(c.Record.OwnerWroteAt) != time.Minute {
+		if err != nil || c.Record.Reconcile.Until.Sub(c.Record.Lease.HeartbeatAt) != time.Minute {
 			t.Fatalf("got %+v, %v; want it taken for the lease", c, err)
 		}
 		changed := ln.Get(key)
@@ -44,7 +44,7 @@ func TestReconcileWithLostAnswers(t *testing.T) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		ln.Fail(loseAnswer)
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Voids: true})
-		if err != nil || c.Record.Generation != 1 {
+		if err != nil || c.Record.Downstream.VoidGeneration != 1 {
 			t.Fatalf("take: got %+v, %v; want generation 1", c, err)
 		}
 		ln.Fail(loseAnswer)
@@ -98,7 +98,7 @@ func TestApplyRefusesAnOwnersEvents(t *testing.T) {
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		seen := claim(t, l, bodyA).Record
 		_, err := ledgertest.Engine(l).Apply(t.Context(), seen,
-			rules.Release{Owner: seen.Owner, Cause: rules.CauseNotCommitted})
+			rules.Release{Owner: seen.Lease.Owner, Cause: rules.CauseNotCommitted})
 		if now := lookedAt(t.Context(), l, key); err == nil || now.Revision != seen.Revision {
 			t.Errorf("got %v and state %v, want an error and no write", err, now.State)
 		}
@@ -114,20 +114,20 @@ func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	t.Parallel()
 	_, l := sealing(t)
 	first := completing(t, l, dedupe.Result{Body: []byte("wrong")}, sendingTo(t, "mails"))
-	if _, err := decision.Override(t.Context(), l, first, correction("right")); !errors.Is(err, dedupe.ErrNotAllowed) {
+	if _, err := admin.Override(t.Context(), l, first, correction("right")); !errors.Is(err, dedupe.ErrNotAllowed) {
 		t.Fatalf("with unsent messages: got %v, want a refusal", err)
 	}
 	rec, err := ledgertest.Engine(l).Dispatch(t.Context(), first, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if rec, err = decision.Override(t.Context(), l, rec, correction("right")); err != nil {
+	if rec, err = admin.Override(t.Context(), l, rec, correction("right")); err != nil {
 		t.Fatal(err)
 	}
 	if res := replayedResult(t, l, claim(t, l, bodyA).Record); string(res.Body) != "right" || rec.Undispatched() {
-		t.Errorf("got %q and %d messages, want right and none", res.Body, rec.Outgoing)
+		t.Errorf("got %q and %d messages, want right and none", res.Body, rec.Outbox.Count)
 	}
-	if ledgertest.Engine(l).Rules().Step(&rec, rules.Complete{Owner: first.Owner, Result: first.Result},
+	if ledgertest.Engine(l).Rules().Step(&rec, rules.Complete{Owner: first.Lease.Owner, Result: first.Result},
 		ledgertest.Engine(l).Now()).Write {
 		t.Error("a late repeat of the completion undoes the correction")
 	}
@@ -150,7 +150,7 @@ func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 		})
 		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
 		other := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{MaxResult: 10})
-		_, err := decision.Override(t.Context(), other, rec, correction(c.body))
+		_, err := admin.Override(t.Context(), other, rec, correction(c.body))
 		if err == nil || reg.Get(key).Revision != rec.Revision {
 			t.Errorf("%s: got %v, want an error and no write", name, err)
 		}

@@ -84,8 +84,8 @@ func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
 				a := claim(t, l, bodyA)
 				wantOutcome(t, a, dedupe.OutcomeClaimed)
 				ln.Arrive()
-				if rec := ln.Get(key); a.Operation.Attempt() != 1 || rec.Attempt != 1 {
-					t.Errorf("attempt %d, stored %d; want 1", a.Operation.Attempt(), rec.Attempt)
+				if rec := ln.Get(key); a.Operation.Attempt() != 1 || rec.Retry.Attempt != 1 {
+					t.Errorf("attempt %d, stored %d; want 1", a.Operation.Attempt(), rec.Retry.Attempt)
 				}
 				runs := 0
 				s := ledgertest.Run(t.Context(), a.Operation,
@@ -113,8 +113,8 @@ func TestClaimWithdrawnSinceItsContextEnded(t *testing.T) {
 		if _, err := ledgertest.Engine(l).Claim(ctx, request(t, l, key, bodyA)); err == nil {
 			t.Fatal("a claim succeeded after its context had ended")
 		}
-		if rec := ln.Get(key); rec.State != store.StateRetryable || rec.Attempt != 0 {
-			t.Errorf("the record is %v with attempt %d; want retryable, 0", rec.State, rec.Attempt)
+		if rec := ln.Get(key); rec.State != store.StateRetryable || rec.Retry.Attempt != 0 {
+			t.Errorf("the record is %v with attempt %d; want retryable, 0", rec.State, rec.Retry.Attempt)
 		}
 	})
 }
@@ -199,7 +199,7 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 			finish(t, bad, other, bodyA)
 			rec := reg.Get(other)
 			serverNow := time.Now().Add(-ahead).UTC()
-			if off := rec.ClaimedAt.Sub(serverNow).Abs(); off > time.Second {
+			if off := rec.Lease.ClaimedAt.Sub(serverNow).Abs(); off > time.Second {
 				t.Errorf("clock ahead by %v: the record was written %v off the store's clock", ahead, off)
 			}
 		})

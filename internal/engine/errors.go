@@ -161,7 +161,8 @@ func (op *Operation) noteSetupErrorLocked(err error) error {
 	}
 	_, certain := errors.AsType[*settingError](err)
 	if op.setupFault == nil || certain {
-		op.setupFault = &SetupFault{Err: err, Certain: certain, Age: op.claim.ClaimedAt.Sub(op.claim.FirstAttemptAt)}
+		age := op.claim.Lease.ClaimedAt.Sub(op.claim.Retry.FirstAttemptAt)
+		op.setupFault = &SetupFault{Err: err, Certain: certain, Age: age}
 	}
 	return err
 }

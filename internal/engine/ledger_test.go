@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/digester"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
@@ -136,9 +136,9 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		// Reconcilers, operators, a replay that does not fit.
 		_, err = engine.Take(ctx, ledgertest.Engine(l), secret, engine.TakeOptions{})
 		add(err)
-		_, err = decision.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", store.StateRetryable, nil)
+		_, err = admin.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", store.StateRetryable, nil)
 		add(err)
-		_, err = decision.Override(ctx, l, lookedAt(ctx, l, secret), rules.Override{})
+		_, err = admin.Override(ctx, l, lookedAt(ctx, l, secret), rules.Override{})
 		add(err)
 		_, err = ledgertest.Do(ctx, l, secret, []byte(body),
 			func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })
@@ -215,11 +215,13 @@ func replaceRecord(t *testing.T, s *records.Store, rec store.Record) {
 
 func TestUSR05_RecordWithoutARequiredFieldIsDamaged(t *testing.T) {
 	t.Parallel()
-	for _, field := range []string{"LockedUntil", "Owner", "Fingerprint", "Mode", "Revision", "FirstAttemptAt"} {
+	for _, field := range []string{
+		"Lease.LockedUntil", "Lease.Owner", "Fingerprint", "Recovery.Mode", "Revision", "Retry.FirstAttemptAt",
+	} {
 		db := records.New()
 		l := newLedger(t, db, dedupe.AtLeastOnce(), dedupe.Config{})
 		rec := claimKey(t, l, key, `{}`).Record
-		reflect.ValueOf(&rec).Elem().FieldByName(field).SetZero()
+		fieldOf(&rec, field).SetZero()
 		replaceRecord(t, db, rec)
 		if a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err,
 			store.ErrDamaged) {
@@ -237,15 +239,15 @@ func TestImpossibleTimeIsDamage(t *testing.T) {
 	t.Parallel()
 	later := time.Now().Add(time.Hour)
 	for field, values := range map[string][]int64{
-		"LockedUntil":    {0, later.Unix(), later.UnixMicro(), later.AddDate(-1, 0, 0).UnixMilli()},
-		"RefusedSince":   {0, later.Unix(), later.UnixMicro()},
-		"FirstAttemptAt": {0, later.Unix(), later.UnixMicro()},
+		"Lease.LockedUntil":      {0, later.Unix(), later.UnixMicro(), later.AddDate(-1, 0, 0).UnixMilli()},
+		"Retry.UnavailableSince": {0, later.Unix(), later.UnixMicro()},
+		"Retry.FirstAttemptAt":   {0, later.Unix(), later.UnixMicro()},
 	} {
 		for _, millis := range values {
 			db := records.New()
 			l := newLedger(t, db, dedupe.AtLeastOnce(), dedupe.Config{})
 			rec := claimKey(t, l, key, `{}`).Record
-			reflect.ValueOf(&rec).Elem().FieldByName(field).Set(reflect.ValueOf(time.UnixMilli(millis)))
+			fieldOf(&rec, field).Set(reflect.ValueOf(time.UnixMilli(millis)))
 			replaceRecord(t, db, rec)
 			if a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err,
 				store.ErrDamaged) {
@@ -305,4 +307,13 @@ func TestUSR18_OwnerYieldsToAPossibleSuccessor(t *testing.T) {
 			}
 		})
 	}
+}
+
+// fieldOf finds a field by a path such as "Lease.Owner".
+func fieldOf(rec *store.Record, path string) reflect.Value {
+	v := reflect.ValueOf(rec).Elem()
+	for name := range strings.SplitSeq(path, ".") {
+		v = v.FieldByName(name)
+	}
+	return v
 }

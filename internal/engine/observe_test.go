@@ -30,8 +30,8 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 		go func() { reported <- ledgertest.Run(t.Context(), op, lasting(5*time.Minute)) }()
 		for range 4 {
 			time.Sleep(time.Minute)
-			if rec := ln.Get(key); !rec.LockedUntil.After(time.Now()) {
-				t.Fatalf("the lease lapsed at %v", rec.LockedUntil)
+			if rec := ln.Get(key); !rec.Lease.LockedUntil.After(time.Now()) {
+				t.Fatalf("the lease lapsed at %v", rec.Lease.LockedUntil)
 			}
 		}
 		if s := <-reported; s.State != store.StateCompleted {
@@ -173,7 +173,7 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 			request(t, l, other, bodyA)); err != nil {
 			t.Fatal(err)
 		}
-		if got := ln.Get(other).Trace; got != "" {
+		if got := ln.Get(other).Lease.Trace; got != "" {
 			t.Errorf("a trace of %d bytes was stored", len(got))
 		}
 	})

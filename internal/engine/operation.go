@@ -53,7 +53,7 @@ type Operation struct {
 	writing writeLock
 	rec     *store.Record // as this owner has last written it
 	tokens  tokens        // left over from the claim
-	ends    []store.Mark  // what has become of the steps since the last write
+	ends    []store.Step  // what has become of the steps since the last write
 	wroteAt time.Time     // when the last successful write was first sent, by this machine's clock
 
 	mu         sync.Mutex // guards the fields below it
@@ -67,7 +67,7 @@ type Operation struct {
 
 func newOperation(l *Ledger, rec *store.Record, started time.Time) *Operation {
 	op := &Operation{
-		ledger: l, key: rec.Key, owner: rec.Owner, claim: rec, claimedAt: started,
+		ledger: l, key: rec.Key, owner: rec.Lease.Owner, claim: rec, claimedAt: started,
 		rec: rec, wroteAt: started,
 	}
 	op.trust.extend(started, l.cfg.Lease-l.cfg.OwnerMargin)
@@ -78,10 +78,10 @@ func newOperation(l *Ledger, rec *store.Record, started time.Time) *Operation {
 func (op *Operation) Key() store.Key { return op.key }
 
 // Attempt is the number of this attempt, from 1.
-func (op *Operation) Attempt() int { return op.claim.Attempt }
+func (op *Operation) Attempt() int { return op.claim.Retry.Attempt }
 
 // Fence rises with every claim of the key.
-func (op *Operation) Fence() int64 { return op.claim.Fence }
+func (op *Operation) Fence() int64 { return op.claim.Lease.Fence }
 
 // Ledger is the ledger that runs the operation.
 func (op *Operation) Ledger() *Ledger { return op.ledger }
@@ -240,7 +240,7 @@ func (op *Operation) checkStart(ctx context.Context) error {
 	}
 	// The claim's answer may be the first sign that this machine's clock is wrong. The lease then has a wrong date,
 	// and others may see it end while this owner still trusts it. So write it again.
-	off := op.ledger.Now().Sub(op.rec.ClaimedAt) - time.Since(op.claimedAt)
+	off := op.ledger.Now().Sub(op.rec.Lease.ClaimedAt) - time.Since(op.claimedAt)
 	if off.Abs() > op.ledger.cfg.SkewMargin && !op.renewOnce(ctx) {
 		return outcome.ErrLeaseExpired
 	}

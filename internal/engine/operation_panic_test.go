@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -165,7 +165,7 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 		if n := len(reg.Get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
-		_, err = decision.Override(t.Context(), l, reg.Get(key), rules.Override{
+		_, err = admin.Override(t.Context(), l, reg.Get(key), rules.Override{
 			Action: rules.ActionAllowRetry, Operator: "ann", Reason: long, Resend: "ann",
 		})
 		if err != nil {
@@ -208,7 +208,7 @@ func TestFirstClaimOfAWrongClock(t *testing.T) {
 			ln.Mu.Unlock()
 			right := time.Now().Add(-off)
 			ledgertest.Run(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				if left := ln.Get(key).LockedUntil.Sub(right); left < 50*time.Second || left > 70*time.Second {
+				if left := ln.Get(key).Lease.LockedUntil.Sub(right); left < 50*time.Second || left > 70*time.Second {
 					t.Errorf("a clock off by %v: by the store's clock the lease has %v left when the handler starts, "+
 						"want a minute", off, left)
 				}

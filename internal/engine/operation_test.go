@@ -78,7 +78,7 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 					if !errors.Is(cause, dedupe.ErrLeaseExpired) || !errors.Is(set.HandlerErr, dedupe.ErrLeaseExpired) {
 						t.Errorf("cause %v, want %v", cause, dedupe.ErrLeaseExpired)
 					}
-					end := ln.Get(key).ClaimedAt.Add(lease)
+					end := ln.Get(key).Lease.ClaimedAt.Add(lease)
 					if late := stopped.Sub(end); late >= 0 {
 						t.Errorf("the handler was told to stop %v after its lease", late)
 					}
@@ -123,8 +123,8 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 		}()
 		time.Sleep(2 * time.Minute)
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeBusy)
-		if s := <-done; s.State != store.StateRetryable || s.Record.Attempt != 0 {
-			t.Errorf("got %v with attempt %d; want retryable, uncounted", s.State, s.Record.Attempt)
+		if s := <-done; s.State != store.StateRetryable || s.Record.Retry.Attempt != 0 {
+			t.Errorf("got %v with attempt %d; want retryable, uncounted", s.State, s.Record.Retry.Attempt)
 		}
 	})
 }
@@ -200,8 +200,8 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 			t.Errorf("the stalled attempt: got %v, want it refused", s.Err)
 		}
 		rec := ln.Get(key)
-		if rec.State != store.StateInProgress || rec.Attempt != 2 {
-			t.Errorf("attempt 2 was disturbed: %v, attempt %d", rec.State, rec.Attempt)
+		if rec.State != store.StateInProgress || rec.Retry.Attempt != 2 {
+			t.Errorf("attempt 2 was disturbed: %v, attempt %d", rec.State, rec.Retry.Attempt)
 		}
 		if s := ledgertest.Run(t.Context(), second, returning(nil)); s.State != store.StateCompleted {
 			t.Errorf("attempt 2: got %v, want completed", s.State)
@@ -273,8 +273,10 @@ func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(dedupe.ErrDraining)
 		s := ledgertest.Run(ctx, a.Operation, returning(nil))
-		if s.State != store.StateRetryable || ln.Get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrDraining) {
-			t.Errorf("got %v, attempt %d, %v; want retryable, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
+		if s.State != store.StateRetryable || ln.Get(key).Retry.Attempt != 0 ||
+			!errors.Is(s.HandlerErr, dedupe.ErrDraining) {
+			t.Errorf("got %v, attempt %d, %v; want retryable, uncounted",
+				s.State, ln.Get(key).Retry.Attempt, s.HandlerErr)
 		}
 	})
 }

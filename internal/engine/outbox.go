@@ -152,7 +152,7 @@ func (l *Ledger) Dispatch(ctx context.Context, rec store.Record, replayed bool) 
 	if err := l.sendUnsent(ctx, rec, replayed, direct); err != nil {
 		return rec, err
 	}
-	return l.Apply(ctx, rec, rules.Dispatched{Owner: rec.Owner, Epoch: rec.ReplyEpoch})
+	return l.Apply(ctx, rec, rules.Dispatched{Owner: rec.Lease.Owner})
 }
 
 // direct is the [Courier] that only sends.
@@ -177,7 +177,7 @@ func (l *Ledger) sendUnsent(ctx context.Context, rec store.Record, replayed bool
 		return nil
 	}
 	if len(accepted) > 0 { // If this write fails, the next try only sends more copies.
-		_, _ = l.Apply(ctx, rec, rules.Dispatched{Owner: rec.Owner, Epoch: rec.ReplyEpoch, Only: accepted})
+		_, _ = l.Apply(ctx, rec, rules.Dispatched{Owner: rec.Lease.Owner, Only: accepted})
 	}
 	// After a set-up error, the relay cannot send either until a person acts.
 	relayed := l.relayed(rec.Key) && !errors.Is(err, store.ErrSetup)
@@ -189,9 +189,10 @@ func (l *Ledger) sendUnsent(ctx context.Context, rec store.Record, replayed bool
 func (l *Ledger) decodedMessages(ctx context.Context, rec store.Record) ([]store.Outgoing, error) {
 	messages := rec.Result.Clone().Outgoing // They are decoded in place.
 	switch {
-	case len(messages) != rec.Outgoing:
-		return nil, fmt.Errorf("%w: only %d of %d messages are stored: send them by hand, then dismiss the record",
-			outcome.ErrNoResult, len(messages), rec.Outgoing)
+	case len(messages) != rec.Outbox.Count:
+		return nil, fmt.Errorf("%w: only %d of %d messages are stored: "+
+			"send them by hand, then run claimonce resolve --drop-messages",
+			outcome.ErrNoResult, len(messages), rec.Outbox.Count)
 	case l.cfg.Sender == nil:
 		return nil, fmt.Errorf("%w: the operation has messages to send: set the ledger's Config.Sender", store.ErrSetup)
 	}
@@ -286,7 +287,7 @@ func (l *Ledger) Relay(ctx context.Context, rec store.Record, courier Courier) (
 	if err := l.sendUnsent(ctx, rec, true, courier); err != nil {
 		return false, err
 	}
-	ev := rules.Dispatched{Owner: rec.Owner, Epoch: rec.ReplyEpoch}
+	ev := rules.Dispatched{Owner: rec.Lease.Owner}
 	w, err := l.apply(ctx, rec, ev)
 	if err == nil {
 		err = w.Err()

@@ -28,12 +28,12 @@ func TestDispatchedIsWrittenOnce(t *testing.T) {
 					ln.Get(key).Undispatched() {
 					t.Fatalf("%v, unsent %v", err, ln.Get(key).Undispatched())
 				}
-				at := ln.Get(key).DispatchedAt
+				at := ln.Get(key).Outbox.DispatchedAt
 				time.Sleep(time.Minute)
 				// Another finder, with the record as it was before.
 				if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, true); err != nil ||
-					!ln.Get(key).DispatchedAt.Equal(at) {
-					t.Errorf("%v, recorded again at %v", err, ln.Get(key).DispatchedAt)
+					!ln.Get(key).Outbox.DispatchedAt.Equal(at) {
+					t.Errorf("%v, recorded again at %v", err, ln.Get(key).Outbox.DispatchedAt)
 				}
 			})
 		})
@@ -48,7 +48,7 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 	l := newLedger(t, bounded{ln}, dedupe.AtLeastOnce(), office.Config())
 	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(3000))}, sendingTo(t, "mails"))
 	if rec.Result.Omitted != store.OmittedTooLarge || !rec.Undispatched() {
-		t.Fatalf("got %+v, %d to send", rec.Result, rec.Outgoing)
+		t.Fatalf("got %+v, %d to send", rec.Result, rec.Outbox.Count)
 	}
 	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err != nil || len(office.Sent) != 1 {
 		t.Errorf("%v, sent %d", err, len(office.Sent))

@@ -54,11 +54,11 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 					}
 					return dedupe.Result{}, err
 				}, c.opts)
-			got := fmt.Sprint(r.State, r.Record.Attempt)
+			got := fmt.Sprint(r.State, r.Record.Retry.Attempt)
 			if r.Unavailable {
 				got += " unavailable"
 			}
-			if r.Record.MayHaveEffect {
+			if r.Record.MayHaveEffect() {
 				got += " effect"
 			}
 			if r.Record.HalfDone() {
@@ -145,9 +145,9 @@ func TestRefusalsAreListedAfterFourHoursAndCountAfterADay(t *testing.T) {
 			refuse := func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, c.err }
 			for hour := range 26 {
 				rec := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation, refuse, c.opts).Record
-				listed := rec.NeedsAttention == store.AttentionRefused
-				if listed != (hour >= 4) || rec.Attempt != max(hour-23, 0) {
-					t.Errorf("%s, hour %d: got %d attempts, listed: %v", name, hour, rec.Attempt, listed)
+				listed := rec.Attention.Reasons == store.AttentionRefused
+				if listed != (hour >= 4) || rec.Retry.Attempt != max(hour-23, 0) {
+					t.Errorf("%s, hour %d: got %d attempts, listed: %v", name, hour, rec.Retry.Attempt, listed)
 				}
 				time.Sleep(time.Hour)
 			}
@@ -169,8 +169,8 @@ func TestProbeThatSaysNothingAboutTheProviderIsNoRefusal(t *testing.T) {
 		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			probe := engine.Conditions{Probe: true, Revoked: c.revoked}
 			r := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation, c.handler, probe)
-			if !r.Record.RefusedSince.IsZero() {
-				t.Errorf("%s: got a refusal at %v, want none", name, r.Record.RefusedSince)
+			if !r.Record.Retry.UnavailableSince.IsZero() {
+				t.Errorf("%s: got a refusal at %v, want none", name, r.Record.Retry.UnavailableSince)
 			}
 		})
 	}
@@ -184,7 +184,7 @@ func TestNoErrorAsksForMoreThanTwelveHours(t *testing.T) {
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, dedupe.RetryAfter(errors.New("503"), years)
 			}, engine.Conditions{})
-		if listedIn := time.Until(r.Record.AttentionAt); r.Delay != 12*time.Hour || listedIn != 36*time.Hour {
+		if listedIn := time.Until(r.Record.Attention.At); r.Delay != 12*time.Hour || listedIn != 36*time.Hour {
 			t.Errorf("got a delay of %v and attention in %v, want 12h and 36h", r.Delay, listedIn)
 		}
 	})

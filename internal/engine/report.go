@@ -53,7 +53,7 @@ func (r *Report) Failure(key store.Key) error {
 		return wrap(fmt.Errorf("%w: %w", r.Err, r.HandlerErr))
 	case r.HandlerErr == nil:
 		return nil
-	case r.State == store.StateFailed:
+	case r.State == store.StateFailed, r.State == store.StateTerminated:
 		return wrap(fmt.Errorf("%w: %w", FailureOf(r.Record), r.HandlerErr))
 	case r.State == store.StateUnknown:
 		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, r.HandlerErr))
@@ -63,9 +63,9 @@ func (r *Report) Failure(key store.Key) error {
 	return wrap(r.HandlerErr)
 }
 
-// FailureOf returns the error that a caller gets from a failed record.
+// FailureOf returns the error that a caller gets from a failed or terminated record.
 func FailureOf(rec store.Record) *outcome.FailedError {
-	return &outcome.FailedError{Reason: rec.Reason, MayHaveEffect: rec.HalfDone() || rules.RerunFailed(&rec)}
+	return &outcome.FailedError{Reason: rec.Reason, MayHaveEffect: rec.State == store.StateTerminated}
 }
 
 // A Fate says what the record means for the message that asked for the operation.
@@ -82,7 +82,7 @@ const (
 
 	// These fates are final: the message becomes a dead letter.
 
-	FateFailed     // the operation failed for good
+	FateFailed     // the operation has failed, or is terminated
 	FateDeclined   // it was declined, but an earlier attempt may have taken effect; only a person can tell
 	FateExhausted  // its attempts are used up
 	FateKeyReuse   // the key belongs to another request
@@ -125,7 +125,7 @@ func (r *Report) Fate() Fate {
 		return FateDeclined
 	case r.Outcome == outcome.Exhausted:
 		return FateExhausted
-	case r.State == store.StateFailed:
+	case r.State == store.StateFailed, r.State == store.StateTerminated:
 		return FateFailed
 	case r.State == store.StateUnknown:
 		return fateOfUnknown(&r.Record)
@@ -136,7 +136,7 @@ func (r *Report) Fate() Fate {
 }
 
 func fateOfUnknown(rec *store.Record) Fate {
-	if rec.NeedsAttention&store.AttentionDeclined != 0 { // No reconciler will answer.
+	if rec.Attention.Reasons&store.AttentionDeclined != 0 { // No reconciler will answer.
 		return FateDeclined
 	}
 	return FatePending

@@ -1,6 +1,7 @@
 package engine_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -8,9 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -93,20 +92,17 @@ func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 func TestFPR19_CorrectedRequestHasAWayIn(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, newRegister(), ledgertest.Marked(), dedupe.Config{})
-	finish(t, l, key, bodyA)
-	wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
-	_, err := decision.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
-		Action: rules.ActionForget, Operator: "ann", Reason: "wrong amount", Resend: "ann",
+	inHandler(t, l, func(context.Context, *dedupe.Operation) error {
+		return dedupe.NotCommitted(errors.New("the amount is too high"))
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	finish(t, l, key, bodyB)
-	wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeReplay)
-	wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeMismatch)
+	wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
+	ledgertest.Terminate(t, l, key)
+	wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeFailed)
+	wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
 	fresh := key
 	fresh.ID = "refund-4711-corrected"
 	finish(t, l, fresh, bodyB)
+	wantOutcome(t, claimKey(t, l, fresh, bodyB), dedupe.OutcomeReplay)
 }
 
 // A change of the rules makes no false mismatch, and the stored digest stays: downstream keys contain it.

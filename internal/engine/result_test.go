@@ -63,7 +63,7 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 		t.Error("the result of a failed handler was put")
 	}
 	raised := reg.Get(key)
-	raised.Generation, raised.ExpiresAt = 1, time.Time{}
+	raised.Downstream.VoidGeneration, raised.ExpiresAt = 1, time.Time{}
 	reg.Put(raised)
 	rec := completing(t, l, dedupe.Result{Body: random(1000)})
 	if expires := b.Expires[rec.Result.Blob]; !expires.IsZero() || !rec.ExpiresAt.IsZero() {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -37,21 +37,23 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
 	for name, c := range map[string]struct {
-		first  error
-		action rules.Action
-		newKey bool
+		first     error
+		terminate bool
+		newKey    bool
 	}{
-		"completed, retry allowed": {nil, rules.ActionAllowRetry, true},
-		"completed, forgotten":     {nil, rules.ActionForget, true},
-		"declined, retry allowed":  {dedupe.Permanent(no), rules.ActionAllowRetry, true},
-		"declined, forgotten":      {dedupe.Permanent(no), rules.ActionForget, true},
-		"unknown, retry allowed":   {dedupe.Unknown(no), rules.ActionAllowRetry, false},
-		"timed out, retry allowed": {no, rules.ActionAllowRetry, false},
+		"declined":             {first: dedupe.Permanent(no), newKey: true},
+		"declined, terminated": {first: dedupe.Permanent(no), terminate: true, newKey: true},
+		"unknown":              {first: dedupe.Unknown(no)},
+		"timed out":            {first: no},
 	} {
 		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 		first, s := attemptWith(t, l, c.first, "pay")
-		override := rules.Override{Action: c.action, Operator: "ann", Reason: "mended", Resend: "ann"}
-		if _, err := decision.Override(t.Context(), l, s.Record, override); err != nil {
+		if c.terminate {
+			ledgertest.Terminate(t, l, key)
+			s.Record = lookedAt(t.Context(), l, key)
+		}
+		override := rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "mended", Resend: "ann"}
+		if _, err := admin.Override(t.Context(), l, s.Record, override); err != nil {
 			t.Fatal(err)
 		}
 		second, s := attemptWith(t, l, dedupe.Unknown(no), "pay")
@@ -124,9 +126,9 @@ func TestAllowRetryAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 			t.Errorf("%v: a redrive got a new key, want the old one", mode)
 		}
 		override := rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "funded", Resend: "ann"}
-		rec, err := decision.Override(t.Context(), l, s.Record, override)
-		if err != nil || rec.MayHaveEffect {
-			t.Errorf("%v: got %v and the doubt %t, want retryable without doubt", mode, err, rec.MayHaveEffect)
+		rec, err := admin.Override(t.Context(), l, s.Record, override)
+		if err != nil || rec.MayHaveEffect() {
+			t.Errorf("%v: got %v and the doubt %t, want retryable without doubt", mode, err, rec.MayHaveEffect())
 		}
 		if retried, _ := attemptWith(t, l, nil, "pay"); retried == first {
 			t.Errorf("%v: the allowed retry has the key that the provider refused", mode)

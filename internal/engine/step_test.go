@@ -41,9 +41,9 @@ func TestBeginIsTheSameStepAgain(t *testing.T) {
 				t.Errorf("got %q, then %q; want the same key", first, again)
 			}
 			rec := ln.Get(key)
-			if len(rec.Marks) != 1 || !rec.LockedUntil.Equal(rec.OwnerWroteAt.Add(time.Minute)) ||
-				!rec.OwnerWroteAt.Equal(rec.ClaimedAt.Add(10*time.Second)) {
-				t.Errorf("marks %v, lease to %v; want one mark, lease renewed", rec.Marks, rec.LockedUntil)
+			if len(rec.Steps) != 1 || !rec.Lease.LockedUntil.Equal(rec.Lease.HeartbeatAt.Add(time.Minute)) ||
+				!rec.Lease.HeartbeatAt.Equal(rec.Lease.ClaimedAt.Add(10*time.Second)) {
+				t.Errorf("marks %v, lease to %v; want one mark, lease renewed", rec.Steps, rec.Lease.LockedUntil)
 			}
 			return nil
 		})
@@ -206,8 +206,8 @@ func TestFailedBeginClosesOnlyAMarkThatItAdded(t *testing.T) {
 					return err
 				})
 				rec := ln.Get(key)
-				if rec.State != store.StateRetryable || rec.MayHaveEffect || rec.HalfDone() != earlier {
-					t.Errorf("an earlier step: %t: got %v with %v, want retryable", earlier, rec.State, rec.Marks)
+				if rec.State != store.StateRetryable || rec.MayHaveEffect() || rec.HalfDone() != earlier {
+					t.Errorf("an earlier step: %t: got %v with %v, want retryable", earlier, rec.State, rec.Steps)
 				}
 			})
 		}
@@ -224,7 +224,7 @@ func TestStepOutlastsARefusingStoreAndStartsWithAFreshLease(t *testing.T) {
 			if _, err := finishStep(t.Context(), op, "charge"); err != nil {
 				t.Fatal(err)
 			}
-			if left := time.Until(ln.Get(key).LockedUntil); left < 59*time.Second {
+			if left := time.Until(ln.Get(key).Lease.LockedUntil); left < 59*time.Second {
 				t.Errorf("got %v of the lease for the effect, want a minute", left)
 			}
 		})
@@ -240,8 +240,8 @@ func TestStoreOutageBeforeAStepCostsNoAttempt(t *testing.T) {
 			_, err := step(ctx, op, "charge", nil)
 			return err
 		})
-		if r.State != store.StateRetryable || r.Record.Attempt != 0 {
-			t.Errorf("got %v after %d attempts, want retryable after none", r.State, r.Record.Attempt)
+		if r.State != store.StateRetryable || r.Record.Retry.Attempt != 0 {
+			t.Errorf("got %v after %d attempts, want retryable after none", r.State, r.Record.Retry.Attempt)
 		}
 	})
 }

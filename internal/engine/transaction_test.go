@@ -13,9 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -190,18 +188,16 @@ func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 		b.Before = func(store.Record) {}
 		done := make(chan engine.Report)
 		go func() { done <- ledgertest.Run(t.Context(), op, posting("cash")) }()
-		// Between the lost answer and the next try, a person lets it run again.
+		// Between the lost answer and the next try, the record gets another owner, as from a corrected result.
 		for b.Get(key).State != store.StateCompleted {
 			time.Sleep(time.Millisecond)
 		}
-		_, err := decision.Override(t.Context(), l, b.Get(key), rules.Override{
-			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "test", Resend: "ann",
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		corrected := b.Get(key)
+		corrected.Lease.Owner = "ann"
+		corrected.Revision = "corrected"
+		b.Put(corrected)
 		s := <-done
-		if s.Outcome != dedupe.OutcomeLost || b.Get(key).State != store.StateRetryable || b.Get(key).Attempt != 0 {
+		if s.Outcome != dedupe.OutcomeLost || b.Get(key).Revision != corrected.Revision {
 			t.Errorf("got %v, record %v; want lost and the record as the operator left it", s.Outcome, b.Get(key).State)
 		}
 	})
@@ -214,7 +210,7 @@ func TestTogetherAfterATakeover(t *testing.T) {
 		late := claim(t, l, bodyA).Operation
 		time.Sleep(2 * time.Minute)
 		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, posting("cash"))
-		if s.State != store.StateCompleted || s.Record.MayHaveEffect {
+		if s.State != store.StateCompleted || s.Record.MayHaveEffect() {
 			t.Fatalf("got %v, want completed", s.State)
 		}
 		first := ledgertest.Run(t.Context(), late, posting("cash"))
@@ -272,9 +268,9 @@ func TestTogetherRejected(t *testing.T) {
 		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, posting("cash", "fees"))
 		rec := b.Get(key)
 		if s.State != store.StateRetryable || s.Event != "release" ||
-			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveEffect {
+			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveEffect() {
 			t.Fatalf("got %v by %s, %v, doubtful %v; want retryable without a doubt",
-				s.State, s.Event, s.HandlerErr, rec.MayHaveEffect)
+				s.State, s.Event, s.HandlerErr, rec.MayHaveEffect())
 		}
 		if b.balance("cash") != 0 || b.commits != 1 {
 			t.Fatalf("half of the transaction was written, or it was tried in vain: %d times", b.commits)
@@ -384,7 +380,7 @@ func TestTogetherWhoseSetUpNeverComes(t *testing.T) {
 		s := ledgertest.RunWith(t.Context(), op, posting("cash"),
 			engine.Conditions{Unwritten: func(err error) { told = append(told, err) }})
 		if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) ||
-			!errors.Is(s.HandlerErr, dedupe.ErrSetup) || s.Record.MayHaveEffect {
+			!errors.Is(s.HandlerErr, dedupe.ErrSetup) || s.Record.MayHaveEffect() {
 			t.Errorf("got %v by %s, %v; want retryable, with the reason", s.State, s.Event, s.HandlerErr)
 		}
 		if took := time.Since(began); took < time.Minute || took > 2*time.Minute {

@@ -137,7 +137,7 @@ func TestRetryAfterIsADelay(t *testing.T) {
 		s := ledgertest.Run(t.Context(), claim(t, newLedger(t, reg, byMode["rerun"], dedupe.Config{}), bodyA).Operation,
 			returning(c.err))
 		rec := reg.Get(key)
-		if listed := rec.AttentionAt.Sub(rec.OwnerWroteAt); s.Delay != c.want || listed != 24*time.Hour+c.want {
+		if listed := rec.Attention.At.Sub(rec.Lease.HeartbeatAt); s.Delay != c.want || listed != 24*time.Hour+c.want {
 			t.Errorf("%v: got a delay of %v, listed after %v; want %v", c.err, s.Delay, listed, c.want)
 		}
 	}

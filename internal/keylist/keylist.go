@@ -57,6 +57,9 @@ func Read(r io.Reader, o Options) ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(l.entries) > 0 && !bytes.HasSuffix(text, []byte("\n")) { // order-17 may have become order-1.
+		return nil, errors.New("its last line has no line break, so it may be cut short; if it is complete, add one")
+	}
 	return l.entries, nil
 }
 
@@ -85,6 +88,8 @@ func (l *list) addLines(text string) error {
 		case id == "":
 		case looksLikeRow(id):
 			problems.Add(i+1, errors.New("it looks like CSV; begin the file with the header tenant,key"))
+		case isStoreID(id, l.Operation):
+			problems.Add(i+1, errors.New("it is a whole id; list only the key that follows the operation's name"))
 		default:
 			problems.Add(i+1, l.add("", id, nil))
 		}
@@ -94,6 +99,12 @@ func (l *list) addLines(text string) error {
 
 // looksLikeRow is true of some valid keys too. Those need the CSV form, or "acme,order-17" could be read as one key.
 func looksLikeRow(line string) bool { return strings.ContainsAny(line, ",;\t|") }
+
+// isStoreID recognizes an id that was copied from a command's output. A real key of that form needs CSV.
+func isStoreID(line, operation string) bool {
+	key, err := store.ParseStoreID(line)
+	return err == nil && key.Operation == operation
+}
 
 func (l *list) addRow(_ int, cells []string) error {
 	var steps []string
@@ -115,7 +126,7 @@ func (l *list) add(tenant, id string, steps []string) error {
 		return fmt.Errorf("its tenant is not %q; leave out --tenant, or split the list", l.Tenant)
 	}
 	key := store.Key{Tenant: tenant, Operation: l.Operation, ID: id}
-	if err := l.check(key); err != nil {
+	if err := l.Check(key); err != nil {
 		return err
 	}
 	if i, repeated := l.index[key]; repeated { // A producer may list each item of an order in its own row.
@@ -129,7 +140,9 @@ func (l *list) add(tenant, id string, steps []string) error {
 
 // Write writes keys so that [Read] returns them. It uses CSV only if a key needs that.
 func Write(w io.Writer, keys []store.Key) error {
-	needsCSV := slices.ContainsFunc(keys, func(key store.Key) bool { return key.Tenant != "" || looksLikeRow(key.ID) })
+	needsCSV := slices.ContainsFunc(keys, func(key store.Key) bool {
+		return key.Tenant != "" || looksLikeRow(key.ID) || isStoreID(key.ID, key.Operation)
+	})
 	var rows [][]string
 	if needsCSV {
 		rows = append(rows, []string{"tenant", "key"})
@@ -144,9 +157,9 @@ func Write(w io.Writer, keys []store.Key) error {
 	return csv.NewWriter(w).WriteAll(rows)
 }
 
-// check refuses the spellings that a worker may not use. A worker respells the ids that it takes from a body or a
+// Check refuses the spellings that a worker may not use. A worker respells the ids that it takes from a body or a
 // function. A record under the id's own spelling would protect nothing, and nobody would notice.
-func (o Options) check(key store.Key) error {
+func (o Options) Check(key store.Key) error {
 	err := key.Validate(keytext.Characters + o.Characters)
 	// A comma joins the fields of a key. A quote is more likely the file's than the key's, and err says so.
 	if char, spelling := firstUnspelled(key.ID, spellKey, `,"`+o.Characters); char != "" {

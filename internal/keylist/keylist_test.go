@@ -15,7 +15,7 @@ func TestReadsBothForms(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ text, tenant, want string }{
 		{"", "", ""},
-		{"\uFEFFa\r\n\r\n b \r\na", "", "/a[] /b[]"},
+		{"\uFEFFa\r\n\r\n b \r\na\n", "", "/a[] /b[]"},
 		{"w52/ann@example.com\n", "acme", "acme/w52/ann@example.com[]"},
 		{"tenant,key\nacme,a\n,a\nacme,\"b,7\"\n", "", "acme/a[] /a[] acme/b,7[]"},
 		{"\uFEFFKey;Amount;Tenant\na;1,50;\n", "acme", "acme/a[]"},
@@ -35,13 +35,16 @@ func TestReadsBothForms(t *testing.T) {
 func TestAMalformedLineRefusesTheWholeList(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"a\nacme,b\n":           "line 2: it looks like CSV",
-		"a\n\nb c\n":            "line 3: idempotency_key_malformed",
-		"a\n\"b\"\n":            "line 2: idempotency_key_malformed",
-		"tenant,key\nacme,\n":   "line 2: idempotency_key_missing",
-		"tenant,key\nother,a\n": `line 2: its tenant is not "acme"`,
-		"tenant,key\n,a\nb\n":   "line 3: it has 1 cells",
-		"\xff\xfea\x00":         "UTF-16",
+		"order-16\norder-1":        "cut short",
+		"tenant,key\nacme,order-1": "cut short",
+		"4:acme6:refundo1\n":       "whole id",
+		"a\nacme,b\n":              "line 2: it looks like CSV",
+		"a\n\nb c\n":               "line 3: idempotency_key_malformed",
+		"a\n\"b\"\n":               "line 2: idempotency_key_malformed",
+		"tenant,key\nacme,\n":      "line 2: idempotency_key_missing",
+		"tenant,key\nother,a\n":    `line 2: its tenant is not "acme"`,
+		"tenant,key\n,a\nb\n":      "line 3: it has 1 cells",
+		"\xff\xfea\x00":            "UTF-16",
 	} {
 		got, err := keylist.Read(strings.NewReader(text), keylist.Options{Operation: "refund", Tenant: "acme"})
 		if got != nil || err == nil || !strings.Contains(err.Error(), want) {

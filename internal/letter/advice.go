@@ -7,7 +7,8 @@ func Reasons() []string {
 	return []string{
 		deadletter.MissingKey, deadletter.MalformedKey, deadletter.MissingTenant, deadletter.MalformedBody,
 		deadletter.KeyReuse, deadletter.OlderThanWindow, deadletter.MalformedCreated, deadletter.SharedName,
-		deadletter.Failed, deadletter.GivenUp, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
+		deadletter.Failed, deadletter.GivenUp, deadletter.Terminated,
+		deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
 		deadletter.OutgoingUnsent, deadletter.OutgoingLost, deadletter.UnknownScheme, deadletter.UnknownOperation,
 	}
 }
@@ -18,33 +19,35 @@ const OnlyNullsAdded = "it only adds null fields to the key's first request, so 
 
 // Advice says what to do before a dead letter is moved back to its queue, and what happens then.
 // It does not know the record. If a step has finished, follow the advice in the dead letter itself.
+//
+// Keep each text short. It shares the 500 bytes of a detail with a cause, a warning or a source's hint.
 func Advice(reason string) string {
 	switch reason {
 	case deadletter.Exhausted:
 		return "move the message back to its queue to run it again"
 	case deadletter.Permanent:
-		return "ask the provider, and resolve the record before you move the message back"
-	case deadletter.Failed:
-		return "allow a retry first, then move the message back: " +
-			"claimonce redrive --failed does both"
-	case deadletter.GivenUp:
+		return "ask the provider, and record its answer before you move the message back"
+	case deadletter.Terminated:
+		return "it may have been settled in another way; " +
+			"only if it is still owed, run claimonce allow-retry, then redrive"
+	case deadletter.Failed, deadletter.GivenUp:
 		return "the customer may have been told, and may have ordered again; " +
 			"only if they still want this one, run claimonce allow-retry, then move the message back"
 	case deadletter.Pending:
-		return "resolve the record, then move the message back to its queue"
+		return "ask the provider, record its answer as claimonce inspect shows, then redrive"
 	case deadletter.SharedName:
 		return "an HTTP route has this worker's operation name; " +
-			"rename the route's operation, forget the record, then redrive"
+			"rename the route's operation, delete this message, and send it again with -v2 added to its key"
 	case deadletter.KeyReuse:
-		return "compare it with the key's first request, which may have taken effect; if they mean the same, " +
-			"keep the key and send only the first body (an added field counts, even if null); " +
-			"list a field that changes with each retry in Fingerprint.Volatile, which helps only later keys; " +
-			"only a different operation gets a new key"
+		return "the first request may have taken effect; " +
+			"a retry keeps its key and body (see Fingerprint.Volatile); an unrelated request gets a new key; " +
+			"a correction gets one only after claimonce terminate without --verified (heed its warning); " +
+			"delete this message if you resend it"
 	case deadletter.UnknownScheme:
 		return "list the record's settings in Fingerprint.Previous, deploy, then move the message back"
 	case deadletter.OlderThanWindow:
 		return "a redrive is refused again, because its record may have expired; make " +
-			"sure that no part of it took effect, then send it anew"
+			"sure that no part of it took effect, then send it anew if it is still owed"
 	case deadletter.OutgoingUnsent:
 		return "mend what keeps its outgoing messages from being sent, then move the message back " +
 			"to its queue: it is replayed and they are sent"

@@ -31,13 +31,13 @@ type History struct {
 
 // HistoryOf returns the history in a record. The caller sets Redrive and Replayed.
 func HistoryOf(rec store.Record) History {
-	h := History{State: rec.State, FirstAttemptAt: rec.FirstAttemptAt}
+	h := History{State: rec.State, FirstAttemptAt: rec.Retry.FirstAttemptAt}
 	h.MayHaveEffect = rec.State == store.StateInProgress || rec.InDoubt()
 	if step, ok := rec.Interrupted(); ok {
-		h.InDoubt = step.Step
+		h.InDoubt = step.Name
 	}
 	if rec.State != store.StateCompleted { // A completed record keeps its steps too, but is not half done.
-		h.Finished = listFinished(rec.Marks)
+		h.Finished = listFinished(rec.Steps)
 	}
 	return h
 }
@@ -46,15 +46,15 @@ func HistoryOf(rec store.Record) History {
 // also hold the record's reason, and the warning that follows the list.
 const maxList = 100
 
-func listFinished(marks []store.Mark) string {
+func listFinished(steps []store.Step) string {
 	var names []string
-	for _, m := range marks {
+	for _, m := range steps {
 		switch {
-		case m.State != store.StepFinished:
-		case strings.ContainsAny(m.Step, `,"`):
-			names = append(names, strconv.Quote(m.Step))
+		case m.State != store.StepCompleted:
+		case strings.ContainsAny(m.Name, `,"`):
+			names = append(names, strconv.Quote(m.Name))
 		default:
-			names = append(names, m.Step)
+			names = append(names, m.Name)
 		}
 	}
 	list := strings.Join(names, ",")

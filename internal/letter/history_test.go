@@ -18,7 +18,7 @@ func TestFinishedStepsAreListedClearlyAndBriefly(t *testing.T) {
 	} {
 		var rec store.Record
 		for _, step := range steps {
-			rec.Marks = append(rec.Marks, store.Mark{Step: step, State: store.StepFinished})
+			rec.Steps = append(rec.Steps, store.Step{Name: step, State: store.StepCompleted})
 		}
 		if got := letter.HistoryOf(rec).Finished; got != want {
 			t.Errorf("got %s, want %s", got, want)

@@ -15,7 +15,7 @@ import (
 // worker could not derive are empty.
 //
 // A producer can put an identity on its own message, and SQS may move that message among the dead letters. So an
-// identity is only good for finding a record. Before you change the record, ask [Identity.Proves].
+// identity is only good for finding a record. Before you trust its tenant, ask [Identity.Proves].
 type Identity struct {
 	Operation string    `json:"operation,omitempty"`
 	Tenant    string    `json:"tenant,omitempty"`
@@ -26,8 +26,6 @@ type Identity struct {
 	RunBy time.Time `json:"run_by,omitzero"`
 	// Seal is a digest of the record's owner token, which is random and which no producer sees.
 	Seal string `json:"seal,omitempty"`
-	// NoEffect says that the sealed run itself failed the operation. A person's "failed" may hide an effect.
-	NoEffect bool `json:"no_effect,omitempty"`
 	// OnlyNulls says that the message only adds null fields to its key's first request. It only picks the advice.
 	OnlyNulls bool `json:"only_nulls,omitempty"`
 	// MessageIDs are the message's ids that may have a record, oldest first. They matter only if the id is the key.
@@ -91,7 +89,9 @@ func (id Identity) WithMessageID(latest string) []string {
 }
 
 // Proves reports whether a worker wrote the identity after it had read rec's last run.
-func (id Identity) Proves(rec store.Record) bool { return id.Seal != "" && id.Seal == seal(rec.Owner) }
+func (id Identity) Proves(rec store.Record) bool {
+	return id.Seal != "" && id.Seal == seal(rec.Lease.Owner)
+}
 
 func seal(owner string) string {
 	if owner == "" {

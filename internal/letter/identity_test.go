@@ -35,7 +35,8 @@ func TestOnlyTheOwnersSealProvesALetter(t *testing.T) {
 		sealed, owner string
 		want          bool
 	}{{"a", "a", true}, {"a", "b", false}, {"", "a", false}, {"", "", false}} {
-		if got := letter.IdentityOf(store.Key{}, c.sealed).Proves(store.Record{Owner: c.owner}); got != c.want {
+		rec := store.Record{Lease: store.Lease{Owner: c.owner}}
+		if got := letter.IdentityOf(store.Key{}, c.sealed).Proves(rec); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -54,126 +55,113 @@ func notes(n outcome.Note) string {
 
 // changes names every field that differs, so that no change can hide: a field without words of its own is shown raw.
 func changes(before, after store.Record, now time.Time) []string {
-	a, b := reflect.ValueOf(before), reflect.ValueOf(after)
+	differs := changedFields("", reflect.ValueOf(before), reflect.ValueOf(after))
 	var out []string
-	for i := range a.NumField() {
-		field := a.Type().Field(i).Name
-		if !reflect.DeepEqual(a.Field(i).Interface(), b.Field(i).Interface()) {
-			if s := changed(field, before, after, now); s != "" {
-				out = append(out, s)
-			}
+	for _, w := range slices.Concat(requestWords(before, after, now), progressWords(after, now)) {
+		if _, ok := differs[w.field]; ok && w.text != "" {
+			out = append(out, w.text)
 		}
+		delete(differs, w.field)
+	}
+	for _, field := range slices.Sorted(maps.Keys(differs)) {
+		out = append(out, fmt.Sprintf("%s = %v", field, differs[field]))
 	}
 	return out
 }
 
-func changed(field string, before, after store.Record, now time.Time) string {
-	switch field {
-	case "Key":
-		return "KEY CHANGED"
-	case "State", "Revision":
-		return "" // the one is shown before, the other is the caller's
-	case "Schema", "CreatedAt", "ClaimedAt":
-		return changedByClaim(field, before, after, now)
-	case "EndedAt":
-		return "" // checkStory checks it for every event.
-	case "Fingerprint":
-		return orNone("fingerprint", after.Fingerprint)
-	case "Mode":
-		return "mode " + after.Mode.String()
-	case "Owner":
-		return orNone("owner", after.Owner)
-	case "Fence":
-		return changedFence(before, after, now)
-	case "Attempt":
-		return fmt.Sprintf("attempt %d", after.Attempt)
-	case "Generation":
-		return fmt.Sprintf("generation %d", after.Generation)
-	case "KeyEpoch":
-		return fmt.Sprintf("key epoch %d", after.KeyEpoch)
-	case "ReplyEpoch":
-		return fmt.Sprintf("reply epoch %d", after.ReplyEpoch)
-	case "Marks":
-		return "marks " + marksOf(after)
-	case "Labels":
-		return orNone("labels", strings.Join(slices.Sorted(maps.Values(after.Labels)), " "))
-	case "Result":
-		return changedResult(after)
-	case "Reason":
-		return orNone("reason", after.Reason)
-	case "TakenBy":
-		return orNone("taken by", after.TakenBy)
-	case "Questions":
-		return map[bool]string{
-			true: fmt.Sprintf("asked %d", after.Questions), false: "asked no more",
-		}[after.Questions > 0]
-	case "Outgoing":
-		return map[bool]string{
-			true: fmt.Sprintf("%d to send", after.Outgoing), false: "none to send",
-		}[after.Outgoing > 0]
-	case "Window":
-		return "window " + short(after.Window)
-	case "Transactional":
-		return map[bool]string{true: "transactional", false: "not transactional"}[after.Transactional]
-	case "MayHaveEffect":
-		return map[bool]string{true: "doubtful", false: "not doubtful"}[after.MayHaveEffect]
-	case "NeedsAttention":
-		return "troubled " + troubles(after.NeedsAttention)
+// changedFields returns the new values by their paths, such as "Lease.Owner".
+func changedFields(prefix string, before, after reflect.Value) map[string]any {
+	differs := map[string]any{}
+	for field, is := range after.Fields() {
+		was := before.FieldByIndex(field.Index)
+		switch {
+		case field.Tag.Get("stored") == "": // It is a group.
+			maps.Copy(differs, changedFields(field.Name+".", was, is))
+		case !reflect.DeepEqual(was.Interface(), is.Interface()):
+			differs[prefix+field.Name] = is.Interface()
+		}
 	}
-	if after.State == store.StateCompleted && reflect.ValueOf(after).FieldByName(field).IsZero() &&
-		slices.Contains([]string{"LockedUntil", "OwnerWroteAt", "FirstAttemptAt"}, field) {
-		return "" // Every completion drops them, which checkStory checks.
-	}
-	return changedTime(field, after, now)
+	return differs
 }
 
-// changedTime uses short names: the owner was heard, the lease ends, the list begins.
-func changedTime(field string, after store.Record, now time.Time) string {
-	var name string
-	var t time.Time
-	switch field {
-	case "LockedUntil":
-		name, t = "lease", after.LockedUntil
-	case "OwnerWroteAt":
-		name, t = "heard", after.OwnerWroteAt
-	case "TakenUntil":
-		name, t = "taken until", after.TakenUntil
-	case "DispatchedAt":
-		name, t = "sent", after.DispatchedAt
-	case "AttentionAt":
-		name, t = "listed", after.AttentionAt
-	case "FirstAttemptAt":
-		name, t = "first attempt", after.FirstAttemptAt
-	case "RefusedSince":
-		name, t = "refused since", after.RefusedSince
-	case "KeyExpiresAt":
-		name, t = "key expires", after.KeyExpiresAt
-	case "ExpiresAt":
-		name, t = "expires", after.ExpiresAt
-	default:
-		return fmt.Sprintf("%s = %v", field, reflect.ValueOf(after).FieldByName(field).Interface())
+// A wording is what a cell says about a changed field. An empty text hides the change.
+type wording struct{ field, text string }
+
+// requestWords are the first half of a cell.
+func requestWords(before, r store.Record, now time.Time) []wording {
+	return []wording{
+		{"State", ""},    // It follows the arrow.
+		{"Revision", ""}, // The caller sets it.
+		{"Schema", either(r.Schema == store.SchemaVersion && before.State == store.StateAbsent, "", "WRONG Schema")},
+		{"Fingerprint", orNone("fingerprint", r.Fingerprint)},
+		{"Imported", either(r.Imported, "imported", "not imported")},
+		{"Recovery.Mode", "mode " + r.Recovery.Mode.String()},
+		{"Recovery.Transactional", either(r.Recovery.Transactional, "transactional", "not transactional")},
+		{"Lease.Owner", orNone("owner", r.Lease.Owner)},
+		{"Lease.Fence", changedFence(before, r, now)},
+		{"Retry.Attempt", fmt.Sprint("attempt ", r.Retry.Attempt)},
+		{"Downstream.VoidGeneration", fmt.Sprint("generation ", r.Downstream.VoidGeneration)},
+		{"Downstream.KeyEpoch", fmt.Sprint("key epoch ", r.Downstream.KeyEpoch)},
+		{"Retry.Restarts", fmt.Sprint("restarts ", r.Retry.Restarts)},
+		{"Steps", "marks " + marksOf(r)},
+		{"Labels", orNone("labels", strings.Join(slices.Sorted(maps.Values(r.Labels)), " "))},
+		{"Result", changedResult(r)},
+		{"Reason", orNone("reason", r.Reason)},
+		{"ReasonCode", orNone("code", string(r.ReasonCode))},
 	}
-	return name + " " + offset(t, now)
 }
 
-// changedByClaim leaves out what every first write sets, and shows it if it is wrong.
-func changedByClaim(field string, before, after store.Record, now time.Time) string {
-	switch {
-	case field == "Schema" && after.Schema == store.SchemaVersion && before.State == store.StateAbsent:
-		return ""
-	case field == "ClaimedAt" && after.ClaimedAt.Equal(now):
-		return ""
-	case field == "CreatedAt" && after.CreatedAt.Equal(now):
-		return "new record"
+// progressWords are the second half. Times have short names: the owner was heard, the lease ends, the list begins.
+func progressWords(r store.Record, now time.Time) []wording {
+	at := func(name string, t time.Time) string { return name + " " + offset(t, now) }
+	ofAttempt := func(name string, t time.Time) string { // Every completion drops them, which checkStory checks.
+		return either(r.State == store.StateCompleted && t.IsZero(), "", at(name, t))
 	}
-	return "WRONG " + field
+	asked := r.Reconcile.Attempts
+	return []wording{
+		{"Lease.LockedUntil", ofAttempt("lease", r.Lease.LockedUntil)},
+		{"Lease.HeartbeatAt", ofAttempt("heard", r.Lease.HeartbeatAt)},
+		{"Reconcile.Owner", orNone("taken by", r.Reconcile.Owner)},
+		{"Reconcile.Voids", either(r.Reconcile.Voids, "voids", "voids no more")},
+		{"Reconcile.Until", at("taken until", r.Reconcile.Until)},
+		{"Reconcile.Attempts", either(asked > 0, fmt.Sprint("asked ", asked), "asked no more")},
+		{"Outbox.Count", either(r.Outbox.Count > 0, strconv.Itoa(r.Outbox.Count), "none") + " to send"},
+		{"Outbox.DispatchedAt", at("sent", r.Outbox.DispatchedAt)},
+		{"Window", "window " + short(r.Window)},
+		{"Doubt", doubtOf(r)},
+		{"Attention.Reasons", "troubled " + troubles(r.Attention.Reasons)},
+		{"Attention.At", at("listed", r.Attention.At)},
+		{"Retry.FirstAttemptAt", ofAttempt("first attempt", r.Retry.FirstAttemptAt)},
+		{"Retry.UnavailableSince", at("refused since", r.Retry.UnavailableSince)},
+		{"Downstream.KeyExpiresAt", at("key expires", r.Downstream.KeyExpiresAt)},
+		{"CreatedAt", either(r.CreatedAt.Equal(now), "new record", "WRONG CreatedAt")},
+		{"Lease.ClaimedAt", either(r.Lease.ClaimedAt.Equal(now), "", "WRONG ClaimedAt")},
+		{"ExpiresAt", at("expires", r.ExpiresAt)},
+		// checkStory and checkDecision check these for every event.
+		{"EndedAt", ""},
+		{"EndedBy", ""},
+		{"DecidedAt", ""},
+	}
+}
+
+func either(condition bool, yes, no string) string {
+	if condition {
+		return yes
+	}
+	return no
+}
+
+func doubtOf(r store.Record) string {
+	return map[store.Doubt]string{
+		store.DoubtNone: "not doubtful", store.DoubtOpen: "doubtful", store.DoubtResolved: "doubt resolved",
+	}[r.Doubt]
 }
 
 func changedFence(before, after store.Record, now time.Time) string {
-	if after.Fence == max(before.Fence+1, now.UnixMilli()) {
+	if after.Lease.Fence == max(before.Lease.Fence+1, now.UnixMilli()) {
 		return "fence"
 	}
-	return fmt.Sprintf("WRONG fence %d, was %d", after.Fence, before.Fence)
+	return fmt.Sprintf("WRONG fence %d, was %d", after.Lease.Fence, before.Lease.Fence)
 }
 
 func changedResult(after store.Record) string {
@@ -214,7 +202,7 @@ func orNone(name, value string) string {
 	return name + " " + value
 }
 
-func troubles(t store.Attention) string {
+func troubles(t store.AttentionReason) string {
 	var names []string
 	if t&store.AttentionExhausted != 0 {
 		names = append(names, "exhausted")
@@ -235,21 +223,21 @@ func troubles(t store.Attention) string {
 }
 
 func marksOf(r store.Record) string {
-	if len(r.Marks) == 0 {
+	if len(r.Steps) == 0 {
 		return "cleared"
 	}
 	var names []string
-	for _, m := range r.Marks {
-		if m.State != store.StepOpen {
-			m.Step += " " + m.State.String()
+	for _, m := range r.Steps {
+		if m.State != store.StepStarted {
+			m.Name += " " + m.State.String()
 		}
-		if m.Text != "" {
-			m.Step += " (" + m.Text + ")"
+		if text := m.ProviderID + m.DeclineReason; text != "" {
+			m.Name += " (" + text + ")"
 		}
 		if m.Epoch > 0 {
-			m.Step += fmt.Sprintf(" with key %d", m.Epoch+1)
+			m.Name += fmt.Sprintf(" with key %d", m.Epoch+1)
 		}
-		names = append(names, m.Step)
+		names = append(names, m.Name)
 	}
 	return strings.Join(names, " + ")
 }

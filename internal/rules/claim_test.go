@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -63,13 +63,13 @@ func TestClaimWithdrawn(t *testing.T) {
 				if rec.State != c.state {
 					t.Errorf("the record is %v, want %v", rec.State, c.state)
 				}
-				if rec.State == store.StateInProgress && rec.Owner != c.first.Owner {
+				if rec.State == store.StateInProgress && rec.Lease.Owner != c.first.Lease.Owner {
 					t.Error("a claim landed whose handler never started")
 				}
 				if a := claim(t, l, bodyA); a.Outcome != outcome.Claimed ||
-					a.Operation.Attempt() != c.first.Attempt+1 {
+					a.Operation.Attempt() != c.first.Retry.Attempt+1 {
 					t.Errorf("the next claim gets %v, attempt %d; want claimed, %d",
-						a.Outcome, a.Record.Attempt, c.first.Attempt+1)
+						a.Outcome, a.Record.Retry.Attempt, c.first.Retry.Attempt+1)
 				}
 			})
 		})
@@ -80,8 +80,8 @@ func TestClaimWithdrawn(t *testing.T) {
 func atNow(r store.Record) store.Record {
 	shift := time.Now().UTC().Truncate(time.Second).Sub(noon)
 	for _, at := range []*time.Time{
-		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.AttentionAt,
-		&r.FirstAttemptAt, &r.RefusedSince, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
+		&r.Lease.LockedUntil, &r.Lease.HeartbeatAt, &r.Reconcile.Until, &r.Attention.At,
+		&r.Retry.FirstAttemptAt, &r.Retry.UnavailableSince, &r.CreatedAt, &r.Lease.ClaimedAt, &r.ExpiresAt,
 	} {
 		if !at.IsZero() {
 			*at = at.Add(shift)
@@ -94,16 +94,16 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	t.Parallel()
 	newer := with(running(store.Rerun), func(r *store.Record) {
 		r.Schema = store.SchemaVersion + 1
-		r.LockedUntil = ago(time.Hour)
+		r.Lease.LockedUntil = ago(time.Hour)
 	})
 	reg := newRegister()
 	reg.Put(newer)
 	l := newLedger(t, reg, byMode["rerun"], dedupe.Config{})
 	_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
 	_, terr := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
-	_, rerr := decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+	_, rerr := admin.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 		"ann", "looked", store.StateCompleted, nil)
-	_, oerr := decision.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
+	_, oerr := admin.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
 		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked", Resend: "ann",
 	})
 	for what, err := range map[string]error{"claim": err, "take": terr, "resolve": rerr, "override": oerr} {
@@ -134,7 +134,7 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 	t.Parallel()
 	for _, s := range startStates() {
 		rec := atNow(s.rec)
-		if rec.State == store.StateAbsent || rec.Fingerprint == "" || s.rules().ExpiredAt(rec, time.Now()) {
+		if rec.State == store.StateAbsent || rec.Imported || s.rules().ExpiredAt(rec, time.Now()) {
 			continue
 		}
 		reg := newRegister()
@@ -149,7 +149,7 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 		}
 		r := a.Record
 		if r.Result != nil || r.Reason != "" || r.Fingerprint != "" ||
-			r.Owner != "" || r.Revision != "" || r.Marks != nil || r.Labels != nil {
+			r.Lease.Owner != "" || r.Revision != "" || r.Steps != nil || r.Labels != nil {
 			t.Errorf("%s: a mismatch tells of the other request: %+v", s.name, r)
 		}
 		if !errors.Is(a.Err(key), dedupe.ErrKeyReuse) {

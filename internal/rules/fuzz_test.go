@@ -17,7 +17,6 @@ func FuzzStep(f *testing.F) {
 	for seed := range uint64(8) {
 		f.Add(randomScript(seed))
 	}
-	f.Add(randomScript(724302745)) // An imported failure becomes retryable by an owner's report.
 	f.Fuzz(play)
 }
 
@@ -89,17 +88,22 @@ func play(t *testing.T, script []byte) {
 
 // anyEvent makes an event whose tokens are sometimes those of the record.
 func anyEvent(r *reader, rec store.Record) rules.Event {
-	owner := one(r, rec.Owner, rec.Owner, "stranger", "")
+	owner := one(r, rec.Lease.Owner, rec.Lease.Owner, "stranger", "")
+	if rec.Imported { // No handler has ever had its token.
+		owner = "stranger"
+	}
 	ends := anyEnds(r, rec)
 	res := &store.Result{Status: 200, Body: []byte("body"), Headers: map[string]string{"ETag": "1"}}
 	if r.pick(2) == 0 {
 		res.Outgoing = []store.Outgoing{{To: "mails", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}}}
 	}
-	to := one(r, store.StateCompleted, store.StateRetryable, store.StateFailed, store.StateUnknown)
+	to := one(r, store.StateCompleted, store.StateRetryable, store.StateFailed, store.StateTerminated,
+		store.StateUnknown)
 	claim := rules.Claim{
-		Owner: one(r, "o1", "o2", "o3", rec.Owner+"x"), Fingerprint: one(r, requestA, requestA, requestA, requestB),
-		Equivalent: one(r, nil, nil, []string{requestAOld}),
-		Mode:       one(r, store.Rerun, store.RerunUnlessBegun, store.NoRerun), Transactional: r.pick(4) == 0,
+		Owner:       one(r, "o1", "o2", "o3", rec.Lease.Owner+"x"),
+		Fingerprint: one(r, requestA, requestA, requestA, requestB),
+		Equivalent:  one(r, nil, nil, []string{requestAOld}),
+		Mode:        one(r, store.Rerun, store.RerunUnlessBegun, store.NoRerun), Transactional: r.pick(4) == 0,
 		Labels:  map[string]string{"amount": "12.00"},
 		Handler: one(r, store.HandlerPlain, store.HandlerPlain, store.HandlerSteps, store.HandlerCall),
 		Job:     r.pick(6) == 0, Source: one(r, "", "", "cards"), KeyedStep: r.pick(3) == 0,
@@ -118,62 +122,60 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	case 5:
 		return rules.Complete{Owner: owner, Result: one(r, res, nil), Ends: ends}
 	case 6:
-		return rules.Fail{Owner: owner, Reason: "no", Ends: ends}
+		return rules.Fail{Owner: owner, Reason: "no", Ends: ends, Job: r.pick(2) == 0, GivesUp: r.pick(4) == 0}
 	case 7, 8:
 		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseWithdrawn)
 		return rules.Release{
 			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0, Refused: r.pick(2) == 0,
-			Delay: one(r, 0, time.Minute, 1<<62), Ends: ends, GivesUp: len(rec.Marks)%2 == rec.Attempt%2,
+			Delay: one(r, 0, time.Minute, 1<<62), Ends: ends, GivesUp: len(rec.Steps)%2 == rec.Retry.Attempt%2,
 			Claim: one(r, nil, &claim), Expected: one(r, "", rec.Revision, "other"),
 		}
 	case 12:
-		return rules.Dispatched{
-			Owner: owner, Epoch: one(r, rec.ReplyEpoch, rec.ReplyEpoch, 0), Only: one(r, nil, nil, []int{0}, []int{7}),
-		}
+		return rules.Dispatched{Owner: owner, Only: one(r, nil, nil, []int{0}, []int{7})}
 	case 9:
 		return rules.Suspect{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, Ends: ends}
 	case 10:
 		voids := r.pick(2) == 0
 		return rules.Take{
-			Token: one(r, "r1", "r2", taker(rec.TakenBy)), For: time.Minute + time.Nanosecond, Voids: voids,
-			Source: one(r, rec.Source, rec.Source, "wallets"), Keyed: !voids && r.pick(2) == 0,
+			Token: one(r, "r1", "r2", rec.Reconcile.Owner), For: time.Minute + time.Nanosecond, Voids: voids,
+			Source: one(r, rec.Recovery.Source, rec.Recovery.Source, "wallets"), Keyed: !voids && r.pick(2) == 0,
 		}
 	case 11:
 		return rules.Resolve{
-			Token: one(r, taker(rec.TakenBy), "r9", ""), To: to, Result: res, Reason: "asked",
-			Voided: r.pick(2) == 0, Operator: one(r, "", "", "ann"), NewOwner: one(r, "ops", ""),
+			Token: one(r, rec.Reconcile.Owner, "r9", ""), To: to, Result: res, Reason: "asked",
+			Voided: r.pick(2) == 0, Operator: one(r, "", "ann"), NewOwner: one(r, "ops", ""),
 			Happened: ends != nil && to == store.StateRetryable, ID: "id",
 		}
 	}
 	return rules.Override{
-		Action:   one(r, rules.ActionAllowRetry, rules.ActionForget, rules.ActionDismiss, rules.ActionImport),
-		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""), Failed: r.pick(2) == 1,
+		Action:   one(r, rules.ActionAllowRetry, rules.ActionDropMessages, rules.ActionCorrect, rules.ActionImport),
+		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""), Terminated: r.pick(2) == 1, Result: res,
 	}
 }
 
 // anyEnds returns no end, or that of the interrupted step if there is one. Steps run one at a time.
-func anyEnds(r *reader, rec store.Record) []store.Mark {
+func anyEnds(r *reader, rec store.Record) []store.Step {
 	n := r.pick(18)
 	if n%3 == 0 {
 		return nil
 	}
-	end := []store.Mark{
-		{State: store.StepFinished, Text: "id"},
-		{State: store.StepFinished, Text: "another id"},
-		{State: store.StepDeclined, Text: "no"},
-		{State: store.StepNotBegun},
-		{State: store.StepNotBegun, Epoch: 1},
-		{State: store.StepOpen},
+	end := []store.Step{
+		{State: store.StepCompleted, ProviderID: "id"},
+		{State: store.StepCompleted, ProviderID: "another id"},
+		{State: store.StepDeclined, DeclineReason: "no"},
+		{State: store.StepNotStarted},
+		{State: store.StepNotStarted, Epoch: 1},
+		{State: store.StepStarted},
 	}[n/3]
 	mark, _ := rec.Interrupted()
-	end.Step = cmp.Or(mark.Step, []string{"charge", "mail"}[n%3-1])
-	return []store.Mark{end}
+	end.Name = cmp.Or(mark.Name, []string{"charge", "mail"}[n%3-1])
+	return []store.Step{end}
 }
 
 // spoil overwrites a record's slices and maps, to expose any code that shares them.
 func spoil(r store.Record) {
-	for i := range r.Marks {
-		r.Marks[i].Step = "spoilt"
+	for i := range r.Steps {
+		r.Steps[i].Name = "spoilt"
 	}
 	clear(r.Labels)
 	if r.Result != nil {
@@ -195,7 +197,7 @@ func TestStepSharesNothingWithItsInput(t *testing.T) {
 	for _, s := range startStates() {
 		for _, e := range tableEvents() {
 			rec := with(s.rec, func(r *store.Record) {
-				r.Marks = append(r.Marks, store.Mark{Step: "extra", At: noon})
+				r.Steps = append(r.Steps, store.Step{Name: "extra", StartedAt: noon})
 			})
 			if rec.Result != nil {
 				rec.Result.Headers = map[string]string{"ETag": "1"}

@@ -10,30 +10,32 @@ import (
 // This file says what a finished record keeps: its steps with the provider's ids, its labels and the time of its end.
 // People and programs read them for the whole window, and compare them with the provider's statement.
 //
-// No rule depends on the steps of a completed record. A person who lets it run again drops them: see [forgetRun].
+// No rule depends on the steps of a completed record.
 
 // keepReceipts leaves what a completed record knows about its steps.
 // Whoever completes a record vouches for its interrupted step.
 func keepReceipts(next *store.Record) {
 	// An id is often the result itself, so it is not kept where the result must not be.
 	secret := next.Result != nil && next.Result.Replay != store.ReplayStored
-	for i := range next.Marks {
-		mark := &next.Marks[i]
-		if mark.State != store.StepFinished || secret {
-			mark.Text = "" // A refusal may quote the request.
+	for i := range next.Steps {
+		mark := &next.Steps[i]
+		mark.DeclineReason = "" // It may quote the request.
+		if secret {
+			mark.ProviderID = ""
 		}
-		if mark.State == store.StepOpen || mark.State == store.StepInDoubt {
-			mark.State = store.StepFinished
+		if mark.State == store.StepStarted || mark.State == store.StepInDoubt {
+			mark.State = store.StepCompleted
 		}
 	}
 }
 
 // learnIDs adds the ids that a person did not have when they completed the record for its owner.
-func learnIDs(next *store.Record, ends []store.Mark) {
+func learnIDs(next *store.Record, ends []store.Step) {
 	for _, end := range ends {
-		i := markIndex(next.Marks, end.Step)
-		if end.State == store.StepFinished && i >= 0 && next.Marks[i].Text == "" {
-			next.Marks[i].Text = end.Text
+		i := markIndex(next.Steps, end.Name)
+		lacksID := i >= 0 && next.Steps[i].State == store.StepCompleted && next.Steps[i].ProviderID == ""
+		if end.State == store.StepCompleted && lacksID {
+			next.Steps[i].ProviderID = end.ProviderID
 		}
 	}
 }
@@ -41,33 +43,25 @@ func learnIDs(next *store.Record, ends []store.Mark) {
 // dropAttempt removes what only a running operation needs. Most records are completed ones, and DynamoDB bills each
 // KiB. The lease stays while messages are unsent, because a reconciler leaves them to their owner until it ends.
 func dropAttempt(next *store.Record) {
-	next.Handler = store.HandlerPlain
-	next.Source = ""
-	next.OwnerWroteAt = time.Time{}
-	next.FirstAttemptAt = time.Time{}
-	next.KeyExpiresAt = time.Time{}
+	next.Recovery.HandlerKind = store.HandlerPlain
+	next.Recovery.Source = ""
+	next.Lease.HeartbeatAt = time.Time{}
+	next.Retry.FirstAttemptAt = time.Time{}
+	next.Downstream.KeyExpiresAt = time.Time{}
 	if !next.Undispatched() {
-		next.LockedUntil = time.Time{}
+		next.Lease.LockedUntil = time.Time{}
 	}
 }
 
-// denyInterrupted notes that a failed operation's interrupted step had no effect. The mark stays, so that a booking
-// under its key can be traced to this record.
+// denyInterrupted notes that the interrupted step of a failed or terminated operation had no effect.
+// The step stays, so that a booking under its key can be traced to this record.
 func denyInterrupted(next *store.Record) {
 	if i := interrupted(next); i >= 0 {
-		next.Marks[i].State, next.Marks[i].Text = store.StepNotBegun, ""
+		resetStep(&next.Steps[i])
 	}
 }
 
-// forgetRun drops the steps of a finished operation that is to run again. Otherwise the new run would only replay
-// them. A failed operation that is half done goes on where it stopped.
-func forgetRun(next *store.Record) {
-	if next.Finished() && !next.HalfDone() {
-		next.Marks = nil
-	}
-}
-
-// imported records a key as done or failed although nothing has run. It never replaces a record, whatever its state.
+// imported records a key as completed or terminated although nothing has run. It never replaces a record.
 func (m *machine) imported(e Override) Decision {
 	switch {
 	case e.Operator == "":
@@ -76,15 +70,15 @@ func (m *machine) imported(e Override) Decision {
 		return m.disallow("it has a record, which an import never replaces")
 	}
 	next := &store.Record{
-		Key: m.rec.Key, Owner: e.NewOwner, Window: m.Window.Truncate(time.Millisecond),
-		Fence: m.now.UnixMilli(), CreatedAt: m.now, ClaimedAt: m.now,
+		Key: m.rec.Key, Imported: true, Window: m.Window.Truncate(time.Millisecond), CreatedAt: m.now,
+		Lease: store.Lease{Owner: e.NewOwner, Fence: m.now.UnixMilli(), ClaimedAt: m.now},
 	}
-	if e.Failed {
-		next = m.toFailed(next, e.Reason)
+	if e.Terminated {
+		next = m.toTerminated(next, e.Reason)
 	} else {
 		next = m.toCompleted(next, nil)
 	}
-	next.ImportedBy = e.Operator
+	next.EndedBy = e.Operator
 	next.Reason = e.Reason
 	return m.write(next, outcome.Applied)
 }

@@ -9,10 +9,11 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -25,7 +26,7 @@ func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
 			reg.Put(atNow(s.rec))
 		}
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{For: time.Minute})
-		switch taken := reg.Get(key).TakenBy != s.rec.TakenBy; {
+		switch taken := reg.Get(key).Reconcile.Owner != s.rec.Reconcile.Owner; {
 		case taken && (err != nil || c == nil || c.Record.State != store.StateUnknown):
 			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
 		case !taken && (!errors.Is(err, outcome.ErrNotAllowed) || c != nil):
@@ -44,7 +45,7 @@ func TestAskFrom(t *testing.T) {
 		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
 	} {
 		taken := with(unknown(store.NoRerun), func(r *store.Record) {
-			r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote)
+			r.Lease.LockedUntil, r.Lease.HeartbeatAt = in(c.locked), in(c.wrote)
 		})
 		if got := taken.AskFrom(30 * time.Second); !got.Equal(in(c.want)) {
 			t.Errorf("%s: got %v, want %v", name, got.Sub(noon), c.want)
@@ -60,19 +61,20 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	reg.Put(atNow(unknown(store.NoRerun)))
 	l := newLedger(t, reg, byMode["no_rerun"], cfg)
 	ctx := t.Context()
+	client := admin.Client{Ledger: l, AuditSink: &audit.Memory{}}
 	for name, err := range map[string]error{
-		"resolve without who": second(decision.Resolve(ctx, l,
+		"resolve without who": second(admin.Resolve(ctx, l,
 			lookedAt(ctx, l, key), "", "looked", store.StateRetryable, nil)),
-		"resolve without why": second(decision.Resolve(ctx, l,
+		"resolve without why": second(admin.Resolve(ctx, l,
 			lookedAt(ctx, l, key), "ann", "", store.StateRetryable, nil)),
-		"override without who": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+		"override without who": second(admin.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
 			Action: rules.ActionAllowRetry, Reason: "looked", Resend: "ann",
 		})),
-		"override without why": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+		"override without why": second(admin.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
 			Action: rules.ActionAllowRetry, Operator: "ann", Resend: "ann",
 		})),
-		"override without resend": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
-			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked",
+		"retry without resend": second(client.Decide(ctx, atNow(failed()), admin.Decision{
+			Verb: admin.VerbAllowRetry, By: admin.Actor{Name: "ann", Reason: "looked"}, Revision: "r1",
 		})),
 	} {
 		if err == nil || errors.Is(err, outcome.ErrNotAllowed) {
@@ -82,15 +84,15 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	if _, swaps := reg.Calls(); swaps+len(seen) > 0 {
 		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
 	}
-	if _, err := decision.Resolve(ctx, l, lookedAt(ctx, l, key),
+	if _, err := admin.Resolve(ctx, l, lookedAt(ctx, l, key),
 		"ann", "phoned", store.StateRetryable, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := decision.Override(ctx, l, lookedAt(ctx, l, key),
-		rules.Override{Action: rules.ActionDismiss, Operator: "bob", Reason: "purged"}); err != nil {
+	if _, err := admin.Resolve(ctx, l, lookedAt(ctx, l, key),
+		"bob", "purged", store.StateTerminated, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := decision.Override(ctx, l, lookedAt(ctx, l, key),
+	if _, err := admin.Override(ctx, l, lookedAt(ctx, l, key),
 		rules.Override{Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +100,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 		seen[1].Operator != "bob" || seen[2].Resend != "eve" {
 		t.Errorf("observed %+v; want who, why, and who sends again", seen)
 	}
-	err := second(decision.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateRetryable, nil))
+	err := second(admin.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateRetryable, nil))
 	if !errors.Is(err, outcome.ErrNotAllowed) || seen[3].Outcome != outcome.NotAllowed || seen[3].Err != nil {
 		t.Errorf("a refusal is an outcome, not a failure of the store: %+v", seen[3])
 	}
@@ -118,4 +120,33 @@ func TestTakeWithABadClockSaysSo(t *testing.T) {
 			t.Errorf("got %v, want that the clock is off", err)
 		}
 	})
+}
+
+func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
+	t.Parallel()
+	sends := &store.Result{Outgoing: []store.Outgoing{{To: "refunds"}}}
+	paid := []store.Step{{Name: "pay", State: store.StepCompleted, ProviderID: "re_1"}}
+	r, later := rules.Rules{Window: time.Hour, Lease: time.Minute}, noon.Add(time.Hour)
+	running := r.Step(&store.Record{}, rules.Claim{Owner: "w", Fingerprint: "f", Mode: store.Rerun}, noon).Next
+	ended := r.Step(running, rules.Resolve{To: store.StateTerminated, Operator: "ann"}, later).Next
+	resolved := r.Step(running, rules.Resolve{To: store.StateCompleted, Operator: "ann"}, later).Next
+	for _, late := range []rules.Complete{{Owner: "w", Commits: true}, {Owner: "w", Result: sends, Ends: paid}} {
+		if d := r.Step(resolved, late, later); d.Write || d.Outcome != outcome.Lost || d.Note == 0 {
+			t.Errorf("%+v after resolve: got %v with the note %v, want lost and a note", late, d.Outcome, d.Note)
+		}
+	}
+	for name, c := range map[string]struct {
+		report rules.Complete
+		want   store.State
+	}{
+		"a report":       {rules.Complete{}, store.StateCompleted},
+		"a transaction":  {rules.Complete{Commits: true}, store.StateTerminated},
+		"a message":      {rules.Complete{Result: sends}, store.StateTerminated},
+		"a late payment": {rules.Complete{Commits: true, Result: sends, Ends: paid}, store.StateCompleted},
+	} {
+		c.report.Owner = "w"
+		if d := r.Step(ended, c.report, later); d.Next.State != c.want || d.Note == 0 {
+			t.Errorf("%s: got %s with the note %v, want %s and a note", name, d.Next.State, d.Note, c.want)
+		}
+	}
 }

@@ -1,7 +1,6 @@
 package rules_test
 
 import (
-	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -63,15 +62,18 @@ func with(rec store.Record, changes ...change) store.Record {
 func claimedBefore(mode store.Mode) store.Record {
 	at := ago(30 * time.Minute)
 	return store.Record{
-		Schema: store.SchemaVersion, Key: key, Fingerprint: requestA, Mode: mode,
-		Revision: "r1", Owner: "own", Fence: at.UnixMilli(), Attempt: 1, Window: window,
-		LockedUntil: at.Add(lease), OwnerWroteAt: at, FirstAttemptAt: at, CreatedAt: at, ClaimedAt: at,
+		Schema: store.SchemaVersion, Key: key, Fingerprint: requestA, Revision: "r1", Window: window, CreatedAt: at,
+		Recovery: store.Recovery{Mode: mode},
+		Lease: store.Lease{
+			Owner: "own", Fence: at.UnixMilli(), LockedUntil: at.Add(lease), HeartbeatAt: at, ClaimedAt: at,
+		},
+		Retry: store.Retry{Attempt: 1, FirstAttemptAt: at},
 	}
 }
 
 func running(mode store.Mode) store.Record {
 	r := claimedBefore(mode)
-	r.State, r.OwnerWroteAt, r.LockedUntil = store.StateInProgress, ago(10*time.Second), in(50*time.Second)
+	r.State, r.Lease.HeartbeatAt, r.Lease.LockedUntil = store.StateInProgress, ago(10*time.Second), in(50*time.Second)
 	return r
 }
 
@@ -81,7 +83,7 @@ func abandoned(mode store.Mode) store.Record {
 
 func retryable() store.Record {
 	r := claimedBefore(store.RerunUnlessBegun)
-	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = store.StateRetryable,
+	r.State, r.Reason, r.Attention.At, r.ExpiresAt = store.StateRetryable,
 		"boom", in(attentionAfter-time.Hour), in(window-time.Hour)
 	return r
 }
@@ -89,21 +91,21 @@ func retryable() store.Record {
 // halfDone has finished the step reserve.
 func halfDone() store.Record {
 	r := retryable()
-	r.Marks = []store.Mark{{Step: "reserve", At: ago(time.Minute), State: store.StepFinished, Text: "h1"}}
+	r.Steps = []store.Step{{Name: "reserve", StartedAt: ago(time.Minute), State: store.StepCompleted, ProviderID: "h1"}}
 	r.Labels, r.ExpiresAt = map[string]string{"amount": "12.00"}, time.Time{}
 	return r
 }
 
 func resolvedRetryable() store.Record {
 	return with(retryable(), func(r *store.Record) {
-		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = store.NoRerun,
+		r.Recovery.Mode, r.Attention.Reasons, r.Attention.At, r.Retry.FirstAttemptAt, r.ExpiresAt = store.NoRerun,
 			store.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
 	})
 }
 
 func unknown(mode store.Mode) store.Record {
 	r := claimedBefore(mode)
-	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = store.StateUnknown,
+	r.State, r.Reason, r.Attention.Reasons, r.Attention.At = store.StateUnknown,
 		"timed out", store.AttentionUnknown, ago(20*time.Minute)
 	return r
 }
@@ -115,13 +117,14 @@ func completed() store.Record {
 	return r
 }
 
-// sending carries one message; an override has raised the number that its id contains.
+// sending carries one message.
 func sending() store.Record {
 	return with(completed(), func(r *store.Record) {
 		r.ExpiresAt = time.Time{}
-		r.Result.Outgoing, r.Outgoing, r.ReplyEpoch = []store.Outgoing{
+		r.Result.Outgoing = []store.Outgoing{
 			{To: "replies", ID: "m1", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}},
-		}, 1, 1
+		}
+		r.Outbox.Count = 1
 	})
 }
 
@@ -131,49 +134,77 @@ func failed() store.Record {
 	return r
 }
 
+// terminated keeps its owner, as a record does that was unknown or abandoned.
+func terminated() store.Record {
+	r := failed()
+	r.State = store.StateTerminated
+	r.Reason = "paid by cheque"
+	r.EndedBy = "bob"
+	r.DecidedAt = ago(time.Minute)
+	return r
+}
+
+// terminatedJob has returned a permanent error after an attempt in doubt.
+func terminatedJob() store.Record {
+	r := with(failed(), inMode(store.Rerun))
+	r.State = store.StateTerminated
+	r.ReasonCode = store.ReasonJobMayHaveEffect
+	return r
+}
+
+func importedAs(state store.State) store.Record {
+	at := ago(time.Hour)
+	return store.Record{
+		Schema: store.SchemaVersion, Key: key, Revision: "r1", State: state, Imported: true, Reason: "on the list",
+		Lease:   store.Lease{Owner: "ops", Fence: at.UnixMilli(), ClaimedAt: at},
+		EndedBy: "bob", Window: window, CreatedAt: at, DecidedAt: at, EndedAt: at, ExpiresAt: at.Add(window),
+	}
+}
+
+func retriedImport() store.Record {
+	retry := byOverride(rules.ActionAllowRetry)
+	retry.Reason = "still owed"
+	return *startState{}.rules().Step(new(importedAs(store.StateTerminated)), retry, ago(time.Minute)).Next
+}
+
 // expire gives the last moment at which the record counts as expired, margin included.
 func expire(r store.Record) store.Record { r.ExpiresAt = ago(skewMargin); return r }
 
-func doubtful(r *store.Record) { r.MayHaveEffect = true }
+func doubtful(r *store.Record) { r.Doubt = store.DoubtOpen }
 
-func transactional(r *store.Record) { r.Transactional = true }
+func transactional(r *store.Record) { r.Recovery.Transactional = true }
 
-func forgotten(r *store.Record) {
-	r.ReplyEpoch++
-	r.Fingerprint, r.MayHaveEffect, r.FirstAttemptAt = "", true, time.Time{}
-}
+func resolvedDoubt(r *store.Record) { r.Doubt = store.DoubtResolved }
 
 func exhausted(r *store.Record) {
-	r.NeedsAttention, r.AttentionAt = store.AttentionExhausted, ago(time.Hour)
+	r.Attention.Reasons, r.Attention.At = store.AttentionExhausted, ago(time.Hour)
 }
 
 func waitedUntil(before time.Duration) change {
-	return func(r *store.Record) { r.AttentionAt = ago(before) }
+	return func(r *store.Record) { r.Attention.At = ago(before) }
 }
 
-func attempt(n int) change { return func(r *store.Record) { r.Attempt = n } }
+func attempt(n int) change { return func(r *store.Record) { r.Retry.Attempt = n } }
 
-func marks(ms []store.Mark) change {
-	return func(r *store.Record) { r.Marks = ms }
+func marks(ms []store.Step) change {
+	return func(r *store.Record) { r.Steps = ms }
 }
 
 func tried(before time.Duration) change {
-	return func(r *store.Record) { r.FirstAttemptAt = ago(before) }
+	return func(r *store.Record) { r.Retry.FirstAttemptAt = ago(before) }
 }
 
 func leaseEnded(before time.Duration) change {
-	return func(r *store.Record) { r.LockedUntil, r.OwnerWroteAt = ago(before), ago(before+lease) }
+	return func(r *store.Record) { r.Lease.LockedUntil, r.Lease.HeartbeatAt = ago(before), ago(before+lease) }
 }
 
 // A record whose generation was raised never expires.
 func generation(n int) change {
-	return func(r *store.Record) { r.Generation, r.ExpiresAt = n, time.Time{} }
+	return func(r *store.Record) { r.Downstream.VoidGeneration, r.ExpiresAt = n, time.Time{} }
 }
 
-func taker(takenBy string) string { return strings.TrimPrefix(takenBy, rules.Voiding) }
-
 func takenFor(left time.Duration) change {
-	return func(r *store.Record) { r.TakenBy, r.TakenUntil, r.Questions = "rec", in(left), 1 }
+	return func(r *store.Record) { r.Reconcile.Owner, r.Reconcile.Until, r.Reconcile.Attempts = "rec", in(left), 1 }
 }
 
 // A namedEvent is one column of the table.
@@ -214,8 +245,8 @@ func tableEvents() []namedEvent {
 	override := func(a rules.Action) rules.Override {
 		return rules.Override{Action: a, Operator: "ann", Reason: "looked", Resend: "ann", NewOwner: "ops"}
 	}
-	notBegun := []store.Mark{{Step: "charge", State: store.StepNotBegun}}
-	declined := []store.Mark{{Step: "charge", State: store.StepDeclined, Text: "no"}}
+	notBegun := []store.Step{{Name: "charge", State: store.StepNotStarted}}
+	declined := []store.Step{{Name: "charge", State: store.StepDeclined, DeclineReason: "no"}}
 	return []namedEvent{
 		{"claim", "a new claim for the same request, in mode no_rerun", claim},
 		{"claim other", "a new claim for another request", other},
@@ -282,6 +313,7 @@ func tableEvents() []namedEvent {
 		{"resolve failed", "the same: failed, without a void", reconciler(store.StateFailed, false)},
 		{"resolve voided", "the same, after a void: not committed", reconciler(store.StateRetryable, true)},
 		{"resolve voided failed", "the same, after a void: failed", reconciler(store.StateFailed, true)},
+		{"resolve terminated", "the same, after a void: terminated", reconciler(store.StateTerminated, true)},
 		{"resolve unknown", "the same: no verdict", reconciler(store.StateUnknown, true)},
 		{
 			"resolve stranger", "a reconciler without the lease: not committed",
@@ -290,20 +322,13 @@ func tableEvents() []namedEvent {
 		{"resolve nobody", "no reconciler and no operator", rules.Resolve{To: store.StateRetryable, Voided: true}},
 		{"operator completed", "an operator: committed", operator(store.StateCompleted)},
 		{"operator retryable", "an operator: not committed", operator(store.StateRetryable)},
+		{"operator terminated", "an operator: never run it", operator(store.StateTerminated)},
 		{"operator failed", "an operator: failed", operator(store.StateFailed)},
 		{"operator unknown", "an operator: no verdict", operator(store.StateUnknown)},
-		{"dispatched", "the messages of the owner's run were sent", rules.Dispatched{Owner: "own", Epoch: 1}},
-		{"dispatched before", "the messages of an earlier run were sent", rules.Dispatched{Owner: "own"}},
-		{
-			"dispatched stranger", "the messages of a former owner's run were sent",
-			rules.Dispatched{Owner: "old", Epoch: 1},
-		},
-		{
-			"override allow-retry", "an operator lets it run again, whatever the record says",
-			override(rules.ActionAllowRetry),
-		},
-		{"override forget", "an operator lets another request use the key", override(rules.ActionForget)},
-		{"override dismiss", "an operator takes it off the list", override(rules.ActionDismiss)},
+		{"dispatched", "the messages of the owner's run were sent", rules.Dispatched{Owner: "own"}},
+		{"dispatched stranger", "the messages of a former owner's run were sent", rules.Dispatched{Owner: "old"}},
+		{"override allow-retry", "an operator gives it a new series of attempts", override(rules.ActionAllowRetry)},
+		{"override drop-messages", "an operator drops its unsent messages", override(rules.ActionDropMessages)},
 	}
 }
 
@@ -318,14 +343,15 @@ func resultFor(to store.State, res *store.Result) *store.Result {
 var groups = map[string]string{
 	// No record but a completed one has messages to send.
 	"former owners": "renew stranger; begin stranger; fail stranger; release stranger; suspect stranger; " +
-		"dispatched; dispatched before; dispatched stranger",
+		"dispatched; dispatched stranger",
 	"beats":    "renew; renew not begun; begin; begin again",
 	"failures": "fail; fail declined",
 	"releases": "release error; release not begun; release not committed; release drain; " +
 		"release drain not committed; release never started; release withdrawn",
 	"takes": "take; take voids; take again",
 	"answers": "resolve completed; resolve retryable; resolve failed; resolve voided; " +
-		"resolve voided failed; resolve unknown; resolve stranger; resolve nobody",
-	"operator's answers": "operator completed; operator retryable; operator failed; operator unknown",
-	"overrides":          "override allow-retry; override forget; override dismiss",
+		"resolve voided failed; resolve terminated; resolve unknown; resolve stranger; resolve nobody",
+	"operator's answers": "operator completed; operator retryable; operator terminated; " +
+		"operator failed; operator unknown",
+	"overrides": "override allow-retry; override drop-messages",
 }

@@ -53,9 +53,9 @@ func (r Rules) Step(rec *store.Record, ev Event, now time.Time) Decision {
 	case Take:
 		return m.take(e)
 	case Resolve:
-		return m.resolve(e)
+		return m.decidedBy(e.Operator, m.resolve(e))
 	case Override:
-		return m.override(e)
+		return m.decidedBy(e.Operator, m.override(e))
 	case Dispatched:
 		return m.dispatched(e)
 	}
@@ -65,8 +65,14 @@ func (r Rules) Step(rec *store.Record, ev Event, now time.Time) Decision {
 // by remembers which message used up the attempts, in case its worker dies before the message is deleted.
 func (d Decision) by(messageID string) Decision {
 	if d.Write && d.Outcome == outcome.Exhausted {
-		d.Next.ExhaustedBy = messageID
+		d.Next.Retry.ExhaustedMessageID = messageID
 	}
+	return d
+}
+
+// withCode adds a reason code to a write. The next change of state clears it.
+func (d Decision) withCode(code store.ReasonCode) Decision {
+	d.Next.ReasonCode = code
 	return d
 }
 
@@ -107,7 +113,7 @@ func (m *machine) disallowUntil(t time.Time, why string) Decision {
 func (m *machine) write(next *store.Record, o outcome.Outcome) Decision {
 	next.Schema = store.SchemaVersion
 	d := Decision{Next: next, Outcome: o, Write: true}
-	if added := next.NeedsAttention &^ m.rec.NeedsAttention; added&store.AttentionRefused != 0 {
+	if added := next.Attention.Reasons &^ m.rec.Attention.Reasons; added&store.AttentionRefused != 0 {
 		d.Note = outcome.NoteLongRefused
 	}
 	return d
@@ -117,23 +123,23 @@ func (m *machine) absent() bool {
 	return store.AbsentAt(m.AbsenceTime(m.now)).Met(*m.rec)
 }
 
-func (m *machine) owns(owner string) bool { return owner != "" && owner == m.rec.Owner }
+func (m *machine) owns(owner string) bool { return owner != "" && owner == m.rec.Lease.Owner }
 
 // leaseOver allows for the skew margin, because the owner's clock may be slow.
 func (m *machine) leaseOver() bool {
-	return m.rec.State == store.StateInProgress && m.now.After(m.rec.LockedUntil.Add(m.SkewMargin))
+	return m.rec.State == store.StateInProgress && m.now.After(m.rec.Lease.LockedUntil.Add(m.SkewMargin))
 }
 
 // rerunAllowed reports whether an interrupted attempt may be repeated. The record's mode decides, not the caller's, so
 // that deploying a looser mode repeats nothing.
 func rerunAllowed(rec *store.Record) bool {
-	return rec.Mode == store.Rerun || rec.Mode == store.RerunUnlessBegun && !hasOpen(rec)
+	return rec.Recovery.Mode == store.Rerun || rec.Recovery.Mode == store.RerunUnlessBegun && !hasOpen(rec)
 }
 
 // hidesEffects reports whether an attempt that may be repeated can have had an effect beyond its finished steps.
 // If it skips its first mark, a record without marks says nothing.
 func hidesEffects(rec *store.Record) bool {
-	return rec.Mode == store.Rerun && (hasOpen(rec) || len(rec.Marks) == 0 && skipsFirstMark(rec))
+	return rec.Recovery.Mode == store.Rerun && (hasOpen(rec) || len(rec.Steps) == 0 && skipsFirstMark(rec))
 }
 
 // after returns a future time, to the millisecond. It adds the durations one by one, because their sum may overflow.

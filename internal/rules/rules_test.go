@@ -13,11 +13,12 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
 )
@@ -38,7 +39,7 @@ type cell struct {
 
 func table() []row {
 	return slices.Concat(absentCells(), retryableCells(), resolvedCells(), runningCells(),
-		abandonedCells(), interruptedCells(), unknownCells(), endedCells())
+		abandonedCells(), interruptedCells(), unknownCells(), endedCells(), importedCells())
 }
 
 // expand gives the events of a cell.
@@ -92,6 +93,9 @@ func TestStepCells(t *testing.T) {
 				d := s.rules().Step(&s.rec, e.event, noon)
 				if got, want := verdictOf(s.rec, d, noon), expected[s.name][e.name]; got != want {
 					t.Errorf("%s (%s):\n got %s\nwant %s", e.name, e.about, got, want)
+				}
+				for _, wrong := range endViolations(s.rules(), s.rec, e.event, d, noon) {
+					t.Errorf("%s: %s", e.name, wrong)
 				}
 				if !d.Write {
 					if diff := difftest.Diff(*d.Next, before); diff != "" {
@@ -158,12 +162,8 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(noon))
 		for _, s := range startStates() {
-			for _, ev := range []rules.Event{
-				rules.Resolve{To: store.StateCompleted, Operator: "ann", Reason: "seen"},
-				rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "seen"},
-				rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "seen", Resend: "ann"},
-				rules.Override{Action: rules.ActionForget, Operator: "ann", Reason: "seen", Resend: "ann"},
-				rules.Override{Action: rules.ActionDismiss, Operator: "ann", Reason: "seen"},
+			for _, verb := range []admin.Verb{
+				admin.VerbCompleteStep, admin.VerbResolve, admin.VerbAllowRetry, admin.VerbTerminate,
 			} {
 				reg := records.New()
 				l, err := dedupe.NewLedger(reg, dedupe.Config{})
@@ -171,32 +171,34 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 					t.Fatal(err)
 				}
 				rec := s.rec
-				rec.Schema, rec.Revision = store.SchemaVersion, "r1"
 				if rec.State != store.StateAbsent {
 					if _, err := reg.Swap(t.Context(), rec.Key, store.AbsentAt(noon), rec); err != nil {
 						t.Fatal(err)
 					}
 				}
-				previewed, ferr := decision.Preview(l, rec, ev)
+				client := admin.Client{Ledger: l, AuditSink: &audit.Memory{}}
+				dec := admin.Decision{
+					Verb: verb, By: admin.Actor{Name: "ann", Reason: "seen"}, Revision: rec.Revision, ProviderID: "p1",
+					SkipSteps: true, DropMessages: rec.Undispatched(), Resend: "ann", Verified: true,
+				}
+				plan, ferr := client.Plan(rec, dec)
+				previewed := plan.After
 				if now, err := reg.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State ||
 					now.Revision != "r1" && s.rec.State != store.StateAbsent {
 					t.Fatalf("%s, %s: got %+v, %v after looking ahead, want nothing written",
-						s.name, ev.Name(), now, err)
+						s.name, verb, now, err)
 				}
-				var done store.Record
-				switch e := ev.(type) {
-				case rules.Resolve:
-					done, err = decision.Resolve(t.Context(), l, rec, e.Operator, e.Reason, e.To, nil)
-				case rules.Override:
-					done, err = decision.Override(t.Context(), l, rec, e)
-				}
+				done, err := client.Decide(t.Context(), rec, dec)
 				if (err == nil) != (ferr == nil) ||
 					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, outcome.ErrNotAllowed)) {
-					t.Errorf("%s, %s: previewed %v, done %v", s.name, ev.Name(), ferr, err)
+					t.Errorf("%s, %s: previewed %v, done %v", s.name, verb, ferr, err)
+				}
+				if err != nil {
+					continue
 				}
 				if previewed.State != done.State || !previewed.ExpiresAt.Equal(done.ExpiresAt) ||
-					previewed.NeedsAttention != done.NeedsAttention {
-					t.Errorf("%s, %s: previewed %+v, done %+v", s.name, ev.Name(), previewed, done)
+					previewed.Attention.Reasons != done.Attention.Reasons {
+					t.Errorf("%s, %s: previewed %+v, done %+v", s.name, verb, previewed, done)
 				}
 			}
 		}
@@ -212,17 +214,17 @@ func decisions() map[string]func(context.Context, *dedupe.Ledger, store.Record) 
 		},
 	}
 	for _, to := range []store.State{
-		store.StateCompleted, store.StateFailed, store.StateRetryable, store.StateUnknown,
+		store.StateCompleted, store.StateFailed, store.StateTerminated, store.StateRetryable, store.StateUnknown,
 	} {
 		m["resolve to "+to.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
-			return second(decision.Resolve(ctx, l, seen, "ann", "looked", to, nil))
+			return second(admin.Resolve(ctx, l, seen, "ann", "looked", to, nil))
 		}
 	}
 	for _, action := range []rules.Action{
-		rules.ActionAllowRetry, rules.ActionForget, rules.ActionDismiss, rules.Action(9),
+		rules.ActionAllowRetry, rules.ActionDropMessages, rules.Action(9),
 	} {
 		m["override: "+action.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
-			return second(decision.Override(ctx, l, seen, rules.Override{
+			return second(admin.Override(ctx, l, seen, rules.Override{
 				Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
 			}))
 		}
@@ -264,16 +266,16 @@ func TestEveryDisallowedEventSaysWhy(t *testing.T) {
 
 func TestDisallowedEventsSayWhatToDo(t *testing.T) {
 	t.Parallel()
-	running := func(r *store.Record) { r.LockedUntil = in(10 * time.Second) }
-	over := func(r *store.Record) { r.LockedUntil = ago(time.Minute) }
+	running := func(r *store.Record) { r.Lease.LockedUntil = in(10 * time.Second) }
+	over := func(r *store.Record) { r.Lease.LockedUntil = ago(time.Minute) }
 	inProgress := func(changes ...change) store.Record {
 		return with(unknown(store.RerunUnlessBegun), append([]change{func(r *store.Record) {
-			r.State, r.Marks, r.NeedsAttention, r.AttentionAt, r.TakenBy, r.TakenUntil = store.StateInProgress,
-				nil, 0, time.Time{}, "", time.Time{}
+			r.State = store.StateInProgress
+			r.Attention = store.Attention{}
 		}}, changes...)...)
 	}
 	taken := with(unknown(store.NoRerun), func(r *store.Record) {
-		r.TakenBy, r.TakenUntil = "another", in(time.Minute)
+		r.Reconcile.Owner, r.Reconcile.Until = "another", in(time.Minute)
 	})
 	for name, c := range map[string]struct {
 		rec    store.Record
@@ -291,14 +293,16 @@ func TestDisallowedEventsSayWhatToDo(t *testing.T) {
 		"retryable, listed":  {with(retryable(), exhausted), "take", "send its message again"},
 		"retryable again":    {retryable(), "resolve to retryable", "retryable already"},
 		"finished":           {completed(), "take", "its outcome is known"},
-		"finished, answered": {completed(), "resolve to failed", "with Override, as claimonce allow-retry does"},
+		"finished, answered": {completed(), "resolve to terminated", "it is completed, and never runs again"},
 		"no answer": {
-			unknown(store.NoRerun), "resolve to unknown", "completed, failed or retryable, not unknown",
+			unknown(store.NoRerun), "resolve to unknown", "completed, failed, terminated or retryable, not unknown",
 		},
-		"forgotten before resolved":  {unknown(store.NoRerun), "override: forget", "resolve it first"},
-		"dismissed before retryable": {unknown(store.NoRerun), "override: dismiss", "only a retryable record"},
-		"forgotten when half done":   {halfDone(), "override: forget", "a step has taken effect"},
-		"no action":                  {retryable(), "override: invalid", "no such action"},
+		"completed, retried": {completed(), "override: allow-retry", "a new key would be a second effect"},
+		"imported, retried":  {importedAs(store.StateCompleted), "override: allow-retry", "terminate it first"},
+		"terminated twice":   {terminated(), "resolve to terminated", "only if an operator allows a retry"},
+		"failed by hand":     {retryable(), "resolve to failed", "an operator answers terminated"},
+		"nothing to drop":    {completed(), "override: drop-messages", "no unsent messages"},
+		"no action":          {retryable(), "override: invalid", "no such action"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -323,7 +327,7 @@ func TestOutcomeNeverFailsForSize(t *testing.T) {
 	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *store.Result) (store.Record, error){
 		"reconciler": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {
 			t.Helper()
-			call := with(lookedAt(t.Context(), l, key), ofKind(store.HandlerCall), marks(steps("refund open")))
+			call := with(lookedAt(t.Context(), l, key), ofKind(store.HandlerCall), marks(steps("refund started")))
 			c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Seen: &call})
 			if err != nil {
 				t.Fatal(err)
@@ -332,7 +336,7 @@ func TestOutcomeNeverFailsForSize(t *testing.T) {
 		},
 		"operator": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {
 			t.Helper()
-			return decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+			return admin.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 				"ann", "found", store.StateCompleted, res)
 		},
 	} {

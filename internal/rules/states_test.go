@@ -46,13 +46,14 @@ func (s startState) rules() rules.Rules {
 
 // startStates lists every class of records that the rules tell apart, in the order of the document.
 func startStates() []startState {
-	begun := []store.Mark{{Step: "charge", At: ago(30 * time.Second)}}
-	notBegun := []store.Mark{{Step: "charge", At: ago(30 * time.Second), State: store.StepNotBegun}}
-	secondBegun := append(halfDone().Marks, begun...)
+	begun := []store.Step{{Name: "charge", StartedAt: ago(30 * time.Second)}}
+	notBegun := []store.Step{{Name: "charge", StartedAt: ago(30 * time.Second), State: store.StepNotStarted}}
+	secondBegun := append(halfDone().Steps, begun...)
 	return []startState{
 		{name: "absent", rec: store.Record{Key: key}},
 		{name: "expired, was completed", rec: expire(completed())},
 		{name: "expired, was failed", rec: expire(failed())},
+		{name: "expired, was terminated", rec: expire(terminated())},
 		{name: "expired, was retryable", rec: expire(retryable())},
 
 		{name: "retryable", rec: retryable()},
@@ -83,7 +84,6 @@ func startStates() []startState {
 		{name: "retryable out of unknown by a void", rec: with(resolvedRetryable(), generation(1))},
 		{name: "retryable, half done", rec: halfDone()},
 		{name: "retryable, exhausted", rec: with(retryable(), attempt(0), exhausted)},
-		{name: "retryable, fingerprint forgotten by an operator", rec: with(retryable(), forgotten)},
 		{name: "retryable, nobody came to run it", rec: with(retryable(), waitedUntil(skewMargin+time.Millisecond))},
 		{
 			name: "retryable, nobody came to run it, by less than the margin",
@@ -113,7 +113,7 @@ func startStates() []startState {
 		},
 		{
 			name: "in_progress, half done, lease running",
-			rec:  with(running(store.RerunUnlessBegun), marks(halfDone().Marks)),
+			rec:  with(running(store.RerunUnlessBegun), marks(halfDone().Steps)),
 		},
 		{name: "in_progress, reconcile, lease running", rec: running(store.NoRerun)},
 
@@ -183,9 +183,16 @@ func startStates() []startState {
 		{
 			name: "completed, messages sent",
 			rec: with(sending(), func(r *store.Record) {
-				r.DispatchedAt, r.ExpiresAt = ago(time.Minute), in(window-time.Minute)
+				r.Outbox.DispatchedAt, r.ExpiresAt = ago(time.Minute), in(window-time.Minute)
 			}),
 		},
 		{name: "failed", rec: failed()},
+		{name: "terminated", rec: terminated()},
+		{name: "terminated, half done", rec: with(terminated(), marks(halfDone().Steps))},
+		{name: "terminated, a Job that may have had an effect", rec: terminatedJob()},
+
+		{name: "completed by an import", rec: importedAs(store.StateCompleted)},
+		{name: "terminated by an import", rec: importedAs(store.StateTerminated)},
+		{name: "retryable after an import", rec: retriedImport()},
 	}
 }

@@ -32,6 +32,8 @@ func stepTopics() []stepTopic {
 		{"Half-done operations", halfDoneCases()},
 		{"Answers for a step", answerCases()},
 		{"Overrides", overrideCases()},
+		{"Resolved doubts", doubtCases()},
+		{"Terminating", terminateCases()},
 		{"Labels", labelCases()},
 		{"A doubt that only a key protects", keyCases()},
 		{"Another kind of handler", handlerCases()},
@@ -53,6 +55,9 @@ func TestRulesForSteps(t *testing.T) {
 			if got := stepVerdict(c.rec, d); got != c.want {
 				t.Errorf("%s:\n got %s\nwant %s", c.rule, got, c.want)
 			}
+			for _, wrong := range endViolations(limits, c.rec, c.event, d, noon) {
+				t.Errorf("%s: %s", c.rule, wrong)
+			}
 		}
 	}
 }
@@ -64,9 +69,13 @@ func stepVerdict(before store.Record, d rules.Decision) string {
 		return "not allowed: " + why
 	}
 	next := before
-	next.State, next.Marks, next.Labels = d.Next.State, d.Next.Marks, d.Next.Labels
-	next.Attempt, next.KeyEpoch, next.Generation = d.Next.Attempt, d.Next.KeyEpoch, d.Next.Generation
-	next.MayHaveEffect, next.NeedsAttention = d.Next.MayHaveEffect, d.Next.NeedsAttention
+	next.State, next.Steps, next.Labels = d.Next.State, d.Next.Steps, d.Next.Labels
+	next.Retry.Attempt = d.Next.Retry.Attempt
+	next.Downstream.KeyEpoch = d.Next.Downstream.KeyEpoch
+	next.Downstream.VoidGeneration = d.Next.Downstream.VoidGeneration
+	next.Doubt = d.Next.Doubt
+	next.ReasonCode = d.Next.ReasonCode
+	next.Attention.Reasons = d.Next.Attention.Reasons
 	expires := d.Write && next.State == store.StateRetryable && !d.Next.ExpiresAt.IsZero()
 	d.Next = &next
 	if expires {
@@ -76,23 +85,29 @@ func stepVerdict(before store.Record, d rules.Decision) string {
 }
 
 func stepsOf(rec store.Record) string {
-	parts := []string{rec.State.String(), rec.Mode.String()}
+	parts := []string{rec.State.String(), rec.Recovery.Mode.String()}
 	if rec.State == store.StateAbsent {
 		return parts[0]
 	}
-	if rec.Handler != store.HandlerPlain {
-		parts = append(parts, "handler "+string(rec.Handler))
+	if rec.Imported {
+		return parts[0] + ", imported"
 	}
-	if rec.MayHaveEffect {
-		parts = append(parts, "doubtful")
+	if rec.ReasonCode != "" {
+		parts = append(parts, "code "+string(rec.ReasonCode))
 	}
-	if !rec.KeyExpiresAt.IsZero() {
+	if rec.Recovery.HandlerKind != store.HandlerPlain {
+		parts = append(parts, "handler "+string(rec.Recovery.HandlerKind))
+	}
+	if rec.MayHaveEffect() {
+		parts = append(parts, doubtOf(rec))
+	}
+	if !rec.Downstream.KeyExpiresAt.IsZero() {
 		parts = append(parts, "relies on its key")
 	}
-	if !rec.RefusedSince.IsZero() {
-		parts = append(parts, "refused for "+short(noon.Sub(rec.RefusedSince)))
+	if !rec.Retry.UnavailableSince.IsZero() {
+		parts = append(parts, "refused for "+short(noon.Sub(rec.Retry.UnavailableSince)))
 	}
-	if n := len(rec.Marks); n > 3 {
+	if n := len(rec.Steps); n > 3 {
 		parts = append(parts, fmt.Sprintf("%d steps", n))
 	} else if n > 0 {
 		parts = append(parts, "marks "+marksOf(rec))
@@ -100,17 +115,23 @@ func stepsOf(rec store.Record) string {
 	return strings.Join(parts, ", ")
 }
 
-// step reads a mark such as "pay open" or "pay finished p1".
-func step(text string) store.Mark {
+// step reads a mark such as "pay started" or "pay completed p1".
+func step(text string) store.Step {
 	words := append(strings.Fields(text), "")
 	state, ok := store.ParseStepState(words[1])
 	if !ok {
 		panic("no state in the mark " + text)
 	}
-	return store.Mark{Step: words[0], At: ago(time.Minute), State: state, Text: words[2]}
+	s := store.Step{Name: words[0], StartedAt: ago(time.Minute), State: state}
+	if state == store.StepCompleted {
+		s.ProviderID = words[2]
+	} else {
+		s.DeclineReason = words[2]
+	}
+	return s
 }
 
-func steps(texts ...string) (all []store.Mark) {
+func steps(texts ...string) (all []store.Step) {
 	for _, text := range texts {
 		all = append(all, step(text))
 	}
@@ -119,8 +140,11 @@ func steps(texts ...string) (all []store.Mark) {
 
 // having returns the record with these marks. A step in doubt makes it doubtful.
 func having(rec store.Record, texts ...string) store.Record {
-	rec.Marks = steps(texts...)
-	rec.MayHaveEffect = slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.State == store.StepInDoubt })
+	rec.Steps = steps(texts...)
+	rec.Doubt = store.DoubtNone
+	if slices.ContainsFunc(rec.Steps, func(m store.Step) bool { return m.State == store.StepInDoubt }) {
+		rec.Doubt = store.DoubtOpen
+	}
 	if rec.HalfDone() {
 		rec.ExpiresAt = time.Time{}
 	}
@@ -140,4 +164,4 @@ func byPerson(to store.State) rules.Resolve {
 }
 
 // held is the finished first step of most cases.
-const held = "hold finished h1"
+const held = "hold completed h1"

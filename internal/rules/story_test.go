@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -171,7 +171,7 @@ func (w *world) command(words []string) {
 	case "operator":
 		w.operator(args[0])
 	case "fence":
-		w.say("fence: the start + %d ms", w.reg.Get(key).Fence-w.start.UnixMilli())
+		w.say("fence: the start + %d ms", w.reg.Get(key).Lease.Fence-w.start.UnixMilli())
 	default:
 		w.worker(args[0]).command(verb, args[1:])
 	}
@@ -219,12 +219,10 @@ func (w *world) operator(what string) {
 	ctx := context.Background()
 	var err error
 	if state, ok := store.ParseState(what); ok {
-		_, err = decision.Resolve(ctx, ledger, lookedAt(ctx, ledger, key), "ann", "looked at the provider", state, nil)
+		_, err = admin.Resolve(ctx, ledger, lookedAt(ctx, ledger, key), "ann", "looked at the provider", state, nil)
 	} else {
-		action := map[string]rules.Action{
-			"allow-retry": rules.ActionAllowRetry, "forget": rules.ActionForget, "dismiss": rules.ActionDismiss,
-		}[what]
-		_, err = decision.Override(ctx, ledger, lookedAt(ctx, ledger, key), rules.Override{
+		action := map[string]rules.Action{"allow-retry": rules.ActionAllowRetry}[what]
+		_, err = admin.Override(ctx, ledger, lookedAt(ctx, ledger, key), rules.Override{
 			Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
 		})
 	}
@@ -256,24 +254,26 @@ func (w *world) describe(r store.Record) string {
 	if r.State == store.StateAbsent {
 		return "absent"
 	}
-	parts := []string{r.State.String() + " " + w.name(r.Owner, "nobody"), fmt.Sprintf("attempt %d", r.Attempt)}
+	owner := w.name(r.Lease.Owner, "nobody")
+	parts := []string{r.State.String() + " " + owner, fmt.Sprintf("attempt %d", r.Retry.Attempt)}
 	add := func(on bool, format string, args ...any) {
 		if on {
 			parts = append(parts, fmt.Sprintf(format, args...))
 		}
 	}
-	add(r.Fingerprint == "", "no fingerprint")
-	add(len(r.Marks) > 0, "marks %s", marksOf(r))
-	add(r.Generation > 0, "generation %d", r.Generation)
-	add(r.ReplyEpoch > 0, "reply epoch %d", r.ReplyEpoch)
-	add(r.MayHaveEffect, "doubtful")
-	add(r.NeedsAttention != 0, "troubled: %s", troubles(r.NeedsAttention))
-	add(r.State == store.StateInProgress, "lease to %s", w.at(r.LockedUntil))
-	add(r.TakenBy != "", "taken by %s to %s", w.name(r.TakenBy, "?"), w.at(r.TakenUntil))
-	add(!r.AttentionAt.IsZero() && r.State != store.StateInProgress, "listed at %s", w.at(r.AttentionAt))
+	add(len(r.Steps) > 0, "marks %s", marksOf(r))
+	add(r.Downstream.VoidGeneration > 0, "generation %d", r.Downstream.VoidGeneration)
+	add(r.Retry.Restarts > 0, "restarts %d", r.Retry.Restarts)
+	add(r.MayHaveEffect(), "%s", doubtOf(r))
+	add(r.Attention.Reasons != 0, "troubled: %s", troubles(r.Attention.Reasons))
+	add(r.State == store.StateInProgress, "lease to %s", w.at(r.Lease.LockedUntil))
+	add(r.Reconcile.Owner != "", "taken by %s to %s", w.name(r.Reconcile.Owner, "?"), w.at(r.Reconcile.Until))
+	add(!r.Attention.At.IsZero() && r.State != store.StateInProgress, "listed at %s", w.at(r.Attention.At))
 	add(!r.ExpiresAt.IsZero(), "expires at %s", w.at(r.ExpiresAt))
 	add(r.State == store.StateCompleted, "result %s", resultOf(r))
 	add(r.Reason != "", "reason %q", r.Reason)
+	add(r.ReasonCode != "", "code %s", r.ReasonCode)
+	add(r.EndedBy != "", "ended by %s", r.EndedBy)
 	return strings.Join(parts, ", ")
 }
 

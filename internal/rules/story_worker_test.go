@@ -41,7 +41,7 @@ type handlerRun struct {
 
 func newWorker(w *world, name string) *worker {
 	p := &worker{world: w, name: name, line: &line{Register: w.reg}}
-	p.line.Before = func(next store.Record) { w.call(next.TakenBy, name) }
+	p.line.Before = func(next store.Record) { w.call(next.Reconcile.Owner, name) }
 	cfg := w.cfg
 	cfg.Window = cmp.Or(cfg.Window, window)
 	cfg.Observe = func(_ context.Context, o dedupe.Observation) {
@@ -122,8 +122,8 @@ func (p *worker) claim(other bool) {
 	}
 	p.run, p.runs = run, append(p.runs, run)
 	p.line.Before = func(next store.Record) {
-		p.world.call(next.Owner, name) // a token not yet known is that of the claim on its way
-		p.world.call(next.TakenBy, name)
+		p.world.call(next.Lease.Owner, name) // a token not yet known is that of the claim on its way
+		p.world.call(next.Reconcile.Owner, name)
 	}
 	say := func(format string, args ...any) {
 		if !run.gone.Load() {

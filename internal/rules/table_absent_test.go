@@ -110,6 +110,12 @@ func absentCells() []row {
 			},
 		},
 		{
+			name: "expired, was terminated", like: "expired, was failed",
+			cells: []cell{
+				{"withdrawn, revision expected", "applied → terminated"},
+			},
+		},
+		{
 			name: "expired, was retryable", like: "expired, was completed",
 			cells: []cell{
 				{

@@ -15,11 +15,11 @@ func answerCases() []stepCase {
 	}
 	notFound, no := rules.Resolve{Token: "rec", To: store.StateRetryable}, byPerson(store.StateRetryable)
 	voided := func(to store.State) rules.Resolve { return rules.Resolve{Token: "rec", To: to, Voided: true} }
-	paying := asked(held, "pay open")
+	paying := asked(held, "pay started")
 	refused := with(having(unknown(store.RerunUnlessBegun), "pay in_doubt no"), func(r *store.Record) {
-		r.NeedsAttention |= store.AttentionDeclined
+		r.Attention.Reasons |= store.AttentionDeclined
 	})
-	const paid = "applied → retryable: attempt 0, marks hold finished (h1) + pay finished (p1)"
+	const paid = "applied → retryable: attempt 0, marks hold completed (h1) + pay completed (p1)"
 	const noStep = "not allowed: no step was interrupted"
 	return []stepCase{
 		{
@@ -39,19 +39,19 @@ func answerCases() []stepCase {
 		},
 		{
 			"After a look-up, a step that was not found stays in doubt", paying, notFound,
-			"applied → retryable: marks hold finished (h1) + pay in_doubt, doubtful",
+			"applied → retryable: marks hold completed (h1) + pay in_doubt, doubt resolved",
 		},
 		{
 			"After a void, it was not begun",
-			paying, voided(store.StateRetryable), "applied → retryable: marks hold finished (h1)",
+			paying, voided(store.StateRetryable), "applied → retryable: marks hold completed (h1)",
 		},
 		{
 			"A reconciler cannot fail a half-done operation",
 			paying, voided(store.StateFailed), "not allowed: a step has taken effect",
 		},
 		{
-			"A person can, and the finished steps stay", paying, byPerson(store.StateFailed),
-			"applied → failed: marks hold finished (h1) + pay not_begun, troubled no more",
+			"An operator can terminate it, and the completed steps stay", paying, byPerson(store.StateTerminated),
+			"applied → terminated: marks hold completed (h1) + pay not_started, troubled no more",
 		},
 		{
 			"No reconciler takes a step that was refused after a doubt", refused,
@@ -68,74 +68,44 @@ func answerCases() []stepCase {
 		},
 		{
 			"If a person says that it happened, the step is finished", refused, happened(no, "p1"),
-			"applied → retryable: attempt 0, marks pay finished (p1), not doubtful, troubled unknown",
+			"applied → retryable: attempt 0, marks pay completed (p1), not doubtful, troubled unknown",
 		},
 		{
 			"If nobody can be asked, a take only lists the record, and changes no key",
-			having(abandoned(store.RerunUnlessBegun), "pay open"),
+			having(abandoned(store.RerunUnlessBegun), "pay started"),
 			rules.Take{Voids: true},
 			"applied → unknown: troubled unknown [abandoned]",
 		},
-		{"A reconciler's answer never makes a decline", asked("pay in_doubt no"), notFound, "applied → retryable"},
 		{
-			"Without a refusal, a retryable record needs no such answer",
-			having(retryable(), "pay in_doubt"), no, "not allowed: it is retryable already",
+			"A reconciler's answer never makes a decline", asked("pay in_doubt no"), notFound,
+			"applied → retryable: doubt resolved",
 		},
 	}
 }
 
 func overrideCases() []stepCase {
-	allowRetry, forget := byOverride(rules.ActionAllowRetry), byOverride(rules.ActionForget)
+	allowRetry := byOverride(rules.ActionAllowRetry)
 	return []stepCase{
 		{
 			"An allowed retry keeps the finished steps",
 			having(retryable(), held), allowRetry, "applied → retryable: attempt 0, key epoch 1",
 		},
 		{
-			"It keeps the key of an interrupted step", asked(held, "pay open"), allowRetry,
-			"applied → retryable: attempt 0, marks hold finished (h1) + pay in_doubt, doubtful",
+			"It keeps the key of an interrupted step", asked(held, "pay started"), allowRetry,
+			"applied → retryable: attempt 0, marks hold completed (h1) + pay in_doubt, doubt resolved",
 		},
 		{
 			"It lets a declined last step run again", having(retryable(), held, "pay declined no"), allowRetry,
-			"applied → retryable: attempt 0, key epoch 1, marks hold finished (h1)",
+			"applied → retryable: attempt 0, key epoch 1, marks hold completed (h1)",
 		},
 		{
-			"It keeps a decline that was compensated", having(retryable(), "pay declined no", "undo finished u1"),
+			"It keeps a decline that was compensated", having(retryable(), "pay declined no", "undo completed u1"),
 			allowRetry, "applied → retryable: attempt 0, key epoch 1",
 		},
 		{
 			"It keeps a decline whose compensation is in doubt",
 			having(retryable(), "pay declined no", "undo in_doubt"),
-			allowRetry, "applied → retryable: attempt 0",
-		},
-		{
-			"A half-done operation cannot be forgotten",
-			having(retryable(), held), forget, "not allowed: a step has taken effect",
-		},
-		{
-			"Not even after a person has failed it",
-			having(failed(), held), forget, "not allowed: a step has taken effect",
-		},
-		{
-			"Neither can one in doubt, because its keys would serve another request",
-			having(retryable(), "pay in_doubt"), forget, "not allowed: it may have had an effect: resolve it first",
-		},
-		{
-			"Not even if no mark names its step", with(retryable(), inMode(store.Rerun), doubtful, keyed),
-			forget, "not allowed: it may have had an effect: resolve it first",
-		},
-		{
-			"A job whose repeat is harmless can be forgotten, and gets new keys",
-			with(retryable(), inMode(store.Rerun), doubtful), forget,
-			"applied → retryable: attempt 0, key epoch 1, may expire",
-		},
-		{
-			"Steps without an effect are forgotten with the request", having(retryable(), "pay declined no"),
-			forget, "applied → retryable: attempt 0, key epoch 1, marks cleared, may expire",
-		},
-		{
-			"Only a dismissal lets a retryable, half-done record expire", having(retryable(), held),
-			byOverride(rules.ActionDismiss), "applied → retryable, may expire",
+			allowRetry, "applied → retryable: attempt 0, doubt resolved",
 		},
 	}
 }
@@ -161,8 +131,8 @@ func labelCases() []stepCase {
 		},
 		{"A failure keeps them", runs, rules.Fail{Owner: "own"}, "applied → failed"},
 		{
-			"A forgotten request loses them", waiting, byOverride(rules.ActionForget),
-			"applied → retryable: attempt 0, key epoch 1, no labels, may expire",
+			"So does an allowed retry", with(failed(), labelled), byOverride(rules.ActionAllowRetry),
+			"applied → retryable: attempt 0, key epoch 1, may expire",
 		},
 	}
 }

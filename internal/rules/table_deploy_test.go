@@ -8,10 +8,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func keyed(r *store.Record)                { r.KeyExpiresAt = noon.Add(time.Hour) }
-func inMode(mode store.Mode) change        { return func(r *store.Record) { r.Mode = mode } }
-func ofKind(kind store.HandlerKind) change { return func(r *store.Record) { r.Handler = kind } }
-func fromSource(source string) change      { return func(r *store.Record) { r.Source = source } }
+func keyed(r *store.Record)         { r.Downstream.KeyExpiresAt = noon.Add(time.Hour) }
+func inMode(mode store.Mode) change { return func(r *store.Record) { r.Recovery.Mode = mode } }
+func ofKind(kind store.HandlerKind) change {
+	return func(r *store.Record) { r.Recovery.HandlerKind = kind }
+}
+
+func fromSource(source string) change { return func(r *store.Record) { r.Recovery.Source = source } }
+
 func claimBy(kind store.HandlerKind) rules.Claim {
 	return rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.RerunUnlessBegun, Handler: kind}
 }
@@ -23,15 +27,18 @@ func keyCases() []stepCase {
 	crashed := with(abandoned(store.Rerun), keyed, ofKind(store.HandlerCall))
 	steps := with(running(store.Rerun), keyed, ofKind(store.HandlerSteps))
 	pay := rules.Begin{Owner: "own", Step: "pay"}
-	waiting := with(having(unknown(store.RerunUnlessBegun), "pay open"), keyed)
+	waiting := with(having(unknown(store.RerunUnlessBegun), "pay started"), keyed)
 	voids := rules.Take{Token: "new", For: time.Minute, Voids: true}
 	const noFinder = "not allowed: it waits for the finder of another source or recovery"
 	return []stepCase{
 		{"An attempt that relies on the key may run", inDoubt, withKey, "claimed → in_progress: attempt 2"},
-		{"Any other attempt leaves it to a person", inDoubt, keyless, "pending → unknown: troubled unknown"},
+		{
+			"Any other attempt leaves it to a person", inDoubt, keyless,
+			"pending → unknown: code key_not_relied_on, troubled unknown",
+		},
 		{
 			"Also after a crash", crashed, keyless,
-			"pending → unknown: marks refund in_doubt, doubtful, troubled unknown [abandoned]",
+			"pending → unknown: marks refund in_doubt, code key_not_relied_on, doubtful, troubled unknown [abandoned]",
 		},
 		{"A handler of steps marks its first one", steps, pay, "applied → in_progress: marks pay"},
 		{"A Call need not", with(steps, ofKind(store.HandlerCall)), pay, "applied"},
@@ -42,11 +49,12 @@ func keyCases() []stepCase {
 		{"No finder is asked about it, and its key is not voided", waiting, voids, noFinder},
 		{
 			"Not even by a reconciler that finds it abandoned",
-			with(having(abandoned(store.RerunUnlessBegun), "pay open"), keyed),
+			with(having(abandoned(store.RerunUnlessBegun), "pay started"), keyed),
 			voids, "applied → unknown: troubled unknown [abandoned]",
 		},
 		{
-			"A key that went out as a reference protects nothing", having(unknown(store.RerunUnlessBegun), "pay open"),
+			"A key that went out as a reference protects nothing",
+			having(unknown(store.RerunUnlessBegun), "pay started"),
 			rules.Take{Token: "new", For: time.Minute, Keyed: true},
 			noFinder,
 		},
@@ -64,7 +72,8 @@ func handlerCases() []stepCase {
 	job, plain := claimBy(store.HandlerPlain), claimBy(store.HandlerPlain)
 	job.Job = true
 	found := rules.Resolve{Token: "rec", To: store.StateCompleted, Result: &store.Result{}}
-	const passedOn, onlyTheStep = "not_allowed → retryable: attempt 2", "not allowed: its handler may have more to do"
+	const passedOn = "not_allowed → retryable: attempt 2, code job_over_steps"
+	const onlyTheStep = "not allowed: its handler may have more to do"
 	return []stepCase{
 		{"A Job never runs over a finished step, and the attempt counts", having(retryable(), held), job, passedOn},
 		{"Nor over a step in doubt", having(retryable(), "pay in_doubt"), job, passedOn},
@@ -72,10 +81,18 @@ func handlerCases() []stepCase {
 			"It may follow a declined step", having(retryable(), "pay declined no"), job,
 			"claimed → in_progress: attempt 2",
 		},
-		{"A handler that need not have steps does not follow one that must", begun, plain, passedOn},
+		{
+			"A handler that need not have steps does not follow one that must", begun, plain,
+			"not_allowed → retryable: attempt 2, code steps_not_vouched_for",
+		},
 		{"It may follow its like", having(retryable(), held), plain, "claimed → in_progress: attempt 2"},
 		{
 			"If no other worker comes, a person is told", with(begun, attempt(2)), job,
+			"exhausted → retryable: attempt 0, code job_over_steps, troubled exhausted",
+		},
+		{
+			"The code stays if a worker with a lower bound uses up the attempts",
+			with(begun, attempt(attemptBound), func(r *store.Record) { r.ReasonCode = store.ReasonJobOverSteps }), job,
 			"exhausted → retryable: attempt 0, troubled exhausted",
 		},
 		{
@@ -84,32 +101,43 @@ func handlerCases() []stepCase {
 			"exhausted → retryable: attempt 0, troubled exhausted",
 		},
 		{
-			"A reconciler completes a Call", with(asked("refund open"), ofKind(store.HandlerCall)), found,
-			"applied → completed: marks refund finished, troubled no more",
+			"A reconciler completes a Call", with(asked("refund started"), ofKind(store.HandlerCall)), found,
+			"applied → completed: marks refund completed, troubled no more",
 		},
-		{"It completes no other handler", with(asked("refund open"), ofKind(store.HandlerSteps)), found, onlyTheStep},
+		{
+			"It completes no other handler",
+			with(asked("refund started"), ofKind(store.HandlerSteps)), found, onlyTheStep,
+		},
 		{
 			"Nor a Call that has met the steps of a longer handler",
-			with(asked("refund finished r1", "book open"), ofKind(store.HandlerCall)), found, onlyTheStep,
+			with(asked("refund completed r1", "book started"), ofKind(store.HandlerCall)), found, onlyTheStep,
 		},
-		{"Nor one that has met another step", with(asked("pay open"), ofKind(store.HandlerCall)), found, onlyTheStep},
+		{
+			"Nor one that has met another step",
+			with(asked("pay started"), ofKind(store.HandlerCall)), found, onlyTheStep,
+		},
 	}
 }
 
 func sourceCases() []stepCase {
-	waiting := with(having(unknown(store.RerunUnlessBegun), "pay open"), fromSource("cards"))
+	waiting := with(having(unknown(store.RerunUnlessBegun), "pay started"), fromSource("cards"))
 	takeFor := func(source string) rules.Take {
 		return rules.Take{Token: "new", For: time.Minute, Voids: true, Source: source}
 	}
 	return []stepCase{
 		{"A reconciler takes the records of its source", waiting, takeFor("cards"), "applied → unknown: generation 1"},
 		{
-			"It takes no other", waiting, takeFor("wallets"),
+			"A void that follows a void keeps the generation",
+			with(waiting, takenFor(-time.Minute), func(r *store.Record) { r.Reconcile.Voids = true }),
+			takeFor("cards"), "applied → unknown",
+		},
+		{
+			"A reconciler takes no other source's record", waiting, takeFor("wallets"),
 			"not allowed: it waits for the finder of another source or recovery",
 		},
 		{
 			"It lists the abandoned run of another source, and keeps its keys",
-			with(having(abandoned(store.RerunUnlessBegun), "pay open"), fromSource("cards")), takeFor("wallets"),
+			with(having(abandoned(store.RerunUnlessBegun), "pay started"), fromSource("cards")), takeFor("wallets"),
 			"applied → unknown: troubled unknown [abandoned]",
 		},
 	}
@@ -118,7 +146,7 @@ func sourceCases() []stepCase {
 func ageCases() []stepCase {
 	old := claimBy(store.HandlerSteps)
 	old.RunBy = ago(time.Second)
-	allowed := func(r *store.Record) { r.ReplyEpoch = 1 }
+	allowed := func(r *store.Record) { r.Retry.Restarts = 1 }
 	later := func(r *store.Record) { r.CreatedAt = noon }
 	const notAllowed, goesOn = "not allowed: it is older than the window", "claimed → in_progress: attempt 2"
 	return []stepCase{
@@ -130,7 +158,7 @@ func ageCases() []stepCase {
 		{"Its begun work still goes on", with(having(retryable(), held), later), old, goesOn},
 		{"So does a retry that a person has allowed", with(retryable(), later, allowed), old, goesOn},
 		{"So does its doubt", with(having(retryable(), "pay in_doubt"), later), old, goesOn},
-		{"A forget frees that key only for a young request", with(retryable(), later, forgotten), old, notAllowed},
+		{"The retry of an imported key takes only a young request", with(retriedImport(), later), old, notAllowed},
 	}
 }
 
@@ -138,17 +166,17 @@ func TestEachStepSaysWhetherItsKeyProtectsIt(t *testing.T) {
 	t.Parallel()
 	limits, rec := startState{}.rules(), marked()
 	first := limits.Step(&rec, rules.Begin{Owner: "own", Step: "hold", KeyMemory: time.Hour}, noon).Next
-	if want := noon.Add(time.Hour); !first.KeyExpiresAt.Equal(want) {
-		t.Errorf("a step that relies on its key: got the expiry %v, want %v", first.KeyExpiresAt, want)
+	if want := noon.Add(time.Hour); !first.Downstream.KeyExpiresAt.Equal(want) {
+		t.Errorf("a step that relies on its key: got the expiry %v, want %v", first.Downstream.KeyExpiresAt, want)
 	}
 	pay := rules.Begin{Owner: "own", Step: "pay", Ends: steps(held), Seen: []string{"hold"}}
-	if got := limits.Step(first, pay, noon).Next.KeyExpiresAt; !got.IsZero() {
+	if got := limits.Step(first, pay, noon).Next.Downstream.KeyExpiresAt; !got.IsZero() {
 		t.Errorf("a step with a finder after it: got the expiry %v, want none", got)
 	}
 	again := with(marked("hold in_doubt"), keyed)
 	got := limits.Step(&again, rules.Begin{Owner: "own", Step: "hold", KeyMemory: 24 * time.Hour}, noon).Next
-	if !got.KeyExpiresAt.Equal(again.KeyExpiresAt) {
-		t.Errorf("a repeat: got the expiry %v, want that of the first request", got.KeyExpiresAt)
+	if !got.Downstream.KeyExpiresAt.Equal(again.Downstream.KeyExpiresAt) {
+		t.Errorf("a repeat: got the expiry %v, want that of the first request", got.Downstream.KeyExpiresAt)
 	}
 }
 
@@ -157,7 +185,7 @@ func TestEachStepSaysWhetherItsKeyProtectsIt(t *testing.T) {
 func TestOneKeyedStepDoesNotCoverADoubtWithoutAMark(t *testing.T) {
 	t.Parallel()
 	rec := with(retryable(), keyed, ofKind(store.HandlerCall))
-	rec.MayHaveEffect = true
+	rec.Doubt = store.DoubtOpen
 	withKey := claimBy(store.HandlerSteps)
 	withKey.KeyedStep = true
 	if d := (startState{}).rules().Step(&rec, withKey, noon); !rules.LostItsKey(d.Next) {
@@ -167,10 +195,11 @@ func TestOneKeyedStepDoesNotCoverADoubtWithoutAMark(t *testing.T) {
 
 func TestLongerMemoryDoesNotProtectAnEarlierRequest(t *testing.T) {
 	t.Parallel()
-	rec := with(asked("pay open"), keyed)
+	rec := with(asked("pay started"), keyed)
 	again := rules.Resolve{Token: "rec", To: store.StateRetryable, KeyExpiresAt: noon.Add(24 * time.Hour)}
-	if got := (startState{}).rules().Step(&rec, again, noon).Next.KeyExpiresAt; !got.Equal(rec.KeyExpiresAt) {
-		t.Errorf("got the expiry %v, want that of the request: %v", got, rec.KeyExpiresAt)
+	got := startState{}.rules().Step(&rec, again, noon).Next.Downstream.KeyExpiresAt
+	if !got.Equal(rec.Downstream.KeyExpiresAt) {
+		t.Errorf("got the expiry %v, want that of the request: %v", got, rec.Downstream.KeyExpiresAt)
 	}
 }
 
@@ -178,16 +207,11 @@ func TestLongerMemoryDoesNotProtectAnEarlierRequest(t *testing.T) {
 func TestCodesOfRefusalsAreStable(t *testing.T) {
 	t.Parallel()
 	job, plain := having(retryable(), held), having(retryable(), held)
-	job.Reason, plain.Reason = "job_over_steps: other words", "steps_not_vouched_for: other words"
+	job.ReasonCode, plain.ReasonCode = "job_over_steps", "steps_not_vouched_for"
 	keyless := unknown(store.Rerun)
-	keyless.Reason = "key_not_relied_on: other words"
+	keyless.ReasonCode = "key_not_relied_on"
 	if !rules.DisallowedJob(&job) || !rules.DisallowedPlain(&plain) || !rules.LostItsKey(&keyless) {
 		t.Error("got a code that is no longer recognised")
-	}
-	stepless := retryable()
-	stepless.Reason = plain.Reason // A handler's error may quote the refusal of another operation.
-	if rules.DisallowedPlain(&stepless) {
-		t.Error("got a refusal for a record without steps")
 	}
 }
 

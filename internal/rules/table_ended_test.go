@@ -1,6 +1,6 @@
 package rules_test
 
-// endedCells are the cells of completed and failed records.
+// endedCells are the cells of finished records.
 func endedCells() []row {
 	return []row{
 		{
@@ -14,22 +14,11 @@ func endedCells() []row {
 						"other revision; suspect; suspect drain",
 					"lost",
 				},
-				{"dispatched", "lost"},
+				{"dispatched", "repeated"},
 				{"complete", "repeated"},
 				{"complete stranger", "lost [effect by lost owner]"},
-				{"dispatched before", "repeated"},
 				{"withdrawn, revision expected", "applied → completed"},
-				{"takes; answers; operator's answers; override dismiss", "not_allowed"},
-				{
-					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason " +
-						"looked, doubtful, listed +24h, first attempt never, expires never",
-				},
-				{
-					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, no " +
-						"result, reason looked, doubtful, listed +24h, first attempt never, expires never",
-				},
+				{"takes; answers; operator's answers; overrides", "not_allowed"},
 			},
 		},
 		{
@@ -39,36 +28,14 @@ func endedCells() []row {
 			name: "completed, messages to send", like: "completed",
 			cells: []cell{
 				{"dispatched", "applied → completed: sent now, expires +168h0m5s"},
-				{"dispatched before", "lost"},
-				{"override dismiss", "applied → completed: sent now, expires +168h0m5s"},
-				{
-					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason " +
-						"looked, none to send, doubtful, listed +24h, first attempt never",
-				},
-				{
-					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, no " +
-						"result, reason looked, none to send, doubtful, listed +24h, first attempt never",
-				},
+				{"override drop-messages", "applied → completed: sent now, expires +168h0m5s"},
 			},
 		},
 		{
 			name: "completed, messages sent", like: "completed, messages to send",
 			cells: []cell{
 				{"dispatched", "repeated"},
-				{"override dismiss", "not_allowed"},
-				{
-					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason " +
-						"looked, none to send, sent never, doubtful, listed +24h, first attempt never, expires never",
-				},
-				{
-					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, no " +
-						"result, reason looked, none to send, sent never, doubtful, listed +24h, first attempt " +
-						"never, expires never",
-				},
+				{"override drop-messages", "not_allowed"},
 			},
 		},
 		{
@@ -79,19 +46,6 @@ func endedCells() []row {
 		},
 		{
 			name: "completed, generation raised", like: "completed",
-			cells: []cell{
-				{
-					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, " +
-						"reason looked, " +
-						"doubtful, listed +24h, first attempt never",
-				},
-				{
-					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
-						"no result, reason looked, doubtful, listed +24h, first attempt never",
-				},
-			},
 		},
 		{
 			name: "failed", like: "completed",
@@ -99,18 +53,106 @@ func endedCells() []row {
 				{"claim; claim own; claim older", "failed"},
 				{"complete", "applied → completed: result 201, no reason, expires +168h0m5s [contradicted]"},
 				{"operator completed", "applied → completed: owner ops, result 201, no reason, expires +168h0m5s"},
+				{"operator terminated", "applied → terminated: owner ops, reason looked, expires +168h0m5s"},
 				{"failures", "repeated"},
-				{"dispatched before", "lost"},
+				{"dispatched", "lost"},
 				{"withdrawn, revision expected", "applied → failed"},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +
-						"listed +24h, first attempt never, expires +168h0m5s",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, restarts 1, reason looked, listed +24h, " +
+						"first attempt never, expires +168h0m5s",
+				},
+			},
+		},
+		{
+			name: "terminated", like: "failed",
+			cells: []cell{
+				{"operator terminated", "not_allowed"},
+				{"withdrawn, revision expected", "applied → terminated"},
+			},
+		},
+		{
+			name: "terminated, half done", like: "terminated",
+			cells: []cell{
+				{
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, restarts 1, reason looked, listed +24h, " +
+						"first attempt never, expires never",
+				},
+			},
+		},
+		{
+			name: "terminated, a Job that may have had an effect", like: "terminated",
+			cells: []cell{
+				{"complete", "applied → completed: result 201, no reason, no code, expires +168h0m5s [contradicted]"},
+				{
+					"operator completed",
+					"applied → completed: owner ops, result 201, no reason, no code, expires +168h0m5s",
 				},
 				{
-					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
-						"reason looked, listed +24h, first attempt never, expires +168h0m5s",
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, restarts 1, reason looked, no code, doubt resolved, " +
+						"listed +24h, first attempt never, expires +168h0m5s",
+				},
+			},
+		},
+	}
+}
+
+// importedCells are the cells of records that no request has claimed.
+func importedCells() []row {
+	return []row{
+		{
+			name: "completed by an import", like: "completed",
+			cells: []cell{
+				{"claim other", "replay"},
+				{"complete", "lost [effect by lost owner]"},
+				{"dispatched", "lost"},
+				{"operator terminated", "applied → terminated: reason looked, expires +168h0m5s"},
+			},
+		},
+		{
+			name: "terminated by an import", like: "completed by an import",
+			cells: []cell{
+				{"claim; claim other; claim own; claim older", "failed"},
+				{"withdrawn, revision expected", "applied → terminated"},
+				{"operator terminated", "not_allowed"},
+				{"operator completed", "applied → completed: result 201, no reason, expires +168h0m5s"},
+				{
+					"override allow-retry",
+					"applied → retryable: key epoch 5, restarts 1, reason looked, listed +24h, expires +168h0m5s",
+				},
+			},
+		},
+		{
+			name: "retryable after an import", like: "terminated by an import",
+			cells: []cell{
+				{
+					"claim",
+					"claimed → in_progress: fingerprint v1:a, not imported, mode no_rerun, owner new, fence, " +
+						"attempt 1, no reason, lease +1m, heard now, listed never, first attempt now, expires never",
+				},
+				{
+					"claim other",
+					"claimed → in_progress: fingerprint v1:b, not imported, mode no_rerun, owner new, fence, " +
+						"attempt 1, no reason, lease +1m, heard now, listed never, first attempt now, expires never",
+				},
+				{
+					"claim own",
+					"claimed → in_progress: fingerprint v1:a, not imported, mode no_rerun, owner own, fence, " +
+						"attempt 1, no reason, lease +1m, heard now, listed never, first attempt now, expires never",
+				},
+				{
+					"claim older",
+					"claimed → in_progress: fingerprint v2:a, not imported, mode no_rerun, owner new, fence, " +
+						"attempt 1, no reason, lease +1m, heard now, listed never, first attempt now, expires never",
+				},
+				{"withdrawn, revision expected", "applied → retryable"},
+				{"operator terminated", "applied → terminated: reason looked, listed never, expires +168h0m5s"},
+				{"operator completed", "applied → completed: result 201, no reason, listed never, expires +168h0m5s"},
+				{
+					"override allow-retry",
+					"applied → retryable: key epoch 6, restarts 2, reason looked, listed +24h, expires +168h0m5s",
 				},
 			},
 		},

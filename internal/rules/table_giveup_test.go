@@ -20,11 +20,12 @@ func giveUpCases() []stepCase {
 	job := running(store.Rerun)
 	return []stepCase{
 		{
-			"A handler gives up after a refusal", marked("pay open"),
-			givingUp(rules.CauseNotCommitted, "pay not_begun"), "applied → failed: marks pay not_begun",
+			"A handler gives up after a refusal", marked("pay started"),
+			givingUp(rules.CauseNotCommitted, "pay not_started"),
+			"applied → failed: marks pay not_started, code given_up",
 		},
-		{"Or after any error outside its steps", marked(), plain, "applied → failed"},
-		{"Not while its step is open", marked("pay open"), refused, "applied → unknown: troubled unknown"},
+		{"Or after any error outside its steps", marked(), plain, "applied → failed: code given_up"},
+		{"Not while its step is open", marked("pay started"), refused, "applied → unknown: troubled unknown"},
 		{"Not after an earlier doubt", marked("pay in_doubt"), refused, "applied → retryable"},
 		{"Not when it is half done", marked(held), refused, "applied → retryable"},
 		{

@@ -10,59 +10,59 @@ func storyCases() []stepCase {
 		return rules.Complete{Owner: "own", Result: &res, Ends: steps(ends...)}
 	}
 	found := rules.Resolve{Token: "rec", To: store.StateCompleted, ID: "r1"}
-	resolved := with(having(completed(), "pay finished"), func(r *store.Record) {
+	resolved := with(having(completed(), "pay completed"), func(r *store.Record) {
 		r.Result = &store.Result{Omitted: store.OmittedNotKnown}
 	})
 	return []stepCase{
 		{
-			"A completion keeps each step's id", marked(held, "pay open"), completes(store.Result{}, "pay finished p1"),
-			"applied → completed: marks hold finished (h1) + pay finished (p1)",
+			"A completion keeps each step's id",
+			marked(held, "pay started"), completes(store.Result{}, "pay completed p1"),
+			"applied → completed: marks hold completed (h1) + pay completed (p1)",
 		},
 		{
-			"Also that of a step without a mark", running(store.Rerun), completes(store.Result{}, "pay finished p1"),
-			"applied → completed: marks pay finished (p1)",
+			"Also that of a step without a mark", running(store.Rerun), completes(store.Result{}, "pay completed p1"),
+			"applied → completed: marks pay completed (p1)",
 		},
 		{
-			"It keeps no id if the result may not be stored", marked(held, "pay open"),
-			completes(store.Result{Replay: store.ReplayNever}, "pay finished p1"),
-			"applied → completed: marks hold finished + pay finished",
+			"It keeps no id if the result may not be stored", marked(held, "pay started"),
+			completes(store.Result{Replay: store.ReplayNever}, "pay completed p1"),
+			"applied → completed: marks hold completed + pay completed",
 		},
 		{
-			"It keeps no refusal's text", marked("pay declined no", "backup open"),
-			completes(store.Result{}, "backup finished b1"),
-			"applied → completed: marks pay declined + backup finished (b1)",
+			"It keeps no refusal's text", marked("pay declined no", "backup started"),
+			completes(store.Result{}, "backup completed b1"),
+			"applied → completed: marks pay declined + backup completed (b1)",
 		},
 		{
-			"A reconciler stores the id that it found", with(asked("refund open"), ofKind(store.HandlerCall)), found,
-			"applied → completed: marks refund finished (r1), troubled no more",
+			"A reconciler stores the id that it found", with(asked("refund started"), ofKind(store.HandlerCall)), found,
+			"applied → completed: marks refund completed (r1), troubled no more",
 		},
 		{
-			"A person who completes it vouches for the interrupted step", asked(held, "pay open"),
+			"A person who completes it vouches for the interrupted step", asked(held, "pay started"),
 			byPerson(store.StateCompleted),
-			"applied → completed: marks hold finished (h1) + pay finished, troubled no more",
+			"applied → completed: marks hold completed (h1) + pay completed, troubled no more",
 		},
 		{
 			"The owner's late completion adds the id", resolved,
-			completes(store.Result{Status: 201}, "pay finished p1"),
-			"applied → completed: marks pay finished (p1)",
+			completes(store.Result{Status: 201}, "pay completed p1"),
+			"applied → completed: marks pay completed (p1)",
 		},
 		{
-			"A former owner's other id shows a second effect", having(completed(), "pay finished p1"),
-			rules.Release{Owner: "former", Ends: steps("pay finished p2")},
+			"A former owner's other id shows a second effect", having(completed(), "pay completed p1"),
+			rules.Release{Owner: "former", Ends: steps("pay completed p2")},
 			"lost [effect by lost owner]",
 		},
 		{
-			"The same id shows none", having(completed(), "pay finished p1"),
-			rules.Release{Owner: "former", Ends: steps("pay finished p1")},
+			"The same id shows none", having(completed(), "pay completed p1"),
+			rules.Release{Owner: "former", Ends: steps("pay completed p1")},
 			"lost",
 		},
 		{
-			"A completed operation runs again without its steps", having(completed(), held),
-			byOverride(rules.ActionAllowRetry),
-			"applied → retryable: attempt 0, key epoch 1, marks cleared, doubtful",
+			"A completed operation never runs again", having(completed(), held),
+			byOverride(rules.ActionAllowRetry), "not allowed: it is completed",
 		},
 		{
-			"So does a failed one that had no effect", having(failed(), "pay declined no", "backup declined no"),
+			"A failed one runs again without its declines", having(failed(), "pay declined no", "backup declined no"),
 			byOverride(rules.ActionAllowRetry),
 			"applied → retryable: attempt 0, key epoch 1, marks cleared, may expire",
 		},
@@ -74,9 +74,9 @@ func importCases() []stepCase {
 	imported := *startState{}.rules().Step(&store.Record{Key: key}, imports, ago(lease)).Next
 	anybody := imports
 	anybody.Operator = ""
-	asFailed := imports
-	asFailed.Failed = true
-	declined := *startState{}.rules().Step(&store.Record{Key: key}, asFailed, ago(lease)).Next
+	asTerminated := imports
+	asTerminated.Terminated = true
+	declined := *startState{}.rules().Step(&store.Record{Key: key}, asTerminated, ago(lease)).Next
 	overruled := *startState{}.rules().Step(&declined, byPerson(store.StateCompleted), ago(lease)).Next
 	anyRequest := rules.Claim{Owner: "new", Fingerprint: requestB}
 	const hasRecord = "not allowed: it has a record"
@@ -85,21 +85,22 @@ func importCases() []stepCase {
 		{"So is one whose record has expired", expire(failed()), imports, "applied → completed: attempt 0"},
 		{"Not without a name", store.Record{Key: key}, anybody, "not allowed: an import must say who makes it"},
 		{"A record that may run again is left alone", retryable(), imports, hasRecord},
-		{"So is an unknown one", asked("pay open"), imports, hasRecord},
+		{"So is an unknown one", asked("pay started"), imports, hasRecord},
 		{"So is a failed one", failed(), imports, hasRecord},
 		{"A person can complete a failed one", failed(), byPerson(store.StateCompleted), "applied → completed"},
 		{"A second import changes nothing", imported, imports, hasRecord},
 		{"Any request is a duplicate", imported, anyRequest, "replay"},
 		{
-			"A person can let it run", imported, byOverride(rules.ActionAllowRetry),
-			"applied → retryable: key epoch 1, doubtful",
+			"An operator cannot let it run at once", imported, byOverride(rules.ActionAllowRetry),
+			"not allowed: it was imported as completed",
 		},
-		{"A key can be imported as failed", store.Record{Key: key}, asFailed, "applied → failed"},
-		{"That replaces no record either", retryable(), asFailed, hasRecord},
-		{"Any request gets that failure", declined, anyRequest, "failed"},
+		{"A wrong import is terminated first", imported, byPerson(store.StateTerminated), "applied → terminated"},
+		{"A key can be imported as terminated", store.Record{Key: key}, asTerminated, "applied → terminated"},
+		{"That replaces no record either", retryable(), asTerminated, hasRecord},
+		{"No request runs then", declined, anyRequest, "failed"},
 		{
-			"A person can let it run, with new keys", declined, byOverride(rules.ActionAllowRetry),
-			"applied → retryable: key epoch 1, may expire",
+			"A retry skips the keys that a lost record may have used", declined, byOverride(rules.ActionAllowRetry),
+			"applied → retryable: key epoch 5, may expire",
 		},
 		{"A person can complete it", declined, byPerson(store.StateCompleted), "applied → completed"},
 		{"Any request is then a duplicate", overruled, anyRequest, "replay"},

@@ -11,9 +11,9 @@ import (
 // disallowedFor has been refused for d, and is listed if that is long enough.
 func disallowedFor(d time.Duration) change {
 	return func(r *store.Record) {
-		r.RefusedSince, r.AttentionAt, r.ExpiresAt = ago(d), ago(d-4*time.Hour), time.Time{}
+		r.Retry.UnavailableSince, r.Attention.At, r.ExpiresAt = ago(d), ago(d-4*time.Hour), time.Time{}
 		if d > 4*time.Hour {
-			r.NeedsAttention |= store.AttentionRefused
+			r.Attention.Reasons |= store.AttentionRefused
 		}
 	}
 }
@@ -25,7 +25,7 @@ func refusal(ends ...string) rules.Release {
 func refusalCases() []stepCase {
 	const day = 24 * time.Hour
 	listed, waiting := with(marked(), disallowedFor(5*time.Hour)), with(retryable(), disallowedFor(5*time.Hour))
-	unlisted := func(r *store.Record) { r.NeedsAttention = 0 }
+	unlisted := func(r *store.Record) { r.Attention.Reasons = 0 }
 	return []stepCase{
 		{"A refusal costs no attempt", marked(), refusal(), "applied → retryable: attempt 0"},
 		{
@@ -57,13 +57,12 @@ func refusalCases() []stepCase {
 			"applied → retryable",
 		},
 		{
-			"It leaves the list when a step finishes", with(marked("hold open"), disallowedFor(day)), refusal(held),
-			"applied → retryable: attempt 0, marks hold finished (h1), troubled no more",
+			"It leaves the list when a step finishes", with(marked("hold started"), disallowedFor(day)), refusal(held),
+			"applied → retryable: attempt 0, marks hold completed (h1), troubled no more",
 		},
 		{
-			"Or when a person dismisses it", waiting,
-			rules.Override{Action: rules.ActionDismiss},
-			"applied → retryable: troubled no more, may expire",
+			"Or when an operator terminates it", waiting, byPerson(store.StateTerminated),
+			"applied → terminated: troubled no more",
 		},
 	}
 }
@@ -72,7 +71,7 @@ func TestClockOfRefusals(t *testing.T) {
 	t.Parallel()
 	const long = 5 * time.Hour
 	runs, waits := with(marked(), disallowedFor(long)), with(retryable(), disallowedFor(long))
-	lastTried := func(d time.Duration) change { return func(r *store.Record) { r.OwnerWroteAt = ago(d) } }
+	lastTried := func(d time.Duration) change { return func(r *store.Record) { r.Lease.HeartbeatAt = ago(d) } }
 	accepts := func(r *store.Record) { r.Role = store.RoleAccept }
 	act := func(a rules.Action) rules.Override { return rules.Override{Action: a, Operator: "ann"} }
 	plain := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted}
@@ -93,12 +92,11 @@ func TestClockOfRefusals(t *testing.T) {
 		"the next step's refusal":     {runs, refusal(held), noon},
 		"a step that finished before": {with(marked(held), disallowedFor(long)), refusal(held), ago(long)},
 		"a completion":                {runs, rules.Complete{Owner: "own"}, stopped},
-		"a failure":                   {waits, rules.Resolve{To: store.StateFailed, Operator: "ann"}, stopped},
+		"a failure":                   {runs, rules.Fail{Owner: "own"}, stopped},
 		"an unknown outcome":          {runs, rules.Suspect{Owner: "own"}, stopped},
 		"the last attempt":            {with(runs, attempt(attemptBound)), plain, stopped},
 		"allow-retry":                 {waits, act(rules.ActionAllowRetry), stopped},
-		"forget":                      {waits, act(rules.ActionForget), stopped},
-		"dismiss":                     {waits, act(rules.ActionDismiss), stopped},
+		"terminate":                   {waits, byPerson(store.StateTerminated), stopped},
 		"an answer": {
 			with(having(waits, "hold in_doubt"), doubtful),
 			rules.Resolve{To: store.StateRetryable, Happened: true, Operator: "ann"},
@@ -109,8 +107,9 @@ func TestClockOfRefusals(t *testing.T) {
 		"a half-done HTTP request":          {with(marked(held), accepts), refusal(), noon},
 	} {
 		d := startState{}.rules().Step(&c.rec, c.event, noon)
-		if !d.Write || !d.Next.RefusedSince.Equal(c.want) {
-			t.Errorf("%s: got %v, refused since %v; want a write and %v", name, d.Outcome, d.Next.RefusedSince, c.want)
+		if !d.Write || !d.Next.Retry.UnavailableSince.Equal(c.want) {
+			t.Errorf("%s: got %v, refused since %v; want a write and %v",
+				name, d.Outcome, d.Next.Retry.UnavailableSince, c.want)
 		}
 	}
 }
@@ -121,7 +120,7 @@ func TestRefusedOperationNeedsAttentionFourHoursAfterItsFirstRefusal(t *testing.
 	slow.Delay = 12 * time.Hour
 	for _, since := range []time.Duration{0, time.Hour, 4 * time.Hour, 20 * time.Hour} {
 		rec := with(marked(), disallowedFor(since))
-		got := startState{}.rules().Step(&rec, slow, noon).Next.AttentionAt
+		got := startState{}.rules().Step(&rec, slow, noon).Next.Attention.At
 		if want := ago(since).Add(4 * time.Hour); !got.Equal(want) {
 			t.Errorf("refused for %v: got the date %v, want %v", since, got, want)
 		}

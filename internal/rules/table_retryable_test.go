@@ -37,23 +37,23 @@ func retryableCells() []row {
 					"applied → unknown: attempt 0, reason reset, heard now, troubled unknown, listed now, " +
 						"expires never [contradicted]",
 				},
-				{"takes; answers; operator retryable; operator unknown", "not_allowed"},
+				{
+					"takes; answers; operator retryable; operator failed; operator unknown; override drop-messages",
+					"not_allowed",
+				},
 				{
 					"operator completed",
 					"applied → completed: owner ops, result 201, no reason, listed never, expires +168h0m5s",
 				},
-				{"operator failed", "applied → failed: owner ops, reason looked, listed never, expires +168h0m5s"},
+				{
+					"operator terminated",
+					"applied → terminated: owner ops, reason looked, listed never, expires +168h0m5s",
+				},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +
-						"listed +24h, first attempt never, expires +168h0m5s",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, restarts 1, reason looked, listed +24h, " +
+						"first attempt never, expires +168h0m5s",
 				},
-				{
-					"override forget",
-					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
-						"reason looked, listed +24h, first attempt never, expires +168h0m5s",
-				},
-				{"override dismiss", "applied → retryable: listed never, expires +168h0m5s"},
 			},
 		},
 		{
@@ -76,8 +76,8 @@ func retryableCells() []row {
 			cells: []cell{
 				{
 					"claim; claim own; claim older",
-					"pending → unknown: reason the provider may have forgotten an earlier attempt, troubled unknown, " +
-						"listed now, expires never",
+					"pending → unknown: reason the provider may have forgotten an earlier attempt, code key_expired, " +
+						"troubled unknown, listed now, expires never",
 				},
 				{
 					"complete",
@@ -90,15 +90,19 @@ func retryableCells() []row {
 						"expires +168h0m5s",
 				},
 				{
-					"operator failed",
-					"applied → failed: owner ops, reason looked, not doubtful, listed never, expires +168h0m5s",
+					"operator terminated",
+					"applied → terminated: owner ops, reason looked, not doubtful, listed never, expires +168h0m5s",
+				},
+				{
+					"operator retryable",
+					"applied → retryable: owner ops, reason looked, doubt resolved, troubled unknown, listed now, " +
+						"first attempt never, expires never",
 				},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, listed +24h, first " +
-						"attempt never, expires never",
+					"applied → retryable: owner ops, attempt 0, restarts 1, reason looked, doubt resolved, " +
+						"listed +24h, first attempt never, expires never",
 				},
-				{"override forget", "not_allowed"},
 			},
 		},
 		{

@@ -11,8 +11,8 @@ func unknownCells() []row {
 				{"beats; former owners; withdrawn, absence expected; withdrawn, other revision", "lost"},
 				{
 					"complete",
-					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
-						"never, expires +168h0m5s",
+					"applied → completed: marks charge completed, result 201, no reason, troubled no more, " +
+						"listed never, expires +168h0m5s",
 				},
 				{"complete stranger", "lost [effect by lost owner]"},
 				{
@@ -32,28 +32,28 @@ func unknownCells() []row {
 				},
 				{"withdrawn, revision expected", "applied → unknown"},
 				{"take", "applied → unknown: taken by new, taken until +1m, asked 1"},
-				{"take voids", "applied → unknown: generation 1, taken by void:new, taken until +1m, asked 1"},
-				{"take again", "applied → unknown: generation 1, taken by void:rec, taken until +1m, asked 1"},
-				{"answers; operator unknown; override forget; override dismiss", "not_allowed"},
+				{"take voids", "applied → unknown: generation 1, taken by new, voids, taken until +1m, asked 1"},
+				{"take again", "applied → unknown: generation 1, taken by rec, voids, taken until +1m, asked 1"},
+				{"answers; operator failed; operator unknown; override drop-messages", "not_allowed"},
 				{
 					"operator completed",
-					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
-						"never, expires +168h0m5s",
+					"applied → completed: marks charge completed, result 201, no reason, troubled no more, " +
+						"listed never, expires +168h0m5s",
 				},
 				{
 					"operator retryable",
-					"applied → retryable: marks charge in_doubt, reason looked, doubtful, listed now, " +
+					"applied → retryable: marks charge in_doubt, reason looked, doubt resolved, listed now, " +
 						"first attempt never",
 				},
 				{
-					"operator failed",
-					"applied → failed: marks charge not_begun, reason looked, troubled no more, listed never, " +
+					"operator terminated",
+					"applied → terminated: marks charge not_started, reason looked, troubled no more, listed never, " +
 						"expires +168h0m5s",
 				},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, reply epoch 1, marks charge in_doubt, reason looked, " +
-						"doubtful, listed now, first attempt never",
+					"applied → retryable: owner ops, attempt 0, restarts 1, marks charge in_doubt, reason looked, " +
+						"doubt resolved, listed now, first attempt never",
 				},
 			},
 		},
@@ -62,8 +62,8 @@ func unknownCells() []row {
 			cells: []cell{
 				{
 					"complete",
-					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
-						"never, expires +336h0m5s",
+					"applied → completed: marks charge completed, result 201, no reason, troubled no more, " +
+						"listed never, expires +336h0m5s",
 				},
 				{
 					"fail declined",
@@ -72,12 +72,12 @@ func unknownCells() []row {
 				},
 				{
 					"operator completed",
-					"applied → completed: marks charge finished, result 201, no reason, troubled no more, listed " +
-						"never, expires +336h0m5s",
+					"applied → completed: marks charge completed, result 201, no reason, troubled no more, " +
+						"listed never, expires +336h0m5s",
 				},
 				{
-					"operator failed",
-					"applied → failed: marks charge not_begun, reason looked, troubled no more, listed never, " +
+					"operator terminated",
+					"applied → terminated: marks charge not_started, reason looked, troubled no more, listed never, " +
 						"expires +336h0m5s",
 				},
 			},
@@ -87,8 +87,8 @@ func unknownCells() []row {
 			cells: []cell{
 				{
 					"complete",
-					"applied → completed: marks charge finished, result 201, no reason, not doubtful, troubled no" +
-						" more, listed never, expires +168h0m5s",
+					"applied → completed: marks charge completed, result 201, no reason, not doubtful, " +
+						"troubled no more, listed never, expires +168h0m5s",
 				},
 				{
 					"fail declined",
@@ -98,22 +98,13 @@ func unknownCells() []row {
 				},
 				{
 					"operator completed",
-					"applied → completed: marks charge finished, result 201, no reason, not doubtful, troubled no" +
-						" more, listed never, expires +168h0m5s",
+					"applied → completed: marks charge completed, result 201, no reason, not doubtful, " +
+						"troubled no more, listed never, expires +168h0m5s",
 				},
 				{
-					"operator retryable",
-					"applied → retryable: marks charge in_doubt, reason looked, listed now, first attempt never",
-				},
-				{
-					"operator failed",
-					"applied → failed: marks charge not_begun, reason looked, not doubtful, troubled no more, " +
+					"operator terminated",
+					"applied → terminated: marks charge not_started, reason looked, not doubtful, troubled no more, " +
 						"listed never, expires +168h0m5s",
-				},
-				{
-					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, reply epoch 1, marks charge in_doubt, reason looked, " +
-						"listed now, first attempt never",
 				},
 				{"release not begun", "applied → retryable: marks charge in_doubt, reason busy, heard now, listed now"},
 				{
@@ -153,15 +144,19 @@ func unknownCells() []row {
 					"applied → completed: result 201, no reason, not doubtful, troubled no more, listed never, " +
 						"expires +168h0m5s",
 				},
-				{"operator retryable", "applied → retryable: reason looked, listed now, first attempt never"},
 				{
-					"operator failed",
-					"applied → failed: reason looked, not doubtful, troubled no more, listed never, expires +168h0m5s",
+					"operator retryable",
+					"applied → retryable: reason looked, doubt resolved, listed now, first attempt never",
+				},
+				{
+					"operator terminated",
+					"applied → terminated: reason looked, not doubtful, troubled no more, listed never, " +
+						"expires +168h0m5s",
 				},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, listed now, " +
-						"first attempt never",
+					"applied → retryable: owner ops, attempt 0, restarts 1, reason looked, doubt resolved, " +
+						"listed now, first attempt never",
 				},
 			},
 		},
@@ -170,37 +165,37 @@ func unknownCells() []row {
 			cells: []cell{
 				{
 					"release not begun",
-					"applied → retryable: marks reserve finished (h1), reason busy, heard now, listed now",
+					"applied → retryable: marks reserve completed (h1), reason busy, heard now, listed now",
 				},
 				{
 					"fail declined",
-					"exhausted → retryable: attempt 0, marks reserve finished (h1) + charge declined (no), " +
+					"exhausted → retryable: attempt 0, marks reserve completed (h1) + charge declined (no), " +
 						"reason refused (but an earlier step has taken effect), heard now, " +
 						"troubled exhausted and unknown, listed now",
 				},
 				{
 					"release never started; release withdrawn",
-					"applied → retryable: attempt 0, marks reserve finished (h1), reason busy, heard now, listed now",
+					"applied → retryable: attempt 0, marks reserve completed (h1), reason busy, heard now, listed now",
 				},
 				{
 					"operator retryable",
-					"applied → retryable: marks reserve finished (h1) + charge in_doubt, reason looked, doubtful, " +
-						"listed now, first attempt never",
+					"applied → retryable: marks reserve completed (h1) + charge in_doubt, reason looked, " +
+						"doubt resolved, listed now, first attempt never",
 				},
 				{
-					"operator failed",
-					"applied → failed: marks reserve finished (h1) + charge not_begun, reason looked, troubled no" +
-						" more, listed never, expires +168h0m5s",
+					"operator terminated",
+					"applied → terminated: marks reserve completed (h1) + charge not_started, reason looked, " +
+						"troubled no more, listed never, expires +168h0m5s",
 				},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, reply epoch 1, " +
-						"marks reserve finished (h1) + charge in_doubt, reason looked, doubtful, listed now, " +
+					"applied → retryable: owner ops, attempt 0, restarts 1, " +
+						"marks reserve completed (h1) + charge in_doubt, reason looked, doubt resolved, listed now, " +
 						"first attempt never",
 				},
 				{
 					"complete; operator completed",
-					"applied → completed: marks reserve finished (h1) + charge finished, result 201, no reason, " +
+					"applied → completed: marks reserve completed (h1) + charge completed, result 201, no reason, " +
 						"troubled no more, listed never, expires +168h0m5s",
 				},
 			},
@@ -223,7 +218,7 @@ func unknownCells() []row {
 					"applied → failed: marks charge declined (no), reason refused, heard now, no taken by, taken " +
 						"until never, asked no more, troubled no more, listed never, expires +168h0m5s",
 				},
-				{"release not begun", "applied → unknown: marks charge not_begun, heard now"},
+				{"release not begun", "applied → unknown: marks charge not_started, heard now"},
 				{
 					"release not committed",
 					"applied → retryable: reason busy, heard now, no taken by, taken until never, asked no more, " +
@@ -243,8 +238,8 @@ func unknownCells() []row {
 				},
 				{
 					"resolve retryable",
-					"applied → retryable: reason asked, no taken by, taken until never, asked no more, doubtful, " +
-						"listed now, first attempt never",
+					"applied → retryable: reason asked, no taken by, taken until never, asked no more, " +
+						"doubt resolved, listed now, first attempt never",
 				},
 				{
 					"resolve voided",
@@ -258,18 +253,18 @@ func unknownCells() []row {
 				},
 				{
 					"operator retryable",
-					"applied → retryable: reason looked, no taken by, taken until never, asked no more, doubtful, " +
-						"listed now, first attempt never",
+					"applied → retryable: reason looked, no taken by, taken until never, asked no more, " +
+						"doubt resolved, listed now, first attempt never",
 				},
 				{
-					"operator failed",
-					"applied → failed: reason looked, no taken by, taken until never, asked no more, " +
+					"operator terminated",
+					"applied → terminated: reason looked, no taken by, taken until never, asked no more, " +
 						"troubled no more, listed never, expires +168h0m5s",
 				},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, no taken by, " +
-						"taken until never, asked no more, doubtful, listed now, first attempt never",
+					"applied → retryable: owner ops, attempt 0, restarts 1, reason looked, no taken by, " +
+						"taken until never, asked no more, doubt resolved, listed now, first attempt never",
 				},
 			},
 		},
@@ -277,7 +272,7 @@ func unknownCells() []row {
 			name: "unknown, reconcile, the reconciler's lease over", like: "unknown, reconcile, taken by a reconciler",
 			cells: []cell{
 				{"take", "applied → unknown: taken by new, taken until +1m, asked 2"},
-				{"take voids", "applied → unknown: generation 1, taken by void:new, taken until +1m, asked 2"},
+				{"take voids", "applied → unknown: generation 1, taken by new, voids, taken until +1m, asked 2"},
 			},
 		},
 	}

@@ -249,7 +249,7 @@ func TestHandlerLeftBehindKeepsItsLeaseButNotItsSlot(t *testing.T) {
 		if h := w.Health(); h.LeftBehind != 1 || !h.Ready() || r.Queue.Left() != 2 {
 			t.Errorf("got %+v and %d messages left, want both slots at work", h, r.Queue.Left())
 		}
-		if !r.Store.Record(keyOf("deaf")).LockedUntil.After(time.Now()) {
+		if !r.Store.Record(keyOf("deaf")).Lease.LockedUntil.After(time.Now()) {
 			t.Error("the lease is no longer renewed")
 		}
 		r.WantRuns("next", 0)
@@ -311,7 +311,7 @@ func TestLateOutcomeStillSendsItsMessages(t *testing.T) {
 		r.SendMany("k", 1)
 		r.Work(time.Second)
 		elapse(10 * time.Minute)
-		if r.Store.Record(keyOf("k0")).DispatchedAt.IsZero() || calls.Load() != 2 {
+		if r.Store.Record(keyOf("k0")).Outbox.DispatchedAt.IsZero() || calls.Load() != 2 {
 			t.Errorf("got %d calls of the sender, want the second to succeed and be recorded", calls.Load())
 		}
 	})

@@ -183,7 +183,7 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 				w.Stop()
 				r.WantRuns("k", 0)
 				rec := r.Store.Record(keyOf("k"))
-				if rec.State != store.StateRetryable || rec.Attempt != 0 || rec.MayHaveEffect {
+				if rec.State != store.StateRetryable || rec.Retry.Attempt != 0 || rec.MayHaveEffect() {
 					t.Errorf("record %+v, want it retryable, uncounted and not doubtful", rec)
 				}
 				if e := r.First("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran {
@@ -357,8 +357,8 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 				elapse(time.Second)
 				w.Stop()
 				r.WantState("k", c.state)
-				if rec := r.Store.Record(keyOf("k")); rec.Attempt != 0 {
-					t.Errorf("attempt %d, want it given back", rec.Attempt)
+				if rec := r.Store.Record(keyOf("k")); rec.Retry.Attempt != 0 {
+					t.Errorf("attempt %d, want it given back", rec.Retry.Attempt)
 				}
 				e := r.First("m-k")
 				if e.Disposition != queue.Nacked || (e.Delay == 0) != (c.state == store.StateRetryable) {

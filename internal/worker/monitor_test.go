@@ -213,7 +213,7 @@ func TestHandlerIsCancelledWhenItsLeaseIsLost(t *testing.T) {
 		w := r.Start()
 		elapse(time.Second)
 		rec := r.Store.Record(keyOf("k"))
-		rec.Owner, rec.Revision = "another", "r9"
+		rec.Lease.Owner, rec.Revision = "another", "r9"
 		r.Store.Put(rec)
 		elapse(21 * time.Second)
 		if !errors.Is(cause.get(), dedupe.ErrLeaseLost) {
@@ -225,7 +225,7 @@ func TestHandlerIsCancelledWhenItsLeaseIsLost(t *testing.T) {
 		if n := r.Queue.Count("ack") + r.Queue.Count("nack"); n != 0 {
 			t.Errorf("%d calls for the message, want none", n)
 		}
-		if got := r.Store.Record(keyOf("k")); got.Owner != "another" {
+		if got := r.Store.Record(keyOf("k")); got.Lease.Owner != "another" {
 			t.Errorf("the successor's record was written: %+v", got)
 		}
 		w.Stop()
@@ -432,9 +432,9 @@ func TestRevocationCostsNoAttempt(t *testing.T) {
 			t.Fatalf("%d runs, want more than the attempt bound", n)
 		}
 		rec := workertest.Seen(t, r.Consumer().Ledger(), keyOf("k"))
-		if rec.State != store.StateRetryable || rec.Attempt != 0 || rec.NeedsAttention != 0 {
+		if rec.State != store.StateRetryable || rec.Retry.Attempt != 0 || rec.Attention.Reasons != 0 {
 			t.Errorf("the record is %v after attempt %d, troubled %d; want retryable with no attempt counted",
-				rec.State, rec.Attempt, rec.NeedsAttention)
+				rec.State, rec.Retry.Attempt, rec.Attention.Reasons)
 		}
 		if n := int(src.left.Load()); n < 7 {
 			t.Errorf("the source heard of %d messages left alone, want all", n)

@@ -243,12 +243,12 @@ func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 			t.Errorf("told %+v, want what has no group to wait", e)
 		}
 		d := r.WantDead("m-bad-head", deadletter.Pending)
-		if !strings.Contains(d.Detail, "resolve the record") || d.Identity == "" || d.Attempts != 1 {
+		if !strings.Contains(d.Detail, "ask the provider") || d.Identity == "" || d.Attempts != 1 {
 			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.Disposal)
 		}
 		rec := r.Store.Record(keyOf("bad-head"))
 		if rec.State != store.StateUnknown ||
-			rec.NeedsAttention&store.AttentionUnknown == 0 || rec.AttentionAt.IsZero() {
+			rec.Attention.Reasons&store.AttentionUnknown == 0 || rec.Attention.At.IsZero() {
 			t.Errorf("record %+v, want it unknown and listed", rec)
 		}
 		r.WantRuns("next", 1)

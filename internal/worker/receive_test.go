@@ -200,8 +200,8 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 		w.Stop()
 		r.WantRuns("k", 1)
 		rec := r.Store.Record(keyOf("k"))
-		if rec.State != store.StateCompleted || rec.Attempt != 1 {
-			t.Errorf("record %s at attempt %d, want it completed in the first", rec.State, rec.Attempt)
+		if rec.State != store.StateCompleted || rec.Retry.Attempt != 1 {
+			t.Errorf("record %s at attempt %d, want it completed in the first", rec.State, rec.Retry.Attempt)
 		}
 		es := r.Told("m-k")
 		if len(es) != 2 || !errors.Is(es[0].Err, errBroken) || !es[1].Replayed {

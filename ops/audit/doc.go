@@ -17,7 +17,7 @@
 //   - every incident
 //   - every outcome whose write failed and may or may not have been stored
 //
-// Set [Config.Everything] to add unsuccessful claims, renewals and step marks. The trail never holds payloads or
+// Set [Config.Everything] to add unsuccessful claims, renewals and step starts. The trail never holds payloads or
 // results. It holds raw keys, labels and error texts only if [Config.Details] is set. Otherwise keys are hashed, which
 // does not protect short or guessable ones.
 //

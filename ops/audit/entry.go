@@ -23,7 +23,8 @@ const EventDropped = "dropped"
 // that do not apply are empty. [JSONLines] and [File] write entries as JSON.
 //
 // An entry with the Outcome "intended" is stored before an operator acts. If the action writes a record, a second entry
-// says how the write ended.
+// says how the write ended. The Event of both is the operator's verb: complete-step, resolve, allow-retry, terminate or
+// import. A resolve without an Operator is a reconciler's.
 type Entry struct {
 	// ID is the trail's random name plus a sequence number. It is unique and stays the same when an append is retried.
 	// Sorted as text, the IDs of one process are in order. The marker for a rejected entry keeps that entry's ID and
@@ -60,7 +61,7 @@ type Entry struct {
 	// Step is the interrupted step, in a person's entries. The entry with the outcome also has the person's Answer
 	// for that step:
 	//
-	//	finished   it took effect, and ProviderID is its id
+	//	completed  it took effect, and ProviderID is its id
 	//	no_effect  it had no effect
 	//	declined   it had no effect, so the provider's refusal counts
 	Step       string `json:"step,omitempty"`
@@ -81,10 +82,10 @@ type Entry struct {
 type Step struct {
 	Name  string    `json:"name"`
 	Began time.Time `json:"began"`
-	State string    `json:"state"` // a [store.StepState]; open means that nobody knows how it ended
+	State string    `json:"state"` // a [store.StepState]; started means that nobody knows how it ended
 }
 
-// IsOutcome reports whether the operation became completed, failed, retryable or unknown with this entry.
+// IsOutcome reports whether the operation became completed, failed, terminated, retryable or unknown with this entry.
 func (e Entry) IsOutcome() bool { return e.From != e.To && e.To != store.StateInProgress.String() }
 
 // Unverified is for a [Reader] that finds a person's name in an entry that a worker may have written.
@@ -110,7 +111,7 @@ func EntryOf(o dedupe.Observation) Entry {
 		e.Outcome = o.Outcome.String()
 	}
 	for _, m := range o.Steps {
-		e.Steps = append(e.Steps, Step{m.Step, m.At.UTC(), m.State.String()})
+		e.Steps = append(e.Steps, Step{m.Name, m.StartedAt.UTC(), m.State.String()})
 	}
 	return e
 }

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -179,8 +179,8 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := rules.Override{Action: rules.ActionAllowRetry, Operator: "kim", Reason: "paid back", Resend: "ops"}
-		if _, err := decision.Override(t.Context(), l, rec, o); err != nil {
+		o := rules.Override{Action: rules.ActionCorrect, Operator: "kim", Reason: "paid back", Result: &dedupe.Result{}}
+		if _, err := admin.Override(t.Context(), l, rec, o); err != nil {
 			t.Fatal(err)
 		}
 		if err := trail.Close(t.Context()); err != nil {
@@ -188,7 +188,7 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 		}
 		last := sink.entries[len(sink.entries)-1]
 		if last.Operator != "kim" || last.Reason != "paid back" ||
-			last.From != "completed" || last.To != "retryable" || last.Key != "K1" {
+			last.From != "completed" || last.To != "completed" || last.Key != "K1" {
 			t.Errorf("got %+v", last)
 		}
 	})

@@ -48,7 +48,7 @@ func TestOutcomesHaveStepsAndOnlyDetailsAddPersonalData(t *testing.T) {
 				t.Fatalf("got %+v, %v, %v, want two attempts", all, err, closeErr)
 			}
 			for i, want := range map[int]string{
-				1: c.first + "|reserve finished|transfer not_begun", 3: c.second + "|transfer finished",
+				1: c.first + "|reserve completed|transfer not_started", 3: c.second + "|transfer completed",
 			} {
 				got := fmt.Sprint(all[i].Key, "|", all[i].Labels, "|", all[i].Failure)
 				for _, s := range all[i].Steps {

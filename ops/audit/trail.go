@@ -185,7 +185,7 @@ type Config struct {
 	// Details lets the console show raw keys, labels and the texts of handlers' errors. Set it only if the trail may
 	// hold personal data, because it outlives the records. [dedupe.Config].HideErrors still hides the texts.
 	Details bool
-	// Everything adds renewals, step marks and answered duplicates. Set it if you must account for each delivery.
+	// Everything adds renewals, step starts and answered duplicates. Set it if you must account for each delivery.
 	// Default: only state changes, operators' decisions and incidents.
 	Everything bool
 

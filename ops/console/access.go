@@ -86,7 +86,7 @@ func (c *Console) identify(r *http.Request) (Person, error) {
 		return Person{Rights: See}, nil
 	}
 	p, err := c.cfg.Who(r)
-	if p.Name == "" || c.desk.Trail == nil {
+	if p.Name == "" || c.client.AuditSink == nil {
 		p.Rights &= See // The other rights need an audit entry.
 	}
 	return p, err

@@ -111,7 +111,7 @@ func TestHostsReplaceLocalhost(t *testing.T) {
 func TestNobodyDecidesWithoutATrail(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		consoletest.Equal(t, "status", w.Open("").Send("POST", "decide", fullForm(w)).Status, http.StatusForbidden)
-	}, func(c *console.Config) { c.Desk.Trail = nil })
+	}, func(c *console.Config) { c.Client.AuditSink = nil })
 }
 
 func TestAScopeHidesOtherRecords(t *testing.T) {
@@ -158,11 +158,11 @@ func TestAResultNeedsAClickAndAnAuditEntry(t *testing.T) {
 
 func TestTheIDsOfAnOperationWithoutAResultNeedAClickToo(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		desk := w.Config.Desk
-		payout := consoletest.Payout{Ledger: desk.Ledger, Key: consoletest.Key("p-1"), Recovery: dedupe.AtMostOnce()}
+		client := w.Config.Client
+		payout := consoletest.Payout{Ledger: client.Ledger, Key: consoletest.Key("p-1"), Recovery: dedupe.AtMostOnce()}
 		payout.Deliver(t.Context(), consoletest.ErrDown)
 		rec := w.Record("p-1")
-		_, err := desk.Decide(t.Context(), rec, operator.Decision{
+		_, err := client.Decide(t.Context(), rec, operator.Decision{
 			Verb: operator.VerbResolve, SkipSteps: true, Revision: rec.Revision,
 			By: operator.Actor{Name: "sam", Reason: "done by hand"},
 		})
@@ -209,10 +209,10 @@ func sharedQueue(t *testing.T) (*world, *awstest.Server) {
 	}
 	return consoletest.New(t, func(c *console.Config) {
 		c.Scope.Tenant, c.Hosts = "acme", []string{"localhost"}
-		c.Desk.Queues = map[string]operator.Queue{
+		c.Client.Queues = map[string]operator.Queue{
 			"refund": operatorsqs.Queue{Client: client, URL: url},
 		}
-		c.Desk.Routing = map[string]operator.Routing{"refund": {Untyped: "refund"}}
+		c.Client.Routing = map[string]operator.Routing{"refund": {Untyped: "refund"}}
 	}), server
 }
 

@@ -13,9 +13,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -30,11 +29,13 @@ type confirmation struct {
 	Warnings      []string
 	Harmless      bool // No row can pay again, so all go at once without a typed number.
 	NeedsResend   bool
-	NeedsID       bool // of the provider, for a step that took effect
+	NeedsID       bool   // of the provider, for a step that took effect
+	WhyVerify     string // why the operator must confirm a check at the provider, or ""
 
 	Reason, Resend string
 	ProviderID     string
 	NoProviderID   bool
+	Verified       bool
 	Problem        string // what the person must correct
 }
 
@@ -43,7 +44,7 @@ type rowAction struct {
 	Item          string // names the row as the person saw it
 	Before, After store.Record
 	Then          string
-	do            func(context.Context, operator.Actor) outcome
+	do            func(context.Context, admin.Actor) outcome
 }
 
 // An outcome says what became of one row.
@@ -57,7 +58,7 @@ type outcome struct {
 // A report is the result of an action. Its address can be shared.
 type report struct {
 	Verdict  verdict
-	By       operator.Actor
+	By       admin.Actor
 	At       time.Time
 	Outcomes []outcome
 	Rest     []string     // the items that wait for another confirmation
@@ -115,11 +116,13 @@ func (c *Console) carryOut(ctx context.Context, v visit, f confirmation) page {
 	switch {
 	case f.Reason == "":
 		f.Problem = "Give a reason."
+	case f.WhyVerify != "" && !f.Verified:
+		f.Problem = "Ask the provider first, then tick the box."
 	case f.NeedsResend && f.Resend == "":
 		f.Problem = "Say who sends the message again."
 	case f.NeedsID && (f.ProviderID == "") != f.NoProviderID:
 		f.Problem = "Either give the provider's id, or tick the box to go on without one."
-	case len(f.ProviderID) > oncall.MaxProviderID:
+	case len(f.ProviderID) > admin.MaxProviderID:
 		f.Problem = "The provider's id is too long. Give only the id."
 	case all && !f.Harmless && v.field("count") != strconv.Itoa(len(f.Ready)+len(f.Skipped)):
 		f.Problem = "To do all at once, type the number of rows."
@@ -127,7 +130,7 @@ func (c *Console) carryOut(ctx context.Context, v visit, f confirmation) page {
 	if f.Problem != "" {
 		return f.page(http.StatusUnprocessableEntity)
 	}
-	r := report{By: operator.Actor{Name: v.Name, Reason: f.Reason}, Outcomes: f.Skipped, Form: f}
+	r := report{By: admin.Actor{Name: v.Name, Reason: f.Reason}, Outcomes: f.Skipped, Form: f}
 	r.Form.Ready = nil
 	for i, s := range f.Ready {
 		o := s.do(ctx, r.By)

@@ -18,15 +18,16 @@ import (
 	"sync/atomic"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
-// Config holds the settings of a [Console]. With only Desk set, the console is read-only and serves only this machine.
+// Config holds the settings of a [Console]. With only Client set, it is read-only and serves only this machine.
 type Config struct {
-	// Desk gives access to records, the audit trail and queues. It is required. Without its Trail, people can only See.
-	Desk *operator.Desk
+	// Client gives access to records, the audit trail and queues. It is required.
+	// Without its AuditSink, people can only See.
+	Client *operator.Client
 	// Scope limits the console to one tenant, one operation or both. Set it for people who may not see the others.
 	// Default: all records.
 	Scope operator.Scope
@@ -52,8 +53,8 @@ type Link struct{ Text, URL string }
 
 func (cfg Config) validate() error {
 	var errs []error
-	if cfg.Desk == nil || cfg.Desk.Ledger == nil {
-		errs = append(errs, errors.New("set Desk and its Ledger"))
+	if cfg.Client == nil || cfg.Client.Ledger == nil {
+		errs = append(errs, errors.New("set Client and its Ledger"))
 	}
 	if cfg.Who == nil && (len(cfg.Hosts) > 0 || cfg.SecondPerson) {
 		errs = append(errs, errors.New("set Who: Hosts and SecondPerson need to know who is signed in"))
@@ -63,29 +64,29 @@ func (cfg Config) validate() error {
 			errs = append(errs, fmt.Errorf("%q in Hosts is no host name: write it like admin.example.com", host))
 		}
 	}
-	if cfg.Desk != nil {
+	if cfg.Client != nil {
 		errs = append(errs, cfg.routingProblems()...)
 	}
 	return errors.Join(errs...)
 }
 
 func (cfg Config) routingProblems() (errs []error) {
-	for _, name := range slices.Sorted(maps.Keys(cfg.Desk.Routing)) {
-		if cfg.Desk.Queues[name] == nil {
-			errs = append(errs, fmt.Errorf("the name %q is in Desk.Routing: use it in Desk.Queues too", name))
-		} else if err := oncall.CheckRouting(cfg.routingOf(name)); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(cfg.Client.Routing)) {
+		if cfg.Client.Queues[name] == nil {
+			errs = append(errs, fmt.Errorf("the name %q is in Client.Routing: use it in Client.Queues too", name))
+		} else if err := admin.CheckRouting(cfg.routingOf(name)); err != nil {
 			errs = append(errs, fmt.Errorf("the Routing of %q: %w", name, err))
 		}
 	}
 	return errs
 }
 
-func (cfg Config) routingOf(queue string) operator.Routing {
-	routing := cfg.Desk.Routing[queue]
+func (cfg Config) routingOf(queue string) admin.Routing {
+	routing := cfg.Client.Routing[queue]
 	if len(routing.Operations) == 0 {
 		routing.Operations = []string{queue}
 	}
-	return routing
+	return admin.Routing(routing)
 }
 
 // A Console is an [http.Handler] that works under any prefix. It is safe for concurrent use.
@@ -97,7 +98,7 @@ func (cfg Config) routingOf(queue string) operator.Routing {
 //   - A restart forgets proposals, reports and which letters are held. It loses no message and no decision.
 type Console struct {
 	cfg     Config
-	desk    oncall.Desk
+	client  admin.Client
 	mux     http.ServeMux
 	origins http.CrossOriginProtection
 	pages   *template.Template
@@ -123,9 +124,10 @@ func New(cfg Config) (*Console, error) {
 		return nil, fmt.Errorf("console: %w", err)
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
-	c := &Console{cfg: cfg, desk: oncall.Desk{Desk: cfg.Desk}, pages: pages, trays: map[string]*tray{}}
-	c.watcher = watcher{desk: c.desk, scope: cfg.Scope}
-	for _, name := range slices.Sorted(maps.Keys(cfg.Desk.Queues)) {
+	client := admin.Client{Ledger: cfg.Client.Ledger, AuditSink: cfg.Client.AuditSink}
+	c := &Console{cfg: cfg, client: client, pages: pages, trays: map[string]*tray{}}
+	c.watcher = watcher{client: c.client, sources: cfg.Client.Queues, scope: admin.Scope(cfg.Scope)}
+	for _, name := range slices.Sorted(maps.Keys(cfg.Client.Queues)) {
 		routing := cfg.routingOf(name)
 		if cfg.Scope.Operation != "" && !slices.Contains(routing.Operations, cfg.Scope.Operation) {
 			continue

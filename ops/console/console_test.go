@@ -52,7 +52,7 @@ func TestWorksUnderAnyPrefixWithoutJavaScript(t *testing.T) {
 func TestNewNamesEveryWrongSetting(t *testing.T) {
 	t.Parallel()
 	_, err := console.New(console.Config{Hosts: []string{"https://admin.example.com"}})
-	for _, want := range []string{"set Desk", "set Who", "is no host name"} {
+	for _, want := range []string{"set Client", "set Who", "is no host name"} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
@@ -71,7 +71,7 @@ func TestALedgerAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
 		consoletest.Equal(t, "through a local proxy", proxied.Status, http.StatusUnauthorized)
 		remote := w.Open("").Send("GET", "", nil, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" })
 		consoletest.Equal(t, "another machine", remote.Lacks("order-17").Status, http.StatusUnauthorized)
-	}, func(c *console.Config) { *c = console.Config{Desk: &operator.Desk{Ledger: c.Desk.Ledger}} })
+	}, func(c *console.Config) { *c = console.Config{Client: &operator.Client{Ledger: c.Client.Ledger}} })
 }
 
 // The formula is that of https://www.w3.org/TR/WCAG22/#dfn-contrast-ratio.

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -13,16 +12,16 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
 // itemOf names a record at the revision that a page shows.
-func itemOf(rec store.Record) string { return oncall.Revision(rec) + " " + rec.Key.StoreID() }
+func itemOf(rec store.Record) string { return admin.Revision(rec) + " " + rec.Key.StoreID() }
 
 func (c *Console) previewDecision(ctx context.Context, v visit) (page, error) {
 	f, err := c.planDecision(ctx, v)
+	f.Verified = false // A link must not tick the box for the operator.
 	return f.page(http.StatusOK), err
 }
 
@@ -39,9 +38,11 @@ func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, erro
 	f := confirmation{
 		Path: "decide", Verb: v.field("verb"), Reason: v.field("reason"), Resend: v.field("resend"),
 		ProviderID: v.field("provider-id"), NoProviderID: v.field("no-provider-id") != "",
+		Verified: v.field("verified") != "",
 	}
 	items, err := v.items()
-	f.NeedsID = f.Verb == string(operator.VerbFinishStep)
+	verb := admin.Verb(f.Verb)
+	f.NeedsID = verb == admin.VerbCompleteStep
 	if f.NeedsID && len(items) > 1 {
 		return f, statusError{http.StatusBadRequest, "Each step has its own id, so answer for one at a time."}
 	}
@@ -50,10 +51,10 @@ func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, erro
 		switch rec, err := c.load(ctx, id); {
 		case err != nil:
 			f.Skipped = append(f.Skipped, skipped(rec.Key, err.Error()))
-		case oncall.Revision(rec) != revision:
+		case admin.Revision(rec) != revision:
 			f.Skipped = append(f.Skipped, c.overtaken(ctx, rec.Key))
-		case f.Verb == string(operator.VerbDismiss) && len(items) > 1 && oncall.InDoubt(rec):
-			f.Skipped = append(f.Skipped, skipped(rec.Key, "It may have taken effect. Open it, and decide it alone."))
+		case len(items) > 1 && whyAlone(verb, rec) != "":
+			f.Skipped = append(f.Skipped, skipped(rec.Key, whyAlone(verb, rec)+" Open it, and decide it alone."))
 		default:
 			c.addDecision(&f, rec)
 		}
@@ -61,12 +62,23 @@ func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, erro
 	return f, err
 }
 
-// addDecision accepts only the choices that the advice offers. Overruling a completion is left to the command line.
+// whyAlone says why a decision about several rows must skip this record, or returns "".
+func whyAlone(verb admin.Verb, rec store.Record) string {
+	switch {
+	case verb == admin.VerbTerminate && admin.WhyVerify(rec) != "":
+		return sentence(admin.WhyVerify(rec)) + "."
+	case verb == admin.VerbAllowRetry && rec.Finished():
+		return "It has ended, and its record does not show whether a new order has replaced it."
+	}
+	return ""
+}
+
+// addDecision accepts only the choices that the advice offers. The others are left to the command line.
 func (c *Console) addDecision(f *confirmation, rec store.Record) {
-	dec := operator.Decision{Verb: operator.Verb(f.Verb), Revision: rec.Revision, Resend: f.Resend}
-	advice := c.desk.Advise(rec)
-	i := slices.IndexFunc(advice.Choices, func(choice oncall.Choice) bool { return choice.Verb == dec.Verb })
-	plan, err := c.desk.Plan(rec, dec)
+	dec := admin.Decision{Verb: admin.Verb(f.Verb), Revision: rec.Revision, Resend: f.Resend}
+	advice := c.client.Advise(rec)
+	i := slices.IndexFunc(advice.Choices, func(choice admin.Choice) bool { return choice.Verb == dec.Verb })
+	plan, err := c.client.Plan(rec, dec)
 	if i < 0 || err != nil {
 		f.Skipped = append(f.Skipped, skipped(rec.Key, "It does not allow this. "+strings.Join(advice.Text, " ")))
 		return
@@ -74,9 +86,15 @@ func (c *Console) addDecision(f *confirmation, rec store.Record) {
 	choice := advice.Choices[i]
 	proposed := c.cfg.SecondPerson && (plan.CanPayAgain || plan.NeedsSkipSteps)
 	f.Title = choice.When
-	f.Button = buttonFor(dec.Verb, rec)
+	f.Button = verbLabel(dec.Verb)
 	f.NeedsResend = f.NeedsResend || plan.NeedsResend
-	dec.SkipSteps = plan.NeedsSkipSteps // The words of the choice say so.
+	if plan.NeedsVerified {
+		f.WhyVerify = admin.WhyVerify(rec)
+		dec.Verified = f.Verified
+	}
+	// These two need no checkbox, because the label of the chosen action already states them.
+	dec.SkipSteps = plan.NeedsSkipSteps
+	dec.DropMessages = plan.NeedsDropMessages
 	dec.ProviderID = f.ProviderID
 	dec.NoProviderID = f.NoProviderID
 	f.warn(plan.Warning)
@@ -84,7 +102,7 @@ func (c *Console) addDecision(f *confirmation, rec store.Record) {
 		f.Button = "Propose"
 		f.warn("This can pay again or skip a step, so a second person must approve it.")
 	}
-	do := func(ctx context.Context, by operator.Actor) outcome {
+	do := func(ctx context.Context, by admin.Actor) outcome {
 		dec.By = by
 		if proposed {
 			return c.propose(ctx, rec.Key.Hash(), proposal{Decision: dec, Plan: plan, Title: choice.When})
@@ -94,20 +112,9 @@ func (c *Console) addDecision(f *confirmation, rec store.Record) {
 	f.Ready = append(f.Ready, rowAction{Item: itemOf(rec), Before: rec, After: plan.After, Then: plan.Then, do: do})
 }
 
-func buttonFor(verb operator.Verb, rec store.Record) string {
-	words := map[string]string{
-		"finish-step": "Mark the step as finished", "resolve": "Mark as completed", "allow-retry": "Let it run again",
-		"fail": "Mark as failed",
-	}
-	if oncall.DeclinedAfterDoubt(rec) {
-		words["allow-retry"] = "Mark the step as declined"
-	}
-	return cmp.Or(words[string(verb)], sentence(string(verb)))
-}
-
-func (c *Console) write(ctx context.Context, plan operator.Plan, dec operator.Decision) outcome {
+func (c *Console) write(ctx context.Context, plan admin.Plan, dec admin.Decision) outcome {
 	c.deciding.Lock()
-	after, err := c.desk.Decide(ctx, plan.Before, dec)
+	after, err := c.client.Decide(ctx, plan.Before, dec)
 	c.deciding.Unlock()
 	if errors.Is(err, store.ErrConflict) {
 		return c.overtaken(ctx, plan.Before.Key)
@@ -120,7 +127,8 @@ func (c *Console) write(ctx context.Context, plan operator.Plan, dec operator.De
 		plan.Then += " Expect its message within " + span(plan.Redelivery) + ". If it is a dead letter, redrive it."
 	}
 	o := outcomeOf(plan.Before.Key, plan.Then, err)
-	o.Redrivable = err == nil && plan.Redelivery > 0 && c.trayOf(o.Key.Operation) != nil
+	awaitsMessage := after.State == store.StateRetryable && admin.HasMessage(after)
+	o.Redrivable = err == nil && awaitsMessage && c.trayOf(o.Key.Operation) != nil
 	return o
 }
 
@@ -133,7 +141,7 @@ func (c *Console) overtaken(ctx context.Context, key dedupe.Key) outcome {
 	if err != nil {
 		return skipped(key, text)
 	}
-	text += " Its state now: " + c.desk.Status(rec) + "."
+	text += " Its state now: " + c.client.Status(rec) + "."
 	for _, e := range slices.Backward(c.storyOf(ctx, rec).Events) {
 		if e.Operator != "" && e.Outcome == dedupe.OutcomeApplied.String() {
 			return skipped(key, fmt.Sprintf("%s %s decided %s: “%s”", text, e.Operator, ago(e.Time), e.Reason))
@@ -147,8 +155,8 @@ const proposalLife = time.Hour
 
 // A proposal is a decision or a redrive that waits for a second person. It holds only for the proposed revision.
 type proposal struct {
-	operator.Decision
-	operator.Plan
+	admin.Decision
+	admin.Plan
 	ID, Title string
 	At        time.Time
 	answered  *atomic.Bool
@@ -164,7 +172,7 @@ func (p proposal) credit() string { return "proposed by " + p.By.Name + ": " + p
 
 func (c *Console) propose(ctx context.Context, id string, p proposal) outcome {
 	key := p.Before.Key
-	if err := c.desk.Announce(ctx, p.By, eventPropose+string(p.Verb), p.Before); err != nil {
+	if err := c.client.Announce(ctx, p.By, eventPropose+string(p.Verb), p.Before); err != nil {
 		return outcomeOf(key, "", err)
 	}
 	p.ID = rand.Text()
@@ -192,7 +200,7 @@ func (c *Console) approve(ctx context.Context, v visit) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	p.By = operator.Actor{Name: v.Name, Reason: p.credit()}
+	p.By = admin.Actor{Name: v.Name, Reason: p.credit()}
 	o := c.write(ctx, p.Plan, p.Decision)
 	p.answered.Store(o.Tone != toneBad) // After an error, the approval can be tried again.
 	return c.publish(report{By: p.By, Outcomes: []outcome{o}, Form: confirmation{Title: p.Title}}), nil
@@ -203,7 +211,7 @@ func (c *Console) reject(ctx context.Context, v visit) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	if err = c.desk.Announce(ctx, operator.Actor{Name: v.Name}, eventReject, p.Before); err != nil {
+	if err = c.client.Announce(ctx, admin.Actor{Name: v.Name}, eventReject, p.Before); err != nil {
 		p.answered.Store(false)
 	}
 	return page{location: linkTo(p.Before.Key)}, err

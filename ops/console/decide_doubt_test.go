@@ -2,7 +2,6 @@ package console_test
 
 import (
 	"fmt"
-	"net/url"
 	"testing"
 	"time"
 
@@ -12,21 +11,24 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// noEffect is the choice that terminates a record in doubt without an interrupted step.
+const noEffect = "It had no effect and must never run"
+
 // exhausted is the record of an operation that used up its attempts without an effect.
 func exhausted(r *store.Record) {
-	r.State, r.NeedsAttention, r.Attempt, r.Marks = store.StateRetryable, store.AttentionExhausted, 0, nil
+	r.State, r.Attention.Reasons, r.Retry.Attempt, r.Steps = store.StateRetryable, store.AttentionExhausted, 0, nil
 }
 
 // inDoubt is the record of a payment under SameKey that timed out until its attempts were used up.
 func inDoubt(r *store.Record) {
 	exhausted(r)
-	r.Mode, r.Handler, r.MayHaveEffect = store.Rerun, store.HandlerSteps, true
+	r.Recovery.Mode, r.Recovery.HandlerKind, r.Doubt = store.Rerun, store.HandlerSteps, store.DoubtOpen
 }
 
 // harmlessJob is the same for a plain handler under AtLeastOnce.
 func harmlessJob(r *store.Record) {
 	inDoubt(r)
-	r.Handler = store.HandlerPlain
+	r.Recovery.HandlerKind = store.HandlerPlain
 }
 
 func previewRedrive(w *world) consoletest.Page { return look(w).Press("Preview the redrive") }
@@ -36,14 +38,15 @@ func wantSent(t *testing.T, w *world, want string) {
 	consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), want)
 }
 
-// A failure expires, and it tells an HTTP client to use a new key.
-func TestFailingAnUnknownOutcomeNeedsASecondPerson(t *testing.T) {
+// A new key or a payment by hand may follow a termination.
+func TestTerminatingAnUnknownOutcomeNeedsASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		p := w.Open(operation("order-17")).Click(neverRun).Has("under a new key").
+		p := w.Open(operation("order-17")).Click(neverRun).Has("may have taken effect").
 			Press("Propose", "reason=closed").Has("Proposed")
 		w.WantState(store.StateUnknown, "order-17")
-		p.As("bob").Click("order-17").Has("Proposed to mark it as failed").Press("Approve").Has("Done")
-		w.WantState(store.StateFailed, "order-17")
+		p.As("bob").Click("order-17").Has("ann says that the provider shows no effect", "Proposed to terminate it").
+			Press("Approve").Has("Done")
+		w.WantState(store.StateTerminated, "order-17")
 	}, secondPerson)
 }
 
@@ -52,44 +55,26 @@ func TestNewKeysForTheProviderNeedASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", func(r *store.Record) {
 			inDoubt(r)
-			r.MayHaveEffect, r.FirstAttemptAt = false, time.Now()
+			r.Doubt, r.Retry.FirstAttemptAt = store.DoubtNone, time.Now()
 		})
 		p := w.Open(operation("order-17")).
 			Click("The provider says it replays a cached error (a repeat is no proof)").
 			Press("Propose", "reason=cached", "resend=me").Has("Proposed")
-		consoletest.Equal(t, "key epoch", w.Record("order-17").KeyEpoch, 0)
+		consoletest.Equal(t, "key epoch", w.Record("order-17").Downstream.KeyEpoch, 0)
 		p.As("bob").Click("order-17").Press("Approve").Has("Done")
-		consoletest.Equal(t, "key epoch", w.Record("order-17").KeyEpoch, 1)
+		consoletest.Equal(t, "key epoch", w.Record("order-17").Downstream.KeyEpoch, 1)
 	}, secondPerson)
 }
 
-func TestDismissingADoubtNeedsASecondPerson(t *testing.T) {
+func TestTerminatingADoubtNeedsASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", inDoubt)
 		w.Open(operation("order-17")).Has("may have taken effect", allDone).
-			Click("Nobody needs it any more").Has("may have taken effect").Press("Propose", "reason=old")
+			Click(noEffect).Has("may have taken effect").Press("Propose", "reason=old")
 		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
-		w.Edit("order-17", func(r *store.Record) { r.MayHaveEffect = false })
-		w.Open(operation("order-17")).Click("Nobody needs it any more").Press("Dismiss", "reason=old").Has("Done")
+		w.Edit("order-17", func(r *store.Record) { r.Doubt = store.DoubtNone })
+		w.Open(operation("order-17")).Click("Nobody needs it any more").Press("Terminate", "reason=old").Has("Done")
 	}, secondPerson)
-}
-
-func TestAPaymentInDoubtIsNotDismissedTogetherWithOthers(t *testing.T) {
-	scene(t, func(t *testing.T, w *world) {
-		w.Unknown("job")
-		w.Edit("job", exhausted)
-		w.Edit("order-17", func(r *store.Record) {
-			inDoubt(r)
-			r.KeyExpiresAt = time.Now().Add(time.Hour)
-		})
-		form := url.Values{"verb": {"dismiss"}}
-		for _, id := range []string{"order-17", "job"} {
-			form.Add("item", w.Record(id).Revision+" "+consoletest.Key(id).StoreID())
-		}
-		w.Open("preview-decide?"+form.Encode()).Has("decide it alone").Press("Dismiss", "reason=old").Has("Done")
-		consoletest.Equal(t, "the job's attention", w.Record("job").NeedsAttention, 0)
-		consoletest.Equal(t, "the payment's attention", w.Record("order-17").NeedsAttention, store.AttentionExhausted)
-	})
 }
 
 func TestARedriveThatCanPayAgainNeedsASecondPerson(t *testing.T) {
@@ -100,13 +85,13 @@ func TestARedriveThatCanPayAgainNeedsASecondPerson(t *testing.T) {
 			r.ExpiresAt = time.Now().Add(-time.Hour)
 		},
 		"last run has no outcome": func(r *store.Record) {
-			r.State, r.Mode, r.LockedUntil = store.StateInProgress, store.Rerun, time.Now().Add(-time.Hour)
-			r.ClaimedAt = r.LockedUntil.Add(-time.Minute)
+			r.State, r.Recovery.Mode = store.StateInProgress, store.Rerun
+			r.Lease.LockedUntil = time.Now().Add(-time.Hour)
+			r.Lease.ClaimedAt = r.Lease.LockedUntil.Add(-time.Minute)
 		},
 		"its record expires soon": func(r *store.Record) {
 			r.State, r.ExpiresAt = store.StateCompleted, time.Now().Add(time.Minute)
 		},
-		"failed permanently": func(r *store.Record) { r.State = store.StateFailed },
 	} {
 		t.Run(says, func(t *testing.T) {
 			scene(t, func(t *testing.T, w *world) {
@@ -186,14 +171,15 @@ func TestADoubtThatArisesAfterTheLookStopsTheRedrive(t *testing.T) {
 	}, secondPerson)
 }
 
-func TestOnePersonRedrivesOrDismissesAJobWhoseRepeatIsHarmless(t *testing.T) {
+func TestOnePersonRedrivesOrTerminatesAJobWhoseRepeatIsHarmless(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", harmlessJob)
 		w.Queue.Add("order-17")
 		look(w).Lacks("twice").Press("Preview the redrive").Press("Redrive", "reason=fixed").Has("Done")
 		w.Open(operation("order-17")).Lacks("may have taken effect").
-			Click("Nobody needs it any more").Lacks("may have taken effect").Press("Dismiss", "reason=old").Has("Done")
-		w.Open(operation("order-17")).Has("It was dismissed")
+			Click("Nobody needs it any more").Lacks("may have taken effect").
+			Press("Terminate", "reason=old").Has("Done")
+		w.Open(operation("order-17")).Has("An operator terminated it")
 	}, secondPerson)
 }
 
@@ -202,11 +188,11 @@ func TestAJobWhoseOutcomeWasUnknownStillNeedsASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", func(r *store.Record) {
 			harmlessJob(r)
-			r.NeedsAttention |= store.AttentionUnknown
+			r.Attention.Reasons |= store.AttentionUnknown
 		})
 		w.Queue.Add("order-17")
 		previewRedrive(w).Press("Propose", "reason=fixed")
-		w.Open(operation("order-17")).Click("Nobody needs it any more").Press("Propose", "reason=old")
+		w.Open(operation("order-17")).Click(noEffect).Press("Propose", "reason=old")
 	}, secondPerson)
 }
 
@@ -215,7 +201,7 @@ func TestTheRedriveOfAnotherSourcesLetterNamesBothEnds(t *testing.T) {
 	for _, state := range []store.State{store.StateUnknown, store.StateInProgress} {
 		t.Run(state.String(), func(t *testing.T) {
 			scene(t, func(t *testing.T, w *world) {
-				w.Edit("order-17", func(r *store.Record) { r.State, r.Source = state, "the queue old" })
+				w.Edit("order-17", func(r *store.Record) { r.State, r.Recovery.Source = state, "the queue old" })
 				pass(time.Hour)
 				w.Queue.Add("order-17")
 				w.Open(operation("order-17")).Has("was renamed", `Source: "the queue old",`, "Copy")

@@ -16,33 +16,33 @@ import (
 )
 
 const (
-	transferred = "The step “transfer” took effect"
-	finishStep  = "Mark the step as finished"
-	noID        = "no-provider-id=" // Press ticks every box, and this clears the tick.
+	transferred  = "The step “transfer” took effect"
+	completeStep = "Complete step"
+	noID         = "no-provider-id=" // Press ticks every box, and this clears the tick.
 )
 
 // interrupt stores the payout p-1, whose hold has finished and whose transfer is in doubt.
 func interrupt(t *testing.T, w *world, recovery dedupe.Recovery) consoletest.Payout {
 	t.Helper()
-	p := consoletest.Payout{Ledger: w.Config.Desk.Ledger, Key: consoletest.Key("p-1"), Recovery: recovery}
+	p := consoletest.Payout{Ledger: w.Config.Client.Ledger, Key: consoletest.Key("p-1"), Recovery: recovery}
 	consoletest.Equal(t, "calls", p.Deliver(t.Context(), consoletest.ErrDown), "reserve() transfer(reserve_1)")
 	return p
 }
 
-func TestAPersonFinishesAStepAndTheHandlerGoesOn(t *testing.T) {
+func TestAnOperatorCompletesAStepAndTheHandlerGoesOn(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		payout := interrupt(t, w, ledgertest.Marked())
 		rec := w.Record("p-1")
 		p := w.Open("").Has("step “transfer”", "p-1", "12.50", "Half done").Click("p-1").Has(
-			"12.50 <b>EUR", "“reserve” took effect", "reserve_1", rec.DownstreamKey("reserve", 0), "Finished",
+			"12.50 <b>EUR", "“reserve” took effect", "reserve_1", rec.DownstreamKey("reserve", 0), "Completed",
 			"In doubt", rec.DownstreamKey("transfer", 0))
 		consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<b>"), false)
 		p = p.Click(transferred).Has("12.50")
-		p.Press(finishStep, "reason=listed", noID).Has("Either give")
-		p.Press(finishStep, "reason=listed", "provider-id=tr_9").Has("Either give")
-		p.Press(finishStep, "reason=listed", noID, "provider-id="+strings.Repeat("9", 257)).Has("too long")
+		p.Press(completeStep, "reason=listed", noID).Has("Either give")
+		p.Press(completeStep, "reason=listed", "provider-id=tr_9").Has("Either give")
+		p.Press(completeStep, "reason=listed", noID, "provider-id="+strings.Repeat("9", 257)).Has("too long")
 		w.WantState(store.StateUnknown, "p-1")
-		p.Press(finishStep, "reason=listed", noID, "provider-id= tr_9 ").Has("Done").
+		p.Press(completeStep, "reason=listed", noID, "provider-id= tr_9 ").Has("Done").
 			Click("Now").Has("Retryable, half done: redrive it", "p-1").
 			Click("p-1").Lacks("no effect").Has("tr_9", "Decided: the step “transfer” took effect (tr_9)")
 		w.Queue.Add("p-1")
@@ -61,7 +61,7 @@ func TestAnAllowedRetryMakesARefusalADecline(t *testing.T) {
 		payout.Deliver(t.Context(), dedupe.Permanent(consoletest.ErrDown))
 		w.Open(operation("p-1")).Has("The provider declined it", "In doubt", transferred).
 			Click("The step “transfer” had no effect, so its decline stands").Has("may compensate").
-			Press("Mark the step as declined", "reason=not listed").
+			Press("Allow retry", "reason=not listed").
 			Click("p-1").Has("Declined", "Decided: the step “transfer” is declined")
 		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "unreserve(reserve_1)")
 	})
@@ -84,15 +84,15 @@ func TestEveryAnswerForAHalfDoneOperationNeedsASecondPerson(t *testing.T) {
 	}, secondPerson)
 }
 
-func TestAFailedHalfDoneOperationShowsItsEffect(t *testing.T) {
+func TestATerminatedHalfDoneOperationShowsItsEffect(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		payout := interrupt(t, w, ledgertest.Marked())
 		key := w.Record("p-1").DownstreamKey("reserve", 0)
 		w.Open(operation("p-1")).Click("The step “transfer” had no effect and must never run").
-			Press("Mark as failed", "reason=closed").
+			Press("Terminate", "reason=closed").
 			Click("p-1").Lacks("without an effect").Has("“reserve” took effect", "reserve_1").
-			Click("Somebody will send it again").Lacks("no effect").Has("nobody has undone it").
-			Press("Let it run again", "reason=open", "resend=me").Click("p-1").Has(key)
+			Click(stillOwed).Lacks("no effect").Has("nobody has undone it").
+			Press("Allow retry", "reason=open", "resend=me").Click("p-1").Has(key)
 		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "transfer(reserve_1) notify(transfer_1)")
 	})
 }
@@ -101,22 +101,22 @@ func TestABulkDecisionAnswersForOneStepAndGivesNoID(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		interrupt(t, w, ledgertest.Marked())
 		p := w.Open("").Lacks(transferred)
-		form := url.Values{"verb": {"finish-step"}, "reason": {"all"}, "provider-id": {"tr_9"}}
+		form := url.Values{"verb": {"complete-step"}, "reason": {"all"}, "provider-id": {"tr_9"}}
 		for _, id := range []string{"p-1", "order-17"} {
 			form.Add("item", w.Record(id).Revision+" "+consoletest.Key(id).StoreID())
 		}
 		p.Send("POST", "decide", form).Has("one at a time")
-		p.Press(runAgain).Press("Let it run again", "reason=not listed")
+		p.Press(runAgain).Press("Allow retry", "reason=not listed")
 		w.WantState(store.StateRetryable, "order-17")
 		w.WantState(store.StateUnknown, "p-1")
 	})
 }
 
-func TestAPersonFinishesARoundWithALongName(t *testing.T) {
+func TestAnOperatorCompletesARoundWithALongName(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		round, runs := consoletest.Round(1), 0
 		deliver := func() (dedupe.Reply[string], error) {
-			return dedupe.Do(t.Context(), w.Config.Desk.Ledger, consoletest.Key("p-1"), []byte("{}"),
+			return dedupe.Do(t.Context(), w.Config.Client.Ledger, consoletest.Key("p-1"), []byte("{}"),
 				ledgertest.Marked(), func(ctx context.Context, op *dedupe.Operation) (string, error) {
 					return dedupe.Step(ctx, op, round, func(context.Context, string) (string, error) {
 						runs++
@@ -129,7 +129,7 @@ func TestAPersonFinishesARoundWithALongName(t *testing.T) {
 		consoletest.Equal(t, "the name is shown", strings.Contains(html.UnescapeString(p.Body), round), true)
 		consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<i>"), false)
 		p.Click("The step “"+round+"” took effect").
-			Press(finishStep, "reason=listed", noID, "provider-id=tr_9").Has("Done")
+			Press(completeStep, "reason=listed", noID, "provider-id=tr_9").Has("Done")
 		reply, err := deliver()
 		consoletest.Must(t, err)
 		consoletest.Equal(t, "result and runs", fmt.Sprint(reply.Value, " ", runs), "tr_9 1")
@@ -138,7 +138,7 @@ func TestAPersonFinishesARoundWithALongName(t *testing.T) {
 
 func TestAnUnknownOutcomeNamesTheSourceThatItWaitsFor(t *testing.T) {
 	scene(t, func(_ *testing.T, w *world) {
-		w.Edit("order-17", func(rec *store.Record) { rec.Source = "the queue old-refunds" })
+		w.Edit("order-17", func(rec *store.Record) { rec.Recovery.Source = "the queue old-refunds" })
 		w.Open("").Has("Source: the queue old-refunds").Click("order-17").
 			Has("waits for the finder of “the queue old-refunds”", "renamed or shut down", "Source", "old-refunds")
 		w.Queue.Add("order-17")

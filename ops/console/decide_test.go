@@ -8,8 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
@@ -22,21 +21,26 @@ const (
 	runAgain = "The step “pay-back” had no effect and should run again"
 	neverRun = "The step “pay-back” had no effect and must never run"
 	allDone  = consoletest.AllDone
+
+	stillOwed = "It is still owed, and nothing has replaced it" // once it is terminated
 )
 
 func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		p := w.Open(operation("order-17"))
-		for _, choice := range (oncall.Desk{Desk: w.Config.Desk}).Advise(w.Record("order-17")).Choices {
-			plan, err := w.Config.Desk.Plan(w.Record("order-17"), operator.Decision{Verb: choice.Verb})
+		for _, choice := range (&admin.Client{Ledger: w.Config.Client.Ledger}).Advise(w.Record("order-17")).Choices {
+			plan, err := w.Config.Client.Plan(w.Record("order-17"), operator.Decision{Verb: operator.Verb(choice.Verb)})
 			consoletest.Must(t, err)
 			p.Click(choice.When).Has(plan.Then, plan.Warning)
 		}
-		p.Click(allDone).Press("Mark as completed", "reason=paid")
+		p.Click(allDone).Press("Resolve", "reason=paid")
 		form := fullForm(w)
-		form.Set("verb", "forget")
 		form.Set("resend", "me")
-		p.Send("POST", "decide", form).Has("does not allow this")
+		form.Set("verified", "yes")
+		for _, verb := range []string{"allow-retry", "terminate", "no-such-verb"} {
+			form.Set("verb", verb)
+			p.Send("POST", "decide", form).Has("does not allow this")
+		}
 		w.WantState(store.StateCompleted, "order-17")
 	})
 }
@@ -45,7 +49,7 @@ func TestTheStoryHasAttemptsAndPeople(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		pass(time.Minute)
 		w.Open(operation("order-17")).Has(`class="story"`, "claimed it", "pay-back”: in doubt", "became unknown").
-			Click(runAgain).Press("Let it run again", "reason=not listed", "name=eve")
+			Click(runAgain).Press("Allow retry", "reason=not listed", "name=eve")
 		pass(time.Minute)
 		w.Run("order-17", nil)
 		w.Open(operation("order-17")).Lacks("no outcome is recorded").Has("https://logs.example/order-17",
@@ -62,18 +66,18 @@ func TestTheStoryHasAttemptsAndPeople(t *testing.T) {
 func TestADecisionNeedsAReasonAndAnAuditEntry(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		p := w.Open(operation("order-17")).Click(allDone).
-			Press("Mark as completed", "reason= ").Has("Give a reason")
+			Press("Resolve", "reason= ").Has("Give a reason")
 		w.Trail.Before = func(audit.Entry) error { return consoletest.ErrDown }
-		p.Press("Mark as completed", "reason=paid").Has("Error", "the server is down")
+		p.Press("Resolve", "reason=paid").Has("Error", "the server is down")
 		wantUntouched(t, w)
 
 		w.Trail.Before = func(e audit.Entry) error {
-			if e.Outcome == decision.OutcomeIntended {
+			if e.Outcome == admin.OutcomeIntended {
 				return nil
 			}
 			return consoletest.ErrDown
 		}
-		p.Press("Mark as completed", "reason=paid").Has("Done, but not fully audited").
+		p.Press("Resolve", "reason=paid").Has("Done, but not fully audited").
 			Click("Decisions").Has("no outcome is recorded")
 	})
 }
@@ -83,9 +87,9 @@ func TestAChangedRecordIsNotDecided(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		seen := w.Open(operation("order-17"))
 		preview := seen.Click(runAgain)
-		w.Edit("order-17", func(r *store.Record) { r.Attempt++ })
-		seen.Click(runAgain).Has("changed since you saw it").Lacks("Let it run again")
-		preview.Press("Let it run again", "reason=not listed").Has("changed since you saw it")
+		w.Edit("order-17", func(r *store.Record) { r.Retry.Attempt++ })
+		seen.Click(runAgain).Has("changed since you saw it").Lacks("Allow retry")
+		preview.Press("Allow retry", "reason=not listed").Has("changed since you saw it")
 		wantUntouched(t, w)
 	})
 }
@@ -98,10 +102,10 @@ func TestOfTwoPeopleOneWritesAndTheOtherSeesWho(t *testing.T) {
 		// Ann decides after Bob's console has checked the revision, just before it writes.
 		w.Trail.Before = func(audit.Entry) error {
 			w.Trail.Before = nil
-			ann.Press("Mark as completed", "reason=re_91").Has("Done")
+			ann.Press("Resolve", "reason=re_91").Has("Done")
 			return nil
 		}
-		bob.Press("Let it run again", "reason=not listed").Has("Skipped", "completed", "ann decided", "re_91")
+		bob.Press("Allow retry", "reason=not listed").Has("Skipped", "completed", "ann decided", "re_91")
 		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
 	})
 }
@@ -113,7 +117,7 @@ func TestManyPeopleAtOneConsoleCauseOneWrite(t *testing.T) {
 		var told atomic.Int64
 		for range 8 {
 			people.Go(func() {
-				if strings.Contains(preview.Press("Mark as completed", "reason=paid").Body, "ann decided") {
+				if strings.Contains(preview.Press("Resolve", "reason=paid").Body, "ann decided") {
 					told.Add(1)
 				}
 			})
@@ -155,7 +159,7 @@ func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
 			p := w.Open("").Click(id)
 			consoletest.Equal(t, "path", p.URL.Path, "/operation")
 			consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<img>"), false)
-			p.Click(allDone).Press("Mark as completed", "reason=paid")
+			p.Click(allDone).Press("Resolve", "reason=paid")
 			w.WantState(store.StateCompleted, id)
 		}
 	})
@@ -165,7 +169,7 @@ func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
 func TestALongReasonIsAuditedWhole(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		reason := strings.Repeat("paid", 100)
-		w.Open("").Press(allDone).Press("Mark as completed", "reason="+reason).
+		w.Open("").Press(allDone).Press("Resolve", "reason="+reason).
 			Click("Decisions").Lacks("no outcome is recorded").Has(reason)
 	})
 }
@@ -207,24 +211,24 @@ func TestAnOutdatedProposalCannotBeApproved(t *testing.T) {
 	}, secondPerson)
 }
 
-func TestFailingFirstDoesNotAvoidTheSecondPerson(t *testing.T) {
+func TestTerminatingFirstDoesNotAvoidTheSecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Queue.Add("order-17")
 		w.Open(operation("order-17")).Click(neverRun).Press("Propose", "reason=closed").
-			As("bob").Click("order-17").Press("Approve").Click("order-17").Click("Somebody will send it again").
+			As("bob").Click("order-17").Press("Approve").Click("order-17").Click(stillOwed).
 			Press("Propose", "reason=retry").Has("Say who sends").Press("Propose", "resend=me").Has("Proposed")
-		previewRedrive(w).Press("Propose", "reason=retry").Has("Proposed")
+		look(w).Has("It must stay").Lacks("Select order-17")
 		wantSent(t, w, "[]")
-		w.WantState(store.StateFailed, "order-17")
+		w.WantState(store.StateTerminated, "order-17")
 	}, secondPerson)
 }
 
-func TestTwoPeopleCanFailAHalfDoneOperationThatAWorkerKeepsRetrying(t *testing.T) {
+func TestTwoPeopleCanTerminateAHalfDoneOperationThatAWorkerKeepsRetrying(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", func(r *store.Record) {
-			r.State, r.NeedsAttention, r.MayHaveEffect = store.StateRetryable, 0, false
-			r.RefusedSince, r.AttentionAt = time.Now().Add(-5*time.Hour), time.Now().Add(-time.Hour)
-			r.Marks = []store.Mark{{Step: "hold", At: r.CreatedAt, State: store.StepFinished, Text: "h1"}}
+			r.State, r.Attention.Reasons, r.Doubt = store.StateRetryable, 0, store.DoubtNone
+			r.Retry.UnavailableSince, r.Attention.At = time.Now().Add(-5*time.Hour), time.Now().Add(-time.Hour)
+			r.Steps = []store.Step{{Name: "hold", StartedAt: r.CreatedAt, State: store.StepCompleted, ProviderID: "h1"}}
 		})
 		retry := func() { w.Edit("order-17", func(r *store.Record) { r.Revision += "x" }) }
 		p := w.Open("").Has("Retryable, refused for hours", "do nothing by hand").
@@ -235,6 +239,6 @@ func TestTwoPeopleCanFailAHalfDoneOperationThatAWorkerKeepsRetrying(t *testing.T
 		p = p.Press("Propose", "reason=cancelled").Has("Proposed")
 		retry()
 		p.As("bob").Click("order-17").Press("Approve").Has("Done")
-		w.WantState(store.StateFailed, "order-17")
+		w.WantState(store.StateTerminated, "order-17")
 	}, secondPerson)
 }

@@ -23,12 +23,12 @@ type decisionsPage struct {
 
 func (c *Console) showDecisions(ctx context.Context, v visit) (page, error) {
 	days, _ := strconv.Atoi(v.field("days"))
-	d := &decisionsPage{Readable: c.desk.Archive != nil, Days: min(max(days, 1), maxDays)}
+	d := &decisionsPage{Readable: c.cfg.Client.AuditReader != nil, Days: min(max(days, 1), maxDays)}
 	p := page{template: "decisions", Title: "Decisions", Data: d}
 	if !d.Readable {
 		return p, nil
 	}
-	entries, err := c.desk.Archive.Decisions(ctx, time.Now().UTC().AddDate(0, 0, -d.Days))
+	entries, err := c.cfg.Client.AuditReader.Decisions(ctx, time.Now().UTC().AddDate(0, 0, -d.Days))
 	for _, e := range slices.Backward(eventsOf(entries)) {
 		switch {
 		case !c.cfg.Scope.Has(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation}):

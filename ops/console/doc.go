@@ -5,14 +5,14 @@
 // mount a [Console] behind your sign-in:
 //
 //	pages, err := console.New(console.Config{
-//		Desk:  &operator.Desk{Ledger: ledger, Trail: auditTable, Archive: auditTable},
-//		Hosts: []string{"admin.example.com"},
-//		Who:   signedIn, // your function: the person's name and rights
+//		Client: &operator.Client{Ledger: ledger, AuditSink: auditTable, AuditReader: auditTable},
+//		Hosts:  []string{"admin.example.com"},
+//		Who:    signedIn, // your function: the person's name and rights
 //	})
 //	mux.Handle("/admin/claimonce/", http.StripPrefix("/admin/claimonce", pages))
 //
-// Package operator makes every judgement, so the console and the command line decide alike. A decision needs a right,
-// a reason and an audit entry. It holds only for the revision of the record that the person saw.
+// The console has the verbs and the rules of package operator and the command line. A decision needs a right, a reason
+// and an audit entry. It holds only for the revision of the record that the person saw.
 //
 // Opening a page never scans the table, receives a message or writes. All tabs share one look at the attention list
 // every 10 seconds. The pages work without JavaScript and load nothing from other hosts.

@@ -15,9 +15,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
 )
 
 const (
@@ -129,7 +128,7 @@ func (c *Console) errorPage(ctx context.Context, err error) page {
 	p := page{template: "error", Title: "That did not work", status: http.StatusBadGateway, Data: err.Error()}
 	if known, ok := errors.AsType[statusError](err); ok {
 		p.status = known.status
-	} else if errors.Is(err, oncall.ErrNotFound) {
+	} else if errors.Is(err, admin.ErrNotFound) {
 		p.status = http.StatusNotFound
 		p.Title = "No such operation"
 	} else {
@@ -157,7 +156,7 @@ type frame struct {
 	page
 	Tab, Theme, Here, Person    string
 	Loaded                      time.Time
-	Scope                       operator.Scope
+	Scope                       admin.Scope
 	MayDecide, MayRedrive       bool
 	MaySeeResults, MaySeeBodies bool
 	HidesTableSize              bool
@@ -178,7 +177,7 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 func parsePages() (*template.Template, error) {
 	return template.New("").Funcs(template.FuncMap{
 		"ago": ago, "span": span, "number": number[int], "depth": number[int64], "sentence": sentence,
-		"state": stateLabel, "step": stepLabel, "item": itemOf, "link": linkTo,
+		"state": stateLabel, "step": stepLabel, "item": itemOf, "link": linkTo, "verb": verbLabel,
 		"since": time.Since, "until": time.Until, "took": took, "spelled": spelled, "parts": keyParts,
 		"visible": visible, "reason": engine.WithoutDecoderError,
 		"seconds": func(d time.Duration) int { return int(d.Seconds()) },
@@ -201,7 +200,7 @@ func (c *Console) render(w http.ResponseWriter, r *http.Request, who Person, p p
 		HidesTableSize: c.hidesTableSize(),
 	}
 	if who.may(See) {
-		f.Scope = c.cfg.Scope
+		f.Scope = admin.Scope(c.cfg.Scope)
 	}
 	if cookie, err := r.Cookie(themeCookie); err == nil {
 		f.Theme = cookie.Value

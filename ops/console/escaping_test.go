@@ -45,7 +45,7 @@ func (q changedQueue) Receive(ctx context.Context, n int) ([]*queue.Message, err
 
 func onReceive(change func(*queue.Message)) func(*console.Config) {
 	return func(c *console.Config) {
-		c.Desk.Queues["refund"] = changedQueue{Queue: c.Desk.Queues["refund"], change: change}
+		c.Client.Queues["refund"] = changedQueue{Queue: c.Client.Queues["refund"], change: change}
 	}
 }
 

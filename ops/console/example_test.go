@@ -27,8 +27,8 @@ func ExampleNew() {
 		log.Fatal(err)
 	}
 	pages, err := console.New(console.Config{
-		Desk:  &operator.Desk{Ledger: ledger, Trail: trail, Archive: trail},
-		Hosts: []string{"admin.example.com"},
+		Client: &operator.Client{Ledger: ledger, AuditSink: trail, AuditReader: trail},
+		Hosts:  []string{"admin.example.com"},
 		Who: func(*http.Request) (console.Person, error) { // Check your own session here.
 			return console.Person{Name: "ann", Rights: console.See | console.Decide}, nil
 		},
@@ -56,7 +56,7 @@ func ExampleServe() {
 		fmt.Println("only on this machine:", strings.HasPrefix(url, "http://127.0.0.1:")) // A program prints the URL.
 		stop()
 	}
-	cfg := console.Config{Desk: &operator.Desk{Ledger: ledger}}
+	cfg := console.Config{Client: &operator.Client{Ledger: ledger}}
 	if err := console.Serve(ctx, "127.0.0.1:0", cfg, ready); err != nil {
 		log.Fatal(err)
 	}

@@ -13,16 +13,14 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
 type lettersPage struct {
-	At      time.Time
-	None    string // the queue that gave no dead letter at the last look
-	Include oncall.Include
-	Queues  []queueLetters
+	At     time.Time
+	None   string // the queue that gave no dead letter at the last look
+	Queues []queueLetters
 }
 
 type queueLetters struct {
@@ -33,14 +31,9 @@ type queueLetters struct {
 	FIFO     bool
 }
 
-// include treats a failed operation's redrive as the decision that it contains: it allows a retry.
-func (c *Console) include(p Person) oncall.Include {
-	return oncall.Include{Failed: p.may(Decide), Invalid: true}
-}
-
 func (c *Console) showLetters(ctx context.Context, v visit) (page, error) {
 	s := c.watcher.look(ctx)
-	p := lettersPage{At: s.tried, None: v.form.Get("none"), Include: c.include(v.Person)}
+	p := lettersPage{At: s.tried, None: v.form.Get("none")}
 	for _, state := range s.Queues {
 		t := c.trays[state.Name]
 		t.mu.Lock()
@@ -58,8 +51,7 @@ func (c *Console) showLetters(ctx context.Context, v visit) (page, error) {
 type letterPage struct {
 	letter
 	Queue    string
-	Status   label // of its record, if it has one
-	CanGo    bool
+	Status   label    // of its record, if it has one
 	Withheld bool     // The letter may be from outside the scope.
 	Content  *content // set only if the person asked for it
 }
@@ -71,7 +63,7 @@ func (c *Console) heldLetter(v visit, t *tray) (letterPage, error) {
 		return letterPage{}, statusError{http.StatusNotFound, "This letter was redriven or handed back. Look again."}
 	}
 	l := t.letters[i]
-	p := letterPage{letter: l, Queue: t.queue, CanGo: l.Goes(c.include(v.Person))}
+	p := letterPage{letter: l, Queue: t.queue}
 	if l.Record.State != store.StateAbsent {
 		p.Status = c.statusLabel(l.Record)
 	}
@@ -97,8 +89,8 @@ func (c *Console) showBody(ctx context.Context, v visit, t *tray) (page, error) 
 	if p.Withheld {
 		return page{}, statusError{http.StatusForbidden, "This letter may belong to somebody else."}
 	}
-	by := operator.Actor{Name: v.Name, Reason: "message " + p.Message.ID} // A letter without a key has no other name.
-	if err := c.desk.Announce(ctx, by, eventViewBody, p.Record); err != nil {
+	by := admin.Actor{Name: v.Name, Reason: "message " + p.Message.ID} // A letter without a key has no other name.
+	if err := c.client.Announce(ctx, by, eventViewBody, p.Record); err != nil {
 		return page{}, err
 	}
 	p.Content = contentOf(p.Letter)
@@ -126,7 +118,7 @@ type excerpt struct {
 	More   int // bytes that are not shown
 }
 
-func contentOf(l oncall.Letter) *content {
+func contentOf(l admin.Letter) *content {
 	m := l.Message
 	c := &content{More: max(0, len(m.Attributes)-maxAttributes)}
 	c.Body = excerptOf(indented(l.WithoutSeal(m.Body)), maxBody)

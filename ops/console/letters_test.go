@@ -28,11 +28,6 @@ import (
 
 func look(w *world) consoletest.Page { return w.Open("letters").Press("Look at up to 50") }
 
-func fail(w *world) consoletest.Page {
-	return w.Open(operation("order-17")).Click(neverRun).
-		Press("Mark as failed", "reason=account closed")
-}
-
 // Rules 5 and 7.
 func TestARedriveSendsOnlySafeUnchangedLetters(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
@@ -56,18 +51,30 @@ func TestARedriveStopsAtAnErrorAndKeepsTheLetters(t *testing.T) {
 	})
 }
 
-func TestRedrivingAFailureNeedsTheRightToDecide(t *testing.T) {
-	scene(t, func(t *testing.T, w *world) {
-		fail(w)
-		w.Queue.Add("order-17")
-		p := look(w).Press("Preview the redrive").Has("new provider keys")
-		forged := w.Tab("bob", console.See|console.Redrive)
-		forged.Body = p.Body
-		forged.Press("Redrive", "reason=reopened").Has("Skipped")
-		w.WantState(store.StateFailed, "order-17")
-		p.Press("Redrive", "reason=reopened").Has("Done")
-		w.WantState(store.StateRetryable, "order-17")
-	})
+func TestTheLetterOfAnEndedOperationStaysUntilARetryIsAllowed(t *testing.T) {
+	t.Parallel()
+	for state, choice := range map[store.State]string{
+		store.StateFailed:     "It is still owed, and the customer cannot order it again",
+		store.StateTerminated: stillOwed,
+	} {
+		t.Run(state.String(), func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Edit("order-17", endedAs(state))
+				w.Queue.Add("order-17")
+				p := look(w).Lacks("Select order-17").Click("order-17").Has("It must stay")
+				forged := p.URL.Query()
+				forged.Set("reason", "reopened")
+				p.Send(http.MethodPost, "redrive", forged).Has("Skipped")
+				wantSent(t, w, "[]")
+				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
+
+				w.Open(operation("order-17")).Click(choice).Press("Allow retry", "reason=reopened", "resend=me").
+					Press("Find its dead letter").Press("Redrive", "reason=reopened").Has("Done")
+				wantSent(t, w, "[order-17]")
+				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
+			})
+		})
+	}
 }
 
 func TestHeldLettersAreHandedBack(t *testing.T) {
@@ -132,7 +139,7 @@ func TestAnOutageEndsALookButDamageDoesNot(t *testing.T) {
 func TestAnOldLetterIsRefusedOnlyWithoutARecord(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		add := func(id string) {
-			identity := letter.IdentityOf(consoletest.Key(id), w.Record(id).Owner)
+			identity := letter.IdentityOf(consoletest.Key(id), w.Record(id).Lease.Owner)
 			identity.RunBy = time.Now().Add(-time.Hour)
 			w.Queue.AddMessage(memory.Message{Identity: identity.String(), Body: []byte(id)})
 		}
@@ -203,7 +210,7 @@ func TestAScopeShowsOnlyTheBodiesOfProvenLetters(t *testing.T) {
 		t.Run(scope.Tenant+scope.Operation, func(t *testing.T) {
 			scene(t, func(t *testing.T, w *world) {
 				key := store.Key{Tenant: scope.Tenant, Operation: "refund", ID: "order-17"}
-				w.Edit("order-17", func(r *store.Record) { exhausted(r); r.Key, r.Owner = key, "token" })
+				w.Edit("order-17", func(r *store.Record) { exhausted(r); r.Key, r.Lease.Owner = key, "token" })
 				for _, m := range []memory.Message{
 					{Identity: letter.IdentityOf(key, "a guess").String()},
 					{Identity: letter.IdentityOf(key, "").String()},
@@ -224,7 +231,7 @@ func TestAScopeShowsOnlyTheBodiesOfProvenLetters(t *testing.T) {
 				look(w).Click("order-17").Press("Show the body").Has("IBAN", "Claimonce-Identity").Lacks(id.Seal)
 			}, func(c *console.Config) {
 				c.Scope, c.Hosts = scope, []string{"localhost"}
-				c.Desk.Routing = map[string]operator.Routing{"refund": {Untyped: "refund"}}
+				c.Client.Routing = map[string]operator.Routing{"refund": {Untyped: "refund"}}
 			})
 		})
 	}
@@ -270,7 +277,7 @@ func TestEncodedKeysWorkInEveryLinkFormAndSearch(t *testing.T) {
 		w.Open("search?q=" + q).Click(id).Has(title)
 		w.Open("search?operation=refund&tenant=" + q + "&q=" + q).Has(title).Press("Dark").Has(title)
 		look(w).Click(id).Press("Show the body").Click("Unknown").Has(title).
-			Click("The step “pay-back” had no effect and should run again").Press("Let it run again", "reason=unpaid").
+			Click("The step “pay-back” had no effect and should run again").Press("Allow retry", "reason=unpaid").
 			Press("Find its dead letter").Click("Open the letter").Has(title).Press("Preview the redrive").
 			Press("Redrive", "reason=fixed").Click(id).Has(title).Click("Decisions").Click(id).Has(title)
 		wantSent(t, w, "["+id+"]")
@@ -278,8 +285,8 @@ func TestEncodedKeysWorkInEveryLinkFormAndSearch(t *testing.T) {
 }
 
 func withMails(c *console.Config) {
-	c.Desk.Queues = map[string]operator.Queue{"jobs": c.Desk.Queues["refund"]}
-	c.Desk.Routing = map[string]operator.Routing{"jobs": {Operations: []string{"refund", "mail"}}}
+	c.Client.Queues = map[string]operator.Queue{"jobs": c.Client.Queues["refund"]}
+	c.Client.Routing = map[string]operator.Routing{"jobs": {Operations: []string{"refund", "mail"}}}
 }
 
 func addMoved(w *world, operation, id string) {
@@ -322,7 +329,7 @@ func TestAnOperationsConsoleShowsNothingElseOfASharedQueue(t *testing.T) {
 
 func TestAnOperationFindsItsLetterInASharedQueue(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		fail(w)
+		w.Edit("order-17", exhausted)
 		addMoved(w, "mail", "order-17")
 		w.Queue.Add("order-17")
 		form := map[string][]string{"id": {consoletest.Key("order-17").StoreID()}}
@@ -334,9 +341,9 @@ func TestAnOperationFindsItsLetterInASharedQueue(t *testing.T) {
 func TestAWrongRoutingIsRefused(t *testing.T) {
 	t.Parallel()
 	cfg := consoletest.New(t).Config
-	desk := *cfg.Desk
-	desk.Routing = map[string]operator.Routing{"jobs": {}, "refund": {Untyped: "mail"}}
-	cfg.Desk = &desk
+	client := *cfg.Client
+	client.Routing = map[string]operator.Routing{"jobs": {}, "refund": {Untyped: "mail"}}
+	cfg.Client = &client
 	_, err := console.New(cfg)
 	if err == nil || !strings.Contains(err.Error(), `"jobs"`) || !strings.Contains(err.Error(), `"mail"`) {
 		t.Errorf("got %v, want an error that names both mistakes", err)
@@ -364,5 +371,5 @@ func TestAPreviewNamesTheTopicAndALetterWithoutOneStays(t *testing.T) {
 		look(w).Has("It must stay", "a topic that is not named").
 			Press("Preview the redrive").Has("goes to orders.us").Press("Redrive", "reason=fixed")
 		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[from-us]")
-	}, func(c *console.Config) { c.Desk.Queues["refund"] = twoTopics{c.Desk.Queues["refund"]} })
+	}, func(c *console.Config) { c.Client.Queues["refund"] = twoTopics{c.Client.Queues["refund"]} })
 }

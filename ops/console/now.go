@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -38,7 +38,7 @@ type group struct {
 	Urgent   bool
 	HalfDone bool // of all its rows, if the heading doesn't say so
 	Rows     []row
-	Choices  []oncall.Choice
+	Choices  []admin.Choice
 }
 
 func (c *Console) showNow(ctx context.Context, _ visit) (page, error) {
@@ -69,13 +69,13 @@ func (c *Console) showNow(ctx context.Context, _ visit) (page, error) {
 // groupRows puts the most harmful cause first.
 func (c *Console) groupRows(rows []row) (groups []group) {
 	unread := group{label: label{"Could not be read", toneBad}, Urgent: true}
-	byCause := make(map[oncall.Cause][]row)
+	byCause := make(map[admin.Cause][]row)
 	for _, r := range rows {
 		if r.Err != nil {
 			unread.Rows = append(unread.Rows, r)
 			continue
 		}
-		cause := c.desk.Advise(r.Record).Cause
+		cause := c.client.Advise(r.Record).Cause
 		byCause[cause] = append(byCause[cause], r)
 	}
 	if unread.Rows != nil {
@@ -88,16 +88,16 @@ func (c *Console) groupRows(rows []row) (groups []group) {
 }
 
 // splitByChoices makes sure that a group's buttons are true of each of its rows.
-func (c *Console) splitByChoices(cause oncall.Cause, rows []row) (groups []group) {
+func (c *Console) splitByChoices(cause admin.Cause, rows []row) (groups []group) {
 	for _, r := range rows {
 		g := group{Hint: hintFor(cause), Urgent: cause.NeedsPerson()}
 		g.Text = c.statusLabel(r.Record).Text
 		if g.Urgent {
 			step, _ := r.Interrupted()
 			g.Tone = toneWarn
-			g.Step = step.Step
-			g.Choices = c.desk.Advise(r.Record).Choices
-			g.HalfDone = r.HalfDone() && cause == oncall.CauseExhausted // Its choices set such a row apart.
+			g.Step = step.Name
+			g.Choices = c.client.Advise(r.Record).Choices
+			g.HalfDone = r.HalfDone() && cause == admin.CauseExhausted // Its choices set such a row apart.
 		}
 		i := slices.IndexFunc(groups, func(h group) bool {
 			return h.Text == g.Text && h.Step == g.Step && slices.Equal(h.Choices, g.Choices)
@@ -125,11 +125,11 @@ func (n nowPage) judge(urgent []row) verdict {
 			text = "At least " + text
 		}
 		oldest := slices.MinFunc(n.waiting, func(a, b store.Record) int {
-			return a.AttentionAt.Compare(b.AttentionAt)
+			return a.Attention.At.Compare(b.Attention.At)
 		})
 		return verdict{toneWarn, text, waited(oldest)}
 	case len(urgent) > 0:
-		oldest := slices.MinFunc(urgent, func(a, b row) int { return a.AttentionAt.Compare(b.AttentionAt) })
+		oldest := slices.MinFunc(urgent, func(a, b row) int { return a.Attention.At.Compare(b.Attention.At) })
 		return verdict{toneWarn, needYou(len(urgent), "operation"), waited(oldest.Record)}
 	case n.OthersErr != nil:
 		return verdict{toneBad, "Cannot tell what needs you", "The console read only a part of the attention list."}
@@ -161,7 +161,7 @@ func needYou(n int, noun string) string {
 }
 
 func waited(oldest store.Record) string {
-	return "The oldest has waited " + span(time.Since(oldest.AttentionAt)) + "."
+	return "The oldest has waited " + span(time.Since(oldest.Attention.At)) + "."
 }
 
 // A bar is one column of the histogram, in the units of its SVG.
@@ -180,7 +180,7 @@ func histogram(waiting []store.Record) []bar {
 	bounds := []time.Duration{5 * time.Minute, 15 * time.Minute, time.Hour, 6 * time.Hour, 24 * time.Hour}
 	most := 0
 	for i := range waiting {
-		at, _ := slices.BinarySearch(bounds, time.Since(waiting[i].AttentionAt))
+		at, _ := slices.BinarySearch(bounds, time.Since(waiting[i].Attention.At))
 		bars[at].Count++
 		most = max(most, bars[at].Count)
 	}

@@ -36,7 +36,7 @@ func TestFiftyTabsShareOneLook(t *testing.T) {
 func addTenThousand(w *world) {
 	for i := range 9999 {
 		w.Edit("order-17", func(r *store.Record) {
-			r.Key.ID, r.AttentionAt = strconv.Itoa(i), r.AttentionAt.Add(-time.Duration(i*7919%9999)*time.Second)
+			r.Key.ID, r.Attention.At = strconv.Itoa(i), r.Attention.At.Add(-time.Duration(i*7919%9999)*time.Second)
 		})
 	}
 }
@@ -76,7 +76,9 @@ func TestAFailedLookKeepsTheOldListAndShowsItsAge(t *testing.T) {
 	})
 }
 
-func taken(r *store.Record) { r.TakenBy, r.TakenUntil = "reconciler", time.Now().Add(time.Minute) }
+func taken(r *store.Record) {
+	r.Reconcile.Owner, r.Reconcile.Until = "reconciler", time.Now().Add(time.Minute)
+}
 
 // Rule 10.
 func TestNoFalseAllClear(t *testing.T) {
@@ -89,7 +91,7 @@ func TestNoFalseAllClear(t *testing.T) {
 		"whether workers run":     func(w *world) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // Kafka
 		"1 dead letter needs you": func(w *world) { w.Queue.Add("order-18") },
 		"1 operation needs you": func(w *world) {
-			w.Edit("order-17", func(r *store.Record) { r.TakenUntil = time.Now() })
+			w.Edit("order-17", func(r *store.Record) { r.Reconcile.Until = time.Now() })
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
@@ -109,7 +111,7 @@ func TestAnEarlierReadDoesNotHideAnUnknownOutcome(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		unknown := w.Record("order-17")
 		w.Edit("order-17", func(r *store.Record) {
-			r.State, r.NeedsAttention, r.AttentionAt = store.StateInProgress, 0, time.Time{}
+			r.State, r.Attention.Reasons, r.Attention.At = store.StateInProgress, 0, time.Time{}
 		})
 		pass(time.Hour)
 		w.Open(operation("order-17"))
@@ -152,7 +154,7 @@ func addOlder(w *world, n int) {
 	for i := range n {
 		w.Edit("order-17", func(r *store.Record) {
 			exhausted(r)
-			r.Key.ID, r.AttentionAt = strconv.Itoa(i), r.AttentionAt.Add(-time.Hour)
+			r.Key.ID, r.Attention.At = strconv.Itoa(i), r.Attention.At.Add(-time.Hour)
 		})
 	}
 }
@@ -186,8 +188,8 @@ func TestAPartlyReadAttentionListIsNoAllClear(t *testing.T) {
 // addUnsent stores a producer's record with one unsent message.
 func addUnsent(w *world, id string) {
 	w.Edit("order-17", func(r *store.Record) {
-		r.Key.ID, r.State, r.Role, r.Outgoing = id, store.StateCompleted, store.RoleAccept, 1
-		r.NeedsAttention, r.AttentionAt = 0, time.Now()
+		r.Key.ID, r.State, r.Role, r.Outbox.Count = id, store.StateCompleted, store.RoleAccept, 1
+		r.Attention.Reasons, r.Attention.At = 0, time.Now()
 	})
 }
 
@@ -204,7 +206,7 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
 		w.Open(operation("order-17")).Has("A relay").Click("You sent them by hand").Has("drops its unsent messages")
-		w.Edit("order-17", func(r *store.Record) { r.DispatchedAt, r.AttentionAt = time.Now(), time.Time{} })
+		w.Edit("order-17", func(r *store.Record) { r.Outbox.DispatchedAt, r.Attention.At = time.Now(), time.Time{} })
 		pass(10 * time.Second)
 		w.Open("").Has("Nothing needs you")
 	})
@@ -216,7 +218,7 @@ func TestABacklogOfUnsentMessagesDoesNotHideAnUnknownOutcome(t *testing.T) {
 			addUnsent(w, strconv.Itoa(i))
 		}
 		pass(time.Hour)
-		w.Edit("order-17", func(r *store.Record) { r.AttentionAt = time.Now() })
+		w.Edit("order-17", func(r *store.Record) { r.Attention.At = time.Now() })
 		w.Open("").Has("At least", "waited 60 min", "<h2>Unknown", "order-17", "Completed, messages not sent").
 			Lacks("5,001")
 	})

@@ -7,20 +7,19 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
 type operationPage struct {
 	store.Record
 	Status   label
-	Advice   oncall.Advice
+	Advice   admin.Advice
 	HasQueue bool
 	NoLetter bool // The person looked for its dead letter, and none arrived.
 	Ask      bool // Only the provider knows the outcome.
-	Steps    []oncall.Step
-	Open     *oncall.Step // the interrupted step
+	Steps    []admin.Step
+	Open     *admin.Step // the interrupted step
 	Story    story
 	Links    []Link
 	Proposal *proposal
@@ -29,25 +28,25 @@ type operationPage struct {
 
 // HalfDone says whether the page needs that badge beside its Status.
 func (o operationPage) HalfDone() bool {
-	return o.Record.HalfDone() && o.Advice.Cause != oncall.CauseHalfDone
+	return o.Record.HalfDone() && o.Advice.Cause != admin.CauseHalfDone
 }
 
 // Recovery names the recovery of the last claim.
-func (o operationPage) Recovery() string { return oncall.Recovery(o.Record) }
+func (o operationPage) Recovery() string { return admin.Recovery(o.Record) }
 
 // HasResult says whether the page hides anything that needs [SeeResults]. A person's completion leaves only ids.
 func (o operationPage) HasResult() bool {
-	hasID := func(m store.Mark) bool { return m.Text != "" }
-	return o.Result != nil || o.State == store.StateCompleted && slices.ContainsFunc(o.Marks, hasID)
+	hasID := func(m store.Step) bool { return m.ProviderID != "" }
+	return o.Result != nil || o.State == store.StateCompleted && slices.ContainsFunc(o.Record.Steps, hasID)
 }
 
 // load reads the record that a store id names.
 func (c *Console) load(ctx context.Context, id string) (store.Record, error) {
 	key, err := store.ParseStoreID(id)
 	if err != nil || key.ID == "" || !c.cfg.Scope.Has(key) {
-		return store.Record{Key: key}, oncall.ErrNotFound
+		return store.Record{Key: key}, admin.ErrNotFound
 	}
-	rec, err := c.desk.Load(ctx, key)
+	rec, err := c.client.Load(ctx, key)
 	if err != nil {
 		return store.Record{Key: key}, err
 	}
@@ -71,29 +70,29 @@ func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	if err := c.desk.Announce(ctx, operator.Actor{Name: v.Name}, eventViewResult, rec); err != nil {
+	if err := c.client.Announce(ctx, admin.Actor{Name: v.Name}, eventViewResult, rec); err != nil {
 		return page{}, err
 	}
-	result, err := c.desk.Result(ctx, rec)
+	result, err := c.client.Result(ctx, rec)
 	if err != nil {
 		return page{}, err
 	}
 	o := c.describeOperation(ctx, rec)
 	o.Shown = &result
-	copy(o.Steps, c.desk.StepsWithIDs(rec)) // The record's own steps come first.
+	copy(o.Steps, c.client.StepsWithIDs(rec)) // The record's own steps come first.
 	return o.page(), nil
 }
 
 func (c *Console) describeOperation(ctx context.Context, rec store.Record) operationPage {
-	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec)}
+	o := operationPage{Record: rec, Advice: c.client.Advise(rec), Story: c.storyOf(ctx, rec)}
 	o.Ask = len(o.Advice.Choices) > 0 && (rec.State == store.StateUnknown || rec.State == store.StateInProgress ||
-		oncall.DoubtIsUnanswered(rec))
+		admin.DoubtIsOpen(rec))
 	o.Status = c.statusLabel(rec)
-	o.Steps = c.desk.Steps(rec)
+	o.Steps = c.client.Steps(rec)
 	o.HasQueue = c.trayOf(rec.Key.Operation) != nil
 	o.Steps = append(o.Steps, droppedSteps(rec, o.Story.Events)...)
-	o.Attempt = max(o.Attempt, o.Story.Attempts) // The record's count starts again when a retry is allowed.
-	if i := slices.IndexFunc(o.Steps, func(s oncall.Step) bool { return s.Interrupted }); i >= 0 {
+	o.Retry.Attempt = max(o.Retry.Attempt, o.Story.Attempts) // The record's count starts again when a retry is allowed.
+	if i := slices.IndexFunc(o.Steps, func(s admin.Step) bool { return s.Interrupted }); i >= 0 {
 		o.Open = &o.Steps[i]
 	}
 	if c.cfg.Links != nil {
@@ -120,12 +119,12 @@ func (c *Console) showHistory(ctx context.Context, v visit) (page, error) {
 	h := historyPage{KeyHash: v.field("hash")}
 	h.Tenant = v.form.Get("tenant")
 	h.Operation = v.form.Get("operation")
-	if c.desk.Archive == nil || h.KeyHash == "" || !c.cfg.Scope.Has(h.Key) {
-		return page{}, oncall.ErrNotFound
+	if c.cfg.Client.AuditReader == nil || h.KeyHash == "" || !c.cfg.Scope.Has(h.Key) {
+		return page{}, admin.ErrNotFound
 	}
-	entries, err := c.desk.Archive.HistoryByHash(ctx, h.Tenant, h.Operation, h.KeyHash)
+	entries, err := c.cfg.Client.AuditReader.HistoryByHash(ctx, h.Tenant, h.Operation, h.KeyHash)
 	if err != nil || len(entries) == 0 {
-		return page{}, cmp.Or(err, oncall.ErrNotFound)
+		return page{}, cmp.Or(err, admin.ErrNotFound)
 	}
 	known, _ := c.keys.get(h.KeyHash)
 	for _, e := range entries {
@@ -141,7 +140,7 @@ func (c *Console) showHistory(ctx context.Context, v visit) (page, error) {
 			}
 		}
 	}
-	if _, err := c.load(ctx, h.StoreID()); !errors.Is(err, oncall.ErrNotFound) {
+	if _, err := c.load(ctx, h.StoreID()); !errors.Is(err, admin.ErrNotFound) {
 		return page{location: linkTo(h.Key)}, err
 	}
 	h.Story.tell(entries)

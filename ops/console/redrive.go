@@ -6,8 +6,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -74,7 +73,7 @@ func (c *Console) planRedrive(v visit, t *tray) (confirmation, error) {
 	for _, l := range t.letters {
 		switch {
 		case !slices.Contains(items, l.Item):
-		case !l.Goes(c.include(v.Person)):
+		case !l.CanGo():
 			f.Skipped = append(f.Skipped, skipped(l.Record.Key, sentence(l.Why)))
 		default:
 			c.addRedrive(&f, v.Person, t, l)
@@ -89,14 +88,9 @@ func (c *Console) planRedrive(v visit, t *tray) (confirmation, error) {
 // addRedrive adds a plain redrive, a proposal, or the approval of another person's proposal.
 func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 	s := rowAction{Item: l.Item, Before: l.Record, Then: l.Why}
-	s.do = func(ctx context.Context, by operator.Actor) outcome { return c.sendBack(ctx, t, l, by, c.include(who)) }
-	if l.Fate == oncall.FateFailed {
-		s.Then = "its record becomes retryable, and it runs again"
-		plan, _ := c.desk.Plan(l.Record, operator.Decision{Verb: operator.VerbAllowRetry}) // The write checks again.
-		f.warn(plan.Warning)
-	}
-	if l.Fate == oncall.FateInvalid && l.Condition != "" {
-		s.Then = oncall.ThenAsksItsFinder
+	s.do = func(ctx context.Context, by admin.Actor) outcome { return c.sendBack(ctx, t, l, by) }
+	if l.Fate == admin.FateInvalid && l.Condition != "" {
+		s.Then = admin.ThenAsksItsFinder
 	}
 	if l.To != t.batch.Queue { // There are several topics.
 		s.Then = "it goes to " + l.To + "; " + s.Then
@@ -111,17 +105,17 @@ func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 	case p != nil && !p.isBy(who) && who.may(Decide):
 		f.Button = "Approve and redrive"
 		s.Then = "You approve the proposal of " + p.By.Name + ". " + sentence(s.Then)
-		s.do = func(ctx context.Context, by operator.Actor) outcome {
+		s.do = func(ctx context.Context, by admin.Actor) outcome {
 			by.Reason += " (" + p.credit() + ")"
 			return send(ctx, by)
 		}
 	default:
 		f.Button = "Propose"
 		s.Then = "A second person must approve. " + sentence(s.Then)
-		s.do = func(ctx context.Context, by operator.Actor) outcome {
+		s.do = func(ctx context.Context, by admin.Actor) outcome {
 			return c.propose(ctx, l.proposalID(), proposal{
-				Decision: operator.Decision{Verb: oncall.VerbRedrive, By: by},
-				Plan:     operator.Plan{Before: l.Record}, Title: redriveTitle,
+				Decision: admin.Decision{Verb: admin.VerbRedrive, By: by},
+				Plan:     admin.Plan{Before: l.Record}, Title: redriveTitle,
 			})
 		}
 	}
@@ -140,16 +134,16 @@ func (c *Console) proposalFor(l letter) *proposal {
 	return &p
 }
 
-func (c *Console) sendBack(ctx context.Context, t *tray, l letter, by operator.Actor, in oncall.Include) outcome {
+func (c *Console) sendBack(ctx context.Context, t *tray, l letter, by admin.Actor) outcome {
 	key := l.Record.Key
 	changed := skipped(key, "Its record has changed since the look. Look at the dead letters again.")
 	switch rec, err := c.load(ctx, key.StoreID()); {
-	case err != nil && !errors.Is(err, oncall.ErrNotFound):
+	case err != nil && !errors.Is(err, admin.ErrNotFound):
 		return outcomeOf(key, "", err)
 	case rec.Revision != l.Record.Revision:
 		return changed
 	}
-	err := t.batch.Redrive(ctx, l.Letter, by, in)
+	err := t.batch.Redrive(ctx, l.Letter, by, admin.Include{Invalid: true})
 	if errors.Is(err, store.ErrConflict) {
 		return changed
 	}

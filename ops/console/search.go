@@ -11,14 +11,13 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
 type searchPage struct {
-	operator.Scope
+	admin.Scope
 	Query   string
 	Matches []dedupe.Key
 	Ask     bool // The key needs an operation's name.
@@ -28,14 +27,14 @@ type searchPage struct {
 
 // search finds a key, a whole id or a hash. If the text names two operations, the person chooses.
 func (c *Console) search(ctx context.Context, v visit) (page, error) {
-	s := searchPage{Query: v.field("q"), Scope: operator.Scope{
+	s := searchPage{Query: v.field("q"), Scope: admin.Scope{
 		Tenant:    cmp.Or(c.cfg.Scope.Tenant, v.field("tenant")),
 		Operation: cmp.Or(c.cfg.Scope.Operation, v.field("operation")),
 	}}
 	if s.Query == "" {
 		return page{location: "./"}, nil
 	}
-	keys, hash := oncall.Parse(s.Scope, s.Query)
+	keys, hash := admin.Parse(s.Scope, s.Query)
 	s.Hash = hash
 	s.Ask = hash == "" && len(keys) == 0
 	if key, ok := c.keys.get(hash); ok && s.Has(key) {
@@ -44,7 +43,7 @@ func (c *Console) search(ctx context.Context, v visit) (page, error) {
 	for _, key := range keys {
 		if _, err := c.load(ctx, key.StoreID()); err == nil {
 			s.Matches = append(s.Matches, key)
-		} else if !errors.Is(err, oncall.ErrNotFound) {
+		} else if !errors.Is(err, admin.ErrNotFound) {
 			return page{}, err
 		}
 	}
@@ -87,11 +86,11 @@ type scanOffer struct {
 // hidesTableSize is true if the table holds other people's records, whose number says how much business they do.
 // Without Hosts the console serves this machine, whose user can ask the store anyway.
 func (c *Console) hidesTableSize() bool {
-	return c.cfg.Scope != operator.Scope{} && len(c.cfg.Hosts) > 0
+	return admin.Scope(c.cfg.Scope) != admin.Scope{} && len(c.cfg.Hosts) > 0
 }
 
 func (c *Console) offerScan(ctx context.Context) *scanOffer {
-	records := engine.LedgerOf(c.desk.Ledger).Store().Describe()
+	records := engine.LedgerOf(c.client.Ledger).Store().Describe()
 	if records.List == nil {
 		return nil
 	}
@@ -119,7 +118,7 @@ type scanState struct {
 }
 
 func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
-	store := engine.LedgerOf(c.desk.Ledger).Store().Describe()
+	store := engine.LedgerOf(c.client.Ledger).Store().Describe()
 	hash := v.field("hash")
 	if store.List == nil || hash == "" {
 		return page{}, statusError{http.StatusBadRequest, "A scan needs a hash, and a store that can be scanned."}
@@ -139,7 +138,7 @@ func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
 	s.state.Err = nil
 	go func(state scanState) {
 		defer cancel()
-		state.Err = s.run(ctx, store, c.cfg.Scope, &state)
+		state.Err = s.run(ctx, store, admin.Scope(c.cfg.Scope), &state)
 		if ctx.Err() != nil {
 			state.Err = errors.New("it was stopped")
 		}
@@ -149,7 +148,7 @@ func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
 	return page{location: "scan"}, nil
 }
 
-func (s *scanner) run(ctx context.Context, records store.Traits, scope operator.Scope, state *scanState) error {
+func (s *scanner) run(ctx context.Context, records store.Traits, scope admin.Scope, state *scanState) error {
 	for limit := state.Read + scanBudget; state.Read < limit; {
 		got, err := records.List(ctx, store.Query{Whole: true, Page: state.next, Limit: scanPage})
 		if err != nil {

@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
@@ -32,23 +31,23 @@ type chapter struct {
 
 func (c *Console) storyOf(ctx context.Context, rec store.Record) story {
 	s := story{Missing: "This console reads no audit table, so earlier attempts and decisions are missing."}
-	if c.desk.Archive != nil {
-		entries, err := audit.History(ctx, c.desk.Archive, rec.Key)
+	if c.cfg.Client.AuditReader != nil {
+		entries, err := audit.History(ctx, c.cfg.Client.AuditReader, rec.Key)
 		s.tell(entries)
 		if err != nil {
 			s.Missing = "The audit trail could not be read: " + err.Error()
 		}
 	}
-	if !slices.ContainsFunc(s.Events, event.isClaim) {
+	if !rec.Imported && !slices.ContainsFunc(s.Events, event.isClaim) {
 		s.Missing = cmp.Or(s.Missing, "The audit trail has no entries from workers, so this is only the last attempt.")
-		s.insert(audit.Entry{Time: rec.ClaimedAt, Event: "claim"}, label{"A worker claimed it", toneInfo})
+		s.insert(audit.Entry{Time: rec.Lease.ClaimedAt, Event: "claim"}, label{"A worker claimed it", toneInfo})
 		if rec.State == store.StateUnknown {
-			s.insert(audit.Entry{Time: rec.AttentionAt}, label{"It joined the attention list", toneWarn})
+			s.insert(audit.Entry{Time: rec.Attention.At}, label{"It joined the attention list", toneWarn})
 		}
 	}
-	for _, m := range slices.Backward(rec.Marks) {
-		if !slices.ContainsFunc(s.Events, func(e event) bool { return e.Event == eventStep && e.Step == m.Step }) {
-			s.insert(audit.Entry{Time: m.At}, label{"It began the step “" + m.Step + "”", toneInfo})
+	for _, m := range slices.Backward(rec.Steps) {
+		if !slices.ContainsFunc(s.Events, func(e event) bool { return e.Event == eventStep && e.Step == m.Name }) {
+			s.insert(audit.Entry{Time: m.StartedAt}, label{"It began the step “" + m.Name + "”", toneInfo})
 		}
 	}
 	s.arrange()
@@ -80,10 +79,10 @@ func (s *story) tell(entries []audit.Entry) {
 func stepStatus(step audit.Step) string {
 	status := strings.ReplaceAll(step.State, "_", " ")
 	switch step.State {
-	case store.StepOpen.String():
+	case store.StepStarted.String():
 		status = "in doubt" // The attempt is over.
-	case store.StepNotBegun.String():
-		status = oncall.NoEffect
+	case store.StepNotStarted.String():
+		status = admin.NoEffect
 	}
 	return status
 }
@@ -92,7 +91,7 @@ func stepEvent(step audit.Step) event {
 	status := stepStatus(step)
 	return event{
 		Entry: audit.Entry{Time: step.Began, Event: eventStep, Step: step.Name},
-		label: label{"Step “" + step.Name + "”: " + status, stepLabel(oncall.Step{Status: status}).Tone},
+		label: label{"Step “" + step.Name + "”: " + status, stepLabel(admin.Step{Status: status}).Tone},
 	}
 }
 
@@ -160,8 +159,8 @@ func eventsOf(entries []audit.Entry) (events []event) {
 	type author struct{ hash, name, reason string }
 	answered := map[author]bool{}
 	for _, e := range slices.Backward(entries) {
-		by, announced := author{e.KeyHash, e.Operator, e.Reason}, e.Outcome == decision.OutcomeIntended
-		if !announced || !answered[by] || e.Event == string(oncall.VerbRedrive) {
+		by, announced := author{e.KeyHash, e.Operator, e.Reason}, e.Outcome == admin.OutcomeIntended
+		if !announced || !answered[by] || e.Event == string(admin.VerbRedrive) {
 			events = append(events, event{Entry: e, label: describe(e)})
 		}
 		answered[by] = !announced
@@ -179,26 +178,16 @@ func describe(e audit.Entry) label {
 		return label{"Not written: the record had changed", ""}
 	case e.Error != "":
 		return label{"The store did not confirm a write (" + e.Error + ")", toneBad}
-	case e.Outcome == decision.OutcomeIntended:
-		return label{cmp.Or(map[string]string{
-			eventViewResult: "Viewed the stored result", eventReject: "Rejected a proposal",
-			eventPropose + "allow-retry": "Proposed to let it run again", "redrive": "Started a redrive",
-			eventPropose + "fail": "Proposed to mark it as failed", eventPropose + "redrive": "Proposed a redrive",
-			eventPropose + "dismiss": "Proposed to dismiss it", eventPropose + "resolve": "Proposed to complete it",
-			"import":                     "Started an import",
-			eventViewBody:                "Viewed a dead letter's body",
-			eventPropose + "finish-step": "Proposed that the step “" + e.Step + "” took effect",
-		}[e.Event], "Started “"+e.Event+"”; no outcome is recorded"), ""}
+	case e.Outcome == admin.OutcomeIntended:
+		return label{describeIntent(e), ""}
 	case e.Operator != "" && e.Outcome != dedupe.OutcomeApplied.String():
 		return label{"Not allowed by the rules", ""}
 	case e.Answer != "":
 		return label{"Decided: " + describeAnswer(e, state), state.Tone}
-	case e.Operator != "" && e.From == store.StateAbsent.String() && e.To == store.StateFailed.String():
-		return label{"Imported it as failed", state.Tone}
-	case e.Operator != "" && e.From == store.StateAbsent.String():
-		return label{"Imported it as done", state.Tone}
-	case e.Operator != "" && e.From == e.To:
-		return label{"Dismissed or corrected it", ""}
+	case e.Event == "import":
+		return label{"Imported it as " + e.To, state.Tone}
+	case e.Event == string(admin.VerbResolve) && e.From == store.StateCompleted.String():
+		return label{"Dropped its unsent messages, or corrected its result", ""}
 	case e.Operator != "" || e.Event == "resolve":
 		return label{"Decided: " + strings.ToLower(state.Text), state.Tone}
 	default:
@@ -206,12 +195,29 @@ func describe(e audit.Entry) label {
 	}
 }
 
+// describeIntent words an entry that was stored before an operator acted.
+func describeIntent(e audit.Entry) string {
+	return cmp.Or(map[string]string{
+		eventViewResult: "Viewed the stored result",
+		eventViewBody:   "Viewed a dead letter's body",
+		eventReject:     "Rejected a proposal",
+		"redrive":       "Started a redrive",
+		"import":        "Started an import",
+
+		eventPropose + "complete-step": "Proposed that the step “" + e.Step + "” took effect",
+		eventPropose + "resolve":       "Proposed to resolve it",
+		eventPropose + "allow-retry":   "Proposed to allow a retry",
+		eventPropose + "terminate":     "Proposed to terminate it",
+		eventPropose + "redrive":       "Proposed a redrive",
+	}[e.Event], "Started “"+e.Event+"”; no outcome is recorded")
+}
+
 func describeAnswer(e audit.Entry, state label) string {
 	step := "the step “" + e.Step + "” "
 	switch e.Answer {
-	case decision.AnswerFinished:
+	case admin.AnswerCompleted:
 		return step + "took effect (" + cmp.Or(e.ProviderID, "no id") + ")"
-	case decision.AnswerDeclined:
+	case admin.AnswerDeclined:
 		return step + "is declined"
 	}
 	return step + "had no effect · " + strings.ToLower(state.Text)
@@ -227,6 +233,7 @@ func describeWork(e audit.Entry) string {
 		text = cmp.Or(map[string]string{
 			"in_progress": "A worker claimed it", "completed": "It took effect", "failed": "It failed for good",
 			"retryable": "It did not succeed, and may run again", "unknown": "Its outcome became unknown",
+			"terminated": "It was terminated, because it failed after an attempt that may have taken effect",
 		}[e.To], text)
 	}
 	parts := []string{text}
@@ -242,23 +249,23 @@ func describeWork(e audit.Entry) string {
 
 // droppedSteps returns the steps that only the audit trail still knows. The trail may lag or lose entries. So it is
 // believed only about a step that has ended for good, or where the record itself rules out an effect.
-func droppedSteps(rec store.Record, events []event) []oncall.Step {
-	return slices.DeleteFunc(lastSteps(events), func(s oncall.Step) bool {
+func droppedSteps(rec store.Record, events []event) []admin.Step {
+	return slices.DeleteFunc(lastSteps(events), func(s admin.Step) bool {
 		switch {
-		case slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.Step == s.Step }):
+		case slices.ContainsFunc(rec.Steps, func(m store.Step) bool { return m.Name == s.Name }):
 			return true
-		case s.Status == oncall.NoEffect:
-			return rec.State != store.StateRetryable || rec.MayHaveEffect
+		case s.Status == admin.NoEffect:
+			return rec.State != store.StateRetryable || rec.MayHaveEffect()
 		}
 		return !rec.Finished() || s.Status == "in doubt"
 	})
 }
 
 // lastSteps returns the last report of each step. The trail has a provider's id only if a person gave it.
-func lastSteps(events []event) (steps []oncall.Step) {
+func lastSteps(events []event) (steps []admin.Step) {
 	note := func(name, status, id string) {
-		steps = slices.DeleteFunc(steps, func(s oncall.Step) bool { return s.Step == name })
-		steps = append(steps, oncall.Step{Mark: store.Mark{Step: name}, Status: status, ProviderID: id})
+		steps = slices.DeleteFunc(steps, func(s admin.Step) bool { return s.Name == name })
+		steps = append(steps, admin.Step{Step: store.Step{Name: name, ProviderID: id}, Status: status})
 	}
 	for _, e := range events {
 		if e.beginsAttempt() && e.From == store.StateAbsent.String() {
@@ -267,8 +274,8 @@ func lastSteps(events []event) (steps []oncall.Step) {
 		for _, step := range e.Steps {
 			note(step.Name, stepStatus(step), "")
 		}
-		if e.Error == "" && e.Outcome == dedupe.OutcomeApplied.String() && e.Answer == decision.AnswerFinished {
-			note(e.Step, "finished", e.ProviderID)
+		if e.Error == "" && e.Outcome == dedupe.OutcomeApplied.String() && e.Answer == admin.AnswerCompleted {
+			note(e.Step, store.StepCompleted.String(), e.ProviderID)
 		}
 	}
 	return steps

@@ -11,8 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/admin"
 )
 
 const (
@@ -27,25 +26,28 @@ const (
 //   - mu guards all fields below it. It is held during a redrive, so two people cannot send the same letter.
 //   - While batch is set, timer runs, and hands the letters back at until. So a closed tab holds none for long.
 type tray struct {
-	queue   string // its name in Desk.Queues
-	routing operator.Routing
+	queue   string // its name in Client.Queues
+	routing admin.Routing
 
 	mu      sync.Mutex
-	batch   *oncall.Batch // nil if nothing is held
-	letters []letter      // those not yet redriven, in the batch's order
+	batch   *admin.Batch // nil if nothing is held
+	letters []letter     // those not yet redriven, in the batch's order
 	by      string
 	until   time.Time
 	timer   *time.Timer
 }
 
 type letter struct {
-	oncall.Letter
+	admin.Letter
 	Item     string    // random, so that an old form cannot name a letter of a later look
 	Proposal *proposal // set only for a page
 }
 
+// CanGo reports whether the operator may select the letter. Selecting an invalid one says that the worker is fixed.
+func (l letter) CanGo() bool { return l.Goes(admin.Include{Invalid: true}) }
+
 // Harmless reports whether a redrive helps and cannot pay again.
-func (l letter) Harmless() bool { return l.Goes(oncall.Include{}) && !l.CanPayAgain }
+func (l letter) Harmless() bool { return l.Goes(admin.Include{}) && !l.CanPayAgain }
 
 // DeadFor is the reason's code, as logs and the command line spell it.
 // A producer can forge it, so it is cut short.
@@ -94,10 +96,14 @@ func (c *Console) fill(ctx context.Context, v visit, t *tray, ids ...string) err
 	if err := t.handBack(ctx); err != nil {
 		return err
 	}
-	selection := oncall.Selection{Routing: t.routing, Scope: c.cfg.Scope, Limit: maxLetters, Keys: ids}
+	selection := admin.Selection{Routing: t.routing, Scope: admin.Scope(c.cfg.Scope), Limit: maxLetters, Keys: ids}
 	// Without Hosts the console serves this machine, whose user can redrive any letter of the queue anyway.
 	selection.OnlyPlaced = c.cfg.Scope.Operation != "" && len(c.cfg.Hosts) > 0
-	batch, err := c.desk.Look(ctx, c.desk.Queues[t.queue], selection)
+	redriver, err := c.cfg.Client.Queues[t.queue].Open(ctx)
+	if err != nil {
+		return err
+	}
+	batch, err := c.client.Look(ctx, admin.Redriver(*redriver), selection)
 	if err != nil {
 		return err
 	}

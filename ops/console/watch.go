@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -28,9 +28,10 @@ const (
 //   - A failed look keeps the rows of the last good one, and sets Err. A failure never looks like an empty list.
 //   - Unknown outcomes come first, so no backlog can push one off the page.
 type watcher struct {
-	desk   oncall.Desk
-	scope  operator.Scope
-	queues []watchedQueue // those in the scope, by name
+	client  admin.Client
+	sources map[string]operator.Queue
+	scope   admin.Scope
+	queues  []watchedQueue // those in the scope, by name
 
 	outdated atomic.Bool // A person has changed something, so the next request looks at once.
 	records  recent[row] // by store id
@@ -91,7 +92,7 @@ func (w *watcher) look(ctx context.Context) snapshot {
 	for i, q := range w.queues {
 		calls.Go(func() { s.Queues[i] = w.count(ctx, q) })
 	}
-	unknown, err := w.desk.Unknown(ctx, w.scope)
+	unknown, err := w.client.Unknown(ctx, w.scope)
 	s.Err = err
 	s.OthersErr = nil
 	s.UnsentErr = nil
@@ -115,8 +116,8 @@ func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []store.
 	for _, rec := range unknown {
 		listed[rec.Key] = true
 	}
-	others, othersErr := w.desk.Waiting(ctx, w.scope)
-	unsent, more, unsentErr := w.desk.Unsent(ctx, w.scope)
+	others, othersErr := w.client.Waiting(ctx, w.scope)
+	unsent, more, unsentErr := w.client.Unsent(ctx, w.scope)
 	s.OthersErr = othersErr
 	s.UnsentErr = unsentErr
 	s.partial = more || othersErr != nil || unsentErr != nil
@@ -125,7 +126,7 @@ func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []store.
 
 // count never hides a zero, which is true for every tenant.
 func (w *watcher) count(ctx context.Context, q watchedQueue) queueState {
-	depth, err := w.desk.Queues[q.name].Depth(ctx)
+	depth, err := w.sources[q.name].Depth(ctx)
 	for _, n := range []*int64{&depth.Waiting, &depth.InFlight, &depth.Dead} {
 		if *n > 0 && q.hideCounts {
 			*n = -1
@@ -153,11 +154,11 @@ func (w *watcher) loadRows(ctx context.Context, listed []store.Record) []row {
 // loadRow reuses only a record that needs a person. An outdated "nothing to do" could send the person back to bed.
 func (w *watcher) loadRow(ctx context.Context, listed store.Record) row {
 	known, _ := w.records.get(listed.Key.StoreID())
-	current := known.listed() && known.AttentionAt.Equal(listed.AttentionAt)
-	if current && time.Since(known.loaded) < reloadEvery && w.desk.Advise(known.Record).Cause.NeedsPerson() {
+	current := known.listed() && known.Attention.At.Equal(listed.Attention.At)
+	if current && time.Since(known.loaded) < reloadEvery && w.client.Advise(known.Record).Cause.NeedsPerson() {
 		return known
 	}
-	rec, err := w.desk.Ledger.Load(ctx, listed.Key)
+	rec, err := w.client.Ledger.Load(ctx, listed.Key)
 	if err != nil {
 		return row{Record: listed, Err: err}
 	}

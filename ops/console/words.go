@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -24,41 +24,44 @@ const (
 type label struct{ Text, Tone string }
 
 func stateLabel(s store.State) label {
-	return label{sentence(oncall.StateName(s)), map[store.State]string{
+	return label{sentence(admin.StateName(s)), map[store.State]string{
 		store.StateInProgress: toneInfo, store.StateRetryable: toneRedo, store.StateCompleted: toneGood,
-		store.StateFailed: toneBad, store.StateUnknown: toneWarn, store.StateAbsent: "",
+		store.StateFailed: toneBad, store.StateUnknown: toneWarn, store.StateTerminated: "", store.StateAbsent: "",
 	}[s]}
 }
 
 // statusLabel is like stateLabel, but also says why the record waits.
 func (c *Console) statusLabel(rec store.Record) label {
-	l := label{sentence(c.desk.Status(rec)), stateLabel(rec.State).Tone}
-	if c.desk.Advise(rec).Cause.NeedsPerson() {
+	l := label{sentence(c.client.Status(rec)), stateLabel(rec.State).Tone}
+	if c.client.Advise(rec).Cause.NeedsPerson() {
 		l.Tone = toneWarn
 	}
 	return l
 }
 
-func stepLabel(s oncall.Step) label {
-	tones := map[string]string{"finished": toneGood, "declined": toneBad, "in doubt": toneWarn, "running": toneInfo}
+func stepLabel(s admin.Step) label {
+	tones := map[string]string{"completed": toneGood, "declined": toneBad, "in doubt": toneWarn, "running": toneInfo}
 	return label{sentence(s.Status), tones[s.Status]}
 }
 
-func hintFor(cause oncall.Cause) string {
+// verbLabel gives a button the name of the command that does the same.
+func verbLabel(verb admin.Verb) string { return sentence(strings.ReplaceAll(string(verb), "-", " ")) }
+
+func hintFor(cause admin.Cause) string {
 	switch cause {
-	case oncall.CauseUnknown, oncall.CauseAbandoned:
+	case admin.CauseUnknown, admin.CauseAbandoned:
 		return "Open each one, and ask the provider whether it took effect."
-	case oncall.CauseHalfDone:
+	case admin.CauseHalfDone:
 		return "A step took effect, and the rest runs at the next delivery. Redrive the message if it is a dead letter."
-	case oncall.CauseExhausted:
+	case admin.CauseExhausted:
 		return "Fix the cause, then redrive it. A duplicate can still run it, so do nothing by hand."
-	case oncall.CauseRefused:
-		return "It is still retried, so do nothing by hand. Fix the cause, or open it to stop it."
-	case oncall.CauseUnsent:
+	case admin.CauseRefused:
+		return "It is still retried, so do nothing by hand. Fix the cause, or open it to terminate it."
+	case admin.CauseUnsent:
 		return "Check that a worker or a relay runs, and can reach the destination."
-	case oncall.CauseRetryable:
+	case admin.CauseRetryable:
 		return "Wait for the message, or redrive it if it is a dead letter."
-	case oncall.CauseAsking, oncall.CauseRetrying, oncall.CauseNone:
+	case admin.CauseAsking, admin.CauseRetrying, admin.CauseNone:
 	}
 	return "There is nothing to do."
 }

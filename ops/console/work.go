@@ -39,13 +39,13 @@ type workRead struct {
 func (c *Console) readWork(ctx context.Context, fresh time.Time) workRead {
 	c.work.mu.Lock()
 	defer c.work.mu.Unlock()
-	if c.desk.Archive == nil || !c.work.last.At.Before(fresh) {
+	if c.cfg.Client.AuditReader == nil || !c.work.last.At.Before(fresh) {
 		return c.work.last
 	}
 	ctx, cancel := context.WithTimeout(ctx, workTime)
 	defer cancel()
 	r := workRead{At: time.Now()}
-	entries, more, err := c.desk.Archive.Outcomes(ctx, chartStart(r.At, widestBar), maxOutcomes)
+	entries, more, err := c.cfg.Client.AuditReader.Outcomes(ctx, chartStart(r.At, widestBar), maxOutcomes)
 	r.Err = err
 	if more && len(entries) > 0 {
 		r.Cut = entries[0].Time
@@ -83,7 +83,7 @@ func (c *Console) showWork(ctx context.Context, v visit) (page, error) {
 
 func (c *Console) fillWork(w *workPage, r workRead, most int) {
 	w.workRead = r
-	w.Readable = c.desk.Archive != nil
+	w.Readable = c.cfg.Client.AuditReader != nil
 	w.Chart = throughputOf(r)
 	rows := c.rowsOf(r.entries)
 	w.OnlyHashes = len(rows) > 0 && !slices.ContainsFunc(r.entries, func(e audit.Entry) bool { return e.Key != "" })
@@ -135,7 +135,7 @@ const (
 	chartBars    = 48
 	barUnits     = 10 // the width of a bar in the SVG
 	chartTicks   = 4
-	outcomeKinds = 4                // completed, retryable, unknown and failed
+	outcomeKinds = 5                // completed, retryable, unknown, failed and terminated
 	widestBar    = 30 * time.Minute // so the chart covers a day at most
 )
 
@@ -193,15 +193,18 @@ func throughputOf(r workRead) *throughput {
 	add(store.StateCompleted, "took effect")
 	add(store.StateRetryable, "may run again")
 	add(store.StateUnknown, "may have taken effect")
-	add(store.StateFailed, "ended for good")
+	add(store.StateFailed, "had no effect")
+	add(store.StateTerminated, "will not run")
 	start := chartStart(r.At, t.Width)
 	var counts [chartBars][outcomeKinds]int
+	var heights [chartBars]int
 	for _, e := range r.entries {
 		if kind := slices.IndexFunc(t.Totals, func(t total) bool { return t.State == e.To }); kind >= 0 {
-			n := &counts[min(max(0, e.Time.Sub(start)/t.Width), chartBars-1)] // A worker's clock may be ahead.
-			n[kind]++
+			bar := min(max(0, e.Time.Sub(start)/t.Width), chartBars-1) // A worker's clock may be ahead.
+			counts[bar][kind]++
+			heights[bar]++
 			t.Totals[kind].Count++
-			t.Most = max(t.Most, n[0]+n[1]+n[2]+n[3])
+			t.Most = max(t.Most, heights[bar])
 		}
 	}
 	if !r.Cut.IsZero() {

@@ -36,7 +36,7 @@ func TestAHealthyDayShowsTheWork(t *testing.T) {
 		w.Open("").Lacks("acme-99")
 		consoletest.Equal(t, "reads during an incident", w.Trail.Reads.Load(), 0)
 		pass(time.Second)
-		w.Open(operation("order-17")).Click(consoletest.AllDone).Press("Mark as completed", "reason=paid")
+		w.Open(operation("order-17")).Click(consoletest.AllDone).Press("Resolve", "reason=paid")
 		p := w.Open("").Has("Nothing needs you", counts("Completed", "49"), counts("Unknown", "1"),
 			counts("Failed", "0"), "per 30 min", "order-17", "Decided by ann", "acme-99", "1.5 s")
 		p.Lacks("acme-90").Lacks("not shown").Click("See more").Has("acme-52").Lacks("acme-51")
@@ -88,7 +88,7 @@ func TestWorkSaysHowToGetWhatIsMissing(t *testing.T) {
 		w.Open("work").Has("set <code>Details</code>")
 		pass(25 * time.Hour)
 		w.Open("work").Has("no outcomes from the last day", "Trail.Observe")
-		w.Config.Desk.Archive = nil
+		w.Config.Client.AuditReader = nil
 		w.Open("work").Has("needs an audit trail", "--audit-table")
 	})
 }
@@ -98,7 +98,7 @@ func TestARowWithoutAKeyLeadsToItsStory(t *testing.T) {
 		w.Run("order-16", nil)
 		p := w.Open("work").Lacks("order-1")
 		p.Click("hash:"+consoletest.Key("order-17").Hash()).Has("<h1>order-17", "Ask the provider")
-		p.Click("hash:"+consoletest.Key("order-16").Hash()).Has("only the hash", "“pay-back”: finished").
+		p.Click("hash:"+consoletest.Key("order-16").Hash()).Has("only the hash", "“pay-back”: completed").
 			Has("Find the record").Lacks("order-16").Click("Search by the hash").Has("Scan the table")
 	})
 }
@@ -107,14 +107,14 @@ func TestAStoryHasEachAttemptAndOutlivesTheRecord(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Trail.Details = true
 		key := consoletest.Key("payout-1")
-		payout := consoletest.Payout{Ledger: w.Config.Desk.Ledger, Key: key, Recovery: dedupe.AtMostOnce()}
+		payout := consoletest.Payout{Ledger: w.Config.Client.Ledger, Key: key, Recovery: dedupe.AtMostOnce()}
 		payout.Deliver(t.Context(), dedupe.NotCommitted(errors.New("bank: <closed>")))
 		pass(time.Minute + 123*time.Millisecond)
 		payout.Deliver(t.Context(), nil)
 		story := []string{
-			"12.50 <b>EUR", "Attempt 1", "“reserve”: finished", "“transfer”: tried, no effect",
+			"12.50 <b>EUR", "Attempt 1", "“reserve”: completed", "“transfer”: tried, no effect",
 			"bank: <closed>", "Attempt 2", "<span>2000-01-01T</span>00:01:00.123<span>Z</span>",
-			"“transfer”: finished", "“notify”: finished", "It took effect",
+			"“transfer”: completed", "“notify”: completed", "It took effect",
 		}
 		p := w.Open("work").Has("An earlier attempt: bank").Lacks("<code>Details")
 		p.Get("work?q=12.50").Has("payout-1").Lacks("hash:")
@@ -129,13 +129,13 @@ func TestAStoryHasEachAttemptAndOutlivesTheRecord(t *testing.T) {
 func TestTheTrailAddsTheStepsThatARecordHasDropped(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		key := consoletest.Key("payout-1")
-		payout := consoletest.Payout{Ledger: w.Config.Desk.Ledger, Key: key, Recovery: dedupe.AtMostOnce()}
+		payout := consoletest.Payout{Ledger: w.Config.Client.Ledger, Key: key, Recovery: dedupe.AtMostOnce()}
 		payout.Deliver(t.Context(), dedupe.NotCommitted(errors.New("bank: 503")))
 		pass(time.Minute)
-		w.Open(operation("payout-1")).Has("<strong>reserve<", ">Finished<", "<strong>transfer<", "Tried, no effect")
-		w.Edit("payout-1", func(rec *store.Record) { rec.MayHaveEffect = true }) // The trail has missed an attempt.
+		w.Open(operation("payout-1")).Has("<strong>reserve<", ">Completed<", "<strong>transfer<", "Tried, no effect")
+		w.Edit("payout-1", func(rec *store.Record) { rec.Doubt = store.DoubtOpen }) // The trail has missed an attempt.
 		w.Open(operation("payout-1")).Lacks("Tried, no effect")
-		w.Edit("payout-1", func(rec *store.Record) { rec.MayHaveEffect, rec.Attempt = false, 0 })
+		w.Edit("payout-1", func(rec *store.Record) { rec.Doubt, rec.Retry.Attempt = store.DoubtNone, 0 })
 		payout.Deliver(t.Context(), nil)
 		pass(time.Minute)
 		w.Open(operation("payout-1")).Lacks("Tried, no effect").
@@ -146,7 +146,7 @@ func TestTheTrailAddsTheStepsThatARecordHasDropped(t *testing.T) {
 func TestAStoryKeepsTheStepsOfAWorkerThatDied(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", func(rec *store.Record) {
-			rec.Key.ID, rec.State, rec.NeedsAttention = "order-18", store.StateInProgress, 0
+			rec.Key.ID, rec.State, rec.Attention.Reasons = "order-18", store.StateInProgress, 0
 		})
 		pass(time.Hour)
 		w.Run("order-18", nil)

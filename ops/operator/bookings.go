@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -154,20 +155,34 @@ func parseKey(digits string) (key tag, ok bool) {
 // counters are the parts of a step's key that can rise.
 type counters struct{ generation, keyEpoch, stepEpoch int }
 
-// lostRaises is how often the counters may have risen beyond what a record shows. A lost or imported record shows
-// nothing, and a new run drops the epochs of the old steps. Each further raise would add many keys to derive.
-const lostRaises = 4
+// A keySearch says which keys to try beyond those that a record shows. The zero value adds none.
+type keySearch struct {
+	firstKeyEpoch int
+	spare         int // how often the counters may have risen further, all together
+}
 
-// takeKeys takes the lines that carry any key of a step whose counters have reached most, or spare raises beyond that.
-func (b *bookings) takeKeys(key store.Key, step string, most counters, spare int) (lines []int32) {
-	rec := store.Record{Key: key, Marks: []store.Mark{{Step: step}}}
-	for generation := range most.generation + spare + 1 {
-		afterGeneration := spare - max(generation-most.generation, 0)
-		for keyEpoch := range most.keyEpoch + afterGeneration + 1 {
+// keySearches returns the searches for a lost record's keys, the likeliest first. They derive 1, 35 and 20 keys for
+// a step, so begin each only while a line is unexplained.
+func keySearches() []keySearch {
+	return []keySearch{
+		{},
+		{spare: rules.LostRaises},
+		// The retry of an imported record skips the key epochs above. That counts as one of its raises.
+		{firstKeyEpoch: rules.LostRaises + 1, spare: rules.LostRaises - 1},
+	}
+}
+
+// takeKeys takes the lines that carry a key of a step whose counters have reached most, or risen as the search allows.
+func (b *bookings) takeKeys(key store.Key, step string, most counters, s keySearch) (lines []int32) {
+	most.keyEpoch = max(most.keyEpoch, s.firstKeyEpoch)
+	rec := store.Record{Key: key, Steps: []store.Step{{Name: step}}}
+	for generation := range most.generation + s.spare + 1 {
+		afterGeneration := s.spare - max(generation-most.generation, 0)
+		for keyEpoch := s.firstKeyEpoch; keyEpoch <= most.keyEpoch+afterGeneration; keyEpoch++ {
 			afterKeyEpoch := afterGeneration - max(keyEpoch-most.keyEpoch, 0)
 			for stepEpoch := range most.stepEpoch + afterKeyEpoch + 1 {
-				rec.KeyEpoch = keyEpoch
-				rec.Marks[0].Epoch = stepEpoch
+				rec.Downstream.KeyEpoch = keyEpoch
+				rec.Steps[0].Epoch = stepEpoch
 				stepKey := keysIn(rec.DownstreamKey(step, generation))[0]
 				lines = b.take(lines, b.byKey.find(stepKey))
 			}

@@ -14,13 +14,14 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
 
 // defaultMaxLatency suits a provider that books a request as it answers.
 const defaultMaxLatency = time.Hour
 
-// A Statement is what providers have booked, for [Desk.Compare]. Leave out the requests that they have refused.
+// A Statement is what providers have booked, for [Client.Compare]. Leave out the requests that they have refused.
 type Statement struct {
 	Scope // Operation is required. An empty Tenant selects all tenants.
 
@@ -64,7 +65,7 @@ type Difference struct {
 	RecordedID string
 }
 
-// A Comparison is the result of [Desk.Compare].
+// A Comparison is the result of [Client.Compare].
 type Comparison struct {
 	Differences []Difference // by kind, and then by key
 
@@ -99,27 +100,28 @@ type Comparison struct {
 //
 // Get the statement first, so that no line is newer than its record. Compare scans the whole store once. On DynamoDB
 // that costs half a read unit for each 4 KiB.
-func (d *Desk) Compare(ctx context.Context, s Statement) (Comparison, error) {
+func (c *Client) Compare(ctx context.Context, s Statement) (Comparison, error) {
 	if err := s.validate(); err != nil {
 		return Comparison{}, err
 	}
 	s.MaxLatency = cmp.Or(s.MaxLatency, defaultMaxLatency)
-	c := newComparer(s, d.ledger().Now(), d.ledger().Rules().SkewMargin)
-	for q := (store.Query{Whole: true, Unreadable: c.noteUnreadable}); ; {
-		page, err := d.ledger().List(ctx, q)
+	ledger := engine.LedgerOf(c.Ledger)
+	run := newComparer(s, ledger.Now(), ledger.Rules().SkewMargin)
+	for q := (store.Query{Whole: true, Unreadable: run.noteUnreadable}); ; {
+		page, err := ledger.List(ctx, q)
 		if err != nil {
 			return Comparison{}, err // After half a scan, good lines would seem to have no record.
 		}
 		for i := range page.Records {
-			c.add(&page.Records[i])
+			run.add(&page.Records[i])
 		}
-		c.found.Read += page.Read
+		run.found.Read += page.Read
 		if s.Progress != nil {
 			s.Progress(page.Read)
 		}
 		q.Page = page.Next
 		if q.Page == "" {
-			return c.finish(), nil
+			return run.finish(), nil
 		}
 	}
 }

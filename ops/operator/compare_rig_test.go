@@ -26,7 +26,7 @@ type day struct {
 	operator.Statement
 
 	t        *testing.T
-	desk     *operator.Desk
+	client   *operator.Client
 	scope    operator.Scope // of the next deliveries
 	recovery dedupe.Recovery
 	blind    bool // The finder says "not found" to everything.
@@ -55,7 +55,7 @@ func onADay(t *testing.T, story func(d *day)) {
 
 func (d *day) use(records store.Store) {
 	ledger := must(dedupe.NewLedger(records, dedupe.Config{AttemptBound: 20, Logger: slog.New(slog.DiscardHandler)}))
-	d.desk = &operator.Desk{Ledger: ledger, Trail: &audit.Memory{}}
+	d.client = &operator.Client{Ledger: ledger, AuditSink: &audit.Memory{}}
 }
 
 func (d *day) key(id string) dedupe.Key {
@@ -97,7 +97,7 @@ func (d *day) find(_ context.Context, q reconcile.Question) (string, bool, error
 
 // deliver runs a handler with these steps, and then lets ten minutes pass.
 func (d *day) deliver(id string, steps ...step) {
-	_, _ = dedupe.Do(d.t.Context(), d.desk.Ledger, d.key(id), []byte(`{}`), d.recovery,
+	_, _ = dedupe.Do(d.t.Context(), d.client.Ledger, d.key(id), []byte(`{}`), d.recovery,
 		func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
 			for _, s := range steps {
 				if id, err = dedupe.Step(ctx, op, s.name, s.do); err != nil {
@@ -117,16 +117,16 @@ func (d *day) refund(id string, effects ...effect) {
 }
 
 func (d *day) decide(id string, verb operator.Verb) {
-	rec := must(d.desk.Ledger.Load(d.t.Context(), d.key(id)))
-	must(d.desk.Decide(d.t.Context(), rec, operator.Decision{
-		Verb: verb, By: ann, Revision: rec.Revision, Resend: "ann", SecondEffect: true, SkipSteps: true,
+	rec := must(d.client.Ledger.Load(d.t.Context(), d.key(id)))
+	must(d.client.Decide(d.t.Context(), rec, operator.Decision{
+		Verb: verb, By: ann, Revision: rec.Revision, Resend: "ann", Verified: true, SkipSteps: true,
 	}))
 }
 
 // compare runs after the day's end.
 func (d *day) compare() operator.Comparison {
 	time.Sleep(24 * time.Hour)
-	return must(d.desk.Compare(d.t.Context(), d.Statement))
+	return must(d.client.Compare(d.t.Context(), d.Statement))
 }
 
 // inWords gives kind, key, step and the lines' ids of each difference.

@@ -80,8 +80,8 @@ func TestCompareFindsEachSecondEffect(t *testing.T) {
 			d.recovery = reconcile.Void(time.Minute, reconcile.Step("pay", d.find))
 			d.refund("a", d.booksAnd(errLost), d.book)
 		}},
-		{"a person lets it run again, and the old epoch is dropped", twice, func(d *day) {
-			d.refund("a", newKey, newKey, newKey, d.book)
+		{"a wrong decline is retried, and the old epoch is dropped", twice, func(d *day) {
+			d.refund("a", newKey, newKey, newKey, d.booksAnd(dedupe.Permanent(errLost)))
 			d.decide("a", operator.VerbAllowRetry)
 			d.refund("a", d.book)
 		}},
@@ -123,7 +123,7 @@ func (d *day) respell(spell func(key string) string) {
 
 func (d *day) importKey(id string) {
 	ev := rules.Override{Action: rules.ActionImport, Operator: "ann", Reason: "a restore", NewOwner: "import"}
-	must(engine.LedgerOf(d.desk.Ledger).Apply(d.t.Context(), store.Record{Key: d.key(id)}, ev))
+	must(engine.LedgerOf(d.client.Ledger).Apply(d.t.Context(), store.Record{Key: d.key(id)}, ev))
 }
 
 func TestCompareFindsOtherDifferences(t *testing.T) {
@@ -134,9 +134,9 @@ func TestCompareFindsOtherDifferences(t *testing.T) {
 			d.refund("a", d.booksAnd(dedupe.NotCommitted(errLost)))
 			d.refund("b", d.book) // Only this later record knows the step's name.
 		}},
-		{"a person fails a paid refund", "denied a pay re_1", func(d *day) {
+		{"an operator terminates a paid refund", "denied a pay re_1", func(d *day) {
 			d.refund("a", d.booksAnd(errLost))
-			d.decide("a", operator.VerbFail)
+			d.decide("a", operator.VerbTerminate)
 		}},
 		{"a swallowed error", "missing a pay", func(d *day) { d.refund("a", swallow) }},
 		{"a swallowed error in a round", "missing a pay/y", func(d *day) {
@@ -268,7 +268,7 @@ func TestARunningStepIsOpen(t *testing.T) {
 			var found operator.Comparison
 			d.refund("a", func(ctx context.Context, key string) (string, error) {
 				id, _ := d.book(ctx, key)
-				found = must(d.desk.Compare(ctx, d.Statement))
+				found = must(d.client.Compare(ctx, d.Statement))
 				return id, nil
 			})
 			if found.Open != 1 || len(found.Differences) > 0 {
@@ -382,7 +382,7 @@ func TestHalfAScanGivesNoVerdict(t *testing.T) {
 		}})
 		d.refund("a", d.book)
 		d.refund("b", d.book)
-		found, err := d.desk.Compare(t.Context(), d.Statement)
+		found, err := d.client.Compare(t.Context(), d.Statement)
 		if !errors.Is(err, errDown) || found.Differences != nil {
 			t.Errorf("got %+v and %v, want only the store's error", found, err)
 		}
@@ -407,7 +407,7 @@ func TestCompareRefusesAnImpossibleStatement(t *testing.T) {
 		for _, s := range []operator.Statement{
 			{}, {Scope: d.scope, MaxLatency: -1}, {Scope: d.scope, From: d.To, To: d.To},
 		} {
-			if _, err := d.desk.Compare(t.Context(), s); err == nil {
+			if _, err := d.client.Compare(t.Context(), s); err == nil {
 				t.Errorf("%+v: got no error", s)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A comparer is one run of [Desk.Compare]. It sees each record once, in any order.
+// A comparer is one run of [Client.Compare]. It sees each record once, in any order.
 //
 // A line's key outranks its id. Two providers may use the same id, and a wrong finder may store another payment's.
 // So a step is judged during the scan only if no later record can change the verdict. Other steps wait for the end.
@@ -88,16 +88,16 @@ func (c *comparer) add(rec *store.Record) {
 		return
 	}
 	c.found.Records++
-	if rec.Imported() {
+	if rec.Imported {
 		c.found.Imported++
 	}
 	var effects []*effect
-	for _, mark := range rec.Marks {
+	for _, mark := range rec.Steps {
 		effects = append(effects, c.effectOf(rec, mark))
 	}
-	// A failed attempt drops the mark of a step without effect, and a new run drops all marks.
-	if rec.State != store.StateCompleted || len(rec.Marks) == 0 || rec.KeyEpoch > 0 {
-		most := counters{generation: rec.Generation, keyEpoch: rec.KeyEpoch}
+	// A failed attempt drops the mark of a step without effect, and the retry of a failure drops all marks.
+	if rec.State != store.StateCompleted || len(rec.Steps) == 0 || rec.Downstream.KeyEpoch > 0 {
+		most := counters{generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch}
 		c.vague = append(c.vague, &vagueRecord{rec.Key, most, beliefWithoutMark(rec), effects})
 		return
 	}
@@ -108,41 +108,41 @@ func (c *comparer) add(rec *store.Record) {
 
 // addElsewhere explains the lines of another operation or tenant, because one account often serves them all.
 func (c *comparer) addElsewhere(rec *store.Record) {
-	marks := rec.Marks
+	marks := rec.Steps
 	if len(marks) == 0 {
-		marks = []store.Mark{{Step: rec.Key.Operation}} // A Call may run without a mark.
+		marks = []store.Step{{Name: rec.Key.Operation}} // A Call may run without a mark.
 	}
 	scope := Scope{Operation: rec.Key.Operation}
 	if scope.Operation == c.Operation {
 		scope.Tenant = rec.Key.Tenant
 	}
 	for _, mark := range marks {
-		if lines := c.bookings.takeKeys(rec.Key, mark.Step, countersOf(rec, mark), 0); len(lines) > 0 {
+		if lines := c.bookings.takeKeys(rec.Key, mark.Name, countersOf(rec, mark), keySearch{}); len(lines) > 0 {
 			c.found.Elsewhere[scope] += len(lines)
 		}
 	}
 }
 
-func countersOf(rec *store.Record, mark store.Mark) counters {
-	return counters{generation: rec.Generation, keyEpoch: rec.KeyEpoch, stepEpoch: mark.Epoch}
+func countersOf(rec *store.Record, mark store.Step) counters {
+	return counters{generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch, stepEpoch: mark.Epoch}
 }
 
-func (c *comparer) effectOf(rec *store.Record, mark store.Mark) *effect {
-	if !strings.Contains(mark.Step, rules.RoundSeparator) {
-		c.names[mark.Step] = true
+func (c *comparer) effectOf(rec *store.Record, mark store.Step) *effect {
+	if !strings.Contains(mark.Name, rules.RoundSeparator) {
+		c.names[mark.Name] = true
 	}
-	e := &effect{key: rec.Key, step: mark.Step, begun: mark.At, ended: rec.EndedAt}
+	e := &effect{key: rec.Key, step: mark.Name, begun: mark.StartedAt, ended: rec.EndedAt}
 	if e.ended.IsZero() {
 		e.ended = rec.AskFrom(0)
 	}
-	e.lines = c.bookings.takeKeys(rec.Key, mark.Step, countersOf(rec, mark), 0)
+	e.lines = c.bookings.takeKeys(rec.Key, mark.Name, countersOf(rec, mark), keySearch{})
 	switch mark.State {
-	case store.StepFinished:
+	case store.StepCompleted:
 		e.belief = tookEffect
-		e.id = mark.Text
-	case store.StepOpen, store.StepInDoubt:
+		e.id = mark.ProviderID
+	case store.StepStarted, store.StepInDoubt:
 		e.belief = undecided
-	case store.StepNotBegun:
+	case store.StepNotStarted:
 		e.belief = beliefWithoutMark(rec)
 	case store.StepDeclined:
 		e.belief = noEffect
@@ -153,9 +153,9 @@ func (c *comparer) effectOf(rec *store.Record, mark store.Mark) *effect {
 // beliefWithoutMark allows for the first step of some recoveries, which begins without a write.
 func beliefWithoutMark(rec *store.Record) belief {
 	switch {
-	case rec.State == store.StateInProgress, rec.State == store.StateUnknown, rec.MayHaveEffect:
+	case rec.State == store.StateInProgress, rec.State == store.StateUnknown, rec.MayHaveEffect():
 		return undecided
-	case rec.State == store.StateCompleted && len(rec.Marks) == 0:
+	case rec.State == store.StateCompleted && len(rec.Steps) == 0:
 		return vouchedFor
 	}
 	return noEffect
@@ -223,10 +223,9 @@ func (c *comparer) agree(e *effect) {
 
 func (c *comparer) finish() Comparison {
 	names := slices.Sorted(maps.Keys(c.names))
-	// The wider search derives many keys. It is spared if the narrow one explains every line.
-	for _, spare := range []int{0, lostRaises} {
+	for _, keys := range keySearches() {
 		for i := 0; i < len(c.vague) && c.bookings.keyedLeft > 0; i++ {
-			c.search(c.vague[i], names, spare)
+			c.search(c.vague[i], names, keys)
 		}
 	}
 	for _, v := range c.vague {
@@ -250,16 +249,16 @@ func (c *comparer) showsKeys(file string) bool {
 	return c.bookings.anyKeyed && c.keysAhead[file] >= 0
 }
 
-// search tries the keys that a record does not show: those of the other records' steps, and those with spare raises.
-func (c *comparer) search(v *vagueRecord, names []string, spare int) {
+// search tries the keys that a record does not show: those of the other records' steps, and those of a lost record.
+func (c *comparer) search(v *vagueRecord, names []string, keys keySearch) {
 	for _, e := range v.effects {
-		e.lines = append(e.lines, c.bookings.takeKeys(v.key, e.step, v.most, spare)...)
+		e.lines = append(e.lines, c.bookings.takeKeys(v.key, e.step, v.most, keys)...)
 	}
 	for _, step := range names {
 		if slices.ContainsFunc(v.effects, func(e *effect) bool { return e.step == step }) {
 			continue
 		}
-		if lines := c.bookings.takeKeys(v.key, step, v.most, spare); len(lines) > 0 {
+		if lines := c.bookings.takeKeys(v.key, step, v.most, keys); len(lines) > 0 {
 			v.effects = append(v.effects, &effect{key: v.key, step: step, belief: v.unmarked, lines: lines})
 		}
 	}

@@ -1,65 +1,71 @@
-// Package operator lists the operations that need a person, and records that person's decision safely.
-// The command line and the console are both built on it, so they decide alike.
+// Package operator lists the operations that need an operator, and records that operator's decisions.
+// Use it to build your own tools. It decides exactly as the command line and the console do.
 //
 // This package's API is not promised: any release may change it.
 //
-// # List
+// # List operations
 //
-// A [Desk] joins a ledger with an audit trail and the queues. Give it to the console, or use it in your own program:
+// A [Client] joins a ledger with an audit trail. Give it to the console, or use it in your own program:
 //
-//	desk := &operator.Desk{Ledger: ledger, Trail: auditTable}
-//	waiting, more, err := desk.List(ctx, operator.Filter{})
+//	client := &operator.Client{Ledger: ledger, AuditSink: auditTable}
+//	waiting, more, err := client.List(ctx, operator.Filter{})
 //
-// # Decide
+// # Decide one operation
 //
-// Show the [Plan] first. Then decide, with the revision that the person saw:
+// Ask the provider what happened, and choose one of four verbs:
 //
-//	decision := operator.Decision{Verb: operator.VerbFinishStep, ProviderID: "re_91", Revision: rec.Revision}
-//	plan, err := desk.Plan(rec, decision)
+//   - [VerbCompleteStep]: the interrupted step happened, with this id. The handler goes on at the next delivery.
+//   - [VerbResolve]: all of it happened. The handler never runs again.
+//   - [VerbAllowRetry]: it did not happen, so run it.
+//   - [VerbTerminate]: it did not happen, so never run it.
+//
+// Show the [Plan] first. Then decide, with the revision that the operator saw:
+//
+//	decision := operator.Decision{Verb: operator.VerbCompleteStep, ProviderID: "re_91", Revision: rec.Revision}
+//	plan, err := client.Plan(rec, decision)
 //	decision.By = operator.Actor{Name: "ann", Reason: "paid, see ticket 4711"}
-//	rec, err = desk.Decide(ctx, rec, decision)
+//	rec, err = client.Decide(ctx, rec, decision)
 //
-// Answer for the step that [store.Record.Interrupted] returns: [VerbFinishStep] if it took effect, and
-// [VerbAllowRetry] if it did not. The handler goes on at the next delivery. If the provider declined the step after a
-// doubt, allowing a retry makes that decline count. [VerbResolve] completes the whole operation, and skips all
-// further steps.
-//
-// [Desk.Decide] stores an audit entry before it writes the record. If the trail is down, nothing is decided.
+// [Client.Decide] stores an audit entry before it writes the record. If the audit trail is down, nothing is decided.
 // If the record has changed, the error wraps [store.ErrConflict]. If the rules forbid the decision, for example
 // because the worker is alive, the error wraps [dedupe.ErrNotAllowed].
 //
-// A [Plan] says in CanPayAgain whether a second effect may follow. A desk does not enforce an approval for that; the
-// console can.
+// A plan's CanPayAgain says whether a second effect may follow. The console can require a second operator's approval
+// for such a decision. A Client does not.
 //
-// # Dismiss exhausted jobs
+// # Correct a request
 //
-// A listed record never expires, so exhausted jobs pile up. Dismiss those of one operation together:
+// Terminate the old key, and leave [Decision].Verified unset. Only if that succeeds, send the corrected request under
+// a new key. Otherwise both requests may be paid. If the operation had failed, also check that its customer has not
+// ordered again. A completed operation never runs again, and cannot be terminated unless it was imported.
 //
-//	plan, err := desk.PlanDismissal(ctx, operator.Exhausted{Scope: operator.Scope{Operation: "thumbnail"}})
-//	done, err := desk.Dismiss(ctx, plan, operator.Actor{Name: "ann", Reason: "the images are gone"}, 50)
+// # Decide many operations
 //
-// Records that are half done, in doubt or running stay on the list. plan.Left and done.Left name them, and say why.
+// After a bad deploy, take the keys that are still owed from your own database, or from the provider.
+// Name the phase that you expect, and the time when the list was made:
+//
+//	list := operator.KeyList{Keys: owed, Phase: dedupe.PhaseFailed, AsOf: exportedAt}
+//	retry := operator.Decision{Verb: operator.VerbAllowRetry, By: ann}
+//	plan, err := client.PlanBulk(ctx, list, retry, operator.Pace{})
+//	done, err := client.DecideBulk(ctx, plan, operator.Pace{PerSecond: 50})
+//
+// Then redrive their messages. done.Skipped names each record that is in another phase, or has changed since the list
+// was made. So a second run of the same list retries nothing twice.
+//
+// Exhausted jobs never expire, so they pile up. [Client.PlanExhausted] previews their termination, and needs no list.
 //
 // # Compare a statement
 //
-// [Desk.Compare] checks what a provider has booked against the records, and reports each second payment:
+// [Client.Compare] checks what a provider has booked against the records, and reports each second payment:
 //
 //	lines, _, err := operator.ReadStatement("monday.csv", file, operator.Columns{Reference: "reference", ID: "id"})
-//	found, err := desk.Compare(ctx, operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
+//	found, err := client.Compare(ctx, operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
 //
 // After the records were lost, [FindPaid] says which of a producer's keys the statement has paid.
-//
-// # Import keys
-//
-// Record operations as done that have no record, as after a restore:
-//
-//	plan, err := desk.PlanImport(ctx, payments.Paid, operator.Pace{})
-//	done, err := desk.Import(ctx, plan, operator.Actor{Name: "ann", Reason: "restore of 3 June"}, operator.Pace{})
-//
-// An import never replaces a record. Resolve each record in done.Unfinished before any worker starts.
-// For operations that have failed, make the plan with [Desk.PlanFailedImport].
+// Record those with the command claimonce import, as docs/restore.md shows.
 //
 // # Dead letters
 //
-// With a [Queue] in Desk.Queues, the console counts and redrives an operation's dead letters.
+// With a [Queue] in Client.Queues, the console counts and redrives an operation's dead letters.
+// A redrive never changes a record.
 package operator

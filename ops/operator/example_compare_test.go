@@ -18,8 +18,8 @@ func checkRefunds(ctx context.Context, ledger *dedupe.Ledger, export io.Reader) 
 	if err != nil {
 		return err
 	}
-	desk := &operator.Desk{Ledger: ledger}
-	found, err := desk.Compare(ctx, operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
+	client := &operator.Client{Ledger: ledger}
+	found, err := client.Compare(ctx, operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func checkRefunds(ctx context.Context, ledger *dedupe.Ledger, export io.Reader) 
 }
 
 // A client that retries by itself has paid a refund twice. The nightly check notices.
-func ExampleDesk_Compare() {
+func ExampleClient_Compare() {
 	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
 	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
 	if err != nil {

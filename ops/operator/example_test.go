@@ -27,8 +27,8 @@ func Example() {
 			})
 		})
 
-	desk := &operator.Desk{Ledger: ledger, Trail: &audit.Memory{}}
-	waiting, _, err := desk.List(ctx, operator.Filter{})
+	client := &operator.Client{Ledger: ledger, AuditSink: &audit.Memory{}}
+	waiting, _, err := client.List(ctx, operator.Filter{})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -36,13 +36,14 @@ func Example() {
 	fmt.Println(seen.State)
 
 	ann := operator.Actor{Name: "ann", Reason: "the provider shows it"}
-	rec, err := desk.Decide(ctx, seen, operator.Decision{
-		Verb: operator.VerbFinishStep, ProviderID: "re_91", By: ann, Revision: seen.Revision,
+	rec, err := client.Decide(ctx, seen, operator.Decision{
+		Verb: operator.VerbCompleteStep, ProviderID: "re_91", By: ann, Revision: seen.Revision,
 	})
 	fmt.Println(rec.State, rec.HalfDone(), err) // The next delivery completes it.
 
 	bob := operator.Actor{Name: "bob", Reason: "I cannot find it"}
-	_, err = desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbAllowRetry, By: bob, Revision: seen.Revision})
+	retry := operator.Decision{Verb: operator.VerbAllowRetry, By: bob, Revision: seen.Revision}
+	_, err = client.Decide(ctx, seen, retry)
 	fmt.Println("too late:", errors.Is(err, store.ErrConflict))
 	// Output:
 	// unknown
@@ -50,8 +51,8 @@ func Example() {
 	// too late: true
 }
 
-// Show a decision's consequence before the person confirms it.
-func ExampleDesk_Plan() {
+// Show a decision's consequence before the operator confirms it.
+func ExampleClient_Plan() {
 	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
 	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
 	if err != nil {
@@ -66,8 +67,8 @@ func ExampleDesk_Plan() {
 		log.Fatal(err)
 	}
 
-	desk := &operator.Desk{Ledger: ledger}
-	plan, err := desk.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})
+	client := &operator.Client{Ledger: ledger}
+	plan, err := client.Plan(rec, operator.Decision{Verb: operator.VerbAllowRetry})
 	if err != nil {
 		log.Fatal(err)
 	}

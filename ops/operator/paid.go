@@ -56,13 +56,13 @@ func FindPaid(orders []Order, lines []Line) (Payments, error) {
 		booked[i] = make([][]int32, len(order.allSteps()))
 	}
 	b := newBookings(lines)
-	for _, spare := range []int{0, lostRaises} {
+	for _, search := range keySearches() {
 		if b.keyedLeft == 0 {
-			break // The wider search derives many keys, and has nothing left to explain.
+			break
 		}
 		for i, order := range orders {
 			for j, step := range order.allSteps() {
-				booked[i][j] = b.takeKeys(order.Key, step, counters{}, spare)
+				booked[i][j] = append(booked[i][j], b.takeKeys(order.Key, step, counters{}, search)...)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
@@ -59,6 +60,53 @@ func TestAnExportWithoutAnyKeyNeedsAPerson(t *testing.T) {
 		orders := []operator.Order{{Key: d.key("a"), Steps: steps}, {Key: d.key("b"), Steps: steps}}
 		if got, want := inWords(must(operator.FindPaid(orders, d.Lines)).Differences), "no_record re_2"; got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestThePaymentOfARetriedImportIsFoundAfterASecondRestore(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ retries, newKeys int }{{1, 0}, {4, 0}, {1, 3}, {2, 2}} {
+		onADay(t, func(d *day) {
+			d.refund("plain", d.book)
+			d.importKey("a")
+			d.decide("a", operator.VerbTerminate)
+			for range c.retries - 1 {
+				d.decide("a", operator.VerbAllowRetry)
+				d.refund("a", returns("", dedupe.Permanent(errLost)))
+			}
+			d.decide("a", operator.VerbAllowRetry)
+			d.refund("a", append(slices.Repeat([]effect{newKey}, c.newKeys), d.book)...)
+			d.use(memory.New())
+
+			d.Steps = []string{"pay"}
+			orders := []operator.Order{{Key: d.key("plain"), Steps: d.Steps}, {Key: d.key("a"), Steps: d.Steps}}
+			if got := must(operator.FindPaid(orders, d.Lines)); len(got.Paid) != 2 || len(got.Differences) > 0 {
+				d.t.Errorf("%+v: got %+v, want two paid orders", c, got)
+			}
+			d.importKey("plain")
+			d.importKey("a")
+			if got := d.compare(); got.Agreed != 2 || len(got.Differences) > 0 {
+				d.t.Errorf("%+v: got %+v, want two agreed steps", c, got)
+			}
+		})
+	}
+}
+
+func TestTheRetryOfARightImportShowsAsASecondPayment(t *testing.T) {
+	t.Parallel()
+	onADay(t, func(d *day) {
+		d.refund("a", d.book)
+		d.use(memory.New())
+		d.importKey("a")
+		d.decide("a", operator.VerbTerminate)
+		d.decide("a", operator.VerbAllowRetry)
+		d.refund("a", d.book)
+		paid := must(operator.FindPaid([]operator.Order{{Key: d.key("a"), Steps: []string{"pay"}}}, d.Lines))
+		for _, found := range [][]operator.Difference{paid.Differences, d.compare().Differences} {
+			if got, want := inWords(found), "twice a pay re_1 re_2"; got != want {
+				d.t.Errorf("got %q, want %q", got, want)
+			}
 		}
 	})
 }

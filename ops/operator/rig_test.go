@@ -5,9 +5,9 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -24,15 +24,6 @@ var (
 	errDown = errors.New("timed out")
 )
 
-// newDesk returns a desk with one refund, whose handler has returned outcome.
-func newDesk(outcome error) (*operator.Desk, store.Record) {
-	ctx, trail := context.Background(), &audit.Memory{}
-	ledger := must(dedupe.NewLedger(memory.New(), dedupe.Config{AttemptBound: 1}))
-	_, _ = dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
-		func(context.Context, *dedupe.Operation) (string, error) { return "", outcome })
-	return &operator.Desk{Ledger: ledger, Trail: trail, Archive: trail}, must(ledger.Load(ctx, key))
-}
-
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -40,16 +31,14 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// sink is an audit trail that calls a function for each entry.
-type sink func(context.Context, audit.Entry) error
-
-func (s sink) Append(ctx context.Context, entries []audit.Entry) error { return s(ctx, entries[0]) }
-
-func brokenSink(context.Context, audit.Entry) error { return errDown }
-
-func wantState(t *testing.T, d *operator.Desk, want store.State) {
-	t.Helper()
-	if got := must(d.Ledger.Load(t.Context(), key)).State; got != want {
-		t.Errorf("got %s, want %s", got, want)
+// ledgerWithFailures returns a ledger whose operations have failed at the given time. An example has no fake clock.
+func ledgerWithFailures(keys []dedupe.Key, at time.Time) *dedupe.Ledger {
+	records := memory.New()
+	for _, key := range keys {
+		must(records.Swap(context.Background(), key, store.Expect{}, store.Record{
+			Schema: store.SchemaVersion, Key: key, Revision: "first", Fingerprint: "request", State: store.StateFailed,
+			Lease: store.Lease{ClaimedAt: at}, CreatedAt: at, EndedAt: at,
+		}))
 	}
+	return must(dedupe.NewLedger(records, dedupe.Config{}))
 }

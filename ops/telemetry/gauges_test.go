@@ -58,7 +58,7 @@ type noRenewals struct{ store.Store }
 func (s noRenewals) Swap(
 	ctx context.Context, k dedupe.Key, e store.Expect, next store.Record,
 ) (store.Record, error) {
-	if next.State == store.StateInProgress && next.OwnerWroteAt.After(next.ClaimedAt) {
+	if next.State == store.StateInProgress && next.Lease.HeartbeatAt.After(next.Lease.ClaimedAt) {
 		return store.Record{}, errors.New("throttled")
 	}
 	return s.Store.Swap(ctx, k, e, next)
@@ -108,8 +108,9 @@ func TestStaleCountNeverLooksLikeZero(t *testing.T) {
 		r, table := newRig(t, telemetry.Config{}), &unlistable{Store: memory.New()}
 		at, key := time.Now().UTC().Add(-time.Hour), dedupe.Key{Operation: "order", ID: "unsent"}
 		_, err := table.Swap(t.Context(), key, store.AbsentAt(at), store.Record{
-			Schema: store.SchemaVersion, Key: key, Revision: "r",
-			State: store.StateCompleted, Outgoing: 1, AttentionAt: at,
+			Schema: store.SchemaVersion, Key: key, Revision: "r", State: store.StateCompleted,
+			Outbox:    store.Outbox{Count: 1},
+			Attention: store.Attention{At: at},
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -122,6 +122,7 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 		{Key: dedupe.Key{Operation: "mail"}, Event: "claim", To: store.StateInProgress},
 		{Key: key, Event: "complete", From: store.StateInProgress, To: store.StateCompleted},
 		{Key: key, Event: "fail", From: store.StateInProgress, To: store.StateFailed},
+		{Key: key, Event: "fail", From: store.StateInProgress, To: store.StateTerminated},
 	} {
 		cfg.Ledger.Observe(ctx, o)
 	}

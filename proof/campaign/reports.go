@@ -121,7 +121,7 @@ func inWords(report string) string {
 		"complete completed", "its own worker reported the effect late",
 		"release retryable", "its own worker gave it back late",
 		"fail failed", "its own worker reported the decline late",
-		"operator failed", "a person resolved it as declined",
+		"operator terminated", "an operator terminated it as declined",
 		"untold ", "not reported, for example because of a kill; the record says ",
 	).Replace(report)
 }

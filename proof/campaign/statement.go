@@ -122,8 +122,8 @@ func (a accountant) compare(ctx context.Context, route string, paid []psp.Receip
 	if err != nil {
 		return operator.Comparison{}, err
 	}
-	desk := operator.Desk{Ledger: a.ledger}
-	return desk.Compare(ctx, operator.Statement{
+	client := operator.Client{Ledger: a.ledger}
+	return client.Compare(ctx, operator.Statement{
 		Scope: operator.Scope{Operation: route}, Steps: []string{stepHold, route}, Lines: lines,
 		From: a.from, To: time.Now(), MaxLatency: time.Millisecond, // The provider books before it answers.
 	})

@@ -25,7 +25,7 @@ type Verdict struct {
 	Holds        int `json:"holds"`          // the part of Effects that are holds
 	Double       int `json:"double_effects"` // effects beyond a step's first
 	DoubleHolds  int `json:"double_holds"`   // the part of Double that are holds
-	Failed       int `json:"failed"`         // declined, and correctly without payment
+	Failed       int `json:"failed"`         // declined, and failed or terminated without payment
 	Lost         int `json:"lost"`           // unfinished, or a step was neither performed nor declined
 	Contradicted int `json:"contradicted"`   // record and journal disagree
 	Strange      int `json:"strange"`        // effects that nobody asked of their route, with that key and amount
@@ -161,12 +161,14 @@ func (e evidence) judge() (v Verdict, wrong []string) {
 		if o.twoSteps {
 			v.TwoSteps++
 		}
-		switch failed := end.state == store.StateFailed; {
-		case end.state != store.StateCompleted && !failed, o.lacks(n):
+		switch unpaid := end.state == store.StateFailed || end.state == store.StateTerminated; {
+		case end.state != store.StateCompleted && !unpaid, o.lacks(n):
 			note(&v.Lost, 1, key, "lost")
-		case (n.payments > 0) == failed, failed && (n.holds > 0) != end.halfDone:
+		case (n.payments > 0) == unpaid, unpaid && (n.holds > 0) != end.halfDone:
 			note(&v.Contradicted, 1, key, "record and journal differ")
-		case failed:
+		case end.state == store.StateFailed && n.holds > 0:
+			note(&v.Contradicted, 1, key, "failed after a hold")
+		case unpaid:
 			v.Failed++
 		}
 	}

@@ -10,9 +10,10 @@ import (
 )
 
 var (
-	completed = ending{state: store.StateCompleted}
-	failed    = ending{state: store.StateFailed}
-	halfDone  = ending{store.StateFailed, true}
+	completed  = ending{state: store.StateCompleted}
+	failed     = ending{state: store.StateFailed}
+	halfDone   = ending{store.StateTerminated, true}
+	terminated = ending{state: store.StateTerminated}
 )
 
 func refunds[V any](byID map[string]V) map[dedupe.Key]V {
@@ -66,7 +67,13 @@ func TestJudgeCountsEachStep(t *testing.T) {
 		"hold declined":        {order{holdDeclined: true}, effects{}, failed, Verdict{Failed: 1}},
 		"paid after a decline": {order{holdDeclined: true}, effects{0, 1, 0}, completed, Verdict{Lost: 1}},
 		"payment declined":     {order{declined: true}, effects{1, 0, 0}, halfDone, Verdict{Failed: 1}},
-		"hold forgotten":       {order{declined: true}, effects{1, 0, 0}, failed, Verdict{Contradicted: 1}},
+		"terminated":           {order{holdDeclined: true}, effects{}, terminated, Verdict{Failed: 1}},
+		"terminated, but owed": {order{}, effects{}, terminated, Verdict{Lost: 1}},
+		"terminated, but paid": {order{}, effects{1, 1, 0}, halfDone, Verdict{Contradicted: 1}},
+		"failed after a hold": {
+			order{declined: true}, effects{1, 0, 0}, ending{store.StateFailed, true}, Verdict{Contradicted: 1},
+		},
+		"hold forgotten": {order{declined: true}, effects{1, 0, 0}, failed, Verdict{Contradicted: 1}},
 	} {
 		c.order.twoSteps = true
 		c.want.Operations, c.want.TwoSteps = 1, 1

@@ -231,7 +231,8 @@ func (d *delivery) redrive(
 	need(t, err)
 	for _, m := range letters {
 		id := letter.ParseIdentity(m.Identity)
-		d.notef("dead for %s, sealed %t, identity %s", m.DeadFor, id.Proves(store.Record{Owner: d.Owner}), id)
+		sealed := id.Proves(store.Record{Lease: store.Lease{Owner: d.Owner}})
+		d.notef("dead for %s, sealed %t, identity %s", m.DeadFor, sealed, id)
 		if m.Fault != nil {
 			d.notef("must not run")
 		}

@@ -64,7 +64,7 @@ func TestSealedBodiesOfVersion01Open(t *testing.T) {
 	})
 }
 
-// The first entry has every field. The second marks a gap.
+// The first entry has every field. The second marks a gap. The third terminates another operation.
 func TestAuditEntriesOfVersion01AreFound(t *testing.T) {
 	t.Parallel()
 	ctx, lines := t.Context(), strings.Split(string(file(t, "audit.jsonl")), "\n")
@@ -74,19 +74,21 @@ func TestAuditEntriesOfVersion01AreFound(t *testing.T) {
 	put(t, server, "audit", read[[]json.RawMessage](t, "audit-dynamo.json"))
 	table, err := trail.New(client, "audit", trail.Config{})
 	need(t, err)
-	want := func(line int) func([]audit.Entry, error) {
+	want := func(lines ...string) func([]audit.Entry, error) {
+		list := "[" + strings.Join(lines, ",") + "]"
 		return func(entries []audit.Entry, err error) {
 			t.Helper()
-			if got, _ := json.Marshal(entries); err != nil || string(got) != "["+lines[line]+"]" {
-				t.Errorf("got %s, %v, want %s", got, err, lines[line])
+			if got, _ := json.Marshal(entries); err != nil || string(got) != list {
+				t.Errorf("got %s, %v, want %s", got, err, list)
 			}
 		}
 	}
-	want(0)(audit.History(ctx, table, dedupe.Key{Tenant: "acme", Operation: "payout", ID: "p-1"}))
-	want(0)(table.Decisions(ctx, time.Time{}))
+	want(lines[0])(audit.History(ctx, table, dedupe.Key{Tenant: "acme", Operation: "payout", ID: "p-1"}))
+	want(lines[0], lines[2])(table.Decisions(ctx, time.Time{}))
 	outcomes, _, err := table.Outcomes(ctx, time.Time{}, 100)
-	want(0)(outcomes, err)
-	want(1)(table.Dropped(ctx, time.Time{}))
+	want(lines[0])(outcomes, err)
+	want(lines[1])(table.Dropped(ctx, time.Time{}))
+	want(lines[2])(audit.History(ctx, table, dedupe.Key{Operation: "payout", ID: "p-1"}))
 }
 
 // A database that has run a migration never runs it again, so a change of its file would reach only new databases.

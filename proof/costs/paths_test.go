@@ -251,7 +251,7 @@ func steps() []path {
 		{"one step under `LookUp`, with 256 bytes of labels", labelled, runs(inSteps(1)), cost{requests: 3, write: 3}},
 		{"the same with two steps", labelled, runs(inSteps(2)), cost{requests: 4, write: 4}},
 		{"the same with five steps", labelled, runs(inSteps(5)), cost{requests: 7, write: 7}},
-		{"the same with ten steps, which outgrow 1 KiB", labelled, runs(inSteps(10)), cost{requests: 12, write: 17}},
+		{"the same with ten steps, which outgrow 1 KiB", labelled, runs(inSteps(10)), cost{requests: 12, write: 16}},
 	}
 }
 

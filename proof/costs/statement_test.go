@@ -79,9 +79,9 @@ func compareRefunds(tb testing.TB, ledger *dedupe.Ledger, refunds int) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	desk := operator.Desk{Ledger: ledger}
+	admin := operator.Client{Ledger: ledger}
 	statement := operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines}
-	found, err := desk.Compare(tb.Context(), statement)
+	found, err := admin.Compare(tb.Context(), statement)
 	if err != nil || found.Agreed != refunds-1 || len(found.Differences) != 1 {
 		tb.Fatalf("got %d agreed, %d differences and %v; want all but one agreed",
 			found.Agreed, len(found.Differences), err)
@@ -105,8 +105,8 @@ func (g generated) List(_ context.Context, q store.Query) (store.Listing, error)
 		rec := g.like.Clone()
 		rec.Key = refundKey(n)
 		rec.EndedAt = rec.EndedAt.Add(time.Duration(n-million) * 2 * time.Second)
-		rec.Marks[0].At = rec.EndedAt.Add(-time.Second)
-		rec.Marks[0].Text = refundID(n)
+		rec.Steps[0].StartedAt = rec.EndedAt.Add(-time.Second)
+		rec.Steps[0].ProviderID = refundID(n)
 		page.Records = append(page.Records, rec)
 	}
 	if first+pageSize < million {

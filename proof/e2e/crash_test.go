@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
@@ -104,7 +104,7 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 				elapse(90 * time.Second)
 				if mode == store.NoRerun { // The record's own mode leaves it to a person.
 					seen := r.cloud.wantState(keyOf("k"), store.StateUnknown)
-					_, err := decision.Resolve(t.Context(), w.Ledger(), seen, "ann", "paid", store.StateCompleted, nil)
+					_, err := admin.Resolve(t.Context(), w.Ledger(), seen, "ann", "paid", store.StateCompleted, nil)
 					if err != nil {
 						t.Fatal(err)
 					}

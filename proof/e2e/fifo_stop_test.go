@@ -146,7 +146,7 @@ func TestFIFOPendingGroups(t *testing.T) {
 				w := r.Start()
 				elapse(5 * time.Minute)
 				for _, id := range []string{"a1", "b1"} {
-					if rec := r.cloud.wantState(keyOf(id), store.StateUnknown); rec.AttentionAt.IsZero() {
+					if rec := r.cloud.wantState(keyOf(id), store.StateUnknown); rec.Attention.At.IsZero() {
 						t.Errorf("record %s is on nobody's list", id)
 					}
 				}

@@ -107,8 +107,8 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 		w.Stop()
 		for i, id := range []string{"a1", "a2"} {
 			r.WantRuns(id, 1)
-			if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Attempt != 1 {
-				t.Errorf("%d attempts of %s are counted, want 1", rec.Attempt, id)
+			if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Retry.Attempt != 1 {
+				t.Errorf("%d attempts of %s are counted, want 1", rec.Retry.Attempt, id)
 			}
 			es := r.Told(ids[i])
 			if e := es[len(es)-1]; i == 0 && !e.Replayed {
@@ -155,8 +155,8 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 				if e := es[len(es)-1]; e.Disposition != queue.Acked || !e.Replayed {
 					t.Errorf("told %+v of the second message at last, want a replay", e)
 				}
-				if rec := r.cloud.record(keyOf("k")); rec.Attempt != 1 {
-					t.Errorf("%d attempts, want 1", rec.Attempt)
+				if rec := r.cloud.record(keyOf("k")); rec.Retry.Attempt != 1 {
+					t.Errorf("%d attempts, want 1", rec.Retry.Attempt)
 				}
 				r.cloud.wantEmpty()
 			})
@@ -242,8 +242,8 @@ func TestSQS21_FIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 		}
 		for i, id := range []string{"a", "b", "c"} {
 			rec := r.cloud.wantState(keyOf(id), store.StateCompleted)
-			if rec.Attempt != map[bool]int{true: 2, false: 1}[i == 0] {
-				t.Errorf("%d attempts of %s", rec.Attempt, id)
+			if rec.Retry.Attempt != map[bool]int{true: 2, false: 1}[i == 0] {
+				t.Errorf("%d attempts of %s", rec.Retry.Attempt, id)
 			}
 			if e := r.First(ids[i]); e.Disposition != queue.Nacked {
 				t.Errorf("told %+v of %s, want it handed back first", e, id)

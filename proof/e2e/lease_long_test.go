@@ -138,15 +138,15 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 				second := r.Start()
 				elapse(10 * time.Minute)
 				before := r.cloud.wantState(keyOf("k"), store.StateInProgress)
-				if before.Attempt != 2 {
-					t.Fatalf("attempt %d is in progress, want the second", before.Attempt)
+				if before.Retry.Attempt != 2 {
+					t.Fatalf("attempt %d is in progress, want the second", before.Retry.Attempt)
 				}
 				plug.put()
 				close(s.woken)
 				elapse(2 * time.Minute)
 				after := r.cloud.wantState(keyOf("k"), store.StateInProgress)
-				if after.Owner != before.Owner || after.Attempt != 2 ||
-					after.Fence != before.Fence || after.LockedUntil.Before(time.Now()) {
+				if after.Lease.Owner != before.Lease.Owner || after.Retry.Attempt != 2 ||
+					after.Lease.Fence != before.Lease.Fence || after.Lease.LockedUntil.Before(time.Now()) {
 					t.Errorf("record %+v, want the second attempt's with its lease running", after)
 				}
 				elapse(20 * time.Minute)
@@ -230,8 +230,9 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 					r.WantRuns(id, 1)
 					b.wantEffects(t, id, 1)
 					rec := r.cloud.wantState(keyOf(id), store.StateCompleted)
-					if rec.Attempt != 1 || rec.Generation != 0 {
-						t.Errorf("%s: attempt %d, generation %d, want it untouched", id, rec.Attempt, rec.Generation)
+					if rec.Retry.Attempt != 1 || rec.Downstream.VoidGeneration != 0 {
+						t.Errorf("%s: attempt %d, generation %d, want it untouched",
+							id, rec.Retry.Attempt, rec.Downstream.VoidGeneration)
 					}
 					for _, e := range r.toldOf(id) {
 						if e.Disposition == queue.Abandoned || e.Outcome == dedupe.OutcomePending {

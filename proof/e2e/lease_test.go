@@ -32,7 +32,7 @@ func TestUSR04_HandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 	takeover := func(r *rig) {
 		rec := r.cloud.record(keyOf("k"))
 		expect := store.AtRevision(rec.Revision)
-		rec.Owner, rec.Revision = "another", "another"
+		rec.Lease.Owner, rec.Revision = "another", "another"
 		if _, err := r.cloud.records().Swap(r.T.Context(), rec.Key, expect, rec); err != nil {
 			r.T.Error(err)
 		}

@@ -97,8 +97,8 @@ func TestLIF02_PlainErrorAndNotCommitted(t *testing.T) {
 				r.Work(10 * time.Minute)
 				r.WantRuns("k", c.runs)
 				rec := r.cloud.wantState(keyOf("k"), c.state)
-				if rec.Attempt != c.runs {
-					t.Errorf("%d attempts are counted, want %d", rec.Attempt, c.runs)
+				if rec.Retry.Attempt != c.runs {
+					t.Errorf("%d attempts are counted, want %d", rec.Retry.Attempt, c.runs)
 				}
 			})
 		})

@@ -120,8 +120,8 @@ func TestSQS22_DeleteFails(t *testing.T) {
 		if len(es) < 2 || es[0].Err == nil || !es[len(es)-1].Replayed {
 			t.Errorf("told %+v, want a failed delete, then a replay", es)
 		}
-		if rec := r.cloud.record(keyOf("k")); rec.Attempt != 1 {
-			t.Errorf("%d attempts are counted, want 1", rec.Attempt)
+		if rec := r.cloud.record(keyOf("k")); rec.Retry.Attempt != 1 {
+			t.Errorf("%d attempts are counted, want 1", rec.Retry.Attempt)
 		}
 		r.cloud.wantEmpty()
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -67,7 +67,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		r.cloud.keyed("finished", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
 		r.cloud.wantState(keyOf("finished"), store.StateCompleted)
-		_, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("declined")),
+		_, err := admin.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("declined")),
 			rules.Override{
 				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 			})

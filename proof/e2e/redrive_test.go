@@ -15,14 +15,12 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/letter"
-	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -88,7 +86,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		}
 		r.WantRuns("exhausted", 3)
 		rec := r.cloud.wantState(keyOf("exhausted"), store.StateRetryable)
-		if rec.NeedsAttention&store.AttentionExhausted == 0 {
+		if rec.Attention.Reasons&store.AttentionExhausted == 0 {
 			t.Error("the exhausted one is not on the operators' list")
 		}
 
@@ -104,7 +102,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		if e := last("exhausted"); e.Disposition != queue.Acked || !e.Ran || e.Replayed {
 			t.Errorf("exhausted: told %+v, want it run and acked", e)
 		}
-		if rec := r.cloud.wantState(keyOf("exhausted"), store.StateCompleted); rec.NeedsAttention != 0 {
+		if rec := r.cloud.wantState(keyOf("exhausted"), store.StateCompleted); rec.Attention.Reasons != 0 {
 			t.Error("the completed one is still on the operators' list")
 		}
 		r.WantRuns("exhausted", 4)
@@ -126,12 +124,12 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		}
 
 		l := w.Ledger()
-		if _, err := decision.Override(t.Context(), l, workertest.Seen(t, l, keyOf("declined")), rules.Override{
+		if _, err := admin.Override(t.Context(), l, workertest.Seen(t, l, keyOf("declined")), rules.Override{
 			Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 		}); err != nil {
 			t.Fatal(err)
 		}
-		_, err := decision.Resolve(t.Context(), l, workertest.Seen(t, l, keyOf("unknown")),
+		_, err := admin.Resolve(t.Context(), l, workertest.Seen(t, l, keyOf("unknown")),
 			"ops", "charged, says the provider", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -165,17 +163,17 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 			return "", errPlain
 		}
 		want := map[string]struct {
-			fate oncall.Fate
+			fate admin.Fate
 			runs int // more
 			dead string
 		}{
-			"exhausted": {oncall.FateRuns, 2, deadletter.Exhausted},
-			"declined":  {oncall.FateFailed, 0, deadletter.Failed},
-			"unknown":   {oncall.FateInvalid, 0, deadletter.Pending}, // It waits for the finder of its source.
-			"finished":  {oncall.FateAnswered, 0, ""},
-			"reused":    {oncall.FateInvalid, 0, deadletter.KeyReuse},
-			"garbled":   {oncall.FateInvalid, 0, deadletter.MalformedBody},
-			"no key":    {oncall.FateInvalid, 0, deadletter.MissingKey},
+			"exhausted": {admin.FateRuns, 2, deadletter.Exhausted},
+			"declined":  {admin.FateStays, 0, deadletter.Failed},
+			"unknown":   {admin.FateInvalid, 0, deadletter.Pending}, // It waits for the finder of its source.
+			"finished":  {admin.FateAnswered, 0, ""},
+			"reused":    {admin.FateInvalid, 0, deadletter.KeyReuse},
+			"garbled":   {admin.FateInvalid, 0, deadletter.MalformedBody},
+			"no key":    {admin.FateInvalid, 0, deadletter.MissingKey},
 		}
 		for id := range want {
 			switch id {
@@ -192,7 +190,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		r.cloud.keyed("reused", `{"amount":2}`)
 		elapse(3 * time.Hour)
 		w.Stop()
-		if _, err := decision.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("finished")),
+		if _, err := admin.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("finished")),
 			"ann", "paid", store.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -252,9 +250,9 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 	})
 }
 
-func preview(t *testing.T, c *consumer.Consumer, m *queue.Message) (oncall.Letter, error) {
-	desk := oncall.Desk{Desk: &operator.Desk{Ledger: c.Ledger()}}
-	return desk.Preview(t.Context(), oncall.Selection{Routing: operator.Routing{Untyped: keyOf("").Operation}}, m)
+func preview(t *testing.T, c *consumer.Consumer, m *queue.Message) (admin.Letter, error) {
+	client := admin.Client{Ledger: c.Ledger()}
+	return client.Preview(t.Context(), admin.Selection{Routing: admin.Routing{Untyped: keyOf("").Operation}}, m)
 }
 
 // The preview has none of the worker's settings. The letter says when it becomes too old.
@@ -264,11 +262,11 @@ func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 		id.RunBy = time.Now().Add(time.Hour)
 		c, m := r.Consumer(), &queue.Message{Identity: id.String(), DeadFor: deadletter.Exhausted}
 		d, err := preview(t, c, m)
-		if err != nil || d.Fate != oncall.FateRuns || !strings.Contains(d.Why, "another name") {
+		if err != nil || d.Fate != admin.FateRuns || !strings.Contains(d.Why, "another name") {
 			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
 		}
 		elapse(2 * time.Hour)
-		if d, err := preview(t, c, m); err != nil || d.Fate != oncall.FateInvalid || !strings.Contains(d.Why, "older") {
+		if d, err := preview(t, c, m); err != nil || d.Fate != admin.FateInvalid || !strings.Contains(d.Why, "older") {
 			t.Errorf("got %+v, %v, want it refused for its age", d, err)
 		}
 	})
@@ -278,7 +276,7 @@ func TestRedriveDoesNotPromiseARunWithoutTheTenant(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		m := &queue.Message{Identity: letter.IdentityOf(keyOf(""), "").String(), DeadFor: deadletter.MissingTenant}
 		d, err := preview(t, r.Consumer(), m)
-		if err != nil || d.Fate != oncall.FateInvalid || !strings.Contains(d.Why, "Tenant setting") {
+		if err != nil || d.Fate != admin.FateInvalid || !strings.Contains(d.Why, "Tenant setting") {
 			t.Errorf("got %+v, %v, want it refused with a word about the setting", d, err)
 		}
 	})

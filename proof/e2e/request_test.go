@@ -16,8 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -71,7 +70,7 @@ func TestFPR13_KeyReusedForAnotherRequest(t *testing.T) {
 					}
 					after := r.cloud.record(keyOf("k"))
 					if after.Fingerprint != before.Fingerprint ||
-						after.State != before.State || after.Attempt != before.Attempt {
+						after.State != before.State || after.Retry.Attempt != before.Retry.Attempt {
 						t.Errorf("the record was changed from %+v to %+v", before, after)
 					}
 					r.cloud.wantDead(deadletter.KeyReuse, other)
@@ -133,16 +132,20 @@ func TestFPR16_ExcludingEverythingIsRefused(t *testing.T) {
 	})
 }
 
-// FPR-19: a corrected message under the same key is refused loudly; forgetting the record, or a new key, lets it run
-// once.
+// FPR-19: a corrected message under the same key is refused loudly. Once the old key is terminated, only the correction
+// runs, under a new key.
 func TestFPR19_CorrectedMessage(t *testing.T) {
 	bad, fixed := `{"amount":0}`, `{"amount":5}`
-	for _, state := range []store.State{store.StateCompleted, store.StateFailed} {
+	for state, refusal := range map[store.State]error{
+		store.StateRetryable: dedupe.NotCommitted(errors.New("no amount")),
+		store.StateFailed:    dedupe.Permanent(errors.New("no amount")),
+	} {
 		t.Run(state.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
+				r.Config.Ledger.AttemptBound = 1
 				r.Handle = func(_ context.Context, _ *dedupe.Operation, o order) (string, error) {
-					if o.Amount == 0 && state == store.StateFailed {
-						return "", dedupe.Permanent(errors.New("no amount"))
+					if o.Amount == 0 {
+						return "", refusal
 					}
 					return fmt.Sprint("paid ", o.Amount), nil
 				}
@@ -153,22 +156,19 @@ func TestFPR19_CorrectedMessage(t *testing.T) {
 				r.cloud.keyed("k", fixed)
 				elapse(time.Second)
 				r.cloud.wantDead(deadletter.KeyReuse, fixed)
-				r.WantRuns("k", 1)
-				r.cloud.keyed("k-2", fixed) // a new key
-				_, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("k")),
-					rules.Override{
-						Action: rules.ActionForget, Operator: "anna", Reason: "wrong amount", Resend: "the shop",
-					})
-				if err != nil {
-					t.Fatal(err)
-				}
-				r.cloud.keyed("k", fixed)
-				r.cloud.keyed("k", fixed)
+
+				ledgertest.Terminate(t, w.Ledger(), keyOf("k"))
+				late := r.cloud.keyed("k", bad)
+				r.cloud.keyed("k-2", fixed)
+				r.cloud.keyed("k-2", fixed)
 				elapse(time.Minute)
 				w.Stop()
-				r.WantRuns("k", 2)
+				if got := r.First(late).Reason; got != deadletter.Terminated {
+					t.Errorf("a late copy of the old request: got the reason %q, want %s", got, deadletter.Terminated)
+				}
+				r.WantRuns("k", 1)
 				r.WantRuns("k-2", 1)
-				rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
+				rec := r.cloud.wantState(keyOf("k-2"), store.StateCompleted)
 				if rec.Result == nil || string(rec.Result.Body) != `"paid 5"` {
 					t.Errorf("record %+v, want the corrected result", rec)
 				}

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
@@ -159,6 +159,12 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.Config.Recovery = dedupe.AtMostOnce()
 		r.Config.Ledger.Window, r.Config.AcceptShortWindow = time.Hour, "a test"
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.Ran("k") == 1 {
+				return "", errPlain
+			}
+			return "paid", nil
+		}
 		w := r.Start()
 		defer w.Stop()
 		key := keyOf("k")
@@ -172,39 +178,35 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 			}
 			r.WantRuns("k", runs)
 		}
-		decide := func(o rules.Override) {
+		wantDrained := func() {
 			t.Helper()
-			o.Operator, o.Reason, o.Resend = "ops", "a test", "ops"
-			if _, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
-				o); err != nil {
-				t.Fatal(err)
+			if left, dead := len(r.cloud.left()), len(r.cloud.letters()); left != 0 || dead != 2 {
+				t.Errorf("got %d messages and %d dead letters, want only the two letters of the failure", left, dead)
 			}
 		}
 
 		end := r.elsewhere("k")
 		step("in progress elsewhere", dedupe.OutcomeBusy, queue.Nacked, 0)
-		end(nil)
-		step("completed elsewhere", dedupe.OutcomeReplay, queue.Acked, 0)
+		end(dedupe.Permanent(errPlain))
+		step("failed elsewhere", dedupe.OutcomeFailed, queue.DeadLettered, 0)
 		elapse(2 * time.Minute) // the copy that met it in progress comes back
-		r.cloud.wantEmpty()
+		wantDrained()
 
-		decide(rules.Override{Action: rules.ActionAllowRetry})
-		step("retry allowed by an operator", dedupe.OutcomeClaimed, queue.Acked, 1)
-		step("completed here", dedupe.OutcomeReplay, queue.Acked, 1)
-
-		decide(rules.Override{Action: rules.ActionAllowRetry})
-		end = r.elsewhere("k")
-		end(errPlain)
+		allow := rules.Override{Action: rules.ActionAllowRetry, Operator: "ops", Reason: "a test", Resend: "ops"}
+		if _, err := admin.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key), allow); err != nil {
+			t.Fatal(err)
+		}
+		step("retry allowed by an operator", dedupe.OutcomeClaimed, queue.Nacked, 1)
 		r.cloud.wantState(key, store.StateUnknown)
 		step("unknown", dedupe.OutcomePending, queue.Nacked, 1)
-		_, err := decision.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
+		_, err := admin.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
 			"ops", "asked the provider", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		step("resolved", dedupe.OutcomeReplay, queue.Acked, 1)
 		elapse(2 * time.Minute)
-		r.cloud.wantEmpty()
+		wantDrained()
 
 		// expires_at is obeyed when it is read, whatever was served before, and whether or not the table has deleted
 		// the record.
@@ -213,6 +215,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		step("a minute before it expires", dedupe.OutcomeReplay, queue.Acked, 1)
 		elapse(time.Minute + 2*ledgertest.Engine(w.Ledger()).Rules().SkewMargin)
 		step("after it expired", dedupe.OutcomeClaimed, queue.Acked, 2)
-		r.cloud.wantEmpty()
+		step("completed here", dedupe.OutcomeReplay, queue.Acked, 2)
+		wantDrained()
 	})
 }

@@ -165,7 +165,8 @@ func TestTransactionOnAnotherStoreStopsEveryWorker(t *testing.T) {
 			defer cancel()
 			for range 2 {
 				err := r.Consumer().Run(ctx)
-				if n := r.Store.Record(workertest.KeyOf("k")).Attempt; !errors.Is(err, dedupe.ErrSetup) || n != 0 {
+				n := r.Store.Record(workertest.KeyOf("k")).Retry.Attempt
+				if !errors.Is(err, dedupe.ErrSetup) || n != 0 {
 					t.Errorf("got %v after %d attempts, want ErrSetup and none", err, n)
 				}
 			}

@@ -46,8 +46,8 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 				}
 				w.Stop()
 				for i := range n {
-					if rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateUnknown); rec.Attempt != 0 {
-						t.Errorf("%s: %d attempts are counted, want the one given back", rec.Key.ID, rec.Attempt)
+					if rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateUnknown); rec.Retry.Attempt != 0 {
+						t.Errorf("%s: %d attempts are counted, want the one given back", rec.Key.ID, rec.Retry.Attempt)
 					}
 				}
 				if len(r.cloud.letters()) != 0 || len(r.cloud.left()) != n {
@@ -60,8 +60,8 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 					if paid(i) {
 						runs = 1
 					}
-					if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Attempt != runs-1 {
-						t.Errorf("%s: %d attempts are counted, want %d", id, rec.Attempt, runs-1)
+					if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Retry.Attempt != runs-1 {
+						t.Errorf("%s: %d attempts are counted, want %d", id, rec.Retry.Attempt, runs-1)
 					}
 					r.WantRuns(id, runs)
 					b.wantEffects(t, id, 1)

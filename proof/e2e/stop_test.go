@@ -125,7 +125,7 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				elapse(time.Minute)
 				if runs == 2 {
 					rec := r.cloud.wantState(keyOf("k"), store.StateRetryable)
-					if rec.Attempt != 0 || rec.NeedsAttention != 0 || len(r.cloud.letters()) != 1 {
+					if rec.Retry.Attempt != 0 || rec.Attention.Reasons != 0 || len(r.cloud.letters()) != 1 {
 						t.Errorf("record %+v and %d dead letters, want no attempt counted and the queue's own letter",
 							rec, len(r.cloud.letters()))
 					}
@@ -210,10 +210,10 @@ func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 					w.Stop()
 					for i := range n {
 						rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateRetryable)
-						if rec.Attempt != 0 || rec.NeedsAttention != 0 {
+						if rec.Retry.Attempt != 0 || rec.Attention.Reasons != 0 {
 							t.Errorf(
 								"record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed",
-								rec.Key.ID, rec.Attempt, rec.NeedsAttention)
+								rec.Key.ID, rec.Retry.Attempt, rec.Attention.Reasons)
 						}
 					}
 					if len(r.cloud.letters()) != 0 || len(r.cloud.left()) != n {

@@ -35,8 +35,8 @@ func TestDDB01_LostAnswerOfTheClaim(t *testing.T) {
 				if len(es) != 1 || es[0].Outcome != dedupe.OutcomeClaimed || es[0].Disposition != queue.Acked {
 					t.Errorf("told %+v, want one run, not a rival", es)
 				}
-				if rec := r.cloud.wantState(keyOf("k"), store.StateCompleted); rec.Attempt != 1 {
-					t.Errorf("%d attempts are counted, want 1", rec.Attempt)
+				if rec := r.cloud.wantState(keyOf("k"), store.StateCompleted); rec.Retry.Attempt != 1 {
+					t.Errorf("%d attempts are counted, want 1", rec.Retry.Attempt)
 				}
 				r.cloud.wantEmpty()
 			})
@@ -85,7 +85,7 @@ func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 		two.Stop()
 		r.WantRuns("k", 2)
 		rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
-		if rec.Attempt != 1 || rec.Result == nil || string(rec.Result.Body) != `"again"` {
+		if rec.Retry.Attempt != 1 || rec.Result == nil || string(rec.Result.Body) != `"again"` {
 			t.Errorf("record %+v, want a new one", rec)
 		}
 		r.cloud.wantEmpty()
@@ -175,8 +175,8 @@ func TestDDB19_ThrottledTable(t *testing.T) {
 		r.Work(2 * time.Hour)
 		for i := range messages {
 			r.WantRuns(fmt.Sprint("k", i), 1)
-			if rec := r.cloud.record(keyOf(fmt.Sprint("k", i))); rec.Attempt != 1 {
-				t.Errorf("k%d: %d attempts are counted, want 1", i, rec.Attempt)
+			if rec := r.cloud.record(keyOf(fmt.Sprint("k", i))); rec.Retry.Attempt != 1 {
+				t.Errorf("k%d: %d attempts are counted, want 1", i, rec.Retry.Attempt)
 			}
 		}
 		if n := len(r.Events); n != messages {

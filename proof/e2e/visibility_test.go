@@ -149,8 +149,8 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 		elapse(5 * time.Minute)
 		w.Stop()
 		r.WantRuns("k", 1)
-		if rec := c.wantState(keyOf("k"), store.StateCompleted); rec.Attempt != 1 {
-			t.Errorf("got attempt %d, want 1: a failed ack is no failed handler", rec.Attempt)
+		if rec := c.wantState(keyOf("k"), store.StateCompleted); rec.Retry.Attempt != 1 {
+			t.Errorf("got attempt %d, want 1: a failed ack is no failed handler", rec.Retry.Attempt)
 		}
 		es := r.Told(*out.MessageId)
 		if len(es) == 3 && es[0].HandedBack { // received again while the handler ran

@@ -102,12 +102,12 @@ func text(v types.AttributeValue) string {
 // answer plays the person on call, who looks the interrupted step up at the provider and answers for it.
 func (w *world) answer(ctx context.Context, t *testing.T, rec store.Record) {
 	t.Helper()
-	if rec.Questions > 0 {
-		t.Errorf("a reconciler has asked %d times, want only a person", rec.Questions)
+	if rec.Reconcile.Attempts > 0 {
+		t.Errorf("a reconciler has asked %d times, want only a person", rec.Reconcile.Attempts)
 	}
 	w.arrived(ctx, t)
 	mark, _ := rec.Interrupted()
-	paid, err := w.client().Find(ctx, rec.DownstreamKey(cmp.Or(mark.Step, "pay"), rec.Generation))
+	paid, err := w.client().Find(ctx, rec.DownstreamKey(cmp.Or(mark.Name, "pay"), rec.Downstream.VoidGeneration))
 	if err != nil {
 		t.Fatal(err)
 	}

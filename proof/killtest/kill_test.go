@@ -89,7 +89,7 @@ func (w *world) awaitOutcome(ctx context.Context, t *testing.T) store.Record {
 		case <-tick.C:
 		case <-ctx.Done():
 			t.Fatalf("no outcome yet: the record is %v, %q, listed %v; %v",
-				rec.State, rec.Reason, rec.NeedsAttention, context.Cause(ctx))
+				rec.State, rec.Reason, rec.Attention.Reasons, context.Cause(ctx))
 		}
 	}
 }
@@ -124,9 +124,9 @@ func endOf(rec store.Record) ending {
 		return completed
 	case rec.State == store.StateFailed:
 		return failed
-	case rec.State == store.StateUnknown && rec.NeedsAttention&store.AttentionDeclined != 0:
+	case rec.State == store.StateUnknown && rec.Attention.Reasons&store.AttentionDeclined != 0:
 		return undecided
-	case rec.State == store.StateRetryable && rec.NeedsAttention&store.AttentionExhausted != 0 && rec.HalfDone():
+	case rec.State == store.StateRetryable && rec.Attention.Reasons&store.AttentionExhausted != 0 && rec.HalfDone():
 		return halfDone
 	}
 	return ""
@@ -163,7 +163,7 @@ func (w *world) compare(ctx context.Context, t *testing.T, rec store.Record) {
 	if end := endOf(rec); end != w.row.end {
 		t.Errorf("it ended %s, want %s", end, w.row.end)
 	}
-	if listed := rec.NeedsAttention != 0; listed != (w.row.end == undecided || w.row.end == halfDone) {
+	if listed := rec.Attention.Reasons != 0; listed != (w.row.end == undecided || w.row.end == halfDone) {
 		t.Errorf("the record is on the operators' list: %v", listed)
 	}
 	if dead := !w.empty(ctx, t, w.queue+"-dlq"); dead != (w.row.end != completed) {
@@ -173,8 +173,8 @@ func (w *world) compare(ctx context.Context, t *testing.T, rec store.Record) {
 	check("holds", len(holds), w.row.holds)
 	check("effects", len(payments), w.row.effect)
 	check("answers of a person", w.answers, w.row.answers)
-	check("attempts", rec.Attempt, w.row.runs)
-	check("voided generations", rec.Generation, w.row.voids)
+	check("attempts", rec.Retry.Attempt, w.row.runs)
+	check("voided generations", rec.Downstream.VoidGeneration, w.row.voids)
 	sent, different := w.sent(ctx, t)
 	check("messages", sent, w.row.sent)
 	if different > 1 {

@@ -26,7 +26,7 @@ func bounds(r row) []modelcheck.World {
 func (r row) smallPayout() []modelcheck.World {
 	switch r.name {
 	case "rerun, recognises", "rerun_unless_begun, plain, looks up, timing holds", "rerun_unless_begun, voids",
-		"reconcile, plain, looks up, timing holds":
+		"no_rerun, plain, looks up, timing holds":
 		return []modelcheck.World{r.withPeople(payout(1, 2, faults{BadRequests: 1, Errors: 1, Takes: 1, People: 1}))}
 	}
 	return nil

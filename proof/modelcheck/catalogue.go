@@ -139,11 +139,11 @@ func (b *catalogue) evaluate(id uint16, o input) decision {
 		return a
 	}
 	a.next = b.number(shapeOf(*d.Next))
-	a.newKeys = d.Next.KeyEpoch > rec.KeyEpoch
+	a.newKeys = d.Next.Downstream.KeyEpoch > rec.Downstream.KeyEpoch
 	switch {
-	case d.Next.Owner == nobody:
+	case d.Next.Lease.Owner == nobody:
 		a.owner = nobodys
-	case d.Next.Owner == mine && !o.owns:
+	case d.Next.Lease.Owner == mine && !o.owns:
 		a.owner = callers
 	}
 	return a
@@ -210,10 +210,9 @@ const (
 	operatorCompleted
 	operatorHappened
 	operatorRetryable
-	operatorFailed
+	operatorTerminated
+	operatorFailed // The rules must refuse it.
 	overrideAllowRetry
-	overrideForget
-	dismiss
 	verbs
 )
 
@@ -228,8 +227,7 @@ func (v verb) String() string {
 		"resolve: retryable", "resolve: failed",
 		"resolve after a void: retryable",
 		"operator: completed", "operator: the step happened",
-		"operator: retryable", "operator: failed", "operator's allow-retry", "operator's forget",
-		"operator's dismiss",
+		"operator: retryable", "operator: terminated", "operator: failed", "operator's allow-retry",
 	}[v]
 }
 
@@ -263,9 +261,6 @@ func (b *catalogue) eventsAt(p progress) [verbs]rules.Event {
 	operator := func(to store.State) rules.Resolve {
 		return rules.Resolve{To: to, Operator: "ann", NewOwner: nobody}
 	}
-	override := func(a rules.Action) rules.Override {
-		return rules.Override{Action: a, Operator: "ann", Resend: "ann", NewOwner: nobody}
-	}
 	happened := func(e rules.Resolve) rules.Resolve {
 		e.Happened = true
 		e.ID = text
@@ -291,8 +286,7 @@ func (b *catalogue) eventsAt(p progress) [verbs]rules.Event {
 		resolveCompleted: resolve(store.StateCompleted, false), resolveRetryable: resolve(store.StateRetryable, false),
 		resolveFailed: resolve(store.StateFailed, true), voidRetryable: resolve(store.StateRetryable, true),
 		operatorCompleted: operator(store.StateCompleted), operatorRetryable: operator(store.StateRetryable),
-		operatorFailed:     operator(store.StateFailed),
-		overrideAllowRetry: override(rules.ActionAllowRetry), overrideForget: override(rules.ActionForget),
-		dismiss: override(rules.ActionDismiss),
+		operatorTerminated: operator(store.StateTerminated), operatorFailed: operator(store.StateFailed),
+		overrideAllowRetry: rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: nobody},
 	}
 }

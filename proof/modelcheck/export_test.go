@@ -54,7 +54,7 @@ func Compare(seed uint64, steps int) string {
 			if d.Write {
 				whole, id = *d.Next, a.next
 				// After an override, only a claim owns it again.
-				owned = whole.Owner == mine || owned && whole.Owner != nobody
+				owned = whole.Lease.Owner == mine || owned && whole.Lease.Owner != nobody
 			}
 		}
 		if want := b.shapes[b.number(shapeOf(whole))]; want.seen() != b.shapes[id].seen() {
@@ -78,25 +78,26 @@ func asOwnedBy(rec store.Record, owns bool) store.Record {
 		return rec
 	}
 	rec.Revision = current
-	rec.Owner = theirs
+	rec.Lease.Owner = theirs
 	if owns {
-		rec.Owner = mine
+		rec.Lease.Owner = mine
 	}
-	rec.TakenBy = strings.Replace(rec.TakenBy, mine, theirs, 1)
+	rec.Reconcile.Owner = strings.Replace(rec.Reconcile.Owner, mine, theirs, 1)
 	return rec
 }
 
 // earlier moves all times of a record back, which is the same as letting time pass.
 func earlier(rec store.Record, d time.Duration) store.Record {
 	for _, t := range []*time.Time{
-		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
-		&rec.FirstAttemptAt, &rec.RefusedSince, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
+		&rec.Lease.LockedUntil, &rec.Lease.HeartbeatAt, &rec.Reconcile.Until, &rec.Attention.At,
+		&rec.Retry.FirstAttemptAt, &rec.Retry.UnavailableSince, &rec.Downstream.KeyExpiresAt,
+		&rec.CreatedAt, &rec.Lease.ClaimedAt, &rec.ExpiresAt,
 	} {
 		if !t.IsZero() {
 			*t = t.Add(-d)
 		}
 	}
-	rec.Fence -= d.Milliseconds()
+	rec.Lease.Fence -= d.Milliseconds()
 	return rec
 }
 

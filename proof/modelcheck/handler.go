@@ -45,19 +45,20 @@ const progresses = stepCount * int(endings) * 2
 func (p progress) code() uint8 { return (uint8(p.step)*uint8(endings)+uint8(p.end))*2 + one(p.unsaved) }
 
 // ends returns the Ends of the worker's events.
-func (p progress) ends() (ends []store.Mark) {
+func (p progress) ends() (ends []store.Step) {
 	if p.unsaved {
 		ends = progress{step: p.step - 1, end: [...]ending{transfer: finished, releaseHold: declined}[p.step]}.ends()
 	}
 	if p.end == notEnded {
 		return ends
 	}
-	end := [endings]store.Mark{
-		finished: {State: store.StepFinished, Text: text}, declined: {State: store.StepDeclined, Text: text},
-		notBegun: {State: store.StepNotBegun}, newKey: {State: store.StepNotBegun, Epoch: 1},
-		timedOut: {State: store.StepOpen},
+	end := [endings]store.Step{
+		finished: {State: store.StepCompleted, ProviderID: text},
+		declined: {State: store.StepDeclined, DeclineReason: text},
+		notBegun: {State: store.StepNotStarted}, newKey: {State: store.StepNotStarted, Epoch: 1},
+		timedOut: {State: store.StepStarted},
 	}[p.end]
-	end.Step = p.step.String()
+	end.Name = p.step.String()
 	return append(ends, end)
 }
 
@@ -78,7 +79,7 @@ func (m *model) replay(x *shape) (verb, stepID) {
 		end := finished
 		if state := x.mark(step).state; state == store.StepDeclined {
 			end = declined
-		} else if state != store.StepFinished {
+		} else if state != store.StepCompleted {
 			return begin, step
 		}
 		if v := m.follows(step, end); v != begin {

@@ -232,11 +232,11 @@ func (l *life) reconcile() {
 	}
 	mark, _ := c.Record.Interrupted()
 	if l.psp == modelcheck.Voids {
-		for _, older := range c.Record.DownstreamKeys(mark.Step)[1:] {
+		for _, older := range c.Record.DownstreamKeys(mark.Name)[1:] {
 			l.void[older] = true
 		}
 	}
-	answer := rules.Resolve{To: store.StateRetryable, Reason: "looked", Happened: l.effects[mark.Step] > 0}
+	answer := rules.Resolve{To: store.StateRetryable, Reason: "looked", Happened: l.effects[mark.Name] > 0}
 	if answer.Happened && rules.IsCall(&c.Record) {
 		answer = rules.Resolve{To: store.StateCompleted, Result: &store.Result{Status: 200}}
 	}
@@ -247,7 +247,7 @@ func (l *life) reconcile() {
 func (l *life) confirmDecline() {
 	ctx := context.Background()
 	rec, _ := l.store.Load(ctx, key)
-	if mark, _ := rec.Interrupted(); mark.Text != "" {
+	if mark, _ := rec.Interrupted(); mark.DeclineReason != "" {
 		ledger := ledgertest.Engine(l.ledger(&process{life: l, name: "operator", end: func() {}}))
 		_, _ = ledger.Apply(ctx, rec, rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "looked"})
 	}
@@ -362,7 +362,7 @@ func (p *process) Swap(
 	if err != nil {
 		how = "finds that the record changed, and does not write"
 	}
-	p.life.say(p, fmt.Sprintf("%s %v, attempt %d", how, next.State, next.Attempt))
+	p.life.say(p, fmt.Sprintf("%s %v, attempt %d", how, next.State, next.Retry.Attempt))
 	switch fault {
 	case answerLost:
 		p.life.say(p, "gets no answer")
@@ -398,10 +398,11 @@ func (p *process) standsStill(fault int) {
 // renews reports whether the write is a renewal: it begins no step, and records no outcome.
 func (l *life) renews(next store.Record) bool {
 	now, _ := l.store.Load(context.Background(), next.Key)
-	begins := slices.ContainsFunc(next.Marks, func(m store.Mark) bool {
-		return m.State == store.StepOpen && !slices.Contains(now.Marks, m)
+	begins := slices.ContainsFunc(next.Steps, func(m store.Step) bool {
+		return m.State == store.StepStarted && !slices.Contains(now.Steps, m)
 	})
-	return now.State == store.StateInProgress && next.State == now.State && next.Owner == now.Owner && !begins
+	return now.State == store.StateInProgress && next.State == now.State &&
+		next.Lease.Owner == now.Lease.Owner && !begins
 }
 
 func (l *life) say(p *process, what string) {

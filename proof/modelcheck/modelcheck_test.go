@@ -69,6 +69,18 @@ func TestVoidAfterVoidHolds(t *testing.T) {
 	}))
 }
 
+// The other searches allow one decision. Here an operator can terminate an operation, and then retry or resolve it.
+func TestEndsHoldAcrossTwoDecisions(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	for _, r := range table() {
+		for _, w := range r.smallPayout() {
+			w.People = 2
+			t.Logf("%s: %d states", r.name, r.check(t, w))
+		}
+	}
+}
+
 // A row is a line of docs/guarantees.md, "By mode and provider": what holds, and where it says not, a promise that must
 // be seen broken.
 type row struct {

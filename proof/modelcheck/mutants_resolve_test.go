@@ -27,7 +27,7 @@ func resolveMutants() []mutant {
 			breaks: modelcheck.Once, mode: store.RerunUnlessBegun, psp: modelcheck.Voids,
 			payout: &faults{BadRequests: 2, Takes: 2, Pause: modelcheck.Any},
 			after: func(_ record, _ event, _ time.Time, d *rules.Decision) {
-				d.Next.Generation = min(d.Next.Generation, 1)
+				d.Next.Downstream.VoidGeneration = min(d.Next.Downstream.VoidGeneration, 1)
 			},
 		},
 		{
@@ -37,10 +37,10 @@ func resolveMutants() []mutant {
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				switch e := ev.(type) {
 				case rules.Take:
-					d.Next.Generation = rec.Generation
+					d.Next.Downstream.VoidGeneration = rec.Downstream.VoidGeneration
 				case rules.Resolve:
 					if d.Write && e.Voided {
-						d.Next.Generation = rec.Generation + 1
+						d.Next.Downstream.VoidGeneration = rec.Downstream.VoidGeneration + 1
 					}
 				}
 			},
@@ -51,7 +51,7 @@ func resolveMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Short },
 			after: func(_ record, _ event, now time.Time, d *rules.Decision) {
 				if d.Write && d.Next.State == store.StateUnknown {
-					d.Next.LockedUntil, d.Next.OwnerWroteAt = time.Time{}, time.Time{}
+					d.Next.Lease.LockedUntil, d.Next.Lease.HeartbeatAt = time.Time{}, time.Time{}
 				}
 			},
 		},
@@ -61,7 +61,7 @@ func resolveMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, now time.Time, d *rules.Decision) {
 				if r, ok := ev.(rules.Resolve); ok && d.Write && r.To == store.StateRetryable && r.Operator == "" {
-					d.Next.State, d.Next.AttentionAt = store.StateFailed, time.Time{}
+					d.Next.State, d.Next.Attention.At = store.StateFailed, time.Time{}
 				}
 			},
 		},
@@ -71,7 +71,7 @@ func resolveMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Pause, w.Errors = modelcheck.Any, 1 },
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Resolve](ev) {
-					d.Next.MayHaveEffect = false
+					d.Next.Doubt = store.DoubtNone
 				}
 			},
 		},
@@ -119,7 +119,7 @@ func happenedMutants(who string, f faults) []mutant {
 			with: func(w *modelcheck.World) { w.Attempts = 1 },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Resolve](ev) {
-					d.Next.Attempt = rec.Attempt
+					d.Next.Retry.Attempt = rec.Retry.Attempt
 				}
 			},
 		},
@@ -127,38 +127,31 @@ func happenedMutants(who string, f faults) []mutant {
 }
 
 func halfDoneMutants() []mutant {
-	overrides := func(action rules.Action) func(*limits, *record, *event, *time.Time) {
-		return func(_ *limits, rec *record, ev *event, _ *time.Time) {
-			if o, ok := (*ev).(rules.Override); ok && o.Action == action {
-				rec.Marks = without(rec.Marks, store.StepFinished)
-			}
-		}
-	}
 	return []mutant{
 		{
 			name: "a person's allow-retry drops finished steps", breaks: modelcheck.Once,
-			payout: &faults{Errors: 1, People: 1}, before: overrides(rules.ActionAllowRetry),
+			payout: &faults{Errors: 1, People: 1},
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Override](*ev) {
+					rec.Steps = without(rec.Steps, store.StepCompleted)
+				}
+			},
 		},
 		{
-			name: "a person may forget a half-done operation", breaks: modelcheck.Once,
-			payout: &faults{Errors: 1, People: 1}, before: overrides(rules.ActionForget),
-		},
-		{
-			name: "a person's failure drops finished steps", breaks: modelcheck.NoFalseNothing,
+			name: "terminate drops completed steps", breaks: modelcheck.NoFalseNothing,
 			payout: &faults{Errors: 1, People: 1},
 			after: func(_ record, _ event, _ time.Time, d *rules.Decision) {
-				if d.Next.State == store.StateFailed {
-					dropMarks(d, store.StepFinished)
+				if d.Next.State == store.StateTerminated {
+					dropMarks(d, store.StepCompleted)
 				}
 			},
 		},
 		{
 			name: "a reconciler may fail a half-done operation", breaks: modelcheck.NoFalseNothing,
 			mode: store.RerunUnlessBegun, psp: modelcheck.Voids, payout: &faults{BadRequests: 1, Takes: 1},
-			before: func(_ *limits, _ *record, ev *event, _ *time.Time) {
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if r, ok := (*ev).(rules.Resolve); ok && r.To == store.StateFailed {
-					r.Operator = "ann"
-					*ev = r
+					rec.Steps = without(rec.Steps, store.StepCompleted)
 				}
 			},
 		},
@@ -179,7 +172,7 @@ func giveUpMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Errors = 1 },
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if givesUp(*ev) {
-					rec.MayHaveEffect = false
+					rec.Doubt = store.DoubtNone
 				}
 			},
 		},
@@ -187,7 +180,7 @@ func giveUpMutants() []mutant {
 			name: "a handler gives up after its own timeout", breaks: modelcheck.NoFalseNothing,
 			mode: store.Rerun, psp: modelcheck.Recognises,
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
-				if givesUp(ev) && d.Write && !rec.MayHaveEffect {
+				if givesUp(ev) && d.Write && !rec.MayHaveEffect() {
 					d.Next.State = store.StateFailed
 				}
 			},

@@ -15,13 +15,13 @@ func finishedMutants() []mutant {
 	return plainPayouts([]mutant{
 		{
 			name: "a finished step is not stored", breaks: modelcheck.Once, payout: &faults{Errors: 1},
-			after: func(_ record, _ event, _ time.Time, d *rules.Decision) { dropMarks(d, store.StepFinished) },
+			after: func(_ record, _ event, _ time.Time, d *rules.Decision) { dropMarks(d, store.StepCompleted) },
 		},
 		{
 			name: "a new attempt drops finished steps", breaks: modelcheck.Once, payout: &faults{Errors: 1},
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Claim](ev) {
-					dropMarks(d, store.StepFinished)
+					dropMarks(d, store.StepCompleted)
 				}
 			},
 		},
@@ -90,8 +90,8 @@ func stepMutants() []mutant {
 			name: "mode Rerun does not mark the first step of a payout", breaks: modelcheck.NoRename,
 			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Crashes: 1},
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
-				if is[rules.Begin](*ev) && len(rec.Marks) == 0 {
-					rec.Handler = store.HandlerPlain
+				if is[rules.Begin](*ev) && len(rec.Steps) == 0 {
+					rec.Recovery.HandlerKind = store.HandlerPlain
 				}
 			},
 		},
@@ -100,7 +100,7 @@ func stepMutants() []mutant {
 			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, Crashes: 1},
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Claim](*ev) && rec.HalfDone() {
-					rec.Marks = without(rec.Marks, store.StepOpen)
+					rec.Steps = without(rec.Steps, store.StepStarted)
 				}
 			},
 		},
@@ -108,8 +108,8 @@ func stepMutants() []mutant {
 			name: "a refusal after a doubt is a decline", breaks: modelcheck.Whole,
 			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, BadRequests: 1},
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
-				if slices.ContainsFunc(endsOf(*ev), func(m store.Mark) bool { return m.State == store.StepDeclined }) {
-					rec.MayHaveEffect = false
+				if slices.ContainsFunc(endsOf(*ev), func(m store.Step) bool { return m.State == store.StepDeclined }) {
+					rec.Doubt = store.DoubtNone
 				}
 			},
 		},
@@ -117,8 +117,8 @@ func stepMutants() []mutant {
 			name: "a step gets a new key after a doubt", breaks: modelcheck.Once,
 			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, BadRequests: 1},
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
-				if slices.ContainsFunc(endsOf(*ev), func(m store.Mark) bool { return m.Epoch > 0 }) {
-					rec.MayHaveEffect = false
+				if slices.ContainsFunc(endsOf(*ev), func(m store.Step) bool { return m.Epoch > 0 }) {
+					rec.Doubt = store.DoubtNone
 				}
 			},
 		},
@@ -127,7 +127,7 @@ func stepMutants() []mutant {
 			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{BadRequests: 1},
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Begin](*ev) {
-					rec.Marks = without(rec.Marks, store.StepInDoubt)
+					rec.Steps = without(rec.Steps, store.StepInDoubt)
 				}
 			},
 		},
@@ -144,18 +144,18 @@ func plainPayouts(all []mutant) []mutant {
 	return all
 }
 
-func without(marks []store.Mark, state store.StepState) []store.Mark {
-	return slices.DeleteFunc(slices.Clone(marks), func(m store.Mark) bool { return m.State == state })
+func without(marks []store.Step, state store.StepState) []store.Step {
+	return slices.DeleteFunc(slices.Clone(marks), func(m store.Step) bool { return m.State == state })
 }
 
 func dropMarks(d *rules.Decision, state store.StepState) {
 	if d.Write {
-		d.Next.Marks = without(d.Next.Marks, state)
+		d.Next.Steps = without(d.Next.Steps, state)
 	}
 }
 
 // endsOf returns the ends of the events that save a refusal first.
-func endsOf(ev event) []store.Mark {
+func endsOf(ev event) []store.Step {
 	switch e := ev.(type) {
 	case rules.Renew:
 		return e.Ends

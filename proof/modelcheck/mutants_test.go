@@ -93,7 +93,7 @@ type (
 
 func mutants() []mutant {
 	return slices.Concat(claimMutants(), ownerMutants(), resolveMutants(),
-		finishedMutants(), stepMutants(), answerMutants(), giveUpMutants())
+		finishedMutants(), stepMutants(), answerMutants(), giveUpMutants(), completedMutants(), terminatedMutants())
 }
 
 func claimMutants() []mutant {
@@ -122,7 +122,7 @@ func claimMutants() []mutant {
 			mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Claim](*ev) {
-					rec.Marks = nil
+					rec.Steps = nil
 				}
 			},
 		},
@@ -141,7 +141,7 @@ func claimMutants() []mutant {
 			breaks: modelcheck.OneRequest, mode: store.Rerun, psp: modelcheck.Recognises,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if rec.State == store.StateRetryable {
-					rec.Fingerprint = ""
+					rec.Imported = true
 				}
 			},
 		},
@@ -149,8 +149,8 @@ func claimMutants() []mutant {
 			name: "the fence starts anew after a takeover", breaks: modelcheck.FenceRises,
 			mode: store.Rerun, psp: modelcheck.Recognises,
 			after: func(_ record, ev event, now time.Time, d *rules.Decision) {
-				if is[rules.Claim](ev) && d.Next.Attempt > 1 {
-					d.Next.Fence = now.UnixMilli()
+				if is[rules.Claim](ev) && d.Next.Retry.Attempt > 1 {
+					d.Next.Lease.Fence = now.UnixMilli()
 				}
 			},
 		},
@@ -170,7 +170,7 @@ func claimMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Errors = 1 },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Claim](ev) {
-					d.Next.MayHaveEffect = rec.MayHaveEffect
+					d.Next.Doubt = rec.Doubt
 				}
 			},
 		},
@@ -178,7 +178,7 @@ func claimMutants() []mutant {
 			name: "what is exhausted is on no list", breaks: modelcheck.NoneStranded,
 			mode: store.Rerun, psp: modelcheck.Recognises,
 			after: func(_ record, _ event, _ time.Time, d *rules.Decision) {
-				d.Next.NeedsAttention &^= store.AttentionExhausted
+				d.Next.Attention.Reasons &^= store.AttentionExhausted
 			},
 		},
 	}
@@ -190,7 +190,7 @@ func ownerMutants() []mutant {
 			name: "Begin leaves no mark", breaks: modelcheck.Once, mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Begin](ev) {
-					d.Next.Marks = nil
+					d.Next.Steps = nil
 				}
 			},
 		},
@@ -199,7 +199,7 @@ func ownerMutants() []mutant {
 			mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if b, ok := (*ev).(rules.Begin); ok {
-					b.Owner = rec.Owner
+					b.Owner = rec.Lease.Owner
 					*ev = b
 				}
 			},
@@ -209,7 +209,7 @@ func ownerMutants() []mutant {
 			mode: store.Rerun, psp: modelcheck.Recognises,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if c, ok := (*ev).(rules.Complete); ok {
-					c.Owner = rec.Owner
+					c.Owner = rec.Lease.Owner
 					*ev = c
 				}
 			},
@@ -219,7 +219,7 @@ func ownerMutants() []mutant {
 			mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if r, ok := (*ev).(rules.Release); ok {
-					r.Ends, rec.Marks = nil, nil
+					r.Ends, rec.Steps = nil, nil
 					*ev = r
 				}
 			},
@@ -230,7 +230,7 @@ func ownerMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Errors = 1 },
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Fail](*ev) {
-					rec.MayHaveEffect = false
+					rec.Doubt = store.DoubtNone
 				}
 			},
 		},

@@ -10,16 +10,16 @@ import (
 )
 
 // A Promise is an invariant. Promises are bit flags.
-type Promise uint16
+type Promise uint32
 
 // The promises.
 const (
 	// Once: each step has at most one effect.
 	Once Promise = 1 << iota
-	// NoFalseNothing: after an effect, the record never says failed or declined, unless a person fails a half-done
-	// operation. It allows another run of the step only if the provider would recognise the repeat.
+	// NoFalseNothing: after an effect, the record never says failed or declined, and a terminated record shows the
+	// completed step. The record allows another run of the step only if the provider would recognise the repeat.
 	NoFalseNothing
-	// CompletedStays: within its window, only an operator's override changes a completed record.
+	// CompletedStays: within its window, a completed record stays completed, whatever an operator decides.
 	CompletedStays
 	// FenceRises: each claim's fence exceeds all earlier ones.
 	FenceRises
@@ -42,6 +42,12 @@ const (
 	Whole
 	// NoRename: a handler that has renamed a step cannot repeat its effect.
 	NoRename
+	// NothingErased: within the window, no write erases a completed step or changes the fingerprint.
+	NothingErased
+	// TerminatedStays: terminated work runs again only if an operator allows a retry.
+	TerminatedStays
+	// NoOperatorFails: an operator's decision never leaves a record failed, because they may have paid by hand.
+	NoOperatorFails
 	promises
 )
 
@@ -53,6 +59,7 @@ func (p Promise) String() string {
 		"acked only when finished", "former owners change nothing", "the owner is heard", "one request per key",
 		"no dead key runs again",
 		"one worker at a time", "a transfer or its compensation", "no renamed step runs again",
+		"nothing is erased", "terminated stays", "no operator fails an operation",
 	}
 	var broken []string
 	for i, name := range names {
@@ -76,20 +83,18 @@ func (b *catalogue) brokenBy(rec store.Record, o input, d rules.Decision) (p Pro
 			p |= which
 		}
 	}
-	add(counts && s != farOff && rec.State == store.StateCompleted && !v.byPeople() && d.Write &&
-		d.Next.State != store.StateCompleted, CompletedStays)
 	add(byOwner && !owns && d.Write, OwnersOnly)
 	add(owns && counts && d.Outcome == outcome.Lost &&
 		(v == complete || v == suspect && openOrRetryable(rec.State)), OwnerHeard)
 	add(d.Outcome == outcome.Replay && rec.State != store.StateCompleted, AckedFinished)
 	add(v == complete && d.Outcome != outcome.Lost && d.Next.State != store.StateCompleted, AckedFinished)
 	must := d.Outcome == outcome.Exhausted || d.Next.State == store.StateUnknown
-	add(d.Write && must && (d.Next.NeedsAttention == 0 || d.Next.AttentionAt.IsZero()), NoneStranded)
+	add(d.Write && must && (d.Next.Attention.Reasons == 0 || d.Next.Attention.At.IsZero()), NoneStranded)
 	add(d.Write && !b.fenceRises(rec, o, counts), FenceRises)
 	if counts && s != farOff {
-		p |= b.brokenForSteps(rec, o, d)
+		p |= b.brokenForSteps(rec, o, d) | brokenForEnds(rec, v, d)
 	}
-	if v == claim && counts && rec.Fingerprint != "" && s != farOff {
+	if v == claim && counts && s != farOff {
 		c, _ := o.event.(rules.Claim)
 		c.Fingerprint = other
 		reuse := b.step(b.rules, rec, c, now().Add(s.ahead()))
@@ -101,7 +106,7 @@ func (b *catalogue) brokenBy(rec store.Record, o input, d rules.Decision) (p Pro
 // brokenForSteps checks what a single decision does with finished steps.
 func (b *catalogue) brokenForSteps(rec store.Record, o input, d rules.Decision) (p Promise) {
 	next := shapeOf(*d.Next)
-	if d.Write && next.state == store.StateFailed && rec.State != next.state && next.halfDone() && !o.verb.byPeople() {
+	if d.Write && next.state == store.StateFailed && rec.State != next.state && next.halfDone() {
 		p |= NoFalseNothing
 	}
 	reports := o.owns && o.verb >= fail && o.verb <= suspect && next.state != store.StateCompleted
@@ -111,6 +116,32 @@ func (b *catalogue) brokenForSteps(rec store.Record, o input, d rules.Decision) 
 	if d.Write && (o.verb == resolveHappened || o.verb == operatorHappened) && next.state == store.StateRetryable &&
 		b.step(b.rules, *d.Next, b.event(claim, progress{}), now()).Outcome != outcome.Claimed {
 		p |= NoneStranded
+	}
+	return p
+}
+
+// brokenForEnds checks that a single decision leaves an end final.
+func brokenForEnds(rec store.Record, v verb, d rules.Decision) (p Promise) {
+	next := d.Next
+	if rec.State == store.StateCompleted && next.State != rec.State {
+		p |= CompletedStays
+	}
+	kept := marksOf(next)
+	for _, was := range marksOf(&rec) {
+		if was.finished() && !kept.mark(was.step).finished() {
+			p |= NothingErased
+		}
+	}
+	if next.Fingerprint != rec.Fingerprint {
+		p |= NothingErased
+	}
+	stopped := next.State == store.StateTerminated || next.State == store.StateCompleted
+	runs := d.Outcome == outcome.Claimed || v == begin && d.Outcome == outcome.Applied
+	if rec.State == store.StateTerminated && v != overrideAllowRetry && (runs || !stopped) {
+		p |= TerminatedStays
+	}
+	if d.Write && next.State == store.StateFailed && (v.byPeople() || next.EndedBy != "") {
+		p |= NoOperatorFails
 	}
 	return p
 }
@@ -133,10 +164,11 @@ func (b *catalogue) fenceRises(rec store.Record, o input, counts bool) bool {
 	}
 	plain := shapeOf(*b.step(b.rules, rec, o.event, now().Add(s.ahead())).Next)
 	for _, before := range []time.Duration{day, tick, 0, -margin, -margin - time.Millisecond} {
-		rec.Fence = latest.Add(-before).UnixMilli()
+		rec.Lease.Fence = latest.Add(-before).UnixMilli()
 		d := b.step(b.rules, rec, o.event, now().Add(s.ahead()))
 		claimed := v == claim && d.Next.State == store.StateInProgress
-		if d.Next.Fence < rec.Fence || claimed && d.Next.Fence == rec.Fence || shapeOf(*d.Next) != plain {
+		fence := d.Next.Lease.Fence
+		if fence < rec.Lease.Fence || claimed && fence == rec.Lease.Fence || shapeOf(*d.Next) != plain {
 			return false
 		}
 	}
@@ -184,7 +216,8 @@ func (m *model) brokenAt(s *state, step stepID) (p Promise) {
 	}
 	next := m.catalogue.decide(s.record, claim, false, right)
 	claimable := next.outcome == outcome.Claimed
-	denied := x.state == store.StateFailed || x.mark(step).state == store.StepDeclined
+	denied := x.state == store.StateFailed || x.state == store.StateTerminated && !x.endedInDoubt ||
+		x.mark(step).state == store.StepDeclined
 	if m.unrecorded(s, step) && (denied || nothingRuns && claimable && at.known&key == 0) {
 		p |= NoFalseNothing
 	}
@@ -221,10 +254,8 @@ func (b *catalogue) stranded(id uint16) bool {
 
 func (b *catalogue) isStranded(id uint16) bool {
 	s := b.shapes[id]
-	dismissed := s.state == store.StateRetryable && s.attention == unset
 	expires := s.expires < instant(window) // nothing that could run it is left
-	if s.state == store.StateAbsent || s.state == store.StateCompleted || s.state == store.StateFailed ||
-		dismissed || expires && s.ended() {
+	if s.state == store.StateAbsent || s.final() || expires && s.ended() {
 		return false
 	}
 	then := b.later(b.later(id, aDay), aDay)

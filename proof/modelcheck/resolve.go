@@ -99,12 +99,19 @@ func (m *model) operate(s *state) {
 		return
 	}
 	x := m.shape(s)
+	if x.state == store.StateCompleted { // The rules alone must stop an operator who is wrong.
+		m.decides(s, operatorRetryable, operatorTerminated, operatorFailed, overrideAllowRetry)
+		return
+	}
+	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.DoubtNone && !x.halfDone() {
+		m.decides(s, operatorTerminated) // The operator relies on the record, and does not ask the provider.
+	}
 	unrecorded := m.unrecorded(s, reserve) || m.unrecorded(s, transfer) || m.unrecorded(s, releaseHold)
 	if m.catalogue.mayAsk(s.record, right) && (x.state != store.StateRetryable || !s.underWay()) {
 		if m.done(s) {
 			m.decides(s, operatorCompleted)
 		} else if !unrecorded {
-			m.decides(s, operatorRetryable, operatorFailed)
+			m.decides(s, operatorRetryable, operatorTerminated, operatorFailed)
 		}
 		if step, ok := x.interrupted(); ok && m.Payout && m.unrecorded(s, step) {
 			m.decides(s, operatorHappened)
@@ -113,8 +120,7 @@ func (m *model) operate(s *state) {
 	if !s.quiet() { // An override beside a running worker is at the operator's own risk.
 		return
 	}
-	m.decides(s, dismiss)
-	if m.Payout && unrecorded && x.state != store.StateCompleted {
+	if m.Payout && unrecorded {
 		return // So is an override of a payout whose interrupted step took effect.
 	}
 	again := *s
@@ -123,7 +129,7 @@ func (m *model) operate(s *state) {
 			again.psp[step].effects = 0 // The operator wants it to run again. A finished step must not.
 		}
 	}
-	m.decides(&again, overrideAllowRetry, overrideForget)
+	m.decides(&again, overrideAllowRetry)
 }
 
 func (m *model) decides(s *state, verbs ...verb) {

@@ -2,10 +2,8 @@ package modelcheck
 
 import (
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -17,12 +15,12 @@ type shape struct {
 	transactional bool
 	handler       store.HandlerKind
 	source        string
-	forgotten     bool // no fingerprint
 	unknownResult bool // completed by somebody who did not know the result
 	taken         bool
 	voiding       bool // taken by a reconciler that voids
-	mayHaveEffect bool
-	listed        store.Attention
+	doubt         store.Doubt
+	endedInDoubt  bool // a terminated job that may have had an effect
+	listed        store.AttentionReason
 	attempt       uint8
 	generation    uint8
 	marks
@@ -50,53 +48,53 @@ func (s shape) record(owner string) store.Record {
 	}
 	rec.Schema = store.SchemaVersion
 	rec.State = s.state
-	rec.Mode = s.mode
-	rec.Transactional = s.transactional
+	rec.Recovery.Mode = s.mode
+	rec.Recovery.Transactional = s.transactional
 	rec.Revision = current
-	rec.Owner = owner
+	rec.Lease.Owner = owner
 	rec.Fingerprint = request
-	rec.Handler = s.handler
-	rec.Source = s.source
-	rec.KeyExpiresAt = s.keyExpires.time()
-	if s.forgotten {
-		rec.Fingerprint = ""
+	rec.Recovery.HandlerKind = s.handler
+	rec.Recovery.Source = s.source
+	rec.Downstream.KeyExpiresAt = s.keyExpires.time()
+	if s.endedInDoubt {
+		rec.ReasonCode = store.ReasonJobMayHaveEffect
 	}
 	if s.state == store.StateCompleted && !s.unknownResult {
 		rec.Result = &store.Result{Status: 200}
 	}
 	if s.taken {
-		rec.TakenBy = theirs
+		rec.Reconcile.Owner = theirs
 	}
-	if s.voiding {
-		rec.TakenBy = rules.Voiding + theirs
-	}
-	rec.Marks = s.stored()
-	rec.MayHaveEffect = s.mayHaveEffect
-	rec.NeedsAttention = s.listed
-	rec.Attempt = int(s.attempt)
-	rec.Generation = int(s.generation)
+	rec.Reconcile.Voids = s.voiding
+	rec.Steps = s.stored()
+	rec.Doubt = s.doubt
+	rec.Attention.Reasons = s.listed
+	rec.Retry.Attempt = int(s.attempt)
+	rec.Downstream.VoidGeneration = int(s.generation)
 	rec.Window = window
-	rec.Fence = 1
-	rec.LockedUntil = s.lockedUntil.time()
-	rec.OwnerWroteAt = s.ownerWrote.time()
-	rec.TakenUntil = s.takenUntil.time()
-	rec.AttentionAt = s.attention.time()
-	rec.FirstAttemptAt = s.firstAttempt.time()
+	rec.Lease.Fence = 1
+	rec.Lease.LockedUntil = s.lockedUntil.time()
+	rec.Lease.HeartbeatAt = s.ownerWrote.time()
+	rec.Reconcile.Until = s.takenUntil.time()
+	rec.Attention.At = s.attention.time()
+	rec.Retry.FirstAttemptAt = s.firstAttempt.time()
 	rec.ExpiresAt = s.expires.time()
 	return rec
 }
 
 func shapeOf(rec store.Record) shape {
 	s := shape{
-		state: rec.State, mode: rec.Mode, transactional: rec.Transactional,
-		handler: rec.Handler, source: rec.Source, keyExpires: since(rec.KeyExpiresAt),
-		forgotten: rec.Fingerprint == "", unknownResult: rec.State == store.StateCompleted && rec.Result == nil,
-		taken: rec.TakenBy != "", voiding: strings.HasPrefix(rec.TakenBy, rules.Voiding),
-		mayHaveEffect: rec.MayHaveEffect, listed: rec.NeedsAttention,
-		attempt: uint8(rec.Attempt), generation: uint8(rec.Generation), //nolint:gosec // the search bounds both
+		state: rec.State, mode: rec.Recovery.Mode, transactional: rec.Recovery.Transactional,
+		handler: rec.Recovery.HandlerKind, source: rec.Recovery.Source, keyExpires: since(rec.Downstream.KeyExpiresAt),
+		unknownResult: rec.State == store.StateCompleted && rec.Result == nil,
+		taken:         rec.Reconcile.Owner != "", voiding: rec.Reconcile.Voids, takenUntil: since(rec.Reconcile.Until),
+		doubt: rec.Doubt, endedInDoubt: rec.ReasonCode == store.ReasonJobMayHaveEffect,
+		listed: rec.Attention.Reasons, attention: since(rec.Attention.At),
+		attempt:     uint8(rec.Retry.Attempt),             //nolint:gosec // The search bounds it.
+		generation:  uint8(rec.Downstream.VoidGeneration), //nolint:gosec // The same.
 		marks:       marksOf(&rec),
-		lockedUntil: since(rec.LockedUntil), ownerWrote: since(rec.OwnerWroteAt), takenUntil: since(rec.TakenUntil),
-		attention: since(rec.AttentionAt), firstAttempt: since(rec.FirstAttemptAt), expires: since(rec.ExpiresAt),
+		lockedUntil: since(rec.Lease.LockedUntil), ownerWrote: since(rec.Lease.HeartbeatAt),
+		firstAttempt: since(rec.Retry.FirstAttemptAt), expires: since(rec.ExpiresAt),
 	}
 	return s.normalized()
 }
@@ -124,7 +122,7 @@ func (s shape) normalized() shape {
 	if s.state == store.StateCompleted {
 		s.marks = marks{} // They are for people.
 	}
-	if s.ended() && s.state != store.StateRetryable || s.state == store.StateRetryable && s.firstAttempt == unset {
+	if s.final() || s.state == store.StateRetryable && s.firstAttempt == unset {
 		// Only a late doubt makes it unknown. That counts from itself, or from the end of a lease that is not over yet.
 		s.ownerWrote = unset
 		if s.lockedUntil < 0 {
@@ -161,14 +159,15 @@ func (s shape) normalized() shape {
 
 // ended reports whether the record may be forgotten after its window.
 func (s *shape) ended() bool {
-	if s.state != store.StateRetryable {
-		return s.state == store.StateCompleted || s.state == store.StateFailed
-	}
-	dismissed := s.attention == unset
-	return dismissed || s.listed == 0 && !s.halfDone() && !s.record(theirs).InDoubt()
+	return s.final() || s.state == store.StateRetryable && s.listed == 0 && !s.halfDone() && !s.record(theirs).InDoubt()
 }
 
-// A mark is the shape of a [store.Mark]. Its time matters only to a step with a memory of its own, and is left out.
+// final is [store.Record.Finished].
+func (s *shape) final() bool {
+	return s.state == store.StateCompleted || s.state == store.StateFailed || s.state == store.StateTerminated
+}
+
+// A mark is the shape of a [store.Step]. Its time matters only to a step with a memory of its own, and is left out.
 type mark struct {
 	set   bool
 	step  stepID
@@ -183,21 +182,24 @@ type marks [stepCount + 1]mark
 const text = "x" // any id or refusal
 
 func marksOf(rec *store.Record) (ms marks) {
-	for i, m := range rec.Marks {
-		step := stepID(slices.Index(stepNames(), m.Step))               //nolint:gosec // one of four
-		ms[i] = mark{true, step, m.State, m.Text != "", uint8(m.Epoch)} //nolint:gosec // 0 or 1
+	for i, m := range rec.Steps {
+		hasText := m.ProviderID != "" || m.DeclineReason != ""
+		step := stepID(slices.Index(stepNames(), m.Name))          //nolint:gosec // one of four
+		ms[i] = mark{true, step, m.State, hasText, uint8(m.Epoch)} //nolint:gosec // 0 or 1
 	}
 	return ms
 }
 
-func (ms *marks) stored() (all []store.Mark) {
+func (ms *marks) stored() (all []store.Step) {
 	for _, m := range ms {
 		if !m.set {
 			break
 		}
-		whole := store.Mark{Step: m.step.String(), At: now(), State: m.state, Epoch: int(m.epoch)}
-		if m.text {
-			whole.Text = text
+		whole := store.Step{Name: m.step.String(), StartedAt: now(), State: m.state, Epoch: int(m.epoch)}
+		if m.text && m.finished() {
+			whole.ProviderID = text
+		} else if m.text {
+			whole.DeclineReason = text
 		}
 		all = append(all, whole)
 	}
@@ -211,13 +213,13 @@ func (ms *marks) mark(step stepID) mark {
 			return ms[i]
 		}
 	}
-	return mark{step: step, state: store.StepNotBegun}
+	return mark{step: step, state: store.StepNotStarted}
 }
 
 // interrupted returns the step that is open or in doubt, or else the first step.
 func (ms *marks) interrupted() (step stepID, ok bool) {
 	for _, m := range ms {
-		if m.set && (m.state == store.StepOpen || m.state == store.StepInDoubt) {
+		if m.set && (m.state == store.StepStarted || m.state == store.StepInDoubt) {
 			return m.step, true
 		}
 	}
@@ -226,7 +228,7 @@ func (ms *marks) interrupted() (step stepID, ok bool) {
 
 func (ms *marks) halfDone() bool { return slices.ContainsFunc(ms[:], mark.finished) }
 
-func (m mark) finished() bool { return m.state == store.StepFinished }
+func (m mark) finished() bool { return m.state == store.StepCompleted }
 
 // key returns the key that the step would get now.
 func (s *shape) key(step stepID) keyID { return keyID(s.generation + perEpoch*s.mark(step).epoch) }

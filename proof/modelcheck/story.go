@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/claimonce/claimonce/store"
 )
 
 // Story describes the shortest path that breaks any promise in p, and counts its steps. It returns "" if none exists.
@@ -114,9 +116,9 @@ func (s shape) String() string {
 	}
 	add(s.attempt > 0, fmt.Sprintf("attempt %d", s.attempt))
 	for _, m := range s.stored() {
-		add(true, m.Step+" "+m.State.String())
+		add(true, m.Name+" "+m.State.String())
 	}
-	add(s.mayHaveEffect, "doubtful")
+	add(s.doubt != store.DoubtNone, "doubt "+string(s.doubt))
 	add(s.listed != 0, "listed")
 	add(s.generation > 0, fmt.Sprintf("generation %d", s.generation))
 	if s.lockedUntil != unset {

@@ -102,14 +102,16 @@ func producesOnce(t *testing.T, db database) {
 	_, err := dedupe.Do(t.Context(), l, shared, payout.Body, dedupe.AtLeastOnce(), work)
 	wantErr(t, cmp.Or(err, db.produce(l, shared, payout, true)), dedupe.ErrOtherRole)
 
-	// A key that an operator has made the ledger forget sends a new message, here a large one.
-	rec, err := l.Load(t.Context(), key)
-	wantErr(t, err, nil)
-	_, err = ledgertest.Engine(l).Apply(t.Context(), rec,
-		rules.Override{Action: rules.ActionForget, NewOwner: "operator"})
-	wantErr(t, err, nil)
+	// A terminated key sends nothing until an operator allows a retry. Its message is a large one.
+	stopped := dedupe.Key{Operation: key.Operation, ID: "stopped"}
 	large := dedupe.Outgoing{To: payout.To, Body: make([]byte, 90<<10)}
-	wantErr(t, db.produce(l, key, large, true), nil)
+	ledgertest.Terminate(t, l, stopped)
+	wantErr(t, db.produce(l, stopped, large, true), dedupe.ErrFailed)
+	db.want(t, b, 1, 1)
+	_, err = ledgertest.Engine(l).Apply(t.Context(), ledgertest.LookedAt(t.Context(), l, stopped),
+		rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: "operator"})
+	wantErr(t, err, nil)
+	wantErr(t, db.produce(l, stopped, large, true), nil)
 	db.want(t, b, 2, 2)
 	if b.got[1].Key == b.got[0].Key || !bytes.Equal(b.got[1].Body, large.Body) {
 		t.Error("the second message has the first one's key, or another body than was given")

@@ -181,7 +181,7 @@ func (s forgetful) Swap(
 	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
 ) (store.Record, error) {
 	if next.State == store.StateRetryable {
-		next.Marks = nil
+		next.Steps = nil
 	}
 	return s.clocked.Swap(ctx, key, expect, next)
 }
@@ -192,9 +192,9 @@ type hopeless struct{ *clocked }
 func (s hopeless) Swap(
 	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
 ) (store.Record, error) {
-	if step, ok := next.Interrupted(); ok && step.Step == pay && next.State == store.StateRetryable {
+	if step, ok := next.Interrupted(); ok && step.Name == pay && next.State == store.StateRetryable {
 		next = next.Clone()
-		next.Marks[1].State, next.Marks[1].Text = store.StepDeclined, "declined"
+		next.Steps[1].State, next.Steps[1].DeclineReason = store.StepDeclined, "declined"
 	}
 	return s.clocked.Swap(ctx, key, expect, next)
 }

@@ -280,8 +280,9 @@ type sight struct{ stored, shown store.Record }
 
 func times(r *store.Record) []*time.Time {
 	return []*time.Time{
-		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.DispatchedAt,
-		&r.AttentionAt, &r.FirstAttemptAt, &r.RefusedSince, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
+		&r.Lease.LockedUntil, &r.Lease.HeartbeatAt, &r.Reconcile.Until, &r.Outbox.DispatchedAt,
+		&r.Attention.At, &r.Retry.FirstAttemptAt, &r.Retry.UnavailableSince,
+		&r.CreatedAt, &r.Lease.ClaimedAt, &r.DecidedAt, &r.ExpiresAt,
 	}
 }
 

@@ -264,7 +264,7 @@ func (m *mix) checkF5LongRefusalsAreListed() {
 		if o.firstRefusal.IsZero() || o.paid {
 			continue
 		}
-		listed := m.record(o).NeedsAttention&store.AttentionRefused != 0
+		listed := m.record(o).Attention.Reasons&store.AttentionRefused != 0
 		age := time.Since(o.firstRefusal)
 		if listed && age < listedAfter {
 			m.complainLocked("F5: %s is listed %v after its first refusal", o.Key, age)

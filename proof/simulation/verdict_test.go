@@ -8,7 +8,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/store"
 )
@@ -92,7 +91,7 @@ func (s *simulation) moves(d demand) bool {
 		return rec.Undispatched()
 	case store.StateUnknown:
 		// A decline in doubt waits for a person, so no reconciler asks about it.
-		return s.row.asks() && rec.Questions < 30 && rec.NeedsAttention&store.AttentionDeclined == 0
+		return s.row.asks() && rec.Reconcile.Attempts < 30 && rec.Attention.Reasons&store.AttentionDeclined == 0
 	default:
 		return false
 	}
@@ -101,7 +100,7 @@ func (s *simulation) moves(d demand) bool {
 // stranded: the last run died with a copy of a message that is a dead letter already, and no reconciler is there to
 // find the record. It goes on when an operator brings the dead letter back.
 func (s *simulation) stranded(rec store.Record) bool {
-	return !s.row.asks() && time.Since(rec.LockedUntil) > 10*time.Minute && s.transport.left() == 0 &&
+	return !s.row.asks() && time.Since(rec.Lease.LockedUntil) > 10*time.Minute && s.transport.left() == 0 &&
 		slices.ContainsFunc(s.transport.letters(), func(l letter) bool { return l.key == rec.Key.ID })
 }
 
@@ -145,7 +144,7 @@ func (s *simulation) check(all []demand, last bool) {
 			bad(len(paid) > 0, "failed after an effect")
 		case store.StateUnknown, store.StateRetryable:
 			bad(!listed[d.key], "open, and on nobody's list")
-			forgotten := s.row.kind == psp.Forgets && rec.Reason == rules.ReasonForgotten // A person decides.
+			forgotten := s.row.kind == psp.Forgets && rec.ReasonCode == store.ReasonKeyExpired // An operator decides.
 			bad(last && s.row.ends() && !d.declines() && !forgotten, "never finished")
 		default:
 			bad(last || !s.stranded(rec), "lost")

@@ -168,7 +168,7 @@ func (w *world) tick() {
 func (w *world) listed() bool {
 	for _, q := range []store.Query{{Attention: true}, {Relay: true}} {
 		for _, rec := range must(w.records.Store.List(w.t.Context(), q)).Records {
-			if !rec.AttentionAt.After(time.Now()) {
+			if !rec.Attention.At.After(time.Now()) {
 				return true
 			}
 		}

@@ -71,7 +71,7 @@ func (transaction) Discard(context.Context) {}
 //
 // key names this piece of work. If it was used within the ledger's window, nothing is written. The error then wraps
 // [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ. So it is safe to call SendTx again after any
-// error. A key that was imported as failed gives [dedupe.ErrFailed].
+// error. A key that an operator has terminated gives [dedupe.ErrFailed].
 // [Store.SwapWith] describes the other errors and the limits.
 func SendTx(
 	ctx context.Context, l *dedupe.Ledger, writes []types.TransactWriteItem,

@@ -224,7 +224,7 @@ func checkIndexed(t *testing.T, e env) {
 			KeyConditionExpression: aws.String("attention_shard = :s AND attention_at <= :t"),
 			ExpressionAttributeValues: dynamo.Item{
 				":s": record["attention_shard"],
-				":t": &types.AttributeValueMemberN{Value: strconv.FormatInt(rec.AttentionAt.UnixMilli(), 10)},
+				":t": &types.AttributeValueMemberN{Value: strconv.FormatInt(rec.Attention.At.UnixMilli(), 10)},
 			},
 		})
 		if err != nil {
@@ -240,7 +240,7 @@ func checkIndexed(t *testing.T, e env) {
 		t.Errorf("a record that needs attention is not listed")
 	}
 	next := rec.Clone()
-	next.NeedsAttention, next.Revision = 0, "rev-next"
+	next.Attention.Reasons, next.Revision = 0, "rev-next"
 	e.put(t, store.AtRevision(rec.Revision), next)
 	if listed() {
 		t.Errorf("a record that needs none is still listed")

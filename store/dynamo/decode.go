@@ -1,7 +1,6 @@
 package dynamo
 
 import (
-	"cmp"
 	"fmt"
 	"strconv"
 	"time"
@@ -126,48 +125,98 @@ func decode(key store.Key, it item) (store.Record, error) {
 
 func (d *decoder) record(schema int, key store.Key) store.Record {
 	return store.Record{
-		Schema:         schema,
-		Key:            key,
-		Fingerprint:    d.text(attrFingerprint),
-		State:          d.state(),
-		Mode:           d.mode(),
-		Transactional:  d.flag(attrTransactional),
-		Revision:       d.text(attrRevision),
-		Owner:          d.text(attrOwner),
-		Fence:          d.number(attrFence),
-		Attempt:        int(d.number(attrAttempt)),
-		Role:           store.Role(d.text(attrRole)),
-		Trace:          d.text(attrTrace),
-		Generation:     int(d.number(attrGeneration)),
+		Schema:   schema,
+		Key:      key,
+		Revision: d.text(attrRevision),
+
+		Fingerprint:  d.text(attrFingerprint),
+		RedirectedTo: d.text(attrRedirectedTo),
+		Role:         store.Role(d.text(attrRole)),
+		Labels:       d.pairs(attrLabels),
+		Imported:     d.flag(attrImported),
+
+		State:      d.state(),
+		Reason:     d.text(attrReason),
+		ReasonCode: store.ReasonCode(d.text(attrReasonCode)),
+		Doubt:      store.Doubt(d.text(attrDoubt)),
+		Steps:      d.steps(),
+		Result:     d.result(),
+		EndedBy:    d.text(attrEndedBy),
+
+		Lease:      d.lease(),
+		Recovery:   d.recovery(),
+		Retry:      d.retry(),
+		Downstream: d.downstream(),
+		Reconcile:  d.reconcile(),
+		Outbox:     d.outbox(),
+		Attention:  d.attention(),
+
+		Window:    time.Duration(d.number(attrWindow)) * time.Millisecond,
+		CreatedAt: d.millis(attrCreatedAt),
+		DecidedAt: d.millis(attrDecidedAt),
+		EndedAt:   d.millis(attrEndedAt),
+		ExpiresAt: d.expiry(),
+	}
+}
+
+func (d *decoder) lease() store.Lease {
+	return store.Lease{
+		Owner:       d.text(attrOwner),
+		Fence:       d.number(attrFence),
+		Trace:       d.text(attrTrace),
+		ClaimedAt:   d.millis(attrClaimedAt),
+		HeartbeatAt: d.millis(attrHeartbeatAt),
+		LockedUntil: d.millis(attrLockedUntil),
+	}
+}
+
+func (d *decoder) recovery() store.Recovery {
+	return store.Recovery{
+		Mode:          d.mode(),
+		Transactional: d.flag(attrTransactional),
+		HandlerKind:   store.HandlerKind(d.text(attrHandlerKind)),
+		Source:        d.text(attrSource),
+	}
+}
+
+func (d *decoder) retry() store.Retry {
+	return store.Retry{
+		Attempt:            int(d.number(attrAttempt)),
+		FirstAttemptAt:     d.millis(attrFirstAttemptAt),
+		UnavailableSince:   d.millis(attrUnavailableSince),
+		ExhaustedMessageID: d.text(attrExhaustedMessageID),
+		Restarts:           int(d.number(attrRestarts)),
+	}
+}
+
+func (d *decoder) downstream() store.Downstream {
+	return store.Downstream{
+		VoidGeneration: int(d.number(attrVoidGeneration)),
 		KeyEpoch:       int(d.number(attrKeyEpoch)),
-		ExhaustedBy:    d.text(attrExhaustedBy),
-		RedirectedTo:   d.text(attrRedirectedTo),
-		Handler:        store.HandlerKind(d.text(attrHandler)),
-		Source:         d.text(attrSource),
-		ReplyEpoch:     int(d.number(attrReplyEpoch)),
-		Marks:          d.marks(),
-		Labels:         d.pairs(attrLabels),
-		Reason:         d.text(attrReason),
-		ImportedBy:     d.text(attrImportedBy),
-		LockedUntil:    d.millis(attrLockedUntil),
-		OwnerWroteAt:   d.millis(attrOwnerWroteAt),
-		TakenBy:        d.text(attrTakenBy),
-		TakenUntil:     d.millis(attrTakenUntil),
-		Questions:      int(d.number(attrQuestions)),
-		Outgoing:       int(d.number(attrOutgoing)),
-		DispatchedAt:   d.millis(attrDispatchedAt),
-		Window:         time.Duration(d.number(attrWindow)) * time.Millisecond,
-		MayHaveEffect:  d.flag(attrMayHaveEffect),
-		NeedsAttention: d.attention(),
-		AttentionAt:    d.millis(attrAttentionAt),
-		FirstAttemptAt: d.millis(attrFirstAttempt),
-		RefusedSince:   d.millis(attrRefusedSince),
-		KeyExpiresAt:   d.millis(attrKeyExpiresAt),
-		CreatedAt:      d.millis(attrCreatedAt),
-		ClaimedAt:      d.millis(attrClaimedAt),
-		EndedAt:        d.millis(attrEndedAt),
-		ExpiresAt:      d.expiry(),
-		Result:         d.result(),
+		KeyExpiresAt:   d.millis(attrDownstreamKeyExpiresAt),
+	}
+}
+
+func (d *decoder) reconcile() store.Reconcile {
+	return store.Reconcile{
+		Owner:    d.text(attrReconcileOwner),
+		Until:    d.millis(attrReconcileUntil),
+		Voids:    d.flag(attrReconcileVoids),
+		Attempts: int(d.number(attrReconcileAttempts)),
+	}
+}
+
+func (d *decoder) outbox() store.Outbox {
+	return store.Outbox{
+		Count:        int(d.number(attrOutboxCount)),
+		DispatchedAt: d.millis(attrDispatchedAt),
+	}
+}
+
+func (d *decoder) attention() store.Attention {
+	return store.Attention{
+		Reasons: d.attentionReasons(),
+		At:      d.millis(attrAttentionAt),
 	}
 }
 
@@ -180,63 +229,22 @@ func (d *decoder) state() store.State {
 }
 
 func (d *decoder) mode() store.Mode {
-	s := d.text(attrMode)
+	s := d.text(attrRecoveryMode)
 	if s == "" {
 		return 0
 	}
 	m, ok := store.ParseMode(s)
 	if !ok {
-		d.fail(attrMode, "is not a known recovery")
+		d.fail(attrRecoveryMode, "is not a known recovery")
 	}
 	return m
 }
 
-func (d *decoder) attention() store.Attention {
+func (d *decoder) attentionReasons() store.AttentionReason {
 	n := d.number(attrNeedsAttention)
-	const allBits = 0xff // of a store.Attention
+	const allBits = 0xff // of a store.AttentionReason
 	if n != n&allBits {
 		d.fail(attrNeedsAttention, "holds unknown bits")
 	}
-	return store.Attention(n & allBits)
-}
-
-func (d *decoder) marks() []store.Mark {
-	v, ok := d.item[attrMarks]
-	if !ok {
-		return nil
-	}
-	list, ok := v.(*types.AttributeValueMemberL)
-	if !ok {
-		d.fail(attrMarks, "is no list")
-		return nil
-	}
-	marks := make([]store.Mark, 0, len(list.Value))
-	for _, e := range list.Value {
-		m, ok := e.(*types.AttributeValueMemberM)
-		if !ok {
-			d.fail(attrMarks, "holds something other than a map")
-			return nil
-		}
-		mark, ok := decodeMark(m.Value)
-		if !ok {
-			d.fail(attrMarks, "holds a mark that cannot be read")
-		}
-		marks = append(marks, mark)
-	}
-	return marks
-}
-
-func decodeMark(it item) (mark store.Mark, ok bool) {
-	d := &decoder{item: it}
-	state, known := store.ParseStepState(cmp.Or(d.text(markState), store.StepOpen.String()))
-	mark = store.Mark{
-		Step: d.text(markStep), At: d.millis(markAt), State: state, Text: d.text(markText),
-		Epoch: int(d.number(markEpoch)),
-	}
-	if id := d.text(markID); id != "" {
-		known = it[markState] == nil && it[markText] == nil // Otherwise it would say two things.
-		mark.State = store.StepFinished
-		mark.Text = id
-	}
-	return mark, known && d.err == nil
+	return store.AttentionReason(n & allBits)
 }

@@ -1,6 +1,7 @@
 package dynamo_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"maps"
@@ -19,6 +20,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/internal/fieldtest"
 )
 
 func mustEncode(tb testing.TB, rec store.Record) dynamo.Item {
@@ -71,6 +73,30 @@ func TestActiveRegionOfVersion01IsFound(t *testing.T) {
 	})
 }
 
+// The PostgreSQL store has the same test, so both stores use the same names.
+func TestAttributesAreNamedByTheStoredTags(t *testing.T) {
+	t.Parallel()
+	keyParts := map[string]string{"key.tenant": "tenant", "key.operation": "operation", "key.id": "key"}
+	for path, rec := range fieldtest.Records(t) {
+		it := mustEncode(t, rec)
+		if !hasAttribute(object(it), cmp.Or(keyParts[path], path)) {
+			t.Errorf("got the item %s, want the attribute %s", wire(t, it), path)
+		}
+	}
+}
+
+// hasAttribute follows a path such as "steps.name" through maps, and through the first element of lists.
+func hasAttribute(v types.AttributeValue, path string) bool {
+	switch v := v.(type) {
+	case *types.AttributeValueMemberL:
+		return hasAttribute(v.Value[0], path)
+	case *types.AttributeValueMemberM:
+		name, rest, _ := strings.Cut(path, ".")
+		return hasAttribute(v.Value[name], rest)
+	}
+	return v != nil && path == ""
+}
+
 func TestUnsetFieldsAreLeftOut(t *testing.T) {
 	t.Parallel()
 	record := mustEncode(t, store.Record{Key: store.Key{Operation: "o", ID: "k"}, State: store.StateRetryable})
@@ -86,7 +112,7 @@ func TestOnlyRecordsThatNeedAttentionAreInTheIndex(t *testing.T) {
 	if record := mustEncode(t, rec); record["attention_shard"] == nil {
 		t.Errorf("a record that needs attention has no attention_shard, so that it is not listed")
 	}
-	rec.NeedsAttention = 0
+	rec.Attention.Reasons = 0
 	if record := mustEncode(t, rec); record["attention_shard"] != nil || record["attention_at"] == nil {
 		t.Errorf("got attention_shard %v and attention_at %v, want only the latter for a record that needs none",
 			record["attention_shard"], record["attention_at"])
@@ -122,6 +148,18 @@ func TestDDB05_ExpiryIsANumberOfWholeSeconds(t *testing.T) {
 	}
 }
 
+func object(members dynamo.Item) types.AttributeValue {
+	return &types.AttributeValueMemberM{Value: members}
+}
+
+func texts(values ...string) types.AttributeValue {
+	list := &types.AttributeValueMemberL{}
+	for _, v := range values {
+		list.Value = append(list.Value, text(v))
+	}
+	return list
+}
+
 func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 	t.Parallel()
 	text := func(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
@@ -140,20 +178,21 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 		"unknown state":        {"state", text("sleeping"), "state"},
 		"absent as state":      {"state", text("absent"), "state"},
 		"no state":             {"state", nil, "state"},
-		"unknown mode":         {"mode", text("maybe"), "mode"},
+		"unknown mode":         {"recovery_mode", text("maybe"), "recovery_mode"},
 		"another tenant":       {"tenant", text("other"), "key"},
 		"another key":          {"key", text("other"), "key"},
 		"time with a fraction": {"locked_until", number("1.5"), "locked_until"},
 		"owner as number":      {"owner", number("1"), "owner"},
-		"flag as text":         {"doubtful", text("true"), "doubtful"},
-		"marks as text":        {"marks", text("charge"), "marks"},
-		"marks of text": {
-			"marks", &types.AttributeValueMemberL{Value: []types.AttributeValue{text("x")}}, "marks",
-		},
+		"flag as text":         {"imported", text("true"), "imported"},
+		"doubt as a flag":      {"doubt", &types.AttributeValueMemberBOOL{}, "doubt"},
+		"steps as text":        {"steps", text("charge"), "steps"},
+		"steps without lists":  {"steps", object(dynamo.Item{"name": text("pay")}), "steps"},
+		"steps without names":  {"steps", object(dynamo.Item{"provider_id": texts("1")}), "steps"},
+
+		"too few ids":  {"steps", object(dynamo.Item{"name": texts("a", "b"), "provider_id": texts("1")}), "steps"},
+		"too many ids": {"steps", object(dynamo.Item{"name": texts("a"), "provider_id": texts("1", "2")}), "steps"},
 		"step in no known state": {
-			"marks", &types.AttributeValueMemberL{Value: []types.AttributeValue{
-				&types.AttributeValueMemberM{Value: dynamo.Item{"state": text("paused")}},
-			}}, "marks",
+			"steps", object(dynamo.Item{"name": texts("pay"), "state": texts("sleeping")}), "steps.state",
 		},
 		"labels as text": {"labels", text("17"), "labels"},
 		"result as text": {"result", text("ok"), "result"},
@@ -170,7 +209,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 			},
 			"result.headers",
 		},
-		"unknown attention bits":   {"troubled", number("256"), "troubled"},
+		"unknown attention bits":   {"needs_attention", number("256"), "needs_attention"},
 		"fence beyond 64 bits":     {"fence", number("99999999999999999999"), "fence"},
 		"attempt with an exponent": {"attempt", number("1e400"), "attempt"},
 	} {
@@ -296,8 +335,9 @@ func FuzzRoundTrip(f *testing.F) {
 			body, has, header = rec.Result.Body, true, rec.Result.Headers["ETag"]
 		}
 		f.Add(rec.Key.Tenant, rec.Key.Operation, rec.Key.ID, rec.Revision,
-			rec.Owner, rec.Reason, uint8(rec.State), uint8(rec.Mode),
-			rec.Fence, rec.Attempt, rec.LockedUntil.UnixMilli(), rec.ExpiresAt.Unix(), header, body, has)
+			rec.Lease.Owner, rec.Reason, uint8(rec.State), uint8(rec.Recovery.Mode),
+			rec.Lease.Fence, rec.Retry.Attempt, rec.Lease.LockedUntil.UnixMilli(), rec.ExpiresAt.Unix(),
+			header, body, has)
 	}
 	f.Fuzz(func(t *testing.T, tenant, operation, id, revision, owner, reason string, state, mode uint8,
 		fence int64, attempt int, millis, expires int64, header string, body []byte, has bool,
@@ -306,21 +346,27 @@ func FuzzRoundTrip(f *testing.F) {
 			t.Skip("refused before it is encoded")
 		}
 		rec := store.Record{
-			Schema: 1, Key: store.Key{Tenant: tenant, Operation: operation, ID: id},
-			Revision: revision, Owner: owner, Reason: reason,
-			Fingerprint: reason, TakenBy: owner, State: store.State(state%5) + 1,
-			Mode: store.Mode(mode % 4), Fence: fence, Attempt: attempt,
-			Generation: attempt / 2, ReplyEpoch: -attempt / 2, Transactional: has,
-			MayHaveEffect: !has, NeedsAttention: store.Attention(state),
-			Marks: []store.Mark{
-				{Step: header, At: time.UnixMilli(millis).UTC(), State: store.StepState(state % 5), Text: reason},
-				{Step: owner, Epoch: attempt},
+			Schema: 1, Key: store.Key{Tenant: tenant, Operation: operation, ID: id}, Revision: revision,
+			Reason: reason, Fingerprint: reason, State: store.State(state%6) + 1, Imported: !has,
+			Doubt: store.Doubt(header),
+			Steps: []store.Step{
+				{
+					Name: header, StartedAt: time.UnixMilli(millis).UTC(),
+					State: store.StepState(state % 5), ProviderID: reason,
+				},
+				{Name: owner, DeclineReason: reason, Epoch: attempt},
 			},
-			Labels: map[string]string{header: reason},
+			Labels:     map[string]string{header: reason},
+			Lease:      store.Lease{Owner: owner, Fence: fence},
+			Reconcile:  store.Reconcile{Owner: owner},
+			Recovery:   store.Recovery{Mode: store.Mode(mode % 4), Transactional: has},
+			Retry:      store.Retry{Attempt: attempt, Restarts: -attempt / 2},
+			Downstream: store.Downstream{VoidGeneration: attempt / 2},
+			Attention:  store.Attention{Reasons: store.AttentionReason(state)},
 		}
 		for _, at := range []*time.Time{
-			&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
-			&rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt,
+			&rec.Lease.LockedUntil, &rec.Lease.HeartbeatAt, &rec.Reconcile.Until, &rec.Attention.At,
+			&rec.Retry.FirstAttemptAt, &rec.CreatedAt, &rec.Lease.ClaimedAt,
 		} {
 			*at = time.UnixMilli(millis).UTC()
 			millis++
@@ -402,8 +448,9 @@ func FuzzDecode(f *testing.F) {
 func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
 	t.Parallel()
 	rec := store.Record{
-		Schema: 1, Key: store.Key{Operation: "pay", ID: "k"}, State: store.StateCompleted, Revision: "r", Owner: "o",
+		Schema: 1, Key: store.Key{Operation: "pay", ID: "k"}, State: store.StateCompleted, Revision: "r",
 		Result: &store.Result{Body: []byte("body")},
+		Lease:  store.Lease{Owner: "o"},
 	}
 	record := mustEncode(t, rec)
 	if _, err := dynamo.Decode(rec.Key, record); err != nil {

@@ -65,8 +65,8 @@ func (m measuring) ClockSkew() (time.Duration, bool) { return m.ahead, true }
 func shifted(rec store.Record, d time.Duration) store.Record {
 	rec = rec.Clone()
 	for _, t := range []*time.Time{
-		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
-		&rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
+		&rec.Lease.LockedUntil, &rec.Lease.HeartbeatAt, &rec.Reconcile.Until, &rec.Attention.At,
+		&rec.Retry.FirstAttemptAt, &rec.CreatedAt, &rec.Lease.ClaimedAt, &rec.ExpiresAt,
 	} {
 		if !t.IsZero() {
 			*t = t.Add(d)

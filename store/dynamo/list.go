@@ -88,7 +88,7 @@ func indexListing(out *dynamodb.QueryOutput, unknown bool) store.Listing {
 	for _, it := range out.Items {
 		d := &decoder{item: it}
 		key, err := store.ParseStoreID(d.text(attrID))
-		rec := store.Record{Key: key, AttentionAt: d.millis(attrAttentionAt)}
+		rec := store.Record{Key: key, Attention: store.Attention{At: d.millis(attrAttentionAt)}}
 		if unknown {
 			rec.State = store.StateUnknown
 		}
@@ -191,7 +191,7 @@ func limitOf(n int) *int32 {
 func scannedAttributes() []string {
 	return []string{
 		attrID, "#schema", "#state", attrLockedUntil, attrNeedsAttention, attrAttentionAt,
-		attrOutgoing, attrDispatchedAt,
+		attrOutboxCount, attrDispatchedAt,
 	}
 }
 
@@ -214,7 +214,8 @@ func filterOf(q store.Query) condition {
 		c.values[":waiting"] = numberValue(millisUp(q.WaitingSince))
 	}
 	if q.Undispatched {
-		add(store.StateCompleted, "completed", attrOutgoing+" > :none AND attribute_not_exists("+attrDispatchedAt+")")
+		add(store.StateCompleted, "completed",
+			attrOutboxCount+" > :none AND attribute_not_exists("+attrDispatchedAt+")")
 		c.values[":none"] = numberValue(0)
 	}
 	switch len(clauses) {
@@ -237,9 +238,9 @@ func scanListing(q store.Query, out *dynamodb.ScanOutput) store.Listing {
 		key, err := store.ParseStoreID(d.text(attrID))
 		rec := store.Record{
 			Schema: int(d.number(attrSchema)), Key: key, State: d.state(),
-			LockedUntil: d.millis(attrLockedUntil), NeedsAttention: d.attention(),
-			AttentionAt: d.millis(attrAttentionAt), Outgoing: int(d.number(attrOutgoing)),
-			DispatchedAt: d.millis(attrDispatchedAt),
+			Lease:     store.Lease{LockedUntil: d.millis(attrLockedUntil)},
+			Attention: d.attention(),
+			Outbox:    d.outbox(),
 		}
 		if err == nil && d.err == nil && q.Finds(rec) { // Load reports unreadable items
 			found.Records = append(found.Records, rec)

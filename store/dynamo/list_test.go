@@ -53,11 +53,11 @@ func many(rnd *rand.Rand, n int) []store.Record {
 	for i := range recs {
 		rec := samples()[[]string{"claimed", "completed", "large", "retryable", "failed", "full"}[rnd.IntN(6)]]
 		rec.Key.ID = fmt.Sprintf("k-%04d", i)
-		rec.LockedUntil, rec.AttentionAt = some(noon), some(noon)
-		rec.Outgoing, rec.DispatchedAt = rnd.IntN(3), some(noon)
-		rec.NeedsAttention = store.Attention(rnd.IntN(4))
-		if rec.NeedsAttention != 0 {
-			rec.AttentionAt = noon.Add(time.Duration(i) * time.Second)
+		rec.Lease.LockedUntil, rec.Attention.At = some(noon), some(noon)
+		rec.Outbox.Count, rec.Outbox.DispatchedAt = rnd.IntN(3), some(noon)
+		rec.Attention.Reasons = store.AttentionReason(rnd.IntN(4))
+		if rec.Attention.Reasons != 0 {
+			rec.Attention.At = noon.Add(time.Duration(i) * time.Second)
 		}
 		recs[i] = rec
 	}
@@ -72,7 +72,7 @@ func TestAttentionListIsCompleteAtAnyPageSize(t *testing.T) {
 		var want []string
 		for _, rec := range many(rand.New(rand.NewPCG(1, 1)), 300) {
 			r.put(t, store.AbsentAt(noon), rec)
-			if rec.NeedsAttention != 0 {
+			if rec.Attention.Reasons != 0 {
 				want = append(want, rec.Key.ID)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -55,7 +55,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 				dedupe.Unknown(errPlain))
 			answer := &store.Result{Body: large.Body, Outgoing: []store.Outgoing{reply}}
 			seen := ledgertest.LookedAt(t.Context(), l, key)
-			rec, err := decision.Resolve(t.Context(), l, seen, "ann", "found it", store.StateCompleted, answer)
+			rec, err := admin.Resolve(t.Context(), l, seen, "ann", "found it", store.StateCompleted, answer)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -36,7 +36,8 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 			var want []string
 			for _, rec := range recs {
 				if (len(q.States) == 0 || slices.Contains(q.States, rec.State)) &&
-					(q.ClaimedBefore.IsZero() || !rec.ClaimedAt.IsZero() && rec.ClaimedAt.Before(q.ClaimedBefore)) {
+					(q.ClaimedBefore.IsZero() ||
+						!rec.Lease.ClaimedAt.IsZero() && rec.Lease.ClaimedAt.Before(q.ClaimedBefore)) {
 					want = append(want, rec.Key.ID)
 				}
 			}
@@ -46,7 +47,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 				found, err := r.store.List(t.Context(), q)
 				for _, rec := range found.Records {
 					i := slices.IndexFunc(recs, func(x store.Record) bool { return x.Key == rec.Key })
-					if recs[i].Reason != rec.Reason || recs[i].Fence != rec.Fence {
+					if recs[i].Reason != rec.Reason || recs[i].Lease.Fence != rec.Lease.Fence {
 						t.Errorf("got %+v, want it whole: %+v", rec, recs[i])
 					}
 				}
@@ -194,7 +195,7 @@ func TestStripLeavesTheRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		expires, rec := samples()["large"], samples()["large"]
-		rec.ExpiresAt, rec.Generation, rec.DispatchedAt = time.Time{}, 2, noon
+		rec.ExpiresAt, rec.Downstream.VoidGeneration, rec.Outbox.DispatchedAt = time.Time{}, 2, noon
 		r.put(t, store.AbsentAt(over), rec)
 		copied := r.load(t, rec.Key)
 		other := copied.Clone()
@@ -210,7 +211,7 @@ func TestStripLeavesTheRecord(t *testing.T) {
 		}
 		left := r.load(t, rec.Key)
 		n := len(r.server.Items(r.table))
-		if n != 1 || left.Generation != 2 || left.State != store.StateCompleted ||
+		if n != 1 || left.Downstream.VoidGeneration != 2 || left.State != store.StateCompleted ||
 			left.Result.Omitted != store.OmittedArchived {
 			t.Errorf("left are %d items and %+v, want the record alone, without its result", n, left)
 		}

@@ -356,7 +356,8 @@ func TestLostRaceWithAnotherWorkersAttemptOpensNoWayIntoTheStandby(t *testing.T)
 		g.create(east)
 		bystander, ctx := g.process(east), g.Context()
 		running := store.Record{
-			Schema: store.SchemaVersion, Key: keyAt(0), State: store.StateInProgress, Owner: "other", Revision: "2",
+			Schema: store.SchemaVersion, Key: keyAt(0), State: store.StateInProgress, Revision: "2",
+			Lease: store.Lease{Owner: "other"},
 		}
 		if _, err := g.process(east).Swap(ctx, running.Key, store.AbsentAt(time.Now()), running); err != nil {
 			g.Fatal(err)

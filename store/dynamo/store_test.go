@@ -321,8 +321,8 @@ func TestRequestsOfAClaimGivenUp(t *testing.T) {
 					t.Error("the claim succeeded, want an error")
 				}
 			})
-			if got := r.load(t, keyOf(t)); got.State != store.StateRetryable || got.Attempt != 0 {
-				t.Errorf("left is %v after %d attempts, want retryable after none", got.State, got.Attempt)
+			if got := r.load(t, keyOf(t)); got.State != store.StateRetryable || got.Retry.Attempt != 0 {
+				t.Errorf("left is %v after %d attempts, want retryable after none", got.State, got.Retry.Attempt)
 			}
 			want(t, l, keyOf(t), `{}`, dedupe.OutcomeClaimed)
 		}

@@ -106,7 +106,7 @@ func TestDDB04_ExpiredRecordIsClaimedAnewByOne(t *testing.T) {
 		if claimed.Load() != 1 || busy.Load() != 1 {
 			t.Errorf("%d claimed and %d are told that it is busy, want one each", claimed.Load(), busy.Load())
 		}
-		if rec := r.load(t, key); rec.Owner == stored.Owner || rec.Result != nil || rec.Attempt != 1 {
+		if rec := r.load(t, key); rec.Lease.Owner == stored.Lease.Owner || rec.Result != nil || rec.Retry.Attempt != 1 {
 			t.Errorf("something of the expired record is left: %+v", rec)
 		}
 	})
@@ -194,8 +194,8 @@ func TestDDB19_ThrottledOperationsAreAllDoneOnce(t *testing.T) {
 					pass(time.Second)
 					continue
 				}
-				if a.Outcome != dedupe.OutcomeClaimed || a.Record.Attempt != 1 {
-					t.Fatalf("%v, attempt %d, want claimed as the first attempt", a.Outcome, a.Record.Attempt)
+				if a.Outcome != dedupe.OutcomeClaimed || a.Record.Retry.Attempt != 1 {
+					t.Fatalf("%v, attempt %d, want claimed as the first attempt", a.Outcome, a.Record.Retry.Attempt)
 				}
 				ledgertest.Run(t.Context(), a.Operation,
 					func(context.Context, *dedupe.Operation) (store.Result, error) {
@@ -434,9 +434,9 @@ func TestRecordsMayShareARevision(t *testing.T) {
 	r := newRig(t)
 	one, other := sample(t, "claimed"), sample(t, "claimed")
 	one.Key.ID, other.Key.ID = "one", "other"
-	one.Revision, other.Revision, other.Attempt = "1", "1", 7
+	one.Revision, other.Revision, other.Retry.Attempt = "1", "1", 7
 	r.writes(t, store.AbsentAt(noon), other)
 	r.writes(t, store.AbsentAt(noon), one)
-	other.Revision, other.Attempt = "2", one.Attempt
+	other.Revision, other.Retry.Attempt = "2", one.Retry.Attempt
 	r.writes(t, store.AtRevision("1"), other)
 }

@@ -128,7 +128,7 @@ func (s *Store) list(q store.Query) store.Listing {
 		if len(found.Records) == orDefault(q.Limit) {
 			return found
 		}
-		listed := store.Record{Key: rec.Key, AttentionAt: rec.AttentionAt}
+		listed := store.Record{Key: rec.Key, Attention: store.Attention{At: rec.Attention.At}}
 		if rec.State == store.StateUnknown { // It gives no more than any store must.
 			listed.State = rec.State
 		}

@@ -22,7 +22,7 @@ func record(id string) store.Record {
 		Schema: store.SchemaVersion, Key: store.Key{Tenant: "t", Operation: "refund", ID: id},
 		State:    store.StateCompleted,
 		Revision: "r1", ExpiresAt: time.Date(2001, 12, 1, 12, 0, 0, 0, time.UTC),
-		Marks:  []store.Mark{{Step: "charge"}},
+		Steps:  []store.Step{{Name: "charge"}},
 		Result: &store.Result{Body: []byte("body"), Headers: map[string]string{"ETag": "1"}},
 	}
 }
@@ -54,7 +54,7 @@ func TestAllGivesCopies(t *testing.T) {
 	t.Parallel()
 	s := filled(t, "k-1")
 	for rec := range s.All() {
-		rec.Marks[0].State = store.StepFinished
+		rec.Steps[0].State = store.StepCompleted
 		rec.Result.Body[0] = 'X'
 		rec.Result.Headers["ETag"] = "2"
 	}

@@ -36,7 +36,7 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) 
 	default:
 		p.segment = q.Segment
 		p.of = q.Of
-		p.record = `CASE WHEN state <> 'completed' OR record ? 'outgoing' THEN record - 'result' END`
+		p.record = `CASE WHEN state <> 'completed' OR record ? 'outbox_count' THEN record - 'result' END`
 	}
 	found, err := s.read(ctx, p)
 	found.Records = slices.DeleteFunc(found.Records, func(rec store.Record) bool { return !q.Finds(rec) })

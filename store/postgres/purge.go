@@ -71,7 +71,7 @@ func (s *Store) remove(ctx context.Context, p store.Purge, records ...store.Reco
 // sweepAfter estimates at the claim when a record will have expired. The column is indexed, so workers never update it.
 // Their updates then touch no index: https://www.postgresql.org/docs/current/storage-hot.html
 func sweepAfter(rec store.Record) time.Time {
-	return cmp.Or(rec.ExpiresAt, rec.ClaimedAt.Add(rec.Window).Add(time.Hour))
+	return cmp.Or(rec.ExpiresAt, rec.Lease.ClaimedAt.Add(rec.Window).Add(time.Hour))
 }
 
 // sweepBatch deletes the due rows that have expired, and postpones the others. The hour allows for clock skew.

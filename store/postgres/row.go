@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"reflect"
 	"time"
-	"unicode"
 
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
@@ -26,7 +25,7 @@ func columnsOf(rec store.Record) ([]any, error) {
 	document, err := json.Marshal(toJSON(reflect.ValueOf(rec)))
 	return []any{
 		idOf(rec.Key), string(document), rec.MayNeedAttention(), rec.AwaitsRelay(),
-		orNull(rec.ClaimedAt), orNull(rec.ExpiresAt),
+		orNull(rec.Lease.ClaimedAt), orNull(rec.ExpiresAt),
 	}, err
 }
 
@@ -38,7 +37,7 @@ func orNull(t time.Time) any {
 }
 
 // toJSON prepares a value for encoding/json, which by itself would change invalid UTF-8 and hide bodies in base64.
-// Fields with zero values are left out. The names come from the Go fields; proof/compat/v0.1 pins them.
+// Fields with zero values are left out. The names come from the fields' tags; proof/compat/v0.1 pins them.
 func toJSON(v reflect.Value) any {
 	switch x := v.Interface().(type) {
 	case time.Time:
@@ -67,26 +66,27 @@ func toJSON(v reflect.Value) any {
 		return object
 	case reflect.Struct:
 		object := map[string]any{}
-		for field, value := range v.Fields() {
-			if !value.IsZero() && field.Name != "Unavailable" { // Result.Unavailable is never stored.
-				object[snakeCase(field.Name)] = toJSON(value)
+		eachField(v, func(name string, value reflect.Value) {
+			if !value.IsZero() {
+				object[name] = toJSON(value)
 			}
-		}
+		})
 		return object
 	}
 	return v.Interface()
 }
 
-func snakeCase(name string) string {
-	const longestName = 32 // A longer one only costs an allocation.
-	out := make([]rune, 0, longestName)
-	for i, r := range name {
-		if i > 0 && unicode.IsUpper(r) && unicode.IsLower(rune(name[i-1])) {
-			out = append(out, '_')
+// eachField visits the stored fields of a struct in their order. A field without a tag is a group of further fields.
+func eachField(v reflect.Value, visit func(name string, value reflect.Value)) {
+	for field, value := range v.Fields() {
+		switch name := field.Tag.Get("stored"); name {
+		case "-":
+		case "":
+			eachField(value, visit)
+		default:
+			visit(name, value)
 		}
-		out = append(out, unicode.ToLower(r))
 	}
-	return string(out)
 }
 
 // decode reads the column record. Its errors name a field, never a value, because values may be personal data.
@@ -100,7 +100,7 @@ func decode(stored []byte) (store.Record, error) {
 	var rec store.Record
 	err := fromJSON(document, reflect.ValueOf(&rec).Elem())
 	switch {
-	case rec.Schema > store.SchemaVersion: // Schema is the first field, so it is set even after an error.
+	case rec.Schema > store.SchemaVersion: // Schema is set even after an error in another field.
 		return store.Record{}, store.ErrNewerSchema
 	case err != nil:
 		return store.Record{}, fmt.Errorf("%w: %w", store.ErrDamaged, err)
@@ -204,14 +204,13 @@ func toMap(from map[string]any, to reflect.Value) error {
 	return nil
 }
 
-func toStruct(from map[string]any, to reflect.Value) error {
-	for field, value := range to.Fields() {
-		name := snakeCase(field.Name)
+func toStruct(from map[string]any, to reflect.Value) (first error) {
+	eachField(to, func(name string, value reflect.Value) {
 		if member, ok := from[name]; ok {
-			if err := fromJSON(member, value); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
+			if err := fromJSON(member, value); err != nil && first == nil {
+				first = fmt.Errorf("%s: %w", name, err)
 			}
 		}
-	}
-	return nil
+	})
+	return first
 }

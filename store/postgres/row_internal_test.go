@@ -4,14 +4,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"reflect"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/internal/fieldtest"
 )
 
-// The rows come from a server. A later version must find them by their ids, read them, and write them alike.
+// A later version must find these rows by their ids, read them, and write them alike.
 func TestRowsOfVersion01(t *testing.T) {
 	t.Parallel()
 	var rows []struct {
@@ -26,14 +29,14 @@ func TestRowsOfVersion01(t *testing.T) {
 	if err != nil || json.Unmarshal(data, &rows) != nil || len(rows) == 0 {
 		t.Fatalf("got no rows: %v", err)
 	}
-	attention := map[string]store.Attention{ // These are stored as numbers.
+	attention := map[string]store.AttentionReason{ // These are stored as numbers.
 		"exhausted": store.AttentionExhausted, "unknown": store.AttentionUnknown,
 		"declined": store.AttentionUnknown | store.AttentionDeclined, "refused": store.AttentionRefused,
 	}
 	for _, row := range rows {
 		rec, err := decode(row.Record)
-		if want, ok := attention[row.Key]; err != nil || rec.Validate() != nil || ok && rec.NeedsAttention != want {
-			t.Fatalf("%s: got attention %d, %v, %v", row.Key, rec.NeedsAttention, err, rec.Validate())
+		if want, ok := attention[row.Key]; err != nil || rec.Validate() != nil || ok && rec.Attention.Reasons != want {
+			t.Fatalf("%s: got attention %d, %v, %v", row.Key, rec.Attention.Reasons, err, rec.Validate())
 		}
 		got, _ := columnsOf(rec)
 		got[0] = fmt.Sprintf(`\x%x`, got[0])
@@ -50,4 +53,41 @@ func plain(columns []any) (v any) {
 	text, _ := json.Marshal(columns)
 	_ = json.Unmarshal(text, &v)
 	return v
+}
+
+// The DynamoDB store has the same test, so both stores use the same names.
+func TestMembersAreNamedByTheStoredTags(t *testing.T) {
+	t.Parallel()
+	for path, rec := range fieldtest.Records(t) {
+		if document := toJSON(reflect.ValueOf(rec)); !hasMember(document, path) {
+			t.Errorf("got the document %v, want the member %s", document, path)
+		}
+	}
+}
+
+func TestEveryStoredNameIsPinned(t *testing.T) {
+	t.Parallel()
+	var pinned any
+	data, err := os.ReadFile("../../proof/compat/v0.1/postgres.json")
+	if err != nil || json.Unmarshal(data, &pinned) != nil {
+		t.Fatalf("got no record: %v", err)
+	}
+	for path := range fieldtest.Records(t) {
+		if !hasMember(pinned, path) {
+			t.Errorf("no pinned record sets %s: restore the tag, or pin a new field for the next version", path)
+		}
+	}
+}
+
+// hasMember follows a path such as "steps.name" through objects, and through the first element of arrays.
+func hasMember(v any, path string) bool {
+	if path == "" {
+		return v != nil
+	}
+	if list, ok := v.([]any); ok {
+		v = list[0]
+	}
+	object, _ := v.(map[string]any)
+	name, rest, _ := strings.Cut(path, ".")
+	return hasMember(object[name], rest)
 }

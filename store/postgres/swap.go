@@ -68,15 +68,15 @@ func (s *Store) durable(ctx context.Context, a answer, err error) (store.Record,
 	return a.record, err
 }
 
-// onlyStale reports whether a write met an earlier renewal or mark of its own attempt. Such a conflict needs no
+// onlyStale reports whether a write met an earlier renewal or step of its own attempt. Such a conflict needs no
 // confirmation: it proves no success, and the owner answers it with another write. If the conflict waited for the
 // standby, the owner could not learn the revision, and so could not write its outcome during an outage.
 func onlyStale(stored, next store.Record) bool {
 	// A claim must wait, because a claim that meets its own token lets the handler run.
-	isClaim := next.State == store.StateInProgress && next.OwnerWroteAt.Equal(next.ClaimedAt) &&
-		!slices.ContainsFunc(next.Marks, func(m store.Mark) bool { return m.State == store.StepOpen })
+	isClaim := next.State == store.StateInProgress && next.Lease.HeartbeatAt.Equal(next.Lease.ClaimedAt) &&
+		!slices.ContainsFunc(next.Steps, func(m store.Step) bool { return m.State == store.StepStarted })
 	return !isClaim && stored.State == store.StateInProgress &&
-		stored.Owner == next.Owner && stored.Revision != next.Revision
+		stored.Lease.Owner == next.Lease.Owner && stored.Revision != next.Revision
 }
 
 // maxWrites ends the tries if a trigger or a row security policy silently drops the write.

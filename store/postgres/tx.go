@@ -195,7 +195,7 @@ func (t sqlTx) end(ctx context.Context, how func() error) error {
 //
 // tx must reach the store's database, with any search_path. key names this piece of work. If it was used within the
 // ledger's window, the error wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ.
-// A key that was imported as failed gives [dedupe.ErrFailed]. With a synchronous standby, these errors
+// A key that an operator has terminated gives [dedupe.ErrFailed]. With a synchronous standby, these errors
 // need a free connection of the store's pool.
 // SendTx waits up to 10 s for an open transaction with the same key. Roll back after any error.
 func SendTx(ctx context.Context, l *dedupe.Ledger, tx pgx.Tx, key store.Key, messages ...store.Outgoing) error {

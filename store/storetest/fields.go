@@ -13,11 +13,11 @@ import (
 func fieldRules() []storeRule {
 	return []storeRule{
 		{"fields", "Records round-trip exactly: every field, whether set alone or with the others.", fields},
-		{"states", "Records round-trip exactly: every state, mode and attention flag.", states},
+		{"states", "Records round-trip exactly: every state, mode, doubt and attention flag.", states},
 		{"numbers", "Records round-trip exactly: every number that a field can hold.", numbers},
 		{"times", "Records round-trip exactly: times to the millisecond, in UTC; ExpiresAt in whole seconds.", times},
 		{"text", "Records round-trip exactly: strings may hold any bytes.", texts},
-		{"marks", "Records round-trip exactly: marks in their order, none, or many.", marks},
+		{"steps", "Records round-trip exactly: steps in their order, none, or many.", steps},
 	}
 }
 
@@ -43,24 +43,29 @@ func fields(p *probe) {
 
 func states(p *probe) {
 	hs := p.handles(2)
-	for state := store.StateInProgress; state <= store.StateUnknown; state++ {
+	for state := store.StateInProgress; state <= store.StateTerminated; state++ {
 		rec := claimed(newKey())
 		rec.State = state
 		p.roundTrip(state.String(), hs, rec)
 	}
 	for mode := store.Rerun; mode <= store.NoRerun; mode++ {
 		rec := claimed(newKey())
-		rec.Mode = mode
+		rec.Recovery.Mode = mode
 		p.roundTrip(mode.String(), hs, rec)
+	}
+	for _, doubt := range []store.Doubt{store.DoubtOpen, store.DoubtResolved} {
+		rec := next(claimed(newKey()))
+		rec.Doubt = doubt
+		p.roundTrip("the doubt is "+string(doubt), hs, rec)
 	}
 	for attention := range store.AttentionRefused << 1 {
 		rec := claimed(newKey())
 		rec.State = store.StateRetryable
-		rec.NeedsAttention = attention
-		rec.AttentionAt = noon().Add(time.Hour)
+		rec.Attention.Reasons = attention
+		rec.Attention.At = noon().Add(time.Hour)
 		p.roundTrip(fmt.Sprint("attention flags ", attention), hs, rec)
 		rec.Key = newKey()
-		rec.AttentionAt = time.Time{}
+		rec.Attention.At = time.Time{}
 		p.roundTrip(fmt.Sprint("attention flags ", attention, " without a time"), hs, rec)
 	}
 }
@@ -69,7 +74,7 @@ func numbers(p *probe) {
 	hs := p.handles(2)
 	for _, n := range []int64{0, 1, 1 << 31, 1<<53 + 1, 1<<63 - 1, -1, -1 << 63} {
 		rec := completed(newKey(), noon())
-		rec.Fence = n
+		rec.Lease.Fence = n
 		p.roundTrip(fmt.Sprint("the fence is ", n), hs, rec)
 	}
 	for _, d := range []time.Duration{0, time.Millisecond, 15 * 24 * time.Hour, 100 * 366 * 24 * time.Hour} {
@@ -79,7 +84,8 @@ func numbers(p *probe) {
 	}
 	for _, n := range []int{-1, 0, 1, 255, 256, 1<<31 - 1} { // these count manual actions, so 31 bits are enough
 		rec := completed(newKey(), noon())
-		rec.Attempt, rec.Generation, rec.KeyEpoch, rec.ReplyEpoch, rec.Result.Status = n, n, n, n, n
+		rec.Retry.Attempt, rec.Retry.Restarts, rec.Result.Status = n, n, n
+		rec.Downstream.VoidGeneration, rec.Downstream.KeyEpoch = n, n
 		p.roundTrip(fmt.Sprint("counters are ", n), hs, rec)
 	}
 }
@@ -92,9 +98,9 @@ func times(p *probe) {
 		time.Date(2286, 11, 20, 17, 46, 40, 10_000_000, time.UTC),
 	} {
 		rec := completed(newKey(), at.Truncate(time.Second))
-		rec.LockedUntil, rec.OwnerWroteAt, rec.TakenUntil, rec.AttentionAt = at, at, at, at
-		rec.FirstAttemptAt, rec.CreatedAt, rec.ClaimedAt, rec.Marks[0].At = at, at, at, at
-		rec.RefusedSince, rec.KeyExpiresAt, rec.EndedAt = at, at, at
+		rec.Lease.LockedUntil, rec.Lease.HeartbeatAt, rec.Reconcile.Until, rec.Attention.At = at, at, at, at
+		rec.Retry.FirstAttemptAt, rec.CreatedAt, rec.Lease.ClaimedAt, rec.Steps[0].StartedAt = at, at, at, at
+		rec.Retry.UnavailableSince, rec.Downstream.KeyExpiresAt, rec.DecidedAt, rec.EndedAt = at, at, at, at
 		p.roundTrip(at.Format(time.RFC3339Nano), hs, rec)
 	}
 }
@@ -115,33 +121,34 @@ func texts(p *probe) {
 	odd := oddTexts()
 	for i, s := range odd {
 		all := p.filled("", func(n int) string { return odd[(i+n)%len(odd)] + strconv.Itoa(n) })
-		all.Fence = 0 // numbers have a rule of their own
+		all.Lease.Fence = 0 // numbers have a rule of their own
 		p.roundTrip("texts are like "+short(reflect.ValueOf(s)), hs, all)
 
 		rec := completed(newKey(), noon())
-		rec.Reason, rec.Result.ContentType, rec.Result.Body, rec.Marks[0].Step = s, s, []byte(s), s
-		rec.ImportedBy, rec.Marks[1].Text = s, s
+		rec.Reason, rec.Result.ContentType, rec.Result.Body, rec.Steps[0].Name = s, s, []byte(s), s
+		rec.EndedBy, rec.Steps[1].ProviderID, rec.Steps[0].DeclineReason = s, s, s
 		rec.Result.Headers = map[string]string{s: s, "X": s, "etag": "1", "ETag": "2"}
 		p.roundTrip("texts are "+short(reflect.ValueOf(s)), hs, rec)
 	}
 }
 
-func marks(p *probe) {
+func steps(p *probe) {
 	hs := p.handles(2)
 	for what, n := range map[string]int{"an empty list": 0, "one": 1, "two of one name": 2, "many": 60} {
 		rec := claimed(newKey())
-		rec.Marks = make([]store.Mark, n)
-		for i := range rec.Marks {
-			rec.Marks[i] = store.Mark{
-				Step: fmt.Sprint("step ", 100-i/2), At: noon().Add(-time.Duration(i) * time.Minute),
-				State: store.StepState(i % 5), Text: strings.Repeat("x", i%3), Epoch: i % 2,
+		rec.Steps = make([]store.Step, n)
+		for i := range rec.Steps {
+			rec.Steps[i] = store.Step{
+				Name: fmt.Sprint("step ", 100-i/2), StartedAt: noon().Add(-time.Duration(i) * time.Minute),
+				State: store.StepState(i % 5), ProviderID: strings.Repeat("x", i%3), Epoch: i % 2,
+				DeclineReason: strings.Repeat("y", i%4),
 			}
 		}
-		p.roundTrip("marks: "+what, hs, rec)
+		p.roundTrip("steps: "+what, hs, rec)
 	}
 	rec := claimed(newKey())
-	rec.Marks = []store.Mark{{}, {State: store.StepNotBegun}}
-	p.roundTrip("marks without a name or time", hs, rec)
+	rec.Steps = []store.Step{{}, {State: store.StepNotStarted}}
+	p.roundTrip("steps without a name or time", hs, rec)
 }
 
 // A filler gives every field of a record a distinct value. It uses reflection, so new fields are checked automatically.
@@ -183,9 +190,9 @@ func (f *filler) fill(path string, v reflect.Value, only string) {
 		v.Set(reflect.ValueOf(store.RerunUnlessBegun))
 		return
 	case store.StepState:
-		v.Set(reflect.ValueOf(store.StepFinished))
+		v.Set(reflect.ValueOf(store.StepCompleted))
 		return
-	case store.Attention:
+	case store.AttentionReason:
 		v.Set(reflect.ValueOf(store.AttentionExhausted | store.AttentionUnknown))
 		return
 	case []byte:
@@ -245,7 +252,7 @@ func within(name, only string) bool {
 	return only == "" || name == only || under(name, only) || under(only, name)
 }
 
-// fieldsOf lists the paths of all fields that hold values, for example "Marks.Step". A slice's fields appear once.
+// fieldsOf lists the paths of all fields that hold values, for example "Steps.Name". A slice's fields appear once.
 func fieldsOf(path string, t reflect.Type) []string {
 	switch {
 	case leave(path):

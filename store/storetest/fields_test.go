@@ -5,10 +5,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/storetest"
 )
+
+func hasFields(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct && t != reflect.TypeFor[time.Time]()
+}
 
 // zeros lists the fields below v that are not set.
 func zeros(path string, v reflect.Value) (names []string) {
@@ -21,9 +26,7 @@ func zeros(path string, v reflect.Value) (names []string) {
 		for i := range v.Len() {
 			names = append(names, zeros(path, v.Index(i))...)
 		}
-	case v.Type() == reflect.TypeFor[store.Record](),
-		v.Type() == reflect.TypeFor[store.Result](), v.Type() == reflect.TypeFor[store.Mark](),
-		v.Type() == reflect.TypeFor[store.Outgoing]():
+	case hasFields(v.Type()):
 		for _, f := range reflect.VisibleFields(v.Type()) {
 			names = append(names, zeros(strings.TrimPrefix(path+"."+f.Name, "."), v.FieldByIndex(f.Index))...)
 		}
@@ -65,14 +68,15 @@ func TestEachFieldIsFilledAlone(t *testing.T) {
 	t.Parallel()
 	got := storetest.FieldsOf[store.Record]()
 	for _, want := range []string{
-		"Fingerprint", "Marks.Step", "Marks.At", "Marks.State", "Marks.Text", "Marks.Epoch", "Labels",
-		"Result.Headers", "Result.Body", "ExpiresAt", "NeedsAttention",
+		"Fingerprint", "Labels", "Imported", "ReasonCode", "Doubt", "EndedBy", "DecidedAt", "ExpiresAt",
+		"Steps.Name", "Steps.StartedAt", "Steps.State", "Steps.ProviderID", "Steps.DeclineReason", "Steps.Epoch",
+		"Result.Headers", "Result.Body", "Retry.Restarts", "Reconcile.Voids", "Attention.Reasons",
 	} {
 		if !slices.Contains(got, want) {
 			t.Errorf("%s is not among the fields %q", want, got)
 		}
 	}
-	for _, without := range []string{"Key", "Revision", "Result.Unavailable", "Marks", "Result"} {
+	for _, without := range []string{"Key", "Revision", "Result.Unavailable", "Steps", "Lease", "Result"} {
 		if slices.Contains(got, without) {
 			t.Errorf("%s is among the fields that are filled alone", without)
 		}
@@ -94,8 +98,8 @@ func TestDifferencesNameTheField(t *testing.T) {
 		}
 	}
 	got := want.Clone()
-	got.Marks[1].State = store.StepOpen
-	if d, want := storetest.Diff(got, want), "Marks[1].State: got open, want finished"; d != want {
+	got.Steps[1].State = store.StepStarted
+	if d, want := storetest.Diff(got, want), "Steps[1].State: got started, want completed"; d != want {
 		t.Errorf("got difference %q, want %q", d, want)
 	}
 	if d := storetest.Diff(store.Record{}, want); !strings.HasPrefix(d, "got none, want the record of revision") {

@@ -86,8 +86,8 @@ func differ(
 			n = 1
 		}
 		if times[key] != n {
-			return fmt.Sprintf("%s: a record in state %v, NeedsAttention %d, appears %d times, want %d",
-				what, rec.State, rec.NeedsAttention, times[key], n)
+			return fmt.Sprintf("%s: a record in state %v, Attention.Reasons %d, appears %d times, want %d",
+				what, rec.State, rec.Attention.Reasons, times[key], n)
 		}
 	}
 	return ""
@@ -97,19 +97,19 @@ func differ(
 func recordsToList() map[store.Key]store.Record {
 	own := map[store.Key]store.Record{}
 	for _, by := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
-		for state := store.StateInProgress; state <= store.StateUnknown; state++ {
-			for attention := range store.Attention(3) {
+		for state := store.StateInProgress; state <= store.StateTerminated; state++ {
+			for attention := range store.AttentionReason(3) {
 				rec := completed(newKey(), noon())
 				rec.State = state
-				rec.NeedsAttention = attention
-				rec.LockedUntil, rec.AttentionAt = noon().Add(by), noon().Add(by)
+				rec.Attention.Reasons = attention
+				rec.Lease.LockedUntil, rec.Attention.At = noon().Add(by), noon().Add(by)
 				if state == store.StateRetryable {
-					rec.RefusedSince = noon().Add(-time.Hour)
+					rec.Retry.UnavailableSince = noon().Add(-time.Hour)
 				}
 				rec.Result.Body = noise(100 + 3000*int(attention%2))
-				rec.Outgoing = 1
+				rec.Outbox.Count = 1
 				if by == 0 {
-					rec.DispatchedAt = noon()
+					rec.Outbox.DispatchedAt = noon()
 				}
 				own[rec.Key] = rec
 			}
@@ -145,9 +145,9 @@ func listsAttention(p *probe) {
 				return l.List(p.ctx, q)
 			})
 			for _, rec := range found {
-				if !rec.AttentionAt.Equal(own[rec.Key].AttentionAt) {
-					return fmt.Sprintf("%s: AttentionAt is %v, want %v",
-						what, rec.AttentionAt, own[rec.Key].AttentionAt)
+				if !rec.Attention.At.Equal(own[rec.Key].Attention.At) {
+					return fmt.Sprintf("%s: Attention.At is %v, want %v",
+						what, rec.Attention.At, own[rec.Key].Attention.At)
 				}
 				if want := own[rec.Key].State; (rec.State == store.StateUnknown) != (want == store.StateUnknown) {
 					return fmt.Sprintf("%s: State is %v for a record that is %v", what, rec.State, want)
@@ -160,8 +160,8 @@ func listsAttention(p *probe) {
 	for key, rec := range own { // clear the need for attention
 		n := rec.Clone()
 		n.Revision = newRevision()
-		n.NeedsAttention = 0
-		n.RefusedSince = time.Time{}
+		n.Attention.Reasons = 0
+		n.Retry.UnavailableSince = time.Time{}
 		hs[0].swap(store.AtRevision(rec.Revision), n)
 		own[key] = n
 	}
@@ -194,7 +194,7 @@ func scans(p *probe) {
 		},
 		{LockedBefore: noon().Add(time.Hour)},
 		{Relay: true, Limit: 1},
-		{Whole: true, States: []store.State{store.StateCompleted, store.StateFailed}},
+		{Whole: true, States: []store.State{store.StateCompleted, store.StateFailed, store.StateTerminated}},
 	} {
 		what := fmt.Sprintf("Scan %d, %d segments, at most %d a page", i, max(q.Of, 1), q.Limit)
 		p.eventually(func() string {

@@ -75,7 +75,7 @@ func listingMutants() map[string]breakage {
 		"the list has no time": lists("attention list", func(s *lister) {
 			s.attention = func(l store.Listing) store.Listing {
 				for i := range l.Records {
-					l.Records[i].AttentionAt = time.Time{}
+					l.Records[i].Attention.At = time.Time{}
 				}
 				return l
 			}

@@ -18,16 +18,16 @@ import (
 func fieldMutants() map[string]breakage {
 	list := map[string]breakage{
 		"modes are numbers from zero": storing("states", func(rec *store.Record) {
-			if rec.Mode == store.Rerun {
-				rec.Mode = 0
+			if rec.Recovery.Mode == store.Rerun {
+				rec.Recovery.Mode = 0
 			}
 		}),
 		"attention is a flag": storing("states", func(rec *store.Record) {
-			rec.NeedsAttention = min(rec.NeedsAttention, 1)
+			rec.Attention.Reasons = min(rec.Attention.Reasons, 1)
 		}),
 		"attention needs a time": storing("states", func(rec *store.Record) {
-			if rec.AttentionAt.IsZero() {
-				rec.NeedsAttention = 0
+			if rec.Attention.At.IsZero() {
+				rec.Attention.Reasons = 0
 			}
 		}),
 		"unknown is stored as retryable": storing("states", func(rec *store.Record) {
@@ -35,16 +35,30 @@ func fieldMutants() map[string]breakage {
 				rec.State = store.StateRetryable
 			}
 		}),
-		"numbers are floats":   storing("numbers", func(rec *store.Record) { rec.Fence = int64(float64(rec.Fence)) }),
-		"attempts of one byte": storing("numbers", func(rec *store.Record) { rec.Attempt = int(uint8(rec.Attempt)) }),
+		"terminated is stored as failed": storing("states", func(rec *store.Record) {
+			if rec.State == store.StateTerminated {
+				rec.State = store.StateFailed
+			}
+		}),
+		"a resolved doubt is stored as none": storing("states", func(rec *store.Record) {
+			if rec.Doubt == store.DoubtResolved {
+				rec.Doubt = store.DoubtNone
+			}
+		}),
+		"numbers are floats": storing("numbers", func(rec *store.Record) {
+			rec.Lease.Fence = int64(float64(rec.Lease.Fence))
+		}),
+		"attempts of one byte": storing("numbers", func(rec *store.Record) {
+			rec.Retry.Attempt = int(uint8(rec.Retry.Attempt))
+		}),
 		"times to the second": storing("times", func(rec *store.Record) {
-			rec.ClaimedAt = rec.ClaimedAt.Truncate(time.Second)
+			rec.Lease.ClaimedAt = rec.Lease.ClaimedAt.Truncate(time.Second)
 		}),
 		"times of 32 bits": storing("times", func(rec *store.Record) {
 			rec.CreatedAt = rec.CreatedAt.Add(-time.Duration(rec.CreatedAt.Unix()>>31) << 31 * time.Second)
 		}),
 		"times of another zone": storing("times", func(rec *store.Record) {
-			rec.LockedUntil = rec.LockedUntil.In(time.FixedZone("", 3600))
+			rec.Lease.LockedUntil = rec.Lease.LockedUntil.In(time.FixedZone("", 3600))
 		}),
 		"expiry is rounded down to the minute": storing("times", func(rec *store.Record) {
 			rec.ExpiresAt = rec.ExpiresAt.Truncate(time.Minute)
@@ -62,7 +76,7 @@ func fieldMutants() map[string]breakage {
 			rec.Reason = strings.ReplaceAll(rec.Reason, "e\u0301", "é")
 		}),
 		"step names are UTF-8": storing("text", func(rec *store.Record) {
-			rec.Marks = slices.DeleteFunc(rec.Marks, func(m store.Mark) bool { return !utf8.ValidString(m.Step) })
+			rec.Steps = slices.DeleteFunc(rec.Steps, func(m store.Step) bool { return !utf8.ValidString(m.Name) })
 		}),
 		"header names without case": storing("text", func(rec *store.Record) {
 			if rec.Result != nil && rec.Result.Headers != nil {
@@ -73,18 +87,18 @@ func fieldMutants() map[string]breakage {
 				rec.Result.Headers = lower
 			}
 		}),
-		"no marks for an empty list": storing("marks", func(rec *store.Record) {
-			if len(rec.Marks) == 0 {
-				rec.Marks = nil
+		"no steps for an empty list": storing("steps", func(rec *store.Record) {
+			if len(rec.Steps) == 0 {
+				rec.Steps = nil
 			}
 		}),
-		"marks by name": storing("marks", func(rec *store.Record) {
-			slices.SortStableFunc(rec.Marks, func(a, b store.Mark) int { return strings.Compare(a.Step, b.Step) })
+		"steps by name": storing("steps", func(rec *store.Record) {
+			slices.SortStableFunc(rec.Steps, func(a, b store.Step) int { return strings.Compare(a.Name, b.Name) })
 		}),
-		"one mark for each name": storing("marks", func(rec *store.Record) {
-			rec.Marks = slices.CompactFunc(rec.Marks, func(a, b store.Mark) bool { return a.Step == b.Step })
+		"one step for each name": storing("steps", func(rec *store.Record) {
+			rec.Steps = slices.CompactFunc(rec.Steps, func(a, b store.Step) bool { return a.Name == b.Name })
 		}),
-		"fifty marks": storing("marks", func(rec *store.Record) { rec.Marks = rec.Marks[:min(len(rec.Marks), 50)] }),
+		"fifty steps": storing("steps", func(rec *store.Record) { rec.Steps = rec.Steps[:min(len(rec.Steps), 50)] }),
 	}
 	for path := range paths(reflect.TypeFor[store.Record](), nil) {
 		list["drops "+path] = storing("fields", func(rec *store.Record) {
@@ -115,10 +129,10 @@ func fieldMutants() map[string]breakage {
 			})
 	}
 	maps.Copy(list, cutMutants())
-	for path := range paths(reflect.TypeFor[store.Mark](), nil) {
-		list["drops a mark's "+path] = storing("fields", func(rec *store.Record) {
-			for i := range rec.Marks {
-				reflect.ValueOf(&rec.Marks[i]).Elem().FieldByName(path).SetZero()
+	for path := range paths(reflect.TypeFor[store.Step](), nil) {
+		list["drops a step's "+path] = storing("fields", func(rec *store.Record) {
+			for i := range rec.Steps {
+				reflect.ValueOf(&rec.Steps[i]).Elem().FieldByName(path).SetZero()
 			}
 		})
 	}
@@ -145,16 +159,16 @@ func cutMutants() map[string]breakage {
 	return map[string]breakage{
 		"reasons of 64 bytes":        cut(64, func(rec *store.Record) *string { return &rec.Reason }),
 		"reasons of 255 bytes":       cut(255, func(rec *store.Record) *string { return &rec.Reason }),
-		"owners of 40 bytes":         cut(40, func(rec *store.Record) *string { return &rec.Owner }),
-		"reconcilers of 40 bytes":    cut(40, func(rec *store.Record) *string { return &rec.TakenBy }),
+		"owners of 40 bytes":         cut(40, func(rec *store.Record) *string { return &rec.Lease.Owner }),
+		"reconcilers of 40 bytes":    cut(40, func(rec *store.Record) *string { return &rec.Reconcile.Owner }),
 		"fingerprints of 64 bytes":   cut(64, func(rec *store.Record) *string { return &rec.Fingerprint }),
 		"content types of 255 bytes": cut(255, ofResult(func(res *store.Result) *string { return &res.ContentType })),
 		"omissions of 16 bytes":      cut(16, ofResult(func(res *store.Result) *string { return &res.Omitted })),
 		"steps of 32 bytes": cut(32, func(rec *store.Record) *string {
-			if len(rec.Marks) == 0 {
+			if len(rec.Steps) == 0 {
 				return nil
 			}
-			return &rec.Marks[0].Step
+			return &rec.Steps[0].Name
 		}),
 		"reasons of 255 characters": storing("text", func(rec *store.Record) {
 			if r := []rune(rec.Reason); len(r) > 255 {
@@ -164,7 +178,7 @@ func cutMutants() map[string]breakage {
 	}
 }
 
-// paths are those of all fields, with those of the result.
+// paths are those of all fields, with those of the groups and the result.
 func paths(t reflect.Type, above []string) map[string]bool {
 	all := map[string]bool{}
 	for _, f := range reflect.VisibleFields(t) {
@@ -172,6 +186,9 @@ func paths(t reflect.Type, above []string) map[string]bool {
 		switch {
 		case slices.Contains([]string{"Schema", "Key", "State", "Revision", "Unavailable"}, f.Name):
 			continue // other rules are theirs
+		case hasFields(f.Type):
+			maps.Copy(all, paths(f.Type, path))
+			continue // a group has no value of its own
 		case f.Type.Kind() == reflect.Pointer:
 			maps.Copy(all, paths(f.Type.Elem(), path))
 		}
@@ -285,7 +302,7 @@ func resultsByOwner() breakage {
 			ctx context.Context, key store.Key, expect store.Expect, next store.Record,
 		) (store.Record, error) {
 			if next.Result != nil && len(next.Result.Body) > 1024 {
-				parts.set(next.Owner, next.Result.Body)
+				parts.set(next.Lease.Owner, next.Result.Body)
 			}
 			current, err := m.Store.Swap(ctx, key, expect, next)
 			return parts.join(current), err
@@ -312,9 +329,9 @@ func copyMutants() map[string]breakage {
 		}
 		return c
 	}
-	keepMarks := func(rec store.Record) store.Record {
+	keepSteps := func(rec store.Record) store.Record {
 		c := rec.Clone()
-		c.Marks = rec.Marks
+		c.Steps = rec.Steps
 		return c
 	}
 	keepLabels := func(rec store.Record) store.Record {
@@ -346,7 +363,7 @@ func copyMutants() map[string]breakage {
 			}),
 	}
 	for what, keep := range map[string]func(store.Record) store.Record{
-		"body": keepBody, "headers": keepHeaders, "marks": keepMarks, "labels": keepLabels, "result": keepResult,
+		"body": keepBody, "headers": keepHeaders, "steps": keepSteps, "labels": keepLabels, "result": keepResult,
 	} {
 		list["keeps the "+what+" that it is given"] = bareOf("copies what it is given", func(b *bare) { b.in = keep })
 		list["keeps the "+what+" that it returns"] = bareOf("copies what it returns", func(b *bare) { b.out = keep })

@@ -109,7 +109,7 @@ func registerMutants() map[string]breakage {
 		}),
 		"the owner counts for the revision": judging("revision", func(e store.Expect, stored store.Record) bool {
 			r, ok := e.Revision()
-			return ok && stored.Owner == r || e.Met(stored)
+			return ok && stored.Lease.Owner == r || e.Met(stored)
 		}),
 		"own write is reported as a rival": answering("own write",
 			func(current store.Record, err error, next store.Record) (store.Record, error) {

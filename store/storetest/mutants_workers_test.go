@@ -62,7 +62,7 @@ func workerMutants() map[string]breakage {
 		"losers are shown nothing of the winner's": answering("one winner of a claim",
 			func(current store.Record, err error, _ store.Record) (store.Record, error) {
 				if err != nil {
-					current.Owner = ""
+					current.Lease.Owner = ""
 				}
 				return current, err
 			}),

@@ -154,10 +154,14 @@ func noon() time.Time { return time.Date(2087, 12, 1, 12, 0, 0, 0, time.UTC) }
 func claimed(key store.Key) store.Record {
 	now := noon()
 	return store.Record{
-		Schema: store.SchemaVersion, Key: key, Fingerprint: "j1:0123456789abcdef",
-		State: store.StateInProgress, Mode: store.NoRerun,
-		Revision: newRevision(), Owner: newRevision(), Fence: now.UnixMilli(), Attempt: 1,
-		LockedUntil: now.Add(time.Minute), OwnerWroteAt: now, FirstAttemptAt: now, CreatedAt: now, ClaimedAt: now,
+		Schema: store.SchemaVersion, Key: key, Fingerprint: "j1:0123456789abcdef", State: store.StateInProgress,
+		Revision: newRevision(), CreatedAt: now,
+		Recovery: store.Recovery{Mode: store.NoRerun},
+		Lease: store.Lease{
+			Owner: newRevision(), Fence: now.UnixMilli(), LockedUntil: now.Add(time.Minute), HeartbeatAt: now,
+			ClaimedAt: now,
+		},
+		Retry: store.Retry{Attempt: 1, FirstAttemptAt: now},
 	}
 }
 
@@ -166,10 +170,13 @@ func completed(key store.Key, expires time.Time) store.Record {
 	rec := claimed(key)
 	rec.State = store.StateCompleted
 	rec.ExpiresAt = expires
-	rec.LockedUntil = time.Time{}
-	rec.Marks = []store.Mark{
-		{Step: "charge", At: noon()},
-		{Step: "mail", At: noon().Add(time.Millisecond), State: store.StepFinished, Text: "m_1", Epoch: 2},
+	rec.Lease.LockedUntil = time.Time{}
+	rec.Steps = []store.Step{
+		{Name: "charge", StartedAt: noon()},
+		{
+			Name: "mail", StartedAt: noon().Add(time.Millisecond),
+			State: store.StepCompleted, ProviderID: "m_1", Epoch: 2,
+		},
 	}
 	rec.Labels = map[string]string{"amount": "12.00"}
 	rec.Result = &store.Result{
@@ -185,7 +192,7 @@ func next(rec store.Record) store.Record {
 	n := claimed(rec.Key)
 	n.State = store.StateRetryable
 	n.Reason = "timeout"
-	n.Attempt = 2
+	n.Retry.Attempt = 2
 	return n
 }
 

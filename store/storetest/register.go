@@ -119,7 +119,7 @@ func revision(p *probe) {
 		"in lower case": strings.ToLower(r), "in upper case": strings.ToUpper(r),
 		"without its end": r[:len(r)-1], "its end": r[1:], "longer": r + "c",
 		"with a blank": r + " ", "with a blank before": " " + r, "a pattern": "Revision-%",
-		"another pattern": "Revision-*", "the owner's token": stored.Owner,
+		"another pattern": "Revision-*", "the owner's token": stored.Lease.Owner,
 		"its fingerprint": stored.Fingerprint,
 	} {
 		h.conflict("the revision "+what, store.AtRevision(other), next(stored), stored)
@@ -219,7 +219,7 @@ func expiry(p *probe) {
 
 func noExpiry(p *probe) {
 	h := p.open()
-	for state := store.StateInProgress; state <= store.StateUnknown; state++ {
+	for state := store.StateInProgress; state <= store.StateTerminated; state++ {
 		stored := claimed(newKey())
 		stored.State = state
 		h.swap(store.AbsentAt(noon()), stored)

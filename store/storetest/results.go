@@ -84,7 +84,7 @@ func largeResults(p *probe) {
 	first := completed(newKey(), noon())
 	first.Result.Body = noise(3000)
 	second := completed(first.Key, noon())
-	second.Owner = first.Owner
+	second.Lease.Owner = first.Lease.Owner
 	second.Result.Body = noise(3000)
 	hs[0].swap(store.AbsentAt(noon()), first)
 	hs[0].conflict("another result of the same owner is refused", store.AtRevision(newRevision()), second, first)
@@ -146,8 +146,8 @@ func copyRules() []storeRule {
 
 // spoil modifies all memory that a record points to.
 func spoil(rec store.Record) {
-	for i := range rec.Marks {
-		rec.Marks[i] = store.Mark{Step: "spoiled"}
+	for i := range rec.Steps {
+		rec.Steps[i] = store.Step{Name: "spoiled"}
 	}
 	clear(rec.Labels)
 	if rec.Result == nil {
@@ -192,7 +192,7 @@ func copiesIn(p *probe) {
 		h.stored(what+" was changed by its caller after it was written", want.Key, want)
 
 		given = next(want)
-		given.Marks, given.Labels, given.Result = want.Clone().Marks, want.Clone().Labels, want.Clone().Result
+		given.Steps, given.Labels, given.Result = want.Clone().Steps, want.Clone().Labels, want.Clone().Result
 		_, _ = h.Swap(p.ctx, given.Key, store.AtRevision(newRevision()), given)
 		spoil(given)
 		h.stored(what+" was changed by its caller after another was refused", want.Key, want)

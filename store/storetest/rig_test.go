@@ -29,7 +29,7 @@ func (p *parts) set(name string, body []byte) {
 func (p *parts) join(rec store.Record) store.Record {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if body, ok := p.bodies[rec.Owner]; ok && rec.Result != nil {
+	if body, ok := p.bodies[rec.Lease.Owner]; ok && rec.Result != nil {
 		rec = rec.Clone()
 		rec.Result.Body = bytes.Clone(body)
 	}

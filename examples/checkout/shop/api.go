@@ -22,7 +22,7 @@ type Order struct {
 
 // Payment is what the page gets.
 type Payment struct {
-	Status  string `json:"status"`            // pending, confirming, paid or failed
+	Status  string `json:"status"`            // pending, confirming, paid, failed or terminated
 	Receipt string `json:"receipt,omitempty"` // the provider's id
 }
 
@@ -105,6 +105,8 @@ func (a api) payment(ctx context.Context, key dedupe.Key) (Payment, error) {
 		return Payment{Status: "paid", Receipt: status.Value}, nil
 	case status.Phase == dedupe.PhaseFailed: // Only this phase lets the customer order again.
 		return Payment{Status: "failed"}, nil
+	case status.Phase == dedupe.PhaseTerminated, status.Phase == dedupe.PhasePartlyDone:
+		return Payment{Status: "terminated"}, nil
 	case status.Phase == dedupe.PhaseUnknown:
 		return Payment{Status: "confirming"}, nil
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -70,11 +71,15 @@ func TestStatusSaysFailedOnlyIfNothingWasCharged(t *testing.T) {
 		"charged":  {nil, `{"status":"paid","receipt":"ch_1"}`},
 		"declined": {dedupe.Permanent(errors.New("no funds")), `{"status":"failed"}`},
 		"timeout":  {context.DeadlineExceeded, `{"status":"confirming"}`},
+		"stopped":  {context.DeadlineExceeded, `{"status":"terminated"}`},
 		"not-sent": {dedupe.NotCommitted(errors.New("connection refused")), `{"status":"pending"}`},
 	} {
 		key := dedupe.Key{Tenant: "ann", Operation: operationCharge, ID: order}
 		_, _ = dedupe.Do(t.Context(), worker, key, []byte("{}"), dedupe.AtMostOnce(), // The record has the outcome.
 			func(context.Context, *dedupe.Operation) (string, error) { return "ch_1", c.bank })
+		if order == "stopped" {
+			ledgertest.Terminate(t, worker, key)
+		}
 		w := httptest.NewRecorder()
 		mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/payments/"+order, nil))
 		if got := strings.TrimSpace(w.Body.String()); got != c.want {

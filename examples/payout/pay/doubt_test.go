@@ -76,7 +76,7 @@ func TestHoldWithoutAnIDIsLeftToAPersonBeforeTheTransfer(t *testing.T) {
 			t.Errorf("got %v and %v, want only a reserve, and a dead letter", n.entries, q.DeadLetters())
 		}
 		rec, err := ledger.Load(t.Context(), dedupe.Key{Operation: pay.PayoutOperation, ID: "p"})
-		listed := rec.HalfDone() && rec.NeedsAttention != 0
+		listed := rec.HalfDone() && rec.Attention.Reasons != 0
 		if err != nil || !listed || !strings.Contains(rec.Reason, "wallet by hand") {
 			t.Errorf("got %+v and %v, want a listed, half-done record that says what to do", rec, err)
 		}

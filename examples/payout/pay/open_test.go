@@ -53,7 +53,7 @@ func (sink) Send(context.Context, store.Dispatch) error { return nil }
 // listed counts the operations that a person sees on the attention list.
 func listed(t *testing.T, ledger *dedupe.Ledger) int {
 	t.Helper()
-	found, _, err := (&operator.Desk{Ledger: ledger}).List(t.Context(), operator.Filter{})
+	found, _, err := (&operator.Client{Ledger: ledger}).List(t.Context(), operator.Filter{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -102,7 +102,7 @@ func TestPollsLastNineDaysAndALaterWebhookStillBooks(t *testing.T) {
 		}
 		ledger := runFor(t, 2*day, s.service().WatchWorker(q.Source(), records))
 		rec, err := ledger.Load(t.Context(), dedupe.Key{Operation: pay.EndOperation, ID: key})
-		if err != nil || rec.NeedsAttention == 0 || len(q.DeadLetters()) != 1 {
+		if err != nil || rec.Attention.Reasons == 0 || len(q.DeadLetters()) != 1 {
 			t.Errorf("after 10 days: got %+v and %v, want a listed record and a dead letter", rec, err)
 		}
 		for range 2 {

@@ -182,7 +182,7 @@ func Tour(t *testing.T, prefix string, mount func(http.Handler) http.Handler) {
 		see(p.Click("order-17"), w.Record("order-17").DownstreamKeys("pay-back")[0])
 		see(p.Press("Dark"), "<h1>order-17")
 		see(p.Click(AllDone), "Unknown", "Afterwards", "Completed")
-		see(p.Press("Mark as completed", "reason=re_91"), "Done")
+		see(p.Press("Resolve", "reason=re_91"), "Done")
 		see(p.Click("Now"), "1 dead letter needs you")
 		see(p.Press("Review"), "order-18", "It runs again")
 		see(p.Click("order-18").Press("Show the body"), bodyPrefix+"order-18")

@@ -37,7 +37,8 @@ func (q *Queue) Add(ids ...string) {
 	for _, id := range ids {
 		key := dedupe.Key{Operation: "refund", ID: id}
 		rec, _ := q.store.Load(context.Background(), key) // Without a record the letter has no seal.
-		q.dead.Send(memory.Message{Identity: letter.IdentityOf(key, rec.Owner).String(), Body: []byte(bodyPrefix + id)})
+		identity := letter.IdentityOf(key, rec.Lease.Owner)
+		q.dead.Send(memory.Message{Identity: identity.String(), Body: []byte(bodyPrefix + id)})
 	}
 }
 

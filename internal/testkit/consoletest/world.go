@@ -62,8 +62,8 @@ func New(t testing.TB, changes ...func(*console.Config)) *World {
 	})
 	Must(t, err)
 	w.Queue = newQueue(w.Store)
-	w.Config = console.Config{Who: who, Logger: slog.New(slog.DiscardHandler), Desk: &operator.Desk{
-		Ledger: ledger, Trail: w.Trail, Archive: w.Trail, Queues: map[string]operator.Queue{"refund": w.Queue},
+	w.Config = console.Config{Who: who, Logger: slog.New(slog.DiscardHandler), Client: &operator.Client{
+		Ledger: ledger, AuditSink: w.Trail, AuditReader: w.Trail, Queues: map[string]operator.Queue{"refund": w.Queue},
 	}}
 	for _, change := range changes {
 		change(&w.Config)
@@ -105,7 +105,7 @@ func Key(id string) dedupe.Key { return dedupe.Key{Operation: "refund", ID: id} 
 
 // Run runs a refund that begins a step, and then returns the result "IBAN-DE89" or the failure.
 func (w *World) Run(id string, failure error) {
-	_, _ = dedupe.Do(w.t.Context(), w.Config.Desk.Ledger, Key(id), []byte("{}"), ledgertest.Marked(),
+	_, _ = dedupe.Do(w.t.Context(), w.Config.Client.Ledger, Key(id), []byte("{}"), ledgertest.Marked(),
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			return dedupe.Step(ctx, op, "pay-back", func(context.Context, string) (string, error) {
 				return "IBAN-DE89", failure

@@ -61,9 +61,9 @@ type progress struct {
 }
 
 func progressOf(rec store.Record) progress {
-	p := progress{marks: len(rec.Marks)}
-	if m, ok := rec.Interrupted(); ok && m.State == store.StepOpen {
-		p.open = m.Step
+	p := progress{marks: len(rec.Steps)}
+	if m, ok := rec.Interrupted(); ok && m.State == store.StepStarted {
+		p.open = m.Name
 	}
 	return p
 }
@@ -72,18 +72,18 @@ func progressOf(rec store.Record) progress {
 func (k *Killer) points(next store.Record) (before, after Point, _ error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	was, claimed := k.owners[next.Owner]
+	was, claimed := k.owners[next.Lease.Owner]
 	switch now := progressOf(next); {
-	case next.State == store.StateUnknown, !next.DispatchedAt.IsZero():
+	case next.State == store.StateUnknown, !next.Outbox.DispatchedAt.IsZero():
 	case next.State != store.StateInProgress && claimed:
 		return BeforeCompletion, CompletionUnseen, nil
 	case next.State != store.StateInProgress:
 		return BeforeResolution, ResolutionUnseen, nil
 	case !claimed:
-		k.owners[next.Owner] = now
+		k.owners[next.Lease.Owner] = now
 		return BeforeClaim, ClaimUnseen, nil
 	case now != was && now.open != "":
-		k.owners[next.Owner] = now
+		k.owners[next.Lease.Owner] = now
 		return BeforeMark, 0, nil // The point after it is the one before the effect.
 	case now != was && (k.at == BeforeMark || k.at == BeforeCompletion):
 		// A heartbeat would save the end of a step just before the kill, and the recovery would depend on chance.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -219,5 +220,23 @@ func RunUntil(ctx context.Context, op *engine.Operation, h Handler, died <-chan 
 func Returning(err error) Handler {
 	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.Result{Status: 200, Body: []byte(`"done"`)}, err
+	}
+}
+
+// Terminate ends an operation as an operator who has paid it by check. The key need not have a record.
+func Terminate(t testing.TB, l *dedupe.Ledger, key dedupe.Key) {
+	t.Helper()
+	const operator, reason = "ann", "paid by check"
+	rec := LookedAt(t.Context(), l, key)
+	var decision rules.Event = rules.Resolve{
+		To: store.StateTerminated, Operator: operator, Reason: reason, NewOwner: operator,
+	}
+	if rec.State == store.StateAbsent {
+		decision = rules.Override{
+			Action: rules.ActionImport, Terminated: true, Operator: operator, Reason: reason, NewOwner: operator,
+		}
+	}
+	if _, err := Engine(l).Apply(t.Context(), rec, decision); err != nil {
+		t.Errorf("terminate: %v", err)
 	}
 }

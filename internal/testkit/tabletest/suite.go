@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store/memory"
@@ -61,12 +61,12 @@ func whole(t *testing.T, table Table) {
 	e.Operator = "kim\x00"
 	e.Reason = "späte Zahlung\x00"
 	e.Step = "transfer"
-	e.Answer = decision.AnswerFinished
+	e.Answer = admin.AnswerCompleted
 	e.ProviderID = "tr_91"
 	e.Key = Key(1).ID
 	e.Labels = map[string]string{"amount": "12 €"}
 	e.Failure = "no answer\x00"
-	e.Steps = []audit.Step{{Name: "transfer", Began: e.Time, State: "open"}}
+	e.Steps = []audit.Step{{Name: "transfer", Began: e.Time, State: "started"}}
 	Append(t, table, e)
 	got, err := audit.History(t.Context(), table, Key(1))
 	if diff := difftest.Diff(got, []audit.Entry{e}); err != nil || diff != "" {
@@ -136,9 +136,9 @@ func WantOutcomes(t *testing.T, table interface {
 		e := &list[i]
 		e.Time = time.Now().UTC().Truncate(time.Hour).Add(time.Duration(i/3-100) * time.Second) // Some times are equal.
 		e.From = "retryable"
-		e.To = []string{"in_progress", "completed", "retryable", "unknown"}[i%4]
+		e.To = []string{"in_progress", "completed", "retryable", "unknown", "in_progress", "terminated"}[i%6]
 		e.Reason = "\x00"
-		if e.To == "completed" || e.To == "unknown" {
+		if e.To == "completed" || e.To == "unknown" || e.To == "terminated" {
 			outcomes = append(outcomes, *e)
 		}
 	}

@@ -56,13 +56,7 @@ func parseHistory(text string) letter.History {
 	}
 	h.FirstAttemptAt = h.First
 	h.InDoubt = h.Doubt
-	for _, s := range []store.State{
-		store.StateInProgress, store.StateCompleted, store.StateFailed, store.StateRetryable, store.StateUnknown,
-	} {
-		if s.String() == h.State {
-			h.History.State = s
-		}
-	}
+	h.History.State, _ = store.ParseState(h.State)
 	return h.History
 }
 

@@ -117,7 +117,9 @@ groups:
               )
                 - (
                   sum by (job, claimonce_operation) (
-                    claimonce:decisions:increase1h{claimonce_from="in_progress", claimonce_to=~"completed|failed"}
+                    claimonce:decisions:increase1h{
+                      claimonce_from="in_progress", claimonce_to=~"completed|failed|terminated"
+                    }
                   )
                   or 0 * max by (job, claimonce_operation) (claimonce_failing_age_seconds)
                 )
@@ -133,15 +135,31 @@ groups:
             and none has succeeded.
           runbook_url: docs/operations.md#claimonceoperationsfail
 
+      # The messages of operations that an operator has terminated must page nobody. So this is the smaller of two
+      # counts: the dead letters, and the jobs that workers have terminated. An operator's decisions are in no metric.
+      - record: claimonce:terminated_jobs:increase30m
+        expr: |
+          sum by (job, claimonce_operation) (
+            increase(claimonce_dead_letters_total{claimonce_reason="operation_terminated"}[30m])
+          )
+            <= on (job, claimonce_operation)
+              claimonce:decisions:increase1h{claimonce_from="in_progress", claimonce_to="terminated"}
+          or sum by (job, claimonce_operation) (
+            claimonce:decisions:increase1h{claimonce_from="in_progress", claimonce_to="terminated"}
+          )
+
       - record: claimonce:dead_letters:increase30m
         expr: |
-          sum by (job, claimonce_operation) (increase(claimonce_dead_letters_total[30m]))
+          sum by (job, claimonce_operation) (
+            increase(claimonce_dead_letters_total{claimonce_reason!="operation_terminated"}[30m])
+              or claimonce:terminated_jobs:increase30m
+          )
 
       # A declined payment is a dead letter too, but some of those are normal.
       - record: claimonce:rejected:increase30m
         expr: |
           sum by (job, claimonce_operation) (
-            increase(claimonce_dead_letters_total{claimonce_reason!~"operation_failed|given_up"}[30m])
+            increase(claimonce_dead_letters_total{claimonce_reason!~"operation_failed|operation_terminated|given_up"}[30m])
           )
 
       - record: claimonce:done:increase30m

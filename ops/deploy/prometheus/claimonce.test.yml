@@ -301,6 +301,52 @@ tests:
           - {labels: '{alertname="ClaimonceMessagesRejected"}', value: 1}
           - {labels: '{alertname="ClaimonceDeadLetters"}', value: 1}
 
+  - name: a burst of jobs fails permanently, each after an attempt in doubt
+    interval: 1m
+    input_series:
+      - series: 'claimonce_dead_letters_total{job="w", claimonce_operation="refund", claimonce_reason="operation_terminated"}'
+        values: '0x4 50x55'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="fail", claimonce_from="in_progress", claimonce_to="terminated"}'
+        values: '_x5 50x55'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceMessagesRejected"}', value: 1}
+          - {labels: '{alertname="ClaimonceDeadLetters"}', value: 1}
+      - expr: *firing
+        eval_time: 45m
+
+  - name: an operator terminates many queued operations, and later a worker terminates one job
+    interval: 1m
+    input_series:
+      - series: 'claimonce_dead_letters_total{job="w", claimonce_operation="refund", claimonce_reason="operation_terminated"}'
+        values: '0+5x60'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="fail", claimonce_from="in_progress", claimonce_to="terminated"}'
+        values: '_x15 1x45'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceDeadLetters"}', value: 1}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceDeadLetters"}', value: 1}
+
+  - name: terminated jobs wait for no retry
+    interval: 1m
+    input_series:
+      - series: 'claimonce_failing_age_seconds{job="w", claimonce_operation="refund"}'
+        values: '0+60x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="claim", claimonce_from="absent", claimonce_to="in_progress"}'
+        values: '4x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="fail", claimonce_from="in_progress", claimonce_to="terminated"}'
+        values: '3x40'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+
   - name: an operation waits for a person until somebody decides
     interval: 1m
     input_series:

@@ -19,7 +19,7 @@ locals {
       # Workers use these ids to check the table and to answer claimonce doctor.
       [for operation in worker.operations : "0:${length(operation)}:${operation}~ping"],
       # Scans and scheduled sweeps note here how far they have come, and what they have counted.
-      [for operation in worker.operations : "0:${length(operation)}:${operation}~sweep-*"],
+      [for operation in worker.operations : "0:${length(operation)}:${operation}~checkpoint-*"],
       ["~check", "0:20:claimonce-path-check*"],
     )
   }

@@ -1,6 +1,6 @@
 // Package kafka lets the console and the command line count and redrive the dead letters of a Kafka topic.
 //
-//	desk.Queues["refund"] = kafka.Queue{Topic: "refunds", Config: sourceConfig}
+//	client.Queues["refund"] = kafka.Queue{Topic: "refunds", Config: sourceConfig}
 //
 // Kafka cannot delete a single record, so a redriven dead letter stays in its topic. A consumer group of its own
 // remembers which letters went back. Two operators who look at the same time share that group's partitions.

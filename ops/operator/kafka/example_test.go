@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/ops/operator/kafka"
 )
 
-// Count a topic's messages and dead letters. Put the same Queue into Desk.Queues, and the console shows them.
+// Count a topic's messages and dead letters. Put the same Queue into Client.Queues, and the console shows them.
 // This example needs a broker.
 func ExampleQueue() {
 	refunds := kafka.Queue{

@@ -1,6 +1,6 @@
 // Package sqs lets the console and the command line count and redrive the dead letters of an SQS queue.
 //
-//	desk.Queues["refund"] = sqs.Queue{Client: client, URL: queueURL}
+//	client.Queues["refund"] = sqs.Queue{Client: sqsClient, URL: queueURL}
 //
 // SQS cannot show a message without delivering it. A look therefore raises each letter's receive count, and hides the
 // letter from others until the batch is closed, for at most 15 minutes.

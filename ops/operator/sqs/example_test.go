@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/ops/operator/sqs"
 )
 
-// Count a queue's messages and dead letters. Put the same Queue into Desk.Queues, and the console shows them.
+// Count a queue's messages and dead letters. Put the same Queue into Client.Queues, and the console shows them.
 func ExampleQueue() {
 	ctx := context.Background()
 	client := awssqs.NewFromConfig(aws.Config{ // an emulator in memory

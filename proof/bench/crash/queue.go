@@ -68,5 +68,5 @@ func (q sqsQueue) NeedsPerson(ctx context.Context, charge string) (bool, error) 
 	if err != nil {
 		return false, err
 	}
-	return rec.State == store.StateUnknown && rec.NeedsAttention != 0 && !rec.AwaitsFinder(), nil
+	return rec.State == store.StateUnknown && rec.Attention.Reasons != 0 && !rec.AwaitsFinder(), nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/proof/doctest/pigeon"
@@ -135,15 +135,18 @@ func (s *shop) redrive() {
 	ctx, cfg := s.t.Context(), s.cfg
 	ledger, err := dedupe.NewLedger(s.records, dedupe.Config{})
 	s.need(err)
-	desk := &operator.Desk{Ledger: ledger, Trail: &audit.Memory{}}
-	desk.Queues = map[string]operator.Queue{"refund": pigeon.Queue(cfg)}
-	routing := operator.Routing{Operations: []string{"refund"}}
-	batch, err := oncall.Desk{Desk: desk}.Look(ctx, desk.Queues["refund"], oncall.Selection{Routing: routing})
+	client := &operator.Client{Ledger: ledger, AuditSink: &audit.Memory{}}
+	client.Queues = map[string]operator.Queue{"refund": pigeon.Queue(cfg)}
+	routing := admin.Routing{Operations: []string{"refund"}}
+	redriver, err := client.Queues["refund"].Open(ctx)
+	s.need(err)
+	tool := admin.Client{Ledger: client.Ledger, AuditSink: client.AuditSink}
+	batch, err := tool.Look(ctx, admin.Redriver(*redriver), admin.Selection{Routing: routing})
 	s.need(err)
 	if len(batch.Letters) != 1 || batch.Letters[0].Record.Key.ID != "r-1" {
 		s.t.Fatalf("got the letters %+v, want one with the record of r-1", batch.Letters)
 	}
-	s.need(batch.Redrive(ctx, batch.Letters[0], operator.Actor{Name: "ann", Reason: "fixed"}, oncall.Include{}))
+	s.need(batch.Redrive(ctx, batch.Letters[0], admin.Actor{Name: "ann", Reason: "fixed"}, admin.Include{}))
 	s.need(batch.Close(ctx))
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -20,8 +21,9 @@ func (m *model) reconcile(s state, taking event) {
 		return
 	}
 	mark, _ := rec.Interrupted()
-	asked := stepNamed(mark.Step)
-	forgotten := v.Recovery.keyed(asked) && (now().After(mark.At.Add(memory)) || rec.Generation > 0)
+	asked := stepNamed(mark.Name)
+	forgotten := v.Recovery.keyed(asked) &&
+		(now().After(mark.StartedAt.Add(memory)) || rec.Downstream.VoidGeneration > 0)
 	if !v.covers(asked) || forgotten {
 		return
 	}
@@ -31,7 +33,7 @@ func (m *model) reconcile(s state, taking event) {
 	}
 	rec = m.entries[s.record]
 	m.emit(did, m.unanswered(s))
-	if strings.HasSuffix(rec.TakenBy, asker) { // Otherwise it has only listed the record.
+	if rec.Reconcile.Owner == asker { // Otherwise it has only listed the record.
 		m.answer(s, taking.version, asked)
 	}
 }
@@ -65,7 +67,7 @@ func (m *model) unanswered(s state) state {
 	rec := m.entries[s.record]
 	if rec.withoutReconciler == 0 {
 		left := rec.Clone()
-		left.TakenBy = strings.Replace(left.TakenBy, asker, nobody, 1)
+		left.Reconcile.Owner = strings.Replace(left.Reconcile.Owner, asker, nobody, 1)
 		rec.withoutReconciler = m.number(left)
 	}
 	s.record = rec.withoutReconciler
@@ -86,19 +88,25 @@ func (m *model) finds(s state, v Version, asked step) bool {
 // operate tries what a person can do. The person sees all effects at all providers, and answers truthfully.
 func (m *model) operate(s state) {
 	rec := m.entries[s.record]
+	if rec.State == store.StateCompleted { // The rules alone must stop an operator who is wrong.
+		for _, v := range []verb{personRetryable, terminate, allowRetry} {
+			m.ifApplied(s, event{verb: v})
+		}
+		return
+	}
+	m.terminateUnverified(s)
 	unrecorded := func(e effect) bool {
-		// The steps of a completed record do not count, because a retry drops them.
-		spared := rec.HalfDone() && slices.ContainsFunc(rec.Marks, func(mark store.Mark) bool {
-			return mark.State == store.StepFinished && stepNamed(mark.Step).effect() == e
+		spared := slices.ContainsFunc(rec.Steps, func(mark store.Step) bool {
+			return mark.State == store.StepCompleted && stepNamed(mark.Name).effect() == e
 		})
 		return s.accounts[e].happened && !spared
 	}
 	hidden := unrecorded(refunding) || unrecorded(booking)
 	if !hidden {
 		m.apply(s, event{verb: personRetryable})
-		m.apply(s, event{verb: personFailed})
+		m.apply(s, event{verb: terminate})
 	}
-	if mark, ok := rec.Interrupted(); ok && unrecorded(stepNamed(mark.Step).effect()) {
+	if mark, ok := rec.Interrupted(); ok && unrecorded(stepNamed(mark.Name).effect()) {
 		m.apply(s, event{verb: personHappened})
 	}
 	if s.accounts[refunding].happened {
@@ -108,11 +116,10 @@ func (m *model) operate(s state) {
 		return
 	}
 	s.overrides++
-	if !hidden || m.Risk == BlindRetry && rec.State != store.StateCompleted {
+	harmless := rec.Finished() && !s.hasProtectedEffect()
+	if !hidden || harmless || m.Risk == BlindRetry {
 		m.allowRetry(s)
 	}
-	m.ifApplied(s, event{verb: dismiss})
-	m.forget(s)
 }
 
 // ifApplied makes a move, unless the rules refuse it.
@@ -128,19 +135,14 @@ func (m *model) allowRetry(s state) {
 	m.ifApplied(s, event{verb: allowRetry})
 }
 
-// forget frees the key for another request. The person has not looked at the provider, and relies on the rules.
-func (m *model) forget(s state) {
-	did, next := m.try(s, event{verb: forget})
-	if did.outcome != outcome.Applied {
+// terminateUnverified begins a correction. The operator has not asked the provider, and relies on the record.
+func (m *model) terminateUnverified(s state) {
+	did, next := m.try(s, event{verb: terminate})
+	if did.outcome != outcome.Applied || admin.WhyVerify(m.entries[s.record].Record) != "" {
 		return
 	}
-	known := m.entries[s.record].State == store.StateCompleted // Its effects are no secret.
-	for _, a := range s.accounts {
-		sameKey := a.sentAs != unused && a.key == m.entries[next.record].keys[a.step]
-		if a.protected && !known || sameKey {
-			did.breaks = ForgetIsSafe
-		}
+	if s.hasProtectedEffect() {
+		did.breaks = CorrectionIsSafe
 	}
-	next.accounts = [effectCount]account{} // The next request is another operation.
 	m.emit(did, next)
 }

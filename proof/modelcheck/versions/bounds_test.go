@@ -11,6 +11,9 @@ func worlds() map[string]model.World { return basetest.Size(smallWorlds(), large
 func smallWorlds() map[string]model.World {
 	return map[string]model.World{
 		"two attempts": {Versions: growing(), Attempts: 2, Voids: 1},
+		"ends": {Attempts: 3, Overrides: 1, Late: true, Versions: []model.Version{
+			version(model.AtLeastOnce, model.Job), version(model.LookUp, model.TwoSteps),
+		}},
 		"reworked steps": {Attempts: 3, Versions: []model.Version{
 			version(model.SameKey, model.Call), version(model.SameKey, model.OneStep),
 			version(model.SameKey, model.Renamed), version(model.SameKey, model.BookFirst),

@@ -42,10 +42,8 @@ const (
 	personCompleted
 	personHappened
 	personRetryable
-	personFailed
+	terminate
 	allowRetry
-	forget
-	dismiss
 )
 
 func (v verb) String() string {
@@ -54,8 +52,7 @@ func (v verb) String() string {
 		"reports NotCommitted", "reports Permanent", "reports Unknown",
 		"lists the record", "takes the record", "finds the step, and completes", "finds the step", "finds nothing",
 		"voids, finds nothing, and answers failed", "lets the step run with its key",
-		"answers completed", "answers that the step happened", "answers retryable", "answers failed",
-		"allows a retry", "forgets the request", "dismisses the record",
+		"answers completed", "answers that the step happened", "answers retryable", "terminates", "allows a retry",
 	}[v]
 }
 
@@ -70,14 +67,17 @@ type end struct {
 
 func (e ends) with(latest end) ends { return ends{e[1], latest} }
 
-func (e ends) marks() (all []store.Mark) {
+func (e ends) marks() (all []store.Step) {
 	for _, one := range e {
 		if one.step == noStep {
 			continue
 		}
-		mark := store.Mark{Step: one.step.String(), State: one.state, Epoch: int(one.epoch)}
-		if one.state == store.StepFinished || one.state == store.StepDeclined {
-			mark.Text = "x"
+		mark := store.Step{Name: one.step.String(), State: one.state, Epoch: int(one.epoch)}
+		if one.state == store.StepCompleted {
+			mark.ProviderID = "x"
+		}
+		if one.state == store.StepDeclined {
+			mark.DeclineReason = "x"
 		}
 		all = append(all, mark)
 	}
@@ -124,9 +124,9 @@ func workerEvent(e event, v Version, rec *store.Record) rules.Event {
 // stepInDoubt returns the step whose key a claim may rely on, or noStep. It mirrors Request.against in package engine.
 func stepInDoubt(rec *store.Record) step {
 	if mark, ok := rec.Interrupted(); ok {
-		return stepNamed(mark.Step)
+		return stepNamed(mark.Name)
 	}
-	if rec.Handler == store.HandlerCall { // Its step may have no mark.
+	if rec.Recovery.HandlerKind == store.HandlerCall { // Its step may have no mark.
 		return stepNamed(rec.Key.Operation)
 	}
 	return noStep
@@ -142,9 +142,9 @@ func reconcilerEvent(e event, v Version, rec *store.Record) rules.Event {
 		return rules.Take{}
 	case take:
 		t := rules.Take{Token: asker, For: time.Minute, Voids: voids, Source: v.Source}
-		t.Keyed = v.Recovery.keyed(stepNamed(mark.Step))
+		t.Keyed = v.Recovery.keyed(stepNamed(mark.Name))
 		if e.invited {
-			t.Source = rec.Source
+			t.Source = rec.Recovery.Source
 		}
 		return t
 	case foundAll:
@@ -155,31 +155,23 @@ func reconcilerEvent(e event, v Version, rec *store.Record) rules.Event {
 	case voidedAndFailed:
 		answer.To = store.StateFailed
 	case runWithKey:
-		answer.KeyExpiresAt = mark.At.Add(memory)
+		answer.KeyExpiresAt = mark.StartedAt.Add(memory)
 	}
 	return answer
 }
 
 func personEvent(v verb) rules.Event {
 	answer := rules.Resolve{To: store.StateRetryable, Operator: "ann", NewOwner: nobody}
-	override := rules.Override{Operator: "ann", NewOwner: nobody}
 	switch v { //nolint:exhaustive // The rest are personRetryable, or no events of a person.
 	case personCompleted:
 		answer.To = store.StateCompleted
 	case personHappened:
 		answer.Happened = true
 		answer.ID = "x"
-	case personFailed:
-		answer.To = store.StateFailed
+	case terminate:
+		answer.To = store.StateTerminated
 	case allowRetry:
-		override.Action = rules.ActionAllowRetry
-	case forget:
-		override.Action = rules.ActionForget
-	case dismiss:
-		override.Action = rules.ActionDismiss
-	}
-	if override.Action != 0 {
-		return override
+		return rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: nobody}
 	}
 	return answer
 }
@@ -204,11 +196,12 @@ func (m *model) decide(id recordID, e event) decision {
 	}
 	result := decision{event: e, next: id, outcome: d.Outcome, write: d.Write}
 	if d.Write {
+		result.breaks = brokenEnd(&known.Record, e.verb, d.Next)
 		if !m.Exhausts {
-			d.Next.Attempt = 0
+			d.Next.Retry.Attempt = 0
 		}
 		if !m.readsReason(d.Next) {
-			d.Next.Reason = ""
+			d.Next.ReasonCode = ""
 		}
 		result.next = m.number(*d.Next)
 	}
@@ -216,8 +209,9 @@ func (m *model) decide(id recordID, e event) decision {
 	return result
 }
 
-// readsReason reports whether a decision may depend on the record's reason. Only allow-retry reads it, to learn which
-// handler was refused.
+// readsReason reports whether a decision may depend on the record's reason code. Only allow-retry reads it, to learn
+// which handler was refused, and whether a terminated job was in doubt.
 func (m *model) readsReason(rec *store.Record) bool {
-	return m.Overrides > 0 && (rules.DisallowedPlain(rec) || rules.DisallowedJob(rec))
+	jobInDoubt := rec.ReasonCode == store.ReasonJobMayHaveEffect
+	return m.Overrides > 0 && (jobInDoubt || rules.DisallowedPlain(rec) || rules.DisallowedJob(rec))
 }

@@ -16,14 +16,14 @@ func callMutants() []mutant {
 		{
 			name: "a reconciler completes any handler", breaks: model.NoCodeSkipped,
 			world: among(version(model.LookUp, model.OneStep)),
-			step:  before(func(rec *store.Record, _ *rules.Resolve) { rec.Handler = store.HandlerCall }),
+			step:  before(func(rec *store.Record, _ *rules.Resolve) { rec.Recovery.HandlerKind = store.HandlerCall }),
 		},
 		{
 			name: "a reconciler completes a Call that has met a second step", breaks: model.NoCodeSkipped,
 			world: among(call, version(model.LookUp, model.TwoSteps)),
 			step: before(func(rec *store.Record, e *rules.Resolve) {
-				if e.To == store.StateCompleted && len(rec.Marks) > 1 {
-					rec.Marks = rec.Marks[:1]
+				if e.To == store.StateCompleted && len(rec.Steps) > 1 {
+					rec.Steps = rec.Steps[:1]
 				}
 			}),
 		},
@@ -31,8 +31,8 @@ func callMutants() []mutant {
 			name: "a reconciler completes a Call that has met another step", breaks: model.NoCodeSkipped,
 			world: among(call, version(model.LookUp, model.Renamed)),
 			step: before(func(rec *store.Record, e *rules.Resolve) {
-				if e.To == store.StateCompleted && len(rec.Marks) == 1 {
-					rec.Marks[0].Step = rec.Key.Operation
+				if e.To == store.StateCompleted && len(rec.Steps) == 1 {
+					rec.Steps[0].Name = rec.Key.Operation
 				}
 			}),
 		},
@@ -40,8 +40,8 @@ func callMutants() []mutant {
 			name: "a record stays a Call after its handler has grown", breaks: model.NoCodeSkipped,
 			world: among(call, version(model.LookUp, model.TwoSteps)),
 			step: after[rules.Claim](func(rec, next *store.Record, _ time.Time) {
-				if rec.Handler == store.HandlerCall {
-					next.Handler = rec.Handler
+				if rec.Recovery.HandlerKind == store.HandlerCall {
+					next.Recovery.HandlerKind = rec.Recovery.HandlerKind
 				}
 			}),
 		},
@@ -52,10 +52,15 @@ func callMutants() []mutant {
 func sourceMutants() []mutant {
 	call := version(model.LookUp, model.Call)
 	two := among(call, neighbour(call))
+	// A consumer renames its source, and a neighbour takes the old name.
+	renamed, successor := call, neighbour(call)
+	renamed.Source = "refunds-2"
+	successor.Source = call.Source
+	nameReused := among(version(model.AtMostOnce, model.Call), renamed, successor)
 	return []mutant{
 		{
 			name: "a reconciler asks about another source's record", breaks: model.Once, world: two,
-			step: before(func(rec *store.Record, e *rules.Take) { e.Source = rec.Source }),
+			step: before(func(rec *store.Record, e *rules.Take) { e.Source = rec.Recovery.Source }),
 		},
 		{
 			name: "a message that reuses a key gives the right to ask", breaks: model.Once, world: two,
@@ -66,10 +71,10 @@ func sourceMutants() []mutant {
 			}),
 		},
 		{
-			name: "a record keeps the source of its first claim", breaks: model.Once, world: withOverride(two),
+			name: "a record keeps the source of its first claim", breaks: model.Once, world: nameReused,
 			step: after[rules.Claim](func(rec, next *store.Record, _ time.Time) {
-				if rec.Source != "" {
-					next.Source = rec.Source
+				if rec.Recovery.Source != "" {
+					next.Recovery.Source = rec.Recovery.Source
 				}
 			}),
 		},
@@ -92,7 +97,8 @@ func keyMutants() []mutant {
 				version(model.LookUpKeyedRefund, model.BookFirst), version(model.LookUpKeyedBook, model.BookFirst),
 			}, Attempts: 4},
 			step: func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
-				if e, ok := ev.(rules.Claim); ok && e.KeyedStep && rec.InDoubt() && !rec.KeyExpiresAt.IsZero() {
+				e, ok := ev.(rules.Claim)
+				if ok && e.KeyedStep && rec.InDoubt() && !rec.Downstream.KeyExpiresAt.IsZero() {
 					r.DownstreamMemory = 12 * time.Hour // as if it relied on every key
 				}
 				return r.Step(&rec, ev, now)
@@ -100,17 +106,21 @@ func keyMutants() []mutant {
 		},
 		{
 			name: "a finder answers for an idempotency key", breaks: model.Once, world: finderAndKey,
-			step: before(func(rec *store.Record, e *rules.Take) { e.Keyed = e.Keyed || !rec.KeyExpiresAt.IsZero() }),
+			step: before(func(rec *store.Record, e *rules.Take) {
+				e.Keyed = e.Keyed || !rec.Downstream.KeyExpiresAt.IsZero()
+			}),
 		},
 		{
 			name: "a reference is trusted as an idempotency key", breaks: model.Once, world: finderAndKey,
-			step: before(func(rec *store.Record, e *rules.Take) { e.Keyed = e.Keyed && !rec.KeyExpiresAt.IsZero() }),
+			step: before(func(rec *store.Record, e *rules.Take) {
+				e.Keyed = e.Keyed && !rec.Downstream.KeyExpiresAt.IsZero()
+			}),
 		},
 		{
 			name: "a finder answers for a step of AtMostOnce", breaks: model.Once,
 			world: among(version(model.AtMostOnce, model.Call), version(model.LookUp, model.Call)),
 			step: after[rules.Release](func(_, next *store.Record, _ time.Time) {
-				next.Mode = store.RerunUnlessBegun
+				next.Recovery.Mode = store.RerunUnlessBegun
 			}),
 		},
 	}
@@ -125,7 +135,9 @@ func keyDateMutants() []mutant {
 	return []mutant{
 		{
 			name: "a claim does not say that it relies on keys", breaks: model.Once, world: among(sameKey, lookUp),
-			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) { next.KeyExpiresAt = time.Time{} }),
+			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
+				next.Downstream.KeyExpiresAt = time.Time{}
+			}),
 		},
 		{
 			name: "Begin does not say that its step relies on its key", breaks: model.Once, world: among(keyed, lookUp),
@@ -136,15 +148,15 @@ func keyDateMutants() []mutant {
 			world: among(
 				version(model.LookUpKeyedRefund, model.TwoSteps), version(model.LookUpKeyedBook, model.TwoSteps)),
 			step: after[rules.Begin](func(rec, next *store.Record, _ time.Time) {
-				if next.KeyExpiresAt.IsZero() {
-					next.KeyExpiresAt = rec.KeyExpiresAt
+				if next.Downstream.KeyExpiresAt.IsZero() {
+					next.Downstream.KeyExpiresAt = rec.Downstream.KeyExpiresAt
 				}
 			}),
 		},
 		{
 			name: "Begin extends the life of a key in doubt", breaks: model.Once, world: ageing,
 			step: after[rules.Begin](func(_, next *store.Record, now time.Time) {
-				next.KeyExpiresAt = now.Add(12 * time.Hour)
+				next.Downstream.KeyExpiresAt = now.Add(12 * time.Hour)
 			}),
 		},
 		{
@@ -154,8 +166,8 @@ func keyDateMutants() []mutant {
 		{
 			name: "a new attempt drops the reliance on a key", breaks: model.Once, world: among(sameKey, keyed, lookUp),
 			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
-				if next.State == store.StateInProgress && next.Mode == store.RerunUnlessBegun {
-					next.KeyExpiresAt = time.Time{}
+				if next.State == store.StateInProgress && next.Recovery.Mode == store.RerunUnlessBegun {
+					next.Downstream.KeyExpiresAt = time.Time{}
 				}
 			}),
 		},
@@ -164,7 +176,7 @@ func keyDateMutants() []mutant {
 			world: among(sameKey, keyed),
 			step: before(func(rec *store.Record, e *rules.Claim) {
 				if e.KeyedStep {
-					rec.KeyExpiresAt = time.Time{}
+					rec.Downstream.KeyExpiresAt = time.Time{}
 				}
 			}),
 		},
@@ -178,11 +190,11 @@ func crashMutants() []mutant {
 	return []mutant{
 		{
 			name: "a crash in a Call leaves no doubt", breaks: model.Once, world: call,
-			step: before(func(rec *store.Record, _ *rules.Claim) { rec.Transactional = true }),
+			step: before(func(rec *store.Record, _ *rules.Claim) { rec.Recovery.Transactional = true }),
 		},
 		{
 			name: "listing an abandoned Call leaves no doubt", breaks: model.Once, world: call,
-			step: before(func(rec *store.Record, _ *rules.Take) { rec.Transactional = true }),
+			step: before(func(rec *store.Record, _ *rules.Take) { rec.Recovery.Transactional = true }),
 		},
 		{
 			name: "a crash in an open step leaves no doubt", breaks: model.Once, world: steps,
@@ -196,8 +208,8 @@ func crashMutants() []mutant {
 			name: "a crash does not mark the step of a Call", breaks: model.Once,
 			world: among(version(model.SameKey, model.Call), version(model.SameKey, model.Renamed)),
 			step: before(func(rec *store.Record, _ *rules.Claim) {
-				if rec.Handler == store.HandlerCall {
-					rec.Handler = store.HandlerPlain // Its crash leaves a doubt too, but no mark.
+				if rec.Recovery.HandlerKind == store.HandlerCall {
+					rec.Recovery.HandlerKind = store.HandlerPlain // Its crash leaves a doubt too, but no mark.
 				}
 			}),
 		},
@@ -205,8 +217,8 @@ func crashMutants() []mutant {
 }
 
 func dropOpenStep(rec *store.Record) {
-	if rec.State == store.StateInProgress && rec.Mode == store.Rerun {
-		rec.Marks = without(rec.Marks, store.StepOpen)
+	if rec.State == store.StateInProgress && rec.Recovery.Mode == store.Rerun {
+		rec.Steps = without(rec.Steps, store.StepStarted)
 	}
 }
 
@@ -216,7 +228,7 @@ func errorMutants() []mutant {
 	// SameKey names the step of each doubt that it leaves. A doubt without a mark must come from another version.
 	unmarkedDoubt := withOverride(among(version(model.AtMostOnce, model.Job), sameKey))
 	unmarkedDoubt.Risk = model.BlindRetry
-	asPlain := before(func(rec *store.Record, _ *rules.Release) { rec.Handler = store.HandlerPlain })
+	asPlain := before(func(rec *store.Record, _ *rules.Release) { rec.Recovery.HandlerKind = store.HandlerPlain })
 	return []mutant{
 		{
 			name: "an error before the first step leaves a doubt", breaks: model.NoFalseDoubt, world: among(sameKey),
@@ -229,15 +241,15 @@ func errorMutants() []mutant {
 		{
 			name: "an error in an open step leaves no doubt", breaks: model.Once, world: among(sameKey, lookUp),
 			step: after[rules.Release](func(rec, next *store.Record, _ time.Time) {
-				next.MayHaveEffect = rec.MayHaveEffect
+				next.Doubt = rec.Doubt
 			}),
 		},
 		{
 			name: "Permanent fails a step in doubt", breaks: model.FailedMeansNothing, world: among(sameKey),
-			step: before(func(rec *store.Record, _ *rules.Fail) { rec.MayHaveEffect = false }),
+			step: before(func(rec *store.Record, _ *rules.Fail) { rec.Doubt = store.DoubtNone }),
 		},
 		{
-			name: "Permanent fails a handler of steps as if it were a Job", breaks: model.FailedMeansNothing,
+			name: "Permanent ends a handler of steps as if it were a Job", breaks: model.FailedMeansNothing,
 			world: unmarkedDoubt,
 			step:  before(func(_ *store.Record, e *rules.Fail) { e.Job = true }),
 		},
@@ -251,13 +263,14 @@ func firstStepMutants() []mutant {
 		_, begins := ev.(rules.Begin)
 		_, claims := ev.(rules.Claim)
 		_, takes := ev.(rules.Take)
-		unmarked := rec.State == store.StateInProgress && rec.Handler == store.HandlerSteps && len(rec.Marks) == 0
+		unmarked := rec.State == store.StateInProgress && rec.Recovery.HandlerKind == store.HandlerSteps &&
+			len(rec.Steps) == 0
 		if unmarked && (begins || claims || takes) {
-			rec.Handler = store.HandlerPlain
+			rec.Recovery.HandlerKind = store.HandlerPlain
 		}
 		d := r.Step(&rec, ev, now)
 		if unmarked && d.Write && (!claims || d.Outcome != outcome.Claimed) {
-			d.Next.Handler = store.HandlerSteps
+			d.Next.Recovery.HandlerKind = store.HandlerSteps
 		}
 		return d
 	}
@@ -286,7 +299,7 @@ func vouchMutants() []mutant {
 	vouchesIf := func(applies func(*store.Record) bool) model.Step {
 		return after[rules.Override](func(rec, next *store.Record, _ time.Time) {
 			if applies(rec) {
-				next.Handler = store.HandlerPlain
+				next.Recovery.HandlerKind = store.HandlerPlain
 			}
 		})
 	}
@@ -294,7 +307,7 @@ func vouchMutants() []mutant {
 		{
 			name: "allow-retry vouches for a handler that nobody has seen", breaks: model.Once,
 			world: withOverride(among(steps, plain)),
-			step:  vouchesIf(func(rec *store.Record) bool { return len(rec.Marks) > 0 }),
+			step:  vouchesIf(func(rec *store.Record) bool { return len(rec.Steps) > 0 }),
 		},
 		{
 			name: "allow-retry vouches for a plain handler after a Job was refused", breaks: model.Once,
@@ -310,7 +323,7 @@ func begunStepMutants() []mutant {
 	hides := func(states ...store.StepState) model.Step {
 		return before(func(rec *store.Record, e *rules.Claim) {
 			if e.Job {
-				rec.Marks = without(rec.Marks, states...)
+				rec.Steps = without(rec.Steps, states...)
 			}
 		})
 	}
@@ -323,56 +336,15 @@ func begunStepMutants() []mutant {
 		{
 			name: "a plain handler runs over the steps of another kind", breaks: model.Once,
 			world: among(steps, version(model.AtMostOnce, model.NoSteps)),
-			step:  before(func(rec *store.Record, e *rules.Claim) { rec.Handler = e.Handler }),
+			step:  before(func(rec *store.Record, e *rules.Claim) { rec.Recovery.HandlerKind = e.Handler }),
 		},
 		{
 			name: "a finished step does not count as begun", breaks: model.Once, world: among(steps, job),
-			step: hides(store.StepFinished),
+			step: hides(store.StepCompleted),
 		},
 		{
 			name: "a step in doubt does not count as begun", breaks: model.NoStepBypassed, world: among(steps, job),
 			step: hides(store.StepInDoubt),
-		},
-	}
-}
-
-// forgetMutants let forget free a key too early, or leave the old downstream keys.
-func forgetMutants() []mutant {
-	sameKey := withOverride(among(version(model.SameKey, model.TwoSteps)))
-	sameKey.Attempts = 1
-	lookUp := sameKey
-	lookUp.Versions = []model.Version{version(model.LookUp, model.Call)}
-	takesAsRetryable := func(state store.State) model.Step {
-		return before(func(rec *store.Record, _ *rules.Override) {
-			if rec.State == state && !rec.HalfDone() {
-				rec.State, rec.MayHaveEffect = store.StateRetryable, false
-			}
-		})
-	}
-	return []mutant{
-		{
-			name: "forget takes a retryable record in doubt", breaks: model.ForgetIsSafe, world: sameKey,
-			step: takesAsRetryable(store.StateRetryable),
-		},
-		{
-			name: "forget takes an abandoned record", breaks: model.ForgetIsSafe, world: sameKey,
-			step: takesAsRetryable(store.StateInProgress),
-		},
-		{
-			name: "forget takes an unknown record", breaks: model.ForgetIsSafe, world: lookUp,
-			step: takesAsRetryable(store.StateUnknown),
-		},
-		{
-			name: "forget takes a half-done record", breaks: model.ForgetIsSafe, world: sameKey,
-			step: before(func(rec *store.Record, e *rules.Override) {
-				if e.Action == rules.ActionForget {
-					rec.Marks = without(rec.Marks, store.StepFinished)
-				}
-			}),
-		},
-		{
-			name: "forget keeps the downstream keys", breaks: model.ForgetIsSafe, world: sameKey,
-			step: after[rules.Override](func(rec, next *store.Record, _ time.Time) { next.KeyEpoch = rec.KeyEpoch }),
 		},
 	}
 }
@@ -383,7 +355,7 @@ func expiryMutants() []mutant {
 	w.Exhausts = true
 	expires := func(listed, halfDone, inDoubt bool) model.Step {
 		return after[rules.Release](func(_, next *store.Record, now time.Time) {
-			if (next.NeedsAttention != 0) == listed && next.HalfDone() == halfDone && next.InDoubt() == inDoubt {
+			if (next.Attention.Reasons != 0) == listed && next.HalfDone() == halfDone && next.InDoubt() == inDoubt {
 				next.ExpiresAt = now.Add(rules.DefaultWindow)
 			}
 		})

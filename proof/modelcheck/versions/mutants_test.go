@@ -24,8 +24,8 @@ func TestMutantsAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	all := slices.Concat(callMutants(), sourceMutants(), keyMutants(), keyDateMutants(), crashMutants(),
-		errorMutants(), firstStepMutants(), begunStepMutants(), vouchMutants(), forgetMutants(), expiryMutants(),
-		giveUpMutants())
+		errorMutants(), firstStepMutants(), begunStepMutants(), vouchMutants(), correctionMutants(), expiryMutants(),
+		giveUpMutants(), finalEndMutants(), jobEndMutants())
 	t.Cleanup(func() {
 		basetest.ProofLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
 	})
@@ -76,8 +76,8 @@ func after[E rules.Event](change func(rec, next *store.Record, now time.Time)) m
 	}
 }
 
-func without(marks []store.Mark, states ...store.StepState) []store.Mark {
-	return slices.DeleteFunc(marks, func(m store.Mark) bool { return slices.Contains(states, m.State) })
+func without(marks []store.Step, states ...store.StepState) []store.Step {
+	return slices.DeleteFunc(marks, func(m store.Step) bool { return slices.Contains(states, m.State) })
 }
 
 // giveUpMutants break the rule that a handler cannot give up after a possible effect.
@@ -87,7 +87,9 @@ func giveUpMutants() []mutant {
 		{
 			name: "a Job gives up after an attempt in doubt", breaks: model.NoticeIsTrue, world: job,
 			step: before(func(rec *store.Record, e *rules.Release) {
-				rec.MayHaveEffect = rec.MayHaveEffect && !e.GivesUp
+				if e.GivesUp {
+					rec.Doubt = store.DoubtNone
+				}
 			}),
 		},
 		{
@@ -99,8 +101,12 @@ func giveUpMutants() []mutant {
 			}),
 		},
 		{
-			name: "a Job's doubt matters as little to GiveUp as to Permanent", breaks: model.NoticeIsTrue, world: job,
-			step: before(func(_ *store.Record, e *rules.Fail) { e.GivesUp = false }),
+			name: "a Job gives up with Permanent after an attempt in doubt", breaks: model.NoticeIsTrue, world: job,
+			step: before(func(rec *store.Record, e *rules.Fail) {
+				if e.GivesUp {
+					rec.Doubt = store.DoubtNone
+				}
+			}),
 		},
 	}
 }

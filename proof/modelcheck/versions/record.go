@@ -65,6 +65,7 @@ type decision struct {
 	next    recordID
 	outcome outcome.Outcome
 	write   bool
+	breaks  Promise
 }
 
 func newCatalogue() *catalogue {
@@ -78,27 +79,30 @@ func newCatalogue() *catalogue {
 func (c *catalogue) number(rec store.Record) recordID {
 	rec = rec.Clone()
 	rec.Result = nil
-	rec.Fence = 0
-	rec.Questions = 0
+	rec.Lease.Fence = 0
+	rec.Reconcile.Attempts = 0
+	rec.Reason = ""
 	rec.EndedAt = time.Time{}
-	rec.ReplyEpoch = 0             // It also lifts the age check, but no claim of this model has an age.
-	rec.OwnerWroteAt = time.Time{} // It says when to ask, and here no request is ever in flight.
+	rec.EndedBy = ""
+	rec.DecidedAt = time.Time{}
+	rec.Retry.Restarts = 0              // It also lifts the age check, but no claim of this model has an age.
+	rec.Lease.HeartbeatAt = time.Time{} // It says when to ask, and here no request is ever in flight.
 	if rec.State != store.StateInProgress {
-		rec.LockedUntil = time.Time{}
+		rec.Lease.LockedUntil = time.Time{}
 	}
-	if rec.NeedsAttention != 0 {
-		rec.AttentionAt = now() // Since when it is listed is for people.
+	if rec.Attention.Reasons != 0 {
+		rec.Attention.At = now() // Since when it is listed is for people.
 	}
-	if !rec.KeyExpiresAt.IsZero() && rec.KeyExpiresAt.Before(now()) {
-		rec.KeyExpiresAt = now().Add(-aDay)
+	if !rec.Downstream.KeyExpiresAt.IsZero() && rec.Downstream.KeyExpiresAt.Before(now()) {
+		rec.Downstream.KeyExpiresAt = now().Add(-aDay)
 	}
-	for i, mark := range rec.Marks {
-		if mark.State == store.StepFinished || mark.State == store.StepDeclined {
-			rec.Marks[i].At = now() // Only a step that may run again has a key to forget.
+	for i, mark := range rec.Steps {
+		if mark.State == store.StepCompleted || mark.State == store.StepDeclined {
+			rec.Steps[i].StartedAt = now() // Only a step that may run again has a key to forget.
 		}
 	}
-	if rec.Owner == claimant {
-		rec.Owner = owner
+	if rec.Lease.Owner == claimant {
+		rec.Lease.Owner = owner
 	}
 	text := describeFully(rec)
 	id, known := c.ids[text]
@@ -107,7 +111,7 @@ func (c *catalogue) number(rec store.Record) recordID {
 		c.ids[text] = id
 		e := &entry{Record: rec}
 		for s := range stepCount {
-			e.keys[s] = c.key(rec.DownstreamKey(s.String(), rec.Generation))
+			e.keys[s] = c.key(rec.DownstreamKey(s.String(), rec.Downstream.VoidGeneration))
 		}
 		c.entries = append(c.entries, e)
 	}
@@ -128,8 +132,8 @@ func (c *catalogue) ownerless(id recordID) recordID {
 	e := c.entries[id]
 	if e.withoutOwner == 0 && e.State != store.StateAbsent {
 		rec := e.Record
-		rec.Owner = nobody
-		rec.ClaimedAt = time.Time{}
+		rec.Lease.Owner = nobody
+		rec.Lease.ClaimedAt = time.Time{}
 		e.withoutOwner = c.number(rec)
 	}
 	return e.withoutOwner
@@ -152,21 +156,21 @@ func (c *catalogue) later(id recordID, span time.Duration) recordID {
 }
 
 func aged(rec store.Record, span time.Duration) store.Record {
-	if rec.TakenBy != "" {
-		rec.TakenUntil = now().Add(-aWhile)
+	if rec.Reconcile.Owner != "" {
+		rec.Reconcile.Until = now().Add(-aWhile)
 	}
-	if rec.LockedUntil.After(now()) {
-		rec.LockedUntil = now().Add(-aWhile)
+	if rec.Lease.LockedUntil.After(now()) {
+		rec.Lease.LockedUntil = now().Add(-aWhile)
 	}
 	if span == aWhile {
 		return rec
 	}
-	times := []*time.Time{&rec.FirstAttemptAt, &rec.KeyExpiresAt, &rec.CreatedAt, &rec.ClaimedAt}
-	for i := range rec.Marks {
-		times = append(times, &rec.Marks[i].At)
+	times := []*time.Time{&rec.Retry.FirstAttemptAt, &rec.Downstream.KeyExpiresAt, &rec.CreatedAt, &rec.Lease.ClaimedAt}
+	for i := range rec.Steps {
+		times = append(times, &rec.Steps[i].StartedAt)
 	}
 	if span == aDay {
-		times = append(times, &rec.LockedUntil, &rec.AttentionAt)
+		times = append(times, &rec.Lease.LockedUntil, &rec.Attention.At)
 	}
 	for _, t := range times {
 		if t.IsZero() {
@@ -188,14 +192,14 @@ func describe(rec *store.Record) string {
 			text += ", " + word
 		}
 	}
-	for _, m := range rec.Marks {
-		add(true, m.Step+" "+m.State.String())
+	for _, m := range rec.Steps {
+		add(true, m.Name+" "+m.State.String())
 	}
-	add(rec.MayHaveEffect, "may have an effect")
-	add(!rec.KeyExpiresAt.IsZero(), "relies on its key")
-	add(rec.NeedsAttention != 0, "listed")
+	add(rec.MayHaveEffect(), "may have an effect")
+	add(!rec.Downstream.KeyExpiresAt.IsZero(), "relies on its key")
+	add(rec.Attention.Reasons != 0, "listed")
 	add(!rec.ExpiresAt.IsZero(), "expires")
-	add(rec.Generation > 0, fmt.Sprint("generation ", rec.Generation))
+	add(rec.Downstream.VoidGeneration > 0, fmt.Sprint("generation ", rec.Downstream.VoidGeneration))
 	return text
 }
 

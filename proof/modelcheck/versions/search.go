@@ -26,7 +26,7 @@ type World struct {
 	Refusals bool
 	// Voids is how often the keys may be voided.
 	Voids int
-	// Overrides is how often a person may allow a retry, forget or dismiss. People answer as often as they like.
+	// Overrides is how often an operator may allow a retry. They answer and terminate as often as they like.
 	Overrides uint8
 	// Risk is the one accepted risk that the search takes. It avoids the others.
 	Risk Risk
@@ -59,26 +59,33 @@ const (
 	NoCodeSkipped
 	// NoStepBypassed: a handler without steps never runs over a begun step.
 	NoStepBypassed
-	// OpenWorkStays: a record that is listed, half done or has a protected effect does not expire before it ends,
-	// unless a person dismisses it.
+	// OpenWorkStays: a record that is listed, half done or has a protected effect does not expire before it ends.
 	OpenWorkStays
-	// ForgetIsSafe: forget frees no key whose open operation has had a protected effect, and no later request gets the
-	// downstream key of an earlier payment.
-	ForgetIsSafe
-	// FailedMeansNothing: only a person fails an operation that has had a protected effect.
+	// CorrectionIsSafe: an operation that can be terminated without asking the provider has had no protected effect.
+	CorrectionIsSafe
+	// FailedMeansNothing: a failed operation has had no protected effect, and only an operator terminates one that has.
 	FailedMeansNothing
 	// NoFalseDoubt: if a handler of steps reports an error before its first request, nothing is in doubt.
 	NoFalseDoubt
-	// NoticeIsTrue: a handler gives an operation up only if it has had no effect, not even an unprotected one.
+	// NoticeIsTrue: a handler fails or gives up an operation only if it has had no effect, not even an unprotected one.
 	NoticeIsTrue
+	// CompletedStays: a completed record stays completed, whatever an operator decides.
+	CompletedStays
+	// NothingErased: no write erases a completed step or changes the fingerprint.
+	NothingErased
+	// TerminatedStays: terminated work runs again only if an operator allows a retry.
+	TerminatedStays
+	// NoOperatorFails: an operator's decision never leaves a record failed.
+	NoOperatorFails
 )
 
 func (p Promise) String() string {
 	return [...]string{
 		"nothing", "a protected effect happens once", "a reconciler skips no code",
 		"no handler without steps runs over a begun step", "open work never expires",
-		"forget is safe", "failed means that nothing happened", "no doubt without a request",
-		"nobody gives up after an effect",
+		"a correction is safe", "failed means that nothing happened", "no doubt without a request",
+		"no handler fails an operation after an effect", "completed stays", "nothing is erased", "terminated stays",
+		"no operator fails an operation",
 	}[p]
 }
 
@@ -144,7 +151,7 @@ func Search(w World, step Step, promises ...Promise) Result {
 			return
 		}
 		next = m.merged(next)
-		if _, known := seen[next]; !known && m.entries[next.record].Generation <= m.Voids {
+		if _, known := seen[next]; !known && m.entries[next.record].Downstream.VoidGeneration <= m.Voids {
 			seen[next] = struct{}{}
 			nodes = append(nodes, node{next, at})
 		}
@@ -178,7 +185,7 @@ type node struct {
 // merged drops an owner that the rules no longer hear: package modelcheck checks that it changes nothing.
 // It also drops what a record holds only for an owner that is gone.
 func (m *model) merged(s state) state {
-	if m.entries[s.record].Owner != owner {
+	if m.entries[s.record].Lease.Owner != owner {
 		s.owner = worker{}
 	}
 	if s.owner.phase == gone {
@@ -227,19 +234,42 @@ func (m *model) after(s state, span time.Duration) state {
 func (m *model) try(s state, e event) (move, state) {
 	d := m.decide(s.record, e)
 	did := move{event: e, outcome: d.outcome}
+	before := m.entries[s.record]
 	s.record = d.next
 	if !d.write {
 		return did, s
 	}
 	rec := m.entries[d.next]
-	open := rec.State != store.StateRetryable || rec.NeedsAttention != 0 || rec.HalfDone() || s.hasProtectedEffect()
+	open := rec.State != store.StateRetryable || rec.Attention.Reasons != 0 || rec.HalfDone() || s.hasProtectedEffect()
+	endedByHandler := rec.State == store.StateTerminated && before.State != rec.State && e.verb != terminate
 	switch {
-	case !rec.Finished() && open && !rec.ExpiresAt.IsZero() && e.verb != dismiss && e.verb != forget:
+	case d.breaks != 0:
+		did.breaks = d.breaks
+	case !rec.Finished() && open && !rec.ExpiresAt.IsZero():
 		did.breaks = OpenWorkStays
-	case rec.State == store.StateFailed && s.hasProtectedEffect() && e.verb != personFailed:
+	case (rec.State == store.StateFailed || endedByHandler) && s.hasProtectedEffect():
 		did.breaks = FailedMeansNothing
 	}
 	return did, s
+}
+
+// brokenEnd returns the promise about final ends that a write breaks, or 0.
+func brokenEnd(rec *store.Record, v verb, next *store.Record) Promise {
+	erased := func(was store.Step) bool {
+		return was.State == store.StepCompleted && markOf(next, stepNamed(was.Name)).State != was.State
+	}
+	reopens := next.State != rec.State && next.State != store.StateCompleted
+	switch {
+	case rec.State == store.StateCompleted && reopens:
+		return CompletedStays
+	case rec.State == store.StateTerminated && reopens && v != allowRetry:
+		return TerminatedStays
+	case rec.Fingerprint != "" && next.Fingerprint != rec.Fingerprint, slices.ContainsFunc(rec.Steps, erased):
+		return NothingErased
+	case next.State == store.StateFailed && (v >= personCompleted || next.EndedBy != ""):
+		return NoOperatorFails
+	}
+	return 0
 }
 
 func (m *model) apply(s state, e event) { m.emit(m.try(s, e)) }

@@ -1,6 +1,7 @@
 package versions
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
@@ -107,7 +108,7 @@ func (m *model) run(s state) {
 		m.emit(move{does: "the handler comes to its request"}, s)
 	case next == noStep:
 		m.returns(s, success(&rec.Record, handler))
-	case mark.State == store.StepFinished:
+	case mark.State == store.StepCompleted:
 		s.owner.at++
 		m.emit(move{does: "the handler replays a step"}, s)
 	case mark.State != store.StepDeclined:
@@ -117,9 +118,9 @@ func (m *model) run(s state) {
 
 // success returns the report for a handler that has returned nil. The ledger refuses it if a begun step was left out.
 func success(rec *store.Record, h Handler) verb {
-	skipped := slices.ContainsFunc(rec.Marks, func(mark store.Mark) bool {
-		begun := mark.State == store.StepFinished || mark.State == store.StepInDoubt
-		return begun && !Version{Handler: h}.covers(stepNamed(mark.Step))
+	skipped := slices.ContainsFunc(rec.Steps, func(mark store.Step) bool {
+		begun := mark.State == store.StepCompleted || mark.State == store.StepInDoubt
+		return begun && !Version{Handler: h}.covers(stepNamed(mark.Name))
 	})
 	switch {
 	case !skipped:
@@ -154,17 +155,17 @@ func (m *model) send(s state) {
 		}
 		return s
 	}
-	m.returns(ended(s, store.StepOpen, epoch), plainError, unknown) // a timeout without an effect
-	m.returns(ended(s, store.StepNotBegun, epoch), notCommitted, plainError)
+	m.returns(ended(s, store.StepStarted, epoch), plainError, unknown) // a timeout without an effect
+	m.returns(ended(s, store.StepNotStarted, epoch), notCommitted, plainError)
 	if m.Refusals {
 		m.returns(ended(s, store.StepDeclined, epoch), permanent, plainError)
-		m.returns(ended(s, store.StepNotBegun, 1), notCommitted, plainError)
+		m.returns(ended(s, store.StepNotStarted, 1), notCommitted, plainError)
 	}
 	if s.accounts[current.effect()].execute(requestOf(v, current, rec.keys[current])) {
 		m.emit(move{does: "the provider executes its request a second time", breaks: Once}, s)
 		return
 	}
-	m.returns(ended(s, store.StepOpen, epoch), plainError, unknown) // a timeout after the effect
+	m.returns(ended(s, store.StepStarted, epoch), plainError, unknown) // a timeout after the effect
 
 	if current == noStep { // Such a handler cannot truthfully deny its effect afterwards.
 		m.returns(s, success(&rec.Record, v.Handler))
@@ -172,7 +173,7 @@ func (m *model) send(s state) {
 		m.emit(move{does: "the worker dies"}, s)
 		return
 	}
-	s = ended(s, store.StepFinished, epoch)
+	s = ended(s, store.StepCompleted, epoch)
 	s.owner.phase = running
 	s.owner.at++
 	m.emit(move{does: "the step returns"}, s)
@@ -207,9 +208,12 @@ func (m *model) reportNow(s state, report verb) {
 	did, next := m.try(s, event{verb: report, version: m.alike[w.version], ends: w.ends})
 	v := m.Versions[w.version]
 	allInSteps := v.Handler == Call && v.Recovery != AtMostOnce || v.Handler.HasSteps() && v.Recovery.NeedsSteps()
-	noRequest := w.phase == running && w.at == 0 && !before.MayHaveEffect
+	noRequest := w.phase == running && w.at == 0 && !before.MayHaveEffect()
 	if report == plainError && allInSteps && noRequest && m.entries[next.record].InDoubt() {
 		did.breaks = NoFalseDoubt
+	}
+	if m.failsAfterEffect(s, next) {
+		did.breaks = cmp.Or(did.breaks, NoticeIsTrue)
 	}
 	next.owner = worker{}
 	m.emit(did, next)
@@ -225,28 +229,36 @@ func (m *model) giveUp(s state, report verb) {
 	if next.record == s.record || m.entries[next.record].State != store.StateFailed {
 		return
 	}
-	happened := s.accounts[refunding].happened || s.accounts[booking].happened
-	if happened && !m.mayMissUnprotected(&m.entries[s.record].Record) {
+	if m.failsAfterEffect(s, next) {
 		did.breaks = NoticeIsTrue
 	}
 	next.owner = worker{}
 	m.emit(did, next)
 }
 
+// failsAfterEffect reports whether a report makes the record failed, although it should show an effect or a doubt.
+func (m *model) failsAfterEffect(s, next state) bool {
+	before := &m.entries[s.record].Record
+	fails := before.State != store.StateFailed && m.entries[next.record].State == store.StateFailed
+	happened := s.accounts[refunding].happened || s.accounts[booking].happened
+	return fails && happened && !m.mayMissUnprotected(before)
+}
+
 // mayMissUnprotected reports whether a record may rightly show no doubt after an effect that nothing has protected:
-//   - an override or a void ends every doubt, although no finder sees a request without a key;
+//   - a void ends every doubt, although no finder sees a request without a key;
 //   - the mark of a refused step says that all effects are in steps, although a Job may have replaced that handler.
 func (m *model) mayMissUnprotected(rec *store.Record) bool {
-	refused := func(mark store.Mark) bool { return mark.State == store.StepDeclined || mark.Epoch > 0 }
-	return m.Overrides > 0 || rec.Generation > 0 || slices.ContainsFunc(rec.Marks, refused)
+	refused := func(mark store.Step) bool { return mark.State == store.StepDeclined || mark.Epoch > 0 }
+	markDropped := m.Refusals && rec.Downstream.KeyEpoch > 0 // An allowed retry drops such a mark.
+	return markDropped || rec.Downstream.VoidGeneration > 0 || slices.ContainsFunc(rec.Steps, refused)
 }
 
 // markOf returns a step's mark. A step without one was not begun.
-func markOf(rec *store.Record, s step) store.Mark {
-	for _, mark := range rec.Marks {
-		if mark.Step == s.String() {
+func markOf(rec *store.Record, s step) store.Step {
+	for _, mark := range rec.Steps {
+		if mark.Name == s.String() {
 			return mark
 		}
 	}
-	return store.Mark{State: store.StepNotBegun}
+	return store.Step{State: store.StepNotStarted}
 }

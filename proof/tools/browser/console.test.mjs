@@ -35,7 +35,7 @@ async function resolve(page, order) {
   assert.ok(await page.getByText('12.00 EUR').isVisible());
   if (paid) await page.getByLabel("The provider's id").fill(paid.split(' ')[0]);
   await page.getByLabel('Reason').fill('checked on the dashboard');
-  await button(page, paid ? 'Mark the step as finished' : 'Let it run again').click();
+  await button(page, paid ? 'Complete step' : 'Allow retry').click();
   await see(page, 'Done', 'report');
   await link(page, 'See what else needs you').click();
   return provider;
@@ -216,5 +216,21 @@ test('console', async (t) => {
     await page.setContent(`<form method="post" action="${home}look?queue=refund"><button>Win</button></form>`);
     await button(page, 'Win').click();
     await page.getByText('came from another site').waitFor();
+  });
+
+  await t.test('an unknown refund is terminated only with a tick', async () => {
+    await page.goto(home);
+    await page.getByLabel('Select order-19').check();
+    await see(page, 'need you', 'selected');
+    await button(page, /^Terminate.*must never run/).click();
+    await see(page, 'must never run', 'terminate');
+    await page.getByLabel('Reason').fill('paid by cheque');
+    assert.equal(await page.locator('[name=verified]:invalid').count(), 1);
+    await page.getByLabel('The provider shows no effect').check();
+    await button(page, 'Terminate').click();
+    await heading(page, 'Done').waitFor();
+    await link(page, 'order-19').click();
+    await see(page, 'order-19', 'terminated');
+    assert.equal(await page.locator('.heading .badge').first().textContent(), 'Terminated');
   });
 });

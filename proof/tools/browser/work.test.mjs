@@ -48,7 +48,7 @@ test('work', async (t) => {
       await link(page, 'order-16').click();
       await see(page, 'order-16', 'operation');
       assert.ok(await page.getByText('12.00 EUR').isVisible());
-      assert.match(await page.locator('.story').innerText(), /“credit-note”: finished.*“pay-back”: finished/s);
+      assert.match(await page.locator('.story').innerText(), /“credit-note”: completed.*“pay-back”: completed/s);
     });
   }
 });

@@ -21,8 +21,8 @@ func Allowed(rec store.Record) bool {
 
 // hasSpareIDs is false for a half-done record. If a person lets it go on, its later steps need the earlier steps' ids.
 func hasSpareIDs(rec store.Record) bool {
-	hasID := func(m store.Mark) bool { return m.State == store.StepFinished && m.Text != "" }
-	return !rec.HalfDone() && slices.ContainsFunc(rec.Marks, hasID)
+	hasID := func(m store.Step) bool { return m.State == store.StepCompleted && m.ProviderID != "" }
+	return !rec.HalfDone() && slices.ContainsFunc(rec.Steps, hasID)
 }
 
 // Record writes the record without its result, labels and spare ids. The steps stay, so that a statement can still be
@@ -34,16 +34,16 @@ func Record(ctx context.Context, s store.Store, rec store.Record) (done bool, er
 	next := rec.Clone()
 	next.Revision = rand.Text()
 	next.Labels = nil
-	next.Outgoing = 0
+	next.Outbox.Count = 0
 	// Even if the record had no result, this tells later exports to skip it.
 	next.Result = &store.Result{Omitted: store.OmittedArchived}
 	if rec.Result != nil {
 		next.Result.Status = rec.Result.Status
 	}
 	if hasSpareIDs(rec) {
-		for i, m := range next.Marks {
-			if m.State == store.StepFinished {
-				next.Marks[i].Text = ""
+		for i, m := range next.Steps {
+			if m.State == store.StepCompleted {
+				next.Steps[i].ProviderID = ""
 			}
 		}
 	}

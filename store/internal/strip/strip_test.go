@@ -32,22 +32,28 @@ func (s *lastWrite) Swap(_ context.Context, _ store.Key, _ store.Expect, next st
 func TestLabelsAndIDsAreNotKeptForEver(t *testing.T) {
 	t.Parallel()
 	labels := map[string]string{"customer": "ann"}
-	paid := func(id string) []store.Mark { return []store.Mark{{Step: "pay", State: store.StepFinished, Text: id}} }
+	paid := func(id string) []store.Step {
+		return []store.Step{{Name: "pay", State: store.StepCompleted, ProviderID: id}}
+	}
 	archived := &store.Result{Omitted: store.OmittedArchived}
-	const completed, failed = store.StateCompleted, store.StateFailed
+	const completed, failed, terminated = store.StateCompleted, store.StateFailed, store.StateTerminated
 	for name, c := range map[string]struct{ rec, want store.Record }{
 		"completed": {
-			store.Record{State: completed, Labels: labels, Marks: paid("1"), Result: &store.Result{Body: []byte("1")}},
-			store.Record{State: completed, Marks: paid(""), Result: archived},
+			store.Record{State: completed, Labels: labels, Steps: paid("1"), Result: &store.Result{Body: []byte("1")}},
+			store.Record{State: completed, Steps: paid(""), Result: archived},
 		},
 		"completed without a result": {
-			store.Record{State: completed, Marks: paid("1")},
-			store.Record{State: completed, Marks: paid(""), Result: archived},
+			store.Record{State: completed, Steps: paid("1")},
+			store.Record{State: completed, Steps: paid(""), Result: archived},
 		},
 		"failed": {store.Record{State: failed, Labels: labels}, store.Record{State: failed, Result: archived}},
+		"terminated": {
+			store.Record{State: terminated, Labels: labels, EndedBy: "bob"},
+			store.Record{State: terminated, Result: archived, EndedBy: "bob"},
+		},
 		"half done": {
-			store.Record{State: failed, Labels: labels, Marks: paid("1")},
-			store.Record{State: failed, Marks: paid("1"), Result: archived},
+			store.Record{State: terminated, Labels: labels, Steps: paid("1")},
+			store.Record{State: terminated, Steps: paid("1"), Result: archived},
 		},
 	} {
 		s := &lastWrite{}
@@ -66,7 +72,7 @@ func TestWhatIsStillNeededStays(t *testing.T) {
 	t.Parallel()
 	for name, rec := range map[string]store.Record{
 		"unknown": {State: store.StateUnknown},
-		"unsent":  {State: store.StateCompleted, Outgoing: 1},
+		"unsent":  {State: store.StateCompleted, Outbox: store.Outbox{Count: 1}},
 		"expires": {State: store.StateCompleted, ExpiresAt: time.Unix(1, 0)},
 	} {
 		rec.Labels = map[string]string{"customer": "ann"}

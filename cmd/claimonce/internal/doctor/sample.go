@@ -17,12 +17,11 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/pathbody"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/timetext"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -210,7 +209,7 @@ func (c *checkup) operationOf(m *queue.Message) string {
 	if len(routing.Operations) == 1 {
 		routing.Untyped = routing.Operations[0]
 	}
-	return oncall.OperationOf(routing, m)
+	return admin.OperationOf(routing, m)
 }
 
 // typeOf says which operation a sampled message asks for. It says nothing if that is the worker's only one.
@@ -239,7 +238,7 @@ func (c *checkup) typeOf(m *queue.Message) []Finding {
 
 // routes reports the routes of a worker that has answered a path check, and the flags that contradict them.
 func (c *checkup) routes(a pathbody.Arrival) {
-	actual := operator.Routing{Operations: a.Serves(), Types: map[string]string{}, Untyped: a.Types[""]}
+	actual := admin.Routing{Operations: a.Serves(), Types: map[string]string{}, Untyped: a.Types[""]}
 	for name, operation := range a.Types {
 		if name != "" && name != operation {
 			actual.Types[name] = operation
@@ -258,7 +257,7 @@ func (c *checkup) routes(a pathbody.Arrival) {
 	}
 }
 
-func flagsOf(r operator.Routing) string {
+func flagsOf(r admin.Routing) string {
 	var flags []string
 	for _, operation := range r.Operations {
 		flags = append(flags, fmt.Sprintf("--operation %q", operation))

@@ -10,10 +10,9 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/ddbtable"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/oncall"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -51,7 +50,8 @@ func (c *checkup) tryRecord(ctx context.Context, operation string) bool {
 
 // waiting reports the operations that need a person.
 func (c *checkup) waiting(ctx context.Context, ledger *dedupe.Ledger, described bool) {
-	found, err := oncall.Desk{Desk: &operator.Desk{Ledger: ledger}}.Waiting(ctx, operator.Scope{})
+	client := admin.Client{Ledger: ledger}
+	found, err := client.Waiting(ctx, admin.Scope{})
 	if !c.denied(err, true, "the table's index", neededByWorker) &&
 		(!described || !errors.Is(err, dedupe.ErrSetup)) { // The worker's own check reports a missing index.
 		c.errors(err)

@@ -13,14 +13,14 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/oncall"
+	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/ops/operator"
 	operatorsqs "github.com/claimonce/claimonce/ops/operator/sqs"
 )
 
 // Settings describe a worker. It receives from SQS if Queue is set, and otherwise from Kafka.
 type Settings struct {
-	operator.Routing
+	admin.Routing
 
 	Tenant      string
 	Queue       string // a name or a URL
@@ -30,8 +30,8 @@ type Settings struct {
 }
 
 // Scope has the tenant, and the operation if there is only one.
-func (s *Settings) Scope() operator.Scope {
-	scope := operator.Scope{Tenant: s.Tenant}
+func (s *Settings) Scope() admin.Scope {
+	scope := admin.Scope{Tenant: s.Tenant}
 	if len(s.Operations) == 1 {
 		scope.Operation = s.Operations[0]
 	}
@@ -45,7 +45,7 @@ func (s *Settings) HasBroker() bool {
 
 // Check finds missing and contradictory flags. It makes no call.
 func (s *Settings) Check() error {
-	routingErr := oncall.CheckRouting(s.Routing)
+	routingErr := admin.CheckRouting(s.Routing)
 	switch {
 	case len(s.Operations) == 0:
 		return errors.New("set --operation to the Operation in the worker's consumer.Config, or of one of its Routes")

@@ -79,6 +79,8 @@ func (n narrator) observe(ctx context.Context, o dedupe.Observation) {
 		tell("good", "Completed", "The bank has charged. Every retry gets this receipt.")
 	case o.To == store.StateFailed:
 		tell("bad", "Failed", "The bank has declined. Every retry gets this answer.")
+	case o.To == store.StateTerminated:
+		tell("bad", "Terminated", "An operator has ended the payment. The customer should contact support.")
 	case answered:
 		tell("info", "Retryable", "The reconciler has found no charge at the bank, so a new attempt is safe.")
 	default:

@@ -7,6 +7,7 @@ const messages = {
   confirming: 'The bank did not answer. We are asking whether it charged you…',
   unknown: 'We cannot confirm your payment yet. Press Pay to check again.',
   failed: 'The payment failed. You were not charged.',
+  terminated: 'We have stopped this payment. Please contact support before you order again.',
   paid: 'Paid. Thank you!',
 };
 

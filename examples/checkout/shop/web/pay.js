@@ -14,7 +14,7 @@ export function newOrder() {
   return save({ key: crypto.randomUUID() });
 }
 
-// pay may be called any number of times. It calls show with each status, until the payment is paid or has failed.
+// pay may be called any number of times. It calls show with each status, until the payment has ended.
 // If it throws, the payment may still have been made, so keep the order.
 export async function pay(details, show) {
   // Saved values win, because a retry must have the first attempt's body.
@@ -29,7 +29,7 @@ export async function pay(details, show) {
     },
     body: JSON.stringify(order.details),
   });
-  while (payment.status !== 'paid' && payment.status !== 'failed') {
+  while (!['paid', 'failed', 'terminated'].includes(payment.status)) {
     await sleep(500);
     payment = await request(`/payments/${order.key}`, show);
     show(payment);

@@ -187,7 +187,7 @@ func summarise(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, provi
 		switch rec.State {
 		case store.StateCompleted:
 			s.Operations++
-		case store.StateFailed:
+		case store.StateFailed, store.StateTerminated:
 			s.Failed++
 		case store.StateUnknown:
 			s.Unknown++

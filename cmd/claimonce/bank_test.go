@@ -1,0 +1,130 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A bank is a shop whose worker pays each refund in one Call. It books every request, even under a key that it knows,
+// so only the records prevent a second payment.
+type bank struct {
+	*shop
+
+	recovery dedupe.Recovery
+	answers  []error  // for the next requests; the last one repeats
+	paid     []int    // in cents
+	keys     []string // the downstream key of each payment
+}
+
+// withBank sets the operation and the tenant for all commands.
+func withBank(t *testing.T, f func(t *testing.T, b *bank)) {
+	t.Helper()
+	onCall(t, func(t *testing.T, r *rig) {
+		r.env["CLAIMONCE_OPERATION"] = "refund"
+		r.env["CLAIMONCE_TENANT"] = "acme"
+		b := &bank{shop: openShop(r), recovery: dedupe.AtMostOnce()}
+		b.change = b.configure
+		f(t, b)
+	})
+}
+
+func (b *bank) configure(c *consumer.Config) {
+	c.Handler = consumer.Call(b.pay)
+	c.Recovery = b.recovery
+	c.Reconciling.ScanEvery = reconcile.NeverScan
+}
+
+func (b *bank) pay(_ context.Context, key string, cents int) (_ string, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.answers) > 0 {
+		err = b.answers[0]
+	}
+	if len(b.answers) > 1 {
+		b.answers = b.answers[1:]
+	}
+	if err == nil || errors.Is(err, errAnswerLost) {
+		b.paid = append(b.paid, cents)
+		b.keys = append(b.keys, key)
+	}
+	return fmt.Sprint("re_", len(b.paid)), err
+}
+
+func (b *bank) enqueue(id string, cents int) {
+	b.put(b.queue, strconv.Itoa(cents), queue.DefaultKeyAttribute, id)
+}
+
+// drain runs the worker until the queue is empty. The bank gives these answers, or pays if there are none.
+func (b *bank) drain(answers ...error) {
+	b.t.Helper()
+	b.answers = answers
+	b.emptiesTheQueue()
+}
+
+func (b *bank) order(id string, cents int, answers ...error) {
+	b.t.Helper()
+	b.enqueue(id, cents)
+	b.drain(answers...)
+}
+
+// redriveAll sends back every letter that any flag can send back, and lets the bank pay.
+func (b *bank) redriveAll(wantCode int) string {
+	b.t.Helper()
+	out := b.does("redrive --queue refunds --invalid --yes", wantCode)
+	b.drain()
+	return out
+}
+
+// lose does what a restore does to a young record.
+func (b *bank) lose(id string) {
+	_, err := dynamodb.NewFromConfig(b.aws()).DeleteItem(b.t.Context(), &dynamodb.DeleteItemInput{
+		TableName: new("claimonce"),
+		Key:       map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: keyOf(id).StoreID()}},
+	})
+	consoletest.Must(b.t, err)
+}
+
+// wantPaid takes the amounts in ascending order.
+func (b *bank) wantPaid(want ...int) {
+	b.t.Helper()
+	if got := slices.Sorted(slices.Values(b.paid)); !slices.Equal(got, want) {
+		b.t.Errorf("the bank has paid %v, want %v", got, want)
+	}
+}
+
+// wantPhase checks what the customer's page is told.
+func (b *bank) wantPhase(id string, want dedupe.Phase) {
+	b.t.Helper()
+	status, err := dedupe.StatusOf[string](b.t.Context(), b.ledger(dedupe.Config{}), keyOf(id))
+	consoletest.Must(b.t, err)
+	consoletest.Equal(b.t, "the phase of "+id, status.Phase, want)
+}
+
+// linesFile writes a file that is dated in fake time, and returns its path.
+func (r *rig) linesFile(name string, lines ...string) string {
+	path := r.file(name, strings.Join(lines, "\n")+"\n")
+	consoletest.Must(r.t, os.Chtimes(path, time.Now(), time.Now()))
+	return path
+}
+
+// listTime waits a minute, as the runbook says, and returns the value for --as-of.
+func listTime() string {
+	time.Sleep(time.Minute)
+	return time.Now().UTC().Format(time.RFC3339)
+}

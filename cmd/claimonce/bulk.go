@@ -1,0 +1,256 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
+	"github.com/claimonce/claimonce/store"
+)
+
+const keysHelp = `--keys decides a list of one operation's keys: one in each line, or CSV with the header tenant,key.
+Take the list from the provider or from your own database, because no record knows of a new order.
+The command skips each key that is not in --phase, or was claimed or decided since --as-of. It says
+why, and then exits with 3. So you can interrupt it, and run it again with the same --as-of.
+docs/operations.md#decide-many-operations-at-once is the guide.`
+
+const (
+	maxExhaustedLimit = 100_000
+	defaultBulkRate   = 50 // Each decision costs three writes, beside those of the workers.
+)
+
+// bulkFlags select many records in place of one KEY.
+type bulkFlags struct {
+	file, phase, asOf string // for --keys
+
+	exhausted bool
+	olderThan time.Duration
+	limit     int
+
+	rate float64
+}
+
+func (d *decider) addKeysFlags() {
+	d.cmd.Use += " | --keys FILE"
+	f := d.cmd.Flags()
+	f.StringVar(&d.bulk.file, "keys", "", "decide all keys in this `file`, in place of one KEY")
+	f.StringVar(&d.bulk.phase, "phase", "", "with --keys: the `phase` that you expect, such as failed or unknown")
+	f.StringVar(&d.bulk.asOf, "as-of", "", "with --keys: the `time` when the list was made, in RFC 3339")
+	numberVar(f, &d.bulk.rate, "rate", defaultBulkRate, "decide at most this `number` per second; 0 means no limit")
+	spellingFlags(d.cmd, &d.spelling)
+	_ = d.cmd.RegisterFlagCompletionFunc("phase",
+		cobra.FixedCompletions(phaseNames(), cobra.ShellCompDirectiveNoFileComp))
+}
+
+func phaseNames() (names []string) {
+	for _, phase := range admin.Phases() {
+		names = append(names, string(phase))
+	}
+	return names
+}
+
+func (d *decider) addExhaustedFlags() {
+	d.cmd.Use += " | --exhausted"
+	f := d.cmd.Flags()
+	f.BoolVar(&d.bulk.exhausted, "exhausted", false, "terminate the operation's exhausted jobs, in place of one KEY")
+	durationVar(f, &d.bulk.olderThan, "older-than", "with --exhausted: only if the last claim is older, as in 14d")
+	f.IntVar(&d.bulk.limit, "limit", admin.DefaultExhaustedLimit, "with --exhausted: terminate at most this many")
+}
+
+// hasKeys is also true for an empty --keys, so that a script's unset variable is reported.
+func (d *decider) hasKeys() bool { return d.cmd.Flags().Changed("keys") }
+
+func (d *decider) inBulk() bool { return d.hasKeys() || d.bulk.exhausted }
+
+// checkForm refuses a flag of another form of the command. An ignored filter would decide more than the operator meant.
+func (d *decider) checkForm() error {
+	for _, form := range []struct {
+		name   string
+		chosen bool
+		flags  []string
+	}{
+		{"--keys", d.hasKeys(), []string{"phase", "as-of"}},
+		{"--exhausted", d.bulk.exhausted, []string{"older-than", "limit"}},
+		{"many keys", d.inBulk(), []string{"rate"}},
+		{"a single KEY", !d.inBulk(), []string{"if-revision", "verified", "result"}},
+	} {
+		if i := slices.IndexFunc(form.flags, d.cmd.Flags().Changed); i >= 0 && !form.chosen {
+			return usage("--%s needs %s", form.flags[i], form.name)
+		}
+	}
+	return nil
+}
+
+func (d *decider) checkBulk(args []string) error {
+	switch {
+	case d.hasKeys() && d.bulk.exhausted:
+		return usage("give either --keys or --exhausted")
+	case len(args) > 0:
+		return usage("a decision for many records takes no KEY, but got %q", args[0])
+	case d.scope.Operation == "":
+		return usage("name the operation with --operation")
+	case d.bulk.exhausted && (d.bulk.limit < 1 || d.bulk.limit > maxExhaustedLimit):
+		return usage("--limit is %d; it must be from 1 to 100,000", d.bulk.limit)
+	case d.hasKeys() && d.bulk.file == "":
+		return usage("--keys is empty: name the file with the keys")
+	case d.hasKeys() && !slices.Contains(phaseNames(), d.bulk.phase):
+		return usage("say with --phase what you expect the operations to be: %s", strings.Join(phaseNames(), ", "))
+	case d.decision.Verb == admin.VerbTerminate && d.queued != (d.bulk.phase == string(dedupe.PhaseNotSeen)):
+		return usage("--queued and --phase not_seen go together; first check --operation and --tenant, " +
+			"because a misspelled one stops nothing")
+	}
+	return nil
+}
+
+func (d *decider) readList() (admin.KeyList, error) {
+	asOf, err := time.Parse(time.RFC3339, d.bulk.asOf)
+	if err != nil {
+		return admin.KeyList{}, usage("say with --as-of when the list was made, as in 2026-06-01T14:30:00+02:00")
+	}
+	if err := checkListTime(d.bulk.file, asOf); err != nil {
+		return admin.KeyList{}, err
+	}
+	keys, err := d.readKeys(d.bulk.file, d.scope, d.spelling)
+	return admin.KeyList{Keys: keys, Phase: dedupe.Phase(d.bulk.phase), AsOf: asOf, Step: d.step}, err
+}
+
+// checkListTime stops a script that gives the current time for an old list. Its second run could pay again.
+func checkListTime(file string, asOf time.Time) error {
+	info, err := os.Stat(file)
+	switch {
+	case file == "-", err == nil && !info.Mode().IsRegular():
+		return usage("save the keys in a file, because --as-of is checked against the file's time")
+	case err != nil:
+		return err
+	case asOf.After(info.ModTime()):
+		return usage("--as-of is later than %s, when %s was written: give the time at which its query began",
+			info.ModTime().UTC().Format(time.RFC3339), file)
+	}
+	return nil
+}
+
+func (d *decider) planBulk(ctx context.Context) (admin.Bulk, error) {
+	if d.bulk.exhausted {
+		which := admin.Exhausted{Scope: d.scope, OlderThan: d.bulk.olderThan, Limit: d.bulk.limit}
+		return d.client.PlanExhausted(ctx, which, d.decision.By)
+	}
+	list, err := d.readList()
+	if err != nil {
+		return admin.Bulk{}, err
+	}
+	pace, finish := d.paceOf(len(list.Keys), "keys read", d.bulk.rate*readsPerWrite)
+	defer finish()
+	return d.client.PlanBulk(ctx, list, d.decision, pace)
+}
+
+func (d *decider) decideBulk(ctx context.Context) error {
+	plan, err := d.planBulk(ctx)
+	if err != nil {
+		return err
+	}
+	d.previewBulk(plan)
+	if !d.consent.apply && !d.consent.yes {
+		if len(plan.Records) > 0 {
+			d.suggestApply()
+		}
+		return d.printBulkIfJSON(plan, "planned")
+	}
+	if len(plan.Records) == 0 {
+		return d.reportBulk(plan, nil)
+	}
+	question := counted(len(plan.Records), "operation") + " to decide. This cannot be undone."
+	if ok, err := d.consent.given(ctx, d.app, question); !ok {
+		return err
+	}
+	if err := d.openTrail(ctx); err != nil {
+		return err
+	}
+	return d.reportBulk(d.applyBulk(ctx, plan))
+}
+
+func (d *decider) applyBulk(ctx context.Context, plan admin.Bulk) (admin.Bulk, error) {
+	pace, finish := d.paceOf(len(plan.Records), "keys decided", d.bulk.rate)
+	done, err := d.client.DecideBulk(ctx, plan, pace)
+	finish()
+	for _, skipped := range done.Skipped[len(plan.Skipped):] { // The preview has shown the others.
+		d.warn(fmt.Errorf("skipped %s: %s", shellID(skipped.Key), sanitize(skipped.Why)))
+	}
+	if err != nil {
+		return done, fmt.Errorf("stopped; run the same command again to continue: %w", err)
+	}
+	return done, nil
+}
+
+// reportBulk prints what a run has decided, even if err has stopped it.
+func (d *decider) reportBulk(done admin.Bulk, err error) error {
+	fmt.Fprintf(d.err, "decided: %d\n", len(done.Records))
+	if d.decision.Verb == admin.VerbAllowRetry && slices.ContainsFunc(done.Records, admin.HasMessage) {
+		fmt.Fprintf(d.err, "\nEach runs when its message arrives. For dead letters:\n  %s --queue QUEUE\n",
+			scopedCommand(d.scope, "redrive"))
+	}
+	if err == nil && len(done.Skipped) > 0 {
+		err = refused("keys skipped, for the reasons above: %d; look at each with claimonce inspect ID",
+			len(done.Skipped))
+	}
+	return errors.Join(err, d.printBulkIfJSON(done, "decided"))
+}
+
+// previewBulk prints the skipped keys and the warnings last, so that a long list does not scroll them away.
+func (d *decider) previewBulk(plan admin.Bulk) {
+	if !d.asJSON {
+		d.printBulkTable(plan)
+	}
+	for _, warning := range plan.Warnings {
+		fmt.Fprintln(d.err, "warning:", sanitize(warning))
+	}
+	if plan.More {
+		fmt.Fprintln(d.err, "there may be more: run this again afterwards, or raise --limit")
+	}
+}
+
+func (d *decider) printBulkTable(plan admin.Bulk) {
+	if len(plan.Records)+len(plan.Skipped) == 0 {
+		fmt.Fprintln(d.out, "nothing found")
+		return
+	}
+	columns(d.out, func(line func(...string)) {
+		line("PLAN", "WAITING", "LABELS", "WHY", "ID")
+		for _, rec := range plan.Records {
+			waiting := age(d.now(), admin.WaitingSince(rec, d.now()))
+			line(string(d.decision.Verb), waiting, labelsText(rec.Labels), d.whyListed(rec), shellID(rec.Key))
+		}
+		for _, skipped := range plan.Skipped {
+			line("skip", "", "", skipped.Why, shellID(skipped.Key))
+		}
+	})
+	fmt.Fprintf(d.out, "\n%d to decide, %d to skip\n", len(plan.Records), len(plan.Skipped))
+}
+
+// A bulkView is one key of a bulk decision, as --json prints it.
+type bulkView struct {
+	ID     string `json:"id"`
+	Action string `json:"action"` // "planned" in a preview, "decided" afterwards, or "skipped"
+	Why    string `json:"why,omitempty"`
+}
+
+func (a *app) printBulkIfJSON(b admin.Bulk, action string) error {
+	if !a.asJSON {
+		return nil
+	}
+	return errors.Join(
+		printEach(a, b.Records, func(rec store.Record) bulkView {
+			return bulkView{ID: rec.Key.StoreID(), Action: action}
+		}),
+		printEach(a, b.Skipped, func(s admin.Skipped) bulkView {
+			return bulkView{ID: s.Key.StoreID(), Action: "skipped", Why: s.Why}
+		}),
+	)
+}

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// These tests follow both ways out of operation_name_shared in docs/http.md.
+
+// post calls an HTTP route that queues the refund under the request's key, and then runs the worker.
+func (b *bank) post(operation, id string, cents int) {
+	b.t.Helper()
+	table, err := dynamo.New(dynamodb.NewFromConfig(b.aws()), "claimonce", dynamo.Config{})
+	consoletest.Must(b.t, err)
+	e, err := edge.New(table, edge.Config{
+		Tenant: func(*http.Request) string { return "acme" }, Ledger: dedupe.Config{Window: 2 * day},
+	})
+	consoletest.Must(b.t, err)
+	accept := func(_ context.Context, op *dedupe.Operation, cents int) (string, error) {
+		b.enqueue(op.Key().ID, cents)
+		return "queued", nil
+	}
+	request := httptest.NewRequest(http.MethodPost, "/refunds", strings.NewReader(strconv.Itoa(cents)))
+	request.Header.Set("Idempotency-Key", id)
+	response := httptest.NewRecorder()
+	edge.JSON(e, operation, dedupe.AtLeastOnce(), http.StatusAccepted, accept).ServeHTTP(response, request)
+	consoletest.Equal(b.t, "status", response.Code, http.StatusAccepted)
+	b.drain()
+}
+
+func TestASharedNameIsFixedByRenamingANewWorker(t *testing.T) {
+	withBank(t, func(t *testing.T, b *bank) {
+		b.post("refund", "order-1", 1200)
+		wantTexts(t, b.does("redrive --queue refunds --yes", exitRefused), deadletter.SharedName)
+		b.redriveAll(0) // This is too early, and loses nothing.
+		b.wantPaid()
+
+		b.change = func(c *consumer.Config) {
+			b.configure(c)
+			c.Operation = "pay-refund"
+		}
+		b.redriveAll(0) // The letter names the old operation.
+		b.post("refund", "order-1", 1200)
+		b.wantPaid(1200)
+		consoletest.Equal(t, "dead letters", b.dead(), 0)
+	})
+}
+
+func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
+	withBank(t, func(t *testing.T, b *bank) {
+		b.order("order-0", 500)
+		b.post("refund", "order-1", 1200)
+		b.wantSays("redrive --queue refunds", deadletter.SharedName, "-v2")
+
+		for range 2 { // In the second round, the letter comes from the client's retry.
+			consoletest.Equal(t, "dead letters", b.dead(), 1)
+			b.order("order-1-v2", 1200)
+			purge := &awssqs.PurgeQueueInput{QueueUrl: new(b.queue + "-dlq")}
+			_, err := awssqs.NewFromConfig(b.aws()).PurgeQueue(t.Context(), purge)
+			consoletest.Must(t, err)
+			time.Sleep(time.Minute) // SQS needs that long for a purge.
+			b.post("accept-refund", "order-1", 1200)
+		}
+		b.post("accept-refund", "order-2", 3000)
+		b.order("order-0", 500)
+		b.wantPaid(500, 1200, 3000)
+		consoletest.Equal(t, "dead letters", b.dead(), 0)
+	})
+}
+
+// The message has run under its new key, but nobody has deleted its letter.
+func TestALetterOfASharedNameStaysOnceTheRoutesRecordExpires(t *testing.T) {
+	withBank(t, func(_ *testing.T, b *bank) {
+		b.post("refund", "order-1", 1200)
+		b.order("order-1-v2", 1200)
+		time.Sleep(time.Until(b.wantState(keyOf("order-1"), store.StateCompleted).ExpiresAt) - time.Minute)
+		b.redriveAll(exitRefused)
+		time.Sleep(time.Hour)
+		b.redriveAll(exitRefused)
+		b.wantPaid(1200)
+	})
+}

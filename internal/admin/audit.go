@@ -1,0 +1,108 @@
+package admin
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
+)
+
+const (
+	// callTimeout limits each call of the audit trail or a broker.
+	callTimeout = 10 * time.Second
+
+	// These prefixes of IDs sort an announcement before its outcome, if both have the same time.
+	announcementID = "0"
+	outcomeID      = "1"
+)
+
+// OutcomeIntended is the Outcome of an audit entry that is stored before an operator acts.
+const OutcomeIntended = "intended"
+
+// The stored values of an audit entry's Answer. The comments of audit.Entry explain them.
+const (
+	AnswerCompleted = "completed"
+	AnswerNoEffect  = "no_effect"
+	AnswerDeclined  = "declined"
+)
+
+var errReadOnly = errors.New("a change needs an audit trail: set Client.AuditSink")
+
+// Announce stores an audit entry that says what an operator is about to do with rec. Do not act if it fails.
+// It waits up to 10 s. Unlike a decision, it needs no reason.
+func (c *Client) Announce(ctx context.Context, by Actor, event string, rec store.Record) error {
+	switch {
+	case c.AuditSink == nil:
+		return errReadOnly
+	case blank(by.Name):
+		return fmt.Errorf("%w: say who decides", ErrIncomplete)
+	}
+	e := audit.EntryOf(dedupe.Observation{
+		Key: rec.Key, Event: event, From: rec.State, To: rec.State, Operator: by.Name, Reason: by.Reason,
+	})
+	e.ID = announcementID + rand.Text()
+	e.Outcome = OutcomeIntended
+	if step, ok := rec.Interrupted(); ok {
+		e.Step = step.Name
+	}
+	// A dead letter can name any tenant, and the entry must still fit.
+	e.Tenant = strings.ToValidUTF8(e.Tenant[:min(len(e.Tenant), store.MaxScopeLength)], "")
+	if rec.Key.ID == "" || rec.Key.Operation == "" { // A dead letter may name no record.
+		e.KeyHash = ""
+		e.From = ""
+		e.To = ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if err := c.AuditSink.Append(ctx, []audit.Entry{e}); err != nil {
+		return fmt.Errorf("stopped before the change, because the audit trail did not store its entry: %w", err)
+	}
+	return nil
+}
+
+// stands reports whether a decision was written, although perhaps without its second audit entry.
+func stands(err error) bool {
+	_, unaudited := errors.AsType[*audit.UnauditedError](err)
+	return err == nil || unaudited
+}
+
+// auditOutcome keeps trying after the caller has gone, because the record is already written.
+func auditOutcome(ctx context.Context, trail audit.Sink, e audit.Entry) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+	defer cancel()
+	e.ID = outcomeID + rand.Text()
+	for {
+		err := trail.Append(ctx, []audit.Entry{e})
+		if err == nil {
+			return nil
+		}
+		if errors.Is(err, audit.ErrRejected) || !retry.Sleep(ctx, time.Second) {
+			return &audit.UnauditedError{Entry: e, Err: err}
+		}
+	}
+}
+
+// noteAnswer adds to an entry what a decision says about the interrupted step.
+func noteAnswer(e *audit.Entry, before store.Record, ev rules.Event) {
+	step, interrupted := before.Interrupted()
+	answer, ok := ev.(rules.Resolve)
+	if !ok || !interrupted || answer.To == store.StateCompleted {
+		return
+	}
+	e.Step = step.Name
+	e.Answer = AnswerNoEffect
+	if answer.Happened {
+		e.Answer = AnswerCompleted
+		e.ProviderID = strings.ToValidUTF8(answer.ID, "")
+	} else if answer.To == store.StateRetryable && declinedAfterDoubt(before) {
+		e.Answer = AnswerDeclined
+	}
+}

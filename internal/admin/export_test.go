@@ -1,0 +1,4 @@
+package admin
+
+// ErrReadOnly lets the tests name this error.
+var ErrReadOnly = errReadOnly

@@ -1,0 +1,148 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Scope narrows a search. An empty field matches everything.
+type Scope struct{ Tenant, Operation string }
+
+// Has reports whether a key is in the scope.
+func (s Scope) Has(k dedupe.Key) bool {
+	return (s.Operation == "" || k.Operation == s.Operation) && (s.Tenant == "" || k.Tenant == s.Tenant)
+}
+
+const defaultListLimit = 100
+
+// A Filter selects records for [Client.List].
+type Filter struct {
+	Scope
+
+	State     store.State   // the zero value selects the attention list
+	OlderThan time.Duration // the least time since the last claim
+	Limit     int           // the most records to return; default 100
+}
+
+// List returns whole records, and whether there may be more. The attention list starts with the unknown outcomes.
+//
+// On DynamoDB the unknown state costs 8 index queries and the attention list 24, plus one read per record.
+// Any other state scans the store.
+func (c *Client) List(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {
+	f.Limit = cmp.Or(max(f.Limit, 0), defaultListLimit)
+	queries := []store.Query{{Attention: true, Unknown: true}}
+	if f.State == store.StateAbsent {
+		queries = append(queries, store.Query{Attention: true})
+	} else if f.State != store.StateUnknown {
+		return c.scan(ctx, f)
+	}
+	loaded := map[dedupe.Key]bool{}
+	for _, q := range queries {
+		waiting, err := c.listAll(ctx, q, f.Scope)
+		if err != nil {
+			return nil, false, err
+		}
+		for _, listed := range slices.DeleteFunc(waiting, func(rec store.Record) bool { return loaded[rec.Key] }) {
+			if len(found) == f.Limit {
+				return found, true, nil
+			}
+			rec, err := c.Ledger.Load(ctx, listed.Key)
+			if err != nil {
+				return nil, false, err
+			}
+			loaded[rec.Key] = true
+			if f.admits(rec, c.ledger().Now()) {
+				found = append(found, rec)
+			}
+		}
+	}
+	return found, false, nil
+}
+
+// admits checks a loaded record, because the attention list may lag behind it.
+func (f Filter) admits(rec store.Record, now time.Time) bool {
+	old := f.OlderThan == 0 || now.Sub(rec.Lease.ClaimedAt) >= f.OlderThan
+	return onList(rec, now) && old && (f.State == store.StateAbsent || rec.State == f.State)
+}
+
+func (c *Client) scan(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {
+	q, now := store.Query{Whole: true, States: []store.State{f.State}}, c.ledger().Now()
+	if f.OlderThan > 0 {
+		q.ClaimedBefore = now.Add(-f.OlderThan)
+	}
+	for {
+		page, err := c.ledger().List(ctx, q)
+		if err != nil {
+			return nil, false, err
+		}
+		for _, rec := range page.Records {
+			if f.Has(rec.Key) && !c.ledger().Rules().ExpiredAt(rec, now) {
+				found = append(found, rec)
+			}
+		}
+		q.Page = page.Next
+		if q.Page == "" || len(found) > f.Limit {
+			return found[:min(len(found), f.Limit)], len(found) > f.Limit, nil
+		}
+	}
+}
+
+// listAll returns the scope's records of all pages, the longest waiting first. After an error the list is partial.
+func (c *Client) listAll(ctx context.Context, q store.Query, s Scope) ([]store.Record, error) {
+	var found []store.Record
+	for {
+		page, err := c.ledger().List(ctx, q)
+		for _, rec := range page.Records {
+			if s.Has(rec.Key) {
+				found = append(found, rec)
+			}
+		}
+		q.Page = page.Next
+		if err != nil || q.Page == "" {
+			slices.SortStableFunc(found, func(a, b store.Record) int { return a.Attention.At.Compare(b.Attention.At) })
+			return found, err
+		}
+	}
+}
+
+// Waiting returns the attention list, the longest waiting first. Only Key and Attention.At are set, and the list may
+// lag behind recent writes. It reads no records: on DynamoDB it costs 16 index queries.
+// After an error the list is partial.
+func (c *Client) Waiting(ctx context.Context, s Scope) ([]store.Record, error) {
+	return c.listAll(ctx, store.Query{Attention: true}, s)
+}
+
+// Unknown is like [Client.Waiting], for the unknown outcomes alone. On DynamoDB it costs 8 index queries.
+func (c *Client) Unknown(ctx context.Context, s Scope) ([]store.Record, error) {
+	return c.listAll(ctx, store.Query{Attention: true, Unknown: true}, s)
+}
+
+// Unsent is like [Client.Waiting], for records that have awaited a relay for a minute ([store.Record.AwaitsRelay]).
+//
+// A broker outage can leave millions, so Unsent stops once it has found 1,000 or read 5,000. It then reports that
+// there may be more, even if it has found none: the records that it read may be too young or outside the scope.
+func (c *Client) Unsent(ctx context.Context, s Scope) (found []store.Record, more bool, err error) {
+	const enough, mostRead = 1000, 5000
+	const relayTime = time.Minute // A working relay has sent a record's messages by then.
+	due := c.ledger().Now().Add(-relayTime)
+	read := 0
+	for q := (store.Query{Relay: true, Limit: enough}); ; {
+		page, err := c.ledger().List(ctx, q)
+		for _, rec := range page.Records {
+			if s.Has(rec.Key) && !rec.Attention.At.After(due) {
+				found = append(found, rec)
+			}
+		}
+		read += page.Read
+		q.Page = page.Next
+		if err != nil || q.Page == "" || len(found) >= enough || read >= mostRead {
+			slices.SortStableFunc(found, func(a, b store.Record) int { return a.Attention.At.Compare(b.Attention.At) })
+			return found, q.Page != "", err
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package admin_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
+	"github.com/claimonce/claimonce/internal/letter"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Both callers filter first, so only this test shows that the batch checks for itself. It has no route to send on.
+func TestABatchRefusesLettersThatMustStay(t *testing.T) {
+	t.Parallel()
+	for fate, in := range map[admin.Fate]admin.Include{admin.FateStays: {Invalid: true}, admin.FateInvalid: {}} {
+		err := new(admin.Batch).Redrive(t.Context(), admin.Letter{Fate: fate}, ann, in)
+		if !errors.Is(err, dedupe.ErrNotAllowed) {
+			t.Errorf("fate %d: got %v, want %v", fate, err, dedupe.ErrNotAllowed)
+		}
+	}
+}
+
+// oneLetter is a dead-letter queue that always delivers the same message.
+type oneLetter struct {
+	queue.Source
+
+	message *queue.Message
+}
+
+func (o oneLetter) Receive(context.Context, int) ([]*queue.Message, error) {
+	return []*queue.Message{o.message}, nil
+}
+
+func (oneLetter) Close(context.Context) error { return nil }
+
+// redrive offers a dead letter of the job "x" to a redrive that includes invalid letters.
+// It calls meanwhile between the preview and the redrive.
+func (b backlog) redrive(reason string, runBy time.Time, meanwhile func()) (sent bool, err error) {
+	ctx := b.t.Context()
+	identity := letter.IdentityOf(job("x"), "")
+	identity.RunBy = runBy
+	dead := oneLetter{message: &queue.Message{ID: "m", DeadFor: reason, Identity: identity.String()}}
+	redriver := admin.Redriver{Dead: dead, Send: func(context.Context, *queue.Message) error {
+		sent = true
+		return nil
+	}}
+	first := admin.Selection{Routing: admin.Routing{Operations: []string{"job"}}, Limit: 1}
+	batch := must(b.Look(ctx, redriver, first))
+	meanwhile()
+	err = batch.Redrive(ctx, batch.Letters[0], ann, admin.Include{Invalid: true})
+	return sent, errors.Join(err, batch.Close(ctx))
+}
+
+func TestARedriveWritesNoRecord(t *testing.T) {
+	for name, c := range map[string]struct {
+		arrange func(backlog, string)
+		goes    bool // a letter whose attempts were exhausted
+	}{
+		"absent":     {stayQueued, true},
+		"half done":  {backlog.leaveHalfDone, true},
+		"completed":  {backlog.pay, true},
+		"unknown":    {backlog.timeOut, false},
+		"failed":     {declineOne, false},
+		"terminated": {func(b backlog, id string) { b.insist(id, admin.VerbTerminate) }, false},
+	} {
+		withBacklog(t, func(t *testing.T, b backlog) {
+			c.arrange(b, "x")
+			before := b.load("x")
+			for _, reason := range letter.Reasons() {
+				sent, err := b.redrive(reason, time.Time{}, func() {})
+				if b.load("x").Revision != before.Revision {
+					t.Fatalf("%s, %s: the record has changed", name, reason)
+				}
+				if sent != (err == nil) || reason == deadletter.Exhausted && sent != c.goes {
+					t.Errorf("%s, %s: sent %t with the error %v", name, reason, sent, err)
+				}
+			}
+		})
+	}
+}
+
+// Each of these requests may have been paid under another key. When its record expires, its letter is old too.
+func TestALetterThatWasReplacedStaysAfterItsRecordHasExpired(t *testing.T) {
+	withBacklog(t, func(t *testing.T, b backlog) {
+		for _, reason := range []string{
+			deadletter.Failed, deadletter.GivenUp, deadletter.Terminated, deadletter.SharedName,
+		} {
+			for _, runBy := range []time.Time{{}, time.Now().Add(-time.Hour)} {
+				if sent, err := b.redrive(reason, runBy, func() {}); sent || !errors.Is(err, dedupe.ErrNotAllowed) {
+					t.Errorf("%s, to run by %v: sent %t with %v, want a refusal", reason, runBy, sent, err)
+				}
+			}
+		}
+	})
+}
+
+func TestALetterStaysIfItsJobIsTerminatedAfterThePreview(t *testing.T) {
+	withBacklog(t, func(t *testing.T, b backlog) {
+		b.exhaustJobs("x")
+		sent, err := b.redrive(deadletter.Exhausted, time.Time{}, func() { b.insist("x", admin.VerbTerminate) })
+		if sent || !errors.Is(err, store.ErrConflict) {
+			t.Errorf("sent %t with %v, want a conflict", sent, err)
+		}
+	})
+}

@@ -1,0 +1,171 @@
+package admin
+
+import (
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Cause says why an operation waits.
+type Cause uint8
+
+// The causes, the most harmful first.
+const (
+	CauseUnknown   Cause = iota // Nobody knows whether it took effect.
+	CauseAbandoned              // Its worker's lease has ended without an outcome.
+	CauseHalfDone               // A step took effect, a doubt is answered, and the rest waits for a delivery.
+	CauseExhausted              // Its attempts are used up, or no message came for the next one.
+	CauseRefused                // The provider has refused it for four hours. It is still retried.
+	CauseUnsent                 // It took effect, but its outgoing messages are not sent.
+	CauseRetryable              // It may run again, but its message may be a dead letter.
+	CauseAsking                 // It became unknown within the last hour, and a reconciler has taken it.
+	CauseRetrying               // It is on the attention list, but runs again or is about to.
+	CauseNone                   // It is running normally, or has ended.
+)
+
+// NeedsPerson reports whether the operation may wait forever unless an operator acts.
+func (c Cause) NeedsPerson() bool { return c < CauseAsking }
+
+// reconcilerGrace stops a reconciler that never gets an answer from hiding an unknown outcome.
+const reconcilerGrace = time.Hour
+
+func causeOf(rec store.Record, r rules.Rules, now time.Time) Cause {
+	running, waited := rec.State == store.StateInProgress, now.Sub(rec.Attention.At)
+	switch {
+	case rec.State == store.StateUnknown && now.Before(rec.Reconcile.Until) && waited < reconcilerGrace:
+		return CauseAsking
+	case rec.State == store.StateUnknown:
+		return CauseUnknown
+	case running && now.After(rec.Lease.LockedUntil.Add(r.SkewMargin)):
+		return CauseAbandoned
+	case rec.Undispatched():
+		return CauseUnsent
+	case rules.LongRefused(&rec, now):
+		return CauseRefused
+	case rec.Attention.Reasons == 0:
+		return CauseNone
+	case running, !rec.Retry.UnavailableSince.IsZero(), awaitsNextAttempt(rec, r, now):
+		return CauseRetrying
+	case rec.HalfDone() && rec.Retry.FirstAttemptAt.IsZero() && HasMessage(rec): // It has not run since the answer.
+		if noEffectLeft(rec) {
+			return CauseRetryable
+		}
+		return CauseHalfDone
+	case rec.Attention.Reasons&store.AttentionExhausted != 0:
+		return CauseExhausted
+	}
+	return CauseRetryable
+}
+
+// StateName is the stored name of a state, as words.
+func StateName(s store.State) string { return strings.ReplaceAll(s.String(), "_", " ") }
+
+// Status is the name of a record's state, followed by the cause if that says more: "retryable, attempts exhausted".
+// docs/glossary.md lists the same names.
+func (c *Client) Status(rec store.Record) string {
+	if rules.GivenUp(&rec) {
+		return StateName(rec.State) + ", given up"
+	}
+	return StateName(rec.State) + [...]string{
+		CauseUnknown:   "",
+		CauseAbandoned: ", worker gone",
+		CauseHalfDone:  ", half done: redrive it",
+		CauseExhausted: ", attempts exhausted",
+		CauseRefused:   ", refused for hours",
+		CauseUnsent:    ", messages not sent",
+		CauseRetryable: ", waiting for its message",
+		CauseAsking:    ", reconciler asking",
+		CauseRetrying:  ", running again",
+		CauseNone:      "",
+	}[causeOf(rec, c.ledger().Rules(), c.ledger().Now())]
+}
+
+// Recovery names the recovery of a record's last claim, as the user's program does. It returns "" if there was none.
+//
+// A record stores only what the rules need, so two recoveries can leave the same record. Recovery then names both.
+func Recovery(rec store.Record) string {
+	// Nobody has claimed an imported key. A producer's record is complete with its first write.
+	produced := rec.Role == store.RoleAccept && rec.Recovery.Transactional && rec.Finished()
+	if rec.Imported || produced {
+		return ""
+	}
+	switch rec.Recovery.Mode {
+	case store.NoRerun:
+		return "AtMostOnce"
+	case store.RerunUnlessBegun:
+		return "LookUp or Void"
+	case store.Rerun:
+		return recoveryThatReruns(rec)
+	}
+	return ""
+}
+
+// recoveryThatReruns tells the two apart by what only SameKey leaves: the key's expiry, and a handler that needs steps.
+// A completion or an operator's decision can drop both, and clears FirstAttemptAt. A failure drops only the expiry.
+func recoveryThatReruns(rec store.Record) string {
+	failedCall := rec.Finished() && rec.Recovery.HandlerKind == store.HandlerCall
+	switch {
+	case !rec.Downstream.KeyExpiresAt.IsZero(), rec.Recovery.HandlerKind == store.HandlerSteps:
+		return "SameKey"
+	case rec.Retry.FirstAttemptAt.IsZero(), failedCall:
+		return "AtLeastOnce or SameKey"
+	}
+	return "AtLeastOnce"
+}
+
+// NoEffect is the status of a step in [store.StepNotStarted]. Its request may have been sent, and turned away.
+const NoEffect = "tried, no effect"
+
+// A Step is a [store.Step] as an operator sees it.
+type Step struct {
+	store.Step
+
+	Status      string // completed, declined, in doubt, running or NoEffect
+	Interrupted bool
+	Keys        []string // the keys that the provider may know it by, the newest first
+}
+
+// Steps explains the steps of a record, in their order. It leaves out the ids of a completed operation, because an id
+// is often the result itself.
+func (c *Client) Steps(rec store.Record) []Step {
+	steps := c.StepsWithIDs(rec)
+	if rec.State == store.StateCompleted {
+		for i := range steps {
+			steps[i].ProviderID = ""
+		}
+	}
+	return steps
+}
+
+// StepsWithIDs is [Client.Steps] for an operator who may see the result.
+func (c *Client) StepsWithIDs(rec store.Record) (steps []Step) {
+	running := rec.State == store.StateInProgress && c.Advise(rec).Cause != CauseAbandoned
+	for _, m := range rec.Steps {
+		s := Step{Step: m, Status: m.State.String(), Keys: rec.DownstreamKeys(m.Name)}
+		switch m.State {
+		case store.StepNotStarted:
+			s.Status = NoEffect
+		case store.StepStarted, store.StepInDoubt:
+			s.Status = "in doubt"
+			s.Interrupted = true
+			if running && m.State == store.StepStarted {
+				s.Status = "running"
+			}
+		case store.StepCompleted, store.StepDeclined:
+			s.Keys = append(s.Keys, earlierKeys(rec, m.Name)...)
+		}
+		steps = append(steps, s)
+	}
+	return steps
+}
+
+// earlierKeys returns a step's keys from before an operator gave the operation new ones. The step may have ended then.
+func earlierKeys(rec store.Record, step string) (keys []string) {
+	for rec.Downstream.KeyEpoch > 0 {
+		rec.Downstream.KeyEpoch--
+		keys = append(keys, rec.DownstreamKeys(step)...)
+	}
+	return keys
+}

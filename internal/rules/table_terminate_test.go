@@ -1,0 +1,112 @@
+package rules_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+func terminateCases() []stepCase {
+	terminate, allowRetry := byPerson(store.StateTerminated), byOverride(rules.ActionAllowRetry)
+	job, stopped := with(retryable(), inMode(store.Rerun)), having(terminated(), "hold not_started")
+	const learns = "applied → terminated: marks hold completed (h1) [contradicted]"
+	return []stepCase{
+		{
+			"An operator cannot fail an operation", retryable(), byPerson(store.StateFailed),
+			"not allowed: failed tells the customer to order again",
+		},
+		{
+			"A reconciler cannot terminate one", asked("pay started"),
+			rules.Resolve{Token: "rec", To: store.StateTerminated, Voided: true},
+			"not allowed: only an operator may terminate it",
+		},
+		{"A completed operation cannot be terminated", completed(), terminate, "not allowed: it is completed"},
+		{
+			"A failed one can, and keeps its decline",
+			having(failed(), "pay declined no"), terminate, "applied → terminated",
+		},
+		{
+			"It is then no longer given up",
+			with(failed(), func(r *store.Record) { r.ReasonCode = store.ReasonGivenUp }),
+			terminate, "applied → terminated: no code",
+		},
+		{
+			"The operator vouches that a step in doubt had no effect", having(retryable(), "pay in_doubt"), terminate,
+			"applied → terminated: marks pay not_started, not doubtful",
+		},
+		{
+			"Nobody checks a job whose repeat is harmless, so its doubt is noted", with(job, doubtful), terminate,
+			"applied → terminated: code job_may_have_effect, not doubtful",
+		},
+		{"A job without a doubt gets no code", job, terminate, "applied → terminated"},
+		{
+			"A late step is recorded, but reopens nothing",
+			stopped,
+			rules.Release{Owner: "own", Ends: steps(held)},
+			learns,
+		},
+		{"Also with Permanent", stopped, rules.Fail{Owner: "own", Ends: steps(held)}, learns},
+		{"Also with Unknown", stopped, rules.Suspect{Owner: "own", Ends: steps(held)}, learns},
+		{"The next step does not begin", stopped, rules.Begin{Owner: "own", Step: "pay", Ends: steps(held)}, "lost"},
+		{
+			"A late completion counts", stopped,
+			rules.Complete{Owner: "own", Ends: steps(held)},
+			"applied → completed: marks hold completed (h1) [contradicted]",
+		},
+		{
+			"An allowed retry keeps the completed steps", having(terminated(), held, "pay not_started"), allowRetry,
+			"applied → retryable: attempt 0, key epoch 1, marks hold completed (h1)",
+		},
+		{
+			"The retry of a job keeps its doubt and keys", terminatedJob(), allowRetry,
+			"applied → retryable: attempt 0, no code, doubt resolved, may expire",
+		},
+	}
+}
+
+func doubtCases() []stepCase {
+	open, no := having(retryable(), "pay in_doubt"), byPerson(store.StateRetryable)
+	resolved := with(open, resolvedDoubt)
+	const needless = "not allowed: it is retryable already"
+	return []stepCase{
+		{
+			"An operator resolves the doubt of a retryable record", open, no,
+			"applied → retryable: doubt resolved, troubled unknown",
+		},
+		{"But only once", resolved, no, needless},
+		{"A harmless doubt needs no answer", with(retryable(), inMode(store.Rerun), doubtful), no, needless},
+		{"The next attempt opens it again", resolved, newClaim(nil), "claimed → in_progress: attempt 2, doubtful"},
+		{
+			"So does the owner's late Unknown", resolved,
+			rules.Suspect{Owner: "own"},
+			"applied → unknown: doubtful, troubled unknown [contradicted]",
+		},
+		{
+			"A reconciler that relies on the key has asked nobody", with(asked("pay started"), keyed),
+			rules.Resolve{Token: "rec", To: store.StateRetryable, KeyExpiresAt: in(time.Hour)},
+			"applied → retryable: marks pay in_doubt, doubtful",
+		},
+	}
+}
+
+// A restore has brought back an earlier attempt, and an operator has terminated it. The later attempt still runs.
+func TestOwnersCopyDoesNotUndoATermination(t *testing.T) {
+	t.Parallel()
+	limits, backup := startState{}.rules(), retryable()
+	own := limits.Step(&backup, newClaim(nil), noon).Next
+	stopped := limits.Step(&backup, byPerson(store.StateTerminated), noon).Next
+	retried := with(*own, func(r *store.Record) { r.Retry.Restarts++ })
+	for _, ev := range []rules.Event{
+		rules.Renew{}, rules.Begin{}, rules.Release{}, rules.Fail{}, rules.Suspect{}, rules.Complete{},
+	} {
+		_, want := ev.(rules.Complete)
+		if got := rules.Restorable(own, stopped, ev, noon); got != want {
+			t.Errorf("%s: got restorable %t, want %t", ev.Name(), got, want)
+		}
+		if !rules.Restorable(own, &backup, ev, noon) || !rules.Restorable(&retried, stopped, ev, noon) {
+			t.Errorf("%s: not restorable, although nobody has decided since the claim", ev.Name())
+		}
+	}
+}

@@ -1,0 +1,154 @@
+package console_test
+
+import (
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/admin"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
+)
+
+func endedAs(state store.State) func(*store.Record) {
+	return func(r *store.Record) {
+		r.State = state
+		r.Doubt = store.DoubtNone
+		r.Steps = nil
+		r.Attention = store.Attention{}
+	}
+}
+
+// unverifiedRecords are the records whose termination needs a check at the provider, by the reason that a page gives.
+func unverifiedRecords() map[string]func(*store.Record) {
+	return map[string]func(*store.Record){
+		"attempt may have taken effect": inDoubt,
+		"is half done": func(r *store.Record) {
+			exhausted(r)
+			r.Steps = []store.Step{{Name: "hold", StartedAt: r.CreatedAt, State: store.StepCompleted}}
+		},
+		"was imported as completed": func(r *store.Record) {
+			endedAs(store.StateCompleted)(r)
+			r.Imported = true
+			r.Fingerprint = ""
+		},
+	}
+}
+
+// formFor confirms a decision for these rows with every field and tick, as a forged form could.
+func formFor(w *world, verb string, ids ...string) url.Values {
+	form := url.Values{
+		"verb": {verb}, "reason": {"checked"}, "resend": {"me"}, "verified": {"yes"}, "no-provider-id": {"yes"},
+		"all": {"yes"}, "count": {strconv.Itoa(len(ids))},
+	}
+	for _, id := range ids {
+		form.Add("item", w.Record(id).Revision+" "+consoletest.Key(id).StoreID())
+	}
+	return form
+}
+
+func TestTerminatingWhatMayHaveAnEffectNeedsATick(t *testing.T) {
+	t.Parallel()
+	for why, change := range unverifiedRecords() {
+		t.Run(why, func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Edit("order-17", change)
+				p := w.Open("preview-decide?"+formFor(w, "terminate", "order-17").Encode()).
+					Has("Ask the provider first, because", why).Lacks("required checked").
+					Press("Terminate", "verified=").Has("then tick the box")
+				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
+				p.Press("Terminate", "verified=yes").Has("Done").Click("order-17").Reads("Terminated", "Ended by ann")
+				w.WantState(store.StateTerminated, "order-17")
+			})
+		})
+	}
+}
+
+func TestTerminatingSeveralRowsSkipsWhatMayHaveAnEffect(t *testing.T) {
+	t.Parallel()
+	for why, change := range unverifiedRecords() {
+		t.Run(why, func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Unknown("job")
+				w.Edit("job", exhausted)
+				w.Store.Writes.Store(0)
+				w.Edit("order-17", change)
+				w.Open("").Send(http.MethodPost, "decide", formFor(w, "terminate", "order-17", "job")).
+					Has("1 done, 1 skipped", why, "decide it alone")
+				w.WantState(store.StateTerminated, "job")
+				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
+			})
+		})
+	}
+}
+
+func TestRetryingSeveralRowsSkipsWhatHasEnded(t *testing.T) {
+	scene(t, func(_ *testing.T, w *world) {
+		w.Unknown("failed", "terminated")
+		w.Edit("failed", endedAs(store.StateFailed))
+		w.Edit("terminated", endedAs(store.StateTerminated))
+		w.Open("").Send(http.MethodPost, "decide", formFor(w, "allow-retry", "failed", "terminated", "order-17")).
+			Has("1 done, 2 skipped", "decide it alone")
+		w.WantState(store.StateFailed, "failed")
+		w.WantState(store.StateTerminated, "terminated")
+		w.WantState(store.StateRetryable, "order-17")
+	})
+}
+
+func TestAFailedOperationIsTerminatedWithoutATick(t *testing.T) {
+	scene(t, func(_ *testing.T, w *world) {
+		w.Edit("order-17", endedAs(store.StateFailed))
+		w.Open(operation("order-17")).Click("You will settle it in another way").Has(admin.MayBeReordered).
+			Lacks(`name="verified"`).Press("Terminate", "reason=cheque").Click("Decisions").Has("Decided: terminated")
+		w.Open("work?state=terminated").
+			Has(counts("Failed", "0"), counts("Terminated", "1"), "Up to 2 per", "order-17", "Decided by ann")
+	})
+}
+
+func TestBothAuditEntriesOfADecisionNameItsVerb(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		for _, verb := range []string{"complete-step", "resolve", "allow-retry", "terminate"} {
+			w.Unknown(verb)
+			w.Open("").Send(http.MethodPost, "decide", formFor(w, verb, verb)).Has("Done")
+			entries, err := audit.History(t.Context(), w.Trail, consoletest.Key(verb))
+			consoletest.Must(t, err)
+			var events []string
+			for _, e := range entries {
+				if e.Operator != "" {
+					events = append(events, e.Event+" "+e.Outcome)
+				}
+			}
+			consoletest.Equal(t, "entries", strings.Join(events, ", "), verb+" intended, "+verb+" applied")
+		}
+	})
+}
+
+func TestAHistorySaysHowAnOperationWasTerminated(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		for want, e := range map[string]audit.Entry{
+			"Imported it as terminated":  {Event: "import", From: "absent", Operator: "ann"},
+			"Decided: terminated":        {Event: "terminate", From: "absent", Operator: "ann"},
+			"it failed after an attempt": {Event: "fail", From: "in_progress"},
+		} {
+			e.Operation = "refund"
+			e.KeyHash = consoletest.Key(want).Hash()
+			e.To = "terminated"
+			e.Outcome = "applied"
+			consoletest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{e}))
+			w.Open("history?operation=refund&hash="+e.KeyHash).Has(">Terminated<", want)
+		}
+	})
+}
+
+func TestResolvingACompletedOperationDropsItsUnsentMessages(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		addUnsent(w, "order-17")
+		w.Open(operation("order-17")).Click("You sent them by hand").Press("Resolve", "reason=sent").Has("Done").
+			Click("order-17").Has("Dropped its unsent messages")
+		w.WantState(store.StateCompleted, "order-17")
+		consoletest.Equal(t, "unsent", w.Record("order-17").Undispatched(), false)
+	})
+}

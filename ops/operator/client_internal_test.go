@@ -1,0 +1,59 @@
+package operator
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The compiler checks the types that Go can convert. The others are copied field by field.
+// Each field is set alone, so that two swapped fields show too.
+func TestNoConversionLosesAField(t *testing.T) {
+	t.Parallel()
+	wantEachField(t, Filter{Scope{"acme", "refund"}, store.StateFailed, time.Hour, 7}, Filter.internal)
+	wantEachField(t, Exhausted{Scope{"acme", "refund"}, time.Hour, 7}, Exhausted.internal)
+	decision := Decision{
+		VerbResolve, Actor{"ann", "ticket 4711"}, "revision", "re_1", true, &dedupe.Result{}, true, true, "bob", true,
+	}
+	wantEachField(t, decision, Decision.internal)
+	bulk := admin.Bulk{
+		Decision: decision.internal(), Records: []store.Record{{Revision: "r"}},
+		Skipped: []admin.Skipped{{Why: "half done"}}, Warnings: []string{"careful"}, More: true,
+	}
+	wantEachField(t, bulk, func(b admin.Bulk) admin.Bulk { return bulkOf(b).internal() })
+}
+
+func wantEachField[From, To any](t *testing.T, full From, convert func(From) To) {
+	t.Helper()
+	for field, value := range reflect.ValueOf(full).Fields() {
+		if value.IsZero() {
+			t.Errorf("give %T.%s a value in this test", full, field.Name)
+		}
+		var from From
+		reflect.ValueOf(&from).Elem().FieldByIndex(field.Index).Set(value)
+		if got, want := fmt.Sprintf("%+v", convert(from)), fmt.Sprintf("%+v", from); got != want {
+			t.Errorf("%T.%s: got %s, want %s", full, field.Name, got, want)
+		}
+	}
+}
+
+func TestVerbsAndErrorsAreThoseOfTheTools(t *testing.T) {
+	t.Parallel()
+	for public, want := range map[Verb]admin.Verb{
+		VerbCompleteStep: admin.VerbCompleteStep, VerbResolve: admin.VerbResolve,
+		VerbAllowRetry: admin.VerbAllowRetry, VerbTerminate: admin.VerbTerminate,
+	} {
+		if admin.Verb(public) != want {
+			t.Errorf("got %s, want %s", public, want)
+		}
+	}
+	if _, err := new(Client).DecideBulk(t.Context(), Bulk{}, Pace{}); !errors.Is(err, ErrIncomplete) {
+		t.Errorf("without a preview: got %v, want %v", err, ErrIncomplete)
+	}
+}

@@ -1,0 +1,154 @@
+package operators_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	model "github.com/claimonce/claimonce/proof/modelcheck/operators"
+)
+
+func TestMain(m *testing.M) {
+	basetest.CollectLess()
+	m.Run()
+}
+
+func search(t *testing.T, w model.World, tools model.Tools, stopAt ...model.Promise) (found model.Result) {
+	synctest.Test(t, func(*testing.T) { found = model.Search(w, tools, stopAt...) })
+	return found
+}
+
+// everyConsumer returns a world with the given bounds for each recovery and handler.
+func everyConsumer(w model.World) (all []model.World) {
+	for _, w.Handler = range []model.Handler{model.Call, model.TwoSteps} {
+		for _, w.Recovery = range []model.Recovery{model.SameKey, model.LookUp, model.Void, model.AtMostOnce} {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// requirePromisesHold accepts only the case of TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid.
+func requirePromisesHold(t *testing.T, w model.World) (states int) {
+	t.Helper()
+	found := search(t, w, model.Real)
+	for _, c := range found.Counterexamples {
+		known := w.Recovery == model.SameKey && slices.Equal(c.Broken, []model.Promise{model.DoneIsPaidAfterLostRetry})
+		if !known {
+			t.Fatalf("the real code, in %+v:\n%s", w, c)
+		}
+	}
+	return found.States
+}
+
+func TestPromisesHoldForTruthfulOperators(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	usual := []model.World{
+		{Decisions: 2, Faults: 1, List: true},
+		{Decisions: 1, Faults: 1, Restore: true},
+	}
+	exhaustive := []model.World{
+		{Decisions: 5, Faults: 2, List: true},
+		{Decisions: 2, Faults: 2, Restore: true},
+		{Decisions: 4, Faults: 1, Restore: true},
+		{Decisions: 2, Faults: 1, Restore: true, List: true},
+	}
+	for _, bounds := range basetest.Size(usual, exhaustive) {
+		t.Run(describe(bounds), func(t *testing.T) {
+			t.Parallel()
+			states := 0
+			for _, w := range everyConsumer(bounds) {
+				states += requirePromisesHold(t, w)
+			}
+			verdict := "holds"
+			if bounds.Restore {
+				verdict = "no new counterexample"
+			}
+			basetest.ProofLine(t, "%11d  states of operators, %s: %s", states, describe(bounds), verdict)
+			t.Logf("%d states", states)
+		})
+	}
+}
+
+func describe(w model.World) string {
+	text := fmt.Sprintf("decisions %d, faults %d", w.Decisions, w.Faults)
+	if w.List {
+		text += ", a list"
+	}
+	if w.Restore {
+		text += ", a restore"
+	}
+	return text
+}
+
+// If the search stops finding this history, delete DoneIsPaidAfterLostRetry and its paragraph in the docs.
+func TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid(t *testing.T) {
+	basetest.SkipUnlessLong(t)
+	t.Parallel()
+	w := model.World{Recovery: model.SameKey, Handler: model.Call, Decisions: 2, Faults: 2, Restore: true}
+	want := []string{
+		"delivery: refund is declined",
+		"backup",
+		"allow-retry",
+		"delivery",
+		"the provider declines the pending payment",
+		"restore",
+		"allow-retry",
+		"delivery",
+	}
+	if got := requireBroken(t, w, model.Real, model.DoneIsPaidAfterLostRetry); !slices.Equal(got.History, want) {
+		t.Errorf("the shortest history is %q, want %q", got.History, want)
+	}
+}
+
+// It takes three decisions to retry an imported record twice, with a restore in between that loses the first payment.
+func TestSecondRetryOfAnImportedRecordGetsNewKeys(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	requirePromisesHold(t, model.World{Recovery: model.SameKey, Decisions: 3, Faults: 1, Restore: true})
+}
+
+// A search also finds nothing if the real code refuses every command, or if a condition of the model is never true.
+func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
+	t.Parallel()
+	counts := map[string]int{}
+	for _, w := range []model.World{
+		{Recovery: model.SameKey, Handler: model.Call, Decisions: 1, Faults: 1, Restore: true},
+		{Recovery: model.LookUp, Handler: model.TwoSteps, Decisions: 2, Faults: 1, List: true},
+	} {
+		for name, n := range search(t, w, model.Real).Events {
+			counts[name] += n
+		}
+	}
+	impossible := []string{
+		// The real code refuses these.
+		"allow-retry, to pay a second time",
+		"allow-retry --keys --phase done",
+		"allow-retry --keys --phase not_seen",
+		"resolve --keys --phase done",
+		// A key that the provider has paid is never in these phases.
+		"resolve --keys --phase not_seen",
+		"resolve --keys --phase failed",
+		"resolve --keys --phase terminated",
+	}
+	for name, n := range counts {
+		if (n == 0) != slices.Contains(impossible, name) {
+			t.Errorf("%q has happened %d times", name, n)
+		}
+	}
+}
+
+// requireBroken returns the shortest history that breaks a promise.
+func requireBroken(t *testing.T, w model.World, tools model.Tools, p model.Promise) model.Counterexample {
+	t.Helper()
+	all := search(t, w, tools, p).Counterexamples
+	i := slices.IndexFunc(all, func(c model.Counterexample) bool { return slices.Contains(c.Broken, p) })
+	if i < 0 {
+		t.Fatalf("not noticed; it should break: %s", p)
+	}
+	t.Logf("\n%s", all[i])
+	return all[i]
+}

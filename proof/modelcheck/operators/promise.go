@@ -1,0 +1,85 @@
+package operators
+
+import (
+	"slices"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Promise must hold after every event.
+type Promise string
+
+// The promises. A cheque and a request under a new key count as payments.
+const (
+	PaidOnce           Promise = "nothing is paid twice"
+	StaysTerminated    Promise = "a terminated operation is paid only if an operator wants its retry"
+	CorrectionReplaces Promise = "a request and its correction are not both paid"
+	DoneIsPaid         Promise = "the phase done means that every step was paid"
+	FailedIsUnpaid     Promise = "the phase failed means that neither a worker nor an operator has paid"
+	NoHiddenPayment    Promise = "a terminated record shows every step that was paid"
+	RedriveLeavesEnded Promise = "a redrive leaves the dead letter of a failed or terminated operation"
+
+	// DoneIsPaidAfterLostRetry stands in for DoneIsPaid in the one case where that is known not to hold.
+	// A restore has lost a retry, and the provider has declined that retry's payment after accepting it. The next retry
+	// gets the same downstream key, so the provider replays its acceptance and pays nothing.
+	DoneIsPaidAfterLostRetry Promise = "the phase done means paid, even if a lost retry was declined late"
+)
+
+// require notes that the current event breaks a promise, unless it holds.
+func (s *state) require(p Promise, holds bool) {
+	if !holds && !slices.Contains(s.broken, p) {
+		s.broken = append(s.broken, p)
+	}
+}
+
+// checkPayment is called before a step is paid.
+func (s *state) checkPayment(step string) {
+	s.require(PaidOnce, !s.provider.hasPaid(step) && s.settled == notSettled)
+	s.require(StaysTerminated, !s.terminated)
+	s.require(CorrectionReplaces, s.settled != byCorrection)
+}
+
+// checkStatus compares what the customer and the support staff see with what has happened.
+func (m *model) checkStatus() {
+	phase := m.phase()
+	if phase == dedupe.PhaseDone {
+		promise := DoneIsPaid
+		if m.lostPaidRetry { // Only a late decline can leave it unpaid.
+			promise = DoneIsPaidAfterLostRetry
+		}
+		m.require(promise, m.allPaid() || m.settled != notSettled || m.doneButUnpaid)
+	}
+	if phase == dedupe.PhaseFailed {
+		m.require(FailedIsUnpaid, !m.anyPaid() && (m.settled == notSettled || m.settled == byNewOrder))
+	}
+	if m.record.State == store.StateTerminated {
+		m.require(NoHiddenPayment, !m.hasUnrecordedPayment())
+	}
+}
+
+func (m *model) anyPaid() bool { return slices.ContainsFunc(m.steps, m.provider.hasPaid) }
+
+func (m *model) allPaid() bool {
+	return !slices.ContainsFunc(m.steps, func(step string) bool { return !m.provider.hasPaid(step) })
+}
+
+// hasUnrecordedPayment reports whether the provider shows an effect beyond the record's completed steps.
+func (m *model) hasUnrecordedPayment() bool {
+	return slices.ContainsFunc(m.steps, func(step string) bool {
+		return m.provider.hasPaid(step) && !m.isCompleted(step)
+	})
+}
+
+// hasReversedStep reports whether the record has a completed step whose payment no longer stands.
+func (m *model) hasReversedStep() bool {
+	return slices.ContainsFunc(m.steps, func(step string) bool {
+		return m.isCompleted(step) && !m.provider.hasPaid(step)
+	})
+}
+
+func (m *model) isCompleted(step string) bool {
+	return slices.ContainsFunc(m.record.Steps, func(s store.Step) bool {
+		return s.Name == step && s.State == store.StepCompleted
+	})
+}

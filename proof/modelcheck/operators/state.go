@@ -1,0 +1,158 @@
+package operators
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// A state is everything that is true about the key between two events.
+//
+// Invariants:
+//   - A copy shares its records and slices with the original, so no event changes them in place.
+//   - Each field but spent and broken is a part of the digest.
+type state struct {
+	record   *store.Record // never nil
+	provider provider
+	list     keyList // zero until an operator makes it
+	backup   backup  // zero before the backup, and after the restore
+	restored bool
+	// failureLetter means that a dead letter waits whose key a restore would import as failed.
+	failureLetter bool
+	// lostPaidRetry means that the restore has lost a Call's retry with new keys, whose payment the provider accepted.
+	lostPaidRetry bool
+	// compensated means that an operator has undone its paid steps during the restore.
+	compensated bool
+
+	settled settlement
+	// terminated means that an operator was told that it will never run, and that none has wanted a retry since.
+	terminated bool
+	// doneButUnpaid excuses the phase done after a wrong import or a late decline, while the record stays completed.
+	doneButUnpaid bool
+
+	spent  cost
+	broken []Promise // by the last event
+}
+
+// A settlement is a payment that no record of this key knows about.
+type settlement uint8
+
+const (
+	notSettled   settlement = iota
+	byNewOrder              // The customer has ordered again, under a new key.
+	byHand                  // An operator has paid the remaining steps, for example by cheque.
+	byCorrection            // An operator has sent a corrected request, under a new key.
+)
+
+// A cost is how much of a [World]'s bounds a history has used.
+type cost struct{ decisions, faults int }
+
+func (c cost) within(limit cost) bool {
+	return c.decisions <= limit.decisions && c.faults <= limit.faults
+}
+
+// passTime moves all stored times back, because the clock stands still during a search.
+func (s *state) passTime(d time.Duration) {
+	s.record = aged(s.record, d)
+	if s.backup.record != nil {
+		s.backup.record = aged(s.backup.record, d)
+	}
+	moveBack(d, &s.list.asOf)
+}
+
+func aged(rec *store.Record, d time.Duration) *store.Record {
+	r := new(rec.Clone())
+	moveBack(d, &r.CreatedAt, &r.DecidedAt, &r.EndedAt, &r.ExpiresAt)
+	moveBack(d, &r.Lease.ClaimedAt, &r.Lease.HeartbeatAt, &r.Lease.LockedUntil)
+	moveBack(d, &r.Retry.FirstAttemptAt, &r.Retry.UnavailableSince)
+	moveBack(d, &r.Downstream.KeyExpiresAt, &r.Reconcile.Until, &r.Attention.At)
+	for i := range r.Steps {
+		moveBack(d, &r.Steps[i].StartedAt)
+	}
+	return r
+}
+
+func moveBack(d time.Duration, times ...*time.Time) {
+	for _, t := range times {
+		if !t.IsZero() {
+			*t = t.Add(-d)
+		}
+	}
+}
+
+// A digest identifies the states that behave alike. It leaves out random tokens, free text and exact times.
+type digest [sha256.Size]byte
+
+func (s *state) digest() digest {
+	e := make(encoder, 0, 512)
+	e.flags(s.restored, s.failureLetter, s.lostPaidRetry, s.compensated)
+	e.flags(s.terminated, s.doneButUnpaid, s.provider.hasForgotten)
+	e.flags(s.list.unpaid, s.list.stillOwed, s.list.current, s.backup.record != nil)
+	e.texts(string(s.list.verb))
+	e.numbers(int(s.settled), s.backup.payments, len(s.provider.payments), len(s.provider.responses))
+	for _, p := range s.provider.payments {
+		e.texts(p.key)
+		e.flags(p.reversed)
+	}
+	for _, r := range s.provider.responses {
+		e.texts(r.key, r.paymentID)
+		e.flags(r.needsNewKey)
+	}
+	e.record(s.record, s.list.asOf)
+	if s.backup.record != nil {
+		e.record(s.backup.record, s.list.asOf)
+	}
+	return sha256.Sum256(e)
+}
+
+type encoder []byte
+
+func (e *encoder) record(r *store.Record, listedAt time.Time) {
+	e.numbers(int(r.State), int(r.Recovery.Mode), int(r.Attention.Reasons), r.Retry.Attempt)
+	e.numbers(r.Downstream.VoidGeneration, r.Downstream.KeyEpoch, len(r.Steps))
+	e.texts(string(r.Doubt), string(r.ReasonCode), string(r.Recovery.HandlerKind), r.EndedBy)
+	e.flags(r.Imported, r.Result != nil, r.Retry.Restarts > 0, r.Reconcile.Owner != "", r.Reconcile.Voids)
+	e.flags(r.Attention.At.Equal(r.Lease.HeartbeatAt)) // A worker has given it back, and will try again.
+	for _, step := range r.Steps {
+		e.texts(step.Name, step.ProviderID, step.DeclineReason)
+		e.numbers(int(step.State), step.Epoch)
+	}
+
+	// The rules compare these times with the clock. Leases are left out, because they end before the next event.
+	now := time.Now()
+	for _, t := range []time.Time{
+		r.Retry.FirstAttemptAt, r.Retry.UnavailableSince, r.Downstream.KeyExpiresAt, r.Attention.At, r.ExpiresAt,
+	} {
+		e.flags(t.IsZero(), t.After(now), now.Sub(t) > keyRetention)
+	}
+
+	// A bulk decision compares these times with its list's.
+	for _, t := range []time.Time{r.DecidedAt, r.EndedAt, r.Lease.ClaimedAt, r.Lease.HeartbeatAt, r.Lease.LockedUntil} {
+		e.flags(!listedAt.IsZero() && t.After(listedAt))
+	}
+}
+
+func (e *encoder) numbers(all ...int) {
+	for _, n := range all {
+		*e = binary.AppendVarint(*e, int64(n))
+	}
+}
+
+func (e *encoder) texts(all ...string) {
+	for _, text := range all {
+		e.numbers(len(text))
+		*e = append(*e, text...)
+	}
+}
+
+func (e *encoder) flags(all ...bool) {
+	bits := 0
+	for i, set := range all {
+		if set {
+			bits |= 1 << i
+		}
+	}
+	e.numbers(bits)
+}
