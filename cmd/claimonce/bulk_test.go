@@ -232,3 +232,12 @@ func TestRedriveSaysThatLettersWhichStayHaveUsedUpItsLimit(t *testing.T) {
 		b.wantSays("redrive --queue refunds --limit 1", "raise --limit")
 	})
 }
+
+func TestAListTerminatesQueuedKeysAndTheirRetryWarnsOfAnyBody(t *testing.T) {
+	withBank(t, func(_ *testing.T, b *bank) {
+		b.does("terminate --queued --yes"+b.listFlags("not_seen", "o1"), 0)
+		b.order("o1", 1200)
+		b.wantPaid()
+		b.wantSays("allow-retry o1 --resend shop --reason owed", "whatever its body")
+	})
+}

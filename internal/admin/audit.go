@@ -68,8 +68,8 @@ func (c *Client) Announce(ctx context.Context, by Actor, event string, rec store
 	return nil
 }
 
-// stands reports whether a decision was written, although perhaps without its second audit entry.
-func stands(err error) bool {
+// wasWritten reports whether a decision was written, although perhaps without its second audit entry.
+func wasWritten(err error) bool {
 	_, unaudited := errors.AsType[*audit.UnauditedError](err)
 	return err == nil || unaudited
 }

@@ -209,7 +209,7 @@ func (c *Client) decideItem(ctx context.Context, rec store.Record, dec Decision)
 	}
 	after, err := c.Decide(ctx, rec, dec)
 	switch {
-	case stands(err):
+	case wasWritten(err):
 		return bulkItem{record: after}, err
 	case errors.Is(err, store.ErrConflict):
 		return bulkItem{record: rec, whySkipped: "it has changed since the preview"}, nil

@@ -62,7 +62,8 @@ func retryableWithoutEffect(rec store.Record) bool {
 	return rec.State == store.StateRetryable && !rec.MayHaveEffect()
 }
 
-// outcomeKnown reports whether the record says for certain what has taken effect.
+// outcomeKnown reports whether the record has ended, or has no doubt to resolve.
+// allow-retry then restarts it. The rules decide by themselves whether that brings new downstream keys.
 func outcomeKnown(rec store.Record) bool { return rec.Finished() || retryableWithoutEffect(rec) }
 
 // HasMessage is false for an HTTP request, which only its client can repeat.

@@ -97,7 +97,7 @@ func (c *Client) announceImport(ctx context.Context, keys []dedupe.Key, by Actor
 
 // afterWrite says what has become of a key whose import returned err.
 func (c *Client) afterWrite(ctx context.Context, key dedupe.Key, err error) (finding, error) {
-	if stands(err) {
+	if wasWritten(err) {
 		return finding{kind: keyIsNew}, err
 	}
 	if !engine.IsAny(err, store.ErrConflict, store.ErrDamaged, store.ErrNewerSchema) {

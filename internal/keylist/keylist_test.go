@@ -61,6 +61,7 @@ func TestReadsWhatItWrites(t *testing.T) {
 		{key("", "a"), key("", "b#1")},
 		{key("", "tenant,key"), key("", "a")},
 		{key(`Ann "A", Ltd`, "a"), key("", "a")},
+		{{Operation: "refund", ID: "0:6:refunda"}}, // On a line of its own, it would be refused as a whole id.
 	} {
 		var text strings.Builder
 		if err := keylist.Write(&text, keys); err != nil {

@@ -57,8 +57,9 @@ func (m *machine) correct(e Override) Decision {
 	return m.write(m.toCompleted(next, e.Result), outcome.Applied)
 }
 
-// LostRaises is the most changes of downstream keys that we assume for a record that was lost in a restore.
-const LostRaises = 4
+// MaxLostKeyChanges is how often a record that was lost in a restore may have changed its downstream keys.
+// It is an assumption. A higher one would make compare derive many more keys.
+const MaxLostKeyChanges = 4
 
 // restart begins a new series of attempts. The old owner can no longer report.
 func (m *machine) restart(e Override) Decision {
@@ -98,7 +99,7 @@ func effectsAreKnown(rec *store.Record) bool {
 // renewKeys gives the steps new downstream keys, because the provider would answer the old ones from memory.
 func renewKeys(next *store.Record) {
 	if next.Imported { // It may stand for a lost record, which may have used the next keys.
-		next.Downstream.KeyEpoch = max(next.Downstream.KeyEpoch, LostRaises)
+		next.Downstream.KeyEpoch = max(next.Downstream.KeyEpoch, MaxLostKeyChanges)
 	}
 	next.Downstream.KeyEpoch++
 	closeSteps(next)

@@ -97,6 +97,9 @@ func TestOwnersCopyDoesNotUndoATermination(t *testing.T) {
 	limits, backup := startState{}.rules(), retryable()
 	own := limits.Step(&backup, newClaim(nil), noon).Next
 	stopped := limits.Step(&backup, byPerson(store.StateTerminated), noon).Next
+	if rules.Restorable(own, stopped, rules.Complete{Commits: true}, noon) {
+		t.Error("a transaction is restorable over a termination")
+	}
 	retried := with(*own, func(r *store.Record) { r.Retry.Restarts++ })
 	for _, ev := range []rules.Event{
 		rules.Renew{}, rules.Begin{}, rules.Release{}, rules.Fail{}, rules.Suspect{}, rules.Complete{},

@@ -166,9 +166,9 @@ type keySearch struct {
 func keySearches() []keySearch {
 	return []keySearch{
 		{},
-		{spare: rules.LostRaises},
+		{spare: rules.MaxLostKeyChanges},
 		// The retry of an imported record skips the key epochs above. That counts as one of its raises.
-		{firstKeyEpoch: rules.LostRaises + 1, spare: rules.LostRaises - 1},
+		{firstKeyEpoch: rules.MaxLostKeyChanges + 1, spare: rules.MaxLostKeyChanges - 1},
 	}
 }
 

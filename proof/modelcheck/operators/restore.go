@@ -75,7 +75,7 @@ func (m *model) restore(skip int) bool {
 // lastSkippedEpoch is the highest key epoch that a retry of a restored record promises not to use again.
 func lastSkippedEpoch(rec *store.Record) int {
 	if rec.State == store.StateAbsent {
-		return rules.LostRaises
+		return rules.MaxLostKeyChanges
 	}
 	return rec.Downstream.KeyEpoch
 }
