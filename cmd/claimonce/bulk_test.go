@@ -217,6 +217,7 @@ func TestARetryOfOneKeyCannotBeRepeatedUnseen(t *testing.T) {
 		b.does("terminate cheque --verified --reason cheque --yes", 0)
 		for _, id := range []string{"lost", "cheque"} {
 			wantTexts(t, b.does("allow-retry --yes "+id+retry, exitRefused), "has decided it before")
+			wantTexts(t, b.does("allow-retry --apply "+id+retry, exitRefused), "has decided it before")
 		}
 		b.redriveAll(exitRefused)
 		b.wantPaid(1200)

@@ -152,10 +152,10 @@ func (d *decider) checkStep(rec store.Record) error {
 // checkRepeat stops an allow-retry that is repeated without a new preview, as from a shell's history. Since its first
 // run, the retry may have paid, or a colleague may have paid by hand.
 func (d *decider) checkRepeat(rec store.Record) error {
-	skipsPreview := d.decision.Verb == admin.VerbAllowRetry && d.consent.yes && d.revision == ""
+	skipsPreview := d.decision.Verb == admin.VerbAllowRetry && (d.consent.yes || d.consent.apply) && d.revision == ""
 	if skipsPreview && !rec.DecidedAt.IsZero() {
 		return refused("an operator has decided it before, so your check may be out of date. " +
-			"Run this without --yes, check again, and then run the printed command")
+			"Run this without --yes or --apply, check again, and then run the printed command")
 	}
 	return nil
 }

@@ -110,7 +110,7 @@ runs again: a second payment needs a new key.
 It runs when its message next arrives: from the queue, from a redrive or from its producer. Completed
 steps don't run again. It gets new provider keys unless an earlier attempt is in doubt.
 
-If an operator has decided it before, --yes needs the --if-revision that a new preview prints.
+If an operator has decided it before, a retry needs the --if-revision that a new preview prints.
 
 If the provider declined the step after a doubt, allow-retry makes that decline count. The step
 then does not run again, and the handler may compensate.

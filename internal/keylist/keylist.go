@@ -88,8 +88,6 @@ func (l *list) addLines(text string) error {
 		case id == "":
 		case looksLikeRow(id):
 			problems.Add(i+1, errors.New("it looks like CSV; begin the file with the header tenant,key"))
-		case isStoreID(id, l.Operation):
-			problems.Add(i+1, errors.New("it is a whole id; list only the key that follows the operation's name"))
 		default:
 			problems.Add(i+1, l.add("", id, nil))
 		}
@@ -99,12 +97,6 @@ func (l *list) addLines(text string) error {
 
 // looksLikeRow is true of some valid keys too. Those need the CSV form, or "acme,order-17" could be read as one key.
 func looksLikeRow(line string) bool { return strings.ContainsAny(line, ",;\t|") }
-
-// isStoreID recognizes an id that was copied from a command's output. A real key of that form needs CSV.
-func isStoreID(line, operation string) bool {
-	key, err := store.ParseStoreID(line)
-	return err == nil && key.Operation == operation
-}
 
 func (l *list) addRow(_ int, cells []string) error {
 	var steps []string
@@ -125,6 +117,11 @@ func (l *list) add(tenant, id string, steps []string) error {
 	if l.Tenant != "" && tenant != l.Tenant {
 		return fmt.Errorf("its tenant is not %q; leave out --tenant, or split the list", l.Tenant)
 	}
+	// An id that was copied from a command's output would be read as another key, and leave the real one unprotected.
+	if whole, err := store.ParseStoreID(id); err == nil && whole.Operation == l.Operation {
+		return errors.New("it is a whole id; list only the key that follows the operation's name. " +
+			"If a producer has really chosen this key, decide it alone")
+	}
 	key := store.Key{Tenant: tenant, Operation: l.Operation, ID: id}
 	if err := l.Check(key); err != nil {
 		return err
@@ -140,9 +137,7 @@ func (l *list) add(tenant, id string, steps []string) error {
 
 // Write writes keys so that [Read] returns them. It uses CSV only if a key needs that.
 func Write(w io.Writer, keys []store.Key) error {
-	needsCSV := slices.ContainsFunc(keys, func(key store.Key) bool {
-		return key.Tenant != "" || looksLikeRow(key.ID) || isStoreID(key.ID, key.Operation)
-	})
+	needsCSV := slices.ContainsFunc(keys, func(key store.Key) bool { return key.Tenant != "" || looksLikeRow(key.ID) })
 	var rows [][]string
 	if needsCSV {
 		rows = append(rows, []string{"tenant", "key"})

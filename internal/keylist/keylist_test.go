@@ -35,16 +35,17 @@ func TestReadsBothForms(t *testing.T) {
 func TestAMalformedLineRefusesTheWholeList(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"order-16\norder-1":        "cut short",
-		"tenant,key\nacme,order-1": "cut short",
-		"4:acme6:refundo1\n":       "whole id",
-		"a\nacme,b\n":              "line 2: it looks like CSV",
-		"a\n\nb c\n":               "line 3: idempotency_key_malformed",
-		"a\n\"b\"\n":               "line 2: idempotency_key_malformed",
-		"tenant,key\nacme,\n":      "line 2: idempotency_key_missing",
-		"tenant,key\nother,a\n":    `line 2: its tenant is not "acme"`,
-		"tenant,key\n,a\nb\n":      "line 3: it has 1 cells",
-		"\xff\xfea\x00":            "UTF-16",
+		"order-16\norder-1":          "cut short",
+		"tenant,key\nacme,order-1":   "cut short",
+		"4:acme6:refundo1\n":         "whole id",
+		"tenant,key\n,0:6:refunda\n": "whole id",
+		"a\nacme,b\n":                "line 2: it looks like CSV",
+		"a\n\nb c\n":                 "line 3: idempotency_key_malformed",
+		"a\n\"b\"\n":                 "line 2: idempotency_key_malformed",
+		"tenant,key\nacme,\n":        "line 2: idempotency_key_missing",
+		"tenant,key\nother,a\n":      `line 2: its tenant is not "acme"`,
+		"tenant,key\n,a\nb\n":        "line 3: it has 1 cells",
+		"\xff\xfea\x00":              "UTF-16",
 	} {
 		got, err := keylist.Read(strings.NewReader(text), keylist.Options{Operation: "refund", Tenant: "acme"})
 		if got != nil || err == nil || !strings.Contains(err.Error(), want) {
@@ -61,7 +62,6 @@ func TestReadsWhatItWrites(t *testing.T) {
 		{key("", "a"), key("", "b#1")},
 		{key("", "tenant,key"), key("", "a")},
 		{key(`Ann "A", Ltd`, "a"), key("", "a")},
-		{{Operation: "refund", ID: "0:6:refunda"}}, // On a line of its own, it would be refused as a whole id.
 	} {
 		var text strings.Builder
 		if err := keylist.Write(&text, keys); err != nil {
