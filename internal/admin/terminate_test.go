@@ -117,7 +117,8 @@ func TestAWrongImportRunsOnlyAfterItsTermination(t *testing.T) {
 		}
 		wantWarning(t, b.Client, b.load("x"), admin.VerbTerminate, "second effect")
 		b.insist("x", admin.VerbTerminate, admin.VerbAllowRetry)
-		if !deliver(t.Context(), b.Client, job("x"), nil) || b.load("x").Downstream.KeyEpoch <= rules.MaxLostKeyChanges {
+		ran := deliver(t.Context(), b.Client, job("x"), nil)
+		if !ran || b.load("x").Downstream.KeyEpoch <= rules.MaxLostKeyChanges {
 			t.Errorf("got %+v, want a run with keys that no lost record has used", b.load("x"))
 		}
 	})
