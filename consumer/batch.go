@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/away"
+	"github.com/claimonce/claimonce/internal/logkey"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -133,7 +134,8 @@ func (b *batch) leftRunning() (call string) {
 }
 
 func (j *batchJob) describe(what string) string {
-	return fmt.Sprintf("%s of %s (key hash %s)", what, j.route.cfg.Operation, j.KeyHash())
+	key := logkey.Text(j.currentKey(), j.route.cfg.Ledger.LogRawKeys)
+	return fmt.Sprintf("%s of %s (%s)", what, j.route.cfg.Operation, key)
 }
 
 func lastOfEachGroup(messages []*queue.Message) map[string]*queue.Message {

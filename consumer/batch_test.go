@@ -164,11 +164,15 @@ func TestHandleNamesAHandlerThatStillRuns(t *testing.T) {
 				}
 				return "", ctx.Err()
 			}
+			r.Config.Ledger.LogRawKeys = true
 			r.Queue.Send(message("k", `{}`))
 			msgs, _, _ := r.Queue.Take(1)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			batch, err := r.Consumer().Handle(ctx, msgs)
+			if deaf && !strings.Contains(batch.LeftRunning, `key "k"`) {
+				t.Errorf("got %q, want the raw key", batch.LeftRunning)
+			}
 			if got, _, _ := strings.Cut(batch.LeftRunning, " of "); err != nil || got != want {
 				t.Errorf("got %q and %v, want %q", batch.LeftRunning, err, want)
 			}

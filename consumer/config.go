@@ -87,7 +87,8 @@ type Config struct {
 	// Logger tells you what goes wrong: it gets each failed attempt with its error, other problems, and a summary of
 	// each busy minute. Set it to choose the log's format or level. Default: [slog.Default].
 	//
-	// It sees keys only as hashes, and no bodies. If your errors quote personal data, set Ledger.HideErrors.
+	// It sees no bodies, and keys only as hashes unless you set Ledger.LogRawKeys.
+	// If your errors quote personal data, set Ledger.HideErrors.
 	// The ledger, reconciler, source, store and sender use it too, unless they have their own.
 	Logger *slog.Logger
 	// Observe is told how each delivery ended. Set it to keep your own metrics, or to wait for a message in a test.
@@ -224,6 +225,7 @@ func (c Config) operationProblems() (p setting.Problems) {
 	p.If(c.Handler.decode == nil, "Handler is empty; pass a function that is not nil to Call, Job, JSON, Decode or Raw")
 	plan := engine.PlanOf(c.Recovery)
 	p = append(p, plan.Check(c.Ledger.Transactional))
+	p.If(c.Handler.call && c.Ledger.Transactional, engine.NoStepIfTransactional)
 	cannotList := c.Store != nil && c.Store.Describe().List == nil
 	p.If(plan.Finders != nil && cannotList, "%s must find interrupted operations, but the store %T "+
 		"cannot list its records; set List in its store.Traits", plan.Name, c.Store)
@@ -240,6 +242,10 @@ func (c Config) operationProblems() (p setting.Problems) {
 	p.If(c.Operation == "", "Operation is empty; name the work, for example refund")
 	p.If(c.Operation != "" && err != nil, "no key can have this operation and tenant: %w", err)
 	p.If(c.Key.problem != nil, "Key: %w", c.Key.problem)
+	p.If(c.Key.messageID && c.Source != nil && !c.Source.Describe().UniqueIDs,
+		"Key: MessageIDAsKey needs ids that are never reused, as on SQS, and the source %T does not promise them "+
+			"(queue.Traits.UniqueIDs); read the producer's id with KeyAttribute, KeyField or KeyFunc; "+
+			"if there is none, docs/keys.md#messages-without-an-id has a KeyFunc for Kafka", c.Source)
 	p.If(c.Tenant.problem != nil, "Tenant: %w", c.Tenant.problem)
 	p.If(c.CreatedAt.problem != nil, "CreatedAt: %w", c.CreatedAt.problem)
 
@@ -251,7 +257,10 @@ func (c Config) operationProblems() (p setting.Problems) {
 func (c Config) sharedProblems() (p setting.Problems) {
 	p.Duration("Backoff", c.Backoff)
 	p.Duration("BackoffMax", c.BackoffMax)
-	p.Duration("PendingBound", c.PendingBound)
+	p.DurationFrom("PendingBound", c.PendingBound, time.Second)
+	if c.Source != nil {
+		p.Unit("the source's Visibility", c.Source.Describe().Visibility, time.Millisecond)
+	}
 	p.If(c.BackoffMax < c.Backoff, "BackoffMax (%v) is below Backoff (%v)", c.BackoffMax, c.Backoff)
 	return p
 }

@@ -84,11 +84,13 @@ func TestRunRefusesAMissingOrInvalidRecovery(t *testing.T) {
 		transactional bool
 		says          []string
 	}{
-		"missing":   {says: []string{"Recovery is required", "AtLeastOnce", "AtMostOnce", "SameKey", "LookUp"}},
-		"no memory": {recovery: dedupe.SameKey(0), says: []string{"how long the provider remembers a key"}},
-		"no time":   {recovery: reconcile.LookUp(0, step), says: []string{"LookUp got 0s"}},
-		"no finder": {recovery: reconcile.Void[reconcile.Finder](time.Minute), says: []string{"Void has no finder"}},
-		"no doubt":  {dedupe.AtMostOnce(), true, []string{"Transactional", "use dedupe.AtLeastOnce"}},
+		"missing":    {says: []string{"Recovery is required", "AtLeastOnce", "AtMostOnce", "SameKey", "LookUp"}},
+		"no memory":  {recovery: dedupe.SameKey(0), says: []string{"how long the provider remembers a key"}},
+		"no time":    {recovery: reconcile.LookUp(0, step), says: []string{"LookUp got 0s"}},
+		"no finder":  {recovery: reconcile.Void[reconcile.Finder](time.Minute), says: []string{"Void has no finder"}},
+		"no doubt":   {dedupe.AtMostOnce(), true, []string{"Transactional", "use dedupe.AtLeastOnce"}},
+		"a provider": {reconcile.LookUp(time.Minute, step), true, []string{"keep LookUp and remove Transactional"}},
+		"a key":      {dedupe.SameKey(time.Hour), true, []string{"keep SameKey and remove Transactional"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -98,6 +100,16 @@ func TestRunRefusesAMissingOrInvalidRecovery(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestTransactionalRefusesACall(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.Config.Recovery = dedupe.AtLeastOnce()
+		r.Config.Ledger.Transactional = true
+		pay := func(context.Context, string, int) (string, error) { return "paid", nil }
+		r.wantRefused(consumer.Call(pay), "remove Transactional", "replace AtLeastOnce")
+	})
 }
 
 func TestWrappedSourceKeepsItsHeartbeat(t *testing.T) {

@@ -120,7 +120,7 @@ func (r *route) unknownFor(rec store.Record) time.Duration {
 
 const (
 	sendTimeout   = 30 * time.Second
-	unsentWarning = "the operation took effect, but its outgoing messages could not be sent"
+	unsentWarning = "the operation completed, but its outgoing messages could not be sent"
 )
 
 // sendOutgoing sends the messages of a completed operation, even during a stop.
@@ -143,15 +143,15 @@ func (j *job) sendOutgoing(rec store.Record) (d queue.Disposal) {
 		d.Disposition = queue.Abandoned
 	case errors.Is(err, dedupe.ErrNoResult):
 		d = deadLetter(deadletter.OutgoingLost,
-			"the operation took effect, but its outgoing messages are gone; send them by hand, and do not run it again")
+			"the operation completed, but its outgoing messages are gone; send them by hand, and do not run it again")
 	case waited >= cfg.PendingBound && j.Message.Receives != 1: // A redriven message gets one more delivery.
-		d = deadLetter(deadletter.OutgoingUnsent, "the operation took effect, but its outgoing messages cannot be sent")
+		d = deadLetter(deadletter.OutgoingUnsent, "the operation completed, but its outgoing messages cannot be sent")
 	default:
 		d = worker.Nack(away.WhileUnsent(waited, cfg.Backoff, j.route.tuning.PendingBackoffMax))
 	}
 	d.Attempts = rec.Retry.Attempt
 	j.route.log.WarnContext(ctx, unsentWarning,
-		"key_hash", j.KeyHash(), "messages", rec.Outbox.Count, "replayed", e.Replayed, "in", d.Delay, "err", err)
+		j.KeyAttr(), "messages", rec.Outbox.Count, "replayed", e.Replayed, "in", d.Delay, "err", err)
 	return d
 }
 
@@ -175,7 +175,7 @@ func (j *job) sendIfAbandoned(s worker.Signals, r *engine.Report) {
 	}
 	if err != nil {
 		j.route.log.WarnContext(ctx, unsentWarning,
-			"key_hash", j.KeyHash(), "messages", r.Record.Outbox.Count, "err", err)
+			j.KeyAttr(), "messages", r.Record.Outbox.Count, "err", err)
 	}
 }
 
@@ -215,7 +215,7 @@ func (j *job) watchSetup(r *engine.Report, d *queue.Disposal) {
 	}
 	cause := fmt.Errorf("the worker has stopped, because its set-up is wrong: %w", f.Err)
 	if stop := w.stop.Load(); stop != nil && w.cause.CompareAndSwap(nil, &cause) {
-		j.route.log.ErrorContext(j.Context(), "the set-up is wrong, so the worker stops", "key_hash", j.KeyHash())
+		j.route.log.ErrorContext(j.Context(), "the set-up is wrong, so the worker stops", j.KeyAttr())
 		(*stop)()
 	}
 }

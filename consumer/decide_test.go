@@ -107,7 +107,7 @@ func (r *rig) pendingDelays() {
 func TestPendingIsListedBeforeItIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Recovery = dedupe.AtMostOnce()
-		r.Config.PendingBound = time.Nanosecond
+		r.Config.PendingBound = time.Second
 		r.Store.Put(r.abandoned("k", store.NoRerun, 1))
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Hour)
@@ -259,7 +259,7 @@ func TestLetterOfAMalformedMessageSaysWhatItsKeyHasDone(t *testing.T) {
 	for says, before := range map[string]func(*site, consumer.Config){
 		"half done (finished steps: refund)": interruptions["half done"],
 		"may have taken effect":              interruptions["lost answer"],
-		"has taken effect":                   func(s *site, cfg consumer.Config) { s.runFor(time.Second, cfg) },
+		"its key is completed":               func(s *site, cfg consumer.Config) { s.runFor(time.Second, cfg) },
 	} {
 		atSite(t, func(t *testing.T, s *site) {
 			cfg := versionsOf(s.bank)["AtMostOnce, steps"]

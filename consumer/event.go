@@ -22,6 +22,7 @@ type Event struct {
 	Err         error          // from the handler, the store or the source
 
 	Ran        bool // The handler was called.
+	Declined   bool // The handler ran and succeeded, but its last step was declined.
 	Panicked   bool // The handler or another callback panicked.
 	Replayed   bool // The stored result or failure answered the message.
 	HandedBack bool // It was nacked unclaimed, because all handlers were slow, or its group's head failed or was slow.
@@ -46,6 +47,7 @@ func (e Event) LogValue() slog.Value {
 		}
 	}
 	add(e.Outcome != 0, slog.String("outcome", e.Outcome.String()))
+	add(e.Declined, slog.Bool("declined", true))
 	add(e.HandedBack, slog.Bool("handed_back", true))
 	add(e.Ignored, slog.Bool("ignored", true))
 	add(e.Limited, slog.Bool("limited", true))

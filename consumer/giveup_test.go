@@ -94,7 +94,7 @@ func TestDuplicateDoesNotRunAfterItsHandlerGaveUp(t *testing.T) {
 	}
 }
 
-func TestNobodyGivesUpWhileAnAttemptIsInDoubt(t *testing.T) {
+func TestOnlyARepeatableJobGivesUpInDoubt(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, errs := range map[string][5]error{
 		"the first attempt":  {errPlain, errLocked, errLocked, errLocked, errLocked},
@@ -106,6 +106,10 @@ func TestNobodyGivesUpWhileAnAttemptIsInDoubt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			givingUp(t, func(run int) error { return errs[run-1] }, func(t *testing.T, r *rig) {
 				r.Work(2 * time.Hour)
+				if strings.HasSuffix(t.Name(), "Job,_AtLeastOnce") && name != "an unknown outcome" {
+					r.wantJobGivenUp() // This is the one exception.
+					return
+				}
 				r.wantNotices(0)
 				if rec := r.Store.Record(keyOf("k")); rec.Finished() || rec.Attention.Reasons == 0 {
 					t.Errorf("got %s with attention %d, want it left to a person", rec.State, rec.Attention.Reasons)
@@ -243,4 +247,63 @@ func TestGivingUpAnInnerOperationDoesNotEndTheOuter(t *testing.T) {
 			t.Errorf("got %d notices of the inner operation, want 1", notices)
 		}
 	})
+}
+
+func (r *rig) wantJobGivenUp() {
+	r.T.Helper()
+	got := workertest.WithPrefix(r.Queue.Journal.All(), "notice")
+	if want := []string{"notice while terminated, context: <nil>"}; !slices.Equal(got, want) {
+		r.T.Errorf("got %q, want %q", got, want)
+	}
+	for _, l := range r.Queue.Letters() {
+		if l.Reason != deadletter.Terminated || !strings.Contains(l.Detail, "may have taken effect") {
+			r.T.Errorf("got %s: %s, want a terminated job that may have taken effect", l.Reason, l.Detail)
+		}
+	}
+}
+
+func TestJobGivesUpAfterPlainErrors(t *testing.T) {
+	for name, work := range map[string]func(context.Context) error{
+		"errors":   func(context.Context) error { return errPlain },
+		"timeouts": func(ctx context.Context) error { return wait(ctx, time.Hour) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Timeout = time.Second
+				r.Job(func(ctx context.Context, _ order) error { return r.orGiveUp(ctx, work(ctx)) })
+				for range 2 {
+					r.Queue.Send(message("k", `{"amount":1}`))
+					r.Work(time.Hour)
+				}
+				r.WantRuns("k", 5)
+				r.wantJobGivenUp()
+				if got := len(r.Queue.Letters()); got != 2 {
+					t.Errorf("got %d dead letters, want 2", got)
+				}
+			})
+		})
+	}
+}
+
+func TestJobCannotEndWhatAnotherHandlerHasRun(t *testing.T) {
+	for _, last := range []error{errPlain, dedupe.Permanent(errBroken)} {
+		givingUp(t, func(int) error { return errLocked }, func(t *testing.T, r *rig) {
+			r.Work(time.Millisecond)
+			r.WantRuns("k", 1)
+			r.Config.Recovery = dedupe.AtLeastOnce()
+			r.Job(func(ctx context.Context, _ order) error {
+				if r.Ran("k") == 2 {
+					return errPlain
+				}
+				return r.orGiveUp(ctx, last)
+			})
+			r.Work(time.Hour)
+			if strings.Contains(t.Name(), "Job,_AtLeastOnce") {
+				r.wantJobGivenUp()
+				return
+			}
+			r.wantNotices(0)
+			r.WantState("k", store.StateRetryable)
+		})
+	}
 }

@@ -253,3 +253,13 @@ func TestHandlerCanVouchThatItStoppedBeforeItsRequest(t *testing.T) {
 		}
 	})
 }
+
+func TestRetryAfterWithoutAUnitKeepsTheBackoff(t *testing.T) {
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.Config.Recovery, r.Config.Backoff = dedupe.AtLeastOnce(), 10*time.Minute
+		r.Job(func(context.Context, order) error { return dedupe.RetryAfter(errors.New("busy"), 30) })
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
+		r.WantRuns("k", 1)
+	})
+}

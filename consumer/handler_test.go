@@ -170,7 +170,7 @@ func TestCallMayHaveAnyOperationName(t *testing.T) {
 func TestStepKeyIsAVersion4UUIDThatSurvivesALostRecord(t *testing.T) {
 	t.Parallel()
 	atSite(t, func(t *testing.T, s *site) {
-		for _, body := range []string{`{"row":17}`, `{"row":18}`} {
+		for _, body := range []string{`{"items":[],"row":17}`, `{"items":[],"row":18}`} {
 			s.records = memstore.New()
 			sendTo(s.queue, refundKey.ID, body)
 			s.runFor(time.Second, versionsOf(s.bank)["SameKey, Call"])

@@ -281,11 +281,14 @@ func TestKeyReuseSaysIfOnlyNullsWereAdded(t *testing.T) {
 		{`{"amount":1}`, `{"amount":1,"note":null}`, true},
 		{`{"amount":1}`, `{"a":null,"amount": 1,"b":null}`, true},
 		{`{"amount":1,"old":null}`, `{"amount":1,"old":null,"note":null}`, true},
-		{`{"lines":[{"id":9007199254740993},null]}`, `{"lines":[{"id":9007199254740993,"note":null},null]}`, true},
+		{
+			`{"amount":1,"lines":[{"id":9007199254740993},null]}`,
+			`{"amount":1,"lines":[{"id":9007199254740993,"note":null},null]}`, true,
+		},
 		{`{"amount":1}`, `{"amount":2,"note":null}`, false},
 		{`{"amount":1}`, `{"amount":1,"note":""}`, false},
 		{`{"amount":1,"note":"gift"}`, `{"amount":1,"note":null}`, false},
-		{`{"id":9007199254740992}`, `{"id":9007199254740993,"note":null}`, false},
+		{`{"amount":1,"id":9007199254740992}`, `{"amount":1,"id":9007199254740993,"note":null}`, false},
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			retry := message("k", c.retry)

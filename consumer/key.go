@@ -82,7 +82,10 @@ func KeyFunc(f func(m *queue.Message) (key string, ignore bool, err error)) Key 
 }
 
 // MessageIDAsKey uses the broker's message id as the key, which then appears in logs. This catches only
-// redeliveries: a message that is sent again has a new id. Don't use it on Kafka, where a new topic reuses ids.
+// redeliveries: a message that is sent again has a new id.
+//
+// [New] refuses it unless the source has [queue.Traits].UniqueIDs. SQS has them, but a recreated Kafka topic reuses its
+// offsets. docs/keys.md has a key for Kafka records without an id.
 //
 // A redriven message has a new id, but keeps its first key if the console or the command line sent it back.
 // AWS's own redrive keeps the key only of letters that the worker wrote. A letter that SQS moved by itself comes back

@@ -94,10 +94,10 @@ func bare(id, body string) queue.Message { return queue.Message{ID: id, Body: []
 
 func TestKeyInTheBodyRunsOnce(t *testing.T) {
 	for key, body := range map[string]string{
-		"r-1,7":                   `{"order":{"id":"r-1"},"lines":[7]}`,
-		"55,-7":                   `{"order":{"id":55.0},"lines":[-7.0]}`,
-		"9007199254740993,-1":     `{"order":{"id":9007199254740993},"lines":[-1]}`,
-		"caf%C3%A9%20au/lait,%2C": ` {"order":{"id":"caf\u00e9 au/lait"},"lines":[","]}`,
+		"r-1,7":                   `{"order":{"id":"r-1"},"lines":[7],"amount":1}`,
+		"55,-7":                   `{"order":{"id":55.0},"lines":[-7.0],"amount":1}`,
+		"9007199254740993,-1":     `{"order":{"id":9007199254740993},"lines":[-1],"amount":1}`,
+		"caf%C3%A9%20au/lait,%2C": ` {"order":{"id":"caf\u00e9 au/lait"},"lines":[","],"amount":1}`,
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			r.Config.Key = consumer.KeyField("/order/id", "/lines/0")
@@ -180,7 +180,8 @@ func TestLongTenantsKeepTheirKeysApart(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Key, r.Config.Tenant = consumer.KeyField("/id"), consumer.TenantField("/source")
 		for i, end := range []string{"a", "b", "a"} {
-			r.Queue.Send(bare(fmt.Sprint(i), `{"id":5,"source":"`+strings.Repeat("regions/north/", 10)+end+`"}`))
+			source := strings.Repeat("regions/north/", 10) + end
+			r.Queue.Send(bare(fmt.Sprint(i), `{"id":5,"amount":1,"source":"`+source+`"}`))
 		}
 		r.Queue.Send(bare("none", `{"id":5}`))
 		r.Work(time.Minute)
@@ -212,7 +213,7 @@ func TestCreationTimeInTheBody(t *testing.T) {
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			r.Config.CreatedAt = consumer.CreatedAtField("/at")
-			r.Queue.Send(message("k", `{"at":`+value+`}`))
+			r.Queue.Send(message("k", `{"amount":1,"at":`+value+`}`))
 			r.Work(time.Second)
 			if e := r.First("m-k"); e.Reason != reason || e.Ran != (reason == "") {
 				t.Errorf("%s: got %+v, want the reason %q", value, e, reason)
@@ -292,7 +293,7 @@ func TestRetryOfAPointerIsADuplicate(t *testing.T) {
 			return []byte(object), nil
 		}
 		for _, id := range []string{"a", "b", "c", "gone"} {
-			m := message("batch-9", `{"s3Key":"`+id+`"}`)
+			m := message("batch-9", `{"amount":1,"s3Key":"`+id+`"}`)
 			m.ID = id
 			r.Queue.Send(m)
 			r.Work(time.Minute)

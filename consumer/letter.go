@@ -17,14 +17,14 @@ func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
 	case fate == engine.FateExhausted:
 		return advisedLetter(deadletter.Exhausted, rec.Reason, rec)
 	case fate == engine.FateKeyReuse:
-		detail := "the key was used for another request; " + letter.Advice(deadletter.KeyReuse)
+		detail := "the key was used for another request; " + letter.AdviceIn(rec.State, deadletter.KeyReuse)
 		return deadLetter(deadletter.KeyReuse, detail)
 	case fate == engine.FateSharedName:
 		return deadLetter(deadletter.SharedName, letter.Advice(deadletter.SharedName))
+	case rec.State == store.StateTerminated: // Also after GiveUp, because given_up promises that nothing happened.
+		return advisedLetter(deadletter.Terminated, letter.WhyTerminated(rec), rec)
 	case rules.GivenUp(rec):
 		return advisedLetter(deadletter.GivenUp, rec.Reason, rec)
-	case rec.State == store.StateTerminated:
-		return advisedLetter(deadletter.Terminated, rec.Reason, rec)
 	}
 	return deadLetter(deadletter.Failed, rec.Reason)
 }
@@ -34,9 +34,9 @@ func advisedLetter(reason, cause string, rec *store.Record) queue.Disposal {
 	return deadLetter(reason, cause+"; "+advice(reason, letter.HistoryOf(*rec)))
 }
 
-// advice is [letter.Advice], unless a step has finished. Whoever starts such an operation anew pays twice.
+// advice is [letter.AdviceIn], unless a step has finished. Whoever starts such an operation anew pays twice.
 func advice(reason string, h letter.History) string {
-	next := letter.Advice(reason)
+	next := letter.AdviceIn(h.State, reason)
 	switch {
 	case h.Finished == "":
 		return next
@@ -55,7 +55,7 @@ func warningAbout(h letter.History) string {
 	case h.Finished != "":
 		return "half done (finished steps: " + h.Finished + ")" + never
 	case h.State == store.StateCompleted:
-		return "its key has taken effect" + never
+		return "its key is completed" + never
 	case h.MayHaveEffect:
 		return "its key may have taken effect" + never
 	case h.State == store.StateTerminated:

@@ -47,7 +47,9 @@ func (c *Consumer) logStart(ctx context.Context) {
 
 // summary counts each delivery once, until the next summary line.
 type summary struct {
-	completed, duplicates, unknown, returned, deadLettered, ignored atomic.Int64
+	completed, declined, duplicates, unknown, returned, deadLettered, ignored atomic.Int64
+
+	declinedSteps atomic.Int64 // whatever became of their deliveries
 
 	first sync.Once
 }
@@ -55,14 +57,16 @@ type summary struct {
 func (c *Consumer) logSummary(ctx context.Context) {
 	s := &c.summary
 	completed := s.completed.Swap(0)
+	declined := s.declined.Swap(0)
 	duplicates := s.duplicates.Swap(0)
 	unknown := s.unknown.Swap(0)
 	returned := s.returned.Swap(0)
 	dead := s.deadLettered.Swap(0)
 	ignored := s.ignored.Swap(0)
-	if completed+duplicates+unknown+returned+dead+ignored > 0 {
-		c.log.InfoContext(ctx, "deliveries in the last minute", "completed", completed, "duplicates", duplicates,
-			"unknown", unknown, "returned", returned, "dead_lettered", dead, "ignored", ignored)
+	if completed+declined+duplicates+unknown+returned+dead+ignored > 0 {
+		c.log.InfoContext(ctx, "deliveries in the last minute", "completed", completed, "declined", declined,
+			"duplicates", duplicates, "unknown", unknown, "returned", returned, "dead_lettered", dead,
+			"ignored", ignored, "declined_steps", s.declinedSteps.Swap(0))
 	}
 }
 
@@ -71,10 +75,12 @@ func (j *job) addToSummary(ctx context.Context) {
 	case e.PathCheck:
 	case e.Ignored:
 		s.ignored.Add(1)
+	case e.Disposition == queue.Acked && e.Declined:
+		s.declined.Add(1)
 	case e.Disposition == queue.Acked && e.Ran:
 		s.completed.Add(1)
 		s.first.Do(func() {
-			j.route.log.InfoContext(ctx, "completed the first operation since the start", "key_hash", j.KeyHash())
+			j.route.log.InfoContext(ctx, "completed the first operation since the start", j.KeyAttr())
 		})
 	case e.Disposition == queue.Acked:
 		s.duplicates.Add(1)
@@ -102,7 +108,7 @@ func (j *job) logAttempt(attempt int, r *engine.Report, d queue.Disposal) {
 	if r.Delay > 0 {
 		args = append(args, "retry_after", r.Delay)
 	}
-	args = append(args, "key_hash", j.KeyHash(), "message_id", j.Message.ID)
+	args = append(args, j.KeyAttr(), "message_id", j.Message.ID)
 	if p, ok := errors.AsType[*dedupe.PanicError](r.HandlerErr); ok {
 		level, text = slog.LevelError, "handler panicked"
 		args = append(args, "panic", guard.Text(p.Value), "stack", string(p.Stack))
@@ -134,12 +140,14 @@ func (j *job) logDeadLetter(ctx context.Context, d queue.Disposal) {
 		{"in_doubt", j.history.InDoubt},
 		{"finished", j.history.Finished},
 		{"redrive", j.history.Redrive},
-		{"key_hash", j.KeyHash()},
-		{"message_id", j.Message.ID},
 	} {
 		if a[1] != "" {
 			args = append(args, a[0], a[1])
 		}
+	}
+	args = append(args, j.KeyAttr())
+	if j.Message.ID != "" {
+		args = append(args, "message_id", j.Message.ID)
 	}
 	if d.Attempts > 0 {
 		args = append(args, "attempts", d.Attempts, "state", j.history.State.String())
@@ -157,6 +165,6 @@ func (j *job) causeOf(d queue.Disposal) string {
 		return cmp.Or(j.failure, "the body cannot be decoded; the dead letter has the error")
 	}
 	// The line has the advice under "redrive".
-	before, after, _ := strings.Cut(d.Detail, letter.Advice(d.Reason))
+	before, after, _ := strings.Cut(d.Detail, letter.AdviceIn(j.history.State, d.Reason))
 	return strings.TrimSuffix(before, "; ") + after
 }

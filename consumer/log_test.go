@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -76,6 +77,27 @@ func TestAttemptsOfAHeldMessageAreInTheLog(t *testing.T) {
 	})
 }
 
+func TestCaughtDeclinesAreInTheLog(t *testing.T) {
+	for hide, want := range map[bool]string{false: ledgertest.DeclineReason, true: "hidden by HideErrors"} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			log := r.logged()
+			r.Config.Ledger.HideErrors = hide
+			r.Queue.Send(message("a", `{}`), message("b", `{}`))
+			handle := func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+				value, err := ledgertest.CatchDecline(ctx, op)
+				if op.Attempt() == 1 { // The second attempt replays the decline.
+					return "", dedupe.NotCommitted(errPlain)
+				}
+				return value, err
+			}
+			r.runFor(2*time.Minute, consumer.JSON(handle))
+			wantLines(t, log, `WARN msg="step declined".* operation=\w+ .*step=pay err="`+want+`"`, 2)
+			wantLines(t, log, `completed=0 declined=2 .* declined_steps=2`, 1)
+			wantLines(t, log, `completed the first`, 0)
+		})
+	}
+}
+
 func TestHideErrorsCoversATerminatedJob(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		log := r.logged()
@@ -100,6 +122,36 @@ func TestHideErrorsKeepsAHandlersErrorOutOfTheLog(t *testing.T) {
 			wantLines(t, log, `err="`+want+`"`, 3)
 			if strings.Contains(log.String(), "smtp") == hide {
 				t.Errorf("HideErrors is %v, and the log is:\n%s", hide, log)
+			}
+		})
+	}
+}
+
+// The worker, the engine and the reconciler each log something about an unknown outcome.
+func TestEachLineWithAHashHasTheRawKeyOnlyWithLogRawKeys(t *testing.T) {
+	t.Parallel()
+	for _, raw := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			log := r.logged()
+			r.Config.Ledger.LogRawKeys = raw
+			r.Config.PendingBound = time.Hour
+			r.Config.Recovery = reconcile.LookUp(time.Minute, reconcile.Step("pay",
+				func(context.Context, reconcile.Question) (string, bool, error) { return "", false, errPlain }))
+			r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+				return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "", errSMTP })
+			}
+			r.Config.Tenant = consumer.FixedTenant("acme")
+			r.Queue.Send(message("order-17", `{}`))
+			r.Queue.Entries[0].Message.ID = "m" // The rig makes the id from the key.
+			r.Work(3 * time.Hour)
+			wantLines(t, log, `msg="handler failed".*535 bad password.* key_hash=`, 1)
+			wantLines(t, log, `msg="outcome unknown:.* key_hash=`, 1)
+			wantLines(t, log, `msg="dead letter".* key_hash=`, 1)
+			wantLines(t, log, `key_hash=.* reconcile_attempts=2\b`, 1)
+			if raw {
+				wantLines(t, log, `tenant=acme key_hash=\w+ key=order-17\b`, strings.Count(log.String(), "key_hash="))
+			} else {
+				wantLines(t, log, "order-17", 0)
 			}
 		})
 	}

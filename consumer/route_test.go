@@ -227,10 +227,10 @@ func TestBodyCanPickTheRouteAndEachRouteItsKey(t *testing.T) {
 		refund.Types, refund.Key = []string{"Order Returned"}, consumer.KeyField("/return")
 		refund.Fingerprint = fingerprint.Config{Volatile: []string{"/try"}}
 		for i, body := range []string{
-			`{"type":"Order Paid","order":"17"}`,
-			`{"type":"Order Returned","order":"17","return":"1"}`,
-			`{"type":"Order Returned","order":"17","return":"2"}`,
-			`{"type":"Order Returned","order":"17","return":"2","try":2}`,
+			`{"amount":1,"type":"Order Paid","order":"17"}`,
+			`{"amount":1,"type":"Order Returned","order":"17","return":"1"}`,
+			`{"amount":1,"type":"Order Returned","order":"17","return":"2"}`,
+			`{"amount":1,"type":"Order Returned","order":"17","return":"2","try":2}`,
 		} {
 			s.Queue.Send(message(fmt.Sprint(i), body))
 		}

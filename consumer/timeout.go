@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // NoTimeout as a Timeout lets a handler run as long as it needs.
@@ -23,10 +25,13 @@ const (
 
 // checkTimeout says what is wrong with a Timeout that has got its default.
 func checkTimeout(d time.Duration) error {
-	if d == NoTimeout || d >= shortestTimeout && d <= longestTimeout {
+	if err := setting.Unit("the Timeout", d, shortestTimeout); err != nil {
+		return fmt.Errorf("%w, or consumer.NoTimeout", err)
+	}
+	if d == NoTimeout || d > 0 && d <= longestTimeout {
 		return nil
 	}
-	return fmt.Errorf("the Timeout is %v; give it a unit, as in 30 * time.Second, or use consumer.NoTimeout", d)
+	return fmt.Errorf("the Timeout is %v; it must be positive and at most a hundred years, or consumer.NoTimeout", d)
 }
 
 // A timeoutError is the cause of a handler's context that its Timeout has ended.
@@ -128,5 +133,5 @@ func (j *job) logLongRun(ctx context.Context, ran, timeout time.Duration) {
 		limit = timeout.String()
 	}
 	j.route.log.WarnContext(ctx, "a handler runs unusually long", "for", ran.Round(time.Millisecond), "timeout", limit,
-		"key_hash", j.KeyHash(), "message_id", j.Message.ID)
+		j.KeyAttr(), "message_id", j.Message.ID)
 }

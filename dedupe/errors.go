@@ -19,8 +19,8 @@ var (
 	// ErrKeyReuse ("idempotency_key_reuse"): the key was used for another request. A retry cannot help. Have a person
 	// compare the two requests, because a new key pays twice if they mean the same.
 	ErrKeyReuse = outcome.ErrKeyReuse
-	// ErrOtherRole ("operation_name_shared"): an HTTP route and a worker use the same operation name. A retry cannot
-	// help.
+	// ErrOtherRole ("operation_name_shared"): a worker, an HTTP route and SendTx each need an operation name of their
+	// own, and two of them share one. A retry cannot help.
 	ErrOtherRole = outcome.ErrOtherRole
 	// ErrInProgress ("request_in_progress"): another attempt is running. Retry later: see [InProgressError].
 	ErrInProgress = outcome.ErrInProgress
@@ -33,7 +33,7 @@ var (
 	// ErrExhausted ("attempts_exhausted"): the operation has used up its attempts and needs attention. A later call
 	// runs it again.
 	ErrExhausted = outcome.ErrExhausted
-	// ErrNoResult ("completed_without_result"): the operation took effect, but its stored result does not fit the type
+	// ErrNoResult ("completed_without_result"): the operation completed, but its stored result does not fit the type
 	// asked for, or its outgoing messages are lost. A retry cannot help, and must not be made with a new key.
 	ErrNoResult = outcome.ErrNoResult
 	// ErrOlderThanWindow ("older_than_window"): the record of the operation's first run may have expired, so a run
@@ -133,6 +133,10 @@ func Permanent(err error) error { return engine.Permanent(err) }
 // If this attempt or an earlier one may have had an effect, or if a step has finished, the operation is not given up.
 // Then err counts as if it stood alone, and notify is not called.
 //
+// A consumer.Job under [AtLeastOnce] needs no marks, because a repeat does no harm. If an attempt may have had an
+// effect, the job still ends, and notify is called. It is then stored as terminated, and dead-lettered as
+// operation_terminated. So its notice must not say that nothing happened.
+//
 // Tell the customer only in notify. Before that, the operation may have taken effect, or a crash may let it run again.
 //
 // notify may be nil. It is called at most once, after the handler has returned, and its context ends after 30 s.
@@ -146,5 +150,6 @@ func GiveUp(err error, notify func(ctx context.Context) error) error {
 func Unknown(err error) error { return engine.Unknown(err) }
 
 // RetryAfter asks for a delay before the next attempt. It says nothing about the effect: the wrapped error decides
-// that. A delay of more than 12 hours is cut to 12 hours. It returns nil if err is nil.
+// that. A delay of more than 12 hours is cut to 12 hours. A delay below a millisecond, such as a number without a
+// unit, means the usual back-off. It returns nil if err is nil.
 func RetryAfter(err error, delay time.Duration) error { return engine.RetryAfter(err, delay) }

@@ -117,4 +117,6 @@ const (
 	NoteNeverRedelivered = outcome.NoteNeverRedelivered
 	// NoteLongRefused means that an operation has joined the attention list, because it was refused for four hours.
 	NoteLongRefused = outcome.NoteLongRefused
+	// NoteLastStepDeclined means that a handler has caught a decline and succeeded, with no completed step after it.
+	NoteLastStepDeclined = outcome.NoteLastStepDeclined
 )

@@ -59,6 +59,9 @@ func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (sto
 //	RetryWithNewKey             not started   the same, but the step gets a new key
 //	any other error, a panic    in doubt      the attempt is over, and the Recovery decides what follows
 //
+// If no step has completed, return a decline from the handler. The operation then fails, and an operator can retry it.
+// Catch a decline only to undo an earlier step or to fall back to another: a completed operation never runs again.
+//
 // When the attempt is over, later steps refuse to run, and the handler's return is ignored.
 // If an earlier attempt of the step may have taken effect, every error ends the attempt. [Permanent] is then no
 // decline, and a person decides.
@@ -68,8 +71,8 @@ func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (sto
 // is stopped before it leaves. The step is then in doubt, whatever it returns. Fetch tokens with provider.ReadOnly.
 //
 // An error proves that nothing happened only if no earlier request of the step has left, and the last one was answered
-// or never left. Step sees only the requests that net/http makes with its context: turn off the retries of any other
-// client. docs/providers.md has the details.
+// or never left. A success proves nothing if the client has followed a redirect with a GET. Step sees only the requests
+// that net/http makes with its context: turn off the retries of any other client. docs/providers.md has the details.
 //
 // The name is part of the key, so never change it. It has 1 to 64 characters of A-Z a-z 0-9 _ - and dots.
 // A step's input must come only from the request and from the ids of earlier steps, because nothing else is the same

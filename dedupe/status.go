@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -24,7 +25,14 @@ const (
 	// PhaseUnknown means that an attempt may have taken effect, and nobody knows yet.
 	PhaseUnknown Phase = "unknown"
 	// PhaseDone means that the operation has taken effect. A payment that the provider has accepted as pending counts.
+	// If the handler catches the decline of one of several steps, also read [Status].Declines.
 	PhaseDone Phase = "done"
+	// PhaseEnqueued means that this is the record of a SendTx, which has stored its messages. The phase never changes,
+	// and says nothing about their work. For that, ask about a message's key under the worker's operation name.
+	PhaseEnqueued Phase = "enqueued"
+	// PhaseDeclined means that the handler has caught a decline and succeeded, and that no step has completed.
+	// The operation never runs again. Unlike after a failure, the handler's transaction and messages stand.
+	PhaseDeclined Phase = "declined"
 	// PhaseFailed means that the operation provably had no effect, and that no operator has ended it.
 	// Either the customer orders again or an operator allows a retry, but never both.
 	PhaseFailed Phase = "failed"
@@ -38,14 +46,18 @@ const (
 // A Status is what is known about one operation. R is the type that its handler returns.
 type Status[R any] struct {
 	Phase Phase
-	// Value is the handler's value. HasValue is false unless the phase is done and the value was stored. It is not
-	// stored if it was too large or must not be replayed, or if a person has resolved or imported the operation.
+	// Value is the handler's value. HasValue is false unless the phase is done or declined, and the value was stored.
+	// It is not stored if it was too large or must not be replayed, or if a person has resolved or imported the
+	// operation.
 	Value    R
 	HasValue bool
 	// ProviderIDs has an entry for each step that has taken effect, by its name. The step of a consumer.Call has the
 	// operation's name. An id is empty if nobody knew it, or if the result must not be replayed.
 	ProviderIDs map[string]string
-	Labels      map[string]string
+	// Declines has the reason for each declined step, by its name. A reason is for your staff, and may quote the
+	// provider. It is empty if the result must not be replayed.
+	Declines map[string]string
+	Labels   map[string]string
 	// Reason is the handler's last error, or a person's reason. It is for your staff, and may quote the provider.
 	Reason    string
 	StartedAt time.Time // the first claim; zero if there is no record
@@ -70,10 +82,11 @@ func StatusOf[R any](ctx context.Context, ledger *Ledger, key Key) (Status[R], e
 		return Status[R]{}, err
 	}
 	status := Status[R]{
-		Phase: PhaseOf(rec), ProviderIDs: providerIDs(rec), Labels: maps.Clone(rec.Labels), Reason: rec.Reason,
+		Phase: PhaseOf(rec), Labels: maps.Clone(rec.Labels), Reason: rec.Reason,
 		StartedAt: rec.CreatedAt, EndedAt: rec.EndedAt,
 	}
-	if status.Phase != PhaseDone {
+	status.ProviderIDs, status.Declines = stepOutcomes(rec)
+	if rec.State != store.StateCompleted || status.Phase == PhaseEnqueued {
 		return status, nil
 	}
 	res, err := ledger.Result(ctx, rec)
@@ -110,6 +123,10 @@ func PhaseOf(rec store.Record) Phase {
 	switch {
 	case rec.State == store.StateAbsent:
 		return PhaseNotSeen
+	case rec.State == store.StateCompleted && rec.Role == store.RoleProduce:
+		return PhaseEnqueued
+	case rules.AllStepsDeclined(&rec):
+		return PhaseDeclined
 	case rec.State == store.StateCompleted:
 		return PhaseDone
 	case rec.Finished() && rec.HalfDone():
@@ -124,16 +141,23 @@ func PhaseOf(rec store.Record) Phase {
 	return PhasePending
 }
 
-func providerIDs(rec store.Record) map[string]string {
-	var ids map[string]string
-	for _, mark := range rec.Steps {
-		if mark.State != store.StepCompleted {
-			continue
+// stepOutcomes returns nil for a map without entries.
+func stepOutcomes(rec store.Record) (ids, declines map[string]string) {
+	with := func(m map[string]string, step, text string) map[string]string {
+		if m == nil {
+			m = map[string]string{}
 		}
-		if ids == nil {
-			ids = map[string]string{}
-		}
-		ids[mark.Name] = mark.ProviderID
+		m[step] = text
+		return m
 	}
-	return ids
+	for _, step := range rec.Steps {
+		switch step.State {
+		case store.StepCompleted:
+			ids = with(ids, step.Name, step.ProviderID)
+		case store.StepDeclined:
+			declines = with(declines, step.Name, step.DeclineReason)
+		case store.StepNotStarted, store.StepStarted, store.StepInDoubt:
+		}
+	}
+	return ids, declines
 }

@@ -51,6 +51,41 @@ func TestStatusTellsTheStoryForTheWholeWindow(t *testing.T) {
 	})
 }
 
+func TestStatusShowsDeclines(t *testing.T) {
+	t.Parallel()
+	want := map[string]string{"pay": ledgertest.DeclineReason}
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.finish(ledgertest.CatchDecline)
+		if got := w.wantStatus(dedupe.PhaseDeclined, nil); got.Value != "unpaid" || !maps.Equal(got.Declines, want) {
+			t.Errorf("got %+v, want the value and the declines %v", got, want)
+		}
+	})
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.finish(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			_, _ = w.step(ctx, op, "reserve")
+			return ledgertest.CatchDecline(ctx, op)
+		})
+		got := w.wantStatus(dedupe.PhaseDone, map[string]string{"reserve": "id-reserve"})
+		if !maps.Equal(got.Declines, want) {
+			t.Errorf("after a completed step: got the declines %v, want %v", got.Declines, want)
+		}
+	})
+}
+
+func TestStatusHasNoDeclineReasonIfTheResultMustNotBeStored(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, _ = dedupe.Do(t.Context(), w.ledger, key, hundred, w.recovery,
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				_, err := ledgertest.CatchDecline(ctx, op)
+				return dedupe.Result{Replay: store.ReplayNever}, err
+			})
+		if got := w.wantStatus(dedupe.PhaseDeclined, nil).Declines; !maps.Equal(got, map[string]string{"pay": ""}) {
+			t.Errorf("got the declines %v, want the step without its reason", got)
+		}
+	})
+}
+
 func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(_ *testing.T, w *world) {

@@ -11,16 +11,15 @@ type Outgoing struct {
 	// To is the destination: a queue's URL for SQS, a topic for Kafka.
 	To string `stored:"to"`
 	// Operation is the operation that the message asks for. Set it if the destination's worker has routes.
+	// SendTx requires it if Key is the id of SendTx's own key, to check that the two operation names differ.
 	// A sender puts it into the attribute Operation-Name, which Attributes must not hold.
 	// It has no default, because even a worker without routes refuses a message that names another operation.
 	Operation string `stored:"operation"`
-	// Key is the message's idempotency key. Any text works, such as the operation's own key. If a worker would refuse
-	// it, it is sent in another spelling that ends in a digest. Any other key is sent unchanged, so a respelled key
-	// stays the same at the next hop. Two keys meet only if one is the other's respelling.
-	// Config.KeyCharacters are sent as they are, so the receiver must allow them too.
+	// Key is the idempotency key that the receiving worker claims, such as an order's id. Use the same key to read the
+	// status of that work, or to send it again. If it needs Config.KeyCharacters, the receiver must allow them too.
 	//
-	// Default: ID. Like a step's key, it stays the same for the same work, even if the record is lost. It changes if an
-	// operator gives the operation new downstream keys.
+	// SendTx requires a valid key, and never changes it. outbox.Send takes any text: it derives a UUID if Key is blank,
+	// and respells a key that a worker would reject.
 	Key string `stored:"key"`
 	// Group is the group of a FIFO queue, or the key of a Kafka record. It orders the messages of one operation.
 	// Messages of different operations can overtake each other, so give them a version if their order matters.
@@ -47,7 +46,7 @@ func (r Record) AwaitsRelay() bool {
 	return r.Undispatched() && r.Attention.Reasons == 0 && !r.Attention.At.IsZero()
 }
 
-// Undispatched reports whether the operation took effect and its messages are still to be sent.
+// Undispatched reports whether the operation completed and its messages are still to be sent.
 func (r Record) Undispatched() bool {
 	return r.State == StateCompleted && r.Outbox.Count > 0 && r.Outbox.DispatchedAt.IsZero()
 }

@@ -15,7 +15,7 @@ const (
 	StateAbsent     State = iota // nothing stored: the zero value
 	StateInProgress              // claimed; the owner is presumed alive until LockedUntil
 	StateRetryable               // not running; the same request may claim it again
-	StateCompleted               // took effect; the result is replayed
+	StateCompleted               // ran to its end, perhaps with declined steps; the result is replayed
 	StateFailed                  // ended for good without an effect; the failure is replayed
 	StateUnknown                 // the effect may have happened; a reconciler or a person must find out
 	StateTerminated              // ended, but may have had an effect, such as an operator's payment by hand
@@ -55,6 +55,7 @@ type ReasonCode string
 const (
 	ReasonGivenUp            ReasonCode = "given_up"              // failed: the handler returned dedupe.GiveUp
 	ReasonJobMayHaveEffect   ReasonCode = "job_may_have_effect"   // terminated: a Job ended after an attempt in doubt
+	ReasonJobGivenUp         ReasonCode = "job_given_up"          // terminated: the same, with dedupe.GiveUp
 	ReasonJobOverSteps       ReasonCode = "job_over_steps"        // retryable: a Job would repeat its steps
 	ReasonStepsNotVouchedFor ReasonCode = "steps_not_vouched_for" // retryable: the new handler may lack its steps
 	ReasonKeyNotReliedOn     ReasonCode = "key_not_relied_on"     // unknown: the new recovery ignores downstream keys
@@ -98,14 +99,15 @@ const (
 	HandlerCall  HandlerKind = "call"  // it is one step that has the operation's name: see consumer.Call
 )
 
-// A Role says what a completion means. The two roles never share a record: a worker would take "accepted" for
+// A Role says what a completion means. Two roles never share a record: a worker would take "accepted" for
 // "performed", and skip the work.
 type Role string
 
 // The roles. Their values are stored.
 const (
-	RolePerform Role = ""       // a consumer, or [dedupe.Do]
-	RoleAccept  Role = "accept" // an HTTP edge or a producer
+	RolePerform Role = ""        // a consumer, or [dedupe.Do]
+	RoleAccept  Role = "accept"  // an HTTP edge
+	RoleProduce Role = "produce" // SendTx, which only stores messages
 )
 
 // An AttentionReason says why a record is on the attention list, which reconcilers and operators read.

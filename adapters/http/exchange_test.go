@@ -346,3 +346,42 @@ func TestImportedKeyIsADuplicateForTheEdgeAndTheWorker(t *testing.T) {
 	}
 	r.WantRecord(store.StateCompleted, 0)
 }
+
+func TestLogSaysWhichRequestFailedAndWhy(t *testing.T) {
+	t.Parallel()
+	closed := errors.New("account closed")
+	for _, failure := range []error{closed, dedupe.Permanent(closed)} {
+		for _, private := range []bool{false, true} {
+			r := newRig(t, memory.New(), func(cfg *edge.Config) {
+				cfg.Ledger.LogRawKeys = !private
+				cfg.Ledger.HideErrors = private
+			})
+			r.Connect(edge.JSON(r.Edge, "pay", dedupe.AtLeastOnce(), http.StatusOK,
+				func(context.Context, *dedupe.Operation, map[string]any) (int, error) { return 0, failure }))
+			r.Post()
+			for text, want := range map[string]bool{r.Key().Hash(): true, r.Key().ID: !private, "closed": !private} {
+				if got := strings.Contains(r.Log.String(), text); got != want {
+					t.Errorf("the log holds %q: got %v, want %v:\n%s", text, got, want, &r.Log)
+				}
+			}
+		}
+	}
+}
+
+type quotedBody struct{}
+
+func (*quotedBody) UnmarshalJSON(body []byte) error { return errors.New(string(body)) }
+
+func TestDecodersErrorOnARetryStaysOutOfTheLog(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.Connect(r.Once(say(http.StatusTooManyRequests, "")))
+	r.Post()
+	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, http.StatusOK,
+		func(context.Context, *dedupe.Operation, quotedBody) (int, error) { return 0, nil }))
+	r.Post()
+	r.WantRecord(store.StateFailed, 1)
+	if strings.Contains(r.Log.String(), "visa") {
+		t.Errorf("the body is in the log:\n%s", &r.Log)
+	}
+}

@@ -157,7 +157,8 @@ func (s statusError) Error() string { return fmt.Sprintf("the handler answered %
 // See [Edge.Once] for operation and recovery. JSON panics if one of them or status is invalid.
 //
 // If T has a method Labels() map[string]string, its labels are stored with the claim, for people and finders.
-// A body that does not fit T gets 400. A new key then stays unused.
+// A body that does not fit T gets 400. A new key then stays unused. That includes a non-empty object of which no member
+// fits a field of T. To accept any object, use struct{}, a map or a type with an UnmarshalJSON method.
 //
 // The errors of f mean what they mean on a queue, and clients never see their text:
 //
@@ -236,6 +237,9 @@ func checkDeniesNoStep(op *engine.Operation, status int) error {
 	return dedupe.Permanent(statusError(status))
 }
 
+// errBodyRefused marks a decoder's error. It may quote the body, so it is never logged.
+var errBodyRefused = errors.New("the body cannot be decoded")
+
 // refuseBody handles a body that does not fit the function's type. It returns decodeErr if the key is unused.
 //
 // If the key has a record, the body may have fitted before a deploy, and a 400 would hide a payment. So the record
@@ -249,7 +253,7 @@ func (x *exchange) refuseBody(ctx context.Context, decodeErr error) (engine.Hand
 		if x.cfg.Webhook != nil {
 			return res, x.refuseEvent(ctx, res)
 		}
-		return res, dedupe.Permanent(decodeErr)
+		return res, dedupe.Permanent(fmt.Errorf("%w: %w", errBodyRefused, decodeErr))
 	}, nil
 }
 

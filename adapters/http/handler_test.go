@@ -91,6 +91,14 @@ func TestMalformedJSONClaimsNothing(t *testing.T) {
 	r.WantRecord(store.StateAbsent, 0)
 }
 
+func TestBodyOfWhichNoMemberFitsClaimsNothing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.typed("ch_1", nil)
+	r.Want("400 body_malformed", body(`{"payload":{"cents":1}}`))
+	r.WantRecord(store.StateAbsent, 0)
+}
+
 // Behind echo.WrapMiddleware, the router writes a handler's error after the edge has answered. Behind a short adapter
 // for gin, the handler writes to the router's own writer. In both cases the edge sees no response.
 func TestHandlerThatWroteNothingProvesNothing(t *testing.T) {

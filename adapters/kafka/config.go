@@ -121,6 +121,7 @@ func (c Config) validate(topics []string) error {
 	p.If(c.MaxRecords < 0 || c.MaxRecords > mostRecords,
 		"MaxRecords is %d; it must be positive, and at most %d (0 means the default)", c.MaxRecords, mostRecords)
 	p.If(c.MaxBytes < 0, "MaxBytes is %d; it must be positive (0 means the default)", c.MaxBytes)
+	p.Unit("Retention", c.Retention, time.Minute)
 	p.If(c.Retention < 0, "Retention is %v; it must be positive (0 means what the broker says)", c.Retention)
 	return errors.Join(append(p, checkOptions(c.Options, sourceOwns()))...)
 }

@@ -63,8 +63,8 @@ func secondsSince(name string, since time.Time) metric {
 
 // A tally says what became of one operation's messages in a batch.
 type tally struct {
-	succeeded, deadLettered int
-	retriedSince            time.Time // the earliest first receive of the messages that will come back
+	succeeded, declined, deadLettered int
+	retriedSince                      time.Time // the earliest first receive of the messages that will come back
 }
 
 // batch prints a line for each operation in the batch. firstReceives has them by message id.
@@ -83,7 +83,8 @@ func (m metrics) batch(events []consumer.Event, firstReceives map[string]time.Ti
 	for _, operation := range slices.Sorted(maps.Keys(tallies)) {
 		t := tallies[operation]
 		m.print(map[string]string{byOperation: operation}, count("Succeeded", t.succeeded),
-			count("DeadLettered", t.deadLettered), secondsSince("RetryAge", t.retriedSince))
+			count("Declined", t.declined), count("DeadLettered", t.deadLettered),
+			secondsSince("RetryAge", t.retriedSince))
 	}
 	m.unsent(events, firstReceives)
 }
@@ -102,9 +103,12 @@ func (m metrics) unsent(events []consumer.Event, firstReceives map[string]time.T
 }
 
 func (t *tally) add(e consumer.Event, firstReceive time.Time) {
+	if e.Declined {
+		t.declined++
+	}
 	switch {
 	case e.Disposition == queue.Acked:
-		if e.Ran { // Duplicates are acked during an outage too, and must not hide it.
+		if e.Ran && !e.Declined { // Duplicates are acked during an outage too, and must not hide it.
 			t.succeeded++
 		}
 	case e.Disposition == queue.DeadLettered:
@@ -130,6 +134,7 @@ func (m metrics) sweep(health consumer.Health, err error) {
 	}
 	backlog := health.Backlog
 	m.print(nil, count("Swept", swept), count("LeftToPeople", backlog.People),
+		count("ExhaustedJobs", backlog.ExhaustedJobs),
 		secondsSince("ListedAge", backlog.ListedSince), secondsSince("UnsentAge", backlog.UnsentSince))
 }
 

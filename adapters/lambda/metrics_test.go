@@ -17,6 +17,7 @@ import (
 	onlambda "github.com/claimonce/claimonce/adapters/lambda"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -129,14 +130,34 @@ func TestABatchPrintsWhatBecameOfItsMessages(t *testing.T) {
 		r.send("paid", "refused", "declined", "")
 		r.deliver(mapping{}, f, r.receive(10))
 		r.wantMetrics(map[string]float64{
-			"refund/Succeeded": 1, "refund/DeadLettered": 2, "refund/RetryAge": 0,
+			"refund/Succeeded": 1, "refund/Declined": 0, "refund/DeadLettered": 2, "refund/RetryAge": 0,
 		})
 
 		<-time.After(10 * time.Minute)
 		r.send("paid")
 		r.deliver(mapping{}, f, r.receive(10))
 		r.wantMetrics(map[string]float64{
-			"refund/Succeeded": 0, "refund/DeadLettered": 0, "refund/RetryAge": 600,
+			"refund/Succeeded": 0, "refund/Declined": 0, "refund/DeadLettered": 0, "refund/RetryAge": 600,
+		})
+	})
+}
+
+func TestACaughtDeclineIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	inBubble(t, "refunds", func(_ *testing.T, r *rig) {
+		r.change = func(c *consumer.Config) {
+			c.Recovery = dedupe.AtMostOnce()
+			c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ struct{}) (string, error) {
+				return ledgertest.CatchDecline(ctx, op)
+			})
+		}
+		f := r.process()
+		for range 2 {
+			r.send("declined")
+			r.deliver(mapping{}, f, r.receive(10))
+		}
+		r.wantMetrics(map[string]float64{
+			"refund/Succeeded": 0, "refund/Declined": 1, "refund/DeadLettered": 0, "refund/RetryAge": 0,
 		})
 	})
 }
@@ -152,7 +173,7 @@ func TestAMessageCannotAddADimension(t *testing.T) {
 		r.send(append(numbered(9), "refund")...)
 		r.deliver(mapping{}, r.process(), r.receive(10))
 		r.wantMetrics(map[string]float64{
-			"refund/Succeeded": 1, "refund/DeadLettered": 0, "refund/RetryAge": 0,
+			"refund/Succeeded": 1, "refund/Declined": 0, "refund/DeadLettered": 0, "refund/RetryAge": 0,
 		})
 	})
 }
@@ -162,7 +183,9 @@ func TestASweepPrintsOnlyWhatItHasCounted(t *testing.T) {
 	inBubble(t, "refunds", func(_ *testing.T, r *rig) {
 		f := r.process()
 		_ = r.invoke(f, schedule)
-		r.wantMetrics(map[string]float64{"Swept": 1, "LeftToPeople": 0, "ListedAge": 0, "UnsentAge": 0})
+		r.wantMetrics(map[string]float64{
+			"Swept": 1, "LeftToPeople": 0, "ExhaustedJobs": 0, "ListedAge": 0, "UnsentAge": 0,
+		})
 
 		<-time.After(15 * time.Minute)
 		r.breakTable(awstest.FailBefore("", 500, "InternalServerError"), func() bool { return true })

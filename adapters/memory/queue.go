@@ -1,9 +1,9 @@
 package memory
 
 import (
+	"crypto/rand"
 	"maps"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -57,7 +57,7 @@ type Queue struct {
 	mu       sync.Mutex
 	messages []*message // in the order of sending
 	dead     []Dead
-	serial   int           // numbers messages and deliveries
+	serial   int           // numbers the deliveries
 	changed  chan struct{} // closed and replaced when a message may have become visible
 }
 
@@ -97,8 +97,7 @@ func (q *Queue) Send(messages ...Message) (ids []string) {
 	defer q.mu.Unlock()
 	now := time.Now()
 	for _, m := range messages {
-		q.serial++
-		id := "m" + strconv.Itoa(q.serial)
+		id := rand.Text() // A counter would repeat after a restart, while a store may keep its records.
 		q.messages = append(q.messages, &message{Message: m.clone(), id: id, sent: now})
 		ids = append(ids, id)
 	}

@@ -27,6 +27,7 @@ func (q *Queue) Source() queue.Source {
 		Name:          "a queue in memory",
 		Visibility:    q.cfg.Visibility,
 		Shared:        true,
+		UniqueIDs:     true,
 		MaxRedelivery: func(context.Context) (time.Duration, error) { return retention, nil },
 	}}
 }

@@ -152,8 +152,8 @@ const (
 	exitDone    = 0
 	exitFailed  = 1   // a server or file failed, or the set-up is wrong
 	exitUsage   = 2   // the command was not understood; nothing was done
-	exitRefused = 3   // the record forbids it or has changed, or a batch has left some behind
-	exitNothing = 4   // nothing is stored under this key
+	exitRefused = 3   // the record forbids it or has changed, or a batch or a comparison is incomplete
+	exitNothing = 4   // nothing is stored under this key or name
 	exitDiffers = 5   // a statement and the records differ
 	exitStopped = 130 // interrupted; the shell convention for SIGINT
 )
@@ -161,8 +161,8 @@ const (
 const exitCodes = `  0    success, or a preview
   1    a server or a file failed, or the set-up is wrong
   2    the command was not understood; nothing was done
-  3    refused: the record does not allow it or has changed, or a batch has left some behind
-  4    nothing is stored under this key
+  3    refused: the record does not allow it or has changed, or a batch or a comparison is incomplete
+  4    nothing is stored under this key, or no record has this operation, tenant or label
   5    compare has found differences
   130  interrupted`
 

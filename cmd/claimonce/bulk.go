@@ -157,6 +157,7 @@ func (d *decider) decideBulk(ctx context.Context) error {
 		return err
 	}
 	d.previewBulk(plan)
+	d.warnOfBulkNames(ctx, plan)
 	if !d.consent.apply && !d.consent.yes {
 		if len(plan.Records) > 0 {
 			d.suggestApply()
@@ -174,6 +175,20 @@ func (d *decider) decideBulk(ctx context.Context) error {
 		return err
 	}
 	return d.reportBulk(d.applyBulk(ctx, plan))
+}
+
+// warnOfBulkNames covers the two forms in which a misspelled name skips no key.
+func (d *decider) warnOfBulkNames(ctx context.Context, plan admin.Bulk) {
+	switch {
+	case d.bulk.exhausted && len(plan.Records)+len(plan.Skipped) == 0:
+		d.warnOfNames(ctx, namesOfScope(d.scope))
+	case d.queued && len(plan.Records) > 0:
+		keys := make([]dedupe.Key, len(plan.Records))
+		for i, rec := range plan.Records {
+			keys[i] = rec.Key
+		}
+		d.warnOfNames(ctx, namesOfKeys(keys...))
+	}
 }
 
 func (d *decider) applyBulk(ctx context.Context, plan admin.Bulk) (admin.Bulk, error) {

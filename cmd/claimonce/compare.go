@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -28,9 +27,18 @@ the provider's id. Name several files if you like: they may overlap. The name - 
 It exits with 5 if it finds one of these differences:
   twice       the step was booked more than once, or under another id than its record has
   denied      the step was booked, but its record says that it had no effect
+  returned    the statement shows the step's payment as declined or returned
   missing     the record says that the step took effect, but no line has it
   no_record   no record has the line's key or id
   unreadable  the record is damaged, or from a newer version
+
+It exits with 0 only if it has checked the period from --from to --to, the records have the operation
+and its steps, and you have classified each line that names a step's key or id. Otherwise it exits
+with 3, and says what it needs.
+
+Classify lines with --paid, --declined, --returned and --ignore. Each takes column=value, and can be
+repeated. The values negative and positive match an amount. A line is paid only if all its
+classified columns say so.
 
 It scans the whole table, at half a read unit for each 4 KiB. docs/books.md says what it cannot see.
 
@@ -38,12 +46,20 @@ With --keys it reads no records, as after a restore. It derives the steps' keys 
 producer's keys, and prints those whose steps were all booked. All else goes to standard error. The
 list has one key in each line, or is CSV with the columns tenant and key. A third column, steps, may
 name each key's own steps, such as "pay/line-1 pay/line-2". A key with a booked --compensation is
-never printed as paid.
+never printed as paid. It exits with 3 if a key is not paid, because the statement may be outdated.`
 
---keys also needs a column with each line's status, and you must class every value in it. Name the
-paid ones with --only, and the others with --not-paid. A pending payment counts as paid.
-
-Repeats of --only for one column mean "or". With several columns, a line must fit them all.`
+// statusFlags are the flags that classify lines.
+//
+//nolint:gochecknoglobals // It is a constant table.
+var statusFlags = [...]struct {
+	name, meaning string
+	status        operator.Status
+}{
+	{"paid", "have moved money, or still may", operator.LinePaid},
+	{"declined", "are requests that have failed", operator.LineDeclined},
+	{"returned", "take a payment back", operator.LineReturned},
+	{"ignore", "say nothing about a payment, such as its fee", operator.LineIgnored},
+}
 
 // A comparison is one run of the compare command.
 type comparison struct {
@@ -51,30 +67,29 @@ type comparison struct {
 
 	statement operator.Statement
 	columns   operator.Columns
-	only      []string
+	statuses  [len(statusFlags)][]string
 	rate      float64
 	showIDs   bool
 
 	// These belong to --keys.
 	keys          string
-	notPaid       []string
 	compensations []string
 	spelling      keylist.Options
 
-	files   []string
-	leftOut map[string]int // how many lines --only has left out, by their column=value
+	files []string
 }
 
 func (a *app) compare() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "compare FILE...", Short: "Check a provider's statement against the records", Long: compareHelp,
-		Example: `  claimonce compare --operation refund statement.csv
-  claimonce compare -o refund --reference 'End to end' --id Booking --only Status=paid may.csv june.csv
-  claimonce compare -o refund --step refund --from 2026-06-01 --to 2026-06-03 monday.csv tuesday.csv
+		Example: `  claimonce compare -o refund --from 2026-06-01 --to 2026-06-03 monday.csv tuesday.csv \
+    --paid Status=paid --paid Status=pending --declined Status=declined
+  claimonce compare -o refund --from 2026-06-01 --to 2026-07-01 june.csv \
+    --reference 'End to end' --id Booking --paid Amount=negative --returned Amount=positive
   claimonce compare -o refund --step refund --keys sent.txt statement.csv \
-    --only Status=paid --only Status=pending --not-paid Status=declined > paid.txt`,
+    --paid Status=paid --paid Status=pending --declined Status=declined > paid.txt`,
 	}
-	c := &comparison{app: a, leftOut: map[string]int{}}
+	c := &comparison{app: a}
 	c.addFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, files []string) error {
 		c.files = files
@@ -100,18 +115,18 @@ func (c *comparison) addFlags(cmd *cobra.Command) {
 	c.scopeFlags(cmd, (*admin.Scope)(&s.Scope))
 	f.StringVar(&c.columns.Reference, "reference", "reference", "`column` with the step's key; '' if there is none")
 	f.StringVar(&c.columns.ID, "id", "id", "`column` with the provider's id; '' if there is none")
-	f.StringArrayVar(&c.only, "only", nil, "read only lines with this `column=value`; repeats for a column mean \"or\"")
+	for i, flag := range statusFlags {
+		f.StringArrayVar(&c.statuses[i], flag.name, nil, "lines with this `column=value` "+flag.meaning)
+	}
 	f.StringSliceVar(&s.Steps, "step", nil,
 		"`name` of a step that the provider performs; repeatable (default: those booked)")
-	f.Var((*instant)(&s.From), "from", "the statement is complete from this time, or day in UTC (default: guessed)")
-	f.Var((*instant)(&s.To), "to", "and until before this time, or day in UTC (default: guessed)")
+	f.Var((*instant)(&s.From), "from", "the statement is complete from this time, or day in UTC")
+	f.Var((*instant)(&s.To), "to", "and until before this time, or day in UTC")
 	s.MaxLatency = time.Hour
 	durationVar(f, &s.MaxLatency, "max-latency", "how long a request can take to show in a statement")
 	f.BoolVar(&c.showIDs, "result", false, "also show the ids that the records hold, which may be their results")
 	numberVar(f, &c.rate, "rate", 5000, "read at most this `number` of records per second; 0 means no limit")
 	f.StringVar(&c.keys, "keys", "", "print the paid keys of this `file`, and read no records")
-	f.StringArrayVar(&c.notPaid, "not-paid", nil,
-		"with --keys: lines with this `column=value` never move money; repeatable")
 	f.StringSliceVar(&c.compensations, "compensation", nil,
 		"with --keys: `name` of a step that runs only after a decline; repeat it for more")
 	spellingFlags(cmd, &c.spelling)
@@ -132,11 +147,9 @@ func (c *comparison) checkFlags(cmd *cobra.Command) error {
 		return usage("--to must be after --from; for one day, give the next day as --to")
 	case len(c.compensations) > 0 && c.keys == "":
 		return usage("--compensation needs --keys; records show their own steps")
-	case len(c.notPaid) > 0 && c.keys == "":
-		return usage("--not-paid needs --keys; without it, --only is enough")
-	case c.keys != "" && len(c.only) == 0: // No record can contradict such a line.
+	case c.keys != "" && !cmd.Flags().Changed("paid"): // No record can contradict such a line.
 		return usage("a refused request would count as paid, and an import would lose its payment: " +
-			"name each paid status, as in --only Status=paid --only Status=pending. " +
+			"name each paid status, as in --paid Status=paid --paid Status=pending. " +
 			"If a statement has no such column, add one")
 	case s.MaxLatency == 0:
 		return usage("--max-latency must be more than 0")
@@ -146,51 +159,31 @@ func (c *comparison) checkFlags(cmd *cobra.Command) error {
 			return usage("--%s has no use with --keys, which reads every line and no record", name)
 		}
 	}
-	return c.parseFilters()
+	return c.parseStatuses()
 }
 
-// parseFilters refuses a --not-paid that would leave no line out, because its lines would count as paid.
-func (c *comparison) parseFilters() error {
-	c.columns.Only = map[string][]string{}
-	for _, only := range c.only {
-		column, value, ok := strings.Cut(only, "=")
-		if !ok || column == "" {
-			return usage("--only needs a column and a value, as in --only status=paid")
-		}
-		column = strings.ToLower(column)
-		c.columns.Only[column] = append(c.columns.Only[column], value)
-	}
-	for _, cell := range c.notPaid {
-		column, _, ok := strings.Cut(strings.ToLower(cell), "=")
-		if !ok || c.columns.Only[column] == nil {
-			return usage("--not-paid needs a column that --only names too, and a value, as in status=declined")
-		}
-		if containsFold(c.only, cell) {
-			return usage("%s is in both --only and --not-paid; remove one", shellQuote(cell))
+func (c *comparison) parseStatuses() error {
+	c.columns.Statuses = map[string]operator.Status{}
+	for i, flag := range statusFlags {
+		for _, cell := range c.statuses[i] {
+			if strings.Index(cell, "=") < 1 {
+				return usage("--%s needs a column and a value, as in Status=VALUE", flag.name)
+			}
+			cell = strings.ToLower(cell)
+			if other, ok := c.columns.Statuses[cell]; ok && other != flag.status {
+				return usage("%s is in both --%s and another flag; remove one", shellQuote(cell), flag.name)
+			}
+			c.columns.Statuses[cell] = flag.status
 		}
 	}
 	return nil
 }
 
-func containsFold(all []string, text string) bool {
-	return slices.ContainsFunc(all, func(s string) bool { return strings.EqualFold(s, text) })
-}
-
-func (c *comparison) linesLeftOut() (sum int) {
-	for _, n := range c.leftOut {
-		sum += n
-	}
-	return sum
-}
-
 func (c *comparison) readStatements() error {
 	for _, name := range c.files {
 		err := c.withFile(name, func(r io.Reader) error {
-			lines, leftOut, err := operator.ReadStatement(name, r, c.columns)
-			for cell, n := range leftOut {
-				c.leftOut[cell] += n
-			}
-			if c.statement.Lines == nil { // A copy of a million lines would take 56 MB.
+			lines, err := operator.ReadStatement(name, r, c.columns)
+			if c.statement.Lines == nil { // A copy of a million lines would take 80 MB.
 				c.statement.Lines = lines
 			} else {
 				c.statement.Lines = append(c.statement.Lines, lines...)
@@ -198,35 +191,24 @@ func (c *comparison) readStatements() error {
 			return err
 		})
 		if errors.Is(err, csvtable.ErrNoHeader) {
-			return usage("%w. Name the columns with --reference and --id", err)
+			return usage("%w. Name the columns with --reference and --id. "+
+				"If the file has no header, put a line before it that names each column", err)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if c.keys != "" {
-		return c.checkLeftOut()
-	}
-	if len(c.leftOut) > 0 && len(c.statement.Lines) == 0 { // A misspelled value must not look like books that agree.
-		return usage("--only leaves none of the %d lines; check its values", c.linesLeftOut())
-	}
 	return nil
 }
 
-// checkLeftOut lets --keys drop a line only if a person has called it not paid. No record shows the mistake otherwise.
-func (c *comparison) checkLeftOut() error {
-	var unclassed []string
-	for _, cell := range slices.Sorted(maps.Keys(c.leftOut)) {
-		if !containsFold(c.notPaid, cell) {
-			unclassed = append(unclassed, fmt.Sprintf("%s (%s)", shellQuote(cell), counted(c.leftOut[cell], "line")))
-		}
+// explainInconclusive adds the flags, which the operator package doesn't know, and the exit code.
+func explainInconclusive(err error) error {
+	if !errors.Is(err, operator.ErrInconclusive) {
+		return err
 	}
-	if len(unclassed) == 0 {
-		return nil
-	}
-	return usage("say whether these lines are paid: %s. Add --only for each value whose money has moved or "+
-		"still may, such as a pending payment. Add --not-paid only if it never will, because such a key can run again",
-		strings.Join(unclassed, ", "))
+	return exitError{exitRefused, fmt.Errorf("%w\n"+
+		"Classify with --paid, --declined, --returned or --ignore. A pending payment counts as paid.\n"+
+		"See claimonce compare --help for those, and for --from, --to, --step and --id", err)}
 }
 
 func (a *app) withFile(name string, read func(io.Reader) error) error {
@@ -250,16 +232,17 @@ func (c *comparison) againstRecords(ctx context.Context) error {
 	}
 	found, err := c.publicClient().Compare(ctx, c.statement)
 	finish()
-	if err != nil {
+	if err != nil && !errors.Is(err, operator.ErrInconclusive) {
 		return err
 	}
-	if err := c.printComparison(found); err != nil {
+	inconclusive := explainInconclusive(err)
+	if err := c.printComparison(found, inconclusive == nil); err != nil {
 		return err
 	}
 	if n := len(found.Differences); n > 0 {
-		return exitError{exitDiffers, fmt.Errorf("found %s", counted(n, "difference"))}
+		return exitError{exitDiffers, errors.Join(fmt.Errorf("found %s", counted(n, "difference")), inconclusive)}
 	}
-	return nil
+	return inconclusive
 }
 
 // instant is a flag for a time, or for the beginning of a day in UTC.
@@ -295,7 +278,7 @@ func (c *comparison) findPaid() error {
 	}
 	found, err := operator.FindPaid(orders, c.statement.Lines)
 	if err != nil {
-		return err
+		return explainInconclusive(err)
 	}
 	if err := c.printPaid(found.Paid); err != nil {
 		return err
@@ -307,6 +290,10 @@ func (c *comparison) findPaid() error {
 	fmt.Fprintf(c.err, "Read %s: %d paid, %d partly paid, %d compensated, %d not paid.\n",
 		counted(len(orders), "key"), len(found.Paid), len(found.Partly), len(found.Compensated), len(found.Unpaid))
 	c.printUncompared(c.err, found.Foreign)
+	if slices.ContainsFunc(found.Differences, func(d operator.Difference) bool { return d.Kind == operator.Returned }) {
+		fmt.Fprintln(c.err, "returned: The key counts as neither paid nor unpaid, and a worker may pay it again. "+
+			"Ask the provider, and import it as docs/restore.md says, before any worker starts.")
+	}
 	if slices.ContainsFunc(found.Differences, func(d operator.Difference) bool { return d.Kind == operator.NoRecord }) {
 		fmt.Fprintln(c.err, "no_record: The line fits no key of the list. Explain it before any worker starts: "+
 			"a wrong --step, tenant or spelling makes a paid key look unpaid, "+
@@ -315,6 +302,9 @@ func (c *comparison) findPaid() error {
 	}
 	if len(found.Partly)+len(found.Compensated)+len(found.Differences) > 0 {
 		return exitError{exitDiffers, errors.New("the printed keys are paid, but the lines above need a person")}
+	}
+	if len(found.Unpaid) > 0 {
+		return exitError{exitRefused, errors.New("the printed keys are paid; check the others at the provider")}
 	}
 	return nil
 }
@@ -356,7 +346,8 @@ func (c *comparison) printPaid(keys []dedupe.Key) error {
 const (
 	ifCompensated = "Never do their other steps, by hand or by a worker: the earlier ones were taken back."
 	ifPartlyPaid  = "A worker may repeat their booked steps, and an import would skip the others.\n" +
-		"Those may be in an earlier statement, or were declined."
+		"Those may be in an earlier statement, or were declined.\n" +
+		"If none is booked, the key is in an ignored line or in another key's payment, and may be paid."
 )
 
 // printUnpaid lists every key, because an outdated statement looks like a complete one. Only the provider can tell.

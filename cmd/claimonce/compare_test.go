@@ -15,9 +15,13 @@ import (
 
 // refund runs a refund whose step returns id and err, and gives the step's key.
 func (r *rig) refund(order, id string, err error) (stepKey string) {
-	_, _ = dedupe.Do(r.t.Context(), r.ledger(dedupe.Config{}), dedupe.Key{Operation: "refund", ID: order}, []byte(`{}`),
+	return r.runStep("refund", order, id, err)
+}
+
+func (r *rig) runStep(name, order, id string, err error) (stepKey string) {
+	_, _ = dedupe.Do(r.t.Context(), r.ledger(dedupe.Config{}), dedupe.Key{Operation: name, ID: order}, []byte(`{}`),
 		dedupe.AtMostOnce(), func(ctx context.Context, op *dedupe.Operation) (string, error) {
-			return dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
+			return dedupe.Step(ctx, op, name, func(_ context.Context, key string) (string, error) {
 				stepKey = key
 				return id, err
 			})
@@ -39,7 +43,7 @@ func TestCompareReportsADay(t *testing.T) {
 		time.Sleep(9 * time.Hour)
 		clean := "reference,id\n" + r.refund("order-1", "re_1", nil) + ",re_1\n"
 		r.input = clean
-		r.does("compare --operation refund -", exitDone)
+		r.does("compare --operation refund -", exitRefused)
 
 		twice := r.refund("order-2", "re_3", nil)
 		r.refund("order-6", "re_secret", nil)
@@ -67,17 +71,17 @@ func TestCompareReportsADay(t *testing.T) {
 func TestCompareReadsABanksOverlappingExports(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		const header = "\uFEFFKonto 4711\r\nBetrag;End to end;Buchung;Status\r\n"
+		first := r.refund("order-1", "", dedupe.RetryWithNewKey(errReset))
+		time.Sleep(time.Hour)
 		key := strings.ToUpper(r.refund("order-1", "77", nil))
+		time.Sleep(48 * time.Hour)
 		row := func(id, status string) string { return fmt.Sprintf("12,50;\"%s\";%s;%s\r\n", key, id, status) }
-		monday := r.file("monday.csv", header+row("76", "refused")+row("77", "Paid"))
+		monday := r.file("monday.csv", header+"12,50;"+first+";76;refused\r\n"+row("77", "Paid"))
 		tuesday := r.file("tuesday.csv", header+row("77", "cleared"))
 		line := "compare -o refund --reference End~to~end --id buchung " + monday + " " + tuesday
-		out := r.does(line+" --only Status=paid --only status=cleared", exitDone)
-		for _, want := range []string{"1 line that --only leaves out", "1 line with the id of an earlier line"} {
-			if !strings.Contains(out, want) {
-				t.Errorf("got %s, want %q", out, want)
-			}
-		}
+		line += twoDays + " --paid Status=paid --paid status=cleared"
+		wantTexts(t, r.does(line+" --declined status=refused", exitDone), "1 line with the id of an earlier line")
+		line += " --paid status=refused"
 		if out, want := r.does(line, exitDiffers), "76 (line 3 of "+monday; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
 		}
@@ -86,7 +90,7 @@ func TestCompareReadsABanksOverlappingExports(t *testing.T) {
 
 func TestCompareRefusesBadInputBeforeItScans(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
-		keys := " --only id=1 --keys " + r.file("keys.txt", "order-1\n")
+		keys := " --paid id=1 --keys " + r.file("keys.txt", "order-1\n")
 		r.input = "reference,id\na,1\n"
 		r.server.ResetCalls()
 		for _, c := range []struct {
@@ -99,16 +103,13 @@ func TestCompareRefusesBadInputBeforeItScans(t *testing.T) {
 			{"- --id= --reference=", "name a column", exitUsage},
 			{"- --from 2000-01-02 --to 2000-01-02", "the next day", exitUsage},
 			{"- --from 2000-01-02T10:00:00", "is not a time", exitUsage},
-			{"- --only id", "a column and a value", exitUsage},
-			{"- --only id=2", "leaves none", exitUsage},
+			{"- --paid id", "a column and a value", exitUsage},
 			{"-" + keys, "--step refund", exitUsage},
 			{"- --step refund --from 2000-01-02" + keys, "no use with --keys", exitUsage},
 			{"- --step refund --keys " + r.file("keys.txt", "order-1\n"), "would count as paid", exitUsage},
-			{"- --not-paid id=2", "needs --keys", exitUsage},
-			{"- --step refund --not-paid status=declined" + keys, "that --only names too", exitUsage},
-			{"- --step refund --not-paid ID=1" + keys, "in both", exitUsage},
-			{"- --step refund --only id=1 --keys " + r.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
-			{r.file("cut.csv", "reference,id\na,1\nb\n"), "line 3: it has 1 cells", exitFailed},
+			{"- --step refund --declined ID=1" + keys, "in both", exitUsage},
+			{"- --step refund --paid id=1 --keys " + r.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
+			{r.file("cut.csv", "reference,id\na1,1\na2\n"), "line 3: it has 1 cells", exitFailed},
 		} {
 			if out := r.does("compare -o refund "+c.flags, c.code); !strings.Contains(out, c.want) {
 				t.Errorf("%s: got %s, want %q", c.flags, out, c.want)
@@ -131,9 +132,9 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 			}
 		}
 		book("", "a", "hold", "pay")
-		const line = "compare -o refund --step hold --only status=paid - --keys "
+		const line = "compare -o refund --step hold --paid status=paid - --keys "
 		code, out, errs := r.run(line + r.file("keys.txt", "a\nb\n") + " --step pay")
-		if code != exitDone || out != "a\n" {
+		if code != exitRefused || out != "a\n" {
 			t.Errorf("got exit %d and %q, want only a; %s", code, out, errs)
 		}
 
@@ -162,17 +163,18 @@ func TestCompareNeedsEveryStatusClassedToFindPaidKeys(t *testing.T) {
 			r.input += rec.DownstreamKey("refund", 0) + ",re_" + status + "," + status + "\n"
 		}
 		line := "compare -o refund --step refund - --keys " + r.file("keys.txt", "paid\nPending\nrefused\nlate\n")
+		wantTexts(t, r.does(line, exitUsage), "would count as paid")
 		for flags, want := range map[string]string{
-			"":                    "would count as paid",
-			" --only status=paid": "status=pending (1 line), status=refused (1 line)",
-			" --only status=paid --not-paid status=refused": "paid: status=pending (1 line).",
+			" --paid status=paid":                           `"status=pending" (line 3 of -), "status=refused"`,
+			" --paid status=paid --declined status=refused": `: "status=pending" (line 3 of -)` + "\n",
 		} {
-			if code, out, errs := r.run(line + flags); code != exitUsage || out != "" || !strings.Contains(errs, want) {
+			code, out, errs := r.run(line + flags)
+			if code != exitRefused || out != "" || !strings.Contains(errs, want) {
 				t.Errorf("%q: got exit %d, %q and %q, want no key and %q", flags, code, out, errs, want)
 			}
 		}
-		code, out, errs := r.run(line + " --only status=paid --only status=pending --not-paid Status=Refused")
-		if code != exitDone || out != "paid\nPending\n" {
+		code, out, errs := r.run(line + " --paid status=paid --paid status=pending --declined Status=Refused")
+		if code != exitRefused || out != "paid\nPending\n" {
 			t.Errorf("got exit %d and %q, want the paid and the pending key; %s", code, out, errs)
 		}
 		hash := func(id string) string { return " hash:" + store.Key{Operation: "refund", ID: id}.Hash() + "\n" }
@@ -186,10 +188,10 @@ func TestCompareCountsTheStepsThatAreTooRecentToCheck(t *testing.T) {
 		r.input = "reference,id\n" + r.refund("order-1", "re_1", nil) + ",re_1\n"
 		time.Sleep(9 * time.Hour)
 		r.refund("order-2", "re_2", nil)
-		const day = "compare -o refund --from 2000-01-01 --to 2000-01-02 -"
-		wantTexts(t, r.does(day, exitDone), "No differences, but 1 step could not be checked.")
+		const day = "compare -o refund --from 1999-12-31 - --to 2000-01-01T"
+		wantTexts(t, r.does(day+"10:00:00Z", exitDone), "No differences, but 1 step could not be checked.")
 		time.Sleep(2 * time.Hour)
-		if out := r.does(day, exitDiffers); strings.Contains(out, "Not checked") {
+		if out := r.does(day+"12:00:00Z", exitDiffers); strings.Contains(out, "Not checked") {
 			t.Errorf("got %s, want the step only as missing", out)
 		}
 	})
@@ -205,7 +207,7 @@ func TestCompareTellsACompensatedKeyFromAPartlyPaidOne(t *testing.T) {
 				r.input += rec.DownstreamKey(step, 0) + "," + id + step + ",paid\n"
 			}
 		}
-		line := "compare -o refund --step hold,pay --compensation release --only status=paid - --keys " +
+		line := "compare -o refund --step hold,pay --compensation release --paid status=paid - --keys " +
 			r.file("keys.txt", "paid\nundone\nlate\nnew\n")
 		code, out, errs := r.run(line)
 		if code != exitDiffers || out != "paid\n" || !strings.Contains(errs, "0 partly paid, 2 compensated, 1 not") {

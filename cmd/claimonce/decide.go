@@ -138,6 +138,7 @@ func (d *decider) load(ctx context.Context, arg string) (store.Record, error) {
 	if err := d.spelling.Check(key); err != nil {
 		return rec, usage("%w", err)
 	}
+	d.warnOfNames(ctx, namesOfKeys(key))
 	return store.Record{Key: key}, nil
 }
 

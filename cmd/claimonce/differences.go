@@ -35,18 +35,18 @@ func (c *comparison) viewOfDifference(d operator.Difference) differenceView {
 }
 
 // printComparison keeps standard output to the differences if a script reads it.
-func (c *comparison) printComparison(found operator.Comparison) error {
+func (c *comparison) printComparison(found operator.Comparison, complete bool) error {
 	if c.asJSON {
 		c.printCoverage(c.err, found)
 		return printEach(c.app, found.Differences, c.viewOfDifference)
 	}
 	c.printDifferences(c.out, found.Differences)
 	c.printCoverage(c.out, found)
-	if len(found.Differences) == 0 {
+	if len(found.Differences) > 0 {
+		c.printMeanings(c.out, found)
+	} else if complete {
 		fmt.Fprintln(c.out, allClear(found))
-		return nil
 	}
-	c.printMeanings(c.out, found)
 	return nil
 }
 
@@ -95,7 +95,7 @@ func (c *comparison) placeOf(line operator.Line) string {
 
 // printCoverage says what was compared and what was not, so that "no differences" promises no more than it should.
 func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
-	lines := counted(len(c.statement.Lines)+c.linesLeftOut(), "line")
+	lines := counted(len(c.statement.Lines), "line")
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
 		lines, counted(found.Records, "record"), c.statement.Operation, counted(found.Agreed, "step"))
 	if found.Repeats > 0 {
@@ -103,8 +103,9 @@ func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
 			"If your exports don't overlap, check that --id is unique to each booking.\n",
 			counted(found.Repeats, "line"))
 	}
-	if found.Open > 0 {
-		fmt.Fprintf(w, "Booked once, and still running or in doubt: %s.\n", counted(found.Open, "step"))
+	for _, d := range found.Open {
+		fmt.Fprintf(w, "Booked, but still running or in doubt, so do not retry it: %s, step %s, as %s.\n",
+			d.Key.StoreID(), d.Step, c.bookedAs(c.viewOfDifference(d)))
 	}
 	var elsewhere []string
 	for scope, n := range found.Elsewhere {
@@ -132,8 +133,14 @@ func (c *comparison) printCoverage(w io.Writer, found operator.Comparison) {
 }
 
 func (c *comparison) printUncompared(w io.Writer, foreign []operator.Line) {
-	if len(c.leftOut) > 0 {
-		fmt.Fprintf(w, "Not compared: %s that --only leaves out.\n", counted(c.linesLeftOut(), "line"))
+	ignored := 0
+	for _, line := range c.statement.Lines {
+		if line.Status == operator.LineIgnored {
+			ignored++
+		}
+	}
+	if ignored > 0 {
+		fmt.Fprintf(w, "Not compared: %s that --ignore leaves out.\n", counted(ignored, "line"))
 	}
 	if len(foreign) == 0 {
 		return
@@ -155,7 +162,9 @@ func (c *comparison) printMeanings(w io.Writer, found operator.Comparison) {
 	meanings := map[operator.Kind]string{
 		operator.Twice: "It took effect more than once. If the provider agrees, keep one booking and reverse the " +
 			"others. Keep the one with the record's id, or the first if the record has no id.",
-		operator.Denied:     "It took effect, although its record denies that. Don't let it run again.",
+		operator.Denied: "It took effect, although its record denies that. Don't let it run again.",
+		operator.Returned: "A line shows it as declined or returned. That may be the reversal of an extra booking, " +
+			"so pay again only if the provider confirms that no booking of this step stands.",
 		operator.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
 		operator.NoRecord:   "Its record was lost or has expired, or it is a second payment or another system's.",
 		operator.Unreadable: "Its record is damaged or from a newer version, and was not compared.",
@@ -163,11 +172,6 @@ func (c *comparison) printMeanings(w io.Writer, found operator.Comparison) {
 	if found.Agreed == 0 {
 		meanings[operator.Twice] += " But nothing agrees, so check --id first."
 		meanings[operator.NoRecord] += " But nothing agrees, so check --reference and --table first."
-	}
-	if len(c.only) == 0 {
-		const hint = " If a line is a refused request, leave it out with --only."
-		meanings[operator.Twice] += hint
-		meanings[operator.Denied] += hint
 	}
 	if found.Imported > 0 {
 		meanings[operator.NoRecord] += " An imported record needs --step, and shows no rounds."

@@ -452,3 +452,12 @@ func (d *drill) onlyTheOldClaimIsListed(age time.Duration) {
 func aHandlerHangs(d *drill) { d.onlyTheOldClaimIsListed(time.Hour) }
 
 func aWorkerDiedHoursAgo(d *drill) { d.onlyTheOldClaimIsListed(3 * time.Hour) }
+
+func oneJobIsExhausted(d *drill) {
+	d.deploy(func(c *consumer.Config) {
+		c.Recovery = dedupe.AtLeastOnce()
+		c.Handler = consumer.Job(func(context.Context, any) error { return errReset })
+	})
+	d.meets(nil)
+	d.sees("list", subject, "attempts exhausted")
+}

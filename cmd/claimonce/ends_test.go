@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
@@ -149,7 +150,9 @@ func TestTheRetryOfAWrongImportSkipsTheKeysOfTheLostRecord(t *testing.T) {
 		if len(b.keys) != 2 || b.keys[0] == b.keys[1] {
 			t.Fatalf("got the downstream keys %v, want two that differ", b.keys)
 		}
-		b.does("compare "+b.linesFile("bank.csv", "id,reference", "re_2,"+b.keys[1]), 0)
+		time.Sleep(48 * time.Hour)
+		statement := b.linesFile("bank.csv", "id,reference", "re_2,"+b.keys[1])
+		b.does("compare"+twoDays+" "+statement, 0)
 	})
 }
 

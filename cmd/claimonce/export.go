@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,6 +30,9 @@ time, so export only counts it. --unfinished adds all that began before the peri
 
 The file gets its name only when it is complete. Until then it is FILE.partial, and the same command
 with --resume continues it. If a record is unreadable, export names it, writes the others and exits with 3.
+
+An empty period is no error. But if no record of any period has the --operation, --tenant or --label,
+export writes the file, prints the names that it found, and exits with 4.
 
 --remove then deletes the file's expired records from the table. The others stay, because they still
 answer duplicates. A record whose keys were voided at the provider never expires. One window after its
@@ -144,12 +148,40 @@ func (e *exporter) export(ctx context.Context) error {
 		return refused("%s lacks %s; \"claimonce doctor\" and \"inspect\" say more", e.path,
 			counted(e.done.Damaged, "unreadable record"))
 	}
-	return err
+	return cmp.Or(err, e.checkNames())
+}
+
+// checkNames tells a misspelled name from an empty period. The file stays, because the name may just be out of use.
+func (e *exporter) checkNames() error {
+	problem := e.done.Names.problem()
+	if e.done.Written > 0 && len(e.done.UnseenLabels) > 0 {
+		problem = fmt.Sprintf("no exported record has the label %q (found %s)", e.done.UnseenLabels[0], e.done.Labels)
+	}
+	if problem == "" {
+		return nil
+	}
+	return exitError{exitNothing, fmt.Errorf("%s. If the name is right, %s is complete. "+
+		"Otherwise correct it, and export to a new file", problem, e.path)}
+}
+
+// noteNames sees every record of the table, whatever its period.
+func (e *exporter) noteNames(rec store.Record) {
+	e.done.Names.see(rec.Key)
+	if !e.scope.Has(rec.Key) {
+		return
+	}
+	for label := range rec.Labels {
+		e.done.Labels.add(label)
+		e.done.UnseenLabels = slices.DeleteFunc(e.done.UnseenLabels, func(name string) bool { return name == label })
+	}
 }
 
 // prepare sets e.done to where the scan begins, and opens the partial file.
 func (e *exporter) prepare(ctx context.Context) (*partialFile, error) {
-	e.done = exportPosition{Choice: e.choice(), Began: e.now(), To: e.to}
+	e.done = exportPosition{
+		Choice: e.choice(), Began: e.now(), To: e.to,
+		Names: namesOfScope(e.scope), UnseenLabels: slices.Clone(e.labels),
+	}
 	if e.olderThan > 0 {
 		e.done.To = e.now().Add(-e.olderThan)
 	}
@@ -219,6 +251,7 @@ func (e *exporter) noteDamaged(id string, cause error) {
 func (e *exporter) encode(ctx context.Context, recs []store.Record, first bool) ([]byte, error) {
 	var lines []exportLine
 	for _, rec := range recs {
+		e.noteNames(rec)
 		if e.admit(rec) {
 			lines = append(lines, e.lineOf(ctx, rec))
 		}

@@ -234,6 +234,7 @@ func TestExportNamesADamagedRecord(t *testing.T) {
 			t.Errorf("got %q, want the record's id", out)
 		}
 		consoletest.Equal(t, "lines", len(linesByKey(t, readFile(t, path))), 1)
+		returns(r, r.ledger(dedupe.Config{}), dedupe.Key{Operation: "mail", ID: "sent"}, 1)
 		r.export("-o mail", "mails.csv")
 	})
 }

@@ -32,6 +32,10 @@ type exportPosition struct {
 	Damaged    int           `json:"damaged"`
 	Archived   int           `json:"archived"`
 	Window     time.Duration `json:"window"` // the shortest among the records seen
+
+	Names        nameCheck `json:"names"`
+	Labels       nameList  `json:"labels"`        // of the scope's records, in any period
+	UnseenLabels []string  `json:"unseen_labels"` // the names in --label that none of those records has
 }
 
 // A partialFile is an export that does not have its final name yet.

@@ -190,6 +190,7 @@ func (e *exporter) rowOf(line exportLine, step stepView) *csvRow {
 		e.addStep(row, step)
 	} else {
 		e.addCompletedSteps(row, line.Steps)
+		addDeclinedSteps(row, line.Steps)
 	}
 	if e.withResult {
 		text, missing := resultCell(line.Result)
@@ -212,6 +213,7 @@ func (e *exporter) addStep(row *csvRow, step stepView) {
 	if e.withResult {
 		row.add("provider_id", step.ProviderID)
 	}
+	row.add("decline_reason", step.DeclineReason)
 }
 
 // addCompletedSteps lists the steps that took effect, and their ids in the same order.
@@ -227,6 +229,16 @@ func (e *exporter) addCompletedSteps(row *csvRow, steps []stepView) {
 	if e.withResult {
 		row.add("provider_ids", strings.Join(ids, " "))
 	}
+}
+
+func addDeclinedSteps(row *csvRow, steps []stepView) {
+	var names []string
+	for _, step := range steps {
+		if step.State == store.StepDeclined.String() {
+			names = append(names, step.Name)
+		}
+	}
+	row.add("declined_steps", strings.Join(names, " "))
 }
 
 func resultCell(res *exportedResult) (text, missing string) {

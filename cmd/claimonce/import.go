@@ -34,6 +34,10 @@ then prints the command that closes the record, and exits with 3, also in a prev
 before any worker starts. Standard output has nothing else. A printed terminate refuses a record that is
 in doubt or half done, until you have asked the provider.
 
+An import under a misspelled name protects nothing. So if no key has a record, import reads up to 50,000
+items to find the operation with one of the list's tenants. If it finds only other names, it prints them
+and exits with 4. For a new or rare name, add --skip-name-check. An empty table needs no flag.
+
 Each key costs one read, at ten times the --rate. A new key also costs one write and one audit entry.
 If a key was wrongly imported as done, use terminate --verified. To let a terminated key run, use
 allow-retry.
@@ -58,6 +62,8 @@ type importer struct {
 	rate     float64
 	spelling keylist.Options
 
+	skipNameCheck bool
+
 	target []string // the flags that a printed command needs to find the same record
 }
 
@@ -74,6 +80,7 @@ func (a *app) importKeys() *cobra.Command {
 	a.scopeFlags(cmd, &im.scope)
 	a.actorFlags(cmd, &im.by, "`text` for the records and the audit trail (required)")
 	f.BoolVar(&im.failed, "failed", false, "the keys ended unpaid: record them as terminated, not as done")
+	f.BoolVar(&im.skipNameCheck, "skip-name-check", false, "accept an operation or tenant that has no records yet")
 	durationVar(f, &im.window, "window", "keep the records this long, if your workers' window is longer")
 	numberVar(f, &im.rate, "rate", defaultImportRate, "write at most this `number` per second; 0 means no limit")
 	spellingFlags(cmd, &im.spelling)
@@ -154,6 +161,9 @@ func (im *importer) importAll(ctx context.Context, keys []dedupe.Key) error {
 	if err != nil {
 		return err
 	}
+	if err := im.checkNames(ctx, plan); err != nil {
+		return err
+	}
 	im.printPreview(plan, len(keys))
 	if len(plan.New) == 0 {
 		return im.report(plan, "")
@@ -180,12 +190,26 @@ func (im *importer) importAll(ctx context.Context, keys []dedupe.Key) error {
 	return im.report(done, "imported")
 }
 
+// checkNames refuses an operation or tenant that the table does not know. A record of any listed key proves them.
+func (im *importer) checkNames(ctx context.Context, plan admin.Import) error {
+	recorded := plan.Completed + plan.Terminated + len(plan.Unfinished) + len(plan.Unreadable)
+	if im.skipNameCheck || recorded > 0 {
+		return nil
+	}
+	problem, err := im.sampleNames(ctx, namesOfKeys(plan.New...), sampleForRefusal)
+	if problem == "" {
+		return err
+	}
+	return exitError{exitNothing, fmt.Errorf("nothing was imported: %s. Check --operation and --tenant. "+
+		"If your workers use exactly these names, add --skip-name-check", problem)}
+}
+
 func (a *app) paceOf(keys int, what string, rate float64) (_ admin.Pace, finish func()) {
 	advance, finish := a.progressOf(what, func() int64 { return int64(keys) })
 	return admin.Pace{PerSecond: rate, Progress: func() { advance(1) }}, finish
 }
 
-// printPreview shows one key in full. Under a wrong operation or tenant, an import succeeds and protects nothing.
+// printPreview shows one key in full. In an empty table, only the operator can notice a wrong operation or tenant.
 func (im *importer) printPreview(plan admin.Import, keys int) {
 	ended := fmt.Sprintf("%d completed", plan.Completed)
 	then := "are duplicates"

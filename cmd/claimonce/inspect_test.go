@@ -153,6 +153,12 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 		rec.Reconcile.Until = now.Add(time.Minute)
 	case "messages not sent":
 		rec.Outbox.Count = 1
+	case "last step declined":
+		rec.Steps = []store.Step{{Name: "pay", State: store.StepDeclined, StartedAt: now}}
+		rec.Attention = store.Attention{}
+	case "only enqueued":
+		rec.Role = store.RoleProduce
+		rec.Attention = store.Attention{}
 	case "given up":
 		rec.ReasonCode = store.ReasonGivenUp
 		rec.Attention = store.Attention{}

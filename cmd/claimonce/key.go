@@ -48,7 +48,8 @@ func (a *app) find(
 	case !errors.Is(err, admin.ErrNotFound):
 		return rec, err
 	case hash == "":
-		return rec, fmt.Errorf("%w. Check %s, --operation and --tenant. %s", err, a.storeFlag(), admin.IfRestored)
+		return rec, fmt.Errorf("%w. Its message may be still queued or unsent. Check %s, --operation and --tenant. %s",
+			err, a.storeFlag(), admin.IfRestored)
 	case scan:
 		return a.scanForHash(ctx, s, hash)
 	}

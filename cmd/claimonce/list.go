@@ -25,9 +25,12 @@ costs 40 index queries of half a read unit each, and one read for each operation
 list --state shows the operations in one state. For unknown, it needs 8 such queries. For any other
 state it scans the table until it has found --limit operations, at half a read unit for each 4 KiB.
 
+If the list is empty, it reads 10 to 1,000 items, and warns if none has your --operation and --tenant.
+
 To follow the list, run "watch -n 30 claimonce list --attention".`,
 		Example: `  claimonce list --attention
   claimonce list --attention --operation refund --json
+  claimonce list -o refund --state failed
   claimonce list --state in_progress --older-than 1h`,
 	}
 	var filter admin.Filter
@@ -57,6 +60,9 @@ To follow the list, run "watch -n 30 claimonce list --attention".`,
 		}
 		if err != nil {
 			return err
+		}
+		if len(recs) == 0 {
+			a.warnOfNames(ctx, namesOfScope(filter.Scope))
 		}
 		return a.printList(recs, more)
 	})

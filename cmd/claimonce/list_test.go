@@ -27,7 +27,10 @@ func TestListByState(t *testing.T) {
 			"--state completed --operation other": "",
 			"--attention":                         "lost",
 		} {
-			out := r.does("list --json "+line, 0)
+			code, out, errs := r.run("list --json " + line)
+			if code != exitDone || (errs != "") != strings.HasSuffix(line, "other") {
+				t.Fatalf("%s: got exit %d and %q, want 0, and a warning only of an unknown name", line, code, errs)
+			}
 			got := map[string]bool{}
 			for l := range strings.Lines(out) {
 				var v view

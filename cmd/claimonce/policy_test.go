@@ -79,7 +79,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("send --queue refunds order-2 1", 0)
 		does("decisions", 0)
 		r.input = "reference,id\n"
-		does("compare -o refund -", 0)
+		does("compare -o refund -", exitRefused) // The scan works, but the statement has no period.
 		r.input = "ended\nrestored\n"
 		does("import -"+of, 0)
 		does("estimate --rate 20", 0)

@@ -137,6 +137,26 @@ func TestPostgresDoctorWithKafkaNeedsNoAWS(t *testing.T) {
 	r.wantSays("doctor"+flags, "claimonce_records")
 }
 
+func TestPostgresDoctorNoticesThatNothingDeletesExpiredRecords(t *testing.T) {
+	r, _ := onPostgres(t, pgtest.URL)
+	_, brokers := openTopics(r, "refunds", "refunds.dead")
+	now := time.Now()
+	for id, expiry := range map[string]time.Time{
+		"overdue": now.AddDate(0, 0, -9), "weekly": now.AddDate(0, 0, -7), "live": now.Add(time.Hour), "kept": {},
+	} {
+		old := now.AddDate(0, 0, -40)
+		rec := store.Record{
+			Schema: store.SchemaVersion, Key: keyOf(id), Revision: "1", Fingerprint: "f", State: store.StateCompleted,
+			Lease: store.Lease{ClaimedAt: old}, EndedAt: old, ExpiresAt: expiry,
+		}
+		if _, err := r.store.Swap(t.Context(), rec.Key, store.AbsentAt(old), rec); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.wantSays("doctor -o refund --topic refunds --dead-letters refunds.dead --brokers "+brokers,
+		"1 of 4 sampled records expired", "RunSweeper")
+}
+
 func TestPostgresRedrivesByTheRecord(t *testing.T) {
 	basetest.SkipIfShort(t)
 	r, _ := onPostgres(t, pgtest.URL)

@@ -102,9 +102,19 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 		if err != nil {
 			return err
 		}
+		a.warnOfUnmatched(ctx, r.Selection, batch.Letters)
 		return errors.Join(a.redriveBatch(ctx, r, batch), batch.Close(ctx))
 	})
 	return cmd
+}
+
+// warnOfUnmatched checks the spelling of each operation that has selected no dead letter.
+func (a *app) warnOfUnmatched(ctx context.Context, s admin.Selection, letters []admin.Letter) {
+	for _, operation := range s.Routing.Operations {
+		if !slices.ContainsFunc(letters, func(l admin.Letter) bool { return l.Record.Key.Operation == operation }) {
+			a.warnOfNames(ctx, namesOfScope(admin.Scope{Tenant: s.Scope.Tenant, Operation: operation}))
+		}
+	}
 }
 
 // blankToFill stands in a printed command for a value that only the person knows.

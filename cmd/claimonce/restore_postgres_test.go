@@ -322,8 +322,12 @@ func TestPostgresRestoreByTheRecipeForACall(t *testing.T) {
 	d.write("sent.txt", "paid\npending\ndeclined\nwaiting\n")
 	d.write("failed.txt", "declined\n")
 	for _, line := range d.guideCommands("## In short", "## 1.") {
-		if code, stderr := d.shell(line); code != exitDone {
-			t.Fatalf("%s: got exit %d, want 0:\n%s", line, code, stderr)
+		want := exitDone
+		if strings.Contains(line, " compare ") {
+			want = exitRefused // Two keys are not paid.
+		}
+		if code, stderr := d.shell(line); code != want {
+			t.Fatalf("%s: got exit %d, want %d:\n%s", line, code, want, stderr)
 		}
 	}
 	d.wantState(refundKey("paid"), store.StateCompleted)

@@ -63,7 +63,7 @@ func TestAMovedLetterIsAnsweredOnlyByItsOwnOperationsRecord(t *testing.T) {
 		s.overReceive()
 		const redrive = "redrive --queue refunds "
 		s.wantSays(redrive+"-o refund", "no dead letters", "another or unknown: 2")
-		s.wantSays(redrive+"-o refund --type order.refund=refund", "it took effect", "1 to send back, 0 stay")
+		s.wantSays(redrive+"-o refund --type order.refund=refund", "it is completed", "1 to send back, 0 stay")
 		s.wantSays(redrive+"-o mail", "its record was not found", "1 to send back, 0 stay")
 		s.wantSays(redrive+"-o refund -o mail --type order.refund=refund --yes", "OPERATION", "refunds: 2")
 		s.work(time.Minute)
@@ -80,9 +80,9 @@ func TestNoRecordIsReadForAMovedLetterWithoutAType(t *testing.T) {
 		s.work(time.Minute)
 		s.put(s.queue, `{"type":"mail"}`, queue.DefaultKeyAttribute, "order-17", "Tenant", "acme")
 		s.overReceive()
-		s.wantSilence("redrive "+onSQS, "took effect", "completed")
+		s.wantSilence("redrive "+onSQS, "it is completed", "completed")
 		s.wantSilence("redrive --json "+onSQS, `"id"`, `"key_hash"`, `"operation"`)
-		s.wantSays("redrive --untyped refund "+onSQS, "it took effect") // Then the person has said so.
+		s.wantSays("redrive --untyped refund "+onSQS, "it is completed") // Then the person has said so.
 		s.wantSays("redrive 4:acme6:refundorder-18 "+onSQS, "no dead letters")
 		s.wantSays("redrive 4:acme6:refundorder-17 --yes "+onSQS,
 			"goes!", "order-17 (acme)", "any operation of the queue", "add --untyped", "refunds: 1")
@@ -102,7 +102,7 @@ func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
 		send(`{"type":"mail","order":"order-17"}`)
 		s.work(35 * time.Minute)
 		s.wantSays("redrive "+flags, deadletter.UnknownOperation, "0 to send back, 1 stay", " --invalid\n")
-		s.wantSilence("redrive --invalid "+flags, "took effect", "goes!")
+		s.wantSilence("redrive --invalid "+flags, "it is completed", "goes!")
 		s.does("redrive --invalid --yes "+flags, 0)
 		s.change = func(c *consumer.Config) {
 			typeInTheBody(c)

@@ -59,6 +59,7 @@ func drills() map[string][]func(*drill) {
 		},
 		"ClaimonceEffectContradicted": {theProvidersKeyIsFound},
 		"ClaimonceDeadLetters":        {theAccountIsOpenAgain, aStubsOperationIsChecked},
+		"A few jobs are exhausted":    {oneJobIsExhausted},
 		"A handler runs long":         {aHandlerHangs},
 		"Operations are abandoned":    {aWorkerDiedHoursAgo},
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,12 +17,13 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// These tests follow both ways out of operation_name_shared in docs/http.md.
+// These tests follow both ways out of operation_name_shared in docs/http.md and docs/producer.md.
 
 // post calls an HTTP route that queues the refund under the request's key, and then runs the worker.
 func (b *bank) post(operation, id string, cents int) {
@@ -94,5 +96,71 @@ func TestALetterOfASharedNameStaysOnceTheRoutesRecordExpires(t *testing.T) {
 		time.Sleep(time.Hour)
 		b.redriveAll(exitRefused)
 		b.wantPaid(1200)
+	})
+}
+
+// produce calls SendTx, runs the worker, and returns the phase of SendTx's key. The worker claims id, as if it took its
+// key from the body. So SendTx cannot see the collision.
+func (b *bank) produce(operation, id string, cents int) dedupe.Phase {
+	b.t.Helper()
+	table, err := dynamo.New(dynamodb.NewFromConfig(b.aws()), "claimonce", dynamo.Config{})
+	consoletest.Must(b.t, err)
+	sender := outbox.SendFunc(func(context.Context, store.Dispatch) error {
+		b.enqueue(id, cents)
+		return nil
+	})
+	ledger, err := dedupe.NewLedger(table, dedupe.Config{Sender: sender})
+	consoletest.Must(b.t, err)
+	key := dedupe.Key{Tenant: "acme", Operation: operation, ID: id}
+	consoletest.Must(b.t, dynamo.SendTx(b.t.Context(), ledger, nil, key, dedupe.Outgoing{To: b.queue, Key: "m-" + id}))
+	b.drain()
+	status, err := dedupe.StatusOf[string](b.t.Context(), ledger, key)
+	consoletest.Must(b.t, err)
+	return status.Phase
+}
+
+func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
+	withBank(t, func(t *testing.T, b *bank) {
+		consoletest.Equal(t, "phase", b.produce("refund", "order-1", 1200), dedupe.PhaseEnqueued)
+		b.wantPaid()
+		for command, want := range map[string]string{
+			"inspect order-1 -o refund -t acme": "SendTx wrote this record",
+			"redrive --queue refunds":           "SendTx has this worker's operation name",
+		} {
+			out := b.does(command, 0)
+			if !strings.Contains(out, want) || regexp.MustCompile(`\bdone\b|took effect|-v2`).MatchString(out) {
+				t.Errorf("%s: want %q, and neither success nor a new key, in\n%s", command, want, out)
+			}
+		}
+		rows, _ := b.export("-o refund", "refunds.csv")
+		wantTexts(t, rows, "order-1,completed,enqueued,")
+		wantTexts(t, b.does("inspect order-2 -o refund -t acme", exitNothing), "still queued or unsent")
+
+		b.post("accept-refund", "order-2", 500)
+		b.wantSays("inspect order-2 -o accept-refund -t acme", "done", "It took effect.")
+	})
+}
+
+func TestAProducersSharedNameIsFixedByRenamingANewWorker(t *testing.T) {
+	withBank(t, func(_ *testing.T, b *bank) {
+		b.produce("refund", "order-1", 1200)
+		b.change = func(c *consumer.Config) {
+			b.configure(c)
+			c.Operation = "pay-refund"
+		}
+		b.redriveAll(0)
+		b.wantPaid(1200)
+		b.order("order-1", 1200)
+		b.wantPaid(1200)
+	})
+}
+
+func TestASharedNameIsFixedByRenamingTheProducer(t *testing.T) {
+	withBank(t, func(_ *testing.T, b *bank) {
+		b.produce("refund", "order-1", 1200)
+		b.order("order-1-v2", 1200)
+		b.produce("request-refund", "order-1", 1200) // The old record still stops a job that runs again.
+		b.produce("request-refund", "order-2", 3000)
+		b.wantPaid(1200, 3000)
 	})
 }

@@ -174,3 +174,24 @@ func TestTerminateQueuedRefusesAKeyThatMayStopNothing(t *testing.T) {
 		r.wantSays("list --state terminated --json", `"key":"order#1"`, `"imported":true`)
 	})
 }
+
+func TestEachCommandSaysThatAGivenUpJobMayHaveTakenEffect(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		const doubt = "may have taken effect"
+		s, failure := openShop(r), errReset
+		s.change = func(c *consumer.Config) {
+			c.Recovery = dedupe.AtLeastOnce()
+			c.Handler = consumer.Job(func(context.Context, any) error { return dedupe.GiveUp(failure, nil) })
+		}
+		s.send("job")
+		s.work(time.Minute)
+		r.wantSays("inspect job -o refund -t acme", "terminated, given up", doubt, "may have told")
+		wantTexts(t, r.does("redrive --yes "+onSQS, exitRefused), doubt, "allow-retry")
+		r.wantSays("allow-retry job -o refund -t acme --reason asked --resend me --yes", doubt, "may have told")
+		r.does("redrive --yes "+onSQS, 0)
+
+		failure = dedupe.NotCommitted(errors.New("bad template"))
+		s.work(time.Minute)
+		r.wantState(keyOf("job"), store.StateTerminated)
+	})
+}

@@ -117,6 +117,7 @@ func (a *app) decisions() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "decisions", Short: "Show who decided what, when and why", Args: noKey,
 		Long: `decisions shows the operators' entries in the audit table, the oldest first. It costs one query.
+If there are none, it checks --operation and --tenant as list does.
 
 An "intended" entry is stored before each action. If the action writes a record, a second entry
 shows how the write ended.
@@ -133,6 +134,9 @@ An audit trail in a file has one line of JSON for each entry. Follow it with "ta
 		}
 		entries, err := a.audit.Decisions(ctx, time.Now().Add(-since))
 		entries = slices.DeleteFunc(entries, func(e audit.Entry) bool { return !inScope(scope, e) })
+		if err == nil && len(entries) == 0 {
+			a.warnOfNames(ctx, namesOfScope(scope))
+		}
 		switch {
 		case err != nil:
 			return err

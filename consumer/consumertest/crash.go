@@ -10,10 +10,12 @@ import (
 
 // EveryCrash runs test without a crash. Then it runs it again for each point at which that run could have crashed:
 //   - before and after each write to the store,
+//   - before and after the commit of a transaction, which needs [Worker].KeepStore,
 //   - right after each step's request,
 //   - inside a step, whenever it gets an HTTP answer or checks its context.
 //
 // One more run for each step has an outage: the step returns dedupe.Unavailable once, without a request.
+// One more run for each commit loses the database's response.
 // Each run is a subtest that is named after its point. In it, [Worker.Run] meets that one fault, and goes on as the
 // next worker would.
 //
@@ -28,6 +30,7 @@ import (
 // With such counts, a run fails for:
 //   - an effect before, between or after the steps, or in a handler without steps;
 //   - a second effect in a step or in a consumer.Call, such as a write after the request;
+//   - a write that bypasses the handler's transaction;
 //   - a step that does not send its key, or whose name changes;
 //   - a value that a step passes on in a variable, and not as its id;
 //   - an early return that skips a step after a crash;
@@ -56,6 +59,7 @@ import (
 //   - A reliance on deferred calls, or on variables outside the handler. The crash is a [runtime.Goexit], so both
 //     outlast it.
 //   - A request with an unrelated context, such as context.Background. It does harm only when your client repeats it.
+//   - A payment that itself uses provider.ReadOnly. Nothing then stops your client from repeating that request.
 //   - An outgoing message that your broker would refuse.
 func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	t.Helper()
@@ -83,7 +87,8 @@ func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 			c.run(t, test)
 			if count(c.passed, at) <= c.skip && !at.mayVary {
 				t.Errorf("consumertest: this run did not come to its %s, but passed %q; "+
-					"make your fakes inside the test, so that all runs begin alike", at.fault, c.passed)
+					"make your fakes and reset your tables inside the test, so that all runs begin alike",
+					at.fault, c.passed)
 			}
 		})
 	}
@@ -93,8 +98,9 @@ func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 type fault string
 
 const (
-	crash  fault = "crash"
-	outage fault = "outage"
+	crash        fault = "crash"
+	outage       fault = "outage"
+	lostResponse fault = "lost response"
 )
 
 // A point is a moment of a run at which a fault can strike.

@@ -11,18 +11,21 @@
 //
 // [EveryCrash] repeats such a test with a crash at each point.
 //
-// Pass the consumer.Config of your program. The worker never calls its Source, Store, Logger, KeyLimit, Ledger.Sender
-// and Ledger.Results, so they may be nil. Its log goes to the test's log.
+// Pass the consumer.Config of your program. The worker doesn't call its Source, Store, Logger, KeyLimit, Ledger.Sender
+// and Ledger.Results, so they may be nil or point at production. Its log goes to the test's log. If the Source has an
+// envelope, such as sqs.SNS, the worker removes it from each message.
+//
+// A handler with postgres.Tx or dynamo.Together needs its database. Point the config's Store at a test database, and
+// set [Worker].KeepStore. docs/postgres.md shows such a test.
 //
 // With Routes, make each message with [MessageOfType]. Each route has its own recovery and finders, as in production.
 // A type that no route lists ends as a dead letter at once.
 //
 // There is no fake clock, so your provider may be an httptest server. Retries follow each other at once. To end a lease
-// or to make a finder due, the worker makes the record older.
+// or to make a finder due, the worker makes the record older. So you need no testing/synctest, whose clock would
+// stop while a goroutine waits for a real connection.
 //
-// Two things need a real source or store. Test them with package localstack/localtest:
-//   - An envelope, such as sqs.EventBridge. Here, send the body that your handler gets.
-//   - A transaction, such as dynamo.Together.
+// To test with a real queue, use package localstack/localtest.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 package consumertest

@@ -20,12 +20,11 @@ import (
 	"github.com/claimonce/claimonce/internal/wiretap"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/memory"
 )
 
 // A process is a consumer for one delivery or one question. It is also that consumer's source, store and log.
 type process struct {
-	*memory.Store
+	store.Store
 
 	w        *Worker
 	cfg      consumer.Config
@@ -39,7 +38,7 @@ type process struct {
 	mistake   atomic.Pointer[error]  // of the handler; it fails the test
 }
 
-func (w *Worker) start(cfg consumer.Config, records *memory.Store, o *Outcome) (p *process, err error) {
+func (w *Worker) start(cfg consumer.Config, records store.Store, o *Outcome) (p *process, err error) {
 	p = &process{Store: records, w: w, outcome: o}
 	cfg.Source = source{&p.disposal}
 	cfg.Store = p
@@ -79,8 +78,13 @@ func (p *process) deliver(ctx context.Context, m queue.Message) (e consumer.Even
 func (p *process) Swap(
 	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
 ) (store.Record, error) {
+	ctx = untraced{ctx}
 	p.operation.Store(&key.Operation)
-	before, after := pointsAround(p.w.load(key), next)
+	old, err := p.Load(context.WithoutCancel(ctx), key) // A write passes its points even if its context has ended.
+	if err != nil {
+		return store.Record{}, err
+	}
+	before, after := pointsAround(old, next)
 	p.pass(before)
 	current, err := p.Store.Swap(ctx, key, expect, next)
 	p.pass(after)
@@ -121,7 +125,7 @@ func (p *process) Write(line []byte) (int, error) {
 // A source only notes how a delivery ends, because the Worker hands each message over itself.
 type source struct{ disposal *queue.Disposal }
 
-func (source) Describe() queue.Traits { return queue.Traits{Name: "consumertest"} }
+func (source) Describe() queue.Traits { return queue.Traits{Name: "consumertest", UniqueIDs: true} }
 
 func (source) Extend(context.Context, *queue.Message) error { return nil }
 

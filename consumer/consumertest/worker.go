@@ -17,6 +17,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/internal/teststore"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -31,17 +33,27 @@ const (
 
 // A Worker stands for all workers of one test, and for their store. Use it only on the test's goroutine.
 type Worker struct {
+	// KeepStore makes Run use the config's Store, which postgres.Tx and dynamo.Together need. Set it only if that store
+	// is on a test database, because the handler's transactions are committed. Default: the records are in memory.
+	//
+	// Each Worker stores its records under operation names of its own, which begin with "test-". It reads no other
+	// record and deletes none, so tests and their reruns can share a table. Reset your own tables in each run.
+	KeepStore bool
 	// Outcomes has one entry for each message of the last Run, in the same order.
 	Outcomes []Outcome
 
-	t        testing.TB
-	records  *memory.Store
-	messages int      // sent so far
-	crashes  *crashes // nil outside EveryCrash
+	t         testing.TB
+	records   store.Store // of the current Run: inMemory, or the namespace in the config's store
+	inMemory  *memory.Store
+	namespace *teststore.Namespace
+	messages  int      // sent so far
+	crashes   *crashes // nil outside EveryCrash
 }
 
 // New makes a worker with an empty store.
-func New(t testing.TB) *Worker { return &Worker{t: t, records: memory.New()} }
+func New(t testing.TB) *Worker {
+	return &Worker{t: t, inMemory: memory.New(), namespace: teststore.NewNamespace()}
+}
 
 // Run sends the messages, and works until the queue is empty. Each message comes to its end before the next begins.
 // The store keeps its records, so a later Run can send a duplicate or a redrive.
@@ -55,12 +67,18 @@ func (w *Worker) Run(cfg consumer.Config, messages ...queue.Message) End {
 	if len(messages) == 0 {
 		w.t.Fatal("consumertest: Run got no message; make one with consumertest.Message")
 	}
+	records, err := w.openStore(cfg.Store)
+	if err != nil {
+		w.t.Fatalf("consumertest: %v", err)
+	}
+	w.records = records
 	end := Completed
 	w.Outcomes = make([]Outcome, len(messages))
 	for i, m := range messages {
 		w.messages++
 		m.ID = cmp.Or(m.ID, "message-"+strconv.Itoa(w.messages))
 		m.SentAt = cmp.Or(m.SentAt, time.Now())
+		removeEnvelope(cfg.Source, &m)
 		o := &w.Outcomes[i]
 		if err := w.follow(cfg, m, o); err != nil {
 			w.t.Fatalf("consumertest: %s: %v", m.ID, err)
@@ -73,6 +91,14 @@ func (w *Worker) Run(cfg consumer.Config, messages ...queue.Message) End {
 		}
 	}
 	return end
+}
+
+// removeEnvelope unwraps a message as the user's source would, such as sqs.Queue(url, sqs.SNS).
+func removeEnvelope(source queue.Source, m *queue.Message) {
+	if unwrap, ok := setting.Of[func(m *queue.Message, body string)](source); ok {
+		m.Attributes = slices.Clone(m.Attributes)
+		unwrap(m, string(m.Body))
+	}
 }
 
 // follow delivers a message until it has left the queue.
@@ -96,7 +122,10 @@ func (w *Worker) follow(cfg consumer.Config, m queue.Message, o *Outcome) error 
 		if e.Ran {
 			o.Runs++
 		}
-		rec := w.load(e.Key)
+		rec, err := w.records.Load(ctx, e.Key)
+		if err != nil {
+			return err
+		}
 		if !p.crashed.Load() && o.note(e, p.disposal, rec) {
 			return nil
 		}
@@ -111,11 +140,6 @@ func (w *Worker) follow(cfg consumer.Config, m queue.Message, o *Outcome) error 
 	return nil
 }
 
-func (w *Worker) load(key store.Key) store.Record {
-	rec, _ := w.records.Load(context.Background(), key) // In memory, only the context could fail.
-	return rec
-}
-
 // An End says what became of a message.
 type End string
 
@@ -123,7 +147,7 @@ type End string
 const (
 	Completed    End = "completed"     // Its operation is done, by this message or by an earlier one with its key.
 	Ignored      End = "ignored"       // It was acked without a run, as consumer.KeyFunc can ask.
-	DeadLettered End = "dead-lettered" // It is invalid, or its operation failed. Some steps may have taken effect.
+	DeadLettered End = "dead-lettered" // It is invalid, or did not complete. A step or a job may have taken effect.
 	Unknown      End = "unknown"       // It was dead-lettered, and a person must find out whether it took effect.
 	Waiting      End = "still waiting" // It is in the queue after 100 deliveries, as in an outage of the provider.
 )
@@ -252,7 +276,10 @@ func (w *Worker) passTime(ctx context.Context, last *process, rec store.Record) 
 			return err
 		}
 		asked := rec
-		if rec = w.load(rec.Key); rec.Revision == asked.Revision && !p.crashed.Load() {
+		if rec, err = w.records.Load(ctx, rec.Key); err != nil {
+			return err
+		}
+		if rec.Revision == asked.Revision && !p.crashed.Load() {
 			return age(ctx, w.records, rec, time.Now().AddDate(1, 0, 0)) // Nobody asks, so the message's wait runs out.
 		}
 	}
@@ -263,7 +290,10 @@ func (w *Worker) passTime(ctx context.Context, last *process, rec store.Record) 
 func (p *process) ask(ctx context.Context, rec store.Record) (found bool, _ error) {
 	cfg := p.cfg.Reconciling
 	cfg.ScanEvery = reconcile.NeverScan
-	cfg.Observe = func(_ context.Context, e reconcile.Event) {
+	cfg.Observe = func(ctx context.Context, e reconcile.Event) {
+		if observe := p.cfg.Reconciling.Observe; observe != nil && !p.crashed.Load() {
+			observe(ctx, e)
+		}
 		found = found || e.Found
 		p.outcome.Err = cmp.Or(e.Err, p.outcome.Err)
 	}
@@ -279,7 +309,7 @@ func (p *process) ask(ctx context.Context, rec store.Record) (found bool, _ erro
 }
 
 // age makes a record so much older that the moment is just over.
-func age(ctx context.Context, records *memory.Store, rec store.Record, moment time.Time) error {
+func age(ctx context.Context, records store.Store, rec store.Record, moment time.Time) error {
 	by := max(time.Until(moment)+time.Second, 0).Truncate(time.Millisecond)
 	rec.Steps = slices.Clone(rec.Steps)
 	times := []*time.Time{
@@ -311,7 +341,9 @@ func (w *Worker) askAboutAnother(ctx context.Context, last *process, rec store.R
 			other.Labels[name] = id
 		}
 	}
-	p, err := w.start(last.cfg, memory.New(), &Outcome{})
+	cfg := last.cfg
+	cfg.Reconciling.Observe = nil // The test did not send this operation.
+	p, err := w.start(cfg, memory.New(), &Outcome{})
 	if err != nil {
 		return err
 	}

@@ -8,16 +8,16 @@ const (
 	UnknownOperation = "operation_unknown"          // the message has no type, or one that the worker has no route for
 	MalformedBody    = "body_malformed"             // the source or the handler cannot read the message
 	KeyReuse         = "idempotency_key_reuse"      // the key was used for another request
-	SharedName       = "operation_name_shared"      // an HTTP route has the worker's operation name
+	SharedName       = "operation_name_shared"      // SendTx or an HTTP route has the worker's operation name
 	OlderThanWindow  = "older_than_window"          // the message is so old that its record may have expired
 	MalformedCreated = "created_at_malformed"       // the worker cannot use the operation's creation time
 	UnknownScheme    = "fingerprint_scheme_unknown" // the record's fingerprint was made with other settings
 	Failed           = "operation_failed"           // the operation has failed permanently, without an effect
-	GivenUp          = "given_up"                   // the handler has ended the operation with dedupe.GiveUp
+	GivenUp          = "given_up"                   // dedupe.GiveUp has ended it, and it had no effect
 	Terminated       = "operation_terminated"       // it has ended, but the customer must not order again
 	Permanent        = "permanent"                  // the failure is final, but a part may have taken effect
 	Exhausted        = "attempts_exhausted"         // the operation has used up its attempts
 	Pending          = "outcome_pending"            // the outcome has been unknown for too long
-	OutgoingUnsent   = "outgoing_unsent"            // the operation took effect, but its messages were not sent in time
-	OutgoingLost     = "outgoing_lost"              // the operation took effect, but its unsent messages are gone
+	OutgoingUnsent   = "outgoing_unsent"            // the operation completed, but its messages were not sent in time
+	OutgoingLost     = "outgoing_lost"              // the operation completed, but its unsent messages are gone
 )

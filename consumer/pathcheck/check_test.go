@@ -291,7 +291,7 @@ func TestPathCheckSwallowsNothingElse(t *testing.T) {
 			}
 			r.Queue.Send(workertest.Message(fmt.Sprint("k", i), body))
 		}
-		r.Handle = func(context.Context, *dedupe.Operation, workertest.Order) (string, error) { return "done", nil }
+		r.Config.Handler = consumer.Call(func(context.Context, string, struct{}) (string, error) { return "done", nil })
 		w := r.Start()
 		workertest.Elapse(time.Second)
 		w.Stop()

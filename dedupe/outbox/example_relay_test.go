@@ -27,7 +27,8 @@ func ExampleRelay() {
 	// This stands for a producer that called postgres.SendTx, committed and died.
 	key := dedupe.Key{Operation: "request-payout", ID: "4711"}
 	swap := func(e store.Expect, next store.Record) (store.Record, error) { return records.Swap(ctx, key, e, next) }
-	if err := outbox.Stage(ctx, ledger, key, []dedupe.Outgoing{{To: "payouts"}}, swap); err != nil {
+	messages := []dedupe.Outgoing{{To: "payouts", Operation: "payout", Key: key.ID}}
+	if err := outbox.Stage(ctx, ledger, key, messages, swap); err != nil {
 		log.Fatal(err)
 	}
 

@@ -50,7 +50,8 @@ func ExampleFlush() {
 	// This stands for postgres.SendTx and your COMMIT.
 	key := dedupe.Key{Operation: "request-payout", ID: "4711"}
 	swap := func(e store.Expect, next store.Record) (store.Record, error) { return records.Swap(ctx, key, e, next) }
-	if err := outbox.Stage(ctx, ledger, key, []dedupe.Outgoing{{To: "payouts"}}, swap); err != nil {
+	messages := []dedupe.Outgoing{{To: "payouts", Operation: "payout", Key: key.ID}}
+	if err := outbox.Stage(ctx, ledger, key, messages, swap); err != nil {
 		log.Fatal(err)
 	}
 

@@ -20,7 +20,14 @@ var ErrDuplicate = errors.New("these messages were already stored")
 // Stage stores messages without a handler, as an operation that is completed from the start. It is for stores:
 // applications call postgres.SendTx or dynamo.SendTx. swap is [store.Store.Swap] in the application's transaction.
 //
-// If the key was used within the ledger's window, the error wraps [ErrDuplicate], or [dedupe.ErrKeyReuse] if the
+// Each message goes out with exactly its Key, and with the tenant of key. So Stage refuses these before it calls swap:
+//   - a message with an empty or blank Key, with [dedupe.ErrMissingKey];
+//   - a Key that a worker with the ledger's KeyCharacters would reject, with [dedupe.ErrMalformedKey];
+//   - two messages with the same To, Operation and Key, because their worker would run only one;
+//   - a message whose worker could claim key itself, with [dedupe.ErrSetup]. Its Operation must differ from
+//     key.Operation, and must be set if its Key is key.ID.
+//
+// If key was used within the ledger's window, the error wraps [ErrDuplicate], or [dedupe.ErrKeyReuse] if the
 // messages differ. It wraps [dedupe.ErrFailed] if an operator has terminated the key.
 func Stage(
 	ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing,
@@ -29,6 +36,9 @@ func Stage(
 	l := engine.LedgerOf(ledger)
 	claim, err := claimFor(l, key, messages)
 	if err != nil {
+		return err
+	}
+	if err := checkMessageKeys(l, key, messages); err != nil {
 		return err
 	}
 	now := l.Now()
@@ -71,6 +81,47 @@ func Stage(
 	}
 }
 
+// checkMessageKeys refuses the keys that [Send] would derive or respell. The producer would not know the worker's key,
+// so it would find no status, and a resend under its own key would run again.
+func checkMessageKeys(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) error {
+	type work struct{ to, operation, key string }
+	numbers := map[work]int{}
+	for i, o := range messages {
+		number := i + 1
+		if err := l.ValidateKey(dedupe.Key{Operation: key.Operation, ID: o.Key}); err != nil {
+			return fmt.Errorf("message %d needs a valid Outgoing.Key for its worker to claim, "+
+				"such as the order's id: %w", number, err)
+		}
+		if why := whyMayCollide(key, o); why != "" {
+			return fmt.Errorf("%w: message %d %s", dedupe.ErrSetup, number, why)
+		}
+		w := work{o.To, o.Operation, o.Key}
+		if earlier, ok := numbers[w]; ok {
+			return fmt.Errorf("messages %d and %d have the same To, Operation and Key, so only one would run: "+
+				"leave out a copy, and give only different work different keys", earlier, number)
+		}
+		numbers[w] = number
+	}
+	return nil
+}
+
+// whyMayCollide says why the message's worker could meet the producer's record in place of its own, or returns "".
+// The work would then never run. A worker refuses a message for another operation, so Operation can be trusted.
+func whyMayCollide(key dedupe.Key, o dedupe.Outgoing) string {
+	switch {
+	case o.Operation == key.Operation:
+		return fmt.Sprintf("is for the operation %q, which SendTx's own key has too; "+
+			"give that key another Operation, such as %q, and pass that name to the relay",
+			o.Operation, "request-"+o.Operation)
+	case o.Operation == "" && o.Key == key.ID:
+		return fmt.Sprintf("has the id of SendTx's own key, so a worker of the operation %q could never run it; "+
+			"set Outgoing.Operation to the worker's operation name; if the message cannot have one, "+
+			"keep the message's Key, and put a prefix such as \"request-\" before the id of SendTx's key",
+			key.Operation)
+	}
+	return ""
+}
+
 // claimFor returns a claim whose fingerprint covers the messages, so that other messages under the key count as reuse.
 func claimFor(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (rules.Claim, error) {
 	if len(messages) == 0 {
@@ -85,12 +136,15 @@ func claimFor(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (rul
 	}
 	req, err := l.Request(key, fmt.Appendf(nil, `{"messages":"%x"}`, content.Sum(nil)))
 	return rules.Claim{
-		Owner: rand.Text(), Fingerprint: req.Digest, Role: store.RoleAccept, Mode: store.Rerun, Transactional: true,
+		Owner: rand.Text(), Fingerprint: req.Digest, Role: store.RoleProduce, Mode: store.Rerun, Transactional: true,
 	}, cmp.Or(l.ValidateKey(key), err)
 }
 
 // Flush sends the key's unsent messages now. Call it after committing a transaction with postgres.SendTx.
 // It sends only committed messages, so it is safe after a rollback or a COMMIT without an answer.
+// A nil error does not mean that anything was sent. Flush also returns nil if it finds no unsent message: before the
+// commit, after a rollback, for a wrong key, or if a relay was faster.
+//
 // It costs one read, one call of the Sender and one write. After an error, a [Relay] sends the messages.
 func Flush(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) error {
 	ledger := engine.LedgerOf(l)

@@ -65,13 +65,22 @@ func (r *Relay) Run(ctx context.Context) {
 		} else {
 			r.ledger.AnnounceRelay(r, nil)
 		}
-		if err = errors.Join(err, r.sendAll(ctx, keys)); err != nil && ctx.Err() == nil {
-			r.ledger.Config().Logger.ErrorContext(ctx, "the relay has left messages unsent", "err", err)
+		if err = errors.Join(r.sendAll(ctx, keys), err); err != nil && ctx.Err() == nil {
+			r.logFailure(ctx, err)
 		}
 		if !retry.Sleep(ctx, retry.Spread(r.ledger.Tuning().RelayEvery)) {
 			return
 		}
 	}
+}
+
+// logFailure names only the first key that failed, so that a broker outage makes one line for each pass.
+func (r *Relay) logFailure(ctx context.Context, err error) {
+	log := r.ledger.Config().Logger
+	if first, ok := errors.AsType[*engine.Error](err); ok && first.Key.ID != "" {
+		log = log.With("operation", first.Key.Operation, r.ledger.KeyAttr(first.Key))
+	}
+	log.ErrorContext(ctx, "the relay has left messages unsent", "err", err)
 }
 
 // Pass tries the waiting keys, eight at a time and for up to 30 s each. It starts with the oldest, and leaves messages

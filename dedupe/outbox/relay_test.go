@@ -1,9 +1,11 @@
 package outbox_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -71,6 +73,9 @@ func (s *shop) send(_ context.Context, d store.Dispatch) (err error) {
 // leave stores messages as a producer does that then dies.
 func (s *shop) leave(t *testing.T, id string, messages ...dedupe.Outgoing) {
 	t.Helper()
+	for i := range messages {
+		messages[i].Key = cmp.Or(messages[i].Key, fmt.Sprint(id, ":", i))
+	}
 	k := dedupe.Key{Operation: "ship", ID: id}
 	swap := func(e store.Expect, r store.Record) (store.Record, error) { return s.Swap(t.Context(), k, e, r) }
 	if err := outbox.Stage(t.Context(), s.ledger, k, messages, swap); err != nil {
@@ -198,6 +203,8 @@ func invoice(n int) dedupe.Key { return dedupe.Key{Operation: "invoice", ID: str
 func (d *depot) leave(t *testing.T, n int, messages ...dedupe.Outgoing) {
 	t.Helper()
 	for i := range messages {
+		messages[i].Operation = "bill"
+		messages[i].Key = invoice(n).ID
 		messages[i].Body = fmt.Append(nil, n)
 	}
 	swap := func(e store.Expect, next store.Record) (store.Record, error) {
@@ -356,5 +363,29 @@ func TestRelayNeedsALedgerFromNewLedger(t *testing.T) {
 		if _, err := outbox.NewRelay(l, "ship"); err == nil || !strings.Contains(err.Error(), "dedupe.NewLedger") {
 			t.Errorf("got %v, want an error that names dedupe.NewLedger", err)
 		}
+	}
+}
+
+func TestRelayLogsTheRawKeyOnlyWithLogRawKeys(t *testing.T) {
+	t.Parallel()
+	for _, raw := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newShop(t)
+			s.refused = "label"
+			s.leave(t, "parcel-3", dedupe.Outgoing{To: "labels", Body: []byte("label")})
+			var log strings.Builder
+			var err error
+			s.relay, err = outbox.NewRelay(newLedger(t, s, dedupe.AtLeastOnce(), dedupe.Config{
+				Sender: outbox.SendFunc(s.send), Logger: slog.New(slog.NewTextHandler(&log, nil)), LogRawKeys: raw,
+			}), "ship")
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.run(t, time.Minute)
+			got := log.String()
+			if !strings.Contains(got, "operation=ship key_hash=") || strings.Contains(got, "parcel-3") != raw {
+				t.Errorf("LogRawKeys is %v, and the log is:\n%s", raw, got)
+			}
+		})
 	}
 }

@@ -12,9 +12,9 @@ import (
 var (
 	// ErrKeyReuse means that the key was used for another request.
 	ErrKeyReuse = errors.New("idempotency_key_reuse")
-	// ErrOtherRole means that an HTTP route and a worker use the same operation name.
-	ErrOtherRole = errors.New("operation_name_shared: an HTTP route (or SendTx) and a worker use one operation name; " +
-		"rename the route's operation")
+	// ErrOtherRole means that an operation name is shared between a worker, an HTTP route or SendTx.
+	ErrOtherRole = errors.New("operation_name_shared: a worker, an HTTP route and SendTx each need their own " +
+		"operation name; rename the route's operation, or for SendTx follow docs/producer.md#operation_name_shared")
 	// ErrInProgress means that another attempt is running: see [InProgressError].
 	ErrInProgress = errors.New("request_in_progress")
 	// ErrOutcomePending means that nobody knows yet whether the effect happened.
@@ -23,7 +23,7 @@ var (
 	ErrFailed = errors.New("operation_failed")
 	// ErrExhausted means that the operation has used up its attempts.
 	ErrExhausted = errors.New("attempts_exhausted")
-	// ErrNoResult means that the operation took effect, but its result or its outgoing messages cannot be read.
+	// ErrNoResult means that the operation completed, but its result or its outgoing messages cannot be read.
 	ErrNoResult = errors.New("completed_without_result")
 	// ErrOlderThanWindow means that the record of the operation's first run may have expired.
 	ErrOlderThanWindow = errors.New("older_than_window")

@@ -78,7 +78,7 @@ func ExampleReadOnly() {
 	transfer := func(ctx context.Context, key string) (string, error) {
 		token, err := login(provider.ReadOnly(ctx))
 		if err != nil {
-			return "", dedupe.NotCommitted(err) // The payment was not yet requested.
+			return "", dedupe.Unavailable(dedupe.NotCommitted(err)) // The payment was not yet requested.
 		}
 		return pay(ctx, token, key)
 	}

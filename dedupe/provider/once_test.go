@@ -177,11 +177,10 @@ func TestReadOnlyRequestsAreNeitherCountedNorStopped(t *testing.T) {
 				if err := b.pay(provider.ReadOnly(ctx), "503 200"); err != nil {
 					t.Errorf("before the payment: %v", err)
 				}
-				err := b.pay(ctx, calls)
-				if err := b.pay(provider.ReadOnly(ctx), "200"); err != nil {
-					t.Errorf("after the payment: %v", err)
+				if err := b.pay(ctx, calls); err != nil {
+					return err
 				}
-				return err
+				return b.pay(provider.ReadOnly(ctx), "200")
 			})
 			b.want(t, r.State, want, int32(strings.Count(calls, "pay")))
 		})

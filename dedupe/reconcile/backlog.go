@@ -13,12 +13,15 @@ import (
 // A Backlog counts the operation's records in the last reading of the attention list and the last scan. It is meant for
 // metrics. All runners of a table count the same records. Ask [Backlog.Fresh] before you trust a zero.
 type Backlog struct {
-	// Listed counts the records on the attention list. People counts all of them but the unknown outcomes that a
-	// reconciler is known to ask about. So People includes a record that the runner has not got to in five minutes,
-	// and one that has waited an hour for the finder of another source.
+	// Listed counts the records on the attention list. People counts all of them but ExhaustedJobs, and the unknown
+	// outcomes that a reconciler is known to ask about. So People includes a record that the runner has not got to in
+	// five minutes, and one that has waited an hour for the finder of another source.
 	Listed, People int
-	Unknown        int       // the listed records with an unknown outcome
-	ListedSince    time.Time // since when the oldest listed record needs attention; zero if there is none
+	// ExhaustedJobs counts the exhausted records of a consumer.Job under [dedupe.AtLeastOnce]. They need a ticket and
+	// not a page, so ListedSince leaves them out. Once ten records wait for an operator, they all count as People.
+	ExhaustedJobs int
+	Unknown       int       // the listed records with an unknown outcome
+	ListedSince   time.Time // since when the oldest listed record needs attention; zero if there is none
 	// ListedAt is when the list was last read to its end, in any process that shares the reading; zero: not yet.
 	// It is on this machine's clock.
 	ListedAt time.Time
@@ -72,6 +75,8 @@ type tally struct {
 	Since       time.Time `json:"since,omitzero"`
 	Unsent      int       `json:"unsent,omitzero"`
 	UnsentSince time.Time `json:"unsent_since,omitzero"`
+	Jobs        int       `json:"jobs,omitzero"`       // ExhaustedJobs
+	JobsSince   time.Time `json:"jobs_since,omitzero"` // Since leaves them out
 }
 
 func (t tally) plus(u tally) tally {
@@ -79,7 +84,23 @@ func (t tally) plus(u tally) tally {
 		Listed: t.Listed + u.Listed, People: t.People + u.People, Unknown: t.Unknown + u.Unknown,
 		Since: retry.Earliest(t.Since, u.Since), Unsent: t.Unsent + u.Unsent,
 		UnsentSince: retry.Earliest(t.UnsentSince, u.UnsentSince),
+		Jobs:        t.Jobs + u.Jobs, JobsSince: retry.Earliest(t.JobsSince, u.JobsSince),
 	}
+}
+
+// manyJobs is how many waiting records of one operation are urgent, even if each is only an exhausted job.
+const manyJobs = 10
+
+func (t tally) hasMany() bool { return t.Jobs+t.People >= manyJobs }
+
+// escalated counts the exhausted jobs like any other record, if many records wait.
+func (t tally) escalated() tally {
+	if t.hasMany() {
+		t.People += t.Jobs
+		t.Since = retry.Earliest(t.Since, t.JobsSince)
+		t.Jobs = 0
+	}
+	return t
 }
 
 // A listCount is the result of a whole reading of the lists. A bookmark stores it for other processes.
@@ -95,10 +116,11 @@ func (g *Group) show(last listCount) {
 	}
 	at := localTime(g.first().ledger, last.Ended)
 	for _, r := range g.runners {
-		t := last.Count[r.operation]
+		t := last.Count[r.operation].escalated()
 		r.backlog.change(func(b *Backlog) {
 			b.Listed = t.Listed
 			b.People = t.People
+			b.ExhaustedJobs = t.Jobs
 			b.Unknown = t.Unknown
 			b.ListedSince = t.Since
 			b.ListedAt = at

@@ -55,11 +55,14 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// shortestScanEvery catches a day in milliseconds, and still lets a test scan often.
+const shortestScanEvery = 100 * time.Millisecond
+
 // problems reports every wrong setting at once.
 func (c Config) problems() (p setting.Problems) {
 	p.Duration("AskTimeout", c.AskTimeout)
 	if c.ScanEvery != NeverScan {
-		p.Duration("ScanEvery", c.ScanEvery)
+		p.DurationFrom("ScanEvery", c.ScanEvery, shortestScanEvery)
 	}
 	p.If(c.GiveUp < 0, "GiveUp is %d; it must be positive (0 means the default)", c.GiveUp)
 	p.If(c.ScanRate < 0, "ScanRate is %d; it must be positive (0 means the default)", c.ScanRate)

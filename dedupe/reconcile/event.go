@@ -75,7 +75,7 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	}
 	attrs := []slog.Attr{slog.String("operation", e.Key.Operation)}
 	if e.Key.ID != "" {
-		attrs = append(attrs, slog.String("tenant", e.Key.Tenant), slog.String("key_hash", e.Key.Hash()),
+		attrs = append(attrs, r.ledger.KeyAttr(e.Key),
 			slog.String("state", e.State.String()), slog.Int("reconcile_attempts", e.Questions))
 	}
 	if e.Took != 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -108,7 +109,7 @@ func (l *reader) advance(ctx context.Context) (ended bool, _ error) {
 		return false, err
 	}
 	for _, rec := range page.Records {
-		l.note(rec)
+		l.note(ctx, rec)
 	}
 	l.Read += max(page.Read, len(page.Records))
 	l.Page = page.Next
@@ -122,7 +123,7 @@ func (l *reader) advance(ctx context.Context) (ended bool, _ error) {
 }
 
 // note counts one record of a page.
-func (l *reader) note(rec store.Record) {
+func (l *reader) note(ctx context.Context, rec store.Record) {
 	r, entry := l.runnerOf(rec.Key), listEntry{rec.Key, rec.Attention.At}
 	switch {
 	case l.Unsent: // A producer exports no metrics, so its operations are counted too.
@@ -132,17 +133,39 @@ func (l *reader) note(rec store.Record) {
 	case r == nil:
 	case rec.State == store.StateUnknown:
 		l.met[r].unknown = append(l.met[r].unknown, entry)
+	case !l.Count[r.operation].hasMany() && r.isExhaustedJob(ctx, rec.Key):
+		l.add(r.operation, tally{Listed: 1, Jobs: 1, JobsSince: rec.Attention.At})
+		l.noteOther(r, entry)
 	default:
 		l.add(r.operation, tally{Listed: 1, People: 1, Since: rec.Attention.At})
-		if !r.needsLook(entry) {
-			return
-		}
-		met := l.met[r]
-		met.others = append(met.others, entry)
-		if len(met.others) >= listPage+otherLooks {
-			met.others = newest(met.others, otherLooks)
-		}
+		l.noteOther(r, entry)
 	}
+}
+
+// noteOther keeps a record whose outcome is not unknown, if the runner has yet to look at it.
+func (l *reader) noteOther(r *Runner, entry listEntry) {
+	if !r.needsLook(entry) {
+		return
+	}
+	met := l.met[r]
+	met.others = append(met.others, entry)
+	if len(met.others) >= listPage+otherLooks {
+		met.others = newest(met.others, otherLooks)
+	}
+}
+
+// isExhaustedJob loads a listed record, because the list has only its key. A record that cannot be read is no job, so
+// it pages. The result is not cached: another kind of handler can claim the record without changing its list entry.
+func (r *Runner) isExhaustedJob(ctx context.Context, key dedupe.Key) bool {
+	if !r.atLeastOnce {
+		return false
+	}
+	var rec store.Record
+	err := recovering(func() (err error) {
+		rec, err = r.ledger.Load(ctx, key)
+		return err
+	})
+	return err == nil && rules.IsExhaustedJob(&rec, r.ledger.Now())
 }
 
 func (l *reader) add(operation string, t tally) {

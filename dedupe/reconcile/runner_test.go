@@ -413,8 +413,7 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 			t.Errorf("logged\n%s", b.String())
 		}
 		for _, line := range lines {
-			if !strings.Contains(line, "tenant=") || !strings.Contains(line, "key_hash=") ||
-				!strings.Contains(line, "operation=pay") {
+			if !strings.Contains(line, "operation=pay key_hash=") { // These keys have no tenant.
 				t.Errorf("%q names no record", line)
 			}
 		}

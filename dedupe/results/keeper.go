@@ -239,7 +239,7 @@ func (k *keeping) getBlob(
 		return res, nil
 	default:
 		l.Config().Logger.ErrorContext(ctx, "a blob does not match its digest",
-			"operation", key.Operation, "key_hash", key.Hash(), "blob", res.Blob)
+			"operation", key.Operation, l.KeyAttr(key), "blob", res.Blob)
 	}
 	if k.cfg.Codec != nil { // Without the blob, nothing authenticates the headers.
 		res = dedupe.Result{Status: res.Status, Replay: res.Replay, ValidUntil: res.ValidUntil}

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/localstack/localtest"
@@ -14,7 +13,6 @@ import (
 func TestRepeatedEventShipsOnce(t *testing.T) {
 	t.Parallel()
 	stack := localtest.New(t)
-	stack.Envelope = sqs.EventBridge
 	for _, id := range []string{"first", "repeat"} {
 		stack.Send(consumertest.Message("", `{"version":"0","id":"`+id+`","source":"shop","detail-type":"Paid",
 			"detail":{"order_id":"17","address":"1 Main St"}}`))

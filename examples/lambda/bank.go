@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -14,6 +15,14 @@ import (
 
 // A bank pays each request that it gets, and can list payments by their key. Replace it with your provider's client.
 type bank struct{ url string }
+
+// send follows no redirect, because the page behind one says nothing about a payment.
+func send(req *http.Request) (*http.Response, error) {
+	client := http.Client{
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	return client.Do(req)
+}
 
 type payment struct {
 	ID string `json:"id"`
@@ -29,7 +38,7 @@ func (b bank) refund(ctx context.Context, key string, r Refund) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	resp, err := http.DefaultClient.Do(req) // The context ends before the function's timeout.
+	resp, err := send(req) // The context ends before the function's timeout.
 	if err == nil {
 		defer func() { _ = resp.Body.Close() }()
 	}
@@ -37,8 +46,13 @@ func (b bank) refund(ctx context.Context, key string, r Refund) (string, error) 
 		return "", err
 	}
 	var paid payment
-	err = json.NewDecoder(resp.Body).Decode(&paid)
-	return paid.ID, err
+	if err := json.NewDecoder(resp.Body).Decode(&paid); err != nil {
+		return "", err
+	}
+	if paid.ID == "" {
+		return "", errors.New("the bank's response has no payment id")
+	}
+	return paid.ID, nil
 }
 
 // find is called if a payment was interrupted. An error must never count as "not found".
@@ -47,7 +61,7 @@ func (b bank) find(ctx context.Context, q reconcile.Question) (id string, found 
 	if err != nil {
 		return "", false, err
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := send(req)
 	if err != nil {
 		return "", false, err
 	}

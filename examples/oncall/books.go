@@ -37,10 +37,12 @@ func checkBooks(ctx context.Context, d *drill, stdout, stderr io.Writer) (err er
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	const compare = "claimonce compare -o refund --step pay-back --paid Type=refund " +
+		"--paid Amount=negative statement.csv"
 	var shellErr error
 	err = serveConsole(ctx, d, func(url string) {
 		defer stop()
-		shellErr = openShell(ctx, dir, "claimonce compare --operation refund statement.csv", stdout, stderr,
+		shellErr = openShell(ctx, dir, compare, stdout, stderr,
 			"Every refund is completed, and nothing needs attention. But the provider has taken 12 EUR too much.",
 			"Compare statement.csv with the records. The report then says what to search for in the console:",
 			"\n  "+url+"\n")

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/letter"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -43,7 +44,7 @@ const (
 
 // IfRestored warns an operator who may let an operation run. A store cannot know that it comes from a backup,
 // and that the operation went on afterwards.
-const IfRestored = "If the store was restored or has failed over, first follow docs/restore.md: it may be paid by now."
+const IfRestored = "If the store was restored or has failed over, first follow docs/restore.md: it may have run since."
 
 // Advise says what a whole record means and what an operator can do. It makes no call.
 func (c *Client) Advise(rec store.Record) Advice {
@@ -213,6 +214,8 @@ func (a *Advice) failed(rec store.Record) {
 
 func (a *Advice) terminated(rec store.Record) {
 	switch {
+	case rules.GivenUp(&rec):
+		a.say(jobGivenUp)
 	case rec.EndedBy == "":
 		a.say("Its handler ended it.")
 	case rec.Imported:
@@ -220,7 +223,7 @@ func (a *Advice) terminated(rec store.Record) {
 	default:
 		a.say("An operator terminated it.", describeHalfDone(rec), mayBeSettled)
 	}
-	if rec.ReasonCode == store.ReasonJobMayHaveEffect {
+	if rules.EndedInDoubt(&rec) {
 		a.say("An attempt may have taken effect.")
 	}
 	a.say(thenTerminated)
@@ -228,13 +231,21 @@ func (a *Advice) terminated(rec store.Record) {
 }
 
 func (a *Advice) completed(rec store.Record) {
+	if rec.Role == store.RoleProduce {
+		a.say("SendTx wrote this record to store messages. It does not say whether a worker has run them.",
+			"To see that, look up each message's key under the worker's operation name.",
+			"If that leads to this record, the worker cannot run it: see "+letter.SharedNamePage+".")
+	}
 	switch {
 	case a.Cause == CauseUnsent:
 		a.unsent(rec)
+	case rec.Role == store.RoleProduce: // It has no effect to report.
 	case rec.Imported && rec.Result == nil:
 		a.say("It was imported as done, so its record has neither steps nor a result.")
 	case rec.Imported:
 		a.say("It was imported, so its record has no steps. A person has given it its result.")
+	case describeDeclines(rec) != "":
+		a.declined(rec)
 	default:
 		a.say("It took effect.", thenCompleted)
 	}
@@ -244,14 +255,45 @@ func (a *Advice) completed(rec store.Record) {
 	}
 }
 
+// declined is for a completed record with a declined step. It advises a new key only if that repeats no step.
+func (a *Advice) declined(rec store.Record) {
+	a.say(describeDeclines(rec))
+	switch {
+	case rec.EndedBy != "":
+		a.say("An operator has resolved it as done.", thenCompleted)
+	case rules.AllStepsDeclined(&rec):
+		a.say("No step has completed, but its handler returned no error.", thenCompleted, MayBeReordered,
+			"Its handler's transaction or messages may also have settled it in another way.",
+			"Block new orders for it, and check both in your own database. Confirm at the provider that it is unpaid.",
+			"If it is still owed, fix the cause and send its request once, under a new key.")
+	default:
+		a.say("Its handler returned no error, and may have undone its other steps or paid in another way.",
+			thenCompleted, "A request under a new key would repeat its completed steps.")
+	}
+}
+
+// describeDeclines returns "" if no step is declined.
+func describeDeclines(rec store.Record) string {
+	var steps []string
+	for _, step := range rec.Steps {
+		if step.State == store.StepDeclined {
+			steps = append(steps, "the "+theStep(step))
+		}
+	}
+	if len(steps) == 0 {
+		return ""
+	}
+	return "The provider declined " + strings.Join(steps, ", ") + "."
+}
+
 func (a *Advice) unsent(rec store.Record) {
 	sender := "The next delivery"
-	if rec.AwaitsRelay() && rec.Role == store.RoleAccept {
+	if rec.AwaitsRelay() && !HasMessage(rec) {
 		sender = "A relay"
 	}
-	a.say("It took effect, but its outgoing messages are not sent yet.", sender+" or a reconciler sends them.",
+	a.say("It is completed, but its outgoing messages are not sent yet.", sender+" or a reconciler sends them.",
 		"If that keeps failing, mend the destination or the permission that the sender's log names.",
-		"Don't send them by hand, unless they are lost or can never be sent.")
+		"Don't send them by hand, unless they are lost or can never be sent.", describeDeclines(rec))
 	a.offer(VerbResolve, "You sent them by hand", thenDropped)
 }
 

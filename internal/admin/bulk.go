@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -32,7 +33,7 @@ type KeyList struct {
 func Phases() []dedupe.Phase {
 	return []dedupe.Phase{
 		dedupe.PhaseFailed, dedupe.PhaseUnknown, dedupe.PhasePending, dedupe.PhaseTerminated, dedupe.PhasePartlyDone,
-		dedupe.PhaseNotSeen, dedupe.PhaseDone,
+		dedupe.PhaseNotSeen, dedupe.PhaseDone, dedupe.PhaseDeclined, dedupe.PhaseEnqueued,
 	}
 }
 
@@ -233,6 +234,9 @@ type Exhausted struct {
 func (c *Client) PlanExhausted(ctx context.Context, which Exhausted, by Actor) (Bulk, error) {
 	if which.Operation == "" {
 		return Bulk{}, fmt.Errorf("%w: name the operation whose jobs to terminate", ErrIncomplete)
+	}
+	if err := setting.Unit("OlderThan", which.OlderThan, time.Second); err != nil {
+		return Bulk{}, err
 	}
 	if which.OlderThan < 0 || which.Limit < 0 {
 		return Bulk{}, errors.New("neither OlderThan nor Limit may be negative")

@@ -66,8 +66,8 @@ func retryableWithoutEffect(rec store.Record) bool {
 // allow-retry then restarts it. The rules decide by themselves whether that brings new downstream keys.
 func outcomeKnown(rec store.Record) bool { return rec.Finished() || retryableWithoutEffect(rec) }
 
-// HasMessage is false for an HTTP request, which only its client can repeat.
-func HasMessage(rec store.Record) bool { return rec.Role != store.RoleAccept }
+// HasMessage is false for an HTTP request or a SendTx, which only its caller can repeat.
+func HasMessage(rec store.Record) bool { return rec.Role == store.RolePerform }
 
 // onList reports whether the record is on the attention list.
 func onList(rec store.Record, now time.Time) bool {

@@ -44,7 +44,8 @@ func TestImportedKeyAnswersEveryCaller(t *testing.T) {
 	stored := must(d.Ledger.Load(t.Context(), lost))
 	sender := outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil })
 	producer := must(dedupe.NewLedger(memory.New(), dedupe.Config{Sender: sender}))
-	err := outbox.Stage(t.Context(), producer, lost, []dedupe.Outgoing{{To: "payouts"}},
+	messages := []dedupe.Outgoing{{To: "payouts", Operation: "payout", Key: lost.ID}}
+	err := outbox.Stage(t.Context(), producer, lost, messages,
 		func(store.Expect, store.Record) (store.Record, error) { return stored, store.ErrConflict })
 	if !errors.Is(err, outbox.ErrDuplicate) {
 		t.Errorf("a producer got %v, want a duplicate", err)
@@ -199,7 +200,8 @@ func TestAProducerGetsAnImportedFailure(t *testing.T) {
 	stored := must(d.Ledger.Load(t.Context(), lost))
 	sender := outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil })
 	producer := must(dedupe.NewLedger(memory.New(), dedupe.Config{Sender: sender}))
-	err := outbox.Stage(t.Context(), producer, lost, []dedupe.Outgoing{{To: "payouts"}},
+	messages := []dedupe.Outgoing{{To: "payouts", Operation: "payout", Key: lost.ID}}
+	err := outbox.Stage(t.Context(), producer, lost, messages,
 		func(store.Expect, store.Record) (store.Record, error) { return stored, store.ErrConflict })
 	if !errors.Is(err, dedupe.ErrFailed) {
 		t.Errorf("got %v, want %v", err, dedupe.ErrFailed)

@@ -104,6 +104,9 @@ func (l Letter) TombstoneWarning() string {
 // fate trusts the letter only about why the worker refused it. All else comes from the record, which may have changed.
 func (l Letter) fate(hint hint, now time.Time) (Fate, string) {
 	switch reason, rec := l.Message.DeadFor, l.Record; {
+	case rec.Role == store.RoleProduce && rec.State == store.StateCompleted && !l.CanPayAgain:
+		return FateInvalid, "SendTx has this worker's operation name; keep this message, and follow " +
+			letter.SharedNamePage
 	case rec.Role != store.RolePerform && rec.State == store.StateCompleted && !l.CanPayAgain:
 		// The route's record stops the message again, unless the worker has another name by now.
 		return FateInvalid, letter.Advice(deadletter.SharedName) +
@@ -121,7 +124,7 @@ func (l Letter) fate(hint hint, now time.Time) (Fate, string) {
 	case l.isTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
 		return FateInvalid, l.Message.Hint + "; then redrive with --invalid"
 	case isInvalid(reason), reason == deadletter.KeyReuse && rec.Fingerprint != "":
-		return FateInvalid, letter.Advice(reason)
+		return FateInvalid, letter.AdviceIn(rec.State, reason)
 	case reason == deadletter.OutgoingLost && rec.Undispatched():
 		return FateStays, letter.Advice(reason)
 	case rec.State == store.StateUnknown && rec.Recovery.Source != "" &&
@@ -169,17 +172,18 @@ func fateOf(reason string, rec store.Record, risky bool) (Fate, string) {
 		return FateStays, "nobody knows whether " + inQuestion(rec) + " took effect: " +
 			letter.Advice(deadletter.Pending)
 	case rec.State == store.StateTerminated:
-		return FateStays, "it is terminated (" + rec.Reason + "): " + letter.Advice(deadletter.Terminated)
+		return FateStays, "it is terminated (" + letter.WhyTerminated(&rec) + "): " +
+			letter.Advice(deadletter.Terminated)
 	case rules.GivenUp(&rec):
 		return FateStays, "its handler gave it up: " + letter.Advice(deadletter.GivenUp)
 	case rec.State == store.StateFailed:
 		return FateStays, "it failed permanently (" + rec.Reason + "): " + letter.Advice(deadletter.Failed)
 	case rec.State == store.StateCompleted && rec.Undispatched():
-		return FateAnswered, "it took effect; its outgoing messages will be sent"
+		return FateAnswered, "it is completed; its outgoing messages will be sent"
 	case rec.State == store.StateCompleted && risky:
-		return FateAnswered, "it took effect, but its record expires soon and may not answer it"
+		return FateAnswered, "it is completed, but its record expires soon and may not answer it"
 	case rec.State == store.StateCompleted:
-		return FateAnswered, "it took effect, so its record answers it"
+		return FateAnswered, "it is completed, so its record answers it"
 	case rec.State == store.StateInProgress:
 		return FateAnswered, "its last run has no outcome yet, and may have taken effect"
 	case rec.State == store.StateAbsent && hadRecord(reason):

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -34,6 +35,9 @@ type Filter struct {
 // On DynamoDB the unknown state costs 8 index queries and the attention list 24, plus one read per record.
 // Any other state scans the store.
 func (c *Client) List(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {
+	if err := setting.Unit("OlderThan", f.OlderThan, time.Second); err != nil {
+		return nil, false, err
+	}
 	f.Limit = cmp.Or(max(f.Limit, 0), defaultListLimit)
 	queries := []store.Query{{Attention: true, Unknown: true}}
 	if f.State == store.StateAbsent {

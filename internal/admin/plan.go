@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -195,7 +196,10 @@ func retryWarning(rec store.Record) string {
 	switch {
 	case rec.State == store.StateFailed:
 		all = append(all, MayBeReordered, "Block new orders first, and make sure that it is still owed.")
-	case rec.ReasonCode == store.ReasonJobMayHaveEffect:
+	case rules.EndedInDoubt(&rec):
+		if rules.GivenUp(&rec) {
+			all = append(all, jobGivenUp)
+		}
 		all = append(all, "An attempt may have taken effect, so first check at the provider.",
 			mayBeSettled, "Make sure that it is still owed.")
 	case rec.State == store.StateTerminated:
@@ -209,6 +213,8 @@ func retryWarning(rec store.Record) string {
 	}
 	return strings.Join(all, " ")
 }
+
+const jobGivenUp = "Its handler gave it up, and may have told the customer."
 
 const mayBeSettled = "It may have been settled in another way, by hand or under a new key."
 

@@ -18,7 +18,7 @@ const (
 	CauseHalfDone               // A step took effect, a doubt is answered, and the rest waits for a delivery.
 	CauseExhausted              // Its attempts are used up, or no message came for the next one.
 	CauseRefused                // The provider has refused it for four hours. It is still retried.
-	CauseUnsent                 // It took effect, but its outgoing messages are not sent.
+	CauseUnsent                 // It is completed, but its outgoing messages are not sent.
 	CauseRetryable              // It may run again, but its message may be a dead letter.
 	CauseAsking                 // It became unknown within the last hour, and a reconciler has taken it.
 	CauseRetrying               // It is on the attention list, but runs again or is about to.
@@ -68,6 +68,12 @@ func (c *Client) Status(rec store.Record) string {
 	if rules.GivenUp(&rec) {
 		return StateName(rec.State) + ", given up"
 	}
+	if rec.Role == store.RoleProduce && rec.State == store.StateCompleted && !rec.Undispatched() {
+		return StateName(rec.State) + ", only enqueued"
+	}
+	if rules.LastStepDeclined(&rec) && !rec.Undispatched() {
+		return StateName(rec.State) + ", last step declined"
+	}
 	return StateName(rec.State) + [...]string{
 		CauseUnknown:   "",
 		CauseAbandoned: ", worker gone",
@@ -87,8 +93,7 @@ func (c *Client) Status(rec store.Record) string {
 // A record stores only what the rules need, so two recoveries can leave the same record. Recovery then names both.
 func Recovery(rec store.Record) string {
 	// Nobody has claimed an imported key. A producer's record is complete with its first write.
-	produced := rec.Role == store.RoleAccept && rec.Recovery.Transactional && rec.Finished()
-	if rec.Imported || produced {
+	if rec.Imported || rec.Role == store.RoleProduce {
 		return ""
 	}
 	switch rec.Recovery.Mode {
@@ -169,3 +174,6 @@ func earlierKeys(rec store.Record, step string) (keys []string) {
 	}
 	return keys
 }
+
+// LastStepDeclined reports whether a completed record must not be shown as a success.
+func LastStepDeclined(rec store.Record) bool { return rules.LastStepDeclined(&rec) }

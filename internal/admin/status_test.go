@@ -1,11 +1,14 @@
 package admin_test
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/admin"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -55,7 +58,7 @@ func TestRecoveryOfACallIsNeverGuessed(t *testing.T) {
 		{store.Record{State: store.StateFailed, Retry: store.Retry{FirstAttemptAt: now}}, "AtLeastOnce or SameKey"},
 		{store.Record{State: store.StateCompleted, Imported: true}, ""},
 		{store.Record{
-			State: store.StateCompleted, Role: store.RoleAccept,
+			State: store.StateCompleted, Role: store.RoleProduce,
 			Recovery: store.Recovery{Transactional: true},
 		}, ""},
 	} {
@@ -65,4 +68,28 @@ func TestRecoveryOfACallIsNeverGuessed(t *testing.T) {
 			t.Errorf("%v: got %q, want %q", c.rec.LogValue(), got, c.want)
 		}
 	}
+}
+
+func TestOnlyAnOperationWithoutAnEffectIsAdvisedANewKey(t *testing.T) {
+	t.Parallel()
+	withBacklog(t, func(t *testing.T, b backlog) {
+		b.attempt(job("caught"), dedupe.AtMostOnce(), ledgertest.CatchDecline)
+		b.attempt(job("held"), dedupe.AtMostOnce(), func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			_, _ = failsInStep(dedupe.Permanent(errDown), "reserve")(ctx, op)
+			return "unpaid", nil
+		})
+		b.decline("resolved")
+		b.insist("resolved", admin.VerbResolve)
+		for id, unpaid := range map[string]bool{"caught": true, "held": false, "resolved": false} {
+			rec := b.load(id)
+			text := strings.Join(b.Advise(rec).Text, " ")
+			if !strings.Contains(text, "declined the step “pay”") || strings.Contains(text, "took effect") {
+				t.Errorf("%s: got %q, want the decline, and no claim of an effect", id, text)
+			}
+			phase := dedupe.PhaseOf(rec)
+			if strings.Contains(text, "send its request") != unpaid || (phase == dedupe.PhaseDeclined) != unpaid {
+				t.Errorf("%s: got the phase %s and %q; want declined and a new key: %v", id, phase, text, unpaid)
+			}
+		}
+	})
 }

@@ -35,32 +35,75 @@ var ErrNoHeader = errors.New("no header")
 //
 // Read goes on after a malformed row, or an error of row. Its own error then lists those lines by their numbers.
 func Read(r io.Reader, columns []string, row func(number int, cells []string) error) error {
-	return ReadWithTitle(r, columns, anyTitle, row)
-}
-
-func anyTitle(string) error { return nil }
-
-// ReadWithTitle is [Read] for a caller that can tell a row from a title. An error of title makes that line malformed.
-func ReadWithTitle(
-	r io.Reader, columns []string, title func(line string) error, row func(number int, cells []string) error,
-) error {
-	return read(r, columns, title, func(number int, cells []string) error {
-		for i := range cells {
-			cells[i] = strings.TrimSpace(cells[i])
-		}
-		return row(number, cells)
-	})
+	return ReadUntrimmed(r, columns, func(number int, cells []string) error { return row(number, trim(cells)) })
 }
 
 // ReadUntrimmed is [Read], but keeps the space at a cell's end, and inside its quotes.
 func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []string) error) error {
-	return read(r, columns, anyTitle, row)
+	t := &table{columns: columns}
+	cells := make([]string, len(columns))
+	t.row = func(number int, record []string) error {
+		if t.header == nil {
+			return nil
+		}
+		if len(record) != len(t.header) { // An unquoted separator has shifted the cells, or the file was cut short.
+			return t.wrongWidth(record)
+		}
+		for i, at := range t.at {
+			cells[i] = strings.Clone(record[at]) // A kept cell must not keep its whole row in memory.
+		}
+		return row(number, cells)
+	}
+	return t.readFile(plainText(r))
 }
 
-func read(
-	r io.Reader, columns []string, title func(line string) error, row func(number int, cells []string) error,
-) error {
-	in := bufio.NewReaderSize(plainText(r), headerSpace)
+// ReadReport is [Read] for a download with titles and footers, whose caller can tell those from rows.
+//
+// row gets all cells of each line, and the header in lower case. The header is nil for a title. Below it, a line may
+// have fewer cells than the header, but never more. A file that may end in the middle of a row is refused.
+// The rows of one export share their header's slice, and an appended export gets a new one.
+func ReadReport(r io.Reader, columns []string, row func(number int, header, cells []string) error) error {
+	t := &table{columns: columns}
+	wholeRow := true
+	t.row = func(number int, record []string) error {
+		width := len(t.header)
+		wholeRow = len(record) >= width
+		if t.header != nil && wholeRow {
+			if !isEmpty(record[width:]) {
+				return t.wrongWidth(record)
+			}
+			record = record[:width]
+		}
+		return row(number, t.header, trim(record))
+	}
+	text := plainText(r)
+	if err := t.readFile(text); err != nil {
+		return err
+	}
+	if text.last == '\n' || text.last == '"' && wholeRow {
+		return nil
+	}
+	return errors.New("its last line has no line break, so it may be cut short; download it again. " +
+		"If this provider's complete files end like that, append a line break")
+}
+
+func trim(cells []string) []string {
+	for i := range cells {
+		cells[i] = strings.TrimSpace(cells[i])
+	}
+	return cells
+}
+
+func isEmpty(cells []string) bool {
+	return !slices.ContainsFunc(cells, func(cell string) bool { return strings.TrimSpace(cell) != "" })
+}
+
+func (t *table) wrongWidth(record []string) error {
+	return fmt.Errorf("it has %d cells, but the header has %d", len(record), len(t.header))
+}
+
+func (t *table) readFile(text io.Reader) error {
+	in := bufio.NewReaderSize(text, headerSpace)
 	start, err := in.Peek(headerSpace)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
@@ -68,14 +111,15 @@ func read(
 	if err := CheckEncoding(start); err != nil {
 		return err
 	}
-	header, err := findHeader(string(start), columns)
+	header, err := findHeader(string(start), t.columns)
 	if err != nil {
 		return err
 	}
-	t := table{columns: columns, separator: string(header.separator), row: row, cells: make([]string, len(columns))}
+	t.separator = string(header.separator)
 	for line := range strings.Lines(string(start[:header.offset])) {
 		t.linesAbove++
-		t.problems.Add(t.linesAbove, title(line))
+		cells := strings.Split(strings.ReplaceAll(line, `"`, ""), t.separator) // A title need not be valid CSV.
+		t.problems.Add(t.linesAbove, t.row(t.linesAbove, cells))
 	}
 	if _, err := in.Discard(header.offset); err != nil {
 		return err
@@ -148,9 +192,8 @@ type table struct {
 	linesAbove int
 	row        func(number int, cells []string) error
 
-	at    []int // the columns' positions under the latest header
-	width int   // of that header
-	cells []string
+	header []string // the latest one, in lower case
+	at     []int    // the columns' positions in it
 
 	problems Problems
 }
@@ -177,26 +220,24 @@ func (t *table) read(in *csv.Reader) error {
 func (t *table) take(number int, record []string) error {
 	if at := positions(record, t.columns); at != nil {
 		t.at = at
-		t.width = len(record)
+		t.header = make([]string, len(record))
+		for i, name := range trim(record) {
+			t.header[i] = strings.ToLower(name)
+		}
 		return t.checkUnique(record)
 	}
-	if !slices.ContainsFunc(record, func(cell string) bool { return strings.TrimSpace(cell) != "" }) {
+	if isEmpty(record) {
 		return nil // A spreadsheet writes an empty row as separators alone.
-	}
-	if len(record) != t.width { // An unquoted separator has shifted the cells, or the file was cut short.
-		return fmt.Errorf("it has %d cells, but the header has %d", len(record), t.width)
 	}
 	if t.swallowsRows(record) {
 		return errors.New("a stray quote joins it with the rows below")
 	}
-	for i, at := range t.at {
-		t.cells[i] = strings.Clone(record[at]) // A kept cell must not keep its whole row in memory.
-	}
-	return t.row(number, t.cells)
+	return t.row(number, record)
 }
 
 // swallowsRows reports whether a quoted cell holds the rest of its own row, and ends in the same column of a later one.
 // That happens if an export quotes nothing, and customers type quotes.
+// If it ends in another column, the width is off.
 func (t *table) swallowsRows(record []string) bool {
 	for column, cell := range record {
 		first, rest, broken := strings.Cut(cell, "\n")
@@ -204,7 +245,9 @@ func (t *table) swallowsRows(record []string) bool {
 			continue
 		}
 		last := rest[strings.LastIndexByte(rest, '\n')+1:]
-		if strings.Count(first, t.separator) == t.width-1-column && strings.Count(last, t.separator) == column {
+		endsItsRow := strings.Count(first, t.separator) == len(t.header)-1-column
+		shifted := len(record) != len(t.header) && strings.Contains(rest, t.separator)
+		if shifted || endsItsRow && strings.Count(last, t.separator) == column {
 			return true
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // plainText returns text in UTF-8, whose lines end in a line feed and begin without a byte order mark.
-func plainText(r io.Reader) io.Reader {
+func plainText(r io.Reader) *pieces {
 	in := bufio.NewReader(r)
 	mark, err := in.Peek(2)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -31,6 +31,7 @@ type pieces struct {
 	next func() ([]byte, error)
 	left []byte
 	err  error
+	last byte // of the latest piece
 }
 
 // Read implements [io.Reader].
@@ -41,6 +42,7 @@ func (p *pieces) Read(to []byte) (int, error) {
 		}
 		p.left, p.err = p.next()
 	}
+	p.last = p.left[len(p.left)-1]
 	n := copy(to, p.left)
 	p.left = p.left[n:]
 	return n, nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/logkey"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -33,7 +34,6 @@ type Operation struct {
 	key         store.Key
 	owner       string
 	messageID   string
-	job         bool
 	unaddressed func(*store.Record) string // set only for an HTTP request
 	claim       *store.Record              // the record at the time of the claim
 	claimedAt   time.Time
@@ -120,8 +120,11 @@ func (op *Operation) wrap(call string, err error) error {
 func (op *Operation) log() *slog.Logger { return op.ledger.logFor(op.key) }
 
 func (l *Ledger) logFor(key store.Key) *slog.Logger {
-	return l.cfg.Logger.With("operation", key.Operation, "key_hash", key.Hash())
+	return l.cfg.Logger.With("operation", key.Operation, l.KeyAttr(key))
 }
+
+// KeyAttr names a key in a log line.
+func (l *Ledger) KeyAttr(key store.Key) slog.Attr { return logkey.Attr(key, l.cfg.LogRawKeys) }
 
 // A Handler performs an operation. Its error decides what happens next: see verdict.go.
 //

@@ -78,7 +78,7 @@ const (
 	FateBusy                   // another attempt is running
 	FatePending                // the outcome is unknown, and a reconciler may find it out
 	FateUnrecorded             // the outcome was not recorded, or another worker owns the operation now
-	FateDone                   // the operation took effect, now or earlier
+	FateDone                   // the operation completed, now or earlier
 
 	// These fates are final: the message becomes a dead letter.
 

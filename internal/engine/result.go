@@ -257,7 +257,11 @@ func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (sto
 	if err := op.checkOpenLocked(); err != nil {
 		return op.noteSetupErrorLocked(op.wrap("together", err))
 	}
-	tx, err := join(op.ledger.store, op.tx)
+	records, err := op.ledger.TransactionStore()
+	if err != nil {
+		return err
+	}
+	tx, err := join(records, op.tx)
 	if err != nil {
 		return op.noteSetupErrorLocked(op.wrap("together", err))
 	}

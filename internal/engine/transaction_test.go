@@ -241,6 +241,25 @@ func TestTogetherLeavesNoDoubt(t *testing.T) {
 	}
 }
 
+func TestTransactionalRefusesAStepBeforeItsEffect(t *testing.T) {
+	t.Parallel()
+	l := newLedger(t, newBooks(), dedupe.AtLeastOnce(), byTransaction)
+	s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
+		func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+				t.Error("the step ran")
+				return "paid", nil
+			})
+			if !errors.Is(err, dedupe.ErrSetup) {
+				t.Errorf("got %v, want %v", err, dedupe.ErrSetup)
+			}
+			return dedupe.Result{}, together(op, entry{"cash"}) // Dropping the error must not complete it.
+		})
+	if s.State != store.StateRetryable {
+		t.Errorf("got %v, want retryable", s.State)
+	}
+}
+
 func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 	t.Parallel()
 	try := func(l *dedupe.Ledger) (err error) {

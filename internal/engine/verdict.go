@@ -103,7 +103,10 @@ func RetryAfter(err error, delay time.Duration) error {
 	if err == nil {
 		return nil
 	}
-	return &retryError{err: err, delay: min(max(delay, 0), away.Longest)}
+	if delay < time.Millisecond { // A number without a unit would use up all attempts at once.
+		delay = 0
+	}
+	return &retryError{err: err, delay: min(delay, away.Longest)}
 }
 
 // IsPermanent reports whether err counts as [Permanent]. It does not if it also holds a doubt.

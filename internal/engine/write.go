@@ -54,9 +54,9 @@ func (l *Ledger) advance(
 		if rec.State == store.StateAbsent {
 			w.Expect = store.AbsentAt(l.cfg.AbsenceTime(now))
 		}
-		to := swapper(l.store)
+		to := Swapper(l.store)
 		if tried.tx != nil && w.Next.State == store.StateCompleted {
-			to = tried.tx
+			to = l.committer(tried.tx)
 		}
 		current, err := l.swap(ctx, to, w, again)
 		if err == nil {
@@ -112,13 +112,13 @@ func (w *applied) unchanged(rec *store.Record) *applied {
 	return w
 }
 
-// A swapper is a [store.Store] or a [store.Transaction].
-type swapper interface {
+// A Swapper is a [store.Store] or a [store.Transaction].
+type Swapper interface {
 	Swap(ctx context.Context, key store.Key, expect store.Expect, next store.Record) (current store.Record, err error)
 }
 
 // swap repeats the identical write while again allows, because only a repeat can tell whether a failed call landed.
-func (l *Ledger) swap(ctx context.Context, to swapper, w *applied, again func(try int) bool) (*store.Record, error) {
+func (l *Ledger) swap(ctx context.Context, to Swapper, w *applied, again func(try int) bool) (*store.Record, error) {
 	if l.cfg.Observe != nil {
 		defer func(asked time.Time) { w.Waited += time.Since(asked) }(time.Now())
 	}
@@ -132,7 +132,7 @@ func (l *Ledger) swap(ctx context.Context, to swapper, w *applied, again func(tr
 }
 
 // put calls the store once. It returns a record only with a conflict.
-func put(ctx context.Context, to swapper, w *applied) (*store.Record, error) {
+func put(ctx context.Context, to Swapper, w *applied) (*store.Record, error) {
 	current, err := to.Swap(wiretap.Unwatched(ctx), w.Next.Key, w.Expect, *w.Next)
 	if !errors.Is(err, store.ErrConflict) {
 		return nil, err

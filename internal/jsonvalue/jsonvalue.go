@@ -8,51 +8,92 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 	"strings"
 )
 
 // Decode keeps numbers exact: inside an interface they become [json.Number], not float64.
 func Decode[T any](body []byte) (T, error) {
 	var v, zero T
-	dec := json.NewDecoder(bytes.NewReader(body))
-	dec.UseNumber()
-	if err := dec.Decode(&v); err != nil {
-		return zero, describe(err)
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return zero, errors.New("data after the JSON value")
+	if err := decodeInto(&v, body); err != nil {
+		return zero, err
 	}
 	return v, nil
 }
 
-// Decoder returns [Decode] for repeated use. It allocates less if T holds no interface.
-func Decoder[T any]() func([]byte) (T, error) {
-	if holdsInterface(reflect.TypeFor[T](), map[reflect.Type]bool{}) {
-		return Decode[T]
+func decodeInto(v any, body []byte) error {
+	dec := json.NewDecoder(bytes.NewReader(body))
+	dec.UseNumber()
+	if err := dec.Decode(v); err != nil {
+		return describe(err)
 	}
-	return func(body []byte) (v T, _ error) {
-		if json.Unmarshal(body, &v) != nil {
-			return Decode[T](body)
+	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("data after the JSON value")
+	}
+	return nil
+}
+
+// ErrNoMemberFits says that a struct has no field for any member of a non-empty object.
+var ErrNoMemberFits = errors.New("no member of the JSON object fits a field of the handler's type")
+
+// Decoder returns [Decode] for the bodies of a handler. It allocates less if T holds no interface.
+// It also returns [ErrNoMemberFits], because a handler could succeed with the empty value and use up the key.
+func Decoder[T any]() func([]byte) (T, error) {
+	t := pointee(reflect.TypeFor[T]())
+	needsNumbers := holdsInterface(t, map[reflect.Type]bool{})
+	needsMember := decodedByField(t) && t.NumField() > 0
+	return func(body []byte) (T, error) {
+		var v, zero T
+		if needsNumbers || json.Unmarshal(body, &v) != nil {
+			v = zero
+			if err := decodeInto(&v, body); err != nil {
+				return zero, err
+			}
+		}
+		// A field that is set proves that a member fits, so a usual body is read only once.
+		if needsMember && pointsToZero(reflect.ValueOf(&v)) && dropsAll[T](body) {
+			return zero, ErrNoMemberFits
 		}
 		return v, nil
 	}
 }
 
-// Drops reports whether T is a struct without a field for the member. A type with its own decoder drops nothing.
-func Drops[T any](member string) bool {
-	t := reflect.TypeFor[T]()
+func pointee(t reflect.Type) reflect.Type {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	v := reflect.New(t).Interface()
-	if _, own := v.(json.Unmarshaler); own {
+	return t
+}
+
+func pointsToZero(v reflect.Value) bool {
+	for v.Kind() == reflect.Pointer && !v.IsNil() {
+		v = v.Elem()
+	}
+	return v.IsZero()
+}
+
+// decodedByField reports whether t is a struct without a decoder of its own.
+func decodedByField(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct && !reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]())
+}
+
+// dropsAll reports whether body is an object with members, and T has a field for none of them.
+func dropsAll[T any](body []byte) bool {
+	members, _ := ReadObject(string(body)) // Any other value has no members.
+	return len(members) > 0 && !slices.ContainsFunc(members, func(m Member) bool { return !Drops[T](m.Name) })
+}
+
+// Drops reports whether T is a struct without a field for the member. A type with its own decoder drops nothing.
+func Drops[T any](member string) bool {
+	t := pointee(reflect.TypeFor[T]())
+	if !decodedByField(t) {
 		return false
 	}
 	// Package json knows best how tags, case and embedded structs name a field.
 	probe, _ := json.Marshal(map[string]any{member: nil})
 	dec := json.NewDecoder(bytes.NewReader(probe))
 	dec.DisallowUnknownFields()
-	err := dec.Decode(v)
+	err := dec.Decode(reflect.New(t).Interface())
 	return err != nil && strings.Contains(err.Error(), "unknown field")
 }
 

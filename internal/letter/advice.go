@@ -1,6 +1,10 @@
 package letter
 
-import "github.com/claimonce/claimonce/consumer/deadletter"
+import (
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
 
 // Reasons returns all reason codes.
 func Reasons() []string {
@@ -36,13 +40,11 @@ func Advice(reason string) string {
 	case deadletter.Pending:
 		return "ask the provider, record its answer as claimonce inspect shows, then redrive"
 	case deadletter.SharedName:
-		return "an HTTP route has this worker's operation name; " +
+		return "SendTx or an HTTP route has this worker's operation name, and claimonce inspect shows which; " +
+			"for SendTx, keep this message and follow " + SharedNamePage + "; for a route, " +
 			"rename the route's operation, delete this message, and send it again with -v2 added to its key"
 	case deadletter.KeyReuse:
-		return "the first request may have taken effect; " +
-			"a retry keeps its key and body (see Fingerprint.Volatile); an unrelated request gets a new key; " +
-			"a correction gets one only after claimonce terminate without --verified (heed its warning); " +
-			"delete this message if you resend it"
+		return "the first request may have taken effect; " + afterKeyReuse
 	case deadletter.UnknownScheme:
 		return "list the record's settings in Fingerprint.Previous, deploy, then move the message back"
 	case deadletter.OlderThanWindow:
@@ -71,3 +73,31 @@ func Advice(reason string) string {
 	}
 	return "read the dead letter's detail"
 }
+
+// afterKeyReuse asks for terminate even after a failure, or an operator could still retry the first request.
+const afterKeyReuse = "a retry keeps its key and body (see Fingerprint.Volatile); " +
+	"an unrelated request gets a new key; " +
+	"a correction gets one only after claimonce terminate without --verified (heed its warning); " +
+	"delete this message if you resend it"
+
+// AdviceIn is [Advice] for a caller who knows the state of the record.
+func AdviceIn(state store.State, reason string) string {
+	if reason == deadletter.KeyReuse && state == store.StateFailed {
+		return "the first request failed with no effect; " + afterKeyReuse
+	}
+	return Advice(reason)
+}
+
+// WhyTerminated returns the reason of a terminated record, and what an operator must know before a retry.
+func WhyTerminated(rec *store.Record) string {
+	switch {
+	case rules.GivenUp(rec):
+		return rec.Reason + "; its handler gave it up, but an attempt may have taken effect"
+	case rules.EndedInDoubt(rec):
+		return rec.Reason + "; an attempt may have taken effect"
+	}
+	return rec.Reason
+}
+
+// SharedNamePage says what to do if SendTx has a worker's operation name. The safe steps are too long for a letter.
+const SharedNamePage = "docs/producer.md#operation_name_shared"

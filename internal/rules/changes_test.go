@@ -97,6 +97,7 @@ func requestWords(before, r store.Record, now time.Time) []wording {
 		{"Imported", either(r.Imported, "imported", "not imported")},
 		{"Recovery.Mode", "mode " + r.Recovery.Mode.String()},
 		{"Recovery.Transactional", either(r.Recovery.Transactional, "transactional", "not transactional")},
+		{"Recovery.RepeatableJob", either(r.Recovery.RepeatableJob, "repeatable job", "no repeatable job")},
 		{"Lease.Owner", orNone("owner", r.Lease.Owner)},
 		{"Lease.Fence", changedFence(before, r, now)},
 		{"Retry.Attempt", fmt.Sprint("attempt ", r.Retry.Attempt)},

@@ -122,7 +122,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	case 5:
 		return rules.Complete{Owner: owner, Result: one(r, res, nil), Ends: ends}
 	case 6:
-		return rules.Fail{Owner: owner, Reason: "no", Ends: ends, Job: r.pick(2) == 0, GivesUp: r.pick(4) == 0}
+		return rules.Fail{Owner: owner, Reason: "no", Ends: ends, GivesUp: r.pick(4) == 0}
 	case 7, 8:
 		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseWithdrawn)
 		return rules.Release{

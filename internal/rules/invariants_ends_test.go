@@ -48,10 +48,12 @@ func checkNothingErased(rec, next store.Record, must func(bool, string)) {
 
 // checkTerminated checks the ways into that state, and out of it.
 func checkTerminated(rec store.Record, ev rules.Event, next store.Record, must func(bool, string)) {
-	keepsDoubt := next.ReasonCode == store.ReasonJobMayHaveEffect
+	keepsDoubt := rules.EndedInDoubt(&next)
 	if rec.State != store.StateTerminated && next.State == store.StateTerminated {
-		fail, _ := ev.(rules.Fail)
-		must(operatorOf(ev) != "" || fail.Job && keepsDoubt, "neither an operator nor a Job in doubt terminates it")
+		_, fails := ev.(rules.Fail)
+		release, _ := ev.(rules.Release)
+		jobEnds := rec.Recovery.RepeatableJob && (fails || release.GivesUp)
+		must(operatorOf(ev) != "" || jobEnds && keepsDoubt, "neither an operator nor a Job in doubt terminates it")
 		unverified := rec.State == store.StateRetryable && rec.MayHaveEffect() && !rec.InDoubt()
 		must(!unverified || keepsDoubt, "a doubt ends although nobody has to ask the provider")
 	}
@@ -82,6 +84,9 @@ func checkFacts(rec store.Record, ev rules.Event, next store.Record, must func(b
 	must(next.Doubt != store.DoubtResolved || answered, "a doubt is resolved by nobody")
 	must(next.Doubt != store.DoubtResolved || next.State == store.StateRetryable, "a resolved doubt is not retryable")
 
+	wasJob := rec.Recovery.RepeatableJob || rec.State == store.StateAbsent
+	must(!next.Recovery.RepeatableJob || wasJob && next.Recovery.Mode == store.Rerun, "other work counts as a job")
+
 	unclaimed := next.Finished() || next.State == store.StateRetryable
 	must(next.Imported == (next.Fingerprint == ""), "it must be either imported or have a fingerprint")
 	must(!next.Imported || rec.Imported || isAction(ev, rules.ActionImport), "it is imported without an import")
@@ -97,6 +102,7 @@ func checkFacts(rec store.Record, ev rules.Event, next store.Record, must func(b
 var stateOfCode = map[store.ReasonCode]store.State{
 	store.ReasonGivenUp:            store.StateFailed,
 	store.ReasonJobMayHaveEffect:   store.StateTerminated,
+	store.ReasonJobGivenUp:         store.StateTerminated,
 	store.ReasonJobOverSteps:       store.StateRetryable,
 	store.ReasonStepsNotVouchedFor: store.StateRetryable,
 	store.ReasonKeyNotReliedOn:     store.StateUnknown,

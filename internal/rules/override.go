@@ -91,7 +91,7 @@ func (m *machine) restart(e Override) Decision {
 // effectsAreKnown reports whether the record rules out any effect beyond its completed steps.
 func effectsAreKnown(rec *store.Record) bool {
 	if rec.Finished() {
-		return rec.ReasonCode != store.ReasonJobMayHaveEffect
+		return !EndedInDoubt(rec)
 	}
 	return rec.State == store.StateRetryable && !rec.MayHaveEffect()
 }

@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
@@ -10,16 +11,19 @@ import (
 // This file says what a finished record keeps: its steps with the provider's ids, its labels and the time of its end.
 // People and programs read them for the whole window, and compare them with the provider's statement.
 //
-// No rule depends on the steps of a completed record.
+// No transition depends on the steps of a completed record.
 
 // keepReceipts leaves what a completed record knows about its steps.
 // Whoever completes a record vouches for its interrupted step.
 func keepReceipts(next *store.Record) {
-	// An id is often the result itself, so it is not kept where the result must not be.
+	// An id is often the result itself, and a decline may quote the request.
+	// Neither is kept where the result must not be.
 	secret := next.Result != nil && next.Result.Replay != store.ReplayStored
 	for i := range next.Steps {
 		mark := &next.Steps[i]
-		mark.DeclineReason = "" // It may quote the request.
+		if secret || mark.State != store.StepDeclined {
+			mark.DeclineReason = ""
+		}
 		if secret {
 			mark.ProviderID = ""
 		}
@@ -27,6 +31,27 @@ func keepReceipts(next *store.Record) {
 			mark.State = store.StepCompleted
 		}
 	}
+}
+
+// LastStepDeclined reports whether a handler has succeeded after a decline, with no completed step after it.
+// Monitoring counts these, because no fallback has replaced the declined step.
+func LastStepDeclined(rec *store.Record) bool {
+	if rec.State != store.StateCompleted || rec.EndedBy != "" { // An operator who resolves it vouches for its effect.
+		return false
+	}
+	for _, step := range slices.Backward(rec.Steps) {
+		if step.State != store.StepNotStarted {
+			return step.State == store.StepDeclined
+		}
+	}
+	return false
+}
+
+// AllStepsDeclined is [LastStepDeclined] for a record without any completed step.
+// Its handler may still have committed a transaction or sent messages.
+func AllStepsDeclined(rec *store.Record) bool {
+	completed := func(step store.Step) bool { return step.State == store.StepCompleted }
+	return LastStepDeclined(rec) && !slices.ContainsFunc(rec.Steps, completed)
 }
 
 // learnIDs adds the ids that a person did not have when they completed the record for its owner.
@@ -45,6 +70,7 @@ func learnIDs(next *store.Record, ends []store.Step) {
 func dropAttempt(next *store.Record) {
 	next.Recovery.HandlerKind = store.HandlerPlain
 	next.Recovery.Source = ""
+	next.Recovery.RepeatableJob = false
 	next.Lease.HeartbeatAt = time.Time{}
 	next.Retry.FirstAttemptAt = time.Time{}
 	next.Downstream.KeyExpiresAt = time.Time{}

@@ -172,6 +172,8 @@ func expire(r store.Record) store.Record { r.ExpiresAt = ago(skewMargin); return
 
 func doubtful(r *store.Record) { r.Doubt = store.DoubtOpen }
 
+func repeatableJob(r *store.Record) { r.Recovery.RepeatableJob = true }
+
 func transactional(r *store.Record) { r.Recovery.Transactional = true }
 
 func resolvedDoubt(r *store.Record) { r.Doubt = store.DoubtResolved }

@@ -98,6 +98,9 @@ func stepsOf(rec store.Record) string {
 	if rec.Recovery.HandlerKind != store.HandlerPlain {
 		parts = append(parts, "handler "+string(rec.Recovery.HandlerKind))
 	}
+	if rec.Recovery.RepeatableJob {
+		parts = append(parts, "repeatable job")
+	}
 	if rec.MayHaveEffect() {
 		parts = append(parts, doubtOf(rec))
 	}

@@ -104,6 +104,7 @@ type world struct {
 	reg      *ledgertest.Register
 	cfg      dedupe.Config // of workers that appear from now on
 	plan     engine.Plan   // their recovery
+	job      bool          // their handler is a Job
 	start    time.Time
 	provider provider
 
@@ -160,7 +161,7 @@ func (w *world) worker(name string) *worker {
 func (w *world) command(words []string) {
 	verb, args := words[0], words[1:]
 	switch verb {
-	case "config": // mode= bound= window= memory= provider=: for workers that appear from now on
+	case "config": // mode= bound= window= memory= handler= provider=: for workers that appear from now on
 		w.configure(args)
 	case "advance": // lets time pass
 		time.Sleep(w.duration(args[0]))
@@ -187,6 +188,8 @@ func (w *world) configure(args []string) {
 				w.t.Fatalf("mode %q", value)
 			}
 			w.plan.Mode = mode
+		case "handler":
+			w.job = value == "job"
 		case "bound":
 			n, err := strconv.Atoi(value)
 			if err != nil {

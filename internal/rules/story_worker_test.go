@@ -24,6 +24,7 @@ type worker struct {
 	line   *line
 	ledger *dedupe.Ledger
 	taken  *engine.Case
+	job    bool
 
 	run  *handlerRun // of its latest claim
 	runs []*handlerRun
@@ -40,7 +41,7 @@ type handlerRun struct {
 }
 
 func newWorker(w *world, name string) *worker {
-	p := &worker{world: w, name: name, line: &line{Register: w.reg}}
+	p := &worker{world: w, name: name, job: w.job, line: &line{Register: w.reg}}
 	p.line.Before = func(next store.Record) { w.call(next.Reconcile.Owner, name) }
 	cfg := w.cfg
 	cfg.Window = cmp.Or(cfg.Window, window)
@@ -59,7 +60,7 @@ func (p *worker) command(verb string, args []string) {
 		p.claim(len(args) > 0 && args[0] == "other")
 	case "giveup": // the claim's context ends
 		p.run.cancel(context.Canceled)
-	case "begin", "end", "pay", "return":
+	case "begin", "end", "pay", "return", "quit":
 		p.tell(verb, args)
 	case "crash":
 		p.crash()
@@ -149,6 +150,7 @@ func (p *worker) request(other bool) engine.Request {
 	if err != nil {
 		p.world.t.Error(err)
 	}
+	req.Job = p.job
 	return req
 }
 
@@ -261,6 +263,11 @@ func (p *worker) tell(verb string, args []string) {
 func (p *worker) obey(ctx context.Context, run *handlerRun, op *dedupe.Operation) (returns bool, _ error) {
 	for order := range run.orders {
 		switch order[0] {
+		case "quit": // GiveUp around a plain error
+			return true, dedupe.GiveUp(errors.New("boom"), func(context.Context) error {
+				p.say("sends its notice, and the record is %s", p.world.reg.Get(key).State)
+				return nil
+			})
 		case "begin":
 			if returns, err := p.step(ctx, run, op, order[1]); returns {
 				return true, err

@@ -17,7 +17,8 @@ func givingUp(cause rules.Cause, ends ...string) rules.Release {
 
 func giveUpCases() []stepCase {
 	refused, plain := givingUp(rules.CauseNotCommitted), givingUp(rules.CausePlainError)
-	job := running(store.Rerun)
+	other := running(store.Rerun)
+	job := with(other, repeatableJob)
 	return []stepCase{
 		{
 			"A handler gives up after a refusal", marked("pay started"),
@@ -32,12 +33,19 @@ func giveUpCases() []stepCase {
 			"Its last attempt then leaves it to a person", with(marked(held), attempt(attemptBound)), refused,
 			"exhausted → retryable: attempt 0, troubled exhausted",
 		},
-		{"A job's plain error is a doubt here", job, plain, "applied → retryable: doubtful, may expire"},
+		{"Without steps, a plain error is a doubt", other, plain, "applied → retryable: doubtful, may expire"},
 		{
-			"So is an earlier one, even with Permanent", with(job, doubtful),
-			rules.Fail{Owner: "own", Job: true, GivesUp: true},
+			"So is an earlier one, even with Permanent", with(other, doubtful),
+			rules.Fail{Owner: "own", GivesUp: true},
 			"exhausted → retryable: attempt 0, troubled exhausted",
 		},
+		{"A repeatable job gives up despite a doubt", job, plain, "applied → terminated: code job_given_up"},
+		{
+			"Also with Permanent", with(job, doubtful),
+			rules.Fail{Owner: "own", GivesUp: true},
+			"applied → terminated: code job_given_up, not doubtful",
+		},
+		{"It fails if nothing can have happened", job, refused, "applied → failed: code given_up"},
 	}
 }
 

@@ -29,9 +29,9 @@ func storyCases() []stepCase {
 			"applied → completed: marks hold completed + pay completed",
 		},
 		{
-			"It keeps no refusal's text", marked("pay declined no", "backup started"),
+			"It keeps the reason for a decline", marked("pay declined no", "backup started"),
 			completes(store.Result{}, "backup completed b1"),
-			"applied → completed: marks pay declined + backup completed (b1)",
+			"applied → completed: marks pay declined (no) + backup completed (b1)",
 		},
 		{
 			"A reconciler stores the id that it found", with(asked("refund started"), ofKind(store.HandlerCall)), found,

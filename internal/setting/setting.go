@@ -1,10 +1,14 @@
 // Package setting checks the settings of a config, so that one error can name every problem.
+// It also lets the test kits read the settings of a source or a store.
 package setting
 
 import (
 	"fmt"
 	"time"
 )
+
+// LeastKeyMemory is the shortest memory of SameKey. It catches a month in milliseconds, and a test can outwait it.
+const LeastKeyMemory = 3 * time.Second
 
 // Problems collects errors for [errors.Join].
 type Problems []error
@@ -16,8 +20,32 @@ func (p *Problems) If(wrong bool, format string, args ...any) {
 	}
 }
 
-// Duration requires d to be positive, and short enough that sums of such durations cannot overflow.
-func (p *Problems) Duration(name string, d time.Duration) {
+// Duration requires d to be at least a millisecond, and short enough that sums of such durations cannot overflow.
+func (p *Problems) Duration(name string, d time.Duration) { p.DurationFrom(name, d, time.Millisecond) }
+
+// DurationFrom is [Problems.Duration] with a higher minimum.
+func (p *Problems) DurationFrom(name string, d, least time.Duration) {
+	p.Unit(name, d, least)
 	p.If(d <= 0, "%s is %v; it must be positive (0 means the default)", name, d)
 	p.If(d > 100*366*24*time.Hour, "%s is %v; it must be at most a hundred years", name, d)
+}
+
+// Unit adds the error of [Unit], if there is one.
+func (p *Problems) Unit(name string, d, least time.Duration) {
+	if err := Unit(name, d, least); err != nil {
+		*p = append(*p, err)
+	}
+}
+
+// Unit refuses a positive duration below least. Go takes a bare number for nanoseconds, so SameKey(24) compiles.
+// Zero and negative values are left to the caller, because they often have a meaning.
+//
+// Choose least so that it also catches a usual value in milliseconds. A millisecond does that for up to 16 minutes,
+// a second for up to 11 days, and a minute for almost two years.
+func Unit(name string, d, least time.Duration) error {
+	if d <= 0 || d >= least {
+		return nil
+	}
+	return fmt.Errorf("%s is %v; it must be at least %v (a number without a unit means nanoseconds: "+
+		"write 30 * time.Second or 24 * time.Hour)", name, d, least)
 }

@@ -54,8 +54,18 @@ type Counts struct {
 
 	tried, unanswered int
 	triedAfterLeaving bool
+	readAfterLeaving  bool
 	interim           bool // an answer began with a status 1xx, and nobody has reported its final status
+	last              requestHeader
 }
+
+// A requestHeader is what the fields of a request's header have shown. HTTP/1 does not show the method.
+type requestHeader struct{ afterRedirect, hasBody bool }
+
+// ErrRedirected says that a response belongs to the GET that has followed a redirect. It fits into a record's reason.
+// It must not advise http.ErrUseLastResponse: an SDK may take the 302 itself for a success, which no hook shows.
+var ErrRedirected = errors.New("the client followed a redirect with a GET, whose response proves nothing; " +
+	"it may have taken effect; check the URL, and see docs/providers.md#redirects")
 
 // ErrStopped is the cause that ends a guarded step's context. It matches [context.Canceled].
 var ErrStopped error = stoppedError{}
@@ -118,6 +128,12 @@ func (t *Tap) Counts() Counts {
 // A try may still be dialling, so this is a proof only if the HTTP client has returned.
 func (c Counts) NeverLeft() bool { return c.tried > 0 && c.Left == 0 }
 
+// Redirected reports whether the client has followed a redirect, and has sent no body since, as after a 307 it would.
+//
+// No hook reports a redirect, and an SDK may hide its response. But an http.Client adds a Referer to such a request,
+// except from https to http.
+func (c Counts) Redirected() bool { return c.last.afterRedirect && !c.last.hasBody }
+
 // A NeverLeftError marks an error whose verdict rests on [Counts.NeverLeft]. Another request of the step may still be
 // on its way, so the verdict is void if one has left by the end of the step.
 type NeverLeftError struct{ Err error }
@@ -127,8 +143,17 @@ func (e *NeverLeftError) Error() string { return e.Err.Error() }
 func (e *NeverLeftError) Unwrap() error { return e.Err }
 
 // Doubt says why the error of the last try cannot prove that nothing happened, or returns "".
-// An earlier try counts even if it was answered, because a trace shows no status.
 func (c Counts) Doubt() string {
+	doubt := c.DoubtWithoutReads()
+	if doubt == "" && c.readAfterLeaving {
+		return "the step read after its request had left"
+	}
+	return doubt
+}
+
+// DoubtWithoutReads is [Counts.Doubt] for a step that has succeeded: a read cannot have repeated its effect.
+// An earlier try counts even if it was answered, because a trace shows no status.
+func (c Counts) DoubtWithoutReads() string {
 	switch {
 	case c.Left > 1:
 		return fmt.Sprintf("%d requests left in one step", c.Left)
@@ -138,6 +163,11 @@ func (c Counts) Doubt() string {
 		return "the request left and got no answer"
 	}
 	return ""
+}
+
+// beginRead notes that the step's error may no longer be that of a request which has left.
+func (c *Counts) beginRead() {
+	c.readAfterLeaving = c.readAfterLeaving || c.Left > 0
 }
 
 // count changes the counts of this step, and of the steps around it. It skips those that have ended.
@@ -186,15 +216,25 @@ func (t *Tap) gotConn(info httptrace.GotConnInfo) {
 	}
 }
 
-// wroteField stops the second requests that getConn has not.
+// wroteField looks for a redirect, and stops the second requests that getConn has not.
 // Ending the context is not enough: HTTP/1 may write to an idle connection before it looks at the context, and a client
 // may have dropped the cancellation.
 func (t *Tap) wroteField(name string, values []string) {
-	if name != "Host" && name != ":authority" || len(values) == 0 {
+	if len(values) == 0 {
 		return
 	}
-	for _, conn := range t.beginHeader(hostOf(values[0])) {
-		closeConn(conn) // TLS may block here, so the lock is not held.
+	switch name { // HTTP/2 writes names in lower case. Both versions begin with the host.
+	case "Host", ":authority":
+		t.count(func(c *Counts) { c.last = requestHeader{afterRedirect: c.Redirected()} })
+		for _, conn := range t.beginHeader(hostOf(values[0])) {
+			closeConn(conn) // TLS may block here, so the lock is not held.
+		}
+	case "Referer", "referer":
+		t.count(func(c *Counts) { c.last.afterRedirect = c.Left > 1 })
+	case "Content-Length", "Transfer-Encoding":
+		t.count(func(c *Counts) { c.last.hasBody = true })
+	case ":method":
+		t.count(func(c *Counts) { c.last.hasBody = values[0] != "GET" && values[0] != "HEAD" })
 	}
 }
 
@@ -297,15 +337,24 @@ func Unwatched(ctx context.Context) context.Context {
 }
 
 // ReadOnly is [Unwatched] for the application's requests that have no effect. They count only in [Counts].ReadOnly.
+// But a read that follows a counted request raises [Counts.Doubt], because the step may return the read's error.
 func ReadOnly(ctx context.Context) context.Context {
 	t := From(ctx)
 	if t == nil {
 		return ctx
 	}
-	return httptrace.WithClientTrace(Unwatched(ctx), &httptrace.ClientTrace{
+	t.count((*Counts).beginRead) // The read may fail before it reaches net/http, or use another client.
+	ctx = context.WithValue(Unwatched(ctx), readOnlyKey{}, true)
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { t.count((*Counts).beginRead) },
 		GotConn: func(httptrace.GotConnInfo) { t.count(func(c *Counts) { c.ReadOnly++ }) },
 	})
 }
+
+type readOnlyKey struct{}
+
+// IsReadOnly reports whether ctx comes from [ReadOnly], and not from a step inside that.
+func IsReadOnly(ctx context.Context) bool { return ctx.Value(readOnlyKey{}) != nil && From(ctx) == nil }
 
 type unwatched struct {
 	context.Context //nolint:containedctx // It is a context.

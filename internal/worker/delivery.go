@@ -246,7 +246,7 @@ func (d *Delivery) EndRun() {
 func (w *Worker) detachLocked() (left [][]any) {
 	for _, d := range w.held {
 		if since := d.runState.Load(); since > 0 && d.runState.CompareAndSwap(since, detached) {
-			left = append(left, append(w.routeOf(d.Class), "key_hash", d.job.KeyHash()))
+			left = append(left, append(w.routeOf(d.Class), d.job.KeyAttr()))
 			w.pool.alive.Done()
 			err := errors.New("handler did not return in time")
 			w.endLocked(d, settlement{Disposal: queue.Disposal{Disposition: queue.Abandoned}, err: err})

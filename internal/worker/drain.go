@@ -95,7 +95,7 @@ func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, lim
 			args := []any{"running", h.Running, "held", h.Held, "left", left, "then", then}
 			if oldest != nil {
 				age := now.Sub(h.RunningSince).Round(time.Second)
-				args = append(args, "oldest_runs_for", age, "oldest_key_hash", oldest.job.KeyHash())
+				args = append(args, "oldest_runs_for", age, oldest.job.KeyAttr())
 			}
 			w.log.Info("stopping: waiting for handlers", args...)
 		}

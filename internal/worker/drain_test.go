@@ -399,7 +399,7 @@ func TestDrainTellsItsProgress(t *testing.T) {
 		for _, want := range []string{
 			`msg="stopping: nothing more is received or started" operation=pay`,
 			`msg="stopping: waiting for handlers" operation=pay running=3 held=3 left=18s then="their contexts end" ` +
-				`oldest_runs_for=6s oldest_key_hash=`,
+				`oldest_runs_for=6s key_hash=`,
 			`running=2 held=2 left=13s`,
 			`running=1 held=1 left=8s`,
 			`running=1 held=1 left=3s`,

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"log/slog"
 	"math"
 	"time"
 
@@ -21,7 +22,7 @@ type Processor interface {
 	Ping(ctx context.Context) error
 }
 
-// A Job is the work for one delivery. The worker calls one method at a time, except for KeyHash.
+// A Job is the work for one delivery. The worker calls one method at a time, except for KeyAttr.
 type Job interface {
 	// Run does the work and says how the delivery ends, or returns [Postpone].
 	// It is not called if the delivery is lost or handed back before its turn.
@@ -32,8 +33,8 @@ type Job interface {
 	Explain(queue.Disposal) queue.Disposal
 	// Settled is the last call. It reports how the delivery really ended, and any error of the source.
 	Settled(ctx context.Context, how queue.Disposal, err error)
-	// KeyHash identifies the job in logs.
-	KeyHash() string
+	// KeyAttr identifies the job in logs.
+	KeyAttr() slog.Attr
 }
 
 // Postpone makes the worker keep the message hidden, free its slot and call [Job.Run] again after delay.

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"hash/crc32"
+	"log/slog"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -200,7 +201,7 @@ type job struct {
 	settled bool // It has no lock, so that the race detector sees calls that overlap.
 }
 
-func (j *job) KeyHash() string { return j.Key }
+func (j *job) KeyAttr() slog.Attr { return slog.String("key", j.Key) }
 
 func (j *job) Recover(error) queue.Disposal { return j.backOff() }
 

@@ -32,7 +32,7 @@ func (d *Delivery) settle() {
 	}
 	if s.err != nil {
 		d.w.log.WarnContext(ctx, "a message could not be "+wanted.String()+"; it will come back",
-			"message_id", d.Message.ID, "key_hash", d.job.KeyHash(), "err", s.err)
+			"message_id", d.Message.ID, d.job.KeyAttr(), "err", s.err)
 	}
 	d.job.Settled(ctx, s.Disposal, errors.Join(cause, s.err))
 }

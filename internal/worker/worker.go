@@ -32,7 +32,7 @@ import (
 //   - No call to the source, the store or the application is made under mu, not even to the logger: see logLater.
 //     So a call that hangs holds up only its own goroutine.
 //
-// The holder of mu may take runningHandler.mu, and may call [Job].KeyHash. Neither may take mu in turn.
+// The holder of mu may take runningHandler.mu, and may call [Job].KeyAttr. Neither may take mu in turn.
 type Worker struct {
 	// These do not change once Run or Handle has begun.
 	source    safeSource

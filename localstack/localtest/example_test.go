@@ -16,7 +16,7 @@ import (
 // Run works off the queue with your worker's config.
 func ExampleStack_Run() {
 	_ = func(t *testing.T) { // func TestWorkerOnSQS(t *testing.T)
-		cfg := consumer.Config{ // Use your program's config. Run replaces its Source and Store.
+		cfg := consumer.Config{ // Use your program's config. Run redirects its queue and table.
 			Operation: "welcome-mail",
 			Handler:   consumer.Job(func(context.Context, struct{ To string }) error { return nil }),
 			Recovery:  dedupe.AtLeastOnce(),

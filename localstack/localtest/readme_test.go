@@ -15,7 +15,7 @@ import (
 
 func TestWorkerOnSQS(t *testing.T) {
 	var mails atomic.Int32
-	cfg := consumer.Config{ // Use your program's config. Run replaces its Source and Store.
+	cfg := consumer.Config{ // Use your program's config. Run redirects its queue and table.
 		Operation: "welcome-mail",
 		Handler:   consumer.Job(func(context.Context, struct{ To string }) error { mails.Add(1); return nil }),
 		Recovery:  dedupe.AtLeastOnce(),

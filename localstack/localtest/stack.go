@@ -19,6 +19,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -34,15 +35,21 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/internal/teststore"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/localstack/internal/queues"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // timeout limits each method, so that a dead server or a failing handler does not hang the test.
 const timeout = time.Minute
+
+const countEvery = 50 * time.Millisecond
 
 // A Stack is one test's standard queue, dead-letter queue and table.
 // No other test shares them, so tests can run in parallel on one server.
@@ -53,14 +60,22 @@ type Stack struct {
 	QueueURL, Table string
 	// Env leads another process to the servers. Append these variables to your exec.Cmd's environment.
 	Env []string
-	// Envelope makes Run unwrap messages as your program does. Set it to the envelope that you pass to sqs.Queue, such
-	// as sqs.SNS. Default: none.
-	Envelope sqs.Envelope
+	// KeepStore makes Run use the config's Store, such as one on PostgreSQL. Set it only if that store is on a test
+	// database, because the handler's transactions are committed. Default: the records are in Table.
+	//
+	// Each Stack stores its records under operation names of its own, which begin with "test-". It reads no other
+	// record and deletes none, so tests and their reruns can share a table.
+	KeepStore bool
 
 	t       testing.TB
 	deadURL string
 	sqs     *awssqs.Client
 	dynamo  *dynamodb.Client
+
+	namespace      *teststore.Namespace
+	envelope       sqs.Envelope // of the last Run
+	arrived        bool         // A message is known to have reached the queue.
+	arrivalTimeout time.Duration
 }
 
 // New creates the queues and the table under unique names, and deletes them when the test ends.
@@ -70,7 +85,10 @@ type Stack struct {
 // It refuses an endpoint of AWS, and never reads your credentials.
 func New(t testing.TB) *Stack {
 	t.Helper()
-	s := &Stack{t: t, Table: "test-" + strings.ToLower(rand.Text())}
+	s := &Stack{
+		t: t, Table: "test-" + strings.ToLower(rand.Text()),
+		namespace: teststore.NewNamespace(), arrivalTimeout: timeout,
+	}
 	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1")
 	s.Env = []string{
 		"AWS_REGION=" + region, "AWS_DEFAULT_REGION=" + region, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
@@ -165,22 +183,50 @@ func (s *Stack) Send(messages ...queue.Message) {
 			QueueUrl: &s.QueueURL, MessageBody: new(string(m.Body)), MessageAttributes: attributes,
 		})
 		s.must("send a message", err)
+		s.arrived = true
 	}
 }
 
-// Run runs your worker until the queue is empty, and then stops it. Handlers run concurrently, as in production.
+// WaitForMessages returns when the queue holds at least n messages, including those of Send.
+// Call it after you have published to SNS or EventBridge, which deliver later, and before the worker starts.
+func (s *Stack) WaitForMessages(n int) {
+	s.t.Helper()
+	s.awaitArrival(max(n, 1), func() int { return s.count(s.QueueURL) })
+}
+
+func (s *Stack) awaitArrival(want int, count func() int) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), s.arrivalTimeout)
+	defer cancel()
+	for got := count(); got < want; got = count() {
+		if !retry.Sleep(ctx, countEvery) {
+			s.t.Fatalf("localtest: saw %d of %d messages arrive within %v; call Send, or check the queue's "+
+				"subscription and its filter; start a worker of your own only after WaitForMessages",
+				got, want, s.arrivalTimeout)
+		}
+	}
+	s.arrived = true
+}
+
+// Run waits for a message, runs your worker until the queue is empty, and then stops it. It fails the test if no
+// message arrives. If you expect several, and some come through a topic, call [Stack.WaitForMessages] first.
+// Handlers run concurrently, as in production.
 //
-// It replaces the config's Source and Store, and nothing else: a Ledger.Sender sends to wherever it points.
+// Run redirects the config's Source and Store, so they may be nil or point at production:
+//   - The source becomes the stack's standard queue, also if yours is a FIFO queue. It keeps your envelope and the
+//     rest of your sqs.Config, except for DeadLetterURL and WaitTime.
+//   - A *dynamo.Store becomes the stack's table, and keeps your dynamo.Config. Any other store needs KeepStore.
+//
+// It redirects nothing else: Ledger.Sender and Ledger.Results write to wherever they point.
 // Without a Logger, the worker's log goes to the test's log.
 //
 // A message whose type no route lists fails the test at once, because it would wait 30 minutes for a deploy.
 func (s *Stack) Run(cfg consumer.Config) {
 	s.t.Helper()
-	records, err := dynamo.New(s.dynamo, s.Table, dynamo.Config{})
-	s.must("open the table", err)
-	cfg.Source = s.source(s.QueueURL)
-	cfg.Store = records
+	cfg.Store = s.storeFor(cfg.Store)
+	cfg.Source = s.sourceFor(cfg.Source)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.NewTextHandler(s.t.Output(), nil)))
+	s.WaitForMessages(1)
 
 	ctx, stop := context.WithCancel(s.t.Context())
 	var unknownType atomic.Pointer[error]
@@ -210,19 +256,69 @@ func (s *Stack) Run(cfg consumer.Config) {
 	s.wait(ctx)
 }
 
-// Wait returns when the queue is empty. It is for a worker that you have started yourself.
+// storeFor returns the store that stands for the user's. It refuses one that it could only drop.
+func (s *Stack) storeFor(configured store.Store) store.Store {
+	s.t.Helper()
+	if s.KeepStore {
+		ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
+		defer cancel()
+		records, err := s.namespace.Open(ctx, configured)
+		s.must("open the store", err)
+		return records
+	}
+	if _, ok := configured.(*dynamo.Store); !ok && configured != nil {
+		s.t.Fatalf("localtest: the config's Store is a %T, which may point at production; point it at a test database "+
+			"and set stack.KeepStore = true, or set the Store to nil to use the stack's DynamoDB table", configured)
+	}
+	cfg, _ := setting.Of[dynamo.Config](configured)
+	return s.table(cfg)
+}
+
+func (s *Stack) table(cfg dynamo.Config) *dynamo.Store {
+	s.t.Helper()
+	records, err := dynamo.New(s.dynamo, s.Table, cfg)
+	s.must("open the table", err)
+	return records
+}
+
+// sourceFor opens the stack's queue with the settings of the user's source.
+func (s *Stack) sourceFor(configured queue.Source) *sqs.Source {
+	s.t.Helper()
+	if _, ok := configured.(*sqs.Source); !ok && configured != nil {
+		s.t.Logf("localtest: the stack's queue replaces the source %T; "+
+			"if you need an envelope, set the Source to sqs.Queue(stack.QueueURL, envelope)", configured)
+	}
+	cfg, _ := setting.Of[sqs.Config](configured)
+	cfg.DeadLetterURL = "" // The stack has its own.
+	s.envelope = cfg.Envelope
+	return s.source(s.QueueURL, cfg)
+}
+
+// Wait returns when the stack's first message has arrived, and the queue is empty. It is for a worker that you have
+// started yourself. It fails the test if it finds no sign of a message in the queues or in Table.
+//
+// Wait cannot count the messages that your worker takes. If you publish to a topic, call [Stack.WaitForMessages]
+// before you start the worker.
 func (s *Stack) Wait() {
 	s.t.Helper()
+	if !s.arrived {
+		s.awaitArrival(1, func() int { return s.count(s.QueueURL) + s.count(s.deadURL) + s.countRecords() })
+	}
 	s.wait(s.t.Context())
+}
+
+// countRecords counts the operations on the table's first page.
+func (s *Stack) countRecords() int {
+	s.t.Helper()
+	page, err := s.table(dynamo.Config{}).List(s.t.Context(), store.Query{Whole: true})
+	s.must("read the table", err)
+	return len(slices.DeleteFunc(page.Records, engine.IsBookmark))
 }
 
 // wait returns when the queue is empty, or when until ends.
 func (s *Stack) wait(until context.Context) {
 	s.t.Helper()
-	const (
-		countEvery  = 50 * time.Millisecond
-		emptyCounts = 2 // in a row, because one count can miss a message that is just changing its state
-	)
+	const emptyCounts = 2 // in a row, because one count can miss a message that is just changing its state
 	deadline := time.Now().Add(timeout)
 	for empty := 0; empty < emptyCounts && retry.Sleep(until, countEvery); {
 		left := s.count(s.QueueURL) //nolint:contextcheck // A count that until cuts off would fail the test.
@@ -238,11 +334,12 @@ func (s *Stack) wait(until context.Context) {
 }
 
 // DeadLetters returns the dead letters, and leaves them in their queue. DeadFor holds the reason of each.
+// It removes the envelope that the last Run has used.
 func (s *Stack) DeadLetters() (letters []queue.Message) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
-	source := s.source(s.deadURL)
+	source := s.source(s.deadURL, sqs.Config{Envelope: s.envelope})
 	want := s.count(s.deadURL)
 	var err error
 	for err == nil && len(letters) < want {
@@ -256,10 +353,10 @@ func (s *Stack) DeadLetters() (letters []queue.Message) {
 	return letters
 }
 
-func (s *Stack) source(url string) *sqs.Source {
+func (s *Stack) source(url string, cfg sqs.Config) *sqs.Source {
 	s.t.Helper()
-	// A stop waits for the running poll, so polls are short.
-	source, err := sqs.New(s.sqs, url, sqs.Config{Envelope: s.Envelope, WaitTime: time.Second})
+	cfg.WaitTime = time.Second // A stop waits for the running poll, so polls are short.
+	source, err := sqs.New(s.sqs, url, cfg)
 	s.must("open a queue", err)
 	return source
 }

@@ -26,14 +26,13 @@ func TestRunWaitsForARetryAndDeadLettersStay(t *testing.T) {
 	t.Parallel()
 	var runs atomic.Int32
 	stack := localtest.New(t)
-	stack.Envelope = sqs.SNS
 	stack.Send(consumertest.Message("", `{"Type": "Notification", "TopicArn": "arn:aws:sns:us-east-1:000000000000:t",
 		"MessageId": "m", "Message": "1", "MessageAttributes": {"Idempotency-Key": {"Type": "String", "Value": "k"}}}`))
 	for range 12 { // One receive brings ten at most.
 		stack.Send(consumertest.Message("", "no key"))
 	}
 	stack.Run(consumer.Config{
-		Operation: "mail", Recovery: dedupe.AtLeastOnce(),
+		Operation: "mail", Recovery: dedupe.AtLeastOnce(), Source: sqs.Queue(productionQueue, sqs.SNS),
 		Handler: consumer.Job(func(context.Context, int) error {
 			if runs.Add(1) == 1 {
 				return errors.New("not yet")

@@ -144,6 +144,7 @@ func notesOf(n dedupe.Note) []string {
 		{dedupe.NoteNothingBegun, "nothing_begun"},
 		{dedupe.NoteNeverRedelivered, "never_redelivered"},
 		{dedupe.NoteLongRefused, "long_refused"},
+		{dedupe.NoteLastStepDeclined, "last_step_declined"},
 	} {
 		if n&known.note != 0 {
 			names = append(names, known.name)

@@ -127,7 +127,7 @@ func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
 	}
 	want := []string{
 		"abandoned", "contradicted", "effect_by_lost_owner", "nothing_begun", "never_redelivered", "long_refused",
-		"other",
+		"last_step_declined", "other",
 	}
 	for note, want := range map[dedupe.Note][]string{
 		all: want, dedupe.NoteNeverRedelivered: {"never_redelivered"},

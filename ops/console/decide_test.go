@@ -53,7 +53,7 @@ func TestTheStoryHasAttemptsAndPeople(t *testing.T) {
 		pass(time.Minute)
 		w.Run("order-17", nil)
 		w.Open(operation("order-17")).Lacks("no outcome is recorded").Has("https://logs.example/order-17",
-			"Attempt 1", "became unknown", ">ann<", "retryable", "not listed", "Attempt 2", "It took effect")
+			"Attempt 1", "became unknown", ">ann<", "retryable", "not listed", "Attempt 2", "It completed")
 		pass(48 * time.Hour)
 		w.Open("decisions").Has("No decisions").Get("?days=7").Has("not listed")
 	}, func(c *console.Config) {

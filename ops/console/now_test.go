@@ -188,7 +188,7 @@ func TestAPartlyReadAttentionListIsNoAllClear(t *testing.T) {
 // addUnsent stores a producer's record with one unsent message.
 func addUnsent(w *world, id string) {
 	w.Edit("order-17", func(r *store.Record) {
-		r.Key.ID, r.State, r.Role, r.Outbox.Count = id, store.StateCompleted, store.RoleAccept, 1
+		r.Key.ID, r.State, r.Role, r.Outbox.Count = id, store.StateCompleted, store.RoleProduce, 1
 		r.Attention.Reasons, r.Attention.At = 0, time.Now()
 	})
 }
@@ -209,6 +209,15 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 		w.Edit("order-17", func(r *store.Record) { r.Outbox.DispatchedAt, r.Attention.At = time.Now(), time.Time{} })
 		pass(10 * time.Second)
 		w.Open("").Has("Nothing needs you")
+	})
+}
+
+func TestAProducersRecordIsNotShownAsWorkDone(t *testing.T) {
+	scene(t, func(_ *testing.T, w *world) {
+		addUnsent(w, "produced")
+		w.Edit("produced", func(r *store.Record) { r.Outbox.DispatchedAt, r.Attention.At = time.Now(), time.Time{} })
+		w.Open(operation("produced")).Has("only enqueued", "does not say whether a worker has run them").
+			Lacks("It took effect").Lacks("A worker claimed it")
 	})
 }
 

@@ -127,10 +127,14 @@ func (c *Console) showHistory(ctx context.Context, v visit) (page, error) {
 		return page{}, cmp.Or(err, admin.ErrNotFound)
 	}
 	known, _ := c.keys.get(h.KeyHash)
+	var state string
 	for _, e := range entries {
 		h.ID = cmp.Or(h.ID, e.Key, known.ID)
-		if state, ok := store.ParseState(e.To); ok { // The marker of a missing entry has no state.
-			h.Badge = stateLabel(state)
+		_, hasState := store.ParseState(e.To) // The marker of a missing entry has none.
+		// A later entry in the same state, such as that of a duplicate, does not repeat the note of a decline.
+		if hasState && (e.To != state || entryOutcome(e) == outcomeDeclined) {
+			state = e.To
+			h.Badge = outcomeLabel(entryOutcome(e))
 		}
 	}
 	if h.ID == "" {

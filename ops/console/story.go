@@ -38,7 +38,9 @@ func (c *Console) storyOf(ctx context.Context, rec store.Record) story {
 			s.Missing = "The audit trail could not be read: " + err.Error()
 		}
 	}
-	if !rec.Imported && !slices.ContainsFunc(s.Events, event.isClaim) {
+	if rec.Role == store.RoleProduce {
+		s.insert(audit.Entry{Time: rec.Lease.ClaimedAt}, label{"SendTx stored its messages", toneInfo})
+	} else if !rec.Imported && !slices.ContainsFunc(s.Events, event.isClaim) {
 		s.Missing = cmp.Or(s.Missing, "The audit trail has no entries from workers, so this is only the last attempt.")
 		s.insert(audit.Entry{Time: rec.Lease.ClaimedAt, Event: "claim"}, label{"A worker claimed it", toneInfo})
 		if rec.State == store.StateUnknown {
@@ -170,8 +172,7 @@ func eventsOf(entries []audit.Entry) (events []event) {
 }
 
 func describe(e audit.Entry) label {
-	to, _ := store.ParseState(e.To)
-	switch state := stateLabel(to); {
+	switch state := outcomeLabel(entryOutcome(e)); {
 	case e.Event == audit.EventDropped:
 		return label{"An entry is missing here, because it could not be read", toneBad}
 	case e.Error == "conflict":
@@ -231,7 +232,7 @@ func describeWork(e audit.Entry) string {
 	}[e.Event], spelled(e.Event))
 	if e.From != e.To {
 		text = cmp.Or(map[string]string{
-			"in_progress": "A worker claimed it", "completed": "It took effect", "failed": "It failed for good",
+			"in_progress": "A worker claimed it", "completed": "It completed", "failed": "It failed for good",
 			"retryable": "It did not succeed, and may run again", "unknown": "Its outcome became unknown",
 			"terminated": "It was terminated, because it failed after an attempt that may have taken effect",
 		}[e.To], text)
@@ -242,6 +243,7 @@ func describeWork(e audit.Entry) string {
 			"abandoned": "The previous lease had expired", "never_redelivered": "No message came for it",
 			"contradicted": "This contradicts how it was resolved",
 			"long_refused": "It has been refused for four hours",
+			noteDeclined:   "Its last step was declined",
 		}[note], spelled(note)))
 	}
 	return strings.Join(parts, " · ")

@@ -3,11 +3,13 @@ package console
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/admin"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -30,9 +32,38 @@ func stateLabel(s store.State) label {
 	}[s]}
 }
 
+// noteDeclined is the audit trail's name for dedupe.NoteLastStepDeclined.
+const noteDeclined = "last_step_declined"
+
+// outcomeDeclined stands for a completion with that note, which must not look like a success.
+const outcomeDeclined = "declined"
+
+// entryOutcome returns the state after an entry, or outcomeDeclined.
+func entryOutcome(e audit.Entry) string {
+	if slices.Contains(e.Notes, noteDeclined) {
+		return outcomeDeclined
+	}
+	return e.To
+}
+
+// outcomeLabel is stateLabel for a result of [entryOutcome].
+func outcomeLabel(outcome string) label {
+	if outcome == outcomeDeclined {
+		return label{"Declined", toneBad}
+	}
+	state, _ := store.ParseState(outcome)
+	return stateLabel(state)
+}
+
 // statusLabel is like stateLabel, but also says why the record waits.
 func (c *Console) statusLabel(rec store.Record) label {
 	l := label{sentence(c.client.Status(rec)), stateLabel(rec.State).Tone}
+	if rec.Role == store.RoleProduce {
+		l.Tone = toneInfo
+	}
+	if admin.LastStepDeclined(rec) {
+		l.Tone = toneBad
+	}
 	if c.client.Advise(rec).Cause.NeedsPerson() {
 		l.Tone = toneWarn
 	}

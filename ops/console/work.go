@@ -100,15 +100,14 @@ func (c *Console) rowsOf(entries []audit.Entry) (rows []workRow) {
 	for _, e := range slices.Backward(entries) {
 		i, seen := places[e.KeyHash]
 		if !seen {
-			state, _ := store.ParseState(e.To)
 			i = len(rows)
 			places[e.KeyHash] = len(rows)
-			rows = append(rows, workRow{Entry: e, Badge: stateLabel(state)})
+			rows = append(rows, workRow{Entry: e, Badge: outcomeLabel(entryOutcome(e))})
 		}
 		row := &rows[i]
 		known, _ := c.keys.get(e.KeyHash)
 		row.Key = cmp.Or(row.Key, e.Key, known.ID)
-		row.states = append(row.states, e.To)
+		row.states = append(row.states, entryOutcome(e))
 		if row.Labels == nil {
 			row.Labels = e.Labels
 		}
@@ -135,7 +134,7 @@ const (
 	chartBars    = 48
 	barUnits     = 10 // the width of a bar in the SVG
 	chartTicks   = 4
-	outcomeKinds = 5                // completed, retryable, unknown, failed and terminated
+	outcomeKinds = 6                // completed, declined, retryable, unknown, failed and terminated
 	widestBar    = 30 * time.Minute // so the chart covers a day at most
 )
 
@@ -190,7 +189,9 @@ func throughputOf(r workRead) *throughput {
 	add := func(s store.State, meaning string) {
 		t.Totals = append(t.Totals, total{label: stateLabel(s), State: s.String(), Meaning: meaning})
 	}
-	add(store.StateCompleted, "took effect")
+	add(store.StateCompleted, "ran to the end")
+	t.Totals = append(t.Totals,
+		total{label: outcomeLabel(outcomeDeclined), State: outcomeDeclined, Meaning: "completed anyway"})
 	add(store.StateRetryable, "may run again")
 	add(store.StateUnknown, "may have taken effect")
 	add(store.StateFailed, "had no effect")
@@ -199,7 +200,7 @@ func throughputOf(r workRead) *throughput {
 	var counts [chartBars][outcomeKinds]int
 	var heights [chartBars]int
 	for _, e := range r.entries {
-		if kind := slices.IndexFunc(t.Totals, func(t total) bool { return t.State == e.To }); kind >= 0 {
+		if kind := slices.IndexFunc(t.Totals, func(t total) bool { return t.State == entryOutcome(e) }); kind >= 0 {
 			bar := min(max(0, e.Time.Sub(start)/t.Width), chartBars-1) // A worker's clock may be ahead.
 			counts[bar][kind]++
 			heights[bar]++

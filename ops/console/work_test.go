@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/store"
@@ -114,7 +116,7 @@ func TestAStoryHasEachAttemptAndOutlivesTheRecord(t *testing.T) {
 		story := []string{
 			"12.50 <b>EUR", "Attempt 1", "“reserve”: completed", "“transfer”: tried, no effect",
 			"bank: <closed>", "Attempt 2", "<span>2000-01-01T</span>00:01:00.123<span>Z</span>",
-			"“transfer”: completed", "“notify”: completed", "It took effect",
+			"“transfer”: completed", "“notify”: completed", "It completed",
 		}
 		p := w.Open("work").Has("An earlier attempt: bank").Lacks("<code>Details")
 		p.Get("work?q=12.50").Has("payout-1").Lacks("hash:")
@@ -153,5 +155,19 @@ func TestAStoryKeepsTheStepsOfAWorkerThatDied(t *testing.T) {
 		w.Store.Delete(consoletest.Key("order-18"))
 		w.Open("work").Click("hash:"+consoletest.Key("order-18").Hash()).
 			Has("“pay-back”: in doubt", "lease had expired")
+	})
+}
+
+func TestCaughtDeclineDoesNotLookLikeASuccess(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Trail.Details = true
+		key := consoletest.Key("order-99")
+		_, err := dedupe.Do(t.Context(), w.Config.Client.Ledger, key, []byte("{}"), dedupe.AtMostOnce(),
+			ledgertest.CatchDecline)
+		consoletest.Must(t, err)
+		w.Open("operation?id="+url.QueryEscape(key.StoreID())).Lacks("took effect").
+			Has("Completed, last step declined", ledgertest.DeclineReason, "Its last step was declined")
+		w.Open("work?state=declined").Has("Declined: 1", "order-99").Lacks("took effect")
+		w.Open("work?state=completed").Lacks("order-99")
 	})
 }

@@ -31,6 +31,7 @@ type day struct {
 	recovery dedupe.Recovery
 	blind    bool // The finder says "not found" to everything.
 	serial   int
+	gap      string // what the comparison must say that it could not check
 }
 
 type effect = func(ctx context.Context, key string) (string, error)
@@ -45,7 +46,8 @@ func onADay(t *testing.T, story func(d *day)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		d := &day{t: t, scope: operator.Scope{Operation: "refund"}}
-		d.Statement = operator.Statement{Scope: d.scope, From: time.Now(), To: time.Now().Add(24 * time.Hour)}
+		now := time.Now()
+		d.Statement = operator.Statement{Scope: d.scope, From: now.AddDate(0, 0, -1), To: now.AddDate(0, 0, 1)}
 		d.recovery = reconcile.LookUp(time.Minute, reconcile.Step("pay", d.find), reconcile.Step("hold", d.find))
 		d.use(memory.New())
 		time.Sleep(time.Hour)
@@ -126,7 +128,12 @@ func (d *day) decide(id string, verb operator.Verb) {
 // compare runs after the day's end.
 func (d *day) compare() operator.Comparison {
 	time.Sleep(24 * time.Hour)
-	return must(d.client.Compare(d.t.Context(), d.Statement))
+	found, err := d.client.Compare(d.t.Context(), d.Statement)
+	hasGap := errors.Is(err, operator.ErrInconclusive) && strings.Contains(err.Error(), d.gap)
+	if d.gap == "" && err != nil || d.gap != "" && !hasGap {
+		d.t.Errorf("got the error %v, want %q", err, d.gap)
+	}
+	return found
 }
 
 // inWords gives kind, key, step and the lines' ids of each difference.

@@ -151,6 +151,7 @@ func TestCompareFindsOtherDifferences(t *testing.T) {
 			d.refund("b", d.book)
 		}},
 		{"a lost record, in two exports", "no_record re_1", func(d *day) {
+			d.gap = "no record has a step"
 			d.refund("a", d.book)
 			d.Lines = append(d.Lines, d.Lines...)
 			d.use(memory.New())
@@ -175,6 +176,14 @@ func TestCompareRaisesNoFalseAlarm(t *testing.T) {
 		{"a lost answer is still unknown", "", func(d *day) { d.refund("a", d.booksAnd(errLost)) }},
 		{"a lost request is still unknown", "", func(d *day) { d.refund("a", returns("", errLost)) }},
 		{"a decline", "", func(d *day) { d.refund("a", returns("", dedupe.Permanent(errLost))) }},
+		{"a declined line under an earlier key", "", func(d *day) {
+			d.refund("a", d.booksAnd(dedupe.RetryWithNewKey(errLost)), d.book)
+			d.Lines[0].Status = operator.LineDeclined
+		}},
+		{"a declined line, as recorded", "", func(d *day) {
+			d.refund("a", d.booksAnd(dedupe.Permanent(errLost)))
+			d.Lines[0].Status = operator.LineDeclined
+		}},
 		{"many new keys", "", func(d *day) { d.refund("a", append(slices.Repeat([]effect{newKey}, 9), d.book)...) }},
 		{"a person completes it", "", func(d *day) {
 			d.refund("a", d.booksAnd(errLost))
@@ -193,6 +202,7 @@ func TestCompareRaisesNoFalseAlarm(t *testing.T) {
 			d.refund("c", d.book)
 		}},
 		{"another provider's step, with the same id", "", func(d *day) {
+			d.gap = "no line belongs to the steps"
 			d.deliver("a", step{"hold", returns("re_2", nil)}, step{"pay", d.book})
 			d.deliver("b", step{"hold", returns("h_2", nil)}, step{"pay", d.book})
 		}},
@@ -259,6 +269,19 @@ func TestAWrappedKeyWithoutARecordDiffersButARowOfNumbersDoesNot(t *testing.T) {
 	})
 }
 
+func TestAPaymentLongAfterAWrongNotFoundNeedsTheEarlierStatement(t *testing.T) {
+	t.Parallel()
+	onADay(t, func(d *day) {
+		d.blind = true
+		d.refund("a", d.booksAnd(errLost))
+		time.Sleep(4 * 24 * time.Hour)
+		d.Lines, d.From, d.To = nil, d.From.AddDate(0, 0, 4), d.To.AddDate(0, 0, 4)
+		d.refund("a", d.book)
+		d.gap = "all statements from 2000-01-01"
+		d.compare()
+	})
+}
+
 func TestARunningStepIsOpen(t *testing.T) {
 	t.Parallel()
 	for _, recovery := range []dedupe.Recovery{dedupe.AtMostOnce(), dedupe.AtLeastOnce()} { // with and without a mark
@@ -268,10 +291,11 @@ func TestARunningStepIsOpen(t *testing.T) {
 			var found operator.Comparison
 			d.refund("a", func(ctx context.Context, key string) (string, error) {
 				id, _ := d.book(ctx, key)
+				d.To = time.Now()
 				found = must(d.client.Compare(ctx, d.Statement))
 				return id, nil
 			})
-			if found.Open != 1 || len(found.Differences) > 0 {
+			if len(found.Open) != 1 || len(found.Differences) > 0 {
 				t.Errorf("got %+v, want one open step", found)
 			}
 		})
@@ -293,19 +317,25 @@ func TestOnlyAStepWellInsideThePeriodIsMissing(t *testing.T) {
 			d.From = time.Now().Add(-time.Second)
 			d.refund("a", swallow)
 		}},
-		{"in the last hour", "", func(d *day) { swallowAt(d, d.To.Add(-59*time.Minute)) }},
+		{"in the last hour", "", func(d *day) {
+			d.refund("b", d.book)
+			swallowAt(d, d.To.Add(-59*time.Minute))
+		}},
 		{"before the last hour", "missing a pay", func(d *day) { swallowAt(d, d.To.Add(-70*time.Minute)) }},
 		{"begun today, and paid tomorrow", "", func(d *day) {
+			d.refund("b", d.book)
 			d.refund("a", returns("", errLost))
 			swallowAt(d, d.To)
 		}},
 		{"in a period that has not ended", "", func(d *day) {
 			d.To = d.To.Add(240 * time.Hour)
 			d.MaxLatency = 25 * time.Hour
+			d.gap = "has not ended"
 			d.refund("a", swallow)
 		}},
 		{"in a guessed period", "missing inside pay", func(d *day) {
 			d.From, d.To = time.Time{}, time.Time{}
+			d.gap = "from when"
 			d.refund("before", swallow)
 			d.refund("first", d.book)
 			d.refund("early", swallow)
@@ -318,6 +348,7 @@ func TestOnlyAStepWellInsideThePeriodIsMissing(t *testing.T) {
 		}},
 		{"an old doubt does not stretch a guessed period", "", func(d *day) {
 			d.From, d.To = time.Time{}, time.Time{}
+			d.gap = "from when"
 			d.refund("old", returns("", errLost))
 			time.Sleep(3 * time.Hour)
 			d.refund("yesterday", swallow)
@@ -392,6 +423,7 @@ func TestHalfAScanGivesNoVerdict(t *testing.T) {
 func TestADamagedRecordIsADifference(t *testing.T) {
 	t.Parallel()
 	tell(t, []story{{"beside other items", "unreadable a", func(d *day) {
+		d.gap = "no record has a step"
 		d.use(troubled{memory.New(), func(q store.Query) error {
 			for _, id := range []string{d.key("a").StoreID(), "0:6:chargea", "another program's"} {
 				q.Unreadable(id, store.ErrDamaged)
@@ -423,7 +455,7 @@ func TestAStatementThatCouldHideAPaymentIsRefused(t *testing.T) {
 		"reference,id\n" + key + ",1.2E+11\n":                       "line 2: a spreadsheet has rounded",
 	} {
 		columns := operator.Columns{Reference: "reference", ID: "id"}
-		lines, _, err := operator.ReadStatement("may.csv", strings.NewReader(text), columns)
+		lines, err := operator.ReadStatement("may.csv", strings.NewReader(text), columns)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v and %v, want %q", text, lines, err, want)
 		}

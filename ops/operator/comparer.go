@@ -2,6 +2,7 @@ package operator
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -29,6 +30,16 @@ type comparer struct {
 	names    map[string]bool // of the operation's steps, without rounds
 	booked   map[string]bool // the steps that a line belongs to, without the ids of rounds
 
+	recorded map[string]bool // the steps of the records in the scope, with the rounds that Steps names
+	skipped  map[string]bool // the steps that took effect in the period, and that neither Steps nor any line names
+	inTime   bool            // A record in the scope is older than the period's end.
+	sameIDs  int             // how many steps have a line with their recorded id
+	otherIDs []Difference    // the steps whose only booking has another id
+
+	edges          edges
+	twiceElsewhere []string // the records outside the scope with a step that was paid twice
+	unsureDeclines []string // the declines that may be earlier attempts, or failures of the payment
+
 	// keysAhead says for each file how many more steps were found by a key than only by an id.
 	keysAhead map[string]int
 
@@ -51,8 +62,10 @@ type effect struct {
 	key          store.Key
 	step, id     string
 	belief       belief
+	retried      bool      // The operation had more than one attempt.
 	begun, ended time.Time // Every request of the step lies between them.
-	lines        []int32
+	firstTry     time.Time // begun, or earlier if an operator's retry may have dropped the step's mark
+	lines        []match
 }
 
 // A vagueRecord may have had steps or keys that it no longer shows. Its lines are searched for after the scan.
@@ -68,6 +81,7 @@ func newComparer(s Statement, now time.Time, skew time.Duration) *comparer {
 		Statement: s, now: now, skew: skew, bookings: newBookings(s.Lines),
 		found: Comparison{Elsewhere: map[Scope]int{}},
 		names: map[string]bool{s.Operation: true}, booked: map[string]bool{}, keysAhead: map[string]int{},
+		recorded: map[string]bool{}, skipped: map[string]bool{},
 	}
 	for _, step := range s.Steps {
 		c.names[step] = true
@@ -88,6 +102,7 @@ func (c *comparer) add(rec *store.Record) {
 		return
 	}
 	c.found.Records++
+	c.inTime = c.inTime || !rec.CreatedAt.After(c.To)
 	if rec.Imported {
 		c.found.Imported++
 	}
@@ -117,8 +132,14 @@ func (c *comparer) addElsewhere(rec *store.Record) {
 		scope.Tenant = rec.Key.Tenant
 	}
 	for _, mark := range marks {
-		if lines := c.bookings.takeKeys(rec.Key, mark.Name, countersOf(rec, mark), keySearch{}); len(lines) > 0 {
+		matches := c.bookings.takeKeys(rec.Key, mark.Name, countersOf(rec, mark), keySearch{})
+		c.bookings.own(matches, mark.ProviderID)
+		lines := direct(matches)
+		if len(lines) > 0 {
 			c.found.Elsewhere[scope] += len(lines)
+		}
+		if c.bookings.paidTwice(lines) {
+			c.twiceElsewhere = append(c.twiceElsewhere, rec.Key.String())
 		}
 	}
 }
@@ -132,10 +153,16 @@ func (c *comparer) effectOf(rec *store.Record, mark store.Step) *effect {
 		c.names[mark.Name] = true
 	}
 	e := &effect{key: rec.Key, step: mark.Name, begun: mark.StartedAt, ended: rec.EndedAt}
+	e.retried = rec.Retry.Attempt > 1 || rec.Retry.Restarts > 0
+	e.firstTry = e.begun
+	if rec.Retry.Restarts > 0 {
+		e.firstTry = rec.CreatedAt
+	}
 	if e.ended.IsZero() {
 		e.ended = rec.AskFrom(0)
 	}
 	e.lines = c.bookings.takeKeys(rec.Key, mark.Name, countersOf(rec, mark), keySearch{})
+	c.bookings.own(e.lines, mark.ProviderID)
 	switch mark.State {
 	case store.StepCompleted:
 		e.belief = tookEffect
@@ -163,49 +190,108 @@ func beliefWithoutMark(rec *store.Record) belief {
 
 // judgeOrKeep keeps a step only if it must, because a store holds millions.
 func (c *comparer) judgeOrKeep(e *effect) {
-	sameID := c.linesWithID(e)
-	if slices.ContainsFunc(sameID, func(i int32) bool { return c.bookings.keyed[i] }) {
+	if slices.ContainsFunc(c.otherLines(e), func(i int32) bool { return c.bookings.flags[i].mayHaveKey }) {
 		c.waiting = append(c.waiting, e) // That line's key may belong to a record that comes later.
 		return
 	}
 	c.judge(e)
 }
 
-func (c *comparer) linesWithID(e *effect) []int32 {
-	if len(c.Steps) > 0 && !covers(c.Steps, e.step) {
-		return nil
+// otherLines returns the lines that name a step's id, and the unexplained payments with its key in a second cell.
+func (c *comparer) otherLines(e *effect) []int32 {
+	related := c.bookings.related(direct(e.lines))
+	for _, m := range e.lines {
+		if m.aside && c.Lines[m.line].Status == LinePaid && !c.bookings.flags[m.line].owned {
+			related = append(related, m.line)
+		}
 	}
-	return c.bookings.withID(e.id)
+	if len(c.Steps) > 0 && !covers(c.Steps, e.step) {
+		return related
+	}
+	return append(related, c.bookings.withID(e.id)...)
 }
 
 func (c *comparer) judge(e *effect) {
-	lines := c.bookings.distinct(c.bookings.take(e.lines, c.linesWithID(e)))
-	if len(lines) == 0 {
-		c.noteUnbooked(e)
-		return
+	c.recorded[withoutRound(e.step)] = true
+	if slices.Contains(c.Steps, e.step) {
+		c.recorded[e.step] = true
 	}
-	c.booked[withoutRound(e.step)] = true
-	if len(e.lines) > 0 {
-		c.keysAhead[lines[0].File]++
-	} else {
-		c.keysAhead[lines[0].File]--
+	lines := slices.Concat(direct(e.lines), c.otherLines(e))
+	if len(lines) > 0 {
+		c.noteBooked(e, c.Lines[slices.Min(lines)].File)
 	}
-	otherID := e.id != "" && lines[0].ID != "" && plainID(e.id) != plainID(lines[0].ID)
+	e.retried = e.retried && !c.endedEarlier(e) // The declines of its attempts are in earlier statements then.
+	o := c.bookings.outcomeOf(lines, e.retried)
+	if len(o.paid) == 1 {
+		c.checkEdges(e, o.paid[0])
+	}
+	c.checkDeclines(e, o)
 	switch {
-	case len(lines) > 1, otherID: // With another id, the second booking is in an earlier or later statement.
-		c.report(Twice, e, lines)
+	case o.unknown: // The comparison is inconclusive, and a guess could advise the wrong correction.
+	case len(o.paid) > 1:
+		c.report(Twice, e, o.paid)
+	case e.belief != noEffect && e.isReturned(o):
+		c.report(Returned, e, o.failed)
+	case len(o.paid) == 0:
+		c.noteUnbooked(e)
 	case e.belief == noEffect:
-		c.report(Denied, e, lines)
+		c.report(Denied, e, o.paid)
 	case e.belief == undecided:
-		c.found.Open++
-	default:
+		c.found.Open = append(c.found.Open, e.difference("", o.paid))
+	case e.id == "" || o.paid[0].ID == "":
 		c.agree(e)
+	case plainID(e.id) == plainID(o.paid[0].ID):
+		c.sameIDs++
+		c.agree(e)
+	default: // The booking with the record's id is in an earlier or later statement.
+		c.otherIDs = append(c.otherIDs, e.difference(Twice, o.paid))
 	}
 }
 
+// checkDeclines notes the declines that only a retry can explain. A record keeps no ids of its failed attempts,
+// so each may as well be a later failure of the payment.
+func (c *comparer) checkDeclines(e *effect, o outcome) {
+	if e.belief != tookEffect || e.isReturned(o) {
+		return
+	}
+	unsure := o.unsure
+	if len(o.paid) == 0 && e.ended.Add(c.MaxLatency).Before(c.To) { // No later statement will have the payment.
+		unsure = o.failed
+	}
+	for _, line := range unsure {
+		c.unsureDeclines = append(c.unsureDeclines, line.place())
+	}
+}
+
+func (c *comparer) declineGaps() []string {
+	slices.Sort(c.unsureDeclines)
+	return gapAt("these declines may be earlier attempts, or later failures of a payment; pay nothing yet, and ask "+
+		"the provider whether the payment stands; if it does, compare a copy without the line", c.unsureDeclines)
+}
+
+func (c *comparer) noteBooked(e *effect, file string) {
+	c.booked[withoutRound(e.step)] = true
+	if slices.ContainsFunc(e.lines, func(m match) bool { return c.Lines[m.line].Status != LineIgnored }) {
+		c.keysAhead[file]++
+	} else {
+		c.keysAhead[file]--
+	}
+}
+
+// isReturned also counts a decline whose payment is in an earlier statement.
+func (e *effect) isReturned(o outcome) bool {
+	return o.returned || slices.ContainsFunc(o.failed, func(declined Line) bool {
+		alone := len(o.paid) == 0 && e.belief != undecided
+		return declined.names(e.id) || alone && !isOtherRequest(declined, Line{ID: e.id}, e.retried)
+	})
+}
+
+func (e *effect) difference(kind Kind, lines []Line) Difference {
+	return Difference{Kind: kind, Key: e.key, Step: e.step, Lines: lines, RecordedID: e.id}
+}
+
 func (c *comparer) report(kind Kind, e *effect, lines []Line) {
-	d := Difference{Kind: kind, Key: e.key, Step: e.step, Lines: lines, RecordedID: e.id}
-	c.found.Differences = append(c.found.Differences, d)
+	c.found.Differences = append(c.found.Differences, e.difference(kind, lines))
 }
 
 func (c *comparer) agree(e *effect) {
@@ -221,7 +307,7 @@ func (c *comparer) agree(e *effect) {
 	}
 }
 
-func (c *comparer) finish() Comparison {
+func (c *comparer) finish() (Comparison, error) {
 	names := slices.Sorted(maps.Keys(c.names))
 	for _, keys := range keySearches() {
 		for i := 0; i < len(c.vague) && c.bookings.keyedLeft > 0; i++ {
@@ -240,13 +326,44 @@ func (c *comparer) finish() Comparison {
 	c.found.Differences = append(c.found.Differences, unexplained...)
 	c.found.Foreign = foreign
 	c.found.Repeats = c.bookings.repeats
+	gaps := slices.Concat(c.scopeGaps(), c.periodGaps(), c.edges.gaps(), c.declineGaps(), c.bookings.gaps())
+	if len(c.otherIDs) > 1 && c.sameIDs == 0 {
+		gaps = append(gaps, "the keys match, but no id does; name the column with the ids that the steps return, "+
+			"or name none and use exports that don't overlap")
+	} else {
+		c.found.Differences = append(c.found.Differences, c.otherIDs...)
+	}
 	sortDifferences(c.found.Differences)
-	return c.found
+	sortDifferences(c.found.Open)
+	return c.found, inconclusive(gaps)
+}
+
+// scopeGaps tells a misspelled name from a quiet day: after a quiet day, older records still have the name.
+func (c *comparer) scopeGaps() []string {
+	recorded := slices.Sorted(maps.Keys(c.recorded))
+	absent := slices.DeleteFunc(slices.Clone(c.Steps), func(step string) bool { return c.recorded[step] })
+	allNamed := !slices.ContainsFunc(recorded, func(step string) bool { return !covers(c.Steps, step) })
+	switch {
+	case len(recorded) == 0:
+		return []string{"no record has a step to compare; check the operation, the tenant and the table"}
+	case len(absent) > 0 && !allNamed: // If all are named, an absent step is just a rare one.
+		return []string{fmt.Sprintf("no record has the steps %q; the records have %q", absent, recorded)}
+	case len(c.skipped) > 0:
+		return []string{fmt.Sprintf("no line belongs to the steps %q; name the steps that this provider performs",
+			slices.Sorted(maps.Keys(c.skipped)))}
+	case len(c.booked) == 0:
+		slices.Sort(c.twiceElsewhere)
+		return gapAt("no line belongs to this operation and tenant, but others seem to be paid twice; "+
+			"compare those, and classify their lines here too", c.twiceElsewhere)
+	}
+	return nil
 }
 
 // showsKeys goes by the majority, because a payment by hand has only an id in any file.
-func (c *comparer) showsKeys(file string) bool {
-	return c.bookings.anyKeyed && c.keysAhead[file] >= 0
+// On a quiet day no payment can show a key, so it goes by the columns that the caller has named.
+func (c *comparer) showsKeys(l Line) bool {
+	quiet := len(c.booked) == 0 && len(c.unbooked) == c.found.Unchecked
+	return (c.bookings.anyKeyed || quiet && l.form().hasReference) && c.keysAhead[l.File] >= 0
 }
 
 // search tries the keys that a record does not show: those of the other records' steps, and those of a lost record.
@@ -259,6 +376,7 @@ func (c *comparer) search(v *vagueRecord, names []string, keys keySearch) {
 			continue
 		}
 		if lines := c.bookings.takeKeys(v.key, step, v.most, keys); len(lines) > 0 {
+			c.bookings.own(lines, "")
 			v.effects = append(v.effects, &effect{key: v.key, step: step, belief: v.unmarked, lines: lines})
 		}
 	}
@@ -275,7 +393,7 @@ func withoutRound(step string) string {
 
 // sortDifferences leaves the lines without a record in the statement's order.
 func sortDifferences(all []Difference) {
-	gravestFirst := []Kind{Twice, Denied, Missing, NoRecord, Unreadable}
+	gravestFirst := []Kind{Twice, Denied, Returned, Missing, NoRecord, Unreadable}
 	slices.SortStableFunc(all, func(a, b Difference) int {
 		return cmp.Or(slices.Index(gravestFirst, a.Kind)-slices.Index(gravestFirst, b.Kind),
 			cmp.Compare(a.Key.Tenant, b.Key.Tenant), cmp.Compare(a.Key.ID, b.Key.ID), cmp.Compare(a.Step, b.Step))
@@ -295,8 +413,12 @@ const packed = "\x00"
 // noteUnbooked keeps a step without a line, unless the statement's own settings say that it needs none.
 func (c *comparer) noteUnbooked(e *effect) {
 	otherStep := len(c.Steps) > 0 && !covers(c.Steps, e.step)
-	otherPeriod := e.begun.Before(c.From) || !c.To.IsZero() && e.ended.After(c.To)
-	if e.belief != tookEffect || otherStep || otherPeriod {
+	laterPeriod := !c.To.IsZero() && e.ended.After(c.To)
+	if e.belief != tookEffect || otherStep || laterPeriod {
+		return
+	}
+	if e.begun.Before(c.From) {
+		c.checkUnbookedEdge(e)
 		return
 	}
 	text := strings.Join([]string{e.key.Tenant, e.key.ID, e.step, e.id}, packed)
@@ -313,9 +435,12 @@ func (c *comparer) reportMissing() {
 		key := store.Key{Tenant: parts[0], Operation: c.Operation, ID: parts[1]}
 		e := effect{key: key, step: parts[2], id: parts[3]}
 		expected := len(c.Steps) > 0 || len(c.booked) == 0 || c.booked[withoutRound(e.step)]
-		if expected && u.ended >= to.UnixMilli() {
+		switch {
+		case !expected:
+			c.skipped[withoutRound(e.step)] = true
+		case u.ended >= to.UnixMilli():
 			c.found.Unchecked++
-		} else if expected {
+		default:
 			c.report(Missing, &e, nil)
 		}
 	}
@@ -325,27 +450,4 @@ func (c *comparer) reportMissing() {
 	if len(c.Steps) == 0 {
 		c.found.Steps = slices.Sorted(maps.Keys(c.booked))
 	}
-}
-
-// surePeriod returns the period whose requests must all be in the statement, by the workers' clocks.
-func (c *comparer) surePeriod() (from, to time.Time) {
-	from, to = c.From, c.To
-	if from.IsZero() && !c.firstEnd.IsZero() {
-		from = c.firstEnd.Add(c.MaxLatency) // The first line may be the late booking of an earlier period's request.
-	}
-	if to.IsZero() {
-		to = c.lastBegin
-	}
-	if from.IsZero() || to.IsZero() {
-		return time.Time{}, time.Time{}
-	}
-	if to.After(c.now) {
-		to = c.now
-	}
-	from = from.Add(c.skew)
-	to = to.Add(-c.MaxLatency - c.skew)
-	if !from.Before(to) {
-		return time.Time{}, time.Time{}
-	}
-	return from, to
 }

@@ -58,8 +58,8 @@
 //
 // [Client.Compare] checks what a provider has booked against the records, and reports each second payment:
 //
-//	lines, _, err := operator.ReadStatement("monday.csv", file, operator.Columns{Reference: "reference", ID: "id"})
-//	found, err := client.Compare(ctx, operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
+//	lines, err := operator.ReadStatement("june.csv", file, columns)
+//	found, err := client.Compare(ctx, operator.Statement{Scope: scope, Lines: lines, From: june, To: july})
 //
 // After the records were lost, [FindPaid] says which of a producer's keys the statement has paid.
 // Record those with the command claimonce import, as docs/restore.md shows.

@@ -7,22 +7,26 @@ import (
 	"io"
 	"log"
 	"strings"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-func checkRefunds(ctx context.Context, ledger *dedupe.Ledger, export io.Reader) error {
-	lines, _, err := operator.ReadStatement("export", export, operator.Columns{Reference: "reference", ID: "id"})
+func checkRefunds(ctx context.Context, ledger *dedupe.Ledger, export io.Reader, from, to time.Time) error {
+	lines, err := operator.ReadStatement("export", export, operator.Columns{
+		Reference: "reference", ID: "id",
+		Statuses: map[string]operator.Status{"status=paid": operator.LinePaid, "status=failed": operator.LineDeclined},
+	})
 	if err != nil {
 		return err
 	}
 	client := &operator.Client{Ledger: ledger}
-	found, err := client.Compare(ctx, operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines})
-	if err != nil {
-		return err
-	}
+	found, err := client.Compare(ctx, operator.Statement{
+		Scope: operator.Scope{Operation: "refund"}, Lines: lines, From: from, To: to,
+	})
+	// With ErrInconclusive, there may be differences too.
 	for _, d := range found.Differences {
 		err = errors.Join(err, fmt.Errorf("%s: the step %s of %v", d.Kind, d.Step, d.Key))
 	}
@@ -36,17 +40,18 @@ func ExampleClient_Compare() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	export := "id,reference\n"
+	export := "id,reference,status\n"
 	_, err = dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			return dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
-				export += "re_1," + key + "\nre_2," + key + "\n"
+				export += "re_1," + key + ",paid\nre_2," + key + ",paid\n"
 				return "re_2", nil
 			})
 		})
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(checkRefunds(ctx, ledger, strings.NewReader(export)))
+	now := time.Now()
+	fmt.Println(checkRefunds(ctx, ledger, strings.NewReader(export), now.AddDate(0, 0, -2), now))
 	// Output: twice: the step refund of ""/"refund"#a661dc06e7a2d517
 }

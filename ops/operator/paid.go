@@ -30,12 +30,14 @@ type Payments struct {
 	Compensated []PartlyPaid
 
 	// Differences are the steps that were booked [Twice], and the lines that belong to no order, as [NoRecord].
-	// Explain each of those lines before you trust Unpaid: the order may lack a step, or have a misspelled key.
+	// An order with a [Returned] step is only here, and in none of the lists above.
+	// Explain each NoRecord before you trust Unpaid: the order may lack a step, or have a misspelled key.
 	Differences []Difference
 	Foreign     []Line // as in a [Comparison]
 }
 
-// A PartlyPaid order has some of its steps in the statements.
+// A PartlyPaid order has some of its steps in the statements. Booked may be empty, if a step's key is only in an
+// ignored line, or in the payment of another key.
 type PartlyPaid struct {
 	Key              dedupe.Key
 	Booked, Unbooked []string
@@ -43,9 +45,9 @@ type PartlyPaid struct {
 
 // FindPaid says which orders the lines have paid, after their records were lost. It derives the steps' keys from the
 // orders alone, and reads no store. Give it each key once, and the lines of all providers.
-// Each line counts as paid, so leave out the refused requests, and keep the pending ones.
+// It returns only [ErrInconclusive] if a line that may concern an order has no [Status].
 func FindPaid(orders []Order, lines []Line) (Payments, error) {
-	booked := make([][][]int32, len(orders)) // the lines of each step of each order
+	booked := make([][][]match, len(orders)) // the lines of each step of each order
 	for i, order := range orders {
 		if slices.ContainsFunc(order.Steps, order.isCompensation) {
 			return Payments{}, fmt.Errorf("operator: the order %v has a step that is a compensation too", order.Key)
@@ -53,7 +55,7 @@ func FindPaid(orders []Order, lines []Line) (Payments, error) {
 		if len(order.Steps) == 0 { // All of no steps would count as booked.
 			return Payments{}, fmt.Errorf("operator: the order %v has no steps; name them all", order.Key)
 		}
-		booked[i] = make([][]int32, len(order.allSteps()))
+		booked[i] = make([][]match, len(order.allSteps()))
 	}
 	b := newBookings(lines)
 	for _, search := range keySearches() {
@@ -71,35 +73,47 @@ func FindPaid(orders []Order, lines []Line) (Payments, error) {
 		p.add(order, booked[i], b)
 	}
 	withKeys := b.filesWithKeys()
-	unexplained, foreign := b.rest(func(file string) bool { return withKeys[file] })
+	unexplained, foreign := b.rest(func(l Line) bool { return withKeys[l.File] })
 	p.Differences = append(p.Differences, unexplained...)
 	p.Foreign = foreign
+	if err := inconclusive(b.gaps()); err != nil {
+		return Payments{}, err
+	}
 	return p, nil
 }
 
-func (p *Payments) add(order Order, booked [][]int32, b *bookings) {
+func (p *Payments) add(order Order, booked [][]match, b *bookings) {
 	partly := PartlyPaid{Key: order.Key}
 	steps := order.allSteps()
+	returned, mentioned := false, false
 	for j, step := range steps {
 		if slices.Contains(steps[:j], step) {
 			continue
 		}
-		lines := b.distinct(booked[j])
-		if len(lines) > 1 {
-			p.Differences = append(p.Differences, Difference{Kind: Twice, Key: order.Key, Step: step, Lines: lines})
+		lines := direct(booked[j])
+		mentioned = mentioned || len(lines) == 0 && len(booked[j]) > 0
+		o := b.outcomeOf(slices.Concat(lines, b.related(lines)), false) // No record can show a retry.
+		if len(o.paid) > 1 {
+			p.Differences = append(p.Differences, Difference{Kind: Twice, Key: order.Key, Step: step, Lines: o.paid})
 		}
-		if len(lines) > 0 {
+		if o.returned {
+			returned = true
+			d := Difference{Kind: Returned, Key: order.Key, Step: step, Lines: o.failed}
+			p.Differences = append(p.Differences, d)
+		}
+		if len(o.paid) > 0 {
 			partly.Booked = append(partly.Booked, step)
 		} else if !order.isCompensation(step) {
 			partly.Unbooked = append(partly.Unbooked, step)
 		}
 	}
 	switch {
+	case returned: // Only the provider knows whether any money has stayed.
 	case slices.ContainsFunc(partly.Booked, order.isCompensation):
 		p.Compensated = append(p.Compensated, partly)
 	case len(partly.Unbooked) == 0:
 		p.Paid = append(p.Paid, order.Key)
-	case len(partly.Booked) == 0:
+	case len(partly.Booked) == 0 && !mentioned:
 		p.Unpaid = append(p.Unpaid, order.Key)
 	default:
 		p.Partly = append(p.Partly, partly)

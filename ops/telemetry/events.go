@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/logkey"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -123,6 +124,7 @@ func (t *Telemetry) decided(ctx context.Context, o dedupe.Observation) {
 	for _, kind := range incidentsOf(o) {
 		t.incident(ctx, operation, kind)
 	}
+	t.countDeclines(ctx, o)
 	t.log(ctx, o)
 	span := trace.SpanFromContext(ctx)
 	if !span.IsRecording() {
@@ -135,6 +137,21 @@ func (t *Telemetry) decided(ctx context.Context, o dedupe.Observation) {
 	if first := linkTo(o.Trace); repeats(o) && first.IsValid() && first.SpanID() != span.SpanContext().SpanID() {
 		kind := attribute.String("claimonce.link", "first_run")
 		span.AddLink(trace.Link{SpanContext: first, Attributes: []attribute.KeyValue{kind}})
+	}
+}
+
+func (t *Telemetry) countDeclines(ctx context.Context, o dedupe.Observation) {
+	if o.Note&dedupe.NoteAbandoned != 0 { // If that worker has only stalled, it reports these steps too.
+		return
+	}
+	l := labels{operation: o.Key.Operation}
+	for _, step := range o.Steps {
+		if step.State == store.StepDeclined {
+			t.count.declinedSteps.Add(ctx, 1, t.of(l).add...)
+		}
+	}
+	if o.Note&dedupe.NoteLastStepDeclined != 0 {
+		t.count.declinedCompletions.Add(ctx, 1, t.of(l).add...)
 	}
 }
 
@@ -206,9 +223,8 @@ func (t *Telemetry) log(ctx context.Context, o dedupe.Observation) {
 			attrs = append(attrs, slog.String(name, value))
 		}
 	}
-	text("tenant", o.Key.Tenant)
 	text("operation", o.Key.Operation)
-	text("key_hash", o.Key.Hash())
+	attrs = append(attrs, logkey.Attr(o.Key, logkey.Raw(ctx)))
 	text("fingerprint", o.Fingerprint)
 	text("event", o.Event)
 	text("from", o.From.String())

@@ -161,8 +161,9 @@ func (g *gauges) observeList(o metric.Observer, operation string, b *reconcile.B
 			o.ObserveFloat64(gauge, secondsSince(oldest), all)
 		}
 	}
-	count(g.listed, b.Listed-b.People, labelsOf(operation, leftToKey.String("reconciler")))
+	count(g.listed, b.Listed-b.People-b.ExhaustedJobs, labelsOf(operation, leftToKey.String("reconciler")))
 	count(g.listed, b.People, labelsOf(operation, leftToKey.String("people")))
+	count(g.listed, b.ExhaustedJobs, labelsOf(operation, leftToKey.String("ticket")))
 	count(g.unknown, b.Unknown, all)
 	count(g.unsent, b.Unsent, all)
 	age(g.listedAge, b.ListedSince)

@@ -27,6 +27,9 @@ type instruments struct {
 	reconciled  metric.Int64Counter
 	questions   metric.Float64Histogram
 	storeErrors metric.Int64Counter
+
+	declinedSteps       metric.Int64Counter
+	declinedCompletions metric.Int64Counter
 }
 
 // processBounds extends the histogram bounds of OpenTelemetry's conventions for slow handlers. They are in seconds.
@@ -64,6 +67,10 @@ func newInstruments(m metric.Meter) (i instruments, err error) {
 			"Deliveries delayed because their tenant creates too many keys."),
 		decisions: counter("claimonce.decisions", "{decision}",
 			"Decisions about records, by event, states before and after, and outcome."),
+		declinedSteps: counter("claimonce.declined.steps", "{step}",
+			"Steps that a provider declined. Replays do not count."),
+		declinedCompletions: counter("claimonce.declined.completions", "{operation}",
+			"Operations that completed although their last step was declined."),
 		incidents: counter("claimonce.incidents", "{incident}",
 			"Incidents that need attention, by kind."),
 		store: histogram("claimonce.store.duration",
@@ -94,6 +101,8 @@ func (t *Telemetry) beginAtZero(ctx context.Context, h *consumer.Health) {
 }
 
 func (t *Telemetry) beginOperationAtZero(ctx context.Context, operation string) {
+	t.count.declinedSteps.Add(ctx, 0, t.of(labels{operation: operation}).add...)
+	t.count.declinedCompletions.Add(ctx, 0, t.of(labels{operation: operation}).add...)
 	for _, kind := range []string{
 		leaseAbandoned, leaseLost, outcomeUnknown, contradicted, effectByLostOwner, nothingBegun, neverRedelivered,
 		longRefused, handlerPanicked, outgoingUnsent, reconcilerGaveUp, reconcilerHangs, reconcilerScanLate,

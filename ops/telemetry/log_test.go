@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/telemetry"
 )
 
@@ -47,6 +48,19 @@ func TestOneEventForEachTransition(t *testing.T) {
 		want := "claim: absent → in_progress\ncomplete: in_progress → completed\nclaim: completed → completed\n"
 		if said != want {
 			t.Errorf("got\n%swant\n%s", said, want)
+		}
+	})
+}
+
+func TestEventsFollowTheLedgersLogRawKeys(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var text bytes.Buffer
+		r := newRig(t, telemetry.Config{Logger: slog.New(slog.NewJSONHandler(&text, nil))})
+		r.queue.Send(message("order-17", `{"amount":1}`))
+		r.work(time.Minute, done, consumer.Config{Ledger: dedupe.Config{LogRawKeys: true}})
+		if got := strings.Count(text.String(), `"key":"order-17"`); got != 2 {
+			t.Errorf("got %d events with the raw key, want 2:\n%s", got, &text)
 		}
 	})
 }

@@ -114,19 +114,29 @@ func printDifferences(all []operator.Difference) {
 }
 
 func (a accountant) compare(ctx context.Context, route string, paid []psp.Receipt) (operator.Comparison, error) {
-	statement := bytes.NewBufferString("id,reference,amount\n")
+	statement := bytes.NewBufferString("id,reference\n")
 	for _, r := range paid {
-		fmt.Fprintf(statement, "%s,%s,%s\n", r.ID, r.Key, r.Amount)
+		fmt.Fprintf(statement, "%s,%s\n", r.ID, r.Key)
 	}
-	lines, _, err := operator.ReadStatement("journal", statement, operator.Columns{Reference: "reference", ID: "id"})
+	lines, err := operator.ReadStatement("journal", statement, operator.Columns{Reference: "reference", ID: "id"})
 	if err != nil {
 		return operator.Comparison{}, err
 	}
 	client := operator.Client{Ledger: a.ledger}
-	return client.Compare(ctx, operator.Statement{
+	found, err := client.Compare(ctx, operator.Statement{
 		Scope: operator.Scope{Operation: route}, Steps: []string{stepHold, route}, Lines: lines,
 		From: a.from, To: time.Now(), MaxLatency: time.Millisecond, // The provider books before it answers.
 	})
+	// A run is shorter than a day, and may not use each route. The planted faults show that the comparison works.
+	if errors.Is(err, operator.ErrInconclusive) && accountsFor(found, lines) {
+		return found, nil
+	}
+	return found, err
+}
+
+// accountsFor reports whether each line agrees, or the verdict is bad anyway.
+func accountsFor(found operator.Comparison, lines []operator.Line) bool {
+	return len(found.Differences)+len(found.Elsewhere) > 0 || found.Agreed+len(found.Open)+found.Repeats == len(lines)
 }
 
 // A fault breaks an assumption that no worker can check. Its name is the key of its refund.

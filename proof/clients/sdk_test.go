@@ -2,7 +2,9 @@ package clients_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/clientcredentials"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/store"
 )
@@ -62,6 +65,74 @@ func TestStripePaysOnce(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// stripe-go takes any JSON object with the status 200 for a refund.
+func TestStatusPageBehindARedirectIsNoStripeRefund(t *testing.T) {
+	t.Parallel()
+	onBothProtocols(t, "302", func(t *testing.T, protocol int) {
+		page := newBank(t, protocol, answer(`{"status": "maintenance"}`))
+		b := newBank(t, protocol, status(302, "Location", page.URL))
+		backends := stripe.NewBackendsWithConfig(&stripe.BackendConfig{URL: &b.URL, HTTPClient: b.Client()})
+		client := stripe.NewClient("sk_test_x", stripe.WithBackends(backends))
+		got := guarded(t, func(ctx context.Context) error {
+			_, err := client.V1Refunds.Create(ctx, &stripe.RefundCreateParams{Charge: new("ch_1")})
+			return err
+		})
+		b.want(t, got, unknown, 1)
+	})
+}
+
+// docs/providers.md advises this client. With http.ErrUseLastResponse, stripe-go would report a success.
+func TestRefusedRedirectIsNoStripeRefund(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, 1, status(302, "Location", "/maintenance"))
+	refusing := b.Client()
+	refusing.CheckRedirect = func(*http.Request, []*http.Request) error { return errors.New("unexpected redirect") }
+	backends := stripe.NewBackendsWithConfig(&stripe.BackendConfig{
+		URL: &b.URL, HTTPClient: refusing, MaxNetworkRetries: new(int64(0)),
+	})
+	client := stripe.NewClient("sk_test_x", stripe.WithBackends(backends))
+	got := guarded(t, func(ctx context.Context) error {
+		_, err := client.V1Refunds.Create(ctx, &stripe.RefundCreateParams{Charge: new("ch_1")})
+		return err
+	})
+	b.want(t, got, unknown, 1)
+}
+
+// This is the login of docs/providers.md.
+func TestFailedOAuthLoginProvesThatNothingWasSent(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, 1, nil)
+	b.routes.HandleFunc("/wrong-secret", status(401))
+	b.routes.HandleFunc("/cut", cut)
+	var cached atomic.Pointer[oauth2.Token]
+	refund := func(ctx context.Context, login clientcredentials.Config) (string, error) {
+		token, err := oauth2.ReuseTokenSource(cached.Load(), login.TokenSource(provider.ReadOnly(ctx))).Token()
+		if err != nil {
+			return "", dedupe.Unavailable(dedupe.NotCommitted(err))
+		}
+		cached.Store(token) // an atomic.Pointer that all steps share
+		return "id", post(ctx, b.Client(), b.URL)
+	}
+	for _, c := range []struct {
+		path string
+		want store.State
+	}{
+		{"/wrong-secret", store.StateRetryable},
+		{"/cut", store.StateRetryable},
+		{"/token", completed},
+		{"/cut", completed}, // The token is cached.
+	} {
+		got := guarded(t, func(ctx context.Context) error {
+			ctx = context.WithValue(ctx, oauth2.HTTPClient, b.Client())
+			_, err := refund(ctx, clientcredentials.Config{TokenURL: b.URL + c.path})
+			return err
+		})
+		if got != c.want {
+			t.Errorf("%s: got %v, want %v", c.path, got, c.want)
+		}
 	}
 }
 

@@ -156,7 +156,9 @@ func (d *delivery) viaDo(t *testing.T) {
 
 func (d *delivery) viaProducer(t *testing.T) {
 	l, key := d.open(t)
-	messages := []dedupe.Outgoing{{To: d.To, Body: []byte(d.Body)}, {To: d.To, Key: "k", Group: "g"}}
+	messages := []dedupe.Outgoing{
+		{To: d.To, Operation: "pay", Key: key.ID, Body: []byte(d.Body)}, {To: d.To, Key: "k", Group: "g"},
+	}
 	err := outbox.Stage(t.Context(), l, key, messages, func(e store.Expect, next store.Record) (store.Record, error) {
 		return d.records.Swap(t.Context(), key, e, next)
 	})

@@ -3,6 +3,7 @@ package costs_test
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -75,14 +76,17 @@ func compareRefunds(tb testing.TB, ledger *dedupe.Ledger, refunds int) {
 		}
 		export.CloseWithError(w.Flush())
 	}()
-	lines, _, err := operator.ReadStatement("export", file, operator.Columns{Reference: "reference", ID: "id"})
+	lines, err := operator.ReadStatement("export", file, operator.Columns{
+		Reference: "reference", ID: "id", Statuses: map[string]operator.Status{"amount=negative": operator.LinePaid},
+	})
 	if err != nil {
 		tb.Fatal(err)
 	}
 	admin := operator.Client{Ledger: ledger}
 	statement := operator.Statement{Scope: operator.Scope{Operation: "refund"}, Lines: lines}
 	found, err := admin.Compare(tb.Context(), statement)
-	if err != nil || found.Agreed != refunds-1 || len(found.Differences) != 1 {
+	// Without a period, it must keep each step that has no line. That takes the most memory.
+	if !errors.Is(err, operator.ErrInconclusive) || found.Agreed != refunds-1 || len(found.Differences) != 1 {
 		tb.Fatalf("got %d agreed, %d differences and %v; want all but one agreed",
 			found.Agreed, len(found.Differences), err)
 	}

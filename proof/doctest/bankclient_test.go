@@ -28,6 +28,12 @@ type BankClient struct {
 	HTTP *http.Client
 }
 
+func NewBankClient(url string) *BankClient {
+	return &BankClient{URL: url, HTTP: &http.Client{
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}
+}
+
 func (c *BankClient) Refund(ctx context.Context, key string, r Refund) (string, error) {
 	body := fmt.Appendf(nil, `{"reference":%q,"cents":%d}`, key, r.Cents)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL+"/refunds", bytes.NewReader(body))
@@ -41,7 +47,11 @@ func (c *BankClient) Refund(ctx context.Context, key string, r Refund) (string, 
 	if err := provider.Error(ctx, resp, err); err != nil {
 		return "", err
 	}
-	return resp.Header.Get("Refund-Id"), nil
+	id := resp.Header.Get("Refund-Id")
+	if id == "" { // A gateway's maintenance page can have the status 200 too.
+		return "", errors.New("the bank's response has no refund id")
+	}
+	return id, nil
 }
 
 // retryOnce repeats a request after a 5xx, as many SDKs do.
@@ -67,11 +77,14 @@ func serveBank(t *testing.T, answer func(w http.ResponseWriter, n int32)) (*Bank
 	requests := new(atomic.Int32)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/refunds" {
+			w.Header().Set("Refund-Id", "re_1")
 			answer(w, requests.Add(1))
 		}
 	}))
 	t.Cleanup(server.Close)
-	return &BankClient{URL: server.URL, HTTP: &http.Client{Transport: retryOnce{server.Client().Transport}}}, requests
+	bank := NewBankClient(server.URL)
+	bank.HTTP.Transport = retryOnce{server.Client().Transport}
+	return bank, requests
 }
 
 func paysAlways(http.ResponseWriter, int32) {}
@@ -102,6 +115,23 @@ func TestRetryOfTheClientPaysTwiceOnlyWithoutTheStepsContext(t *testing.T) {
 	})
 	if paid.Load() != 2 {
 		t.Errorf("with another context: got %d refunds, want 2", paid.Load())
+	}
+}
+
+func TestMaintenancePageIsNoRefund(t *testing.T) {
+	t.Parallel()
+	elsewhere, _ := serveBank(t, paysAlways)
+	for name, gateway := range map[string]func(http.ResponseWriter, int32){
+		"a 200 without an id": func(w http.ResponseWriter, _ int32) { w.Header().Del("Refund-Id") },
+		"a 307 to another host": func(w http.ResponseWriter, _ int32) {
+			w.Header().Set("Location", elsewhere.URL+"/refunds")
+			w.WriteHeader(http.StatusTemporaryRedirect)
+		},
+	} {
+		bank, _ := serveBank(t, gateway)
+		if end := endOfRefund(t, bank.Refund); end != consumertest.Unknown {
+			t.Errorf("%s: got %s, want unknown", name, end)
+		}
 	}
 }
 
@@ -171,7 +201,7 @@ func TestTokenWithoutReadOnlyStopsTheRefund(t *testing.T) {
 	}
 	pay := func(ctx context.Context, _, key string) (string, error) { return bank.Refund(ctx, key, Refund{}) }
 	end := endOfRefund(t, func(ctx context.Context, key string, _ Refund) (string, error) {
-		token, err := login(ctx) // Wrong: the step counts this request.
+		token, err := login(ctx)
 		if err != nil {
 			return "", err
 		}

@@ -83,6 +83,7 @@ func _(ctx context.Context, store store.Store, recovery dedupe.Recovery) error {
 // docs/security.md.
 func _(config *consumer.Config, r *http.Request, account struct{ ID string }, secret []byte) dedupe.Key {
 	config.Ledger.HideErrors = true
+	config.Ledger.LogRawKeys = true
 	config.Ledger.Fingerprint.Secret = secret
 
 	key := dedupe.Key{

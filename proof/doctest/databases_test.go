@@ -26,7 +26,7 @@ type Entry struct {
 }
 
 // docs/postgres.md. postgres_test.go runs its handlers.
-func _(store store.Store) consumer.Config {
+func bookWorker(store store.Store) consumer.Config {
 	cfg := consumer.Config{
 		Operation: "book",
 		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
@@ -63,10 +63,14 @@ func _(ctx context.Context, url string, logger *slog.Logger, sender store.Sender
 	return nil
 }
 
-func _(ctx context.Context, pool *pgxpool.Pool, ledger *dedupe.Ledger, payout Entry, queueURL string) error {
-	var body []byte
+func payoutMessage(payout Entry, queueURL string, body []byte) (dedupe.Key, dedupe.Outgoing) {
 	key := dedupe.Key{Operation: "request-payout", ID: payout.ID} // not the worker's operation name
-	message := dedupe.Outgoing{To: queueURL, Body: body}
+	message := dedupe.Outgoing{To: queueURL, Operation: "payout", Key: payout.ID, Body: body}
+	return key, message
+}
+
+func _(ctx context.Context, pool *pgxpool.Pool, ledger *dedupe.Ledger, payout Entry) error {
+	key, message := payoutMessage(payout, "payouts", nil)
 	err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 		if err := postgres.SendTx(ctx, ledger, tx, key, message); err != nil {
 			return err

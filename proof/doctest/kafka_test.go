@@ -323,3 +323,29 @@ func TestOneRoutingKeyServesTopicsAndTombstones(t *testing.T) {
 		k.wantEffects("delete ann", "delete ann", "save", "save", "ship order-17 for ann")
 	})
 }
+
+// silentWrapper does not pass on the traits of its source.
+type silentWrapper struct{ queue.Source }
+
+func (silentWrapper) Describe() queue.Traits { return queue.Traits{} }
+
+func TestMessageIDAsKeyIsRefusedOnKafka(t *testing.T) {
+	t.Parallel()
+	onCluster(t, func(t *testing.T, k *cluster) {
+		topic := kafka.Topic("customers", k.cfg)
+		defer func() { _ = topic.Close(t.Context()) }()
+		id, save, recovery := consumer.MessageIDAsKey(), consumer.Job(k.Save), dedupe.AtLeastOnce()
+		for name, cfg := range map[string]consumer.Config{
+			"no routes": {Key: id, Operation: "save", Handler: save, Recovery: recovery},
+			"inherited": {Key: id, Routes: []consumer.Route{{Operation: "save", Handler: save, Recovery: recovery}}},
+			"a route's": {Routes: []consumer.Route{{Key: id, Operation: "save", Handler: save, Recovery: recovery}}},
+		} {
+			cfg.Store = records.New()
+			for _, cfg.Source = range []queue.Source{topic, struct{ queue.Source }{topic}, silentWrapper{topic}} {
+				if _, err := consumer.New(cfg); !strings.Contains(fmt.Sprint(err), "keys.md#messages-without-an-id") {
+					t.Errorf("%s, %T: got %v, want a refusal that names a working key", name, cfg.Source, err)
+				}
+			}
+		}
+	})
+}

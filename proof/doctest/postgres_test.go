@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
@@ -118,7 +119,7 @@ func bookAndSend(ctx context.Context, op *dedupe.Operation, e Entry) (int64, err
 			return 0, err
 		}
 		body := fmt.Appendf(nil, `{"cents":%d}`, e.Amount)
-		return id, outbox.Send(ctx, op, dedupe.Outgoing{To: payoutQueue, Body: body})
+		return id, outbox.Send(ctx, op, dedupe.Outgoing{To: payoutQueue, Key: op.Key().ID, Body: body})
 	})
 }
 
@@ -143,6 +144,26 @@ func TestPostgresRollsBackOnlyWhatIsInTheTransaction(t *testing.T) {
 			}
 		})
 	}
+}
+
+func testDatabase(t *testing.T) *pgxpool.Pool {
+	t.Helper()
+	return newWallet(t).pool
+}
+
+func TestBookSurvivesEveryCrash(t *testing.T) {
+	t.Parallel()
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		pool := testDatabase(t) // It has run postgres.Migrate, and its table entries is empty.
+		w.KeepStore = true
+		end := w.Run(bookWorker(postgres.New(pool)), consumertest.Message("w-1", Entry{Amount: 80}))
+
+		var entries int
+		err := pool.QueryRow(t.Context(), `SELECT count(*) FROM entries`).Scan(&entries)
+		if err != nil || end != consumertest.Completed || entries != 1 {
+			t.Errorf("%s with %d entries: %v", end, entries, err)
+		}
+	})
 }
 
 type balanceReader = func(ctx context.Context, tx pgx.Tx, e Entry) (balance int, err error)

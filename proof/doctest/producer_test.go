@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,9 +16,14 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	sqstypes "github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -94,6 +100,78 @@ func TestRelaySendsTheMessageThatTheJobCouldNotSend(t *testing.T) {
 	})
 }
 
+func TestProducersKeyFindsTheStatusAndStopsAResend(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, job, payout := t.Context(), newNightlyJob(t), Entry{ID: "p-1"}
+		client := awssqs.NewFromConfig(job.aws)
+		queueURL, paid, stop := startPayoutWorker(t, client, job.records)
+		defer stop()
+		sender := sqs.NewSender(sqs.SenderConfig{Client: client})
+		ledger, err := dedupe.NewLedger(job.records, dedupe.Config{Sender: sender})
+		if err != nil {
+			t.Fatal(err)
+		}
+		key, message := payoutMessage(payout, queueURL, []byte(`{"amount":100}`))
+		if err := dynamo.SendTx(ctx, ledger, nil, key, message); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		status, err := dedupe.StatusOf[string](ctx, ledger, dedupe.Key{Operation: "payout", ID: payout.ID})
+		if err != nil || status.Phase != dedupe.PhaseDone {
+			t.Errorf("got the phase %v and %v, want done", status.Phase, err)
+		}
+
+		_, err = client.SendMessage(ctx, &awssqs.SendMessageInput{
+			QueueUrl: &queueURL, MessageBody: new(string(message.Body)),
+			MessageAttributes: map[string]sqstypes.MessageAttributeValue{
+				"Idempotency-Key": {DataType: new("String"), StringValue: &payout.ID},
+			},
+		})
+		time.Sleep(time.Minute)
+		if err != nil || paid.payments.Load() != 1 || paid.replays.Load() != 1 {
+			t.Errorf("after a resend: got %d payments, %d replays and %v, want one of each",
+				paid.payments.Load(), paid.replays.Load(), err)
+		}
+	})
+}
+
+type payoutCounts struct{ payments, replays atomic.Int32 }
+
+func startPayoutWorker(
+	t *testing.T, client *awssqs.Client, records store.Store,
+) (queueURL string, counts *payoutCounts, stop func()) {
+	t.Helper()
+	dead, deadErr := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: new("payouts-dlq")})
+	made, err := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: new("payouts")})
+	if err := errors.Join(deadErr, err); err != nil {
+		t.Fatal(err)
+	}
+	source, err := sqs.New(client, *made.QueueUrl, sqs.Config{DeadLetterURL: *dead.QueueUrl})
+	if err != nil {
+		t.Fatal(err)
+	}
+	counts = &payoutCounts{}
+	c, err := consumer.New(consumer.Config{
+		Operation: "payout", Source: source, Store: records, Recovery: dedupe.AtLeastOnce(),
+		Logger: slog.New(slog.DiscardHandler),
+		Handler: consumer.JSON(func(context.Context, *dedupe.Operation, Entry) (string, error) {
+			counts.payments.Add(1)
+			return "po_1", nil
+		}),
+		Observe: func(_ context.Context, e consumer.Event) {
+			if e.Replayed {
+				counts.replays.Add(1)
+			}
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := workertest.StartWorker(t, c)
+	return *made.QueueUrl, counts, func() { w.Stop() }
+}
+
 func TestSellerAsTheKeyLosesTomorrowsPayout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -138,9 +216,11 @@ func TestPaydayFromTheClockPaysAgainAfterMidnight(t *testing.T) {
 
 // A nightlyJob saves payouts in DynamoDB, and counts the messages that reach its broker. Make it in a bubble.
 type nightlyJob struct {
-	t      *testing.T
-	server *awstest.Server
-	ledger *dedupe.Ledger
+	t       *testing.T
+	server  *awstest.Server
+	aws     aws.Config
+	records store.Store
+	ledger  *dedupe.Ledger
 
 	brokerIsDown bool
 	tries        int // of a save
@@ -150,10 +230,11 @@ type nightlyJob struct {
 func newNightlyJob(t *testing.T) *nightlyJob {
 	t.Helper()
 	job := &nightlyJob{t: t, server: awstest.New()}
-	client := dynamodb.NewFromConfig(aws.Config{
+	job.aws = aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: job.server.Client(), BaseEndpoint: new("http://aws.invalid"),
-	})
+	}
+	client := dynamodb.NewFromConfig(job.aws)
 	_, payoutsErr := client.CreateTable(t.Context(), &dynamodb.CreateTableInput{
 		TableName: new("payouts"), BillingMode: types.BillingModePayPerRequest,
 		AttributeDefinitions: []types.AttributeDefinition{
@@ -172,6 +253,7 @@ func newNightlyJob(t *testing.T) *nightlyJob {
 	if err != nil {
 		t.Fatal(err)
 	}
+	job.records = records
 	job.ledger = ledger
 	return job
 }
@@ -190,7 +272,8 @@ func (j *nightlyJob) wantSave(key dedupe.Key, amount int, want error) {
 	j.tries++
 	id := &types.AttributeValueMemberS{Value: fmt.Sprint("payout-", j.tries)}
 	put := &types.Put{TableName: new("payouts"), Item: map[string]types.AttributeValue{"id": id}}
-	message := dedupe.Outgoing{To: "payouts", Body: fmt.Appendf(nil, `{"amount":%d}`, amount)}
+	body := fmt.Appendf(nil, `{"amount":%d}`, amount)
+	message := dedupe.Outgoing{To: "payouts", Operation: "payout", Key: key.ID, Body: body}
 	err := dynamo.SendTx(j.t.Context(), j.ledger, []types.TransactWriteItem{{Put: put}}, key, message)
 	if !errors.Is(err, want) {
 		j.t.Errorf("saving %d under %s: got %v, want %v", amount, key.ID, err, want)

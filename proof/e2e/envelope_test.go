@@ -197,6 +197,9 @@ func TestEventBridgeEventInANewEnvelopeIsADuplicate(t *testing.T) {
 func TestS3EventRunsOnceForAllItsRecords(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.access.Envelope, r.Config.Key = adapter.S3, consumer.KeyFunc(adapter.S3Key)
+		r.Config.Handler = consumer.Call(func(context.Context, string, struct{ Records []any }) (string, error) {
+			return "done", nil
+		})
 		defer r.Start().Stop()
 		const put, restored = "ObjectCreated:Put", "ObjectRestore:Completed"
 		wantEnd(r, "ignored", s3Test)

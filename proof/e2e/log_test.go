@@ -36,7 +36,7 @@ func TestAWorkerSumsUpEachMinute(t *testing.T) {
 		for _, want := range []string{
 			`store="DynamoDB table `,
 			"completed the first operation since the start",
-			"completed=3 duplicates=2 unknown=1 returned=1 dead_lettered=1",
+			"completed=3 declined=0 duplicates=2 unknown=1 returned=1 dead_lettered=1",
 			"deliveries in the last minute", // The second minute is idle.
 		} {
 			if n := strings.Count(log.String(), want); n != 1 {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -13,6 +14,7 @@ type shape struct {
 	state         store.State
 	mode          store.Mode
 	transactional bool
+	repeatableJob bool
 	handler       store.HandlerKind
 	source        string
 	unknownResult bool // completed by somebody who did not know the result
@@ -50,6 +52,7 @@ func (s shape) record(owner string) store.Record {
 	rec.State = s.state
 	rec.Recovery.Mode = s.mode
 	rec.Recovery.Transactional = s.transactional
+	rec.Recovery.RepeatableJob = s.repeatableJob
 	rec.Revision = current
 	rec.Lease.Owner = owner
 	rec.Fingerprint = request
@@ -88,7 +91,7 @@ func shapeOf(rec store.Record) shape {
 		handler: rec.Recovery.HandlerKind, source: rec.Recovery.Source, keyExpires: since(rec.Downstream.KeyExpiresAt),
 		unknownResult: rec.State == store.StateCompleted && rec.Result == nil,
 		taken:         rec.Reconcile.Owner != "", voiding: rec.Reconcile.Voids, takenUntil: since(rec.Reconcile.Until),
-		doubt: rec.Doubt, endedInDoubt: rec.ReasonCode == store.ReasonJobMayHaveEffect,
+		doubt: rec.Doubt, endedInDoubt: rules.EndedInDoubt(&rec), repeatableJob: rec.Recovery.RepeatableJob,
 		listed: rec.Attention.Reasons, attention: since(rec.Attention.At),
 		attempt:     uint8(rec.Retry.Attempt),             //nolint:gosec // The search bounds it.
 		generation:  uint8(rec.Downstream.VoidGeneration), //nolint:gosec // The same.

@@ -142,3 +142,17 @@ func TestKilledOnPostgres(t *testing.T) {
 	t.Parallel()
 	survivesKills(t, func() string { return pgtest.URL(t) }, onPostgres, killpoint.BeforeCompletion)
 }
+
+func TestRefusedMessageKeyLeavesTheTransactionUsable(t *testing.T) {
+	t.Parallel()
+	ctx, address, b := t.Context(), pgtest.URL(t), &broker{}
+	db := onPostgres(t, address)
+	l := db.ledger(t, b.send)
+	err := pgx.BeginFunc(ctx, pgtest.Open(t, pgxpool.New, address), func(tx pgx.Tx) error {
+		wantErr(t, postgres.SendTx(ctx, l, tx, key, payout, dedupe.Outgoing{To: "mails"}), dedupe.ErrMissingKey)
+		_, err := tx.Exec(ctx, insertPayout)
+		return cmp.Or(err, postgres.SendTx(ctx, l, tx, key, payout))
+	})
+	wantErr(t, cmp.Or(err, outbox.Flush(ctx, l, key)), nil)
+	db.want(t, b, 1, 1)
+}

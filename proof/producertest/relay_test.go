@@ -26,7 +26,8 @@ func TestRelaySendsLeftoversWithoutAScan(t *testing.T) {
 		for i := range 40 {
 			wantErr(t, db.produce(down, dedupe.Key{Operation: key.Operation, ID: strconv.Itoa(i)}, payout, true), nil)
 		}
-		wantErr(t, db.produce(down, key, dedupe.Outgoing{To: "gone", Body: []byte("secret")}, true), nil)
+		gone := dedupe.Outgoing{To: "gone", Operation: "payout", Key: key.ID, Body: []byte("secret")}
+		wantErr(t, db.produce(down, key, gone, true), nil)
 		wantErr(t, db.produce(down, dedupe.Key{Operation: "of-another-service", ID: "1"}, payout, true), nil)
 
 		b := &broker{refuses: "gone"}
@@ -58,7 +59,7 @@ func TestSilentDestinationDoesNotStarveTheRelay(t *testing.T) {
 			wantErr(t, db.produce(down, dedupe.Key{Operation: key.Operation, ID: strconv.Itoa(i)}, o, true), nil)
 		}
 		for i := range stuck {
-			leave(i, dedupe.Outgoing{To: "silent"})
+			leave(i, dedupe.Outgoing{To: "silent", Operation: "payout", Key: strconv.Itoa(i)})
 		}
 		b, repaired := &broker{}, time.Now().Add(20*time.Minute)
 		go newRelay(t, db.ledger(t, func(ctx context.Context, d store.Dispatch) error {

@@ -20,7 +20,7 @@ import (
 
 var (
 	key    = dedupe.Key{Tenant: "acme", Operation: "request-payout", ID: "4711"}
-	payout = dedupe.Outgoing{To: "payouts", Body: []byte(`{"amount":100}`)}
+	payout = dedupe.Outgoing{To: "payouts", Key: "payout-4711", Body: []byte(`{"amount":100}`)}
 )
 
 // A database is a store with a business table beside it.
@@ -84,6 +84,8 @@ func producesOnce(t *testing.T, db database) {
 	l := db.ledger(t, b.send)
 	wantErr(t, db.produce(l, key, payout, false), store.ErrRejected)
 	wantErr(t, db.produce(l, dedupe.Key{Operation: key.Operation}, payout, true), dedupe.ErrMissingKey)
+	wantErr(t, db.produce(l, key, dedupe.Outgoing{To: payout.To}, true), dedupe.ErrMissingKey)
+	wantErr(t, db.produce(l, key, dedupe.Outgoing{To: payout.To, Key: "order 17"}, true), dedupe.ErrMalformedKey)
 	wantErr(t, outbox.Flush(t.Context(), l, key), nil)
 	db.want(t, b, 0, 0)
 
@@ -93,7 +95,8 @@ func producesOnce(t *testing.T, db database) {
 	}
 	callers.Wait()
 	wantErr(t, db.produce(l, key, payout, true), outbox.ErrDuplicate)
-	wantErr(t, db.produce(l, key, dedupe.Outgoing{To: payout.To, Body: []byte(`{}`)}, true), dedupe.ErrKeyReuse)
+	changed := dedupe.Outgoing{To: payout.To, Key: payout.Key, Body: []byte(`{}`)}
+	wantErr(t, db.produce(l, key, changed, true), dedupe.ErrKeyReuse)
 	wantErr(t, newRelay(t, l, 1).Pass(t.Context()), nil)
 	db.want(t, b, 1, 1)
 
@@ -104,7 +107,7 @@ func producesOnce(t *testing.T, db database) {
 
 	// A terminated key sends nothing until an operator allows a retry. Its message is a large one.
 	stopped := dedupe.Key{Operation: key.Operation, ID: "stopped"}
-	large := dedupe.Outgoing{To: payout.To, Body: make([]byte, 90<<10)}
+	large := dedupe.Outgoing{To: payout.To, Operation: "payout", Key: stopped.ID, Body: make([]byte, 90<<10)}
 	ledgertest.Terminate(t, l, stopped)
 	wantErr(t, db.produce(l, stopped, large, true), dedupe.ErrFailed)
 	db.want(t, b, 1, 1)
@@ -113,7 +116,7 @@ func producesOnce(t *testing.T, db database) {
 	wantErr(t, err, nil)
 	wantErr(t, db.produce(l, stopped, large, true), nil)
 	db.want(t, b, 2, 2)
-	if b.got[1].Key == b.got[0].Key || !bytes.Equal(b.got[1].Body, large.Body) {
-		t.Error("the second message has the first one's key, or another body than was given")
+	if b.got[0].Key != payout.Key || b.got[1].Key != large.Key || !bytes.Equal(b.got[1].Body, large.Body) {
+		t.Error("a message has another key or body than was given")
 	}
 }

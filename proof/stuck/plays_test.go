@@ -51,6 +51,9 @@ var incidents = map[string]play{
 		},
 	},
 	"Every message fails": {begin: func(w *world) { w.fault = fails }},
+	"Every payment is declined, and the handler returns nil": {
+		begin: func(w *world) { w.fault = caught },
+	},
 	"Every message is malformed": {
 		begin: func(w *world) { w.traffic = 0 },
 		each:  func(w *world) { w.sendMalformed(2) },
@@ -80,6 +83,10 @@ var incidents = map[string]play{
 	},
 	"An operation has used up its attempts": {begin: alone(fails)},
 	"The provider refuses one operation":    {begin: alone(refused)},
+	"Ten jobs under `AtLeastOnce` have used up their attempts": {
+		prepare: (*world).runJobs,
+		begin:   func(w *world) { w.send(10, "acme", fails) },
+	},
 	"An operation's worker and message are both gone": {
 		prepare: func(w *world) { w.recovery = dedupe.AtMostOnce() },
 		begin: func(w *world) {
@@ -153,6 +160,11 @@ var calm = map[string]play{
 		begin: func(w *world) { w.traffic = 5 },
 		each:  func(w *world) { w.send(1, "acme", declined) },
 	},
+	"some declined payments that the handler catches": {
+		begin: func(w *world) { w.traffic = 5 },
+		each:  func(w *world) { w.send(1, "acme", caught) },
+	},
+	"a fallback after each declined step": {begin: func(w *world) { w.fault = fallback }},
 	"one malformed message on a quiet queue": {begin: func(w *world) {
 		w.traffic = 0
 		w.sendMalformed(1)

@@ -31,10 +31,12 @@ func TestMain(m *testing.M) {
 
 // A recording is what the monitoring has seen of a play.
 type recording struct {
-	series  map[string]map[int]float64
-	alarms  map[string][]int // the minutes in which each alarm of CloudWatch has fired
-	from    int              // the minute from which a promise counts
-	minutes int
+	series     map[string]map[int]float64
+	alarms     map[string][]int // the minutes in which each alarm of CloudWatch has fired
+	cloudWatch alarmtest.Metrics
+	ended      time.Time
+	from       int // the minute from which a promise counts
+	minutes    int
 }
 
 // record plays until a number of minutes after the trouble has begun, or after the operation was listed.
@@ -67,6 +69,8 @@ func record(t *testing.T, on platform, p play, r row, minutes int) (rec recordin
 			rec.tick(w, alarms)
 		}
 		rec.series = w.series
+		rec.cloudWatch = w.cloudWatch
+		rec.ended = time.Now()
 		rec.minutes = w.minute
 	})
 	return rec
@@ -142,6 +146,30 @@ func TestOrdinaryLifePagesNobody(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestOneExhaustedJobMakesATicketAndNoPage(t *testing.T) {
+	t.Parallel()
+	for on, platform := range platforms {
+		t.Run(platform, func(t *testing.T) {
+			t.Parallel()
+			rec := record(t, on, play{prepare: (*world).runJobs, begin: alone(fails)}, row{}, 60)
+			if len(rec.alarms) > 0 {
+				t.Errorf("got alarms in the minutes %v, want none", rec.alarms)
+			}
+			ticket := alarmtest.Read(t, "function_alarms.tf")["exhausted_jobs"]
+			if on == onLambda && !ticket.Fires(rec.cloudWatch, rec.ended) {
+				t.Error("got no ticket")
+			}
+			if on != onLambda && *promtool != "" {
+				evaluate(t, rec, noPageUntil(rec.minutes), object{
+					"expr":        `count(ALERTS{severity="ticket", cause="exhausted", alertstate="firing"})`,
+					"eval_time":   fmt.Sprint(rec.minutes, "m"),
+					"exp_samples": []object{{"labels": "{}", "value": 1}},
+				})
+			}
+		})
 	}
 }
 

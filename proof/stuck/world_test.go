@@ -58,6 +58,8 @@ const (
 	timesOut = "timeout"  // Nobody knows whether it was paid.
 	refused  = "refused"  // The bank is unavailable.
 	declined = "declined" // The bank says no, for good.
+	caught   = "caught"   // The bank declines, and the handler returns nil.
+	fallback = "fallback" // The bank declines, and a second step pays.
 	slow     = "slow"     // It takes 15 seconds.
 )
 
@@ -70,6 +72,8 @@ type world struct {
 	sender   *sender
 	bankDown atomic.Bool
 	recovery dedupe.Recovery
+	handler  consumer.Handler
+	attempts int   // if set, the attempt bound
 	handlers int32 // if set, how many run at a time; also the size of a batch on Lambda
 
 	minute  int    // since the start
@@ -90,6 +94,7 @@ func newWorld(t *testing.T, p platform) *world {
 		recovery: dedupe.SameKey(24 * time.Hour), traffic: 2,
 		series: map[string]map[int]float64{}, cloudWatch: alarmtest.Metrics{},
 	}
+	w.handler = consumer.JSON(w.handle)
 	if p == onKafka {
 		w.broker = newTopic(t)
 	} else {
@@ -102,8 +107,9 @@ func newWorld(t *testing.T, p platform) *world {
 func (w *world) config() consumer.Config {
 	return consumer.Config{
 		Operation: operation, Key: consumer.KeyField("/id"), Tenant: consumer.TenantField("/tenant"),
-		Source: w.broker.source(), Store: w.records, Handler: consumer.JSON(w.handle), Recovery: w.recovery,
-		Workers: int(w.handlers), Ledger: dedupe.Config{Sender: w.sender}, Logger: slog.New(slog.DiscardHandler),
+		Source: w.broker.source(), Store: w.records, Handler: w.handler, Recovery: w.recovery,
+		Workers: int(w.handlers), Logger: slog.New(slog.DiscardHandler),
+		Ledger: dedupe.Config{Sender: w.sender, AttemptBound: w.attempts},
 	}
 }
 
@@ -119,20 +125,38 @@ func (w *world) handle(ctx context.Context, op *dedupe.Operation, r refund) (str
 			return "", context.DeadlineExceeded
 		case refused:
 			return "", dedupe.Unavailable(errBroken)
-		case declined:
+		case declined, caught, fallback:
 			return "", dedupe.Permanent(errBroken)
 		case slow:
 			time.Sleep(15 * time.Second)
 		}
 		return "re_" + r.ID, nil
 	})
+	if errors.Is(err, dedupe.ErrDeclined) && r.Fault == caught {
+		return "declined", nil
+	}
+	if errors.Is(err, dedupe.ErrDeclined) && r.Fault == fallback {
+		return dedupe.Step(ctx, op, "voucher", func(context.Context, string) (string, error) { return "v1", nil })
+	}
 	if err == nil && w.sender.down.Load() {
 		err = outbox.Send(ctx, op, receipt)
 	}
 	return id, err
 }
 
-var receipt = dedupe.Outgoing{To: "receipts", Body: []byte("{}")}
+// runJobs makes the handler a Job under AtLeastOnce. It gets one attempt, so that a play knows when it is exhausted.
+func (w *world) runJobs() {
+	w.recovery = dedupe.AtLeastOnce()
+	w.attempts = 1
+	w.handler = consumer.Job(func(_ context.Context, r refund) error {
+		if r.Fault != "" {
+			return errBroken
+		}
+		return nil
+	})
+}
+
+var receipt = dedupe.Outgoing{To: "receipts", Key: "receipt-1", Body: []byte("{}")}
 
 func (w *world) send(n int, tenant, fault string) {
 	for range n {

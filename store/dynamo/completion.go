@@ -69,7 +69,11 @@ func (transaction) Discard(context.Context) {}
 // [outbox.Flush]. It returns nil if the transaction is committed, even if sending fails. Run an [outbox.Relay] for that
 // case, and in case the process dies. Inside a handler, use [Together] and [outbox.Send] instead.
 //
-// key names this piece of work. If it was used within the ledger's window, nothing is written. The error then wraps
+// Each message needs a Key, which its worker claims: usually key.ID. Set its Operation to the worker's operation name,
+// and give key another one. [outbox.Stage] says which messages are refused.
+// Nothing is written then.
+//
+// key names this transaction. If it was used within the ledger's window, nothing is written. The error then wraps
 // [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ. So it is safe to call SendTx again after any
 // error. A key that an operator has terminated gives [dedupe.ErrFailed].
 // [Store.SwapWith] describes the other errors and the limits.
@@ -87,8 +91,10 @@ func SendTx(
 	if err != nil {
 		return fmt.Errorf("dynamo: send: %w", err)
 	}
-	if outbox.Flush(ctx, l, key) != nil {
-		engine.LedgerOf(l).Config().Logger.WarnContext(ctx, "committed messages are left to the relay", "key", key)
+	if err := outbox.Flush(ctx, l, key); err != nil {
+		ledger := engine.LedgerOf(l)
+		ledger.Config().Logger.WarnContext(ctx, "committed messages are left to the relay",
+			"operation", key.Operation, ledger.KeyAttr(key), "err", err)
 	}
 	return nil
 }

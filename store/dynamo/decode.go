@@ -176,6 +176,7 @@ func (d *decoder) recovery() store.Recovery {
 		Transactional: d.flag(attrTransactional),
 		HandlerKind:   store.HandlerKind(d.text(attrHandlerKind)),
 		Source:        d.text(attrSource),
+		RepeatableJob: d.flag(attrRepeatableJob),
 	}
 }
 

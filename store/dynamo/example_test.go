@@ -173,7 +173,8 @@ func ExampleSendTx() {
 	}}}
 	key := dedupe.Key{Operation: "request-payout", ID: "4711"}
 	for range 2 {
-		err := dynamo.SendTx(ctx, ledger, save, key, dedupe.Outgoing{To: "payouts", Body: []byte(`{"cents":4200}`)})
+		message := dedupe.Outgoing{To: "payouts", Operation: "payout", Key: key.ID, Body: []byte(`{"cents":4200}`)}
+		err := dynamo.SendTx(ctx, ledger, save, key, message)
 		if errors.Is(err, outbox.ErrDuplicate) {
 			fmt.Println("done before")
 		} else if err != nil {

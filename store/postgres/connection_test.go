@@ -67,7 +67,7 @@ func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
 	})
 	wantErr(t, err, nil)
 	wantErr(t, pgx.BeginFunc(t.Context(), customer.pool, func(tx pgx.Tx) error {
-		return postgres.SendTx(t.Context(), ledger, tx, numbered(1), store.Outgoing{To: "entries"})
+		return postgres.SendTx(t.Context(), ledger, tx, numbered(1), store.Outgoing{To: "entries", Key: "e-1"})
 	}), nil)
 	if err := outbox.Flush(t.Context(), ledger, numbered(1)); err != nil || sent != 1 {
 		t.Errorf("got %d messages and error %v, want 1 message", sent, err)
@@ -102,7 +102,7 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 	wantErr(t, pgx.BeginFunc(t.Context(), other, func(tx pgx.Tx) error {
 		pgtest.Exec(t, tx, "CREATE SCHEMA "+schema)
 		applyMigrations(t, tx)
-		if postgres.SendTx(t.Context(), ledger, tx, key, store.Outgoing{To: "entries"}) == nil {
+		if postgres.SendTx(t.Context(), ledger, tx, key, store.Outgoing{To: "entries", Key: "e-1"}) == nil {
 			t.Error("got no error for a message that no relay will find")
 		}
 		return io.EOF
@@ -221,7 +221,7 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 	pair.Promote()
 	producer := process(t, pooltest.Connect(t, pair.Either), dedupe.AtLeastOnce(), cfg)
 	wantErr(t, pgx.BeginFunc(t.Context(), producer.pool, func(tx pgx.Tx) error {
-		return postgres.SendTx(t.Context(), producer.ledger, tx, key, store.Outgoing{To: "entries"})
+		return postgres.SendTx(t.Context(), producer.ledger, tx, key, store.Outgoing{To: "entries", Key: "e-1"})
 	}), nil)
 	if err := relay.Pass(t.Context()); err != nil || sent != 1 {
 		t.Errorf("got %d messages and error %v, want 1 message", sent, err)

@@ -113,7 +113,8 @@ func ExampleSendTx() {
 
 	key := store.Key{Operation: "request-payout", ID: "4711"}
 	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		if err := postgres.SendTx(ctx, ledger, tx, key, store.Outgoing{To: "payouts"}); err != nil {
+		message := store.Outgoing{To: "payouts", Operation: "payout", Key: key.ID}
+		if err := postgres.SendTx(ctx, ledger, tx, key, message); err != nil {
 			return err
 		}
 		_, err := tx.Exec(ctx, `INSERT INTO payouts (id) VALUES ($1)`, key.ID)
@@ -147,7 +148,8 @@ func ExampleSendSQLTx() {
 			return err
 		}
 		defer func() { _ = tx.Rollback() }() // It does nothing after a commit.
-		if err := postgres.SendSQLTx(ctx, ledger, tx, key, store.Outgoing{To: "payouts"}); err != nil {
+		message := store.Outgoing{To: "payouts", Operation: "payout", Key: key.ID}
+		if err := postgres.SendSQLTx(ctx, ledger, tx, key, message); err != nil {
 			return err
 		}
 		if _, err := tx.ExecContext(ctx, `INSERT INTO payouts (id) VALUES ($1)`, key.ID); err != nil {

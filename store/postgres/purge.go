@@ -98,6 +98,8 @@ func (s *Store) Sweep(ctx context.Context) (deleted int, err error) {
 }
 
 // RunSweeper calls [Store.Sweep] now and about once a minute, until ctx ends. Errors go to the logger, if there is one.
+//
+// If nothing deletes expired records, a store that is in use warns daily, in its consumer's log or in [slog.Default].
 func (s *Store) RunSweeper(ctx context.Context, logger *slog.Logger) {
 	pgtable.RunSweeper(ctx, logger, s.Sweep)
 }

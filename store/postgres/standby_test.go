@@ -152,7 +152,7 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	pair, sent, message := pooltest.NewPair(t), 0, store.Outgoing{To: "entries"}
+	pair, sent, message := pooltest.NewPair(t), 0, store.Outgoing{To: "entries", Key: "e-1"}
 	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.AtLeastOnce(), dedupe.Config{
 		Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
 	})

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/internal/latelog"
 	"github.com/claimonce/claimonce/internal/skew"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
@@ -23,9 +25,11 @@ import (
 //   - The store keeps the table that it found at its first call, whatever search_path a later transaction has.
 //   - A record of a newer schema is never replaced or swept.
 type Store struct {
-	pool  *pgxpool.Pool
-	table *pgtable.Table
-	clock skew.Meter
+	pool   *pgxpool.Pool
+	table  *pgtable.Table
+	clock  skew.Meter
+	log    *slog.Logger
+	sweeps sweepWatch
 	// slots limits the handlers' transactions. If they held every connection, no lease could be renewed.
 	slots    chan struct{}
 	ownsPool bool
@@ -39,7 +43,7 @@ func New(pool *pgxpool.Pool) *Store {
 		return unusable("the pool is nil")
 	}
 	table := &pgtable.Table{Pool: pool, Name: tableName}
-	return &Store{pool: pool, table: table, slots: make(chan struct{}, pool.Stat().MaxConns()-1)}
+	return &Store{pool: pool, table: table, log: latelog.New(), slots: make(chan struct{}, pool.Stat().MaxConns()-1)}
 }
 
 const selectProblems = `
@@ -83,7 +87,10 @@ func (s *Store) checkWrites(ctx context.Context) error {
 
 // Describe implements [store.Store].
 func (s *Store) Describe() store.Traits {
-	return store.Traits{Name: "PostgreSQL", List: s.List, Check: s.Check, ClockSkew: s.clock.Ahead, Size: s.Size}
+	return store.Traits{
+		Name: "PostgreSQL", List: s.List, Check: s.Check, ClockSkew: s.clock.Ahead, Size: s.Size,
+		InheritLogger: latelog.Inherit(s.log),
+	}
 }
 
 func wrap(what string, err error) error {
@@ -119,7 +126,8 @@ func Database(url string) *Store {
 
 // unusable returns a store whose calls all fail.
 func unusable(why string) *Store {
-	return &Store{table: &pgtable.Table{Name: tableName, Unusable: fmt.Errorf("%w: %s", store.ErrSetup, why)}}
+	table := &pgtable.Table{Name: tableName, Unusable: fmt.Errorf("%w: %s", store.ErrSetup, why)}
+	return &Store{table: table, log: latelog.New()}
 }
 
 // Close closes the pool that [Database] has made, and waits for its calls. A process that ends need not call it.

@@ -54,6 +54,9 @@ func (s *Store) Swap(
 ) (store.Record, error) {
 	a, err := s.swap(ctx, s.pool, key, expect, next)
 	current, err := s.durable(ctx, a, err)
+	if err == nil {
+		s.warnIfUnswept(ctx)
+	}
 	return current, wrap("swap", err)
 }
 

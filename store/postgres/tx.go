@@ -64,7 +64,11 @@ var errUnfinished = errors.New("the handler returned before its call of Tx did")
 func join[T transaction, R any](
 	ctx context.Context, op *dedupe.Operation, begin func(context.Context, *Store) (T, error), f func(T) (R, error),
 ) (result R, err error) {
-	s, err := storeOf(engine.OperationOf(op).Ledger())
+	records, err := engine.OperationOf(op).Ledger().TransactionStore()
+	if err != nil {
+		return result, err
+	}
+	s, err := storeOf(records)
 	if err == nil && cap(s.slots) == 0 {
 		err = engine.Misconfigured("a transaction needs pool_max_conns of at least 2")
 	}
@@ -108,12 +112,12 @@ func replace(op *dedupe.Operation, old, next store.Transaction) error {
 	})
 }
 
-func storeOf(l *engine.Ledger) (*Store, error) {
-	if s, ok := l.Store().(interface{ self() *Store }); ok {
+func storeOf(records store.Store) (*Store, error) {
+	if s, ok := records.(interface{ self() *Store }); ok {
 		return s.self(), nil
 	}
 	return nil, engine.Misconfigured(fmt.Sprintf("the store is a %T: "+
-		"use a *postgres.Store, or a wrapper that embeds *postgres.Store in place of store.Store", l.Store()))
+		"use a *postgres.Store, or a wrapper that embeds *postgres.Store in place of store.Store", records))
 }
 
 // self lets storeOf see through a wrapper that embeds the store.
@@ -193,11 +197,16 @@ func (t sqlTx) end(ctx context.Context, how func() error) error {
 // Call [outbox.Flush] after the commit to send them at once, and run an [outbox.Relay] in case the process dies first.
 // Inside a handler, use [outbox.Send] instead.
 //
-// tx must reach the store's database, with any search_path. key names this piece of work. If it was used within the
+// Each message needs a Key, which its worker claims: usually key.ID. Set its Operation to the worker's operation name,
+// and give key another one. [outbox.Stage] says which messages are refused.
+// Such a refusal runs no statement, so it does not abort tx.
+//
+// tx must reach the store's database, with any search_path. key names this transaction. If it was used within the
 // ledger's window, the error wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ.
 // A key that an operator has terminated gives [dedupe.ErrFailed]. With a synchronous standby, these errors
 // need a free connection of the store's pool.
-// SendTx waits up to 10 s for an open transaction with the same key. Roll back after any error.
+// SendTx waits up to 10 s for an open transaction with the same key. Roll back after any error, or your rows
+// are committed without their messages.
 func SendTx(ctx context.Context, l *dedupe.Ledger, tx pgx.Tx, key store.Key, messages ...store.Outgoing) error {
 	return send(ctx, l, tx, key, messages)
 }
@@ -208,7 +217,7 @@ func SendSQLTx(ctx context.Context, l *dedupe.Ledger, tx *sql.Tx, key store.Key,
 }
 
 func send(ctx context.Context, l *dedupe.Ledger, tx pgtable.Querier, key store.Key, messages []store.Outgoing) error {
-	s, err := storeOf(engine.LedgerOf(l))
+	s, err := storeOf(engine.LedgerOf(l).Store())
 	if err != nil {
 		return wrap("send", err)
 	}

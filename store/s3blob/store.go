@@ -55,6 +55,7 @@ func (c Config) validate() error {
 	var p setting.Problems
 	p.If(c.Owner != "" && (len(c.Owner) != accountDigits || strings.Trim(c.Owner, "0123456789") != ""),
 		"Owner is %q; it must be the 12 digits of an AWS account", c.Owner)
+	p.Unit("Window", c.Window, time.Minute)
 	p.If(c.Window < 0, "Window is %v; it must be positive (0 means the default)", c.Window)
 	p.If(strings.HasPrefix(c.Prefix, "/"), "Prefix is %q; it must not begin with a slash", c.Prefix)
 	p.If(len(c.Prefix) > maxPrefix, "Prefix has %d bytes; at most %d are possible", len(c.Prefix), maxPrefix)

@@ -14,7 +14,8 @@ docs_readme() {
 
 statement_shows_second_payment() {
   timeout 300 go run ./examples/oncall -books >"$RUN_DIR/books.out" <<'END'
-claimonce compare --operation refund statement.csv || echo "exit $?"
+claimonce compare -o refund --step pay-back --paid Type=refund --paid Amount=negative statement.csv ||
+  echo "exit $?"
 END
   cat "$RUN_DIR/books.out"
   grep -qE '^twice +0:6:refundorder-123 +pay-back' "$RUN_DIR/books.out" &&

@@ -78,6 +78,7 @@ same_requests() { # NAME
 on_localstack() { # URL
   check "examples/worker on LocalStack's SQS: every operation took effect once" worker_on_localstack "$1"
   AWS_ENDPOINT_URL_SQS=$1 go_test "the page's test on LocalStack's SQS" -tags long ./localstack/localtest
+  CLAIMONCE_SQS_ENDPOINT=$1 go_test "the page's test on LocalStack's SNS" -tags integration ./localstack/localtest
   AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go_test "the page's test on ministack" -tags long ./localstack/localtest
 }
 

@@ -27,6 +27,8 @@ lint_deps() {
     $(go list work | grep -vE "^$OWN/(examples/|localstack/setup\$)")
   check 'the test suites that users import do not compile go-cmp' without '.*/go-cmp/.*' \
     ./store/storetest ./adapters/adaptertest ./consumer/consumertest ./localstack/localtest
+  check 'consumertest compiles no driver and no test server' without \
+    'github.com/(jackc|aws|twmb)/.*|.*/(awstest|testkit/.*)' ./consumer/consumertest
   check 'the command line and a worker compile no test server' without '.*/(awstest|kfake)' \
     ./cmd/claimonce ./examples/quickstart
   check "the README's first command compiles no exporter" only "$AWS_SDK|$FRANZ_GO|$FAKE_KAFKA" ./examples/worker

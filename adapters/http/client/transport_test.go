@@ -279,7 +279,7 @@ func TestWrongSettingsSendNothing(t *testing.T) {
 
 // patient returns a transport whose attempts do not depend on the machine's speed.
 func patient(base http.RoundTripper) *client.Transport {
-	return &client.Transport{Base: base, Attempts: 3, AttemptTimeout: time.Hour, Backoff: time.Nanosecond}
+	return &client.Transport{Base: base, Attempts: 3, AttemptTimeout: time.Hour, Backoff: time.Millisecond}
 }
 
 // The first attempt reuses a connection. If such a connection dies, net/http may repeat a request by itself.

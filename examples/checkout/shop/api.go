@@ -105,7 +105,8 @@ func (a api) payment(ctx context.Context, key dedupe.Key) (Payment, error) {
 		return Payment{Status: "paid", Receipt: status.Value}, nil
 	case status.Phase == dedupe.PhaseFailed: // Only this phase lets the customer order again.
 		return Payment{Status: "failed"}, nil
-	case status.Phase == dedupe.PhaseTerminated, status.Phase == dedupe.PhasePartlyDone:
+	case status.Phase == dedupe.PhaseTerminated, status.Phase == dedupe.PhasePartlyDone,
+		status.Phase == dedupe.PhaseDeclined:
 		return Payment{Status: "terminated"}, nil
 	case status.Phase == dedupe.PhaseUnknown:
 		return Payment{Status: "confirming"}, nil

@@ -59,7 +59,8 @@ func payOut(t *testing.T, key consumer.Key, body string, end pay.Status, want ..
 
 func TestPayoutWithAKeyFromItsBodyIsCaptured(t *testing.T) {
 	t.Parallel()
-	payOut(t, consumer.KeyField("/order", "/line"), `{"order":"17","line":1}`, pay.Paid, "transfer", "capture")
+	const body = `{"order":"17","line":1,"cents":100}`
+	payOut(t, consumer.KeyField("/order", "/line"), body, pay.Paid, "transfer", "capture")
 }
 
 func TestDeclineAndItsWebhookReleaseTheHoldOnce(t *testing.T) {

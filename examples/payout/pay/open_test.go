@@ -65,7 +65,7 @@ func TestHoldThatNobodyHasEndedStaysListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, q := &stub{paidAt: time.Now().Add(2 * afterTheWindow)}, memory.New(memory.Config{})
 		service := s.service()
-		service.FirstPause = time.Nanosecond // The polls end within the hour.
+		service.FirstPause = time.Millisecond // The polls end within the hour.
 		send(q, pay.Watch{Hold: "h"}.Key(), paidWatch)
 		ledger := runFor(t, time.Hour, service.WatchWorker(q.Source(), memstore.New()))
 		if got := listed(t, ledger); got != 1 {

@@ -285,7 +285,7 @@ func (q *Queue) Extend(ctx context.Context, m *queue.Message) error {
 
 // Describe implements [queue.Source].
 func (q *Queue) Describe() queue.Traits {
-	return queue.Traits{Name: "a test queue", Visibility: q.Visibility}
+	return queue.Traits{Name: "a test queue", Visibility: q.Visibility, UniqueIDs: true}
 }
 
 // Settle implements [queue.Source].

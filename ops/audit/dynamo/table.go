@@ -20,6 +20,7 @@ import (
 	"github.com/claimonce/claimonce/internal/awsclient"
 	"github.com/claimonce/claimonce/internal/ddbtable"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -72,6 +73,9 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	}
 	if table == "" {
 		errs = append(errs, errors.New("the table has no name"))
+	}
+	if err := setting.Unit("the Retention", cfg.Retention, time.Hour); err != nil {
+		errs = append(errs, err)
 	}
 	if cfg.Retention < 0 && cfg.Retention != KeepForever {
 		errs = append(errs, fmt.Errorf("the Retention is %v; it must be positive, 0 for the default, or KeepForever",

@@ -152,8 +152,8 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 		"whole":               {noon, time.Hour, noon.Add(time.Hour)},
 		"within a second":     {noon.Add(1), time.Hour, noon.Add(time.Hour + time.Second)},
 		"end of a second":     {noon.Add(time.Second - 1), time.Hour, noon.Add(time.Hour + time.Second)},
-		"less than a second":  {noon, time.Millisecond, noon.Add(time.Second)},
-		"together whole":      {noon.Add(time.Second / 2), time.Second / 2, noon.Add(time.Second)},
+		"part of a second":    {noon, time.Hour + time.Millisecond, noon.Add(time.Hour + time.Second)},
+		"together whole":      {noon.Add(time.Second / 2), 2*time.Hour - time.Second/2, noon.Add(2 * time.Hour)},
 		"as long as there is": {noon, 1<<63 - 1, noon.Add(1<<63 - 1).Truncate(time.Second).Add(time.Second)},
 		"for ever":            {noon, dynamo.KeepForever, time.Time{}},
 	} {

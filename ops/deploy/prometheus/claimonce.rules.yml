@@ -135,6 +135,34 @@ groups:
             and none has succeeded.
           runbook_url: docs/operations.md#claimonceoperationsfail
 
+      # Here too a new counter counts in full: a bad deploy can work off a backlog before its first scrape.
+      - record: claimonce:declined_completions:increase30m
+        expr: |
+          sum by (job, claimonce_operation) (
+            (claimonce_declined_completions_total unless claimonce_declined_completions_total offset 30m)
+              or increase(claimonce_declined_completions_total[30m])
+          )
+
+      - record: claimonce:completions:increase30m
+        expr: |
+          sum by (job, claimonce_operation) (
+            (claimonce_decisions_total{claimonce_event="complete"} unless claimonce_decisions_total offset 30m)
+              or increase(claimonce_decisions_total{claimonce_event="complete"}[30m])
+          )
+
+      # A decline that the handler returns is a dead letter. ClaimonceMessagesRejected has the same limits for those.
+      - alert: ClaimonceOperationsFail
+        expr: |
+          claimonce:declined_completions:increase30m > 10
+            unless claimonce:completions:increase30m > 2 * claimonce:declined_completions:increase30m
+        labels: {severity: page, cause: declines}
+        annotations:
+          summary: Most operations are declined, and will not be retried
+          description: >-
+            About {{ $value | humanize }} operations of {{ $labels.claimonce_operation }} completed in 30 minutes
+            although their last step was declined.
+          runbook_url: docs/operations.md#claimonceoperationsfail
+
       # The messages of operations that an operator has terminated must page nobody. So this is the smaller of two
       # counts: the dead letters, and the jobs that workers have terminated. An operator's decisions are in no metric.
       - record: claimonce:terminated_jobs:increase30m
@@ -272,7 +300,7 @@ groups:
         annotations:
           summary: Outgoing messages are not sent
           description: >-
-            Operations of {{ $labels.claimonce_operation }} took effect, but their messages cannot be sent.
+            Operations of {{ $labels.claimonce_operation }} completed, but their messages cannot be sent.
           runbook_url: docs/operations.md#claimonceoutgoingunsent
 
       - alert: ClaimonceEffectContradicted
@@ -289,6 +317,23 @@ groups:
 
   - name: claimonce-tickets
     rules:
+      # A quiet queue never reaches the page's limit, and a caught decline leaves no dead letter.
+      - alert: ClaimonceOperationsFail
+        expr: |
+          sum by (job, claimonce_operation) (increase(claimonce_declined_completions_total[1d])) > 10
+            unless sum by (job, claimonce_operation) (
+              increase(claimonce_decisions_total{claimonce_event="complete"}[1d])
+            ) > 2 * sum by (job, claimonce_operation) (increase(claimonce_declined_completions_total[1d]))
+            unless max_over_time(claimonce:declined_completions:increase30m[1d]) > 10
+        for: 5m
+        labels: {severity: ticket, cause: declines}
+        annotations:
+          summary: Most operations are declined, and will not be retried
+          description: >-
+            About {{ $value | humanize }} operations of {{ $labels.claimonce_operation }} completed in a day
+            although their last step was declined.
+          runbook_url: docs/operations.md#claimonceoperationsfail
+
       - alert: ClaimonceDeadLetters
         expr: |
           sum by (job, claimonce_operation, claimonce_reason) (increase(claimonce_dead_letters_total[15m])) > 0
@@ -320,6 +365,18 @@ groups:
           summary: Some operations are late
           description: >-
             A group of {{ $labels.claimonce_operation }} has waited for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations.md#claimoncesomeworkislate
+
+      # Once ten records of an operation wait, the workers report them as left to people, which pages.
+      - alert: ClaimonceSomeWorkIsLate
+        expr: |
+          max by (job, claimonce_operation) (claimonce_attention_records{claimonce_left_to="ticket"}) > 0
+        for: 5m
+        labels: {severity: ticket, cause: exhausted}
+        annotations:
+          summary: Some operations are late
+          description: >-
+            {{ $value }} jobs of {{ $labels.claimonce_operation }} have used up their attempts.
           runbook_url: docs/operations.md#claimoncesomeworkislate
 
       # Raise the threshold where handlers rightly run for longer.

@@ -287,9 +287,105 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClaimonceDeadLetters"}', value: 1}
 
+  - name: a handler catches 200 declines
+    interval: 1m
+    input_series:
+      - series: 'claimonce_declined_steps_total{job="w", claimonce_operation="refund"}'
+        values: '0x4 200x55'
+      - series: 'claimonce_declined_completions_total{job="w", claimonce_operation="refund"}'
+        values: '0x4 200x55'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="complete", claimonce_from="in_progress", claimonce_to="completed"}'
+        values: '0+5x4 225+5x55'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceOperationsFail", cause="declines"}', value: 1}
+      - expr: *firing
+        eval_time: 45m
+
+  - name: a handler catches 200 declines before the first scrape
+    interval: 1m
+    input_series:
+      - series: 'claimonce_declined_steps_total{job="w", claimonce_operation="refund"}'
+        values: '_x5 200x55'
+      - series: 'claimonce_declined_completions_total{job="w", claimonce_operation="refund"}'
+        values: '_x5 200x55'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="complete", claimonce_from="in_progress", claimonce_to="completed"}'
+        values: '_x5 200x55'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceOperationsFail", cause="declines"}', value: 1}
+      - expr: *firing
+        eval_time: 45m
+
+  - name: a handler catches the declines of one payment in five
+    interval: 1m
+    input_series:
+      - series: 'claimonce_declined_steps_total{job="w", claimonce_operation="refund"}'
+        values: '0+20x60'
+      - series: 'claimonce_declined_completions_total{job="w", claimonce_operation="refund"}'
+        values: '0+20x60'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="complete", claimonce_from="in_progress", claimonce_to="completed"}'
+        values: '0+100x60'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 45m
+
+  - name: a handler catches a few declines on a quiet queue
+    interval: 1m
+    input_series:
+      - series: 'claimonce_declined_steps_total{job="w", claimonce_operation="refund"}'
+        values: '0x4 5x55'
+      - series: 'claimonce_declined_completions_total{job="w", claimonce_operation="refund"}'
+        values: '0x4 5x55'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="complete", claimonce_from="in_progress", claimonce_to="completed"}'
+        values: '0x4 5x55'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 45m
+
+  - name: a handler catches every decline of a quiet queue for hours
+    interval: 4m
+    input_series:
+      - series: 'claimonce_declined_completions_total{job="w", claimonce_operation="refund"}'
+        values: '0+1x30'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="complete"}'
+        values: '0+1x30'
+    promql_expr_test:
+      - expr: count by (cause, severity) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{cause="declines", severity="ticket"}', value: 1}
+
+  - name: every payment falls back from a declined step
+    interval: 1m
+    input_series:
+      - series: 'claimonce_declined_steps_total{job="w", claimonce_operation="refund"}'
+        values: '0+20x60'
+      - series: 'claimonce_declined_completions_total{job="w", claimonce_operation="refund"}'
+        values: '0x60'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", claimonce_event="complete", claimonce_from="in_progress", claimonce_to="completed"}'
+        values: '0+20x60'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 45m
+
   - name: every payment is declined
     interval: 1m
     input_series:
+      - series: 'claimonce_declined_steps_total{job="w", claimonce_operation="refund"}'
+        values: '0+5x60'
+      - series: 'claimonce_declined_completions_total{job="w", claimonce_operation="refund"}'
+        values: '0x60'
       - series: 'claimonce_deliveries_total{job="w", claimonce_operation="refund", claimonce_outcome="claimed", claimonce_disposition="acked"}'
         values: '0x60'
       - series: 'claimonce_dead_letters_total{job="w", claimonce_operation="refund", claimonce_reason="operation_failed"}'
@@ -361,6 +457,31 @@ tests:
           - {labels: '{alertname="ClaimonceNeedsAPerson", cause="decision"}', value: 1}
       - expr: *firing
         eval_time: 65m
+
+  - name: the ticket for an exhausted job hides no page
+    interval: 1m
+    input_series:
+      - series: 'claimonce_attention_records{job="w", claimonce_operation="refund", claimonce_left_to="ticket"}'
+        values: '1x90'
+      - series: 'claimonce_attention_records{job="w", claimonce_operation="refund", claimonce_left_to="people"}'
+        values: '0x70 1x20'
+      - series: 'claimonce_attention_age_seconds{job="w", claimonce_operation="refund"}'
+        values: '0x30 0+60x60'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceSomeWorkIsLate", cause="exhausted"}', value: 1}
+      - expr: *firing
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceSomeWorkIsLate", cause="exhausted"}', value: 1}
+          - {labels: '{alertname="ClaimonceNeedsAPerson", cause="unresolved"}', value: 1}
+      - expr: *firing
+        eval_time: 85m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceSomeWorkIsLate", cause="exhausted"}', value: 1}
+          - {labels: '{alertname="ClaimonceNeedsAPerson", cause="decision"}', value: 1}
 
   - name: unsent messages page only once
     interval: 1m

@@ -17,7 +17,7 @@ resource "aws_cloudwatch_metric_alarm" "operation_fails" {
   for_each = local.function_operations
 
   alarm_name          = "${var.table_name}-operation-fails-${each.key}"
-  alarm_description   = "No ${each.value.Operation} has succeeded for 15 minutes, and its messages keep coming back or become dead letters. Runbook: docs/operations.md#claimonceoperationsfail"
+  alarm_description   = "No ${each.value.Operation} has succeeded for 15 minutes, and its messages keep coming back or become dead letters. Or most complete with a declined step. Runbook: docs/operations.md#claimonceoperationsfail"
   evaluation_periods  = 1
   comparison_operator = "GreaterThanThreshold"
   threshold           = 0
@@ -27,7 +27,7 @@ resource "aws_cloudwatch_metric_alarm" "operation_fails" {
 
   metric_query {
     id          = "fails"
-    expression  = "IF((succeeded == 0) AND ((age >= 600) OR (letters >= 3)), 1, 0)"
+    expression  = "IF(((succeeded == 0) AND ((age >= 600) OR (letters >= 3))) OR ((declined > 10) AND (declined > succeeded)), 1, 0)"
     return_data = true
   }
   metric_query {
@@ -35,6 +35,16 @@ resource "aws_cloudwatch_metric_alarm" "operation_fails" {
     metric {
       namespace   = "claimonce"
       metric_name = "Succeeded"
+      dimensions  = each.value
+      stat        = "Sum"
+      period      = 900
+    }
+  }
+  metric_query {
+    id = "declined"
+    metric {
+      namespace   = "claimonce"
+      metric_name = "Declined"
       dimensions  = each.value
       stat        = "Sum"
       period      = 900
@@ -62,7 +72,7 @@ resource "aws_cloudwatch_metric_alarm" "operation_fails" {
   }
 }
 
-# This is the function's heartbeat, so silence counts as failure. The next three alarms are blind while it fires.
+# This is the function's heartbeat, so silence counts as failure. The next four alarms are blind while it fires.
 resource "aws_cloudwatch_metric_alarm" "no_sweep" {
   for_each = local.scheduled
 
@@ -97,6 +107,25 @@ resource "aws_cloudwatch_metric_alarm" "needs_a_person" {
   treat_missing_data  = "notBreaching"
   alarm_actions       = var.alarm_actions
   ok_actions          = var.alarm_actions
+}
+
+# Ten exhausted jobs of one operation count as LeftToPeople, and page.
+resource "aws_cloudwatch_metric_alarm" "exhausted_jobs" {
+  for_each = local.scheduled
+
+  alarm_name          = "${var.table_name}-exhausted-jobs-${each.key}"
+  alarm_description   = "A few jobs under AtLeastOnce have used up their attempts. Runbook: docs/operations.md#a-few-jobs-are-exhausted"
+  namespace           = "claimonce"
+  metric_name         = "ExhaustedJobs"
+  dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
+  statistic           = "Maximum"
+  period              = 300
+  evaluation_periods  = 2
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = 0
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = local.ticket_actions
+  ok_actions          = local.ticket_actions
 }
 
 # A finder that keeps failing leaves its record to people only much later. This is silent if another alarm has the record.
@@ -153,7 +182,7 @@ resource "aws_cloudwatch_metric_alarm" "outgoing_unsent" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-outgoing-unsent-${each.key}"
-  alarm_description   = "An operation took effect, but its outgoing messages cannot be sent. Runbook: docs/operations.md#claimonceoutgoingunsent"
+  alarm_description   = "An operation completed, but its outgoing messages cannot be sent. Runbook: docs/operations.md#claimonceoutgoingunsent"
   namespace           = "claimonce"
   metric_name         = "UnsentAge"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }

@@ -127,8 +127,12 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 		// The real code refuses these.
 		"allow-retry, to pay a second time",
 		"allow-retry --keys --phase done",
+		"allow-retry --keys --phase declined",
+		"allow-retry --keys --phase enqueued",
 		"allow-retry --keys --phase not_seen",
 		"resolve --keys --phase done",
+		"resolve --keys --phase declined",
+		"resolve --keys --phase enqueued",
 		// A key that the provider has paid is never in these phases.
 		"resolve --keys --phase not_seen",
 		"resolve --keys --phase failed",

@@ -112,7 +112,7 @@ func workerEvent(e event, v Version, rec *store.Record) rules.Event {
 	case notCommitted:
 		return rules.Release{Owner: owner, Cause: rules.CauseNotCommitted, Ends: ends, GivesUp: e.givesUp}
 	case permanent:
-		return rules.Fail{Owner: owner, Ends: ends, Job: v.Handler == Job, GivesUp: e.givesUp}
+		return rules.Fail{Owner: owner, Ends: ends, GivesUp: e.givesUp}
 	case unknown:
 		return rules.Suspect{Owner: owner, Ends: ends}
 	}
@@ -212,6 +212,5 @@ func (m *model) decide(id recordID, e event) decision {
 // readsReason reports whether a decision may depend on the record's reason code. Only allow-retry reads it, to learn
 // which handler was refused, and whether a terminated job was in doubt.
 func (m *model) readsReason(rec *store.Record) bool {
-	jobInDoubt := rec.ReasonCode == store.ReasonJobMayHaveEffect
-	return m.Overrides > 0 && (jobInDoubt || rules.DisallowedPlain(rec) || rules.DisallowedJob(rec))
+	return m.Overrides > 0 && (rules.EndedInDoubt(rec) || rules.DisallowedPlain(rec) || rules.DisallowedJob(rec))
 }

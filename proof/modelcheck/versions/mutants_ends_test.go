@@ -86,3 +86,34 @@ func jobEndMutants() []mutant {
 		},
 	}
 }
+
+// repeatableJobMutants give the rules of a Job under AtLeastOnce to other operations, or get those rules wrong.
+func repeatableJobMutants() []mutant {
+	job := version(model.AtLeastOnce, model.Job)
+	return []mutant{
+		{
+			name: "GiveUp fails a Job in doubt", breaks: model.NoticeIsTrue, world: among(job),
+			step: after[rules.Release](failInstead),
+		},
+		{
+			name: "GiveUp drops the doubt of a Job", breaks: model.NoticeIsTrue, world: withOverride(among(job)),
+			step: after[rules.Release](func(_, next *store.Record, _ time.Time) { next.ReasonCode = "" }),
+		},
+		{
+			name: "a Job cannot give up after a plain error", breaks: model.JobCanGiveUp, world: among(job),
+			step: before(func(rec *store.Record, _ *rules.Release) { rec.Recovery.RepeatableJob = false }),
+		},
+		{
+			name: "only the last claim must be a repeatable job", breaks: model.OnlyJobsAreExempt,
+			world: among(version(model.AtMostOnce, model.Job), job),
+			step:  before(func(rec *store.Record, _ *rules.Claim) { rec.Recovery.RepeatableJob = true }),
+		},
+		{
+			name: "the stored mode identifies a repeatable job", breaks: model.OnlyJobsAreExempt,
+			world: among(version(model.SameKey, model.Call), version(model.AtLeastOnce, model.NoSteps)),
+			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
+				next.Recovery.RepeatableJob = next.Recovery.Mode == store.Rerun
+			}),
+		},
+	}
+}

@@ -251,7 +251,7 @@ func errorMutants() []mutant {
 		{
 			name: "Permanent ends a handler of steps as if it were a Job", breaks: model.FailedMeansNothing,
 			world: unmarkedDoubt,
-			step:  before(func(_ *store.Record, e *rules.Fail) { e.Job = true }),
+			step:  before(func(rec *store.Record, _ *rules.Fail) { rec.Recovery.RepeatableJob = true }),
 		},
 	}
 }

@@ -25,7 +25,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	t.Parallel()
 	all := slices.Concat(callMutants(), sourceMutants(), keyMutants(), keyDateMutants(), crashMutants(),
 		errorMutants(), firstStepMutants(), begunStepMutants(), vouchMutants(), correctionMutants(), expiryMutants(),
-		giveUpMutants(), finalEndMutants(), jobEndMutants())
+		giveUpMutants(), finalEndMutants(), jobEndMutants(), repeatableJobMutants())
 	t.Cleanup(func() {
 		basetest.ProofLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
 	})

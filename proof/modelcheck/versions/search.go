@@ -77,6 +77,11 @@ const (
 	TerminatedStays
 	// NoOperatorFails: an operator's decision never leaves a record failed.
 	NoOperatorFails
+	// OnlyJobsAreExempt: a handler terminates an operation, or it waits without a page, only if nothing but a Job under
+	// AtLeastOnce has run it.
+	OnlyJobsAreExempt
+	// JobCanGiveUp: GiveUp ends each running operation that only such a Job has run.
+	JobCanGiveUp
 )
 
 func (p Promise) String() string {
@@ -85,7 +90,7 @@ func (p Promise) String() string {
 		"no handler without steps runs over a begun step", "open work never expires",
 		"a correction is safe", "failed means that nothing happened", "no doubt without a request",
 		"no handler fails an operation after an effect", "completed stays", "nothing is erased", "terminated stays",
-		"no operator fails an operation",
+		"no operator fails an operation", "only repeatable jobs are exempt", "a repeatable job can give up",
 	}[p]
 }
 
@@ -104,6 +109,7 @@ type state struct {
 	accounts  [effectCount]account
 	lastKind  store.HandlerKind // of the last handler that ran
 	vouched   bool              // since then, a person has allowed a retry for a plain handler that was refused
+	onlyJobs  bool              // only a Job under AtLeastOnce has run since the record was created
 	overrides uint8
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -40,6 +41,8 @@ func (m *model) deliver(s state, v uint8) {
 		next.owner = worker{phase: running, version: v}
 		next.lastKind = m.Versions[v].kind()
 		next.vouched = false
+		isJob := m.Versions[v].Handler == Job && m.Versions[v].Recovery == AtLeastOnce
+		next.onlyJobs = isJob && (s.onlyJobs || m.entries[s.record].State == store.StateAbsent)
 	case outcome.Pending:
 		if next == s {
 			m.reconcile(s, event{verb: take, version: v, invited: true})
@@ -215,6 +218,9 @@ func (m *model) reportNow(s state, report verb) {
 	if m.failsAfterEffect(s, next) {
 		did.breaks = cmp.Or(did.breaks, NoticeIsTrue)
 	}
+	if m.exemptsOthers(s, next) {
+		did.breaks = cmp.Or(did.breaks, OnlyJobsAreExempt)
+	}
 	next.owner = worker{}
 	m.emit(did, next)
 	if report == plainError || report == notCommitted || report == permanent {
@@ -222,18 +228,30 @@ func (m *model) reportNow(s state, report verb) {
 	}
 }
 
-// giveUp reports an error that is wrapped in GiveUp. Unless the operation fails, the search knows the result already.
+// giveUp reports an error that is wrapped in GiveUp. Unless the operation ends, the search knows the result already.
 func (m *model) giveUp(s state, report verb) {
 	w := s.owner
 	did, next := m.try(s, event{verb: report, version: m.alike[w.version], ends: w.ends, givesUp: true})
-	if next.record == s.record || m.entries[next.record].State != store.StateFailed {
+	ends := next.record != s.record && m.entries[next.record].Finished()
+	switch {
+	case !ends && s.onlyJobs && m.entries[s.record].State == store.StateInProgress:
+		did.breaks = JobCanGiveUp
+	case !ends:
 		return
-	}
-	if m.failsAfterEffect(s, next) {
+	case m.failsAfterEffect(s, next):
 		did.breaks = NoticeIsTrue
+	case m.exemptsOthers(s, next):
+		did.breaks = OnlyJobsAreExempt
 	}
 	next.owner = worker{}
 	m.emit(did, next)
+}
+
+// exemptsOthers reports whether a report gets the rules of a repeatable job, although another version has run.
+func (m *model) exemptsOthers(s, next state) bool {
+	after := &m.entries[next.record].Record
+	terminates := m.entries[s.record].State != store.StateTerminated && after.State == store.StateTerminated
+	return !s.onlyJobs && (terminates || rules.IsExhaustedJob(after, now()))
 }
 
 // failsAfterEffect reports whether a report makes the record failed, although it should show an effect or a doubt.

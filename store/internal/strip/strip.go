@@ -16,7 +16,7 @@ func Allowed(rec store.Record) bool {
 		return false
 	}
 	hasResult := rec.Result != nil && rec.Result.Omitted != store.OmittedArchived
-	return hasResult || len(rec.Labels) > 0 || hasSpareIDs(rec)
+	return hasResult || len(rec.Labels) > 0 || hasSpareIDs(rec) || hasSpareReasons(rec)
 }
 
 // hasSpareIDs is false for a half-done record. If a person lets it go on, its later steps need the earlier steps' ids.
@@ -25,8 +25,14 @@ func hasSpareIDs(rec store.Record) bool {
 	return !rec.HalfDone() && slices.ContainsFunc(rec.Steps, hasID)
 }
 
-// Record writes the record without its result, labels and spare ids. The steps stay, so that a statement can still be
-// compared with them. done is false if that is not [Allowed] or the record has changed.
+// hasSpareReasons is true only for a completed record. Any other may run again, and then replays its declines.
+func hasSpareReasons(rec store.Record) bool {
+	hasReason := func(m store.Step) bool { return m.DeclineReason != "" }
+	return rec.State == store.StateCompleted && slices.ContainsFunc(rec.Steps, hasReason)
+}
+
+// Record writes the record without its result, labels, and spare ids and reasons. The steps stay, so that a statement
+// can still be compared with them. done is false if that is not [Allowed] or the record has changed.
 func Record(ctx context.Context, s store.Store, rec store.Record) (done bool, err error) {
 	if !Allowed(rec) {
 		return false, nil
@@ -45,6 +51,11 @@ func Record(ctx context.Context, s store.Store, rec store.Record) (done bool, er
 			if m.State == store.StepCompleted {
 				next.Steps[i].ProviderID = ""
 			}
+		}
+	}
+	if hasSpareReasons(rec) {
+		for i := range next.Steps {
+			next.Steps[i].DeclineReason = ""
 		}
 	}
 	_, err = s.Swap(ctx, rec.Key, store.AtRevision(rec.Revision), next)

@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/strip"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 func TestResponseOfAFailureIsNotKeptForEver(t *testing.T) {
@@ -78,6 +79,26 @@ func TestWhatIsStillNeededStays(t *testing.T) {
 		rec.Labels = map[string]string{"customer": "ann"}
 		if strip.Allowed(rec) {
 			t.Errorf("%s: got stripped, want it left alone", name)
+		}
+	}
+}
+
+func TestOnlyACompletedRecordLosesItsDeclineReasons(t *testing.T) {
+	t.Parallel()
+	for state, want := range map[store.State]string{store.StateCompleted: "", store.StateTerminated: "no account"} {
+		s := memory.New()
+		rec := store.Record{
+			Key: store.Key{Operation: "refund", ID: "k"}, Revision: "1", State: state, Result: &store.Result{},
+			Steps: []store.Step{{Name: "pay", State: store.StepDeclined, DeclineReason: "no account"}},
+		}
+		if _, err := s.Swap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec); err != nil {
+			t.Fatal(err)
+		}
+		if done, err := strip.Record(t.Context(), s, rec); !done || err != nil {
+			t.Fatalf("%s: got %v and the error %v, want it stripped", state, done, err)
+		}
+		if got, err := s.Load(t.Context(), rec.Key); err != nil || got.Steps[0].DeclineReason != want {
+			t.Errorf("%s: got %+v and the error %v, want the reason %q", state, got.Steps, err, want)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
@@ -94,7 +95,10 @@ const sweepBatch = `WITH deleted AS (
 // Sweep deletes the entries that are older than retention by the database's clock, 1,000 with each statement.
 // It needs the privileges SELECT and DELETE.
 func (t *Table) Sweep(ctx context.Context, retention time.Duration) (deleted int, err error) {
-	if retention < time.Hour { // This catches an unset value, and a number of days without a unit.
+	if err := setting.Unit("the retention", retention, time.Hour); err != nil {
+		return 0, wrap("sweep", err)
+	}
+	if retention <= 0 {
 		return 0, fmt.Errorf("audittrail: sweep: the retention is %v; it must be at least an hour", retention)
 	}
 	deleted, err = t.table.Sweep(ctx, sweepBatch, retention)

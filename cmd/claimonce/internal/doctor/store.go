@@ -8,11 +8,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/admin"
 	"github.com/claimonce/claimonce/internal/ddbtable"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/timetext"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -103,7 +106,24 @@ func (c *checkup) sampleStore(ctx context.Context, records store.Traits) {
 			"fix the program that writes them, then repair them, as a deleted record allows a second run: "+
 				"an operation whose record cannot be read does not run, and TTL only understands seconds")
 	}
+	if c.DynamoDB == nil {
+		c.unswept(page.Records)
+	}
 	c.spelling(slices.DeleteFunc(page.Records, engine.IsBookmark))
+}
+
+// unswept notes records that expired long ago. PostgreSQL lists by a hash of the key, so the sample is a fair one.
+func (c *checkup) unswept(sample []store.Record) {
+	overdue := 0
+	for _, rec := range sample {
+		if !rec.ExpiresAt.IsZero() && time.Since(rec.ExpiresAt) > rules.DeletionOverdue {
+			overdue++
+		}
+	}
+	c.note(overdue > 0, fmt.Sprintf("%d of %d sampled records expired more than %s ago, and nothing has deleted them",
+		overdue, len(sample), timetext.InDays(rules.DeletionOverdue)),
+		`unless your sweeper was only paused, add "go store.RunSweeper(ctx, logger)" to one process, `+
+			`or schedule "claimonce purge --yes"`)
 }
 
 // spelling warns of each operation that has no records. A misspelt name would otherwise pass every check.

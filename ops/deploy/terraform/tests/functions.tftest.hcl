@@ -73,7 +73,7 @@ run "functions" {
   }
   assert {
     condition = alltrue([
-      for alarms in [aws_cloudwatch_metric_alarm.no_sweep, aws_cloudwatch_metric_alarm.needs_a_person, aws_cloudwatch_metric_alarm.outgoing_unsent] :
+      for alarms in [aws_cloudwatch_metric_alarm.no_sweep, aws_cloudwatch_metric_alarm.needs_a_person, aws_cloudwatch_metric_alarm.exhausted_jobs, aws_cloudwatch_metric_alarm.outgoing_unsent] :
       keys(alarms) == ["refunds"] && alarms["refunds"].namespace == "claimonce" && alarms["refunds"].dimensions == tomap({ FunctionName = "claimonce-refunds" })
     ])
     error_message = "Only a function with a schedule has the alarms of its sweep, on the dimension that it prints."

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/admin"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A nameCheck looks for a record with the names that the operator typed. Operations and tenants are registered
+// nowhere, so only the records can show a misspelling.
+type nameCheck struct {
+	operation string          // "" matches all
+	tenants   map[string]bool // one of them is enough; nil matches all
+
+	// An export saves these fields with its position.
+	Found      bool     `json:"found"`
+	Operations nameList `json:"operations"`
+	Tenants    nameList `json:"tenants"` // only those of the operation
+}
+
+// namesOfScope checks a filter, in which an empty name matches everything.
+func namesOfScope(s admin.Scope) nameCheck {
+	c := nameCheck{operation: s.Operation, Found: s == admin.Scope{}}
+	if s.Tenant != "" {
+		c.tenants = map[string]bool{s.Tenant: true}
+	}
+	return c
+}
+
+// namesOfKeys checks the keys of one operation. An empty tenant matches only itself, so a forgotten --tenant shows.
+func namesOfKeys(keys ...dedupe.Key) nameCheck {
+	c := nameCheck{tenants: map[string]bool{}}
+	for _, key := range keys {
+		c.operation = key.Operation
+		c.tenants[key.Tenant] = true
+	}
+	return c
+}
+
+func (c *nameCheck) see(key dedupe.Key) {
+	c.Operations.add(key.Operation)
+	if c.operation == "" || c.operation == key.Operation {
+		c.Tenants.add(key.Tenant)
+		c.Found = c.Found || c.tenants == nil || c.tenants[key.Tenant]
+	}
+}
+
+// problem says which name no record had, or returns "". An empty table has no problem, because every name is new there.
+func (c *nameCheck) problem() string {
+	switch {
+	case c.Found || len(c.Operations) == 0:
+		return ""
+	case len(c.Tenants) == 0:
+		return fmt.Sprintf("no record has the operation %q (found %s)", c.operation, c.Operations)
+	}
+	var wanted nameList
+	for tenant := range c.tenants {
+		wanted.add(tenant)
+	}
+	record := "record"
+	if c.operation != "" {
+		record += " of " + strconv.Quote(c.operation)
+	}
+	return fmt.Sprintf("no %s has the tenant %s (found %s)", record, wanted, c.Tenants)
+}
+
+// How many items a search for names reads. A refusal deserves more evidence than a warning.
+const (
+	firstSamplePage  = 10 // A correct name is usually among the first records.
+	sampleForWarning = 1000
+	sampleForRefusal = 50_000
+)
+
+// sampleNames reads up to limit items, and stops at a record with the names. Without one, it returns the problem.
+func (a *app) sampleNames(ctx context.Context, c nameCheck, limit int) (problem string, _ error) {
+	q := store.Query{Whole: true, Limit: firstSamplePage}
+	for read := 0; !c.Found && read < limit; {
+		page, err := engine.LedgerOf(a.client.Ledger).List(ctx, q)
+		if err != nil {
+			return "", fmt.Errorf("cannot check --operation and --tenant: %w", err)
+		}
+		for _, rec := range page.Records {
+			c.see(rec.Key)
+		}
+		if page.Next == "" {
+			return c.problem(), nil
+		}
+		read += page.Read
+		q.Page = page.Next
+		q.Limit = min(read, limit-read, sampleForWarning)
+	}
+	if c.problem() == "" {
+		return "", nil
+	}
+	return fmt.Sprintf("in a sample of %d items, %s", limit, c.problem()), nil
+}
+
+// warnOfNames is for a command that has found nothing. It only warns, because a sample can miss a rare name.
+func (a *app) warnOfNames(ctx context.Context, c nameCheck) {
+	switch problem, err := a.sampleNames(ctx, c, sampleForWarning); {
+	case err != nil:
+		fmt.Fprintln(a.err, "warning:", err)
+	case problem != "":
+		fmt.Fprintf(a.err, "warning: %s; check the spelling\n", problem)
+	}
+}
+
+// A nameList keeps the first names in alphabetical order, because a table may have millions of tenants.
+type nameList []string
+
+const maxNamesShown = 20
+
+func (l *nameList) add(name string) {
+	if i, known := slices.BinarySearch(*l, name); !known {
+		all := slices.Insert(*l, i, name)
+		*l = all[:min(len(all), maxNamesShown+1)] // The extra name shows that there are more.
+	}
+}
+
+// String quotes the names, so that a stray space is visible.
+func (l nameList) String() string {
+	if len(l) == 0 {
+		return "none"
+	}
+	quoted := make([]string, len(l))
+	for i, name := range l {
+		quoted[i] = strconv.Quote(name)
+	}
+	if len(l) > maxNamesShown {
+		quoted[maxNamesShown] = "and more"
+	}
+	return strings.Join(quoted, ", ")
+}

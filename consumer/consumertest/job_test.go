@@ -1,0 +1,51 @@
+package consumertest_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+func TestJobThatGivesUpIsTerminated(t *testing.T) {
+	t.Parallel()
+	notices := 0
+	job := consumer.Job(func(ctx context.Context, _ int) error {
+		if !consumer.LastAttempt(ctx, errProvider) {
+			return errProvider
+		}
+		return dedupe.GiveUp(errors.New(strings.Repeat("long ", 100)), func(context.Context) error {
+			notices++
+			return errProvider
+		})
+	})
+	w := consumertest.New(t)
+	w.Run(production(job, dedupe.AtLeastOnce()), consumertest.Message("k", 1))
+	got := w.Outcomes[0]
+	if notices != 1 || got.End != consumertest.DeadLettered || got.Reason != deadletter.Terminated {
+		t.Errorf("got %d notices and %+v, want one notice and a terminated job", notices, got)
+	}
+	if !strings.Contains(got.Detail, "its notice failed") || len(got.Detail) > 500 {
+		t.Errorf("got %q, want the failed notice within 500 bytes", got.Detail)
+	}
+}
+
+func TestCorrectionLearnsWhetherTheFirstRequestFailed(t *testing.T) {
+	t.Parallel()
+	for want, err := range map[string]error{
+		"failed with no effect": dedupe.Permanent(errProvider),
+		"may have taken effect": dedupe.GiveUp(errProvider, nil),
+	} {
+		job := consumer.Job(func(context.Context, int) error { return err })
+		w := consumertest.New(t)
+		w.Run(production(job, dedupe.AtLeastOnce()), consumertest.Message("k", 1), consumertest.Message("k", 2))
+		if got := w.Outcomes[1].Detail; !strings.Contains(got, want) || !strings.Contains(got, "claimonce terminate") {
+			t.Errorf("got %q, want %q and the command for a correction", got, want)
+		}
+	}
+}

@@ -1,0 +1,147 @@
+package consumertest_test
+
+import (
+	"context"
+	"errors"
+	"net/http/httptrace"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// A described store has the traits that the test gives it.
+type described struct {
+	store.Store
+
+	traits store.Traits
+}
+
+func (s described) Describe() store.Traits { return s.traits }
+
+func TestKeptStoreLeavesOtherRecordsAlone(t *testing.T) {
+	t.Parallel()
+	records := memory.New()
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := dedupe.Key{Operation: config(&fakeBank{}).Operation, ID: "p-1"}
+	_, _ = dedupe.Do(t.Context(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
+		func(context.Context, *dedupe.Operation) (int, error) { return 0, errProvider })
+	before, _ := records.Load(t.Context(), key)
+	runs := 0
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		runs++
+		bank := &fakeBank{}
+		cfg := config(bank)
+		cfg.Store = described{Store: records} // It cannot be listed.
+		w.KeepStore = true
+		for range 2 {
+			end := w.Run(cfg, consumertest.Message(key.ID, Payout{ID: key.ID}))
+			if end != consumertest.Completed || bank.Transfers != 1 {
+				t.Errorf("%s with %d transfers, want one", end, bank.Transfers)
+			}
+		}
+	})
+	after, _ := records.Load(t.Context(), key)
+	if before.State != store.StateUnknown || !reflect.DeepEqual(before, after) {
+		t.Errorf("got the record %+v, want %+v, which is unknown", after, before)
+	}
+	if got := len(slices.Collect(records.All())); got != runs+1 {
+		t.Errorf("the store has %d records, want the old one and %d of the test", got, runs)
+	}
+}
+
+func TestClockOfAKeptStoreDoesNotDelayRecovery(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := production(failing(1, errProvider), finding(true, nil))
+		yearAhead := func() (time.Duration, bool) { return 365 * 24 * time.Hour, true }
+		cfg.Store = described{memory.New(), store.Traits{ClockSkew: yearAhead}}
+		w := consumertest.New(t)
+		w.KeepStore = true
+		if end := w.Run(cfg, consumertest.Message("k", 1)); end != consumertest.Completed {
+			t.Errorf("got %s, want completed", end)
+		}
+	})
+}
+
+func TestTransactionWithoutAUsableStoreFailsTheTest(t *testing.T) {
+	t.Parallel()
+	dropsTheError := consumer.JSON(func(_ context.Context, op *dedupe.Operation, _ int) (int, error) {
+		_ = op.CompleteWith(func(store.Store, store.Transaction) (store.Transaction, error) {
+			t.Error("the handler got a store")
+			return nil, errProvider
+		})
+		return 0, nil
+	})
+	down := store.Traits{Check: func(context.Context) error { return errors.New("connection refused") }}
+	for want, c := range map[string]struct {
+		records store.Store
+		keep    bool
+	}{
+		"set w.KeepStore":    {struct{ store.Store }{}, false},
+		"has no Store":       {nil, true},
+		"connection refused": {described{traits: down}, true},
+	} {
+		f := &fatal{TB: t}
+		cfg := production(dropsTheError, dedupe.AtLeastOnce())
+		cfg.Store = c.records
+		w := consumertest.New(f)
+		w.KeepStore = c.keep
+		var run sync.WaitGroup // The failure ends the goroutine.
+		run.Go(func() { w.Run(cfg, consumertest.Message("k", 1)) })
+		run.Wait()
+		if !strings.Contains(f.why, want) {
+			t.Errorf("got the failure %q, want %q in it", f.why, want)
+		}
+	}
+}
+
+func TestReconcilersObserverIsKept(t *testing.T) {
+	t.Parallel()
+	found := false
+	cfg := production(failing(1, errProvider), finding(true, nil))
+	cfg.Reconciling.Observe = func(_ context.Context, e reconcile.Event) { found = found || e.Found }
+	consumertest.New(t).Run(cfg, consumertest.Message("k", 1))
+	if !found {
+		t.Error("the observer did not hear of the lookup")
+	}
+}
+
+// A remote store reports each write as an HTTP request, as DynamoDB's client does.
+type remote struct{ store.Store }
+
+func (s remote) Swap(ctx context.Context, key store.Key, expect store.Expect, next store.Record) (store.Record, error) {
+	if trace := httptrace.ContextClientTrace(ctx); trace != nil {
+		trace.GotConn(httptrace.GotConnInfo{})
+	}
+	return s.Store.Swap(ctx, key, expect, next)
+}
+
+func TestRenewalDuringAStepIsNoRequestOfTheHandler(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := production(consumer.Call(func(context.Context, string, int) (string, error) {
+			time.Sleep(50 * time.Second)
+			return "paid", nil
+		}), dedupe.AtMostOnce())
+		cfg.Store = remote{memory.New()}
+		w := consumertest.New(t)
+		w.KeepStore = true
+		if end := w.Run(cfg, consumertest.Message("k", 1)); end != consumertest.Completed {
+			t.Errorf("got %s, want completed", end)
+		}
+	})
+}

@@ -1,0 +1,49 @@
+package outbox_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestProducersKeyIsStoredUnchangedOrRefusedBeforeAnyWrite(t *testing.T) {
+	t.Parallel()
+	first := dedupe.Outgoing{To: "jobs", Key: "order-17"}
+	for name, c := range map[string]struct {
+		second  dedupe.Outgoing
+		refusal string
+	}{
+		"no key":            {dedupe.Outgoing{To: "jobs"}, "message 2 needs a valid Outgoing.Key"},
+		"blank":             {dedupe.Outgoing{To: "jobs", Key: " \u200b"}, "blank"},
+		"bad character":     {dedupe.Outgoing{To: "jobs", Key: "order#18"}, "KeyCharacters"},
+		"too long":          {dedupe.Outgoing{To: "jobs", Key: strings.Repeat("order", 52)}, "at most 255"},
+		"same key":          {dedupe.Outgoing{To: "jobs", Key: first.Key, Body: []byte("2")}, "messages 1 and 2"},
+		"shared name":       {dedupe.Outgoing{To: "mails", Operation: key.Operation, Key: key.ID}, "another Operation"},
+		"several workers":   {dedupe.Outgoing{To: "mails", Key: key.ID}, "keep the message's Key"},
+		"unknown worker":    {dedupe.Outgoing{To: "mails", Key: key.ID}, "set Outgoing.Operation"},
+		"named worker":      {second: dedupe.Outgoing{To: "mails", Operation: "mail", Key: key.ID}},
+		"allowed character": {second: dedupe.Outgoing{To: "jobs", Key: "order/18"}},
+		"other destination": {second: dedupe.Outgoing{To: "mails", Key: first.Key}},
+		"other operation":   {second: dedupe.Outgoing{To: "jobs", Operation: "mail", Key: first.Key}},
+	} {
+		cfg := (&postOffice{}).Config()
+		cfg.KeyCharacters = "/"
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
+		var stored []dedupe.Outgoing
+		err := outbox.Stage(t.Context(), l, key, []dedupe.Outgoing{first, c.second},
+			func(_ store.Expect, next store.Record) (store.Record, error) {
+				stored = next.Result.Outgoing
+				return next, nil
+			})
+		if c.refusal == "" {
+			if err != nil || stored[0].Key != first.Key || stored[1].Key != c.second.Key {
+				t.Errorf("%s: got %v and %+v, want both keys unchanged", name, err, stored)
+			}
+		} else if err == nil || !strings.Contains(err.Error(), c.refusal) || stored != nil {
+			t.Errorf("%s: got %v and %d stored messages, want %q and none", name, err, len(stored), c.refusal)
+		}
+	}
+}

@@ -1,0 +1,27 @@
+package engine
+
+import "github.com/claimonce/claimonce/store"
+
+// A StoreProxy is a test kit's store, which stands in front of the user's. A transaction writes the completion by
+// itself, so the kit would otherwise miss that write.
+type StoreProxy interface {
+	// TransactionStore returns the user's store, or an error if the test must not touch it.
+	TransactionStore() (store.Store, error)
+	// WrapCommit puts the proxy in front of a transaction on that store.
+	WrapCommit(tx Swapper) Swapper
+}
+
+// TransactionStore returns the store on which a handler begins its transaction.
+func (l *Ledger) TransactionStore() (store.Store, error) {
+	if proxy, ok := l.store.(StoreProxy); ok {
+		return proxy.TransactionStore()
+	}
+	return l.store, nil
+}
+
+func (l *Ledger) committer(tx store.Transaction) Swapper {
+	if proxy, ok := l.store.(StoreProxy); ok {
+		return proxy.WrapCommit(tx)
+	}
+	return tx
+}

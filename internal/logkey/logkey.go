@@ -1,0 +1,67 @@
+// Package logkey decides how a log line names an operation's key. All lines use it, so that
+// dedupe.Config.LogRawKeys reaches each of them.
+package logkey
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// Attr returns the fields tenant, key_hash and, if raw is set, key. The audit trail uses the same names.
+// They form a group without a name, which handlers inline. A key without an ID has no fields.
+func Attr(key store.Key, raw bool) slog.Attr {
+	if key.ID == "" {
+		return slog.GroupAttrs("")
+	}
+	var fields []slog.Attr
+	if key.Tenant != "" {
+		fields = append(fields, slog.String("tenant", truncate(key.Tenant)))
+	}
+	fields = append(fields, slog.String("key_hash", key.Hash()))
+	if raw {
+		fields = append(fields, slog.String("key", truncate(key.ID)))
+	}
+	return slog.GroupAttrs("", fields...)
+}
+
+// Text names the key in a line that is written without a logger.
+func Text(key store.Key, raw bool) string {
+	switch {
+	case key.ID == "":
+		return "no key"
+	case raw:
+		return fmt.Sprintf("key hash %s, key %q", key.Hash(), truncate(key.ID))
+	}
+	return "key hash " + key.Hash()
+}
+
+// truncate leaves valid keys and tenants whole. Those of a rejected message can be as large as the message.
+func truncate(s string) string {
+	characters := 0
+	for i := range s {
+		if characters == store.MaxKeyLength {
+			return s[:i] + "…"
+		}
+		characters++
+	}
+	return s
+}
+
+type rawKey struct{}
+
+// WithRaw passes a ledger's setting to its Observe callback, which may log but has no access to the ledger.
+func WithRaw(ctx context.Context, raw bool) context.Context {
+	if Raw(ctx) == raw {
+		return ctx
+	}
+	return context.WithValue(ctx, rawKey{}, raw)
+}
+
+// Raw returns the setting that [WithRaw] has passed.
+func Raw(ctx context.Context) bool {
+	raw, _ := ctx.Value(rawKey{}).(bool)
+	return raw
+}

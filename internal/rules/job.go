@@ -1,0 +1,44 @@
+package rules
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file has the rules for a repeatable job, which is a consumer.Job under AtLeastOnce. Its application says that a
+// repeat does no harm, so nobody has to find out whether an attempt took effect.
+//
+// The stored mode cannot identify such a job: SameKey shares that mode, and each claim overwrites it. So the first
+// claim sets Recovery.RepeatableJob, and a claim by any other handler or recovery clears it permanently.
+
+// isRepeatableJob relies on the handler's kind, which is never plain under SameKey.
+func (e Claim) isRepeatableJob() bool {
+	return e.Job && e.Mode == store.Rerun && e.Handler == store.HandlerPlain
+}
+
+// isRepeatableJob reports whether only a repeatable job has run the operation. A step proves the opposite.
+func isRepeatableJob(rec *store.Record) bool {
+	return rec.Recovery.RepeatableJob && len(rec.Steps) == 0
+}
+
+// terminateJob ends a repeatable job that may have had an effect. The reason code keeps that doubt for allow-retry.
+func (m *machine) terminateJob(next *store.Record, reason string, givesUp bool) Decision {
+	code := store.ReasonJobMayHaveEffect
+	if givesUp {
+		code = store.ReasonJobGivenUp
+	}
+	return m.write(m.toTerminated(next, reason), outcome.Applied).withCode(code)
+}
+
+// EndedInDoubt reports whether a job was terminated although an attempt may have taken effect.
+func EndedInDoubt(rec *store.Record) bool {
+	return rec.ReasonCode == store.ReasonJobMayHaveEffect || rec.ReasonCode == store.ReasonJobGivenUp
+}
+
+// IsExhaustedJob reports whether a repeatable job is on the attention list only because it is exhausted.
+// That stays true while a redrive runs it again.
+func IsExhaustedJob(rec *store.Record, now time.Time) bool {
+	return isRepeatableJob(rec) && rec.Attention.Reasons == store.AttentionExhausted && !LongRefused(rec, now)
+}

@@ -1,0 +1,152 @@
+package operator
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+const (
+	// keyDigits is how many digits of a key are compared. They hold 60 random bits, so a million lines and
+	// a million steps meet by chance in about one of a million comparisons.
+	keyDigits = 16
+	// A number with fewer digits than minIDDigits may be an amount or a postcode.
+	minIDDigits = 7
+
+	decimalDigits = "0123456789"
+	cellSeparator = "\x00"
+)
+
+// A tag is the beginning of a step's key, or the digest of an id.
+type tag [keyDigits / 2]byte
+
+// keysIn returns each run of 16 digits that can begin a version 4 UUID. It skips hyphens and spaces, because banks
+// drop the former and add the latter.
+//
+// Any row of numbers can have such a run. likely says that one is worth an alarm even if no record has it.
+func keysIn(text string) (keys []tag, likely bool) {
+	const (
+		version, variant   = 12, 16 // positions of the digits that RFC 9562 fixes
+		shortKey, wholeKey = 20, 32
+	)
+	digits := make([]byte, 0, 2*wholeKey)
+	offsets := make([]int, 0, 2*wholeKey)
+	for offset, r := range text + cellSeparator {
+		if unicode.Is(unicode.ASCII_Hex_Digit, r) {
+			digits = append(digits, text[offset])
+			offsets = append(offsets, offset)
+			continue
+		}
+		if r == '-' || unicode.IsSpace(r) {
+			continue
+		}
+		for i := 0; i+keyDigits <= len(digits); i++ {
+			startsWord := i == 0 || offsets[i-1] < offsets[i]-1
+			long := i+shortKey <= len(digits)
+			hasVariant := long && strings.IndexByte("89abAB", digits[i+variant]) >= 0
+			if digits[i+version] != '4' || long && !hasVariant && !startsWord {
+				continue
+			}
+			var key tag
+			_, _ = hex.Decode(key[:], digits[i:i+keyDigits]) // They are all hexadecimal.
+			keys = append(keys, key)
+			if startsWord || i+wholeKey <= len(digits) {
+				likely = likely || hasVariant && hasLetters(digits[i:min(i+wholeKey, len(digits))]) ||
+					hasHyphens(text[offsets[i]:]) && (hasVariant || !long && hasLetters(digits[i:]))
+			}
+			if i == 0 && hasVariant && len(digits) == wholeKey && hasHyphens(text[offsets[0]:]) {
+				break // No other key begins inside this one.
+			}
+		}
+		digits = digits[:0]
+		offsets = offsets[:0]
+	}
+	return keys, likely
+}
+
+func holdsKey(text string) bool {
+	_, likely := keysIn(text)
+	return likely
+}
+
+func shareKey(a, b string) bool {
+	inA, _ := keysIn(a)
+	inB, _ := keysIn(b)
+	return slices.ContainsFunc(inA, func(key tag) bool { return slices.Contains(inB, key) })
+}
+
+func hasHyphens(key string) bool {
+	return key[8] == '-' && key[13] == '-' && (len(key) <= 18 || !isNumber(key[18:19]))
+}
+
+// hasLetters is true of 99 in 100 short keys. It is false of dates and amounts, even behind an IBAN's country code.
+func hasLetters(digits []byte) bool {
+	const mostInNumbers = 2
+	letters := 0
+	for _, digit := range digits {
+		if digit > '9' {
+			letters++
+		}
+	}
+	return letters > mostInNumbers
+}
+
+func tagOfID(id string) tag {
+	sum := sha256.Sum256([]byte(plainID(id)))
+	return tag(sum[:len(tag{})])
+}
+
+// plainID undoes what exports do to an id. Some write it in upper case, Wise puts a word such as TRANSFER- before
+// a number, and a spreadsheet drops a number's first zeros.
+func plainID(id string) string {
+	word, rest, _ := strings.Cut(id, "-")
+	if len(rest) >= minIDDigits && isNumber(rest) && !strings.ContainsAny(word, decimalDigits) {
+		id = rest
+	}
+	if number := strings.TrimLeft(id, "0"); isNumber(number) {
+		return number
+	}
+	return strings.ToLower(id)
+}
+
+func isNumber(text string) bool { return text != "" && strings.Trim(text, decimalDigits) == "" }
+
+// idsIn returns the cells and words of a row that may be ids. A return often names its payment in a description.
+func idsIn(text string) (ids []tag) {
+	words := strings.Split(text, cellSeparator)
+	for _, joiners := range []string{"_", "_-"} {
+		words = slices.AppendSeq(words, strings.FieldsFuncSeq(text, func(r rune) bool {
+			return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(joiners, r)
+		}))
+	}
+	slices.Sort(words)
+	for _, word := range slices.Compact(words) {
+		if len(word) >= minIDDigits || !isNumber(word) && strings.ContainsAny(word, decimalDigits) {
+			ids = append(ids, tagOfID(word))
+		}
+		if n := strings.TrimFunc(word, unicode.IsLetter); n != word && len(n) >= minIDDigits && isNumber(n) {
+			ids = append(ids, tagOfID(n)) // as in REF70000001
+		}
+	}
+	return ids
+}
+
+// names reports whether the line has the id, in any cell.
+func (l Line) names(id string) bool {
+	return id != "" && (plainID(l.ID) == plainID(id) || slices.Contains(idsIn(l.searchText()), tagOfID(id)))
+}
+
+func (l Line) searchText() string {
+	if l.text == nil {
+		return l.Reference
+	}
+	return *l.text
+}
+
+// hasOwnID is false if the line's id is only our own key, because a second booking would have that id too.
+func (l Line) hasOwnID() bool { return isNumber(l.ID) || l.ID != "" && !shareKey(l.ID, l.Reference) }
+
+// hasID is false of an empty id.
+func (l Line) hasID(id string) bool { return id != "" && plainID(l.ID) == plainID(id) }

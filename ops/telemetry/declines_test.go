@@ -1,0 +1,93 @@
+package telemetry_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/telemetry"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestEachDeclineCountsOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		before, after string        // steps that complete
+		firstErr      error         // what the first attempt returns
+		outage        time.Duration // for how long no completion can be written
+		completions   float64
+	}{
+		"caught":                   {completions: 1},
+		"caught after a hold":      {before: "reserve", completions: 1},
+		"replayed by a retry":      {firstErr: dedupe.NotCommitted(errors.New("later")), completions: 1},
+		"recorded after an outage": {outage: time.Minute, completions: 1},
+		"returned":                 {firstErr: dedupe.Permanent(dedupe.ErrDeclined)},
+		"followed by a fallback":   {after: "voucher"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			handle := func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
+				completeStep(ctx, op, c.before)
+				value, err := ledgertest.CatchDecline(ctx, op)
+				completeStep(ctx, op, c.after)
+				if op.Attempt() == 1 {
+					err = c.firstErr
+				}
+				return value, err
+			}
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, telemetry.Config{})
+				r.store = noCompletions{r.store, time.Now().Add(c.outage)}
+				for range 2 {
+					r.queue.Send(message("a", `{"amount":1}`))
+					r.work(2*time.Minute, handle, consumer.Config{})
+				}
+				steps, completions := r.sum("claimonce.declined.steps"), r.sum("claimonce.declined.completions")
+				if steps != 1 || completions != c.completions {
+					t.Errorf("got %v steps and %v completions, want 1 and %v", steps, completions, c.completions)
+				}
+			})
+		})
+	}
+}
+
+func completeStep(ctx context.Context, op *dedupe.Operation, name string) {
+	if name != "" {
+		_, _ = dedupe.Step(ctx, op, name, func(context.Context, string) (string, error) { return "id", nil })
+	}
+}
+
+// noCompletions fails completions for a while, but lets renewals pass.
+type noCompletions struct {
+	store.Store
+
+	until time.Time
+}
+
+func (s noCompletions) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if next.State == store.StateCompleted && time.Now().Before(s.until) {
+		return store.Record{}, errors.New("throttled")
+	}
+	return s.Store.Swap(ctx, key, expect, next)
+}
+
+func TestDeclinesAreExportedBeforeTheFirstOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{})
+		r.work(time.Second, done, consumer.Config{})
+		for _, name := range []string{"claimonce.declined.steps", "claimonce.declined.completions"} {
+			if !slices.ContainsFunc(r.collect(), func(s series) bool { return s.name == name }) {
+				t.Errorf("got no series of %s, want one at zero", name)
+			}
+		}
+	})
+}

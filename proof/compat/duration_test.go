@@ -1,0 +1,145 @@
+package compat_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/adapters/http/client"
+	"github.com/claimonce/claimonce/adapters/kafka"
+	memoryqueue "github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	auditdynamo "github.com/claimonce/claimonce/ops/audit/dynamo"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/memory"
+	"github.com/claimonce/claimonce/store/postgres/audittrail"
+	"github.com/claimonce/claimonce/store/s3blob"
+)
+
+// uncheckedDurations holds the prefixes of the public durations that need no check of their unit.
+var uncheckedDurations = []string{
+	// claimonce reports these.
+	"consumer.Event.", "consumer.KeyLimiter.", "dedupe.Observation.", "dedupe.Reply.", "dedupe/outcome.",
+	"dedupe/reconcile.Event.", "ops/audit.Entry.", "ops/operator.Plan.", "queue.Disposal.", "store.Record.",
+	// Adapters and tests set these.
+	"queue.Traits.", "store.Traits.", "ops/operator.Redriver.", "adapters/adaptertest.", "localstack/awstest.",
+	// Callers may compute these from a deadline. A tiny value means no wait, or the usual back-off.
+	"dedupe.Wait", "dedupe.RetryAfter",
+	// It logs the error of Sweep.
+	"store/postgres/audittrail.Table.RunSweeper",
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func newWorkerWith(change func(*consumer.Config)) error {
+	cfg := consumer.Config{
+		Source: memoryqueue.New(memoryqueue.Config{}).Source(), Store: memory.New(), Operation: "pay",
+		Recovery: dedupe.AtMostOnce(),
+		Handler:  consumer.Call(func(context.Context, string, any) (string, error) { return "", nil }),
+	}
+	change(&cfg)
+	return errorOf(consumer.New(cfg))
+}
+
+// setLongDurations sets each duration to d that can be a day, and returns the errors.
+func setLongDurations(ctx context.Context, d time.Duration) map[string]error {
+	find := func(context.Context, reconcile.Question) (string, bool, error) { return "", false, nil }
+	under := func(r dedupe.Recovery) error { return newWorkerWith(func(c *consumer.Config) { c.Recovery = r }) }
+	ledger, _ := dedupe.NewLedger(memory.New(), dedupe.Config{})
+	ops := operator.Client{Ledger: ledger}
+	_, _, listErr := ops.List(ctx, operator.Filter{OlderThan: d})
+	exhausted := operator.Exhausted{Scope: operator.Scope{Operation: "pay"}, OlderThan: d}
+	return map[string]error{
+		"dedupe.SameKey":                    under(dedupe.SameKey(d)),
+		"dedupe/reconcile.LookUp":           under(reconcile.LookUp(d, find)),
+		"dedupe/reconcile.Void":             under(reconcile.Void(d, find)),
+		"dedupe/reconcile.SameKey":          under(reconcile.LookUp(time.Minute, reconcile.SameKey("pay", d))),
+		"dedupe/reconcile.Config.ScanEvery": newWorkerWith(func(c *consumer.Config) { c.Reconciling.ScanEvery = d }),
+		"dedupe.Config.Window":              newWorkerWith(func(c *consumer.Config) { c.Ledger.Window = d }),
+		"dedupe.Config.Lease":               newWorkerWith(func(c *consumer.Config) { c.Ledger.Lease = d }),
+		"consumer.Advanced.PendingBound":    newWorkerWith(func(c *consumer.Config) { c.PendingBound = d }),
+		"adapters/kafka.Config.Retention":   kafka.Topic("t", kafka.Config{Retention: d}).Check(ctx),
+		"adapters/sqs.Config.KeptBefore":    errorOf(sqs.New(nil, "", sqs.Config{KeptBefore: d})),
+		"store/s3blob.Config.Window":        errorOf(s3blob.New(nil, "b", s3blob.Config{Window: d})),
+		"ops/audit/dynamo.Config.Retention": errorOf(auditdynamo.New(nil, "t", auditdynamo.Config{Retention: d})),
+		"ops/operator.Filter.OlderThan":     listErr,
+		"ops/operator.Exhausted.OlderThan":  errorOf(ops.PlanExhausted(ctx, exhausted, operator.Actor{})),
+
+		"store/postgres/audittrail.Table.Sweep": errorOf(new(audittrail.Table).Sweep(ctx, d)),
+	}
+}
+
+// setShortDurations does the same for the durations that can be a few milliseconds.
+func setShortDurations(ctx context.Context, d time.Duration) map[string]error {
+	send := func(t *client.Transport) error {
+		req := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://127.0.0.1:1", http.NoBody)
+		req.Header.Set("Idempotency-Key", "k")
+		return errorOf(t.RoundTrip(req)) //nolint:bodyclose // There is no response.
+	}
+	statement := operator.Statement{MaxLatency: d}
+	statement.Operation = "pay"
+	source := memoryqueue.New(memoryqueue.Config{Visibility: d}).Source()
+	return map[string]error{
+		"consumer.Config.Timeout":            newWorkerWith(func(c *consumer.Config) { c.Timeout = d }),
+		"consumer.Config.Drain":              newWorkerWith(func(c *consumer.Config) { c.Drain = d }),
+		"consumer.Advanced.Backoff":          newWorkerWith(func(c *consumer.Config) { c.Backoff = d }),
+		"consumer.Advanced.BackoffMax":       newWorkerWith(func(c *consumer.Config) { c.BackoffMax = d }),
+		"dedupe.Config.SkewMargin":           newWorkerWith(func(c *consumer.Config) { c.Ledger.SkewMargin = d }),
+		"dedupe/reconcile.Config.AskTimeout": newWorkerWith(func(c *consumer.Config) { c.Reconciling.AskTimeout = d }),
+		"adapters/memory.Config.Visibility":  newWorkerWith(func(c *consumer.Config) { c.Source = source }),
+		"adapters/sqs.Config.Visibility":     errorOf(sqs.New(nil, "", sqs.Config{Visibility: d})),
+		"adapters/sqs.Config.WaitTime":       errorOf(sqs.New(nil, "", sqs.Config{WaitTime: d})),
+		"adapters/http.Config.Wait":          errorOf(edge.New(memory.New(), edge.Config{Wait: d})),
+		"store/dynamo.Config.CallTimeout":    errorOf(dynamo.New(nil, "t", dynamo.Config{CallTimeout: d})),
+		"ops/operator.Statement.MaxLatency":  errorOf(new(operator.Client).Compare(ctx, statement)),
+
+		"consumer.Route.Timeout": errorOf(consumer.New(consumer.Config{Routes: []consumer.Route{{Timeout: d}}})),
+
+		"adapters/http/client.Transport.AttemptTimeout": send(&client.Transport{AttemptTimeout: d}),
+		"adapters/http/client.Transport.Backoff":        send(&client.Transport{Backoff: d}),
+		"adapters/http/client.Transport.BackoffMax":     send(&client.Transport{BackoffMax: d}),
+		"adapters/http/client.Transport.MaxRetryAfter":  send(&client.Transport{MaxRetryAfter: d}),
+	}
+}
+
+func TestEveryPublicDurationRefusesANumberWithoutAUnit(t *testing.T) {
+	t.Parallel()
+	tried, ctx := map[string]bool{}, t.Context()
+	for _, errs := range []map[string]error{
+		setShortDurations(ctx, 24), setShortDurations(ctx, 86_400),
+		setLongDurations(ctx, 24), setLongDurations(ctx, 86_400), setLongDurations(ctx, 86_400_000),
+	} {
+		for name, err := range errs {
+			tried[name] = true
+			if !strings.Contains(fmt.Sprint(err), "without a unit") {
+				t.Errorf("%s: got %v, want the error of setting.Unit", name, err)
+			}
+		}
+	}
+	// It finds the name of a function, or of a type and its field or method.
+	named := regexp.MustCompile(`^(?:func|type|method) \(?\*?(\w+)(?:\[.*?\])?(?:(?:\)| struct,| interface,) (\w+))?`)
+	for folder, p := range publicPackages(t) {
+		for _, declaration := range p.names {
+			m := named.FindStringSubmatch(declaration)
+			if m == nil || !strings.Contains(declaration, "time.Duration") {
+				continue
+			}
+			name := strings.TrimSuffix(folder+"."+m[1]+"."+m[2], ".")
+			covers := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+			if !tried[name] && !slices.ContainsFunc(uncheckedDurations, covers) {
+				t.Errorf("%s: check it with setting.Unit and try it here, or add it to uncheckedDurations", name)
+			}
+		}
+	}
+}

@@ -1,0 +1,97 @@
+//go:build integration
+
+package doctest_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+// docs/postgres.md and docs/steps.md.
+func refundRowWorker(pool *pgxpool.Pool, bank Bank) consumer.Config {
+	cfg := consumer.Config{Operation: "refund", Store: postgres.New(pool)}
+	cfg.Recovery = reconcile.LookUp(2*time.Minute, reconcile.Step("pay", bank.Find))
+	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
+		id, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, key string) (string, error) {
+			return bank.Refund(ctx, key, r)
+		})
+		if errors.Is(err, dedupe.ErrDeclined) { // Any other error must be retried.
+			return "", dedupe.GiveUp(err, func(ctx context.Context) error {
+				_, err := pool.Exec(ctx, `UPDATE refunds SET state = 'declined' WHERE id = $1`, op.Key().ID)
+				return err
+			})
+		}
+		if err != nil {
+			return "", err
+		}
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (string, error) {
+			_, err := tx.Exec(ctx, `UPDATE refunds SET state = 'paid' WHERE id = $1`, op.Key().ID)
+			return id, err
+		})
+	})
+	return cfg
+}
+
+// A keylessBank pays every request, unless it declines all.
+type keylessBank struct {
+	declines bool
+	paid     []string
+}
+
+func (b *keylessBank) Refund(_ context.Context, key string, _ Refund) (string, error) {
+	if b.declines {
+		return "", dedupe.Permanent(errors.New("account closed"))
+	}
+	b.paid = append(b.paid, key)
+	return "re_1", nil
+}
+
+func (b *keylessBank) Find(_ context.Context, q reconcile.Question) (id string, found bool, _ error) {
+	return "re_1", slices.Contains(b.paid, q.Key), nil
+}
+
+// refundRow runs one refund, and returns the state of its row.
+func refundRow(t *testing.T, w *consumertest.Worker, pool *pgxpool.Pool, bank Bank) string {
+	t.Helper()
+	pgtest.Exec(t, pool, `DROP TABLE IF EXISTS refunds; CREATE TABLE refunds AS SELECT 'r-1' AS id, 'open' AS state`)
+	w.KeepStore = true
+	w.Run(refundRowWorker(pool, bank), consumertest.Message("r-1", Refund{Cents: 4200}))
+	return pgtest.Value[string](t, pool, `SELECT state FROM refunds`)
+}
+
+// One of the runs is an outage, which fails the refund if GiveUp has no guard.
+func TestARefundIsPaidOnceAndItsRowUpdated(t *testing.T) {
+	t.Parallel()
+	pool := newWallet(t).pool
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		bank := &keylessBank{}
+		if state := refundRow(t, w, pool, bank); state != "paid" || len(bank.paid) != 1 {
+			t.Errorf("the row is %s after %d payments, want paid after one", state, len(bank.paid))
+		}
+	})
+}
+
+func TestADeclineIsNotedInItsRow(t *testing.T) {
+	t.Parallel()
+	pool := newWallet(t).pool
+	var states []string
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		states = append(states, refundRow(t, w, pool, &keylessBank{declines: true}))
+	})
+	if states[0] != "declined" || slices.Contains(states, "paid") {
+		t.Errorf("got %q, want declined in the run without a crash, and never paid", states)
+	}
+}

@@ -1,0 +1,32 @@
+// These tests run the packages consumertest and localtest with real sources and stores, as a user's tests do.
+package testkits_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+func TestWorkerRemovesTheEnvelopeOfTheConfigsSource(t *testing.T) {
+	t.Parallel()
+	wrapped := consumertest.Message("", `{"Type": "Notification", "TopicArn": "arn:aws:sns:us-east-1:000000000000:t",
+		"MessageId": "m", "Message": "1", "MessageAttributes": {"Idempotency-Key": {"Type": "String", "Value": "k"}}}`)
+	for source, want := range map[*sqs.Source]consumertest.End{
+		sqs.Queue("", sqs.SNS): consumertest.Completed,
+		sqs.Queue(""):          consumertest.DeadLettered,
+		nil:                    consumertest.DeadLettered,
+	} {
+		runs := 0
+		cfg := consumer.Config{
+			Operation: "mail", Source: source, Recovery: dedupe.AtLeastOnce(),
+			Handler: consumer.Job(func(context.Context, int) error { runs++; return nil }),
+		}
+		if end := consumertest.New(t).Run(cfg, wrapped, consumertest.Message("k", 1)); end != want || runs != 1 {
+			t.Errorf("got %s with %d runs, want %s with one", end, runs, want)
+		}
+	}
+}
