@@ -92,7 +92,7 @@ type Config struct {
 	// The ledger, reconciler, source, store and sender use it too, unless they have their own.
 	Logger *slog.Logger
 	// Observe is told how each delivery ended. Set it to keep your own metrics, or to wait for a message in a test.
-	// Default: none. It is called concurrently and must not block.
+	// Default: none. It must not block. It is called concurrently and in no fixed order, even within a FIFO group.
 	Observe func(context.Context, Event)
 
 	// Ledger holds the settings for records. Use it to change how long keys are remembered or how many attempts an

@@ -25,7 +25,7 @@ type Event struct {
 	Declined   bool // The handler ran and succeeded, but its last step was declined.
 	Panicked   bool // The handler or another callback panicked.
 	Replayed   bool // The stored result or failure answered the message.
-	HandedBack bool // It was nacked unclaimed, because all handlers were slow, or its group's head failed or was slow.
+	HandedBack bool // Its hold time ended, all handlers were slow, or its group's head failed or was slow.
 	TooOld     bool // It is older than the window, and AcceptOlderThanWindow let it pass.
 	Limited    bool // KeyLimit delayed it.
 	Ignored    bool // It asks for no work, as KeyFunc or the source said.

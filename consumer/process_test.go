@@ -261,6 +261,9 @@ func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
 		}
 		for i, d := range e.Delays {
 			ran := e.Receives[i].Sub(e.Receives[0])
+			if i == 1 { // A second receive looks like the one after a crash, so it waits only for the lease.
+				ran = 0
+			}
 			if d < min(ran, time.Hour) || d < 40*time.Second || d > 66*time.Minute {
 				t.Errorf("after %v it went back for %v, want at least as long and at least the rest of the lease",
 					ran, d)

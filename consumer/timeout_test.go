@@ -156,25 +156,32 @@ func TestNoStepBeginsAfterTheTimeout(t *testing.T) {
 	})
 }
 
-func TestTimeoutsDuringAnOutageCostNoAttempts(t *testing.T) {
+func TestOnlyThreeTimeoutsAfterARefusalCostNoAttempts(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(_ *testing.T, r *rig) {
-		r.Config.Timeout = time.Minute
-		back := time.Now().Add(time.Hour)
-		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
-			switch {
-			case r.Ran("k") == 1:
-				return "", dedupe.Unavailable(errBroken)
-			case time.Now().Before(back):
-				return hangs(ctx, op, o)
+	for _, timeouts := range []int{3, 4} {
+		inBubble(t, func(_ *testing.T, r *rig) {
+			r.Config.Timeout, r.Config.Ledger.AttemptBound = time.Minute, 1
+			back := time.Now().Add(time.Hour)
+			r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+				switch {
+				case r.Ran("k")%(1+timeouts) == 1:
+					return "", dedupe.Unavailable(errBroken)
+				case time.Now().Before(back):
+					return hangs(ctx, op, o)
+				}
+				return "done", nil
 			}
-			return "done", nil
-		}
-		r.Queue.Send(message("k", `{}`))
-		r.Work(2 * time.Hour)
-		r.WantState("k", store.StateCompleted)
-		r.WantEmpty()
-	})
+			r.Queue.Send(message("k", `{}`))
+			r.Work(2 * time.Hour)
+			if timeouts > 3 {
+				r.WantRuns("k", 1+timeouts)
+				r.WantDead("m-k", deadletter.Exhausted)
+				return
+			}
+			r.WantState("k", store.StateCompleted)
+			r.WantEmpty()
+		})
+	}
 }
 
 func TestStopAfterATimeoutDoesNotGiveTheAttemptBack(t *testing.T) {

@@ -95,7 +95,7 @@ func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (sto
 // The id is stored as plain text, so it must hold no secret.
 //
 // A step costs one write, which also saves the end of the step before. A replayed step costs none. Neither does the
-// first step under [AtLeastOnce], or a consumer.Call under [SameKey].
+// first step under [AtLeastOnce], a consumer.Call under [SameKey], or its first attempt under reconcile.LookUp or Void.
 // If the store refuses the write, Step keeps trying until ctx or the lease ends. An HTTP route gives up sooner.
 func Step(
 	ctx context.Context, op *Operation, name string, effect func(ctx context.Context, key string) (string, error),

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -13,8 +14,10 @@ import (
 // at once.
 //
 // Close waits at most 8 s for the broker, and less if ctx has a deadline. A silent broker is no error, because a lost
-// commit only costs duplicates. Close fails only if ctx ends within 4.5 s, or is cancelled, before the work is done.
+// commit only costs duplicates. Close fails if ctx ends within 4.5 s, or is cancelled, before the work is done.
 // The work then goes on in the background.
+//
+// After [Source.Redrive], Close also fails unless the broker has confirmed a commit with each letter that was sent.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.closed
@@ -26,9 +29,9 @@ func (s *Source) Close(ctx context.Context) error {
 	}
 	select {
 	case <-s.isClosed:
-		return nil
+		return s.checkRedriven()
 	case <-ctx.Done():
-		return fmt.Errorf("kafka: close: %w", ctx.Err())
+		return errors.Join(fmt.Errorf("kafka: close: %w", ctx.Err()), s.checkRedriven())
 	}
 }
 
@@ -76,8 +79,11 @@ func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
 	s.mu.Unlock()
 	if client != nil {
 		stopTasks()
-		s.tasks.Wait()
-		s.giveUpAll(committing)
+		// A rebalance's commit may hang and hold the lock. That must not use up the time to leave.
+		endsWithin(limit-quickLeave-directLeave, func() {
+			s.tasks.Wait()
+			s.giveUpAll(committing)
+		})
 		s.leaveGroup(leaving, client)
 	}
 	if s.setupErr == nil {

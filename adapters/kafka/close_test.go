@@ -74,9 +74,13 @@ func TestCloseEndsInTimeBesideARebalanceWhoseCommitHangs(t *testing.T) {
 		x.start()
 		time.Sleep(8 * time.Second) // The rebalance now waits for the held record.
 		x.mute(kmsg.OffsetCommit)
+		leaves := x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1})
 		ack()
 		synctest.Wait()
 		closeAfterLongDrain(t, s)
+		if leaves.Hits() == 0 {
+			t.Error("got no request to leave the group, want one")
+		}
 	})
 }
 
@@ -98,6 +102,22 @@ func TestCloseLeavesTheGroupAfterACommitThatUsedAllItsTime(t *testing.T) {
 		closeAfterLongDrain(t, s)
 		if !left.Load() {
 			t.Error("got no request to leave the group, want one")
+		}
+	})
+}
+
+// The client's own request to leave uses the connection on which the commit has hung.
+func TestCloseLeavesTheGroupAfterAHangingCommit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		s, ack := x.holding()
+		x.mute(kmsg.OffsetCommit)
+		ack()
+		time.Sleep(2 * time.Second)
+		closeAfterLongDrain(t, s)
+		if n := len(x.GroupInfo("g").Members); n != 0 {
+			t.Errorf("got %d members, want none", n)
 		}
 	})
 }

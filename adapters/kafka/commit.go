@@ -21,7 +21,7 @@ const (
 	commitTime = 5 * time.Second
 	// defaultCommitLimit is the default of the broker's offset.metadata.max.bytes.
 	defaultCommitLimit = 4096
-	// worthAMap is the number of finished records above the position from which a map is cheaper than redelivery.
+	// worthAMap is the number of acked records above the position from which a map is cheaper than redelivery.
 	worthAMap = 32
 	// mostInACommit keeps a request below 1 MiB. The broker stores it as one batch and refuses a larger one.
 	mostInACommit = 200
@@ -46,9 +46,8 @@ func (s *Source) commit(ctx context.Context, parts []*partition, last bool) {
 	ctx, cancel := context.WithTimeout(ctx, commitTime)
 	defer cancel()
 	for try := 0; ; try++ {
-		if tooLarge := s.send(ctx, all); len(tooLarge) > 0 {
-			s.halveCommitLimit(ctx, tooLarge)
-			s.send(ctx, tooLarge)
+		for refused := s.send(ctx, all); len(refused) > 0; refused = s.send(ctx, s.positions(refused, last)) {
+			s.halveCommitLimit(ctx, refused)
 		}
 		// Retry a partition's final commit, because uncommitted records are delivered again.
 		if !last || try == lastTries {
@@ -67,7 +66,7 @@ const (
 )
 
 // halveCommitLimit lowers the metadata limit after the broker has refused a commit.
-func (s *Source) halveCommitLimit(ctx context.Context, refused []position) {
+func (s *Source) halveCommitLimit(ctx context.Context, refused []*partition) {
 	s.mu.Lock()
 	first := s.commitLimit == defaultCommitLimit
 	s.commitLimit /= 2
@@ -92,7 +91,8 @@ func (s *Source) positions(parts []*partition, last bool) (all []position) {
 		above := p.tracker.Above()
 		p.delays = p.delays.Pending(offset, now)
 		p.inherited = p.inherited.Pending(offset, now)
-		withMap := above > 0 && last || above >= worthAMap || len(p.delays)+len(p.inherited) > 0
+		withMap := above > 0 && last || above >= worthAMap || p.tracker.CopiedAbove(offset) ||
+			len(p.delays)+len(p.inherited) > 0
 		if !ok || offset == p.committed && !withMap {
 			continue
 		}
@@ -106,9 +106,9 @@ func (s *Source) positions(parts []*partition, last bool) (all []position) {
 	return all
 }
 
-// send commits positions. It returns those whose metadata was too large, without that metadata.
+// send commits positions. It returns the partitions whose metadata was too large.
 // It makes the request itself, because the client's own commit would wait for a running rebalance.
-func (s *Source) send(ctx context.Context, all []position) (tooLarge []position) {
+func (s *Source) send(ctx context.Context, all []position) (tooLarge []*partition) {
 	for some := range slices.Chunk(all, mostInACommit) {
 		answers, err := s.commitToSameTopics(ctx, some)
 		for _, x := range some {
@@ -117,8 +117,7 @@ func (s *Source) send(ctx context.Context, all []position) (tooLarge []position)
 				answer = cmp.Or(err, errNoAnswer)
 			}
 			if s.noteCommit(x, answer) {
-				x.metadata = ""
-				tooLarge = append(tooLarge, x)
+				tooLarge = append(tooLarge, x.part)
 			}
 		}
 	}
@@ -131,6 +130,9 @@ var errNoAnswer = errors.New("the broker's response omits this partition")
 func (s *Source) noteCommit(x position, err error) (tooLarge bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if d := s.redriven[x.part.topicPartition]; d != nil {
+		d.noteCommit(x, err)
+	}
 	if err == nil {
 		x.part.committed = x.offset
 		return false
@@ -168,7 +170,7 @@ func isExpected(err error) bool {
 // never run. With those brokers it checks the topic's id first.
 func (s *Source) commitToSameTopics(ctx context.Context, all []position) (map[topicPartition]error, error) {
 	answers := map[topicPartition]error{}
-	if !s.commitsByID.Load() {
+	if !s.commitsByID.Load() || slices.ContainsFunc(all, s.lacksTopicID) {
 		now, err := s.fetchMetadata(ctx)
 		if err != nil {
 			return nil, err
@@ -194,6 +196,12 @@ func (s *Source) commitToSameTopics(ctx context.Context, all []position) (map[to
 	return answers, nil
 }
 
+func (s *Source) lacksTopicID(x position) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return x.part.topicID == [16]byte{}
+}
+
 // learn updates the topic ids for later assignments, because a topic may have been recreated.
 func (s *Source) learn(now *topicMetadata) {
 	s.mu.Lock()
@@ -209,8 +217,9 @@ func (s *Source) isSameTopic(p *partition, now *topicMetadata) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id, unknown := now.ids[p.topic], [16]byte{}
-	if p.topicID == unknown {
+	if p.topicID == unknown && id != unknown {
 		p.topicID = id
+		p.dirty = true // This commit's map was sealed without the id, so the next owner would ignore it.
 	}
 	return !now.gone[p.topic] && (id == unknown || id == p.topicID)
 }

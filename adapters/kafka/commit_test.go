@@ -175,7 +175,7 @@ func TestTheLastCommitAddsTheMapThatWasLeftOut(t *testing.T) {
 	})
 }
 
-// A compacted topic has gaps, also wider ones than the source can count over while a record before them is not done.
+// A compacted topic has gaps, and even a wide one behind an open record stops nothing.
 func TestCompactedTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -204,10 +204,10 @@ func TestCompactedTopic(t *testing.T) {
 			return nil
 		}
 		w := x.start()
-		x.await("what can be counted is done", time.Minute, func() bool { return len(x.ran()) == 3 })
+		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == 5 })
 		time.Sleep(time.Minute)
-		if p := w.source.Partitions()[0]; !p.Paused || p.Open != 3 {
-			t.Errorf("got %+v, want it paused with the stuck one and the two that are too far ahead", p)
+		if p := w.source.Partitions()[0]; p.Paused || p.Open != 1 || p.Lag != 1 {
+			t.Errorf("got %+v, want only the stuck one to wait", p)
 		}
 		close(free)
 		x.await("all are done", time.Minute, func() bool { return x.committed()[0] == most })

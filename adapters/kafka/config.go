@@ -267,7 +267,9 @@ func (s *Source) groupOptions() []kgo.Opt {
 		kgo.SeedBrokers(s.cfg.Brokers...), kgo.ConsumerGroup(s.cfg.Group), kgo.ConsumeTopics(s.consumed()...),
 		kgo.ConsumeResetOffset(kgo.RewindOffset(rewind)), kgo.WithDecompressor(newDecompressor(s.side.client)),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.KeepControlRecords(), // Only its marker moves the position past the end of a transaction.
 		kgo.WithHooks(append(slices.Clone(s.cfg.Hooks), pollHook{&s.lastPoll})...),
 		kgo.OnPartitionsAssigned(s.onAssigned), kgo.OnOffsetsFetched(s.onFetchedOffsets),
+		kgo.AdjustFetchOffsetsFn(s.pauseWithoutOffset),
 		kgo.OnPartitionsRevoked(s.onRevoked), kgo.OnPartitionsLost(s.onLost))
 }

@@ -74,7 +74,8 @@ func (s *Source) finishCopied(r *record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.state == out {
-		s.finish(r)
+		s.finish(r, r.part.tracker.Copied)
+		s.measureCommit(r.part)
 	}
 }
 
@@ -220,6 +221,8 @@ func (s *Source) CameFrom(m *queue.Message) string {
 // The record gets its original headers back, plus Claimonce-Sent and Claimonce-Source, so it keeps its age.
 // It also carries m.Identity, unless you clear that.
 // The letter stays in the dead-letter topic. Records that are not redriven come again when the group next consumes.
+// The group's commit lists the redriven letters between them. If that list is full, Redrive sends nothing and fails.
+// Check the error of [Source.Close]: it tells you if a letter was sent, but is missing from the commit.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, formerNames ...string) error {
 	const what = "redrive"
 	r, err := s.recordOf(what, m)
@@ -236,6 +239,9 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 		return fmt.Errorf("kafka: %s message %s: %w: it came from the topic %.249q; send it there, not to %s",
 			what, m.ID, queue.ErrSetup, from, topic)
 	}
+	if !s.canRememberRedrive(r) {
+		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, errTooManyStay)
+	}
 	back := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
 	if r.copied != nil {
 		back.Headers = appendHeader(back.Headers, deadletter.AttributeSource, r.copied.source)
@@ -247,6 +253,7 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 	if err := s.side.produce(ctx, back); err != nil {
 		return s.explain("redrive to the topic "+topic, err)
 	}
+	s.noteRedrive(r)
 	s.finishCopied(r)
 	return nil
 }

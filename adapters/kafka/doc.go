@@ -30,6 +30,10 @@
 // which the next owner skips. After a crash, records finished since the last commit come again and count as duplicates.
 // The source commits only while it owns the partition.
 //
+// An unfinished record does not stop the other keys of its partition. If the map grows too large, the commit leaves out
+// acked records, and the store answers them after a rebalance. Records that went to the dead-letter topic or the Retry
+// topic come first. If those nearly fill the map, the partition waits and logs a warning. docs/kafka.md has the limits.
+//
 // The source ignores metadata from other clients. A recreated topic gets neither the old map nor the old position:
 // Kafka 4.2 refuses the commit, and older brokers are asked for the topic's id first. Before Kafka 3.1, stop the
 // workers before you delete a topic. Those brokers serve the new topic as if it were the old one. Before 2.8 nobody can
@@ -47,14 +51,16 @@
 // of [kgo.RebalanceTimeout] if that is less. The source does not poll meanwhile.
 // A slower handler goes on under its lease, and the next owner's copy waits for it.
 //
+// If the broker refuses a partition's committed offset, the source asks again every ten seconds, without limit.
+// Its other partitions go on meanwhile.
+//
 // All members of a group must use the same balancer. The default is cooperative-sticky, which revokes only partitions
 // that move. Put [kgo.ServerSideBalancer] into [Config].Options for the protocol of Kafka 4 (KIP-848).
 //
 // # Memory
 //
 // [Config].MaxRecords and MaxBytes limit the unfinished records. A full source stops polling but stays in its group,
-// however long its handlers take. It pauses a partition whose waiting records take room from others. It also pauses
-// one whose position lags by over 65,536 records, or by 16,384 if over 900 of them are open.
+// however long its handlers take. It pauses a partition whose waiting records take room from others.
 //
 // If a position stands still for five minutes, the source logs a warning, unless the consumer pauses.
 // [Source.Partitions] has the same facts for metrics.
@@ -112,7 +118,7 @@
 // # Calls
 //
 // An ack costs no call. The source commits all partitions once a second, with one more call before Kafka 4.2.
-// It fetches from an idle broker twice a second, and asks for end offsets every ten seconds.
+// It fetches from an idle broker twice a second, and makes two calls for end offsets every ten seconds.
 // A dead letter or a copy for the Retry topic takes one produce.
 //
 // # Sending

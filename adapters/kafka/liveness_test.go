@@ -109,47 +109,6 @@ func TestLastPollOutlivesTheWallClock(t *testing.T) {
 	}
 }
 
-// refuseOffset makes the broker refuse the committed offset of the first partition. A count of -1 means always.
-func (x *team) refuseOffset(count int) {
-	x.Fault(kfake.Fault{
-		Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "jobs", Partitions: []int32{0},
-		Err: kerr.TopicAuthorizationFailed, Count: count,
-	})
-}
-
-func TestPartitionResumesAfterAShortRefusalOfItsOffset(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.refuseOffset(3)
-		x.jobs(0, 1)
-		w := x.start()
-		x.await("the record has run", time.Minute, func() bool { return x.committed()[0] == 1 })
-		time.Sleep(10 * time.Minute)
-		if h := w.worker.Health(); !h.Ready() {
-			t.Errorf("got %v and %v, want a worker that is ready", h.ReceiveErr, h.Stalled)
-		}
-	})
-}
-
-func TestPartitionThatStaysWithoutItsOffsetEndsLiveness(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
-		x.refuseOffset(-1)
-		x.jobs(1, 1)
-		w := x.start()
-		time.Sleep(4 * time.Minute)
-		if h := w.worker.Health(); !h.Live() || x.committed()[1] != 1 {
-			t.Errorf("got %v and the commits %v, want the other partition to go on", h.Stalled, x.committed())
-		}
-		time.Sleep(2 * time.Minute)
-		if h := w.worker.Health(); !errors.Is(h.Stalled, kerr.TopicAuthorizationFailed) {
-			t.Errorf("got %v, want a stall that names the refusal", h.Stalled)
-		}
-	})
-}
-
 // A new process would meet the same batch, and each restart would interrupt the other partitions.
 func TestBatchThatWaitsForItsStubLeavesTheWorkerLive(t *testing.T) {
 	t.Parallel()

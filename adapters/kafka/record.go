@@ -39,7 +39,8 @@ const (
 type content struct {
 	offset     int64
 	epoch      int32
-	size       int // bytes counted against MaxBytes
+	marker     bool // It ends a transaction, and is no message.
+	size       int  // bytes counted against MaxBytes
 	sent       time.Time
 	key, value []byte
 	headers    []kgo.RecordHeader
@@ -58,6 +59,7 @@ func newContent(r *kgo.Record) *content {
 		n += len(h.Key) + len(h.Value)
 	}
 	c := &content{offset: r.Offset, epoch: r.LeaderEpoch, size: n + perRecord + perHeader*len(r.Headers)}
+	c.marker = r.Attrs.IsControl()
 	if r.Timestamp.UnixMilli() > 0 {
 		c.sent = r.Timestamp
 	}

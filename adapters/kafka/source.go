@@ -21,7 +21,8 @@ type Source struct {
 	// an earlier record of its key. Receive hands the ready ones out, Settle finishes them, and tick commits.
 	//
 	// Invariants:
-	//   - A commit passes a record only if it is acked, copied to another topic, or another group's retry.
+	//   - A commit passes a record only if it is acked, copied to another topic, another group's retry, or a
+	//     transaction's marker.
 	//   - The source commits only while it holds committing, and never a partition that it has given up.
 	//   - held is the sum of the loads of all partitions. A revoked one counts only with its running records.
 	//   - committing and toggling are taken before mu, and mu is never held during a network call.
@@ -38,7 +39,7 @@ type Source struct {
 	lastPoll    atomic.Pointer[time.Time] // nil before the first answer
 	asking      atomic.Int32              // calls of Receive under way
 	commitsByID atomic.Bool               // The broker commits by topic id.
-	tasks       sync.WaitGroup            // poll, tick and learnEnds
+	tasks       sync.WaitGroup            // the goroutines that join starts
 
 	// committing is held during commits and while partitions are given up.
 	// A broker accepts any member's commit for any partition, so a late commit would move the next owner back.
@@ -52,16 +53,18 @@ type Source struct {
 	closing  chan struct{} // closed when Close starts
 	isClosed chan struct{} // closed when Close has finished
 
-	mu            sync.Mutex // guards the rest
-	closed        bool
-	client        *kgo.Client // the group's member; nil before the first Receive
-	stopTasks     context.CancelFunc
-	topicMetadata *topicMetadata // nil until the broker was asked
-	longest       time.Duration  // the longest redelivery known so far
-	commitLimit   int            // the broker's limit for a commit's metadata, in characters
+	mu             sync.Mutex // guards the rest
+	closed         bool
+	client         *kgo.Client // the group's member; nil before the first Receive
+	readsCommitted bool        // The client's isolation level hides open transactions.
+	stopTasks      context.CancelFunc
+	topicMetadata  *topicMetadata // nil until the broker was asked
+	longest        time.Duration  // the longest redelivery known so far
+	commitLimit    int            // the broker's limit for a commit's metadata, in characters
 
 	parts           map[topicPartition]*partition // the assigned partitions
 	recentlyRevoked map[topicPartition]*partition // kept in case they come back
+	redriven        map[topicPartition]*redriven  // the letters that Redrive has sent
 	ready           fifo                          // records that may be handed out
 	delayed         dueHeap                       // records that wait for their time
 	held            load                          // all records in memory
@@ -72,10 +75,9 @@ type Source struct {
 	failedAt     time.Time // the latest of them
 
 	// These tell whether only a restart helps: see Source.stuck.
-	offsetFailures int                 // assignments in a row in which a committed offset was refused
-	joinedIDs      map[string][16]byte // the topics' ids when the client was made
-	idRefused      bool                // A fetch has failed because of a topic's id.
-	recreated      error               // A topic has another id by now.
+	joinedIDs map[string][16]byte // the topics' ids when the client was made
+	idRefused bool                // A fetch has failed because of a topic's id.
+	recreated error               // A topic has another id by now.
 }
 
 const defaultStallAfter = 5 * time.Minute
@@ -95,7 +97,7 @@ func Topic(name string, cfg Config) *Source {
 		recentlyRevoked: map[topicPartition]*partition{}, commitLimit: defaultCommitLimit,
 		committing: make(turn, 1), toggling: make(turn, 1), wake: make(chan struct{}, 1),
 		room: make(chan struct{}, 1), settled: make(chan struct{}, 1),
-		closing: make(chan struct{}), isClosed: make(chan struct{}),
+		closing: make(chan struct{}), isClosed: make(chan struct{}), redriven: map[topicPartition]*redriven{},
 	}
 	s.traits = queue.Traits{
 		Name:         "the topic " + name + " in the group " + cfg.Group,

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/offsets"
 )
 
 // largestBatch is the default limit of a batch after decompression.
@@ -67,7 +68,7 @@ func (s *Source) admitUnreadable(batch *kgo.ErrDecompressTooLarge) {
 	s.cfg.Logger.Error("a batch cannot be read; a stub goes to the dead-letter topic", "err", fault)
 	fault = fmt.Errorf("it is a stub: %w", fault)
 	if p.tracker != nil {
-		p.tracker.DropRestored() // An earlier owner may have finished the first record, but not the others.
+		p.tracker.Forget(first) // An earlier owner may have finished the first record, but not the others.
 	}
 	s.admit(p, &content{offset: first, epoch: batch.Epoch, size: perRecord, copied: &copyHeaders{
 		fault:    fault,
@@ -85,9 +86,9 @@ func (s *Source) skipBatch(r *record) {
 	defer s.toggling.give()
 	p, end := r.part, r.copied.batchEnd
 	s.mu.Lock()
-	p.tracker.Add(end-1, r.epoch) // If the tracker is full, the next record moves the position.
-	p.tracker.Done(end - 1)
-	p.last = end - 1
+	if p.tracker.Add(end-1, r.epoch) == offsets.Take {
+		p.tracker.Done(end - 1)
+	}
 	p.dirty = true
 	p.fault = nil
 	revoked := p.revoked

@@ -34,8 +34,10 @@ func TestTwoHundredRefundsRunAgainWithTwoCommands(t *testing.T) {
 					ids[i] = fmt.Sprint("order-", i)
 					amounts[i] = 1000 + i
 					b.enqueue(ids[i], amounts[i])
+					if (i+1)%10 == 0 { // Unknown outcomes would slow a longer run down.
+						b.drain(answer)
+					}
 				}
-				b.drain(answer)
 
 				b.wantSays("allow-retry --yes"+b.listFlags(phase, ids...), "200 to decide", "warning:", "decided: 200")
 				b.wantSays("redrive --queue refunds --yes", "sent back to refunds: 200")

@@ -14,7 +14,7 @@ func (a *app) estimate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "estimate --rate N", Short: "Estimate a month's storage, requests and cost", Args: noKey,
 		Long: `estimate computes the cost of 30 days of SQS and on-demand DynamoDB, with one reconciler. It uses
-the counts in docs/costs.md and makes no call.
+the counts in docs/costs.md and makes no call. Under AtLeastOnce, leave the first step out of --steps.
 
 The default prices are in dollars, for us-east-1 in 2025, without free tiers, taxes and data
 transfer. Prices vary, so look yours up.`,
@@ -24,7 +24,7 @@ transfer. Prices vary, so look yours up.`,
 	f := cmd.Flags()
 	numberVar(f, &l.Rate, "rate", 0, "`operations` per second, on average (required)")
 	numberVar(f, &l.Duplicates, "duplicates", 0.01, "`number` of duplicates per operation")
-	f.IntVar(&l.Steps, "steps", 1, "`number` of steps per operation; one less under SameKey and AtLeastOnce")
+	f.IntVar(&l.Steps, "steps", 1, "`number` of steps per operation; 0 for a Call, except under AtMostOnce")
 	f.IntVar(&l.Messages, "messages", 0, "`number` of messages that each operation sends")
 	f.IntVar(&l.Result, "result-size", 100, "`bytes` of a result, after compression")
 	durationVar(f, &l.Window, "window", "how long results are kept")

@@ -144,6 +144,9 @@ func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *admin.Ba
 	}
 	if len(batch.Letters) >= r.Limit { // Letters that stay count too, so a second run may get no further.
 		fmt.Fprintf(a.err, "stopped at %d letters, and there may be more: raise --limit\n", r.Limit)
+	} else if batch.Unread > 0 {
+		fmt.Fprintf(a.err, "about %d more letters were not read: redrive these, then run this again; "+
+			"if it gets no further, see \"Many dead letters\" in docs/kafka.md\n", batch.Unread)
 	}
 	if batch.Untyped > 0 {
 		fmt.Fprintf(a.err, "letters that name no operation, so no record was read: %d; "+

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"fmt"
 	"maps"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -12,8 +14,10 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	operatorkafka "github.com/claimonce/claimonce/ops/operator/kafka"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 // openTopics starts a Kafka in the process. The client reads the first topic.
@@ -210,6 +214,53 @@ func TestRedriveWarnsOfATombstone(t *testing.T) {
 			if out := r.does(line, 0); strings.Count(out, "a late tombstone") != 1 {
 				t.Errorf("%s: got %s, want one warning of a late tombstone", line, out)
 			}
+		}
+	})
+}
+
+// produceDeadLetters writes n exhausted letters, whose times are in another order than their offsets.
+func (r *rig) produceDeadLetters(client *kgo.Client, n, size int) {
+	r.t.Helper()
+	letters, value := make([]*kgo.Record, n), make([]byte, size)
+	for i, age := range rand.New(rand.NewPCG(1, 2)).Perm(n) {
+		letters[i] = &kgo.Record{Topic: "refunds.dead", Value: value, Headers: []kgo.RecordHeader{
+			{Key: queue.DefaultKeyAttribute, Value: fmt.Append(nil, "order-", i)},
+			{Key: deadletter.AttributeReason, Value: []byte(deadletter.Exhausted)},
+		}}
+		letters[i].Timestamp = time.Now().Add(-time.Duration(age) * time.Millisecond)
+	}
+	if err := client.ProduceSync(r.t.Context(), letters...).FirstErr(); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
+	basetest.SkipIfShort(t)
+	onCall(t, func(t *testing.T, r *rig) {
+		const letters = 20_000
+		r.store = memory.New()
+		client, brokers := openTopics(r, "refunds", "refunds.dead")
+		r.produceDeadLetter(client, "stays", deadletter.MalformedBody)
+		r.produceDeadLetters(client, letters, 1)
+		for range 2 {
+			r.does("redrive -o refund --topic refunds --dead-letters refunds.dead --limit 100000 --yes --brokers "+
+				brokers, exitRefused)
+			ends, err := kadm.NewClient(client).ListEndOffsets(t.Context(), "refunds")
+			if sent := ends["refunds"][0].Offset; err != nil || sent != letters {
+				t.Fatalf("got %d letters (%v), want each of %d once", sent, err, letters)
+			}
+		}
+	})
+}
+
+func TestRedriveOnKafkaSaysWhenItsMemoryIsFull(t *testing.T) {
+	basetest.SkipIfShort(t)
+	onCall(t, func(t *testing.T, r *rig) {
+		client, brokers := openTopics(r, "refunds", "refunds.dead")
+		r.produceDeadLetters(client, 3000, 32<<10)
+		out := r.does("redrive -o refund --topic refunds --dead-letters refunds.dead order-2999 --brokers "+brokers, 0)
+		if !strings.Contains(out, "more letters were not read") {
+			t.Errorf("got %s, want to be told of the other letters", out)
 		}
 	})
 }

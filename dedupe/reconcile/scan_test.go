@@ -37,6 +37,8 @@ func TestWhatNoListHolds(t *testing.T) {
 		}, store.StateCompleted, false},
 		"in progress, nothing begun": {marked, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
+			// The first claim of a Call marks its step, so the second attempt dies.
+			ledgertest.Run(t.Context(), claim(t, l, 1).Operation, ledgertest.Returning(errors.New("boom")))
 			dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
 		}, store.StateRetryable, true},
 		"in progress, rerun": {dedupe.AtLeastOnce(), func(t *testing.T, l *dedupe.Ledger, _ *bank) {

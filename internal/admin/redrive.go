@@ -39,6 +39,7 @@ type Batch struct {
 	Letters []Letter  // the oldest first; redrive them in this order
 	Others  int       // how many letters were received but not selected
 	Untyped int       // how many received letters the broker moved without a type, so that no record was read
+	Unread  int64     // about how many letters the look did not reach; 0 if the source cannot tell
 	Queue   string    // the destination's name, or a list; see [Letter].To
 	FIFO    bool      // more letters may wait behind these in their groups
 	Until   time.Time // when the broker shows the letters to others again; zero means at Close
@@ -158,11 +159,29 @@ func (c *Client) Look(ctx context.Context, redriver Redriver, s Selection) (*Bat
 	if err := b.receive(ctx, s); err != nil {
 		return nil, errors.Join(err, b.Close(ctx))
 	}
-	// Sorting restores each group's order. On a FIFO queue it would break it: SQS resets the time of a moved message.
-	if !redriver.FIFO {
-		slices.SortStableFunc(b.Letters, func(x, y Letter) int { return x.Message.SentAt.Compare(y.Message.SentAt) })
+	if source, ok := redriver.Dead.(interface{ Unread() int64 }); ok {
+		b.Unread = source.Unread()
 	}
+	b.sort()
 	return b, nil
+}
+
+// sortedAtOnce is how many letters may change places on a broker that stores offsets. Its commit must list the letters
+// that are sent ahead of their turn, and has room for about this many.
+const sortedAtOnce = 10_000
+
+// sort restores each group's order. On a FIFO queue it would break it: SQS resets the time of a moved message.
+func (b *Batch) sort() {
+	if b.FIFO || len(b.Letters) == 0 {
+		return
+	}
+	n := len(b.Letters)
+	if b.redriver.Hold == 0 {
+		n = sortedAtOnce
+	}
+	for some := range slices.Chunk(b.Letters, n) {
+		slices.SortStableFunc(some, func(x, y Letter) int { return x.Message.SentAt.Compare(y.Message.SentAt) })
+	}
 }
 
 func (b *Batch) receive(ctx context.Context, s Selection) error {

@@ -15,6 +15,9 @@ func TestDelays(t *testing.T) {
 	t.Parallel()
 	backoff := away.Backoff{First: second, Max: 10 * minute}
 	for name, c := range map[string]struct{ got, least, most time.Duration }{
+		"busy, first redelivery":        {away.WhileBusy(30*second, hour, 2, 1), 30 * second, 33 * second},
+		"busy, second redelivery":       {away.WhileBusy(30*second, hour, 3, 1), 2 * minute, 132 * second},
+		"busy, a new copy":              {away.WhileBusy(30*second, hour, 1, 1), 30 * second, 33 * second},
 		"outage, first receive":         {of(1, 5).InOutage(), 15 * second, 17 * second},
 		"outage, uncounted":             {of(0, 0).InOutage(), 15 * second, 17 * second},
 		"outage, second of five":        {of(2, 5).InOutage(), 93 * second, 103 * second},
@@ -69,6 +72,23 @@ func TestLastFourReceivesAreKept(t *testing.T) {
 	} {
 		if r.Last() != want {
 			t.Errorf("%+v: got %t, want %t", r, r.Last(), want)
+		}
+	}
+}
+
+func TestHoldTimeGrowsAndLeavesAReserveOfReceives(t *testing.T) {
+	t.Parallel()
+	const stays = 0
+	for r, want := range map[away.Receives]time.Duration{
+		of(0, 0): 15 * second, of(1<<30, 0): hour,
+		of(1, 100): 15 * second, of(2, 100): 21 * second, of(10, 100): 310 * second, of(18, 100): hour,
+		of(74, 100): hour, of(75, 100): stays, of(101, 100): stays,
+		of(1, 10): 15 * second, of(2, 10): stays,
+		of(1, 8): 15 * second, of(1, 7): stays, of(1, 5): stays, of(1, 1): stays,
+	} {
+		got, ok := r.HoldTime()
+		if ok != (want != stays) || ok && got.Round(second) != want {
+			t.Errorf("%+v: got %v and %t, want %v", r, got, ok, want)
 		}
 	}
 }

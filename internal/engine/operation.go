@@ -25,7 +25,8 @@ import (
 // Invariants:
 //   - Every write carries owner. Once the record has another owner, the rules refuse all of them.
 //   - Only one write is under way at a time, and each starts from rec.
-//   - A step's effect starts only after the rules have accepted its Begin, and while trust has time left.
+//   - A step's effect starts only after the rules have accepted its Begin or its claim has marked it, and while trust
+//     has time left.
 //   - A step's end waits in ends until a write has carried it. So the rules' view of the steps is rec plus ends.
 //   - Once ended is set, no step begins, and no message or transaction joins the completion.
 type Operation struct {

@@ -23,6 +23,11 @@ func (s *Scheduler) Check(now time.Time) error {
 	for _, r := range s.returns {
 		c.must(8, r.Why != Overflow || !s.receives(r.Entry).Last(), "%v overflows on its last receives", r.Entry.Owner)
 		c.must(8, r.Why != PassedOn || s.receives(r.Entry).Spare(), "%v has no receive to spare", r.Entry.Owner)
+		for _, e := range r.Entry.lane.entries {
+			next := s.receives(e)
+			next.Used++
+			c.must(8, r.Why != HoldExpired || !next.Last(), "%v loses one of its last receives", e.Owner)
+		}
 	}
 	return errors.Join(c...)
 }
@@ -63,6 +68,10 @@ func (c *checker) counts(s *Scheduler) {
 func (c *checker) entries(s *Scheduler) {
 	heads, running := map[*Lane]int{}, map[*line]int{}
 	for _, e := range s.held {
+		if e.lane == nil {
+			c.must(3, e.state == Settling && e.place == resting, "%v is %v without a lane", e.Owner, e.state)
+			continue
+		}
 		c.must(1, slices.Contains(e.lane.entries, e), "%v is not in its lane", e.Owner)
 		heads[e.lane] += oneIf(e.state != Behind && e.state != Settling)
 		c.must(3, heads[e.lane] <= 1, "%v is a second head", e.Owner)
@@ -93,7 +102,13 @@ func (c *checker) line(s *Scheduler, l *line, now time.Time) {
 	c.must(1, halfDone == l.halfDone, "a line of %v has %d half done, not %d", name, halfDone, l.halfDone)
 	c.must(5, l.credit >= 0 && l.credit <= s.fullCredit(), "a line of %v has the credit %d", name, l.credit)
 	c.must(5, l.gap >= shortestGap && l.gap <= longestGap, "a line of %v has the gap %v", name, l.gap)
-	c.must(7, l.hasTurn == slices.Contains(s.turns, l), "a line of %v is wrong about its turn", name)
+	h := l.turnHeap()
+	c.must(7, l.hasTurn == slices.Contains(h.lines, l), "a line of %v is wrong about its turn", name)
+	if l.hasTurn {
+		parent := (l.turnIndex - 1) / 2
+		c.must(7, slices.Contains(s.turns, h), "the heap of a line of %v is not in the list of turns", name)
+		c.must(9, h.lines[l.turnIndex] == l && !h.Less(l.turnIndex, parent), "a line of %v is out of order", name)
+	}
 	if at, ok := s.startTime(l); ok && !l.hasTurn {
 		woken := !s.wakeAt.IsZero() && !s.wakeAt.After(latest(at, now))
 		c.must(7, woken, "nobody wakes a line of %v", name)

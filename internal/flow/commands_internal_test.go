@@ -34,11 +34,12 @@ func (w *world) play(commands string) []string {
 //	drop NAMES           settles and removes entries, as after a lost message
 //	wait TIME [store-is-slow] [unsettled]
 //	                     lets time pass, and starts nothing
-//	resume               ends an outage of the store
+//	suspend, resume      begin and end an outage of the store
 //	advance              calls Advance although WakeAt has not asked for it
 //	run TIME TENANT=VERDICT... [takes=10ms] [order]
 //	                     starts what can start, ends each run as its tenant does, and counts the starts
 //	spare NAMES          prints whether their lanes can spare a receive
+//	slowed               prints whether the operation without a name is slowed down
 //	lines, places, room  print the controllers, the entries and the free room
 func (w *world) do(verb string, a arguments) {
 	w.unsettled, w.storeIsSlow = a.has("unsettled"), a.has("store-is-slow")
@@ -61,6 +62,8 @@ func (w *world) do(verb string, a arguments) {
 		w.each(a.names, w.drop)
 	case "wait":
 		w.waitUntil(w.now.Add(a.duration("", 0)))
+	case "suspend":
+		w.s.Suspend()
 	case "resume":
 		w.s.Resume(w.now)
 	case "advance":
@@ -74,6 +77,8 @@ func (w *world) do(verb string, a arguments) {
 		w.printPlaces()
 	case "spare":
 		w.each(a.names, func(e *Entry) { w.print("%v can spare a receive: %t", e.Owner, w.s.CanSpareReceive(e)) })
+	case "slowed":
+		w.print("slowed: %t", !w.s.SlowedSince("", w.now).IsZero())
 	case "room":
 		w.print("room: %d", w.s.Room(w.now))
 	default:
@@ -153,7 +158,9 @@ func (w *world) printPlaces() {
 	}
 }
 
-var verdicts = map[string]Verdict{"neutral": Neutral, "succeeded": Succeeded, "failed": Failed, "refused": Refused}
+var verdicts = map[string]Verdict{
+	"neutral": Neutral, "succeeded": Succeeded, "failed": Failed, "refused": Refused, "unknown": Unknown,
+}
 
 // arguments are the words after a command. A time without a name has the name "".
 type arguments struct {

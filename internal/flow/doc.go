@@ -2,7 +2,7 @@
 //
 // The [Scheduler] is a pure state machine. It has no lock, no clock and no goroutine, and it calls nobody. The worker
 // reports each event with the time, and then asks what to do. So the scripts in testdata can play every rule.
-// docs/guarantees.md states the promises F1 to F6, and docs/adr/0025-provider-outages.md gives the reasons.
+// docs/guarantees.md states the promises F1 to F9, and docs/adr/0025-provider-outages.md gives the reasons.
 //
 // # The idea
 //
@@ -22,6 +22,8 @@
 //	turn           A line's chance to get the next free slot.
 //	room           How many more messages the worker may receive.
 //	waiting room   Holds the entries that are held back, so that they take no room. Each has a seat there.
+//	hold time      How long failures may keep an entry from other workers.
+//	slowdown       Lets an operation start one entry at a time, after a run of unknown outcomes.
 //
 // # The way of an entry
 //
@@ -68,13 +70,15 @@
 //  1. Each count equals the number of entries that it counts, and a class exists while it has an entry.
 //  2. An entry is in a line if and only if it is Ready, and a refused one is never among the first tries. A Ready or
 //     Running entry is ordinary or waiting.
-//  3. A lane has at most one entry that is Ready, Delayed, Running or Hung.
+//  3. A lane has at most one entry that is Ready, Delayed, Running or Hung. Only a Settling entry may have no lane.
 //  4. No more entries are Running than there are slots, and no operation has more jobs than its limit.
 //  5. A line's credit is between zero and full, and its gap is between the shortest and the longest.
 //  6. The waiting room holds at most its number of messages.
 //  7. Nothing is forgotten. A line that may start is in the list of turns, or else [Scheduler.WakeAt] is no later than
 //     its time. WakeAt is also no later than the end of any delay.
 //  8. No message overflows on its last receives, and none is passed on without a receive to spare.
+//     The end of a hold time never costs one of the last receives.
+//  9. Each turnHeap is in the order of compareTurns.
 //
 // One thing is promised to nobody: that the worker can receive. If the waiting room is full of messages that may not go
 // back, it stops, because a pause is better than a dead letter.
@@ -95,6 +99,8 @@
 //	an outage makes dead letters                   mayOverflow, and package away     waiting-room.txt
 //	the worker holds too much, or starves          Room, rest, pace.prefetch         prefetch.txt, turns.txt
 //	messages wait here while other workers idle    shouldPassOn                      passing-on.txt
+//	a failing worker keeps its messages            holdExpired                       hold-time.txt
+//	a fault leaves many outcomes unknown           slowdown.learn                    slowdown.txt
 //	a route exceeds its Workers                    operation.atJobLimit              operation-slots.txt
 //	too many operations are half done              operation.atHalfDoneLimit         half-done.txt
 package flow

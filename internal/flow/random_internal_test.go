@@ -17,6 +17,7 @@ func TestRandomEventsKeepTheInvariants(t *testing.T) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			c := chaos{world: world{t: t}, dice: rand.New(rand.NewPCG(seed, 0))}
+			c.failure = oneOf(&c, Refused, Refused, Unknown)
 			c.configure(c.config())
 			for n := range 100 {
 				c.event(n)
@@ -33,7 +34,8 @@ func TestRandomEventsKeepTheInvariants(t *testing.T) {
 type chaos struct {
 	world
 
-	dice *rand.Rand
+	dice    *rand.Rand
+	failure Verdict // the most common one
 }
 
 func oneOf[T any](c *chaos, values ...T) T { return values[c.dice.IntN(len(values))] }
@@ -76,7 +78,7 @@ func (c *chaos) job(e *Entry) (time.Duration, Result) {
 	if most := c.s.cfg.MaxHalfDone; most > 0 && !e.halfDone && e.class.operation.halfDone >= most {
 		c.t.Fatalf("%v starts although %d entries are half done", e.Owner, most)
 	}
-	r := Result{Verdict: oneOf(c, Neutral, Succeeded, Failed, Refused, Refused, Refused, Refused, Refused)}
+	r := Result{Verdict: oneOf(c, Neutral, Succeeded, Failed, c.failure, c.failure, c.failure, Refused, Refused)}
 	if r.Verdict == Refused {
 		r.RetryAfter, r.HalfDone = oneOf(c, 0, 0, time.Second, 10*time.Minute), oneOf(c, true, false)
 		r.Keep, r.Delay = true, max(r.RetryAfter, time.Second)

@@ -51,9 +51,8 @@ func (ds Delays) encode(topic [16]byte, base int64, limit int) string {
 			}
 			prev = d
 		}
-		body = binary.BigEndian.AppendUint32(body, checksumAt(base, append(topic[:], body...)))
-		if encoding().EncodedLen(len(body)) <= limit {
-			return encoding().EncodeToString(body)
+		if text := seal(body, topic, base); len(text) <= limit {
+			return text
 		}
 	}
 	return ""
@@ -61,14 +60,8 @@ func (ds Delays) encode(topic [16]byte, base int64, limit int) string {
 
 // parseDelays reverses encode. It ignores text that is not for this topic and offset.
 func parseDelays(text string, topic [16]byte, base int64) (ds Delays) {
-	data, err := encoding().DecodeString(text)
-	end := len(data) - checksumSize
-	if err != nil || end < 0 ||
-		binary.BigEndian.Uint32(data[end:]) != checksumAt(base, append(topic[:], data[:end]...)) {
-		return nil
-	}
 	var d delay
-	for body := data[:end]; len(body) > 0; {
+	for body := unseal(text, topic, base); len(body) > 0; {
 		var n [3]int64
 		for i := range n {
 			v, size := binary.Varint(body)

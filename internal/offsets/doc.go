@@ -1,6 +1,10 @@
 // Package offsets tracks which offsets of a Kafka partition are done, in any order. It uses no client, clock or lock.
 //
-// A commit names one offset, so the next owner would redeliver all finished records above it, at one store write each.
-// The commit's metadata therefore carries a map of them.
-// The map is used only if it certainly describes the same records.
+// A commit names one offset, so the next owner would redeliver all finished records above it. The commit's metadata
+// therefore carries a map of them. The map is used only if it certainly describes the same records.
+//
+// The metadata is small, and two kinds of finished records compete for it:
+//   - An acked record may be left out. The store answers its redelivery, at the cost of one write.
+//   - A copied record has gone to another topic, such as that of the dead letters. Its redelivery would run or copy it
+//     again, so it has priority. The caller must stop making copies before they overflow: see [Tracker.Fill].
 package offsets

@@ -75,6 +75,13 @@ func handlerCases() []stepCase {
 	const passedOn = "not_allowed → retryable: attempt 2, code job_over_steps"
 	const onlyTheStep = "not allowed: its handler may have more to do"
 	return []stepCase{
+		{
+			"The first claim of a Call marks its step",
+			store.Record{Key: retryable().Key},
+			claimBy(store.HandlerCall),
+			"claimed → in_progress: attempt 1, marks refund",
+		},
+		{"A later claim does not", retryable(), claimBy(store.HandlerCall), "claimed → in_progress: attempt 2"},
 		{"A Job never runs over a finished step, and the attempt counts", having(retryable(), held), job, passedOn},
 		{"Nor over a step in doubt", having(retryable(), "pay in_doubt"), job, passedOn},
 		{

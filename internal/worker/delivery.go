@@ -40,15 +40,17 @@ type Delivery struct {
 	lane          *lane
 	returnsBefore uint64 // order.returns when the receive began
 
-	// Worker.mu guards these. The owner may read passedOn, lingers and decidedAt without it.
+	// Worker.mu guards these. The owner may read passedOn, lingerUntil and decidedAt without it.
 	entry     flow.Entry // the state
 	index     int        // in Worker.held
-	passedOn  bool       // It goes back because all slots are taken for long.
-	lingers   bool       // Its ack may wait for others, to share a call to the broker.
+	passedOn  bool       // It goes back so that another worker can run it.
+	leftLane  bool       // Its group has gone on without waiting for its ack.
 	hungSince time.Time  // when its handler was first seen to ignore its context
 	extendAt  time.Time  // zero if no extension is to come
 	decidedAt time.Time  // when its job returned for the last time
 	extension *extension // nil unless one is under way
+	// lingerUntil is set if its ack may wait for others, to share a call to the broker.
+	lingerUntil <-chan struct{}
 
 	// These belong to the owner.
 	end      settlement
@@ -77,12 +79,13 @@ func (d *Delivery) Started() bool { return d.started.Load() }
 // Skipped reports whether the worker nacks the delivery before its turn, because an earlier one failed or is slow.
 func (d *Delivery) Skipped() bool { return d.skipped }
 
-// PassedOn reports whether the worker nacks the delivery because all slots are taken by slow jobs.
+// PassedOn reports whether the worker nacks the delivery so that another worker can run it.
+// Either all slots are taken by slow jobs, or its hold time is over.
 func (d *Delivery) PassedOn() bool { return d.passedOn }
 
 // Took returns the time since a settled delivery arrived. An ack that lingers keeps nobody waiting, and does not count.
 func (d *Delivery) Took() time.Duration {
-	if d.lingers {
+	if d.lingerUntil != nil {
 		return d.decidedAt.Sub(d.Received)
 	}
 	return time.Since(d.Received)

@@ -21,6 +21,7 @@
 //     keeps the message, and goes on with step 5 after the delay.
 //  8. Otherwise Delivery.settle calls [queue.Source].Settle, which acks, nacks or dead-letters the message.
 //  9. Delivery.afterSettle forgets the delivery, and goes on with step 4 for the rest of its lane.
+//     A group on a shared queue does not wait for an ack, and has already gone on in step 7.
 //
 // [Handle] does steps 2 to 9 for one batch that the caller has received.
 //
@@ -65,8 +66,9 @@
 // The scheduler can only be as right as its input, which comes from Worker.newScheduler and Delivery.result.
 //
 // A job reports that the provider or the store has refused its message (refusal.go). The worker holds that message,
-// so it uses up no receives, and its class slows down. If the store fails a ping too, the circuit breaker opens:
-// nothing is received or started until the store answers (outage.go, circuit.go).
+// so its tries use up no receives, and its class slows down. If the store fails a ping too, the circuit breaker opens:
+// nothing is received or started until the store answers (outage.go, circuit.go). Either fault may be this worker's
+// own. So on a shared queue, a held message goes back when its hold time is over.
 //
 // # Order
 //

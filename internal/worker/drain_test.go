@@ -42,8 +42,8 @@ func TestDrainLetsHandlersFinish(t *testing.T) {
 				nacked++
 			}
 		}
-		if acked != 2 || nacked != 10 {
-			t.Errorf("%d acked and %d handed back at once, want 2 and the 10 that waited", acked, nacked)
+		if waited := r.ifShared(0, 10); acked != 2 || nacked != waited {
+			t.Errorf("%d acked and %d handed back at once, want 2 and the %d that waited", acked, nacked, waited)
 		}
 		if last := r.Queue.Journal.All(); last[len(last)-1] != "close" {
 			t.Errorf("the source was not closed last: %q", last[len(last)-1])
@@ -381,7 +381,7 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 
 // A stopping worker logs what it is waiting for.
 func TestDrainTellsItsProgress(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onExclusiveQueue(t, func(t *testing.T, r *rig) {
 		var log basetest.Page
 		r.Config.Logger, r.Config.Workers, r.Config.Drain = slog.New(slog.NewTextHandler(&log, nil)), 3, 23*time.Second
 		r.Handle = func(ctx context.Context, _ *dedupe.Operation, o order) (string, error) {

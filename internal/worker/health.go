@@ -34,6 +34,8 @@ type Work struct {
 	LeftBehind                     int
 	ProviderErr                    error
 	FailingSince                   time.Time
+	FailingWidely                  bool
+	SlowedSince                    time.Time
 	Parked                         int
 	BlockedGroups                  int
 	BlockedSince                   time.Time
@@ -52,6 +54,8 @@ func (w *Work) add(more Work) {
 	w.SettleFailures += more.SettleFailures
 	w.RunningSince = retry.Earliest(w.RunningSince, more.RunningSince)
 	w.FailingSince = retry.Earliest(w.FailingSince, more.FailingSince)
+	w.FailingWidely = w.FailingWidely || more.FailingWidely
+	w.SlowedSince = retry.Earliest(w.SlowedSince, more.SlowedSince)
 	w.BlockedSince = retry.Earliest(w.BlockedSince, more.BlockedSince)
 	if w.ProviderErr == nil {
 		w.ProviderErr = more.ProviderErr
@@ -118,7 +122,7 @@ func (w *Worker) snapshot() (h Health, oldest *Delivery) {
 func (w *Worker) countWorkLocked(h *Health, now time.Time) (oldest *Delivery) {
 	h.Operations = map[string]Work{}
 	for _, operation := range slices.Sorted(maps.Keys(w.operations)) { // The order keeps ProviderErr steady.
-		h.count(operation, w.failingWorkLocked(w.operations[operation], now))
+		h.count(operation, w.failingWorkLocked(operation, now))
 	}
 	w.order.eachBlocked(now, func(operation string, since time.Time) {
 		h.count(operation, Work{BlockedGroups: 1, BlockedSince: since})
@@ -133,8 +137,11 @@ func (w *Worker) countWorkLocked(h *Health, now time.Time) (oldest *Delivery) {
 	return oldest
 }
 
-func (w *Worker) failingWorkLocked(t *operationFailures, now time.Time) Work {
+func (w *Worker) failingWorkLocked(operation string, now time.Time) Work {
+	t := w.operations[operation]
 	work := Work{ExtendFailures: t.extendFailures, SettleFailures: t.settleFailures}
+	work.FailingWidely = w.circuit.has(storeDown) || t.recent.widespread(w.cfg.SeveralTenants, now)
+	work.SlowedSince = w.flow.SlowedSince(operation, now)
 	if t.provider.announced {
 		work.ProviderErr = t.provider.err
 	}

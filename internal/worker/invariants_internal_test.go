@@ -1,11 +1,18 @@
 package worker
 
-import "time"
+import (
+	"sync/atomic"
+	"time"
+)
+
+// Events counts the events of all workers. A test that reads it must not be parallel.
+var Events atomic.Int64
 
 // Every test of this package checks the scheduler's invariants after each event, while that is cheap.
 func init() { //nolint:gochecknoinits // The external tests have their own TestMain.
 	const mostChecked = 64
 	afterEvent = func(w *Worker) {
+		Events.Add(1)
 		if len(w.held) > mostChecked {
 			return
 		}

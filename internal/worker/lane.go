@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -20,6 +21,7 @@ func (w *Worker) advanceLocked(l *lane, now time.Time) {
 	l.since = now
 	switch {
 	case head == nil:
+		l.endLingering()
 	case early:
 		head.skipped = true
 		w.endLocked(head, settlement{Disposal: head.followerNack(wait)})
@@ -28,9 +30,48 @@ func (w *Worker) advanceLocked(l *lane, now time.Time) {
 	}
 }
 
-// settleHead settles the head of a lane as d.end says, and lets the lane go on.
+// planAckLocked lets an ack on a shared queue linger, unless a message would have to wait for it. A copy of a key
+// would. So would the next batch of a group, which the broker delivers only after the last ack of this one.
+func (w *Worker) planAckLocked(d *Delivery, now time.Time) {
+	grouped, alone := d.Message.Group != "", d.lane.alone()
+	switch {
+	case !grouped && alone:
+		d.lingerUntil = w.stopped
+	case grouped && !alone && d.skipping == nil && !d.redeliveredLocked():
+		// Deliveries that are being nacked cannot become the head. After a redelivery, this ack will probably fail, so
+		// it should neither share a call with the next delivery's ack nor be reported after it.
+		w.leaveLaneLocked(d, now)
+	}
+}
+
+// leaveLaneLocked lets a group go on before its head is acked. That keeps the order, because the head's outcome is
+// recorded: if the ack fails, the record answers the redelivery, and no handler runs.
+func (w *Worker) leaveLaneLocked(d *Delivery, now time.Time) {
+	l := d.lane
+	if l.lingerUntil == nil {
+		ctx, cancel := context.WithCancel(w.stop) // endLingering cancels it.
+		l.lingerUntil = ctx.Done()
+		l.flushAcks = cancel
+	}
+	d.lingerUntil = l.lingerUntil
+	d.leftLane = true
+	w.flow.LeaveLane(&d.entry)
+	w.order.done(l, d)
+	w.advanceLocked(l, now)
+}
+
+// endLingering sends the remaining acks of an empty lane, because the broker holds its group back until it has them.
+// Usually the lane's last ack has taken them along, but a nack does not.
+func (l *lane) endLingering() {
+	if l.lingerUntil != nil {
+		l.flushAcks()
+		l.lingerUntil = nil
+	}
+}
+
+// settleHead settles the head of a lane as d.end says, and lets the lane go on if it has waited for that.
 func (d *Delivery) settleHead() {
-	if d.skipping != nil { // Only one goroutine at a time settles a lane's deliveries, so they keep their order.
+	if d.skipping != nil { // Only one goroutine at a time nacks a lane's deliveries, so they keep their order.
 		<-d.skipping
 	}
 	guard.Finally(d.settle, d.afterSettle)
@@ -44,6 +85,10 @@ func (d *Delivery) afterSettle(fault error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.releaseLocked(d, fault)
+	if d.leftLane {
+		w.actLocked()
+		return
+	}
 	if d.laneMayPass() || d.replacedLocked() {
 		w.order.done(l, d)
 	} else {
@@ -69,13 +114,16 @@ func (d *Delivery) laneMayPass() bool {
 	return s.moved && d.Message.Group != "" && !d.skipped
 }
 
-// replacedLocked reports whether the delivery was lost before it ran, and its message has arrived again.
+// replacedLocked reports whether the delivery was lost before it ran or was passed on, and its message has arrived
+// again. A poll can bring a message back before its nack is answered.
 // The newer delivery then becomes the head, so the lane has no reason to go back to the queue.
 func (d *Delivery) replacedLocked() bool {
-	l := d.lane
 	lostUnstarted := d.end.Disposition == queue.Abandoned && !d.Started() && d.Lost() != nil
-	return lostUnstarted && len(l.positions[l.find(d)].here) > 1
+	return (lostUnstarted || d.passedOn) && d.redeliveredLocked()
 }
+
+// redeliveredLocked reports whether the lane holds another delivery of the same message.
+func (d *Delivery) redeliveredLocked() bool { return len(d.lane.positions[d.lane.find(d)].here) > 1 }
 
 // skipIfSlowLocked nacks the deliveries that have waited too long behind the head.
 // An outage of the store does not count as waiting, because the nacks would use up their deliveries.

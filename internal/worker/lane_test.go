@@ -179,7 +179,7 @@ func TestGroupsRunInParallelAndOneByOne(t *testing.T) {
 }
 
 func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onExclusiveQueue(t, func(t *testing.T, r *rig) {
 		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a" {
 				elapse(3 * time.Minute)
@@ -201,7 +201,7 @@ func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
 
 // Messages behind a later slow head are nacked in time, even if no new message joins the lane.
 func TestWhatIsLeftBehindALongSecondHeadIsHandedBack(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onExclusiveQueue(t, func(t *testing.T, r *rig) {
 		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			elapse(map[string]time.Duration{"a": 5 * time.Second, "b": 3 * time.Minute}[op.Key().ID])
 			return "done", nil

@@ -19,7 +19,7 @@ import (
 
 // Visibility 30 s, handlers of ten minutes: nothing is delivered twice, neither what runs nor what waits.
 func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onExclusiveQueue(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 2
 		r.Handle = workertest.Blocks(10 * time.Minute)
 		r.SendMany("k", 6)
@@ -254,7 +254,7 @@ func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 
 // If the source can no longer hide a message, a running handler goes on. A waiting message is left to another worker.
 func TestHoldThatIsOver(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onExclusiveQueue(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 1
 		r.Queue.Faults.Extend = func(*queue.Message) error { return fmt.Errorf("the queue: %w", queue.ErrHandedOver) }
 		r.Handle = workertest.Takes(25 * time.Second)
@@ -357,7 +357,7 @@ func (s departing) Describe() queue.Traits {
 
 // A message that another worker will have: its handler goes on if it runs, and is not started if it waits.
 func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onExclusiveQueue(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 1
 		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "", wait(ctx, 5*time.Second)

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -32,6 +33,11 @@ type lane struct {
 	head      *Delivery
 	since     time.Time     // when it became the head
 	skipping  chan struct{} // closed when the deliveries behind a slow head are nacked; usually nil
+
+	// lingerUntil is for the acks of the deliveries that have left the lane early. It is nil if none has.
+	// A stop closes it, and so does flushAcks.
+	lingerUntil <-chan struct{}
+	flushAcks   context.CancelFunc
 
 	// These back the slices of a lane with one message, which saves most messages two allocations.
 	firstPosition [1]position

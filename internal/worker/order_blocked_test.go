@@ -177,7 +177,7 @@ func (*manyGroups) Close(context.Context) error { return nil }
 
 func TestBlockedGroupsAreBounded(t *testing.T) {
 	basetest.SkipIfShort(t)
-	inBubble(t, func(t *testing.T, r *rig) {
+	inCostlyBubble(t, func(t *testing.T, r *rig) {
 		r.Handle = workertest.Fails(dedupe.RetryAfter(errPlain, time.Hour))
 		c, err := workertest.New(workertest.Operation, &manyGroups{n: 10_200}, memory.New(),
 			consumer.JSON(r.Run), consumer.Config{Recovery: dedupe.AtLeastOnce()})

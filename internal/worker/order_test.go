@@ -218,9 +218,7 @@ func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
 		if got := r.Order(); !slices.Equal(got, []string{"a", "b", "c"}) {
 			t.Errorf("ran %q, want all within 20 s", got)
 		}
-		if n := r.Queue.Count("nack"); n != 0 {
-			t.Errorf("%d handed back, want none", n)
-		}
+		r.wantNacksOnlyAfterHoldTimes()
 		r.WantEmpty()
 	})
 }
@@ -359,7 +357,7 @@ func (o *overlapping) Receive(ctx context.Context, limit int) ([]*queue.Message,
 
 // The worker has room again only after it has nacked the head. The answer that it then gets is older than the nack.
 func TestAnswerOfAnEarlierPollDoesNotOvertakeANack(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onSharedQueue(t, func(t *testing.T, r *rig) {
 		r.Queue.Eager, r.Source, r.Config.Workers = true, &overlapping{shared: shared{r.Queue, 0}}, 1
 		r.Handle = r.failsOnce("a", 500*time.Millisecond, 5*time.Second)
 		r.Queue.Send(grouped("g", "a", "b")...)
@@ -373,7 +371,7 @@ func TestAnswerOfAnEarlierPollDoesNotOvertakeANack(t *testing.T) {
 func TestMessagesBehindHeadsAreBounded(t *testing.T) {
 	const workers = 16
 	for size, most := range map[int]int{0: workers + 9*(workers+10), 1 << 20: workers + 32} {
-		inBubble(t, func(t *testing.T, r *rig) {
+		onSharedQueue(t, func(t *testing.T, r *rig) {
 			r.Source, r.Handle = shared{r.Queue, 1}, workertest.Takes(time.Hour)
 			body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", max(size-1000, 0)) + `"}`)
 			for i := range 400 {
@@ -393,7 +391,7 @@ func TestMessagesBehindHeadsAreBounded(t *testing.T) {
 }
 
 func TestJammedGroupGoesToAnotherWorkerInOrder(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onSharedQueue(t, func(t *testing.T, r *rig) {
 		r.Source, r.Config.Workers = shared{r.Queue, 0}, 1
 		r.Handle = r.failsOnce("slow", 10*time.Second, 0)
 		r.SendMany("quick", 30)
@@ -413,7 +411,7 @@ func TestJammedGroupGoesToAnotherWorkerInOrder(t *testing.T) {
 }
 
 func TestDelayedMessageLeavesItsRoomToOthers(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onSharedQueue(t, func(t *testing.T, r *rig) {
 		keys, err := limit.New(limit.Config{PerSecond: 0.2, Burst: 1})
 		if err != nil {
 			t.Fatal(err)

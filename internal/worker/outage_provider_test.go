@@ -97,7 +97,12 @@ func TestOneFailureAmongManyRetriesStopsNobody(t *testing.T) {
 		r.SendMany("retry", 300)
 		r.redeliver()
 		r.Work(time.Minute)
-		r.WantRuns("retry40", 1)
+		if n := len(of(r.Order(), "retry")); n <= 40 {
+			t.Errorf("got %d retries in a minute, want over 40", n)
+		}
+		if !r.Queue.Shared { // Hold times change the order.
+			r.WantRuns("retry40", 1)
+		}
 	})
 }
 
@@ -113,7 +118,7 @@ func TestDeclinedProbesDoNotDelayTheRecovery(t *testing.T) {
 	})
 }
 
-func TestStoreFailuresDuringAnOutageCostNoDelivery(t *testing.T) {
+func TestStoreFailuresDuringAnOutageCostNoExtraDelivery(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.Outage(time.Hour)
 		r.Queue.Send(grouped("g", "a", "b")...)
@@ -124,10 +129,8 @@ func TestStoreFailuresDuringAnOutageCostNoDelivery(t *testing.T) {
 			elapse(time.Minute)
 			r.Store.Fail(nil)
 		}
-		o.WantRecovery(2, 300)
-		if n := r.Queue.Count("nack"); n != 0 {
-			t.Errorf("got %d nacks, want none", n)
-		}
+		o.WantRecovery(2, r.ifShared(400, 300)) // Each delivery begins with quick tries.
+		r.wantNacksOnlyAfterHoldTimes()
 	})
 }
 
@@ -239,26 +242,74 @@ func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
 	})
 }
 
-func TestProbeWithAnotherErrorCostsNoDelivery(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Outage(time.Hour)
-		refuse := r.Handle
-		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
-			if op.Key().ID == "other0" && r.Ran("other0") > 1 {
+func TestEachRefusalMakesThreeOtherErrorsFree(t *testing.T) {
+	for _, others := range []int{3, 4} {
+		onExclusiveQueue(t, func(t *testing.T, r *rig) {
+			const refusals = 3
+			attempt := 0
+			r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+				attempt = op.Attempt()
+				switch before := r.Ran("k0") - 1; {
+				case before == refusals*(1+others):
+					return "done", nil
+				case before%(1+others) == 0:
+					return "", errRefused
+				}
 				return "", errPlain
 			}
-			return refuse(ctx, op, o)
+			r.SendMany("k", 1)
+			r.Work(10 * time.Minute)
+			r.WantEmpty()
+			if nacks, counted := r.Queue.Count("nack"), refusals*(others-3); nacks != counted || attempt != 1+counted {
+				t.Errorf("got %d nacks and attempt %d, want %d errors to count", nacks, attempt, counted)
+			}
+		})
+	}
+}
+
+func TestFreeErrorsAddUpToThirty(t *testing.T) {
+	for refusals, free := range map[int]int{2: 6, 12: 30} {
+		onExclusiveQueue(t, func(_ *testing.T, r *rig) {
+			r.Config.Ledger.AttemptBound = 1
+			r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+				if r.Ran("k0") <= refusals {
+					return "", errRefused
+				}
+				return "", errPlain
+			}
+			r.SendMany("k", 1)
+			r.Work(20 * time.Minute)
+			r.WantRuns("k0", refusals+free+1)
+		})
+	}
+}
+
+func TestOneRefusalDoesNotLiftTheAttemptBound(t *testing.T) {
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.Config.Ledger.AttemptBound = 3
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.Ran("k0") == 1 {
+				return "", errRefused
+			}
+			return "", errPlain
 		}
+		r.SendMany("k", 1)
+		r.Work(10 * time.Minute)
+		r.WantRuns("k0", 1+3+3) // the refusal, the free errors and the attempts
+		r.WantDead("m-k0", deadletter.Exhausted)
+	})
+}
+
+func TestPausedWorkerReportsNoOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(time.Hour)
 		r.SendMany("k", 10)
 		w := r.Start()
 		defer w.Stop()
 		elapse(time.Minute)
-		r.SendMany("other", 1)
-		if elapse(10 * time.Minute); r.Ran("other0") < 3 || r.Queue.Count("nack") != 0 {
-			t.Errorf("got %d runs and %d nacks, want it probed and kept", r.Ran("other0"), r.Queue.Count("nack"))
-		}
 		w.Pause()
-		if elapse(time.Second); w.Health().ProviderErr != nil {
+		elapse(time.Duration(r.ifShared(66, 1)) * time.Second) // An outage outlasts a hold time by a minute.
+		if w.Health().ProviderErr != nil {
 			t.Error("the worker still reports an outage, although it holds nothing to probe with")
 		}
 	})
@@ -300,7 +351,7 @@ func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, tenant := range map[string]consumer.Tenant{"no tenants": {}, "two": consumer.TenantAttribute("Tenant")} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *rig) {
+			inCostlyBubble(t, func(t *testing.T, r *rig) {
 				r.Config.Tenant, r.Queue.Visibility = tenant, 10*time.Minute
 				o := r.Outage(time.Hour)
 				r.SendMany("a", 5)
@@ -317,7 +368,7 @@ func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
 
 func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
 	basetest.SkipIfShort(t)
-	inBubble(t, func(t *testing.T, r *rig) {
+	inCostlyBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(0)
 		r.Config.Ledger.AttemptBound, r.Config.Workers, r.Queue.Visibility = 3, 1, time.Hour
 		r.SendMany("bad", 1)
@@ -328,9 +379,8 @@ func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
 			elapse(time.Millisecond)
 			r.WantRuns(fmt.Sprint("k", i), 1)
 		}
-		if elapse(23 * time.Hour); r.Queue.Count("nack") > 0 {
-			t.Errorf("got %d nacks within a day, want none", r.Queue.Count("nack"))
-		}
+		elapse(23 * time.Hour)
+		r.wantNacksOnlyAfterHoldTimes()
 		elapse(time.Hour)
 		r.WantDead("m-bad0", deadletter.Exhausted)
 	})

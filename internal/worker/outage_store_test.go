@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Claims fail for ten minutes: nothing runs, nothing more is received, what is held stays hidden, and no receive count
-// is burned.
+// Claims fail for ten minutes: nothing runs, and nothing more is received. So a held message loses one receive on a
+// shared queue, and otherwise none.
 func TestStoreOutageBurnsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 2
@@ -33,9 +34,7 @@ func TestStoreOutageBurnsNothing(t *testing.T) {
 		if n := r.Queue.Count("receive"); n > 3 {
 			t.Errorf("%d calls of Receive during the outage, want it to stop", n)
 		}
-		if n := r.Queue.Count("nack"); n != 0 {
-			t.Errorf("%d messages handed back during the outage, want none", n)
-		}
+		r.wantNacksOnlyAfterHoldTimes()
 		if h := w.Health(); h.Ready() || !errors.Is(h.StoreErr, errBroken) || h.Running != 0 {
 			t.Errorf("health %+v, want it not ready, with the cause", h)
 		}
@@ -50,8 +49,8 @@ func TestStoreOutageBurnsNothing(t *testing.T) {
 		w.Stop()
 		r.WantEmpty()
 		for _, e := range r.Queue.Entries {
-			if len(e.Receives) != 1 || r.Ran(strings.TrimPrefix(e.Message.ID, "m-")) != 1 {
-				t.Errorf("message %s was received %d times and ran %d times, want once each",
+			if len(e.Receives) > r.ifShared(2, 1) || r.Ran(strings.TrimPrefix(e.Message.ID, "m-")) != 1 {
+				t.Errorf("message %s was received %d times and ran %d times",
 					e.Message.ID, len(e.Receives), r.Ran(strings.TrimPrefix(e.Message.ID, "m-")))
 			}
 		}
@@ -69,8 +68,8 @@ func TestNothingIsReceivedDuringAnOutage(t *testing.T) {
 		if n := len(r.Queue.Entry("m-b").Receives); n != 0 {
 			t.Errorf("received %d times during the outage, want not at all, not even by the poll that was under way", n)
 		}
-		if h := w.Health(); h.Held != 1 || h.ReceiveErr != nil {
-			t.Errorf("health %+v, want the one held of before, and no fault of the queue", h)
+		if h := w.Health(); h.Held != r.ifShared(0, 1) || h.ReceiveErr != nil {
+			t.Errorf("health %+v, want no new message held, and no fault of the queue", h)
 		}
 		r.Store.Fail(nil)
 		elapse(time.Minute)
@@ -200,16 +199,20 @@ func TestUnreadableRecordStopsNothing(t *testing.T) {
 		r.SendMany("bad", 20)
 		r.Queue.Send(message("first", `{"amount":1}`))
 		w := r.Start()
-		for i := range 100 {
+		healthy := r.ifShared(180, 100)
+		for i := range healthy {
 			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
 			elapse(10 * time.Second)
 		}
 		w.Stop()
-		for i := range 100 {
+		for i := range healthy {
 			r.WantRuns(fmt.Sprint("k", i), 1)
 		}
 		for i := range 20 {
-			if e := r.Queue.Entry(fmt.Sprint("m-bad", i)); e.Gone || len(e.Delays) == 0 || e.Delays[0] < time.Minute {
+			e := r.Queue.Entry(fmt.Sprint("m-bad", i))
+			// The first hold times are too short to tell a bad record from a throttled one.
+			noticed := slices.IndexFunc(e.Delays, func(d time.Duration) bool { return d >= time.Minute })
+			if e.Gone || noticed < 0 || noticed > r.ifShared(12, 0) {
 				t.Errorf("message bad%d: gone %v, handed back for %v, want it kept and handed back",
 					i, e.Gone, e.Delays)
 			}
@@ -217,7 +220,7 @@ func TestUnreadableRecordStopsNothing(t *testing.T) {
 	})
 }
 
-// One key is throttled for a minute while all others work: it waits, and is not handed back.
+// One key is throttled for a minute while all others work: it waits, and does not count as unusable.
 func TestBrownOutOfOneKeyBurnsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out atomic.Bool
@@ -239,21 +242,18 @@ func TestBrownOutOfOneKeyBurnsNothing(t *testing.T) {
 		elapse(time.Minute)
 		w.Stop()
 		r.WantRuns("hot", 1)
-		if n := len(r.Queue.Entry("m-hot").Receives); n != 1 {
-			t.Errorf("received %d times, want once", n)
-		}
+		r.wantNacksOnlyAfterHoldTimes()
+		r.wantDeliveries(r.ifShared(5, 1))
 	})
 }
 
-func TestOutageEndsWithNacksAtShutdownOnly(t *testing.T) {
+func TestStopInAnOutageLeavesNoMessageHidden(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Store.Fail(errBroken)
 		r.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`))
 		w := r.Start()
 		elapse(5 * time.Minute)
-		if n := r.Queue.Count("nack"); n != 0 {
-			t.Errorf("%d handed back during the outage", n)
-		}
+		r.wantNacksOnlyAfterHoldTimes()
 		if took := w.Stop(); took > 10*time.Second {
 			t.Errorf("the stop took %v", took)
 		}
@@ -367,8 +367,9 @@ func TestWritesAloneFailingIsOneFault(t *testing.T) {
 				t.Fatalf("ready %v, store error %v, while nothing can be written", h.Ready(), h.StoreErr)
 			}
 		}
-		if nacks, calls := r.Queue.Count("nack"), r.Store.Asked(); nacks != 0 || calls > 8000 {
-			t.Errorf("got %d nacks and %d calls to the store, want no nack, and a back-off", nacks, calls)
+		r.wantNacksOnlyAfterHoldTimes()
+		if calls := r.Store.Asked(); calls > 8000 {
+			t.Errorf("got %d calls to the store, want a back-off", calls)
 		}
 		r.Store.Fail(nil)
 		elapse(2 * time.Minute)

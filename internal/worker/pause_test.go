@@ -25,8 +25,8 @@ func TestPause(t *testing.T) {
 			!h.PausedSince.Equal(time.Now().Add(-time.Second)) || !h.Ready() || !h.Live() {
 			t.Errorf("health %+v, want the two that run and no others, paused for a second, and nothing wrong", h)
 		}
-		if n := r.Queue.Count("nack"); n != 10 {
-			t.Errorf("%d messages went back, want the 10 that waited", n)
+		if n, waited := r.Queue.Count("nack"), r.ifShared(0, 10); n != waited {
+			t.Errorf("%d messages went back, want the %d that waited", n, waited)
 		}
 		asked := r.Queue.Count("receive")
 		elapse(time.Hour)
@@ -125,7 +125,7 @@ func (p *polled) Describe() queue.Traits {
 
 // A Receive that began before a pause returns the successor of a message that the pause nacked. The order still holds.
 func TestLateAnswerDoesNotOvertakeInAPause(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onExclusiveQueue(t, func(t *testing.T, r *rig) {
 		r.Queue.Eager, r.Config.Workers = true, 1
 		r.Handle = workertest.Blocks(time.Second)
 		r.Queue.Faults.Nack = func(*queue.Message) error {

@@ -284,6 +284,9 @@ func (j *job) decide() queue.Disposal {
 	switch {
 	case !j.Started() || s.chance(j.Key, 10):
 		return j.backOff()
+	case s.providerDown.Load() && s.chance(j.Key, 10):
+		j.OutcomeUnknown()
+		return j.backOff()
 	case s.providerDown.Load() || s.chance(j.Key, 5) || j.Class.Tenant == "bad" && !s.calm.Load():
 		delay := time.Duration(s.roll(j.Key, 10)/9) * 10 * time.Minute
 		return j.ProviderRefused(errStorm, delay, s.chance(j.Key, 10))
@@ -315,7 +318,11 @@ type entry struct {
 func (s *storm) shared() bool { return s.seed%2 == 1 }
 
 func (s *storm) Describe() queue.Traits {
-	return queue.Traits{Visibility: visibility, Shared: s.shared()}
+	traits := queue.Traits{Visibility: visibility, Shared: s.shared()}
+	if s.seed%4 == 1 { // Every other shared queue has a limit.
+		traits.MaxReceives = 100
+	}
+	return traits
 }
 
 func (*storm) Close(context.Context) error { return nil }

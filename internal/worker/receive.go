@@ -185,7 +185,7 @@ func (w *Worker) releaseLocked(d *Delivery, fault error) time.Time {
 	w.held[last] = nil
 	w.held = w.held[:last]
 	w.flow.Remove(&d.entry)
-	w.noteReleaseLocked(d)
+	w.endEmptyOutagesLocked(d.Class)
 	if d.end.err != nil {
 		w.failuresOfLocked(d).settleFailures++
 	}

@@ -214,7 +214,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 // OPS-06: 100,000 messages are offered to a worker of zero-valued settings.
 func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
 	basetest.SkipIfShort(t)
-	inBubble(t, func(t *testing.T, r *rig) {
+	inCostlyBubble(t, func(t *testing.T, r *rig) {
 		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all
 		for i := range 100_000 {
 			m := message(fmt.Sprint("k", i), "")
@@ -233,8 +233,9 @@ func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
 			t.Errorf("health %+v, want at most 26 held and 16 running", h)
 		}
 		w.Stop()
-		if r.Queue.MaxHeld > 26 || r.MaxRun != 16 {
-			t.Errorf("%d held and %d running at most, want 26 and 16", r.Queue.MaxHeld, r.MaxRun)
+		most := r.ifShared(16+20, 26) // On a shared queue, 20 messages take no room while they are acked.
+		if r.Queue.MaxHeld > most || r.MaxRun != 16 {
+			t.Errorf("%d held and %d running at most, want %d and 16", r.Queue.MaxHeld, r.MaxRun, most)
 		}
 		if n := len(r.Order()); n < 9*16 {
 			t.Errorf("%d handlers in ten seconds, want 16 a second", n)

@@ -34,7 +34,7 @@ func TestHealthyWorkWaitsAFifthOfASecondForEachRefusedMessage(t *testing.T) {
 	for _, refuser := range []string{"provider", "store"} {
 		for _, tenants := range []int{0, 1, 2} {
 			t.Run(fmt.Sprint(refuser, ", tenants: ", tenants), func(t *testing.T) {
-				inBubble(t, func(t *testing.T, r *rig) {
+				inCostlyBubble(t, func(t *testing.T, r *rig) {
 					if r.Outage(0); refuser == "store" {
 						r.denyRecords("bad")
 					}
@@ -196,7 +196,7 @@ func TestThreeHoursOfOutageWithAFullRoomNeedFiveDeliveries(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, tenant := range map[string]consumer.Tenant{"no tenants": {}, "one": consumer.TenantAttribute("Tenant")} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *rig) {
+			onSharedQueue(t, func(t *testing.T, r *rig) {
 				r.Config.Tenant, r.Queue.Visibility = tenant, 10*time.Minute
 				r.Source = shared{r.Queue, 5}
 				o := r.Outage(3 * time.Hour)
@@ -260,7 +260,8 @@ func TestOutageLeavesNoMoreHalfDoneThanAllowed(t *testing.T) {
 			if o.WantRecovery(100, 900); holds.Load() != 100 {
 				t.Errorf("got %d holds in all, want 100", holds.Load())
 			}
-			r.wantDeliveries(1)
+			r.wantNacksOnlyAfterHoldTimes()
+			r.wantDeliveries(r.ifShared(20, 1))
 		})
 	}
 }
@@ -324,7 +325,9 @@ func TestEachMessageThatIsAlwaysRefusedAddsAtMostOneGap(t *testing.T) {
 		r.SendMany("bad", 10)
 		r.SendMany("k", 1)
 		defer r.Start().Stop()
-		elapse(30*time.Minute + 11*15*time.Second)
+		// After its hold time, the healthy message loses its place in line, and a bad one gets an early second try.
+		laps := r.ifShared(4, 1)
+		elapse(30*time.Minute + time.Duration(laps)*11*15*time.Second)
 		if paid, _ := o.Counts(); paid != 1 {
 			t.Error("nothing is paid after the outage")
 		}
@@ -339,14 +342,17 @@ func TestOneSuccessInAnOutageCostsFewDeliveries(t *testing.T) {
 		defer r.Start().Stop()
 		elapse(time.Minute)
 		r.SendMany("lucky", 1)
-		if elapse(time.Minute); r.Queue.Count("nack") > 10 {
+		elapse(time.Minute)
+		if r.Queue.Shared {
+			r.wantNacksOnlyAfterHoldTimes()
+		} else if r.Queue.Count("nack") > 10 {
 			t.Errorf("got %d nacks, want at most 10", r.Queue.Count("nack"))
 		}
 	})
 }
 
 func TestOtherWorkersShareWhatAnOutageHasLeft(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onSharedQueue(t, func(t *testing.T, r *rig) {
 		r.Config.Workers, r.Source = 1, shared{r.Queue, 5}
 		back := time.Now().Add(time.Minute)
 		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {

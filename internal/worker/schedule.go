@@ -36,6 +36,9 @@ func deliveryOf(e *flow.Entry) *Delivery { return e.Owner.(*Delivery) } //nolint
 func (w *Worker) actLocked() {
 	for _, r := range w.flow.TakeReturns() {
 		d := deliveryOf(r.Entry)
+		if r.Why == flow.HoldExpired {
+			w.expectedBack[d.Class] = time.Now().Add(redeliveryGrace)
+		}
 		if r.Why == flow.Overflow {
 			w.endLocked(d, settlement{Disposal: d.overflowNack()})
 		} else {
@@ -249,9 +252,9 @@ func (w *Worker) freeSlot(d *Delivery) (settle bool) {
 	}
 	d.skipping = d.lane.skipping
 	d.decidedAt = now
-	// The next message of a group, or a copy of the key, would wait for a lingering ack.
-	d.lingers = w.traits.Shared && !w.oneBatch && d.end.Disposition == queue.Acked &&
-		d.Message.Group == "" && d.lane.alone()
+	if w.traits.Shared && !w.oneBatch && d.end.Disposition == queue.Acked {
+		w.planAckLocked(d, now)
+	}
 	return true
 }
 

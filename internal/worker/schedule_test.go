@@ -99,7 +99,7 @@ func TestStopKeepsTheRestOfARetryAfter(t *testing.T) {
 
 func TestStopDelaysAnInterruptedMessageThatHasNoReceiveToSpare(t *testing.T) {
 	for limit, wantsDelay := range map[int]bool{5: true, 100: false} {
-		inBubble(t, func(t *testing.T, r *rig) {
+		onSharedQueue(t, func(t *testing.T, r *rig) {
 			log := r.logNacks(shared{r.Queue, limit})
 			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				return "", wait(ctx, time.Hour)
@@ -116,7 +116,7 @@ func TestStopDelaysAnInterruptedMessageThatHasNoReceiveToSpare(t *testing.T) {
 
 // A source that is not shared and has no limit keeps the message in its memory, so a long delay would save nothing.
 func TestOverflowKeepsItsOrderAndReturnsSoonIfThatIsFree(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onExclusiveQueue(t, func(t *testing.T, r *rig) {
 		log := r.logNacks(r.Queue)
 		r.Config.Tenant = consumer.TenantAttribute("Tenant")
 		r.Outage(0)
@@ -161,7 +161,7 @@ func TestProviderErrLastsWhileAnyTenantIsRefused(t *testing.T) {
 
 // A client repeats one request while the provider refuses it. The copies share a lane, so none can overflow by itself.
 func TestCopiesOfOneRefusedKeyDoNotStopTheWorker(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
+	onSharedQueue(t, func(t *testing.T, r *rig) {
 		r.Source = shared{r.Queue, 100}
 		r.Outage(0)
 		r.sendLarge("bad", 60)
@@ -176,7 +176,7 @@ func TestCopiesOfOneRefusedKeyDoNotStopTheWorker(t *testing.T) {
 
 func TestStopAfterALongOutageHidesNoGroupForLong(t *testing.T) {
 	for _, headRuns := range []bool{false, true} {
-		inBubble(t, func(t *testing.T, r *rig) {
+		onSharedQueue(t, func(t *testing.T, r *rig) {
 			log := r.logNacks(shared{r.Queue, 100})
 			r.Queue.Visibility = time.Hour
 			back := time.Now().Add(2 * time.Hour)

@@ -57,9 +57,7 @@ func (d *Delivery) tellSource() context.Context {
 	}
 	ctx := d.withValues(d.w.settleTimeout.context())
 	how := s.Disposal
-	if d.lingers {
-		how.LingerUntil = d.w.stopped
-	}
+	how.LingerUntil = d.lingerUntil
 	s.moved, s.err = d.w.source.settle(ctx, d.Message, how)
 	return ctx
 }

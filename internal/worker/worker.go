@@ -23,8 +23,9 @@ import (
 //
 // Invariants:
 //
-//   - A delivery is in held, in its lane and in the scheduler from holdLocked until releaseLocked. It is released once.
-//   - Only the head of a lane runs. The next delivery becomes the head only after the source has answered for this one.
+//   - A delivery is in held and in the scheduler from holdLocked until releaseLocked. It is released once.
+//   - Only the head of a lane runs. It leaves the lane to the next delivery when the source has answered for it.
+//     Only the ack of a group's message on a shared queue is not waited for: see leaveLaneLocked.
 //   - Only a job acks or dead-letters a message. By itself the worker nacks or abandons, so it never loses a message.
 //   - While the circuit has a reason, no receive begins and no job starts.
 //   - Whatever may let a job start is followed by actLocked, at once or through the monitor. Otherwise a slot would
@@ -89,6 +90,7 @@ func New(source queue.Source, p Processor, cfg Config) (*Worker, error) {
 	w := &Worker{source: safeSource{source}, processor: p, cfg: cfg, log: cfg.Logger, room: make(chan struct{}, 1)}
 	w.pool.work.L = &w.mu
 	w.operations = map[string]*operationFailures{}
+	w.expectedBack = map[flow.Class]time.Time{}
 	return w, nil
 }
 

@@ -7,7 +7,8 @@
 //
 // localstack/README.md has a whole test, and says how to start a server.
 //
-// Time is real here, so each retry takes seconds. Test retries and crashes with package consumertest.
+// Time is real here, so each retry takes seconds, and five unknown outcomes in a row slow the worker down.
+// Test retries, crashes and unknown outcomes with package consumertest.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 package localtest

@@ -373,3 +373,25 @@ func TestAPreviewNamesTheTopicAndALetterWithoutOneStays(t *testing.T) {
 		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[from-us]")
 	}, func(c *console.Config) { c.Client.Queues["refund"] = twoTopics{c.Client.Queues["refund"]} })
 }
+
+// lostCommit fails to close, as Kafka does if it has not recorded a redrive.
+type lostCommit struct{ operator.Queue }
+
+type failingClose struct{ queue.Source }
+
+func (s failingClose) Close(ctx context.Context) error {
+	return errors.Join(s.Source.Close(ctx), errors.New("the commit failed"))
+}
+
+func (q lostCommit) Open(ctx context.Context) (*operator.Redriver, error) {
+	route, err := q.Queue.Open(ctx)
+	route.Dead = failingClose{route.Dead}
+	return route, err
+}
+
+func TestARedriveShowsThatItsLastCommitFailed(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("a")
+		look(w).Press("Preview the redrive").Press("Redrive", "reason=fixed").Has("Error", "commit failed")
+	}, func(c *console.Config) { c.Client.Queues["refund"] = lostCommit{c.Client.Queues["refund"]} })
+}

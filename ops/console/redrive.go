@@ -155,7 +155,10 @@ func (c *Console) sendBack(ctx context.Context, t *tray, l letter, by admin.Acto
 		}
 	}
 	if len(t.letters) == 0 {
-		c.emptyTray(ctx, t)
+		if err := t.handBack(ctx); err != nil {
+			o.label = label{"Error", toneBad}
+			o.Detail += " But the redrive did not end cleanly: " + err.Error()
+		}
 	}
 	return o
 }

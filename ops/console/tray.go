@@ -132,10 +132,10 @@ func (c *Console) handBack(ctx context.Context, _ visit, t *tray) (page, error) 
 	return page{location: "letters"}, t.handBack(ctx)
 }
 
-// emptyTray only logs a failure, because the broker shows the letters again by itself.
+// emptyTray only logs a failure, because no request waits for it.
 func (c *Console) emptyTray(ctx context.Context, t *tray) {
 	if err := t.handBack(ctx); err != nil {
-		c.cfg.Logger.WarnContext(ctx, "console: dead letters were not handed back", "err", err)
+		c.cfg.Logger.ErrorContext(ctx, "console: the dead-letter queue did not close cleanly", "err", err)
 	}
 }
 

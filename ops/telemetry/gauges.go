@@ -19,12 +19,12 @@ type gauges struct {
 	began time.Time
 
 	up, held, parked, running, hung, leftBehind, unwritten, unusable metric.Int64ObservableGauge
-	blocked, questions, listed, unknown, abandoned, unsent           metric.Int64ObservableGauge
+	blocked, questions, listed, unknown, abandoned, unsent, widely   metric.Int64ObservableGauge
 
 	receiveAge, runningAge, pausedAge, failingAge     metric.Float64ObservableGauge
 	unwrittenAge, blockedAge, listedAge, abandonedAge metric.Float64ObservableGauge
 
-	readAge, unsentAge metric.Float64ObservableGauge
+	readAge, unsentAge, slowedAge metric.Float64ObservableGauge
 
 	extendFailures, settleFailures metric.Int64ObservableCounter
 }
@@ -47,11 +47,13 @@ func newGauges(m *observables) *gauges {
 		unknown:    m.gauge("claimonce.unknown.records", "{record}", "Listed records whose outcome is unknown."),
 		abandoned:  m.gauge("claimonce.abandoned.records", "{record}", "Records with expired leases in the last scan."),
 		unsent:     m.gauge("claimonce.unsent.records", "{record}", "Listed records with unsent outgoing messages."),
+		widely:     m.gauge("claimonce.failing.widely", "{worker}", "1 if no one key or tenant explains the failures."),
 
 		receiveAge:   m.seconds("claimonce.receive.age", "Time since the broker last answered."),
 		runningAge:   m.seconds("claimonce.handlers.running.age", "Time since the oldest running handler started."),
 		pausedAge:    m.seconds("claimonce.paused.age", "Time since the consumer was paused; 0 if it is not."),
 		failingAge:   m.seconds("claimonce.failing.age", "Time for which messages have failed and none has succeeded."),
+		slowedAge:    m.seconds("claimonce.slowed.age", "Time for which unknown outcomes have slowed the operation."),
 		unwrittenAge: m.seconds("claimonce.outcomes.unwritten.age", "Age of the oldest unwritten outcome."),
 		blockedAge:   m.seconds("claimonce.groups.blocked.age", "Longest time that a group has waited for its head."),
 		listedAge:    m.seconds("claimonce.attention.age", "Longest time that a record has needed attention."),
@@ -116,6 +118,8 @@ func (g *gauges) observeHandlers(o metric.Observer, operation string, w *consume
 	o.ObserveInt64(g.unusable, int64(w.UnusableRecords), all)
 	o.ObserveFloat64(g.runningAge, secondsSince(w.RunningSince), all)
 	o.ObserveFloat64(g.failingAge, secondsSince(w.FailingSince), all)
+	o.ObserveInt64(g.widely, oneIf(w.FailingWidely), all)
+	o.ObserveFloat64(g.slowedAge, secondsSince(w.SlowedSince), all)
 	o.ObserveFloat64(g.unwrittenAge, secondsSince(w.UnwrittenSince), all)
 }
 

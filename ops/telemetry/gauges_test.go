@@ -52,6 +52,24 @@ func TestProviderOutageBlamesOnlyTheProvider(t *testing.T) {
 	})
 }
 
+func TestUnknownOutcomesShowAsASlowdown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{})
+		for _, key := range []string{"a", "b", "c", "d", "e"} {
+			r.queue.Send(message(key, "{}"))
+		}
+		const during, after = 90500 * time.Millisecond, 16 * time.Minute
+		r.wantAfter(during, "claimonce.slowed.age", 90)
+		r.wantAfter(during+1, "claimonce.failing.widely", 1)
+		r.wantAfter(after, "claimonce.slowed.age", 0)
+		r.wantAfter(after+1, "claimonce.failing.widely", 0)
+		r.work(after+time.Minute, func(context.Context, *dedupe.Operation, refund) (string, error) {
+			return "", context.DeadlineExceeded
+		}, consumer.Config{Recovery: dedupe.AtMostOnce()})
+	})
+}
+
 // noRenewals lets every lease expire.
 type noRenewals struct{ store.Store }
 
@@ -157,7 +175,7 @@ func TestPartitions(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, telemetry.Config{System: telemetry.Kafka})
 	newConsumer(t, r.Telemetry, partitioned{r.queue.Source(), []kafka.Partition{
-		{Topic: "refunds", Position: 90, End: 100, Open: 3, Since: time.Now().Add(-time.Hour)},
+		{Topic: "refunds", Position: 40, End: 100, Lag: 10, Open: 3, Since: time.Now().Add(-time.Hour)},
 		{Topic: "refunds", Partition: 1, Position: -1, End: 100},
 	}}, r.store, done, consumer.Config{})
 	first := attribute.String("messaging.destination.partition.id", "0")

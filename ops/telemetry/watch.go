@@ -161,6 +161,7 @@ type partition = struct {
 	Partition int32
 	Position  int64
 	End       int64
+	Lag       int64
 	Open      int
 	Since     time.Time
 	Paused    bool
@@ -179,7 +180,7 @@ func (t *Telemetry) watchPartitions(from func() []partition) error {
 				semconv.MessagingDestinationPartitionID(strconv.Itoa(int(p.Partition))),
 			)
 			if p.Position >= 0 {
-				o.ObserveInt64(lag, max(p.End-p.Position, 0), of)
+				o.ObserveInt64(lag, p.Lag, of)
 			}
 			o.ObserveInt64(open, int64(p.Open), of)
 			o.ObserveFloat64(still, secondsSince(p.Since), of)

@@ -27,7 +27,7 @@ func check(ctx context.Context, args []string) error {
 	}
 	got := guard.Figures{}
 	var errs []error
-	for _, c := range contest.Select(contest.Own(), "claimonce") {
+	for _, c := range contest.Select(contest.Own(), "sqs claimonce,kafka claimonce") {
 		errs = append(errs, least(ctx, harness, c, got))
 	}
 	if err := errors.Join(append(errs, harness.Close())...); err != nil {

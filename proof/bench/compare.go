@@ -51,13 +51,13 @@ func compare(ctx context.Context, args []string) error {
 func (c *comparison) parse(args []string) error {
 	flags := flag.NewFlagSet("compare", flag.ContinueOnError)
 	flags.IntVar(&c.rounds, "rounds", 5, "how often each contender runs; the medians count")
-	flags.IntVar(&c.messages, "messages", 10_000, "of each run over SQS, and on PostgreSQL")
-	flags.IntVar(&c.records, "records", 100_000, "of each run over Kafka")
+	flags.IntVar(&c.messages, "messages", 10_000, "of each run with DynamoDB or PostgreSQL")
+	flags.IntVar(&c.records, "records", 100_000, "of each run over Kafka with records in memory")
 	flags.IntVar(&c.workers, "workers", 64, "handlers at a time")
 	flags.DurationVar(&c.latency, "latency", 0, "added to each call of DynamoDB and SQS; AWS's take some milliseconds")
 	flags.DurationVar(&c.receives, "receives", 0, "added to each ReceiveMessage; default: the same as -latency")
 	flags.StringVar(&c.only, "only", "",
-		`parts (crashes, sqs, kafka, postgres) or contenders ("sqs claimonce"), with commas between them`)
+		`parts (crashes, sqs, kafka, dynamodb, postgres) or contenders ("sqs claimonce"), with commas between them`)
 	flags.StringVar(&c.brokers, "brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
 		"an Apache Kafka to use, host:port with commas; default: a fake in the server process")
 	flags.StringVar(&c.out, "out", "", "folder of the pages to renew; default: the tables are only printed")
@@ -121,9 +121,9 @@ func (c *comparison) plan(of contest.Contender) contest.Plan {
 	p.Receives = cmp.Or(c.receives, c.latency)
 	if of.Transport == contest.Kafka {
 		p.Messages = c.records
-		if c.brokers != "" {
-			p.Brokers = strings.Split(c.brokers, ",")
-		}
+	}
+	if c.brokers != "" {
+		p.Brokers = strings.Split(c.brokers, ",")
 	}
 	return p
 }

@@ -12,19 +12,21 @@ import (
 
 	"github.com/claimonce/claimonce/proof/bench/contest"
 	"github.com/claimonce/claimonce/proof/bench/report"
+	"github.com/claimonce/claimonce/proof/bench/server"
 )
 
-// scale runs claimonce and the hand-written loop over SQS with one thing changed at a time.
+// scale measures how the costs grow. Each part renews only its own figures.
 func scale(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("scale", flag.ContinueOnError)
 	rounds := flags.Int("rounds", 3, "how often each runs; the medians count")
-	messages := flags.Int("messages", 5000, "of each run at most; where calls take long there are fewer")
+	messages := flags.Int("messages", 5000, "of each run over SQS at most; where calls take long there are fewer")
 	workers := flags.String("workers", "16,64,256", "handlers at a time")
 	latencies := flags.String("latencies", "10", "milliseconds that each call of DynamoDB and SQS takes longer")
 	processes := flags.String("processes", "1,2,4", "that share a queue, with 16 handlers each")
 	records := flags.String("records", "10000,1000000",
 		"in the table before; a million take some 2 GB in the server process")
-	out := flags.String("out", "", "folder for the tables in Markdown and the plot; default: none are written")
+	only := flags.String("only", "", "one part: sqs or tenants")
+	out := flags.String("out", "", "folder of the page to renew; default: the tables are only printed")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -40,6 +42,48 @@ func scale(ctx context.Context, args []string) error {
 		numbers[name] = parsed
 	}
 	s := scaling{Scaling: report.Scaling{Machine: report.ThisMachine(), Rounds: *rounds, Messages: *messages}}
+	switch *only {
+	case "":
+		return errors.Join(s.overSQS(ctx, numbers, *out), scaleTenants(ctx, *rounds, *out))
+	case "sqs":
+		return s.overSQS(ctx, numbers, *out)
+	case "tenants":
+		return scaleTenants(ctx, *rounds, *out)
+	}
+	return fmt.Errorf("-only: no part is called %q; use sqs or tenants", *only)
+}
+
+// scaleTenants fails if many tenants make a message much dearer. Each held message then has a tenant of its own.
+func scaleTenants(ctx context.Context, rounds int, out string) error {
+	const workers, messages, maxRatio = 4096, 30_000, 2
+	one, many := contest.WithTenants("one tenant"), contest.WithTenants("10,000 tenants")
+	tenants := map[contest.Contender]int{one: 1, many: 10_000}
+	harness, err := contest.Open(ctx)
+	if err != nil {
+		return err
+	}
+	plan := func(c contest.Contender) contest.Plan {
+		return contest.Plan{Request: server.Request{Messages: messages, Tenants: tenants[c]}, Workers: workers}
+	}
+	figures, errs := harness.Rounds(ctx, []contest.Contender{one, many}, rounds, plan, os.Stderr)
+	if err := errors.Join(append(errs, harness.Close())...); err != nil || len(figures) == 0 {
+		return err
+	}
+	result := report.Tenants{
+		Machine: report.ThisMachine(), Messages: messages, Workers: workers, One: figures[0], Many: figures[1],
+	}
+	fmt.Fprint(os.Stdout, "\n", result)
+	if result.Ratio() > maxRatio {
+		return fmt.Errorf("%s need %.2f times the CPU of one; the target is %d", many.Name, result.Ratio(), maxRatio)
+	}
+	if out == "" {
+		return nil
+	}
+	return result.Write(out)
+}
+
+// overSQS runs claimonce and the hand-written loop with one thing changed at a time. numbers has the lists, by flag.
+func (s *scaling) overSQS(ctx context.Context, numbers map[string][]int, out string) error {
 	var err error
 	s.harness, err = contest.Open(ctx)
 	if err != nil {
@@ -64,10 +108,10 @@ func scale(ctx context.Context, args []string) error {
 		return p
 	})
 	s.errs = append(s.errs, s.harness.Close(), s.Tables(os.Stdout))
-	if err := errors.Join(s.errs...); err != nil || *out == "" {
+	if err := errors.Join(s.errs...); err != nil || out == "" {
 		return err // A failed run must not replace the page.
 	}
-	return s.Write(*out)
+	return s.Write(out)
 }
 
 type scaling struct {

@@ -18,8 +18,9 @@ type commit struct {
 	Records       int64  // how many were read, from Offset on
 
 	// These name records by their distance from Offset.
-	Open []int64
-	Due  map[int64]time.Time
+	Open   []int64
+	Copied []int64
+	Due    map[int64]time.Time
 
 	Metadata string
 }
@@ -65,7 +66,9 @@ func TestCommitsAreWrittenAsInVersion01(t *testing.T) {
 		var delays offsets.Delays
 		for i := range c.Records {
 			tracker.Add(c.Offset+i, c.Epoch)
-			if !slices.Contains(c.Open, i) {
+			if slices.Contains(c.Copied, i) {
+				tracker.Copied(c.Offset + i)
+			} else if !slices.Contains(c.Open, i) {
 				tracker.Done(c.Offset + i)
 			}
 			if at, waits := c.Due[i]; waits {

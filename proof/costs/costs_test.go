@@ -91,15 +91,15 @@ func TestWorkedExamples(t *testing.T) {
 		t.Fatal(err)
 	}
 	of := map[string]cost{}
-	for _, p := range paths() {
+	for _, p := range append(paths(), calls()...) {
 		of[p.name] = p.want
 	}
 	for name, e := range map[string]struct {
 		operations, duplicates float64
 		run, again             string
 	}{
-		"refunds, one step": {
-			1_000_000, 10_000, "the same with one step", "duplicate after completion",
+		"refunds, a `Call`": {
+			1_000_000, 10_000, "a `Call` under `LookUp`: claim, completion", "duplicate after completion",
 		},
 		"payouts, results of 10 KiB": {
 			100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read",

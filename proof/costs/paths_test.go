@@ -281,7 +281,7 @@ func calls() []path {
 	sameKey := func(r *rig) { r.withCall(dedupe.SameKey(24*time.Hour), nil) }
 	return []path{
 		{"a `Call` under `SameKey`: claim, completion", sameKey, paid, cost{requests: 2, write: 2}},
-		{"a `Call` under `LookUp`: claim, step, completion", lookUp, paid, cost{requests: 3, write: 3}},
+		{"a `Call` under `LookUp`: claim, completion", lookUp, paid, cost{requests: 2, write: 2}},
 		{
 			"message older than the window, without a record: read",
 			lookUp, delivers(refundBody, tooOld, deadletter.OlderThanWindow),

@@ -80,6 +80,12 @@ func _(ctx context.Context, store store.Store, recovery dedupe.Recovery) error {
 	return runner.Run(ctx) // Run this beside your loop.
 }
 
+// docs/operations.md.
+func _(config *consumer.Config, url string) {
+	config.Ledger.Lease = 24 * time.Second
+	config.Source = sqs.Queue(url, sqs.Config{Visibility: 30 * time.Second})
+}
+
 // docs/security.md.
 func _(config *consumer.Config, r *http.Request, account struct{ ID string }, secret []byte) dedupe.Key {
 	config.Ledger.HideErrors = true

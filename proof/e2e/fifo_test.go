@@ -253,21 +253,25 @@ func TestSQS21_FIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 	})
 }
 
-// The delete of a message is answered before the next of its group starts.
-func TestFIFODeleteIsAnsweredBeforeTheNextStarts(t *testing.T) {
+// The next message of a group waits for the record of the previous one, and not for its delete.
+func TestFIFOOutcomeIsRecordedBeforeTheNextStarts(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.server.Inject(awstest.Delay("PutItem", 10*time.Millisecond, 0))
 		r.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", time.Second, time.Second)) // before and after
-		var starts []time.Time
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			starts = append(starts, time.Now()) // one group: one at a time
+		previous := map[string]string{"a2": "a1", "a3": "a2"}
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if id, ok := previous[op.Key().ID]; ok {
+				r.cloud.wantState(keyOf(id), store.StateCompleted)
+			}
 			return "done", nil
 		}
 		r.cloud.toGroup("a", "a1", "a2", "a3")
-		r.Work(time.Minute)
-		for i := 1; i < len(starts); i++ {
-			if d := starts[i].Sub(starts[i-1]); d < time.Second {
-				t.Errorf("message %d started %v after the one before it, whose delete takes a second", i, d)
-			}
+		defer r.Start().Stop()
+		elapse(time.Second)
+		r.WantRuns("a3", 1)
+		elapse(time.Minute)
+		if n := r.cloud.server.Count("DeleteMessageBatch"); n != 1 {
+			t.Errorf("got %d calls for the three deletes, want 1", n)
 		}
 		r.cloud.wantEmpty()
 	})

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +19,10 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
 // Dollars for a million, on demand in us-east-1.
@@ -51,6 +56,40 @@ func TestBillIsThatOfALoopThatBatchesDeletes(t *testing.T) {
 		w.await(len(jobs))
 		w.atMost("bill at 20 messages a second, against a loop that batches deletes", w.bill(len(jobs))/loop, 1.02)
 	})
+}
+
+func TestCallUnderLookUpCostsTwoWrites(t *testing.T) {
+	t.Parallel()
+	const jobs = 100
+	nothing := func(context.Context, reconcile.Question) (string, bool, error) { return "", false, nil }
+	inWorld(t, setup{}, func(w *world) {
+		records := &countingStore{Store: memory.New()}
+		w.records = records
+		w.start(1, consumer.Config{Recovery: reconcile.LookUp(time.Minute, nothing)})
+		w.add(jobs, time.Millisecond, "")
+		w.await(jobs)
+		writes := float64(records.writes.Load()) / jobs
+		w.atMost("writes of a Call under LookUp", writes, 2)
+		if writes < 2 {
+			t.Errorf("counted %v writes, but a job needs a claim and a completion", writes)
+		}
+	})
+}
+
+// A countingStore counts the writes of jobs. The reconciler saves its place with or without jobs.
+type countingStore struct {
+	*memory.Store
+
+	writes atomic.Int64
+}
+
+func (s *countingStore) Swap(
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if key.Operation == operation && !strings.HasPrefix(key.ID, engine.Bookmark) {
+		s.writes.Add(1)
+	}
+	return s.Store.Swap(ctx, key, expect, next)
 }
 
 func (w *world) receiveByHand(done chan<- *string) {
@@ -113,7 +152,7 @@ func (w *world) limitTable(perSecond float64) {
 	})
 }
 
-// Fifty processes share a table that takes four calls a second. A job needs three.
+// Fifty processes share a table that takes four calls a second. A job needs two.
 func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 	t.Parallel()
 	const processes, jobs, perSecond = 50, 30, 4
@@ -135,7 +174,7 @@ func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 			w.until(func() bool { return len(w.runs) == (round+1)*jobs && w.left() == 0 })
 		}
 		w.atMost(fmt.Sprintf("throttled table: time for %d jobs in %d processes, against the ideal", jobs, processes),
-			time.Since(began).Seconds()/(rounds*3.0*jobs/perSecond), 2)
+			time.Since(began).Seconds()/(rounds*2.0*jobs/perSecond), 2)
 		w.await(rounds * jobs)
 	})
 }
@@ -149,15 +188,17 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 		visibility                int
 		takeover, dollars, outage float64
 	}{
-		{"takeover, defaults: ", 0, 0, 75, 18, 34},
+		{"takeover, defaults: ", 0, 0, 70, 18, 34},
+		{"takeover, visibility 30 s: ", 0, 30, 70, 24, 34},
+		{"takeover, lease 24 s and visibility 30 s: ", 24 * time.Second, 30, 31, 39, 13},
 		{"takeover, lease 15 s and visibility 20 s: ", 15 * time.Second, 20, 21, 60, 8},
 	} {
 		s := setup{visibility: c.visibility}
 		cfg := consumer.Config{Workers: 100, Ledger: dedupe.Config{Lease: c.lease}}
 		var longest time.Duration
-		for _, age := range []int{1, 21, 27, 34, 61} {
+		for _, age := range []int{1, 21, 27, 34, 41, 61, 101} {
 			inWorld(t, s, func(w *world) {
-				if longest = max(longest, w.takeover(cfg, time.Duration(age)*time.Second)); age == 61 {
+				if longest = max(longest, w.takeover(cfg, time.Duration(age)*time.Second)); age == 101 {
 					w.atMost(c.name+"seconds after a kill", longest.Seconds(), c.takeover)
 				}
 			})
@@ -183,6 +224,20 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 			w.atLeast(c.name+"seconds of a store outage that no handler notices", w.unnoticed(cfg).Seconds(), c.outage)
 		})
 	}
+}
+
+// A shorter lease also shortens the waits of a message whose outcome is unknown. docs/operations.md quotes the figure.
+func TestShorterLeaseUsesUpReceivesSooner(t *testing.T) {
+	t.Parallel()
+	inCase(t, "takeover, lease 24 s", setup{}, func(w *world) {
+		w.refuse = func(job) error { return context.DeadlineExceeded }
+		w.start(1, consumer.Config{Recovery: dedupe.AtMostOnce(), Ledger: dedupe.Config{Lease: 24 * time.Second}})
+		w.send(job{})
+		for w.deadLetters() == 0 && w.now() < 25*time.Hour {
+			time.Sleep(time.Minute)
+		}
+		w.atLeast("hours that a message waits for an operator before it is dead-lettered", w.now().Hours(), 12)
+	})
 }
 
 // takeover kills a process whose handler has run for age, and returns how long it takes another to start the job.

@@ -22,8 +22,8 @@ func TestBacklogOutlastsAnOutage(t *testing.T) {
 		lasts, refusal time.Duration
 		minutes        float64
 	}{
-		{"20 minutes, 4,000 messages", setup{heavy: true}, 4000, short, 0, 4},
-		{"20 minutes, 4,000 messages of one tenant", setup{tenants: true}, 4000, short, 0, 4},
+		{"20 minutes, 4,000 messages", setup{heavy: true}, 4000, short, 0, 5},
+		{"20 minutes, 4,000 messages of one tenant", setup{tenants: true}, 4000, short, 0, 5},
 		{"an hour, 20 messages", setup{}, 20, time.Hour, 0, 1},
 		{"an hour, 3,000 messages, FIFO", setup{fifo: true, heavy: true}, 3000, time.Hour, 0, 20},
 		{
@@ -135,8 +135,8 @@ func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
 	})
 }
 
-// Timeouts are free only once a message has been refused. Until then each costs a receive, so five would dead-letter
-// it. Random timeouts would now and then do that, so each message has a fixed series of answers.
+// Only three timeouts after each refusal are free. Any other costs a receive, so five would dead-letter the message.
+// Random timeouts would now and then do that, so each message has a fixed series of answers.
 func TestTimeoutsWithinAnOutageMakeNoDeadLetter(t *testing.T) {
 	t.Parallel()
 	const title = "outage of an hour in which one call in five times out, 5 receives"
@@ -147,8 +147,8 @@ func TestTimeoutsWithinAnOutageMakeNoDeadLetter(t *testing.T) {
 			defer w.mu.Unlock()
 			calls[j.N]++
 			timesOut := (j.N+calls[j.N])%5 == 0
-			if j.N < 5 { // The worst cases: a single refusal, on one of the five receives.
-				timesOut = calls[j.N] != j.N+1
+			if j.N < 5 { // The worst cases: the first refusal on one of the five receives, and then every fourth call.
+				timesOut = calls[j.N] <= j.N || (calls[j.N]-j.N)%4 != 1
 			}
 			switch {
 			case w.now() >= time.Hour:

@@ -26,7 +26,8 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 	}{
 		{"FIFO, 200 groups of 10, 64 workers", true, 2000, 200, 64, quick, 0.85},
 		{"FIFO, a group each, 256 workers", true, 3000, 3000, 256, quick, 0.9},
-		{"FIFO, one group", true, 200, 1, 64, quick, 0.85}, // Each delete precedes the next job.
+		{"FIFO, one group", true, 200, 1, 64, quick, 0.97},
+		{"FIFO, one group, only the two writes", true, 200, 1, 64, time.Nanosecond, 0.93},
 		{"standard queue, 64 workers", false, 1000, 1000, 64, quick, 0.98},
 		{"standard queue, 16 workers, jobs of 2 s", false, 400, 400, 16, 2 * time.Second, 0.95},
 	} {

@@ -337,8 +337,8 @@ func workers() []worker {
 // reruns reports whether an interrupted step runs again without an answer.
 func (w worker) reruns() bool { return w.recovery == atLeastOnce || w.recovery == sameKey }
 
-// marksFirst reports whether the first step gets a write of its own. Under SameKey, the claim of a Call names its step.
-func (w worker) marksFirst() bool { return !w.reruns() || w.recovery == sameKey && w.name != call }
+// marksFirst reports whether the first step gets a write of its own. The claim of a Call names or marks its step.
+func (w worker) marksFirst() bool { return w.recovery != atLeastOnce && w.name != call }
 
 // asks reports whether a reconciler asks about every step.
 func (w worker) asks() bool {
@@ -384,6 +384,10 @@ func (w worker) kills() []kill {
 // interrupts returns the step whose end the record does not know after the kill, or 0. done says if it took effect.
 func (w worker) interrupts(k kill) (step int, done bool) {
 	switch k.point {
+	case killpoint.ClaimUnseen:
+		if w.name == call && w.asks() { // The claim has marked the step.
+			return 1, false
+		}
 	case killpoint.BeforeMark: // A step's mark also saves the end of the step before.
 		return k.step - 1, k.step > 1
 	case killpoint.BeforeEffect:

@@ -5,6 +5,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/proof/modelcheck"
+	"github.com/claimonce/claimonce/store"
 )
 
 var ledgerFaults = basetest.Size(2, 3) // at a time
@@ -20,6 +21,17 @@ func bounds(r row) []modelcheck.World {
 		w.LostCalls = 0
 	}
 	return append(r.smallPayout(), r.world(w))
+}
+
+// withOneStep repeats each world whose Call is marked by its claim, with a handler that must write that mark itself.
+func withOneStep(worlds []modelcheck.World) []modelcheck.World {
+	for _, w := range worlds {
+		if w.Mode == store.RerunUnlessBegun && !w.Payout {
+			w.OneStep = true
+			worlds = append(worlds, w)
+		}
+	}
+	return worlds
 }
 
 // smallPayout is the payout that go test tries, in one row each for SameKey, LookUp, Void and AtMostOnce.

@@ -124,7 +124,7 @@ func (w *World) handler() store.HandlerKind {
 	switch {
 	case w.isJob():
 		return store.HandlerPlain
-	case !w.Payout:
+	case !w.Payout && !w.OneStep:
 		return store.HandlerCall
 	case atLeastOnce, w.Mode == store.NoRerun:
 		return store.HandlerPlain

@@ -92,8 +92,28 @@ type (
 )
 
 func mutants() []mutant {
-	return slices.Concat(claimMutants(), ownerMutants(), resolveMutants(),
+	return slices.Concat(claimMutants(), callMutants(), ownerMutants(), resolveMutants(),
 		finishedMutants(), stepMutants(), answerMutants(), giveUpMutants(), completedMutants(), terminatedMutants())
+}
+
+// callMutants break the mark that the claim of a Call writes. Only a worker that relies on that mark shows the fault.
+func callMutants() []mutant {
+	return []mutant{{
+		name: "a renewal erases the mark of a claim", breaks: modelcheck.Once,
+		mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
+		after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+			const unconfirmed = 1 // The epoch tells the claim's mark from that of a Begin.
+			switch {
+			case !d.Write || len(d.Next.Steps) == 0:
+			case is[rules.Claim](ev) && rec.State == store.StateAbsent:
+				d.Next.Steps[0].Epoch = unconfirmed
+			case is[rules.Begin](ev):
+				d.Next.Steps[0].Epoch = 0
+			case is[rules.Renew](ev) && d.Next.Steps[0].Epoch == unconfirmed:
+				d.Next.Steps = nil
+			}
+		},
+	}}
 }
 
 func claimMutants() []mutant {

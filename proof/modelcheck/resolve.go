@@ -33,7 +33,7 @@ func (m *model) answers(a *reconciler) []verb {
 	switch {
 	case a.found && m.isJob(): // No reconciler may complete a job, so a person gives its answer.
 		return []verb{operatorCompleted}
-	case a.found && !m.Payout:
+	case a.found && !m.Payout && !m.OneStep:
 		return []verb{resolveCompleted}
 	case a.found:
 		return []verb{resolveHappened}

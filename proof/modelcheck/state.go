@@ -45,6 +45,7 @@ type worker struct {
 	progress
 	key        keyID // the downstream key in hand
 	mayDecline bool  // the rules would take a refusal of this step as a decline
+	marked     bool  // its claim has marked the step, and its handler has not come to that step yet
 
 	late     bool // the provider may still execute a request
 	lateStep stepID
@@ -102,7 +103,7 @@ func (w *worker) code() uint64 {
 	c = c<<9 | uint64(w.deliveries)<<6 | uint64(w.trust)<<3 | uint64(w.tried)
 	c = c<<10 | uint64(w.progress.code())<<4 | uint64(w.key)<<1 | bit(w.mayDecline)
 	c = c<<8 | bit(w.late)<<7 | uint64(w.lateStep)<<5 | uint64(w.lateKey)<<2 | uint64(w.lateFor)
-	return c<<4 | bit(w.owns)<<3 | bit(w.wrote)<<2 | bit(w.expected)<<1 | bit(w.orphaned)
+	return c<<5 | bit(w.marked)<<4 | bit(w.owns)<<3 | bit(w.wrote)<<2 | bit(w.expected)<<1 | bit(w.orphaned)
 }
 
 func (a *reconciler) code() uint64 {

@@ -38,6 +38,10 @@ func (m *model) work(s *state, i int) {
 
 // calls sets the worker's next store call. The lease is checked only after a claim or a Begin.
 func (w *worker) calls(v verb) {
+	if w.marked && v != begin {
+		w.end = notBegun // The handler has returned before its step.
+	}
+	w.marked = false
 	w.at = calling
 	w.doing = v
 	w.tried = 0
@@ -100,6 +104,12 @@ func (m *model) beforeEffect(s *state, i int) {
 		m.callsNow(&n, i, plainError)
 		return
 	}
+	if s.workers[i].marked { // It makes no call, so it cannot learn what has become of the record.
+		n = *s
+		n.workers[i].marked = false
+		n.workers[i].at = acting
+		m.emit(move{who: int8(i), does: "relies on its claim's mark"}, n) //nolint:gosec // one of three
+	}
 	if s.spent.errors == m.Errors {
 		return
 	}
@@ -128,6 +138,10 @@ func (m *model) claimed(s *state, i int) {
 	default:
 		w.at = running
 		w.step = step
+		if x := m.shape(s); x.mark(step).state == store.StepStarted {
+			w.marked = true
+			w.key = x.key(step)
+		}
 	}
 	w.doing = nothing
 	w.tried = 0

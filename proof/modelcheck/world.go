@@ -37,6 +37,7 @@ type World struct {
 	Pause    Pause
 	FastOnes bool // clocks may be fast by the margin
 	Payout   bool // the handler has two steps, and a third that compensates a decline
+	OneStep  bool // the handler has one step but is no Call, so its claim marks nothing
 
 	Workers     uint8 // at most three
 	Deliveries  uint8 // for each worker

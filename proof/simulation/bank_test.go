@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
@@ -83,6 +84,19 @@ func (s *simulation) handle(p *process) func(context.Context, *dedupe.Operation,
 	}
 }
 
+// handler returns the row's handler. A Call only pays, and sends no reply.
+func (s *simulation) handler(p *process) consumer.Handler {
+	if !s.row.call {
+		return consumer.JSON(s.handle(p))
+	}
+	return consumer.Call(func(ctx context.Context, downstream string, req content) (string, error) {
+		key := consumer.KeyFromContext(ctx).ID
+		h := &run{p, key, s.dice.about("run " + key)}
+		defer s.runs(key)()
+		return h.effect(ctx, pay, downstream, req)
+	})
+}
+
 func (p *process) client() *psp.Client {
 	return psp.NewClient("http://provider.invalid", clientTimeout, link{p, psp.Wire(p.provider)})
 }
@@ -90,14 +104,7 @@ func (p *process) client() *psp.Client {
 // step makes one request to the provider, with trouble before it, after it, and after the step.
 func (r *run) step(ctx context.Context, op *dedupe.Operation, name string, req content) (string, error) {
 	id, err := dedupe.Step(ctx, op, name, func(ctx context.Context, key string) (string, error) {
-		if err := r.meets("between the check and the effect of " + name); err != nil {
-			return "", err
-		}
-		id, err := r.request(ctx, name, paymentOf(r.key, name, key, req))
-		if err != nil {
-			return "", err
-		}
-		return id, r.meets("after the effect of " + name)
+		return r.effect(ctx, name, key, req)
 	})
 	if err != nil {
 		return "", err
@@ -105,8 +112,19 @@ func (r *run) step(ctx context.Context, op *dedupe.Operation, name string, req c
 	return id, r.meets("after the step " + name)
 }
 
+func (r *run) effect(ctx context.Context, step, key string, req content) (string, error) {
+	if err := r.meets("between the check and the effect of " + step); err != nil {
+		return "", err
+	}
+	id, err := r.request(ctx, step, paymentOf(r.key, step, key, req))
+	if err != nil {
+		return "", err
+	}
+	return id, r.meets("after the effect of " + step)
+}
+
 func (r *run) request(ctx context.Context, step string, payment psp.Payment) (id string, _ error) {
-	if r.p.providerIsOut() {
+	if r.p.providerIsOut() || r.p.has(wrongAPIKey) { // Package provider takes a 401 for a refusal.
 		r.p.note(r.p.name, r.key, "finds the provider unavailable")
 		return "", dedupe.Unavailable(psp.ErrDown)
 	}
@@ -187,6 +205,9 @@ func (p *process) finders(ask func(context.Context, string) ([]psp.Receipt, erro
 			return "", false, err
 		}
 		return paid[0].ID, paid[0].Amount.String() == q.Label("amount"), nil
+	}
+	if p.row.call {
+		return []reconcile.Finder{reconcile.Step(operationName, find)}
 	}
 	// A step that is found is only finished. The handler goes on at the next delivery, and sends its reply.
 	return []reconcile.Finder{reconcile.Step(reserve, find), reconcile.Step(pay, find), reconcile.Step(release, find)}

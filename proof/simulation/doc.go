@@ -5,6 +5,7 @@
 // changed. After the storm the system must come to rest. The provider's own list then shows whether each operation
 // took effect as docs/guarantees.md promises. proof/docs/simulation.md says how to repeat a seed.
 //
-// Read storms_test.go (the promises), then simulation_test.go (one seed), network_test.go (the faults) and
-// verdict_test.go. flow_test.go checks something else: the promises of flow control, while classes are refused.
+// Read storms_test.go (the promises), then simulation_test.go (one seed), network_test.go and
+// workerfault_test.go (the faults), and verdict_test.go. flow_test.go checks something else: the promises of flow
+// control, while classes are refused or single workers fail.
 package simulation

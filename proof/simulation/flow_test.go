@@ -10,9 +10,9 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-var mixes = flag.Uint64("mixes", basetest.Size[uint64](4, 100), "how many mixes of troubled classes")
+var mixes = flag.Uint64("mixes", basetest.Size[uint64](4, 200), "how many mixes of troubled classes or processes")
 
-// Whatever is refused, the promises F1 to F6 of docs/guarantees.md hold. promises_test.go has a check for each.
+// Whatever is refused, the promises F1 to F7 and F9 of docs/guarantees.md hold. promises_test.go checks each.
 func TestFlow(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -41,13 +41,22 @@ func play(t *testing.T, seed uint64, p plan) {
 		}
 		<-time.After(rebalance)
 		m.workWithoutTrouble()
-		m.meetThrottledStore()
-		m.meetBadMessages()
-		m.sufferTroubles()
+		switch m.incident {
+		case unhealthyWorker:
+			m.meetUnhealthyWorker()
+		case unknownOutcomes:
+			m.meetUnknownOutcomes()
+		case mixedErrors:
+			m.meetMixedErrors()
+		default:
+			m.meetThrottledStore()
+			m.meetBadMessages()
+			m.sufferTroubles()
+		}
 		m.checkF5LongRefusalsAreListed()
 		m.checkF4WorkResumes()
 		m.checkF2NothingIsSpent()
-		if m.badInAll() == 0 {
+		if m.badInAll() == 0 && m.incident != unknownOutcomes { // Otherwise some messages stay.
 			<-time.After(slack) // A class is healthy again once its last refused message is acked.
 			m.workWithoutTrouble()
 		}
@@ -158,6 +167,12 @@ type plan struct {
 	readable  bool          // In that time only writes fail.
 
 	troubles []trouble // one for each class
+
+	incident    incident
+	steady      bool        // Its payouts arrive one by one.
+	fault       workerFault // of the unhealthy worker
+	outageFirst bool        // At first the bank is down for the healthy workers too.
+	timingOut   int         // how many processes have unknown outcomes
 }
 
 // A trouble is what happens to one class.
@@ -208,6 +223,9 @@ func newPlan(seed uint64) plan {
 	for range classes {
 		p.troubles = append(p.troubles, p.newTrouble(c, messages/classes, storeRefuses && c.one(2)))
 	}
+	if c.one(2) {
+		return p.withIncident(c)
+	}
 	return p
 }
 
@@ -241,6 +259,12 @@ func pastFailures() map[string]plan {
 			over: overFIFO, receives: 5, processes: 1, workers: 4, tenants: true, work: 100 * time.Millisecond,
 			lead: 116 * time.Millisecond, lasts: 854 * time.Second,
 			troubles: []trouble{{kind: down, backlog: 19, badRun: 621, halfBad: 150}},
+		},
+		// A stop cut attempts off. The next process held their messages, but they had to wait for the old leases.
+		"469152845": {
+			over: overFIFO, receives: 5, processes: 1, workers: 2, tenants: true, work: 50 * time.Millisecond,
+			lead: 30 * time.Millisecond, lasts: 30 * time.Second, restarts: 1,
+			troubles: []trouble{{kind: down, backlog: 3, byStore: true}},
 		},
 		// A partition with messages that are always refused stayed paused, although the source had memory again.
 		"paused": {

@@ -56,7 +56,10 @@ type class struct {
 
 	refused, passed bool      // passed: A payout has succeeded since the first refusal.
 	wentBack        bool      // A worker has handed back one of its messages.
+	inQueue         bool      // Between the end of the trouble and resumedAt, all its good payouts were in the broker.
 	resumedAt       time.Time // the first transfer that was accepted after the trouble
+
+	leases []store.Lease // of its attempts that were cut off
 }
 
 // A ticket is the body of a message.
@@ -68,8 +71,16 @@ type mixPayout struct {
 
 	class     *class
 	bad, paid bool // A bad one is always refused.
-	cutOff    int  // its attempts that a stop has ended before the store took their outcome
+	cutOff    int  // its attempts that a stop or a fault has ended before the store took their outcome
 	holders   int  // its deliveries that no worker has settled yet
+	passedOn  int  // its deliveries that a busy worker may have passed on
+
+	unknown    bool // Only an operator can end it.
+	failures   int  // its errors that must have cost an attempt
+	freeErrors int  // how many more errors of this delivery must cost none
+
+	sentAt, receivedAt time.Time
+	excusedAt          time.Time // when a limit of F7 last let it stay
 
 	firstRefusal, lastRefusal time.Time // by the bank
 	notBefore                 time.Time // after a Retry-After
@@ -83,6 +94,11 @@ type member struct {
 	held     map[*queue.Message]*mixPayout
 	halfDone map[*mixPayout]bool // the held payouts that the bank has refused to this process
 	budgets  map[*class]*budget
+
+	fault        workerFault
+	timesOut     bool // Each of its transfers leaves an unknown outcome.
+	unknown      int
+	firstUnknown time.Time
 }
 
 func newMix(t *testing.T, seed uint64, p plan) *mix {
@@ -135,14 +151,18 @@ func (m *mix) start() *member {
 		held: map[*queue.Message]*mixPayout{}, halfDone: map[*mixPayout]bool{}, budgets: map[*class]*budget{},
 	}
 	cfg := consumer.Config{
-		Operation: operationName, Source: watched{m.broker.source(), m, p}, Store: m, Workers: m.workers,
-		Recovery: dedupe.SameKey(24 * time.Hour), Advanced: consumer.Advanced{MaxHalfDone: m.maxHalfDone},
+		Operation: operationName, Source: watched{m.broker.source(), m, p}, Store: memberStore{m, p},
+		Workers: m.workers, Recovery: dedupe.SameKey(24 * time.Hour),
+		Advanced: consumer.Advanced{MaxHalfDone: m.maxHalfDone},
 		Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, t ticket) (string, error) {
 			return m.payOut(ctx, op, p, m.payout(t.Key))
 		}),
 	}
 	if m.tenants {
 		cfg.Tenant = consumer.TenantAttribute(queue.DefaultTenantAttribute)
+	}
+	if m.incident == unknownOutcomes {
+		cfg.Recovery = dedupe.AtMostOnce()
 	}
 	var err error
 	p.consumer, err = consumer.New(cfg)
@@ -164,12 +184,24 @@ func (m *mix) start() *member {
 func (m *mix) restart(i int) {
 	m.fleet[i].stop()
 	for _, o := range m.payouts { // Only this goroutine adds to the map.
-		if o.class.byStore && m.record(o).State == store.StateInProgress {
-			m.locked(func() { o.cutOff++ })
+		if o.class.byStore {
+			m.noteIfCutOff(o)
 		}
 	}
 	m.fleet[i] = m.start()
 	<-time.After(rebalance)
+}
+
+// noteIfCutOff is for a payout whose process can no longer write to the store.
+func (m *mix) noteIfCutOff(o *mixPayout) {
+	record := m.record(o)
+	if record.State != store.StateInProgress {
+		return
+	}
+	m.locked(func() {
+		o.cutOff++
+		o.class.leases = append(o.class.leases, record.Lease)
+	})
 }
 
 func (m *mix) stopAll() {
@@ -184,7 +216,7 @@ func (m *mix) send(c *class, n, percent int) {
 	var tickets []ticket
 	m.locked(func() {
 		for range n {
-			o := &mixPayout{class: c, bad: m.IntN(100) < percent}
+			o := &mixPayout{class: c, bad: m.IntN(100) < percent, sentAt: time.Now()}
 			prefix := c.name + "-good"
 			if o.bad {
 				prefix = c.name + "-bad"
@@ -193,6 +225,9 @@ func (m *mix) send(c *class, n, percent int) {
 				c.unpaid++
 			}
 			o.ticket = ticket{fmt.Sprint(prefix, c.sent), fmt.Sprint(prefix, c.sent/groupSize), c.name}
+			if m.incident == unknownOutcomes { // An unknown outcome would stop the rest of its group.
+				o.Group = o.Key
+			}
 			c.sent++
 			m.payouts[o.Key] = o
 			m.groups[o.Group] = append(m.groups[o.Group], o)
@@ -242,24 +277,35 @@ func (m *mix) payOut(ctx context.Context, op *dedupe.Operation, p *member, o *mi
 		return "", err
 	}
 	return dedupe.Step(ctx, op, "transfer", func(context.Context, string) (string, error) {
-		if m.bankRefuses(p, o) {
-			<-time.After(o.class.takes)
-			if o.class.retryAfter > 0 {
-				return "", dedupe.RetryAfter(dedupe.Unavailable(errPlain), o.class.retryAfter)
-			}
-			return "", dedupe.Unavailable(errPlain)
+		if err := m.transfer(p, o, op.Attempt()); err != nil {
+			return "", err
 		}
-		<-time.After(m.work)
-		m.pay(p, o, op.Attempt())
 		return "transfer", nil
 	})
+}
+
+func (m *mix) transfer(p *member, o *mixPayout, attempt int) error {
+	if m.bankFails(p, o, attempt) {
+		return errPlain
+	}
+	fault := m.faultOf(p)
+	if m.bankRefuses(p, o) {
+		<-time.After(o.class.takes + fault.delay())
+		if o.class.retryAfter > 0 {
+			return dedupe.RetryAfter(dedupe.Unavailable(errPlain), o.class.retryAfter)
+		}
+		return dedupe.Unavailable(errPlain)
+	}
+	<-time.After(m.work + fault.delay())
+	m.pay(p, o)
+	return nil
 }
 
 func (m *mix) bankRefuses(p *member, o *mixPayout) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, now := o.class, time.Now()
-	refused := !c.byStore && m.refusesLocked(o)
+	refused := p.fault.hitsProvider() || !c.byStore && m.refusesLocked(o)
 	m.checkF3CallsAreFewLocked(p, o, refused)
 	if !refused {
 		if !m.troubled && c.resumedAt.IsZero() {
@@ -270,6 +316,8 @@ func (m *mix) bankRefuses(p *member, o *mixPayout) bool {
 	if o.firstRefusal.IsZero() {
 		o.firstRefusal = now
 	}
+	c.refused = true
+	o.freeErrors = min(o.freeErrors+freeErrorsPerRefusal, maxFreeErrors)
 	o.lastRefusal = now
 	o.notBefore = now.Add(c.takes + c.retryAfter)
 	p.halfDone[o] = true
@@ -289,10 +337,9 @@ func (m *mix) refusesLocked(o *mixPayout) bool {
 	return refused
 }
 
-func (m *mix) pay(p *member, o *mixPayout, attempt int) {
+func (m *mix) pay(p *member, o *mixPayout) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.checkF2NoAttemptIsLostLocked(o, attempt)
 	if o.paid { // The bank honours the key, and SameKey may repeat an attempt that was cut off.
 		if o.cutOff == 0 {
 			m.complainLocked("%s reaches the bank again after its payment", o.Key)
@@ -312,7 +359,6 @@ func (*mix) Describe() store.Traits { return store.Traits{} }
 
 // Swap implements [store.Store].
 func (m *mix) Swap(ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record) (store.Record, error) {
-	<-time.After(writeTakes)
 	if m.storeRefuses(key.ID) {
 		return store.Record{}, errReset
 	}

@@ -23,6 +23,8 @@ const (
 	heavyRecords = 64 << 20 / heavySize
 	// rebalance is long enough for a new process to join its Kafka group.
 	rebalance = 10 * time.Second
+	// mixVisibility is long, because extensions would take most of the test's time.
+	mixVisibility = time.Hour
 )
 
 // ballast makes a message heavy after its receive. All messages share it, so it costs no memory and no CPU.
@@ -56,7 +58,7 @@ func (m *mix) openQueue() (b mixBroker) {
 	_, err := q.make(q.dead, map[string]string{})
 	m.must(err)
 	url, err := q.make(q.work, map[string]string{
-		"VisibilityTimeout": "3600", // Extensions would take most of the test's time.
+		"VisibilityTimeout": fmt.Sprint(mixVisibility.Seconds()),
 		"RedrivePolicy":     fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%d}`, arn(q.dead), m.receives),
 	})
 	m.must(err)
@@ -163,6 +165,9 @@ func (w watched) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 			key, _, _ := message.Attribute(queue.DefaultKeyAttribute)
 			o := w.m.payouts[key]
 			o.holders++
+			o.receivedAt = time.Now()
+			o.freeErrors = 0
+			w.m.checkF2ReceivesAreFewLocked(o, message.Receives)
 			w.p.held[message] = o
 			if w.m.heavy {
 				message.Attributes = append(message.Attributes, ballast)
@@ -178,7 +183,9 @@ func (w watched) Settle(ctx context.Context, message *queue.Message, d queue.Dis
 	w.m.locked(func() {
 		if o := w.p.held[message]; o != nil {
 			o.holders--
-			o.class.wentBack = o.class.wentBack || !o.paid
+			if !o.paid {
+				w.m.noteReturnLocked(o)
+			}
 			delete(w.p.held, message)
 			delete(w.p.halfDone, o)
 		}
@@ -189,4 +196,19 @@ func (w watched) Settle(ctx context.Context, message *queue.Message, d queue.Dis
 		message = &light
 	}
 	return w.Source.Settle(ctx, message, d)
+}
+
+// noteReturnLocked notes which limits of F2 and F4 apply after an unpaid payout went back to the broker.
+func (m *mix) noteReturnLocked(o *mixPayout) {
+	// A busy worker passes a message on within seconds, or after a minute in the waiting room.
+	held := time.Since(o.receivedAt)
+	if o.lastRefusal.Before(o.receivedAt) && (held < holdTime(1)/2 || held >= time.Minute) {
+		o.passedOn++
+	}
+	c := o.class
+	c.wentBack = true
+	// The wait for a lease has a shorter limit of its own.
+	if !m.troubled && c.resumedAt.IsZero() && c.untilTakeover() == 0 && !m.holdsGoodPayoutLocked(c) {
+		c.inQueue = true
+	}
 }

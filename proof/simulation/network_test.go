@@ -37,7 +37,7 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(l.p.alive, cancel)()
-	res, err := l.troubled(ctx, r, body)
+	res, err := l.faulty(ctx, r, body)
 	if err := l.p.awake(); err != nil {
 		return nil, err
 	}
@@ -72,10 +72,18 @@ func latest(call string) time.Duration {
 	return 2 * time.Minute
 }
 
+// chanceFor returns how many calls in a hundred meet trouble.
+func (s *simulation) chanceFor(call string) int {
+	if s.row.badDeletes && strings.HasPrefix(call, "DeleteMessage") {
+		return 100
+	}
+	return s.chance
+}
+
 func (l link) troubled(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
 	call, subject := what(r, body, l.p.name)
 	c := l.p.dice.about(call + " " + subject)
-	if !l.p.stormy.Load() || c.IntN(100) >= l.p.chance {
+	if !l.p.stormy.Load() || c.IntN(100) >= l.p.chanceFor(call) {
 		return l.forward(ctx, r, body)
 	}
 	l.p.count(tally{troubles: 1})

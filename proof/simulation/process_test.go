@@ -42,6 +42,9 @@ type process struct {
 
 	mu    sync.Mutex
 	still chan struct{} // closed when it goes on; nil while it runs
+
+	fault     workerFault
+	faultEnds time.Time
 }
 
 // awake returns when the process runs. The error says that it never will again.
@@ -169,6 +172,9 @@ func (s *simulation) start() *process {
 		defer close(p.over)
 		if err := p.consumer.Run(ctx); err != nil {
 			s.note(p.name, "", "ended with %v", err)
+			if errors.Is(err, dedupe.ErrSetup) && p.has(wrongCredentials) { // It refuses to start, and is replaced.
+				p.kill()
+			}
 		}
 	})
 	return p
@@ -176,7 +182,7 @@ func (s *simulation) start() *process {
 
 func (s *simulation) settings(p *process, source queue.Source, records store.Store) consumer.Config {
 	return consumer.Config{
-		Operation: operationName, Source: source, Store: records, Handler: consumer.JSON(s.handle(p)),
+		Operation: operationName, Source: source, Store: records, Handler: s.handler(p),
 		Recovery: p.recovery(), Workers: 4, Observe: s.observe(p),
 		Ledger: ledgertest.Tuned(dedupe.Config{
 			AttemptBound: s.bound, Transactional: s.row.kind == "", Sender: outbox.SendFunc(s.reply(p)),

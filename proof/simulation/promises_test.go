@@ -1,6 +1,7 @@
 package simulation_test
 
 import (
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -20,7 +21,25 @@ const (
 	listedAfter       = 4 * time.Hour
 	refusalsPerSecond = 10
 	startsSoon        = time.Second
+
+	freeErrorsPerRefusal = 3
+	maxFreeErrors        = 30
+	slowdownAfter        = 5 // unknown outcomes
+	longestPause         = time.Minute
 )
+
+// holdTime is the mean time for which a worker keeps a message that it cannot run. Jitter adds or takes up to half.
+func holdTime(receives int) time.Duration {
+	return time.Duration(min(15*math.Pow(1.4, float64(receives-1)), 3600) * float64(time.Second))
+}
+
+func mostHoldTimesIn(d time.Duration) (n int) {
+	for d > 0 {
+		n++
+		d -= holdTime(n) / 2
+	}
+	return n
+}
 
 // firstBurst is how many refused calls a class may make at once, in each process.
 func (m *mix) firstBurst() int { return 2 * (2*m.workers + 16) }
@@ -96,9 +115,31 @@ func (m *mix) timeForTurns(n int) time.Duration {
 }
 
 // F2: An outage costs no attempts for 24 hours. A stop while the store refuses an attempt's writes is like a crash.
-func (m *mix) checkF2NoAttemptIsLostLocked(o *mixPayout, attempt int) {
-	if want := 1 + o.cutOff; attempt > want {
-		m.complainLocked("F2: %s is paid in attempt %d, want %d", o.Key, attempt, want)
+// Three other errors are free after each refusal of a delivery, and no more.
+func (m *mix) checkF2AttemptsAreCountedLocked(o *mixPayout, attempt int) {
+	if most := 1 + o.failures + o.cutOff; attempt > most {
+		m.complainLocked("F2: %s is in attempt %d, want at most %d", o.Key, attempt, most)
+	}
+	if attempt <= o.failures {
+		m.complainLocked("F2: %s is in attempt %d after %d errors that are not free", o.Key, attempt, o.failures)
+	}
+}
+
+// F2: Within the waiting room, an outage costs one receive for each hold time, and none with a receive limit of 5.
+func (m *mix) checkF2ReceivesAreFewLocked(o *mixPayout, receives int) {
+	if m.over == overKafka || !m.troubled || o.class.kind != down || o.bad || !m.fitsTheRoom(m.backlogs()) {
+		return
+	}
+	most := 2 + 2*m.restarts                  // A busy worker may pass a message on, and a last poll may get it again.
+	for _, other := range m.groups[o.Group] { // A group goes back with its head.
+		most += other.failures
+	}
+	age := time.Since(o.sentAt)
+	if m.receives == 100 {
+		most += min(o.passedOn, m.receives/4) + mostHoldTimesIn(age) // Passing on may use a quarter of the receives.
+	}
+	if receives > most {
+		m.complainLocked("F2: %s has %d receives after %v, want at most %d", o.Key, receives, age, most)
 	}
 }
 
@@ -106,7 +147,8 @@ func (m *mix) checkF2NoAttemptIsLostLocked(o *mixPayout, attempt int) {
 func (m *mix) checkF2NothingIsSpent() {
 	for _, key := range m.broker.deadLetters() {
 		// The store is not down if it takes other writes, so a message that it always refuses is given up.
-		if o := m.payout(key); !o.bad || !o.class.byStore {
+		// The message of an unknown outcome waits for an operator only until PendingBound.
+		if o := m.payout(key); !o.unknown && (!o.bad || !o.class.byStore) {
 			m.fatalf("F2: %s is a dead letter", key)
 		}
 	}
@@ -157,10 +199,13 @@ func (m *mix) checkF3CallsAreFewLocked(p *member, o *mixPayout, refused bool) {
 func (m *mix) checkF4WorkResumes() {
 	ended := time.Now()
 	limits := map[*class]time.Duration{}
+	var backlog time.Duration
 	m.locked(func() {
 		m.troubled, m.storeIsDown = false, false
+		backlog = m.timeForAllLocked()
 		for _, c := range m.classes {
 			c.resumedAt = time.Time{}
+			c.inQueue = !m.holdsGoodPayoutLocked(c)
 			if c.unpaid > 0 {
 				limits[c] = m.resumeLimitLocked(c)
 			}
@@ -170,6 +215,9 @@ func (m *mix) checkF4WorkResumes() {
 	m.checkF4AllIsPaid("after the trouble", 0)
 	m.locked(func() {
 		for c, limit := range limits {
+			if c.inQueue {
+				limit += m.awayLocked(c) + backlog
+			}
 			if took := c.resumedAt.Sub(ended); took > limit {
 				m.complainLocked("F4: %s resumes after %v, want at most %v: %+v", c.name, took, limit, c.trouble)
 			}
@@ -197,15 +245,22 @@ func (m *mix) resumeLimitLocked(c *class) time.Duration {
 	if m.maxHalfDone > 0 { // The class may have to wait for the half-done payouts of any other.
 		limit = m.longestExcuseLocked() + m.timeForTurns(m.maxHalfDone+m.workers)
 	}
-	if !m.holdsGoodPayoutLocked(c) { // Its messages are still in the queue, or are back there.
-		limit += m.awayLocked(c) + m.timeForAllLocked()
+	return limit + c.untilTakeover()
+}
+
+// untilTakeover returns how long the attempts that were cut off may still delay the class. Until its lease ends, such
+// an attempt looks like a long job, so its message goes back for as long again as the attempt has lasted.
+func (c *class) untilTakeover() (longest time.Duration) {
+	for _, l := range c.leases {
+		again := min(l.LockedUntil.Sub(l.ClaimedAt), time.Hour) * 11 / 10
+		longest = max(longest, time.Until(l.LockedUntil)+again)
 	}
-	return limit
+	return longest
 }
 
 func (m *mix) holdsGoodPayoutLocked(c *class) bool {
 	for _, o := range m.payouts {
-		if o.class == c && o.holders > 0 && !o.bad && !o.paid {
+		if o.class == c && o.holders > 0 && !o.bad && !o.paid && !o.unknown {
 			return true
 		}
 	}
@@ -216,6 +271,10 @@ func (m *mix) holdsGoodPayoutLocked(c *class) bool {
 func (m *mix) excuseLocked(c *class) time.Duration {
 	wait := max(resumesWithin, time.Duration(len(m.classes))*perTroubledClass)
 	wait += time.Duration(c.bad)*resumesWithin + c.retryAfter + slack
+	wait += m.fault.delay() // The calls that began before the fault's end keep their slots.
+	if m.incident == unknownOutcomes {
+		wait += longestPause
+	}
 	if c.passed {
 		wait += besideSuccesses
 	}
@@ -224,19 +283,24 @@ func (m *mix) excuseLocked(c *class) time.Duration {
 
 // awayLocked returns how long the limits of F4 let a message stay in the broker after it went back.
 func (m *mix) awayLocked(c *class) time.Duration {
-	backlog := 0
-	for _, t := range m.troubles {
-		backlog += t.backlog + t.badRun + t.halfBad
-	}
 	switch {
 	case !c.wentBack:
 		return 0
-	case !m.fitsTheRoom(backlog):
+	case !m.fitsTheRoom(m.backlogs()):
 		return beyondTheRoom
+	case m.restarts > 0 && m.over == overFIFO && m.fault.hitsStore() && len(c.leases) > 0:
+		return mixVisibility // The stop has abandoned a head, and the rest of its group must not overtake it.
 	case m.restarts > 0:
 		return afterARestart
 	}
 	return 0
+}
+
+func (m *mix) backlogs() (messages int) {
+	for _, t := range m.troubles {
+		messages += t.backlog + t.badRun + t.halfBad
+	}
+	return messages
 }
 
 // longestExcuseLocked covers the last message of any class.
@@ -250,10 +314,14 @@ func (m *mix) longestExcuseLocked() (longest time.Duration) {
 // timeForAllLocked returns twice the time that one process needs for the unpaid payouts, and for a try of the bad ones.
 func (m *mix) timeForAllLocked() time.Duration {
 	need := time.Duration(m.unpaidLocked()) * (m.work + writesPerPayout*writeTakes)
+	var interleaved time.Duration
 	for _, c := range m.classes {
 		need += time.Duration(c.bad) * c.takes
+		if m.workers == 1 && c.bad > 0 { // One slot cannot be shared, so first tries and retries alternate.
+			interleaved += time.Duration(c.unpaid) * c.takes
+		}
 	}
-	return 2*need/time.Duration(m.workers) + m.timeForTurns(1)
+	return 2*need/time.Duration(m.workers) + interleaved + m.timeForTurns(1)
 }
 
 // F5: An operation that is refused for four hours is listed for a person, and no other is.
@@ -298,6 +366,91 @@ func (m *mix) checkF6HealthyWorkerHoldsLittleLocked(p *member) {
 	}
 }
 
+// F7: On SQS with a receive limit of 100, one worker's trouble does not keep messages from the healthy workers.
+//
+// The unhealthy worker may receive a message again and again, so no time is certain for the last one. Each hold time
+// is certain, though. Where F7 promises nothing, the incident just lasts as planned.
+func (m *mix) checkF7HealthyWorkersTakeOver() {
+	if m.over == overKafka || m.receives < 100 || m.timingOut == m.processes {
+		<-time.After(m.lasts)
+		return
+	}
+	const limit = 2 * time.Hour
+	p, unlucky := m.fleet[0], m.backlogs()/10+groupSize
+	began := time.Now()
+	tookOver := m.await(began.Add(limit), func() bool {
+		m.checkF7HoldTimesEndLocked(p)
+		unpaid := m.unpaidLocked()
+		return unpaid == 0 || time.Since(began) >= m.lasts && m.overdueLocked(p) <= unlucky
+	})
+	if !tookOver {
+		m.fatalf("F7: beside a healthy worker, more than %d payouts still wait after %v", unlucky, limit)
+	}
+}
+
+func (m *mix) checkF7HoldTimesEndLocked(p *member) {
+	const noticedWithin = 10 * time.Second
+	turn := m.work + m.fault.delay() + slack
+	if m.fault == slowCalls && m.outageFirst {
+		turn += time.Minute // After an outage, a message waits so long for a slot before it goes back.
+	}
+	for message, o := range p.held {
+		limit := holdTime(message.Receives)*3/2 + noticedWithin + groupSize*turn
+		if m.mayStayLocked(p, o) || m.followsLocked(p, o) {
+			o.excusedAt = time.Now()
+		}
+		if held := min(time.Since(o.receivedAt), time.Since(o.excusedAt)); held > limit {
+			m.complainLocked("F7: the unhealthy worker holds %s for %v on receive %d", o.Key, held, message.Receives)
+		}
+	}
+}
+
+// followsLocked reports whether the process also holds the head of the payout's FIFO group, whose hold time decides.
+func (m *mix) followsLocked(p *member, o *mixPayout) bool {
+	if m.over != overFIFO || o.paid {
+		return false
+	}
+	head := m.groups[o.Group][0]
+	return head != o && slices.Contains(slices.Collect(maps.Values(p.held)), head)
+}
+
+// overdueLocked counts the unpaid payouts that the healthy workers should get.
+func (m *mix) overdueLocked(unhealthy *member) (n int) {
+	for _, o := range m.payouts {
+		if !o.paid && !o.unknown && !m.mayStayLocked(unhealthy, o) {
+			n++
+		}
+	}
+	return n
+}
+
+// mayStayLocked states the limits of F7. A payout stays, with its FIFO group, if it counts against MaxHalfDone, or if
+// its handler has run and the process cannot write the outcome.
+func (m *mix) mayStayLocked(p *member, o *mixPayout) bool {
+	for _, other := range p.held {
+		together := other == o || m.over == overFIFO && other.Group == o.Group
+		if together && (other.cutOff > 0 || m.maxHalfDone > 0 && p.halfDone[other]) {
+			return true
+		}
+	}
+	return false
+}
+
+// F9: After five unknown outcomes, a process starts one message in each pause. The running handlers may each add one.
+// The pause grows from a second to a minute, which takes 13 more.
+func (m *mix) checkF9UnknownOutcomesAreFewLocked(p *member) {
+	const whilePausesGrow = 13
+	if p.unknown == 0 {
+		p.firstUnknown = time.Now()
+	}
+	p.unknown++
+	lasted := time.Since(p.firstUnknown)
+	pauses := min(int(lasted/time.Second), whilePausesGrow+int(lasted/longestPause))
+	if most := slowdownAfter + m.workers + pauses; p.unknown > most {
+		m.complainLocked("F9: a process leaves %d outcomes unknown in %v, want at most %d", p.unknown, lasted, most)
+	}
+}
+
 // checkMaxHalfDoneLocked checks the setting for which F1 gives way. The running handlers may each add one.
 func (m *mix) checkMaxHalfDoneLocked(p *member) {
 	if n := len(p.halfDone); m.maxHalfDone > 0 && n >= m.maxHalfDone+m.workers {
@@ -306,14 +459,14 @@ func (m *mix) checkMaxHalfDoneLocked(p *member) {
 }
 
 // checkOrderLocked checks that no promise costs a group its order, even with a retry topic.
-// Only a message whose attempt was cut off may move there, because it must wait for that attempt's lease.
+// Only a message whose attempt has failed or was cut off may move there, to wait for its back-off or the lease.
 func (m *mix) checkOrderLocked(o *mixPayout) {
 	if m.over == "" {
 		return
 	}
 	line := m.groups[o.Group]
 	for _, ahead := range line[:slices.Index(line, o)] {
-		if !m.retryTopic || ahead.cutOff == 0 {
+		if !m.retryTopic || ahead.cutOff+ahead.failures == 0 {
 			m.complainLocked("%s overtakes %s", o.Key, ahead.Key)
 		}
 	}

@@ -190,6 +190,7 @@ func (s *simulation) run() {
 func (s *simulation) storm(fleet []*process) {
 	c := s.dice.about("the storm")
 	for time.Since(s.began) < stormFor && !s.failed() {
+		s.breakSomeWorker(fleet)
 		<-time.After(c.upTo(2 * time.Minute))
 		i, d, ahead := c.IntN(len(fleet)), c.upTo(s.row.pause), c.upTo(4*time.Second)-2*time.Second
 		if !s.row.timed() && c.one(2) {
@@ -230,7 +231,7 @@ type history struct {
 }
 
 // tally is what a storm was made of.
-type tally struct{ asked, runs, troubles, deaths, pauses, clocks int }
+type tally struct{ asked, runs, troubles, deaths, pauses, clocks, faults int }
 
 func (t *tally) add(o tally) {
 	t.asked += o.asked
@@ -239,6 +240,7 @@ func (t *tally) add(o tally) {
 	t.deaths += o.deaths
 	t.pauses += o.pauses
 	t.clocks += o.clocks
+	t.faults += o.faults
 }
 
 func (h *history) count(n tally) {

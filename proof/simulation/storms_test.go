@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"iter"
 	"log/slog"
 	"runtime/debug"
 	"slices"
@@ -17,7 +18,7 @@ import (
 
 var (
 	oneSeed = flag.Int64("seed", -1, "blow this storm only, and print all that happened")
-	seeds   = flag.Uint64("seeds", basetest.Size[uint64](18, 2000), "how many storms")
+	seeds   = flag.Uint64("seeds", basetest.Size[uint64](20, 2000), "how many storms")
 )
 
 // tooLong is for a storm that takes a second at most, on a machine that does much else.
@@ -36,10 +37,8 @@ func TestStorms(t *testing.T) {
 	t.Parallel()
 	all := rows()
 	totals := make([]tally, len(all))
-	chosen := basetest.Seeds(t, *seeds)
-	if *oneSeed >= 0 {
-		chosen = slices.Values([]uint64{uint64(*oneSeed)})
-	} else {
+	chosen := chosenSeeds(t, *seeds)
+	if *oneSeed < 0 {
 		t.Cleanup(func() { basetest.ProofTable(t, "\n"+table(all, totals)) }) // when all of them are done
 	}
 	for i, r := range all {
@@ -55,6 +54,27 @@ func TestStorms(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A FIFO group goes on before its finished messages are deleted. So those may return after later ones have run.
+func TestStormsWithFailingDeletes(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	fifo := slices.DeleteFunc(rows(), func(r row) bool { return r.over != overFIFO })
+	for seed := range chosenSeeds(t, *seeds/6) {
+		r := fifo[seed%uint64(len(fifo))]
+		r.badDeletes = true
+		blow(t, seed, r)
+	}
+}
+
+// chosenSeeds returns n seeds, or only that of the flag -seed.
+func chosenSeeds(t *testing.T, n uint64) iter.Seq[uint64] {
+	t.Helper()
+	if *oneSeed >= 0 {
+		return slices.Values([]uint64{uint64(*oneSeed)})
+	}
+	return basetest.Seeds(t, n)
 }
 
 func blow(t *testing.T, seed uint64, r row) tally {
@@ -80,10 +100,11 @@ func blow(t *testing.T, seed uint64, r row) tally {
 func table(all []row, totals []tally) string {
 	var b strings.Builder
 	sum := tally{}
-	fmt.Fprintf(&b, "%d storms of %d operations each\n%9s%9s%9s%9s%9s%9s\n",
-		*seeds, operations, "messages", "runs", "troubles", "deaths", "pauses", "clocks")
+	fmt.Fprintf(&b, "%d storms of %d operations each\n%9s%9s%9s%9s%9s%9s%9s\n",
+		*seeds, operations, "messages", "runs", "troubles", "deaths", "pauses", "clocks", "faults")
 	line := func(t tally, name string) {
-		fmt.Fprintf(&b, "%9d%9d%9d%9d%9d%9d  %s\n", t.asked, t.runs, t.troubles, t.deaths, t.pauses, t.clocks, name)
+		fmt.Fprintf(&b, "%9d%9d%9d%9d%9d%9d%9d  %s\n",
+			t.asked, t.runs, t.troubles, t.deaths, t.pauses, t.clocks, t.faults, name)
 	}
 	for i, r := range all {
 		line(totals[i], r.name)
@@ -99,12 +120,15 @@ type row struct {
 	recovery string
 	kind     psp.Kind // "": the effect is a write in the completion's own transaction
 	payout   bool     // The operation has two steps and a compensation.
+	call     bool     // The handler is a consumer.Call.
 	once     bool     // at most one effect is promised
 	over     string   // the transport: "" is SQS
 	// pause is for how long a worker may stand still between its last check and its effect. What is promised only if
 	// timing holds is promised up to this one; the others are tried with more than any lease, maximum latency and
 	// visibility together.
 	pause time.Duration
+	// badDeletes makes every delete of the storm slow, late or failed.
+	badDeletes bool
 }
 
 const (
@@ -152,6 +176,9 @@ func rows() []row {
 		{recovery: sameKey, kind: psp.Recognises, over: overFIFO},
 		{recovery: lookUp, kind: psp.Plain, over: overFIFO},
 		{recovery: void, kind: psp.Voids, over: overFIFO},
+
+		{recovery: lookUp, kind: psp.Plain, call: true},
+		{recovery: void, kind: psp.Voids, call: true},
 	}
 	for i := range rows {
 		rows[i].derive()
@@ -164,6 +191,9 @@ func (r *row) derive() {
 	r.name = r.recovery + ", " + string(cmp.Or(r.kind, "transaction"))
 	if r.payout {
 		r.name += ", payout"
+	}
+	if r.call {
+		r.name += ", Call"
 	}
 	if r.over != "" {
 		r.name += ", over " + r.over

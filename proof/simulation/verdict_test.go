@@ -139,7 +139,7 @@ func (s *simulation) check(all []demand, last bool) {
 		case store.StateCompleted:
 			bad(!slices.ContainsFunc(paid, func(p payment) bool { return p.id == s.result(rec).ID }),
 				"completed with a result that is not its effect's: "+s.result(rec).ID)
-			bad(len(s.repliesOf(d.key)) != 1, "completed, and did not send its one reply")
+			bad(!s.row.call && len(s.repliesOf(d.key)) != 1, "completed, and did not send its one reply")
 		case store.StateFailed:
 			bad(len(paid) > 0, "failed after an effect")
 		case store.StateUnknown, store.StateRetryable:
@@ -170,7 +170,11 @@ func (s *simulation) listed() map[string]bool {
 }
 
 func (s *simulation) result(rec store.Record) (r receipt) {
-	if rec.Result == nil || json.Unmarshal(rec.Result.Body, &r) != nil {
+	into := any(&r)
+	if s.row.call {
+		into = &r.ID
+	}
+	if rec.Result == nil || json.Unmarshal(rec.Result.Body, into) != nil {
 		return receipt{ID: "none"}
 	}
 	return r

@@ -42,6 +42,13 @@ var incidents = map[string]play{
 	"The provider is down for one tenant": {
 		each: func(w *world) { w.send(1, "globex", refused) },
 	},
+	"One worker cannot use the provider": oneWorkerGets(refused),
+	"One worker cannot use the store":    oneUnhealthy(loseStore),
+	"Every message fails on one worker":  oneWorkerGets(fails),
+	"Most outcomes are unknown": {
+		prepare: func(w *world) { w.recovery = dedupe.AtMostOnce() },
+		begin:   func(w *world) { w.fault = timesOut },
+	},
 	"The store is down": {begin: func(w *world) { w.records.down.Store(true) }},
 	"Records are unusable, as after a rollback": {
 		begin: func(w *world) {
@@ -65,7 +72,7 @@ var incidents = map[string]play{
 			w.traffic = 20
 		},
 	},
-	"One message stops its partition": {begin: func(w *world) { w.send(1, "acme", fails) }},
+	"One message holds back its partition's offset": {begin: func(w *world) { w.send(1, "acme", fails) }},
 	"Half of SQS's limit of messages is in flight": {
 		// The queue gets this much from a worker only in hours. TestRefusedMessagesStayInFlight shows how.
 		each: func(w *world) {

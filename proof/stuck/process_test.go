@@ -67,14 +67,18 @@ func (p *process) newTelemetry() *telemetry.Telemetry {
 	}))
 }
 
-// start starts a worker on the world's platform.
-func (w *world) start() *process {
+// start starts a worker on the world's platform. The changes apply to a container.
+func (w *world) start(changes ...func(*consumer.Config)) *process {
 	p, ctx := w.newProcess()
 	if w.platform == onLambda {
 		w.startFunction(ctx, p)
 		return p
 	}
-	p.worker = must(p.newTelemetry().NewConsumer(w.config()))
+	cfg := w.config()
+	for _, change := range changes {
+		change(&cfg)
+	}
+	p.worker = must(p.newTelemetry().NewConsumer(cfg))
 	p.running.Go(func() {
 		if err := p.worker.Run(ctx); err != nil {
 			w.t.Errorf("the worker has stopped: %v", err)

@@ -107,8 +107,8 @@ func TestEachWayToBeStuckPagesInTime(t *testing.T) {
 		for on, promise := range r.promises {
 			t.Run(name+"/"+platforms[on], func(t *testing.T) {
 				t.Parallel()
-				if promise.ofPrometheus() && *promtool == "" {
-					t.Skip("this needs the flag -promtool: run bash .ci/run ecosystem/deploy")
+				if promise.ofPrometheus() {
+					needPromtool(t)
 				}
 				rec := record(t, on, incidents[name], r, promise.minutes+lasting)
 				deadline := rec.from + promise.minutes

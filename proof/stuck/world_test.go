@@ -60,6 +60,7 @@ const (
 	declined = "declined" // The bank says no, for good.
 	caught   = "caught"   // The bank declines, and the handler returns nil.
 	fallback = "fallback" // The bank declines, and a second step pays.
+	limited  = "limited"  // The bank is unavailable, and asks for a pause of two minutes.
 	slow     = "slow"     // It takes 15 seconds.
 )
 
@@ -96,7 +97,7 @@ func newWorld(t *testing.T, p platform) *world {
 	}
 	w.handler = consumer.JSON(w.handle)
 	if p == onKafka {
-		w.broker = newTopic(t)
+		w.broker = newTopic(t, 1)
 	} else {
 		w.broker = newQueue(t)
 	}
@@ -125,6 +126,8 @@ func (w *world) handle(ctx context.Context, op *dedupe.Operation, r refund) (str
 			return "", context.DeadlineExceeded
 		case refused:
 			return "", dedupe.Unavailable(errBroken)
+		case limited:
+			return "", dedupe.RetryAfter(dedupe.Unavailable(errBroken), 2*time.Minute)
 		case declined, caught, fallback:
 			return "", dedupe.Permanent(errBroken)
 		case slow:
@@ -310,18 +313,18 @@ func (q *sqsQueue) poll(ctx context.Context, batch int32) json.RawMessage {
 	return must(json.Marshal(map[string]any{"Records": all}))
 }
 
-// topic has one partition, and no retry topic.
+// topic has no retry topic.
 type topic struct {
 	t        *testing.T
 	producer *kgo.Client
 	config   kafka.Config
 }
 
-func newTopic(t *testing.T) *topic {
+func newTopic(t *testing.T, partitions int32) *topic {
 	t.Helper()
 	network := &kfake.VirtualNetwork{}
 	cluster := must(kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(network.Listen),
-		kfake.SeedTopics(1, "refunds", "dead")))
+		kfake.SeedTopics(partitions, "refunds", "dead")))
 	t.Cleanup(cluster.Close)
 	options := []kgo.Opt{kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()}
 	producing := append([]kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.ProducerLinger(0)}, options...)

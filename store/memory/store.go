@@ -18,8 +18,8 @@ import (
 type Store struct {
 	mu      sync.Mutex
 	records map[store.Key]*store.Record
-	sorted  []entry      // kept from page to page of a listing; nil after a record is added or deleted
-	absent  store.Record // stands for a missing record; never changed
+	sorted  map[segment][]entry // kept from page to page of a listing; nil after a record is added or deleted
+	absent  store.Record        // stands for a missing record; never changed
 }
 
 // New makes an empty store.
@@ -82,7 +82,7 @@ func (s *Store) All() iter.Seq[store.Record] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := make([]store.Record, 0, len(s.records))
-	for _, e := range s.after("") {
+	for _, e := range s.after("", segment{}) {
 		all = append(all, e.rec.Clone())
 	}
 	return slices.Values(all)
@@ -120,7 +120,7 @@ func (s *Store) list(q store.Query) store.Listing {
 	var found store.Listing
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, e := range s.after(q.Page) {
+	for _, e := range s.candidates(q) {
 		rec := e.rec
 		if !q.Finds(*rec) || rec.Schema > store.SchemaVersion {
 			continue
@@ -148,10 +148,7 @@ func (s *Store) scan(q store.Query) (store.Listing, error) {
 	var found store.Listing
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, e := range s.after(q.Page) {
-		if segment(e.id, q.Of) != q.Segment {
-			continue
-		}
+	for _, e := range s.after(q.Page, segment{q.Segment, q.Of}) {
 		if found.Read == orDefault(q.Limit) {
 			return found, nil
 		}
@@ -173,20 +170,44 @@ type entry struct {
 	rec *store.Record
 }
 
-// after returns the records that follow a page, in the order of their ids. The caller holds the lock.
-func (s *Store) after(page string) []entry {
+// candidates returns the records that a page of a list must look at. The caller holds the lock.
+//
+// A busy worker often asks for a list that is almost empty, so the first page sorts only its matches.
+// The later pages of a long list share one sorted copy.
+func (s *Store) candidates(q store.Query) []entry {
+	if q.Page == "" {
+		return s.matching(func(rec *store.Record) bool { return q.Finds(*rec) })
+	}
+	return s.after(q.Page, segment{})
+}
+
+// after returns a segment's records that follow a page, in the order of their ids. The caller holds the lock.
+func (s *Store) after(page string, in segment) []entry {
 	if s.sorted == nil {
-		for key, rec := range s.records {
-			s.sorted = append(s.sorted, entry{key.StoreID(), rec})
-		}
-		slices.SortFunc(s.sorted, func(a, b entry) int { return strings.Compare(a.id, b.id) })
+		s.sorted = map[segment][]entry{}
+	}
+	sorted, ok := s.sorted[in]
+	if !ok {
+		sorted = s.matching(in.contains)
+		s.sorted[in] = sorted
 	}
 	byID := func(e entry, id string) int { return strings.Compare(e.id, id) }
-	i, known := slices.BinarySearchFunc(s.sorted, page, byID)
+	i, known := slices.BinarySearchFunc(sorted, page, byID)
 	if known {
 		i++
 	}
-	return s.sorted[i:]
+	return sorted[i:]
+}
+
+// matching returns the wanted records in the order of their ids. The caller holds the lock.
+func (s *Store) matching(wanted func(*store.Record) bool) (found []entry) {
+	for key, rec := range s.records {
+		if wanted(rec) {
+			found = append(found, entry{key.StoreID(), rec})
+		}
+	}
+	slices.SortFunc(found, func(a, b entry) int { return strings.Compare(a.id, b.id) })
+	return found
 }
 
 func orDefault(limit int) int {
@@ -196,8 +217,11 @@ func orDefault(limit int) int {
 	return limit
 }
 
-func segment(id string, of int) int {
+// A segment is one part of a scan. The zero value contains all records.
+type segment struct{ index, of int }
+
+func (s segment) contains(rec *store.Record) bool {
 	h := fnv.New32a()
-	_, _ = h.Write([]byte(id))
-	return int(h.Sum32() % uint32(max(of, 1))) //nolint:gosec // the number of segments is small
+	_, _ = h.Write([]byte(rec.Key.ID))
+	return int(h.Sum32()%uint32(max(s.of, 1))) == s.index //nolint:gosec // the number of segments is small
 }

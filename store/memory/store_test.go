@@ -2,6 +2,7 @@ package memory_test
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -91,5 +92,31 @@ func TestListingsFollowAddsAndDeletes(t *testing.T) {
 	s.Delete(key)
 	if got := listed(); got != 1 {
 		t.Errorf("got %d records after a delete, want 1", got)
+	}
+}
+
+// Sorting a record allocates its id, so the allocations show how many records were sorted.
+//
+//nolint:paralleltest // It counts the allocations of the process.
+func TestListingSortsOnlyWhatItWants(t *testing.T) {
+	const records = 1000
+	var ids []string
+	for i := range records {
+		ids = append(ids, strconv.Itoa(i))
+	}
+	s := filled(t, ids...)
+	for name, q := range map[string]store.Query{
+		"attention": {Attention: true}, "relay": {Relay: true}, "one segment": {Of: 64},
+	} {
+		got := testing.AllocsPerRun(1, func() {
+			s.Delete(record(ids[0]).Key) // A busy worker's records change between its listings.
+			ids = ids[1:]
+			if _, err := s.List(t.Context(), q); err != nil {
+				t.Fatal(err)
+			}
+		})
+		if got > records/4 {
+			t.Errorf("%s: got %.0f allocations for %d records, want at most %d", name, got, records, records/4)
+		}
 	}
 }

@@ -76,8 +76,10 @@ func (s *Store) durable(ctx context.Context, a answer, err error) (store.Record,
 // standby, the owner could not learn the revision, and so could not write its outcome during an outage.
 func onlyStale(stored, next store.Record) bool {
 	// A claim must wait, because a claim that meets its own token lets the handler run.
+	// Only the claim of a Call can have a started step.
+	started := slices.ContainsFunc(next.Steps, func(m store.Step) bool { return m.State == store.StepStarted })
 	isClaim := next.State == store.StateInProgress && next.Lease.HeartbeatAt.Equal(next.Lease.ClaimedAt) &&
-		!slices.ContainsFunc(next.Steps, func(m store.Step) bool { return m.State == store.StepStarted })
+		(!started || next.Recovery.HandlerKind == store.HandlerCall)
 	return !isClaim && stored.State == store.StateInProgress &&
 		stored.Lease.Owner == next.Lease.Owner && stored.Revision != next.Revision
 }

@@ -15,6 +15,7 @@ import (
 type Queue struct {
 	Visibility time.Duration
 	Eager      bool // hands out a group's later messages while an earlier one is held, as Kafka does
+	Shared     bool // says that workers compete for its messages, and that each has 100 receives, as on SQS
 	Journal    *Journal
 	Faults     QueueFaults
 
@@ -285,7 +286,11 @@ func (q *Queue) Extend(ctx context.Context, m *queue.Message) error {
 
 // Describe implements [queue.Source].
 func (q *Queue) Describe() queue.Traits {
-	return queue.Traits{Name: "a test queue", Visibility: q.Visibility, UniqueIDs: true}
+	traits := queue.Traits{Name: "a test queue", Visibility: q.Visibility, Shared: q.Shared, UniqueIDs: true}
+	if q.Shared {
+		traits.MaxReceives = 100
+	}
+	return traits
 }
 
 // Settle implements [queue.Source].

@@ -57,6 +57,68 @@ groups:
             {{ $labels.claimonce_operation }} had no working worker in {{ $value }} of the last 15 minutes.
           runbook_url: docs/operations.md#claimoncenoworker
 
+      # The window is shorter than each "for" below, so that the successes before a general outage blame nobody.
+      - record: claimonce:workers:succeeding
+        expr: |
+          count by (job, claimonce_operation) (
+            max_over_time(claimonce_failing_widely[3m]) == 0
+              and on (job, instance, claimonce_operation)
+                increase(claimonce_decisions_total{claimonce_event="complete"}[3m]) > 0
+          )
+
+      # These workers fail while others succeed. The value is how many outcomes a stop would lose, of any operation.
+      # Unwritten outcomes count as failures, because a worker whose slots they fill tries nothing else.
+      - record: claimonce:failing_alone:unwritten
+        expr: |
+          0 * max by (job, instance, claimonce_operation) (
+            (claimonce_failing_widely == 1 or claimonce_outcomes_unwritten >= 3) and claimonce_failing_age_seconds > 0
+          )
+            + on (job, instance) group_left sum by (job, instance) (claimonce_outcomes_unwritten)
+            and on (job, claimonce_operation) claimonce:workers:succeeding
+
+      # Both causes fire sooner than ClaimonceOperationsFail, and then silence it for their instance. A pending alert
+      # silences nothing, because a condition that comes and goes would then keep both from firing.
+      - alert: ClaimonceWorkerUnhealthy
+        expr: |
+          claimonce:failing_alone:unwritten
+            and on (job, instance) (claimonce_up{claimonce_part="store"} == 0 or claimonce_outcomes_unwritten > 0)
+        for: 4m
+        labels: {severity: page, cause: store}
+        annotations:
+          summary: One worker fails while others succeed
+          description: >-
+            {{ $labels.instance }} cannot write to the store of {{ $labels.claimonce_operation }}, but others can.
+            {{ if gt $value 0.0 }}Restore its access first: a stop would lose {{ $value }} unwritten
+            outcomes.{{ else }}Stop it.{{ end }}
+          runbook_url: docs/operations.md#claimonceworkerunhealthy
+
+      # The age rules out a success between two scrapes. The gauge of a worker that is idle after an outage stays at 1
+      # for five minutes, so "for" must be longer.
+      - alert: ClaimonceWorkerUnhealthy
+        expr: |
+          claimonce:failing_alone:unwritten == 0
+            and on (job, instance, claimonce_operation) claimonce_failing_age_seconds > 90
+            unless on (job, instance) claimonce_up{claimonce_part="store"} == 0
+        for: 6m
+        labels: {severity: page, cause: handler}
+        annotations:
+          summary: One worker fails while others succeed
+          description: >-
+            Every message of {{ $labels.claimonce_operation }} fails on {{ $labels.instance }}, but other workers
+            succeed. Stop it.
+          runbook_url: docs/operations.md#claimonceworkerunhealthy
+
+      - record: claimonce:worker:unhealthy
+        expr: |
+          max by (job, instance, claimonce_operation) (
+            ALERTS{alertname="ClaimonceWorkerUnhealthy", alertstate="firing"}
+          )
+
+      # A slowdown pages as ClaimonceNeedsAPerson, and silences the alerts on its side effects.
+      - record: claimonce:slowed:age_seconds
+        expr: |
+          claimonce_slowed_age_seconds > 90
+
       - record: claimonce:provider_outage:age_seconds
         expr: |
           claimonce_failing_age_seconds
@@ -65,26 +127,32 @@ groups:
       # This does not read the age above, which each success of another tenant sets back to 0.
       - alert: ClaimonceOperationsFail
         expr: |
-          min by (job, claimonce_operation) (claimonce_up{claimonce_part="provider"}) == 0
+          min by (job, claimonce_operation) (
+            claimonce_up{claimonce_part="provider"}
+              unless on (job, instance, claimonce_operation) claimonce:worker:unhealthy
+          ) == 0
         for: 10m
         labels: {severity: page, cause: provider}
         annotations:
           summary: Operations fail, and wait for their retries
           description: >-
             The provider of {{ $labels.claimonce_operation }} is unavailable, for at least one tenant.
-            Don't restart the workers.
+            Work resumes by itself when the provider is back.
           runbook_url: docs/operations.md#claimonceoperationsfail
 
       - alert: ClaimonceOperationsFail
         expr: |
-          min by (job, claimonce_operation) (claimonce_up{claimonce_part="store"}) == 0
-            or max by (job, claimonce_operation) (claimonce_outcomes_unwritten_age_seconds) > 120
+          min by (job, claimonce_operation) (
+            (claimonce_up{claimonce_part="store"} == 0 or claimonce_outcomes_unwritten_age_seconds > 120)
+              unless on (job, instance) claimonce:worker:unhealthy
+          )
         for: 5m
         labels: {severity: page, cause: store}
         annotations:
           summary: Operations fail, and wait for their retries
           description: >-
-            A worker of {{ $labels.claimonce_operation }} cannot write to its store. Don't restart it.
+            A worker of {{ $labels.claimonce_operation }} cannot write to its store.
+            Restore its access. A worker that stops loses its unwritten outcomes.
           runbook_url: docs/operations.md#claimonceoperationsfail
 
       # One failed claim keeps the gauge up for a little over ten minutes, so "for" must be longer.
@@ -127,6 +195,7 @@ groups:
             unless on (job, claimonce_operation)
               increase(claimonce_decisions_total{claimonce_event="complete"}[15m]) > 0
             unless on (job, claimonce_operation) claimonce_up{claimonce_part=~"provider|store"} == 0
+            unless on (job, claimonce_operation) claimonce:slowed:age_seconds
         labels: {severity: page, cause: handler}
         annotations:
           summary: Operations fail, and wait for their retries
@@ -213,11 +282,17 @@ groups:
             in 30 minutes.
           runbook_url: docs/operations.md#claimoncemessagesrejected
 
-      # A lag of 1 is a single message, or a transaction's marker. An outage of the same worker has paged already.
+      # A single message counts only while others pass it, because a rebalance must fetch those again.
+      # An outage of the same worker has paged already.
       - record: claimonce:partition:waiting
         expr: |
-          claimonce_partition_lag > 1
+          (
+            claimonce_partition_lag > 1
+              or claimonce_partition_lag == 1
+                and on (job, instance) increase(claimonce_deliveries_total{claimonce_disposition="acked"}[15m]) > 0
+          )
             unless on (job, instance) claimonce:provider_outage:age_seconds > 300
+            unless on (job, instance) (claimonce:worker:unhealthy or claimonce:slowed:age_seconds)
             unless on (job, instance) claimonce_up{claimonce_part="store"} == 0
 
       # The lag is compared with the pace, so no threshold depends on the size of the topic.
@@ -253,7 +328,19 @@ groups:
 
       - alert: ClaimonceNeedsAPerson
         expr: |
+          max by (job, claimonce_operation) (claimonce:slowed:age_seconds)
+        labels: {severity: page, cause: slowed}
+        annotations:
+          summary: An operation waits for a person
+          description: >-
+            Most outcomes of {{ $labels.claimonce_operation }} are unknown, so a worker starts only one message at a
+            time. Fix the cause, then resolve the outcomes.
+          runbook_url: docs/operations.md#claimonceneedsaperson
+
+      - alert: ClaimonceNeedsAPerson
+        expr: |
           max by (job, claimonce_operation) (claimonce_attention_records{claimonce_left_to="people"}) > 0
+            unless on (job, claimonce_operation) claimonce:slowed:age_seconds
         for: 5m
         labels: {severity: page, cause: decision}
         annotations:

@@ -234,6 +234,206 @@ tests:
       - expr: *firing
         eval_time: 30m
 
+  - name: one worker has no provider, which pages once
+    interval: 1m
+    input_series:
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="a"}'
+        values: '1x40'
+      - series: 'claimonce_failing_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '30+60x40'
+      - series: 'claimonce_outcomes_unwritten{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x40'
+      - series: 'claimonce_up{job="w", claimonce_operation="refund", instance="a", claimonce_part="provider"}'
+        values: '0x40'
+      - series: 'claimonce_partition_lag{job="w", instance="a"}'
+        values: '0+100x40'
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="b"}'
+        values: '0x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", instance="b", claimonce_event="complete"}'
+        values: '0+5x40'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceWorkerUnhealthy", cause="handler"}', value: 1}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceWorkerUnhealthy", cause="handler"}', value: 1}
+
+  - name: a worker without its store may stop only if no route has unwritten outcomes
+    interval: 1m
+    input_series:
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="a"}'
+        values: '1x40'
+      - series: 'claimonce_failing_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '30+60x40'
+      - series: 'claimonce_outcomes_unwritten{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x40'
+      - series: 'claimonce_outcomes_unwritten{job="w", claimonce_operation="mail", instance="a"}'
+        values: '2x15 0x25'
+      - series: 'claimonce_up{job="w", claimonce_operation="refund", instance="a", claimonce_part="store"}'
+        values: '0x40'
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="b"}'
+        values: '0x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", instance="b", claimonce_event="complete"}'
+        values: '0+5x40'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceWorkerUnhealthy", cause="store"}', value: 1}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceWorkerUnhealthy", cause="store"}', value: 1}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ClaimonceWorkerUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: page, cause: store, job: w, instance: a, "claimonce_operation": refund}
+            exp_annotations:
+              summary: One worker fails while others succeed
+              description: >-
+                a cannot write to the store of refund, but others can.
+                Restore its access first: a stop would lose 2 unwritten outcomes.
+              runbook_url: docs/operations.md#claimonceworkerunhealthy
+      - eval_time: 30m
+        alertname: ClaimonceWorkerUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: page, cause: store, job: w, instance: a, "claimonce_operation": refund}
+            exp_annotations:
+              summary: One worker fails while others succeed
+              description: >-
+                a cannot write to the store of refund, but others can.
+                Stop it.
+              runbook_url: docs/operations.md#claimonceworkerunhealthy
+
+  - name: unwritten outcomes fill all slots of one worker
+    interval: 1m
+    input_series:
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x40'
+      - series: 'claimonce_failing_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '30+60x40'
+      - series: 'claimonce_outcomes_unwritten{job="w", claimonce_operation="refund", instance="a"}'
+        values: '16x40'
+      - series: 'claimonce_outcomes_unwritten_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '30+60x40'
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="b"}'
+        values: '0x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", instance="b", claimonce_event="complete"}'
+        values: '0+5x40'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceWorkerUnhealthy", cause="store"}', value: 1}
+
+  - name: one bad tenant is all that a worker has
+    interval: 1m
+    input_series:
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x40'
+      - series: 'claimonce_failing_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '30+60x40'
+      - series: 'claimonce_outcomes_unwritten{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x40'
+      - series: 'claimonce_up{job="w", claimonce_operation="refund", instance="a", claimonce_part="provider"}'
+        values: '0x40'
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="b"}'
+        values: '0x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", instance="b", claimonce_event="complete"}'
+        values: '0+5x40'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceOperationsFail", cause="provider"}', value: 1}
+
+  - name: neither the start nor the end of a general outage blames a worker
+    interval: 1m
+    input_series:
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x4 1x20 0x15'
+      - series: 'claimonce_failing_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x4 30+60x30 0x5'
+      - series: 'claimonce_outcomes_unwritten{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x40'
+      - series: 'claimonce_up{job="w", claimonce_operation="refund", instance="a", claimonce_part="provider"}'
+        values: '1x4 0x15 1x20'
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="b"}'
+        values: '0x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", instance="b", claimonce_event="complete"}'
+        values: '0+5x5 25x14 30+5x20'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 13m
+      - expr: *firing
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceOperationsFail", cause="provider"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+      - expr: *firing
+        eval_time: 28m
+
+  - name: rare successes of another worker do not silence both alerts
+    interval: 1m
+    input_series:
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="a"}'
+        values: '1x40'
+      - series: 'claimonce_failing_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '30+60x40'
+      - series: 'claimonce_outcomes_unwritten{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x40'
+      - series: 'claimonce_up{job="w", claimonce_operation="refund", instance="a", claimonce_part="provider"}'
+        values: '0x40'
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="b"}'
+        values: '0x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", instance="b", claimonce_event="complete"}'
+        values: '0x4 1x4 2x4 3x4'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceOperationsFail", cause="provider"}', value: 1}
+
+  - name: a slowdown pages once, and its outcomes page if they are left
+    interval: 1m
+    input_series:
+      - series: 'claimonce_failing_widely{job="w", claimonce_operation="refund", instance="a"}'
+        values: '1x40'
+      - series: 'claimonce_failing_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '30+60x25 0x15'
+      - series: 'claimonce_outcomes_unwritten{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0x40'
+      - series: 'claimonce_slowed_age_seconds{job="w", claimonce_operation="refund", instance="a"}'
+        values: '0+60x25 0x15'
+      - series: 'claimonce_attention_records{job="w", claimonce_operation="refund", instance="a", claimonce_left_to="people"}'
+        values: '20x40'
+      - series: 'claimonce_decisions_total{job="w", claimonce_operation="refund", instance="a", claimonce_from="absent", claimonce_to="in_progress"}'
+        values: '20+1x40'
+      - series: 'claimonce_partition_lag{job="w", instance="a"}'
+        values: '0+100x25 0x15'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceNeedsAPerson", cause="slowed"}', value: 1}
+      - expr: *firing
+        eval_time: 24m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceNeedsAPerson", cause="slowed"}', value: 1}
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="ClaimonceNeedsAPerson", cause="decision"}', value: 1}
+
   - name: the lag grows to a million
     interval: 1m
     input_series:

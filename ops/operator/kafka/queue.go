@@ -80,7 +80,18 @@ func (q Queue) Open(context.Context) (*operator.Redriver, error) {
 		return dead.Redrive(ctx, m, topic, q.formerNames(topic)...)
 	}
 	name := strings.Join(q.topics(), ", ")
-	return &operator.Redriver{Name: name, Dead: dead, Join: joinTime, To: to, Send: send}, nil
+	return &operator.Redriver{Name: name, Dead: deadLetters{dead}, Join: joinTime, To: to, Send: send}, nil
+}
+
+// deadLetters lets a look tell the end of the topic from a source whose memory is full.
+type deadLetters struct{ *kafka.Source }
+
+// Unread returns about how many letters the source has not fetched.
+func (d deadLetters) Unread() (n int64) {
+	for _, p := range d.Partitions() {
+		n += p.Lag - int64(p.Open)
+	}
+	return n
 }
 
 // destination returns the topic for a letter that came from origin. Another program's letter has no origin.
@@ -110,7 +121,8 @@ func (q Queue) formerNames(topic string) (names []string) {
 }
 
 // Depth implements [operator.Queue]. It compares offsets and joins no group. Waiting includes running messages but not
-// the retry topic, and InFlight is -1. Transaction markers and compacted records count as messages.
+// the retry topic, and InFlight is -1. Each offset that no worker has read counts as a message, even in an open
+// transaction.
 // Dead may include redriven letters until their batch is closed.
 func (q Queue) Depth(ctx context.Context) (operator.Depth, error) {
 	depth := operator.Depth{Waiting: -1, InFlight: -1, Dead: -1}
@@ -160,11 +172,9 @@ func unfinishedIn(ctx context.Context, admin *kadm.Client, group, topic string) 
 		return failed(err)
 	}
 	for partition, end := range ends[topic] {
-		done := starts[topic][partition].Offset
-		if c, ok := commits.Lookup(topic, partition); ok && c.At >= done {
-			done = c.At + int64(offsets.FinishedAhead(topics[topic].ID, c.At, c.Metadata))
-		}
-		n += max(end.Offset-done, 0)
+		c, _ := commits.Lookup(topic, partition)
+		finished, _ := offsets.Decode(c.Metadata, topics[topic].ID, c.At)
+		n += offsets.New(c.At, finished).Unread(starts[topic][partition].Offset, end.Offset)
 	}
 	return n, nil
 }

@@ -143,7 +143,7 @@ func (h *Harness) Run(ctx context.Context, c Contender, p Plan) (Run, error) {
 		return r, err
 	}
 	r.Tally = *a.Tally
-	if r.Tally.Left > 0 || r.Handled < p.Messages || c.Transport == SQS && r.Tally.Records != p.Messages {
+	if r.Tally.Left > 0 || r.Handled < p.Messages || t.Table != "" && r.Tally.Records != p.Messages {
 		return r, fmt.Errorf("%s has not done the work: of %d messages it handled %d, left %d, and wrote %d records",
 			c.Name, p.Messages, r.Handled, r.Tally.Left, r.Tally.Records)
 	}

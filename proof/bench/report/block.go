@@ -10,6 +10,7 @@ import (
 const (
 	comparisonPage  = "comparison.md"
 	performancePage = "performance.md"
+	scalingPage     = "scaling.md"
 )
 
 // renew replaces the named blocks of a page, and keeps all other text. So a run of one part cannot destroy the figures

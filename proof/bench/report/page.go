@@ -27,7 +27,7 @@ type Page struct {
 // renews the ratios in performance.md.
 func (p Page) Write(folder, transport string) error {
 	figures := p.of(transport)
-	name := strings.ToLower(transport)
+	name := strings.ReplaceAll(strings.ToLower(transport), " ", "-")
 	plot := "comparison-" + name + ".svg"
 	title := "CPU of the client for each message over " + transport + ", µs"
 	var b strings.Builder
@@ -47,11 +47,15 @@ func (p Page) Write(folder, transport string) error {
 // caption says how a transport's figures were measured. Each transport has its own, since it can be measured alone.
 func (p Page) caption(transport string) string {
 	load := fmt.Sprintf("%d messages a run", p.Messages)
-	switch {
-	case transport == contest.Kafka && p.ApacheKafka:
-		load = fmt.Sprintf("%d records a run, from Apache Kafka", p.Records)
-	case transport == contest.Kafka:
-		load = fmt.Sprintf("%d records a run, from franz-go's fake broker", p.Records)
+	broker := "franz-go's fake broker"
+	if p.ApacheKafka {
+		broker = "Apache Kafka"
+	}
+	switch transport {
+	case contest.Kafka:
+		load = fmt.Sprintf("%d records a run, from %s", p.Records, broker)
+	case contest.KafkaDynamoDB:
+		load += ", from " + broker
 	}
 	return fmt.Sprintf("%s.\nMedians of %d rounds, with %d handlers at a time and %s.",
 		p.Machine, p.Rounds, p.Workers, load)

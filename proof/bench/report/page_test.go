@@ -18,7 +18,7 @@ import (
 func publishedPages(t *testing.T) (folder string) {
 	t.Helper()
 	folder = t.TempDir()
-	for _, name := range []string{"comparison.md", "performance.md"} {
+	for _, name := range []string{"comparison.md", "performance.md", "scaling.md"} {
 		if err := os.WriteFile(filepath.Join(folder, name), []byte(read(t, "../../../docs", name)), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -116,6 +116,9 @@ func TestAPartRenewsOnlyItsOwnBlocks(t *testing.T) {
 		{[]string{"crashes", "crash counts"}, crashes().Write},
 		{[]string{"sqs"}, func(folder string) error { return costs(contest.SQS).Write(folder, contest.SQS) }},
 		{[]string{"kafka"}, func(folder string) error { return costs(contest.Kafka).Write(folder, contest.Kafka) }},
+		{[]string{"kafka-with-dynamodb"}, func(folder string) error {
+			return costs(contest.KafkaDynamoDB).Write(folder, contest.KafkaDynamoDB)
+		}},
 	}
 	for _, part := range parts {
 		folder := publishedPages(t)

@@ -24,25 +24,19 @@ type Point struct {
 	Figures []contest.Figures
 }
 
-// Scaling is the page of make bench-scale.
+// Scaling has the runs over SQS of make bench-scale.
 type Scaling struct {
 	Machine          string
 	Rounds, Messages int
 	Series           []Series
 }
 
-const scalingHead = `# How claimonce scales
-
-Written by ` + "`make bench-scale`" + `; how it measures, and what each figure means, is in
-[proof/bench/README.md](../proof/bench/README.md), what follows from it in [performance.md](performance.md).
-Server and workers share the processors, so that messages a second have a bound that is this machine's.
-
-%s. Medians of %d rounds of up to %d messages over SQS.
+const scalingHead = `%s. Medians of %d rounds of up to %d messages over SQS.
 
 ![Messages a second](scaling.svg)
 `
 
-// Write makes scaling.md and scaling.svg in a folder.
+// Write renews their block of scaling.md, and scaling.svg, in a folder.
 func (s Scaling) Write(folder string) error {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, scalingHead, s.Machine, s.Rounds, s.Messages)
@@ -58,7 +52,7 @@ func (s Scaling) Write(folder string) error {
 	return errors.Join(
 		save(filepath.Join(folder, "scaling.svg"),
 			panels("Messages a second", drawn)),
-		save(filepath.Join(folder, "scaling.md"), b.Bytes()),
+		renew(filepath.Join(folder, scalingPage), map[string]string{"sqs": b.String()}),
 	)
 }
 
@@ -78,4 +72,31 @@ func (s Scaling) Tables(w io.Writer) error {
 	}
 	_, err := w.Write(b.Bytes())
 	return err
+}
+
+// Tenants compares the CPU of a message with one tenant and with many.
+type Tenants struct {
+	Machine           string
+	Messages, Workers int
+	One, Many         contest.Figures
+}
+
+// Ratio is the CPU with many tenants against that with one.
+func (t Tenants) Ratio() float64 { return t.Many.CPU / t.One.CPU }
+
+// String returns the table and its caption.
+func (t Tenants) String() string {
+	var b bytes.Buffer
+	fmt.Fprintf(&b, "%s.\nMedians of %d rounds of %d messages, with %d handlers.\n\n",
+		t.Machine, t.One.Runs, t.Messages, t.Workers)
+	b.WriteString("| | CPU µs a message (range) | of the first |\n|---|--:|--:|\n")
+	for _, f := range []contest.Figures{t.One, t.Many} {
+		fmt.Fprintf(&b, "| %s | %.0f (%.0f to %.0f) | %.2f |\n", f.Name, f.CPU, f.CPUMin, f.CPUMax, f.CPU/t.One.CPU)
+	}
+	return b.String()
+}
+
+// Write renews its block of scaling.md in a folder.
+func (t Tenants) Write(folder string) error {
+	return renew(filepath.Join(folder, scalingPage), map[string]string{"tenants": t.String()})
 }

@@ -16,7 +16,7 @@ import (
 
 func TestScalingHasATableOfEachSeriesAndAPlotOfSome(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
+	folder := publishedPages(t)
 	points := func(throughputs ...float64) (out []report.Point) {
 		for i, v := range throughputs {
 			out = append(out, report.Point{X: 1 << i, Figures: []contest.Figures{
@@ -61,5 +61,20 @@ func TestScalingHasATableOfEachSeriesAndAPlotOfSome(t *testing.T) {
 		} else if err != nil {
 			t.Fatalf("the plot is no XML: %v", err)
 		}
+	}
+}
+
+func TestTenantsRenewOnlyTheirBlock(t *testing.T) {
+	t.Parallel()
+	folder := publishedPages(t)
+	before := read(t, folder, "scaling.md")
+	tenants := report.Tenants{One: contest.Figures{CPU: 40}, Many: contest.Figures{CPU: 60}}
+	if err := tenants.Write(folder); err != nil {
+		t.Fatal(err)
+	}
+	after := read(t, folder, "scaling.md")
+	wantIn(t, after, "| 60 (0 to 0) | 1.50 |")
+	if without(after, "tenants") != without(before, "tenants") {
+		t.Errorf("got this page, want changes only in its block of tenants:\n%s", after)
 	}
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"maps"
 	"strconv"
 	"time"
 
@@ -44,7 +45,7 @@ func newBroker(ctx context.Context, req Request) (*broker, error) {
 		}
 		b.addrs = b.own.ListenAddrs()
 	}
-	if err := b.fill(ctx, req.Messages); err != nil {
+	if err := b.fill(ctx, req); err != nil {
 		b.Close()
 		return nil, err
 	}
@@ -56,7 +57,7 @@ func newBroker(ctx context.Context, req Request) (*broker, error) {
 	return b, nil
 }
 
-func (b *broker) fill(ctx context.Context, records int) error {
+func (b *broker) fill(ctx context.Context, req Request) error {
 	var err error
 	b.client, err = kgo.NewClient(kgo.SeedBrokers(b.addrs...), kgo.DefaultProduceTopic(b.topic))
 	if err != nil {
@@ -72,11 +73,16 @@ func (b *broker) fill(ctx context.Context, records int) error {
 		return fmt.Errorf("the topics: %w", err)
 	}
 	first := kgo.FirstErrPromise{}
-	for i := range records {
-		b.client.Produce(ctx, &kgo.Record{
+	for i := range req.Messages {
+		r := &kgo.Record{
 			Key: []byte(strconv.Itoa(i % keys)), Value: []byte(body(i)),
 			Headers: []kgo.RecordHeader{{Key: task.KeyAttribute, Value: []byte(key(i))}},
-		}, first.Promise())
+		}
+		if req.Tenants > 0 {
+			tenant := fmt.Appendf(nil, "tenant-%05d", i%req.Tenants)
+			r.Headers = append(r.Headers, kgo.RecordHeader{Key: task.TenantAttribute, Value: tenant})
+		}
+		b.client.Produce(ctx, r, first.Promise())
 	}
 	if err := first.Err(); err != nil {
 		return fmt.Errorf("producing: %w", err)
@@ -121,4 +127,48 @@ func (b *broker) Close() {
 	if b.own != nil {
 		b.own.Close()
 	}
+}
+
+// A brokerWithTable has the messages in Kafka, and their records in DynamoDB.
+type brokerWithTable struct {
+	*broker
+
+	cloud *Cloud // Its queue stays empty.
+}
+
+func newBrokerWithTable(ctx context.Context, req Request) (*brokerWithTable, error) {
+	b, err := newBroker(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	req.Messages = 0
+	cloud, err := NewCloud(ctx, req)
+	if err != nil {
+		b.Close()
+		return nil, err
+	}
+	return &brokerWithTable{b, cloud}, nil
+}
+
+func (b *brokerWithTable) Task() task.Task {
+	t := b.broker.Task()
+	t.Endpoint = b.cloud.listener.URL()
+	t.Table = table
+	return t
+}
+
+func (b *brokerWithTable) tally(ctx context.Context) (Tally, error) {
+	t, err := b.cloud.tally(ctx)
+	if err != nil {
+		return Tally{}, err
+	}
+	ofTopic, err := b.broker.tally(ctx)
+	t.Left = ofTopic.Left
+	maps.Copy(t.Calls, ofTopic.Calls)
+	return t, err
+}
+
+func (b *brokerWithTable) Close() {
+	b.broker.Close()
+	b.cloud.Close()
 }

@@ -19,7 +19,8 @@ type Request struct {
 	Tally bool
 	// Left asks for only the tally's Left field. Counting records copies the table and blocks the server.
 	Left      bool
-	Transport string // SQS or Kafka
+	Transport string // one of contest.Transports
+	Tenants   int    // that take turns in a topic; 0 means none
 	Messages  int
 	Records   int           // that are in the table before
 	Latency   time.Duration // of each DynamoDB call, on top of what it takes here
@@ -116,6 +117,8 @@ func prepare(ctx context.Context, req Request) (backend, error) {
 		return NewCloud(ctx, req)
 	case "Kafka":
 		return newBroker(ctx, req)
+	case "Kafka with DynamoDB":
+		return newBrokerWithTable(ctx, req)
 	}
 	return nil, fmt.Errorf("the transport %q is unknown", req.Transport)
 }

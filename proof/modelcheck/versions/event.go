@@ -90,11 +90,15 @@ func workerEvent(e event, v Version, rec *store.Record) rules.Event {
 	switch e.verb { //nolint:exhaustive // The rest are plain errors, or no events of a worker.
 	case claim:
 		inDoubt := stepInDoubt(rec)
-		return rules.Claim{
+		c := rules.Claim{
 			Owner: claimant, Fingerprint: v.Request, Source: v.Source,
 			Mode: v.Recovery.mode(), Handler: v.kind(), Job: v.Handler == Job,
 			KeyedStep: v.covers(inDoubt) && v.Recovery.keyed(inDoubt),
 		}
+		if v.Handler == Call && v.Recovery.keyed(refund) {
+			c.KeyMemory = memory
+		}
+		return c
 	case begin:
 		steps := v.Handler.steps()
 		b := rules.Begin{Owner: owner, Step: steps[e.at].String(), Ends: ends}

@@ -25,7 +25,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	t.Parallel()
 	all := slices.Concat(callMutants(), sourceMutants(), keyMutants(), keyDateMutants(), crashMutants(),
 		errorMutants(), firstStepMutants(), begunStepMutants(), vouchMutants(), correctionMutants(), expiryMutants(),
-		giveUpMutants(), finalEndMutants(), jobEndMutants(), repeatableJobMutants())
+		giveUpMutants(), finalEndMutants(), jobEndMutants(), repeatableJobMutants(), claimsMarkMutants())
 	t.Cleanup(func() {
 		basetest.ProofLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
 	})
@@ -78,6 +78,22 @@ func after[E rules.Event](change func(rec, next *store.Record, now time.Time)) m
 
 func without(marks []store.Step, states ...store.StepState) []store.Step {
 	return slices.DeleteFunc(marks, func(m store.Step) bool { return slices.Contains(states, m.State) })
+}
+
+// claimsMarkMutants break the rules for a step that the claim of a Call has marked.
+func claimsMarkMutants() []mutant {
+	call := version(model.LookUp, model.Call)
+	return []mutant{
+		{
+			name: "an error before the request leaves the claim's mark", breaks: model.NoFalseDoubt, world: among(call),
+			step: before(func(_ *store.Record, e *rules.Release) { e.Ends = nil }),
+		},
+		{
+			name: "the claim's mark does not say that it relies on its key", breaks: model.Once,
+			world: among(version(model.LookUpKeyedRefund, model.Call), call),
+			step:  before(func(_ *store.Record, e *rules.Claim) { e.KeyMemory = 0 }),
+		},
+	}
 }
 
 // giveUpMutants break the rule that a handler cannot give up after a possible effect.

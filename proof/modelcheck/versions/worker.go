@@ -14,6 +14,7 @@ type worker struct {
 	phase   phase
 	version uint8
 	at      uint8 // how many of its steps the handler has passed
+	marked  bool  // its claim has marked the step, and its handler has not come to that step yet
 	ends    ends
 	reports verbs // in the phase reporting: it will write one of these
 }
@@ -39,6 +40,7 @@ func (m *model) deliver(s state, v uint8) {
 			did.breaks = NoStepBypassed
 		}
 		next.owner = worker{phase: running, version: v}
+		next.owner.marked = markOf(&m.entries[next.record].Record, refund).State == store.StepStarted
 		next.lastKind = m.Versions[v].kind()
 		next.vouched = false
 		isJob := m.Versions[v].Handler == Job && m.Versions[v].Recovery == AtLeastOnce
@@ -99,7 +101,13 @@ func (m *model) work(s state) {
 func (m *model) run(s state) {
 	w, rec := s.owner, m.entries[s.record]
 	handler := m.Versions[w.version].Handler
-	m.returns(s, plainError, notCommitted, permanent, unknown)
+	m.returns(withoutClaimsMark(s), plainError, notCommitted, permanent, unknown)
+	if w.marked {
+		quick := s
+		quick.owner.marked = false
+		quick.owner.phase = sending
+		m.emit(move{does: "the worker relies on its claim's mark"}, quick)
+	}
 	if m.Slow {
 		_, slow := m.try(m.after(s, aDay), event{verb: renew, version: m.alike[w.version], ends: w.ends})
 		m.emit(move{does: "a day passes, and heartbeats keep the lease"}, slow)
@@ -115,8 +123,17 @@ func (m *model) run(s state) {
 		s.owner.at++
 		m.emit(move{does: "the handler replays a step"}, s)
 	case mark.State != store.StepDeclined:
-		m.begin(s)
+		m.begin(withoutClaimsMark(s))
 	}
+}
+
+// withoutClaimsMark lets the owner's next write say that the step which its claim has marked has not started.
+func withoutClaimsMark(s state) state {
+	if s.owner.marked {
+		s.owner.marked = false
+		s.owner.ends = ends{}.with(end{step: refund, state: store.StepNotStarted})
+	}
+	return s
 }
 
 // success returns the report for a handler that has returned nil. The ledger refuses it if a begun step was left out.

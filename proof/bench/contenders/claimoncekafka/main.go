@@ -1,4 +1,4 @@
-// Command claimoncekafka is this module over Kafka, with records in memory: what the runtime and its order cost.
+// Command claimoncekafka is this module over Kafka. Its records are in the task's table, or else in memory.
 package main
 
 import (
@@ -7,10 +7,14 @@ import (
 	"log/slog"
 	"os"
 
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/proof/bench/task"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -19,6 +23,7 @@ func main() { task.Main(run) }
 func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	orders := map[string]kafka.Order{
 		task.OrderByKey: kafka.OrderKey, task.OrderByPartition: kafka.OrderPartition, task.NoOrder: kafka.OrderNone,
+		task.Tenants: kafka.OrderNone,
 	}
 	order, ok := orders[t.Variant]
 	if !ok {
@@ -32,13 +37,39 @@ func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	handler := consumer.JSON(func(_ context.Context, _ *dedupe.Operation, r task.Refund) (task.Receipt, error) {
 		return meter.Handle(r)
 	})
-	c, err := consumer.New(consumer.Config{
-		Operation: "refund", Source: topic, Store: memory.New(), Handler: handler,
+	records, err := openStore(t)
+	if err != nil {
+		return err
+	}
+	cfg := consumer.Config{
+		Operation: "refund", Source: topic, Store: records, Handler: handler,
 		Recovery: dedupe.AtLeastOnce(), Workers: t.Workers, Logger: logger,
-	})
+	}
+	if t.Variant == task.Tenants {
+		cfg.Tenant = consumer.TenantAttribute(task.TenantAttribute)
+	}
+	c, err := consumer.New(cfg)
 	if err != nil {
 		return err
 	}
 	meter.Begin()
 	return c.Run(ctx)
+}
+
+func openStore(t task.Task) (store.Store, error) {
+	switch {
+	case t.Table != "":
+		return dynamo.New(dynamodb.NewFromConfig(t.AWS()), t.Table, dynamo.Config{})
+	case t.Variant == task.Tenants:
+		return discardStore{memory.New()}, nil
+	}
+	return memory.New(), nil
+}
+
+// discardStore accepts every write and keeps nothing, so that the cost of a store cannot hide that of scheduling.
+type discardStore struct{ *memory.Store }
+
+// Swap implements [store.Store].
+func (discardStore) Swap(_ context.Context, _ store.Key, _ store.Expect, next store.Record) (store.Record, error) {
+	return next, nil
 }

@@ -1,5 +1,5 @@
-// Command kafkaloop is the bare client, without deduplication. It runs partitions in parallel, each in order, and
-// commits offsets after the handler.
+// Command kafkaloop is the bare client. It runs partitions in parallel, each in order, and commits offsets after the
+// handler. It deduplicates only if its task has a table.
 package main
 
 import (
@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/proof/bench/byhand"
 	"github.com/claimonce/claimonce/proof/bench/task"
 )
 
@@ -26,6 +27,7 @@ func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 		return fmt.Errorf("the client: %w", err)
 	}
 	defer client.Close()
+	handle := handler(context.WithoutCancel(ctx), t, meter)
 	meter.Begin()
 	for ctx.Err() == nil {
 		fetches := client.PollRecords(ctx, 10_000)
@@ -38,7 +40,7 @@ func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 			partitions.Go(func() {
 				for _, r := range p.Records {
-					if _, err := meter.HandleBody(r.Value); err != nil {
+					if err := handle(r); err != nil {
 						fmt.Fprintln(os.Stderr, err)
 					}
 				}
@@ -52,4 +54,36 @@ func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 		return fmt.Errorf("the last commit: %w", err)
 	}
 	return nil
+}
+
+// handler returns the work for one record. With a table, it makes the same two writes as the loop over SQS.
+func handler(ctx context.Context, t task.Task, meter *task.Meter) func(*kgo.Record) error {
+	if t.Table == "" {
+		return func(r *kgo.Record) error {
+			_, err := meter.HandleBody(r.Value)
+			return err
+		}
+	}
+	table := byhand.Open(t.AWS(), t.Table)
+	return func(r *kgo.Record) error {
+		key := keyOf(r)
+		claim, err := table.Claim(ctx, key, r.Value)
+		if err != nil || claim.Owner == "" {
+			return err
+		}
+		receipt, err := meter.HandleBody(r.Value)
+		if err != nil {
+			return err
+		}
+		return table.Complete(ctx, key, claim.Owner, receipt)
+	}
+}
+
+func keyOf(r *kgo.Record) string {
+	for _, h := range r.Headers {
+		if h.Key == task.KeyAttribute {
+			return string(h.Value)
+		}
+	}
+	return ""
 }

@@ -24,7 +24,7 @@ func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 		return fmt.Errorf("the router: %w", err)
 	}
 	cfg := t.AWS()
-	repo := &repository{table: byhand.Open(cfg, t.Table), completes: t.Variant == task.CompletionByHand}
+	repo := &byhand.Repository{Table: byhand.Open(cfg, t.Table), Completes: t.Variant == task.CompletionByHand}
 	deduplicator := &middleware.Deduplicator{
 		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute),
 		Timeout:    time.Minute, // the documented default
@@ -35,10 +35,10 @@ func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	router.AddMiddleware(deduplicator.Middleware)
 	router.AddConsumerHandler("refund", t.QueueURL, newSubscriber(cfg, t.Workers), func(m *message.Message) error {
 		receipt, err := meter.HandleBody(m.Payload)
-		if err != nil || !repo.completes {
+		if err != nil || !repo.Completes {
 			return err
 		}
-		return repo.complete(context.WithoutCancel(m.Context()), m.Metadata[task.KeyAttribute], receipt)
+		return repo.Complete(context.WithoutCancel(m.Context()), m.Metadata[task.KeyAttribute], receipt)
 	})
 	meter.Begin()
 	go func() {

@@ -1,4 +1,5 @@
-// Command watermillkafka is Watermill's router on its subscriber for Kafka, with its Deduplicator in memory.
+// Command watermillkafka is Watermill's router on its subscriber for Kafka. Its Deduplicator keeps the keys in the
+// task's table, or else in memory.
 package main
 
 import (
@@ -13,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
+	"github.com/claimonce/claimonce/proof/bench/byhand"
 	"github.com/claimonce/claimonce/proof/bench/task"
 )
 
@@ -36,17 +38,28 @@ func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	if err != nil {
 		return fmt.Errorf("the repository: %w", err)
 	}
+	repo := &byhand.Repository{Completes: t.Variant == task.CompletionByHand}
+	if t.Table != "" {
+		repo.Table = byhand.Open(t.AWS(), t.Table)
+		seen = repo
+	}
 	router.AddMiddleware((&middleware.Deduplicator{
 		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute),
-		Repository: seen, Timeout: time.Second,
+		Repository: seen, Timeout: time.Minute,
 	}).Middleware)
 	router.AddConsumerHandler("refund", t.Topic, sub, func(m *message.Message) error {
-		_, err := meter.HandleBody(m.Payload)
-		return err
+		receipt, err := meter.HandleBody(m.Payload)
+		if err != nil || !repo.Completes {
+			return err
+		}
+		return repo.Complete(context.WithoutCancel(m.Context()), m.Metadata[task.KeyAttribute], receipt)
 	})
 	meter.Begin()
 	go func() {
 		<-ctx.Done()
+		if repo.Completes { // Close drops the acks of handlers that still write. The wait counts in no figure.
+			time.Sleep(2 * time.Second)
+		}
 		if err := router.Close(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 		}

@@ -1,0 +1,56 @@
+package kafka_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+)
+
+func TestCloseCountsTheRedrivenLettersThatComeAgain(t *testing.T) {
+	t.Parallel()
+	const letters = 600
+	for _, limit := range []int{-1, 0, 128, 4096} { // At -1 each commit is refused.
+		synctest.Test(t, func(t *testing.T) {
+			x := newTeam(t, 1)
+			x.limitMetadata(limit)
+			x.kafka.Order = kafka.OrderNone
+			x.jobs(0, letters)
+			s, stay := x.kafka.source(), 0
+			for _, m := range takeAll(t, s) {
+				if numberOf(m)%3 != 0 || s.Redrive(t.Context(), m, "work") != nil {
+					stay++
+				}
+			}
+			err := s.Close(t.Context())
+			s = x.kafka.source()
+			defer closeAfterLongDrain(t, s)
+			again := len(takeAll(t, s)) - stay
+			if (again == 0) != (limit == 4096) || (again == 0) != (err == nil) ||
+				err != nil && !strings.Contains(err.Error(), fmt.Sprintf(" %d of the letters", again)) {
+				t.Errorf("limit %d: got %v, and %d letters again", limit, err, again)
+			}
+		})
+	}
+}
+
+func TestCloseFailsAfterARedriveIfTheBrokerIsSilent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.jobs(0, 1)
+		s := x.kafka.source()
+		m := takeAll(t, s)[0]
+		x.mute(kmsg.OffsetCommit)
+		if err := s.Redrive(t.Context(), m, "work"); err != nil {
+			t.Fatal(err)
+		}
+		if s.Close(t.Context()) == nil {
+			t.Error("got no error, want to hear that the letter may come again")
+		}
+	})
+}

@@ -1,0 +1,46 @@
+package worker
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// widespreadKeys is how many keys must fail before the worker is a likelier cause than its messages.
+	widespreadKeys = 3
+	// widespreadWindow must be shorter than the "for" of ClaimonceWorkerUnhealthy. Otherwise that alert would blame
+	// a worker that is idle after an outage.
+	widespreadWindow = 5 * time.Minute
+)
+
+// recentFailures tells a poison message or one bad tenant from a fault that hits all messages of an operation.
+// The zero value has seen no failure.
+type recentFailures struct {
+	latest        [widespreadKeys]keyFailure // of different keys, the newest first
+	tenant        string                     // of the newest
+	otherTenantAt time.Time                  // the latest failure of any other tenant
+}
+
+type keyFailure struct {
+	key string
+	at  time.Time
+}
+
+func (r *recentFailures) add(tenant, key string, now time.Time) {
+	if tenant != r.tenant {
+		r.tenant = tenant
+		r.otherTenantAt = r.latest[0].at
+	}
+	replaced := slices.IndexFunc(r.latest[:], func(f keyFailure) bool { return f.key == key })
+	if replaced < 0 {
+		replaced = len(r.latest) - 1
+	}
+	copy(r.latest[1:], r.latest[:replaced])
+	r.latest[0] = keyFailure{key, now}
+}
+
+func (r *recentFailures) widespread(severalTenants bool, now time.Time) bool {
+	hasTenants := severalTenants && r.tenant != "" // The setting may be that of another route.
+	from := now.Add(-widespreadWindow)
+	return r.latest[widespreadKeys-1].at.After(from) && (!hasTenants || r.otherTenantAt.After(from))
+}

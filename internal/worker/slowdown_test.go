@@ -1,0 +1,146 @@
+package worker_test
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// loseResponses makes the outcome of each call unknown for a time.
+func (r *rig) loseResponses(lasts time.Duration) {
+	back := time.Now().Add(lasts)
+	r.Config.Recovery = dedupe.AtMostOnce()
+	r.Handle = workertest.InStep(func(context.Context, *dedupe.Operation, order) (string, error) {
+		if elapse(50 * time.Millisecond); time.Now().Before(back) {
+			return "", errPlain
+		}
+		return "done", nil
+	})
+}
+
+func (r *rig) wantProbes(w *workertest.Worker, state string) {
+	r.T.Helper()
+	for _, path := range []string{"/livez", "/readyz"} {
+		got := httptest.NewRecorder()
+		request := httptest.NewRequestWithContext(r.T.Context(), http.MethodGet, path, nil)
+		consumer.Probes(w.Consumer).ServeHTTP(got, request)
+		if got.Code != http.StatusOK || got.Body.String() != "pay: "+state+"\n" {
+			r.T.Fatalf("%s: got %d %q, want 200 and %q", path, got.Code, got.Body, state)
+		}
+	}
+}
+
+func TestShortFaultLeavesFewOutcomesUnknown(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.loseResponses(time.Minute)
+		r.SendMany("k", 200)
+		w := r.Start()
+		defer w.Stop()
+		if elapse(time.Minute); len(r.Order()) > 40 {
+			t.Errorf("got %d unknown outcomes, want at most 40", len(r.Order()))
+		}
+		synctest.Wait()
+		if h := w.Health(); h.Parked == 0 {
+			t.Errorf("got %+v, want the waiting messages parked", h)
+		}
+		if elapse(time.Minute); len(r.Order()) != 200 {
+			t.Errorf("got %d runs a minute after the fault, want 200", len(r.Order()))
+		}
+	})
+}
+
+func TestSlowedWorkerSaysSoAndStaysLive(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var log basetest.Page
+		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		want := func(w *workertest.Worker, since time.Time, state string, ends int) {
+			t.Helper()
+			r.wantProbes(w, state)
+			if h := w.Health(); !h.SlowedSince.Equal(since) || !h.Operations["pay"].SlowedSince.Equal(since) {
+				t.Fatalf("got %+v, want it slowed since %v", h, since)
+			}
+			if strings.Count(log.String(), `ERROR msg="most outcomes are unknown`) != 1 ||
+				strings.Count(log.String(), `INFO msg="the operation runs at full speed again`) != ends {
+				t.Fatalf("want one start and %d ends of a slowdown in the log:\n%s", ends, log.String())
+			}
+		}
+		r.loseResponses(12 * time.Minute)
+		r.SendMany("k", 70)
+		began := time.Now().Add(50 * time.Millisecond)
+		w := r.Start()
+		defer w.Stop()
+		for range 24 {
+			elapse(29 * time.Second)
+			want(w, began, "slowed by unknown outcomes", 0)
+		}
+		elapse(2 * time.Minute)
+		want(w, time.Time{}, "ok", 1)
+	})
+}
+
+func TestSlowdownEndsAfterAQuietTime(t *testing.T) {
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.loseResponses(time.Minute)
+		r.SendMany("k", 5)
+		w := r.Start()
+		defer w.Stop()
+		elapse(14 * time.Minute)
+		r.wantProbes(w, "slowed by unknown outcomes")
+		elapse(2 * time.Minute)
+		r.wantProbes(w, "ok")
+	})
+}
+
+func TestNoSlowdownUnderLookUp(t *testing.T) {
+	inBubble(t, func(_ *testing.T, r *rig) {
+		r.loseResponses(time.Minute)
+		r.LookUp(workertest.Finds(true, nil))
+		r.SendMany("k", 40)
+		w := r.Start()
+		defer w.Stop()
+		elapse(2 * time.Second)
+		r.WantState("k39", store.StateUnknown)
+		r.wantProbes(w, "ok")
+	})
+}
+
+func TestNoSlowdownInABatch(t *testing.T) {
+	onSharedQueue(t, func(t *testing.T, r *rig) {
+		r.Config.Workers = 1
+		r.loseResponses(time.Minute)
+		r.SendMany("k", 10)
+		msgs, _, _ := r.Queue.Take(10)
+		began := time.Now()
+		if _, err := r.Consumer().Handle(t.Context(), msgs); err != nil || time.Since(began) > time.Second {
+			t.Errorf("got %v after %v, want no pause", err, time.Since(began))
+		}
+		r.WantState("k9", store.StateUnknown)
+	})
+}
+
+func TestNoSlowdownFromARebalance(t *testing.T) {
+	onExclusiveQueue(t, func(_ *testing.T, r *rig) {
+		revoked := make(chan struct{})
+		r.Source = workertest.Revoking{Queue: r.Queue, Revoked: revoked}
+		r.Config.Recovery, r.Handle = dedupe.AtMostOnce(), workertest.Takes(time.Minute)
+		r.SendMany("k", 10)
+		w := r.Start()
+		defer w.Stop()
+		elapse(time.Second)
+		close(revoked)
+		elapse(time.Second)
+		r.WantState("k9", store.StateUnknown)
+		r.wantProbes(w, "ok")
+	})
+}

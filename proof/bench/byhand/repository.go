@@ -1,0 +1,41 @@
+package byhand
+
+import (
+	"context"
+	"fmt"
+	"sync"
+)
+
+// A Repository makes one conditional put per message. Watermill's Deduplicator allows no more, so only the handler
+// can record that it succeeded.
+type Repository struct {
+	Table     Table
+	Completes bool     // The handler calls Complete.
+	owners    sync.Map // by key, until the completion
+}
+
+// IsDuplicate implements the interface of the Deduplicator.
+func (r *Repository) IsDuplicate(ctx context.Context, key string) (bool, error) {
+	if !r.Completes {
+		first, err := r.Table.Once(ctx, key)
+		return !first, err
+	}
+	claim, err := r.Table.Claim(ctx, key, nil)
+	if err != nil {
+		return false, err
+	}
+	if claim.Owner != "" {
+		r.owners.Store(key, claim.Owner)
+	}
+	return claim.Owner == "", nil
+}
+
+// Complete is the handler's second write.
+func (r *Repository) Complete(ctx context.Context, key string, result any) error {
+	owner, _ := r.owners.LoadAndDelete(key)
+	name, ok := owner.(string)
+	if !ok {
+		return fmt.Errorf("%s has no owner here", key)
+	}
+	return r.Table.Complete(ctx, key, name, result)
+}

@@ -1,0 +1,54 @@
+//go:build long && !race
+
+package flow_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// Some records stay open, and 50 mails a second follow on their partition. Each record has a key of its own.
+func TestMailsPassOpenKafkaRecords(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, kind           string
+		open, workers, mails int
+	}{
+		{"one refused Kafka record", "refused", 1, 0, 70_000},
+		{"1,000 refused Kafka records", "refused", 1000, 0, 20_000},
+		{"1,000 Kafka records of a slow route", "invoice", 1000, 2, 20_000},
+	} {
+		inCase(t, "mails behind "+c.name, setup{kafka: true, retryTopic: true, heavy: true}, func(w *world) {
+			w.downUntil(0)
+			handler, recovery := consumer.Call(w.callProvider), dedupe.SameKey(72*time.Hour)
+			w.start(1, consumer.Config{RoutingKey: consumer.KeyField("/Kind"), Routes: []consumer.Route{
+				{Operation: c.kind, Handler: handler, Recovery: recovery, Workers: c.workers},
+				{Operation: "mail", Handler: handler, Recovery: recovery},
+			}})
+			w.add(c.open, 30*time.Second, c.kind)
+			for range c.mails / 500 {
+				w.add(500, 0, "mail")
+				time.Sleep(10 * time.Second)
+			}
+			w.atMost("longest wait, s", w.longestWaitOf("mail", c.mails).Seconds(), 60)
+		})
+	}
+}
+
+// longestWaitOf returns how long the slowest of n jobs has waited for its start.
+func (w *world) longestWaitOf(kind string, n int) (longest time.Duration) {
+	if w.paidAt(kind, n, w.now()+2*time.Minute) == never {
+		return never
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, r := range w.runs {
+		if r.Kind == kind {
+			longest = max(longest, r.began.Sub(r.Sent))
+		}
+	}
+	return longest
+}

@@ -1,0 +1,135 @@
+//go:build long && !race
+
+package flow_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// startWithoutProvider starts a process that has no route to the provider.
+func (w *world) startWithoutProvider() {
+	w.start(1, consumer.Config{Handler: consumer.Call(func(context.Context, string, job) (string, error) {
+		time.Sleep(refusal)
+		return "", errRefused
+	})})
+}
+
+// timeUntilPaid waits for the nth job of any kind.
+func (w *world) timeUntilPaid(n int) time.Duration {
+	began := time.Now()
+	w.until(func() bool { return len(w.runs) >= n })
+	return time.Since(began)
+}
+
+func TestHealthyWorkersTakeOverFromAnUnhealthyOne(t *testing.T) {
+	t.Parallel()
+	const title, work = "one of three workers has no provider, ", 500 * time.Millisecond
+	inCase(t, title+"steady traffic", setup{}, func(w *world) {
+		w.startWithoutProvider()
+		w.start(2, consumer.Config{})
+		for range 300 {
+			time.Sleep(time.Second)
+			w.add(1, work, "healthy")
+		}
+		w.atMost("minutes from the last message until 99 % are paid", w.timeUntilPaid(297).Minutes(), 3)
+		w.await(300)
+	})
+	for name, s := range map[string]setup{
+		"": {}, " of 20 tenants": {tenants: true}, " of 20 tenants, FIFO": {tenants: true, fifo: true},
+	} {
+		inCase(t, title+"burst of 1,000"+name, s, func(w *world) {
+			w.startWithoutProvider()
+			w.start(2, consumer.Config{})
+			time.Sleep(time.Second)
+			w.add(1000, work, kinds("healthy", 20)...)
+			w.atMost("minutes until 99 % are paid", w.timeUntilPaid(990).Minutes(), 10)
+			w.await(1000)
+		})
+	}
+	inWorld(t, setup{fifo: true}, func(w *world) {
+		unhealthy := w.start(1, consumer.Config{})
+		time.Sleep(time.Second)
+		unhealthy.store.cut()
+		w.add(200, work, "healthy")
+		w.start(1, consumer.Config{})
+		w.atMost("one of two workers has no store, FIFO: minutes until all are paid", w.timeUntilPaid(200).Minutes(), 3)
+		w.await(200)
+	})
+}
+
+// Hold times cost receives and calls to SQS, but no dead letters.
+func TestHoldTimesOutlastAnOutageOfADay(t *testing.T) {
+	t.Parallel()
+	const lasts = 23 * time.Hour
+	for _, limit := range []int{5, 10, 100} {
+		title := fmt.Sprintf("outage of 23 h, 100 messages, %d receives", limit)
+		inCase(t, title, setup{maxReceives: limit}, func(w *world) {
+			w.downUntil(lasts)
+			w.add(100, payment, "away")
+			w.start(1, consumer.Config{Handler: consumer.JSON(w.inSteps)})
+			time.Sleep(lasts)
+			receives := 0
+			for _, m := range w.server.Messages(w.name) {
+				receives = max(receives, m.Receives)
+			}
+			w.atMost("most receives of a message", float64(receives), 50)
+			w.note("calls to SQS", float64(w.server.Count("")))
+			w.atMost("seconds for the backlog", (w.paidAt("away", 100, lasts+time.Hour) - lasts).Seconds(), 30)
+			w.atMost("dead letters and lost attempts", float64(w.deadLetters()+w.count(&w.lostAttempts)), 0)
+		})
+	}
+}
+
+func TestUnknownOutcomesSlowTheirOperationDown(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name string
+		setup
+		lasts   time.Duration
+		unknown float64
+	}{
+		{"a minute", setup{}, time.Minute, 40},
+		{"a minute, Kafka", setup{kafka: true}, time.Minute, 40},
+		{"an hour", setup{heavy: true}, time.Hour, 100},
+		{"an hour, 250 tenants", setup{tenants: true, heavy: true}, time.Hour, 100},
+	} {
+		inCase(t, "`AtMostOnce`, 2,000 messages, 503 for "+c.name, c.setup, func(w *world) {
+			w.refuse = func(job) error {
+				if w.now() < c.lasts {
+					return errTimeout
+				}
+				return nil
+			}
+			w.slowRefusals(refusal)
+			w.add(2000, payment, kinds("healthy", 250)...)
+			w.start(1, consumer.Config{Recovery: dedupe.AtMostOnce()})
+			time.Sleep(c.lasts)
+			unknown := w.count(&w.calls)
+			w.atMost("unknown outcomes", float64(unknown), c.unknown)
+			w.atMost("minutes for the rest", w.timeUntilPaid(2000-unknown).Minutes(), 3)
+		})
+	}
+}
+
+func TestOneRefusalDoesNotLiftTheLimitOfAttempts(t *testing.T) {
+	t.Parallel()
+	inCase(t, "three attempts, one 429 and then 500s", setup{}, func(w *world) {
+		var first sync.Once
+		w.refuse = func(job) error {
+			err := errTimeout
+			first.Do(func() { err = errRefused })
+			return err
+		}
+		w.add(1, payment, "webhook")
+		w.start(1, consumer.Config{Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{AttemptBound: 3}})
+		time.Sleep(12 * time.Hour)
+		w.atMost("calls", float64(w.count(&w.calls)), 10)
+	})
+}

@@ -1,0 +1,194 @@
+package simulation_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+// An incident hits processes, where a trouble hits a class. A mix has either one incident, or troubles.
+type incident string
+
+const (
+	// The first process has a workerFault.
+	unhealthyWorker incident = "an unhealthy worker"
+	// Under AtMostOnce, the transfers of some or all processes time out.
+	unknownOutcomes incident = "unknown outcomes"
+	// The bank is down, but only some of its errors say so.
+	mixedErrors incident = "refusals and other errors"
+)
+
+const slowWrite = 500 * time.Millisecond
+
+// delay is what the fault adds to a call to the bank.
+func (f workerFault) delay() time.Duration {
+	return map[workerFault]time.Duration{noProvider: 5 * time.Second, slowCalls: 10 * time.Second}[f]
+}
+
+// withIncident keeps the broker, the settings and the backlogs of a plan, and replaces what goes wrong.
+func (p plan) withIncident(c chances) plan {
+	p.incident = pick(c, unhealthyWorker, unhealthyWorker, unhealthyWorker, unknownOutcomes, mixedErrors)
+	p.writeRate, p.storeDown, p.restarts = 0, 0, 0
+	p.lasts = min(p.lasts, 20*time.Minute)
+	p.steady = c.one(3)
+	for i, t := range p.troubles {
+		p.troubles[i] = trouble{kind: down, backlog: t.backlog}
+	}
+	switch p.incident {
+	case unhealthyWorker:
+		p.fault = pickFault(c)
+		p.processes = pick(c, 2, 3)
+		p.receives = pick(c, 5, 100, 100, 100)
+		p.outageFirst = c.one(4)
+		p.restarts = c.IntN(2)
+	case unknownOutcomes:
+		p.timingOut = 1 + c.IntN(p.processes)
+	case mixedErrors:
+	}
+	return p
+}
+
+// sendBacklogs sends all at once, or else one payout a second.
+func (m *mix) sendBacklogs() {
+	for _, c := range m.classes {
+		if !m.steady {
+			m.send(c, c.backlog, 0)
+			continue
+		}
+		for range c.backlog / 2 {
+			m.send(c, 1, 0)
+			<-time.After(time.Second)
+		}
+	}
+}
+
+// meetUnhealthyWorker breaks the first process. In the end an operator replaces it, or its fault goes away.
+func (m *mix) meetUnhealthyWorker() {
+	p := m.fleet[0]
+	if m.lead > 0 { // The fault meets running handlers.
+		m.send(m.classes[0], 3*groupSize, 0)
+		<-time.After(m.lead)
+	}
+	m.breakProcess(p)
+	m.locked(func() { m.troubled = m.outageFirst })
+	m.sendBacklogs()
+	if m.outageFirst {
+		<-time.After(min(m.lasts, 2*time.Minute))
+		m.locked(func() { m.troubled = false })
+	}
+	m.checkF7HealthyWorkersTakeOver()
+	if m.restarts > 0 {
+		m.restart(0)
+	}
+	m.locked(func() { p.fault = "" })
+}
+
+func (m *mix) breakProcess(p *member) {
+	var held []*mixPayout
+	m.locked(func() {
+		p.fault = m.fault
+		held = slices.Collect(maps.Values(p.held))
+	})
+	if m.fault.hitsStore() {
+		<-time.After(writeTakes / 2) // A write that the store has just accepted lands first.
+		for _, o := range held {
+			m.noteIfCutOff(o)
+		}
+	}
+}
+
+func (m *mix) meetUnknownOutcomes() {
+	setTimeouts := func(on bool) {
+		m.locked(func() {
+			for _, p := range m.fleet[:m.timingOut] {
+				p.timesOut = on
+			}
+		})
+	}
+	setTimeouts(true)
+	defer setTimeouts(false)
+	m.sendBacklogs()
+	m.checkF7HealthyWorkersTakeOver()
+}
+
+func (m *mix) meetMixedErrors() {
+	m.locked(func() { m.troubled = true })
+	m.sendBacklogs()
+	<-time.After(m.lasts)
+}
+
+// bankFails reports whether a transfer ends with an error that is no refusal.
+func (m *mix) bankFails(p *member, o *mixPayout, attempt int) bool {
+	const mostFailures = 2 // More would be a reason for a dead letter, with a receive limit of 5.
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.checkF2AttemptsAreCountedLocked(o, attempt)
+	if o.unknown {
+		m.complainLocked("%s reaches the bank again, although its outcome is unknown", o.Key)
+	}
+	switch {
+	case p.timesOut:
+		o.unknown = true
+		o.class.unpaid--
+		m.checkF9UnknownOutcomesAreFewLocked(p)
+	case m.incident != mixedErrors, !m.troubled, o.class.luck.one(3):
+		return false
+	case o.freeErrors > 0:
+		o.freeErrors--
+	case o.failures < mostFailures:
+		o.failures++
+	default:
+		return false
+	}
+	return true
+}
+
+func (m *mix) faultOf(p *member) (f workerFault) {
+	m.locked(func() { f = p.fault })
+	return f
+}
+
+// memberStore is the mix's store as one process reaches it.
+type memberStore struct {
+	*mix
+
+	p *member
+}
+
+func (s memberStore) reach() error {
+	fault := s.faultOf(s.p)
+	if fault == slowCalls {
+		<-time.After(slowWrite)
+	}
+	if fault == wrongCredentials {
+		return fmt.Errorf("%w: the credentials are not accepted", dedupe.ErrSetup)
+	}
+	if fault == noStore {
+		return errReset
+	}
+	return nil
+}
+
+// Swap implements [store.Store].
+func (s memberStore) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	<-time.After(writeTakes)
+	if err := s.reach(); err != nil {
+		return store.Record{}, err
+	}
+	return s.mix.Swap(ctx, key, expect, next)
+}
+
+// Load implements [store.Store].
+func (s memberStore) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if err := s.reach(); err != nil {
+		return store.Record{}, err
+	}
+	return s.mix.Load(ctx, key)
+}

@@ -1,0 +1,70 @@
+package simulation_test
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+)
+
+// A workerFault hits one process, while the others reach the same provider and the same store.
+type workerFault string
+
+const (
+	noProvider       workerFault = "no route to the provider"
+	noStore          workerFault = "no route to the store"
+	slowCalls        workerFault = "slow calls"
+	wrongAPIKey      workerFault = "a wrong API key"
+	wrongCredentials workerFault = "wrong AWS credentials"
+)
+
+func pickFault(c chances) workerFault {
+	return pick(c, noProvider, noStore, slowCalls, wrongAPIKey, wrongCredentials)
+}
+
+func (f workerFault) hitsStore() bool    { return f == noStore || f == wrongCredentials }
+func (f workerFault) hitsProvider() bool { return f == noProvider || f == wrongAPIKey }
+
+// breakSomeWorker now and then gives one worker of a storm a fault, which may last for the rest of the storm.
+func (s *simulation) breakSomeWorker(fleet []*process) {
+	c := s.dice.about("the faults of single workers")
+	if !c.one(4) {
+		return
+	}
+	p, fault, lasts := pick(c, fleet...), pickFault(c), c.upTo(stormFor)
+	s.note(p.name, "", "has %s for %v", fault, lasts)
+	s.count(tally{faults: 1})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.fault = fault
+	p.faultEnds = time.Now().Add(lasts)
+}
+
+func (p *process) has(f workerFault) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.fault == f && p.stormy.Load() && time.Now().Before(p.faultEnds)
+}
+
+// faulty lets a call meet the fault of its process, and then the troubles that all processes have.
+func (l link) faulty(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
+	target := r.Header.Get("X-Amz-Target")
+	toProvider, toStore := target == "", strings.HasPrefix(target, "DynamoDB")
+	switch p := l.p; {
+	case toProvider && p.has(noProvider), toStore && p.has(noStore):
+		_ = workertest.Wait(ctx, 3*time.Second) // The call fails either way.
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errReset}
+	case toProvider && p.has(wrongAPIKey):
+		return refusal(r, http.StatusUnauthorized, "Unauthorized"), nil
+	case !toProvider && p.has(wrongCredentials):
+		return refusal(r, http.StatusBadRequest, "UnrecognizedClientException"), nil
+	case p.has(slowCalls):
+		if err := workertest.Wait(ctx, p.dice.about("slow calls of "+p.name).upTo(clientTimeout)); err != nil {
+			return nil, err
+		}
+	}
+	return l.troubled(ctx, r, body)
+}
