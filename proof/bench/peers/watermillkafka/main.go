@@ -57,7 +57,7 @@ func run(ctx context.Context, t task.Task, meter *task.Meter) error {
 	meter.Begin()
 	go func() {
 		<-ctx.Done()
-		if repo.Completes { // Close drops the acks of handlers that still write. The wait counts in no figure.
+		if t.Table != "" { // Close drops the acks of handlers that still run. The wait counts in no figure.
 			time.Sleep(2 * time.Second)
 		}
 		if err := router.Close(); err != nil {
