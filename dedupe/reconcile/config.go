@@ -55,8 +55,11 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// shortestScanEvery catches a day in milliseconds, and still lets a test scan often.
-const shortestScanEvery = 100 * time.Millisecond
+// These catch a day in milliseconds, and still let a test or a demo run quickly.
+const (
+	shortestScanEvery  = 100 * time.Millisecond
+	shortestMaxLatency = 100 * time.Millisecond
+)
 
 // problems reports every wrong setting at once.
 func (c Config) problems() (p setting.Problems) {

@@ -17,7 +17,10 @@ func (s *Scheduler) drawHoldTime(e *Entry) time.Duration {
 	if !ok {
 		return 0
 	}
-	return mean/2 + time.Duration(s.dice.Int64N(int64(mean)))
+	end := e.arrivedAt.Add(mean/2 + time.Duration(s.dice.Int64N(int64(mean))))
+	// A large backlog goes back in small waves, so that its nacks and receives share batches.
+	const waves = 100
+	return end.Truncate(mean / waves).Sub(e.arrivedAt)
 }
 
 // holdUntil keeps an entry here at least until t, because the next worker would not know of a Retry-After.
