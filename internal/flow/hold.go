@@ -20,7 +20,7 @@ func (s *Scheduler) drawHoldTime(e *Entry) time.Duration {
 	end := e.arrivedAt.Add(mean/2 + time.Duration(s.dice.Int64N(int64(mean))))
 	// A large backlog goes back in small waves, so that its nacks and receives share batches.
 	const waves = 100
-	return end.Truncate(mean / waves).Sub(e.arrivedAt)
+	return max(end.Truncate(mean/waves).Sub(e.arrivedAt), mean/2)
 }
 
 // holdUntil keeps an entry here at least until t, because the next worker would not know of a Retry-After.

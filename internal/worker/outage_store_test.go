@@ -178,6 +178,10 @@ func TestDDB19_ThrottledClaims(t *testing.T) {
 		for i := range 1000 {
 			r.WantRuns(fmt.Sprint("k", i), 1)
 		}
+		if r.Queue.Shared {
+			r.wantNacksOnlyAfterHoldTimes()
+			return
+		}
 		for _, e := range r.Queue.Entries {
 			if len(e.Receives) != 1 {
 				t.Errorf("message %s was received %d times, want once", e.Message.ID, len(e.Receives))

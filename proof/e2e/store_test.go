@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -179,7 +181,9 @@ func TestDDB19_ThrottledTable(t *testing.T) {
 				t.Errorf("k%d: %d attempts are counted, want 1", i, rec.Retry.Attempt)
 			}
 		}
-		if n := len(r.Events); n != messages {
+		// A message that is throttled again and again goes back after its hold time, which is at least 7.5 s.
+		heldTooLong := func(e consumer.Event) bool { return e.HandedBack && e.Duration >= 7500*time.Millisecond }
+		if n := len(slices.DeleteFunc(slices.Clone(r.Events), heldTooLong)); n != messages {
 			t.Errorf("%d messages were settled %d times, want once each", messages, n)
 		}
 		r.cloud.wantEmpty()
