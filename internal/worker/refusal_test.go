@@ -86,12 +86,14 @@ func TestTenantThatFailsAloneStillGetsItsHealthyMessagesDone(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Tenant = consumer.TenantAttribute("Tenant")
 		r.Outage(0)
+		// On a shared queue, a message keeps its place in line only for its hold time, which can be as short as 7.5 s.
+		good := r.ifShared(75, 100)
 		for i := range 200 {
-			kind := map[bool]string{true: "good", false: "bad"}[i == 100]
+			kind := map[bool]string{true: "good", false: "bad"}[i == good]
 			r.Queue.Send(workertest.OfTenant("ash", fmt.Sprint(kind, i)))
 		}
 		r.Work(40 * time.Second)
-		r.WantRuns("good100", 1)
+		r.WantRuns(fmt.Sprint("good", good), 1)
 	})
 }
 
