@@ -92,7 +92,7 @@
 //	too many calls to a provider that is down      joinLine, spend, learnRefusal     outage.txt
 //	a slow recovery after an outage                learnSuccess, longestGap          outage.txt
 //	a healthy class is slow                        learn, fullCredit                 credit.txt
-//	Retry-After is ignored, or stops a class       line.slowDown                     retry-after.txt
+//	Retry-After is ignored, or stops a class       line.applyRetryAfter              retry-after.txt
 //	one tenant, or the retries, take all slots     compareTurns                      turns.txt
 //	slots stay free although entries are ready     offerTurn, wake                   any: invariant 7
 //	the worker stops receiving in an outage        wantsSeat, admit                  waiting-room.txt

@@ -18,9 +18,10 @@ func (s *Scheduler) drawHoldTime(e *Entry) time.Duration {
 		return 0
 	}
 	end := e.arrivedAt.Add(mean/2 + time.Duration(s.dice.Int64N(int64(mean))))
-	// A large backlog goes back in small waves, so that its nacks and receives share batches.
-	const waves = 100
-	return max(end.Truncate(mean/waves).Sub(e.arrivedAt), mean/2)
+	// Rounding gives many entries of a large backlog the same end, so that their nacks and receives share batches.
+	const distinctEnds = 100
+	rounded := end.Truncate(mean / distinctEnds)
+	return max(rounded.Sub(e.arrivedAt), mean/2)
 }
 
 // holdUntil keeps an entry here at least until t, because the next worker would not know of a Retry-After.
@@ -41,6 +42,7 @@ func (s *Scheduler) holdExpired(e *Entry, now time.Time) bool {
 	case now.Sub(e.arrivedAt) < e.holdTime:
 		return false
 	}
+	// The whole lane would follow, so each of its entries needs a receive for that.
 	return !slices.ContainsFunc(e.lane.entries, func(e *Entry) bool { return e.holdTime == 0 })
 }
 

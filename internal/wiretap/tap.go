@@ -128,7 +128,8 @@ func (t *Tap) Counts() Counts {
 // A try may still be dialling, so this is a proof only if the HTTP client has returned.
 func (c Counts) NeverLeft() bool { return c.tried > 0 && c.Left == 0 }
 
-// Redirected reports whether the client has followed a redirect, and has sent no body since, as after a 307 it would.
+// Redirected reports whether the client has followed a redirect, and has sent no body since.
+// A 307 or 308 sends the body again, so it does not count.
 //
 // No hook reports a redirect, and an SDK may hide its response. But an http.Client adds a Referer to such a request,
 // except from https to http.
@@ -225,11 +226,12 @@ func (t *Tap) wroteField(name string, values []string) {
 	}
 	switch name { // HTTP/2 writes names in lower case. Both versions begin with the host.
 	case "Host", ":authority":
+		// A later read must not hide a redirect, so only a request with a body clears it.
 		t.count(func(c *Counts) { c.last = requestHeader{afterRedirect: c.Redirected()} })
 		for _, conn := range t.beginHeader(hostOf(values[0])) {
 			closeConn(conn) // TLS may block here, so the lock is not held.
 		}
-	case "Referer", "referer":
+	case "Referer", "referer": // On the first request, it can only be the application's own.
 		t.count(func(c *Counts) { c.last.afterRedirect = c.Left > 1 })
 	case "Content-Length", "Transfer-Encoding":
 		t.count(func(c *Counts) { c.last.hasBody = true })
