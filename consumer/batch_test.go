@@ -69,7 +69,7 @@ func TestHandleBatchSettlesEachMessageAndKeepsGroupsInOrder(t *testing.T) {
 func TestHandleBatchRunsAtMostWorkersHandlers(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 3
-		h.Handle = workertest.HandlerSucceedingAfter(5 * time.Second)
+		h.Handle = workertest.SlowHandler(5 * time.Second)
 		for i := range 50 {
 			h.Queue.Send(message(fmt.Sprint("k", i), `{}`))
 		}
@@ -258,7 +258,7 @@ func TestBatchStartsNothingInItsLastTwentyFiveSeconds(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 		defer cancel()
-		h.Config.Workers, h.Handle = 1, workertest.HandlerSucceedingAfter(10*time.Second)
+		h.Config.Workers, h.Handle = 1, workertest.SlowHandler(10*time.Second)
 		h.SendMany("k", 10)
 		messages, err := h.Queue.Receive(ctx, 10)
 		if err != nil {

@@ -58,7 +58,7 @@ func (c *Config) checkDependencies(ctx context.Context) []error {
 		checks[storeIndex] = c.Store.Describe().Check
 	}
 	if c.Dedupe.Sender != nil {
-		checks[senderIndex] = c.Dedupe.Sender.Describe().CheckSetup
+		checks[senderIndex] = c.Dedupe.Sender.Describe().CheckAtStartup
 	}
 	errs := make([]error, len(checks))
 	var all sync.WaitGroup

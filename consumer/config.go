@@ -142,10 +142,10 @@ type Advanced struct {
 	// Default: the source's recommendation, or 24 h.
 	// After that time the message is dead-lettered, and its record still needs attention.
 	PendingTimeout time.Duration
-	// SkipPending keeps a group moving if the outcome of its first message is unknown: that message is dead-lettered
-	// at once. Set it only if later messages may take effect before it.
+	// DeadLetterUnknownInGroup keeps a group moving if the outcome of its first message is unknown: that message is
+	// dead-lettered at once. Set it only if later messages may take effect before it.
 	// Default: the group waits until the outcome is resolved or PendingTimeout is over.
-	SkipPending bool
+	DeadLetterUnknownInGroup bool
 
 	// AcceptShortWindow lets the consumer start although Dedupe.Window is shorter than the source's longest redelivery.
 	// Use it only if a late duplicate may run again. Set it to your reason, which is logged.
@@ -167,9 +167,9 @@ type Advanced struct {
 	// it holds back healthy tenants too. Running handlers can add up to Workers to the count.
 	// docs/payouts.md explains the price.
 	MaxPartial int
-	// KeyLimit slows down tenants that create many keys. Set it if one tenant's flood could starve the others or fill
-	// the table. Make it with ratelimit.New. Default: no limit.
-	KeyLimit KeyLimiter
+	// TenantLimiter slows down tenants that create many keys. Set it if one tenant's flood could starve the others or
+	// fill the table. Make it with ratelimit.New. Default: no limit.
+	TenantLimiter TenantLimiter
 	// DeliveryContext adds values to the contexts of a delivery.
 	// Set it to begin a span, or to pass on a producer's trace id.
 	// Default: none. It is called once for each delivery, before the claim.

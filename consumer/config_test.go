@@ -356,10 +356,10 @@ type missingPart struct {
 }
 
 func (p missingPart) Describe() store.SenderCapabilities {
-	return store.SenderCapabilities{CheckSetup: p.CheckSetup}
+	return store.SenderCapabilities{CheckAtStartup: p.CheckAtStartup}
 }
 
-func (p missingPart) CheckSetup(context.Context) error { return missing(p.name) }
+func (p missingPart) CheckAtStartup(context.Context) error { return missing(p.name) }
 
 func missing(name string) error { return fmt.Errorf("%w: no %s", dedupe.ErrMisconfigured, name) }
 

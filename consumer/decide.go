@@ -79,9 +79,9 @@ func (j *deliveryJob) settlementAfterRun(op *engine.Operation, r *engine.RunResu
 }
 
 // settlementForUnknownOutcome lets a message wait until its unknown outcome is resolved.
-// With SkipPending, a message of an ordered group is dead-lettered instead, so that the group can go on.
+// With DeadLetterUnknownInGroup, a message of an ordered group is dead-lettered instead, so that the group can go on.
 func (j *deliveryJob) settlementForUnknownOutcome(rec store.Record, giveUp bool) queue.Settlement {
-	if giveUp || j.Message.Group != "" && j.route.cfg.SkipPending {
+	if giveUp || j.Message.Group != "" && j.route.cfg.DeadLetterUnknownInGroup {
 		return deadLetterWithAdvice(deadletter.OutcomePending, "the outcome is unknown ("+rec.Reason+")", &rec)
 	}
 	return worker.Nack(j.route.unknownOutcomeNackDelay(rec))
@@ -215,7 +215,7 @@ func (j *deliveryJob) stopIfMisconfigured(r *engine.RunResult, settlement *queue
 		return
 	}
 	if settlement.Disposition == queue.Nacked && r.State == store.StateRetryable && !j.Interrupted() {
-		settlement.Delay = retrypolicy.AfterMisconfiguration(settlement.Delay, f.Age)
+		settlement.Delay = retrypolicy.MisconfigurationDelay(settlement.Delay, f.Age)
 	}
 	// A bad message may be the cause. It stops one worker at most, and never one whose handler works for others.
 	if !f.Certain && (f.Age > 0 || j.route.hasSucceeded.Load()) {

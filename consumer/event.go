@@ -28,7 +28,7 @@ type Event struct {
 	Replayed     bool // The stored result or failure was used, and no handler ran.
 	Requeued     bool // Its hold time ended, all handlers were slow, or its group's head failed or was slow.
 	TooOld       bool // It is older than the window, and AcceptOlderThanWindow let it pass.
-	RateLimited  bool // KeyLimit delayed it.
+	RateLimited  bool // TenantLimiter delayed it.
 	Ignored      bool // It asks for no work, as KeyFunc or the source said.
 	Canary       bool // It was a test message of package canary.
 	OutboxFailed bool // Its outbox messages could not be sent, or the sending could not be recorded.

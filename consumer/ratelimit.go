@@ -20,8 +20,8 @@ const (
 	maxRateLimitWait = 10 * time.Second
 )
 
-// A KeyLimiter slows down tenants that create many keys. Package ratelimit has one. It is called concurrently.
-type KeyLimiter interface {
+// A TenantLimiter slows down tenants that create many keys. Package ratelimit has one. It is called concurrently.
+type TenantLimiter interface {
 	// Available reports whether the tenant may make a key now.
 	Available(tenant string) bool
 	// Consume counts a key that was made after Available had allowed it.
@@ -33,7 +33,7 @@ type KeyLimiter interface {
 
 // applyRateLimit lets a message pass the key limit. If it must wait, d says how.
 func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
-	keys, tenant := j.route.cfg.KeyLimit, j.Event.Key.Tenant
+	keys, tenant := j.route.cfg.TenantLimiter, j.Event.Key.Tenant
 	// If RateLimited, it has had its wait.
 	if keys == nil || j.Event.RateLimited || keys.Available(tenant) || j.hasRecord() {
 		return d, true
@@ -48,7 +48,8 @@ func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
 
 // chargeKeyLimiter tells the limit of a claim that made a record, unless its reservation has counted it.
 func (j *deliveryJob) chargeKeyLimiter(rec *store.Record) {
-	if keys := j.route.cfg.KeyLimit; keys != nil && !j.Event.RateLimited && rec.CreatedAt.Equal(rec.Lease.ClaimedAt) {
+	if keys := j.route.cfg.TenantLimiter; keys != nil && !j.Event.RateLimited &&
+		rec.CreatedAt.Equal(rec.Lease.ClaimedAt) {
 		keys.Consume(rec.Key.Tenant)
 	}
 }
@@ -68,7 +69,7 @@ type rateLimitWaiters struct {
 	waitDeadlines [maxRateLimitWaiters]time.Time
 }
 
-func (r *rateLimitWaiters) reserve(keys KeyLimiter, tenant string) (wait time.Duration, ok bool) {
+func (r *rateLimitWaiters) reserve(keys TenantLimiter, tenant string) (wait time.Duration, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()

@@ -58,7 +58,7 @@ func TestHandlerThatReturnsInTimeIsNotLogged(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		log := h.logged()
-		h.Handle = workertest.HandlerSucceedingAfter(9 * time.Minute)
+		h.Handle = workertest.SlowHandler(9 * time.Minute)
 		h.Queue.Send(message("k", `{}`))
 		h.RunWorkerFor(2 * time.Hour)
 		h.WantQueueEmpty()
@@ -70,7 +70,7 @@ func TestNoTimeoutLetsAHandlerRunForHours(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		log := h.logged()
-		h.Config.Timeout, h.Handle = consumer.NoTimeout, workertest.HandlerSucceedingAfter(3*time.Hour)
+		h.Config.Timeout, h.Handle = consumer.NoTimeout, workertest.SlowHandler(3*time.Hour)
 		h.Queue.Send(message("k", `{}`))
 		h.RunWorkerFor(4 * time.Hour)
 		h.WantRuns("k", 1)

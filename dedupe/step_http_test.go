@@ -125,7 +125,7 @@ func (r remote) CompareAndSwap(
 	return r.Store.CompareAndSwap(ctx, k, expect, next)
 }
 
-func (remote) CheckSetup(context.Context) error { return nil }
+func (remote) CheckAtStartup(context.Context) error { return nil }
 
 func (r remote) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
 	return errors.Join(postAll(ctx, r.url), r.MemoryBlobStore.Put(ctx, id, data, expires))

@@ -70,9 +70,9 @@ type Sender interface {
 
 // SenderCapabilities are what a sender offers beside sending. Leave out those that do not apply.
 type SenderCapabilities struct {
-	// CheckSetup asks whether the sender can work at all. A consumer calls it at its start.
+	// CheckAtStartup asks whether the sender can work at all. A consumer calls it at its start.
 	// It wraps dedupe.ErrMisconfigured if only an operator can fix the problem.
-	CheckSetup func(context.Context) error
+	CheckAtStartup func(context.Context) error
 	// InheritLogger gives the sender a consumer's logger. Consumers may share a sender, so the call can come more than
 	// once, and while the sender is in use.
 	InheritLogger func(*slog.Logger)

@@ -205,7 +205,7 @@ func TestPauseKeepsPartitions(t *testing.T) {
 			t.Errorf("committed %v in the pause of who has partition %d, want the other one done, and it alone",
 				got, mine)
 		}
-		if p := a.source.Partitions()[0]; p.Open != 50 || time.Since(p.Since) > time.Minute {
+		if p := a.source.Partitions()[0]; p.Unfinished != 50 || time.Since(p.WaitingSince) > time.Minute {
 			t.Errorf("got %+v, want 50 open, and a metric that pages nobody", p)
 		}
 		h := a.worker.Health()

@@ -206,7 +206,7 @@ func TestCompactedTopic(t *testing.T) {
 		w := x.start()
 		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == 5 })
 		time.Sleep(time.Minute)
-		if p := w.source.Partitions()[0]; p.Paused || p.Open != 1 || p.Lag != 1 {
+		if p := w.source.Partitions()[0]; p.Paused || p.Unfinished != 1 || p.Lag != 1 {
 			t.Errorf("got %+v, want only the stuck one to wait", p)
 		}
 		close(free)

@@ -374,7 +374,7 @@ func TestBlankBrokerIsRejected(t *testing.T) {
 		s := kafka.Topic("work", kafka.Config{Brokers: []string{""}, Group: "g", DeadLetter: "dead"})
 		sender := kafka.NewSender(kafka.SenderConfig{Brokers: []string{" "}})
 		defer func() { _, _ = s.Close(t.Context()), sender.Close(t.Context()) }()
-		for _, err := range []error{s.Check(ctx), sender.CheckSetup(ctx)} {
+		for _, err := range []error{s.Check(ctx), sender.CheckAtStartup(ctx)} {
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "Brokers") {
 				t.Errorf("got %v, want ErrMisconfigured that names Brokers", err)
 			}

@@ -165,7 +165,7 @@ func TestThrottledLoginIsNoMisconfiguration(t *testing.T) {
 		})
 		source := x.kafka.source()
 		sender := kafka.NewSender(kafka.SenderConfig{Brokers: x.brokers, Options: x.kafka.Options})
-		checks := map[string]func(context.Context) error{"source": source.Check, "sender": sender.CheckSetup}
+		checks := map[string]func(context.Context) error{"source": source.Check, "sender": sender.CheckAtStartup}
 		for name, check := range checks {
 			if err := check(t.Context()); err == nil || errors.Is(err, queue.ErrMisconfigured) {
 				t.Errorf("%s: got %v, want an error that passes", name, err)

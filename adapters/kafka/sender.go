@@ -32,7 +32,7 @@ type SenderConfig struct {
 	MaxBytes int
 
 	// Options configure the client: TLS, SASL, compression, hooks and so on.
-	// [Sender.CheckSetup] rejects options that the sender must set itself.
+	// [Sender.CheckAtStartup] rejects options that the sender must set itself.
 	Options []kgo.Opt
 }
 
@@ -133,7 +133,7 @@ type Sender struct {
 	closeClient func()
 }
 
-// NewSender returns a sender. It makes no call. A consumer calls [Sender.CheckSetup] at its start.
+// NewSender returns a sender. It makes no call. A consumer calls [Sender.CheckAtStartup] at its start.
 func NewSender(cfg SenderConfig) *Sender {
 	s := &Sender{cfg: cfg.withDefaults()}
 	err := s.cfg.validate()
@@ -150,12 +150,12 @@ func NewSender(cfg SenderConfig) *Sender {
 
 // Describe implements [store.Sender].
 func (s *Sender) Describe() store.SenderCapabilities {
-	return store.SenderCapabilities{CheckSetup: s.CheckSetup}
+	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup}
 }
 
-// CheckSetup verifies the settings, and that a broker accepts the user.
+// CheckAtStartup verifies the settings, and that a broker accepts the user.
 // A missing topic shows only with its first message.
-func (s *Sender) CheckSetup(ctx context.Context) error {
+func (s *Sender) CheckAtStartup(ctx context.Context) error {
 	if s.configErr != nil {
 		return s.configErr
 	}

@@ -272,7 +272,7 @@ func TestSenderTellsOfAWrongPassword(t *testing.T) {
 		cfg.Options = append([]kgo.Opt{kgo.SASL(plain.Auth{User: "me", Pass: "wrong"}.AsMechanism())}, cfg.Options...)
 		s := kafka.NewSender(cfg)
 		defer func() { _ = s.Close(t.Context()) }()
-		atStart, later := s.CheckSetup(t.Context()), s.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0)))
+		atStart, later := s.CheckAtStartup(t.Context()), s.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0)))
 		for _, err := range []error{atStart, later} {
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "password") {
 				t.Errorf("got %v, want ErrMisconfigured that tells of the password", err)

@@ -271,7 +271,7 @@ func TestSenderConfigIsChecked(t *testing.T) {
 	} {
 		s := kafka.NewSender(cfg)
 		for _, err := range []error{
-			s.CheckSetup(t.Context()), s.Validate(outboxBatch()), s.Send(t.Context(), outboxBatch()),
+			s.CheckAtStartup(t.Context()), s.Validate(outboxBatch()), s.Send(t.Context(), outboxBatch()),
 		} {
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want ErrMisconfigured that tells of %q", err, want)

@@ -19,22 +19,22 @@ const maxExpectedCompressionRatio = 64
 
 var errFetchTooLarge = errors.New("this fetch has grown too large in memory")
 
-// A guardedDecompressor guards the client's own decompressor against two kinds of input: a corrupt batch, which the
+// A boundedDecompressor guards the client's own decompressor against two kinds of input: a corrupt batch, which the
 // client would fetch forever, and a fetch whose batches together would fill the memory.
-type guardedDecompressor struct {
+type boundedDecompressor struct {
 	inner     kgo.Decompressor
 	budget    int64
 	bytesUsed atomic.Int64
 }
 
-func newDecompressor(from *kgo.Client) *guardedDecompressor {
+func newDecompressor(from *kgo.Client) *boundedDecompressor {
 	inner, _ := from.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
 	limit, _ := from.OptValue(kgo.MaxDecompressBatchBytes).(int)
-	return &guardedDecompressor{inner: inner, budget: 2 * int64(limit)}
+	return &boundedDecompressor{inner: inner, budget: 2 * int64(limit)}
 }
 
 // Decompress implements [kgo.Decompressor].
-func (d *guardedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
+func (d *boundedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
 	out, err := d.inner.Decompress(src, codec)
 	if err != nil {
 		// The checksum was right, so every retry would fail too. Only ErrMaxDecompress makes the client name the batch.

@@ -54,7 +54,7 @@ const vpcAdvice = "a function in a VPC needs a NAT gateway, or an endpoint for S
 //
 // Each flush is called before an invocation returns, in the given order. Its error fails the invocation.
 //
-//	onlambda.SQS(tel.Consumer(config), trail.Flush, meters.ForceFlush, traces.ForceFlush)
+//	onlambda.SQS(tel.InstrumentConsumer(config), trail.Flush, meters.ForceFlush, traces.ForceFlush)
 func SQS(cfg consumer.Config, flush ...func(context.Context) error) func(context.Context, json.RawMessage) error {
 	return newLambdaHandler(cfg, flush).serve
 }

@@ -201,7 +201,7 @@ func TestASilentStoreEndsNoProcess(t *testing.T) {
 // silentBlobs is a blob store whose writes never respond.
 type silentBlobs struct{ results.BlobStore }
 
-func (silentBlobs) CheckSetup(context.Context) error { return nil }
+func (silentBlobs) CheckAtStartup(context.Context) error { return nil }
 
 func (silentBlobs) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error {
 	<-ctx.Done()

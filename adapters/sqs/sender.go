@@ -108,7 +108,7 @@ type Sender struct {
 	client      *sqs.Client // nil until connected
 }
 
-// NewSender returns a sender. It makes no call. A consumer calls [Sender.CheckSetup] at its start.
+// NewSender returns a sender. It makes no call. A consumer calls [Sender.CheckAtStartup] at its start.
 func NewSender(cfg SenderConfig) *Sender {
 	s := &Sender{log: lazylog.New()}
 	if cfg.Client == nil {
@@ -134,11 +134,11 @@ func (s *Sender) setClient(client *sqs.Client) {
 
 // Describe implements [store.Sender]. The sender logs to [slog.Default] until it inherits a consumer's logger.
 func (s *Sender) Describe() store.SenderCapabilities {
-	return store.SenderCapabilities{CheckSetup: s.CheckSetup, InheritLogger: lazylog.BindFunc(s.log)}
+	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup, InheritLogger: lazylog.BindFunc(s.log)}
 }
 
-// CheckSetup verifies the SDK's environment. A missing queue shows only with its first message.
-func (s *Sender) CheckSetup(ctx context.Context) error { return s.connectOnce.EnsureConnected(ctx) }
+// CheckAtStartup verifies the SDK's environment. A missing queue shows only with its first message.
+func (s *Sender) CheckAtStartup(ctx context.Context) error { return s.connectOnce.EnsureConnected(ctx) }
 
 // Send publishes an operation's messages and returns when SQS has accepted them.
 // It sends nothing if [Sender.Validate] would fail. After any other error, some messages may be unsent.

@@ -68,7 +68,7 @@ func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 	})
 	err := adapter.Queue(queue).Check(t.Context())
 	wantError(t, err, true, "no credentials", "AWS_ACCESS_KEY_ID=test")
-	err = adapter.NewSender(adapter.SenderConfig{}).CheckSetup(t.Context())
+	err = adapter.NewSender(adapter.SenderConfig{}).CheckAtStartup(t.Context())
 	wantError(t, err, true, "the sender", "no credentials", "AWS_ACCESS_KEY_ID=test")
 	if n := asked.Load(); n != 0 {
 		t.Errorf("the metadata service was asked %d times", n)

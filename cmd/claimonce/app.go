@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/term"
 
-	"github.com/claimonce/claimonce/cmd/claimonce/internal/target"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/triage"
@@ -202,7 +202,8 @@ func (a *app) reportExit(ctx context.Context, err error) int {
 		code = known.code
 	case errors.Is(err, triage.ErrNotFound):
 		code = exitNotFound
-	case !a.commandStarted, errors.Is(err, triage.ErrIncompleteDecision), errors.Is(err, target.ErrNoDeadLetterQueue):
+	case !a.commandStarted, errors.Is(err, triage.ErrIncompleteDecision),
+		errors.Is(err, queueflags.ErrNoDeadLetterQueue):
 		code = exitUsage
 	case ctx.Err() != nil:
 		code = exitInterrupted

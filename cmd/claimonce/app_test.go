@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/cmd/claimonce/internal/target"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -156,20 +156,22 @@ func TestSEC07_APasswordNeedsTLS(t *testing.T) {
 	for broker, tls := range map[string]bool{
 		"localhost:1": false, "127.0.0.1": false, "[::1]:1": false, "far:1": true,
 	} {
-		if err := (&target.KafkaFlags{Brokers: []string{broker}, User: "ann", TLS: tls}).Validate("dead"); err != nil {
+		if err := (&queueflags.KafkaFlags{
+			Brokers: []string{broker}, User: "ann", TLS: tls,
+		}).Validate("dead"); err != nil {
 			t.Errorf("%s: got %v, want no error", broker, err)
 		}
 	}
 }
 
 func TestSEC07_ALocalBrokerCannotRedirectThePassword(t *testing.T) {
-	client, err := (&target.KafkaFlags{Brokers: []string{"localhost"}, User: "ann", Password: "secret"}).NewClient()
+	client, err := (&queueflags.KafkaFlags{Brokers: []string{"localhost"}, User: "ann", Password: "secret"}).NewClient()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
 	dial := client.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
-	if _, err := dial(t.Context(), "tcp", "192.0.2.1:9092"); !errors.Is(err, target.ErrNeedsTLS) {
-		t.Errorf("got %v, want %v", err, target.ErrNeedsTLS)
+	if _, err := dial(t.Context(), "tcp", "192.0.2.1:9092"); !errors.Is(err, queueflags.ErrNeedsTLS) {
+		t.Errorf("got %v, want %v", err, queueflags.ErrNeedsTLS)
 	}
 }

@@ -313,7 +313,7 @@ func (c *compareCmd) reportPaidKeys() error {
 	return nil
 }
 
-func (c *compareCmd) readKeysWithSteps() (orders []admin.Order, _ error) {
+func (c *compareCmd) readKeysWithSteps() (orders []admin.RequestedOperation, _ error) {
 	s := c.statement
 	entries, err := c.readKeyList(c.keysFile, triage.Scope(s.Scope), c.keyOptions)
 	if err != nil {
@@ -325,7 +325,7 @@ func (c *compareCmd) readKeysWithSteps() (orders []admin.Order, _ error) {
 			return nil, usageErrorf("name every step of the handler with --step; the step of a Call is %s",
 				shellQuote("--step", s.Operation))
 		}
-		orders = append(orders, admin.Order{Key: e.Key, Steps: steps, Compensations: c.compensations})
+		orders = append(orders, admin.RequestedOperation{Key: e.Key, Steps: steps, Compensations: c.compensations})
 	}
 	return orders, nil
 }
@@ -371,7 +371,7 @@ func (c *compareCmd) printUnpaid(keys []dedupe.Key) {
 		"Look up the newest at the provider, before any worker starts.\n\n")
 }
 
-func (c *compareCmd) printBookedStepsTable(title string, all []admin.PartialOrder, warning string) {
+func (c *compareCmd) printBookedStepsTable(title string, all []admin.PartialOperation, warning string) {
 	if len(all) == 0 {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/cmd/claimonce/internal/target"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/console"
@@ -58,7 +58,7 @@ It listens only on loopback. To reach it from another machine, set --listen and 
 }
 
 // attachWorkerQueue gives the client the worker's queue, if the flags name one.
-func (a *app) attachWorkerQueue(ctx context.Context, client *admin.Client, w *target.WorkerSettings) error {
+func (a *app) attachWorkerQueue(ctx context.Context, client *admin.Client, w *queueflags.WorkerSettings) error {
 	if !w.HasBroker() {
 		return nil
 	}

@@ -264,9 +264,11 @@ func TestAnImportedKeyIsADuplicateUnderEachSettingOfTheClaim(t *testing.T) {
 		h.input = "order-1\n"
 		h.does("import -o refund -t acme --reason restored --yes -", exitOK)
 		for name, change := range map[string]func(*consumer.Config){
-			"ReadFirst": func(cfg *consumer.Config) { cfg.Store = readFirst },
-			"KeyLimit":  func(cfg *consumer.Config) { cfg.KeyLimit = limit },
-			"Secret":    func(cfg *consumer.Config) { cfg.Dedupe.Fingerprint.Secret = []byte(strings.Repeat("s", 32)) },
+			"ReadFirst":     func(cfg *consumer.Config) { cfg.Store = readFirst },
+			"TenantLimiter": func(cfg *consumer.Config) { cfg.TenantLimiter = limit },
+			"Secret": func(cfg *consumer.Config) {
+				cfg.Dedupe.Fingerprint.Secret = []byte(strings.Repeat("s", 32))
+			},
 		} {
 			s.change = change
 			s.send("order-1")

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/cmd/claimonce/internal/target"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
 	"github.com/claimonce/claimonce/internal/aws/sqsclient"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -48,7 +48,7 @@ also the record's key.`,
   claimonce send --brokers localhost:9092 --topic mail user-17 '{"to":"ann@example.com"}'`,
 	}
 	name := cmd.Flags().String("queue", "", "`name` or URL of the SQS queue")
-	var k target.KafkaFlags
+	var k queueflags.KafkaFlags
 	a.addKafkaFlags(cmd, &k, "`name` of the Kafka topic")
 	var m sendCmdMessage
 	// A default that was meant for inspect must not choose the work that a message orders.
@@ -74,7 +74,7 @@ also the record's key.`,
 		if err != nil {
 			return err
 		}
-		w := target.WorkerSettings{SQS: sqs.NewFromConfig(cfg, sqsclient.ApplyOptions)}
+		w := queueflags.WorkerSettings{SQS: sqs.NewFromConfig(cfg, sqsclient.ApplyOptions)}
 		url, err := w.QueueURL(cmd.Context(), *name)
 		if err != nil {
 			return err
@@ -87,7 +87,7 @@ also the record's key.`,
 	return cmd
 }
 
-func produceToKafka(ctx context.Context, k *target.KafkaFlags, m sendCmdMessage) error {
+func produceToKafka(ctx context.Context, k *queueflags.KafkaFlags, m sendCmdMessage) error {
 	if len(k.Topics) > 1 {
 		return usageErrorf("send sends one message: give one --topic")
 	}

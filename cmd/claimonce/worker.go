@@ -8,14 +8,14 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/cmd/claimonce/internal/target"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
 	"github.com/claimonce/claimonce/internal/aws/sqsclient"
 	"github.com/claimonce/claimonce/internal/triage"
 )
 
 // addWorkerFlags adds the flags that name the worker's operations and its queue or topic.
-func (a *app) addWorkerFlags(cmd *cobra.Command) *target.WorkerSettings {
-	w, f := &target.WorkerSettings{}, cmd.Flags()
+func (a *app) addWorkerFlags(cmd *cobra.Command) *queueflags.WorkerSettings {
+	w, f := &queueflags.WorkerSettings{}, cmd.Flags()
 	a.addRoutingFlags(cmd, &w.OperationRouting)
 	a.addTenantFlag(cmd, &w.Tenant)
 	f.StringVar(&w.Queue, "queue", "", "`name` or URL of the worker's SQS queue")
@@ -28,7 +28,7 @@ func (a *app) addWorkerFlags(cmd *cobra.Command) *target.WorkerSettings {
 }
 
 // addKafkaFlags adds the flags that name a topic and say how to reach it.
-func (a *app) addKafkaFlags(cmd *cobra.Command, k *target.KafkaFlags, topicHelp string) {
+func (a *app) addKafkaFlags(cmd *cobra.Command, k *queueflags.KafkaFlags, topicHelp string) {
 	f := cmd.Flags()
 	k.Password = a.getenv("CLAIMONCE_KAFKA_PASSWORD")
 	k.ExtraOpts = a.kafkaOpts
@@ -39,13 +39,13 @@ func (a *app) addKafkaFlags(cmd *cobra.Command, k *target.KafkaFlags, topicHelp 
 	f.StringVar(&k.SASLMechanism, "sasl-mechanism", "PLAIN", "SASL `name`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
 }
 
-func addRenamedTopicFlag(cmd *cobra.Command, k *target.KafkaFlags) {
+func addRenamedTopicFlag(cmd *cobra.Command, k *queueflags.KafkaFlags) {
 	cmd.Flags().StringSliceVar(&k.RenamedTopics, "renamed-topic", nil,
 		"`old=new` sends the dead letters of a Kafka topic that is gone to one in --topic")
 }
 
 // connectToWorkerBroker checks the worker's flags, and adds an SQS client if they need one.
-func (a *app) connectToWorkerBroker(ctx context.Context, w *target.WorkerSettings) error {
+func (a *app) connectToWorkerBroker(ctx context.Context, w *queueflags.WorkerSettings) error {
 	if err := w.Validate(); err != nil {
 		return usageErrorf("%w", err)
 	}

@@ -10,7 +10,7 @@ import (
 
 // EveryCrash runs test without a crash. Then it runs it again for each point at which that run could have crashed:
 //   - before and after each write to the store,
-//   - before and after the commit of a transaction, which needs [Worker].KeepStore,
+//   - before and after the commit of a transaction, which needs [Worker].UseConfiguredStore,
 //   - right after each step's request,
 //   - inside a step, whenever it gets an HTTP response or checks its context.
 //

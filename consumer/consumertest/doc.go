@@ -11,12 +11,12 @@
 //
 // [EveryCrash] repeats such a test with a crash at each point.
 //
-// Pass the consumer.Config of your program. The worker doesn't call its Source, Store, Logger, KeyLimit, Dedupe.Sender
-// and Dedupe.Results, so they may be nil or point at production. Its log goes to the test's log. If the Source has an
-// envelope, such as sqs.SNS, the worker removes it from each message.
+// Pass the consumer.Config of your program. The worker doesn't call its Source, Store, Logger, TenantLimiter,
+// Dedupe.Sender and Dedupe.Results, so they may be nil or point at production. Its log goes to the test's log. If the
+// Source has an envelope, such as sqs.SNS, the worker removes it from each message.
 //
 // A handler with postgres.Tx or dynamo.Tx needs its database. Point the config's Store at a test database, and
-// set [Worker].KeepStore. docs/postgres.md shows such a test.
+// set [Worker].UseConfiguredStore. docs/postgres.md shows such a test.
 //
 // With Routes, make each message with [MessageOfType].
 // Each route has its own recovery and lookup functions, as in production.

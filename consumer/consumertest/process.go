@@ -45,7 +45,7 @@ func (w *Worker) startProcess(cfg consumer.Config, records store.Store, o *Outco
 	cfg.Logger = slog.New(slog.NewTextHandler(p, nil))
 	cfg.Dedupe.Sender = outbox.SendFunc(p.captureOutboxMessages)
 	cfg.Dedupe.Results = nil
-	cfg.KeyLimit = nil
+	cfg.TenantLimiter = nil
 	p.cfg = cfg
 	if observe := cfg.Observe; observe != nil {
 		cfg.Observe = func(ctx context.Context, e consumer.Event) {

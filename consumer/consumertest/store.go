@@ -11,13 +11,13 @@ import (
 
 var (
 	errStoreNotKept = errors.New("the handler's transaction needs the config's Store, but this test keeps its " +
-		"records in memory; point that Store at a test database, and then set w.KeepStore = true before w.Run")
+		"records in memory; point that Store at a test database, and then set w.UseConfiguredStore = true before w.Run")
 	errLostResponse = errors.New("consumertest: the response to the commit is lost")
 )
 
 // openStore chooses the store of one Run.
 func (w *Worker) openStore(configured store.Store) (store.Store, error) {
-	if !w.KeepStore {
+	if !w.UseConfiguredStore {
 		return w.inMemory, nil
 	}
 	ctx, cancel := context.WithTimeout(w.t.Context(), messageTimeout)

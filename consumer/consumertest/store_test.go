@@ -46,7 +46,7 @@ func TestKeptStoreLeavesOtherRecordsAlone(t *testing.T) {
 		bank := &fakeBank{}
 		cfg := config(bank)
 		cfg.Store = described{Store: records} // It cannot be listed.
-		w.KeepStore = true
+		w.UseConfiguredStore = true
 		for range 2 {
 			end := w.Run(cfg, consumertest.Message(key.ID, Payout{ID: key.ID}))
 			if end != consumertest.Completed || bank.Transfers != 1 {
@@ -70,7 +70,7 @@ func TestClockOfAKeptStoreDoesNotDelayRecovery(t *testing.T) {
 		yearAhead := func() (time.Duration, bool) { return 365 * 24 * time.Hour, true }
 		cfg.Store = described{memstore.New(), store.Capabilities{ClockSkew: yearAhead}}
 		w := consumertest.New(t)
-		w.KeepStore = true
+		w.UseConfiguredStore = true
 		if end := w.Run(cfg, consumertest.Message("k", 1)); end != consumertest.Completed {
 			t.Errorf("got %s, want completed", end)
 		}
@@ -91,15 +91,15 @@ func TestTransactionWithoutAUsableStoreFailsTheTest(t *testing.T) {
 		records store.Store
 		keep    bool
 	}{
-		"set w.KeepStore":    {struct{ store.Store }{}, false},
-		"has no Store":       {nil, true},
-		"connection refused": {described{caps: down}, true},
+		"set w.UseConfiguredStore": {struct{ store.Store }{}, false},
+		"has no Store":             {nil, true},
+		"connection refused":       {described{caps: down}, true},
 	} {
 		f := &fatal{TB: t}
 		cfg := production(dropsTheError, dedupe.AtLeastOnce())
 		cfg.Store = c.records
 		w := consumertest.New(f)
-		w.KeepStore = c.keep
+		w.UseConfiguredStore = c.keep
 		var run sync.WaitGroup // The failure ends the goroutine.
 		run.Go(func() { w.Run(cfg, consumertest.Message("k", 1)) })
 		run.Wait()
@@ -141,7 +141,7 @@ func TestRenewalDuringAStepIsNoRequestOfTheHandler(t *testing.T) {
 		}), dedupe.AtMostOnce())
 		cfg.Store = remote{memstore.New()}
 		w := consumertest.New(t)
-		w.KeepStore = true
+		w.UseConfiguredStore = true
 		if end := w.Run(cfg, consumertest.Message("k", 1)); end != consumertest.Completed {
 			t.Errorf("got %s, want completed", end)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
-	"github.com/claimonce/claimonce/internal/idempotency/teststore"
+	"github.com/claimonce/claimonce/internal/idempotency/testnamespace"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -33,26 +33,27 @@ const (
 
 // A Worker stands for all workers of one test, and for their store. Use it only on the test's goroutine.
 type Worker struct {
-	// KeepStore makes Run use the config's Store, which postgres.Tx and dynamo.Tx need. Set it only if that store
-	// is on a test database, because the handler's transactions are committed. Default: the records are in memory.
+	// UseConfiguredStore makes Run use the config's Store, which postgres.Tx and dynamo.Tx need. Set it only if that
+	// store is on a test database, because the handler's transactions are committed.
+	// Default: the records are in memory.
 	//
 	// Each Worker stores its records under operation names of its own, which begin with "test-". It reads no other
 	// record and deletes none, so tests and their reruns can share a table. Reset your own tables in each run.
-	KeepStore bool
+	UseConfiguredStore bool
 	// Outcomes has one entry for each message of the last Run, in the same order.
 	Outcomes []Outcome
 
 	t            testing.TB
 	records      store.Store // of the current Run: inMemory, or the namespace in the config's store
 	inMemory     *memstore.Store
-	namespace    *teststore.Namespace
+	namespace    *testnamespace.Namespace
 	messageCount int            // sent so far
 	faults       *faultInjector // nil outside EveryCrash
 }
 
 // New makes a worker with an empty store.
 func New(t testing.TB) *Worker {
-	return &Worker{t: t, inMemory: memstore.New(), namespace: teststore.NewNamespace()}
+	return &Worker{t: t, inMemory: memstore.New(), namespace: testnamespace.NewNamespace()}
 }
 
 // Run sends the messages, and works until the queue is empty. Each message comes to its end before the next begins.

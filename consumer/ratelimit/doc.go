@@ -1,7 +1,7 @@
 // Package ratelimit slows down tenants that create many new keys, so that one flood cannot starve the other tenants.
 //
 //	keys, err := ratelimit.New(ratelimit.Config{PerSecond: 50})
-//	cfg.KeyLimit = keys // a consumer.Config
+//	cfg.TenantLimiter = keys // a consumer.Config
 //
 // A message with a new key waits in the worker for up to 10 s, or goes back to the queue until it is its tenant's turn.
 // It is never rejected, and the wait does not count as an attempt. Duplicates and retries pass at once. They cost one

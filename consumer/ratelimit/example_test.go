@@ -13,7 +13,7 @@ func Example() {
 		panic(err)
 	}
 
-	// A consumer makes these calls once you set its KeyLimit to keys.
+	// A consumer makes these calls once you set its TenantLimiter to keys.
 	keys.Consume("acme")
 	keys.Consume("acme")
 	fmt.Println("acme:", keys.Available("acme"))

@@ -3,7 +3,7 @@ package ratelimit
 import "github.com/claimonce/claimonce/consumer"
 
 // Tenants is how many are remembered.
-func Tenants(l consumer.KeyLimiter) int {
+func Tenants(l consumer.TenantLimiter) int {
 	k, _ := l.(*newKeyLimiter)
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -47,7 +47,7 @@ func (t tenantBuckets) isIdle() bool {
 
 // New returns a limiter with a token bucket for each tenant. It is safe for concurrent use.
 // Its error lists all invalid settings.
-func New(cfg Config) (consumer.KeyLimiter, error) {
+func New(cfg Config) (consumer.TenantLimiter, error) {
 	var p configcheck.Problems
 	p.AddIf(!(cfg.PerSecond > 0) || math.IsInf(cfg.PerSecond, 1),
 		"PerSecond is %v; it must be a positive number", cfg.PerSecond)

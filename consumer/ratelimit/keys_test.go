@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/ratelimit"
 )
 
-func newKeys(t *testing.T, cfg ratelimit.Config) consumer.KeyLimiter {
+func newKeys(t *testing.T, cfg ratelimit.Config) consumer.TenantLimiter {
 	t.Helper()
 	k, err := ratelimit.New(cfg)
 	if err != nil {
@@ -23,7 +23,7 @@ func newKeys(t *testing.T, cfg ratelimit.Config) consumer.KeyLimiter {
 }
 
 // made is how many keys a tenant can make in a time, asking every millisecond.
-func made(k consumer.KeyLimiter, tenant string, d time.Duration) (n int) {
+func made(k consumer.TenantLimiter, tenant string, d time.Duration) (n int) {
 	for end := time.Now().Add(d); time.Now().Before(end); <-time.After(time.Millisecond) {
 		for k.Available(tenant) {
 			k.Consume(tenant)

@@ -30,7 +30,7 @@ func limited(t *testing.T, h *harness, perSecond float64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.Config.KeyLimit, h.Config.Tenant = keys, consumer.TenantAttribute("Tenant")
+	h.Config.TenantLimiter, h.Config.Tenant = keys, consumer.TenantAttribute("Tenant")
 }
 
 // One tenant floods the queue with new keys. It is slowed down, others go on, and nothing is dead-lettered or
@@ -157,7 +157,7 @@ func TestRashLimit(t *testing.T) {
 	for _, fails := range []int32{0, 6} {
 		t.Run(fmt.Sprint("fails ", fails), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *harness) {
-				r.Config.KeyLimit = &rashLimit{fails: fails}
+				r.Config.TenantLimiter = &rashLimit{fails: fails}
 				r.SendMany("k", 12)
 				w := r.StartWorker()
 				elapse(10 * time.Minute)

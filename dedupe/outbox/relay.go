@@ -97,8 +97,8 @@ func (r *Relay) RunOnce(ctx context.Context) error {
 }
 
 // listUnsent returns the waiting keys. After an error it returns those that it has found so far.
-func (r *Relay) listUnsent(ctx context.Context) (since resend.UnsentKeys, err error) {
-	since = resend.UnsentKeys{}
+func (r *Relay) listUnsent(ctx context.Context) (since resend.UnsentSinceByKey, err error) {
+	since = resend.UnsentSinceByKey{}
 	due := r.resender.DueCutoff()
 	q := store.Query{AwaitingRelay: true}
 	for {
@@ -142,7 +142,7 @@ func (r *Relay) Backlogs() map[string]Backlog {
 }
 
 // updateBacklogs keeps the result of a complete listing.
-func (r *Relay) updateBacklogs(waitingSince resend.UnsentKeys) {
+func (r *Relay) updateBacklogs(waitingSince resend.UnsentSinceByKey) {
 	all := map[string]Backlog{}
 	for _, operation := range r.operations {
 		all[operation] = Backlog{ListedAt: r.engine.Now()}

@@ -46,7 +46,7 @@ func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []
 		return
 	}
 	defer o.passMu.Unlock()
-	keys, cutoff := resend.UnsentKeys{}, o.resender.DueCutoff()
+	keys, cutoff := resend.UnsentSinceByKey{}, o.resender.DueCutoff()
 	for _, e := range waiting {
 		if !e.listedAt.After(cutoff) && !r.seenFacts.has(lostOutboxFact(e.record())) {
 			keys[e.key] = e.listedAt
@@ -89,7 +89,7 @@ func (r *operationReconciler) addToUnsentList(ctx context.Context, rec store.Rec
 }
 
 func (r *operationReconciler) tryFirstSend(ctx context.Context, key dedupe.Key) {
-	r.outbox.sendDue(ctx, resend.UnsentKeys{key: r.engine.Now()})
+	r.outbox.sendDue(ctx, resend.UnsentSinceByKey{key: r.engine.Now()})
 }
 
 // earliestSendAt returns the earliest time at which a reconciler may list an operation's messages.
@@ -129,7 +129,7 @@ func lostOutboxFact(rec store.Record) recordFactHash {
 }
 
 // sendDue removes the keys that are backing off, and makes a pass over the others.
-func (o *outboxRetrier) sendDue(ctx context.Context, keys resend.UnsentKeys) {
+func (o *outboxRetrier) sendDue(ctx context.Context, keys resend.UnsentSinceByKey) {
 	now := time.Now()
 	o.mu.Lock()
 	maps.DeleteFunc(keys, func(key dedupe.Key, _ time.Time) bool { return now.Before(o.backoffs[key].until) })
@@ -152,7 +152,7 @@ func (o *outboxRetrier) clearBackoff(key dedupe.Key) {
 
 // pruneBackoffs frees the memory of keys that no longer wait. A key that was tried lately stays, because the list may
 // lag, or the store may have failed to list it.
-func (o *outboxRetrier) pruneBackoffs(waiting resend.UnsentKeys) {
+func (o *outboxRetrier) pruneBackoffs(waiting resend.UnsentSinceByKey) {
 	const grace = 10 * time.Minute
 	kept := maps.Clone(waiting)
 	o.mu.Lock()

@@ -57,7 +57,7 @@ func replay(r store.ReplayMode) func(*dedupe.Operation) {
 // shelfFunc is a blob store of one function, and a codec.
 type shelfFunc func(ctx context.Context) error
 
-func (shelfFunc) CheckSetup(context.Context) error { return nil }
+func (shelfFunc) CheckAtStartup(context.Context) error { return nil }
 
 func (f shelfFunc) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error { return f(ctx) }
 

@@ -186,9 +186,9 @@ type BlobStore interface {
 	Put(ctx context.Context, id string, data []byte, expires time.Time) error
 	// Get returns the whole blob. If there is none, the error wraps [ErrNoBlob].
 	Get(ctx context.Context, id string) ([]byte, error)
-	// CheckSetup asks whether the store can work at all. A consumer calls it at its start. The error wraps
+	// CheckAtStartup asks whether the store can work at all. A consumer calls it at its start. The error wraps
 	// [dedupe.ErrMisconfigured] if only an operator can fix it. A store with nothing to check returns nil.
-	CheckSetup(ctx context.Context) error
+	CheckAtStartup(ctx context.Context) error
 }
 
 // ErrNoBlob says that a blob does not exist, for example because it has expired.
@@ -256,10 +256,10 @@ func (s *bodyStorage) getBlob(
 	return res, nil
 }
 
-// CheckSetup passes a consumer's start check on to the blob store.
-func (s *bodyStorage) CheckSetup(ctx context.Context) error {
+// CheckAtStartup passes a consumer's start check on to the blob store.
+func (s *bodyStorage) CheckAtStartup(ctx context.Context) error {
 	if s.cfg.Blobs == nil {
 		return nil
 	}
-	return s.cfg.Blobs.CheckSetup(ctx)
+	return s.cfg.Blobs.CheckAtStartup(ctx)
 }

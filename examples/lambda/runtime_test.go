@@ -81,7 +81,7 @@ func TestAnInvocationByAWSsRuntimeExportsItsTelemetry(t *testing.T) {
 	source, event := refundEvent(t.Context())
 	cfg.Source, cfg.Store = source, memstore.New()
 
-	handler := onlambda.SQS(tel.Consumer(cfg), meters.ForceFlush, traces.ForceFlush)
+	handler := onlambda.SQS(tel.InstrumentConsumer(cfg), meters.ForceFlush, traces.ForceFlush)
 	response, err := lambda.NewHandler(handler).Invoke(t.Context(), event)
 	if err != nil || string(response) != "null" { // With ReportBatchItemFailures, null means that nothing has failed.
 		t.Errorf("got %s and %v, want null", response, err)

@@ -84,7 +84,7 @@ func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
 	}{
 		"Run":           {func(s *localtest.Stack) { s.Run(cfg) }, "saw 0 of 1 messages"},
 		"Wait":          {(*localtest.Stack).Wait, "saw 0 of 1 messages"},
-		"another store": {func(s *localtest.Stack) { s.Run(withStore) }, "set stack.KeepStore"},
+		"another store": {func(s *localtest.Stack) { s.Run(withStore) }, "set stack.UseConfiguredStore"},
 		"too few": {func(s *localtest.Stack) {
 			s.Send(consumertest.Message("k", 1))
 			s.WaitForMessages(2)

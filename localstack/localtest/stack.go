@@ -36,7 +36,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/teststore"
+	"github.com/claimonce/claimonce/internal/idempotency/testnamespace"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -61,19 +61,19 @@ type Stack struct {
 	QueueURL, Table string
 	// Env leads another process to the servers. Append these variables to your exec.Cmd's environment.
 	Env []string
-	// KeepStore makes Run use the config's Store, such as one on PostgreSQL. Set it only if that store is on a test
-	// database, because the handler's transactions are committed. Default: the records are in Table.
+	// UseConfiguredStore makes Run use the config's Store, such as one on PostgreSQL. Set it only if that store is on a
+	// test database, because the handler's transactions are committed. Default: the records are in Table.
 	//
 	// Each Stack stores its records under operation names of its own, which begin with "test-". It reads no other
 	// record and deletes none, so tests and their reruns can share a table.
-	KeepStore bool
+	UseConfiguredStore bool
 
 	t             testing.TB
 	deadLetterURL string
 	sqs           *awssqs.Client
 	dynamo        *dynamodb.Client
 
-	namespace      *teststore.Namespace
+	namespace      *testnamespace.Namespace
 	envelope       sqs.Envelope // of the last Run
 	arrived        bool         // A message is known to have reached the queue.
 	arrivalTimeout time.Duration
@@ -88,7 +88,7 @@ func New(t testing.TB) *Stack {
 	t.Helper()
 	s := &Stack{
 		t: t, Table: "test-" + strings.ToLower(rand.Text()),
-		namespace: teststore.NewNamespace(), arrivalTimeout: timeout,
+		namespace: testnamespace.NewNamespace(), arrivalTimeout: timeout,
 	}
 	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1")
 	s.Env = []string{
@@ -216,7 +216,8 @@ func (s *Stack) awaitArrival(want int, count func() int) {
 // Run redirects the config's Source and Store, so they may be nil or point at production:
 //   - The source becomes the stack's standard queue, also if yours is a FIFO queue. It keeps your envelope and the
 //     rest of your sqs.Config, except for DeadLetterURL and WaitTime.
-//   - A *dynamo.Store becomes the stack's table, and keeps your dynamo.Config. Any other store needs KeepStore.
+//   - A *dynamo.Store becomes the stack's table, and keeps your dynamo.Config.
+//     Any other store needs UseConfiguredStore.
 //
 // It redirects nothing else: Dedupe.Sender and Dedupe.Results write to wherever they point.
 // Without a Logger, the worker's log goes to the test's log.
@@ -260,7 +261,7 @@ func (s *Stack) Run(cfg consumer.Config) {
 // substituteStore returns the store that stands for the user's. It rejects one that it could only drop.
 func (s *Stack) substituteStore(configured store.Store) store.Store {
 	s.t.Helper()
-	if s.KeepStore {
+	if s.UseConfiguredStore {
 		ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 		defer cancel()
 		records, err := s.namespace.WrapStore(ctx, configured)
@@ -269,7 +270,7 @@ func (s *Stack) substituteStore(configured store.Store) store.Store {
 	}
 	if _, ok := configured.(*dynamo.Store); !ok && configured != nil {
 		s.t.Fatalf("localtest: the config's Store is a %T, which may point at production; use a test database "+
-			"and set stack.KeepStore = true, or set Store to nil", configured)
+			"and set stack.UseConfiguredStore = true, or set Store to nil", configured)
 	}
 	cfg, _ := configcheck.SettingOf[dynamo.Config](configured)
 	return s.newStore(cfg)

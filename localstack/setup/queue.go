@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/internal/queues"
 )
 
-// queueAPI is the part of the SQS client that is used.
-type queueAPI interface {
+// sqsAPI is the part of the SQS client that is used.
+type sqsAPI interface {
 	GetQueueUrl(context.Context, *sqs.GetQueueUrlInput, ...func(*sqs.Options)) (*sqs.GetQueueUrlOutput, error)
 	CreateQueue(context.Context, *sqs.CreateQueueInput, ...func(*sqs.Options)) (*sqs.CreateQueueOutput, error)
 	GetQueueAttributes(context.Context, *sqs.GetQueueAttributesInput,
@@ -43,7 +43,7 @@ type redrivePolicy struct {
 }
 
 // ensureQueues makes the dead-letter queue first, since the queue's redrive policy names it.
-func ensureQueues(ctx context.Context, api queueAPI, o options, found *resourceReport) (existingQueue, error) {
+func ensureQueues(ctx context.Context, api sqsAPI, o options, found *resourceReport) (existingQueue, error) {
 	dead, err := ensureQueue(ctx, api, queueSpec{"dead-letter queue", o.dlq, queues.DeadLetterAttributes()}, found)
 	if err != nil {
 		return existingQueue{}, err
@@ -53,7 +53,7 @@ func ensureQueues(ctx context.Context, api queueAPI, o options, found *resourceR
 }
 
 // ensureQueue creates a missing queue, or compares the settings of an existing queue.
-func ensureQueue(ctx context.Context, api queueAPI, want queueSpec, found *resourceReport) (existingQueue, error) {
+func ensureQueue(ctx context.Context, api sqsAPI, want queueSpec, found *resourceReport) (existingQueue, error) {
 	if strings.HasSuffix(want.name, fifoSuffix) {
 		want.attributes["FifoQueue"] = "true"
 	}
@@ -81,7 +81,7 @@ func ensureQueue(ctx context.Context, api queueAPI, want queueSpec, found *resou
 }
 
 // getOrCreateQueue looks for the queue first. If attributes differ, CreateQueue fails without naming them.
-func getOrCreateQueue(ctx context.Context, api queueAPI, want queueSpec) (url string, created bool, err error) {
+func getOrCreateQueue(ctx context.Context, api sqsAPI, want queueSpec) (url string, created bool, err error) {
 	url, err = queueURL(ctx, api, want.name)
 	if err == nil || !isQueueNotFound(err) {
 		return url, false, err
@@ -97,7 +97,7 @@ func getOrCreateQueue(ctx context.Context, api queueAPI, want queueSpec) (url st
 	return "", false, fmt.Errorf("creating it: %w", err)
 }
 
-func queueURL(ctx context.Context, api queueAPI, name string) (string, error) {
+func queueURL(ctx context.Context, api sqsAPI, name string) (string, error) {
 	out, err := api.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &name})
 	if err != nil {
 		return "", fmt.Errorf("looking for it: %w", err)

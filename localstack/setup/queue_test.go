@@ -64,7 +64,7 @@ func (f *fakeSQS) SetQueueAttributes(
 	return &sqs.SetQueueAttributesOutput{}, nil
 }
 
-func ensured(t *testing.T, api queueAPI, args ...string) resourceReport {
+func ensured(t *testing.T, api sqsAPI, args ...string) resourceReport {
 	t.Helper()
 	o, err := parseFlags(args, io.Discard)
 	if err != nil {

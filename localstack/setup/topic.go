@@ -14,8 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 )
 
-// topicAPI is the part of the SNS client that is used.
-type topicAPI interface {
+// snsAPI is the part of the SNS client that is used.
+type snsAPI interface {
 	GetTopicAttributes(context.Context, *sns.GetTopicAttributesInput,
 		...func(*sns.Options)) (*sns.GetTopicAttributesOutput, error)
 	CreateTopic(context.Context, *sns.CreateTopicInput, ...func(*sns.Options)) (*sns.CreateTopicOutput, error)
@@ -29,7 +29,7 @@ type topicAPI interface {
 // ensureTopic creates a topic that delivers to the queue. It sets the queue's policy before it subscribes the queue.
 // Otherwise messages published in between would be lost.
 func ensureTopic(
-	ctx context.Context, topics topicAPI, queues queueAPI, o options, to existingQueue, found *resourceReport,
+	ctx context.Context, topics snsAPI, queues sqsAPI, o options, to existingQueue, found *resourceReport,
 ) error {
 	arn, err := topicARN(to.arn, o.topic)
 	if err != nil {
@@ -61,7 +61,7 @@ func topicARN(queue, topic string) (string, error) {
 	return strings.Join([]string{"arn", partition, "sns", region, account, topic}, ":"), nil
 }
 
-func createTopic(ctx context.Context, api topicAPI, name, arn string) (created bool, err error) {
+func createTopic(ctx context.Context, api snsAPI, name, arn string) (created bool, err error) {
 	_, err = api.GetTopicAttributes(ctx, &sns.GetTopicAttributesInput{TopicArn: &arn})
 	if _, missing := errors.AsType[*types.NotFoundException](err); !missing {
 		return false, err
@@ -77,7 +77,7 @@ func createTopic(ctx context.Context, api topicAPI, name, arn string) (created b
 // allowTopicToSend gives the queue a policy that lets the topic send to it, unless it has one.
 // https://docs.aws.amazon.com/sns/latest/dg/subscribe-sqs-queue-to-sns-topic.html
 func allowTopicToSend(
-	ctx context.Context, api queueAPI, name string, to existingQueue, topic string, found *resourceReport,
+	ctx context.Context, api sqsAPI, name string, to existingQueue, topic string, found *resourceReport,
 ) error {
 	switch {
 	case strings.Contains(to.policy, topic):
@@ -104,7 +104,7 @@ func allowTopicToSend(
 
 // ensureSubscription creates a missing subscription, or compares the settings of an existing one.
 func ensureSubscription(
-	ctx context.Context, api topicAPI, topic, queue, raw string,
+	ctx context.Context, api snsAPI, topic, queue, raw string,
 ) (created bool, differences []string, err error) {
 	const delivery = "RawMessageDelivery"
 	pages := sns.NewListSubscriptionsByTopicPaginator(api, &sns.ListSubscriptionsByTopicInput{TopicArn: &topic})

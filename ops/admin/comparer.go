@@ -53,11 +53,11 @@ type statementComparer struct {
 	earliestEnd, latestStart time.Time
 }
 
-// An expectedEffect is what a record says about a step.
-type expectedEffect uint8
+// An expectedStepOutcome is what a record says about a step.
+type expectedStepOutcome uint8
 
 const (
-	noEffect expectedEffect = iota
+	noEffect expectedStepOutcome = iota
 	effectUnknown
 	confirmedByOperator // An operator has completed or imported the operation, and it has no steps.
 	tookEffect
@@ -67,7 +67,7 @@ const (
 type stepWithLines struct {
 	key                store.Key
 	step, providerID   string
-	expected           expectedEffect
+	expected           expectedStepOutcome
 	retried            bool      // The operation had more than one attempt.
 	startedAt, endedAt time.Time // Every request of the step lies between them.
 	firstAttemptAt     time.Time // startedAt, or earlier if an operator's retry may have dropped the step
@@ -214,7 +214,7 @@ func (c *statementComparer) newStepWithLines(rec *store.Record, step store.Step,
 }
 
 // expectedEffectIfUnrecorded allows for the first step of some recoveries, which begins without a write.
-func expectedEffectIfUnrecorded(rec *store.Record) expectedEffect {
+func expectedEffectIfUnrecorded(rec *store.Record) expectedStepOutcome {
 	switch {
 	case rec.State == store.StateInProgress, rec.State == store.StateUnknown, rec.MayHaveEffect():
 		return effectUnknown

@@ -13,8 +13,8 @@ import (
 type partialHistoryRecord struct {
 	key                  store.Key
 	maxCounters          downstreamKeyCounters
-	expectedIfUnrecorded expectedEffect   // about a step that is not recorded
-	effects              []*stepWithLines // of its recorded steps
+	expectedIfUnrecorded expectedStepOutcome // about a step that is not recorded
+	effects              []*stepWithLines    // of its recorded steps
 }
 
 func (r *partialHistoryRecord) hasLines() bool {
@@ -25,13 +25,13 @@ func (r *partialHistoryRecord) hasLines() bool {
 type spooledRecord struct {
 	Key                  store.Key
 	Generation, KeyEpoch int
-	ExpectedIfUnrecorded expectedEffect
+	ExpectedIfUnrecorded expectedStepOutcome
 	Effects              []spooledStep
 }
 
 type spooledStep struct {
 	Step, ProviderID                   string
-	Expected                           expectedEffect
+	Expected                           expectedStepOutcome
 	Retried                            bool
 	StartedAt, EndedAt, FirstAttemptAt time.Time
 }

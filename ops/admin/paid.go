@@ -7,8 +7,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// An Order is an operation that a producer has asked for.
-type Order struct {
+// A RequestedOperation is an operation that a producer has asked for.
+type RequestedOperation struct {
 	Key   dedupe.Key
 	Steps []string // every step of a successful run; each iteration by its whole name, as in "pay/line-7"
 
@@ -16,18 +16,22 @@ type Order struct {
 	Compensations []string
 }
 
-func (o Order) allSteps() []string { return append(slices.Clip(o.Steps), o.Compensations...) }
+func (o RequestedOperation) allSteps() []string {
+	return append(slices.Clip(o.Steps), o.Compensations...)
+}
 
-func (o Order) isCompensation(step string) bool { return slices.Contains(o.Compensations, step) }
+func (o RequestedOperation) isCompensation(step string) bool {
+	return slices.Contains(o.Compensations, step)
+}
 
 // PaymentReport sorts orders by what the providers have booked.
 type PaymentReport struct {
-	Paid    []dedupe.Key   // Every step was booked, so these are safe to import.
-	Partial []PartialOrder // An import would skip their other steps, and a new run would repeat the booked ones.
-	Unpaid  []dedupe.Key   // No step was booked, or the statement is outdated. Ask the provider about these.
+	Paid    []dedupe.Key       // Every step was booked, so these are safe to import.
+	Partial []PartialOperation // An import would skip their other steps, and a new run would repeat the booked ones.
+	Unpaid  []dedupe.Key       // No step was booked, or the statement is outdated. Ask the provider about these.
 
 	// Compensated orders have a booked compensation. Their other steps must never run: a hold, say, is gone.
-	Compensated []PartialOrder
+	Compensated []PartialOperation
 
 	// Discrepancies are the steps that were booked twice, as [Duplicate], and the lines that belong to no order, as
 	// [NoRecord].
@@ -37,9 +41,9 @@ type PaymentReport struct {
 	UnrelatedLines []StatementLine // as in a [Comparison]
 }
 
-// A PartialOrder has some of its steps in the statements. BookedSteps may be empty, if a step's key is only in an
+// A PartialOperation has some of its steps in the statements. BookedSteps may be empty, if a step's key is only in an
 // ignored line, or in the payment of another key.
-type PartialOrder struct {
+type PartialOperation struct {
 	Key                        dedupe.Key
 	BookedSteps, UnbookedSteps []string
 }
@@ -47,7 +51,7 @@ type PartialOrder struct {
 // FindPaid says which orders the lines have paid, after their records were lost. It derives the steps' keys from the
 // orders alone, and reads no store. Give it each key once, and the lines of all providers.
 // It returns only [ErrInconclusive] if a line that may concern an order has no [LineStatus].
-func FindPaid(orders []Order, lines []StatementLine) (PaymentReport, error) {
+func FindPaid(orders []RequestedOperation, lines []StatementLine) (PaymentReport, error) {
 	booked := make([][][]lineKeyMatch, len(orders)) // the lines of each step of each order
 	for i, order := range orders {
 		if slices.ContainsFunc(order.Steps, order.isCompensation) {
@@ -84,8 +88,8 @@ func FindPaid(orders []Order, lines []StatementLine) (PaymentReport, error) {
 	return p, nil
 }
 
-func (p *PaymentReport) classifyOrder(order Order, booked [][]lineKeyMatch, idx *statementIndex) {
-	partial := PartialOrder{Key: order.Key}
+func (p *PaymentReport) classifyOrder(order RequestedOperation, booked [][]lineKeyMatch, idx *statementIndex) {
+	partial := PartialOperation{Key: order.Key}
 	steps := order.allSteps()
 	returned, mentioned := false, false
 	for j, step := range steps {

@@ -20,9 +20,9 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 		for _, pay := range []stepEffect{newKey, newKey, d.book} {
 			d.deliver("rekeyed", hold, step{"pay/x", pay})
 		}
-		var orders []admin.Order
+		var orders []admin.RequestedOperation
 		for _, id := range []string{"paid", "twice", "half", "never", "rekeyed"} {
-			orders = append(orders, admin.Order{Key: d.key(id), Steps: []string{"hold", "pay/x", "pay/x"}})
+			orders = append(orders, admin.RequestedOperation{Key: d.key(id), Steps: []string{"hold", "pay/x", "pay/x"}})
 		}
 
 		got := must(admin.FindPaid(orders, append(d.Lines, d.Lines...)))
@@ -44,7 +44,7 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 
 func TestAnOrderWithoutStepsIsRejected(t *testing.T) {
 	t.Parallel()
-	if got, err := admin.FindPaid([]admin.Order{{Key: key}}, nil); err == nil {
+	if got, err := admin.FindPaid([]admin.RequestedOperation{{Key: key}}, nil); err == nil {
 		t.Errorf("got %+v, want an error", got)
 	}
 }
@@ -57,7 +57,7 @@ func TestAnExportWithoutAnyKeyNeedsAnOperator(t *testing.T) {
 		d.refund("b", d.book)
 		d.Lines[1] = admin.StatementLine{File: "other-bank.csv", Reference: "Refund", ID: "re_2"}
 		steps := []string{"pay"}
-		orders := []admin.Order{{Key: d.key("a"), Steps: steps}, {Key: d.key("b"), Steps: steps}}
+		orders := []admin.RequestedOperation{{Key: d.key("a"), Steps: steps}, {Key: d.key("b"), Steps: steps}}
 		if got, want := inWords(must(admin.FindPaid(orders, d.Lines)).Discrepancies), "no_record re_2"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -80,7 +80,9 @@ func TestThePaymentOfARetriedImportIsFoundAfterASecondRestore(t *testing.T) {
 			d.use(memstore.New())
 
 			d.Steps = []string{"pay"}
-			orders := []admin.Order{{Key: d.key("plain"), Steps: d.Steps}, {Key: d.key("a"), Steps: d.Steps}}
+			orders := []admin.RequestedOperation{
+				{Key: d.key("plain"), Steps: d.Steps}, {Key: d.key("a"), Steps: d.Steps},
+			}
 			if got := must(admin.FindPaid(orders, d.Lines)); len(got.Paid) != 2 || len(got.Discrepancies) > 0 {
 				d.t.Errorf("%+v: got %+v, want two paid orders", c, got)
 			}
@@ -102,7 +104,7 @@ func TestTheRetryOfARightImportShowsAsASecondPayment(t *testing.T) {
 		d.decide("a", admin.ActionTerminate)
 		d.decide("a", admin.ActionAllowRetry)
 		d.refund("a", d.book)
-		paid := must(admin.FindPaid([]admin.Order{{Key: d.key("a"), Steps: []string{"pay"}}}, d.Lines))
+		paid := must(admin.FindPaid([]admin.RequestedOperation{{Key: d.key("a"), Steps: []string{"pay"}}}, d.Lines))
 		for _, found := range [][]admin.Discrepancy{paid.Discrepancies, d.compare().Discrepancies} {
 			if got, want := inWords(found), "duplicate a pay re_1 re_2"; got != want {
 				d.t.Errorf("got %q, want %q", got, want)

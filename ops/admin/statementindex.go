@@ -39,7 +39,7 @@ type lineMatchFlags struct {
 type linesByToken []tokenLinePair
 
 type tokenLinePair struct {
-	tag  searchToken
+	tag  keyOrIDDigest
 	line int32
 }
 
@@ -80,8 +80,8 @@ func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
 	}
 }
 
-func (l linesByToken) find(t searchToken) (lines []int32) {
-	i, _ := slices.BinarySearchFunc(l, t, func(e tokenLinePair, t searchToken) int {
+func (l linesByToken) find(t keyOrIDDigest) (lines []int32) {
+	i, _ := slices.BinarySearchFunc(l, t, func(e tokenLinePair, t keyOrIDDigest) int {
 		return bytes.Compare(e.tag[:], t[:])
 	})
 	for ; i < len(l) && l[i].tag == t; i++ {
@@ -143,14 +143,14 @@ func (idx *statementIndex) markRecordedBooking(matches []lineKeyMatch, id string
 func (idx *statementIndex) matchKeys(
 	key store.Key, step string, maxCounters downstreamKeyCounters, s keySearchRange,
 ) (lines []lineKeyMatch) {
-	forEachDownstreamKey(key, step, maxCounters, s, func(t searchToken) { lines = append(lines, idx.matchKey(t)...) })
+	forEachDownstreamKey(key, step, maxCounters, s, func(t keyOrIDDigest) { lines = append(lines, idx.matchKey(t)...) })
 	return lines
 }
 
 // mentionsRecord reports whether any line has a key or an id of a record's steps. It reads only the indexes, which
 // never change, so any goroutine may call it at any time.
 func (idx *statementIndex) mentionsRecord(rec *store.Record) (found bool) {
-	check := func(key searchToken) { found = found || len(idx.byKey.find(key)) > 0 }
+	check := func(key keyOrIDDigest) { found = found || len(idx.byKey.find(key)) > 0 }
 	for _, step := range stepsOf(rec) {
 		forEachDownstreamKey(rec.Key, step.Name, downstreamKeyCountersOf(rec, step), keySearchRange{}, check)
 		if !found && step.ProviderID != "" {
@@ -163,7 +163,7 @@ func (idx *statementIndex) mentionsRecord(rec *store.Record) (found bool) {
 
 // forEachDownstreamKey derives the keys for matchKeys.
 func forEachDownstreamKey(
-	key store.Key, step string, maxCounters downstreamKeyCounters, s keySearchRange, visit func(searchToken),
+	key store.Key, step string, maxCounters downstreamKeyCounters, s keySearchRange, visit func(keyOrIDDigest),
 ) {
 	maxCounters.keyEpoch = max(maxCounters.keyEpoch, s.firstKeyEpoch)
 	rec := store.Record{Key: key, Steps: []store.Step{{Name: step}}}
@@ -182,7 +182,7 @@ func forEachDownstreamKey(
 
 // matchKey returns the lines with a key in any cell, and takes those that have it as their reference. The others stay
 // open to other steps: the row of a refund often has the key of its charge too.
-func (idx *statementIndex) matchKey(key searchToken) (matches []lineKeyMatch) {
+func (idx *statementIndex) matchKey(key keyOrIDDigest) (matches []lineKeyMatch) {
 	for _, i := range idx.byKey.find(key) {
 		line := idx.lines[i]
 		keys, hasKey := extractKeyTokens(line.Reference)

@@ -24,7 +24,7 @@ type confirmForm struct {
 	Path               string // "decide" or "redrive"
 	Action, Queue      string
 	Title, Button      string
-	ReadyRows          []rowAction
+	ReadyRows          []plannedRowAction
 	Skipped            []rowActionResult
 	Warnings           []string
 	CannotPayAgain     bool // No row can pay again, so all go at once without a typed number.
@@ -39,8 +39,8 @@ type confirmForm struct {
 	ValidationError  string // what the operator must correct
 }
 
-// A rowAction is the action on one row.
-type rowAction struct {
+// A plannedRowAction is the action on one row.
+type plannedRowAction struct {
 	RowID         string // names the row as the operator saw it
 	Before, After store.Record
 	Consequence   string

@@ -118,7 +118,7 @@ func (c *Console) addDecisionToForm(f *confirmForm, rec store.Record) {
 		}
 		return c.writeDecision(ctx, plan, dec)
 	}
-	f.ReadyRows = append(f.ReadyRows, rowAction{
+	f.ReadyRows = append(f.ReadyRows, plannedRowAction{
 		RowID: rowIDOf(rec), Before: rec, After: plan.After, Consequence: plan.Consequence, execute: do,
 	})
 }

@@ -88,7 +88,7 @@ func (c *Console) planRedrive(req authorizedRequest, dlq *heldDLQBatch) (confirm
 
 // addRedriveToForm adds a plain redrive, a proposal, or the approval of another operator's proposal.
 func (c *Console) addRedriveToForm(f *confirmForm, user User, dlq *heldDLQBatch, l deadLetter) {
-	row := rowAction{RowID: l.RowID, Before: l.Record, Consequence: l.Explanation}
+	row := plannedRowAction{RowID: l.RowID, Before: l.Record, Consequence: l.Explanation}
 	row.execute = func(ctx context.Context, by triage.Actor) rowActionResult { return c.redriveOne(ctx, dlq, l, by) }
 	if l.Outcome == triage.RedriveInvalid && l.Precondition != "" {
 		row.Consequence = triage.ConsequenceLookup

@@ -3,7 +3,7 @@
 //	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS, Destination: "refunds"})
 //	worker, err := tel.NewConsumer(cfg)
 //
-// Without a consumer, use [Telemetry.Dedupe] and [Telemetry.Reconciler].
+// Without a consumer, use [Telemetry.InstrumentDedupe] and [Telemetry.InstrumentReconciler].
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 //

@@ -20,7 +20,7 @@ import (
 )
 
 // A service without a consumer, such as an HTTP server, needs these calls. Otherwise its stuck operations page nobody.
-func ExampleTelemetry_Dedupe() {
+func ExampleTelemetry_InstrumentDedupe() {
 	metrics := sdkmetric.NewManualReader()
 	tel, err := telemetry.New(telemetry.Config{
 		System: "http", MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(metrics)),
@@ -29,11 +29,12 @@ func ExampleTelemetry_Dedupe() {
 		log.Fatal(err)
 	}
 	sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return nil })
-	client, err := dedupe.NewClient(memstore.New(), tel.Dedupe(dedupe.Config{Sender: sender}))
+	client, err := dedupe.NewClient(memstore.New(), tel.InstrumentDedupe(dedupe.Config{Sender: sender}))
 	if err != nil {
 		log.Fatal(err)
 	}
-	reconciler, err := reconcile.New(client, "checkout", dedupe.AtMostOnce(), tel.Reconciler(reconcile.Config{}))
+	reconciler, err := reconcile.New(client, "checkout", dedupe.AtMostOnce(),
+		tel.InstrumentReconciler(reconcile.Config{}))
 	if err != nil {
 		log.Fatal(err)
 	}

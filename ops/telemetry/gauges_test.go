@@ -175,7 +175,7 @@ func TestPartitions(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, telemetry.Config{System: telemetry.Kafka})
 	newConsumer(t, h.Telemetry, partitioned{h.queue.Source(), []kafka.Partition{
-		{Topic: "refunds", Position: 40, End: 100, Lag: 10, Open: 3, Since: time.Now().Add(-time.Hour)},
+		{Topic: "refunds", Position: 40, End: 100, Lag: 10, Unfinished: 3, WaitingSince: time.Now().Add(-time.Hour)},
 		{Topic: "refunds", Partition: 1, Position: -1, End: 100},
 	}}, h.store, done, consumer.Config{})
 	first := attribute.String("messaging.destination.partition.id", "0")

@@ -172,7 +172,7 @@ func TestNoSeriesForEachKeyOrTenant(t *testing.T) {
 // Counting costs next to nothing beside one call to a store.
 func TestCountingAllocatesLittle(t *testing.T) {
 	h := newHarness(t, telemetry.Config{MaxTenants: 10})
-	cfg := h.Consumer(consumer.Config{})
+	cfg := h.InstrumentConsumer(consumer.Config{})
 	key := dedupe.Key{Tenant: "t", Operation: operation, ID: "k"}
 	event := consumer.Event{
 		Key: key, MessageID: "m", Disposition: queue.Acked, Outcome: outcome.Claimed, Ran: true,

@@ -57,7 +57,7 @@ func everything(t *testing.T) exported {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tellAll(t.Context(), tel.Consumer(consumer.Config{}))
+	tellAll(t.Context(), tel.InstrumentConsumer(consumer.Config{}))
 	trail, err := audit.New(audit.Log(nil), audit.Config{})
 	if err != nil {
 		t.Fatal(err)

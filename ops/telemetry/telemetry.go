@@ -54,9 +54,10 @@ func New(cfg Config) (*Telemetry, error) {
 	return t, nil
 }
 
-// Consumer adds callbacks for a consumer, its dedupe client and its reconciler. Existing callbacks are still called.
+// InstrumentConsumer adds callbacks for a consumer, its dedupe client and its reconciler.
+// Existing callbacks are still called.
 // Use it if other code builds the consumer. Otherwise use [Telemetry.NewConsumer], which adds the gauges.
-func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
+func (t *Telemetry) InstrumentConsumer(cfg consumer.Config) consumer.Config {
 	start, previous := cfg.DeliveryContext, cfg.Observe
 	cfg.DeliveryContext = func(ctx context.Context, m *queue.Message) context.Context {
 		if start != nil {
@@ -72,13 +73,14 @@ func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 			previous(ctx, e)
 		}
 	}
-	cfg.Dedupe = t.Dedupe(cfg.Dedupe)
-	cfg.Reconciler = t.Reconciler(cfg.Reconciler)
+	cfg.Dedupe = t.InstrumentDedupe(cfg.Dedupe)
+	cfg.Reconciler = t.InstrumentReconciler(cfg.Reconciler)
 	return cfg
 }
 
-// Dedupe adds the callbacks to a dedupe client's settings. Use it if you have no consumer, as with [dedupe.Do].
-func (t *Telemetry) Dedupe(cfg dedupe.Config) dedupe.Config {
+// InstrumentDedupe adds the callbacks to a dedupe client's settings.
+// Use it if you have no consumer, as with [dedupe.Do].
+func (t *Telemetry) InstrumentDedupe(cfg dedupe.Config) dedupe.Config {
 	cfg.Sender = t.newTracingSender(cfg.Sender)
 	if cfg.Trace == nil {
 		cfg.Trace = formatTraceparent
@@ -91,8 +93,8 @@ func (t *Telemetry) Dedupe(cfg dedupe.Config) dedupe.Config {
 	return cfg
 }
 
-// Reconciler adds the callback to the settings of a reconciler that runs without a consumer.
-func (t *Telemetry) Reconciler(cfg reconcile.Config) reconcile.Config {
+// InstrumentReconciler adds the callback to the settings of a reconciler that runs without a consumer.
+func (t *Telemetry) InstrumentReconciler(cfg reconcile.Config) reconcile.Config {
 	previous := cfg.Observe
 	cfg.Observe = func(ctx context.Context, e reconcile.Event) {
 		defer t.recordReconcileEvent(ctx, e)

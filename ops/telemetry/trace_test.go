@@ -168,7 +168,7 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 func TestDoIsLinkedToo(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, telemetry.Config{})
-	client, err := dedupe.NewClient(h.store, h.Dedupe(dedupe.Config{}))
+	client, err := dedupe.NewClient(h.store, h.InstrumentDedupe(dedupe.Config{}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -272,8 +272,8 @@ type loggingSender struct {
 
 func (s *loggingSender) Describe() store.SenderCapabilities {
 	return store.SenderCapabilities{
-		InheritLogger: func(l *slog.Logger) { s.logger = l },
-		CheckSetup:    func(context.Context) error { return dedupe.ErrMisconfigured },
+		InheritLogger:  func(l *slog.Logger) { s.logger = l },
+		CheckAtStartup: func(context.Context) error { return dedupe.ErrMisconfigured },
 	}
 }
 
@@ -284,8 +284,8 @@ func TestUSR23_TracedSenderInheritsTheLoggerAndIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	var s loggingSender
-	traced := tel.Consumer(consumer.Config{Dedupe: dedupe.Config{Sender: &s}}).Dedupe.Sender.Describe()
-	if err := traced.CheckSetup(t.Context()); !errors.Is(err, dedupe.ErrMisconfigured) {
+	traced := tel.InstrumentConsumer(consumer.Config{Dedupe: dedupe.Config{Sender: &s}}).Dedupe.Sender.Describe()
+	if err := traced.CheckAtStartup(t.Context()); !errors.Is(err, dedupe.ErrMisconfigured) {
 		t.Errorf("got %v, want the error of the wrapped sender's check", err)
 	}
 	traced.InheritLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))

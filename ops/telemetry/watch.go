@@ -56,11 +56,11 @@ func (s *asyncInstrumentSet) register(f metric.Callback) error {
 	return nil
 }
 
-// NewConsumer is [consumer.New] with all metrics and traces. Besides those of [Telemetry.Consumer], it exports the
-// consumer's [consumer.Health], the lag of a Kafka source and the batch sizes of an SQS source.
+// NewConsumer is [consumer.New] with all metrics and traces. Besides those of [Telemetry.InstrumentConsumer], it
+// exports the consumer's [consumer.Health], the lag of a Kafka source and the batch sizes of an SQS source.
 // A wrapper of such a source must embed its concrete type.
 func (t *Telemetry) NewConsumer(cfg consumer.Config) (*consumer.Consumer, error) {
-	c, err := consumer.New(t.Consumer(cfg))
+	c, err := consumer.New(t.InstrumentConsumer(cfg))
 	if err != nil {
 		return nil, err
 	}
@@ -157,14 +157,14 @@ func (t *Telemetry) WatchRelay(relay *outbox.Relay) error {
 
 // kafkaPartitionStatus is the same type as kafka.Partition, although neither package imports the other.
 type kafkaPartitionStatus = struct {
-	Topic     string
-	Partition int32
-	Position  int64
-	End       int64
-	Lag       int64
-	Open      int
-	Since     time.Time
-	Paused    bool
+	Topic        string
+	Partition    int32
+	Position     int64
+	End          int64
+	Lag          int64
+	Unfinished   int
+	WaitingSince time.Time
+	Paused       bool
 }
 
 // watchPartitions exports the lag of each Kafka partition, and how long its offset has been stalled.
@@ -183,8 +183,8 @@ func (t *Telemetry) watchPartitions(from func() []kafkaPartitionStatus) error {
 			if p.Position >= 0 {
 				o.ObserveInt64(lag, p.Lag, of)
 			}
-			o.ObserveInt64(open, int64(p.Open), of)
-			o.ObserveFloat64(still, secondsSince(p.Since), of)
+			o.ObserveInt64(open, int64(p.Unfinished), of)
+			o.ObserveFloat64(still, secondsSince(p.WaitingSince), of)
 		}
 		return nil
 	})

@@ -185,7 +185,7 @@ func (s *Store) wrapError(what string, err error) error {
 // Bucket returns a store for a bucket. It makes no call. The store reads the SDK's usual environment (profile, region,
 // AWS_ENDPOINT_URL and so on) when it first needs it. For your own client, use [New].
 //
-// A consumer calls [Store.CheckSetup] at its start.
+// A consumer calls [Store.CheckAtStartup] at its start.
 func Bucket(name string, cfg Config) *Store {
 	s := &Store{bucket: name, cfg: cfg.withDefaults()}
 	s.connectOnce = awsclient.NewLazyConnector(s.connect)
@@ -208,9 +208,9 @@ func (s *Store) connect(ctx context.Context) error {
 	return nil
 }
 
-// CheckSetup verifies the settings, and looks up one blob to test access. Its error says what is missing and what to
-// do. [Store.Check] covers the lifecycle rules, which a worker has no permission to read.
-func (s *Store) CheckSetup(ctx context.Context) error {
+// CheckAtStartup verifies the settings, and looks up one blob to test access. Its error says what is missing and what
+// to do. [Store.Check] covers the lifecycle rules, which a worker has no permission to read.
+func (s *Store) CheckAtStartup(ctx context.Context) error {
 	if _, err := s.get(ctx, s.permanentPrefix()+"~check"); err != nil && !errors.Is(err, results.ErrNoBlob) {
 		return s.wrapError("check", err)
 	}

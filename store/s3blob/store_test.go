@@ -263,7 +263,7 @@ func TestBucket(t *testing.T) {
 		"AWS_ENDPOINT_URL_S3": server.URL, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	})
 	s := s3blob.Bucket("results", s3blob.Config{})
-	if err := s.CheckSetup(t.Context()); err != nil || b.calls != 1 {
+	if err := s.CheckAtStartup(t.Context()); err != nil || b.calls != 1 {
 		t.Fatalf("got %v after %d calls, want a store after one", err, b.calls)
 	}
 	if err := s.Put(t.Context(), blob, []byte("whole"), time.Now().Add(time.Hour)); err != nil {
@@ -313,7 +313,7 @@ func TestBucketSaysWhatIsMissing(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
-			err := s3blob.Bucket("results", s3blob.Config{}).CheckSetup(ctx)
+			err := s3blob.Bucket("results", s3blob.Config{}).CheckAtStartup(ctx)
 			if err == nil || errors.Is(err, store.ErrMisconfigured) != c.setup ||
 				!strings.Contains(err.Error(), c.says) {
 				t.Errorf("got %v, want an error that speaks of %q, misconfigured: %t", err, c.says, c.setup)

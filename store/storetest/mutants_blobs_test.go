@@ -22,7 +22,7 @@ type heap struct {
 	data map[string][]byte
 }
 
-func (*heap) CheckSetup(context.Context) error { return nil }
+func (*heap) CheckAtStartup(context.Context) error { return nil }
 
 func (h *heap) Put(ctx context.Context, id string, data []byte, _ time.Time) error {
 	h.mu.Lock()

@@ -91,13 +91,14 @@ func (h *harness) start(changes ...func(*consumer.Config)) *process {
 func (h *harness) startService() *dedupe.Client {
 	p, ctx := h.newProcess()
 	tel := p.newTelemetry()
-	client := must(dedupe.NewClient(h.records, tel.Dedupe(dedupe.Config{
+	client := must(dedupe.NewClient(h.records, tel.InstrumentDedupe(dedupe.Config{
 		Sender: h.sender, Logger: slog.New(slog.DiscardHandler),
 	})))
 	relay := must(outbox.NewRelay(client, "order"))
 	must(0, tel.WatchRelay(relay))
 	p.running.Go(func() { relay.Run(ctx) })
-	reconciler := must(reconcile.New(client, "checkout", dedupe.AtMostOnce(), tel.Reconciler(reconcile.Config{})))
+	reconciler := must(reconcile.New(client, "checkout", dedupe.AtMostOnce(),
+		tel.InstrumentReconciler(reconcile.Config{})))
 	must(0, tel.WatchReconciler("checkout", reconciler))
 	p.running.Go(func() { _ = reconciler.Run(ctx) })
 	return client

@@ -30,7 +30,7 @@ import (
 // uncheckedDurations holds the prefixes of the public durations that need no check of their unit.
 var uncheckedDurations = []string{
 	// claimonce reports these.
-	"consumer.Event.", "consumer.KeyLimiter.", "dedupe.Transition.", "dedupe.Reply.", "dedupe/outcome.",
+	"consumer.Event.", "consumer.TenantLimiter.", "dedupe.Transition.", "dedupe.Reply.", "dedupe/outcome.",
 	"dedupe/reconcile.Event.", "ops/audit.Entry.", "ops/admin.Plan.", "queue.Settlement.", "store.Record.",
 	"ops/admin.ScanProgress.",
 	// Adapters and tests set these.

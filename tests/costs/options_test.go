@@ -96,7 +96,7 @@ type shelf struct {
 	blobs map[string][]byte
 }
 
-func (*shelf) CheckSetup(context.Context) error { return nil }
+func (*shelf) CheckAtStartup(context.Context) error { return nil }
 
 func (s *shelf) Put(_ context.Context, id string, data []byte, _ time.Time) error {
 	s.mu.Lock()

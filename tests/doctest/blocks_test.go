@@ -40,7 +40,7 @@ func _(config *consumer.Config, url string) (err error) {
 	config.Source = sqs.Queue(url, sqs.Config{VisibilityTimeout: 20 * time.Second})
 
 	config.Tenant = consumer.TenantAttribute("Tenant")
-	config.KeyLimit, err = ratelimit.New(ratelimit.Config{PerSecond: 50, Burst: 200})
+	config.TenantLimiter, err = ratelimit.New(ratelimit.Config{PerSecond: 50, Burst: 200})
 	return err
 }
 

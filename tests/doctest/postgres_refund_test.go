@@ -69,7 +69,7 @@ func refundRow(t *testing.T, w *consumertest.Worker, pool *pgxpool.Pool, bank Ba
 	pgtest.MustExec(
 		t, pool, `DROP TABLE IF EXISTS refunds; CREATE TABLE refunds AS SELECT 'r-1' AS id, 'open' AS state`,
 	)
-	w.KeepStore = true
+	w.UseConfiguredStore = true
 	w.Run(refundRowWorker(pool, bank), consumertest.Message("r-1", Refund{Cents: 4200}))
 	return pgtest.QueryValue[string](t, pool, `SELECT state FROM refunds`)
 }

@@ -155,7 +155,7 @@ func TestBookSurvivesEveryCrash(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		pool := testDatabase(t) // It has run postgres.Migrate, and its table entries is empty.
-		w.KeepStore = true
+		w.UseConfiguredStore = true
 		end := w.Run(bookWorker(postgres.New(pool)), consumertest.Message("w-1", Entry{Amount: 80}))
 
 		var entries int

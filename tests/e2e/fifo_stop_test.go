@@ -62,7 +62,7 @@ func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
 		h.cloud = newCloud(t, awstest.New(), "work")
 		h.cloud.useFIFO("30", 1)
 		h.Config.DrainTimeout, h.cloud.access.WaitTime = 10*time.Second, time.Second // A stop waits for the poll.
-		h.Handle = workertest.HandlerSucceedingAfter(3 * time.Second)
+		h.Handle = workertest.SlowHandler(3 * time.Second)
 		h.cloud.toGroup("a", "a1")
 		w := h.StartWorker()
 		elapse(time.Second)
@@ -133,7 +133,7 @@ func TestFIFOPendingGroups(t *testing.T) {
 	for name, skip := range map[string]bool{"block": false, "skip": true} {
 		t.Run(name, func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *harness) {
-				r.Config.Recovery, r.Config.SkipPending = dedupe.AtMostOnce(), skip
+				r.Config.Recovery, r.Config.DeadLetterUnknownInGroup = dedupe.AtMostOnce(), skip
 				r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if op.Key().ID == "a1" {
 						return "", errPlain

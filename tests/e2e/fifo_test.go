@@ -132,7 +132,7 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, h *harness) {
-				h.Handle = workertest.HandlerSucceedingAfter(7 * time.Minute)
+				h.Handle = workertest.SlowHandler(7 * time.Minute)
 				first := h.cloud.deduplicated("a", "k", "id")
 				workers := []*worker{h.StartWorker(), h.StartWorker()}
 				elapse(6 * time.Minute)

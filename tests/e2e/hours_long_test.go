@@ -26,7 +26,7 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 		h.cloud.access.VisibilityTimeout = 10 * time.Minute // for fewer calls
 		h.Config.Dedupe.Lease = 10 * time.Minute
 		h.Config.Timeout = consumer.NoTimeout
-		h.Handle = workertest.HandlerSucceedingAfter(13 * time.Hour)
+		h.Handle = workertest.SlowHandler(13 * time.Hour)
 		id := h.cloud.keyed("k", `{"amount":1}`)
 		one, two := h.StartWorker(), h.StartWorker()
 		elapse(16 * time.Hour)

@@ -144,7 +144,7 @@ func TestSQS22_ResponseOfDeleteIsLost(t *testing.T) {
 func TestCloudVisibilityIsKept(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 2
-		h.Handle = workertest.HandlerSucceedingAfter(10 * time.Minute)
+		h.Handle = workertest.SlowHandler(10 * time.Minute)
 		for i := range 6 {
 			h.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
 		}
@@ -167,7 +167,7 @@ func TestCloudVisibilityIsKept(t *testing.T) {
 // OPS-04: one error each on receive, on heartbeat and on claim, with three workers.
 func TestOPS04_OneErrorOfEachKind(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *harness) {
-		r.Handle = workertest.HandlerSucceedingAfter(time.Minute)
+		r.Handle = workertest.SlowHandler(time.Minute)
 		expired := func(op string) {
 			r.cloud.server.Inject(awstest.FailBefore(op, http.StatusForbidden, "ExpiredTokenException").Once())
 		}

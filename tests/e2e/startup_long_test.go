@@ -59,7 +59,7 @@ func TestOnlyMissingOrRejectedCredentialsEndAStart(t *testing.T) {
 			for part, check := range map[string]func(context.Context) error{
 				"queue":  sqs.Queue("https://sqs.eu-west-1.amazonaws.com/123456789012/refunds").Check,
 				"table":  dynamo.Table("claimonce").Check,
-				"bucket": s3blob.Bucket("results", s3blob.Config{}).CheckSetup,
+				"bucket": s3blob.Bucket("results", s3blob.Config{}).CheckAtStartup,
 				"trail": func(ctx context.Context) error {
 					_, err := dynamoaudit.Open(ctx, "claimonce-audit", dynamoaudit.Config{})
 					return err

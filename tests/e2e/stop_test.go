@@ -113,7 +113,7 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				h.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				h.cloud.maxReceives(1)
 				h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = grace, 1
-				h.Handle = workertest.HandlerSucceedingAfter(3 * time.Second)
+				h.Handle = workertest.SlowHandler(3 * time.Second)
 				h.cloud.keyed("k", `{"amount":1}`)
 				w := h.StartWorker()
 				elapse(time.Second)

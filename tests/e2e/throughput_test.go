@@ -223,7 +223,7 @@ func TestPrefetchedMessagesGoBackOnlyIfTheyCanSpareAReceive(t *testing.T) {
 
 func TestFIFOBacklogKeepsHandlersBusy(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
-		h.Config.Workers, h.Handle = 12, workertest.HandlerSucceedingAfter(12*time.Second)
+		h.Config.Workers, h.Handle = 12, workertest.SlowHandler(12*time.Second)
 		for i := range 120 {
 			h.cloud.toGroup(fmt.Sprint("g", i%12), fmt.Sprint("k", i))
 		}
@@ -240,7 +240,7 @@ func TestFIFOBacklogKeepsHandlersBusy(t *testing.T) {
 
 func TestAcksLingerUntilTheirBatchIsFull(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
-		h.Config.Workers, h.Handle = 1, workertest.HandlerSucceedingAfter(50*time.Millisecond)
+		h.Config.Workers, h.Handle = 1, workertest.SlowHandler(50*time.Millisecond)
 		h.cloud.sendMany("k", 13) // The eleventh ends after 550 ms.
 		defer h.StartWorker().Stop()
 		for _, want := range []int{3, 3, 0} {

@@ -139,7 +139,7 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 func TestOPS07_ExpiryCountsFromTheCompletion(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.shortWindow()
-		h.Handle = workertest.HandlerSucceedingAfter(10 * time.Minute)
+		h.Handle = workertest.SlowHandler(10 * time.Minute)
 		began := time.Now()
 		h.cloud.keyed("k", `{"amount":1}`)
 		w := h.StartWorker()

@@ -8,5 +8,5 @@
 // modelcheck_test.go has the expected result for each mode and kind of provider.
 //
 // All workers here run one version of one consumer.
-// Package versions has a second model, for deploys and reconcile groups.
+// Package rollingdeploy has a second model, for deploys and reconcile groups.
 package modelcheck

@@ -49,7 +49,7 @@ func TestEveryCrashRepeatsOnlyAWriteOutsideTheTransaction(t *testing.T) {
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		runs = append(runs, path.Base(t.Name()))
 		before := len(server.Items("outside"))
-		w.KeepStore = true
+		w.UseConfiguredStore = true
 		m := consumertest.Message("entry-1", 1)
 		end := w.Run(cfg, m, m)
 		if got := len(server.Items("inside")); end != consumertest.Completed || got != len(runs) {

@@ -79,7 +79,7 @@ func (b bank) worker(h handler) consumer.Config {
 func (b bank) entriesAfter(t *testing.T, w *consumertest.Worker, cfg consumer.Config) []string {
 	t.Helper()
 	pgtest.MustExec(t, b.pool, `DELETE FROM entries`)
-	w.KeepStore = true
+	w.UseConfiguredStore = true
 	if end := w.Run(cfg, entryMessage, entryMessage); end != consumertest.Completed {
 		t.Errorf("got %s, want completed", end)
 	}
@@ -186,7 +186,7 @@ func TestStacksKeepTheStoreAndShareNoRecords(t *testing.T) {
 	b := newBank(t)
 	for want := 1; want <= 2; want++ {
 		stack := localtest.New(t)
-		stack.KeepStore = true
+		stack.UseConfiguredStore = true
 		stack.Send(entryMessage, entryMessage)
 		cfg := b.worker(bookWithPgx(succeed))
 		cfg.Workers = 1 // The duplicate is then replayed without a back-off.

@@ -6,7 +6,7 @@ test_race() {
   for package in dedupe dedupe/{reconcile,keys} consumer consumer/internal/worker internal/idempotency/{rules,engine} \
     store store/{memstore,dynamo,storetest,s3blob} \
     adapters/{memqueue,sqs,kafka,adaptertest} ops/{audit,audit/dynamoaudit,telemetry} localstack/awstest \
-    tests/{e2e,verifyaws,killtest,costs,modelcheck,modelcheck/versions,simulation,chaos} \
+    tests/{e2e,verifyaws,killtest,costs,modelcheck,modelcheck/rollingdeploy,simulation,chaos} \
     internal/testkit/{fakebank,killpoint} \
     examples/{worker,production,quickstart,payout,sqsloop,checkout/shop}; do
     check "$package has tests" has_tests "$package"

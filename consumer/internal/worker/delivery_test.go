@@ -127,7 +127,7 @@ func TestAgeIsJudgedAgainAfterAWait(t *testing.T) {
 // The claim returns when little is left of its lease; then the store is well again.
 func TestClaimThatReturnedLateKeepsItsLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.Handle = workertest.HandlerSucceedingAfter(5 * time.Minute)
+		h.Handle = workertest.SlowHandler(5 * time.Minute)
 		h.Store.Latency = 40 * time.Second
 		h.Queue.Send(message("a", `{"amount":1}`))
 		w := h.StartWorker()

@@ -196,7 +196,7 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 
 func TestGroupIsRequeuedInOrderAtTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.Handle = workertest.HandlerSucceedingAfter(3 * time.Second)
+		h.Handle = workertest.SlowHandler(3 * time.Second)
 		h.Queue.Send(grouped("g", "a", "b", "c")...)
 		w := h.StartWorker()
 		elapse(time.Second)

@@ -99,7 +99,7 @@ func TestAcksStopLingeringWhenTheirLaneIsEmpty(t *testing.T) {
 
 func TestStopSendsTheLingeringAcksOfAGroup(t *testing.T) {
 	withLingeringGroup(t, func(t *testing.T, h *harness) {
-		h.Handle = workertest.HandlerSucceedingAfter(400 * time.Millisecond)
+		h.Handle = workertest.SlowHandler(400 * time.Millisecond)
 		w := h.StartWorker()
 		elapse(500 * time.Millisecond)
 		before := h.Queue.CallCount("ack")

@@ -65,7 +65,7 @@ func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
 			calls = 0
 			inBubble(t, func(t *testing.T, r *harness) {
 				r.Queue.Faults = faults
-				r.Handle = workertest.HandlerSucceedingAfter(10 * time.Minute)
+				r.Handle = workertest.SlowHandler(10 * time.Minute)
 				r.Queue.Send(message("k", `{"amount":1}`))
 				w := r.StartWorker()
 				elapse(11 * time.Minute)
@@ -257,7 +257,7 @@ func TestHoldThatIsOver(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
 		h.Queue.Faults.Extend = func(*queue.Message) error { return fmt.Errorf("the queue: %w", queue.ErrCannotExtend) }
-		h.Handle = workertest.HandlerSucceedingAfter(25 * time.Second)
+		h.Handle = workertest.SlowHandler(25 * time.Second)
 		h.Queue.Send(message("runs", `{"amount":1}`))
 		w := h.StartWorker()
 		elapse(time.Millisecond)

@@ -225,7 +225,7 @@ func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
 
 func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.Config.Recovery, h.Config.SkipPending = dedupe.AtMostOnce(), true
+		h.Config.Recovery, h.Config.DeadLetterUnknownInGroup = dedupe.AtMostOnce(), true
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if strings.HasPrefix(op.Key().ID, "bad") {
 				return "", errPlain
@@ -373,7 +373,7 @@ func TestMessagesBehindHeadsAreBounded(t *testing.T) {
 	const workers = 16
 	for size, most := range map[int]int{0: workers + 9*(workers+10), 1 << 20: workers + 32} {
 		onSharedQueue(t, func(t *testing.T, r *harness) {
-			r.Source, r.Handle = shared{r.Queue, 1}, workertest.HandlerSucceedingAfter(time.Hour)
+			r.Source, r.Handle = shared{r.Queue, 1}, workertest.SlowHandler(time.Hour)
 			body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", max(size-1000, 0)) + `"}`)
 			for i := range 400 {
 				m := inGroup(fmt.Sprint("g", i/100), message(fmt.Sprint("k", i), ""))
@@ -417,8 +417,8 @@ func TestDelayedMessageLeavesItsCapacityToOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.Source, h.Config.Workers, h.Config.KeyLimit = shared{h.Queue, 0}, 1, keys
-		h.Handle = workertest.HandlerSucceedingAfter(time.Second)
+		h.Source, h.Config.Workers, h.Config.TenantLimiter = shared{h.Queue, 0}, 1, keys
+		h.Handle = workertest.SlowHandler(time.Second)
 		h.SendMany("k", 3)
 		w := h.StartWorker()
 		defer w.Stop()

@@ -78,7 +78,7 @@ func TestOPS04_OneErrorOnReceive(t *testing.T) {
 			}
 			return nil
 		}
-		r.Handle = workertest.HandlerSucceedingAfter(5 * time.Second)
+		r.Handle = workertest.SlowHandler(5 * time.Second)
 		r.Queue.Send(message("a", `{"amount":1}`))
 		w := r.StartWorker()
 		elapse(time.Second)
@@ -221,7 +221,7 @@ func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
 			m.Body = body
 			r.Queue.Entries = append(r.Queue.Entries, &workertest.QueueEntry{Message: m, VisibleAt: time.Now()})
 		}
-		r.Handle = workertest.HandlerSucceedingAfter(time.Second)
+		r.Handle = workertest.SlowHandler(time.Second)
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)

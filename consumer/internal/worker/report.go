@@ -101,7 +101,7 @@ func (d *Delivery) postponeForOutage(t jobRunReport) queue.Settlement {
 	d.report = t
 	d.retryAt = time.Now().Add(t.retryAfter)
 	alone := d.IsFailingAlone() && !t.fromStore // The store's tries are limited by their number instead.
-	return Postpone(max(t.retryAfter, retrypolicy.AfterUnavailable(time.Since(d.ReceivedAt), alone)))
+	return Postpone(max(t.retryAfter, retrypolicy.UnavailableDelay(time.Since(d.ReceivedAt), alone)))
 }
 
 // schedulerResult tells the scheduler how a run has ended.

@@ -133,7 +133,7 @@ func TestNoSlowdownFromARebalance(t *testing.T) {
 	onExclusiveQueue(t, func(_ *testing.T, h *harness) {
 		revoked := make(chan struct{})
 		h.Source = workertest.RevokingSource{Queue: h.Queue, Revoked: revoked}
-		h.Config.Recovery, h.Handle = dedupe.AtMostOnce(), workertest.HandlerSucceedingAfter(time.Minute)
+		h.Config.Recovery, h.Handle = dedupe.AtMostOnce(), workertest.SlowHandler(time.Minute)
 		h.SendMany("k", 10)
 		w := h.StartWorker()
 		defer w.Stop()

@@ -36,7 +36,7 @@ type api struct {
 func (s Shop) API(ctx context.Context, cfg dedupe.Config) (http.Handler, error) {
 	records := dynamo.Table(s.Table)
 	sender := sqs.NewSender(sqs.SenderConfig{})
-	if err := errors.Join(records.Check(ctx), sender.CheckSetup(ctx)); err != nil {
+	if err := errors.Join(records.Check(ctx), sender.CheckAtStartup(ctx)); err != nil {
 		return nil, err
 	}
 	cfg.Sender = sender

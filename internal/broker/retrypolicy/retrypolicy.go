@@ -11,8 +11,8 @@
 //
 // In the other cases the message waits for something of its own:
 //
-//	its attempt has failed                 Backoff.AfterFailure, Backoff.AfterPanic, AfterMisconfiguration
-//	the worker holds it through an outage  AfterUnavailable
+//	its attempt has failed                 Backoff.AfterFailure, Backoff.AfterPanic, MisconfigurationDelay
+//	the worker holds it through an outage  UnavailableDelay
 //	another worker runs its operation      WhileInProgress, JitteredAtLeast
 //	its outcome is unknown                 UntilLookup, Doubling
 //	its outbox messages are unsent         WhileOutboxUnsent
@@ -147,21 +147,21 @@ func (b Backoff) AfterPanic(attempt, attempts int) time.Duration {
 	return min(b.AfterFailure(attempt), allAttempts/time.Duration(attempts))
 }
 
-// AfterMisconfiguration grows with the error's age, because such an attempt is not counted and its back-off
+// MisconfigurationDelay grows with the error's age, because such an attempt is not counted and its back-off
 // would not grow.
 // A day takes about 60 deliveries.
-func AfterMisconfiguration(backoff, age time.Duration) time.Duration {
+func MisconfigurationDelay(backoff, age time.Duration) time.Duration {
 	const longest = 30 * time.Minute
 	return max(backoff, min(age, longest))
 }
 
-// AfterUnavailable is the minimum time that a worker holds a message in an outage before it tries again.
+// UnavailableDelay is the minimum time that a worker holds a message in an outage before it tries again.
 // It grows with the wait.
 // It is not the back-off of an outage: package sched limits the rate of calls for the whole scope.
 //
 // In an outage it stays short, because each try may be the one that finds the provider back. If its scope has succeeded
 // meanwhile, the error probably concerns this message alone, and its tries should not crowd out others.
-func AfterUnavailable(held time.Duration, alone bool) time.Duration {
+func UnavailableDelay(held time.Duration, alone bool) time.Duration {
 	longest := 10 * time.Second
 	if alone {
 		longest = 5 * time.Minute

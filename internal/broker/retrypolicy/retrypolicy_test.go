@@ -43,9 +43,9 @@ func TestDelays(t *testing.T) {
 		"first failure":         {backoff.AfterFailure(1), second / 2, second},
 		"late failure":          {backoff.AfterFailure(25), 5 * minute, 10 * minute},
 		"late panic":            {backoff.AfterPanic(20, 25), minute, minute},
-		"first unavailable":     {retrypolicy.AfterUnavailable(0, false), second / 2, second},
-		"unavailable in outage": {retrypolicy.AfterUnavailable(hour, false), 5 * second, 10 * second},
-		"unavailable, alone":    {retrypolicy.AfterUnavailable(hour, true), 150 * second, 5 * minute},
+		"first unavailable":     {retrypolicy.UnavailableDelay(0, false), second / 2, second},
+		"unavailable in outage": {retrypolicy.UnavailableDelay(hour, false), 5 * second, 10 * second},
+		"unavailable, alone":    {retrypolicy.UnavailableDelay(hour, true), 150 * second, 5 * minute},
 	} {
 		if c.got < c.minDelay || c.got > c.maxDelay {
 			t.Errorf("%s: got %v, want %v to %v", name, c.got, c.minDelay, c.maxDelay)

@@ -119,8 +119,8 @@ func truncate(s string, size int) string {
 
 // CheckResultStorage runs the start check of a [ResultStorage], which may be nil.
 func CheckResultStorage(ctx context.Context, storage ResultStorage) error {
-	if c, ok := storage.(interface{ CheckSetup(context.Context) error }); ok {
-		return c.CheckSetup(ctx)
+	if c, ok := storage.(interface{ CheckAtStartup(context.Context) error }); ok {
+		return c.CheckAtStartup(ctx)
 	}
 	return nil
 }

@@ -40,16 +40,16 @@ func New(eng *engine.Engine, timeout time.Duration, observe func(context.Context
 	}
 }
 
-// UnsentKeys maps each key to the time when it joined the list of unsent messages.
-type UnsentKeys map[store.Key]time.Time
+// UnsentSinceByKey maps each key to the time when it joined the list of unsent messages.
+type UnsentSinceByKey map[store.Key]time.Time
 
 // Has reports whether the key waits.
-func (u UnsentKeys) Has(key store.Key) bool {
+func (u UnsentSinceByKey) Has(key store.Key) bool {
 	_, waits := u[key]
 	return waits
 }
 
-func (u UnsentKeys) oldestFirst() []store.Key {
+func (u UnsentSinceByKey) oldestFirst() []store.Key {
 	return slices.SortedFunc(maps.Keys(u), func(a, b store.Key) int { return u[a].Compare(u[b]) })
 }
 
@@ -57,4 +57,4 @@ func (u UnsentKeys) oldestFirst() []store.Key {
 func (r *Resender) DueCutoff() time.Time { return r.engine.Now().Add(-r.engine.Tuning().RelayInterval) }
 
 // ForgetKeysExcept frees the memory of all other keys. Call it with a complete listing.
-func (r *Resender) ForgetKeysExcept(waiting UnsentKeys) { r.attempts.forgetKeysExcept(waiting) }
+func (r *Resender) ForgetKeysExcept(waiting UnsentSinceByKey) { r.attempts.forgetKeysExcept(waiting) }

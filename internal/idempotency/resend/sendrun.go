@@ -21,12 +21,12 @@ const (
 	writeTimeout    = 10 * time.Second // on top of a key's timeout, to record which of its messages were sent
 )
 
-// A sendOrder says how a pass picks its next key. A pass only ever moves on to a later order.
-type sendOrder int
+// A keySelectionStrategy says how a pass picks its next key. A pass only ever moves on to a later order.
+type keySelectionStrategy int
 
 const (
 	// oldestFirst is the order at the start.
-	oldestFirst sendOrder = iota
+	oldestFirst keySelectionStrategy = iota
 	// randomOrder follows once somebody else has sent one of the keys. Relays take no lease. In one common order, they
 	// would catch up with each other, and then all send the same keys.
 	randomOrder
@@ -78,7 +78,7 @@ func (r *Resender) newPass(ctx context.Context, keys int) *resendPass {
 }
 
 // SendAll tries each key once, until ctx ends. A failing key does not stop the others.
-func (r *Resender) SendAll(ctx context.Context, waiting UnsentKeys) (err error) {
+func (r *Resender) SendAll(ctx context.Context, waiting UnsentSinceByKey) (err error) {
 	keys := waiting.oldestFirst()
 	p := r.newPass(ctx, len(keys))
 	var workers sync.WaitGroup
@@ -114,7 +114,7 @@ func (run *resendPass) stopReason(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (run *resendPass) currentOrder() sendOrder {
+func (run *resendPass) currentOrder() keySelectionStrategy {
 	run.mu.Lock()
 	defer run.mu.Unlock()
 	switch {
@@ -126,7 +126,7 @@ func (run *resendPass) currentOrder() sendOrder {
 	return oldestFirst
 }
 
-func (run *resendPass) reorderKeys(keys []store.Key, o sendOrder) {
+func (run *resendPass) reorderKeys(keys []store.Key, o keySelectionStrategy) {
 	if o == leastTriedFirst {
 		run.attempts.sortLeastTriedFirst(keys)
 	} else {
@@ -218,13 +218,13 @@ type sendAttemptTracker struct {
 }
 
 type sendAttempt struct {
-	at time.Time
+	attemptedAt time.Time
 	// sentIDs holds the ids of the messages that the Sender has accepted. The record holds them too, but not while
 	// the store is unavailable for writes.
 	sentIDs sync.Map
 }
 
-func (t *sendAttemptTracker) forgetKeysExcept(waiting UnsentKeys) {
+func (t *sendAttemptTracker) forgetKeysExcept(waiting UnsentSinceByKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.last, func(key store.Key, _ *sendAttempt) bool { return !waiting.Has(key) })
@@ -237,7 +237,7 @@ func (t *sendAttemptTracker) sortLeastTriedFirst(keys []store.Key) {
 	defer t.mu.Unlock()
 	triedAt := func(key store.Key) time.Time {
 		if last := t.last[key]; last != nil {
-			return last.at
+			return last.attemptedAt
 		}
 		return time.Time{}
 	}
@@ -256,6 +256,6 @@ func (t *sendAttemptTracker) recordAttempt(key store.Key) (accepted *sync.Map) {
 	if t.last[key] == nil {
 		t.last[key] = &sendAttempt{}
 	}
-	t.last[key].at = time.Now()
+	t.last[key].attemptedAt = time.Now()
 	return &t.last[key].sentIDs
 }

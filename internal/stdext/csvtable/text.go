@@ -12,23 +12,23 @@ import (
 
 // normalizeEncodingAndNewlines returns text in UTF-8, whose lines end in a line feed and begin without a
 // byte order mark.
-func normalizeEncodingAndNewlines(r io.Reader) *chunkReader {
+func normalizeEncodingAndNewlines(r io.Reader) *chunkJoiningReader {
 	in := bufio.NewReader(r)
 	stepRec, err := in.Peek(2)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return &chunkReader{err: err}
+		return &chunkJoiningReader{err: err}
 	}
 	switch string(stepRec) {
 	case "\xff\xfe":
-		in = bufio.NewReader(&chunkReader{next: utf16Decoder(in, binary.LittleEndian)})
+		in = bufio.NewReader(&chunkJoiningReader{next: utf16Decoder(in, binary.LittleEndian)})
 	case "\xfe\xff":
-		in = bufio.NewReader(&chunkReader{next: utf16Decoder(in, binary.BigEndian)})
+		in = bufio.NewReader(&chunkJoiningReader{next: utf16Decoder(in, binary.BigEndian)})
 	}
-	return &chunkReader{next: func() ([]byte, error) { return readNormalizedLine(in) }}
+	return &chunkJoiningReader{next: func() ([]byte, error) { return readNormalizedLine(in) }}
 }
 
-// chunkReader joins what next returns. A piece may come together with an error, which ends the text.
-type chunkReader struct {
+// chunkJoiningReader joins what next returns. A piece may come together with an error, which ends the text.
+type chunkJoiningReader struct {
 	next     func() ([]byte, error)
 	unread   []byte
 	err      error
@@ -36,7 +36,7 @@ type chunkReader struct {
 }
 
 // Read implements [io.Reader].
-func (r *chunkReader) Read(to []byte) (int, error) {
+func (r *chunkJoiningReader) Read(to []byte) (int, error) {
 	for len(r.unread) == 0 {
 		if r.err != nil {
 			return 0, r.err

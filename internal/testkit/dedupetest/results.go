@@ -33,8 +33,8 @@ func (b *MemoryBlobStore) SetDown(err error) {
 	b.DownErr = err
 }
 
-// CheckSetup finds nothing wrong.
-func (*MemoryBlobStore) CheckSetup(context.Context) error { return nil }
+// CheckAtStartup finds nothing wrong.
+func (*MemoryBlobStore) CheckAtStartup(context.Context) error { return nil }
 
 // Put implements [results.BlobStore].
 func (b *MemoryBlobStore) Put(_ context.Context, id string, data []byte, expires time.Time) error {
@@ -121,8 +121,8 @@ func (PanickingResultStorage) Open(context.Context, dedupe.Key, []byte, []byte) 
 	panic("open")
 }
 
-// CheckSetup finds nothing wrong.
-func (PanickingResultStorage) CheckSetup(context.Context) error { return nil }
+// CheckAtStartup finds nothing wrong.
+func (PanickingResultStorage) CheckAtStartup(context.Context) error { return nil }
 
 // Put implements [results.BlobStore].
 func (PanickingResultStorage) Put(context.Context, string, []byte, time.Time) error { panic("put") }

@@ -45,7 +45,7 @@ func (p *Provider) PaymentCount(reference string) int {
 func (p *Provider) PaidReferences() (references []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, r := range p.paid {
+	for _, r := range p.receipts {
 		references = append(references, r.Reference)
 	}
 	return references

@@ -50,14 +50,14 @@ type Provider struct {
 	cfg     Config
 	journal paymentJournal
 
-	mu        sync.Mutex
-	paid      []Receipt
-	paidKeys  map[string]bool
-	counts    map[string]int          // of payments, by reference
-	responses map[string]journalEntry // to the first request of each key
-	voided    map[string]bool
-	requests  map[string]int // of a reference
-	held      int            // requests that are being delayed
+	mu              sync.Mutex
+	receipts        []Receipt
+	paidKeys        map[string]bool
+	counts          map[string]int          // of payments, by reference
+	responses       map[string]journalEntry // to the first request of each key
+	voidedKeys      map[string]bool
+	requests        map[string]int // of a reference
+	delayedRequests int            // requests that are being delayed
 }
 
 // New returns a provider with the default settings and no journal.
@@ -94,7 +94,7 @@ func (p *Provider) Close() error { return p.journal.close() }
 func (p *Provider) Payments() []Receipt {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Clone(p.paid)
+	return slices.Clone(p.receipts)
 }
 
 // initMaps runs before each write, so that the zero value is usable.
@@ -105,7 +105,7 @@ func (p *Provider) initMaps() {
 	p.paidKeys = map[string]bool{}
 	p.counts = map[string]int{}
 	p.responses = map[string]journalEntry{}
-	p.voided = map[string]bool{}
+	p.voidedKeys = map[string]bool{}
 	p.requests = map[string]int{}
 }
 
@@ -113,11 +113,11 @@ func (p *Provider) applyJournalEntry(e journalEntry) {
 	p.initMaps()
 	switch e.Event {
 	case eventPaid:
-		p.paid = append(p.paid, e.receipt())
+		p.receipts = append(p.receipts, e.receipt())
 		p.paidKeys[e.Payment.Key] = true
 		p.counts[e.Payment.Reference]++
 	case eventVoided:
-		p.voided[e.Payment.Key] = true
+		p.voidedKeys[e.Payment.Key] = true
 		return
 	}
 	if _, known := p.responses[e.Payment.Key]; !known {
@@ -175,20 +175,22 @@ func (p *Provider) countRequest(reference string) int {
 func (p *Provider) addDelayedRequests(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.held += n
+	p.delayedRequests += n
 }
 
 // payOrDecline pays or declines, unless the key was voided, or is known.
 func (p *Provider) payOrDecline(pay Payment, decline bool) (e journalEntry, known bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.voided[pay.Key] {
+	if p.voidedKeys[pay.Key] {
 		return journalEntry{}, false, ErrVoided
 	}
 	if e, known := p.cachedResponse(pay.Key); known {
 		return e, true, nil
 	}
-	e = journalEntry{Event: eventPaid, At: time.Now().UTC(), ID: fmt.Sprintf("pay_%06d", len(p.paid)+1), Payment: pay}
+	e = journalEntry{
+		Event: eventPaid, At: time.Now().UTC(), ID: fmt.Sprintf("pay_%06d", len(p.receipts)+1), Payment: pay,
+	}
 	if decline {
 		e.Event = eventDeclined
 		e.ID = ""
@@ -214,7 +216,7 @@ func (p *Provider) paymentsByKey(key string) []Receipt {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	found := []Receipt{}
-	for _, r := range p.paid {
+	for _, r := range p.receipts {
 		if key == "" || r.Key == key {
 			found = append(found, r)
 		}
@@ -237,7 +239,7 @@ func (p *Provider) voidKey(key string) ([]Receipt, error) {
 func (p *Provider) delayedRequestCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.held
+	return p.delayedRequests
 }
 
 // journalEntry is one line of the journal.

@@ -65,11 +65,11 @@ func All() []Point {
 
 // Killer waits for its point. The nil Killer never kills.
 type Killer struct {
-	at Point
+	killPoint Point
 
-	mu     sync.Mutex
-	left   int                     // how often the point must still be reached
-	owners map[string]stepProgress // of the attempts that this process has claimed
+	mu            sync.Mutex
+	remainingHits int                     // how often the point must still be reached
+	owners        map[string]stepProgress // of the attempts that this process has claimed
 }
 
 // FromEnv returns a Killer for the point named in [Env], or nil if it names none.
@@ -92,7 +92,7 @@ func parseKillPoint(value string) (*Killer, error) {
 	}
 	for _, p := range All() {
 		if p.String() == name {
-			return &Killer{at: p, left: n, owners: map[string]stepProgress{}}, nil
+			return &Killer{killPoint: p, remainingHits: n, owners: map[string]stepProgress{}}, nil
 		}
 	}
 	return nil, fmt.Errorf("%s=%s: no such point; there are %s", Env, value, strings.Join(names[1:], " "))
@@ -100,12 +100,12 @@ func parseKillPoint(value string) (*Killer, error) {
 
 // KillIfAt ends the process if this is the point.
 func (k *Killer) KillIfAt(p Point) {
-	if k == nil || p != k.at {
+	if k == nil || p != k.killPoint {
 		return
 	}
 	k.mu.Lock()
-	k.left--
-	dies := k.left == 0
+	k.remainingHits--
+	dies := k.remainingHits == 0
 	k.mu.Unlock()
 	if dies {
 		killOwnProcess()

@@ -61,14 +61,14 @@ func (k *Killer) writeWithKillPoints(next store.Record, swap func() (store.Recor
 
 // stepProgress is what a record says about the steps of an attempt.
 type stepProgress struct {
-	open  string // the step that runs
-	steps int
+	runningStep string // the step that runs
+	steps       int
 }
 
 func stepProgressOf(rec store.Record) stepProgress {
 	p := stepProgress{steps: len(rec.Steps)}
 	if m, ok := rec.InterruptedStep(); ok && m.State == store.StepStarted {
-		p.open = m.Name
+		p.runningStep = m.Name
 	}
 	return p
 }
@@ -87,10 +87,10 @@ func (k *Killer) pointsAroundWrite(next store.Record) (before, after Point, _ er
 	case !claimed:
 		k.owners[next.Lease.Owner] = now
 		return BeforeClaim, AfterClaim, nil
-	case now != was && now.open != "":
+	case now != was && now.runningStep != "":
 		k.owners[next.Lease.Owner] = now
 		return BeforeStepStart, 0, nil // The point after it is the one before the effect.
-	case now != was && (k.at == BeforeStepStart || k.at == BeforeCompletion):
+	case now != was && (k.killPoint == BeforeStepStart || k.killPoint == BeforeCompletion):
 		// A heartbeat would save the end of a step just before the kill, and the recovery would depend on chance.
 		return 0, 0, errHeldBack
 	}

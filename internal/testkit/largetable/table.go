@@ -43,12 +43,12 @@ func SyntheticRecordID(n int64) string { return fmt.Sprintf("%s%011d", idPrefix,
 type SyntheticTable struct {
 	next http.RoundTripper
 
-	mu       sync.Mutex
-	records  int64
-	reported int64
-	template [][]byte // the JSON of an item, split at each TemplateID
-	usage    ScanUsage
-	inFlight int
+	mu              sync.Mutex
+	records         int64
+	reportedRecords int64
+	template        [][]byte // the JSON of an item, split at each TemplateID
+	usage           ScanUsage
+	inFlight        int
 }
 
 // ScanUsage counts what scans have read of the synthetic records.
@@ -67,14 +67,14 @@ func (t *SyntheticTable) SetRecordCount(records int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.records = records
-	t.reported = records
+	t.reportedRecords = records
 }
 
 // SetReportedSize makes DescribeTable give another size than the true one, until the next call of SetRecordCount.
 func (t *SyntheticTable) SetReportedSize(records int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.reported = records
+	t.reportedRecords = records
 }
 
 // Usage returns the totals so far.
@@ -133,7 +133,7 @@ func (t *SyntheticTable) serveDescribeTable(r *http.Request, body []byte) (*http
 		return nil, err
 	}
 	t.mu.Lock()
-	records := t.reported
+	records := t.reportedRecords
 	t.mu.Unlock()
 	out.Table["ItemCount"] = records
 	out.Table["TableSizeBytes"] = records * RecordBytes

@@ -24,10 +24,10 @@ type Process struct {
 	// full, so set the command's Stdout if the child prints much that nobody reads.
 	Stdout *bufio.Reader
 
-	cmd  *exec.Cmd
-	reap sync.Once
-	done chan struct{} // Read err and cmd.ProcessState only after this is closed.
-	err  error
+	cmd      *exec.Cmd
+	reapOnce sync.Once
+	done     chan struct{} // Read err and cmd.ProcessState only after this is closed.
+	err      error
 }
 
 // Start starts cmd, whose Stdin must be nil. The caller must call Wait or Kill. Tests use [StartInTest].
@@ -87,7 +87,7 @@ func (p *Process) Signal(sig os.Signal) error { return p.cmd.Process.Signal(sig)
 
 // Done returns a channel that is closed when the child has exited.
 func (p *Process) Done() <-chan struct{} {
-	p.reap.Do(func() {
+	p.reapOnce.Do(func() {
 		go func() {
 			defer close(p.done)
 			p.err = p.cmd.Wait()

@@ -15,8 +15,8 @@ type EventCounter struct {
 	events []consumer.Event
 }
 
-// DeliveryCounts are numbers of deliveries. A message that comes back is counted each time.
-type DeliveryCounts struct {
+// DeliveryOutcomeCounts are numbers of deliveries. A message that comes back is counted each time.
+type DeliveryOutcomeCounts struct {
 	Nacked, Ran, Panicked, Requeued, TooOld, RateLimited, Canaries, OutboxSent, OutboxFailed int
 
 	Outcomes              map[outcome.Outcome]int
@@ -31,10 +31,10 @@ func (c *EventCounter) Observe(_ context.Context, e consumer.Event) {
 }
 
 // Counts adds up the events so far.
-func (c *EventCounter) Counts() DeliveryCounts {
+func (c *EventCounter) Counts() DeliveryOutcomeCounts {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := DeliveryCounts{
+	n := DeliveryOutcomeCounts{
 		Outcomes: make(map[outcome.Outcome]int), DeadLettered: map[string]int{}, Invalid: map[string]int{},
 	}
 	for _, e := range c.events {

@@ -16,8 +16,8 @@ import (
 // A Handler is what a harness runs for each message.
 type Handler = func(context.Context, *dedupe.Operation, OrderPayload) (string, error)
 
-// HandlerSucceedingAfter returns a handler that succeeds after d, unless its context ends first.
-func HandlerSucceedingAfter(d time.Duration) Handler {
+// SlowHandler returns a handler that succeeds after d, unless its context ends first.
+func SlowHandler(d time.Duration) Handler {
 	return func(ctx context.Context, _ *dedupe.Operation, _ OrderPayload) (string, error) {
 		return "done", SleepContext(ctx, d)
 	}
@@ -43,10 +43,10 @@ func SingleStepHandler(h Handler) Handler {
 	}
 }
 
-// ProviderOutage is a provider that is unavailable for a time, and always for keys that begin with "bad".
-type ProviderOutage struct {
-	harness *Harness
-	until   time.Time
+// ProviderWithOutage is a provider that is unavailable for a time, and always for keys that begin with "bad".
+type ProviderWithOutage struct {
+	harness   *Harness
+	outageEnd time.Time
 
 	mu          sync.Mutex
 	unavailable int
@@ -54,14 +54,14 @@ type ProviderOutage struct {
 }
 
 // StartProviderOutage makes the handler call a provider that is down for a time.
-func (h *Harness) StartProviderOutage(lasts time.Duration) *ProviderOutage {
-	o := &ProviderOutage{harness: h, until: time.Now().Add(lasts)}
+func (h *Harness) StartProviderOutage(lasts time.Duration) *ProviderWithOutage {
+	o := &ProviderWithOutage{harness: h, outageEnd: time.Now().Add(lasts)}
 	h.Config.Recovery = dedupetest.RecoveryWithoutLookups()
 	h.Config.Dedupe.MaxAttempts = 0 // the default, in place of the harness's
 	pay := func(op *dedupe.Operation) (string, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		if time.Now().Before(o.until) || strings.HasPrefix(op.Key().ID, "bad") {
+		if time.Now().Before(o.outageEnd) || strings.HasPrefix(op.Key().ID, "bad") {
 			o.unavailable++
 			return "", dedupe.Unavailable(ErrUnclassified)
 		}
@@ -78,9 +78,9 @@ func (h *Harness) StartProviderOutage(lasts time.Duration) *ProviderOutage {
 }
 
 // WantRecovery waits for the end of the outage. Work must go on within 15 s, and be done soon after.
-func (o *ProviderOutage) WantRecovery(payments, maxCalls int) {
+func (o *ProviderWithOutage) WantRecovery(payments, maxCalls int) {
 	o.harness.T.Helper()
-	AdvanceFakeTime(time.Until(o.until) + 15*time.Second)
+	AdvanceFakeTime(time.Until(o.outageEnd) + 15*time.Second)
 	if paid, _ := o.PaidAndFailedCounts(); paid == 0 {
 		o.harness.T.Error("nothing is paid 15 s after the outage")
 	}
@@ -92,7 +92,7 @@ func (o *ProviderOutage) WantRecovery(payments, maxCalls int) {
 }
 
 // PaidAndFailedCounts returns the numbers of payments and of failed calls.
-func (o *ProviderOutage) PaidAndFailedCounts() (paid, unavailable int) {
+func (o *ProviderWithOutage) PaidAndFailedCounts() (paid, unavailable int) {
 	synctest.Wait()
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -32,7 +32,7 @@ type OrderPayload struct {
 // A Harness is a queue, a store and a consumer between them. Its handler counts its runs. Make it in a synctest bubble.
 //
 //	r := workertest.NewHarness(t)
-//	r.Handle = workertest.HandlerSucceedingAfter(time.Second)
+//	r.Handle = workertest.SlowHandler(time.Second)
 //	r.Queue.Send(workertest.NewMessage("k", `{"amount":1}`))
 //	r.RunWorkerFor(time.Minute)
 //	r.WantRuns("k", 1)
@@ -51,7 +51,7 @@ type Harness struct {
 
 	Mu            sync.Mutex
 	runs          map[string]int
-	started       []string
+	startedKeys   []string
 	Events        []consumer.Event
 	running       int
 	MaxConcurrent int
@@ -145,7 +145,7 @@ func (h *Harness) SetJobHandler(f func(ctx context.Context, o OrderPayload) erro
 func (h *Harness) countRun(id string) (end func()) {
 	h.Mu.Lock()
 	h.runs[id]++
-	h.started = append(h.started, id)
+	h.startedKeys = append(h.startedKeys, id)
 	h.running++
 	h.MaxConcurrent = max(h.MaxConcurrent, h.running)
 	h.Mu.Unlock()
@@ -168,7 +168,7 @@ func (h *Harness) RunCount(id string) int {
 func (h *Harness) IDsInRunOrder() []string {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
-	return slices.Clone(h.started)
+	return slices.Clone(h.startedKeys)
 }
 
 // EventsFor returns the events of the message with this id.
@@ -199,10 +199,10 @@ type RunningWorker struct {
 	*consumer.Consumer
 	*EventCounter // set by Harness.StartWorker
 
-	t      *testing.T
-	Cancel context.CancelFunc
-	Done   chan error
-	ended  time.Time
+	t       *testing.T
+	Cancel  context.CancelFunc
+	Done    chan error
+	endedAt time.Time
 }
 
 // StartWorker runs a new worker until [RunningWorker.Stop].
@@ -222,7 +222,7 @@ func StartWorker(t *testing.T, c *consumer.Consumer) *RunningWorker {
 	w := &RunningWorker{Consumer: c, t: t, Cancel: cancel, Done: make(chan error, 1)}
 	go func() {
 		err := w.Run(ctx)
-		w.ended = time.Now()
+		w.endedAt = time.Now()
 		w.Done <- err
 	}()
 	return w
@@ -236,7 +236,7 @@ func (w *RunningWorker) Stop() time.Duration {
 	if err := <-w.Done; err != nil {
 		w.t.Errorf("Run returned %v, want nil", err)
 	}
-	return w.ended.Sub(asked)
+	return w.endedAt.Sub(asked)
 }
 
 // RunWorkerFor runs one worker for a time.

@@ -18,15 +18,15 @@ type Store struct {
 	// checkpoints has the reconciler's own records. They are not scripted or counted, because no message causes them.
 	checkpoints *memstore.Store
 
-	HookMu   sync.Mutex // held while a hook runs
-	Mu       sync.Mutex
-	recs     map[string]store.Record
-	calls    map[string]int // of a key's id
-	total    int
-	before   func(call, id string, next store.Record) error
-	after    func(call, id string, next store.Record) error
-	Latency  time.Duration
-	CheckErr error
+	HookMu     sync.Mutex // held while a hook runs
+	Mu         sync.Mutex
+	recs       map[string]store.Record
+	calls      map[string]int // of a key's id
+	total      int
+	beforeHook func(call, id string, next store.Record) error
+	afterHook  func(call, id string, next store.Record) error
+	Latency    time.Duration
+	CheckErr   error
 }
 
 // NewStore returns an empty store.
@@ -56,8 +56,8 @@ func (s *Store) FailAllCalls(err error) {
 func (s *Store) SetHooks(before, after func(call, id string, next store.Record) error) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
-	s.before = before
-	s.after = after
+	s.beforeHook = before
+	s.afterHook = after
 }
 
 // Load implements [store.Store].
@@ -85,7 +85,7 @@ func (s *Store) CompareAndSwap(
 		return store.Record{}, err
 	}
 	s.Mu.Lock()
-	stored, after := s.recs[key.StoreID()], s.after
+	stored, after := s.recs[key.StoreID()], s.afterHook
 	ok := expect.MetBy(stored)
 	if ok {
 		s.recs[key.StoreID()] = next.Clone()
@@ -110,7 +110,7 @@ func (s *Store) beginCall(ctx context.Context, call string, key dedupe.Key, next
 	s.Mu.Lock()
 	s.calls[key.ID]++
 	s.total++
-	before, takes := s.before, s.Latency
+	before, takes := s.beforeHook, s.Latency
 	s.Mu.Unlock()
 	if takes > 0 {
 		select {

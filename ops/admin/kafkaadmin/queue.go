@@ -83,17 +83,17 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 	}
 	name := strings.Join(q.topics(), ", ")
 	return &admin.Redriver{
-		Name: name, DeadLetters: deadLetterSource{dead}, JoinTimeout: joinTimeout, DestinationOf: to, Send: send,
+		Name: name, DeadLetters: sourceWithUnreadCount{dead}, JoinTimeout: joinTimeout, DestinationOf: to, Send: send,
 	}, nil
 }
 
-// deadLetterSource lets a poll tell the end of the topic from a source whose memory is full.
-type deadLetterSource struct{ *kafka.Source }
+// sourceWithUnreadCount lets a poll tell the end of the topic from a source whose memory is full.
+type sourceWithUnreadCount struct{ *kafka.Source }
 
 // Unread returns about how many dead letters the source has not fetched.
-func (d deadLetterSource) Unread() (n int64) {
-	for _, p := range d.Partitions() {
-		n += p.Lag - int64(p.Open)
+func (c sourceWithUnreadCount) Unread() (n int64) {
+	for _, p := range c.Partitions() {
+		n += p.Lag - int64(p.Unfinished)
 	}
 	return n
 }

@@ -52,7 +52,7 @@ func run(ctx context.Context, args []string, stdout, _ io.Writer) error {
 	kill, killErr := killpoint.FromEnv()
 	env, envErr := config.LoadDefaultConfig(ctx)
 	sender := sqs.NewSender(sqs.SenderConfig{})
-	if err := errors.Join(killErr, envErr, sender.CheckSetup(ctx)); err != nil {
+	if err := errors.Join(killErr, envErr, sender.CheckAtStartup(ctx)); err != nil {
 		return err
 	}
 	p.provider = fakebank.NewClient(*provider, clientTimeout, kill.WrapTransport(http.DefaultTransport))

@@ -87,7 +87,7 @@ func isImportedAsCompleted(rec *store.Record) bool {
 
 // importPayments is parts 3 and 4 of the guide.
 func (m *model) importPayments(lost *store.Record, skip int) {
-	orders := []admin.Order{{Key: m.key, Steps: m.steps}}
+	orders := []admin.RequestedOperation{{Key: m.key, Steps: m.steps}}
 	found := must(admin.FindPaid(orders, m.provider.statement(skip)))
 	needsOperator := len(found.Partial) > 0 || len(found.Discrepancies) > 0
 	switch {

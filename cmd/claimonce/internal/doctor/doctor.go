@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/cmd/claimonce/internal/target"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
@@ -25,7 +25,7 @@ import (
 
 // Config says what to check.
 type Config struct {
-	Worker         *target.WorkerSettings
+	Worker         *queueflags.WorkerSettings
 	Store          store.Store
 	Table          string
 	DynamoDB       *dynamodb.Client // nil if the store is not DynamoDB

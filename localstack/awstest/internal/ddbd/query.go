@@ -52,9 +52,9 @@ func (s *Server) query(in *queryInput) (any, error) {
 
 // queryKeyRange is the stretch of one partition that a query reads.
 type queryKeyRange struct {
-	key     expr.KeyCondition
-	forward bool
-	after   *rowKey
+	key            expr.KeyCondition
+	forward        bool
+	exclusiveStart *rowKey
 }
 
 func (q *queryKeyRange) resume(v tableOrIndexSnapshot, start attr.Item) error {
@@ -71,7 +71,7 @@ func (q *queryKeyRange) resume(v tableOrIndexSnapshot, start attr.Item) error {
 	if !q.key.Sort.Match(after.sort) {
 		return validationError("The provided starting key does not match the range key predicate")
 	}
-	q.after = &after
+	q.exclusiveStart = &after
 	return nil
 }
 
@@ -79,12 +79,12 @@ func (q *queryKeyRange) resume(v tableOrIndexSnapshot, start attr.Item) error {
 func (q *queryKeyRange) rows(r *sortedRows) iter.Seq[row] {
 	part := q.key.Hash.OrderPreservingEncoding()
 	switch high, bounded := q.key.Sort.UpperBound(); {
-	case q.forward && q.after != nil:
-		return r.ascendFrom(*q.after)
+	case q.forward && q.exclusiveStart != nil:
+		return r.ascendFrom(*q.exclusiveStart)
 	case q.forward:
 		return r.ascendFrom(newRowKey(part, q.key.Sort.LowerBound(), ""))
-	case q.after != nil:
-		return r.descendFrom(*q.after)
+	case q.exclusiveStart != nil:
+		return r.descendFrom(*q.exclusiveStart)
 	case bounded:
 		return r.descendFrom(newRowKey(part, high, maxKeySuffix))
 	default:
@@ -102,7 +102,7 @@ func (q *queryKeyRange) rowVerdictFunc() func(rowKey) pageRowVerdict {
 		switch {
 		case k.part != part:
 			return rowStop
-		case q.after != nil && k == *q.after:
+		case q.exclusiveStart != nil && k == *q.exclusiveStart:
 			return rowSkip
 		case q.key.Sort.Match(k.sort):
 			started = true

@@ -43,9 +43,9 @@ func (in receiveInput) check() *wire.Error {
 	return in.checkAttributeNames()
 }
 
-// longPoll is one ReceiveMessage. Unset fields take the queue's settings when the poll starts.
-type longPoll struct {
-	in         receiveInput
+// receiveCall is one ReceiveMessage. Unset fields take the queue's settings when the poll starts.
+type receiveCall struct {
+	input      receiveInput
 	limit      int
 	visibility time.Duration
 	deadline   time.Time // when to return empty
@@ -53,11 +53,11 @@ type longPoll struct {
 }
 
 // receiveMessage waits for messages until the poll's time is over, or the client is gone.
-func (h hostAPI) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
+func (h serverWithHostname) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
 	if err := in.check(); err != nil {
 		return nil, err
 	}
-	p := &longPoll{in: in}
+	p := &receiveCall{input: in}
 	for ctx.Err() == nil { // a message taken for a client that is gone would stay hidden
 		got, changed, next, err := h.tryReceive(p)
 		if err != nil {
@@ -83,11 +83,11 @@ func (h hostAPI) receiveMessage(ctx context.Context, in receiveInput) (any, *wir
 
 // tryReceive takes the visible messages. If there are none, try again when changed is closed, or at next.
 func (s *Server) tryReceive(
-	p *longPoll,
+	p *receiveCall,
 ) (got []receivedMessage, changed <-chan struct{}, next time.Time, apiErr *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q, apiErr := s.queueByURL(p.in.QueueUrl)
+	q, apiErr := s.queueByURL(p.input.QueueUrl)
 	if apiErr != nil {
 		return nil, nil, time.Time{}, apiErr
 	}
@@ -107,25 +107,25 @@ func (s *Server) tryReceive(
 		q.cacheReceiveAttempt(p, list, now)
 	}
 	for _, m := range list {
-		got = append(got, m.toReceived(q, p.in, s.account))
+		got = append(got, m.toReceived(q, p.input, s.account))
 	}
 	return got, q.changeSignal(), q.nextVisibleAt(), nil
 }
 
-func (p *longPoll) start(q *queue, now time.Time) {
+func (c *receiveCall) start(q *queue, now time.Time) {
 	wait := q.durationAttribute("ReceiveMessageWaitTimeSeconds")
-	if p.in.WaitTimeSeconds != nil {
-		wait = time.Duration(*p.in.WaitTimeSeconds) * time.Second
+	if c.input.WaitTimeSeconds != nil {
+		wait = time.Duration(*c.input.WaitTimeSeconds) * time.Second
 	}
-	p.deadline = now.Add(wait)
-	p.long = wait > 0
-	p.visibility = q.durationAttribute("VisibilityTimeout")
-	if p.in.VisibilityTimeout != nil {
-		p.visibility = time.Duration(*p.in.VisibilityTimeout) * time.Second
+	c.deadline = now.Add(wait)
+	c.long = wait > 0
+	c.visibility = q.durationAttribute("VisibilityTimeout")
+	if c.input.VisibilityTimeout != nil {
+		c.visibility = time.Duration(*c.input.VisibilityTimeout) * time.Second
 	}
-	p.limit = 1
-	if p.in.MaxNumberOfMessages != nil {
-		p.limit = *p.in.MaxNumberOfMessages
+	c.limit = 1
+	if c.input.MaxNumberOfMessages != nil {
+		c.limit = *c.input.MaxNumberOfMessages
 	}
 }
 

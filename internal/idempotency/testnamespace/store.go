@@ -1,5 +1,5 @@
-// Package teststore lets the packages consumertest and localtest run a test on the user's own store.
-package teststore
+// Package testnamespace lets the packages consumertest and localtest run a test on the user's own store.
+package testnamespace
 
 import (
 	"context"
@@ -31,7 +31,7 @@ func NewNamespace() *Namespace { return &Namespace{prefix: "test-" + rand.Text()
 // WrapStore checks the user's store, and returns the namespace's part of it.
 func (n *Namespace) WrapStore(ctx context.Context, records store.Store) (*NamespacedStore, error) {
 	if records == nil {
-		return nil, errors.New("KeepStore is set, but the config has no Store; give it one on a test database")
+		return nil, errors.New("UseConfiguredStore is set, but the config has no Store; give it one on a test database")
 	}
 	if check := records.Describe().Check; check != nil {
 		if err := check(ctx); err != nil {

@@ -1,4 +1,4 @@
-package versions_test
+package rollingdeploy_test
 
 import (
 	"slices"
@@ -8,15 +8,15 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
-	model "github.com/claimonce/claimonce/tests/modelcheck/versions"
+	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
 )
 
 // A mutant is Apply without one rule, and a few versions that need the rule.
 type mutant struct {
 	name     string
-	breaks   model.Invariant
-	scenario model.Scenario
-	step     model.ApplyFunc
+	breaks   rollingdeploy.Invariant
+	scenario rollingdeploy.Scenario
+	step     rollingdeploy.ApplyFunc
 }
 
 // TestMutantsAreCaught removes one rule at a time. The real Apply must keep the invariant in the same scenario.
@@ -32,12 +32,12 @@ func TestMutantsAreCaught(t *testing.T) {
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
-			found := model.Search(m.scenario, m.step, m.breaks)
+			found := rollingdeploy.Search(m.scenario, m.step, m.breaks)
 			if found.Broken == 0 {
 				t.Fatalf("not noticed; it should break: %v", m.breaks)
 			}
 			t.Logf("\n%s", found.Counterexample)
-			if own := model.Search(m.scenario, model.RealApply, m.breaks); own.Broken != 0 {
+			if own := rollingdeploy.Search(m.scenario, rollingdeploy.RealApply, m.breaks); own.Broken != 0 {
 				t.Errorf("the real Apply breaks it too:\n%s", own.Counterexample)
 			}
 		})
@@ -45,17 +45,17 @@ func TestMutantsAreCaught(t *testing.T) {
 }
 
 // among is a scenario of three attempts by the given versions.
-func among(versions ...model.Version) model.Scenario {
-	return model.Scenario{Versions: versions, Attempts: 3}
+func among(versions ...rollingdeploy.Version) rollingdeploy.Scenario {
+	return rollingdeploy.Scenario{Versions: versions, Attempts: 3}
 }
 
-func withOverride(w model.Scenario) model.Scenario {
+func withOverride(w rollingdeploy.Scenario) rollingdeploy.Scenario {
 	w.Overrides = 1
 	return w
 }
 
 // before changes what the rules get to see of an event of type E, and of its record.
-func before[E rules.Event](change func(rec *store.Record, e *E)) model.ApplyFunc {
+func before[E rules.Event](change func(rec *store.Record, e *E)) rollingdeploy.ApplyFunc {
 	return func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 		if e, ok := ev.(E); ok {
 			change(&rec, &e)
@@ -66,7 +66,7 @@ func before[E rules.Event](change func(rec *store.Record, e *E)) model.ApplyFunc
 }
 
 // after changes what the rules write for an event of type E.
-func after[E rules.Event](change func(rec, next *store.Record, now time.Time)) model.ApplyFunc {
+func after[E rules.Event](change func(rec, next *store.Record, now time.Time)) rollingdeploy.ApplyFunc {
 	return func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 		d := r.Apply(&rec, ev, now)
 		if _, ok := ev.(E); ok && d.Write {
@@ -82,16 +82,17 @@ func without(stepRecords []store.Step, states ...store.StepState) []store.Step {
 
 // claimStepMutants break the rules for a step that the claim of a Call has marked.
 func claimStepMutants() []mutant {
-	call := version(model.Lookup, model.Call)
+	call := version(rollingdeploy.Lookup, rollingdeploy.Call)
 	return []mutant{
 		{
-			name: "an error before the request leaves the claim's step record", breaks: model.NoFalseDoubt,
+			name: "an error before the request leaves the claim's step record", breaks: rollingdeploy.NoFalseDoubt,
 			scenario: among(call),
 			step:     before(func(_ *store.Record, e *rules.Release) { e.StepOutcomes = nil }),
 		},
 		{
-			name: "the claim's step record does not say that it relies on its key", breaks: model.EffectAtMostOnce,
-			scenario: among(version(model.LookupKeyedRefund, model.Call), call),
+			name:     "the claim's step record does not say that it relies on its key",
+			breaks:   rollingdeploy.EffectAtMostOnce,
+			scenario: among(version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call), call),
 			step:     before(func(_ *store.Record, e *rules.Claim) { e.KeyTTL = 0 }),
 		},
 	}
@@ -99,10 +100,10 @@ func claimStepMutants() []mutant {
 
 // giveUpMutants break the rule that a handler cannot give up after a possible effect.
 func giveUpMutants() []mutant {
-	job := among(version(model.AtLeastOnce, model.Job))
+	job := among(version(rollingdeploy.AtLeastOnce, rollingdeploy.Job))
 	return []mutant{
 		{
-			name: "a Job gives up after an attempt in doubt", breaks: model.NoticeIsTrue, scenario: job,
+			name: "a Job gives up after an attempt in doubt", breaks: rollingdeploy.NoticeIsTrue, scenario: job,
 			step: before(func(rec *store.Record, e *rules.Release) {
 				if e.GivesUp {
 					rec.Doubt = store.DoubtNone
@@ -110,7 +111,7 @@ func giveUpMutants() []mutant {
 			}),
 		},
 		{
-			name: "a Job gives up after its own timeout", breaks: model.NoticeIsTrue, scenario: job,
+			name: "a Job gives up after its own timeout", breaks: rollingdeploy.NoticeIsTrue, scenario: job,
 			step: before(func(_ *store.Record, e *rules.Release) {
 				if e.GivesUp {
 					e.Cause = rules.CauseNotCommitted
@@ -118,7 +119,8 @@ func giveUpMutants() []mutant {
 			}),
 		},
 		{
-			name: "a Job gives up with Permanent after an attempt in doubt", breaks: model.NoticeIsTrue, scenario: job,
+			name: "a Job gives up with Permanent after an attempt in doubt", breaks: rollingdeploy.NoticeIsTrue,
+			scenario: job,
 			step: before(func(rec *store.Record, e *rules.FailPermanently) {
 				if e.GivesUp {
 					rec.Doubt = store.DoubtNone

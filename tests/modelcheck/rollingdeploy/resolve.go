@@ -1,4 +1,4 @@
-package versions
+package rollingdeploy
 
 import (
 	"slices"

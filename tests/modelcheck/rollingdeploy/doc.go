@@ -1,5 +1,5 @@
-// Package versions runs the real rules through every history of one key in which each attempt may come from another
-// version of the program. Versions differ in their recovery and their handler,
+// Package rollingdeploy runs the real rules through every history of one key in which each attempt may come from
+// another version of the program. Versions differ in their recovery and their handler,
 // or in their reconcile group and their provider.
 //
 // Package modelcheck has one version, and tries every timing. This model has many versions, and takes the timing for
@@ -9,4 +9,4 @@
 //
 // Read version.go first, then search.go (the state and the invariants), worker.go (an attempt), resolve.go (reconcilers
 // and operators) and provider.go. record.go keeps the set of records finite.
-package versions
+package rollingdeploy

@@ -1,4 +1,4 @@
-package versions_test
+package rollingdeploy_test
 
 import (
 	"time"
@@ -6,23 +6,23 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/store"
-	model "github.com/claimonce/claimonce/tests/modelcheck/versions"
+	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
 )
 
 // callMutants break the rule that a reconciler completes only a Call.
 func callMutants() []mutant {
-	call := version(model.Lookup, model.Call)
+	call := version(rollingdeploy.Lookup, rollingdeploy.Call)
 	return []mutant{
 		{
-			name: "a reconciler completes any handler", breaks: model.NoCodeSkipped,
-			scenario: among(version(model.Lookup, model.OneStep)),
+			name: "a reconciler completes any handler", breaks: rollingdeploy.NoCodeSkipped,
+			scenario: among(version(rollingdeploy.Lookup, rollingdeploy.OneStep)),
 			step: before(func(rec *store.Record, _ *rules.Resolve) {
 				rec.Recovery.HandlerKind = store.HandlerCall
 			}),
 		},
 		{
-			name: "a reconciler completes a Call that has met a second step", breaks: model.NoCodeSkipped,
-			scenario: among(call, version(model.Lookup, model.TwoSteps)),
+			name: "a reconciler completes a Call that has met a second step", breaks: rollingdeploy.NoCodeSkipped,
+			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.TwoSteps)),
 			step: before(func(rec *store.Record, e *rules.Resolve) {
 				if e.To == store.StateCompleted && len(rec.Steps) > 1 {
 					rec.Steps = rec.Steps[:1]
@@ -30,8 +30,8 @@ func callMutants() []mutant {
 			}),
 		},
 		{
-			name: "a reconciler completes a Call that has met another step", breaks: model.NoCodeSkipped,
-			scenario: among(call, version(model.Lookup, model.Renamed)),
+			name: "a reconciler completes a Call that has met another step", breaks: rollingdeploy.NoCodeSkipped,
+			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.Renamed)),
 			step: before(func(rec *store.Record, e *rules.Resolve) {
 				if e.To == store.StateCompleted && len(rec.Steps) == 1 {
 					rec.Steps[0].Name = rec.Key.Operation
@@ -39,8 +39,8 @@ func callMutants() []mutant {
 			}),
 		},
 		{
-			name: "a record stays a Call after its handler has grown", breaks: model.NoCodeSkipped,
-			scenario: among(call, version(model.Lookup, model.TwoSteps)),
+			name: "a record stays a Call after its handler has grown", breaks: rollingdeploy.NoCodeSkipped,
+			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.TwoSteps)),
 			step: after[rules.Claim](func(rec, next *store.Record, _ time.Time) {
 				if rec.Recovery.HandlerKind == store.HandlerCall {
 					next.Recovery.HandlerKind = rec.Recovery.HandlerKind
@@ -52,22 +52,24 @@ func callMutants() []mutant {
 
 // reconcileGroupMutants break the rule that a consumer asks only about its own records.
 func reconcileGroupMutants() []mutant {
-	call := version(model.Lookup, model.Call)
+	call := version(rollingdeploy.Lookup, rollingdeploy.Call)
 	two := among(call, neighbor(call))
 	// A consumer renames its source, and a neighbor takes the old name.
 	renamed, successor := call, neighbor(call)
 	renamed.ReconcileGroup = "refunds-2"
 	successor.ReconcileGroup = call.ReconcileGroup
-	nameReused := among(version(model.AtMostOnce, model.Call), renamed, successor)
+	nameReused := among(version(rollingdeploy.AtMostOnce, rollingdeploy.Call), renamed, successor)
 	return []mutant{
 		{
-			name: "a reconciler asks about another source's record", breaks: model.EffectAtMostOnce, scenario: two,
+			name: "a reconciler asks about another source's record", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: two,
 			step: before(func(rec *store.Record, e *rules.BeginReconcile) {
 				e.ReconcileGroup = rec.Recovery.ReconcileGroup
 			}),
 		},
 		{
-			name: "a message that reuses a key gives the right to ask", breaks: model.EffectAtMostOnce, scenario: two,
+			name: "a message that reuses a key gives the right to ask", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: two,
 			step: before(func(rec *store.Record, e *rules.Claim) {
 				if rec.State == store.StateUnknown {
 					e.Fingerprint = rec.Fingerprint
@@ -75,7 +77,8 @@ func reconcileGroupMutants() []mutant {
 			}),
 		},
 		{
-			name: "a record keeps the source of its first claim", breaks: model.EffectAtMostOnce, scenario: nameReused,
+			name: "a record keeps the source of its first claim", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: nameReused,
 			step: after[rules.Claim](func(rec, next *store.Record, _ time.Time) {
 				if rec.Recovery.ReconcileGroup != "" {
 					next.Recovery.ReconcileGroup = rec.Recovery.ReconcileGroup
@@ -87,18 +90,24 @@ func reconcileGroupMutants() []mutant {
 
 // keyMutants break the rule that only those who rely on a key touch an unknown outcome that only the key protects.
 func keyMutants() []mutant {
-	lookupAndKey := among(version(model.Lookup, model.Call), version(model.LookupKeyedRefund, model.Call))
+	lookupAndKey := among(version(rollingdeploy.Lookup, rollingdeploy.Call),
+		version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call))
 	return []mutant{
 		{
-			name: "a claim without keys reruns a step that only its key protects", breaks: model.EffectAtMostOnce,
-			scenario: among(version(model.SameKey, model.Call), version(model.Lookup, model.Call)),
-			step:     before(func(_ *store.Record, e *rules.Claim) { e.StepReliesOnKey = true }),
+			name:   "a claim without keys reruns a step that only its key protects",
+			breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: among(version(rollingdeploy.SameKey, rollingdeploy.Call),
+				version(rollingdeploy.Lookup, rollingdeploy.Call)),
+			step: before(func(_ *store.Record, e *rules.Claim) { e.StepReliesOnKey = true }),
 		},
 		{
-			name: "one keyed step covers an unknown outcome without a step record", breaks: model.EffectAtMostOnce,
-			scenario: model.Scenario{Versions: []model.Version{
-				version(model.AtLeastOnce, model.Job), version(model.SameKey, model.Call),
-				version(model.LookupKeyedRefund, model.BookFirst), version(model.LookupKeyedBook, model.BookFirst),
+			name:   "one keyed step covers an unknown outcome without a step record",
+			breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: rollingdeploy.Scenario{Versions: []rollingdeploy.Version{
+				version(rollingdeploy.AtLeastOnce, rollingdeploy.Job),
+				version(rollingdeploy.SameKey, rollingdeploy.Call),
+				version(rollingdeploy.LookupKeyedRefund, rollingdeploy.BookFirst),
+				version(rollingdeploy.LookupKeyedBook, rollingdeploy.BookFirst),
 			}, Attempts: 4},
 			step: func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 				e, ok := ev.(rules.Claim)
@@ -109,22 +118,23 @@ func keyMutants() []mutant {
 			},
 		},
 		{
-			name: "a lookup function decides for an idempotency key", breaks: model.EffectAtMostOnce,
+			name: "a lookup function decides for an idempotency key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: lookupAndKey,
 			step: before(func(rec *store.Record, e *rules.BeginReconcile) {
 				e.ReliesOnKey = e.ReliesOnKey || !rec.Downstream.KeyExpiresAt.IsZero()
 			}),
 		},
 		{
-			name: "a reference is trusted as an idempotency key", breaks: model.EffectAtMostOnce,
+			name: "a reference is trusted as an idempotency key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: lookupAndKey,
 			step: before(func(rec *store.Record, e *rules.BeginReconcile) {
 				e.ReliesOnKey = e.ReliesOnKey && !rec.Downstream.KeyExpiresAt.IsZero()
 			}),
 		},
 		{
-			name: "a lookup function decides for a step of AtMostOnce", breaks: model.EffectAtMostOnce,
-			scenario: among(version(model.AtMostOnce, model.Call), version(model.Lookup, model.Call)),
+			name: "a lookup function decides for a step of AtMostOnce", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: among(version(rollingdeploy.AtMostOnce, rollingdeploy.Call),
+				version(rollingdeploy.Lookup, rollingdeploy.Call)),
 			step: after[rules.Release](func(_, next *store.Record, _ time.Time) {
 				next.Recovery.Mode = store.RerunUnlessStarted
 			}),
@@ -134,27 +144,29 @@ func keyMutants() []mutant {
 
 // keyDateMutants break the rules that write and read KeyExpiresAt.
 func keyDateMutants() []mutant {
-	sameKey, lookup := version(model.SameKey, model.Call), version(model.Lookup, model.Call)
-	keyed := version(model.LookupKeyedRefund, model.Call)
+	sameKey, lookup := version(rollingdeploy.SameKey, rollingdeploy.Call),
+		version(rollingdeploy.Lookup, rollingdeploy.Call)
+	keyed := version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call)
 	ageing := among(keyed)
 	ageing.Slow = true
 	return []mutant{
 		{
-			name: "a claim does not say that it relies on keys", breaks: model.EffectAtMostOnce,
+			name: "a claim does not say that it relies on keys", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(sameKey, lookup),
 			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
 				next.Downstream.KeyExpiresAt = time.Time{}
 			}),
 		},
 		{
-			name: "StartStep does not say that its step relies on its key", breaks: model.EffectAtMostOnce,
+			name: "StartStep does not say that its step relies on its key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(keyed, lookup),
 			step:     before(func(_ *store.Record, e *rules.StartStep) { e.KeyTTL = 0 }),
 		},
 		{
-			name: "StartStep leaves the previous step's reliance on its key", breaks: model.EffectAtMostOnce,
+			name: "StartStep leaves the previous step's reliance on its key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(
-				version(model.LookupKeyedRefund, model.TwoSteps), version(model.LookupKeyedBook, model.TwoSteps)),
+				version(rollingdeploy.LookupKeyedRefund, rollingdeploy.TwoSteps),
+				version(rollingdeploy.LookupKeyedBook, rollingdeploy.TwoSteps)),
 			step: after[rules.StartStep](func(rec, next *store.Record, _ time.Time) {
 				if next.Downstream.KeyExpiresAt.IsZero() {
 					next.Downstream.KeyExpiresAt = rec.Downstream.KeyExpiresAt
@@ -162,18 +174,19 @@ func keyDateMutants() []mutant {
 			}),
 		},
 		{
-			name: "StartStep extends the life of a key in doubt", breaks: model.EffectAtMostOnce, scenario: ageing,
+			name: "StartStep extends the life of a key in doubt", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: ageing,
 			step: after[rules.StartStep](func(_, next *store.Record, now time.Time) {
 				next.Downstream.KeyExpiresAt = now.Add(12 * time.Hour)
 			}),
 		},
 		{
-			name: "a resolution drops the reliance on a key", breaks: model.EffectAtMostOnce,
+			name: "a resolution drops the reliance on a key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(keyed, lookup),
 			step:     before(func(_ *store.Record, e *rules.Resolve) { e.KeyExpiresAt = time.Time{} }),
 		},
 		{
-			name: "a new attempt drops the reliance on a key", breaks: model.EffectAtMostOnce,
+			name: "a new attempt drops the reliance on a key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(sameKey, keyed, lookup),
 			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
 				if next.State == store.StateInProgress && next.Recovery.Mode == store.RerunUnlessStarted {
@@ -182,7 +195,7 @@ func keyDateMutants() []mutant {
 			}),
 		},
 		{
-			name: "a claim relies on a key that the provider has forgotten", breaks: model.EffectAtMostOnce,
+			name: "a claim relies on a key that the provider has forgotten", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(sameKey, keyed),
 			step: before(func(rec *store.Record, e *rules.Claim) {
 				if e.StepReliesOnKey {
@@ -195,28 +208,31 @@ func keyDateMutants() []mutant {
 
 // crashMutants break the rules for the unknown outcome that a crash leaves in mode Rerun.
 func crashMutants() []mutant {
-	call := among(version(model.SameKey, model.Call), version(model.Lookup, model.Call))
-	steps := among(version(model.SameKey, model.OneStep), version(model.Lookup, model.OneStep))
+	call := among(version(rollingdeploy.SameKey, rollingdeploy.Call), version(rollingdeploy.Lookup, rollingdeploy.Call))
+	steps := among(version(rollingdeploy.SameKey, rollingdeploy.OneStep),
+		version(rollingdeploy.Lookup, rollingdeploy.OneStep))
 	return []mutant{
 		{
-			name: "a crash in a Call leaves no doubt", breaks: model.EffectAtMostOnce, scenario: call,
+			name: "a crash in a Call leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce, scenario: call,
 			step: before(func(rec *store.Record, _ *rules.Claim) { rec.Recovery.Transactional = true }),
 		},
 		{
-			name: "listing an abandoned Call leaves no doubt", breaks: model.EffectAtMostOnce, scenario: call,
+			name: "listing an abandoned Call leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce, scenario: call,
 			step: before(func(rec *store.Record, _ *rules.BeginReconcile) { rec.Recovery.Transactional = true }),
 		},
 		{
-			name: "a crash in an open step leaves no doubt", breaks: model.EffectAtMostOnce, scenario: steps,
+			name: "a crash in an open step leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce, scenario: steps,
 			step: before(func(rec *store.Record, _ *rules.Claim) { dropOpenStep(rec) }),
 		},
 		{
-			name: "listing an abandoned open step leaves no doubt", breaks: model.EffectAtMostOnce, scenario: steps,
-			step: before(func(rec *store.Record, _ *rules.BeginReconcile) { dropOpenStep(rec) }),
+			name: "listing an abandoned open step leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: steps,
+			step:     before(func(rec *store.Record, _ *rules.BeginReconcile) { dropOpenStep(rec) }),
 		},
 		{
-			name: "a crash does not record the step of a Call", breaks: model.EffectAtMostOnce,
-			scenario: among(version(model.SameKey, model.Call), version(model.SameKey, model.Renamed)),
+			name: "a crash does not record the step of a Call", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: among(version(rollingdeploy.SameKey, rollingdeploy.Call),
+				version(rollingdeploy.SameKey, rollingdeploy.Renamed)),
 			step: before(func(rec *store.Record, _ *rules.Claim) {
 				if rec.Recovery.HandlerKind == store.HandlerCall {
 					// Its crash leaves an unknown outcome too, but no step record.
@@ -235,35 +251,36 @@ func dropOpenStep(rec *store.Record) {
 
 // errorMutants break the rules for the unknown outcome that an error leaves or meets in mode Rerun.
 func errorMutants() []mutant {
-	sameKey, lookup := version(model.SameKey, model.OneStep), version(model.Lookup, model.OneStep)
+	sameKey, lookup := version(rollingdeploy.SameKey, rollingdeploy.OneStep),
+		version(rollingdeploy.Lookup, rollingdeploy.OneStep)
 	// SameKey names the step of each unknown outcome that it leaves.
 	// An unknown outcome without a step record must come from another version.
-	unrecordedDoubt := withOverride(among(version(model.AtMostOnce, model.Job), sameKey))
-	unrecordedDoubt.Risk = model.BlindRetry
+	unrecordedDoubt := withOverride(among(version(rollingdeploy.AtMostOnce, rollingdeploy.Job), sameKey))
+	unrecordedDoubt.Risk = rollingdeploy.BlindRetry
 	asPlain := before(func(rec *store.Record, _ *rules.Release) { rec.Recovery.HandlerKind = store.HandlerPlain })
 	return []mutant{
 		{
-			name: "an error before the first step leaves an unknown outcome", breaks: model.NoFalseDoubt,
+			name: "an error before the first step leaves an unknown outcome", breaks: rollingdeploy.NoFalseDoubt,
 			scenario: among(sameKey),
 			step:     asPlain,
 		},
 		{
-			name: "an error before the step of a Call leaves an unknown outcome", breaks: model.NoFalseDoubt,
-			scenario: among(version(model.SameKey, model.Call)), step: asPlain,
+			name: "an error before the step of a Call leaves an unknown outcome", breaks: rollingdeploy.NoFalseDoubt,
+			scenario: among(version(rollingdeploy.SameKey, rollingdeploy.Call)), step: asPlain,
 		},
 		{
-			name: "an error in an open step leaves no doubt", breaks: model.EffectAtMostOnce,
+			name: "an error in an open step leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(sameKey, lookup),
 			step: after[rules.Release](func(rec, next *store.Record, _ time.Time) {
 				next.Doubt = rec.Doubt
 			}),
 		},
 		{
-			name: "Permanent fails a step in doubt", breaks: model.FailedMeansNothing, scenario: among(sameKey),
+			name: "Permanent fails a step in doubt", breaks: rollingdeploy.FailedMeansNothing, scenario: among(sameKey),
 			step: before(func(rec *store.Record, _ *rules.FailPermanently) { rec.Doubt = store.DoubtNone }),
 		},
 		{
-			name: "Permanent ends a handler of steps as if it were a Job", breaks: model.FailedMeansNothing,
+			name: "Permanent ends a handler of steps as if it were a Job", breaks: rollingdeploy.FailedMeansNothing,
 			scenario: unrecordedDoubt,
 			step:     before(func(rec *store.Record, _ *rules.FailPermanently) { rec.Recovery.RepeatableJob = true }),
 		},
@@ -288,30 +305,32 @@ func firstStepMutants() []mutant {
 		}
 		return d
 	}
-	sameKey := func(first, second model.HandlerVariant) model.Scenario {
-		return among(version(model.SameKey, first), version(model.SameKey, second))
+	sameKey := func(first, second rollingdeploy.HandlerVariant) rollingdeploy.Scenario {
+		return among(version(rollingdeploy.SameKey, first), version(rollingdeploy.SameKey, second))
 	}
 	return []mutant{
 		{
-			name: "a first step has no step record, and is renamed", breaks: model.EffectAtMostOnce,
-			scenario: sameKey(model.OneStep, model.Renamed), step: skipsStepRecord,
+			name: "a first step has no step record, and is renamed", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: sameKey(rollingdeploy.OneStep, rollingdeploy.Renamed), step: skipsStepRecord,
 		},
 		{
-			name: "a first step has no step record, and another is put before it", breaks: model.EffectAtMostOnce,
-			scenario: sameKey(model.OneStep, model.BookFirst), step: skipsStepRecord,
+			name:     "a first step has no step record, and another is put before it",
+			breaks:   rollingdeploy.EffectAtMostOnce,
+			scenario: sameKey(rollingdeploy.OneStep, rollingdeploy.BookFirst), step: skipsStepRecord,
 		},
 		{
 			name:     "a first step has no step record, and a Call inherits its unknown outcome",
-			breaks:   model.EffectAtMostOnce,
-			scenario: sameKey(model.Renamed, model.Call), step: skipsStepRecord,
+			breaks:   rollingdeploy.EffectAtMostOnce,
+			scenario: sameKey(rollingdeploy.Renamed, rollingdeploy.Call), step: skipsStepRecord,
 		},
 	}
 }
 
 // vouchMutants break the rule that allow-retry vouches only for a plain handler that was rejected.
 func vouchMutants() []mutant {
-	steps, plain := version(model.Lookup, model.TwoSteps), version(model.AtMostOnce, model.NoSteps)
-	vouchesIf := func(applies func(*store.Record) bool) model.ApplyFunc {
+	steps, plain := version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
+		version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps)
+	vouchesIf := func(applies func(*store.Record) bool) rollingdeploy.ApplyFunc {
 		return after[rules.Override](func(rec, next *store.Record, _ time.Time) {
 			if applies(rec) {
 				next.Recovery.HandlerKind = store.HandlerPlain
@@ -320,13 +339,14 @@ func vouchMutants() []mutant {
 	}
 	return []mutant{
 		{
-			name: "allow-retry vouches for a handler that nobody has seen", breaks: model.EffectAtMostOnce,
+			name: "allow-retry vouches for a handler that nobody has seen", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: withOverride(among(steps, plain)),
 			step:     vouchesIf(func(rec *store.Record) bool { return len(rec.Steps) > 0 }),
 		},
 		{
-			name: "allow-retry vouches for a plain handler after a Job was rejected", breaks: model.EffectAtMostOnce,
-			scenario: withOverride(among(steps, plain, version(model.AtMostOnce, model.Job))),
+			name:     "allow-retry vouches for a plain handler after a Job was rejected",
+			breaks:   rollingdeploy.EffectAtMostOnce,
+			scenario: withOverride(among(steps, plain, version(rollingdeploy.AtMostOnce, rollingdeploy.Job))),
 			step:     vouchesIf(rules.RejectedJobHandler),
 		},
 	}
@@ -334,8 +354,9 @@ func vouchMutants() []mutant {
 
 // startedStepMutants break the rule that a handler without steps never runs over a started step.
 func startedStepMutants() []mutant {
-	steps, job := version(model.Lookup, model.TwoSteps), version(model.AtMostOnce, model.Job)
-	hides := func(states ...store.StepState) model.ApplyFunc {
+	steps, job := version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
+		version(rollingdeploy.AtMostOnce, rollingdeploy.Job)
+	hides := func(states ...store.StepState) rollingdeploy.ApplyFunc {
 		return before(func(rec *store.Record, e *rules.Claim) {
 			if e.IsJob {
 				rec.Steps = without(rec.Steps, states...)
@@ -344,22 +365,22 @@ func startedStepMutants() []mutant {
 	}
 	return []mutant{
 		{
-			name: "a Job runs over the steps of a plain handler", breaks: model.EffectAtMostOnce,
-			scenario: among(version(model.AtMostOnce, model.TwoSteps), job),
+			name: "a Job runs over the steps of a plain handler", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: among(version(rollingdeploy.AtMostOnce, rollingdeploy.TwoSteps), job),
 			step:     before(func(_ *store.Record, e *rules.Claim) { e.IsJob = false }),
 		},
 		{
-			name: "a plain handler runs over the steps of another kind", breaks: model.EffectAtMostOnce,
-			scenario: among(steps, version(model.AtMostOnce, model.NoSteps)),
+			name: "a plain handler runs over the steps of another kind", breaks: rollingdeploy.EffectAtMostOnce,
+			scenario: among(steps, version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps)),
 			step:     before(func(rec *store.Record, e *rules.Claim) { rec.Recovery.HandlerKind = e.HandlerKind }),
 		},
 		{
-			name: "a completed step does not count as started", breaks: model.EffectAtMostOnce,
+			name: "a completed step does not count as started", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(steps, job),
 			step:     hides(store.StepCompleted),
 		},
 		{
-			name: "a step in doubt does not count as started", breaks: model.NoStepBypassed,
+			name: "a step in doubt does not count as started", breaks: rollingdeploy.NoStepBypassed,
 			scenario: among(steps, job),
 			step:     hides(store.StepInDoubt),
 		},
@@ -368,9 +389,9 @@ func startedStepMutants() []mutant {
 
 // expiryMutants let one kind of unresolved operation expire.
 func expiryMutants() []mutant {
-	w := among(version(model.SameKey, model.TwoSteps))
+	w := among(version(rollingdeploy.SameKey, rollingdeploy.TwoSteps))
 	w.Exhausts = true
-	expires := func(listed, partial, inDoubt bool) model.ApplyFunc {
+	expires := func(listed, partial, inDoubt bool) rollingdeploy.ApplyFunc {
 		return after[rules.Release](func(_, next *store.Record, now time.Time) {
 			if (next.Attention.Reasons != 0) == listed && next.Partial() == partial && next.InDoubt() == inDoubt {
 				next.ExpiresAt = now.Add(rules.DefaultWindow)
@@ -379,19 +400,20 @@ func expiryMutants() []mutant {
 	}
 	return []mutant{
 		{
-			name: "a listed record expires", breaks: model.UnresolvedStays, scenario: w,
+			name: "a listed record expires", breaks: rollingdeploy.UnresolvedStays, scenario: w,
 			step: expires(true, false, false),
 		},
 		{
-			name: "a partially completed record expires", breaks: model.UnresolvedStays, scenario: w,
+			name: "a partially completed record expires", breaks: rollingdeploy.UnresolvedStays, scenario: w,
 			step: expires(false, true, false),
 		},
 		{
-			name: "a record in doubt expires", breaks: model.UnresolvedStays, scenario: w,
+			name: "a record in doubt expires", breaks: rollingdeploy.UnresolvedStays, scenario: w,
 			step: expires(false, false, true),
 		},
 		{
-			name: "a record that no message comes for keeps its expiry", breaks: model.UnresolvedStays, scenario: w,
+			name: "a record that no message comes for keeps its expiry", breaks: rollingdeploy.UnresolvedStays,
+			scenario: w,
 			step: after[rules.BeginReconcile](func(rec, next *store.Record, _ time.Time) {
 				next.ExpiresAt = rec.ExpiresAt
 			}),

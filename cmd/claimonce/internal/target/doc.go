@@ -1,2 +1,0 @@
-// Package target finds a worker's queue or topic, and its dead letters, from command-line flags.
-package target

@@ -1,0 +1,53 @@
+package rollingdeploy_test
+
+import (
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
+)
+
+func scenarios() map[string]rollingdeploy.Scenario {
+	return basetest.UsualOrExhaustive(smallScenarios(), largeScenarios())
+}
+
+// smallScenarios are what go test tries.
+func smallScenarios() map[string]rollingdeploy.Scenario {
+	return map[string]rollingdeploy.Scenario{
+		"two attempts": {Versions: growing(), Attempts: 2, Voids: 1},
+		"ends": {Attempts: 3, Overrides: 1, Late: true, Versions: []rollingdeploy.Version{
+			version(rollingdeploy.AtLeastOnce, rollingdeploy.Job),
+			version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
+		}},
+		"reworked steps": {Attempts: 3, Versions: []rollingdeploy.Version{
+			version(rollingdeploy.SameKey, rollingdeploy.Call), version(rollingdeploy.SameKey, rollingdeploy.OneStep),
+			version(rollingdeploy.SameKey, rollingdeploy.Renamed),
+			version(rollingdeploy.SameKey, rollingdeploy.BookFirst),
+			version(rollingdeploy.Lookup, rollingdeploy.BookFirst),
+		}},
+		"two consumers": {
+			Versions: consumers(version(rollingdeploy.Lookup, rollingdeploy.Call),
+				version(rollingdeploy.Void, rollingdeploy.Call)),
+			Attempts: 3, Voids: 1,
+		},
+	}
+}
+
+// largeScenarios are what make exhaustive tries. All troubles with all versions would need too much time.
+func largeScenarios() map[string]rollingdeploy.Scenario {
+	return map[string]rollingdeploy.Scenario{
+		"any number of attempts": {Versions: reworked(), Voids: 1},
+		"late reports":           {Versions: reworked(), Attempts: 3, Voids: 1, Late: true},
+		"overrides":              {Versions: growing(), Attempts: 3, Voids: 1, Overrides: 1},
+		"declines":               {Versions: growing(), Attempts: 3, Voids: 1, Declines: true, Exhausts: true},
+		"keys that age":          {Versions: reworked(), Attempts: 3, Slow: true},
+		"all troubles": {
+			Versions: everyRecovery(rollingdeploy.Job, rollingdeploy.Call), Attempts: 3, Voids: 2, Overrides: 1,
+			Late: true, Slow: true, Exhausts: true, Declines: true,
+		},
+		"two consumers": {Versions: consumers(everyRecovery(rollingdeploy.Call)...), Voids: 1, Overrides: 1},
+	}
+}
+
+// reworked adds the versions that rename or move a step.
+func reworked() []rollingdeploy.Version {
+	return append(growing(), everyRecovery(rollingdeploy.Renamed, rollingdeploy.BookFirst)...)
+}

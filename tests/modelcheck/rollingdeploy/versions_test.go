@@ -1,0 +1,100 @@
+package rollingdeploy_test
+
+import (
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
+)
+
+// version is a version of the one consumer that most searches have.
+func version(r rollingdeploy.Recovery, h rollingdeploy.HandlerVariant) rollingdeploy.Version {
+	return rollingdeploy.Version{Recovery: r, Handler: h, ReconcileGroup: "refunds", Request: "v1:a"}
+}
+
+// everyRecovery pairs each handler with each recovery that suits it.
+func everyRecovery(handlers ...rollingdeploy.HandlerVariant) (all []rollingdeploy.Version) {
+	for _, h := range handlers {
+		books := h == rollingdeploy.TwoSteps || h == rollingdeploy.BookFirst
+		for r := rollingdeploy.AtLeastOnce; r <= rollingdeploy.Void; r++ {
+			if (h.HasSteps() || !r.NeedsSteps()) && (books || r != rollingdeploy.LookupKeyedBook) {
+				all = append(all, version(r, h))
+			}
+		}
+	}
+	return all
+}
+
+// growing are the versions of a handler that gains or loses steps.
+func growing() []rollingdeploy.Version {
+	return everyRecovery(rollingdeploy.Job, rollingdeploy.NoSteps, rollingdeploy.Call, rollingdeploy.OneStep,
+		rollingdeploy.TwoSteps)
+}
+
+// neighbor is another consumer with the same operation name and table. It pays at another provider, and its messages
+// reuse the key for another request.
+func neighbor(v rollingdeploy.Version) rollingdeploy.Version {
+	v.ReconcileGroup, v.Request, v.Provider = "payouts", "v1:b", 1
+	return v
+}
+
+// consumers are the given versions, the same after their source was renamed, and their neighbors.
+func consumers(versions ...rollingdeploy.Version) (all []rollingdeploy.Version) {
+	for _, v := range versions {
+		renamed := v
+		renamed.ReconcileGroup = "refunds-2"
+		all = append(all, v, renamed, neighbor(v))
+	}
+	return all
+}
+
+func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	for name, w := range scenarios() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			found := rollingdeploy.Search(w, rollingdeploy.RealApply)
+			if found.Broken != 0 {
+				t.Fatalf("\n%s", found.Counterexample)
+			}
+			basetest.AddSummaryLine(t, "%11d  states of %d versions, %s: holds", found.States, len(w.Versions), name)
+			t.Logf("%d states", found.States)
+		})
+	}
+}
+
+// The guides warn of these cases. If a search stops finding one, the rules prevent it, and its warning can go.
+func TestAcceptedRisksRepeatAnEffect(t *testing.T) {
+	t.Parallel()
+	call := version(rollingdeploy.Lookup, rollingdeploy.Call)
+	twin := neighbor(call)
+	twin.Request = call.Request
+	for name, w := range map[string]rollingdeploy.Scenario{
+		"steps removed under AtMostOnce": {Risk: rollingdeploy.StepsRemoved, Versions: []rollingdeploy.Version{
+			version(rollingdeploy.AtMostOnce, rollingdeploy.OneStep),
+			version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps),
+		}},
+		"allow-retry for a rejected handler": {Risk: rollingdeploy.StepsRemoved, Overrides: 1,
+			Versions: []rollingdeploy.Version{
+				version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
+				version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps),
+			}},
+		"steps removed under Lookup": {Risk: rollingdeploy.StepsMissing, Versions: []rollingdeploy.Version{
+			call, version(rollingdeploy.Lookup, rollingdeploy.NoSteps),
+		}},
+		"allow-retry after an effect": {
+			Risk: rollingdeploy.BlindRetry, Overrides: 1, Versions: []rollingdeploy.Version{call},
+		},
+		"two providers' consumers get one request": {Versions: []rollingdeploy.Version{call, twin}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			found := rollingdeploy.Search(w, rollingdeploy.RealApply, rollingdeploy.EffectAtMostOnce)
+			if found.Broken == 0 {
+				t.Fatal("no effect was repeated; promise that, and remove the risk from the model")
+			}
+			t.Logf("\n%s", found.Counterexample)
+		})
+	}
+}
