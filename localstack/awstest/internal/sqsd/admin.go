@@ -14,7 +14,7 @@ func (s *Server) queueARN(name string) string {
 	return "arn:aws:sqs:" + s.region + ":" + s.account + ":" + name
 }
 
-func (h serverWithHostname) queueURL(name string) string {
+func (h hostAPI) queueURL(name string) string {
 	return "http://" + h.host + "/" + h.account + "/" + name
 }
 
@@ -47,7 +47,7 @@ func (in createQueueInput) checkFIFOName() (fifo bool, apiErr *wire.Error) {
 	return false, nil
 }
 
-func (h serverWithHostname) createQueue(in createQueueInput) (any, *wire.Error) {
+func (h hostAPI) createQueue(in createQueueInput) (any, *wire.Error) {
 	fifo, err := in.checkFIFOName()
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ type queueAdminInput struct {
 	Attributes             map[string]string
 }
 
-func (h serverWithHostname) getQueueURL(in queueAdminInput) (any, *wire.Error) {
+func (h hostAPI) getQueueURL(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if in.QueueName == "" {
@@ -122,7 +122,7 @@ func (s *Server) listQueueNames(in listQueuesInput) (names []string, next string
 	return names, next, nil
 }
 
-func (h serverWithHostname) queueURLs(names []string) []string {
+func (h hostAPI) queueURLs(names []string) []string {
 	out := []string{}
 	for _, name := range names {
 		out = append(out, h.queueURL(name))
@@ -130,7 +130,7 @@ func (h serverWithHostname) queueURLs(names []string) []string {
 	return out
 }
 
-func (h serverWithHostname) listQueues(in listQueuesInput) (any, *wire.Error) {
+func (h hostAPI) listQueues(in listQueuesInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	names, next, err := h.listQueueNames(in)
@@ -143,7 +143,7 @@ func (h serverWithHostname) listQueues(in listQueuesInput) (any, *wire.Error) {
 	}{h.queueURLs(names), next}, nil
 }
 
-func (h serverWithHostname) deleteQueue(in queueAdminInput) (any, *wire.Error) {
+func (h hostAPI) deleteQueue(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -155,7 +155,7 @@ func (h serverWithHostname) deleteQueue(in queueAdminInput) (any, *wire.Error) {
 	return nil, nil
 }
 
-func (h serverWithHostname) purgeQueue(in queueAdminInput) (any, *wire.Error) {
+func (h hostAPI) purgeQueue(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -262,7 +262,7 @@ func (s *Server) normalizeAttribute(q *queue, name, v string) (string, *wire.Err
 	return "", apiError("InvalidAttributeName", "Unknown Attribute %s.", name)
 }
 
-func (h serverWithHostname) setQueueAttributes(in queueAdminInput) (any, *wire.Error) {
+func (h hostAPI) setQueueAttributes(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -277,7 +277,7 @@ func (h serverWithHostname) setQueueAttributes(in queueAdminInput) (any, *wire.E
 	return nil, nil
 }
 
-func (h serverWithHostname) getQueueAttributes(in queueAdminInput) (any, *wire.Error) {
+func (h hostAPI) getQueueAttributes(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)

@@ -132,8 +132,8 @@ func (in receiveInput) checkAttemptID() *wire.Error {
 // replayReceiveAttempt gives a retried call the same messages and handles as the first,
 // and restarts their visibility timeout.
 // This works for five minutes, while all of them are in flight and unchanged. Otherwise the call counts as new.
-func (q *queue) replayReceiveAttempt(p *receiveCall, now time.Time) []*message {
-	a, known := q.attempts[p.input.ReceiveRequestAttemptID]
+func (q *queue) replayReceiveAttempt(p *longPoll, now time.Time) []*message {
+	a, known := q.attempts[p.in.ReceiveRequestAttemptID]
 	if !known || now.Sub(a.at) >= dedupInterval {
 		return nil
 	}
@@ -154,8 +154,8 @@ func (q *queue) replayReceiveAttempt(p *receiveCall, now time.Time) []*message {
 }
 
 // cacheReceiveAttempt stores an attempt, and forgets those older than five minutes.
-func (q *queue) cacheReceiveAttempt(p *receiveCall, got []*message, now time.Time) {
-	id := p.input.ReceiveRequestAttemptID
+func (q *queue) cacheReceiveAttempt(p *longPoll, got []*message, now time.Time) {
+	id := p.in.ReceiveRequestAttemptID
 	if !q.fifo || id == "" || len(got) == 0 {
 		return
 	}

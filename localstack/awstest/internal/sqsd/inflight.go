@@ -97,19 +97,19 @@ func (q *queue) changeVisibility(e receiptHandleInput, now time.Time) *wire.Erro
 	return nil
 }
 
-func (h serverWithHostname) deleteMessage(in receiptHandleInput) (any, *wire.Error) {
+func (h hostAPI) deleteMessage(in receiptHandleInput) (any, *wire.Error) {
 	return h.applyToHandle(in, deleteBatchEntry)
 }
 
-func (h serverWithHostname) changeVisibility(in receiptHandleInput) (any, *wire.Error) {
+func (h hostAPI) changeVisibility(in receiptHandleInput) (any, *wire.Error) {
 	return h.applyToHandle(in, changeVisibilityEntry)
 }
 
-func (h serverWithHostname) deleteMessageBatch(in batchInput[receiptHandleInput]) (any, *wire.Error) {
+func (h hostAPI) deleteMessageBatch(in batchInput[receiptHandleInput]) (any, *wire.Error) {
 	return h.applyToHandles(in, deleteBatchEntry)
 }
 
-func (h serverWithHostname) changeVisibilityBatch(in batchInput[receiptHandleInput]) (any, *wire.Error) {
+func (h hostAPI) changeVisibilityBatch(in batchInput[receiptHandleInput]) (any, *wire.Error) {
 	return h.applyToHandles(in, changeVisibilityEntry)
 }
 
@@ -121,7 +121,7 @@ func changeVisibilityEntry(q *queue, e receiptHandleInput) *wire.Error {
 	return q.changeVisibility(e, time.Now())
 }
 
-func (h serverWithHostname) applyToHandle(
+func (h hostAPI) applyToHandle(
 	in receiptHandleInput, f func(*queue, receiptHandleInput) *wire.Error,
 ) (any, *wire.Error) {
 	h.mu.Lock()
@@ -133,7 +133,7 @@ func (h serverWithHostname) applyToHandle(
 	return nil, err
 }
 
-func (h serverWithHostname) applyToHandles(
+func (h hostAPI) applyToHandles(
 	in batchInput[receiptHandleInput], f func(*queue, receiptHandleInput) *wire.Error,
 ) (any, *wire.Error) {
 	h.mu.Lock()

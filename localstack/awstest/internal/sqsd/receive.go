@@ -43,9 +43,9 @@ func (in receiveInput) check() *wire.Error {
 	return in.checkAttributeNames()
 }
 
-// receiveCall is one ReceiveMessage. Unset fields take the queue's settings when the poll starts.
-type receiveCall struct {
-	input      receiveInput
+// longPoll is one ReceiveMessage. Unset fields take the queue's settings when the poll starts.
+type longPoll struct {
+	in         receiveInput
 	limit      int
 	visibility time.Duration
 	deadline   time.Time // when to return empty
@@ -53,11 +53,11 @@ type receiveCall struct {
 }
 
 // receiveMessage waits for messages until the poll's time is over, or the client is gone.
-func (h serverWithHostname) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
+func (h hostAPI) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
 	if err := in.check(); err != nil {
 		return nil, err
 	}
-	p := &receiveCall{input: in}
+	p := &longPoll{in: in}
 	for ctx.Err() == nil { // a message taken for a client that is gone would stay hidden
 		got, changed, next, err := h.tryReceive(p)
 		if err != nil {
@@ -83,11 +83,11 @@ func (h serverWithHostname) receiveMessage(ctx context.Context, in receiveInput)
 
 // tryReceive takes the visible messages. If there are none, try again when changed is closed, or at next.
 func (s *Server) tryReceive(
-	p *receiveCall,
+	p *longPoll,
 ) (got []receivedMessage, changed <-chan struct{}, next time.Time, apiErr *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q, apiErr := s.queueByURL(p.input.QueueUrl)
+	q, apiErr := s.queueByURL(p.in.QueueUrl)
 	if apiErr != nil {
 		return nil, nil, time.Time{}, apiErr
 	}
@@ -107,25 +107,25 @@ func (s *Server) tryReceive(
 		q.cacheReceiveAttempt(p, list, now)
 	}
 	for _, m := range list {
-		got = append(got, m.toReceived(q, p.input, s.account))
+		got = append(got, m.toReceived(q, p.in, s.account))
 	}
 	return got, q.changeSignal(), q.nextVisibleAt(), nil
 }
 
-func (c *receiveCall) start(q *queue, now time.Time) {
+func (p *longPoll) start(q *queue, now time.Time) {
 	wait := q.durationAttribute("ReceiveMessageWaitTimeSeconds")
-	if c.input.WaitTimeSeconds != nil {
-		wait = time.Duration(*c.input.WaitTimeSeconds) * time.Second
+	if p.in.WaitTimeSeconds != nil {
+		wait = time.Duration(*p.in.WaitTimeSeconds) * time.Second
 	}
-	c.deadline = now.Add(wait)
-	c.long = wait > 0
-	c.visibility = q.durationAttribute("VisibilityTimeout")
-	if c.input.VisibilityTimeout != nil {
-		c.visibility = time.Duration(*c.input.VisibilityTimeout) * time.Second
+	p.deadline = now.Add(wait)
+	p.long = wait > 0
+	p.visibility = q.durationAttribute("VisibilityTimeout")
+	if p.in.VisibilityTimeout != nil {
+		p.visibility = time.Duration(*p.in.VisibilityTimeout) * time.Second
 	}
-	c.limit = 1
-	if c.input.MaxNumberOfMessages != nil {
-		c.limit = *c.input.MaxNumberOfMessages
+	p.limit = 1
+	if p.in.MaxNumberOfMessages != nil {
+		p.limit = *p.in.MaxNumberOfMessages
 	}
 }
 

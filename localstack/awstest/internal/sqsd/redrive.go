@@ -102,7 +102,7 @@ type moveTaskOutput struct {
 }
 
 // startMessageMoveTask redrives dead letters. It finishes at once, whatever rate was requested.
-func (h serverWithHostname) startMessageMoveTask(in moveTaskInput) (any, *wire.Error) {
+func (h hostAPI) startMessageMoveTask(in moveTaskInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	source, target, err := h.moveTaskQueues(in)

@@ -36,7 +36,7 @@ type sendOutput struct {
 	SequenceNumber               string `json:",omitempty"`
 }
 
-func (h serverWithHostname) sendMessage(in sendInput) (any, *wire.Error) {
+func (h hostAPI) sendMessage(in sendInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -151,7 +151,7 @@ func (q *queue) deliveryDelay(in sendInput) (time.Duration, *wire.Error) {
 	}
 }
 
-func (h serverWithHostname) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error) {
+func (h hostAPI) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
