@@ -187,11 +187,12 @@ func loadRecord(ctx context.Context, eng *engine.Engine, key dedupe.Key) (rec st
 	return rec, err
 }
 
-// retryStoreCall repeats f until it succeeds or fails permanently, or until ctx ends.
+// retryStoreCall repeats f until it succeeds or fails permanently, or until ctx ends. A store that ends its goroutine
+// is not called again: that is how a test stops, and how consumertest crashes a worker.
 func retryStoreCall(ctx context.Context, f func() error) (tries int, err error) {
 	for pause := 200 * time.Millisecond; ; pause *= 2 {
 		tries++
-		if err = catchStorePanic(f); err == nil || isPermanentError(err) {
+		if err = catchStorePanic(f); err == nil || isPermanentError(err) || errors.Is(err, safecall.ErrGoexit) {
 			return tries, err
 		}
 		if !retry.Sleep(ctx, pause) {
