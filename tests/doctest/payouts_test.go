@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// This file runs the wrong code of docs/payouts.md. The right code and its tests are in examples/payout/pay.
+// This file runs two mistakes with payouts from docs/mistakes.md.
 
 func TestReleaseAfterAnyErrorFreesMoneyThatHasLeft(t *testing.T) {
 	t.Parallel()

@@ -12,56 +12,63 @@ import (
 	"github.com/claimonce/claimonce/examples/payout/pay"
 )
 
-// fakeProviders is a wallet and a bank. Like the real ones, it stores each key but executes a repeated key again.
-type fakeProviders struct {
-	stub
+// fakeBank stores each reference, but executes a repeated one again, like the real bank.
+type fakeBank struct {
+	pay.Bank
 
-	entries, keys []string
+	references []string
 }
 
-func (b *fakeProviders) enter(entry, key string) (id string, _ error) {
-	b.entries, b.keys = append(b.entries, entry), append(b.keys, key)
-	return key, nil
-}
-
-func (b *fakeProviders) Reserve(_ context.Context, key string, _ pay.Payout) (string, error) {
-	return b.enter("reserve", key)
-}
-
-func (b *fakeProviders) Release(_ context.Context, key, _ string) (string, error) {
-	return b.enter("release", key)
-}
-
-func (b *fakeProviders) Transfer(_ context.Context, key string, o pay.Order) (string, error) {
+func (b *fakeBank) Transfer(ctx context.Context, reference string, o pay.Order) (string, error) {
+	if err := ctx.Err(); err != nil {
+		return "", err
+	}
 	if o.Account == "closed" {
 		return "", dedupe.Permanent(errors.New("the account is closed"))
 	}
-	return b.enter("transfer", key)
+	b.references = append(b.references, reference)
+	return "tr-" + reference, nil
 }
 
-func (b *fakeProviders) Find(_ context.Context, _, key string) (id string, found bool, err error) {
-	return key, slices.Contains(b.keys, key), nil
+func (b *fakeBank) Find(_ context.Context, reference string) (id string, found bool, err error) {
+	return "tr-" + reference, slices.Contains(b.references, reference), nil
 }
 
-func TestEveryCrashPaysOrReversesOnce(t *testing.T) {
+// stubTable has one requested payout.
+type stubTable struct {
+	pay.Table
+
+	order pay.Order
+}
+
+func (s stubTable) Get(ctx context.Context, _ string) (pay.Payout, error) {
+	return pay.Payout{Order: s.order, Status: pay.Requested}, ctx.Err()
+}
+
+func (stubTable) Save(ctx context.Context, _ pay.Payout) error { return ctx.Err() }
+
+func TestEveryCrashOrdersOneTransfer(t *testing.T) {
 	t.Parallel()
+	order := pay.Order{PayoutID: "p-17", Try: 1, Account: "ann", Cents: 1200}
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
-		b := &fakeProviders{}
-		s := &pay.Service{Wallet: b, Bank: b, MaxLatency: 2 * time.Minute, WatchQueue: "watches"}
-		w.Run(s.PayoutWorker(nil, nil, nil),
-			consumertest.Message("p-1", pay.Payout{Account: "open", Cents: 1200}),
-			consumertest.Message("p-2", pay.Payout{Account: "closed", Cents: 1200}))
-		want := []string{"reserve", "transfer", "reserve", "release"}
-		paid, declined := w.Outcomes[0], w.Outcomes[1]
-		if declined.Status == consumertest.Unknown { // The interrupted transfer may have paid, so the hold must stay.
-			want = want[:3]
+		bank := &fakeBank{}
+		s := &pay.Service{Table: stubTable{order: order}, Bank: bank, MaxLatency: 2 * time.Minute}
+		m := consumertest.Message(order.Key().ID, order)
+		if end := w.Run(s.Worker(nil, nil), m, m); end != consumertest.Completed || len(bank.references) != 1 {
+			t.Errorf("got %s with %d transfers, want completed with 1", end, len(bank.references))
 		}
-		for _, m := range declined.Sent {
-			w.Run(s.WatchWorker(nil, nil), consumertest.Message(m.Key, m.Body))
-		}
-		if !slices.Equal(b.entries, want) || paid.Status != consumertest.Completed || len(paid.Sent) != 1 {
-			t.Errorf("got %v, %s and %d watch messages, want %v, completed and 1",
-				b.entries, paid.Status, len(paid.Sent), want)
+	})
+}
+
+func TestNoCrashCompletesADeclinedOrder(t *testing.T) {
+	t.Parallel()
+	order := pay.Order{PayoutID: "p-17", Try: 1, Account: "closed", Cents: 1200}
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		s := &pay.Service{Table: stubTable{order: order}, Bank: &fakeBank{}, MaxLatency: 2 * time.Minute}
+		end := w.Run(s.Worker(nil, nil), consumertest.Message(order.Key().ID, order))
+		// A decline after a crash does not prove that the interrupted request had no effect.
+		if end != consumertest.DeadLettered && end != consumertest.Unknown {
+			t.Errorf("got %s, want a dead letter or an unknown outcome", end)
 		}
 	})
 }

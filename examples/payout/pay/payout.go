@@ -1,58 +1,104 @@
+// Package pay sends payouts through a bank that ignores idempotency keys, responds "pending", and reports the outcome
+// days later. Copy it, implement [Bank], and keep either dynamo.go or postgres.go. docs/payouts.md explains it.
+//
+// claimonce makes sure that each try orders at most one transfer. The payouts table makes sure that a new try begins
+// only after the previous one has failed.
 package pay
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
+	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
-// A Payout is the body of a message.
+// The operation names are part of each stored key, so never change them.
+const (
+	Operation        = "payout"         // orders a transfer
+	RequestOperation = "request-payout" // stores the message that asks for it
+)
+
+// The errors that an API reports to its client, as 400, 404 and 409.
+var (
+	ErrInvalid  = errors.New("a payout needs an id, an account and a positive amount")
+	ErrNotFound = errors.New("no such payout")
+	ErrConflict = errors.New("the payout is not in the expected state")
+)
+
+// A Status says how far a try has come.
+type Status string
+
+// Within one try, the status only moves down this list.
+const (
+	Requested Status = "requested" // The bank may or may not have the order.
+	Pending   Status = "pending"   // The bank has accepted the order.
+	Paid      Status = "paid"      // The bank has sent the money.
+	Failed    Status = "failed"    // The bank has declined the order, or the money has come back.
+)
+
+// An Order is one try to pay a payout. It is the body of the worker's message.
+type Order struct {
+	PayoutID string `json:"payout_id"`
+	Try      int    `json:"try"`
+	Account  string `json:"account"`
+	Cents    int64  `json:"cents"`
+}
+
+// Key returns the idempotency key. Each try has its own, or the worker would skip the second try as a duplicate.
+func (o Order) Key() dedupe.Key {
+	return dedupe.Key{Operation: Operation, ID: fmt.Sprintf("%s:%d", o.PayoutID, o.Try)}
+}
+
+// Labels shows the amount to operators.
+func (o Order) Labels() map[string]string {
+	return map[string]string{"cents": strconv.FormatInt(o.Cents, 10)}
+}
+
+// A Payout is a row of the payouts table. It describes the latest try.
 type Payout struct {
-	Account string `json:"account"`
-	Cents   int64  `json:"cents"`
+	Order
+
+	Status      Status    `json:"status"`
+	TransferID  string    `json:"transfer_id"` // empty until the bank is known to have accepted the order
+	RequestedAt time.Time `json:"requested_at"`
+	Version     int       `json:"version"` // how often the row had been saved when it was read
 }
 
-// Labels are stored with the claim. Operators and lookup functions see them.
-func (p Payout) Labels() map[string]string {
-	return map[string]string{"account": p.Account, "cents": strconv.FormatInt(p.Cents, 10)}
+// IsOpen reports whether the payout still waits for its outcome.
+func (p Payout) IsOpen() bool { return p.Status == Requested || p.Status == Pending }
+
+// A Table stores payouts, with optimistic locking.
+type Table interface {
+	// Get returns the latest version of a row, or ErrNotFound. It must not read from a replica or a cache.
+	Get(ctx context.Context, id string) (Payout, error)
+	// Save writes the row and increments its version. It returns ErrConflict unless the stored version is p.Version.
+	Save(ctx context.Context, p Payout) error
+	// SaveAndSend is Save with an outbox message in the same transaction. Version 0 inserts the row.
+	SaveAndSend(ctx context.Context, p Payout, key dedupe.Key, message dedupe.OutboxMessage) error
+	// ListOpen returns the ids of the requested and pending payouts.
+	ListOpen(ctx context.Context) ([]string, error)
 }
 
-// errNoHoldID stops a payout whose hold could never be ended.
-// A lookup function or an operator can complete a step without an id.
-var errNoHoldID = errors.New("the money is reserved, but the hold has no id, so no transfer was ordered: " +
-	"release the hold in the wallet by hand")
+// A Transfer is an order that the bank has accepted.
+type Transfer struct {
+	Order // from the transfer's metadata
 
-// payout is the handler of the first operation. It ends when the bank has accepted or declined the transfer.
-func (s *Service) payout(ctx context.Context, op *dedupe.Operation, p Payout) (string, error) {
-	hold, err := dedupe.Step(ctx, op, "reserve", func(ctx context.Context, key string) (string, error) {
-		return s.Wallet.Reserve(ctx, key, p)
-	})
-	if err != nil {
-		return "", err
-	}
-	if hold == "" {
-		return "", dedupe.Permanent(errNoHoldID)
-	}
-	transfer, err := dedupe.Step(ctx, op, "transfer", func(ctx context.Context, key string) (string, error) {
-		return s.Bank.Transfer(ctx, key, Order{Payout: p, Hold: hold})
-	})
-	watch := Watch{Account: p.Account, Hold: hold, Transfer: transfer}
-	if errors.Is(err, dedupe.ErrDeclined) { // Only this proves that no money has left.
-		watch.Declined = true
-		return "declined", s.handOver(ctx, op, watch)
-	}
-	if err != nil {
-		return "", err
-	}
-	return "accepted", s.handOver(ctx, op, watch)
+	ID        string
+	Reference string
+	Status    Status // Paid, Failed if the transfer can never pay, and Pending for every other status of the bank
 }
 
-// handOver leaves the hold to the second operation.
-func (s *Service) handOver(ctx context.Context, op *dedupe.Operation, w Watch) error {
-	body, _ := json.Marshal(w) // Strings and a bool cannot fail.
-	return outbox.Send(ctx, op, dedupe.OutboxMessage{To: s.WatchQueue, Key: w.Key(), Body: body})
+// A Bank is your client of the bank's API.
+type Bank interface {
+	// Transfer makes one request. It wraps its error in dedupe.Permanent only if the bank has declined the order.
+	Transfer(ctx context.Context, reference string, o Order) (id string, err error)
+	// Find searches the transfers of every status. It returns an error unless it is sure of its result.
+	Find(ctx context.Context, reference string) (id string, found bool, err error)
+	// Get returns a transfer with its current status.
+	Get(ctx context.Context, id string) (Transfer, error)
+	// Statement returns the payouts' transfers that were ordered in the period, each once and with its current status.
+	Statement(ctx context.Context, from, to time.Time) ([]Transfer, error)
 }

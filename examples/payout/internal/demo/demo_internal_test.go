@@ -1,0 +1,121 @@
+package demo
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/examples/payout/pay"
+)
+
+// wantPaidOnce runs a scenario to its end. The event proves that the scenario took the intended path.
+func wantPaidOnce(t *testing.T, s scenario, event string) {
+	t.Helper()
+	withHarness(t, s, func(t *testing.T, h harness) {
+		must(t, h.run(t.Context()))
+		must(t, h.compareStatement(t.Context()))
+		want := report{Payouts: 1}
+		if s.outcome != pays {
+			want.PaidAgain = 1
+		}
+		if got, err := h.report(t.Context()); got != want || err != nil || !strings.Contains(h.events(), event) {
+			t.Errorf("got %+v and %v, want %+v and the event %q", got, err, want, event)
+		}
+	})
+}
+
+func TestEveryFaultWithEveryOutcomeAndWebhookPaysOnce(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	for _, f := range allFaults() {
+		for _, o := range []outcome{pays, failsLater, declines} {
+			for _, w := range []webhookTiming{once, early, twice, never} {
+				t.Run(fmt.Sprintf("%s, outcome %d, webhook %d", f, o, w), func(t *testing.T) {
+					wantPaidOnce(t, scenario{fault: f, outcome: o, webhook: w}, string(f))
+				})
+			}
+		}
+	}
+}
+
+func TestOperatorResolvesWhereNoLookupCan(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	wantPaidOnce(t, scenario{search: searchIsDown, fault: lostResponse}, "runs complete-step")
+	wantPaidOnce(t, scenario{search: searchIsDown, fault: lostRequest}, "runs allow-retry")
+	wantPaidOnce(t, scenario{outcome: declines, fault: lostRequest}, "runs allow-retry")
+}
+
+func TestLookupThatFindsNothingIsCaughtPayingTwice(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{search: searchFindsNothing, fault: lostResponse}, func(t *testing.T, h harness) {
+		must(t, h.run(t.Context()))
+		if got, err := h.report(t.Context()); got.DoubleEffects != 1 || got.err() == nil {
+			t.Errorf("got %+v and %v, want one double effect and a failure", got, err)
+		}
+		wantErrorText(t, h.compareStatement(t.Context()), `duplicate: order "p-17:1", transfer tr_1, transfer tr_2`)
+	})
+}
+
+func TestReportCountsAStuckPayout(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{search: searchIsDown, fault: lostRequest}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		if got, err := h.report(t.Context()); got != (report{Payouts: 1, Lost: 1, Unknown: 1}) {
+			t.Errorf("got %+v and %v, want one lost and unknown payout", got, err)
+		}
+	})
+}
+
+// This payout needs all three parts of Run: the relay sends it, the worker orders it, and the poll ends it.
+func TestServiceRunsWithItsDefaultSettings(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	withHarness(t, scenario{fault: crashAfterCommit, webhook: early}, func(t *testing.T, h harness) {
+		must(t, h.app.Request(t.Context(), payoutID, "ann", payoutCents))
+		source, err := h.newSource()
+		must(t, err)
+		table, bank, client, records := h.app.Table, h.bank, h.app.Dedupe, h.records
+		queueURL, secret, logger := h.app.QueueURL, h.app.WebhookSecret, h.app.Logger
+		requireOwner := func(next http.HandlerFunc) http.HandlerFunc { return next }
+		mux := http.NewServeMux()
+		ctx, stop := context.WithCancel(t.Context())
+		defer time.AfterFunc(6*time.Minute, stop).Stop()
+
+		payouts := &pay.Service{
+			Table: table, Bank: bank, Dedupe: client, QueueURL: queueURL,
+			WebhookSecret: secret, MaxLatency: 2 * time.Minute, Logger: logger,
+		}
+		mux.HandleFunc("POST /webhooks/bank", payouts.ServeWebhook)
+		mux.HandleFunc("GET /payouts/{id}", requireOwner(payouts.ServeStatus))
+		err = payouts.Run(ctx, source, records) // the worker, the outbox relay and the poll
+		must(t, err)
+
+		for path, want := range map[string]string{
+			"/payouts/p-17": `{"cents":1200,"status":"paid","try":1}`, "/payouts/p-18": "404 page not found",
+		} {
+			response := httptest.NewRecorder()
+			mux.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+			if got := strings.TrimSpace(response.Body.String()); got != want {
+				t.Errorf("%s: got %s, want %s", path, got, want)
+			}
+		}
+	})
+}
+
+func TestRunWithoutFlagsEndsWithTheCounts(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const want = "\n" + `{"payouts":6,"double_effects":0,"lost":0,"unknown":0,"paid_again":2}` + "\n"
+		var out strings.Builder
+		if err := RunExamples(t.Context(), &out); err != nil || !strings.HasSuffix(out.String(), want) {
+			t.Errorf("got %v and\n%s\nwant it to end with %s", err, &out, want)
+		}
+	})
+}

@@ -1,0 +1,144 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/examples/payout/pay"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+var errCrashed = errors.New("the process has crashed")
+
+func payoutIDOf(key dedupe.Key) string {
+	id, _, _ := strings.Cut(key.ID, ":")
+	return id
+}
+
+// faultySender sends each message twice, unless the scenario crashes the API first.
+type faultySender struct {
+	*sqs.Sender
+
+	bank *fakeBank
+}
+
+func (s faultySender) Send(ctx context.Context, batch store.OutboxBatch) error {
+	if s.bank.takeFault(payoutIDOf(batch.Key), crashAfterCommit) {
+		return errCrashed
+	}
+	return errors.Join(s.Sender.Send(ctx, batch), s.Sender.Send(ctx, batch))
+}
+
+// faultyTable logs each new status, unless the scenario crashes the API first.
+type faultyTable struct {
+	pay.Table
+
+	bank *fakeBank
+}
+
+func (t faultyTable) Save(ctx context.Context, p pay.Payout) error {
+	if !p.IsOpen() && t.bank.takeFault(p.PayoutID, crashInRefresh) {
+		return errCrashed
+	}
+	err := t.Table.Save(ctx, p)
+	if err == nil && p.Status != pay.Requested {
+		t.bank.logf(p.PayoutID, "status: %s (try %d)", p.Status, p.Try)
+	}
+	return err
+}
+
+// A process stands for one worker process. After its crash, its goroutines can write no record, settle no message and
+// order no transfer. For everybody else, that is the same as SIGKILL.
+type process struct {
+	crashed atomic.Bool
+	stop    context.CancelFunc
+}
+
+func (p *process) crash() error {
+	p.crashed.Store(true)
+	p.stop()
+	return errCrashed
+}
+
+// processBank is a process's connection to the bank.
+type processBank struct {
+	*fakeBank
+	*process
+
+	payoutIDs *sync.Map // by reference, also of requests that never arrived
+}
+
+func (b processBank) Transfer(ctx context.Context, reference string, o pay.Order) (string, error) {
+	b.payoutIDs.Store(reference, o.PayoutID)
+	if b.crashed.Load() || b.takeFault(o.PayoutID, crashBeforeOrder) {
+		return "", b.crash()
+	}
+	if b.takeFault(o.PayoutID, lostRequest) {
+		return "", context.DeadlineExceeded
+	}
+	id, err := b.fakeBank.Transfer(ctx, reference, o)
+	if b.takeFault(o.PayoutID, crashAfterOrder) {
+		return "", b.crash()
+	}
+	if b.takeFault(o.PayoutID, lostResponse) {
+		return "", context.DeadlineExceeded
+	}
+	return id, err
+}
+
+func (b processBank) Find(ctx context.Context, reference string) (id string, found bool, err error) {
+	value, _ := b.payoutIDs.Load(reference)
+	payoutID, _ := value.(string)
+	switch b.scenarios[payoutID].search {
+	case searchIsDown:
+		b.logf(payoutID, "lookup: the bank's search is down")
+		return "", false, errors.New("the search is down")
+	case searchWorks:
+		id, found, err = b.fakeBank.Find(ctx, reference)
+	case searchFindsNothing:
+	}
+	b.logf(payoutID, "lookup: found=%t", found)
+	return id, found, err
+}
+
+// processStore is a process's connection to claimonce's records.
+type processStore struct {
+	store.Store
+	*process
+}
+
+func (s processStore) CompareAndSwap(
+	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
+) (store.Record, error) {
+	if s.crashed.Load() {
+		return next, nil // Nothing is written. After an error, the client would keep trying for a while.
+	}
+	return s.Store.CompareAndSwap(ctx, key, expect, next)
+}
+
+// processSource is a process's connection to the queue. After a crash, its messages wait for the visibility timeout.
+type processSource struct {
+	queue.Source
+	*process
+}
+
+func (s processSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (moved bool, err error) {
+	if s.crashed.Load() {
+		return false, nil
+	}
+	d.Delay = min(d.Delay, maxRedeliveryDelay)
+	return s.Source.Settle(ctx, m, d)
+}
+
+func (s processSource) Extend(ctx context.Context, m *queue.Message) error {
+	if s.crashed.Load() {
+		return nil
+	}
+	return s.Source.Extend(ctx, m)
+}

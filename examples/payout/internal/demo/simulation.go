@@ -1,0 +1,206 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/examples/payout/pay"
+	"github.com/claimonce/claimonce/store"
+)
+
+// These times are short, so that the demonstration ends soon. In production, keep the library's defaults.
+const (
+	lease              = 3 * time.Second
+	maxClockSkew       = 2 * time.Second
+	maxLatency         = time.Second
+	maxRedeliveryDelay = 2 * time.Second
+	runTimeout         = 5 * time.Minute // after which unpaid payouts count as lost
+)
+
+const (
+	workerProcesses = 3
+	payoutCents     = 1200
+)
+
+// A simulation holds everything that survives a crash.
+type simulation struct {
+	app       *pay.Service
+	bank      *fakeBank
+	records   store.Store
+	sqs       *awssqs.Client
+	payoutIDs sync.Map // see processBank
+}
+
+func newSimulation(ctx context.Context, open openDatabaseFunc, scenarios ...scenario) (*simulation, error) {
+	sim := &simulation{bank: newFakeBank(scenarios), sqs: awssqs.NewFromConfig(newEmbeddedAWS())}
+	queueURL, err := createQueue(ctx, sim.sqs)
+	if err != nil {
+		return nil, err
+	}
+	cfg := shortLeaseConfig()
+	cfg.Sender = faultySender{sqs.NewSender(sqs.SenderConfig{Client: sim.sqs}), sim.bank}
+	db, err := open(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	sim.records = db.records
+	sim.app = &pay.Service{
+		Table: faultyTable{db.table, sim.bank}, Bank: sim.bank, Dedupe: db.client, QueueURL: queueURL,
+		WebhookSecret: []byte(signingKey), MaxLatency: maxLatency, Logger: cfg.Logger,
+	}
+	sim.bank.webhook = sim.app.ServeWebhook
+	return sim, nil
+}
+
+func shortLeaseConfig() dedupe.Config {
+	return dedupe.Config{Lease: lease, MaxClockSkew: maxClockSkew, Logger: slog.New(slog.DiscardHandler)}
+}
+
+// run requests each payout twice, and returns when all are paid.
+func (sim *simulation) run(ctx context.Context) error {
+	relay, err := outbox.NewRelay(sim.app.Dedupe, pay.RequestOperation)
+	if err != nil {
+		return err
+	}
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	background.Go(func() { relay.Run(ctx) })
+	for range workerProcesses {
+		background.Go(func() { stop(sim.superviseWorker(ctx)) })
+	}
+	for id := range sim.bank.scenarios {
+		sim.bank.logf(id, "customer: requests the payout, with a double click")
+		if err := doubleClick(func() error { return sim.app.Request(ctx, id, "ann", payoutCents) }); err != nil {
+			return errors.Join(err, context.Cause(ctx))
+		}
+	}
+	return errors.Join(sim.advanceUntilPaid(ctx), context.Cause(ctx))
+}
+
+// advanceUntilPaid lets the poll, the bank, the customers and the operator act once a second.
+func (sim *simulation) advanceUntilPaid(ctx context.Context) error {
+	unpaid := maps.Clone(sim.bank.scenarios)
+	for start := time.Now(); len(unpaid) > 0 && sleep(ctx, time.Second); {
+		if time.Since(start) > runTimeout {
+			return fmt.Errorf("%d payouts are unpaid after %s", len(unpaid), runTimeout)
+		}
+		if err := sim.app.Poll(ctx); err != nil && !errors.Is(err, errCrashed) {
+			return err
+		}
+		for id := range unpaid {
+			p, err := sim.app.Table.Get(ctx, id)
+			if err != nil {
+				return err
+			}
+			if p.Status == pay.Paid {
+				delete(unpaid, id)
+			}
+			if err := sim.advance(ctx, p); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (sim *simulation) advance(ctx context.Context, p pay.Payout) error {
+	switch p.Status {
+	case pay.Requested:
+		return sim.resolveIfStuck(ctx, p.Order)
+	case pay.Pending:
+		for _, t := range sim.bank.transfersOf(p.PayoutID) {
+			if t.Status == pay.Pending {
+				sim.bank.finish(ctx, t)
+			}
+		}
+	case pay.Failed:
+		sim.bank.logf(p.PayoutID, "customer: corrects the account and pays again, with a double click")
+		return doubleClick(func() error { return sim.app.PayAgain(ctx, p.PayoutID, p.Try, "ann-new") })
+	case pay.Paid:
+	}
+	return nil
+}
+
+// doubleClick makes two concurrent calls, of which one must succeed.
+func doubleClick(call func() error) error {
+	result := make(chan error)
+	go func() { result <- call() }()
+	first := call()
+	if second := <-result; first != nil && second != nil {
+		return errors.Join(first, second)
+	}
+	return nil
+}
+
+// superviseWorker runs a worker until ctx ends, and starts a new one after each crash.
+func (sim *simulation) superviseWorker(ctx context.Context) error {
+	var processes sync.WaitGroup
+	defer processes.Wait()
+	for ctx.Err() == nil {
+		processCtx, stop := context.WithCancel(ctx)
+		failed := make(chan error, 1)
+		processes.Go(func() {
+			if err := sim.runWorker(processCtx, &process{stop: stop}); processCtx.Err() == nil {
+				failed <- err
+			}
+		})
+		select {
+		case <-processCtx.Done():
+		case err := <-failed:
+			stop()
+			return err
+		}
+	}
+	return nil
+}
+
+func (sim *simulation) runWorker(ctx context.Context, p *process) error {
+	source, err := sim.newSource()
+	if err != nil {
+		return err
+	}
+	app := *sim.app
+	app.Bank = processBank{sim.bank, p, &sim.payoutIDs}
+	cfg := app.Worker(processSource{source, p}, processStore{sim.records, p})
+	cfg.Workers = 1 // A crash then interrupts only the payout whose scenario asks for it.
+	cfg.DrainTimeout = time.Second
+	cfg.Dedupe = shortLeaseConfig()
+	cfg.Reconciler = reconcile.Config{
+		LookupTimeout: time.Second, MaxLookups: maxLookups, ScanInterval: reconcile.NeverScan,
+	}
+	return consumer.Run(ctx, cfg)
+}
+
+func (sim *simulation) newSource() (*sqs.Source, error) {
+	return sqs.New(sim.sqs, sim.app.QueueURL, sqs.Config{VisibilityTimeout: lease, WaitTime: time.Second})
+}
+
+// compareStatement first waits until the last order is old enough to be checked.
+func (sim *simulation) compareStatement(ctx context.Context) error {
+	sleep(ctx, maxRequestDelay)
+	return sim.app.CompareStatement(ctx, time.Now().Add(-48*time.Hour), time.Now())
+}
+
+// sleep reports whether the time has passed before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

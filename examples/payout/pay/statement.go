@@ -1,0 +1,51 @@
+package pay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/ops/admin"
+)
+
+// CompareStatement checks the bank's statement against the worker's records and the payouts table.
+// Its error names every difference.
+func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) error {
+	transfers, err := s.Bank.Statement(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	var problems []error
+	statement := admin.Statement{Scope: admin.Scope{Operation: Operation}, From: from, To: to, MaxLatency: s.MaxLatency}
+	for i, t := range transfers {
+		// A record says only that a transfer was ordered, so a failed transfer is an ordinary line here.
+		statement.Lines = append(statement.Lines, admin.StatementLine{Number: i + 1, Reference: t.Reference, ID: t.ID})
+		problems = append(problems, s.compareWithTable(ctx, t))
+	}
+	comparison, err := (&admin.Client{Dedupe: s.Dedupe}).Compare(ctx, statement)
+	for _, d := range comparison.Discrepancies {
+		problem := fmt.Errorf("%s: order %q", d.Kind, d.Key.ID)
+		for _, line := range d.Lines {
+			problem = fmt.Errorf("%w, transfer %s", problem, line.ID)
+		}
+		problems = append(problems, problem)
+	}
+	return errors.Join(append(problems, err)...)
+}
+
+// compareWithTable finds what the records cannot show: a return that was missed, or a failed try that paid after all.
+func (s *Service) compareWithTable(ctx context.Context, t Transfer) error {
+	p, err := s.Table.Get(ctx, t.PayoutID)
+	if err != nil {
+		return fmt.Errorf("transfer %s: %w", t.ID, err)
+	}
+	recorded := p.Status
+	if t.Try < p.Try {
+		recorded = Failed
+	}
+	if (t.Status == Paid && recorded == Failed) || (t.Status == Failed && recorded == Paid) {
+		return fmt.Errorf("order %q is %s at the bank, but %s in the table", t.Key().ID, t.Status, recorded)
+	}
+	return nil
+}

@@ -1,0 +1,107 @@
+package pay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+const (
+	pollInterval   = 5 * time.Minute
+	refreshTimeout = 10 * time.Second // so that one hanging request cannot stop the poll
+
+	// A payout is overdue if it still has the status this long after its request.
+	maxRequestedAge = time.Hour
+	maxPendingAge   = 5 * 24 * time.Hour
+)
+
+// Refresh brings a payout's status up to date. It moves no money, so it is safe to call at any time.
+// It returns [ErrConflict] if the row has changed meanwhile.
+func (s *Service) Refresh(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	stored, err := s.Table.Get(ctx, id)
+	if err != nil {
+		return err
+	}
+	p := stored
+	if p.Status == Requested {
+		if err := s.readOrderOutcome(ctx, &p); err != nil {
+			return err
+		}
+	}
+	if p.Status == Pending || p.Status == Paid { // A bank can return a transfer that it has paid.
+		transfer, err := s.Bank.Get(ctx, p.TransferID)
+		if err != nil {
+			return err
+		}
+		if transfer.Status == Paid || transfer.Status == Failed {
+			p.Status = transfer.Status
+		}
+	}
+	if p.Status == stored.Status {
+		return nil
+	}
+	return s.Table.Save(ctx, p)
+}
+
+// readOrderOutcome copies the bank's response from the worker's record into p, if there is one yet.
+func (s *Service) readOrderOutcome(ctx context.Context, p *Payout) error {
+	order, err := dedupe.StatusOf[string](ctx, s.Dedupe, p.Key())
+	if err != nil {
+		return err
+	}
+	switch {
+	case order.Phase == dedupe.PhaseFailed: // No other phase proves that no money has left.
+		p.Status = Failed
+	case order.ProviderIDs[Operation] != "":
+		p.Status = Pending
+		p.TransferID = order.ProviderIDs[Operation]
+	}
+	return nil
+}
+
+// Poll refreshes every open payout. Its error names each payout that is overdue or could not be refreshed.
+func (s *Service) Poll(ctx context.Context) error {
+	ids, err := s.Table.ListOpen(ctx)
+	if err != nil {
+		return err
+	}
+	var problems []error
+	for _, id := range ids {
+		if err := s.pollOne(ctx, id); err != nil {
+			problems = append(problems, fmt.Errorf("payout %s: %w", id, err))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+func (s *Service) pollOne(ctx context.Context, id string) error {
+	if err := s.Refresh(ctx, id); err != nil && !errors.Is(err, ErrConflict) {
+		return err
+	}
+	p, err := s.Table.Get(ctx, id)
+	if err != nil {
+		return err
+	}
+	age := time.Since(p.RequestedAt)
+	if (p.Status == Requested && age > maxRequestedAge) || (p.Status == Pending && age > maxPendingAge) {
+		return fmt.Errorf("overdue: try %d is still %s", p.Try, p.Status)
+	}
+	return nil
+}
+
+func (s *Service) pollPeriodically(ctx context.Context) {
+	for ctx.Err() == nil {
+		if err := s.Poll(ctx); err != nil && ctx.Err() == nil {
+			s.Logger.ErrorContext(ctx, "payouts need attention", "err", err)
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package pay
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+var errStaleOrder = errors.New("the payout no longer waits for this try")
+
+// Run runs the worker, the outbox relay and the poll until ctx ends or the worker fails.
+func (s *Service) Run(ctx context.Context, source queue.Source, records store.Store) error {
+	relay, err := outbox.NewRelay(s.Dedupe, RequestOperation)
+	if err != nil {
+		return err
+	}
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	background.Go(func() { relay.Run(ctx) })
+	background.Go(func() { s.pollPeriodically(ctx) })
+	return consumer.Run(ctx, s.Worker(source, records))
+}
+
+// Worker configures the consumer that orders the transfers.
+func (s *Service) Worker(source queue.Source, records store.Store) consumer.Config {
+	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
+		return s.Bank.Find(ctx, q.Key)
+	}
+	return consumer.Config{
+		Operation: Operation,
+		Source:    source,
+		Store:     records,
+		Handler:   consumer.Call(s.orderTransfer),
+		Recovery:  reconcile.Lookup(s.MaxLatency, find),
+		Timeout:   time.Minute,
+		Logger:    s.Logger,
+	}
+}
+
+func (s *Service) orderTransfer(ctx context.Context, key string, o Order) (id string, err error) {
+	// ReadOnly tells the step that these database calls are safe to repeat, and are not the payment.
+	if err := s.confirmOrder(provider.ReadOnly(ctx), o); err != nil {
+		return "", err
+	}
+	return s.Bank.Transfer(ctx, key, o)
+}
+
+// confirmOrder rejects a try that the table shows as ended. Otherwise an operator who retries a declined order would
+// pay a customer who has already used PayAgain.
+func (s *Service) confirmOrder(ctx context.Context, o Order) error {
+	p, err := s.Table.Get(ctx, o.PayoutID)
+	if err != nil {
+		return dedupe.NotCommitted(err)
+	}
+	if p.Order != o || p.Status != Requested {
+		return dedupe.Permanent(errStaleOrder)
+	}
+	// The new version stops a concurrent Refresh that has read an earlier decline, and is about to save Failed.
+	if err := s.Table.Save(ctx, p); err != nil {
+		return dedupe.NotCommitted(err)
+	}
+	return nil
+}
