@@ -26,6 +26,14 @@ func config(send func(context.Context, Email) error) consumer.Config {
 		Store:     dynamo.Table("claimonce"),
 		Handler:   consumer.Job(send),
 		Recovery:  dedupe.AtLeastOnce(), // If a worker dies in mid-job, the job runs again.
+		Observe:   logDuplicate,
+	}
+}
+
+// logDuplicate is optional. Duplicates are normal, so the worker skips them silently.
+func logDuplicate(_ context.Context, e consumer.Event) {
+	if e.Replayed {
+		log.Printf("skipped a duplicate of %s", e.Key.ID)
 	}
 }
 

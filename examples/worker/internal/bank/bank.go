@@ -29,6 +29,9 @@ var (
 // Timeout is the longest time that a request can take.
 const Timeout = 300 * time.Millisecond
 
+// LostResponsePrefix marks a charge that the bank refunds without responding.
+const LostResponsePrefix = "ch_late_"
+
 // A RefundRequest asks for one refund.
 type RefundRequest struct {
 	Key       string // for [Bank.Void]
@@ -46,6 +49,9 @@ type journalEntry struct {
 // A Bank keeps its own journal of refunds. It pays twice if it is asked twice, so the journal shows what really
 // happened. It is safe for concurrent use.
 type Bank struct {
+	// OnLostResponse, if set, is called when the bank has paid a refund whose caller will see only a timeout.
+	OnLostResponse func(reference, id string)
+
 	mu       sync.Mutex
 	paid     []journalEntry
 	byKey    map[string]journalEntry
@@ -124,7 +130,10 @@ func (b *Bank) Refund(ctx context.Context, r RefundRequest) (id string, err erro
 		}
 	}
 	id, err = b.pay(r.Key, r.Reference)
-	if err == nil && strings.HasPrefix(r.Charge, "ch_late_") {
+	if err == nil && strings.HasPrefix(r.Charge, LostResponsePrefix) {
+		if b.OnLostResponse != nil {
+			b.OnLostResponse(r.Reference, id)
+		}
 		return "", errTimeout
 	}
 	return id, err

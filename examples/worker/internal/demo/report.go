@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"sync"
-	"text/tabwriter"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
@@ -22,34 +20,37 @@ import (
 
 // progressTracker counts the consumer's events and detects the end of the run.
 type progressTracker struct {
-	bar     *progressBar
+	show    *display
 	runName string // ends this run's keys; a server may hold messages of other runs
 
-	mu       sync.Mutex
-	counts   progressCounts
-	keys     map[dedupe.Key]bool
-	waiting  map[string]bool // sent, but not finished
-	finished map[string]bool // A message can finish before the sender learns its id.
-	unknown  map[dedupe.Key]bool
-	sending  bool
-	done     chan struct{}
-	isDone   bool
+	mu        sync.Mutex
+	counts    progressCounts
+	keys      map[dedupe.Key]bool
+	unsent    int                       // requests of the input that are not sent yet
+	sent      []string                  // the ids of this run's messages
+	waiting   map[string]bool           // sent, but not finished
+	finished  map[string]consumer.Event // A message can finish before the sender learns its id.
+	completed map[dedupe.Key]bool       // during this run, and not by an earlier one
+	unknown   map[dedupe.Key]bool
+	sending   bool
+	done      chan struct{}
+	isDone    bool
 }
 
 type progressCounts struct {
 	deliveries, runs, replayed, keyReuses, deadLettered int
 }
 
-func newProgressTracker(runName string, show *progressBar) *progressTracker {
+func newProgressTracker(runName string, total int, show *display) *progressTracker {
 	return &progressTracker{
-		bar: show, runName: runName, sending: true, done: make(chan struct{}),
-		keys: map[dedupe.Key]bool{}, unknown: map[dedupe.Key]bool{},
-		waiting: map[string]bool{}, finished: map[string]bool{},
+		show: show, runName: runName, unsent: total, sending: true, done: make(chan struct{}),
+		keys: map[dedupe.Key]bool{}, unknown: map[dedupe.Key]bool{}, completed: map[dedupe.Key]bool{},
+		waiting: map[string]bool{}, finished: map[string]consumer.Event{},
 	}
 }
 
 // onDelivery counts the end of one delivery.
-func (t *progressTracker) onDelivery(_ context.Context, e consumer.Event) {
+func (t *progressTracker) onDelivery(e consumer.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.counts.deliveries++
@@ -71,19 +72,22 @@ func (t *progressTracker) onDelivery(_ context.Context, e consumer.Event) {
 		t.keys[e.Key] = true
 	}
 	if final {
-		t.finished[e.MessageID] = true
+		t.finished[e.MessageID] = e
 		delete(t.waiting, e.MessageID)
 	}
 	t.updateProgressLocked()
 }
 
-// onTransition counts the unknown operations for the progress bar.
-func (t *progressTracker) onTransition(_ context.Context, o dedupe.Transition) {
+// onTransition notes which operations are unknown, and which complete.
+func (t *progressTracker) onTransition(o dedupe.Transition) {
 	if o.Err != nil {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if o.To == store.StateCompleted && o.From != o.To {
+		t.completed[o.Key] = true
+	}
 	if o.To == store.StateUnknown {
 		t.unknown[o.Key] = true
 	} else {
@@ -95,8 +99,10 @@ func (t *progressTracker) onTransition(_ context.Context, o dedupe.Transition) {
 func (t *progressTracker) markSent(ids []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.unsent -= len(ids)
+	t.sent = append(t.sent, ids...)
 	for _, id := range ids {
-		if !t.finished[id] {
+		if _, finished := t.finished[id]; !finished {
 			t.waiting[id] = true
 		}
 	}
@@ -111,7 +117,7 @@ func (t *progressTracker) markAllSent() {
 
 // updateProgressLocked is called with mu held.
 func (t *progressTracker) updateProgressLocked() {
-	t.bar.set(len(t.finished), t.counts, len(t.unknown))
+	t.show.setProgress(len(t.sent)-len(t.waiting), len(t.unknown))
 	if !t.isDone && !t.sending && len(t.waiting) == 0 {
 		t.isDone = true
 		close(t.done)
@@ -124,36 +130,29 @@ func (t *progressTracker) snapshot() (c progressCounts, keys []dedupe.Key, waiti
 	return t.counts, slices.Collect(maps.Keys(t.keys)), len(t.waiting)
 }
 
-// progressBar shows a run on a terminal, and nothing in a pipe.
-type progressBar struct {
-	out   io.Writer
-	total int
-}
-
-func newProgressBar(o options, stderr io.Writer, total int, where string) *progressBar {
-	if o.json || o.log || !isTerminal(stderr) {
-		stderr = io.Discard
+// totals counts each message of the input once, by how it ended. Messages left over from other runs are not counted.
+func (t *progressTracker) totals() messageTotals {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := messageTotals{input: len(t.sent) + t.unsent, unfinished: t.unsent, deadLetters: map[string]int{}}
+	// Event.Ran cannot tell the original from its duplicates: after a lost response, all copies end as replays.
+	uncounted := maps.Clone(t.completed)
+	for _, id := range t.sent {
+		e, finished := t.finished[id]
+		switch {
+		case !finished:
+			m.unfinished++
+		case e.Disposition == queue.DeadLettered:
+			m.deadLetters[explainDeadLetter(e.Reason)]++
+		case uncounted[e.Key]:
+			delete(uncounted, e.Key)
+			m.paid++
+		default:
+			m.duplicates++
+		}
 	}
-	fmt.Fprintf(stderr, "%d messages, %s\n", total, where)
-	return &progressBar{stderr, total}
+	return m
 }
-
-func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
-}
-
-// set overwrites the line. The spaces at its end cover a count that has become shorter.
-func (p *progressBar) set(finished int, c progressCounts, unknown int) {
-	fmt.Fprintf(p.out, "\r%d of %d done: %d runs, %d replayed, %d dead letters, %d unknown  ",
-		finished, p.total, c.runs, c.replayed, c.deadLettered, unknown)
-}
-
-func (p *progressBar) close() { fmt.Fprintln(p.out) }
 
 // runSummary compares the records with the provider's journal.
 type runSummary struct {
@@ -169,6 +168,8 @@ type runSummary struct {
 	Unknown       int     `json:"unknown"`
 	InFlight      int     `json:"in_flight"`
 	Seconds       float64 `json:"seconds"`
+
+	messages messageTotals
 }
 
 // summarize reads every record from the store, so that the result does not rest on the worker's own counts.
@@ -178,7 +179,7 @@ func summarize(
 	c, keys, waiting := watch.snapshot()
 	s := runSummary{
 		Deliveries: c.deliveries, HandlerRuns: c.runs, Replayed: c.replayed, Mismatched: c.keyReuses,
-		DeadLettered: c.deadLettered, InFlight: waiting,
+		DeadLettered: c.deadLettered, InFlight: waiting, messages: watch.totals(),
 	}
 	ids := map[string]bool{}
 	for _, key := range keys {
@@ -214,7 +215,7 @@ func (s runSummary) print(w io.Writer, asJSON bool) error {
 	} else {
 		s.printTable(w)
 	}
-	if s.DoubleEffects != 0 || s.Effects != s.Operations || s.InFlight != 0 || s.Unknown != 0 {
+	if !s.isConsistent() {
 		return fmt.Errorf("not every refund took effect once: "+
 			"%d effects for %d completed operations, %d double, %d unknown, %d in flight",
 			s.Effects, s.Operations, s.DoubleEffects, s.Unknown, s.InFlight)
@@ -222,24 +223,18 @@ func (s runSummary) print(w io.Writer, asJSON bool) error {
 	return nil
 }
 
+// isConsistent reports whether the records agree with the journal, and nothing is unresolved.
+func (s runSummary) isConsistent() bool {
+	return s.DoubleEffects == 0 && s.Effects == s.Operations && s.InFlight == 0 && s.Unknown == 0
+}
+
 func (s runSummary) printTable(w io.Writer) {
-	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	row := func(n int, what string) { fmt.Fprintf(tw, "%d\t %s\n", n, what) }
-	row(s.Deliveries, "deliveries of messages, in all")
-	row(s.HandlerRuns, "runs of the handler")
-	row(s.Operations, "operations completed")
-	row(s.Effects, "refunds in the provider's own journal, for these operations")
-	row(s.DoubleEffects, "of them more than once")
-	row(s.Failed, "operations failed: declined by the provider")
-	row(s.Replayed, "deliveries replayed from the stored result")
-	row(s.Mismatched, "deliveries rejected: a key reused for another request")
-	row(s.DeadLettered, "messages dead-lettered, with the reason")
-	row(s.Unknown, "operations of unknown outcome left")
-	row(s.InFlight, "messages or operations left in flight")
-	_ = tw.Flush()
-	fmt.Fprintf(w, "in %.1f seconds\n", s.Seconds)
-	if s.DoubleEffects == 0 && s.Effects == s.Operations {
-		fmt.Fprintf(w, "\nEvery refund took effect once: %d completed, %d in the provider's journal.\n",
-			s.Operations, s.Effects)
+	fmt.Fprintf(w, "\nTotals after %.0f seconds:\n", s.Seconds)
+	s.messages.print(w)
+	fmt.Fprintf(w, "\nThe store has %d completed refunds", s.Operations)
+	if earlier := s.Operations - s.messages.paid; earlier > 0 && s.isConsistent() {
+		fmt.Fprintf(w, " (%d from earlier runs)", earlier)
 	}
+	fmt.Fprintf(w, ", and the bank's own journal has %d.\n", s.Effects)
+	fmt.Fprintf(w, "Paid twice: %d. Outcome still unknown: %d.\n", s.DoubleEffects, s.Unknown)
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/worker/internal/bank"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -25,7 +26,7 @@ import (
 func Main(build ConfigBuilder) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := parseAndRun(ctx, build, os.Args[1:], os.Stdout, os.Stderr)
+	err := Run(ctx, build, os.Args[1:], os.Stdout, os.Stderr)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		os.Exit(2)
@@ -66,7 +67,8 @@ func (o options) validate() error {
 	return nil
 }
 
-func parseAndRun(ctx context.Context, build ConfigBuilder, args []string, stdout, stderr io.Writer) error {
+// Run is like [Main], but takes the flags and the output streams, and returns the error.
+func Run(ctx context.Context, build ConfigBuilder, args []string, stdout, stderr io.Writer) error {
 	var o options
 	fs := flag.NewFlagSet("worker", flag.ContinueOnError)
 	fs.SetOutput(stderr)
@@ -93,7 +95,7 @@ func parseAndRun(ctx context.Context, build ConfigBuilder, args []string, stdout
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q; all settings are flags, see -help", fs.Arg(0))
 	}
-	return run(ctx, build, o, stdout, stderr)
+	return runWithOptions(ctx, build, o, stdout, stderr)
 }
 
 // AppDependencies holds the parts that the demo gives to the application.
@@ -117,7 +119,7 @@ func shortenWaits(cfg *consumer.Config) {
 	cfg.Reconciler.LookupTimeout = 5 * time.Second
 }
 
-func run(ctx context.Context, build ConfigBuilder, o options, stdout, stderr io.Writer) (err error) {
+func runWithOptions(ctx context.Context, build ConfigBuilder, o options, stdout, stderr io.Writer) (err error) {
 	if o.runName == "" {
 		o.runName = newRunName()
 	}
@@ -134,8 +136,6 @@ func run(ctx context.Context, build ConfigBuilder, o options, stdout, stderr io.
 	if err != nil {
 		return err
 	}
-	show := newProgressBar(o, stderr, len(reqs), p.description)
-	watch := newProgressTracker(o.runName, show)
 	env := AppDependencies{Source: p.source, Store: p.store, Bank: provider, Logger: slog.New(slog.DiscardHandler)}
 	if o.log {
 		env.Logger = slog.New(slog.NewTextHandler(stderr, nil))
@@ -143,8 +143,13 @@ func run(ctx context.Context, build ConfigBuilder, o options, stdout, stderr io.
 	cfg := build(env)
 	shortenWaits(&cfg)
 	cfg.Workers = o.workers
-	cfg.Observe = watch.onDelivery
-	cfg.Dedupe.Observe = watch.onTransition
+	show := newDisplay(o, stdout, stderr, len(reqs))
+	show.printf("Sending %d refund requests (%s).\n", len(reqs), p.description)
+	show.printf("Some are duplicates or invalid. The bank is unreliable, and pays twice if it is called twice.\n")
+	watch := newProgressTracker(o.runName, len(reqs), show)
+	timeline := startTimeline(show, cfg.Operation, reqs)
+	provider.OnLostResponse = timeline.onLostResponse
+	observe(&cfg, watch, timeline)
 	w, err := consumer.New(cfg)
 	if err != nil {
 		return err
@@ -158,8 +163,20 @@ func run(ctx context.Context, build ConfigBuilder, o options, stdout, stderr io.
 		return err
 	}
 	s.Seconds = float64(time.Since(started).Milliseconds()) / 1000
-	show.close()
+	show.endProgress()
 	return s.print(stdout, o.json)
+}
+
+// observe passes the worker's events to the tracker and the timeline.
+func observe(cfg *consumer.Config, watch *progressTracker, timeline *refundTimeline) {
+	cfg.Observe = func(_ context.Context, e consumer.Event) {
+		timeline.onDelivery(e)
+		watch.onDelivery(e)
+	}
+	cfg.Dedupe.Observe = func(_ context.Context, t dedupe.Transition) {
+		timeline.onTransition(t)
+		watch.onTransition(t)
+	}
 }
 
 // runWorker sends the input and runs the worker until every message is acked or dead-lettered, or ctx ends.

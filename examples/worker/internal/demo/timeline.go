@@ -1,0 +1,83 @@
+package demo
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/examples/worker/internal/bank"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A refundTimeline prints what happens to one refund. Each line reports an event of the worker or the bank, so a run
+// against existing records shows only skipped messages.
+type refundTimeline struct {
+	show       *display
+	key        dedupe.Key
+	started    time.Time
+	reportWait sync.Once // A waiting message can be redelivered many times.
+}
+
+// startTimeline follows the first refund whose response will be lost, or else the first request.
+func startTimeline(show *display, operation string, reqs []inputMessage) *refundTimeline {
+	keyOf := func(m inputMessage) dedupe.Key {
+		id := m.Attributes[queue.DefaultKeyAttribute]
+		return dedupe.Key{Tenant: m.Attributes["Tenant"], Operation: operation, ID: id}
+	}
+	index := slices.IndexFunc(reqs, func(m inputMessage) bool {
+		return strings.HasPrefix(m.chargeID(), bank.LostResponsePrefix)
+	})
+	key := keyOf(reqs[max(index, 0)])
+	copies := 0
+	for _, m := range reqs {
+		if keyOf(m) == key {
+			copies++
+		}
+	}
+	show.printf("\nFollowing one refund (key %.8s..., copies sent: %d):\n", key.ID, copies)
+	return &refundTimeline{show: show, key: key, started: time.Now()}
+}
+
+func (r *refundTimeline) print(actor, action string) {
+	r.show.printf("%7.1fs  %-10s  %s\n", time.Since(r.started).Seconds(), actor, action)
+}
+
+func (r *refundTimeline) onLostResponse(reference, id string) {
+	if reference == r.key.StoreID() {
+		r.print("bank", "pays "+id+", but its response is lost")
+	}
+}
+
+func (r *refundTimeline) onTransition(t dedupe.Transition) {
+	if t.Key != r.key || t.Err != nil {
+		return
+	}
+	switch {
+	case t.From == t.To: // A renewed lease, for example.
+	case t.To == store.StateInProgress:
+		r.print("worker", "claims the key, and runs the handler")
+	case t.To == store.StateUnknown:
+		r.print("worker", "marks the refund unknown: a retry could pay twice")
+	case t.To == store.StateCompleted && t.From == store.StateUnknown:
+		r.print("reconciler", "finds the payment at the bank, and stores the result")
+	default:
+		r.print("store", "now has the refund as "+t.To.String())
+	}
+}
+
+func (r *refundTimeline) onDelivery(e consumer.Event) {
+	switch {
+	case e.Key != r.key:
+	case e.Disposition == queue.DeadLettered:
+		r.print("worker", "dead-letters the message: "+explainDeadLetter(e.Reason))
+	case e.Outcome == outcome.InProgress || e.Outcome == outcome.Pending:
+		r.reportWait.Do(func() { r.print("worker", "gets a duplicate, and makes it wait") })
+	case e.Disposition == queue.Acked && e.Replayed:
+		r.print("worker", "gets the message again, and skips it: already paid")
+	}
+}
