@@ -61,7 +61,7 @@ func (c *compareCommand) parseFlags(args []string) error {
 		`parts (crashes, sqs, kafka, dynamodb, postgres) or contenders ("sqs claimonce"), with commas between them`)
 	flags.StringVar(&c.brokers, "brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
 		"an Apache Kafka to use, host:port with commas; default: a fake in the server process")
-	flags.StringVar(&c.out, "out", "", "folder of the pages to update; default: the tables are only printed")
+	flags.StringVar(&c.out, "out", "", "folder of the page to update; default: the tables are only printed")
 	flags.StringVar(&c.profiles, "profiles", "",
 		"folder for a CPU profile of each contender; profiling costs a little itself")
 	return flags.Parse(args)
@@ -103,7 +103,7 @@ func (c *compareCommand) measureCosts(ctx context.Context, contenders []contest.
 	if c.out == "" {
 		return errors.Join(errs...)
 	}
-	// The pages show complete runs without added latency. An experiment or an interrupted run must not replace them.
+	// The page shows complete runs without added latency. An experiment or an interrupted run must not replace them.
 	usual := c.latency == 0 && c.receives == 0 && c.profiles == "" && ctx.Err() == nil
 	for _, transport := range contest.Transports() {
 		if usual && contest.HasAllContenders(figures, transport) {

@@ -106,7 +106,7 @@ func (s *scalingBenchmark) runSQS(ctx context.Context, numbers map[string][]int,
 		p.Processes = n
 		return p
 	})
-	byRecords := report.ScalingSeries{Title: "A table that is not empty", Of: "records before"}
+	byRecords := report.ScalingSeries{Title: "Table size", Of: "existing records"}
 	s.runSeries(ctx, byRecords, numbers["records"], func(n int) contest.RunPlan {
 		p := s.runPlanFor(64, 0)
 		p.Records = n
@@ -141,7 +141,7 @@ func (s *scalingBenchmark) runSeries(
 	ctx context.Context, of report.ScalingSeries, xs []int, plan func(int) contest.RunPlan,
 ) {
 	for _, x := range xs {
-		own := contest.FilterContenders(contest.BuiltinContenders(), "sqs loop,sqs claimonce$")
+		own := contest.FilterContenders(contest.BuiltinContenders(), "sqs hand-written loop,sqs claimonce$")
 		figures, failed := s.harness.RunRounds(ctx, own, s.Rounds, func(contest.Contender) contest.RunPlan {
 			return plan(x)
 		}, os.Stderr)

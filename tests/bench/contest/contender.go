@@ -32,9 +32,8 @@ const (
 func Transports() []string { return []string{SQS, Kafka, KafkaDynamoDB} }
 
 const (
-	lost = "a message whose handler fails, or whose process dies, " +
-		"is taken for a duplicate when it comes again, and is lost"
-	leased = "a message whose handler fails, or whose process dies, is lost if it comes again while its lease runs"
+	lost   = "loses a message after a handler error or a crash"
+	leased = "loses a message that is redelivered within its lease, after an error or a crash"
 )
 
 // BuiltinContenders lists the programs that need only this module and its dependencies.
@@ -42,20 +41,20 @@ const (
 func BuiltinContenders() []Contender {
 	return []Contender{
 		{
-			"loop by hand", SQS, "contenders/loop", "",
+			"hand-written loop", SQS, "contenders/loop", "",
 			"no renewal of lease or visibility, no unknown outcomes, no check for key reuse, no limit on attempts",
 			false,
 		},
 		{"claimonce", SQS, claimonce, "", "", false},
 		{
-			"franz-go by hand", Kafka, "contenders/kafkaloop", "",
-			"recognizes no duplicate; a slow record holds up its partition", false,
+			"hand-written franz-go loop", Kafka, "contenders/kafkaloop", "",
+			"no deduplication; a slow record holds up its partition", false,
 		},
 		{"claimonce, order by key", Kafka, claimonceKafka, task.OrderByKey, "", false},
 		{"claimonce, order by partition", Kafka, claimonceKafka, task.OrderByPartition, "", false},
 		{"claimonce, no order", Kafka, claimonceKafka, task.NoOrder, "", false},
 		{
-			"franz-go by hand", KafkaDynamoDB, "contenders/kafkaloop", "",
+			"hand-written franz-go loop", KafkaDynamoDB, "contenders/kafkaloop", "",
 			"no retries, no renewal of the lease, no unknown outcomes; a slow record holds up its partition", false,
 		},
 		{"claimonce, order by key", KafkaDynamoDB, claimonceKafka, task.OrderByKey, "", false},
@@ -78,20 +77,23 @@ const claimonce, claimonceKafka = "contenders/claimonce", "contenders/claimoncek
 func ThirdPartyContenders() []Contender {
 	return []Contender{
 		{"Watermill, Deduplicator", SQS, "peers/watermill", "", lost, false},
-		{"Watermill, completion by hand", SQS, "peers/watermill", task.CompletionByHand, leased, false},
+		{"Watermill, hand-written completion", SQS, "peers/watermill", task.HandWrittenCompletion, leased, false},
 		{"Benthos, dedupe", SQS, "peers/benthos", "", lost, false},
-		{"Benthos, completion by hand", SQS, "peers/benthos", task.CompletionByHand, leased, false},
+		{"Benthos, hand-written completion", SQS, "peers/benthos", task.HandWrittenCompletion, leased, false},
 		{
 			"Watermill, Deduplicator", Kafka, "peers/watermillkafka", "",
-			lost + "; what it has seen is forgotten with the process; one record of a partition at a time", false,
+			lost + "; forgets its keys on restart; one record of a partition at a time", false,
 		},
 		{
 			"Confluent parallel-consumer, by key", Kafka, "peers/parallelconsumer", "",
-			"recognizes no duplicate but what its committed positions tell; " +
-				"what runs while a partition is taken away runs twice", true,
+			"deduplicates only by committed offsets; " +
+				"a rebalance repeats running records", true,
 		},
 		{"Watermill, Deduplicator", KafkaDynamoDB, "peers/watermillkafka", "", lost, false},
-		{"Watermill, completion by hand", KafkaDynamoDB, "peers/watermillkafka", task.CompletionByHand, leased, false},
+		{
+			"Watermill, hand-written completion", KafkaDynamoDB, "peers/watermillkafka",
+			task.HandWrittenCompletion, leased, false,
+		},
 	}
 }
 

@@ -12,7 +12,7 @@ type ContenderStats struct {
 	CPU        float64 // microseconds
 	CPUMin     float64
 	CPUMax     float64
-	Throughput float64 // messages a second
+	Throughput float64 // messages per second
 	Mallocs    float64
 	Bytes      float64
 	Peak       float64 // MiB of the process

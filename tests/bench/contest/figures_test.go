@@ -52,7 +52,8 @@ func TestEveryContenderSaysWhatItLacks(t *testing.T) {
 		}
 	}
 	for wanted, n := range map[string]int{
-		"sqs claimonce": 1, "sqs loop,sqs claimonce": 2, "": len(contest.BuiltinContenders()), "nobody": 0,
+		"sqs claimonce": 1, "sqs hand-written loop,sqs claimonce": 2,
+		"": len(contest.BuiltinContenders()), "nobody": 0,
 	} {
 		if got := len(contest.FilterContenders(contest.BuiltinContenders(), wanted)); got != n {
 			t.Errorf("%q selects %d contenders, want %d", wanted, got, n)

@@ -191,7 +191,7 @@ func (h *Harness) RunRounds(
 				continue
 			}
 			runs[i] = append(runs[i], r)
-			fmt.Fprintf(progress, "round %d of %d: %-5s %-32s %7.1f µs CPU a message\n",
+			fmt.Fprintf(progress, "round %d of %d: %-5s %-35s %7.1f µs CPU per message\n",
 				round+1, rounds, all[i].Transport, all[i].Name, r.CPU*1e6/float64(r.Plan.Messages))
 		}
 	}

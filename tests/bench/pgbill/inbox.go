@@ -12,7 +12,7 @@ import (
 // inboxContender is what a team writes by hand: a row for each key, in the handler's transaction.
 func inboxContender() Contender {
 	return Contender{
-		Name: "inbox by hand", Table: "inbox",
+		Name: "hand-written inbox", Table: "inbox",
 		Lacks: "protects no effect outside the database; keeps no attempts, reasons or steps",
 		SetUp: func(ctx context.Context, pool *pgxpool.Pool) error {
 			_, err := pool.Exec(ctx, `CREATE TABLE inbox (operation text, key text, fingerprint bytea, result jsonb,

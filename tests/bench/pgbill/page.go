@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,37 +14,36 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
+	"github.com/claimonce/claimonce/tests/bench/report"
 )
 
 // Autovacuum looks every second instead of every minute, so that a short run meets it as a long one does.
 const serverOptions = "-c autovacuum_naptime=1 -c checkpoint_timeout=1h -c shared_buffers=128MB"
 
-const pageHeader = `# What a message costs PostgreSQL
+const contendersHeader = `PostgreSQL %s, with autovacuum, and %d messages per run.
+Each figure is per message, from one run.
 
-Written by ` + "`make bench-compare`" + `. [The benchmarks' README](../tests/bench/README.md#postgresql) explains the
-figures. PostgreSQL %s, with autovacuum, and %d messages a run. Each figure is for one message, from one run.
-
-## Beside an inbox and River
+### Compared with an inbox table and River
 
 Each contender inserts one business row exactly once for each key, with %d handlers at a time.
 
-| | round trips | commits | log, bytes | disk, bytes | limits |
+| | round trips | commits | WAL bytes | disk bytes | limits |
 |---|--:|--:|--:|--:|---|
 `
 
 const workloadsHeader = `
-## claimonce with other handlers
+### claimonce with other handlers
 
-| handler | fillfactor | updates | heap-only | log, bytes | disk, bytes |
+| handler | fillfactor | updates | heap-only | WAL bytes | disk bytes |
 |---|--:|--:|--:|--:|--:|
 `
 
-// Main starts a server, measures claimonce, the inbox and the peers, and prints the page.
+// Main starts a server, measures claimonce, the inbox and the peers, and prints the tables.
 func Main(ctx context.Context, args []string, peers ...Contender) error {
 	flags := flag.NewFlagSet("postgres", flag.ContinueOnError)
 	messages := flags.Int("messages", 10_000, "messages per run")
 	list := flags.String("fillfactors", "0", "comma-separated table fillfactors to try; 0 is claimonce's default")
-	out := flags.String("out", "", "folder for the page; default: it is only printed")
+	out := flags.String("out", "", "folder of benchmarks.md; default: the tables are only printed")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -64,16 +62,15 @@ func Main(ctx context.Context, args []string, peers ...Contender) error {
 	}
 	defer admin.Close()
 
-	var page bytes.Buffer
-	m, w := costMeter{admin: admin, messages: *messages}, io.MultiWriter(os.Stdout, &page)
+	var tables bytes.Buffer
+	m, w := costMeter{admin: admin, messages: *messages}, io.MultiWriter(os.Stdout, &tables)
 	if err := m.compareContenders(ctx, w, peers); err != nil {
 		return err
 	}
 	if err := m.measureWorkloads(ctx, w, fillfactors); err != nil || *out == "" {
 		return err
 	}
-	file := filepath.Join(*out, "comparison-postgres.md")
-	return os.WriteFile(file, page.Bytes(), 0o644) //nolint:gosec // a page for everybody
+	return report.UpdatePostgres(*out, tables.String())
 }
 
 func parseNumbers(list string) (numbers []int, err error) {
@@ -93,7 +90,7 @@ func (m costMeter) compareContenders(ctx context.Context, w io.Writer, peers []C
 	if err := m.admin.QueryRow(ctx, selectVersion).Scan(&version); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, pageHeader, version, m.messages, Handlers)
+	fmt.Fprintf(w, contendersHeader, version, m.messages, Handlers)
 	for _, c := range slices.Concat([]Contender{inboxContender(), claimonceContender(workloads()[0], 0)}, peers) {
 		b, err := m.measureContender(ctx, c)
 		if err == nil {
@@ -116,7 +113,7 @@ func (m costMeter) measureWorkloads(ctx context.Context, w io.Writer, fillfactor
 			if err != nil {
 				return fmt.Errorf("%s: %w", load.name, err)
 			}
-			setting := "as shipped"
+			setting := "default"
 			if fillfactor != 0 {
 				setting = strconv.Itoa(fillfactor)
 			}

@@ -3,19 +3,22 @@ package report
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 )
 
-// The hand-written pages in which a comparison replaces generated blocks.
-const (
-	comparisonPage  = "comparison.md"
-	performancePage = "performance.md"
-	scalingPage     = "scaling.md"
-)
+// pageName is the one page that all benchmarks write their blocks into.
+const pageName = "benchmarks.md"
 
-// replaceMarkdownBlocks replaces the named blocks of a page, and keeps all other text. So a run of one part cannot
+// UpdatePostgres replaces the tables of PostgreSQL in a folder's benchmarks.md.
+func UpdatePostgres(folder, tables string) error {
+	return replaceMarkdownBlocks(folder, map[string]string{"postgres": tables})
+}
+
+// replaceMarkdownBlocks replaces the named blocks of the page, and keeps all other text. So a run of one part cannot
 // destroy the figures of another. A block lies between the lines <!-- begin NAME --> and <!-- end NAME -->.
-func replaceMarkdownBlocks(file string, blocks map[string]string) error {
+func replaceMarkdownBlocks(folder string, blocks map[string]string) error {
+	file := filepath.Join(folder, pageName)
 	old, err := os.ReadFile(file) //nolint:gosec // the page that the command names
 	if err != nil {
 		return fmt.Errorf("reading the page: %w", err)

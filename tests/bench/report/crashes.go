@@ -2,7 +2,6 @@ package report
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -12,9 +11,9 @@ import (
 // CrashComparison are the results of one comparison of crashes, in the order of the tables' rows.
 type CrashComparison []crash.TrialResult
 
-// UpdatePage updates the tables of crashes in a folder's comparison.md.
+// UpdatePage updates the tables of crashes in a folder's benchmarks.md.
 func (c CrashComparison) UpdatePage(folder string) error {
-	return replaceMarkdownBlocks(filepath.Join(folder, comparisonPage), map[string]string{
+	return replaceMarkdownBlocks(folder, map[string]string{
 		"crashes":      c.summaryTable(),
 		"crash counts": c.outcomeCountTables(),
 	})
@@ -72,7 +71,7 @@ func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) str
 		parts = append(parts, "all paid once")
 	}
 	if c[i].SearchFirst {
-		parts = append(parts, "with a search by hand")
+		parts = append(parts, "with a hand-written search")
 	}
 	return strings.Join(parts, ", ")
 }
@@ -86,7 +85,7 @@ func (c CrashComparison) outcomeCountTables() string {
 		for _, o := range crash.Outcomes() {
 			fmt.Fprintf(&b, " %v |", o)
 		}
-		b.WriteString(" the refunds outside the first column |\n")
+		b.WriteString(" which refunds were affected |\n")
 		b.WriteString("|---|" + strings.Repeat("--:|", len(crash.Outcomes())) + "---|\n")
 		for _, r := range c {
 			if r.Provider != p {

@@ -23,40 +23,38 @@ type CostComparison struct {
 	Figures                            []contest.ContenderStats
 }
 
-// UpdatePage updates the figures of one transport in a folder: its block of comparison.md, and its plot. For SQS it
-// also updates the ratios in performance.md.
+// UpdatePage updates the figures of one transport in a folder: its block of benchmarks.md, and its plot. For SQS it
+// also updates the ratios.
 func (c CostComparison) UpdatePage(folder, transport string) error {
 	figures := c.statsFor(transport)
 	name := strings.ReplaceAll(strings.ToLower(transport), " ", "-")
 	plot := "comparison-" + name + ".svg"
-	title := "CPU of the client for each message over " + transport + ", µs"
+	title := "Worker CPU per message over " + transport + ", µs"
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n\n![%s](%s)\n\n", c.caption(transport), title, plot)
 	if err := costTable(&b, figures); err != nil {
 		return err
 	}
-	if err := replaceMarkdownBlocks(filepath.Join(folder, comparisonPage),
-		map[string]string{name: b.String()}); err != nil {
+	blocks := map[string]string{name: b.String()}
+	if transport == contest.SQS {
+		blocks["ratios"] = formatRatios(figures)
+	}
+	if err := replaceMarkdownBlocks(folder, blocks); err != nil {
 		return err
 	}
-	if err := saveFile(filepath.Join(folder, plot), drawCPUBars(title, figures)); err != nil ||
-		transport != contest.SQS {
-		return err
-	}
-	return replaceMarkdownBlocks(filepath.Join(folder, performancePage),
-		map[string]string{"ratios": formatRatios(figures)})
+	return saveFile(filepath.Join(folder, plot), drawCPUBars(title, figures))
 }
 
 // caption says how a transport's figures were measured. Each transport has its own, since it can be measured alone.
 func (c CostComparison) caption(transport string) string {
-	load := fmt.Sprintf("%d messages a run", c.Messages)
+	load := fmt.Sprintf("%d messages per run", c.Messages)
 	broker := "franz-go's fake broker"
 	if c.ApacheKafka {
 		broker = "Apache Kafka"
 	}
 	switch transport {
 	case contest.Kafka:
-		load = fmt.Sprintf("%d records a run, from %s", c.Records, broker)
+		load = fmt.Sprintf("%d records per run, from %s", c.Records, broker)
 	case contest.KafkaDynamoDB:
 		load += ", from " + broker
 	}
@@ -91,8 +89,8 @@ func (c CostComparison) statsFor(transport string) []contest.ContenderStats {
 // costTable compares each contender with the first.
 func costTable(w io.Writer, figures []contest.ContenderStats) error {
 	var b strings.Builder
-	b.WriteString("| | CPU µs a message (range) | of the first | messages/s | allocations | peak MiB | " +
-		"calls for 1,000 messages | write units | does not guarantee |\n" +
+	b.WriteString("| | CPU µs per message (range) | relative CPU | messages/s | allocations | peak MiB | " +
+		"calls per 1,000 messages | write units | limits |\n" +
 		"|---|---|---|---|---|---|---|---|---|\n")
 	for _, f := range figures {
 		fmt.Fprintf(&b, "| %s | %.1f (%.1f to %.1f) | %.2f | %.0f | %s | %.0f | %s | %s | %s |\n",
@@ -135,8 +133,10 @@ func formatRatios(figures []contest.ContenderStats) string {
 		return ""
 	}
 	var b strings.Builder
-	b.WriteString("| claimonce against | CPU a message | messages/s |\n|---|--:|--:|\n")
-	for _, name := range []string{"loop by hand", "Benthos, completion by hand", "Watermill, completion by hand"} {
+	b.WriteString("| claimonce relative to | CPU per message | messages/s |\n|---|--:|--:|\n")
+	for _, name := range []string{
+		"hand-written loop", "Benthos, hand-written completion", "Watermill, hand-written completion",
+	} {
 		if other, ok := byName[name]; ok {
 			fmt.Fprintf(&b, "| %s | %.2f | %.2f |\n", name, own.CPU/other.CPU, own.Throughput/other.Throughput)
 		}

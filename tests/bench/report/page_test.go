@@ -14,14 +14,13 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/report"
 )
 
-// publishedPages copies the real pages, so that the tests fail if one of them loses a block.
-func publishedPages(t *testing.T) (folder string) {
+// copyPublishedPage copies the real page, so that the tests fail if it loses a block.
+func copyPublishedPage(t *testing.T) (folder string) {
 	t.Helper()
 	folder = t.TempDir()
-	for _, name := range []string{"comparison.md", "performance.md", "scaling.md"} {
-		if err := os.WriteFile(filepath.Join(folder, name), []byte(read(t, "../../../docs", name)), 0o600); err != nil {
-			t.Fatal(err)
-		}
+	page := read(t, "../../../docs", "benchmarks.md")
+	if err := os.WriteFile(filepath.Join(folder, "benchmarks.md"), []byte(page), 0o600); err != nil {
+		t.Fatal(err)
 	}
 	return folder
 }
@@ -56,7 +55,7 @@ func without(page string, blocks ...string) string {
 
 func costs(transport string) report.CostComparison {
 	return report.CostComparison{Machine: "a machine", Rounds: 5, Figures: []contest.ContenderStats{
-		{Contender: contest.Contender{Name: "loop by hand", Transport: transport}, CPU: 200, Throughput: 10},
+		{Contender: contest.Contender{Name: "hand-written loop", Transport: transport}, CPU: 200, Throughput: 10},
 		{Contender: contest.Contender{Name: "claimonce", Transport: transport}, CPU: 300, Throughput: 5},
 		{
 			Contender: contest.Contender{Name: "a peer <&>", Transport: transport, Lacks: "nothing"},
@@ -84,13 +83,13 @@ func crashes() report.CrashComparison {
 
 func TestCostsGetATableAPlotAndRatios(t *testing.T) {
 	t.Parallel()
-	folder := publishedPages(t)
+	folder := copyPublishedPage(t)
 	if err := costs(contest.SQS).UpdatePage(folder, contest.SQS); err != nil {
 		t.Fatal(err)
 	}
-	wantIn(t, read(t, folder, "comparison.md"),
+	wantIn(t, read(t, folder, "benchmarks.md"),
 		"a machine", "(comparison-sqs.svg)", "| 50.0 (40.0 to 60.0) | 0.25 |", "| nothing |")
-	wantIn(t, read(t, folder, "performance.md"), "| loop by hand | 1.50 | 0.50 |")
+	wantIn(t, read(t, folder, "benchmarks.md"), "| hand-written loop | 1.50 | 0.50 |")
 	for d := xml.NewDecoder(strings.NewReader(read(t, folder, "comparison-sqs.svg"))); ; {
 		if _, err := d.Token(); errors.Is(err, io.EOF) {
 			return
@@ -103,7 +102,7 @@ func TestCostsGetATableAPlotAndRatios(t *testing.T) {
 func TestEachOutcomeOfACrashIsShownInItsColumn(t *testing.T) {
 	t.Parallel()
 	wantIn(t, crashes().String(),
-		"| careful | all paid once | all paid once, with a search by hand | – |",
+		"| careful | all paid once | all paid once, with a hand-written search | – |",
 		"| careless | – | – | **3 paid twice**, **4 lost**, 5 waiting for an operator, 6 dead letters |",
 		"| paid once | paid twice | lost | waiting for an operator | dead letters |",
 		"| careless | 9 | 3 | 4 | 5 | 6 | 9 killed before the call, 6 killed before the response, "+
@@ -117,7 +116,11 @@ func TestAPartRenewsOnlyItsOwnBlocks(t *testing.T) {
 		write  func(folder string) error
 	}{
 		{[]string{"crashes", "crash counts"}, crashes().UpdatePage},
-		{[]string{"sqs"}, func(folder string) error { return costs(contest.SQS).UpdatePage(folder, contest.SQS) }},
+		{[]string{"scaling"}, report.Scaling{Machine: "a machine"}.UpdatePage},
+		{[]string{"postgres"}, func(folder string) error { return report.UpdatePostgres(folder, "tables\n") }},
+		{[]string{"sqs", "ratios"}, func(folder string) error {
+			return costs(contest.SQS).UpdatePage(folder, contest.SQS)
+		}},
 		{[]string{"kafka"}, func(folder string) error {
 			return costs(contest.Kafka).UpdatePage(folder, contest.Kafka)
 		}},
@@ -126,12 +129,12 @@ func TestAPartRenewsOnlyItsOwnBlocks(t *testing.T) {
 		}},
 	}
 	for _, part := range parts {
-		folder := publishedPages(t)
-		before := read(t, folder, "comparison.md")
+		folder := copyPublishedPage(t)
+		before := read(t, folder, "benchmarks.md")
 		if err := part.write(folder); err != nil {
 			t.Fatal(err)
 		}
-		after := read(t, folder, "comparison.md")
+		after := read(t, folder, "benchmarks.md")
 		if after == before || without(after, part.blocks...) != without(before, part.blocks...) {
 			t.Errorf("got this page, want changes in %q and nowhere else:\n%s", part.blocks, after)
 		}
@@ -142,11 +145,11 @@ func TestAPageWithoutTheBlockStaysAsItIs(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
 	const page = "<!-- begin crashes -->\nA text that lacks the block's end.\n"
-	if err := os.WriteFile(filepath.Join(folder, "comparison.md"), []byte(page), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(folder, "benchmarks.md"), []byte(page), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	err := crashes().UpdatePage(folder)
-	if got := read(t, folder, "comparison.md"); err == nil || got != page {
+	if got := read(t, folder, "benchmarks.md"); err == nil || got != page {
 		t.Errorf("got %v and %q, want an error and the old page", err, got)
 	}
 }

@@ -31,12 +31,13 @@ type Scaling struct {
 	Series           []ScalingSeries
 }
 
-const scalingHeader = `%s. Medians of %d rounds of up to %d messages over SQS.
+const scalingHeader = `%s.
+Medians of %d rounds of up to %d messages over SQS.
 
-![Messages a second](scaling.svg)
+![Messages per second](scaling.svg)
 `
 
-// UpdatePage updates their block of scaling.md, and scaling.svg, in a folder.
+// UpdatePage updates their block of benchmarks.md, and scaling.svg, in a folder.
 func (s Scaling) UpdatePage(folder string) error {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, scalingHeader, s.Machine, s.Rounds, s.Messages)
@@ -51,8 +52,8 @@ func (s Scaling) UpdatePage(folder string) error {
 	}
 	return errors.Join(
 		saveFile(filepath.Join(folder, "scaling.svg"),
-			drawThroughputPanels("Messages a second", drawn)),
-		replaceMarkdownBlocks(filepath.Join(folder, scalingPage), map[string]string{"sqs": b.String()}),
+			drawThroughputPanels("Messages per second", drawn)),
+		replaceMarkdownBlocks(folder, map[string]string{"scaling": b.String()}),
 	)
 }
 
@@ -60,8 +61,8 @@ func (s Scaling) UpdatePage(folder string) error {
 func (s Scaling) Tables(w io.Writer) error {
 	var b bytes.Buffer
 	for _, one := range s.Series {
-		fmt.Fprintf(&b, "\n## %s\n\n| %s | | messages/s | CPU µs a message | calls of DynamoDB a message | "+
-			"peak MiB | start-up ms |\n|---|---|---|---|---|---|---|\n", one.Title, one.Of)
+		fmt.Fprintf(&b, "\n### %s\n\n| %s | | messages/s | CPU µs per message | DynamoDB calls per message | "+
+			"peak MiB | startup ms |\n|---|---|---|---|---|---|---|\n", one.Title, one.Of)
 		for _, p := range one.Points {
 			for _, f := range p.Figures {
 				calls := f.Calls["PutItem"] + f.Calls["UpdateItem"] + f.Calls["GetItem"]
@@ -89,14 +90,14 @@ func (t TenantScaling) String() string {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s.\nMedians of %d rounds of %d messages, with %d handlers.\n\n",
 		t.Machine, t.One.Runs, t.Messages, t.Workers)
-	b.WriteString("| | CPU µs a message (range) | of the first |\n|---|--:|--:|\n")
+	b.WriteString("| | CPU µs per message (range) | relative CPU |\n|---|--:|--:|\n")
 	for _, f := range []contest.ContenderStats{t.One, t.Many} {
 		fmt.Fprintf(&b, "| %s | %.0f (%.0f to %.0f) | %.2f |\n", f.Name, f.CPU, f.CPUMin, f.CPUMax, f.CPU/t.One.CPU)
 	}
 	return b.String()
 }
 
-// UpdatePage updates its block of scaling.md in a folder.
+// UpdatePage updates its block of benchmarks.md in a folder.
 func (t TenantScaling) UpdatePage(folder string) error {
-	return replaceMarkdownBlocks(filepath.Join(folder, scalingPage), map[string]string{"tenants": t.String()})
+	return replaceMarkdownBlocks(folder, map[string]string{"tenants": t.String()})
 }

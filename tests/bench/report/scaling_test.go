@@ -16,7 +16,7 @@ import (
 
 func TestScalingHasATableOfEachSeriesAndAPlotOfSome(t *testing.T) {
 	t.Parallel()
-	folder := publishedPages(t)
+	folder := copyPublishedPage(t)
 	points := func(throughputs ...float64) (out []report.ScalingPoint) {
 		for i, v := range throughputs {
 			out = append(out, report.ScalingPoint{X: 1 << i, Figures: []contest.ContenderStats{
@@ -31,17 +31,17 @@ func TestScalingHasATableOfEachSeriesAndAPlotOfSome(t *testing.T) {
 	s := report.Scaling{Machine: "a machine", Rounds: 3, Messages: 2000, Series: []report.ScalingSeries{
 		{Title: "drawn", Of: "handlers", Plot: true, Points: points(100, 200, 400)},
 		{Title: "one alone", Of: "handlers", Plot: true, Points: points(100)},
-		{Title: "not drawn", Of: "records before", Points: points(300)},
+		{Title: "not drawn", Of: "existing records", Points: points(300)},
 	}}
 	if err := s.UpdatePage(folder); err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(filepath.Join(folder, "scaling.md"))
+	page, err := os.ReadFile(filepath.Join(folder, "benchmarks.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"a machine", "(scaling.svg)", "## not drawn", "| 4 | claimonce | 400 | 500 | 2.00 |",
+		"a machine", "(scaling.svg)", "### not drawn", "| 4 | claimonce | 400 | 500 | 2.00 |",
 	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("the page has no %q:\n%s", want, page)
@@ -66,13 +66,13 @@ func TestScalingHasATableOfEachSeriesAndAPlotOfSome(t *testing.T) {
 
 func TestTenantsRenewOnlyTheirBlock(t *testing.T) {
 	t.Parallel()
-	folder := publishedPages(t)
-	before := read(t, folder, "scaling.md")
+	folder := copyPublishedPage(t)
+	before := read(t, folder, "benchmarks.md")
 	tenants := report.TenantScaling{One: contest.ContenderStats{CPU: 40}, Many: contest.ContenderStats{CPU: 60}}
 	if err := tenants.UpdatePage(folder); err != nil {
 		t.Fatal(err)
 	}
-	after := read(t, folder, "scaling.md")
+	after := read(t, folder, "benchmarks.md")
 	wantIn(t, after, "| 60 (0 to 0) | 1.50 |")
 	if without(after, "tenants") != without(before, "tenants") {
 		t.Errorf("got this page, want changes only in its block of tenants:\n%s", after)

@@ -65,13 +65,13 @@ type Report struct {
 
 // Variants that a contender and its caller have to name alike.
 const (
-	OneReceive       = "one receive"
-	CompletionByHand = "completion by hand"
-	OrderByKey       = "order by key"
-	OrderByPartition = "order by partition"
-	NoOrder          = "no order"
-	KeysInMemory     = "keys in memory"
-	Tenants          = "tenants"
+	OneReceive            = "one receive"
+	HandWrittenCompletion = "hand-written completion"
+	OrderByKey            = "order by key"
+	OrderByPartition      = "order by partition"
+	NoOrder               = "no order"
+	KeysInMemory          = "keys in memory"
+	Tenants               = "tenants"
 )
 
 // The variants of claimonce that choose a recovery.

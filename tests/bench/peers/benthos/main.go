@@ -46,7 +46,9 @@ const (
 
 func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	cfg := t.AWSConfig()
-	table := &dynamoDedupeCache{table: byhand.OpenTable(cfg, t.Table), completes: t.Variant == task.CompletionByHand}
+	table := &dynamoDedupeCache{
+		table: byhand.OpenTable(cfg, t.Table), completes: t.Variant == task.HandWrittenCompletion,
+	}
 	env, none := service.NewEnvironment(), service.NewConfigSpec()
 	err := env.RegisterInput("refunds", none, func(*service.ParsedConfig, *service.Resources) (service.Input, error) {
 		return service.AutoRetryNacks(&sqsInput{queue: byhand.OpenQueue(cfg, t.QueueURL)}), nil

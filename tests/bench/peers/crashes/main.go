@@ -37,8 +37,8 @@ const claimonce = "contenders/claimonce"
 func contenders() []contender {
 	return []contender{
 		{"plain loop", "contenders/plainloop", "", openSQS},
-		{"loop by hand, with leases", "contenders/loop", "", openSQS},
-		{"inbox by hand", "contenders/inbox", "", openSQSWithDatabase},
+		{"hand-written loop, with leases", "contenders/loop", "", openSQS},
+		{"hand-written inbox", "contenders/inbox", "", openSQSWithDatabase},
 		{"Watermill, keys in memory", "peers/watermill", task.KeysInMemory, openSQS},
 		{"Watermill, keys in a table", "peers/watermill", "", openSQS},
 		{"Benthos, keys in memory", "peers/benthos", task.KeysInMemory, openSQS},
@@ -83,7 +83,7 @@ func main() {
 func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("crashes", flag.ContinueOnError)
 	only := flags.String("only", "", "run only the contenders whose name contains this text, and write no page")
-	out := flags.String("out", "", "folder of comparison.md; default: the tables are only printed")
+	out := flags.String("out", "", "folder of benchmarks.md; default: the tables are only printed")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}

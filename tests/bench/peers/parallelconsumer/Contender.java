@@ -65,7 +65,7 @@ public final class Contender {
 
   private static void handle(byte[] body) {
     try {
-      if (JSON.readValue(body, Refund.scope).charge().isEmpty()) {
+      if (JSON.readValue(body, Refund.class).charge().isEmpty()) {
         throw new IllegalArgumentException("a refund of nothing");
       }
     } catch (Throwable e) { // the library would try again for ever, and say so in a log that nobody reads

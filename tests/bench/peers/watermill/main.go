@@ -25,7 +25,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	}
 	cfg := t.AWSConfig()
 	repo := &byhand.WatermillKeyRepository{
-		Table: byhand.OpenTable(cfg, t.Table), Completes: t.Variant == task.CompletionByHand,
+		Table: byhand.OpenTable(cfg, t.Table), Completes: t.Variant == task.HandWrittenCompletion,
 	}
 	deduplicator := &middleware.Deduplicator{
 		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute),

@@ -38,7 +38,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	if err != nil {
 		return fmt.Errorf("the repository: %w", err)
 	}
-	repo := &byhand.WatermillKeyRepository{Completes: t.Variant == task.CompletionByHand}
+	repo := &byhand.WatermillKeyRepository{Completes: t.Variant == task.HandWrittenCompletion}
 	if t.Table != "" {
 		repo.Table = byhand.OpenTable(t.AWSConfig(), t.Table)
 		seen = repo
