@@ -1,4 +1,4 @@
-# A contributor needs three targets, which `make` prints. `make more` prints the tools for special tasks.
+# A contributor needs four targets, which `make` prints. `make more` prints the tools for special tasks.
 .DEFAULT_GOAL := help
 
 include tests/tools/versions.env
@@ -8,9 +8,10 @@ COMPOSE = docker compose -f localstack/docker-compose.yml $(if $(LOCALSTACK_TAG)
 FUZZTIME ?= 30s
 COUNT ?= 1
 PKG ?= work
+PORT ?= 8000
 BENCH = GOWORK=off GOFLAGS=-mod=mod go -C tests/bench run .
 
-.PHONY: help more check gate ci build test race stress fmt tidy golden fuzz cover lint exhaustive chaos
+.PHONY: help more check gate ci docs build test race stress fmt tidy golden fuzz cover lint exhaustive chaos
 .PHONY: verify-aws bench bench-table bench-flow bench-compare bench-scale bench-check soak up down kafka-up kafka-down
 
 help:
@@ -30,6 +31,9 @@ gate: #! before a pull request: the four jobs that every change must pass
 
 ci: #! before a release: also the three nightly jobs; bash .ci/run --list names their parts
 	bash .ci/run all
+
+docs: #! serve the documentation on http://127.0.0.1:8000 (PORT); needs Python and npm
+	bash .ci/site.sh serve $(PORT)
 
 build: ## compile every package and program
 	go build $(PKG)
@@ -86,10 +90,10 @@ bench-table: ## time the scan, compare and export on a large table, and measure 
 bench-flow: ## measure waits, throughput and the bill in fake time; fails on a missed target
 	go -C tests/flow test -tags long -timeout 30m
 
-bench-compare: ## compare claimonce with a hand-written loop and its peers; writes docs/comparison.md (ARGS=-help)
+bench-compare: ## compare claimonce with a hand-written loop and its peers; writes docs/benchmarks.md (ARGS=-help)
 	$(BENCH) compare -out ../../docs $(ARGS)
 
-bench-scale: ## measure how claimonce scales; writes docs/scaling.md (ARGS=-help)
+bench-scale: ## measure how claimonce scales; writes docs/benchmarks.md (ARGS=-help)
 	$(BENCH) scale -out ../../docs $(ARGS)
 
 bench-check: ## fail if a message costs more allocations or calls than tests/bench/figures.txt says

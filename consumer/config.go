@@ -21,20 +21,22 @@ import (
 // For the others, a zero value is the default.
 type Config struct {
 	// Operation names the work, such as "refund". It is part of the key of each record, so consumers with the same
-	// operation and store share their keys, and the same key can start a refund and a mail.
-	// Never rename it: earlier records would not be found, and duplicates would run again.
+	// operation and store share their keys, and the same key can start a refund and a mail. Never rename it: earlier
+	// records would not be found, and duplicates would run again. Required without Routes.
 	Operation string
 	// Source delivers the messages, for example sqs.Queue(url). Each consumer needs a source of its own, because Run
-	// closes it. Many sources may read one queue.
+	// closes it. Many sources may read one queue. Required.
 	Source queue.Source
 	// Store keeps the record of each key, for example dynamo.Table(name). The records are what recognizes a duplicate,
-	// so all workers of an operation must use the same table.
+	// so all workers of an operation must use the same table. Required.
 	Store store.Store
 	// Handler does the work. Make it with [Call] for one request to a provider, with [Job] for work without a result,
-	// or with [JSON] for several steps. [Decode] and [Raw] are for bodies that are not JSON.
+	// or with [JSON] for several steps. [Decode] and [Raw] are for bodies that are not JSON. Required without Routes.
 	Handler Handler
 	// Recovery says what happens if nobody knows whether an effect took place: a worker has died during it, or the
-	// handler has returned a plain error. Choose by what your provider can do:
+	// handler has returned a plain error. Required without Routes.
+	//
+	// Choose by what your provider can do:
 	//
 	//   - It accepts an idempotency key: [dedupe.SameKey].
 	//   - It can be searched for a key: [reconcile.Lookup] or [reconcile.Void].
@@ -73,20 +75,20 @@ type Config struct {
 	// store is unavailable, it holds up to 2,000 more, or 32 MiB.
 	Workers int
 	// MaxAttempts is how many times an operation may run before its message is dead-lettered. Lower it to give up
-	// sooner. Default 25, which lasts about two hours. An outage of the provider costs no attempts for 24 hours.
+	// sooner. Default 25. The default lasts about two hours. An outage of the provider costs no attempts for 24 hours.
 	//
 	// A route may override it. If Dedupe.MaxAttempts is set too, the two must be equal.
 	MaxAttempts int
 	// Timeout ends the context of a handler that hangs, so that its message can be tried again. Set it well above your
-	// slowest healthy run, or to [NoTimeout] if a run can take any time. Default: one hour.
+	// slowest healthy run, or to [NoTimeout] if a run can take any time. Default: 1 h.
 	//
 	// A handler that then fails has used an attempt, and the Recovery decides as after any error.
 	// The worker keeps the operation and its message until the handler returns, so a late success counts.
 	// The log names a handler that has run for half its Timeout, or for ten minutes if that is sooner.
 	Timeout time.Duration
 	// DrainTimeout lets running handlers finish after a stop, so that a deploy leaves no outcome in doubt. Raise it if
-	// handlers need longer, and allow DrainTimeout + 15 s between SIGTERM and SIGKILL. Default 15 s, so that a stop
-	// ends within 28 s even if calls or handlers hang. [Consumer.HandleBatch] has another default.
+	// handlers need longer, and allow DrainTimeout + 15 s between SIGTERM and SIGKILL. Default 15 s, or 25 s in
+	// [Consumer.HandleBatch]. With the default, a stop ends within 28 s even if calls or handlers hang.
 	DrainTimeout time.Duration
 
 	// Logger tells you what goes wrong: it gets each failed attempt with its error, other problems, and a summary of
@@ -100,8 +102,8 @@ type Config struct {
 	// Default: none. It must not block. It is called concurrently and in no fixed order, even within a FIFO group.
 	Observe func(context.Context, Event)
 
-	// Dedupe holds the settings for records. Use it to change how long keys are remembered,
-	// or to add a sender for outbox messages.
+	// Dedupe holds the settings for records. Use it to change how long keys are remembered, or to add a sender for
+	// outbox messages. Default: see [dedupe.Config].
 	//
 	// The consumer chooses three of its defaults. Window is 29 days, or more if a topic keeps its records
 	// longer. ReconcileGroup is the name of the queue or topic. Fingerprint follows the handler's format.
@@ -138,9 +140,11 @@ type Advanced struct {
 	// Default 10 min, or Backoff if that is longer.
 	MaxBackoff time.Duration
 	// PendingTimeout is how long a message waits for its unknown outcome to be resolved. Raise it if your operators or
-	// lookup functions need longer. Lower it if the later messages of a group cannot wait that long.
-	// Default: the source's recommendation, or 24 h.
-	// After that time the message is dead-lettered, and its record still needs attention.
+	// lookup functions need longer. Lower it if the later messages of a group cannot wait that long. Default: 24 h, or
+	// 15 min on Kafka without a Retry topic. After the timeout the message is dead-lettered, and its record still needs
+	// attention.
+	//
+	// A source of your own can recommend another default.
 	PendingTimeout time.Duration
 	// DeadLetterUnknownInGroup keeps a group moving if the outcome of its first message is unknown: that message is
 	// dead-lettered at once. Set it only if later messages may take effect before it.
@@ -165,7 +169,7 @@ type Advanced struct {
 	//
 	// It counts for each worker process, across tenants. At the limit, only the partially completed operations run, so
 	// it holds back healthy tenants too. Running handlers can add up to Workers to the count.
-	// docs/payouts.md explains the price.
+	// docs/steps.md#limit-holds-during-an-outage explains the trade-off.
 	MaxPartial int
 	// TenantLimiter slows down tenants that create many keys. Set it if one tenant's flood could starve the others or
 	// fill the table. Make it with ratelimit.New. Default: no limit.
@@ -256,7 +260,7 @@ func (c Config) validateOperation() (p configcheck.Problems) {
 	p.AddIf(c.Key.configErr != nil, "Key: %w", c.Key.configErr)
 	p.AddIf(c.Key.useMessageID && c.Source != nil && !c.Source.Describe().UniqueIDs,
 		"Key: MessageIDAsKey needs ids that are never reused, but the source %T lacks UniqueIDs; "+
-			"use KeyAttribute, KeyField or KeyFunc; see docs/keys.md#messages-without-an-id", c.Source)
+			"use KeyAttribute, KeyField or KeyFunc; see docs/keys.md#messages-without-a-key", c.Source)
 	p.AddIf(c.Tenant.configErr != nil, "Tenant: %w", c.Tenant.configErr)
 	p.AddIf(c.CreatedAt.configErr != nil, "CreatedAt: %w", c.CreatedAt.configErr)
 

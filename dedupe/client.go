@@ -75,16 +75,14 @@ func (c *Client) Result(ctx context.Context, rec store.Record) (Result, error) {
 // Config holds the settings of a [Client]. A zero value means the default.
 type Config struct {
 	// Window is how long an outcome is remembered. Raise it if a message can come back later than that, because the
-	// message would run again.
-	// Default 29 days: SQS can keep a message for 14 days, and a FIFO dead-letter queue for 14 more.
-	// An operation that is older than the window, or than 29 days, gets no new record: see [CreatedAt].
+	// message would run again. Default 29 days. SQS can keep a message for 14 days, and a FIFO dead-letter queue for
+	// 14 more. An operation that is older than the window, or than 29 days, gets no new record: see [CreatedAt].
 	Window time.Duration
-	// ReconcileGroup says whose lookup functions may resolve this client's operations,
-	// so that no lookup goes to the wrong provider.
-	// Each claim stores it, and a reconcile.Reconciler looks up only records with its own client's ReconcileGroup.
+	// ReconcileGroup says whose lookup functions may resolve this client's operations, so that no lookup goes to the
+	// wrong provider. Each claim stores it, and a reconcile.Reconciler looks up only records with its own client's
+	// ReconcileGroup. Default: in a consumer, the name of its queue or topic, and otherwise none.
 	//
-	// A consumer's default is the name of its queue or topic. Set it if you run a reconciler beside [Do] or an HTTP
-	// route, for example to "checkout-api".
+	// Set it if you run a reconciler beside [Do] or an HTTP route, for example to "checkout-api".
 	// Clients that share a group must have the same lookup functions for each operation.
 	ReconcileGroup string
 	// MaxAttempts is how many attempts an operation has before it is exhausted and listed for an operator.
@@ -92,16 +90,17 @@ type Config struct {
 	// An HTTP request's attempts count only once one of them may have had an effect.
 	MaxAttempts int
 	// Fingerprint says how a retry is told from another request with the same key. Change it if requests are not JSON,
-	// or have fields that change on a retry. By default they must be JSON, and every field counts.
-	// Set its Secret if requests hold card numbers or other data that can be guessed: see docs/security.md.
+	// or have fields that change on a retry. Default: requests must be JSON, and every field counts. Set its Secret if
+	// requests hold card numbers or other data that can be guessed: see docs/security.md.
 	Fingerprint fingerprint.Config
 	// KeyCharacters widens the alphabet of keys, which is A-Z a-z 0-9 . : _ -. Set it if your producers' keys have
 	// other characters, such as "/+=" for base64. Quotes, white space and invisible characters cannot be added.
+	// Default: none.
 	KeyCharacters string
 	// Logger gets incidents and rejections. Default: [slog.Default].
 	Logger *slog.Logger
-	// RedactErrors keeps the texts of your handlers' and lookup functions' errors out of logs and spans.
-	// Set it if they can quote personal data. Records and dead letters still hold a handler's error.
+	// RedactErrors keeps the texts of your handlers' and lookup functions' errors out of logs and spans. Set it if they
+	// can quote personal data. Records and dead letters still hold a handler's error. Default: false.
 	RedactErrors bool
 	// LogRawKeys lets you search the log for a key, such as an order's id. Each line with a key_hash then also has the
 	// raw key, in the field key. Set it only if your keys hold no personal data. Default: only hashes are logged.
@@ -116,17 +115,17 @@ type Config struct {
 	MaxResultBytes int
 	// ReplayHeaders names headers of your own that a duplicate must get too. These are always stored with a result:
 	// Cache-Control, Content-Disposition, Content-Encoding, Content-Language, Content-Security-Policy, ETag,
-	// Last-Modified, Link, Location, Vary and X-Content-Type-Options.
-	// Set-Cookie, Date and hop-by-hop headers are rejected.
+	// Last-Modified, Link, Location, Vary and X-Content-Type-Options. Set-Cookie, Date and hop-by-hop headers are
+	// rejected. Default: none.
 	ReplayHeaders []string
 	// Results compresses, encrypts, offloads or regenerates results: make it with results.New. Default: none.
 	Results *ResultStorage
 	// Sender publishes the messages given to outbox.Send, after the completion. If it fails, a duplicate sends them all
 	// again with the same ids. A consumer gives it 30 s, and retries for up to its PendingTimeout. Default: none.
 	Sender store.Sender
-	// Transactional declares that handlers have no effect outside the completion's [store.Transaction].
-	// A failed attempt is then never in doubt. It requires [AtLeastOnce], and rejects a [Step] or a consumer.Call.
-	// Leave it out if a handler calls a provider: postgres.Tx and dynamo.Tx work without it.
+	// Transactional declares that handlers have no effect outside the completion's [store.Transaction]. A failed
+	// attempt is then never in doubt. It requires [AtLeastOnce], and rejects a [Step] or a consumer.Call. Leave it out
+	// if a handler calls a provider: postgres.Tx and dynamo.Tx work without it. Default: false.
 	Transactional bool
 	// Trace links duplicates to the first run in your traces. It returns the caller's trace, such as a W3C traceparent,
 	// which the claim stores. Default: none. A trace of more than 128 bytes is left out.
@@ -137,8 +136,8 @@ type Config struct {
 
 	// Timing. The defaults suit most applications.
 
-	// Lease is how long an owner is presumed alive after its last write. Shorten it to recover sooner from a crash.
-	// It does not limit a handler, because the owner renews it after each third. Default 60 s, at least 1 s.
+	// Lease is how long an owner is presumed alive after its last write. Shorten it to recover sooner from a crash. It
+	// does not limit a handler, because the owner renews it after each third. Default 60 s. It must be at least 1 s.
 	//
 	// For a demo or a test, set Lease to 3 s and MaxClockSkew to 2 s. Below 60 s, these waits shrink with the lease:
 	//   - A message whose outcome is unknown returns after Lease / 2 at first. The wait doubles up to an hour, or up to
@@ -149,7 +148,7 @@ type Config struct {
 	// No timeout for the store exceeds Lease, so keep it well above the store's slowest response.
 	Lease time.Duration
 	// MaxClockSkew is how far the clocks of two workers may differ. A takeover waits that much longer than the lease.
-	// Raise it if your clocks are not synchronized. Default 5 s, at least 2 s.
+	// Raise it if your clocks are not synchronized. Default 5 s. It must be at least 2 s.
 	MaxClockSkew time.Duration
 
 	tuning engine.Tuning

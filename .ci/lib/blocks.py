@@ -1,5 +1,6 @@
 """Writes the shell blocks of a Markdown page that CI is to run, one file each, in order.
 
+Usage: blocks.py PAGE... FOLDER. The blocks of several pages are numbered in one sequence.
 A block counts when the line `<!-- ci: run -->` stands before its ```sh fence with at most empty lines between.
 A ```text block directly below it holds the output to wait for, and goes to a file ending in .want.
 The marker `<!-- ci: run in parallel -->` adds a file ending in .parallel.
@@ -48,10 +49,13 @@ def blocks(lines):
 
 
 def main():
-    page, folder = pathlib.Path(sys.argv[1]), pathlib.Path(sys.argv[2])
-    found = blocks(page.read_text(encoding="utf-8").splitlines())
-    if not found:
-        raise SystemExit("%s: no block is marked with %s" % (page, MARK))
+    *pages, folder = map(pathlib.Path, sys.argv[1:])
+    found = []
+    for page in pages:
+        of_page = blocks(page.read_text(encoding="utf-8").splitlines())
+        if not of_page:
+            raise SystemExit("%s: no block is marked with %s" % (page, MARK))
+        found += of_page
     for number, block in enumerate(found, 1):
         for suffix, lines in block.items():
             (folder / ("block-%02d%s" % (number, suffix))).write_text("\n".join(lines) + "\n", encoding="utf-8")

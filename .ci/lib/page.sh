@@ -4,13 +4,15 @@
 
 # run_page FILE [NAME=VALUE...]: the values are what the reader is told to have beforehand, nothing of our own
 # environment. A page whose commands clone the repository begins in an empty folder, any other in a fresh clone.
+# FILE may list several pages, separated by spaces. Each continues in the shell of the one before it.
 run_page() {
-  local page=$1 work blocks start rc=0 count
+  local page=$1 files work blocks start rc=0 count
   shift
+  read -ra files <<<"$page"
   work=$(mktemp -d "$RUN_DIR/page.XXXXXX")
   blocks="$work/blocks"
   mkdir "$blocks" "$work/home" "$work/empty"
-  if ! check "$page: commands are marked" python3 .ci/lib/blocks.py "$page" "$blocks"; then return 1; fi
+  if ! check "$page: commands are marked" python3 .ci/lib/blocks.py "${files[@]}" "$blocks"; then return 1; fi
   if ! check "$page: fresh clone" git clone --quiet "$ROOT" "$work/clone"; then return 1; fi
   start="$work/clone"
   if grep -q '^ *git clone ' "$blocks"/*.sh; then start="$work/empty"; fi

@@ -1,4 +1,4 @@
-# The checks that every change must pass. The runner's image has Java, Maven, PostgreSQL and a C compiler.
+# The checks that every change must pass. The runner's image has Java, Maven, Node, PostgreSQL and a C compiler.
 name: gate
 
 on:

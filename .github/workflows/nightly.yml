@@ -1,5 +1,5 @@
 # All seven jobs, and a search for rare faults.
-# The runner's image also has Node, Chrome and conda, and .ci/run installs PgBouncer.
+# The runner's image also has Chrome and conda, and .ci/run installs PgBouncer.
 name: nightly
 
 on:

@@ -17,16 +17,19 @@ import (
 // Config holds the settings of a [Middleware]. You must set either Tenant or SingleTenant.
 type Config struct {
 	// Tenant names whoever may see the response: usually the authenticated account. Never return a value that the
-	// client can choose. If it returns "", the request gets 403. It is called concurrently.
+	// client can choose. If it returns "", the request gets 403. It is called concurrently. Required without
+	// SingleTenant.
 	Tenant func(*http.Request) string
 	// SingleTenant puts all keys into one scope. Set it only if all callers may see each other's responses, as the one
 	// sender of a webhook may. Two callers who send the same key and body get the same receipt, and only one is served.
+	// Default: false.
 	SingleTenant bool
-	// Dedupe says how records are kept: set it for another window, a Sender, or a ReconcileGroup for a reconciler.
-	// Its Logger also gets panics and store errors.
-	// The claim, reading a stored response and sending messages may each take 10 s, or Lease if that is shorter.
+	// Dedupe says how records are kept: set it for another window, a Sender, or a ReconcileGroup for a reconciler. Its
+	// Logger also gets panics and store errors. The claim, reading a stored response and sending messages may each take
+	// 10 s, or Lease if that is shorter. Default: see [dedupe.Config].
 	Dedupe dedupe.Config
 	// Webhook is for a sender that sends no Idempotency-Key header. All routes then take their keys from signed events.
+	// Default: none.
 	Webhook *WebhookConfig
 
 	// DuplicateWait lets a duplicate wait for the running request's response, in place of getting 409. Set it if your
@@ -40,7 +43,7 @@ type Config struct {
 	// An example is "https://example.com/errors#". Default: the type is "about:blank".
 	ProblemBaseURL string
 	// ProblemBody keeps an existing API's error format, which its SDKs look for. Its value is sent as JSON, in place of
-	// the problem details of a 4xx or 5xx. It is called concurrently.
+	// the problem details of a 4xx or 5xx. It is called concurrently. Default: none.
 	ProblemBody func(status int, code, detail string) any
 }
 

@@ -33,15 +33,15 @@ import (
 //
 // To drop an event, return 2xx. A function behind [JSON] can also fail it permanently, with [dedupe.Permanent].
 type WebhookConfig struct {
-	// Verify keeps a forged request from using up an event's key. Check the sender's signature in it.
-	// It is required, and runs first for every request, even a GET.
-	// After an error the sender gets 401 signature_invalid, and nothing is read from the store or written to it.
+	// Verify keeps a forged request from using up an event's key. Check the sender's signature in it. Required. It runs
+	// first for every request, even a GET. After an error the sender gets 401 signature_invalid, and nothing is read
+	// from the store or written to it.
 	Verify func(r *http.Request, body []byte) error
-	// Key says where the event's id is. It is required. Don't name the id of an object that has several events.
+	// Key says where the event's id is. Required. Don't name the id of an object that has several events.
 	Key KeySource
-	// CreatedAt returns when the event happened. It is required, because it stops an event that is sent again after its
-	// record has expired. That event gets 410 older_than_window. An error or a zero time gives 400.
-	// So does a time that is more than a day ahead, as milliseconds are if you read them as seconds.
+	// CreatedAt returns when the event happened. Required. It stops an event that is sent again after its record has
+	// expired. That event gets 410 older_than_window. An error or a zero time gives 400. So does a time that is more
+	// than a day ahead, as milliseconds are if you read them as seconds.
 	//
 	// Take a signed time that every redelivery shares, not the time of sending. If the sender gives no such time,
 	// return time.Now(). An event that is sent again after Dedupe.Window then runs again.

@@ -33,41 +33,45 @@ const (
 
 // Config holds the settings of a [Source]. The first three are required. For the others, zero means the default.
 type Config struct {
-	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092.
+	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092. Required.
 	Brokers []string
 	// Group is the consumer group. Kafka stores the positions under this name, so a new group reads from the start.
+	// Required.
 	Group string
-	// DeadLetter is the topic for messages that cannot run.
+	// DeadLetter is the topic for messages that cannot run. Required.
 	DeadLetter string
 
 	// MoreTopics are read beside the source's first topic, with the same group, DeadLetter and Retry. Names are exact,
-	// not patterns. You can change the list in a rolling deploy. A new topic is read from its start.
+	// not patterns. You can change the list in a rolling deploy. A new topic is read from its start. Default: none.
 	//
 	// One operation has one set of idempotency keys, whichever topic brings them. [queue.Message].Topic names it.
 	MoreTopics []string
 	// Retry names a topic for messages that must wait longer than 30 s. Set it if a waiting message must not hold up
-	// its key. The price is that the message loses its place in its key's order.
-	// By default messages wait in memory. Only this group may use the topic.
+	// its key. The price is that the message loses its place in its key's order. Default: messages wait in memory. Only
+	// this group may use the topic.
 	Retry string
 	// Order says which records of a partition wait for each other. Change it if records of different keys depend on
 	// each other, or if order does not matter at all. Default: [OrderKey].
 	Order Order
 	// SkipTombstones acks each record that has a key and a null value, without a run. Set it if deletions mean nothing
-	// to your handler. By default a tombstone is a message whose Body is nil. docs/kafka.md shows how to handle it.
+	// to your handler. Default: a tombstone is a message whose Body is nil. docs/kafka.md shows how to handle it.
 	SkipTombstones bool
 
-	// MaxRecords and MaxBytes limit the running and waiting records in memory. Raise them if handlers are idle while
-	// many records wait for their key or their next attempt. The defaults are 8192 and 64 MiB.
-	// One poll may exceed MaxBytes, and each paused partition may add one more record.
+	// MaxRecords limits the running and waiting records in memory. Raise it and MaxBytes if handlers are idle while
+	// many records wait for their key or their next attempt. Default 8,192.
 	MaxRecords int
-	MaxBytes   int64
+	// MaxBytes limits the total size of the running and waiting records. Default 64 MiB.
+	// One poll may exceed MaxBytes, and each paused partition may add one more record.
+	MaxBytes int64
 	// Retention is how long the topics keep a record, for the window check. Set it only if the broker does not say.
+	// Default: the longest retention that the broker reports for the topics.
 	Retention time.Duration
 
 	// Options configure all of the source's clients: TLS, SASL, timeouts, [kgo.ServerSideBalancer] and so on.
-	// [Source.Check] rejects options that the source must set itself.
+	// [Source.Check] rejects options that the source must set itself. Default: none.
 	Options []kgo.Opt
 	// Hooks are installed on the consuming client, for example to collect metrics. The other clients get none.
+	// Default: none.
 	Hooks []kgo.Hook
 	// Logger gets the source's warnings and errors. Set it to keep them apart. Default: the consumer's logger.
 	Logger *slog.Logger

@@ -24,15 +24,15 @@ import (
 
 // SenderConfig holds the settings of a [Sender]. Brokers is required. For the others, zero means the default.
 type SenderConfig struct {
-	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092.
+	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092. Required.
 	Brokers []string
 
 	// MaxBytes limits a message's size before compression. Set it to the smallest max.message.bytes of the topics.
-	// The default is 1,000,000, which fits Kafka's default.
+	// Default 1,000,000, which fits Kafka's default.
 	MaxBytes int
 
-	// Options configure the client: TLS, SASL, compression, hooks and so on.
-	// [Sender.CheckAtStartup] rejects options that the sender must set itself.
+	// Options configure the client: TLS, SASL, compression, hooks and so on. [Sender.CheckAtStartup] rejects options
+	// that the sender must set itself. Default: none.
 	Options []kgo.Opt
 }
 

@@ -147,7 +147,7 @@ run.
 
 To correct a request, terminate it without --verified. Only if that succeeds, send the correction
 under a new key. If the operation had failed, first check that its customer has not ordered again.
-docs/operations.md#correct-a-request has the other cases.
+docs/runbooks.md#correct-a-request has the other cases.
 
 A message that is still queued has no record. --queued creates one, which lasts 29 days. Check the
 key, the operation and the tenant, because a misspelled one stops nothing. If your workers' window is

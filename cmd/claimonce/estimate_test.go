@@ -180,7 +180,8 @@ func TestPagesShowWhatEstimateComputes(t *testing.T) {
 			delays = append(delays, fmt.Sprintf("| %s | %.0f h | %.0f h |",
 				formatCount(records), hours, interval+hours))
 		}
-		wantTable(t, runbookPage, "| records in the table | one scan | listed after, at most |", delays)
+		const alertsPage = "../../docs/observability.md"
+		wantTable(t, alertsPage, "| records in the table | one scan | listed after, at most |", delays)
 	})
 }
 

@@ -119,7 +119,7 @@ func printed(page, text string) []string {
 	var found []string
 	for _, m := range codeSpan.FindAllStringSubmatch(text, -1) {
 		line := strings.ReplaceAll(m[1], "\n", " ")
-		if filepath.Base(page) == "operations.md" || !bareName.MatchString(line) {
+		if filepath.Base(page) == "runbooks.md" || !bareName.MatchString(line) {
 			found = append(found, line)
 		}
 	}

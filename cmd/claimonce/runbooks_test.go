@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	runbookPage = "../../docs/operations.md"
+	runbookPage = "../../docs/runbooks.md"
 	exampleHash = "hash:60f7df2cb9284051" // stands for the hash from a log
 	exampleTime = "2026-06-01T14:30:00Z"  // stands for the time of a list
 	subject     = "order-17"              // the operation that KEY stands for
@@ -115,10 +115,11 @@ func TestNoRunbookForAPageScans(t *testing.T) {
 	if len(alerts) == 0 {
 		t.Fatalf("%s lists no alert that pages", runbookPage)
 	}
-	scans := regexp.MustCompile(`--scan|--state [^u]\w+|books\.md|# (` + strings.Join(scanningRunbooks(), "|") + `)`)
+	scans := regexp.MustCompile(`--scan|--state [^u]\w+|reconciliation\.md|# (` +
+		strings.Join(scanningRunbooks(), "|") + `)`)
 	for _, alert := range alerts {
-		_, text, ok := strings.Cut(page, "\n### "+alert[1]+"\n")
-		text, _, _ = strings.Cut(text, "\n### ")
+		_, text, ok := strings.Cut(page, "\n## "+alert[1]+"\n")
+		text, _, _ = strings.Cut(text, "\n## ")
 		if found := scans.FindAllString(text, -1); !ok || found != nil {
 			t.Errorf("%s: got %q, want a runbook without a scan", alert[1], found)
 		}
@@ -126,21 +127,20 @@ func TestNoRunbookForAPageScans(t *testing.T) {
 }
 
 var (
-	runbookHeading = regexp.MustCompile(`(?m)^#{2,} (.+)$`)
+	runbookHeading = regexp.MustCompile(`(?m)^#+ (.+)$`)
 	shellBlock     = regexp.MustCompile("(?s)```(?:sh|bash|shell)\n(.*?)```")
 )
 
-// runbooks returns the commands under each heading, from "Runbooks" on. It takes every line of a shell block, whatever
-// its program, and each claimonce command between backticks.
+// runbooks returns the commands under each heading. It takes every line of a shell block, whatever its program,
+// and each claimonce command between backticks.
 func runbooks(t *testing.T, page string) map[string][]string {
 	t.Helper()
-	start := strings.Index(page, "\n## Runbooks\n")
-	if start < 0 {
-		t.Fatalf("%s has no section Runbooks", runbookPage)
+	if !strings.HasPrefix(page, "# Runbooks\n") {
+		t.Fatalf("%s does not begin with the title Runbooks", runbookPage)
 	}
-	headings := runbookHeading.FindAllStringSubmatch(page[start:], -1)
+	headings := runbookHeading.FindAllStringSubmatch(page, -1)
 	byHeading := map[string][]string{}
-	for i, text := range runbookHeading.Split(page[start:], -1)[1:] {
+	for i, text := range runbookHeading.Split(page, -1)[1:] {
 		heading := headings[i][1]
 		commands := append(byHeading[heading], printed(runbookPage, text)...)
 		for _, block := range shellBlock.FindAllStringSubmatch(text, -1) {

@@ -25,7 +25,7 @@ type Config struct {
 	Format Format
 
 	// Volatile lists members and elements to ignore because they change on a retry. Each entry is a JSON Pointer (RFC
-	// 6901) from the root of the body. A pointer that matches nothing is harmless.
+	// 6901) from the root of the body. A pointer that matches nothing is harmless. Default: none.
 	//
 	// The token * matches every member or element, so a member named * cannot be addressed alone. /items/* ignores all
 	// elements, and their number too. /items/*/updated ignores one member of each.
@@ -49,9 +49,8 @@ type Config struct {
 	// same. Default: none.
 	Version string
 
-	// Previous holds rules that stored records may still carry,
-	// so that a change never turns old records into false key reuse.
-	// Nested Previous lists count too, so you can put the former Config here unchanged.
+	// Previous holds rules that stored records may still carry, so that a change never turns old records into false key
+	// reuse. Nested Previous lists count too, so you can put the former Config here unchanged. Default: none.
 	Previous []Config
 }
 

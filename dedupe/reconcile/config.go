@@ -21,17 +21,16 @@ type Config struct {
 	//
 	// So that lookups of a record never overlap, they are at least LookupTimeout + 15 s + 2 × MaxClockSkew apart.
 	LookupTimeout time.Duration
-	// MaxLookups is the number of lookups after which a record is left to operators.
-	// Lower it to bring in an operator sooner.
-	// Raise it if your provider's search can be down for longer. Default 30, which takes about a day.
+	// MaxLookups is the number of lookups after which a record is left to operators. Lower it to bring in an operator
+	// sooner. Raise it if your provider's search can be down for longer. Default 30. The default lasts about a day.
 	//
 	// The record then stays unknown and on the attention list, and the reconciler reports [KindGivenUp].
 	// Every lookup counts, even if a stop, a crash or a store error cuts the lookup off.
 	MaxLookups int
 
 	// ScanInterval is how often all records are scanned. Only the scan finds an operation whose worker and message are
-	// both gone. The default depends on the table: every hour up to 360,000 records, then as often as 100 records a
-	// second allow, and once a day above 7.2 million records.
+	// both gone. Default: every hour up to 360,000 records, then as often as 100 records a second allow, and once a day
+	// above 7.2 million records.
 	//
 	// Set it to find those operations sooner, or to pay for fewer reads. The scan then reads as fast as that takes,
 	// so on a large table an hour costs 24 times as much as the default. [NeverScan] turns the scan off.

@@ -27,7 +27,7 @@ type Config struct {
 	// the table. No body is then stored or accepted unsealed. Default: none.
 	Codec Codec
 	// AcceptUnsealed replays and sends unsealed bodies although Codec is set. Use it for one Window after you add a
-	// Codec. Meanwhile, anyone who can write to the store can forge results and messages.
+	// Codec. Meanwhile, anyone who can write to the store can forge results and messages. Default: false.
 	AcceptUnsealed bool
 	// Regenerate makes a fresh result for a duplicate: see [Replay] and [ValidUntil]. Use rec.Key to find your business
 	// record. An error goes to the caller that asked for the result. Default: the duplicate gets no body.

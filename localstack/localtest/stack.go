@@ -5,7 +5,7 @@
 //	stack.Run(config(mailer))
 //	dead := stack.DeadLetters()
 //
-// localstack/README.md has a whole test, and says how to start a server.
+// docs/localstack.md has a whole test, and says how to start a server.
 //
 // Time is real here, so each retry takes seconds, and five unknown outcomes in a row slow the worker down.
 // Test retries, crashes and unknown outcomes with package consumertest.

@@ -18,15 +18,16 @@ import (
 //   - A decision is written only on the record that the operator saw, or on one that only outage retries have changed.
 //   - Only Decide and DecideBulk write.
 type Client struct {
-	// Dedupe gives access to the records. Build it on the workers' store.
+	// Dedupe gives access to the records. Build it on the workers' store. Required.
 	Dedupe *dedupe.Client
 	// AuditSink stores the audit entries of decisions, in place of the dedupe client's Observe callback.
 	// Set it to allow changes. Default: none, so the client is read-only. It must be safe for concurrent use.
 	AuditSink audit.Sink
 	// AuditReader reads the audit trail back. Set it to let a console show histories, recent activity and decisions.
+	// Default: none.
 	AuditReader audit.Reader
-	// Queues let a console count and redrive dead letters. Each is listed under the name of its operation.
-	// List a queue with several operations once, under any name, and give it a Routing.
+	// Queues let a console count and redrive dead letters. Each is listed under the name of its operation. List a queue
+	// with several operations once, under any name, and give it a Routing. Default: none.
 	Queues map[string]Queue
 	// Routing says which operations a queue carries. Set it if the queue's worker has routes.
 	// Its keys are those of Queues. Default: the one operation of that name.

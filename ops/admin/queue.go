@@ -40,12 +40,12 @@ type Redriver struct {
 // no route for it. The tools then read a record only if Routing gives the dead letter's operation.
 // They never guess, because two operations can have the same key.
 type Routing struct {
-	// Operations are the worker's operations.
-	// A dead letter belongs to one if its attribute Operation-Name has that name.
+	// Operations are the worker's operations. A dead letter belongs to one if its attribute Operation-Name has that
+	// name. Default: none.
 	Operations []string
-	// Types gives the operation of each other value of Operation-Name, as consumer.Route.Types does.
+	// Types gives the operation of each other value of Operation-Name, as consumer.Route.Types does. Default: none.
 	Types map[string]string
 	// DefaultOperation is the operation of the dead letters without Operation-Name. Set it if the worker has no routes.
-	// Leave it empty if the worker has a RoutingKey, which the tools cannot read.
+	// Leave it empty if the worker has a RoutingKey, which the tools cannot read. Default: none.
 	DefaultOperation string
 }

@@ -184,6 +184,7 @@ type Config struct {
 	BufferSize int
 	// IncludeDetails lets the console show raw keys, labels and the texts of handlers' errors. Set it only if the trail
 	// may hold personal data, because it outlives the records. [dedupe.Config].RedactErrors still hides the texts.
+	// Default: false.
 	IncludeDetails bool
 	// AllEvents adds renewals, step starts and replayed duplicates. Set it if you must account for each delivery.
 	// Default: only state changes, operators' decisions and incidents.

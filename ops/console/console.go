@@ -25,8 +25,7 @@ import (
 
 // Config holds the settings of a [Console]. With only Client set, it is read-only and serves only this machine.
 type Config struct {
-	// Client gives access to records, the audit trail and queues. It is required.
-	// Without its AuditSink, users can only View.
+	// Client gives access to records, the audit trail and queues. Required. Without its AuditSink, users can only View.
 	Client *admin.Client
 	// Scope limits the console to one tenant, one operation or both. Set it for users who may not see the others.
 	// Default: all records.
@@ -38,12 +37,12 @@ type Config struct {
 	// Hosts are the names that browsers reach the console by, on any port. Set it to serve other machines.
 	// Default: localhost and loopback addresses. Other names are rejected with 421. Hosts needs Authenticate.
 	Hosts []string
-	// RequireApproval keeps one user's mistake from paying twice. Each decision or redrive that can pay again or skip
-	// a step becomes a proposal. Another user with the Decide permission must approve it within an hour.
-	// It needs Authenticate.
+	// RequireApproval keeps one user's mistake from paying twice. Each decision or redrive that can pay again or skip a
+	// step becomes a proposal. Another user with the Decide permission must approve it within an hour. It needs
+	// Authenticate. Default: false.
 	RequireApproval bool
 	// Links returns links for an operation's page: to the provider, logs or a trace. It is called concurrently.
-	// Everybody who may see the page sees them, so keep the result and the steps' ids out of them.
+	// Everybody who may see the page sees them, so keep the result and the steps' ids out of them. Default: none.
 	Links func(store.Record) []Link
 	// Logger gets the errors of failed requests. Default: [slog.Default].
 	Logger *slog.Logger

@@ -26,11 +26,10 @@ type Config struct {
 	// System names where messages come from: [SQS], [Kafka], or another name. Required.
 	System string
 	// Destination names the queue or topic in spans and metrics. Leave it empty if each process or tenant has its own,
-	// because each name adds series.
+	// because each name adds series. Default: none.
 	Destination string
 
-	// MaxTenants splits the counters by tenant. Set it to see whose messages fail.
-	// Default 0: tenants are not told apart.
+	// MaxTenants splits the counters by tenant. Set it to see whose messages fail. Default: tenants are not told apart.
 	// This many tenants get their own series, in order of arrival, and the rest count as "other". At most 1,000.
 	MaxTenants int
 	// NewRootSpans starts a trace for each delivery and links it to the producer's trace. Use it if messages are queued
@@ -38,11 +37,12 @@ type Config struct {
 	NewRootSpans bool
 
 	// Logger gets an Info event for each change of state and each replayed duplicate. Set it to follow an operation in
-	// your logs. Default: no events. docs/operations.md lists the fields.
+	// your logs. Default: no events. docs/observability.md lists the fields.
 	Logger *slog.Logger
 
-	// MeterProvider and TracerProvider receive the metrics and spans. Default: OpenTelemetry's global ones.
-	MeterProvider  metric.MeterProvider
+	// MeterProvider receives the metrics. Default: OpenTelemetry's global one.
+	MeterProvider metric.MeterProvider
+	// TracerProvider receives the spans. Default: OpenTelemetry's global one.
 	TracerProvider trace.TracerProvider
 	// Propagator reads a trace from a message's attributes, and writes it to outbox messages. Set it if your
 	// producers use another format, such as X-Ray's. Default: W3C's traceparent and tracestate.

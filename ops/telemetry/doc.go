@@ -9,7 +9,7 @@
 //
 // # Metrics
 //
-// docs/operations.md lists the metrics and runbooks. The folder ops/deploy has alerts and a dashboard.
+// docs/observability.md lists the metrics. The folder ops/deploy has alerts and a dashboard.
 // No metric holds keys or message ids. Tenants appear only with [Config].MaxTenants.
 //
 // # Traces

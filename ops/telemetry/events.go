@@ -86,7 +86,7 @@ func errorType(e consumer.Event) string {
 	return "_OTHER"
 }
 
-// Kinds of incidents: the values of claimonce.kind in claimonce.incidents. docs/operations.md has their runbooks.
+// Kinds of incidents: the values of claimonce.kind in claimonce.incidents. docs/runbooks.md explains them.
 const (
 	incidentLeaseExpired      = "lease_expired"        // a lease expired without an outcome
 	incidentLeaseLost         = "lease_lost"           // a running handler lost its lease
@@ -220,7 +220,7 @@ func (t *Telemetry) recordReconcileEvent(ctx context.Context, e reconcile.Event)
 }
 
 // logTransition writes an event for each change of state and each replayed duplicate.
-// Its field names must match package audit and docs/operations.md.
+// Its field names must match package audit and docs/observability.md.
 func (t *Telemetry) logTransition(ctx context.Context, transition dedupe.Transition) {
 	replayed := transition.Outcome == outcome.Replay || transition.Outcome == outcome.Failed
 	if t.cfg.Logger == nil || transition.From == transition.To && !replayed ||

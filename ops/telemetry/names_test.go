@@ -176,7 +176,8 @@ const (
 	rules     = "../deploy/prometheus/claimonce.rules.yml"
 	ruleTests = "../deploy/prometheus/claimonce.test.yml"
 	dashboard = "../deploy/grafana/claimonce.json"
-	runbooks  = "../../docs/operations.md"
+	runbooks  = "../../docs/runbooks.md"
+	guide     = "../../docs/observability.md"
 )
 
 // A metric that is renamed, or a label value, would make alerts silent: nothing else says so.
@@ -193,11 +194,13 @@ func TestRulesAndDashboardNameWhatIsExported(t *testing.T) {
 	for _, m := range recorded.FindAllStringSubmatch(read(t, rules), -1) {
 		known[m[1]] = true
 	}
-	for _, path := range []string{rules, ruleTests, dashboard, runbooks} {
+	pages := []string{runbooks, guide, "../../docs/concurrency.md"}
+	for _, path := range append([]string{rules, ruleTests, dashboard}, pages...) {
 		text := strings.ReplaceAll(read(t, path), `\"`, `"`)
 		text = delta.ReplaceAllString(text, "claimonce_${1}_total{")
 		for _, name := range word.FindAllString(text, -1) {
-			if !known[name] && (path != runbooks || !known[name+"_bucket"]) { // in the docs a histogram is one metric
+			// In the docs, a histogram is one metric.
+			if !known[name] && (!slices.Contains(pages, path) || !known[name+"_bucket"]) {
 				t.Errorf("%s: nothing exports %s", path, name)
 			}
 		}
@@ -269,13 +272,13 @@ func TestASecondTelemetryKeepsTheStartTime(t *testing.T) {
 // What is measured and nobody can look up is of little use.
 func TestEveryMetricIsDocumented(t *testing.T) {
 	t.Parallel()
-	book := read(t, runbooks)
+	book := read(t, guide)
 	for name := range everything(t) {
 		for _, suffix := range []string{"_bucket", "_sum", "_count"} {
 			name = strings.TrimSuffix(name, suffix)
 		}
 		if name != "target_info" && !strings.Contains(book, "`"+name+"`") {
-			t.Errorf("%s does not list %s", runbooks, name)
+			t.Errorf("%s does not list %s", guide, name)
 		}
 	}
 }
@@ -303,14 +306,14 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 	var names []string
 	for _, m := range alert.FindAllStringSubmatch(read(t, rules), -1) {
 		names = append(names, m[1])
-		if !strings.Contains(book, "\n### "+m[1]+"\n") {
+		if !strings.Contains(book, "\n## "+m[1]+"\n") {
 			t.Errorf("%s has no section %s", runbooks, m[1])
 		}
 		if !strings.Contains(tests, `alertname="`+m[1]+`"`) {
 			t.Errorf("%s does not test %s", ruleTests, m[1])
 		}
 	}
-	for _, m := range regexp.MustCompile(`(?m)^### (Claimonce\w+)$`).FindAllStringSubmatch(book, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^## (Claimonce\w+)$`).FindAllStringSubmatch(book, -1) {
 		if !slices.Contains(names, m[1]) {
 			t.Errorf("%s has a section for %s, which is no alert", runbooks, m[1])
 		}

@@ -24,8 +24,9 @@ import (
 // Config holds the settings of a [Store]. A zero field means its default.
 type Config struct {
 	// Owner keeps results out of a stranger's bucket: S3 rejects every call if another account holds the bucket's name.
-	// Set it to the 12 digits of your AWS account. It is required unless the client has an endpoint of its own.
-	// https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-owner-condition.html
+	// Set it to the 12 digits of your AWS account. Required unless the client has an endpoint of its own.
+	//
+	// See https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-owner-condition.html
 	Owner string
 	// Prefix keeps the blobs apart from the bucket's other objects. Set it if several systems share the bucket.
 	// Default "claimonce". A slash follows it. It may have 512 bytes.

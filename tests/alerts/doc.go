@@ -1,6 +1,6 @@
 // Package alerts plays each way to be stuck against the shipped alerts, with real workers in fake time.
 //
-// The table at the top of docs/operations.md says which alert must page, and when. The tests read it, so it cannot
+// docs/observability.md#alert-coverage says which alert must page, and when. The tests read it, so it cannot
 // promise more than the rules do. Prometheus's rules need promtool:
 //
 //	go test -tags long ./tests/alerts -args -promtool /path/to/promtool

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	page      = "../../docs/operations.md"
+	page      = "../../docs/observability.md"
+	runbooks  = "../../docs/runbooks.md"
 	rulesFile = "../../ops/deploy/prometheus/claimonce.rules.yml"
 )
 
@@ -44,7 +45,7 @@ type promise struct {
 func (p promise) ofPrometheus() bool { return strings.HasPrefix(p.alert, "Claimonce") }
 
 var (
-	promiseCell = regexp.MustCompile("^\\[`([\\w-]+)`\\]\\(#[\\w-]+\\), (\\d+) min$")
+	promiseCell = regexp.MustCompile("^\\[`([\\w-]+)`\\]\\(runbooks\\.md#[\\w-]+\\), (\\d+) min$")
 	listedCell  = regexp.MustCompile(`^(\d+) (min|h)(, \[.+\]\(#delays-in-a-large-table\))?$`)
 )
 
@@ -57,10 +58,11 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// table reads the first table of the page, by the text of its first column.
+// table reads the table of alert coverage, by the text of its first column.
 func table(t *testing.T) map[string]row {
 	t.Helper()
-	_, text, _ := strings.Cut(read(t, page), "---|\n")
+	_, text, _ := strings.Cut(read(t, page), "\n### Alert coverage\n")
+	_, text, _ = strings.Cut(text, "---|\n")
 	text, _, _ = strings.Cut(text, "\n\n")
 	rows := map[string]row{}
 	for line := range strings.Lines(text) {
@@ -146,15 +148,15 @@ func TestInFlightPagesBeforeTheQuotaIsFull(t *testing.T) {
 func TestEachAlarmLeadsToItsRunbook(t *testing.T) {
 	t.Parallel()
 	anchors := map[string]bool{}
-	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(read(t, page), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(read(t, runbooks), -1) {
 		anchors[strings.ReplaceAll(strings.ToLower(m[1]), " ", "-")] = true
 	}
-	link := regexp.MustCompile(`Runbook: docs/operations\.md#([\w-]+)"$`)
+	link := regexp.MustCompile(`Runbook: docs/runbooks\.md#([\w-]+)"$`)
 	for _, file := range []string{"alarms.tf", "function_alarms.tf"} {
 		for line := range strings.SplitSeq(read(t, "../../ops/deploy/terraform/"+file), "\n") {
 			m := link.FindStringSubmatch(line)
 			if strings.Contains(line, "alarm_description") && (m == nil || !anchors[m[1]]) {
-				t.Errorf("%s: got %s, want a link to a section of %s", file, line, page)
+				t.Errorf("%s: got %s, want a link to a section of %s", file, line, runbooks)
 			}
 		}
 	}

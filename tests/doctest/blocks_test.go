@@ -6,9 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/ratelimit"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store"
@@ -16,7 +14,7 @@ import (
 
 // This file compiles short blocks that no example has.
 
-// docs/migrating.md.
+// docs/adopting.md.
 func _(
 	ctx context.Context, op *dedupe.Operation, r Refund, errFunctionDied error,
 	formerRecord func(context.Context, Refund) (struct{ Status, RefundID string }, error),
@@ -32,16 +30,6 @@ func _(
 		return "", dedupe.Unknown(errFunctionDied)
 	}
 	return dedupe.Step(ctx, op, "refund", pay)
-}
-
-// docs/operations.md.
-func _(config *consumer.Config, url string) (err error) {
-	config.Dedupe.Lease = 15 * time.Second
-	config.Source = sqs.Queue(url, sqs.Config{VisibilityTimeout: 20 * time.Second})
-
-	config.Tenant = consumer.TenantAttribute("Tenant")
-	config.TenantLimiter, err = ratelimit.New(ratelimit.Config{PerSecond: 50, Burst: 200})
-	return err
 }
 
 // docs/own-loop.md.
@@ -78,12 +66,6 @@ func _(ctx context.Context, store store.Store, recovery dedupe.Recovery) error {
 		return err
 	}
 	return reconciler.Run(ctx) // Run this beside your loop.
-}
-
-// docs/operations.md.
-func _(config *consumer.Config, url string) {
-	config.Dedupe.Lease = 24 * time.Second
-	config.Source = sqs.Queue(url, sqs.Config{VisibilityTimeout: 30 * time.Second})
 }
 
 // docs/security.md.

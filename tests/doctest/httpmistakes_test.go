@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the wrong routes of docs/http.md. Each must do the harm that the page says.
+// This file runs the wrong HTTP routes of docs/mistakes.md. Each must do the harm that the page says.
 
 func userName(r *http.Request) string {
 	user, _, _ := r.BasicAuth()

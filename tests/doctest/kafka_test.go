@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the programs of docs/kafka.md. Each wrong one must do the harm that the page says.
+// This file runs the programs of docs/kafka.md. Wrong code must do the harm that docs/mistakes.md says.
 
 // cluster is a broker with the page's topics. Its effects are those of the page's handlers.
 type cluster struct {
@@ -343,7 +343,7 @@ func TestMessageIDAsKeyIsRejectedOnKafka(t *testing.T) {
 		} {
 			cfg.Store = memstore.New()
 			for _, cfg.Source = range []queue.Source{topic, struct{ queue.Source }{topic}, silentWrapper{topic}} {
-				if _, err := consumer.New(cfg); !strings.Contains(fmt.Sprint(err), "keys.md#messages-without-an-id") {
+				if _, err := consumer.New(cfg); !strings.Contains(fmt.Sprint(err), "keys.md#messages-without-a-key") {
 					t.Errorf("%s, %T: got %v, want a rejection that names a working key", name, cfg.Source, err)
 				}
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// This file runs the shipping worker of docs/keys.md. Each wrong version must do the harm that the page says.
+// This file runs the shipping worker of docs/keys.md. Wrong code must do the harm that docs/mistakes.md says.
 
 // ship sends the events to a worker that change has set up. It returns their end and the number of parcels.
 func ship(t *testing.T, change func(cfg *consumer.Config), events ...string) (end consumertest.Status, parcels int) {

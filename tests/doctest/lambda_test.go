@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the wrong handlers of docs/lambda.md. A handler's timeout stands for the end of the invocation.
+// This file runs the handlers that docs/lambda.md warns of. A timeout stands for the end of the invocation.
 // The tests of adapters/onlambda show that a function ends its process if a handler is still running.
 
 // A frozenBank holds its first request until it is thawed, as a frozen process does.

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the loops of docs/steps.md. The wrong one must do the harm that the page says.
+// This file runs the loops of docs/steps.md. Wrong code must do the harm that docs/mistakes.md says.
 
 type Order struct{ Lines []Line }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the calls of docs/own-loop.md. Each wrong one must do the harm that the page says.
+// This file runs the calls of docs/own-loop.md. Wrong code must do the harm that docs/mistakes.md says.
 
 type handler = func(context.Context, *dedupe.Operation) (string, error)
 

@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// This file runs the handlers of docs/postgres.md. Each wrong one must do the harm that the page says.
+// This file runs the handlers of docs/postgres.md. Wrong code must do the harm that docs/mistakes.md says.
 
 const payoutQueue = "payouts"
 

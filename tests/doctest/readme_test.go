@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
@@ -66,12 +65,4 @@ func (p *silentProvider) FindRefund(_ context.Context, key string) (string, erro
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.paid[key], nil
-}
-
-// The Kafka block needs a broker, so it is only compiled.
-func _() *kafka.Source {
-	source := kafka.Topic("refunds", kafka.Config{
-		Brokers: []string{"localhost:9092"}, Group: "refunds", DeadLetter: "refunds.dead",
-	})
-	return source
 }

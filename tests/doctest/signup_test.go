@@ -51,7 +51,7 @@ func (s *licenseShop) Buy(_ context.Context, key, _ string) (string, error) {
 		s.timeouts--
 		return "", errors.New("timeout")
 	case s.declines:
-		return "", dedupe.Permanent(errors.New("no licence for this account"))
+		return "", dedupe.Permanent(errors.New("no license for this account"))
 	}
 	return s.execute(key)
 }
@@ -65,20 +65,20 @@ func signUp(accounts *accountService, shop *licenseShop) consumer.Config {
 		if err != nil {
 			return "", err
 		}
-		licence, err := dedupe.Step(ctx, op, "licence", func(ctx context.Context, key string) (string, error) {
+		license, err := dedupe.Step(ctx, op, "license", func(ctx context.Context, key string) (string, error) {
 			return shop.Buy(ctx, key, account)
 		})
-		if errors.Is(err, dedupe.ErrDeclined) { // Any other error may hide a licence that was bought.
+		if errors.Is(err, dedupe.ErrDeclined) { // Any other error may hide a license that was bought.
 			_, err = dedupe.Step(ctx, op, "close-account", func(ctx context.Context, key string) (string, error) {
 				return accounts.Close(ctx, key, account)
 			})
 			return "declined", err
 		}
-		return licence, err
+		return license, err
 	})
 	cfg.Recovery = reconcile.Lookup(maxLatency,
 		reconcile.SameKey("account", time.Hour), // This provider remembers a key for an hour.
-		reconcile.Step("licence", shop.Find),
+		reconcile.Step("license", shop.Find),
 		reconcile.SameKey("close-account", time.Hour),
 	)
 	return cfg
@@ -115,4 +115,18 @@ func TestDeclineAfterNotFoundUndoesNothing(t *testing.T) {
 	if closed := len(accounts.closed.keys); end == consumertest.Completed || closed != 0 {
 		t.Errorf("got %s with %d closed, want no completion and 0", end, closed)
 	}
+}
+
+func TestSagaCompensatesOnceOrWaitsForAnOperatorAfterEveryCrash(t *testing.T) {
+	t.Parallel()
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		accounts := &accountService{}
+		end := w.Run(signUp(accounts, &licenseShop{declines: true}), signUpMessage)
+		opened, closed := len(accounts.opened.keys), len(accounts.closed.keys)
+		compensated := end == consumertest.Completed && closed == 1
+		needsOperator := end == consumertest.Unknown && closed == 0 // The crash has interrupted the purchase.
+		if opened != 1 || (!compensated && !needsOperator) {
+			t.Errorf("%s with %d accounts opened and %d closed", end, opened, closed)
+		}
+	})
 }

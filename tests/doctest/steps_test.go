@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the refund handlers of docs/steps.md. Each wrong one must do the harm that the page says.
+// This file runs the refund handlers of docs/steps.md. Wrong code must do the harm that docs/mistakes.md says.
 
 // keyLog is a provider that executes every request, and can be searched for a key.
 type keyLog struct {
@@ -258,7 +258,7 @@ func TestCheckInsideTheStepReachesTheBooking(t *testing.T) {
 	}
 }
 
-// docs/using.md.
+// docs/providers.md.
 func shortReference(key string) string { return strings.ReplaceAll(key, "-", "") }
 
 func TestShortReferenceHas32Characters(t *testing.T) {

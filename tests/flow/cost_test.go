@@ -179,7 +179,7 @@ func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 	})
 }
 
-// docs/operations.md quotes these figures.
+// docs/graceful-shutdown.md quotes these figures.
 func TestQuickTakeoverAndItsPrice(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -226,7 +226,8 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 	}
 }
 
-// A shorter lease also shortens the waits of a message whose outcome is unknown. docs/operations.md quotes the figure.
+// A shorter lease also shortens the waits of a message whose outcome is unknown.
+// docs/graceful-shutdown.md quotes the figure.
 func TestShorterLeaseUsesUpReceivesSooner(t *testing.T) {
 	t.Parallel()
 	inCase(t, "takeover, lease 24 s", harnessConfig{}, func(w *harness) {

@@ -7,7 +7,8 @@ docs_readme() {
     printf 'docs/readme tested the last commit, without your uncommitted changes\n' >>"$RUN_DIR/notices"
   fi
   check 'everything compiles' go build work # An empty build cache must not count against the page's time limits.
-  run_page README.md
+  # One shell runs all three: the second needs the README's worker, and its waits overlap with go test work.
+  run_page 'README.md examples/quickstart/README.md docs/console.md'
   check 'examples/worker: every operation took effect once' worker_pays_once
   check 'examples/oncall: the statement leads to the one second payment' statement_shows_second_payment
 }

@@ -1,4 +1,4 @@
-# The web pages in Chromium: tests/tools/browser/*.test.mjs.
+# The web pages and the documentation site in Chromium: tests/tools/browser/*.test.mjs.
 # shellcheck shell=bash
 
 ecosystem_browser() {

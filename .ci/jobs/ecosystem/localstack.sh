@@ -1,4 +1,4 @@
-# The setup program, the worker and the commands of localstack/README.md.
+# The setup program, the worker and the commands of localstack/README.md, and the tests of docs/localstack.md.
 # They use the ports that the page names.
 # shellcheck shell=bash
 

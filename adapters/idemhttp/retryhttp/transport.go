@@ -31,10 +31,11 @@ type Transport struct {
 	// AttemptTimeout ends an attempt that gets no response, so that a retry can follow. Set it above your server's
 	// slowest response. Default 30 s. It covers the first MiB of the response.
 	AttemptTimeout time.Duration
-	// Backoff and MaxBackoff space the retries. Raise them to spare a struggling server. Defaults 500 ms and 10 s.
-	// Backoff is the longest pause after the first attempt. It doubles up to MaxBackoff, and each pause is a random
-	// part of it.
-	Backoff, MaxBackoff time.Duration
+	// Backoff is the longest pause after the first attempt. Raise it to spare a struggling server. Default 500 ms.
+	// It doubles up to MaxBackoff, and each pause is a random part of it.
+	Backoff time.Duration
+	// MaxBackoff is the limit at which Backoff stops doubling. Default 10 s.
+	MaxBackoff time.Duration
 	// MaxRetryAfter keeps a server from holding the call up: a longer Retry-After ends the call at once.
 	// Raise it for background work. Default 30 s.
 	MaxRetryAfter time.Duration

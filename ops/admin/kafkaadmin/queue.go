@@ -24,14 +24,13 @@ import (
 // A redrive returns each dead letter to the topic that it came from, if that is Topic or one of Config.MoreTopics.
 // Other dead letters stay, because another topic can mean another operation or another provider.
 type Queue struct {
-	// Topic is the topic that the worker consumes. It is required.
+	// Topic is the topic that the worker consumes. Required.
 	Topic string
-	// Config is the worker's configuration. It must name a DeadLetter topic.
-	// Group is used only to count the waiting messages, and may be empty.
+	// Config is the worker's configuration. It must name a DeadLetter topic. Group is used only to count the waiting
+	// messages, and may be empty. Required.
 	Config kafka.Config
-	// RenamedTopics sends the dead letters of a topic that is gone to its successor.
-	// Set it after you have renamed a topic.
-	// It maps the old name to Topic, or to one of Config.MoreTopics.
+	// RenamedTopics sends the dead letters of a topic that is gone to its successor. Set it after you have renamed a
+	// topic. It maps the old name to Topic, or to one of Config.MoreTopics. Default: none.
 	RenamedTopics map[string]string
 	// RedriveGroup is the consumer group that remembers which dead letters went back.
 	// Set it if your ACLs need another name.

@@ -21,8 +21,10 @@ import (
 
 // A Queue implements [admin.Queue]. It is safe for concurrent use.
 type Queue struct {
+	// Client is the SDK's client. Required.
 	Client *awssqs.Client
-	URL    string // the worker's queue
+	// URL is the worker's queue. Required.
+	URL string
 	// DeadLetterURL names the dead-letter queue. Set it if the queue has no redrive policy, or to save a call.
 	// Default: the queue that the redrive policy names, which each call then reads first.
 	DeadLetterURL string

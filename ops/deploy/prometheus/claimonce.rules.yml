@@ -1,4 +1,4 @@
-# Alerts and ratios for Prometheus. An alert says what a customer suffers, and has a runbook in docs/operations.md.
+# Alerts and ratios for Prometheus. An alert says what a customer suffers, and has a runbook in docs/runbooks.md.
 # If several rules raise one alert, the label "cause" says where in the runbook to begin.
 #
 # tests/alerts plays each way to be stuck against these rules, with the metrics of real workers.
@@ -110,7 +110,7 @@ groups:
           summary: No worker takes messages
           description: >-
             {{ $labels.claimonce_operation }} had no working worker in {{ $value }} of the last 15 minutes.
-          runbook_url: docs/operations.md#claimoncenoworker
+          runbook_url: docs/runbooks.md#claimoncenoworker
 
       # The window is shorter than each "for" below, so that the successes before a general outage blame nobody.
       - record: claimonce:workers:succeeding
@@ -145,7 +145,7 @@ groups:
             {{ $labels.instance }} cannot write to the store of {{ $labels.claimonce_operation }}, but others can.
             {{ if gt $value 0.0 }}Restore its access first: a stop would lose {{ $value }} unwritten
             outcomes.{{ else }}Stop it.{{ end }}
-          runbook_url: docs/operations.md#claimonceworkerunhealthy
+          runbook_url: docs/runbooks.md#claimonceworkerunhealthy
 
       # The age rules out a success between two scrapes. The gauge of a worker that is idle after an outage stays at 1
       # for five minutes, so "for" must be longer.
@@ -161,7 +161,7 @@ groups:
           description: >-
             Every message of {{ $labels.claimonce_operation }} fails on {{ $labels.instance }}, but other workers
             succeed. Stop it.
-          runbook_url: docs/operations.md#claimonceworkerunhealthy
+          runbook_url: docs/runbooks.md#claimonceworkerunhealthy
 
       - record: claimonce:worker:unhealthy
         expr: |
@@ -193,7 +193,7 @@ groups:
           description: >-
             The provider of {{ $labels.claimonce_operation }} is unavailable, for at least one tenant.
             Work resumes by itself when the provider is back.
-          runbook_url: docs/operations.md#claimonceoperationsfailing
+          runbook_url: docs/runbooks.md#claimonceoperationsfailing
 
       - alert: ClaimonceOperationsFailing
         expr: |
@@ -208,7 +208,7 @@ groups:
           description: >-
             A worker of {{ $labels.claimonce_operation }} cannot write to its store.
             Restore its access. A worker that stops loses its unwritten outcomes.
-          runbook_url: docs/operations.md#claimonceoperationsfailing
+          runbook_url: docs/runbooks.md#claimonceoperationsfailing
 
       # One failed claim keeps the gauge up for a little over ten minutes, so "for" must be longer.
       - alert: ClaimonceOperationsFailing
@@ -220,7 +220,7 @@ groups:
           summary: Operations fail, and wait for their retries
           description: >-
             {{ $value }} records of {{ $labels.claimonce_operation }} cannot be used, although the store works.
-          runbook_url: docs/operations.md#claimonceoperationsfailing
+          runbook_url: docs/runbooks.md#claimonceoperationsfailing
 
       - record: claimonce:transitions:increase1h
         expr: |
@@ -255,7 +255,7 @@ groups:
           description: >-
             Messages of {{ $labels.claimonce_operation }} have failed for {{ $value | humanizeDuration }},
             and none has succeeded.
-          runbook_url: docs/operations.md#claimonceoperationsfailing
+          runbook_url: docs/runbooks.md#claimonceoperationsfailing
 
       - record: claimonce:declined_completions:increase30m
         expr: |
@@ -280,7 +280,7 @@ groups:
           description: >-
             About {{ $value | humanize }} operations of {{ $labels.claimonce_operation }} completed in 30 minutes
             although their last step was declined.
-          runbook_url: docs/operations.md#claimonceoperationsfailing
+          runbook_url: docs/runbooks.md#claimonceoperationsfailing
 
       # The messages of operations that an operator has terminated must page nobody. So this is the smaller of two
       # counts: the dead letters, and the jobs that workers have terminated. An operator's decisions are in no metric.
@@ -336,7 +336,7 @@ groups:
           description: >-
             About {{ $value | humanize }} messages of {{ $labels.claimonce_operation }} were dead-lettered
             in 30 minutes.
-          runbook_url: docs/operations.md#claimoncemessagesrejected
+          runbook_url: docs/runbooks.md#claimoncemessagesrejected
 
       # A single message counts only while others pass it, because a rebalance must fetch those again.
       # An outage of the same worker has paged already.
@@ -369,7 +369,7 @@ groups:
           summary: Messages wait in their topic
           description: >-
             A worker of {{ $labels.job }} is {{ $value }} messages behind, and needs over ten minutes for them.
-          runbook_url: docs/operations.md#claimoncemessageswaiting
+          runbook_url: docs/runbooks.md#claimoncemessageswaiting
 
       - alert: ClaimonceMessagesWaiting
         expr: |
@@ -383,7 +383,7 @@ groups:
           description: >-
             {{ $labels.messaging_destination_name }}/{{ $labels.messaging_destination_partition_id }} has not moved for
             {{ $value | humanizeDuration }}.
-          runbook_url: docs/operations.md#claimoncemessageswaiting
+          runbook_url: docs/runbooks.md#claimoncemessageswaiting
 
       - alert: ClaimonceNeedsAttention
         expr: |
@@ -394,7 +394,7 @@ groups:
           description: >-
             Most outcomes of {{ $labels.claimonce_operation }} are unknown, so a worker starts only one message at a
             time. Fix the cause, then resolve the outcomes.
-          runbook_url: docs/operations.md#claimonceneedsattention
+          runbook_url: docs/runbooks.md#claimonceneedsattention
 
       - alert: ClaimonceNeedsAttention
         expr: |
@@ -406,7 +406,7 @@ groups:
           summary: An operation needs attention
           description: >-
             {{ $value }} operations of {{ $labels.claimonce_operation }} wait for a decision.
-          runbook_url: docs/operations.md#claimonceneedsattention
+          runbook_url: docs/runbooks.md#claimonceneedsattention
 
       # Raise the threshold if the maximum latency of your reconcile.Lookup or reconcile.Void is over 15 minutes.
       - alert: ClaimonceNeedsAttention
@@ -420,7 +420,7 @@ groups:
           description: >-
             The reconciler has not resolved an operation of {{ $labels.claimonce_operation }} for
             {{ $value | humanizeDuration }}.
-          runbook_url: docs/operations.md#claimonceneedsattention
+          runbook_url: docs/runbooks.md#claimonceneedsattention
 
       # One process with a fresh count is enough.
       - alert: ClaimonceListUnreadable
@@ -432,7 +432,7 @@ groups:
           summary: Nobody can see which operations are stuck
           description: >-
             The list of {{ $labels.claimonce_operation }} has not been read for {{ $value | humanizeDuration }}.
-          runbook_url: docs/operations.md#claimoncelistunreadable
+          runbook_url: docs/runbooks.md#claimoncelistunreadable
 
       # A worker reports its own failures before the record is listed. One of them alone does not outlast "for".
       - alert: ClaimonceOutboxUnsent
@@ -447,7 +447,7 @@ groups:
           summary: Outbox messages are not sent
           description: >-
             Operations of {{ $labels.claimonce_operation }} completed, but their messages cannot be sent.
-          runbook_url: docs/operations.md#claimonceoutboxunsent
+          runbook_url: docs/runbooks.md#claimonceoutboxunsent
 
       - alert: ClaimonceEffectContradicted
         expr: |
@@ -461,7 +461,7 @@ groups:
           summary: An effect may have happened twice
           description: >-
             {{ $labels.claimonce_operation }}: {{ $labels.claimonce_kind }}.
-          runbook_url: docs/operations.md#claimonceeffectcontradicted
+          runbook_url: docs/runbooks.md#claimonceeffectcontradicted
 
   - name: claimonce-tickets
     rules:
@@ -484,7 +484,7 @@ groups:
           description: >-
             About {{ $value | humanize }} operations of {{ $labels.claimonce_operation }} completed in a day
             although their last step was declined.
-          runbook_url: docs/operations.md#claimonceoperationsfailing
+          runbook_url: docs/runbooks.md#claimonceoperationsfailing
 
       - alert: ClaimonceDeadLetters
         expr: |
@@ -496,7 +496,7 @@ groups:
           summary: Messages were dead-lettered
           description: >-
             {{ $labels.claimonce_operation }}: {{ $labels.claimonce_reason }}.
-          runbook_url: docs/operations.md#claimoncedeadletters
+          runbook_url: docs/runbooks.md#claimoncedeadletters
 
       - alert: ClaimonceWorkDelayed
         expr: |
@@ -509,7 +509,7 @@ groups:
           summary: Some operations are late
           description: >-
             The tenant {{ $labels.claimonce_tenant }} of {{ $labels.claimonce_operation }} is over its key limit.
-          runbook_url: docs/operations.md#claimonceworkdelayed
+          runbook_url: docs/runbooks.md#claimonceworkdelayed
 
       - alert: ClaimonceWorkDelayed
         expr: |
@@ -521,7 +521,7 @@ groups:
           summary: Some operations are late
           description: >-
             A group of {{ $labels.claimonce_operation }} has waited for {{ $value | humanizeDuration }}.
-          runbook_url: docs/operations.md#claimonceworkdelayed
+          runbook_url: docs/runbooks.md#claimonceworkdelayed
 
       # Once ten records of an operation wait, the workers assign them to an operator, which pages.
       - alert: ClaimonceWorkDelayed
@@ -533,7 +533,7 @@ groups:
           summary: Some operations are late
           description: >-
             {{ $value }} jobs of {{ $labels.claimonce_operation }} have used up their attempts.
-          runbook_url: docs/operations.md#claimonceworkdelayed
+          runbook_url: docs/runbooks.md#claimonceworkdelayed
 
       # Raise the threshold where handlers rightly run for longer.
       - alert: ClaimonceWorkDelayed
@@ -544,7 +544,7 @@ groups:
           summary: Some operations are late
           description: >-
             A handler of {{ $labels.claimonce_operation }} has run for {{ $value | humanizeDuration }}.
-          runbook_url: docs/operations.md#claimonceworkdelayed
+          runbook_url: docs/runbooks.md#claimonceworkdelayed
 
       - alert: ClaimonceWorkDelayed
         expr: |
@@ -559,7 +559,7 @@ groups:
           summary: Some operations are late
           description: >-
             A worker of {{ $labels.claimonce_operation }} is stuck, paused or cannot receive. Others still work.
-          runbook_url: docs/operations.md#claimonceworkdelayed
+          runbook_url: docs/runbooks.md#claimonceworkdelayed
 
       - alert: ClaimonceWorkDelayed
         expr: |
@@ -569,7 +569,7 @@ groups:
           summary: Some operations are late
           description: >-
             An operation of {{ $labels.claimonce_operation }} has had no worker for {{ $value | humanizeDuration }}.
-          runbook_url: docs/operations.md#claimonceworkdelayed
+          runbook_url: docs/runbooks.md#claimonceworkdelayed
 
       # A late scan is reported about once an hour. The window also covers a change of the process that scans.
       - alert: ClaimonceWorkDelayed
@@ -582,7 +582,7 @@ groups:
           summary: Some operations are late
           description: >-
             The table scan of {{ $labels.job }} has run for over a day, so expired leases are found late.
-          runbook_url: docs/operations.md#claimonceworkdelayed
+          runbook_url: docs/runbooks.md#claimonceworkdelayed
 
       - alert: ClaimonceEffectsAtRisk
         expr: |
@@ -594,7 +594,7 @@ groups:
           summary: An effect could happen twice
           description: >-
             A handler of {{ $labels.claimonce_operation }} completes without a step.
-          runbook_url: docs/operations.md#claimonceeffectsatrisk
+          runbook_url: docs/runbooks.md#claimonceeffectsatrisk
 
       - alert: ClaimonceEffectsAtRisk
         expr: |
@@ -605,7 +605,7 @@ groups:
           summary: An effect could happen twice
           description: >-
             {{ $value }} handlers of {{ $labels.claimonce_operation }} ignore cancellation.
-          runbook_url: docs/operations.md#claimonceeffectsatrisk
+          runbook_url: docs/runbooks.md#claimonceeffectsatrisk
 
       - alert: ClaimonceEffectsAtRisk
         expr: |
@@ -619,7 +619,7 @@ groups:
           summary: An effect could happen twice
           description: >-
             Workers of {{ $labels.claimonce_operation }} die or stall in the middle of operations.
-          runbook_url: docs/operations.md#claimonceeffectsatrisk
+          runbook_url: docs/runbooks.md#claimonceeffectsatrisk
 
       - alert: ClaimonceAuditDropped
         expr: |
@@ -631,4 +631,4 @@ groups:
           summary: The audit trail has gaps
           description: >-
             The buffer was full, or the sink rejected entries.
-          runbook_url: docs/operations.md#claimonceauditdropped
+          runbook_url: docs/runbooks.md#claimonceauditdropped

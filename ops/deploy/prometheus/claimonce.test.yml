@@ -300,7 +300,7 @@ tests:
               description: >-
                 a cannot write to the store of refund, but others can.
                 Restore its access first: a stop would lose 2 unwritten outcomes.
-              runbook_url: docs/operations.md#claimonceworkerunhealthy
+              runbook_url: docs/runbooks.md#claimonceworkerunhealthy
       - eval_time: 30m
         alertname: ClaimonceWorkerUnhealthy
         exp_alerts:
@@ -310,7 +310,7 @@ tests:
               description: >-
                 a cannot write to the store of refund, but others can.
                 Stop it.
-              runbook_url: docs/operations.md#claimonceworkerunhealthy
+              runbook_url: docs/runbooks.md#claimonceworkerunhealthy
 
   - name: unwritten outcomes fill all slots of one worker
     interval: 1m

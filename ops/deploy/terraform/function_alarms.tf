@@ -17,7 +17,7 @@ resource "aws_cloudwatch_metric_alarm" "operation_fails" {
   for_each = local.function_operations
 
   alarm_name          = "${var.table_name}-operation-fails-${each.key}"
-  alarm_description   = "No ${each.value.Operation} has succeeded for 15 minutes, and its messages keep coming back or become dead letters. Or most complete with a declined step. Runbook: docs/operations.md#claimonceoperationsfailing"
+  alarm_description   = "No ${each.value.Operation} has succeeded for 15 minutes, and its messages keep coming back or become dead letters. Or most complete with a declined step. Runbook: docs/runbooks.md#claimonceoperationsfailing"
   evaluation_periods  = 1
   comparison_operator = "GreaterThanThreshold"
   threshold           = 0
@@ -77,7 +77,7 @@ resource "aws_cloudwatch_metric_alarm" "no_reconcile" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-no-reconcile-${each.key}"
-  alarm_description   = "No scheduled reconcile run has succeeded for 15 minutes: the function does not run, or cannot read the table. Runbook: docs/operations.md#claimoncelistunreadable"
+  alarm_description   = "No scheduled reconcile run has succeeded for 15 minutes: the function does not run, or cannot read the table. Runbook: docs/runbooks.md#claimoncelistunreadable"
   namespace           = "claimonce"
   metric_name         = "ReconcileSucceeded"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
@@ -95,7 +95,7 @@ resource "aws_cloudwatch_metric_alarm" "needs_attention" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-needs-attention-${each.key}"
-  alarm_description   = "An operation will not end unless an operator decides. Runbook: docs/operations.md#claimonceneedsattention"
+  alarm_description   = "An operation will not end unless an operator decides. Runbook: docs/runbooks.md#claimonceneedsattention"
   namespace           = "claimonce"
   metric_name         = "NeedsOperator"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
@@ -114,7 +114,7 @@ resource "aws_cloudwatch_metric_alarm" "exhausted_jobs" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-exhausted-jobs-${each.key}"
-  alarm_description   = "A few jobs under AtLeastOnce have used up their attempts. Runbook: docs/operations.md#a-few-jobs-are-exhausted"
+  alarm_description   = "A few jobs under AtLeastOnce have used up their attempts. Runbook: docs/runbooks.md#a-few-jobs-are-exhausted"
   namespace           = "claimonce"
   metric_name         = "ExhaustedJobs"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
@@ -133,7 +133,7 @@ resource "aws_cloudwatch_metric_alarm" "scan_late" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-scan-late-${each.key}"
-  alarm_description   = "The table scan has run for over a day, so expired leases are found late. Runbook: docs/operations.md#the-scan-is-late"
+  alarm_description   = "The table scan has run for over a day, so expired leases are found late. Runbook: docs/runbooks.md#the-scan-is-late"
   namespace           = "claimonce"
   metric_name         = "ScanLate"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }
@@ -153,7 +153,7 @@ resource "aws_cloudwatch_metric_alarm" "unresolved" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-unresolved-${each.key}"
-  alarm_description   = "The lookup function has not resolved an operation for 20 minutes. Runbook: docs/operations.md#lookups-keep-failing"
+  alarm_description   = "The lookup function has not resolved an operation for 20 minutes. Runbook: docs/runbooks.md#lookups-keep-failing"
   evaluation_periods  = 1
   comparison_operator = "GreaterThanThreshold"
   threshold           = 1200
@@ -202,7 +202,7 @@ resource "aws_cloudwatch_metric_alarm" "outbox_unsent" {
   for_each = local.scheduled
 
   alarm_name          = "${var.table_name}-outbox-unsent-${each.key}"
-  alarm_description   = "An operation completed, but its outbox messages cannot be sent. Runbook: docs/operations.md#claimonceoutboxunsent"
+  alarm_description   = "An operation completed, but its outbox messages cannot be sent. Runbook: docs/runbooks.md#claimonceoutboxunsent"
   namespace           = "claimonce"
   metric_name         = "UnsentAge"
   dimensions          = { FunctionName = aws_lambda_function.worker[each.key].function_name }

@@ -8,7 +8,7 @@ import { basename, delimiter, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { chromium } from 'playwright-core';
 
-const root = join(import.meta.dirname, '..', '..', '..');
+export const root = join(import.meta.dirname, '..', '..', '..');
 const patience = 120_000; // milliseconds; only a failing test waits this long
 
 // start builds and runs a Go program. It returns the first line of standard output that matches ready, as a match.

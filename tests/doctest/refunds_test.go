@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs the refund worker of docs/using.md. Each wrong version must do the harm that the page says.
+// This file runs variants of a refund worker. Each wrong one must do the harm that docs/mistakes.md describes.
 
 func refundWorker(bank Bank) consumer.Config {
 	return consumer.Config{

@@ -1,0 +1,70 @@
+// Package firstrefund is the worker of docs/refunds.md.
+package firstrefund
+
+import (
+	"context"
+	"errors"
+	"os"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// Refund is a message's JSON body.
+type Refund struct {
+	Charge string `json:"charge"`
+	Cents  int    `json:"cents"`
+}
+
+// Bank is your client for the provider.
+type Bank interface {
+	Refund(ctx context.Context, reference string, r Refund) (id string, err error)
+	Search(ctx context.Context, reference string) ([]Entry, error)
+}
+
+// Entry is one search result.
+type Entry struct{ ID, Status string }
+
+type refunder struct{ bank Bank }
+
+func config(bank Bank) consumer.Config {
+	w := refunder{bank}
+	return consumer.Config{
+		Operation: "refund",
+		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
+		Store:     dynamo.Table("claimonce"),
+		Handler:   consumer.Call(w.refund),
+		Recovery:  reconcile.Lookup(2*time.Minute, w.find),
+		Timeout:   time.Minute,
+	}
+}
+
+var errDisputed = errors.New("the charge is disputed") // Your client returns this for the bank's decline.
+
+func (w refunder) refund(ctx context.Context, key string, r Refund) (string, error) {
+	if r.Charge == "" || r.Cents <= 0 { // A missing or misspelled JSON field arrives as zero.
+		return "", dedupe.Permanent(errors.New("invalid refund"))
+	}
+	id, err := w.bank.Refund(ctx, key, r)
+	if errors.Is(err, errDisputed) {
+		return "", dedupe.Permanent(err)
+	}
+	return id, err // Any other error may have come after the payment.
+}
+
+func (w refunder) find(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
+	entries, err := w.bank.Search(ctx, q.Key)
+	if err != nil {
+		return "", false, err
+	}
+	for _, entry := range entries {
+		if entry.Status != "declined" {
+			return entry.ID, true, nil
+		}
+	}
+	return "", false, nil
+}

@@ -1,0 +1,86 @@
+package firstrefund
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/claimonce/claimonce/consumer/consumertest"
+)
+
+// fakeBank pays every request, even a repeated one.
+type fakeBank struct{ paid []string }
+
+func (b *fakeBank) Refund(ctx context.Context, reference string, _ Refund) (string, error) {
+	if err := ctx.Err(); err != nil { // This check lets EveryCrash crash here too.
+		return "", err
+	}
+	b.paid = append(b.paid, reference)
+	return "re_1", nil
+}
+
+func (b *fakeBank) Search(_ context.Context, reference string) ([]Entry, error) {
+	if slices.Contains(b.paid, reference) {
+		return []Entry{{ID: "re_1", Status: "paid"}}, nil
+	}
+	return nil, nil
+}
+
+func TestRefundIsPaidOnceAfterAnyCrash(t *testing.T) {
+	t.Parallel()
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		bank := &fakeBank{}
+		m := consumertest.Message("refund-17", Refund{Charge: "ch_1", Cents: 4200})
+		status := w.Run(config(bank), m, m)
+		if status != consumertest.Completed || len(bank.paid) != 1 {
+			t.Errorf("got %s with %d refunds, want completed with 1", status, len(bank.paid))
+		}
+	})
+}
+
+// failingBank times out on its first requests and searches, and declines every later request.
+type failingBank struct {
+	timeouts, failedSearches int
+	entries                  []Entry
+	requests                 int
+}
+
+func (b *failingBank) Refund(context.Context, string, Refund) (string, error) {
+	b.requests++
+	if b.requests <= b.timeouts {
+		return "", errors.New("timeout")
+	}
+	return "", errDisputed
+}
+
+func (b *failingBank) Search(context.Context, string) ([]Entry, error) {
+	if b.failedSearches > 0 {
+		b.failedSearches--
+		return nil, errors.New("timeout")
+	}
+	return b.entries, nil
+}
+
+func TestBankFailuresEndAsTheRefundGuideSays(t *testing.T) {
+	t.Parallel()
+	declined, pending := []Entry{{"re_1", "declined"}}, []Entry{{"re_2", "pending"}}
+	both := slices.Concat(declined, pending)
+	for name, c := range map[string]struct {
+		bank         failingBank
+		cents        int
+		want         consumertest.Status
+		wantRequests int
+	}{
+		"no amount":     {failingBank{}, 0, consumertest.DeadLettered, 0},
+		"decline":       {failingBank{}, 1, consumertest.DeadLettered, 1},
+		"lost decline":  {failingBank{timeouts: 1, entries: declined}, 1, consumertest.Unknown, 2},
+		"failed search": {failingBank{timeouts: 1, failedSearches: 1, entries: pending}, 1, consumertest.Completed, 1},
+		"two entries":   {failingBank{timeouts: 1, entries: both}, 1, consumertest.Completed, 1},
+	} {
+		m := consumertest.Message("refund-17", Refund{Charge: "ch_1", Cents: c.cents})
+		if got := consumertest.New(t).Run(config(&c.bank), m); got != c.want || c.bank.requests != c.wantRequests {
+			t.Errorf("%s: got %s with %d requests, want %s with %d", name, got, c.bank.requests, c.want, c.wantRequests)
+		}
+	}
+}
