@@ -90,9 +90,9 @@ func (c *receivedCanary) result(m *queue.Message) canarymsg.Result {
 	return a
 }
 
-func (c *receivedCanary) checkType(m *queue.Message) canarymsg.FieldArrival {
+func (c *receivedCanary) checkType(m *queue.Message) canarymsg.FieldCheck {
 	if !c.router.routesByOperationName() {
-		return canarymsg.FieldArrival{
+		return canarymsg.FieldCheck{
 			State: canarymsg.Unused, Detail: "the worker has its own RoutingKey, which is not checked",
 		}
 	}
@@ -109,12 +109,12 @@ func (c *receivedCanary) checkType(m *queue.Message) canarymsg.FieldArrival {
 	return v
 }
 
-func (c *receivedCanary) checkKey(m *queue.Message) canarymsg.FieldArrival {
+func (c *receivedCanary) checkKey(m *queue.Message) canarymsg.FieldCheck {
 	switch {
 	case c.cfg.Key.useMessageID:
-		return canarymsg.FieldArrival{State: canarymsg.Ignored, Detail: "the worker takes the message's id as the key"}
+		return canarymsg.FieldCheck{State: canarymsg.Ignored, Detail: "the worker takes the message's id as the key"}
 	case c.cfg.Key.derive != nil:
-		return canarymsg.FieldArrival{State: canarymsg.Ignored, Detail: "the worker takes the key " + derivedValueText}
+		return canarymsg.FieldCheck{State: canarymsg.Ignored, Detail: "the worker takes the key " + derivedValueText}
 	}
 	names := c.cfg.Key.attributes
 	for _, name := range names {
@@ -127,27 +127,27 @@ func (c *receivedCanary) checkKey(m *queue.Message) canarymsg.FieldArrival {
 
 const derivedValueText = "from the body or from a function"
 
-func (c *receivedCanary) checkCreatedAt(m *queue.Message) canarymsg.FieldArrival {
+func (c *receivedCanary) checkCreatedAt(m *queue.Message) canarymsg.FieldCheck {
 	if c.cfg.CreatedAt.attribute == "" {
-		return canarymsg.FieldArrival{State: canarymsg.Ignored, Detail: "the worker takes the time " + derivedValueText}
+		return canarymsg.FieldCheck{State: canarymsg.Ignored, Detail: "the worker takes the time " + derivedValueText}
 	}
 	return compareCanaryAttribute(m, c.cfg.CreatedAt.attribute, c.body.CreatedAt,
 		"the operation's age comes from the broker's time, which a redrive or a bridge resets")
 }
 
-func (c *receivedCanary) checkTenant(m *queue.Message) canarymsg.FieldArrival {
+func (c *receivedCanary) checkTenant(m *queue.Message) canarymsg.FieldCheck {
 	name := c.cfg.Tenant.attribute
 	switch {
 	case c.cfg.Tenant.derive != nil:
-		return canarymsg.FieldArrival{
+		return canarymsg.FieldCheck{
 			State: canarymsg.Ignored, Detail: "the worker takes the tenant " + derivedValueText,
 		}
 	case name == "" && c.body.Tenant == "":
-		return canarymsg.FieldArrival{State: canarymsg.Unused}
+		return canarymsg.FieldCheck{State: canarymsg.Unused}
 	case name == "":
-		return canarymsg.FieldArrival{State: canarymsg.Ignored, Detail: "the worker takes no tenant from messages"}
+		return canarymsg.FieldCheck{State: canarymsg.Ignored, Detail: "the worker takes no tenant from messages"}
 	case c.body.Tenant == "":
-		return canarymsg.FieldArrival{
+		return canarymsg.FieldCheck{
 			State: canarymsg.Missing, Attribute: name,
 			Detail: "the check sent none, but the worker asks for one: name TenantAttribute",
 		}
@@ -155,8 +155,8 @@ func (c *receivedCanary) checkTenant(m *queue.Message) canarymsg.FieldArrival {
 	return compareCanaryAttribute(m, name, c.body.Tenant, "messages are rejected as "+deadletter.MissingTenant)
 }
 
-func compareCanaryAttribute(m *queue.Message, name, sent, ifMissing string) canarymsg.FieldArrival {
-	v := canarymsg.FieldArrival{State: canarymsg.Equal, Attribute: name}
+func compareCanaryAttribute(m *queue.Message, name, sent, ifMissing string) canarymsg.FieldCheck {
+	v := canarymsg.FieldCheck{State: canarymsg.Equal, Attribute: name}
 	switch got, ok, err := m.Attribute(name); {
 	case err != nil:
 		v.State = canarymsg.Changed

@@ -88,11 +88,13 @@ type lambdaHandler struct {
 	configErr   error // why no invocation can work
 	flushFuncs  []func(context.Context) error
 	metrics     cloudWatchEmitter
-	freezeGuard freezeGuard
+	freezeGuard leakedHandlerGuard
 }
 
 func newLambdaHandler(cfg consumer.Config, flush []func(context.Context) error) *lambdaHandler {
-	f := &lambdaHandler{flushFuncs: flush, metrics: newCloudWatchEmitter(&cfg), freezeGuard: freezeGuard{exit: exitNow}}
+	f := &lambdaHandler{
+		flushFuncs: flush, metrics: newCloudWatchEmitter(&cfg), freezeGuard: leakedHandlerGuard{exit: exitNow},
+	}
 	adopts, ok := cfg.Source.(messageAdoptingSource)
 	if !ok {
 		f.configErr = fmt.Errorf("onlambda: %w: Source is %T; use sqs.Queue(url), "+
@@ -211,7 +213,7 @@ func withVPCAdvice(err error) error {
 // idleExitDelay lets the runtime send the last invocation's response before an idle process ends.
 const idleExitDelay = time.Second
 
-// A freezeGuard ends the process if an invocation has left something running.
+// A leakedHandlerGuard ends the process if an invocation has left something running.
 //
 // Ordinary Lambda gives a process one invocation at a time, and freezes it in between. A frozen handler loses its
 // lease, and could pay after its operation has run again. So an invocation that is alone ends the process at once.
@@ -219,7 +221,7 @@ const idleExitDelay = time.Second
 // Lambda Managed Instances run several invocations in a process, and never freeze it. An exit would cut the others off
 // between an effect and its record. There the handler keeps its lease, as in a container, until the process is idle.
 // https://docs.aws.amazon.com/lambda/latest/dg/lambda-managed-instances-execution-environment.html
-type freezeGuard struct {
+type leakedHandlerGuard struct {
 	exit func(why error)
 
 	mu          sync.Mutex // It is held during the exit, so that no invocation begins.
@@ -232,38 +234,38 @@ func exitNow(why error) {
 	os.Exit(1) // A panic could be recovered.
 }
 
-func (g *freezeGuard) beginInvocation() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.invocations++
+func (p *leakedHandlerGuard) beginInvocation() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.invocations++
 }
 
 // endInvocation ends an invocation. leftRunning names what has outlived it, or is "".
 // It returns an error only if a stand-in for the exit has returned.
-func (g *freezeGuard) endInvocation(leftRunning string) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.invocations--
-	if leftRunning != "" && g.exitReason == nil {
+func (p *leakedHandlerGuard) endInvocation(leftRunning string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.invocations--
+	if leftRunning != "" && p.exitReason == nil {
 		why := fmt.Errorf("onlambda: ending the process, because %s has outlived its invocation and could take "+
 			"effect in a later one; make it return when its context ends, and leave no goroutine behind", leftRunning)
-		if g.invocations == 0 {
-			g.exit(why)
+		if p.invocations == 0 {
+			p.exit(why)
 			return why
 		}
-		g.exitReason = why
+		p.exitReason = why
 	}
-	if g.exitReason != nil && g.invocations == 0 {
-		time.AfterFunc(idleExitDelay, g.exitIfIdle)
+	if p.exitReason != nil && p.invocations == 0 {
+		time.AfterFunc(idleExitDelay, p.exitIfIdle)
 	}
 	return nil
 }
 
-func (g *freezeGuard) exitIfIdle() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.exitReason != nil && g.invocations == 0 {
-		g.exit(g.exitReason)
-		g.exitReason = nil
+func (p *leakedHandlerGuard) exitIfIdle() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.exitReason != nil && p.invocations == 0 {
+		p.exit(p.exitReason)
+		p.exitReason = nil
 	}
 }

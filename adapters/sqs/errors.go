@@ -62,7 +62,7 @@ func (s *Source) wrapQueueError(what, name string, err error) error {
 	switch {
 	case errors.Is(err, queue.ErrNotHeld):
 	case isHandleRejected(err):
-		return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrNotHeld, handleRejectionReason(err), err)
+		return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrNotHeld, invalidReceiptHandleReason(err), err)
 	default:
 		if hint := errorAdvice(err); hint != "" {
 			return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrMisconfigured, hint, err)
@@ -75,13 +75,13 @@ func (s *Source) wrapQueueError(what, name string, err error) error {
 }
 
 // isHandleRejected reports whether SQS rejected the receipt handle, which ends the delivery.
-func isHandleRejected(err error) bool { return handleRejectionReason(err) != "" }
+func isHandleRejected(err error) bool { return invalidReceiptHandleReason(err) != "" }
 
-// handleRejectionReason says why a receipt handle is no longer valid, or returns "".
+// invalidReceiptHandleReason says why a receipt handle is no longer valid, or returns "".
 // SQS returns InvalidParameterValue both for such a handle and for a visibility beyond twelve hours, and only the text
 // tells them apart. It checks codes as well as types, because batch entries and other servers give no typed errors.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
-func handleRejectionReason(err error) string {
+func invalidReceiptHandleReason(err error) string {
 	const (
 		invalid     = "its receipt handle is no longer valid"
 		notInFlight = "it is not in flight: its visibility ended, or it was deleted"

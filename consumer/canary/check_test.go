@@ -62,7 +62,7 @@ func TestCanaryTellsWhatArrived(t *testing.T) {
 		name              string
 		bridge            func(*queue.Message)
 		cfg               func(*consumer.Config)
-		key, tenant, time canarymsg.ArrivalState
+		key, tenant, time canarymsg.FieldStatus
 	}{
 		{"nothing", func(*queue.Message) {}, nil, equal, equal, equal},
 		{

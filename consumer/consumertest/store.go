@@ -10,7 +10,8 @@ import (
 )
 
 var (
-	errStoreNotKept = errors.New("the handler's transaction needs the config's Store, but this test keeps its " +
+	errTxNeedsConfiguredStore = errors.New("the handler's transaction needs the config's Store, " +
+		"but this test keeps its " +
 		"records in memory; point that Store at a test database, and then set w.UseConfiguredStore = true before w.Run")
 	errLostResponse = errors.New("consumertest: the response to the commit is lost")
 )
@@ -27,26 +28,27 @@ func (w *Worker) openStore(configured store.Store) (store.Store, error) {
 
 var _ engine.TestStoreProxy = (*crashableWorker)(nil)
 
-// TransactionStore fails the test unless it keeps its store, even if the handler drops the error.
+// TransactionStore returns the store on which postgres.Tx or dynamo.Tx opens its transaction. The in-memory store has
+// no transactions. So without UseConfiguredStore the test fails, even if the handler ignores the error.
 func (w *crashableWorker) TransactionStore() (store.Store, error) {
-	if kept, ok := w.Store.(engine.TestStoreProxy); ok {
-		return kept.TransactionStore()
+	if configured, ok := w.Store.(engine.TestStoreProxy); ok {
+		return configured.TransactionStore()
 	}
-	w.handlerBug.Store(&errStoreNotKept)
-	return nil, errStoreNotKept
+	w.handlerBug.Store(&errTxNeedsConfiguredStore)
+	return nil, errTxNeedsConfiguredStore
 }
 
-// WrapCommit adds the points around a commit.
+// WrapCommit lets [EveryCrash] crash before and after the commit of the handler's transaction, or lose its response.
 func (w *crashableWorker) WrapCommit(tx engine.CompareAndSwapper) engine.CompareAndSwapper {
-	if kept, ok := w.Store.(engine.TestStoreProxy); ok {
-		tx = kept.WrapCommit(tx)
+	if configured, ok := w.Store.(engine.TestStoreProxy); ok {
+		tx = configured.WrapCommit(tx)
 	}
 	return faultInjectingCommit{w, tx}
 }
 
 type faultInjectingCommit struct {
-	process *crashableWorker
-	tx      engine.CompareAndSwapper
+	worker *crashableWorker
+	tx     engine.CompareAndSwapper
 }
 
 // CompareAndSwap commits the handler's transaction. After a crash before the commit, a deferred call of the engine
@@ -54,17 +56,17 @@ type faultInjectingCommit struct {
 func (c faultInjectingCommit) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
-	c.process.maybeCrash("before the commit")
+	c.worker.maybeCrash("before the commit")
 	current, err := c.tx.CompareAndSwap(ctx, key, expect, next)
-	c.process.maybeCrash("after the commit")
-	if err == nil && c.process.shouldInject(faultPoint{fault: faultLostResponse, location: "to the commit"}) {
+	c.worker.maybeCrash("after the commit")
+	if err == nil && c.worker.shouldInject(faultPoint{fault: faultLostResponse, location: "to the commit"}) {
 		return store.Record{}, errLostResponse
 	}
 	return current, err
 }
 
-// contextWithoutHTTPTrace hides the HTTP trace from the store. Otherwise a renewal on DynamoDB would count as a request
-// that a step has made with the handler's context.
+// contextWithoutHTTPTrace hides the HTTP trace from the store. The trace detects provider calls that use the handler's
+// context instead of their step's. A lease renewal on DynamoDB is an HTTP request too, and would be reported as one.
 type contextWithoutHTTPTrace struct {
 	context.Context //nolint:containedctx // It is a context.
 }

@@ -30,7 +30,7 @@ type Config struct {
 // maxTenants limits the memory. Idle tenants are forgotten first. A forgotten tenant gets a full burst again.
 const maxTenants = 10_000
 
-type newKeyLimiter struct {
+type tenantLimiter struct {
 	cfg Config
 
 	mu      sync.Mutex
@@ -55,19 +55,19 @@ func New(cfg Config) (consumer.TenantLimiter, error) {
 	if err := errors.Join(p...); err != nil {
 		return nil, fmt.Errorf("ratelimit: %w", err)
 	}
-	return &newKeyLimiter{cfg: cfg, tenants: map[string]tenantBuckets{}}, nil
+	return &tenantLimiter{cfg: cfg, tenants: map[string]tenantBuckets{}}, nil
 }
 
 // Available reports whether the tenant may make a key now. It reserves nothing, so concurrent callers can overshoot.
 // The excess delays later keys.
-func (l *newKeyLimiter) Available(name string) bool {
+func (l *tenantLimiter) Available(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.bucketsForLocked(name).newKeys.Tokens() >= 1
 }
 
 // Consume counts a key that the tenant has made.
-func (l *newKeyLimiter) Consume(name string) {
+func (l *tenantLimiter) Consume(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.bucketsForLocked(name).newKeys.Reserve()
@@ -75,7 +75,7 @@ func (l *newKeyLimiter) Consume(name string) {
 
 // Reserve reserves a key that the tenant may make after wait.
 // If wait would exceed maxWait, it reserves nothing: ok is false, and the caller should try again after wait.
-func (l *newKeyLimiter) Reserve(name string, maxWait time.Duration) (wait time.Duration, ok bool) {
+func (l *tenantLimiter) Reserve(name string, maxWait time.Duration) (wait time.Duration, ok bool) {
 	l.mu.Lock() // Only the latest reservation can be canceled in full.
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -88,7 +88,7 @@ func (l *newKeyLimiter) Reserve(name string, maxWait time.Duration) (wait time.D
 	return max(wait, t.redeliveries.ReserveN(now, 1).DelayFrom(now)), false
 }
 
-func (l *newKeyLimiter) bucketsForLocked(name string) tenantBuckets {
+func (l *tenantLimiter) bucketsForLocked(name string) tenantBuckets {
 	t, known := l.tenants[name]
 	if !known {
 		if len(l.tenants) >= maxTenants {
@@ -100,7 +100,7 @@ func (l *newKeyLimiter) bucketsForLocked(name string) tenantBuckets {
 	return t
 }
 
-func (l *newKeyLimiter) newTenantBuckets(name string) tenantBuckets {
+func (l *tenantLimiter) newTenantBuckets(name string) tenantBuckets {
 	perSecond, burst := l.cfg.PerSecond, l.cfg.Burst
 	if l.cfg.ForTenant != nil {
 		if own, ownBurst := l.cfg.ForTenant(name); own > 0 {
@@ -114,7 +114,7 @@ func (l *newKeyLimiter) newTenantBuckets(name string) tenantBuckets {
 }
 
 // evictTenantsLocked frees at least a quarter of the entries, so that not every new tenant causes a scan.
-func (l *newKeyLimiter) evictTenantsLocked() {
+func (l *tenantLimiter) evictTenantsLocked() {
 	for name, t := range l.tenants {
 		if t.isIdle() {
 			delete(l.tenants, name)

@@ -124,7 +124,7 @@ func (r *operationReconciler) handleSendResult(ctx context.Context, res resend.K
 }
 
 // lostOutboxFact marks listed messages that are lost, so that no retry can help.
-func lostOutboxFact(rec store.Record) recordFactHash {
+func lostOutboxFact(rec store.Record) recordStageHash {
 	return newRecordFactHash("unsent", rec.Key, rec.Attention.At, "")
 }
 

@@ -207,66 +207,66 @@ func (r *operationReconciler) handleStoreError(
 	return r.recheckSoon()
 }
 
-// maxSeenCacheSize bounds a recordFactHashSet: some 10 MB.
+// maxSeenCacheSize bounds a seenStageSet: some 10 MB.
 const maxSeenCacheSize = 250_000
 
-// recordFactHashSet is a compact set of facts about records. When it is full it forgets them all, which costs one more
+// seenStageSet is a compact set of facts about records. When it is full it forgets them all, which costs one more
 // read or report per record.
-type recordFactHashSet struct {
+type seenStageSet struct {
 	mu    sync.Mutex
-	known map[recordFactHash]struct{}
+	known map[recordStageHash]struct{}
 }
 
-// A recordFactHash identifies one stage of a record. The next stage has another key.
-type recordFactHash [16]byte
+// A recordStageHash identifies one stage of a record. The next stage has another key.
+type recordStageHash [16]byte
 
-func newRecordFactHash(what string, key dedupe.Key, at time.Time, by string) recordFactHash {
+func newRecordFactHash(what string, key dedupe.Key, at time.Time, by string) recordStageHash {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s\x00%d\x00%s", what, key.StoreID(), at.UnixMilli(), by))
-	return recordFactHash(sum[:16])
+	return recordStageHash(sum[:16])
 }
 
 // skippedRecordFact marks one stay of a record on the attention list.
-func skippedRecordFact(rec store.Record) recordFactHash {
+func skippedRecordFact(rec store.Record) recordStageHash {
 	return newRecordFactHash("listed", rec.Key, rec.Attention.At, "")
 }
 
 // loadedUnknownFact marks an unknown outcome that the reconciler has loaded. Unless it has a skippedRecordFact too, the
-// reconciler looks it up. The two share a recordFactHashSet, so both are forgotten and learned again together.
-func loadedUnknownFact(rec store.Record) recordFactHash {
+// reconciler looks it up. The two share a seenStageSet, so both are forgotten and learned again together.
+func loadedUnknownFact(rec store.Record) recordStageHash {
 	return newRecordFactHash("loaded_unknown", rec.Key, rec.Attention.At, "")
 }
 
 // awaitsOtherGroupFact marks a listed record that waits for another reconcile group.
-// It shares a recordFactHashSet with skippedRecordFact too.
-func awaitsOtherGroupFact(rec store.Record) recordFactHash {
+// It shares a seenStageSet with skippedRecordFact too.
+func awaitsOtherGroupFact(rec store.Record) recordStageHash {
 	return newRecordFactHash("other_group", rec.Key, rec.Attention.At, "")
 }
 
 // lastLookupFact is the last lookup of a record.
-func lastLookupFact(rec store.Record) recordFactHash {
+func lastLookupFact(rec store.Record) recordStageHash {
 	return newRecordFactHash("last_lookup", rec.Key, time.Time{}, rec.Reconcile.Owner)
 }
 
 // unusableRecordFact is one reason why a record cannot be read or changed.
-func unusableRecordFact(key dedupe.Key, why error) recordFactHash {
+func unusableRecordFact(key dedupe.Key, why error) recordStageHash {
 	return newRecordFactHash("unusable", key, time.Time{}, why.Error())
 }
 
 // add is false if it is known already.
-func (s *recordFactHashSet) add(k recordFactHash) bool {
+func (s *seenStageSet) add(k recordStageHash) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, known := s.known[k]; known {
 		return false
 	}
 	if s.known == nil || len(s.known) >= maxSeenCacheSize {
-		s.known = map[recordFactHash]struct{}{}
+		s.known = map[recordStageHash]struct{}{}
 	}
 	s.known[k] = struct{}{}
 	return true
 }
 
-func (s *recordFactHashSet) has(k recordFactHash) bool {
+func (s *seenStageSet) has(k recordStageHash) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, known := s.known[k]

@@ -41,11 +41,11 @@ type operationReconciler struct {
 
 	// Each of these guards itself. The resolver has no lock of its own, and holds none during a call.
 	queue           *delayQueue
-	seenFacts       recordFactHashSet // what loads have shown, such as which records are left to others
-	reportedFacts   recordFactHashSet // records reported as given up or unusable
-	lookupsInFlight keySet            // of lookups that have not returned
-	workerSlots     chan struct{}     // one for each record that is worked on
-	lookupSlots     chan struct{}     // one for each lookup under way, those that hang too
+	seenFacts       seenStageSet  // what loads have shown, such as which records are left to others
+	reportedFacts   seenStageSet  // records reported as given up or unusable
+	lookupsInFlight keySet        // of lookups that have not returned
+	workerSlots     chan struct{} // one for each record that is worked on
+	lookupSlots     chan struct{} // one for each lookup under way, those that hang too
 	hung            hungLookups
 	failedLookups   atomic.Int64                     // in a row
 	failedSends     atomic.Int64                     // in a row

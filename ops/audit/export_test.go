@@ -1,5 +1,5 @@
 package audit
 
-type Timing = appendTuning
+type Timing = batchSettings
 
 var NewTimed = newTrail

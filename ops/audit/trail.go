@@ -28,7 +28,7 @@ import (
 type Trail struct {
 	sink   Sink
 	cfg    Config
-	tuning appendTuning
+	tuning batchSettings
 	buffer *entryBuffer
 
 	appended, failures, rejected atomic.Int64
@@ -44,9 +44,9 @@ type Trail struct {
 }
 
 // New starts a trail. The error names all settings that are wrong.
-func New(sink Sink, cfg Config) (*Trail, error) { return newTrail(sink, cfg, appendTuning{}) }
+func New(sink Sink, cfg Config) (*Trail, error) { return newTrail(sink, cfg, batchSettings{}) }
 
-func newTrail(sink Sink, cfg Config, times appendTuning) (*Trail, error) {
+func newTrail(sink Sink, cfg Config, times batchSettings) (*Trail, error) {
 	cfg = cfg.withDefaults()
 	var p configcheck.Problems
 	p.AddIf(sink == nil, "the sink is nil: use Log, JSONLines, OpenFile or package ops/audit/dynamoaudit")
@@ -205,8 +205,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// appendTuning holds the batch size and the timeouts for appending. Only tests change them.
-type appendTuning struct {
+// batchSettings holds the batch size and the timeouts for appending. Only tests change them.
+type batchSettings struct {
 	BatchSize              int           // the most entries in one call to the sink
 	EnqueueTimeout         time.Duration // how long Observe may block while the buffer is full
 	Linger                 time.Duration // how long the first entry of a batch waits for others
@@ -214,11 +214,11 @@ type appendTuning struct {
 	MinBackoff, MaxBackoff time.Duration // after a failed call
 }
 
-func (t appendTuning) withDefaults() appendTuning {
-	return appendTuning{
-		BatchSize: cmp.Or(t.BatchSize, 100), EnqueueTimeout: cmp.Or(t.EnqueueTimeout, 10*time.Millisecond),
-		Linger: cmp.Or(t.Linger, 100*time.Millisecond), AppendTimeout: cmp.Or(t.AppendTimeout, 10*time.Second),
-		MinBackoff: cmp.Or(t.MinBackoff, 100*time.Millisecond), MaxBackoff: cmp.Or(t.MaxBackoff, 30*time.Second),
+func (s batchSettings) withDefaults() batchSettings {
+	return batchSettings{
+		BatchSize: cmp.Or(s.BatchSize, 100), EnqueueTimeout: cmp.Or(s.EnqueueTimeout, 10*time.Millisecond),
+		Linger: cmp.Or(s.Linger, 100*time.Millisecond), AppendTimeout: cmp.Or(s.AppendTimeout, 10*time.Second),
+		MinBackoff: cmp.Or(s.MinBackoff, 100*time.Millisecond), MaxBackoff: cmp.Or(s.MaxBackoff, 30*time.Second),
 	}
 }
 

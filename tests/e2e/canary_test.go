@@ -46,7 +46,7 @@ func TestCanaryInTheCloud(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for name, part := range map[string]canarymsg.FieldArrival{
+			for name, part := range map[string]canarymsg.FieldCheck{
 				queue.DefaultKeyAttribute: a.Key, "Tenant": a.Tenant, queue.DefaultCreatedAtAttribute: a.CreatedAt,
 			} {
 				want := canarymsg.Equal

@@ -50,7 +50,9 @@ func (h *harness) do(verb string, a arguments) {
 	case "add":
 		for _, name := range a.names {
 			scope := Scope{Operation: a.text["operation"], Tenant: tenantOf(name)}
-			h.add(&Entry{Owner: name, Scope: scope, ReceiveCount: a.number("receives", 1), Size: a.number("size", 1)},
+			h.add(&Entry{
+				UserData: name, Scope: scope, ReceiveCount: a.number("receives", 1), Size: a.number("size", 1),
+			},
 				a.text["lane"])
 		}
 	case "start":
@@ -77,7 +79,9 @@ func (h *harness) do(verb string, a arguments) {
 	case "pools":
 		h.printPools()
 	case "spare":
-		h.each(a.names, func(e *Entry) { h.print("%v can spare a receive: %t", e.Owner, h.s.LaneHasSpareReceives(e)) })
+		h.each(a.names, func(e *Entry) {
+			h.print("%v can spare a receive: %t", e.UserData, h.s.LaneHasSpareReceives(e))
+		})
 	case "slowed":
 		h.print("slowed: %t", !h.s.SlowedSince("", h.now).IsZero())
 	case "capacity":
@@ -89,7 +93,7 @@ func (h *harness) do(verb string, a arguments) {
 
 func (h *harness) each(names []string, f func(*Entry)) {
 	for _, name := range names {
-		i := slices.IndexFunc(h.s.entries, func(e *Entry) bool { return e.Owner == name })
+		i := slices.IndexFunc(h.s.entries, func(e *Entry) bool { return e.UserData == name })
 		if i < 0 {
 			h.t.Fatalf("%s is not held", name)
 		}
@@ -237,7 +241,7 @@ func (a arguments) result() RunResult {
 
 const digits = "0123456789"
 
-func nameOf(e *Entry) string      { return fmt.Sprint(e.Owner) }
+func nameOf(e *Entry) string      { return fmt.Sprint(e.UserData) }
 func tenantOf(name string) string { return strings.TrimRight(name, digits) }
 
 func numberOf(name string) int {

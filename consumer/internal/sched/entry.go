@@ -12,16 +12,16 @@ type EntryState uint8
 
 // The states of an [Entry].
 const (
-	Blocked  EntryState = iota // An earlier delivery of its lane has not ended yet.
+	Blocked  EntryState = iota // It waits for an earlier delivery of its [Lane], such as its FIFO group.
 	Ready                      // It waits in a ready queue for its turn.
 	Delayed                    // It has run, and waits for a time before it runs again.
-	Running                    // Its job has a slot.
-	Hung                       // Its handler ignores its context. The slot has gone to others.
-	Settling                   // The worker tells the broker how it has ended.
+	Running                    // Its handler runs, in one of the worker's concurrency slots.
+	Hung                       // Its handler ignores cancellation. It no longer occupies a slot.
+	Settling                   // The worker acks, nacks or dead-letters it.
 	numStates
 )
 
-// String returns the name that scripts use.
+// String returns the name that the test scripts in testdata use.
 func (s EntryState) String() string {
 	return enum.Name(s, "blocked", "ready", "delayed", "running", "hung", "settling")
 }
@@ -32,15 +32,15 @@ func (s EntryState) isRunningOrHung() bool { return s == Running || s == Hung }
 // An Entry is what the scheduler knows of one delivery. Set the exported fields before [Scheduler.Add].
 // Only the scheduler changes the others.
 type Entry struct {
-	Scope        Scope
-	Size         int // in bytes
-	ReceiveCount int // how often the broker has delivered the message, or 0 if it does not count
-	Owner        any // for the caller
+	Scope        Scope // its operation and tenant
+	Size         int   // in bytes
+	ReceiveCount int   // how often the broker has delivered the message, or 0 if it does not count
+	UserData     any   // for the caller
 
 	state      EntryState
-	stateSince time.Time // when it entered its state
-	dueAt      time.Time // when it stops being Delayed
-	pool       capacityPoolKind
+	stateSince time.Time        // when it entered its state
+	dueAt      time.Time        // when it stops being Delayed
+	pool       capacityPoolKind // which limit on held messages it counts against
 
 	index      int   // in Scheduler.entries
 	lane       *Lane // nil after LeaveLane
@@ -48,13 +48,13 @@ type Entry struct {
 	readyQueue *readyQueue // in which it waits or last waited
 
 	arrivedAt time.Time
-	holdTime  time.Duration // from arrivedAt, see holdTimeExpired; 0 means no limit
+	holdTime  time.Duration // how long after arrivedAt a failing entry is nacked; 0 means never
 	hasRun    bool          // It has started at least once, so it no longer counts as prefetched.
 
-	unavailableCount       int    // in this delivery
+	unavailableCount       int    // tries of this delivery that found the provider or the store down
 	successesAtUnavailable uint64 // scope.successes at its last unavailable error
 	failingAlone           bool   // Its scope had a success between its last unavailable error and its last start.
-	partial                bool   // It counts against MaxPartial.
+	partial                bool   // Only some of its steps have completed. It counts against MaxPartial.
 }
 
 // State returns the entry's state.
@@ -70,17 +70,19 @@ func (e *Entry) WasUnavailable() bool { return e.unavailableCount > 0 }
 // A second such error then probably concerns this message alone. The result does not change during a run.
 func (e *Entry) IsFailingAlone() bool { return e.failingAlone }
 
-// IsParked reports whether the entry leaves its capacity to others because it, or its lane's head, is throttled.
+// IsParked reports whether the entry, or the first of its lane, is throttled, for example in an outage. A parked entry
+// doesn't count against the receive limit, so that the worker can still receive healthy messages.
 func (e *Entry) IsParked() bool { return e.pool == poolParked }
 
-// IsQueuedBehindHead reports whether the entry leaves its capacity to others while it waits behind its lane's head.
+// IsQueuedBehindHead reports whether the entry waits behind the first of its lane, without counting against the
+// receive limit.
 func (e *Entry) IsQueuedBehindHead() bool { return e.pool == poolQueued }
 
 // isWaitingToRun reports whether the entry leads its lane and waits for its next run.
 func (e *Entry) isWaitingToRun() bool { return e.state == Ready || e.state == Delayed }
 
-// A Lane is a set of entries that run one at a time. The caller decides their order.
-// They wait together, and if the head goes back to the broker, the others must follow. The zero value is empty.
+// A Lane is a set of entries that run one at a time: a FIFO group, or the duplicates of one key. The caller decides
+// their order. If the first (the head) is nacked, the others must be too. The zero value is empty.
 type Lane struct {
 	entries       []*Entry
 	inlineEntries [1]*Entry // It backs entries, because most lanes have only one.

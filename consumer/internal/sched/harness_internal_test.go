@@ -77,7 +77,7 @@ func (h *harness) startAll() (names []string) {
 
 func (h *harness) finish(e *Entry, r RunResult) {
 	if e.state != Running && e.state != Hung {
-		h.t.Fatalf("%v cannot finish, because it is %v", e.Owner, e.state)
+		h.t.Fatalf("%v cannot finish, because it is %v", e.UserData, e.state)
 	}
 	h.s.Finish(e, r, h.now)
 	h.act()

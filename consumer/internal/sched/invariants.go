@@ -22,13 +22,14 @@ func (s *Scheduler) CheckInvariants(now time.Time) error {
 	c.assert(6, parked <= s.cfg.MaxParked.Messages, "the parked pool holds %d entries", parked)
 	for _, r := range s.evictions {
 		c.assert(8, r.Reason != EvictOverflow || !s.receiveBudget(r.Entry).NearLimit(),
-			"%v overflows on its last receives", r.Entry.Owner)
+			"%v overflows on its last receives", r.Entry.UserData)
 		c.assert(8, r.Reason != EvictOffload || s.receiveBudget(r.Entry).HasSpare(), "%v has no receive to spare",
-			r.Entry.Owner)
+			r.Entry.UserData)
 		for _, e := range r.Entry.lane.entries {
 			next := s.receiveBudget(e)
 			next.Used++
-			c.assert(8, r.Reason != EvictHoldExpired || !next.NearLimit(), "%v loses one of its last receives", e.Owner)
+			c.assert(8, r.Reason != EvictHoldExpired || !next.NearLimit(), "%v loses one of its last receives",
+				e.UserData)
 		}
 	}
 	return errors.Join(c...)
@@ -49,7 +50,7 @@ func (c *invariantChecker) checkCounts(s *Scheduler) {
 	held := map[Scope]int{}
 	partial, jobs := map[string]int{}, map[string]int{} // by operation
 	for i, e := range s.entries {
-		c.assert(1, e.index == i, "%v is at %d, not at %d", e.Owner, i, e.index)
+		c.assert(1, e.index == i, "%v is at %d, not at %d", e.UserData, i, e.index)
 		byState[e.state]++
 		byPool[e.pool].add(e)
 		held[e.Scope]++
@@ -72,18 +73,18 @@ func (c *invariantChecker) checkEntries(s *Scheduler) {
 	heads, running := map[*Lane]int{}, map[*readyQueue]int{}
 	for _, e := range s.entries {
 		if e.lane == nil {
-			c.assert(3, e.state == Settling && e.pool == poolIdle, "%v is %v without a lane", e.Owner, e.state)
+			c.assert(3, e.state == Settling && e.pool == poolIdle, "%v is %v without a lane", e.UserData, e.state)
 			continue
 		}
-		c.assert(1, slices.Contains(e.lane.entries, e), "%v is not in its lane", e.Owner)
+		c.assert(1, slices.Contains(e.lane.entries, e), "%v is not in its lane", e.UserData)
 		heads[e.lane] += boolToInt(e.state != Blocked && e.state != Settling)
-		c.assert(3, heads[e.lane] <= 1, "%v is a second head", e.Owner)
+		c.assert(3, heads[e.lane] <= 1, "%v is a second head", e.UserData)
 		active := e.state == Ready || e.state == Running
-		c.assert(2, !active || e.pool == poolActive || e.pool == poolParked, "%v is %v and %v", e.Owner, e.state,
+		c.assert(2, !active || e.pool == poolActive || e.pool == poolParked, "%v is %v and %v", e.UserData, e.state,
 			e.pool)
 		running[e.readyQueue] += boolToInt(e.state == Running)
 		if e.state == Delayed {
-			c.assert(7, !s.wakeAt.IsZero() && !s.wakeAt.After(e.dueAt), "nobody wakes %v", e.Owner)
+			c.assert(7, !s.wakeAt.IsZero() && !s.wakeAt.After(e.dueAt), "nobody wakes %v", e.UserData)
 		}
 	}
 	inQueues := 0
@@ -102,11 +103,12 @@ func (c *invariantChecker) checkEntries(s *Scheduler) {
 func (c *invariantChecker) checkQueue(s *Scheduler, queue *readyQueue, now time.Time) {
 	name, partial := queue.scope.name, 0
 	for _, e := range queue.ready {
-		c.assert(2, e.state == Ready && e.readyQueue == queue, "%v is %v, but in a ready queue of %v", e.Owner, e.state,
+		c.assert(2, e.state == Ready && e.readyQueue == queue, "%v is %v, but in a ready queue of %v", e.UserData,
+			e.state,
 			name)
 		c.assert(2, queue.isRetryQueue() || !e.WasUnavailable(),
 			"%v was unavailable, but is among the first tries of %v",
-			e.Owner, name)
+			e.UserData, name)
 		partial += boolToInt(e.partial)
 	}
 	c.assert(1, partial == queue.partialCount, "a ready queue of %v has %d partially completed, not %d", name, partial,

@@ -14,14 +14,14 @@ const (
 	minSteadyThroughput = 2 * MaxReceiveBatch
 )
 
-// quickJobCounter counts the quick jobs that have ended in the last second. Only they show that a waiting message would
-// start soon. So a new worker, an idle one and one with slow handlers all prefetch nothing.
-type quickJobCounter struct {
+// recentFastJobCounter counts the quick jobs that have ended in the last second. Only they show that a waiting message
+// would start soon. So a new worker, an idle one and one with slow handlers all prefetch nothing.
+type recentFastJobCounter struct {
 	endedPerTick [ticksPerWindow]int // by tick, the current one first
 	tickStart    time.Time           // when the current tick began
 }
 
-func (c *quickJobCounter) recordJob(began, now time.Time) {
+func (c *recentFastJobCounter) recordJob(began, now time.Time) {
 	if now.Sub(began) < maxSlotWait {
 		c.dropOldTicks(now)
 		c.endedPerTick[0]++
@@ -29,10 +29,10 @@ func (c *quickJobCounter) recordJob(began, now time.Time) {
 }
 
 // dropOldTicks forgets the ticks that are more than a second old.
-func (c *quickJobCounter) dropOldTicks(now time.Time) {
+func (c *recentFastJobCounter) dropOldTicks(now time.Time) {
 	switch n := int64(now.Sub(c.tickStart) / Tick); {
 	case n >= ticksPerWindow:
-		*c = quickJobCounter{tickStart: now}
+		*c = recentFastJobCounter{tickStart: now}
 	case n > 0:
 		copy(c.endedPerTick[n:], c.endedPerTick[:])
 		clear(c.endedPerTick[:n])
@@ -44,7 +44,7 @@ func (c *quickJobCounter) dropOldTicks(now time.Time) {
 //
 //   - forBatches lets receives fill their batches. It is what the handlers start in half a second, up to one batch.
 //   - forCalls keeps the handlers busy during calls to the broker. It is what they start in a tick, up to two each.
-func (c *quickJobCounter) prefetchLimits(slots int, now time.Time) (forBatches, forCalls int) {
+func (c *recentFastJobCounter) prefetchLimits(slots int, now time.Time) (forBatches, forCalls int) {
 	c.dropOldTicks(now)
 	all := 0
 	for _, n := range c.endedPerTick {

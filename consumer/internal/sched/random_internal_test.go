@@ -65,7 +65,7 @@ func (c *chaos) event(n int) {
 		}
 	default:
 		scope := Scope{Operation: oneOf(c, "pay", "mail"), Tenant: oneOf(c, "a", "b", "c")}
-		e := &Entry{Owner: n, Scope: scope, ReceiveCount: oneOf(c, 0, 1, 1, 2, 30, 99), Size: oneOf(c, 1, 10)}
+		e := &Entry{UserData: n, Scope: scope, ReceiveCount: oneOf(c, 0, 1, 1, 2, 30, 99), Size: oneOf(c, 1, 10)}
 		c.add(e, oneOf(c, "", "", "g", "h"))
 	}
 }
@@ -78,7 +78,7 @@ func (c *chaos) lose(e *Entry) {
 
 func (c *chaos) job(e *Entry) (time.Duration, RunResult) {
 	if most := c.s.cfg.MaxPartial; most > 0 && !e.partial && e.scope.operation.partialCount >= most {
-		c.t.Fatalf("%v starts although %d entries are partially completed", e.Owner, most)
+		c.t.Fatalf("%v starts although %d entries are partially completed", e.UserData, most)
 	}
 	r := RunResult{Outcome: oneOf(c, Neutral, Succeeded, Failed, c.failure, c.failure, c.failure, Unavailable,
 		Unavailable)}

@@ -57,7 +57,7 @@ type Scheduler struct {
 	nextProbeAt time.Time         // when any scope may next start a retry without credit
 	suspended   bool              // see SuspendStarts
 	resumedAt   time.Time         // see ResumeStarts
-	throughput  quickJobCounter
+	throughput  recentFastJobCounter
 
 	evictions []Eviction // for the next TakeEvictions
 	wakeAt    time.Time  // see WakeAt

@@ -76,8 +76,8 @@ func (w *Worker) Health() Health {
 	return h
 }
 
-// healthFacts collects the facts from which [Health] is made.
-type healthFacts struct {
+// healthInputs collects the facts from which [Health] is made.
+type healthInputs struct {
 	health          Health                     // without the stats, which healthSnapshot counts
 	settledCounts   [queue.Abandoned + 1]int64 // deliveries by disposition
 	progressAt      time.Time                  // when a delivery last arrived, became due, finished or was settled

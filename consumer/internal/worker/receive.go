@@ -159,7 +159,9 @@ func messageSize(m *queue.Message) int {
 func (w *Worker) trackDeliveryLocked(d *Delivery) {
 	d.index = len(w.inFlight)
 	w.inFlight = append(w.inFlight, d)
-	d.entry = sched.Entry{Scope: d.Scope, Size: messageSize(d.Message), ReceiveCount: d.Message.ReceiveCount, Owner: d}
+	d.entry = sched.Entry{
+		Scope: d.Scope, Size: messageSize(d.Message), ReceiveCount: d.Message.ReceiveCount, UserData: d,
+	}
 	w.scheduler.Add(&d.entry, &d.lane.schedLane, d.ReceivedAt)
 	check := monitorInterval
 	if w.visibility > 0 {

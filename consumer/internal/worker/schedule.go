@@ -30,7 +30,7 @@ func (w *Worker) newScheduler(caps queue.Capabilities) *sched.Scheduler {
 }
 
 func deliveryOfEntry(e *sched.Entry) *Delivery {
-	return e.Owner.(*Delivery) //nolint:forcetypeassert // set by trackDeliveryLocked
+	return e.UserData.(*Delivery) //nolint:forcetypeassert // set by trackDeliveryLocked
 }
 
 // applyScheduleLocked does what the scheduler wants after an event: it nacks what was evicted, starts what can

@@ -59,7 +59,7 @@ type Worker struct {
 	pool      jobGoroutinePool
 	monitor   sharedDeliveryTimer
 	outageMonitor
-	healthFacts
+	healthInputs
 
 	// initRun sets the rest, before any delivery exists.
 	shutdownSignals

@@ -7,16 +7,16 @@ import (
 
 // A Result is what a worker saw of a check. It holds the names of attributes, but none of their values.
 type Result struct {
-	Operation    string       `json:"operation"` // the worker's
-	Type         FieldArrival `json:"type"`      // the attribute that names the operation
-	Key          FieldArrival `json:"key"`
-	Tenant       FieldArrival `json:"tenant"`
-	CreatedAt    FieldArrival `json:"created_at"`
-	Attributes   []string     `json:"attributes"`  // the first 100 names
-	HasGroup     bool         `json:"group"`       // It came in a message group.
-	SentAt       time.Time    `json:"sent_at"`     // by the broker's clock; zero if unknown
-	ReceivedAt   time.Time    `json:"received_at"` // by the worker's clock
-	ReceiveCount int          `json:"receives"`    // the number of deliveries; 0 if unknown
+	Operation    string     `json:"operation"` // the worker's
+	Type         FieldCheck `json:"type"`      // the attribute that names the operation
+	Key          FieldCheck `json:"key"`
+	Tenant       FieldCheck `json:"tenant"`
+	CreatedAt    FieldCheck `json:"created_at"`
+	Attributes   []string   `json:"attributes"`  // the first 100 names
+	HasGroup     bool       `json:"group"`       // It came in a message group.
+	SentAt       time.Time  `json:"sent_at"`     // by the broker's clock; zero if unknown
+	ReceivedAt   time.Time  `json:"received_at"` // by the worker's clock
+	ReceiveCount int        `json:"receives"`    // the number of deliveries; 0 if unknown
 
 	// Routes are the operations of the worker's routes. A worker without routes has none.
 	Routes []string `json:"routes,omitempty"`
@@ -32,23 +32,23 @@ func (r Result) ServedOperations() []string {
 	return r.Routes
 }
 
-// A FieldArrival describes the arrival of the type, the key, the tenant or the time.
-type FieldArrival struct {
-	State     ArrivalState
+// A FieldCheck describes the arrival of the type, the key, the tenant or the time.
+type FieldCheck struct {
+	State     FieldStatus
 	Attribute string // where the worker looks for it, if it does
 	Detail    string // an explanation for operators
 }
 
-// An ArrivalState says how a value arrived.
-type ArrivalState string
+// A FieldStatus says how a value arrived.
+type FieldStatus string
 
 // Only Equal and Unused are good.
 const (
-	Equal   ArrivalState = "equal"
-	Unused  ArrivalState = "unused"  // The worker does not need it.
-	Missing ArrivalState = "missing" // stripped, or sent under another name
-	Changed ArrivalState = "changed"
-	Ignored ArrivalState = "ignored" // sent, but the worker does not use it
+	Equal   FieldStatus = "equal"
+	Unused  FieldStatus = "unused"  // The worker does not need it.
+	Missing FieldStatus = "missing" // stripped, or sent under another name
+	Changed FieldStatus = "changed"
+	Ignored FieldStatus = "ignored" // sent, but the worker does not use it
 )
 
 // OK reports whether everything arrived as it was sent.
@@ -56,7 +56,7 @@ func (r Result) OK() bool {
 	return r.Key.ok() && r.Tenant.ok() && r.CreatedAt.ok() && r.Type.ok()
 }
 
-func (a FieldArrival) ok() bool { return a.State == Equal || a.State == Unused }
+func (c FieldCheck) ok() bool { return c.State == Equal || c.State == Unused }
 
 // String returns a report of several lines.
 func (r Result) String() string {
@@ -73,13 +73,13 @@ func (r Result) String() string {
 	return s
 }
 
-func (a FieldArrival) text() string {
-	s := string(a.State)
-	if a.Attribute != "" {
-		s += " (attribute " + a.Attribute + ")"
+func (c FieldCheck) text() string {
+	s := string(c.State)
+	if c.Attribute != "" {
+		s += " (attribute " + c.Attribute + ")"
 	}
-	if a.Detail != "" {
-		s += ": " + a.Detail
+	if c.Detail != "" {
+		s += ": " + c.Detail
 	}
 	return s
 }

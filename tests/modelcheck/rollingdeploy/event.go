@@ -9,38 +9,44 @@ import (
 
 // A comparableRuleEvent is a [rules.Event] in a form that can be the key of a map.
 type comparableRuleEvent struct {
-	verb           eventKind
+	kind           eventKind
 	version        uint8 // an index into [Scenario].Versions
-	stepsPassed    uint8 // for begin: how many of its steps the handler has passed
-	ends           unsavedStepOutcomes
-	hasOwnDelivery bool // for beginReconcile: the reconciler's own message has met the record
+	stepsPassed    uint8 // for startStep: how many steps precede this one
+	stepOutcomes   unsavedStepOutcomes
+	hasOwnDelivery bool // for beginReconcile: this version's worker has received a message with the key
 	givesUp        bool // for an error: the handler has wrapped it in GiveUp
 }
 
+// An eventKind is a write to the record. The order of the constants tells decideByRules who makes it.
 type eventKind uint8
 
 // eventKindSet is a set of event kinds.
 type eventKindSet uint32
 
 const (
+	// Events of a worker.
 	claim eventKind = iota
 	startStep
 	renew
 	complete
 	plainError
-	bypassError // the error that replaces the success of a handler that has called none of the started steps
+	skippedStepError // the error that replaces the success of a handler that has called none of the started steps
 	notCommitted
 	permanent
 	unknown
-	list
+
+	// Events of a reconciler, which asks the provider about an unknown outcome.
+	addToAttentionList
 	beginReconcile
-	foundAll
-	found
-	notFound
-	voidedAndFailed
-	runWithKey
+	lookupFoundLastStep
+	lookupFoundStep
+	lookupFoundNothing
+	voidedAndFailed // The lookup has found nothing, and has blocked the key at the provider.
+	retryWithSameKey
+
+	// Decisions of an operator.
 	operatorCompleted
-	operatorHappened
+	operatorCompletedStep
 	operatorRetryable
 	terminate
 	allowRetry
@@ -57,13 +63,13 @@ func (k eventKind) String() string {
 	}[k]
 }
 
-// unsavedStepOutcomes are the ends of steps that the worker has not saved yet: the latest, and the one before it.
+// unsavedStepOutcomes are the outcomes of steps that the worker has not saved yet: the latest, and the one before it.
 type unsavedStepOutcomes [2]stepOutcome
 
 type stepOutcome struct {
 	step  stepID
 	state store.StepState
-	epoch uint8
+	epoch uint8 // counts the changes of the key that the provider gets
 }
 
 func (o unsavedStepOutcomes) withLatest(latest stepOutcome) unsavedStepOutcomes {
@@ -89,8 +95,8 @@ func (o unsavedStepOutcomes) toStoreSteps() (all []store.Step) {
 
 // workerEvent returns what the client of version v sends for e.
 func workerEvent(e comparableRuleEvent, v Version, rec *store.Record) rules.Event {
-	ends := e.ends.toStoreSteps()
-	switch e.verb { //nolint:exhaustive // The rest are plain errors, or no events of a worker.
+	outcomes := e.stepOutcomes.toStoreSteps()
+	switch e.kind { //nolint:exhaustive // The rest are plain errors, or no events of a worker.
 	case claim:
 		inDoubt := stepInDoubt(rec)
 		c := rules.Claim{
@@ -104,7 +110,7 @@ func workerEvent(e comparableRuleEvent, v Version, rec *store.Record) rules.Even
 		return c
 	case startStep:
 		steps := v.Handler.steps()
-		b := rules.StartStep{Owner: owner, Step: steps[e.stepsPassed].String(), StepOutcomes: ends}
+		b := rules.StartStep{Owner: owner, Step: steps[e.stepsPassed].String(), StepOutcomes: outcomes}
 		for _, s := range steps[:e.stepsPassed] {
 			b.EndedSteps = append(b.EndedSteps, s.String())
 		}
@@ -113,18 +119,18 @@ func workerEvent(e comparableRuleEvent, v Version, rec *store.Record) rules.Even
 		}
 		return b
 	case renew:
-		return rules.Renew{Owner: owner, StepOutcomes: ends}
+		return rules.Renew{Owner: owner, StepOutcomes: outcomes}
 	case complete:
 		return rules.Complete{Owner: owner}
 	case notCommitted:
-		return rules.Release{Owner: owner, Cause: rules.CauseNotCommitted, StepOutcomes: ends, GivesUp: e.givesUp}
+		return rules.Release{Owner: owner, Cause: rules.CauseNotCommitted, StepOutcomes: outcomes, GivesUp: e.givesUp}
 	case permanent:
-		return rules.FailPermanently{Owner: owner, StepOutcomes: ends, GivesUp: e.givesUp}
+		return rules.FailPermanently{Owner: owner, StepOutcomes: outcomes, GivesUp: e.givesUp}
 	case unknown:
-		return rules.MarkUnknown{Owner: owner, StepOutcomes: ends}
+		return rules.MarkUnknown{Owner: owner, StepOutcomes: outcomes}
 	}
 	return rules.Release{
-		Owner: owner, Cause: rules.CausePlainError, StepOutcomes: ends, LastAttempt: e.verb == bypassError,
+		Owner: owner, Cause: rules.CausePlainError, StepOutcomes: outcomes, LastAttempt: e.kind == skippedStepError,
 		GivesUp: e.givesUp,
 	}
 }
@@ -145,8 +151,8 @@ func reconcilerEvent(e comparableRuleEvent, v Version, rec *store.Record) rules.
 	stepRecord, _ := rec.InterruptedStep()
 	voids := v.Recovery == Void
 	resolution := rules.Resolve{Token: reconcileOwner, To: store.StateRetryable, Voided: voids}
-	switch e.verb { //nolint:exhaustive // The rest are notFound, or no events of a reconciler.
-	case list:
+	switch e.kind { //nolint:exhaustive // The rest are lookupFoundNothing, or no events of a reconciler.
+	case addToAttentionList:
 		return rules.BeginReconcile{}
 	case beginReconcile:
 		t := rules.BeginReconcile{
@@ -157,14 +163,14 @@ func reconcilerEvent(e comparableRuleEvent, v Version, rec *store.Record) rules.
 			t.ReconcileGroup = rec.Recovery.ReconcileGroup
 		}
 		return t
-	case foundAll:
+	case lookupFoundLastStep:
 		resolution.To = store.StateCompleted
-	case found:
+	case lookupFoundStep:
 		resolution.StepTookEffect = true
 		resolution.ProviderID = "x"
 	case voidedAndFailed:
 		resolution.To = store.StateFailed
-	case runWithKey:
+	case retryWithSameKey:
 		resolution.KeyExpiresAt = stepRecord.StartedAt.Add(keyTTL)
 	}
 	return resolution
@@ -175,7 +181,7 @@ func operatorEvent(v eventKind) rules.Event {
 	switch v { //nolint:exhaustive // The rest are operatorRetryable, or no events of an operator.
 	case operatorCompleted:
 		resolution.To = store.StateCompleted
-	case operatorHappened:
+	case operatorCompletedStep:
 		resolution.StepTookEffect = true
 		resolution.ProviderID = "x"
 	case terminate:
@@ -197,16 +203,16 @@ func (m *model) decideByRules(id recordID, e comparableRuleEvent) ruleDecision {
 	rec, v := known.Clone(), m.Versions[e.version]
 	var d rules.Decision
 	switch {
-	case e.verb < list:
-		d = m.step(v.rules(), rec, workerEvent(e, v, &rec), fixedNow())
-	case e.verb < operatorCompleted:
-		d = m.step(v.rules(), rec, reconcilerEvent(e, v, &rec), fixedNow())
+	case e.kind < addToAttentionList:
+		d = m.applyRules(v.rules(), rec, workerEvent(e, v, &rec), fixedNow())
+	case e.kind < operatorCompleted:
+		d = m.applyRules(v.rules(), rec, reconcilerEvent(e, v, &rec), fixedNow())
 	default:
-		d = m.step(commonRules(), rec, operatorEvent(e.verb), fixedNow())
+		d = m.applyRules(commonRules(), rec, operatorEvent(e.kind), fixedNow())
 	}
 	result := ruleDecision{event: e, next: id, outcome: d.Outcome, write: d.Write}
 	if d.Write {
-		result.brokenInvariant = terminalViolation(&known.Record, e.verb, d.Next)
+		result.brokenInvariant = terminalViolation(&known.Record, e.kind, d.Next)
 		if !m.Exhausts {
 			d.Next.Retry.Attempt = 0
 		}

@@ -41,24 +41,24 @@ func (m *model) reconcilerMoves(s worldState, taking comparableRuleEvent) {
 // tryResolutions tries the resolutions of a reconciler that has taken the record.
 func (m *model) tryResolutions(s worldState, version uint8, asked stepID) {
 	v := m.Versions[version]
-	resolution := func(how eventKind) { m.applyIfAllowed(s, comparableRuleEvent{verb: how, version: version}) }
+	resolution := func(how eventKind) { m.applyIfAllowed(s, comparableRuleEvent{kind: how, version: version}) }
 	if v.Recovery.reliesOnKey(asked) {
-		resolution(runWithKey)
+		resolution(retryWithSameKey)
 		return
 	}
 	// Completion is judged even if the lookup function finds nothing now,
 	// because a late request could change its result.
 	whole := s.lastKind == store.HandlerCall && asked == refund && !s.accounts[booking].protected
-	did, next := m.nextState(s, comparableRuleEvent{verb: foundAll, version: version})
+	did, next := m.nextState(s, comparableRuleEvent{kind: lookupFoundLastStep, version: version})
 	if did.outcome == outcome.Applied && !whole {
 		did.brokenInvariant = NoCodeSkipped
 		m.emit(did, next)
 	}
 	if m.lookupFindsEffect(s, v, asked) {
-		resolution(found)
-		resolution(foundAll)
+		resolution(lookupFoundStep)
+		resolution(lookupFoundLastStep)
 	} else {
-		resolution(notFound)
+		resolution(lookupFoundNothing)
 		resolution(voidedAndFailed) // The rules reject it, unless the reconciler voids.
 	}
 }
@@ -91,7 +91,7 @@ func (m *model) operatorMoves(s worldState) {
 	rec := m.entries[s.record]
 	if rec.State == store.StateCompleted { // The rules alone must stop an operator who is wrong.
 		for _, v := range []eventKind{operatorRetryable, terminate, allowRetry} {
-			m.applyIfAllowed(s, comparableRuleEvent{verb: v})
+			m.applyIfAllowed(s, comparableRuleEvent{kind: v})
 		}
 		return
 	}
@@ -104,14 +104,14 @@ func (m *model) operatorMoves(s worldState) {
 	}
 	hidden := unrecorded(refunding) || unrecorded(booking)
 	if !hidden {
-		m.emitEventMove(s, comparableRuleEvent{verb: operatorRetryable})
-		m.emitEventMove(s, comparableRuleEvent{verb: terminate})
+		m.emitEventMove(s, comparableRuleEvent{kind: operatorRetryable})
+		m.emitEventMove(s, comparableRuleEvent{kind: terminate})
 	}
 	if stepRecord, ok := rec.InterruptedStep(); ok && unrecorded(stepNamed(stepRecord.Name).effect()) {
-		m.emitEventMove(s, comparableRuleEvent{verb: operatorHappened})
+		m.emitEventMove(s, comparableRuleEvent{kind: operatorCompletedStep})
 	}
 	if s.accounts[refunding].happened {
-		m.emitEventMove(s, comparableRuleEvent{verb: operatorCompleted})
+		m.emitEventMove(s, comparableRuleEvent{kind: operatorCompleted})
 	}
 	if s.overrides == m.Overrides {
 		return
@@ -134,12 +134,12 @@ func (m *model) applyIfAllowed(s worldState, e comparableRuleEvent) {
 // An operator who reads that a plain handler was rejected vouches for its steps.
 func (m *model) allowRetry(s worldState) {
 	s.retryAllowed = s.retryAllowed || rules.RejectedPlainHandler(&m.entries[s.record].Record)
-	m.applyIfAllowed(s, comparableRuleEvent{verb: allowRetry})
+	m.applyIfAllowed(s, comparableRuleEvent{kind: allowRetry})
 }
 
 // terminateUnverified begins a correction. The operator has not asked the provider, and relies on the record.
 func (m *model) terminateUnverified(s worldState) {
-	did, next := m.nextState(s, comparableRuleEvent{verb: terminate})
+	did, next := m.nextState(s, comparableRuleEvent{kind: terminate})
 	if did.outcome != outcome.Applied || triage.VerificationReason(m.entries[s.record].Record) != "" {
 		return
 	}

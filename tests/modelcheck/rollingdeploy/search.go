@@ -127,7 +127,7 @@ type model struct {
 	Scenario
 	*decisionCache
 
-	step           ApplyFunc
+	applyRules     ApplyFunc
 	versionClasses []uint8 // see equivalentVersions
 	emit           func(move, worldState)
 }
@@ -144,7 +144,8 @@ type SearchResult struct {
 // It visits every state that n attempts reach before any that needs n+1. So a state need not count its attempts.
 func Search(w Scenario, step ApplyFunc, promises ...Invariant) SearchResult {
 	m := &model{
-		Scenario: w, decisionCache: newDecisionCache(), step: step, versionClasses: equivalentVersions(w.Versions),
+		Scenario: w, decisionCache: newDecisionCache(), applyRules: step,
+		versionClasses: equivalentVersions(w.Versions),
 	}
 	nodes := []searchNode{{}}
 	seen := map[worldState]struct{}{{}: {}}
@@ -222,9 +223,9 @@ func (m *model) emitNonClaimMoves(s worldState) {
 		return
 	}
 	for v := 0; v < len(m.Versions) && m.entries[s.record].AwaitsLookup(); v++ {
-		m.reconcilerMoves(s, comparableRuleEvent{verb: beginReconcile, version: uint8(v)})
+		m.reconcilerMoves(s, comparableRuleEvent{kind: beginReconcile, version: uint8(v)})
 	}
-	m.emitEventMove(s, comparableRuleEvent{verb: list})
+	m.emitEventMove(s, comparableRuleEvent{kind: addToAttentionList})
 	m.operatorMoves(s)
 	m.emit(move{description: "a while passes"}, m.stateAgedBy(s, aWhile))
 	m.emit(move{description: "a day passes"}, m.stateAgedBy(s, aDay))
@@ -252,7 +253,7 @@ func (m *model) nextState(s worldState, e comparableRuleEvent) (move, worldState
 	}
 	rec := m.entries[d.next]
 	open := rec.State != store.StateRetryable || rec.Attention.Reasons != 0 || rec.Partial() || s.hasProtectedEffect()
-	endedByHandler := rec.State == store.StateTerminated && before.State != rec.State && e.verb != terminate
+	endedByHandler := rec.State == store.StateTerminated && before.State != rec.State && e.kind != terminate
 	switch {
 	case d.brokenInvariant != 0:
 		did.brokenInvariant = d.brokenInvariant
@@ -323,18 +324,18 @@ func (m *model) describeMove(did move) string {
 		return did.description
 	}
 	who := "the worker"
-	switch v := did.event.verb; {
+	switch v := did.event.kind; {
 	case v == claim:
 		who = fmt.Sprint("a worker of ", m.Versions[did.event.version])
 	case v >= operatorCompleted:
 		who = "an operator"
-	case v == list:
+	case v == addToAttentionList:
 		who = "a reconciler"
-	case v > list:
+	case v > addToAttentionList:
 		who = fmt.Sprint("a reconciler of ", m.Versions[did.event.version])
 	}
 	if did.event.givesUp {
 		who += " gives up, and"
 	}
-	return fmt.Sprintf("%s %v: %v", who, did.event.verb, did.outcome)
+	return fmt.Sprintf("%s %v: %v", who, did.event.kind, did.outcome)
 }

@@ -30,7 +30,7 @@ const (
 
 // deliver gives a message to a worker of version v.
 func (m *model) deliver(s worldState, v uint8) {
-	did, next := m.nextState(s, comparableRuleEvent{verb: claim, version: v})
+	did, next := m.nextState(s, comparableRuleEvent{kind: claim, version: v})
 	switch did.outcome { //nolint:exhaustive // After the others, the worker does nothing.
 	case outcome.Claimed:
 		if risk := m.acceptedRiskOf(s, m.Versions[v]); risk != 0 && risk != m.Risk {
@@ -47,7 +47,7 @@ func (m *model) deliver(s worldState, v uint8) {
 		next.onlyJobs = isJob && (s.onlyJobs || m.entries[s.record].State == store.StateAbsent)
 	case outcome.Pending:
 		if next == s {
-			m.reconcilerMoves(s, comparableRuleEvent{verb: beginReconcile, version: v, hasOwnDelivery: true})
+			m.reconcilerMoves(s, comparableRuleEvent{kind: beginReconcile, version: v, hasOwnDelivery: true})
 		}
 	}
 	m.emit(did, next)
@@ -91,7 +91,7 @@ func (m *model) workerMoves(s worldState) {
 		}
 	}
 	if w.ends != (unsavedStepOutcomes{}) { // A heartbeat saves them.
-		m.emitEventMove(s, comparableRuleEvent{verb: renew, version: m.versionClasses[w.version], ends: w.ends})
+		m.emitEventMove(s, comparableRuleEvent{kind: renew, version: m.versionClasses[w.version], stepOutcomes: w.ends})
 	}
 	s.owner = claimOwnerState{}
 	m.emit(move{description: "the worker dies"}, s)
@@ -110,7 +110,7 @@ func (m *model) handlerMoves(s worldState) {
 	}
 	if m.Slow {
 		_, slow := m.nextState(m.stateAgedBy(s, aDay),
-			comparableRuleEvent{verb: renew, version: m.versionClasses[w.version], ends: w.ends})
+			comparableRuleEvent{kind: renew, version: m.versionClasses[w.version], stepOutcomes: w.ends})
 		m.emit(move{description: "a day passes, and heartbeats keep the lease"}, slow)
 	}
 	next := handler.steps()[w.stepsPassed]
@@ -150,14 +150,14 @@ func successEvent(rec *store.Record, h HandlerVariant) eventKind {
 	case h.HasSteps():
 		return plainError
 	}
-	return bypassError
+	return skippedStepError
 }
 
 // startStep asks for the next step. If the rules reject it, the handler returns an error, which run has tried already.
 func (m *model) startStep(s worldState) {
 	w := s.owner
 	did, next := m.nextState(s, comparableRuleEvent{
-		verb: startStep, version: w.version, stepsPassed: w.stepsPassed, ends: w.ends,
+		kind: startStep, version: w.version, stepsPassed: w.stepsPassed, stepOutcomes: w.ends,
 	})
 	if did.outcome == outcome.Applied {
 		next.owner.phase = sending
@@ -230,7 +230,9 @@ func equivalentVersions(all []Version) (alike []uint8) {
 
 func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 	w, before := s.owner, m.entries[s.record]
-	did, next := m.nextState(s, comparableRuleEvent{verb: report, version: m.versionClasses[w.version], ends: w.ends})
+	did, next := m.nextState(s, comparableRuleEvent{
+		kind: report, version: m.versionClasses[w.version], stepOutcomes: w.ends,
+	})
 	v := m.Versions[w.version]
 	allInSteps := v.Handler == Call && v.Recovery != AtMostOnce || v.Handler.HasSteps() && v.Recovery.NeedsSteps()
 	noRequest := w.phase == running && w.stepsPassed == 0 && !before.MayHaveEffect()
@@ -254,7 +256,7 @@ func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 func (m *model) giveUp(s worldState, report eventKind) {
 	w := s.owner
 	did, next := m.nextState(s, comparableRuleEvent{
-		verb: report, version: m.versionClasses[w.version], ends: w.ends, givesUp: true,
+		kind: report, version: m.versionClasses[w.version], stepOutcomes: w.ends, givesUp: true,
 	})
 	ends := next.record != s.record && m.entries[next.record].Terminal()
 	switch {

@@ -84,7 +84,7 @@ func (c *checker) reportCanaryResult(a canarymsg.Result) {
 // reportLostAttributes accepts that a worker ignores an attribute, for example for a key in the body,
 // unless a flag has named it.
 func (c *checker) reportLostAttributes(a canarymsg.Result) bool {
-	bad := func(v canarymsg.FieldArrival, named bool) bool {
+	bad := func(v canarymsg.FieldCheck, named bool) bool {
 		return v.State == canarymsg.Missing || v.State == canarymsg.Changed || v.State == canarymsg.Ignored && named
 	}
 	return bad(a.Key, c.KeyAttribute != "") || bad(a.Tenant, c.TenantAttribute != "") ||
