@@ -155,7 +155,7 @@ func (j *deliveryJob) delayUnroutableMessage() (settlement queue.Settlement, wai
 	settlement = worker.Nack(delay)
 	// It has not failed, so a retry topic must not let its group pass it. Without a group it should move there,
 	// or many such messages would fill the source's memory and hold up every route.
-	// A message from the future stays too: only its receives end its wait, and a move would reset them.
+	// A message from the future stays too: only its receive count limits its wait, and a move would reset that.
 	settlement.KeepOrder = j.Message.Group != "" || j.Message.SentAt.After(time.Now())
 	return settlement, true
 }

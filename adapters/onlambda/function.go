@@ -234,38 +234,38 @@ func exitNow(why error) {
 	os.Exit(1) // A panic could be recovered.
 }
 
-func (p *leakedHandlerGuard) beginInvocation() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.invocations++
+func (g *leakedHandlerGuard) beginInvocation() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.invocations++
 }
 
 // endInvocation ends an invocation. leftRunning names what has outlived it, or is "".
 // It returns an error only if a stand-in for the exit has returned.
-func (p *leakedHandlerGuard) endInvocation(leftRunning string) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.invocations--
-	if leftRunning != "" && p.exitReason == nil {
+func (g *leakedHandlerGuard) endInvocation(leftRunning string) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.invocations--
+	if leftRunning != "" && g.exitReason == nil {
 		why := fmt.Errorf("onlambda: ending the process, because %s has outlived its invocation and could take "+
 			"effect in a later one; make it return when its context ends, and leave no goroutine behind", leftRunning)
-		if p.invocations == 0 {
-			p.exit(why)
+		if g.invocations == 0 {
+			g.exit(why)
 			return why
 		}
-		p.exitReason = why
+		g.exitReason = why
 	}
-	if p.exitReason != nil && p.invocations == 0 {
-		time.AfterFunc(idleExitDelay, p.exitIfIdle)
+	if g.exitReason != nil && g.invocations == 0 {
+		time.AfterFunc(idleExitDelay, g.exitIfIdle)
 	}
 	return nil
 }
 
-func (p *leakedHandlerGuard) exitIfIdle() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.exitReason != nil && p.invocations == 0 {
-		p.exit(p.exitReason)
-		p.exitReason = nil
+func (g *leakedHandlerGuard) exitIfIdle() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.exitReason != nil && g.invocations == 0 {
+		g.exit(g.exitReason)
+		g.exitReason = nil
 	}
 }

@@ -205,7 +205,7 @@ func (a *app) printSuggestedCommands(rec store.Record) {
 	}
 	if advice.CanBulkTerminate {
 		fmt.Fprintf(a.stdout, "\nTo preview the termination of all such jobs:\n  %s --reason '…'\n",
-			scopedCommandLine(scopeOf(rec.Key), "terminate", "--exhausted"))
+			scopedCommandLine(scopeOfKey(rec.Key), "terminate", "--exhausted"))
 	}
 }
 
@@ -239,10 +239,10 @@ func (a *app) commandLineForChoice(rec store.Record, c triage.SuggestedAction) (
 // redriveCommandLine returns the command that previews an operation's redrive. The user must fill in the queue.
 // It has the tenant beside the id, because a dead letter that SQS moved may not name its tenant.
 func redriveCommandLine(key dedupe.Key) string {
-	return scopedCommandLine(scopeOf(key), "redrive", key.StoreID()) + " --queue QUEUE"
+	return scopedCommandLine(scopeOfKey(key), "redrive", key.StoreID()) + " --queue QUEUE"
 }
 
-func scopeOf(key dedupe.Key) triage.Scope {
+func scopeOfKey(key dedupe.Key) triage.Scope {
 	return triage.Scope{Tenant: key.Tenant, Operation: key.Operation}
 }
 

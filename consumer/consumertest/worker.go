@@ -314,7 +314,7 @@ func (w *crashableWorker) runLookup(ctx context.Context, rec store.Record) (foun
 	return found, cmp.Or(context.Cause(ctx), err)
 }
 
-// backdateRecord makes a record so much older that the moment is just over.
+// backdateRecord moves a record's timestamps back, by enough to put moment into the past.
 func backdateRecord(ctx context.Context, records store.Store, rec store.Record, moment time.Time) error {
 	by := max(time.Until(moment)+time.Second, 0).Truncate(time.Millisecond)
 	rec.Steps = slices.Clone(rec.Steps)

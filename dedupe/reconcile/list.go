@@ -83,7 +83,7 @@ type attentionListPass struct {
 
 	lastCount  listBacklogCount
 	candidates map[*operationReconciler]*candidateRecords // in the pages that this run has read
-	processors map[*operationReconciler]*candidateWorkState
+	processors map[*operationReconciler]*candidatePassProgress
 
 	// The lease's goroutine reads these.
 	progress atomic.Pointer[listProgress]
@@ -97,9 +97,9 @@ type candidateRecords struct {
 	unsent  []listedRecord // from the list of unsent messages
 }
 
-// candidateWorkState is the work on one operation's listed records.
+// candidatePassProgress is the work on one operation's listed records.
 // With a slow provider, it outlasts the run that started it.
-type candidateWorkState struct {
+type candidatePassProgress struct {
 	running     atomic.Bool
 	resumeAfter atomic.Pointer[dedupe.Key] // see listProgress.ResumeAfter
 }
@@ -117,7 +117,7 @@ func (r listedRecord) record() store.Record {
 func (pc *passCoordinator) newListPass(from listProgress) *attentionListPass {
 	p := &attentionListPass{
 		passCoordinator: pc, lastCount: from.LastCount, candidates: map[*operationReconciler]*candidateRecords{},
-		processors: map[*operationReconciler]*candidateWorkState{},
+		processors: map[*operationReconciler]*candidatePassProgress{},
 	}
 	// Without a deadline there is time for a whole reading, whose count is fresher.
 	if !pc.deadline.IsZero() && from.Position.shouldResume(pc.firstOperationReconciler().engine.Now()) {
@@ -127,7 +127,7 @@ func (pc *passCoordinator) newListPass(from listProgress) *attentionListPass {
 		p.Restarted = !from.Position.LastPageAt.IsZero()
 	}
 	for _, r := range pc.resolvers {
-		p.processors[r] = &candidateWorkState{}
+		p.processors[r] = &candidatePassProgress{}
 		p.processors[r].resumeAfter.Store(new(from.ResumeAfter[r.operation]))
 	}
 	p.progress.Store(&from)
@@ -294,8 +294,10 @@ func (p *attentionListPass) processCandidates(ctx, workCtx context.Context) {
 }
 
 // run works on the records, and waits for that work. It bypasses the delay queue, which the scan may have filled.
-func (s *candidateWorkState) run(ctx, workCtx context.Context, r *operationReconciler, unknown, others []dedupe.Key) {
-	defer s.running.Store(false)
+func (p *candidatePassProgress) run(
+	ctx, workCtx context.Context, r *operationReconciler, unknown, others []dedupe.Key,
+) {
+	defer p.running.Store(false)
 	var working sync.WaitGroup
 	defer working.Wait()
 	for i, key := range slices.Concat(unknown, others) {
@@ -303,7 +305,7 @@ func (s *candidateWorkState) run(ctx, workCtx context.Context, r *operationRecon
 			return
 		}
 		if i < len(unknown) {
-			s.resumeAfter.Store(&key)
+			p.resumeAfter.Store(&key)
 		}
 	}
 }

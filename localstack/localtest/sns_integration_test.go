@@ -3,6 +3,7 @@
 package localtest_test
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path"
@@ -25,7 +26,7 @@ func TestRunGetsEachMessageThatIsPublishedToSNS(t *testing.T) {
 		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: name a server of SQS and SNS, for example http://127.0.0.1:4566")
 	}
 	t.Setenv("AWS_ENDPOINT_URL_SQS", endpoint)
-	t.Setenv("AWS_REGION", "us-east-1")
+	t.Setenv("AWS_REGION", "eu-west-1")
 	stack := localtest.New(t)
 	publish := subscribe(t, endpoint, stack.QueueURL)
 	var runs, acks atomic.Int32
@@ -53,8 +54,9 @@ func TestRunGetsEachMessageThatIsPublishedToSNS(t *testing.T) {
 // subscribe makes a topic that delivers to the queue.
 func subscribe(t *testing.T, endpoint, queueURL string) (publish func(body string)) {
 	t.Helper()
+	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1") // as in localtest
 	client := sns.New(sns.Options{
-		Region: "us-east-1", BaseEndpoint: &endpoint,
+		Region: region, BaseEndpoint: &endpoint,
 		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 	account, name := path.Base(path.Dir(queueURL)), path.Base(queueURL)
@@ -62,8 +64,12 @@ func subscribe(t *testing.T, endpoint, queueURL string) (publish func(body strin
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() {
+		_, _ = client.DeleteTopic(context.WithoutCancel(t.Context()), &sns.DeleteTopicInput{TopicArn: topic.TopicArn})
+	})
+	queueARN := "arn:aws:sqs:" + region + ":" + account + ":" + name
 	_, err = client.Subscribe(t.Context(), &sns.SubscribeInput{
-		TopicArn: topic.TopicArn, Protocol: new("sqs"), Endpoint: new("arn:aws:sqs:us-east-1:" + account + ":" + name),
+		TopicArn: topic.TopicArn, Protocol: new("sqs"), Endpoint: &queueARN,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -65,12 +65,12 @@ func (cfg Config) validate() error {
 		}
 	}
 	if cfg.Client != nil {
-		errs = append(errs, cfg.validateRouting()...)
+		errs = append(errs, cfg.validateQueueRouting()...)
 	}
 	return errors.Join(errs...)
 }
 
-func (cfg Config) validateRouting() (errs []error) {
+func (cfg Config) validateQueueRouting() (errs []error) {
 	for _, name := range slices.Sorted(maps.Keys(cfg.Client.Routing)) {
 		if cfg.Client.Queues[name] == nil {
 			errs = append(errs, fmt.Errorf("the name %q is in Client.Routing: use it in Client.Queues too", name))

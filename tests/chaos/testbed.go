@@ -152,7 +152,7 @@ func (s *testbed) openBank(ctx context.Context) (err error) {
 	s.cleanups = append(s.cleanups, s.bank.Kill)
 	s.bankURL, err = s.bank.ReadLine()
 	if err != nil {
-		return errors.Join(errors.New("the provider says no address"), err)
+		return errors.Join(errors.New("the provider printed no address"), err)
 	}
 	return nil
 }
@@ -174,7 +174,7 @@ func (s *testbed) workerEnv() []string {
 		envBank + "=" + s.bankURL, envProvider + "=" + string(s.provider),
 	}
 	if s.useDiscardStore {
-		env = append(env, envPlanted+"=yes")
+		env = append(env, envDisableDedupe+"=yes")
 	}
 	if s.misrouted {
 		env = append(env, envMisrouted+"=yes")

@@ -33,15 +33,15 @@ import (
 
 // Variables of a worker's environment, beside those of the AWS SDK.
 const (
-	envSource    = "CHAOS_WORKER" // sqs or kafka
-	envQueue     = "CHAOS_QUEUE"  // URL
-	envName      = "CHAOS_NAME"   // of table, topic and group
-	envBrokers   = "CHAOS_BROKERS"
-	envBank      = "CHAOS_BANK"
-	envProvider  = "CHAOS_PROVIDER" // its kind
-	envPlanted   = "CHAOS_PLANTED"
-	envMisrouted = "CHAOS_MISROUTED"
-	envCall      = "CHAOS_CALL" // Each route's handler is a consumer.Call.
+	envSource        = "CHAOS_WORKER" // sqs or kafka
+	envQueue         = "CHAOS_QUEUE"  // URL
+	envName          = "CHAOS_NAME"   // of table, topic and group
+	envBrokers       = "CHAOS_BROKERS"
+	envBank          = "CHAOS_BANK"
+	envProvider      = "CHAOS_PROVIDER" // its kind
+	envDisableDedupe = "CHAOS_PLANTED"
+	envMisrouted     = "CHAOS_MISROUTED"
+	envCall          = "CHAOS_CALL" // Each route's handler is a consumer.Call.
 )
 
 const (
@@ -82,7 +82,7 @@ func runWorker(ctx context.Context, source string) error {
 	cfg.Store = db
 	cfg.Routes = newRoutes(fakebank.NewClient(os.Getenv(envBank), bankTimeout, nil),
 		fakebank.KeyBehavior(os.Getenv(envProvider)), os.Getenv(envCall) != "")
-	if os.Getenv(envPlanted) != "" {
+	if os.Getenv(envDisableDedupe) != "" {
 		cfg.Store = discardStore{}
 		for i := range cfg.Routes {
 			cfg.Routes[i].Recovery = dedupe.AtMostOnce() // Without records, a reconciler has nothing to do.

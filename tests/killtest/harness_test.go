@@ -125,7 +125,7 @@ func (h *harness) startProvider(t *testing.T) {
 	h.bank = subprocess.StartInTest(t, cmd)
 	line, err := h.bank.ReadLine()
 	if err != nil {
-		t.Fatalf("the provider says no address: %v", err)
+		t.Fatalf("the provider printed no address: %v", err)
 	}
 	h.provider = line
 }

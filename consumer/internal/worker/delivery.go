@@ -53,11 +53,11 @@ type Delivery struct {
 	lingerUntil <-chan struct{}
 
 	// These belong to the owner.
-	settlement settlementResult
-	skipDone   <-chan struct{} // lane.skipDone when the settling began
-	values     context.Context //nolint:containedctx // See SetContextValues.
-	skipped    bool
-	report     jobRunReport
+	settlement      settlementResult
+	followersNacked <-chan struct{} // lane.followersNacked when the settling began
+	values          context.Context //nolint:containedctx // See SetContextValues.
+	skipped         bool
+	report          jobRunReport
 	deliveryOutageState
 
 	// These synchronize themselves, so that a run needs no Worker.mu for them.

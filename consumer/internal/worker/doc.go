@@ -1,8 +1,9 @@
 // Package worker is the runtime of a consumer. It receives messages, keeps their order, runs them and stops cleanly.
 // It knows nothing about idempotency records: package consumer supplies those through [Processor] and [Job].
 //
-// Package sched defines the terms slot, lane, head, scope, shared queue, evict and hold time. A delivery is lost when
-// the broker may have given its message to another worker.
+// A slot is the right to run one handler. A lane holds messages that must run one at a time, such as a FIFO group, and
+// its head is the first of them. A scope is one operation and one tenant. A delivery is lost when the broker may have
+// given its message to another worker. Package sched defines the terms of throttling.
 //
 // # Life of a message
 //

@@ -37,7 +37,7 @@ func (w *Worker) decideAckLingerLocked(d *Delivery, now time.Time) {
 	switch {
 	case !grouped && alone:
 		d.lingerUntil = w.stopped
-	case grouped && !alone && d.skipDone == nil && !d.isRedeliveredLocked():
+	case grouped && !alone && d.followersNacked == nil && !d.isRedeliveredLocked():
 		// Deliveries that are being nacked cannot become the head. After a redelivery, this ack will probably fail, so
 		// it should neither share a call with the next delivery's ack nor be reported after it.
 		w.leaveLaneLocked(d, now)
@@ -72,8 +72,8 @@ func (l *lane) flushLingeringAcks() {
 
 // settleHead settles the head of a lane as d.settlement says, and lets the lane go on if it has waited for that.
 func (d *Delivery) settleHead() {
-	if d.skipDone != nil { // Only one goroutine at a time nacks a lane's deliveries, so they keep their order.
-		<-d.skipDone
+	if d.followersNacked != nil { // Only one goroutine at a time nacks a lane's deliveries, so they keep their order.
+		<-d.followersNacked
 	}
 	safecall.Finally(d.settle, d.afterSettle)
 }
@@ -133,7 +133,8 @@ func (d *Delivery) isRedeliveredLocked() bool {
 func (w *Worker) skipFollowersIfSlowLocked(d *Delivery, now time.Time) {
 	l := d.lane
 	since := latestTime(l.headSince, w.gate.clearedAt)
-	if w.gate.isBlockedBy(storeDown) || w.batchMode || l.skipDone != nil || l.head.entry.State() == sched.Settling {
+	if w.gate.isBlockedBy(storeDown) || w.batchMode || l.followersNacked != nil ||
+		l.head.entry.State() == sched.Settling {
 		return
 	}
 	if w.gate.isBlockedBy(requeueReasons) {
@@ -148,12 +149,12 @@ func (w *Worker) skipFollowersIfSlowLocked(d *Delivery, now time.Time) {
 	}
 	rest := w.takeFollowersLocked(l)
 	done := make(chan struct{})
-	l.skipDone = done
+	l.followersNacked = done
 	w.background.Go(func() {
 		defer close(done)
 		w.nackFollowers(rest, retrypolicy.BehindSlowHead(now.Sub(since)))
 		w.withLock(func() {
-			l.skipDone = nil
+			l.followersNacked = nil
 			w.armDeliveryTimerLocked(time.Now())
 		})
 	})

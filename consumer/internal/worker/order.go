@@ -27,13 +27,13 @@ type laneName struct{ group, key string }
 
 // A lane runs its messages one at a time. The first held message is its head. Lanes run in parallel.
 type lane struct {
-	name      laneName
-	schedLane sched.Lane // the scheduler's view of it
-	positions []lanePosition
-	active    bool // It holds a delivery, or has not been advanced since the last one left.
-	head      *Delivery
-	headSince time.Time     // when it became the head
-	skipDone  chan struct{} // closed when the deliveries behind a slow head are nacked; usually nil
+	name            laneName
+	schedLane       sched.Lane // the scheduler's view of it
+	positions       []lanePosition
+	active          bool // It holds a delivery, or has not been advanced since the last one left.
+	head            *Delivery
+	headSince       time.Time     // when it became the head
+	followersNacked chan struct{} // closed when the deliveries behind a slow head are nacked; usually nil
 
 	// lingerUntil is for the acks of the deliveries that have left the lane early. It is nil if none has.
 	// A stop closes it, and so does flushAcks.

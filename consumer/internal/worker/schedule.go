@@ -14,13 +14,19 @@ import (
 
 // This file connects the worker to its [sched.Scheduler], and has the pool that runs the jobs.
 // The scheduler decides, and the worker acts.
+//
+// In an outage, messages wait in the worker's memory ("parked") and are retried there, because each nack uses up one of
+// the receives that the queue allows. The scheduler evicts a waiting message, and the worker nacks it, in three cases:
+//   - Too many messages are parked. The nack has a delay, so that the message doesn't come straight back.
+//   - All handlers stay busy. The nack has no delay, so that another worker can start the message.
+//   - The message has failed here for too long, and only this worker may be broken. That nack has no delay either.
 
 func (w *Worker) newScheduler(caps queue.Capabilities) *sched.Scheduler {
 	return sched.New(sched.Config{
 		Slots:            w.cfg.Workers,
 		SlotsByOperation: w.cfg.WorkersByOperation,
 		MaxPartial:       w.cfg.MaxPartial,
-		// A batch has nothing more to receive, so it has no other scope to look for, and nothing to prefetch.
+		// A batch has nothing more to receive, so it neither prefetches nor looks for other tenants' messages.
 		MultiTenant:    w.cfg.MultiTenant && !w.batchMode,
 		MultiOperation: w.cfg.MultiOperation && !w.batchMode,
 		SharedQueue:    caps.CompetingConsumers && !w.batchMode,
@@ -91,7 +97,7 @@ func (w *Worker) settleAsyncLocked(d *Delivery, s settlementResult) {
 	w.progressAt = time.Now()
 	w.scheduler.MarkSettling(&d.entry, w.progressAt)
 	d.settlement = s
-	d.skipDone = d.lane.skipDone
+	d.followersNacked = d.lane.followersNacked
 	w.background.Go(d.settleHead)
 }
 
@@ -108,10 +114,10 @@ func (d *Delivery) StopOrPauseNack() queue.Settlement {
 	return Nack(0)
 }
 
-// parkedOverflowNack is for a message that was evicted from the parked pool.
+// parkedOverflowNack is for a message that goes back because too many are parked.
 func (d *Delivery) parkedOverflowNack() queue.Settlement {
 	w, receives := d.w, d.ReceiveBudget()
-	// It waits in the source's memory, so coming back costs nothing.
+	// On Kafka, a nacked message waits in the source's memory. A redelivery is free, so the delay need not grow.
 	if !w.caps.CompetingConsumers && receives.Limit == 0 {
 		receives.Used = 1
 	}
@@ -125,7 +131,7 @@ func (d *Delivery) orderPreservingNack(delay time.Duration) queue.Settlement {
 	return how
 }
 
-// batchOutageNack is for an outage during a batch, which can hold nothing.
+// batchOutageNack is for an outage during a batch, as on Lambda. A batch must end, so it cannot park messages.
 func (d *Delivery) batchOutageNack(retryAfter time.Duration) queue.Settlement {
 	receives := d.ReceiveBudget()
 	if receives.Limit == 0 { // The outage may have kept the source from reading its limit, so assume a small one.
@@ -259,7 +265,7 @@ func (w *Worker) freeSlot(d *Delivery) (settle bool) {
 		w.settleIfUnrunnableLocked(d)
 		return false
 	}
-	d.skipDone = d.lane.skipDone
+	d.followersNacked = d.lane.followersNacked
 	d.decidedAt = now
 	if w.caps.CompetingConsumers && !w.batchMode && d.settlement.Disposition == queue.Acked {
 		w.decideAckLingerLocked(d, now)

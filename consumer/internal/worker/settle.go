@@ -22,7 +22,7 @@ type settlementResult struct {
 func (d *Delivery) settle() {
 	s := &d.settlement
 	if lost := d.LostErr(); d.skipped && lost != nil {
-		// A lane makes one call at a time. If useless nacks are slow, the group's next batch times out behind them.
+		// A lane makes one call at a time. If these nacks were slow, the group's next batch would time out behind them.
 		s.Disposition = queue.Abandoned
 		s.err = lost
 	}

@@ -242,7 +242,7 @@ func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 	if m.failsAfterEffect(s, next) {
 		did.brokenInvariant = cmp.Or(did.brokenInvariant, NoticeIsTrue)
 	}
-	if m.treatsOtherVersionAsRepeatable(s, next) {
+	if m.wronglyAppliesJobRules(s, next) {
 		did.brokenInvariant = cmp.Or(did.brokenInvariant, OnlyJobsAreExempt)
 	}
 	next.owner = claimOwnerState{}
@@ -266,16 +266,16 @@ func (m *model) giveUp(s worldState, report eventKind) {
 		return
 	case m.failsAfterEffect(s, next):
 		did.brokenInvariant = NoticeIsTrue
-	case m.treatsOtherVersionAsRepeatable(s, next):
+	case m.wronglyAppliesJobRules(s, next):
 		did.brokenInvariant = OnlyJobsAreExempt
 	}
 	next.owner = claimOwnerState{}
 	m.emit(did, next)
 }
 
-// treatsOtherVersionAsRepeatable reports whether a report gets the rules of a repeatable job,
+// wronglyAppliesJobRules reports whether a report gets the rules of a repeatable job,
 // although another version has run.
-func (m *model) treatsOtherVersionAsRepeatable(s, next worldState) bool {
+func (m *model) wronglyAppliesJobRules(s, next worldState) bool {
 	after := &m.entries[next.record].Record
 	terminates := m.entries[s.record].State != store.StateTerminated && after.State == store.StateTerminated
 	return !s.onlyJobs && (terminates || rules.IsExhaustedJob(after, fixedNow()))

@@ -59,8 +59,9 @@ func (c *checker) checkAttentionList(ctx context.Context, deduper *dedupe.Client
 		(!described || !errors.Is(err, dedupe.ErrMisconfigured)) { // The worker's own check reports a missing index.
 		c.addErrors(err)
 	}
-	c.addWarningFindingIf(len(found) == 1, "1 operation needs attention", "claimonce list --attention")
-	c.addWarningFindingIf(len(found) > 1, fmt.Sprintf("%d operations need attention", len(found)),
+	c.addWarningFindingIf(len(found) == 1, "in the whole table, 1 operation needs attention",
+		"claimonce list --attention")
+	c.addWarningFindingIf(len(found) > 1, fmt.Sprintf("in the whole table, %d operations need attention", len(found)),
 		"claimonce list --attention")
 }
 

@@ -27,8 +27,8 @@ import (
 
 var errCrashed = errors.New("ended by itself")
 
-// A killableProcess is one part of the shop, which can be killed and started again. It is safe for concurrent use.
-type killableProcess struct {
+// A childProcessProxy is one part of the shop, which can be killed and started again. It is safe for concurrent use.
+type childProcessProxy struct {
 	settings childSettings
 	onCrash  func(error)
 	address  atomic.Pointer[string] // the first word that the child printed; nil while it is down
@@ -38,7 +38,7 @@ type killableProcess struct {
 }
 
 // start returns when the child is ready. The child outlives ctx.
-func (p *killableProcess) start(ctx context.Context) error {
+func (p *childProcessProxy) start(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stop != nil {
@@ -75,7 +75,7 @@ func (p *killableProcess) start(ctx context.Context) error {
 }
 
 // kill sends SIGKILL, and returns when the child is gone.
-func (p *killableProcess) kill() {
+func (p *childProcessProxy) kill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stop != nil {
@@ -86,7 +86,7 @@ func (p *killableProcess) kill() {
 }
 
 // ServeHTTP acts as a load balancer. 503 means that the child got nothing. After 502, it may have got the request.
-func (p *killableProcess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *childProcessProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// The server closes a request's body when the response begins. A proxy that still reads it drops the connection.
 	body, err := io.ReadAll(r.Body)
 	r.Body = io.NopCloser(bytes.NewReader(body))

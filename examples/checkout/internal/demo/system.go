@@ -36,7 +36,7 @@ const (
 type shopHarness struct {
 	aws      *awstest.Server
 	dir      string // of the provider's journal
-	parts    map[string]*killableProcess
+	parts    map[string]*childProcessProxy
 	network  lossyProxy
 	timeline orderTimeline
 	front    *httptest.Server
@@ -45,7 +45,7 @@ type shopHarness struct {
 }
 
 func newShopHarness(crashed func(error)) *shopHarness {
-	s := &shopHarness{aws: awstest.New(), parts: map[string]*killableProcess{
+	s := &shopHarness{aws: awstest.New(), parts: map[string]*childProcessProxy{
 		partAPI: {onCrash: crashed}, partWorker: {onCrash: crashed}, partProvider: {onCrash: crashed},
 	}}
 	s.network = lossyProxy{api: s.parts[partAPI], responses: map[string][]string{}}

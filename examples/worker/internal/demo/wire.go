@@ -43,16 +43,16 @@ func openBackends(ctx context.Context, o options) (backends, error) {
 	}
 	local := &embeddedAWS{}
 	p := backends{}
-	var sourceIs, storeIs string
+	var sourceName, storeName string
 	var err error
 	switch o.source {
 	case "memory":
 		p.source, p.send = openMemoryQueue()
-		sourceIs = "messages in memory"
+		sourceName = "messages in memory"
 	case "sqs":
-		p.source, p.send, sourceIs, err = openSQSQueue(ctx, o, local)
+		p.source, p.send, sourceName, err = openSQSQueue(ctx, o, local)
 	case "kafka":
-		p.source, p.send, sourceIs, err = openKafkaTopic(ctx, cmp.Or(o.brokers, os.Getenv("KAFKA_BROKERS")))
+		p.source, p.send, sourceName, err = openKafkaTopic(ctx, cmp.Or(o.brokers, os.Getenv("KAFKA_BROKERS")))
 	default:
 		err = fmt.Errorf("-source %q is not known; use sqs, kafka or memory", o.source)
 	}
@@ -62,13 +62,13 @@ func openBackends(ctx context.Context, o options) (backends, error) {
 	switch o.store {
 	case "memory":
 		p.store = memstore.New()
-		storeIs = "records in memory"
+		storeName = "records in memory"
 	case "dynamo":
-		p.store, storeIs, err = openDynamoTable(ctx, o, local)
+		p.store, storeName, err = openDynamoTable(ctx, o, local)
 	default:
 		err = fmt.Errorf("-store %q is not known; use dynamo or memory", o.store)
 	}
-	p.description = sourceIs + ", " + storeIs
+	p.description = sourceName + ", " + storeName
 	return p, err
 }
 
