@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
@@ -25,6 +26,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -100,7 +102,25 @@ func (s *server) fresh(t *testing.T, partitions int32, options []kgo.Opt) setup 
 	if _, err := req.RequestWith(t.Context(), client); err != nil {
 		t.Fatal(err)
 	}
+	s.awaitCoordinator(t, cfg.Group)
 	return cfg
+}
+
+// awaitCoordinator waits until the group can be joined. A broker that has just started is still loading its groups, and
+// Receive reports that as an error. A worker retries it, but the contract tests don't.
+func (s *server) awaitCoordinator(t *testing.T, group string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for {
+		_, err := s.admin.FetchOffsets(ctx, group)
+		if err == nil || errors.Is(err, kerr.GroupIDNotFound) {
+			return
+		}
+		if !retry.Sleep(ctx, 100*time.Millisecond) {
+			t.Fatalf("the coordinator of %s is not ready: %v", group, err)
+		}
+	}
 }
 
 func TestServerContract(t *testing.T) {
