@@ -26,7 +26,7 @@ var notConfiguration = []string{
 }
 
 var (
-	// defaultSentence matches "Default 16.", "Default: none.", "Required." and "Required without Routes."
+	// defaultSentence matches "Default 16.", "Default: none.", "Required." and "Required without Routes.".
 	defaultSentence = regexp.MustCompile(`(?:Default:? (.+?)|(Required.*?))\.(?: |$)`)
 	generatedTable  = regexp.MustCompile(`(?s)<!-- settings: (\S+) -->\n.*?<!-- end -->`)
 )

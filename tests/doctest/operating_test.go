@@ -104,7 +104,7 @@ func TestLogShowsFailuresKeysAndDuplicates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer file.Close()
+	defer func() { _ = file.Close() }()
 	synctest.Test(t, func(t *testing.T) {
 		env := newBacklogEnv(jobFailingOnce())
 		cfg := &env.cfg

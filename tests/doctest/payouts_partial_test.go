@@ -150,7 +150,7 @@ func TestOutageOfTheBankLeavesFewHolds(t *testing.T) {
 	for _, outage := range []time.Duration{time.Minute, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newTwoStepPayouts(dedupe.Unavailable(errors.New("the bank is down")))
-			p.cfg.Advanced.MaxPartial = 50
+			p.cfg.MaxPartial = 50
 			for i := range 400 {
 				p.send(strconv.Itoa(i), time.Now())
 			}

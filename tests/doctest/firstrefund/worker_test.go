@@ -1,4 +1,4 @@
-package firstrefund
+package firstrefund //nolint:testpackage // Users copy it into their package main.
 
 import (
 	"context"

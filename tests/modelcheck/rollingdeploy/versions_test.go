@@ -75,11 +75,13 @@ func TestAcceptedRisksRepeatAnEffect(t *testing.T) {
 			version(rollingdeploy.AtMostOnce, rollingdeploy.OneStep),
 			version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps),
 		}},
-		"allow-retry for a rejected handler": {Risk: rollingdeploy.StepsRemoved, Overrides: 1,
+		"allow-retry for a rejected handler": {
+			Risk: rollingdeploy.StepsRemoved, Overrides: 1,
 			Versions: []rollingdeploy.Version{
 				version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
 				version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps),
-			}},
+			},
+		},
 		"steps removed under Lookup": {Risk: rollingdeploy.StepsMissing, Versions: []rollingdeploy.Version{
 			call, version(rollingdeploy.Lookup, rollingdeploy.NoSteps),
 		}},
