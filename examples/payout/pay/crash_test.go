@@ -42,7 +42,7 @@ type stubTable struct {
 }
 
 func (s stubTable) Get(ctx context.Context, _ string) (pay.Payout, error) {
-	return pay.Payout{Order: s.order, Status: pay.Requested}, ctx.Err()
+	return pay.Payout{Order: s.order, Status: pay.Requested, RequestedAt: time.Now()}, ctx.Err()
 }
 
 func (stubTable) Save(ctx context.Context, _ pay.Payout) error { return ctx.Err() }

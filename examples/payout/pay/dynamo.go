@@ -47,9 +47,6 @@ func (t DynamoTable) Create(ctx context.Context) error {
 
 // Get implements [Table].
 func (t DynamoTable) Get(ctx context.Context, id string) (p Payout, err error) {
-	if id == "" { // DynamoDB rejects an empty key.
-		return p, ErrNotFound
-	}
 	out, err := t.Client.GetItem(ctx, &dynamodb.GetItemInput{
 		TableName: &t.Name, Key: item{"id": stringValue(id)}, ConsistentRead: aws.Bool(true),
 	})
@@ -66,7 +63,7 @@ func (t DynamoTable) Get(ctx context.Context, id string) (p Payout, err error) {
 
 // Save implements [Table].
 func (t DynamoTable) Save(ctx context.Context, p Payout) error {
-	put, err := t.conditionalPut(p)
+	put, err := t.conditionalPut(p, false)
 	if err != nil {
 		return err
 	}
@@ -82,7 +79,7 @@ func (t DynamoTable) Save(ctx context.Context, p Payout) error {
 
 // SaveAndSend implements [Table].
 func (t DynamoTable) SaveAndSend(ctx context.Context, p Payout, key dedupe.Key, message dedupe.OutboxMessage) error {
-	put, err := t.conditionalPut(p)
+	put, err := t.conditionalPut(p, p.Version == 0)
 	if err != nil {
 		return err
 	}
@@ -93,7 +90,7 @@ func (t DynamoTable) SaveAndSend(ctx context.Context, p Payout, key dedupe.Key, 
 	return err
 }
 
-func (t DynamoTable) conditionalPut(p Payout) (*types.Put, error) {
+func (t DynamoTable) conditionalPut(p Payout, insert bool) (*types.Put, error) {
 	expected := p.Version
 	p.Version++
 	document, err := json.Marshal(p)
@@ -105,12 +102,12 @@ func (t DynamoTable) conditionalPut(p Payout) (*types.Put, error) {
 	if p.IsOpen() {
 		row["open_id"] = row["id"]
 	}
-	return &types.Put{
-		TableName:                 &t.Name,
-		Item:                      row,
-		ConditionExpression:       aws.String("attribute_not_exists(id) OR version = :expected"),
-		ExpressionAttributeValues: item{":expected": numberValue(expected)},
-	}, nil
+	put := &types.Put{TableName: &t.Name, Item: row, ConditionExpression: aws.String("attribute_not_exists(id)")}
+	if !insert {
+		put.ConditionExpression = aws.String("version = :expected")
+		put.ExpressionAttributeValues = item{":expected": numberValue(expected)}
+	}
+	return put, nil
 }
 
 // ListOpen implements [Table]. The index may lag, which only leaves a payout to the next poll.

@@ -1,39 +1,59 @@
 package pay
 
 import (
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 )
 
 const maxWebhookBytes = 64 << 10
 
-// ServeWebhook handles the bank's webhook. It takes only the payout's id from the event, and asks the bank for the
-// status. So an event that is repeated, late or about an earlier try does no harm.
+type webhookEvent struct {
+	PayoutID string `json:"payout_id"`
+	Try      int    `json:"try"`
+	Status   Status `json:"status"`
+}
+
+// ServeWebhook handles the bank's webhook. It saves the status from the bank's API, and never the event's.
+// So an event that is repeated, late or about an earlier try does no harm.
 func (s *Service) ServeWebhook(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWebhookBytes))
 	if err != nil || !s.hasValidSignature(r, body) {
 		http.Error(w, "invalid signature", http.StatusUnauthorized)
 		return
 	}
-	var event struct {
-		PayoutID string `json:"payout_id"`
-	}
+	var event webhookEvent
 	if err := json.Unmarshal(body, &event); err != nil {
 		http.Error(w, "invalid event", http.StatusBadRequest)
 		return
 	}
 	// The bank also reports transfers that are not payouts. An error would make it resend those.
-	if err := s.Refresh(r.Context(), event.PayoutID); err != nil && !errors.Is(err, ErrNotFound) {
+	if err := s.handleEvent(r.Context(), event); err != nil && !isUnknownID(err) {
 		s.respondUnavailable(w, r, err)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
 }
+
+func (s *Service) handleEvent(ctx context.Context, event webhookEvent) error {
+	if err := s.Refresh(ctx, event.PayoutID); err != nil || event.Status != Failed {
+		return err
+	}
+	// Paid payouts are not polled, so the bank must resend a failure that its API does not show yet.
+	p, err := s.load(ctx, event.PayoutID)
+	if err == nil && p.Try == event.Try && p.Status != Failed && p.Status != Closed {
+		return fmt.Errorf("the webhook reports order %q as failed, but it is still %s", p.Key().ID, p.Status)
+	}
+	return err
+}
+
+func isUnknownID(err error) bool { return errors.Is(err, ErrNotFound) || errors.Is(err, ErrInvalid) }
 
 // hasValidSignature checks an HMAC-SHA256 of the body. Replace it with your bank's scheme.
 func (s *Service) hasValidSignature(r *http.Request, body []byte) bool {
@@ -43,21 +63,23 @@ func (s *Service) hasValidSignature(r *http.Request, body []byte) bool {
 	return err == nil && len(s.WebhookSecret) > 0 && hmac.Equal(signature, mac.Sum(nil))
 }
 
-// ServeStatus handles GET /payouts/{id}. Put it behind your check that the payout belongs to the caller.
-func (s *Service) ServeStatus(w http.ResponseWriter, r *http.Request) {
-	p, err := s.Table.Get(r.Context(), r.PathValue("id"))
-	switch {
-	case errors.Is(err, ErrNotFound):
-		http.NotFound(w, r)
-	case err != nil:
-		s.respondUnavailable(w, r, err)
-	default:
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(map[string]any{"status": p.Status, "try": p.Try, "cents": p.Cents})
+// StatusHandler handles GET /payouts/{id} for the payout's owner. customerOf returns the authenticated caller, or "".
+func (s *Service) StatusHandler(customerOf func(*http.Request) string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p, err := s.load(r.Context(), r.PathValue("id"))
+		switch {
+		case isUnknownID(err), err == nil && p.Owner != customerOf(r):
+			http.NotFound(w, r)
+		case err != nil:
+			s.respondUnavailable(w, r, err)
+		default:
+			w.Header().Set("Content-Type", "application/json")
+			_ = json.NewEncoder(w).Encode(map[string]any{"status": p.Status, "try": p.Try, "cents": p.Cents})
+		}
 	}
 }
 
 func (s *Service) respondUnavailable(w http.ResponseWriter, r *http.Request, err error) {
-	s.Logger.WarnContext(r.Context(), "a request failed", "route", r.Pattern, "err", err)
+	s.logger().WarnContext(r.Context(), "a request failed", "route", r.Pattern, "err", err)
 	http.Error(w, "try again later", http.StatusServiceUnavailable)
 }

@@ -23,7 +23,7 @@ const (
 
 // The errors that an API reports to its client, as 400, 404 and 409.
 var (
-	ErrInvalid  = errors.New("a payout needs an id, an account and a positive amount")
+	ErrInvalid  = errors.New("a payout needs a valid id, owner and account, and a positive amount")
 	ErrNotFound = errors.New("no such payout")
 	ErrConflict = errors.New("the payout is not in the expected state")
 )
@@ -37,6 +37,7 @@ const (
 	Pending   Status = "pending"   // The bank has accepted the order.
 	Paid      Status = "paid"      // The bank has sent the money.
 	Failed    Status = "failed"    // The bank has declined the order, or the money has come back.
+	Closed    Status = "closed"    // An operator has taken over. No try can follow.
 )
 
 // An Order is one try to pay a payout. It is the body of the worker's message.
@@ -61,6 +62,7 @@ func (o Order) Labels() map[string]string {
 type Payout struct {
 	Order
 
+	Owner       string    `json:"owner"` // the customer who has requested it; never changes
 	Status      Status    `json:"status"`
 	TransferID  string    `json:"transfer_id"` // empty until the bank is known to have accepted the order
 	RequestedAt time.Time `json:"requested_at"`
@@ -74,7 +76,7 @@ func (p Payout) IsOpen() bool { return p.Status == Requested || p.Status == Pend
 type Table interface {
 	// Get returns the latest version of a row, or ErrNotFound. It must not read from a replica or a cache.
 	Get(ctx context.Context, id string) (Payout, error)
-	// Save writes the row and increments its version. It returns ErrConflict unless the stored version is p.Version.
+	// Save updates the row and increments its version. It returns ErrConflict unless the row exists with p.Version.
 	Save(ctx context.Context, p Payout) error
 	// SaveAndSend is Save with an outbox message in the same transaction. Version 0 inserts the row.
 	SaveAndSend(ctx context.Context, p Payout, key dedupe.Key, message dedupe.OutboxMessage) error

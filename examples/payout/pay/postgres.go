@@ -16,6 +16,7 @@ import (
 const PostgresSchema = `
 CREATE TABLE payouts (
 	id           text PRIMARY KEY,
+	owner        text NOT NULL,
 	try          integer NOT NULL,
 	account      text NOT NULL,
 	cents        bigint NOT NULL,
@@ -35,8 +36,9 @@ type PostgresTable struct {
 // Get implements [Table].
 func (t PostgresTable) Get(ctx context.Context, id string) (p Payout, err error) {
 	err = t.Pool.QueryRow(ctx, `
-		SELECT id, try, account, cents, status, transfer_id, requested_at, version FROM payouts WHERE id = $1`, id,
-	).Scan(&p.PayoutID, &p.Try, &p.Account, &p.Cents, &p.Status, &p.TransferID, &p.RequestedAt, &p.Version)
+		SELECT id, owner, try, account, cents, status, transfer_id, requested_at, version
+		FROM payouts WHERE id = $1`, id,
+	).Scan(&p.PayoutID, &p.Owner, &p.Try, &p.Account, &p.Cents, &p.Status, &p.TransferID, &p.RequestedAt, &p.Version)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return p, ErrNotFound
 	}
@@ -45,11 +47,15 @@ func (t PostgresTable) Get(ctx context.Context, id string) (p Payout, err error)
 
 // Save implements [Table].
 func (t PostgresTable) Save(ctx context.Context, p Payout) error {
-	return pgx.BeginFunc(ctx, t.Pool, func(tx pgx.Tx) error { return saveRow(ctx, tx, p) })
+	return pgx.BeginFunc(ctx, t.Pool, func(tx pgx.Tx) error { return updateRow(ctx, tx, p) })
 }
 
 // SaveAndSend implements [Table].
 func (t PostgresTable) SaveAndSend(ctx context.Context, p Payout, key dedupe.Key, message dedupe.OutboxMessage) error {
+	saveRow := updateRow
+	if p.Version == 0 {
+		saveRow = insertRow
+	}
 	err := pgx.BeginFunc(ctx, t.Pool, func(tx pgx.Tx) error {
 		if err := saveRow(ctx, tx, p); err != nil {
 			return err
@@ -62,14 +68,22 @@ func (t PostgresTable) SaveAndSend(ctx context.Context, p Payout, key dedupe.Key
 	return err
 }
 
-func saveRow(ctx context.Context, tx pgx.Tx, p Payout) error {
-	result, err := tx.Exec(ctx, `
-		INSERT INTO payouts (id, try, account, cents, status, transfer_id, requested_at, version)
-		VALUES ($1, $2, $3, $4, $5, $6, $7, $8 + 1)
-		ON CONFLICT (id) DO UPDATE
-		SET try = $2, account = $3, status = $5, transfer_id = $6, requested_at = $7, version = $8 + 1
-		WHERE payouts.version = $8`,
-		p.PayoutID, p.Try, p.Account, p.Cents, p.Status, p.TransferID, p.RequestedAt, p.Version)
+func insertRow(ctx context.Context, tx pgx.Tx, p Payout) error {
+	return writeRow(ctx, tx, `
+		INSERT INTO payouts (id, owner, try, account, cents, status, transfer_id, requested_at, version)
+		VALUES ($1, $2, $3, $4, $5, $6, $7, $8, 1) ON CONFLICT (id) DO NOTHING`,
+		p.PayoutID, p.Owner, p.Try, p.Account, p.Cents, p.Status, p.TransferID, p.RequestedAt)
+}
+
+func updateRow(ctx context.Context, tx pgx.Tx, p Payout) error {
+	return writeRow(ctx, tx, `
+		UPDATE payouts SET try = $3, account = $4, status = $5, transfer_id = $6, requested_at = $7, version = $2 + 1
+		WHERE id = $1 AND version = $2`,
+		p.PayoutID, p.Version, p.Try, p.Account, p.Status, p.TransferID, p.RequestedAt)
+}
+
+func writeRow(ctx context.Context, tx pgx.Tx, sql string, args ...any) error {
+	result, err := tx.Exec(ctx, sql, args...)
 	if err == nil && result.RowsAffected() == 0 {
 		return ErrConflict
 	}

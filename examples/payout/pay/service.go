@@ -1,17 +1,27 @@
 package pay
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
+	"regexp"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
-// A Service requests payouts and follows them to their outcome. Set every field. Any number of processes may run one.
+// maxOrderAge must be shorter than the dedupe window, which is 29 days by default. After that, a try's record may have
+// expired, and a late message may have created a new one that knows nothing of the transfer.
+const maxOrderAge = 28 * 24 * time.Hour
+
+// printableID matches your ids of owners and accounts.
+var printableID = regexp.MustCompile(`^[!-~]{1,128}$`)
+
+// A Service requests payouts and follows them to their outcome. Any number of processes may run one.
 type Service struct {
 	Table         Table
 	Bank          Bank
@@ -19,54 +29,105 @@ type Service struct {
 	QueueURL      string
 	WebhookSecret []byte
 	MaxLatency    time.Duration // the longest that an order can need to show in the bank's search
-	Logger        *slog.Logger
+	Logger        *slog.Logger  // the only optional field
 }
 
 // Request saves a new payout and enqueues its first try. After any error, it is safe to call again with the same id.
 // It returns [ErrConflict] if a different payout has that id.
-func (s *Service) Request(ctx context.Context, id, account string, cents int64) error {
+func (s *Service) Request(ctx context.Context, owner, id, account string, cents int64) error {
 	order := Order{PayoutID: id, Try: 1, Account: account, Cents: cents}
-	if err := s.enqueue(ctx, order, 0); !errors.Is(err, ErrConflict) {
+	if err := s.enqueue(ctx, owner, order, 0); !errors.Is(err, ErrConflict) {
 		return err
 	}
-	existing, err := s.Table.Get(ctx, id)
+	existing, err := s.load(ctx, id)
 	if err != nil {
 		return err
 	}
 	// A later try may have corrected the account.
-	if existing.Cents != cents || (existing.Try == 1 && existing.Account != account) {
+	if existing.Owner != owner || existing.Cents != cents || (existing.Try == 1 && existing.Account != account) {
 		return ErrConflict
 	}
 	return nil
 }
 
-// PayAgain enqueues the try after failedTry. It returns [ErrConflict] unless that try is the latest and has failed.
-func (s *Service) PayAgain(ctx context.Context, id string, failedTry int, account string) error {
-	p, err := s.Table.Get(ctx, id)
+// PayAgain enqueues the try after failedTry. It returns [ErrConflict] unless that try is the latest, has failed,
+// and has a record that no operator has overruled. Another owner's payout is [ErrNotFound].
+func (s *Service) PayAgain(ctx context.Context, owner, id string, failedTry int, account string) error {
+	p, err := s.load(ctx, id)
 	if err != nil {
 		return err
 	}
-	if p.Try != failedTry || p.Status != Failed {
+	if p.Owner != owner {
+		return ErrNotFound
+	}
+	if p.Try != failedTry || p.Status != Failed || time.Since(p.RequestedAt) > maxOrderAge {
 		return ErrConflict
 	}
-	return s.enqueue(ctx, Order{PayoutID: id, Try: p.Try + 1, Account: account, Cents: p.Cents}, p.Version)
+	expected := dedupe.PhaseFailed // The bank has declined the order.
+	if p.TransferID != "" {
+		expected = dedupe.PhaseCompleted // The bank has accepted it, and the transfer has failed.
+	}
+	if err := s.requirePhase(ctx, p, expected); err != nil { // An operator may have paid by hand.
+		return err
+	}
+	return s.enqueue(ctx, owner, Order{PayoutID: id, Try: p.Try + 1, Account: account, Cents: p.Cents}, p.Version)
 }
 
 // enqueue commits a try's row and message together, if the row still has the given version.
-func (s *Service) enqueue(ctx context.Context, o Order, version int) error {
-	if o.PayoutID == "" || o.Account == "" || o.Cents <= 0 {
+func (s *Service) enqueue(ctx context.Context, owner string, o Order, version int) error {
+	if !s.isValidID(o.PayoutID) || !printableID.MatchString(owner) || !printableID.MatchString(o.Account) ||
+		o.Cents <= 0 {
 		return ErrInvalid
 	}
 	body, err := json.Marshal(o)
 	if err != nil {
-		return err
+		return fmt.Errorf("encode the order: %w", err)
 	}
-	p := Payout{Order: o, Status: Requested, RequestedAt: time.Now(), Version: version}
+	p := Payout{Order: o, Owner: owner, Status: Requested, RequestedAt: time.Now(), Version: version}
 	key := dedupe.Key{Operation: RequestOperation, ID: o.Key().ID}
 	message := dedupe.OutboxMessage{To: s.QueueURL, Operation: Operation, Key: key.ID, Body: body}
 	err = s.Table.SaveAndSend(ctx, p, key, message)
 	if errors.Is(err, outbox.ErrDuplicate) || errors.Is(err, dedupe.ErrKeyReuse) {
 		return ErrConflict
 	}
-	return err
+	if err != nil {
+		return fmt.Errorf("enqueue try %d: %w", o.Try, err)
+	}
+	return nil
 }
+
+func (s *Service) isValidID(id string) bool {
+	return id != "" && s.Dedupe.ValidateKey(Order{PayoutID: id}.Key()) == nil
+}
+
+func (s *Service) load(ctx context.Context, id string) (Payout, error) {
+	if !s.isValidID(id) { // The database's own error would look like an outage.
+		return Payout{}, ErrInvalid
+	}
+	p, err := s.Table.Get(ctx, id)
+	if err != nil {
+		return p, fmt.Errorf("read the payout: %w", err)
+	}
+	return p, nil
+}
+
+func (s *Service) save(ctx context.Context, p Payout) error {
+	if err := s.Table.Save(ctx, p); err != nil {
+		return fmt.Errorf("save the payout as %s: %w", p.Status, err)
+	}
+	return nil
+}
+
+// requirePhase returns [ErrConflict] unless the record of the current try is in the expected phase.
+func (s *Service) requirePhase(ctx context.Context, p Payout, expected dedupe.Phase) error {
+	rec, err := s.Dedupe.Load(ctx, p.Key())
+	if err != nil {
+		return fmt.Errorf("read the order's record: %w", err)
+	}
+	if phase := dedupe.PhaseOf(rec); phase != expected {
+		return fmt.Errorf("%w: its order is %s, not %s", ErrConflict, phase, expected)
+	}
+	return nil
+}
+
+func (s *Service) logger() *slog.Logger { return cmp.Or(s.Logger, slog.Default()) }

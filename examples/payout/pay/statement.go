@@ -14,7 +14,7 @@ import (
 func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) error {
 	transfers, err := s.Bank.Statement(ctx, from, to)
 	if err != nil {
-		return err
+		return fmt.Errorf("read the statement: %w", err)
 	}
 	var problems []error
 	statement := admin.Statement{Scope: admin.Scope{Operation: Operation}, From: from, To: to, MaxLatency: s.MaxLatency}
@@ -34,17 +34,31 @@ func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) erro
 	return errors.Join(append(problems, err)...)
 }
 
-// compareWithTable finds what the records cannot show: a return that was missed, or a failed try that paid after all.
+// compareWithTable finds what the records cannot show: a wrong amount, account or outcome.
 func (s *Service) compareWithTable(ctx context.Context, t Transfer) error {
-	p, err := s.Table.Get(ctx, t.PayoutID)
+	p, err := s.load(ctx, t.PayoutID)
 	if err != nil {
 		return fmt.Errorf("transfer %s: %w", t.ID, err)
 	}
+	// The row has only the latest try's account.
+	if t.Cents != p.Cents || (t.Try >= p.Try && t.Order != p.Order) {
+		return fmt.Errorf("order %q has another amount, account or try at the bank than in the table", t.Key().ID)
+	}
 	recorded := p.Status
-	if t.Try < p.Try {
+	if t.Try < p.Try || p.Status == Closed {
 		recorded = Failed
 	}
-	if (t.Status == Paid && recorded == Failed) || (t.Status == Failed && recorded == Paid) {
+	if recorded != Paid && recorded != Failed {
+		return nil // The poll follows it.
+	}
+	if t.Status == Pending { // It may have ended since the statement was made.
+		current, err := s.Bank.Get(ctx, t.ID)
+		if err != nil {
+			return fmt.Errorf("read transfer %s: %w", t.ID, err)
+		}
+		t.Status = current.Status
+	}
+	if t.Status != recorded {
 		return fmt.Errorf("order %q is %s at the bank, but %s in the table", t.Key().ID, t.Status, recorded)
 	}
 	return nil

@@ -12,6 +12,8 @@ import (
 const (
 	pollInterval   = 5 * time.Minute
 	refreshTimeout = 10 * time.Second // so that one hanging request cannot stop the poll
+	listTimeout    = time.Minute
+	maxProblems    = 20 // in one error, because an outage affects every open payout
 
 	// A payout is overdue if it still has the status this long after its request.
 	maxRequestedAge = time.Hour
@@ -23,7 +25,7 @@ const (
 func (s *Service) Refresh(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	stored, err := s.Table.Get(ctx, id)
+	stored, err := s.load(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -34,25 +36,21 @@ func (s *Service) Refresh(ctx context.Context, id string) error {
 		}
 	}
 	if p.Status == Pending || p.Status == Paid { // A bank can return a transfer that it has paid.
-		transfer, err := s.Bank.Get(ctx, p.TransferID)
-		if err != nil {
+		if err := s.readTransferOutcome(ctx, &p); err != nil {
 			return err
-		}
-		if transfer.Status == Paid || transfer.Status == Failed {
-			p.Status = transfer.Status
 		}
 	}
 	if p.Status == stored.Status {
 		return nil
 	}
-	return s.Table.Save(ctx, p)
+	return s.save(ctx, p)
 }
 
 // readOrderOutcome copies the bank's response from the worker's record into p, if there is one yet.
 func (s *Service) readOrderOutcome(ctx context.Context, p *Payout) error {
 	order, err := dedupe.StatusOf[string](ctx, s.Dedupe, p.Key())
 	if err != nil {
-		return err
+		return fmt.Errorf("read the order's record: %w", err)
 	}
 	switch {
 	case order.Phase == dedupe.PhaseFailed: // No other phase proves that no money has left.
@@ -64,11 +62,28 @@ func (s *Service) readOrderOutcome(ctx context.Context, p *Payout) error {
 	return nil
 }
 
-// Poll refreshes every open payout. Its error names each payout that is overdue or could not be refreshed.
-func (s *Service) Poll(ctx context.Context) error {
-	ids, err := s.Table.ListOpen(ctx)
+// readTransferOutcome copies the transfer's outcome from the bank into p, if there is one yet.
+func (s *Service) readTransferOutcome(ctx context.Context, p *Payout) error {
+	transfer, err := s.Bank.Get(ctx, p.TransferID)
 	if err != nil {
-		return err
+		return fmt.Errorf("read transfer %s: %w", p.TransferID, err)
+	}
+	if transfer.Order != p.Order { // An operator may have entered a wrong id.
+		return fmt.Errorf("transfer %s belongs to another order", p.TransferID)
+	}
+	if transfer.Status == Paid || transfer.Status == Failed {
+		p.Status = transfer.Status
+	}
+	return nil
+}
+
+// Poll refreshes every open payout. Its error names the first payouts that are overdue or could not be refreshed.
+func (s *Service) Poll(ctx context.Context) error {
+	listCtx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	ids, err := s.Table.ListOpen(listCtx)
+	if err != nil {
+		return fmt.Errorf("list the open payouts: %w", err)
 	}
 	var problems []error
 	for _, id := range ids {
@@ -76,14 +91,19 @@ func (s *Service) Poll(ctx context.Context) error {
 			problems = append(problems, fmt.Errorf("payout %s: %w", id, err))
 		}
 	}
+	if more := len(problems) - maxProblems; more > 0 {
+		problems = append(problems[:maxProblems], fmt.Errorf("and %d more", more))
+	}
 	return errors.Join(problems...)
 }
 
 func (s *Service) pollOne(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
 	if err := s.Refresh(ctx, id); err != nil && !errors.Is(err, ErrConflict) {
 		return err
 	}
-	p, err := s.Table.Get(ctx, id)
+	p, err := s.load(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -97,7 +117,7 @@ func (s *Service) pollOne(ctx context.Context, id string) error {
 func (s *Service) pollPeriodically(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := s.Poll(ctx); err != nil && ctx.Err() == nil {
-			s.Logger.ErrorContext(ctx, "payouts need attention", "err", err)
+			s.logger().ErrorContext(ctx, "payouts need attention", "err", err)
 		}
 		select {
 		case <-time.After(pollInterval):

@@ -3,6 +3,7 @@ package pay
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -15,13 +16,16 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-var errStaleOrder = errors.New("the payout no longer waits for this try")
+var (
+	errStaleOrder  = errors.New("the payout no longer waits for this try")
+	errOrderTooOld = errors.New("the order may have outlived its record: look for its transfer at the bank")
+)
 
 // Run runs the worker, the outbox relay and the poll until ctx ends or the worker fails.
 func (s *Service) Run(ctx context.Context, source queue.Source, records store.Store) error {
 	relay, err := outbox.NewRelay(s.Dedupe, RequestOperation)
 	if err != nil {
-		return err
+		return fmt.Errorf("create the relay: %w", err)
 	}
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -61,13 +65,16 @@ func (s *Service) orderTransfer(ctx context.Context, key string, o Order) (id st
 func (s *Service) confirmOrder(ctx context.Context, o Order) error {
 	p, err := s.Table.Get(ctx, o.PayoutID)
 	if err != nil {
-		return dedupe.NotCommitted(err)
+		return dedupe.NotCommitted(fmt.Errorf("read the payout: %w", err))
+	}
+	if p.Status == Requested && time.Since(p.RequestedAt) > maxOrderAge {
+		return dedupe.NotCommitted(errOrderTooOld) // Permanent would mark the payout as failed, but it may have paid.
 	}
 	if p.Order != o || p.Status != Requested {
 		return dedupe.Permanent(errStaleOrder)
 	}
 	// The new version stops a concurrent Refresh that has read an earlier decline, and is about to save Failed.
-	if err := s.Table.Save(ctx, p); err != nil {
+	if err := s.save(ctx, p); err != nil {
 		return dedupe.NotCommitted(err)
 	}
 	return nil

@@ -141,7 +141,7 @@ func (sim *simulation) report(ctx context.Context) (r report, _ error) {
 
 func (r *report) add(p pay.Payout, phase dedupe.Phase, transfers []pay.Transfer) {
 	tries := map[int]bool{}
-	byStatus := map[pay.Status]int{}
+	byStatus := make(map[pay.Status]int)
 	for _, t := range transfers {
 		tries[t.Try] = true
 		byStatus[t.Status]++

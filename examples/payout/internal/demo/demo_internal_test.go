@@ -77,12 +77,12 @@ func TestServiceRunsWithItsDefaultSettings(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	withHarness(t, scenario{fault: crashAfterCommit, webhook: early}, func(t *testing.T, h harness) {
-		must(t, h.app.Request(t.Context(), payoutID, "ann", payoutCents))
+		must(t, h.app.Request(t.Context(), customer, payoutID, "ann", payoutCents))
 		source, err := h.newSource()
 		must(t, err)
 		table, bank, client, records := h.app.Table, h.bank, h.app.Dedupe, h.records
 		queueURL, secret, logger := h.app.QueueURL, h.app.WebhookSecret, h.app.Logger
-		requireOwner := func(next http.HandlerFunc) http.HandlerFunc { return next }
+		customerOf := func(*http.Request) string { return customer }
 		mux := http.NewServeMux()
 		ctx, stop := context.WithCancel(t.Context())
 		defer time.AfterFunc(6*time.Minute, stop).Stop()
@@ -92,7 +92,7 @@ func TestServiceRunsWithItsDefaultSettings(t *testing.T) {
 			WebhookSecret: secret, MaxLatency: 2 * time.Minute, Logger: logger,
 		}
 		mux.HandleFunc("POST /webhooks/bank", payouts.ServeWebhook)
-		mux.HandleFunc("GET /payouts/{id}", requireOwner(payouts.ServeStatus))
+		mux.HandleFunc("GET /payouts/{id}", payouts.StatusHandler(customerOf))
 		err = payouts.Run(ctx, source, records) // the worker, the outbox relay and the poll
 		must(t, err)
 

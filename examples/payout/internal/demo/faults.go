@@ -66,15 +66,15 @@ func (p *process) crash() error {
 	return errCrashed
 }
 
-// processBank is a process's connection to the bank.
-type processBank struct {
+// crashableBank is a process's connection to the bank.
+type crashableBank struct {
 	*fakeBank
 	*process
 
 	payoutIDs *sync.Map // by reference, also of requests that never arrived
 }
 
-func (b processBank) Transfer(ctx context.Context, reference string, o pay.Order) (string, error) {
+func (b crashableBank) Transfer(ctx context.Context, reference string, o pay.Order) (string, error) {
 	b.payoutIDs.Store(reference, o.PayoutID)
 	if b.crashed.Load() || b.takeFault(o.PayoutID, crashBeforeOrder) {
 		return "", b.crash()
@@ -92,7 +92,7 @@ func (b processBank) Transfer(ctx context.Context, reference string, o pay.Order
 	return id, err
 }
 
-func (b processBank) Find(ctx context.Context, reference string) (id string, found bool, err error) {
+func (b crashableBank) Find(ctx context.Context, reference string) (id string, found bool, err error) {
 	value, _ := b.payoutIDs.Load(reference)
 	payoutID, _ := value.(string)
 	switch b.scenarios[payoutID].search {
@@ -107,13 +107,13 @@ func (b processBank) Find(ctx context.Context, reference string) (id string, fou
 	return id, found, err
 }
 
-// processStore is a process's connection to claimonce's records.
-type processStore struct {
+// crashableStore is a process's connection to claimonce's records.
+type crashableStore struct {
 	store.Store
 	*process
 }
 
-func (s processStore) CompareAndSwap(
+func (s crashableStore) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if s.crashed.Load() {
@@ -122,13 +122,13 @@ func (s processStore) CompareAndSwap(
 	return s.Store.CompareAndSwap(ctx, key, expect, next)
 }
 
-// processSource is a process's connection to the queue. After a crash, its messages wait for the visibility timeout.
-type processSource struct {
+// crashableSource is a process's connection to the queue. After a crash, its messages wait for the visibility timeout.
+type crashableSource struct {
 	queue.Source
 	*process
 }
 
-func (s processSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (moved bool, err error) {
+func (s crashableSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (moved bool, err error) {
 	if s.crashed.Load() {
 		return false, nil
 	}
@@ -136,7 +136,7 @@ func (s processSource) Settle(ctx context.Context, m *queue.Message, d queue.Set
 	return s.Source.Settle(ctx, m, d)
 }
 
-func (s processSource) Extend(ctx context.Context, m *queue.Message) error {
+func (s crashableSource) Extend(ctx context.Context, m *queue.Message) error {
 	if s.crashed.Load() {
 		return nil
 	}

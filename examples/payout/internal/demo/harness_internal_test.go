@@ -133,7 +133,7 @@ func (h harness) work() {
 
 func (h harness) requestAndWork() {
 	h.t.Helper()
-	must(h.t, h.app.Request(h.t.Context(), payoutID, "ann", payoutCents))
+	must(h.t, h.app.Request(h.t.Context(), customer, payoutID, "ann", payoutCents))
 	h.work()
 }
 
@@ -143,7 +143,7 @@ func (h harness) poll() {
 }
 
 func (h harness) payAgain(failedTry int) error {
-	return h.app.PayAgain(h.t.Context(), payoutID, failedTry, "ann-new")
+	return h.app.PayAgain(h.t.Context(), customer, payoutID, failedTry, "ann-new")
 }
 
 func (h harness) finishLastTransfer() {

@@ -17,9 +17,9 @@ func TestRequestAcceptsARepeatAndRejectsAnotherPayout(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{}, func(t *testing.T, h harness) {
 		h.requestAndWork()
-		wantError(t, h.app.Request(t.Context(), payoutID, "bob", payoutCents), pay.ErrConflict)
-		wantError(t, h.app.Request(t.Context(), payoutID, "ann", 1), pay.ErrConflict)
-		wantError(t, h.app.Request(t.Context(), "p-18", "ann", 0), pay.ErrInvalid)
+		wantError(t, h.app.Request(t.Context(), customer, payoutID, "bob", payoutCents), pay.ErrConflict)
+		wantError(t, h.app.Request(t.Context(), customer, payoutID, "ann", 1), pay.ErrConflict)
+		wantError(t, h.app.Request(t.Context(), customer, "p-18", "ann", 0), pay.ErrInvalid)
 		h.requestAndWork()
 		h.poll()
 		h.want(state{status: pay.Pending, try: 1, transfers: 1})
@@ -34,7 +34,7 @@ func TestConcurrentPayAgainStartsOneTry(t *testing.T) {
 			h.requestAndWork()
 			h.poll()
 			slow := h.racingApp(func() { must(t, h.payAgain(1)) })
-			wantError(t, slow.PayAgain(t.Context(), payoutID, 1, account), pay.ErrConflict)
+			wantError(t, slow.PayAgain(t.Context(), customer, payoutID, 1, account), pay.ErrConflict)
 			h.work()
 			h.bank.setStatus("tr_1", pay.Failed)
 			h.poll()
@@ -109,7 +109,7 @@ func TestUnknownOutcomeAllowsNoSecondTry(t *testing.T) {
 	}
 }
 
-func TestOrderResolvedWithoutATransferIDStaysOverdue(t *testing.T) {
+func TestOrderResolvedWithoutATransferIDStaysOverdueUntilItIsAttached(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -117,6 +117,8 @@ func TestOrderResolvedWithoutATransferIDStaysOverdue(t *testing.T) {
 		must(t, h.decide(t.Context(), h.firstRecord(), d))
 		h.work()
 		h.wantOverdueButNotFailed(dedupe.PhaseCompleted)
+		must(t, h.app.AttachTransfer(t.Context(), payoutID, "tr_1"))
+		h.want(state{status: pay.Pending, try: 1, transfers: 1})
 	})
 }
 
@@ -128,7 +130,7 @@ func (busyBank) Transfer(context.Context, string, pay.Order) (string, error) {
 
 func (h harness) requestAndExhaustAttempts() {
 	h.t.Helper()
-	must(h.t, h.app.Request(h.t.Context(), payoutID, "ann", payoutCents))
+	must(h.t, h.app.Request(h.t.Context(), customer, payoutID, "ann", payoutCents))
 	source, err := h.newSource()
 	must(h.t, err)
 	app := *h.app

@@ -32,6 +32,7 @@ const (
 const (
 	workerProcesses = 3
 	payoutCents     = 1200
+	customer        = "customer-ann"
 )
 
 // A simulation holds everything that survives a crash.
@@ -40,7 +41,7 @@ type simulation struct {
 	bank      *fakeBank
 	records   store.Store
 	sqs       *awssqs.Client
-	payoutIDs sync.Map // see processBank
+	payoutIDs sync.Map // see crashableBank
 }
 
 func newSimulation(ctx context.Context, open openDatabaseFunc, scenarios ...scenario) (*simulation, error) {
@@ -84,7 +85,8 @@ func (sim *simulation) run(ctx context.Context) error {
 	}
 	for id := range sim.bank.scenarios {
 		sim.bank.logf(id, "customer: requests the payout, with a double click")
-		if err := doubleClick(func() error { return sim.app.Request(ctx, id, "ann", payoutCents) }); err != nil {
+		request := func() error { return sim.app.Request(ctx, customer, id, "ann", payoutCents) }
+		if err := doubleClick(request); err != nil {
 			return errors.Join(err, context.Cause(ctx))
 		}
 	}
@@ -129,8 +131,8 @@ func (sim *simulation) advance(ctx context.Context, p pay.Payout) error {
 		}
 	case pay.Failed:
 		sim.bank.logf(p.PayoutID, "customer: corrects the account and pays again, with a double click")
-		return doubleClick(func() error { return sim.app.PayAgain(ctx, p.PayoutID, p.Try, "ann-new") })
-	case pay.Paid:
+		return doubleClick(func() error { return sim.app.PayAgain(ctx, customer, p.PayoutID, p.Try, "ann-new") })
+	case pay.Paid, pay.Closed:
 	}
 	return nil
 }
@@ -174,8 +176,8 @@ func (sim *simulation) runWorker(ctx context.Context, p *process) error {
 		return err
 	}
 	app := *sim.app
-	app.Bank = processBank{sim.bank, p, &sim.payoutIDs}
-	cfg := app.Worker(processSource{source, p}, processStore{sim.records, p})
+	app.Bank = crashableBank{sim.bank, p, &sim.payoutIDs}
+	cfg := app.Worker(crashableSource{source, p}, crashableStore{sim.records, p})
 	cfg.Workers = 1 // A crash then interrupts only the payout whose scenario asks for it.
 	cfg.DrainTimeout = time.Second
 	cfg.Dedupe = shortLeaseConfig()

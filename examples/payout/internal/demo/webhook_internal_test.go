@@ -131,3 +131,35 @@ func TestStatementFindsAMissedReturnAndAWrongFailure(t *testing.T) {
 		wantErrorText(t, h.compareStatement(t.Context()), `missing: order "p-17:2"`)
 	})
 }
+
+func TestWebhookOfAReturnIsRejectedUntilTheAPIShowsIt(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{}, func(t *testing.T, h harness) {
+		h.app.Logger = nil // The rejection is logged, which must work without a Logger.
+		h.requestAndWork()
+		h.finishLastTransfer()
+		before := h.postWebhook(pay.Failed)
+		h.bank.setStatus("tr_1", pay.Failed)
+		after := h.postWebhook(pay.Failed)
+		if before != http.StatusServiceUnavailable || after != http.StatusNoContent {
+			t.Errorf("got %d and then %d, want 503 and then 204", before, after)
+		}
+		h.want(state{status: pay.Failed, try: 1, transfers: 1})
+	})
+}
+
+func TestStatementFindsATransferThatDiffersFromItsPaidRow(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*pay.Transfer){
+		"amount":  func(t *pay.Transfer) { t.Cents *= 100 },
+		"account": func(t *pay.Transfer) { t.Account = "eve" },
+		"pending": func(t *pay.Transfer) { t.Status = pay.Pending },
+	} {
+		withHarness(t, scenario{}, func(t *testing.T, h harness) {
+			h.requestAndWork()
+			h.finishLastTransfer()
+			change(&h.bank.transfers[0])
+			wantErrorText(t, h.compareStatement(t.Context()), want)
+		})
+	}
+}
