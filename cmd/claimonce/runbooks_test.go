@@ -47,6 +47,8 @@ func drills() map[string][]func(*drill) {
 			itWasPaid, itWasNotPaid, itMustNotRun, allIsDone, itIsUnwanted, itIsFixed,
 		},
 		"Decide many operations at once": {theListIsStillOwed, theListIsUnpaid, theListIsBooked},
+		"Cancel a payment":               {aTriedPaymentIsCanceled, aQueuedPaymentIsCanceled},
+		statementRunbook:                 {aStatementResolvesSteps, aStatementResolvesCallsWithoutTenants},
 		"Correct a request": {
 			anExhaustedRequestIsCorrected, aQueuedRequestIsCorrected, aRequestInDoubtIsCorrected,
 		},
@@ -102,7 +104,7 @@ func TestRunbooksEndTheirIncidents(t *testing.T) {
 
 func scanningRunbooks() []string {
 	return []string{
-		"A handler runs long", "Leases have expired",
+		"A handler runs long", "Leases have expired", statementRunbook,
 		"Find the key behind a hash", "Read the stored errors", "Retire a reconcile group",
 	}
 }
@@ -197,15 +199,17 @@ func (d *drill) deploy(change func(*consumer.Config)) {
 }
 
 func (d *drill) pay(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
-	return dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.providerKey = key
-		if d.response == nil || errors.Is(d.response, errResponseLost) {
-			d.payments++
-		}
-		return "re_91", d.response
-	})
+	return dedupe.Step(ctx, op, "pay", d.callProvider)
+}
+
+func (d *drill) callProvider(_ context.Context, key string) (string, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.providerKey = key
+	if d.response == nil || errors.Is(d.response, errResponseLost) {
+		d.payments++
+	}
+	return "re_91", d.response
 }
 
 // pick returns the runbook's only command that contains part. A $ stands for the command's end.

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -344,7 +345,11 @@ func TestAdviceAboutAnEmptyChunkedBodyDoesNotBlindTheClassifier(t *testing.T) {
 	err := provider.Classifier(classifyBank).Error(t.Context(), resp, nil)
 	if err == nil || strings.Contains(err.Error(), "StatusError") ||
 		!strings.Contains(err.Error(), "keep the classifier") {
-		t.Errorf("got %v, want the advice to keep the classifier for the statuses with a body", err)
+		t.Fatalf("got %v, want the advice to keep the classifier for the statuses with a body", err)
+	}
+	text, _, _ := strings.Cut(err.Error(), " (this proves nothing") // That is added only outside a step.
+	if len(text) > rules.MaxReasonBytes || !strings.Contains(text, "Content-Length") {
+		t.Errorf("got %v, want an error that names Content-Length and fits into a record", err)
 	}
 }
 
