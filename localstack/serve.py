@@ -18,7 +18,7 @@ with tempfile.TemporaryDirectory(prefix="localstack-") as folder:
     os.environ.update(
         GATEWAY_LISTEN=address,
         LOCALSTACK_HOST=address,
-        SERVICES="sqs,sns",
+        SERVICES=os.environ.get("SERVICES", "sqs,sns"),
         STRICT_SERVICE_LOADING="1",
         EAGER_SERVICE_LOADING="1",
         SQS_ENDPOINT_STRATEGY="path",

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
@@ -15,6 +16,14 @@ import (
 )
 
 const statementRunbook = "Resolve unknown payments from a statement"
+
+// skipIfJQIsMissing lets the tests pass with only Go. The CI part ecosystem/clients installs jq, and runs every drill.
+func skipIfJQIsMissing(t *testing.T, commands []string) {
+	t.Helper()
+	if _, err := exec.LookPath("jq"); err != nil && strings.Contains(strings.Join(commands, "\n"), "jq -") {
+		t.Skip("this runbook needs jq")
+	}
+}
 
 func aTriedPaymentIsCanceled(d *drill) {
 	d.meetsBriefly(errForbidden)

@@ -85,6 +85,7 @@ func TestRunbooksEndTheirIncidents(t *testing.T) {
 	for _, heading := range slices.Sorted(maps.Keys(byHeading)) {
 		t.Run(heading, func(t *testing.T) {
 			t.Parallel()
+			skipIfJQIsMissing(t, byHeading[heading])
 			ran := map[string]bool{}
 			for _, play := range drills()[heading] {
 				onCall(t, func(_ *testing.T, h *harness) {
