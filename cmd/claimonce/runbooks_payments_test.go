@@ -1,29 +1,8 @@
 package main
 
-import (
-	"context"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
-	"testing"
-	"time"
-
-	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/store"
-)
+import "github.com/claimonce/claimonce/store"
 
 const statementRunbook = "Resolve unknown payments from a statement"
-
-// skipIfJQIsMissing lets the tests pass with only Go. The CI part ecosystem/clients installs jq, and runs every drill.
-func skipIfJQIsMissing(t *testing.T, commands []string) {
-	t.Helper()
-	if _, err := exec.LookPath("jq"); err != nil && strings.Contains(strings.Join(commands, "\n"), "jq -") {
-		t.Skip("this runbook needs jq")
-	}
-}
 
 func aTriedPaymentIsCanceled(d *drill) {
 	d.meetsBriefly(errForbidden)
@@ -35,88 +14,4 @@ func aQueuedPaymentIsCanceled(d *drill) {
 	d.send(subject)
 	d.applies("--queued")
 	d.wantEnd(store.StateTerminated, 0)
-}
-
-func aStatementResolvesSteps(d *drill) { d.resolvesFromStatement("acme") }
-
-func aStatementResolvesCallsWithoutTenants(d *drill) {
-	d.own["pay"] = "refund"
-	d.deploy(func(c *consumer.Config) {
-		c.Tenant = consumer.TenantSource{}
-		c.Handler = consumer.Call(func(ctx context.Context, key string, _ int) (string, error) {
-			return d.callProvider(ctx, key)
-		})
-	})
-	d.resolvesFromStatement("")
-}
-
-func (d *drill) resolvesFromStatement(tenant string) {
-	d.leavesUnknownPaymentsAndAStatement()
-	report := d.sees("claimonce compare")
-	consoletest.Equal(d.t, "unpaid keys while a booked one is unknown", d.listsUnpaid(report), "")
-
-	args, err := words(d.runsShell(map[string]string{"report.txt": report}, "complete.sh",
-		"word=", "booked=", "decide=", "sed -nE"))
-	consoletest.Must(d.t, err)
-	if code, _, stderr := d.runArgs(d.t.Context(), args); code != 0 {
-		d.t.Fatalf("%q: got exit %d, want 0\n%s", args, code, stderr)
-	}
-	d.own["unpaid.txt"] = d.linesFile("unpaid.txt", d.listsUnpaid(d.sees("claimonce compare")))
-	d.types("allow-retry", exitRejected, "--apply") // It skips the late payment.
-	d.types("redrive", exitRejected, "--apply")
-	d.emptiesTheQueue()
-
-	key := func(id string) dedupe.Key { return dedupe.Key{Tenant: tenant, Operation: "refund", ID: id} }
-	d.wantState(key("early"), store.StateUnknown)
-	d.wantState(key("late"), store.StateUnknown)
-	d.wantState(key("unpaid"), store.StateCompleted)
-	d.wantState(key("booked"), store.StateCompleted)
-	d.wantSays("inspect --result "+key("booked").StoreID(), "re_500")
-	consoletest.Equal(d.t, "payments", d.payments, 4)
-}
-
-// Of the four refunds, early and late are paid although the statement lacks them.
-func (d *drill) leavesUnknownPaymentsAndAStatement() {
-	leave := func(id string, response error) {
-		d.response = response
-		d.send(id)
-		d.emptiesTheQueue()
-		d.response = nil
-	}
-	leave("early", errResponseLost)
-	time.Sleep(25 * time.Hour)
-	d.own["2026-06-01"] = time.Now().UTC().Format(time.DateOnly)
-	leave("booked", errResponseLost)
-	d.own["bank.csv"] = d.linesFile("bank.csv", "ID,Status,Reference", "re_500,paid,"+d.providerKey)
-	leave("unpaid", errRequestLost)
-	d.own[exampleTime] = listTime()
-	leave("late", errResponseLost)
-	time.Sleep(48 * time.Hour)
-	d.own["2026-06-03"] = time.Now().UTC().Format(time.DateOnly)
-}
-
-func (d *drill) listsUnpaid(report string) string {
-	inputs := map[string]string{"report.txt": report, "unknown.jsonl": d.sees("claimonce list")}
-	return d.runsShell(inputs, "unpaid.txt", "rows=", "jq -nr")
-}
-
-// runsShell runs the runbook's lines that contain the parts, and returns the file that they write.
-func (d *drill) runsShell(inputs map[string]string, output string, parts ...string) string {
-	d.t.Helper()
-	dir := d.t.TempDir()
-	for name, text := range inputs {
-		consoletest.Must(d.t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
-	}
-	var script []string
-	for _, part := range parts {
-		line := d.pick(part)
-		d.ran[line] = true
-		script = append(script, strings.ReplaceAll(line, "2026-06-01", d.own["2026-06-01"]))
-	}
-	cmd := exec.CommandContext(d.t.Context(), "sh", "-ec", strings.Join(script, "\n"))
-	cmd.Dir = dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		d.t.Fatalf("%q: %v\n%s", script, err, out)
-	}
-	return strings.TrimSpace(readFile(d.t, filepath.Join(dir, output)))
 }

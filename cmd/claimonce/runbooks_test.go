@@ -48,7 +48,6 @@ func drills() map[string][]func(*drill) {
 		},
 		"Decide many operations at once": {theListIsStillOwed, theListIsUnpaid, theListIsBooked},
 		"Cancel a payment":               {aTriedPaymentIsCanceled, aQueuedPaymentIsCanceled},
-		statementRunbook:                 {aStatementResolvesSteps, aStatementResolvesCallsWithoutTenants},
 		"Correct a request": {
 			anExhaustedRequestIsCorrected, aQueuedRequestIsCorrected, aRequestInDoubtIsCorrected,
 		},
@@ -77,6 +76,7 @@ func TestRunbooksEndTheirIncidents(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	byHeading := runbooks(t, readFile(t, runbookPage))
+	delete(byHeading, statementRunbook) // It starts processes, so runbooks_long_test.go has its test.
 	for heading := range drills() {
 		if _, ok := byHeading[heading]; !ok {
 			t.Errorf("%q has drills, but is no runbook", heading)
@@ -85,21 +85,26 @@ func TestRunbooksEndTheirIncidents(t *testing.T) {
 	for _, heading := range slices.Sorted(maps.Keys(byHeading)) {
 		t.Run(heading, func(t *testing.T) {
 			t.Parallel()
-			skipIfJQIsMissing(t, byHeading[heading])
-			ran := map[string]bool{}
-			for _, play := range drills()[heading] {
-				onCall(t, func(_ *testing.T, h *harness) {
-					d := newDrill(h, byHeading[heading], ran)
-					d.mayScan = slices.Contains(scanningRunbooks(), heading)
-					play(d)
-				})
-			}
-			for _, command := range byHeading[heading] {
-				if !ran[command] {
-					t.Errorf("no drill runs this command: %s", command)
-				}
-			}
+			runDrills(t, heading, byHeading[heading], drills()[heading]...)
 		})
+	}
+}
+
+// runDrills fails unless the drills run every command of the runbook.
+func runDrills(t *testing.T, heading string, commands []string, plays ...func(*drill)) {
+	t.Helper()
+	ran := map[string]bool{}
+	for _, play := range plays {
+		onCall(t, func(_ *testing.T, h *harness) {
+			d := newDrill(h, commands, ran)
+			d.mayScan = slices.Contains(scanningRunbooks(), heading)
+			play(d)
+		})
+	}
+	for _, command := range commands {
+		if !ran[command] {
+			t.Errorf("no drill runs this command: %s", command)
+		}
 	}
 }
 

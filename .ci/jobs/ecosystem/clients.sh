@@ -6,11 +6,7 @@ ecosystem_clients() {
   go_test_module 'retrying clients pay once in a step that no key protects' tests/clients ./...
   with_server stripe stripe_tests
   producer_tests
-  check 'install jq' need_jq || return
-  go_test 'the runbooks, also those that use jq' -run TestRunbooksEndTheirIncidents ./cmd/claimonce
 }
-
-need_jq() { command -v jq || apt_install jq; }
 
 # These are the producers of docs/other-languages.md, with their official SDKs.
 producer_tests() {

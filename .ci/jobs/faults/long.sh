@@ -1,5 +1,10 @@
-# All tests that need only Go, with the tag long, new seeds and the race detector.
+# All tests that need only Go and jq, with the tag long, new seeds and the race detector.
 # shellcheck shell=bash
 
 # Some of these tests wait in real time, so only one package runs at a time.
-faults_long() { go_test_race 'go test -race -tags long' -tags long -p 1 work; }
+faults_long() {
+  check 'install jq' need_jq || return
+  go_test_race 'go test -race -tags long' -tags long -p 1 work
+}
+
+need_jq() { command -v jq || apt_install jq; }
