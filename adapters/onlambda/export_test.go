@@ -14,7 +14,7 @@ func Exiting(
 	exit func(error), out io.Writer, cfg consumer.Config, flush ...func(context.Context) error,
 ) func(context.Context, json.RawMessage) error {
 	f := newLambdaHandler(cfg, flush)
-	f.freezeGuard.exit = exit
+	f.leakGuard.exit = exit
 	f.metrics.out = out
 	f.metrics.functionName = "claimonce-refunds"
 	return f.serve

@@ -75,7 +75,7 @@ func Reconcile(cfg consumer.Config, flush ...func(context.Context) error) func(c
 	}
 }
 
-// A lambdaHandler holds what all invocations of a process share. Only freezeGuard changes after newLambdaHandler.
+// A lambdaHandler holds what all invocations of a process share. Only leakGuard changes after newLambdaHandler.
 //
 // Invariants:
 //
@@ -83,17 +83,17 @@ func Reconcile(cfg consumer.Config, flush ...func(context.Context) error) func(c
 //   - An invocation returns before its timeout, whichever call hangs.
 //   - Nothing of an invocation is left for Lambda to freeze. If something still runs, the process ends instead.
 type lambdaHandler struct {
-	source      messageAdoptingSource
-	consumer    *consumer.Consumer
-	configErr   error // why no invocation can work
-	flushFuncs  []func(context.Context) error
-	metrics     cloudWatchEmitter
-	freezeGuard leakedHandlerGuard
+	source     messageAdoptingSource
+	consumer   *consumer.Consumer
+	configErr  error // why no invocation can work
+	flushFuncs []func(context.Context) error
+	metrics    cloudWatchEmitter
+	leakGuard  leakedHandlerGuard
 }
 
 func newLambdaHandler(cfg consumer.Config, flush []func(context.Context) error) *lambdaHandler {
 	f := &lambdaHandler{
-		flushFuncs: flush, metrics: newCloudWatchEmitter(&cfg), freezeGuard: leakedHandlerGuard{exit: exitNow},
+		flushFuncs: flush, metrics: newCloudWatchEmitter(&cfg), leakGuard: leakedHandlerGuard{exit: exitNow},
 	}
 	adopts, ok := cfg.Source.(messageAdoptingSource)
 	if !ok {
@@ -141,7 +141,7 @@ func (h *lambdaHandler) runInvocation(ctx context.Context, do invocationFunc) er
 	defer stop()
 	working = retry.WithHardDeadline(working, deadline.Add(-storeMargin))
 
-	h.freezeGuard.beginInvocation()
+	h.leakGuard.beginInvocation()
 	var reported string
 	err := runWithDeadline(deadline.Add(-flushMargin), func() (err error) {
 		reported, err = do(working)
@@ -155,7 +155,7 @@ func (h *lambdaHandler) runInvocation(ctx context.Context, do invocationFunc) er
 	if errors.Is(flushErr, errInvocationTimeout) {
 		leftRunning = cmp.Or(leftRunning, "a flush")
 	}
-	err = errors.Join(err, flushErr, h.freezeGuard.endInvocation(leftRunning))
+	err = errors.Join(err, flushErr, h.leakGuard.endInvocation(leftRunning))
 	if left, ok := errors.AsType[*messagesLeft](err); ok && left.Error() == err.Error() {
 		return left // Lambda reports the type of the outermost error.
 	}

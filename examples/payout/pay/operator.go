@@ -33,7 +33,8 @@ func (s *Service) requireTerminatedUnpaid(ctx context.Context, p Payout) error {
 	if err := s.requirePhase(ctx, p, dedupe.PhaseTerminated); err != nil {
 		return err
 	}
-	transfers, err := s.Bank.Statement(ctx, p.RequestedAt.Add(-time.Hour), time.Now()) // The bank's clock may differ.
+	const maxBankClockSkew = time.Hour
+	transfers, err := s.Bank.Statement(ctx, p.RequestedAt.Add(-maxBankClockSkew), time.Now())
 	if err != nil {
 		return fmt.Errorf("read the statement: %w", err)
 	}
@@ -55,7 +56,8 @@ func (s *Service) AttachTransfer(ctx context.Context, id, transferID string) err
 	if p.Status != Requested {
 		return ErrConflict
 	}
-	p.Status, p.TransferID = Pending, transferID
+	p.Status = Pending
+	p.TransferID = transferID
 	if err := s.readTransferOutcome(ctx, &p); err != nil {
 		return err
 	}
