@@ -9,26 +9,34 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
+	"io"
 	"log"
 	"os"
 
 	"github.com/claimonce/claimonce/examples/payout/internal/demo"
 )
 
-const randomPayouts = 500
-
 func main() {
-	countsOnly := flag.Bool("json", false, "run 500 payouts with random faults, and print only the counts")
-	seed := flag.Uint64("seed", 1, "chooses the faults of -json")
-	flag.Parse()
-	var err error
-	if *countsOnly {
-		err = demo.RunRandom(context.Background(), randomPayouts, *seed, os.Stdout)
-	} else {
-		err = demo.RunExamples(context.Background(), os.Stdout)
-	}
-	if err != nil {
+	if err := run(context.Background(), os.Args[1:], os.Stdout); err != nil {
 		log.Fatal(err)
 	}
+}
+
+func run(ctx context.Context, args []string, out io.Writer) error {
+	flags := flag.NewFlagSet("payout", flag.ExitOnError)
+	countsOnly := flags.Bool("json", false, "run payouts with random faults, and print only the counts")
+	payouts := flags.Int("payouts", 500, "the number of payouts of -json")
+	seed := flags.Uint64("seed", 1, "chooses the faults of -json")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	if *payouts < 1 {
+		return errors.New("-payouts must be at least 1")
+	}
+	if *countsOnly {
+		return demo.RunRandom(ctx, *payouts, *seed, out)
+	}
+	return demo.RunExamples(ctx, out)
 }

@@ -23,7 +23,7 @@ const (
 
 // The errors that an API reports to its client, as 400, 404 and 409.
 var (
-	ErrInvalid  = errors.New("a payout needs a valid id, owner and account, and a positive amount")
+	ErrInvalid  = errors.New("a payout needs valid ids and a positive amount")
 	ErrNotFound = errors.New("no such payout")
 	ErrConflict = errors.New("the payout is not in the expected state")
 )
@@ -65,6 +65,7 @@ type Payout struct {
 	Owner       string    `json:"owner"` // the customer who has requested it; never changes
 	Status      Status    `json:"status"`
 	TransferID  string    `json:"transfer_id"` // empty until the bank is known to have accepted the order
+	ClosedBy    string    `json:"closed_by"`   // the only operator who may pay it by hand
 	RequestedAt time.Time `json:"requested_at"`
 	Version     int       `json:"version"` // how often the row had been saved when it was read
 }
@@ -84,8 +85,8 @@ type Table interface {
 	ListOpen(ctx context.Context) ([]string, error)
 }
 
-// A Transfer is an order that the bank has accepted.
-type Transfer struct {
+// An AcceptedTransfer is what the bank reports about an order that it has accepted.
+type AcceptedTransfer struct {
 	Order // from the transfer's metadata
 
 	ID        string
@@ -99,8 +100,10 @@ type Bank interface {
 	Transfer(ctx context.Context, reference string, o Order) (id string, err error)
 	// Find searches the transfers of every status. It returns an error unless it is sure of its result.
 	Find(ctx context.Context, reference string) (id string, found bool, err error)
+	// List returns all transfers whose metadata has the payout's id. It must be as complete and current as Find.
+	List(ctx context.Context, payoutID string) ([]AcceptedTransfer, error)
 	// Get returns a transfer with its current status.
-	Get(ctx context.Context, id string) (Transfer, error)
+	Get(ctx context.Context, id string) (AcceptedTransfer, error)
 	// Statement returns the payouts' transfers that were ordered in the period, each once and with its current status.
-	Statement(ctx context.Context, from, to time.Time) ([]Transfer, error)
+	Statement(ctx context.Context, from, to time.Time) ([]AcceptedTransfer, error)
 }

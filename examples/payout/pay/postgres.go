@@ -22,6 +22,7 @@ CREATE TABLE payouts (
 	cents        bigint NOT NULL,
 	status       text NOT NULL,
 	transfer_id  text NOT NULL,
+	closed_by    text NOT NULL DEFAULT '',
 	requested_at timestamptz NOT NULL,
 	version      integer NOT NULL
 );
@@ -36,9 +37,10 @@ type PostgresTable struct {
 // Get implements [Table].
 func (t PostgresTable) Get(ctx context.Context, id string) (p Payout, err error) {
 	err = t.Pool.QueryRow(ctx, `
-		SELECT id, owner, try, account, cents, status, transfer_id, requested_at, version
+		SELECT id, owner, try, account, cents, status, transfer_id, closed_by, requested_at, version
 		FROM payouts WHERE id = $1`, id,
-	).Scan(&p.PayoutID, &p.Owner, &p.Try, &p.Account, &p.Cents, &p.Status, &p.TransferID, &p.RequestedAt, &p.Version)
+	).Scan(&p.PayoutID, &p.Owner, &p.Try, &p.Account, &p.Cents, &p.Status, &p.TransferID,
+		&p.ClosedBy, &p.RequestedAt, &p.Version)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return p, ErrNotFound
 	}
@@ -77,9 +79,10 @@ func insertRow(ctx context.Context, tx pgx.Tx, p Payout) error {
 
 func updateRow(ctx context.Context, tx pgx.Tx, p Payout) error {
 	return writeRow(ctx, tx, `
-		UPDATE payouts SET try = $3, account = $4, status = $5, transfer_id = $6, requested_at = $7, version = $2 + 1
+		UPDATE payouts SET try = $3, account = $4, status = $5, transfer_id = $6, requested_at = $7, closed_by = $8,
+			version = $2 + 1
 		WHERE id = $1 AND version = $2`,
-		p.PayoutID, p.Version, p.Try, p.Account, p.Status, p.TransferID, p.RequestedAt)
+		p.PayoutID, p.Version, p.Try, p.Account, p.Status, p.TransferID, p.RequestedAt, p.ClosedBy)
 }
 
 func writeRow(ctx context.Context, tx pgx.Tx, sql string, args ...any) error {

@@ -18,7 +18,7 @@ import (
 // expired, and a late message may have created a new one that knows nothing of the transfer.
 const maxOrderAge = 28 * 24 * time.Hour
 
-// printableID matches your ids of owners and accounts.
+// printableID matches your ids of owners, accounts and operators.
 var printableID = regexp.MustCompile(`^[!-~]{1,128}$`)
 
 // A Service requests payouts and follows them to their outcome. Any number of processes may run one.
@@ -70,6 +70,9 @@ func (s *Service) PayAgain(ctx context.Context, owner, id string, failedTry int,
 	if err := s.requirePhase(ctx, p, expected); err != nil { // An operator may have paid by hand.
 		return err
 	}
+	if err := s.requireUnpaid(ctx, p); err != nil {
+		return err
+	}
 	return s.enqueue(ctx, owner, Order{PayoutID: id, Try: p.Try + 1, Account: account, Cents: p.Cents}, p.Version)
 }
 
@@ -112,8 +115,39 @@ func (s *Service) load(ctx context.Context, id string) (Payout, error) {
 }
 
 func (s *Service) save(ctx context.Context, p Payout) error {
+	if p.Status == Failed || p.Status == Closed { // Both allow another payment.
+		if err := s.requireUnpaid(ctx, p); err != nil {
+			return err
+		}
+	}
 	if err := s.Table.Save(ctx, p); err != nil {
 		return fmt.Errorf("save the payout as %s: %w", p.Status, err)
+	}
+	return nil
+}
+
+// requireUnpaid returns [ErrConflict] if an order may be on its way to the bank, or the bank has a transfer that has
+// not failed. A worker that starts later changes the row's version, so the caller's write fails.
+func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
+	rec, err := s.Dedupe.Load(ctx, p.Key())
+	if err != nil {
+		return fmt.Errorf("read the order's record: %w", err)
+	}
+	if phase := dedupe.PhaseOf(rec); phase != dedupe.PhaseNotSeen && !rec.Terminal() {
+		return fmt.Errorf("%w: its order is still %s", ErrConflict, phase)
+	}
+	// Twice the latency leaves a margin, because EndedAt comes from another machine's clock.
+	if wait := time.Until(rec.EndedAt.Add(2 * s.MaxLatency)); wait > 0 {
+		return fmt.Errorf("%w: the bank may not show its order yet, so retry in %s", ErrConflict, wait)
+	}
+	transfers, err := s.Bank.List(ctx, p.PayoutID)
+	if err != nil {
+		return fmt.Errorf("list the payout's transfers: %w", err)
+	}
+	for _, t := range transfers {
+		if t.Status != Failed {
+			return fmt.Errorf("%w: transfer %s is %s", ErrConflict, t.ID, t.Status)
+		}
 	}
 	return nil
 }

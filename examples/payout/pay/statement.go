@@ -35,7 +35,7 @@ func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) erro
 }
 
 // compareWithTable finds what the records cannot show: a wrong amount, account or outcome.
-func (s *Service) compareWithTable(ctx context.Context, t Transfer) error {
+func (s *Service) compareWithTable(ctx context.Context, t AcceptedTransfer) error {
 	p, err := s.load(ctx, t.PayoutID)
 	if err != nil {
 		return fmt.Errorf("transfer %s: %w", t.ID, err)

@@ -21,7 +21,7 @@ const (
 )
 
 // Refresh brings a payout's status up to date. It moves no money, so it is safe to call at any time.
-// It returns [ErrConflict] if the row has changed meanwhile.
+// It returns [ErrConflict] if the row has changed meanwhile, or if a try that seems to have failed may still pay.
 func (s *Service) Refresh(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()

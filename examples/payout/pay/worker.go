@@ -18,6 +18,7 @@ import (
 
 var (
 	errStaleOrder  = errors.New("the payout no longer waits for this try")
+	errWrongKey    = errors.New("the message does not have its order's key")
 	errOrderTooOld = errors.New("the order may have outlived its record: look for its transfer at the bank")
 )
 
@@ -63,6 +64,9 @@ func (s *Service) orderTransfer(ctx context.Context, key string, o Order) (id st
 // confirmOrder rejects a try that the table shows as ended. Otherwise an operator who retries a declined order would
 // pay a customer who has already used PayAgain.
 func (s *Service) confirmOrder(ctx context.Context, o Order) error {
+	if consumer.KeyFromContext(ctx) != o.Key() { // A copy under another key has its own record, and would pay too.
+		return dedupe.Permanent(errWrongKey)
+	}
 	p, err := s.Table.Get(ctx, o.PayoutID)
 	if err != nil {
 		return dedupe.NotCommitted(fmt.Errorf("read the payout: %w", err))

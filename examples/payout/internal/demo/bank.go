@@ -26,7 +26,7 @@ type fakeBank struct {
 	webhook   http.HandlerFunc
 
 	mu        sync.Mutex
-	transfers []pay.Transfer
+	transfers []pay.AcceptedTransfer
 	faultUsed map[string]bool
 	events    map[string][]string
 }
@@ -46,7 +46,8 @@ func (b *fakeBank) Transfer(_ context.Context, reference string, o pay.Order) (s
 		return "", dedupe.Permanent(errors.New("the account is closed"))
 	}
 	b.mu.Lock()
-	t := pay.Transfer{Order: o, ID: fmt.Sprintf("tr_%d", len(b.transfers)+1), Reference: reference, Status: pay.Pending}
+	id := fmt.Sprintf("tr_%d", len(b.transfers)+1)
+	t := pay.AcceptedTransfer{Order: o, ID: id, Reference: reference, Status: pay.Pending}
 	b.transfers = append(b.transfers, t)
 	b.mu.Unlock()
 	b.logf(s.id, "bank: accepts try %d", o.Try)
@@ -57,28 +58,33 @@ func (b *fakeBank) Transfer(_ context.Context, reference string, o pay.Order) (s
 }
 
 func (b *fakeBank) Find(_ context.Context, reference string) (id string, found bool, err error) {
-	if matches := b.filter(func(t pay.Transfer) bool { return t.Reference == reference }); len(matches) > 0 {
+	matches := b.filter(func(t pay.AcceptedTransfer) bool { return t.Reference == reference })
+	if len(matches) > 0 {
 		return matches[0].ID, true, nil
 	}
 	return "", false, nil
 }
 
-func (b *fakeBank) Get(_ context.Context, id string) (pay.Transfer, error) {
-	if matches := b.filter(func(t pay.Transfer) bool { return t.ID == id }); len(matches) > 0 {
+func (b *fakeBank) List(_ context.Context, payoutID string) ([]pay.AcceptedTransfer, error) {
+	return b.transfersOf(payoutID), nil
+}
+
+func (b *fakeBank) Get(_ context.Context, id string) (pay.AcceptedTransfer, error) {
+	if matches := b.filter(func(t pay.AcceptedTransfer) bool { return t.ID == id }); len(matches) > 0 {
 		return matches[0], nil
 	}
-	return pay.Transfer{}, errors.New("no such transfer")
+	return pay.AcceptedTransfer{}, errors.New("no such transfer")
 }
 
-func (b *fakeBank) Statement(context.Context, time.Time, time.Time) ([]pay.Transfer, error) {
-	return b.filter(func(pay.Transfer) bool { return true }), nil
+func (b *fakeBank) Statement(context.Context, time.Time, time.Time) ([]pay.AcceptedTransfer, error) {
+	return b.filter(func(pay.AcceptedTransfer) bool { return true }), nil
 }
 
-func (b *fakeBank) transfersOf(payoutID string) []pay.Transfer {
-	return b.filter(func(t pay.Transfer) bool { return t.PayoutID == payoutID })
+func (b *fakeBank) transfersOf(payoutID string) []pay.AcceptedTransfer {
+	return b.filter(func(t pay.AcceptedTransfer) bool { return t.PayoutID == payoutID })
 }
 
-func (b *fakeBank) filter(match func(pay.Transfer) bool) (found []pay.Transfer) {
+func (b *fakeBank) filter(match func(pay.AcceptedTransfer) bool) (found []pay.AcceptedTransfer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, t := range b.transfers {
@@ -92,11 +98,12 @@ func (b *fakeBank) filter(match func(pay.Transfer) bool) (found []pay.Transfer) 
 func (b *fakeBank) setStatus(id string, status pay.Status) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.transfers[slices.IndexFunc(b.transfers, func(t pay.Transfer) bool { return t.ID == id })].Status = status
+	i := slices.IndexFunc(b.transfers, func(t pay.AcceptedTransfer) bool { return t.ID == id })
+	b.transfers[i].Status = status
 }
 
 // finish pays or fails a transfer, and sends its webhooks. It never resends one that fails.
-func (b *fakeBank) finish(ctx context.Context, t pay.Transfer) {
+func (b *fakeBank) finish(ctx context.Context, t pay.AcceptedTransfer) {
 	s := b.scenarios[t.PayoutID]
 	status := pay.Paid
 	if s.outcome == failsLater && t.Try == 1 {

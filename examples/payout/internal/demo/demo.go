@@ -139,7 +139,7 @@ func (sim *simulation) report(ctx context.Context) (r report, _ error) {
 	return r, nil
 }
 
-func (r *report) add(p pay.Payout, phase dedupe.Phase, transfers []pay.Transfer) {
+func (r *report) add(p pay.Payout, phase dedupe.Phase, transfers []pay.AcceptedTransfer) {
 	tries := map[int]bool{}
 	byStatus := make(map[pay.Status]int)
 	for _, t := range transfers {

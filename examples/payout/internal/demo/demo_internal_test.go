@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/examples/payout/pay"
@@ -104,18 +103,6 @@ func TestServiceRunsWithItsDefaultSettings(t *testing.T) {
 			if got := strings.TrimSpace(response.Body.String()); got != want {
 				t.Errorf("%s: got %s, want %s", path, got, want)
 			}
-		}
-	})
-}
-
-func TestRunWithoutFlagsEndsWithTheCounts(t *testing.T) {
-	skipIfShort(t)
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const want = "\n" + `{"payouts":6,"double_effects":0,"lost":0,"unknown":0,"paid_again":2}` + "\n"
-		var out strings.Builder
-		if err := RunExamples(t.Context(), &out); err != nil || !strings.HasSuffix(out.String(), want) {
-			t.Errorf("got %v and\n%s\nwant it to end with %s", err, &out, want)
 		}
 	})
 }

@@ -115,7 +115,7 @@ func wantErrorText(t *testing.T, got error, want string) {
 func skipIfShort(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("too slow for -short")
+		t.Skip("left to the nightly run: run it without -short")
 	}
 }
 

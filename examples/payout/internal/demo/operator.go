@@ -71,6 +71,10 @@ func (sim *simulation) decide(ctx context.Context, rec store.Record, d admin.Dec
 
 // resend stands in for a redrive: it sends an order's message again, with the same key and body.
 func (sim *simulation) resend(ctx context.Context, o pay.Order) error {
+	return sim.send(ctx, o.Key().ID, o)
+}
+
+func (sim *simulation) send(ctx context.Context, key string, o pay.Order) error {
 	body, err := json.Marshal(o)
 	if err != nil {
 		return err
@@ -78,7 +82,7 @@ func (sim *simulation) resend(ctx context.Context, o pay.Order) error {
 	_, err = sim.sqs.SendMessage(ctx, &awssqs.SendMessageInput{
 		QueueUrl: &sim.app.QueueURL, MessageBody: aws.String(string(body)),
 		MessageAttributes: map[string]types.MessageAttributeValue{
-			queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String(o.Key().ID)},
+			queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &key},
 		},
 	})
 	return err

@@ -8,7 +8,11 @@ import (
 	"github.com/claimonce/claimonce/ops/admin"
 )
 
-func (h harness) closePayout(try int) error { return h.app.Close(h.t.Context(), payoutID, try) }
+// closePayout first waits until the bank shows every order.
+func (h harness) closePayout(try int) error {
+	<-time.After(2 * maxLatency)
+	return h.app.Close(h.t.Context(), payoutID, try, "olga")
+}
 
 func (h harness) terminate() error {
 	return h.decide(h.t.Context(), h.firstRecord(), admin.Decision{Action: admin.ActionTerminate})
@@ -63,11 +67,11 @@ func TestCloseLosesToAConcurrentPayAgain(t *testing.T) {
 		h.requestAndWork()
 		h.poll()
 		slow := h.racingApp(func() { must(t, h.payAgain(1)) })
-		wantError(t, slow.Close(t.Context(), payoutID, 1), pay.ErrConflict)
+		wantError(t, slow.Close(t.Context(), payoutID, 1, "olga"), pay.ErrConflict)
 	})
 }
 
-func TestRequestedPayoutClosesOnlyAfterItsOrderIsTerminated(t *testing.T) {
+func TestExhaustedPayoutClosesOnlyAfterItsOrderIsTerminated(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{}, func(t *testing.T, h harness) {
 		h.requestAndExhaustAttempts()

@@ -150,10 +150,10 @@ func TestWebhookOfAReturnIsRejectedUntilTheAPIShowsIt(t *testing.T) {
 
 func TestStatementFindsATransferThatDiffersFromItsPaidRow(t *testing.T) {
 	t.Parallel()
-	for want, change := range map[string]func(*pay.Transfer){
-		"amount":  func(t *pay.Transfer) { t.Cents *= 100 },
-		"account": func(t *pay.Transfer) { t.Account = "eve" },
-		"pending": func(t *pay.Transfer) { t.Status = pay.Pending },
+	for want, change := range map[string]func(*pay.AcceptedTransfer){
+		"amount":  func(t *pay.AcceptedTransfer) { t.Cents *= 100 },
+		"account": func(t *pay.AcceptedTransfer) { t.Account = "eve" },
+		"pending": func(t *pay.AcceptedTransfer) { t.Status = pay.Pending },
 	} {
 		withHarness(t, scenario{}, func(t *testing.T, h harness) {
 			h.requestAndWork()

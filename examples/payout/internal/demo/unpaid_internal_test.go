@@ -1,0 +1,167 @@
+package demo
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/examples/payout/pay"
+	"github.com/claimonce/claimonce/ops/admin"
+)
+
+func (h harness) decideFirstTry(d admin.Decision) {
+	h.t.Helper()
+	must(h.t, h.decide(h.t.Context(), h.firstRecord(), d))
+}
+
+// deliverLateOrder lets a request that seemed lost reach the bank.
+func (h harness) deliverLateOrder() {
+	h.t.Helper()
+	_, err := h.bank.Transfer(h.t.Context(), h.firstRecord().DownstreamKey(pay.Operation, 0), firstOrder())
+	must(h.t, err)
+}
+
+// allowRetryOfFailedTransfer plays an operator who takes a failed transfer for an order without an effect.
+// The retry has the given fault.
+func (h harness) allowRetryOfFailedTransfer(f fault, search searchMode) {
+	h.t.Helper()
+	h.bank.setStatus("tr_1", pay.Failed)
+	h.bank.scenarios[payoutID] = scenario{id: payoutID, fault: f, search: search}
+	clear(h.bank.faultUsed)
+	h.decideFirstTry(admin.Decision{Action: admin.ActionAllowRetry})
+	h.work()
+}
+
+func TestCloseWaitsForAnOrderInFlight(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{fault: lostRequest, search: searchIsDown}, func(t *testing.T, h harness) {
+		h.app.MaxLatency = time.Minute
+		h.requestAndWork()
+		h.decideFirstTry(admin.Decision{Action: admin.ActionTerminate, Verified: true})
+		wantErrorText(t, h.app.Close(t.Context(), payoutID, 1, "olga"), "may not show its order yet")
+		h.deliverLateOrder()
+		<-time.After(2 * time.Minute)
+		wantErrorText(t, h.closePayout(1), "transfer tr_1 is pending")
+	})
+}
+
+// nightlyStatementBank has not yet added today's transfers to its statement.
+type nightlyStatementBank struct{ *fakeBank }
+
+func (nightlyStatementBank) Statement(context.Context, time.Time, time.Time) ([]pay.AcceptedTransfer, error) {
+	return nil, nil
+}
+
+func TestCloseFindsATransferThatTheStatementLacks(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.app.Bank = nightlyStatementBank{h.bank}
+		h.decideFirstTry(admin.Decision{Action: admin.ActionTerminate, Verified: true})
+		wantErrorText(t, h.closePayout(1), "transfer tr_1 is pending")
+	})
+}
+
+func TestFailedTransferCannotBeAttachedWhileARetryIsInFlight(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.allowRetryOfFailedTransfer(lostRequest, searchIsDown)
+		wantErrorText(t, h.app.AttachTransfer(t.Context(), payoutID, "tr_1"), "still unknown")
+		h.deliverLateOrder()
+		h.want(state{status: pay.Requested, try: 1, transfers: 2})
+	})
+}
+
+func TestFailedTransferDoesNotFailATryThatHasAnother(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.allowRetryOfFailedTransfer(lostResponse, searchWorks) // The lookup finds the first transfer.
+		h.poll()
+		wantError(t, h.payAgain(1), pay.ErrConflict)
+		wantErrorText(t, h.app.Refresh(t.Context(), payoutID), "transfer tr_2 is pending")
+		wantErrorText(t, h.app.AttachTransfer(t.Context(), payoutID, "tr_1"), "transfer tr_2 is pending")
+		must(t, h.app.AttachTransfer(t.Context(), payoutID, "tr_2"))
+		h.want(state{status: pay.Pending, try: 1, transfers: 2})
+	})
+}
+
+func TestPendingPayoutCanFollowAnotherTransferOfItsTry(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{outcome: failsLater}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.poll()
+		h.deliverLateOrder()
+		h.bank.setStatus("tr_1", pay.Failed)
+		h.bank.setStatus("tr_2", pay.Paid)
+		h.poll()
+		must(t, h.app.AttachTransfer(t.Context(), payoutID, "tr_2"))
+		h.want(state{status: pay.Paid, try: 1, transfers: 2})
+	})
+}
+
+func TestFailureThatTheBankHasRevokedIsNotPaidAgain(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{outcome: failsLater}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.finishLastTransfer()
+		h.bank.setStatus("tr_1", pay.Paid)
+		wantErrorText(t, h.payAgain(1), "transfer tr_1 is paid")
+		wantErrorText(t, h.closePayout(1), "transfer tr_1 is paid")
+	})
+}
+
+func TestOrderUnderANewKeyPaysNothing(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		must(t, h.send(t.Context(), "p-17:1-again", firstOrder()))
+		h.work()
+		h.want(state{status: pay.Requested, try: 1, transfers: 1})
+	})
+}
+
+// retryingTable repeats each write, as the AWS SDK does after a lost response.
+type retryingTable struct{ pay.Table }
+
+func (t retryingTable) Save(ctx context.Context, p pay.Payout) error {
+	_ = t.Table.Save(ctx, p)
+	return t.Table.Save(ctx, p)
+}
+
+func TestCloseNamesItsOperatorAfterALostResponse(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{outcome: declines}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.poll()
+		h.app.Table = retryingTable{h.app.Table}
+		wantError(t, h.closePayout(1), pay.ErrConflict)
+		wantErrorText(t, h.app.Close(t.Context(), payoutID, 1, "omar"), "closed by olga")
+		wantError(t, h.app.Close(t.Context(), payoutID, 1, ""), pay.ErrInvalid)
+	})
+}
+
+func TestOrderThatWasResolvedByMistakeCanBeClosed(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{fault: lostRequest, search: searchIsDown}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.decideFirstTry(admin.Decision{Action: admin.ActionResolve, SkipSteps: true})
+		must(t, h.closePayout(1))
+	})
+}
+
+func TestQueuedPayoutIsEitherClosedOrOrdered(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{}, func(t *testing.T, h harness) {
+		must(t, h.app.Request(t.Context(), customer, payoutID, "ann", payoutCents))
+		must(t, h.closePayout(1))
+		h.work()
+		h.want(state{status: pay.Closed, try: 1, transfers: 0})
+	})
+	withHarness(t, scenario{}, func(t *testing.T, h harness) {
+		must(t, h.app.Request(t.Context(), customer, payoutID, "ann", payoutCents))
+		wantError(t, h.racingApp(h.work).Close(t.Context(), payoutID, 1, "olga"), pay.ErrConflict)
+		h.want(state{status: pay.Requested, try: 1, transfers: 1})
+	})
+}
