@@ -1,11 +1,11 @@
-"""Runs LocalStack's SQS and SNS without a container, on 127.0.0.1. The only argument is the port, by default 4566.
+"""Runs LocalStack's SQS and SNS without a container, on 127.0.0.1. For more, set SERVICES=sqs,sns,s3,events.
 
 It sends no usage reports and downloads nothing. So it has no DynamoDB, which LocalStack would have to download.
 """
 
+import argparse
 import functools
 import os
-import sys
 import tempfile
 
 from twisted.internet import endpoints
@@ -13,7 +13,9 @@ from twisted.internet import endpoints
 # LocalStack hands Twisted only the port, so it would listen on every interface whatever GATEWAY_LISTEN says.
 endpoints.TCP4ServerEndpoint = functools.partial(endpoints.TCP4ServerEndpoint, interface="127.0.0.1")
 
-address = "127.0.0.1:" + (sys.argv[1] if len(sys.argv) > 1 else "4566")
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("port", nargs="?", type=int, default=4566, help="default: 4566")
+address = f"127.0.0.1:{parser.parse_args().port}"
 with tempfile.TemporaryDirectory(prefix="localstack-") as folder:
     os.environ.update(
         GATEWAY_LISTEN=address,

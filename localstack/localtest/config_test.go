@@ -92,7 +92,7 @@ func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
 	} {
 		f := &fatal{TB: t}
 		stack := localtest.New(f)
-		stack.SetArrivalTimeout(0)
+		stack.Timeout = 0
 		var run sync.WaitGroup // The failure ends the goroutine.
 		run.Go(func() { c.test(stack) })
 		run.Wait()
@@ -108,7 +108,7 @@ func TestWaitAcceptsAMessageThatTheWorkerHasAlreadyTaken(t *testing.T) {
 	program := *stack // It sends and works without the knowledge of stack.
 	program.Send(consumertest.Message("k", 1))
 	program.Run(mailer(new(atomic.Int32)))
-	stack.SetArrivalTimeout(0)
+	stack.Timeout = 0
 	stack.Wait()
 }
 

@@ -47,15 +47,18 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// timeout limits each method, so that a dead server or a failing handler does not hang the test.
-const timeout = time.Minute
-
-const pollInterval = 50 * time.Millisecond
+const (
+	// callTimeout keeps a dead server from hanging the test.
+	callTimeout = time.Minute
+	// defaultTimeout outlasts the default lease, for which a message waits if another worker holds its key.
+	defaultTimeout = 2 * time.Minute
+	pollInterval   = 50 * time.Millisecond
+)
 
 // A Stack is one test's standard queue, dead-letter queue and table.
 // No other test shares them, so tests can run in parallel on one server.
 //
-// Its methods fail the test after an error or a minute, so call them only on the test's goroutine.
+// Its methods fail the test after an error or a timeout, so call them only on the test's goroutine.
 type Stack struct {
 	// QueueURL and Table are for a worker that you start yourself. Run needs neither.
 	QueueURL, Table string
@@ -67,16 +70,18 @@ type Stack struct {
 	// Each Stack stores its records under operation names of its own, which begin with "test-". It reads no other
 	// record and deletes none, so tests and their reruns can share a table.
 	UseConfiguredStore bool
+	// Timeout limits each wait for messages to arrive, and for the queue to become empty. New sets it to two minutes.
+	// Raise it for a load test, or for a lookup after a crash.
+	Timeout time.Duration
 
 	t             testing.TB
 	deadLetterURL string
 	sqs           *awssqs.Client
 	dynamo        *dynamodb.Client
 
-	namespace      *testnamespace.Namespace
-	envelope       sqs.Envelope // of the last Run
-	arrived        bool         // A message is known to have reached the queue.
-	arrivalTimeout time.Duration
+	namespace *testnamespace.Namespace
+	envelope  sqs.Envelope // of the last Run
+	arrived   bool         // A message is known to have reached the queue.
 }
 
 // New creates the queues and the table under unique names, and deletes them when the test ends.
@@ -88,7 +93,7 @@ func New(t testing.TB) *Stack {
 	t.Helper()
 	s := &Stack{
 		t: t, Table: "test-" + strings.ToLower(rand.Text()),
-		namespace: testnamespace.NewNamespace(), arrivalTimeout: timeout,
+		namespace: testnamespace.NewNamespace(), Timeout: defaultTimeout,
 	}
 	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1")
 	s.Env = []string{
@@ -100,7 +105,7 @@ func New(t testing.TB) *Stack {
 	cfg.BaseEndpoint = new(s.exportServiceURL("DYNAMODB"))
 	s.dynamo = dynamodb.NewFromConfig(cfg)
 
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 	defer cancel()
 	s.deadLetterURL = s.createQueue(ctx, s.Table+"-dlq", queues.DeadLetterAttributes())
 	deadARN := s.queueAttributes(ctx, s.deadLetterURL)["QueueArn"]
@@ -155,7 +160,7 @@ func (s *Stack) queueAttributes(ctx context.Context, url string) map[string]stri
 
 func (s *Stack) cleanUp(remove func(context.Context) (any, error)) {
 	s.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), timeout) // The test's context has ended.
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout) // The test's context has ended.
 		defer cancel()
 		if _, err := remove(ctx); err != nil {
 			s.t.Errorf("localtest: clean up: %v", err)
@@ -173,7 +178,7 @@ func (s *Stack) must(what string, err error) {
 // Send puts messages into the queue, with their bodies and text attributes. Make them with consumertest.Message.
 func (s *Stack) Send(messages ...queue.Message) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
+	ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
 	defer cancel()
 	for _, m := range messages {
 		attributes := map[string]types.MessageAttributeValue{}
@@ -197,13 +202,13 @@ func (s *Stack) WaitForMessages(n int) {
 
 func (s *Stack) awaitArrival(want int, count func() int) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), s.arrivalTimeout)
+	ctx, cancel := context.WithTimeout(s.t.Context(), s.Timeout)
 	defer cancel()
 	for got := count(); got < want; got = count() {
 		if !retry.Sleep(ctx, pollInterval) {
 			s.t.Fatalf("localtest: saw %d of %d messages arrive within %v; call Send, or check the queue's "+
 				"subscription and its filter; start a worker of your own only after WaitForMessages",
-				got, want, s.arrivalTimeout)
+				got, want, s.Timeout)
 		}
 	}
 	s.arrived = true
@@ -262,7 +267,7 @@ func (s *Stack) Run(cfg consumer.Config) {
 func (s *Stack) substituteStore(configured store.Store) store.Store {
 	s.t.Helper()
 	if s.UseConfiguredStore {
-		ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
+		ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
 		defer cancel()
 		records, err := s.namespace.WrapStore(ctx, configured)
 		s.must("open the store", err)
@@ -323,14 +328,15 @@ func (s *Stack) countRecords() int {
 func (s *Stack) waitUntilEmpty(until context.Context) {
 	s.t.Helper()
 	const emptyCounts = 2 // in a row, because one count can miss a message that is just changing its state
-	deadline := time.Now().Add(timeout)
+	deadline := time.Now().Add(s.Timeout)
 	for empty := 0; empty < emptyCounts && retry.Sleep(until, pollInterval); {
 		left := s.countMessages(s.QueueURL) //nolint:contextcheck // A count that until cuts off would fail the test.
 		switch {
 		case left == 0:
 			empty++
 		case time.Now().After(deadline):
-			s.t.Fatalf("localtest: %d messages are still in the queue after a minute; the worker's log says why", left)
+			s.t.Fatalf("localtest: %d messages are still in the queue after %v; "+
+				"see the worker's log, or raise Stack.Timeout", left, s.Timeout)
 		default:
 			empty = 0
 		}
@@ -341,7 +347,7 @@ func (s *Stack) waitUntilEmpty(until context.Context) {
 // It removes the envelope that the last Run has used.
 func (s *Stack) DeadLetters() (deadLetters []queue.Message) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
+	ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
 	defer cancel()
 	source := s.newSource(s.deadLetterURL, sqs.Config{Envelope: s.envelope})
 	want := s.countMessages(s.deadLetterURL)
@@ -368,7 +374,7 @@ func (s *Stack) newSource(url string, cfg sqs.Config) *sqs.Source {
 // countMessages includes the messages that are running or wait for a retry.
 func (s *Stack) countMessages(url string) (all int) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
+	ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
 	defer cancel()
 	attributes := s.queueAttributes(ctx, url)
 	for _, kind := range []string{"", "NotVisible", "Delayed"} {
