@@ -26,7 +26,7 @@ const (
 // it. The serial part is under tablescan.(*run).receive, and the synthetic table's own is under largetable.
 func TestCompareAndExportKeepUpWithALargeTable(t *testing.T) {
 	if basetest.Race {
-		t.Skip("too slow under the race detector; make bench-table runs it")
+		basetest.SkipToJob(t, "release/bench", "too slow under the race detector")
 	}
 	for _, command := range []string{"compare", "jsonl", "csv"} {
 		for _, records := range []int64{400_000, 1_200_000, targetRecords} {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // splitTopic gives a second worker a partition of its own.
@@ -80,7 +81,7 @@ func onlyPages(rec recording, labels ...string) object {
 func needPromtool(t *testing.T) {
 	t.Helper()
 	if *promtool == "" {
-		t.Skip("this needs the flag -promtool: run bash .ci/run ecosystem/deploy")
+		basetest.SkipToJob(t, "ecosystem/deploy", "this needs the flag -promtool")
 	}
 }
 

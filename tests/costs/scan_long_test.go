@@ -33,7 +33,7 @@ const (
 // This benchmark is a test, because only a test can have fake time. It uses the real store and the default settings.
 func TestScanKeepsUpWithALargeTable(t *testing.T) {
 	if basetest.Race {
-		t.Skip("too slow under the race detector; make bench-table runs it")
+		basetest.SkipToJob(t, "release/bench", "too slow under the race detector")
 	}
 	for name, scan := range map[string]func(*testing.T, *dynamo.Store) reconcile.Backlog{
 		"container": scanInContainer, "Lambda": scanOnLambda,

@@ -70,7 +70,12 @@ func messageMutants() []mutant {
 		},
 		{
 			"a lost message is another error", coded("ChangeMessageVisibility", "com.amazonaws.sqs#OverLimit"),
-			[]string{"hidden-after-delete", "hidden-after-expiry"},
+			[]string{"hidden-after-delete"},
+		},
+		{
+			"a change of visibility fails for another reason",
+			breaker{call: "ChangeMessageVisibility", onResponse: invalidParameter},
+			[]string{"hidden-after-expiry"},
 		},
 		{
 			"a second delete fails",

@@ -32,3 +32,9 @@ func SkipUnlessLong(tb testing.TB) {
 		tb.Skip(nightly + "run it with -tags long")
 	}
 }
+
+// SkipToJob skips a test that cannot run here, and names the nightly job of .ci/run that runs it.
+func SkipToJob(tb testing.TB, job, reason string) {
+	tb.Helper()
+	tb.Skip(nightly + reason + "; run bash .ci/run " + job)
+}
