@@ -60,11 +60,14 @@ type Config struct {
 
 	// Key says where a message's idempotency key is. Messages with the same key are duplicates of one operation.
 	// If the producer cannot add an attribute, take an id from the body with [KeyField] or [KeyFunc].
+	// On a live table, never change it so that a message gets another key: duplicates of earlier work would run again.
 	// Default: the attribute or header "Idempotency-Key".
 	Key KeySource
 	// Tenant gives each customer account its own keys, so that two of them can both have an "order-17". It also keeps
 	// one tenant's outage from slowing down the others. Set it with [TenantAttribute] or [TenantField] if you serve
-	// several accounts. Default: all keys share one scope, and a message with the attribute "Tenant" is dead-lettered.
+	// several accounts. Don't add, remove or change it on a live table: the tenant is part of each record's key, so
+	// duplicates of earlier work would run again.
+	// Default: all keys share one scope, and a message with the attribute "Tenant" is dead-lettered.
 	Tenant TenantSource
 
 	// Workers is how many handlers run at a time. Raise it if the queue grows while handlers mostly wait. Lower it if
@@ -106,7 +109,7 @@ type Config struct {
 	// outbox messages. Default: see [dedupe.Config].
 	//
 	// The consumer chooses three of its defaults. Window is 29 days, or more if a topic keeps its records
-	// longer. ReconcileGroup is the name of the queue or topic. Fingerprint follows the handler's format.
+	// longer. ReconcileGroup identifies the source and any fixed tenant. Fingerprint follows the handler's format.
 	Dedupe dedupe.Config
 
 	// Advanced is embedded, so that you can write cfg.Backoff. In a literal, write Advanced: consumer.Advanced{...}.

@@ -62,7 +62,7 @@ func resendWarning(h dlqmeta.OperationHistory) string {
 	case h.MayHaveEffect:
 		return "its key may have taken effect" + never
 	case h.State == store.StateTerminated:
-		return "its key is terminated, so make sure that it is still owed before you resend it under another key"
+		return "its key is terminated, so make sure that it is still needed before you resend it under another key"
 	}
 	return ""
 }

@@ -29,7 +29,7 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 		redrive string
 	}{
 		"failed": {
-			dedupe.Permanent(errPlain), nil, deadletter.Failed, store.StateFailed, "", 1, "may have ordered again",
+			dedupe.Permanent(errPlain), nil, deadletter.Failed, store.StateFailed, "", 1, "requested it again",
 		},
 		"exhausted": {
 			errPlain, nil, deadletter.Exhausted, store.StateRetryable, "", 3, "redrive the message to run it again",

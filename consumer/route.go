@@ -43,10 +43,11 @@ type Route struct {
 	Workers int
 
 	// Key says where this route's messages have their idempotency key. Set it if their producer puts it elsewhere than
-	// the other producers do. Default: [Config].Key.
+	// the other producers do. On a live table, a change that gives a message another key lets duplicates run again.
+	// Default: [Config].Key.
 	Key KeySource
 	// Tenant says where this route's messages name their tenant. Set it if that differs from the other routes.
-	// Default: [Config].Tenant.
+	// Don't add, remove or change it on a live table, because duplicates would run again. Default: [Config].Tenant.
 	Tenant TenantSource
 	// Timeout ends the context of this route's handler if it hangs. Set it if the route is much quicker or slower than
 	// the others, as a mail is beside a report. Default: [Config].Timeout.

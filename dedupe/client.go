@@ -74,13 +74,21 @@ func (c *Client) Result(ctx context.Context, rec store.Record) (Result, error) {
 
 // Config holds the settings of a [Client]. A zero value means the default.
 type Config struct {
-	// Window is how long an outcome is remembered. Raise it if a message can come back later than that, because the
-	// message would run again. Default 29 days. SQS can keep a message for 14 days, and a FIFO dead-letter queue for
-	// 14 more. An operation that is older than the window, or than 29 days, gets no new record: see [CreatedAt].
+	// Window is how long a record is kept after its operation has ended. Unresolved operations never expire. Raise it
+	// if a duplicate can arrive later without its original creation time, because that duplicate would run again.
+	// Default: 29 days, or in a Kafka consumer the topic's retention plus one day if that is longer.
+	//
+	// A request without a record is rejected if it is known to be older than the window, or than 29 days: see
+	// [CreatedAt]. The default covers SQS, which can keep a message for 14 days, and in a FIFO dead-letter queue for
+	// 14 more. A new window does not change the expiry of records that are not written again.
 	Window time.Duration
-	// ReconcileGroup says whose lookup functions may resolve this client's operations, so that no lookup goes to the
-	// wrong provider. Each claim stores it, and a reconcile.Reconciler looks up only records with its own client's
-	// ReconcileGroup. Default: in a consumer, the name of its queue or topic, and otherwise none.
+	// ReconcileGroup says which reconcilers may look up this client's operations, so that no lookup goes to the wrong
+	// provider. Each claim stores it, and a reconcile.Reconciler looks up only the records of its client's group.
+	// A worker that receives an operation's message uses its own lookup functions, whatever the record's group.
+	// Default: in a consumer, a phrase that identifies its source and any fixed tenant, and otherwise none.
+	//
+	// That phrase has an SQS queue's name, account and region, or a Kafka source's first topic and consumer group.
+	// Before you change one of these, see docs/upgrading.md#rename-a-queue-or-topic.
 	//
 	// Set it if you run a reconciler beside [Do] or an HTTP route, for example to "checkout-api".
 	// Clients that share a group must have the same lookup functions for each operation.

@@ -100,13 +100,13 @@ func readResultBody(r io.Reader, res *dedupe.Result) (err error) {
 	return err
 }
 
-const allowRetryHelp = `allow-retry lets an operation run again. First check at the provider that the interrupted step
-did not take effect and that no request is still in flight. Without such a step, check the whole
-operation.
+const allowRetryHelp = `allow-retry lets an operation run again. Unless a repeat is harmless, first check at the
+service that it calls, such as a mail server or a bank. The interrupted step must not have taken
+effect, and no request may still be in flight. Without such a step, check the whole operation.
 
-If the operation has failed, its customer may have ordered again. If it is terminated, somebody may
-have paid by hand. So block new orders, and check that it is still owed. A completed operation never
-runs again: a second payment needs a new key.
+If the operation has failed, it may have been requested again under a new key. If it is terminated,
+somebody may have done or paid it by hand. So block new requests for it, and check that it is still
+needed. A completed operation never runs again: a second run needs a new key.
 
 It runs when its message next arrives: from the queue, from a redrive or from its producer. Completed
 steps don't run again. It gets new downstream keys unless an earlier attempt is in doubt.
@@ -138,7 +138,10 @@ func (a *app) newAllowRetryCmd() *cobra.Command {
 
 const terminateHelp = `terminate ends an operation. No message, request or redrive runs it, unless an operator allows a
 retry or the record expires. Its messages become dead letters with your reason. Its customer is not
-told to order again, so terminate even a failed operation before you pay it by hand.
+told to order again, so terminate even a failed operation before you do or pay it by hand.
+
+terminate stops only this key. Before you pay by hand, make sure that your application has not
+requested the payment again under a new key, and that it cannot do so later.
 
 If the operation is in doubt, partially completed or imported as completed, terminate needs
 --verified. With that flag you state that the provider shows no effect beyond the completed steps, and

@@ -185,12 +185,12 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 		s.send("order-1")
 		s.work(time.Minute)
 		h.wantSays("inspect order-1 -o refund -t acme",
-			"failed, given up", "it had no effect", "may have ordered again")
+			"failed, given up", "it had no effect", "requested it again")
 		wantTexts(h.t, h.does(redrive, exitRejected), "claimonce allow-retry")
 		h.wantState(keyOf("order-1"), store.StateFailed)
 
 		h.wantSays("allow-retry order-1 -o refund -t acme --reason asked --resend me --yes",
-			"may have ordered again")
+			"requested it again")
 		h.does(redrive, 0)
 		s.change = nil
 		s.work(time.Minute)

@@ -12,6 +12,10 @@ import (
 	"github.com/claimonce/claimonce/ops/admin"
 )
 
+// kindUnresolved marks a booked step that is still running or in doubt. It is not a discrepancy, so it does not change
+// the exit code.
+const kindUnresolved admin.DiscrepancyKind = "unresolved"
+
 // discrepancyJSON is a discrepancy as --json prints it. Scripts depend on the JSON names.
 type discrepancyJSON struct {
 	Kind       admin.DiscrepancyKind `json:"kind"`
@@ -34,11 +38,16 @@ func (c *compareCmd) newDiscrepancyJSON(d admin.Discrepancy) discrepancyJSON {
 	return v
 }
 
-// printComparison keeps standard output to the discrepancies if a script reads it.
+// printComparison keeps standard output to the discrepancies and the unresolved steps if a script reads it.
 func (c *compareCmd) printComparison(found admin.Comparison, complete bool) error {
 	if c.asJSON {
 		c.printCoverage(c.stderr, found)
-		return printJSONLines(c.app, found.Discrepancies, c.newDiscrepancyJSON)
+		all := slices.Clone(found.Discrepancies)
+		for _, d := range found.Unresolved {
+			d.Kind = kindUnresolved
+			all = append(all, d)
+		}
+		return printJSONLines(c.app, all, c.newDiscrepancyJSON)
 	}
 	c.printDiscrepancies(c.stdout, found.Discrepancies)
 	c.printCoverage(c.stdout, found)

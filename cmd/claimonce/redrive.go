@@ -51,8 +51,8 @@ A dead letter stays if its outcome is unknown (resolve it first), or if the work
 for example for a missing key. Correct the worker, then add --invalid. A dead letter whose provider
 was unavailable needs no flag.
 
-redrive never changes a record. So the dead letter of a failed or terminated operation stays: its customer
-may have ordered again, or may have been paid by hand. If it is still owed, run allow-retry first.
+redrive never changes a record. So the dead letter of a failed or terminated operation stays: it may
+have been requested again, or done or paid by hand. If it is still needed, run allow-retry first.
 
 --invalid also redrives a dead letter that waits for the lookup function of a renamed queue. The
 worker that gets it calls its own lookup function, which must ask the same provider. The preview names
@@ -178,14 +178,14 @@ func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *triage.D
 }
 
 // adviseOnRemainingDeadLetters says how to go on with the dead letters that stay. It prints no command for failed
-// operations, because only the user's own database knows which of them are still owed.
+// operations, because only the user's own database knows which of them are still needed.
 func (a *app) adviseOnRemainingDeadLetters(r *redriveFlags, deadLetters []triage.DeadLetter) {
 	failed := func(l triage.DeadLetter) bool {
 		return l.Outcome == triage.RedriveBlocked && l.Record.State == store.StateFailed
 	}
 	if slices.ContainsFunc(deadLetters, failed) {
 		fmt.Fprintln(a.stderr, "\nNo redrive runs a failed operation. "+
-			"Check in your own database which are still owed.\n"+
+			"Check in your own database which are still needed.\n"+
 			"For one key or a list of them, see claimonce allow-retry --help.")
 	}
 	invalid := func(l triage.DeadLetter) bool { return l.Outcome == triage.RedriveInvalid }
@@ -245,6 +245,7 @@ type deadLetterJSON struct {
 	WillRedrive      bool      `json:"will_redrive"`
 	Destination      string    `json:"destination,omitempty"` // the queue or topic, if it is redriven
 	Explanation      string    `json:"explanation"`
+	LastError        string    `json:"last_error,omitempty"` // of an exhausted operation
 
 	CanPayAgain  bool   `json:"can_pay_again,omitempty"`
 	Precondition string `json:"precondition,omitempty"` // what must be true of the queue, if it is redriven
@@ -276,6 +277,10 @@ func newDeadLetterJSON(l triage.DeadLetter, opts triage.RedriveOptions) deadLett
 	}
 	if warning := l.TombstoneWarning(); !strings.HasSuffix(v.Explanation, warning) {
 		v.Explanation += warning
+	}
+	// Once the record has left its exhausted state, its reason may be an operator's note.
+	if l.Record.State == store.StateRetryable && l.Record.Retry.ExhaustedMessageID != "" {
+		v.LastError = l.Record.Reason
 	}
 	return v
 }
@@ -312,6 +317,9 @@ func (a *app) printDeadLetters(deadLetters []triage.DeadLetter, opts triage.Redr
 			tenant, operation, key := keyTableCells(l.Record.Key)
 			if v.Operation == "" {
 				operation = "?"
+			}
+			if v.LastError != "" {
+				v.Explanation += "; last error: " + v.LastError
 			}
 			line(plan, tenant, operation, key, formatAge(now, v.SentAt), cmp.Or(v.DeadLetterReason, "-"), v.State,
 				v.Explanation)

@@ -94,7 +94,8 @@ func TestLettersWithTheKeyInTheBodyAreRedrivenWithoutFlags(t *testing.T) {
 		send(order("order-declined"))
 		s.work(time.Minute)
 		s.down = false
-		s.wantSays("redrive "+flags, "acme    refund     a/1 ", "it runs again\n", "allow-retry",
+		s.wantSays("redrive "+flags, "acme    refund     a/1 ",
+			"it runs again; last error: the provider is down\n", "allow-retry",
 			"1 to redrive, 1 to skip")
 		s.does("allow-retry order-declined -o refund -t acme --resend redrive --reason reopened --yes", 0)
 		s.does("redrive --yes order-declined "+flags, 0)

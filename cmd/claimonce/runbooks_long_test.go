@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This runbook needs sh, sed and jq.
+// This runbook needs sh, grep and jq.
 func TestStatementRunbookResolvesUnknownPayments(t *testing.T) {
 	t.Parallel()
 	commands := runbooks(t, readFile(t, runbookPage))[statementRunbook]
@@ -39,16 +39,16 @@ func aStatementResolvesCallsWithoutTenants(d *drill) {
 
 func (d *drill) resolvesFromStatement(tenant string) {
 	d.leavesUnknownPaymentsAndAStatement()
-	report := d.sees("claimonce compare")
+	report := d.comparesAsJSON()
 	consoletest.Equal(d.t, "unpaid keys while a booked one is unknown", d.listsUnpaid(report), "")
 
-	args, err := words(d.runsShell(map[string]string{"report.txt": report}, "complete.sh",
-		"word=", "booked=", "decide=", "sed -nE"))
+	args, err := words(d.runsShell(map[string]string{"found.jsonl": report}, "complete.sh",
+		"booked=", "decide=", "jq -r"))
 	consoletest.Must(d.t, err)
 	if code, _, stderr := d.runArgs(d.t.Context(), args); code != 0 {
 		d.t.Fatalf("%q: got exit %d, want 0\n%s", args, code, stderr)
 	}
-	d.own["unpaid.txt"] = d.linesFile("unpaid.txt", d.listsUnpaid(d.sees("claimonce compare")))
+	d.own["unpaid.txt"] = d.linesFile("unpaid.txt", d.listsUnpaid(d.comparesAsJSON()))
 	d.types("allow-retry", exitRejected, "--apply") // It skips the late payment.
 	d.types("redrive", exitRejected, "--apply")
 	d.emptiesTheQueue()
@@ -82,8 +82,14 @@ func (d *drill) leavesUnknownPaymentsAndAStatement() {
 	d.own["2026-06-03"] = time.Now().UTC().Format(time.DateOnly)
 }
 
+// comparesAsJSON leaves out the summary, which goes to standard error.
+func (d *drill) comparesAsJSON() string {
+	lines, _, _ := strings.Cut(d.sees("claimonce compare"), "Read ")
+	return lines
+}
+
 func (d *drill) listsUnpaid(report string) string {
-	inputs := map[string]string{"report.txt": report, "unknown.jsonl": d.sees("claimonce list")}
+	inputs := map[string]string{"found.jsonl": report, "unknown.jsonl": d.sees("claimonce list")}
 	return d.runsShell(inputs, "unpaid.txt", "rows=", "jq -nr")
 }
 

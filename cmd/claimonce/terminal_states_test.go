@@ -18,7 +18,7 @@ func TestNoRedrivePaysACustomerWhoHasOrderedAgain(t *testing.T) {
 		b.wantPhase("o1", dedupe.PhaseFailed)
 		b.order("o1-again", 1200)
 		out := b.redriveAll(exitRejected)
-		wantTexts(t, out, "may have ordered again", "your own database", "allow-retry --help")
+		wantTexts(t, out, "requested it again", "your own database", "allow-retry --help")
 		if strings.Contains(out, "\n  claimonce ") {
 			t.Errorf("got %s, want no command to copy", out)
 		}

@@ -90,7 +90,7 @@ func (a *OperatorAdvice) suggestRedrive(rec store.Record) {
 }
 
 func (a *OperatorAdvice) suggestNewKey(rec store.Record) {
-	a.addSuggestedAction(ActionAllowRetry, "The provider says it replays a cached error (a repeat is no proof)",
+	a.addSuggestedAction(ActionAllowRetry, "The called service says it replays a cached error (a repeat is no proof)",
 		describeRetryConsequence(rec))
 }
 
@@ -215,7 +215,7 @@ func (a *OperatorAdvice) explainFailed(rec store.Record) {
 		a.addText("It failed without an effect.")
 	}
 	a.addText(consequenceFailed, NewOrderWarning)
-	a.addSuggestedAction(ActionAllowRetry, "It is still owed, and the customer cannot order it again",
+	a.addSuggestedAction(ActionAllowRetry, "It is still needed, and nobody can request it again",
 		describeRetryConsequence(rec))
 	a.addSuggestedAction(ActionTerminate, "You will settle it in another way", consequenceTerminated)
 }
@@ -235,7 +235,7 @@ func (a *OperatorAdvice) explainTerminated(rec store.Record) {
 		a.addText("An attempt may have taken effect.")
 	}
 	a.addText(consequenceTerminated)
-	a.addSuggestedAction(ActionAllowRetry, "It is still owed, and nothing has replaced it",
+	a.addSuggestedAction(ActionAllowRetry, "It is still needed, and nothing has replaced it",
 		describeRetryConsequence(rec))
 }
 
@@ -321,7 +321,7 @@ func (a *OperatorAdvice) adviseProviderCheck(rec store.Record) {
 	if _, ok := rec.InterruptedStep(); ok {
 		a.addText("To resolve it yourself, look it up at the provider by the provider's key.")
 	} else {
-		a.addText("To resolve it yourself, ask the provider what happened.")
+		a.addText("To resolve it yourself, check what happened at the service that its handler calls.")
 	}
 	if !rec.Downstream.KeyExpiresAt.IsZero() {
 		a.addText("A provider may not list idempotency keys, or may forget them. " +
@@ -384,14 +384,15 @@ func (a *OperatorAdvice) explainUnavailable(rec store.Record) {
 	} else {
 		a.addText("It runs again when its HTTP client repeats the request.")
 	}
-	a.addText("If the provider is down, wait or fix the cause. It leaves the list when it succeeds.")
+	a.addText("The provider is the service that its handler calls.",
+		"If the provider is down, wait or fix the cause. It leaves the list when it succeeds.")
 	if NeedsProviderCheck(rec) {
 		a.explainUnavailableInDoubt(rec)
 		return
 	}
 	a.addText("If the provider is unavailable only for this operation, terminate it.",
 		"Do nothing by hand until it is terminated, because a retry could do the same.")
-	a.addSuggestedAction(ActionTerminate, "The provider will never accept it", consequenceTerminated)
+	a.addSuggestedAction(ActionTerminate, "The called service will never accept it", consequenceTerminated)
 	a.suggestRedrive(rec)
 	if retryableWithoutEffect(rec) {
 		a.suggestNewKey(rec)

@@ -69,9 +69,9 @@ func TestBulkDecidesAndAuditsEachListedKeyOnce(t *testing.T) {
 		want    store.State
 		warning string
 	}{
-		"retry failed":     {declineOne, dedupe.PhaseFailed, retryAll, store.StateRetryable, "ordered again"},
+		"retry failed":     {declineOne, dedupe.PhaseFailed, retryAll, store.StateRetryable, "requested it again"},
 		"retry unknown":    {backlog.timeOut, dedupe.PhaseUnknown, retryAll, store.StateRetryable, "in flight"},
-		"terminate failed": {declineOne, dedupe.PhaseFailed, terminateAll, store.StateTerminated, "ordered again"},
+		"terminate failed": {declineOne, dedupe.PhaseFailed, terminateAll, store.StateTerminated, "requested it again"},
 		"terminate queued": {stayQueued, dedupe.PhaseNotSeen, terminateAll, store.StateTerminated, "no record"},
 		"resolve unknown":  {backlog.timeOut, dedupe.PhaseUnknown, skipSteps, store.StateCompleted, "every step"},
 		"drop messages":    {backlog.leaveUnsent, dedupe.PhaseCompleted, drop, store.StateCompleted, "unsent"},

@@ -126,7 +126,7 @@ func (l DeadLetter) predictRedriveOutcome(
 		return RedriveBlocked, dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
 	case rec.State == store.StateAbsent && isTerminalReason(reason): // An end must outlast its record, and the window.
 		return RedriveBlocked, "it had ended, and its record is gone or the operation has another name; " +
-			"only if it is still owed, have its producer send it again"
+			"only if it is still needed, have its producer send it again"
 	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow,
 		rules.IsRequestTooOld(&rec, locator.RunDeadline, now):
 		return RedriveInvalid, "it is older than the window: " + dlqmeta.RedriveAdvice(deadletter.OlderThanWindow)

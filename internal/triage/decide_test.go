@@ -139,13 +139,13 @@ func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 func TestEachStepTowardsASecondEffectWarns(t *testing.T) {
 	t.Parallel()
 	client, rec := newClient(errDown)
-	wantWarning(t, client, rec, triage.ActionAllowRetry, "First check at the provider")
+	wantWarning(t, client, rec, triage.ActionAllowRetry, "First check at the called service")
 	wantWarning(t, client, rec, triage.ActionAllowRetry, "in flight")
 	wantWarning(t, client, rec, triage.ActionTerminate, "in flight")
 	terminate := triage.Decision{Action: triage.ActionTerminate, By: ann, Revision: rec.Revision, Verified: true}
 	rec = must(client.Decide(t.Context(), rec, terminate))
-	wantWarning(t, client, rec, triage.ActionAllowRetry, "new provider keys")
-	wantWarning(t, client, rec, triage.ActionAllowRetry, "still owed")
+	wantWarning(t, client, rec, triage.ActionAllowRetry, "new downstream keys")
+	wantWarning(t, client, rec, triage.ActionAllowRetry, "still needed")
 }
 
 func TestAResultCanFollowItsResolution(t *testing.T) {

@@ -142,7 +142,7 @@ func describeRetryConsequence(rec store.Record) string {
 	case declinedAfterDoubt(rec):
 		return "The step counts as declined. At the next delivery the handler gets the decline, and may compensate."
 	case retryableWithoutEffect(rec):
-		text = "The next message or request with this key runs with new provider keys."
+		text = "The next message or request with this key runs with new downstream keys."
 	}
 	if rec.Partial() {
 		text += " Completed steps don't run again."
@@ -153,8 +153,8 @@ func describeRetryConsequence(rec store.Record) string {
 	return text
 }
 
-// NewOrderWarning warns whoever lets a failed operation run. No record knows of a new order.
-const NewOrderWarning = "The customer may have been told, and may have ordered again under a new key."
+// NewOrderWarning warns whoever lets a failed operation run. No record knows of a new request.
+const NewOrderWarning = "Its requester may have been told, and may have requested it again under a new key."
 
 func resolveWarning(rec store.Record, dec Decision) string {
 	var all []string
@@ -167,7 +167,7 @@ func resolveWarning(rec store.Record, dec Decision) string {
 	case rec.State == store.StateCompleted:
 		return "This replaces the stored result and drops its headers."
 	case rec.State == store.StateFailed:
-		all = append(all, "The record says that it failed, and the customer may have been told so.")
+		all = append(all, "The record says that it failed, and its requester may have been told so.")
 	case dec.Result == nil:
 		all = append(all, "Duplicates get no result.")
 	}
@@ -196,26 +196,26 @@ func retryWarning(rec store.Record) string {
 	}
 	switch {
 	case rec.State == store.StateFailed:
-		all = append(all, NewOrderWarning, "Block new orders first, and make sure that it is still owed.")
+		all = append(all, NewOrderWarning, "Block new requests for it first, and make sure that it is still needed.")
 	case rules.EndedInDoubt(&rec):
 		if rules.IsGivenUp(&rec) {
 			all = append(all, givenUpWarning)
 		}
-		all = append(all, "An attempt may have taken effect, so first check at the provider.",
-			settledElsewhereWarning, "Make sure that it is still owed.")
+		all = append(all, "An attempt may have taken effect, so first check at the service that it calls.",
+			settledElsewhereWarning, "Make sure that it is still needed.")
 	case rec.State == store.StateTerminated:
-		all = append(all, settledElsewhereWarning, "Make sure that it is still owed.",
-			"The retry gets new provider keys, so the provider cannot stop a second effect.")
+		all = append(all, settledElsewhereWarning, "Make sure that it is still needed.",
+			"The retry gets new downstream keys, so the called service cannot stop a second effect.")
 	case retryableWithoutEffect(rec):
 		all = append(all, "The record says that it had "+noEffect+". If that is wrong, new keys cause a second one.")
 	default:
-		all = append(all, "First check at the provider that it had "+noEffect+".",
+		all = append(all, "First check at the called service that it had "+noEffect+".",
 			"Then make sure that no request is still in flight. Otherwise a retry can cause a second effect.")
 	}
 	return strings.Join(all, " ")
 }
 
-const givenUpWarning = "Its handler gave it up, and may have told the customer."
+const givenUpWarning = "Its handler gave it up, and may have told its requester."
 
 const settledElsewhereWarning = "It may have been settled in another way, by hand or under a new key."
 
@@ -227,14 +227,15 @@ func terminateWarning(rec store.Record) string {
 	switch {
 	case rec.State == store.StateAbsent:
 		return "This key has no record. If its message is still queued, this stops it. " +
-			"But a misspelled key, operation or tenant stops nothing, and a key whose record has expired may be paid."
+			"But a misspelled key, operation or tenant stops nothing, and a key whose record has expired may have run."
 	case rec.State == store.StateCompleted:
 		return "It was imported as completed. If that import was right, a retry or a new key causes a second effect."
 	case rec.State == store.StateFailed:
-		all = append(all, NewOrderWarning, "Check that before you pay by hand or send a correction.")
+		all = append(all, NewOrderWarning,
+			"Make sure that they have not and cannot, before you do it by hand or send a correction.")
 	case UnsafeToRepeat(rec):
 		all = append(all, "An attempt may have taken effect, and the record then no longer shows that.",
-			"Make sure that no request to the provider is still in flight.")
+			"Make sure that no request to the called service is still in flight.")
 	}
 	return strings.Join(all, " ")
 }

@@ -14,7 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// ActionRedrive sends a dead letter back. It is no decision about a record, so only a [DeadLetterBatch] carries it out.
+// A redrive has three stages. ReceiveDeadLetters reads the dead-letter queue, and previews each message that matches a
+// filter. The operator confirms, and RedriveOne sends each one back to its queue. Close releases the rest.
+
+// ActionRedrive sends a dead letter back. It changes no record, so only a [DeadLetterBatch] carries it out.
 const ActionRedrive Action = "redrive"
 
 // A Redriver receives dead letters and sends them back. admin.Redriver has the same fields, and documents them.
@@ -38,8 +41,10 @@ type Redriver struct {
 //   - No dead letter is sent if its record now allows a second effect that the preview did not show.
 type DeadLetterBatch struct {
 	DeadLetters []DeadLetter // the oldest first; redrive them in this order
-	FilteredOut int          // how many dead letters were received but not selected
-	// how many received dead letters the broker moved without a type, so that no record was read
+	FilteredOut int          // how many dead letters were received but did not match the filter
+	// UnknownOperation counts the received dead letters whose record cannot be read, because nothing names their
+	// operation: the broker moved them itself, they lack Operation-Name, and the filter has no default operation.
+	// It is unrelated to the dead-letter reason of the same name, which a worker sets if it has no route.
 	UnknownOperation int
 	Unread           int64     // about how many dead letters the poll did not reach; 0 if the source cannot tell
 	Destination      string    // the destination's name, or a list; see [DeadLetter].Destination
@@ -131,7 +136,11 @@ type DeadLetterFilter struct {
 	Limit       int              // the maximum number of dead letters to return; default 50
 	IdleTimeout time.Duration    // stop when no dead letter has arrived for this long; default 5 s
 	Reasons     []string         // only dead letters with one of these reasons
-	Keys        []string         // only those with one of these bare keys or whole ids; what looks like an id is an id
+
+	// Keys keeps only the dead letters with one of these keys. An entry is an idempotency key, such as "order-17", or a
+	// store id, which includes the tenant and the operation, such as "0:6:refundorder-17". An entry that parses as a
+	// store id matches only that record, so a producer cannot choose a key that passes for another record's id.
+	Keys []string
 
 	// OnlyKnownOperations leaves out each dead letter whose operation is not known.
 	// Set it for an operator who may not see them all.
@@ -148,9 +157,9 @@ func (f DeadLetterFilter) matches(key dedupe.Key, m *queue.Message) bool {
 		(len(f.Keys) == 0 || slices.Contains(f.Keys, key.StoreID()) || err != nil && slices.Contains(f.Keys, key.ID))
 }
 
-// matchesUnknownOperation selects a dead letter whose operation is not known, if it may be one of the selection's.
-// A dead letter with a type that Routing lacks is left out, because it most likely belongs to another operation.
-// It is kept if the worker knew no route for it either: otherwise no selection would ever find it.
+// matchesUnknownOperation reports whether a dead letter whose operation is not known would match under any of the
+// filter's operations. If it has an Operation-Name that Routing lacks, it most likely belongs to another operation, and
+// does not match. The exception is a name that the worker had no route for either, or no filter would ever find it.
 func (f DeadLetterFilter) matchesUnknownOperation(key dedupe.Key, m *queue.Message) bool {
 	if f.OnlyKnownOperations || hasOperationName(m) && !lacksRoute(m) {
 		return false
@@ -166,7 +175,7 @@ func hasOperationName(m *queue.Message) bool {
 	return name != ""
 }
 
-// ReceiveDeadLetters receives dead letters and previews the redrive of the selected ones, at one read each. Those stay
+// ReceiveDeadLetters receives dead letters and previews the redrive of those that match s, at one read each. Those stay
 // hidden from others until you close the batch. The rest are nacked, unless the redriver has no HoldTime.
 // The batch outlives ctx.
 // If ctx has a deadline, it receives for only half of that time, so a long queue leaves time to nack the rest.
@@ -189,18 +198,21 @@ func (c *Client) ReceiveDeadLetters(
 	return b, nil
 }
 
-// sortChunkSize is how many dead letters may change places on a broker that stores offsets.
-// Its commit must list the dead letters that are sent ahead of their turn, and has room for about this many.
+// sortChunkSize limits how far sorting can move a Kafka dead letter. The offset commit must list each dead letter that
+// was redriven ahead of a lower offset, and has room for about this many.
 const sortChunkSize = 10_000
 
-// restoreMessageGroupOrder restores each group's order.
-// On a FIFO queue it would break it: SQS resets the time of a moved message.
+// restoreMessageGroupOrder sorts the batch by send time. Dead letters can arrive in any order, but those of one message
+// group or Kafka key should go back in the order in which they were produced.
+//
+// A FIFO queue's batch is already in order. Sorting could break that, because SQS resets the send time when it moves
+// a message to a FIFO dead-letter queue.
 func (b *DeadLetterBatch) restoreMessageGroupOrder() {
 	if b.FIFO || len(b.DeadLetters) == 0 {
 		return
 	}
 	n := len(b.DeadLetters)
-	if b.redriver.HoldTime == 0 {
+	if b.redriver.HoldTime == 0 { // The source commits offsets, as Kafka does.
 		n = sortChunkSize
 	}
 	for some := range slices.Chunk(b.DeadLetters, n) {
@@ -248,7 +260,8 @@ func (b *DeadLetterBatch) receive(ctx context.Context, s DeadLetterFilter) error
 	return nil
 }
 
-// addIfSelected previews a dead letter if it is selected. It reads no record for a dead letter that cannot be.
+// addIfSelected previews a dead letter and adds it to the batch, if it matches the filter.
+// It reads no record if the message alone rules out a match.
 func (b *DeadLetterBatch) addIfSelected(
 	ctx context.Context, s DeadLetterFilter, m *queue.Message,
 ) (selected bool, err error) {
@@ -278,7 +291,7 @@ func (b *DeadLetterBatch) assignDestination(l DeadLetter) DeadLetter {
 	case err == nil:
 		l.Destination = to
 		l.Precondition = describeRedrivePrecondition(l.Record, to, b.client.engine().Now())
-	case l.Outcome != RedriveBlocked: // A stub's own reason says more.
+	case l.Outcome != RedriveBlocked: // An already blocked dead letter keeps its more specific explanation.
 		l.Outcome = RedriveBlocked
 		l.Explanation = err.Error()
 	}

@@ -99,7 +99,7 @@ func TestTerminatingAKeyWithoutARecordWarnsAndChecksItsSpelling(t *testing.T) {
 	withBacklog(t, func(t *testing.T, b backlog) {
 		b.pay("expired")
 		time.Sleep(2 * rules.DefaultWindow)
-		wantWarning(t, b.Client, b.load("expired"), triage.ActionTerminate, "has expired may be paid")
+		wantWarning(t, b.Client, b.load("expired"), triage.ActionTerminate, "has expired may have run")
 		must(b.Decide(t.Context(), b.load("expired"), terminateAll))
 
 		_, err := b.Decide(t.Context(), store.Record{Key: job("a\nb")}, terminateAll)

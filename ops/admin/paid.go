@@ -24,19 +24,19 @@ func (o RequestedOperation) isCompensation(step string) bool {
 	return slices.Contains(o.Compensations, step)
 }
 
-// PaymentReport sorts orders by what the providers have booked.
+// PaymentReport groups the requested operations by what the providers have booked.
 type PaymentReport struct {
 	Paid    []dedupe.Key       // Every step was booked, so these are safe to import.
 	Partial []PartialOperation // An import would skip their other steps, and a new run would repeat the booked ones.
 	Unpaid  []dedupe.Key       // No step was booked, or the statement is outdated. Ask the provider about these.
 
-	// Compensated orders have a booked compensation. Their other steps must never run: a hold, say, is gone.
+	// Compensated operations have a booked compensation. Their other steps must never run: a hold, say, is gone.
 	Compensated []PartialOperation
 
-	// Discrepancies are the steps that were booked twice, as [Duplicate], and the lines that belong to no order, as
-	// [NoRecord].
-	// An order with a [Returned] step is only here, and in none of the lists above.
-	// Explain each NoRecord before you trust Unpaid: the order may lack a step, or have a misspelled key.
+	// Discrepancies are the steps that were booked twice, as [Duplicate], and the lines that belong to no operation,
+	// as [NoRecord].
+	// An operation with a [Returned] step is only here, and in none of the lists above.
+	// Explain each NoRecord before you trust Unpaid: the operation may lack a step, or have a misspelled key.
 	Discrepancies  []Discrepancy
 	UnrelatedLines []StatementLine // as in a [Comparison]
 }
@@ -48,35 +48,35 @@ type PartialOperation struct {
 	BookedSteps, UnbookedSteps []string
 }
 
-// FindPaid says which orders the lines have paid, after their records were lost. It derives the steps' keys from the
-// orders alone, and reads no store. Give it each key once, and the lines of all providers.
-// It returns only [ErrInconclusive] if a line that may concern an order has no [LineStatus].
-func FindPaid(orders []RequestedOperation, lines []StatementLine) (PaymentReport, error) {
-	booked := make([][][]lineKeyMatch, len(orders)) // the lines of each step of each order
-	for i, order := range orders {
-		if slices.ContainsFunc(order.Steps, order.isCompensation) {
-			return PaymentReport{}, fmt.Errorf("admin: the order %v has a step that is a compensation too",
-				order.Key)
+// FindPaid says which operations the lines have paid, after their records were lost. It derives the steps' keys from
+// ops alone, and reads no store. Give it each key once, and the lines of all providers.
+// It returns only [ErrInconclusive] if a line that may concern an operation has no [LineStatus].
+func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, error) {
+	booked := make([][][]lineKeyMatch, len(ops)) // the lines of each step of each operation
+	for i, op := range ops {
+		if slices.ContainsFunc(op.Steps, op.isCompensation) {
+			return PaymentReport{}, fmt.Errorf("admin: the operation %v has a step that is a compensation too",
+				op.Key)
 		}
-		if len(order.Steps) == 0 { // All of no steps would count as booked.
-			return PaymentReport{}, fmt.Errorf("admin: the order %v has no steps; name them all", order.Key)
+		if len(op.Steps) == 0 { // All of no steps would count as booked.
+			return PaymentReport{}, fmt.Errorf("admin: the operation %v has no steps; name them all", op.Key)
 		}
-		booked[i] = make([][]lineKeyMatch, len(order.allSteps()))
+		booked[i] = make([][]lineKeyMatch, len(op.allSteps()))
 	}
 	idx := newStatementIndex(lines)
 	for _, search := range keySearchRanges() {
 		if idx.unmatchedKeyLines == 0 {
 			break
 		}
-		for i, order := range orders {
-			for j, step := range order.allSteps() {
-				booked[i][j] = append(booked[i][j], idx.matchKeys(order.Key, step, downstreamKeyCounters{}, search)...)
+		for i, op := range ops {
+			for j, step := range op.allSteps() {
+				booked[i][j] = append(booked[i][j], idx.matchKeys(op.Key, step, downstreamKeyCounters{}, search)...)
 			}
 		}
 	}
 	var p PaymentReport
-	for i, order := range orders {
-		p.classifyOrder(order, booked[i], idx)
+	for i, op := range ops {
+		p.classifyOperation(op, booked[i], idx)
 	}
 	withKeys := idx.filesWithKeys()
 	unexplained, foreign := idx.unmatchedLines(func(l StatementLine) bool { return withKeys[l.File] })
@@ -88,9 +88,9 @@ func FindPaid(orders []RequestedOperation, lines []StatementLine) (PaymentReport
 	return p, nil
 }
 
-func (p *PaymentReport) classifyOrder(order RequestedOperation, booked [][]lineKeyMatch, idx *statementIndex) {
-	partial := PartialOperation{Key: order.Key}
-	steps := order.allSteps()
+func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]lineKeyMatch, idx *statementIndex) {
+	partial := PartialOperation{Key: op.Key}
+	steps := op.allSteps()
 	returned, mentioned := false, false
 	for j, step := range steps {
 		if slices.Contains(steps[:j], step) {
@@ -101,27 +101,27 @@ func (p *PaymentReport) classifyOrder(order RequestedOperation, booked [][]lineK
 		o := idx.summarizePayments(slices.Concat(lines, idx.relatedLines(lines)), false) // No record can show a retry.
 		if len(o.paid) > 1 {
 			p.Discrepancies = append(p.Discrepancies,
-				Discrepancy{Kind: Duplicate, Key: order.Key, Step: step, Lines: o.paid})
+				Discrepancy{Kind: Duplicate, Key: op.Key, Step: step, Lines: o.paid})
 		}
 		if o.returned {
 			returned = true
-			d := Discrepancy{Kind: Returned, Key: order.Key, Step: step, Lines: o.failed}
+			d := Discrepancy{Kind: Returned, Key: op.Key, Step: step, Lines: o.failed}
 			p.Discrepancies = append(p.Discrepancies, d)
 		}
 		if len(o.paid) > 0 {
 			partial.BookedSteps = append(partial.BookedSteps, step)
-		} else if !order.isCompensation(step) {
+		} else if !op.isCompensation(step) {
 			partial.UnbookedSteps = append(partial.UnbookedSteps, step)
 		}
 	}
 	switch {
 	case returned: // Only the provider knows whether any money has stayed.
-	case slices.ContainsFunc(partial.BookedSteps, order.isCompensation):
+	case slices.ContainsFunc(partial.BookedSteps, op.isCompensation):
 		p.Compensated = append(p.Compensated, partial)
 	case len(partial.UnbookedSteps) == 0:
-		p.Paid = append(p.Paid, order.Key)
+		p.Paid = append(p.Paid, op.Key)
 	case len(partial.BookedSteps) == 0 && !mentioned:
-		p.Unpaid = append(p.Unpaid, order.Key)
+		p.Unpaid = append(p.Unpaid, op.Key)
 	default:
 		p.Partial = append(p.Partial, partial)
 	}

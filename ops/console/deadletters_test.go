@@ -58,7 +58,7 @@ func TestARedriveStopsAtAnErrorAndKeepsTheDeadLetters(t *testing.T) {
 func TestTheDeadLetterOfAnEndedOperationStaysUntilARetryIsAllowed(t *testing.T) {
 	t.Parallel()
 	for state, choice := range map[store.State]string{
-		store.StateFailed:     "It is still owed, and the customer cannot order it again",
+		store.StateFailed:     "It is still needed, and nobody can request it again",
 		store.StateTerminated: stillOwed,
 	} {
 		t.Run(state.String(), func(t *testing.T) {

@@ -62,7 +62,7 @@ func TestNewKeysForTheProviderNeedASecondOperator(t *testing.T) {
 			r.Doubt, r.Retry.FirstAttemptAt = store.DoubtNone, time.Now()
 		})
 		p := w.OpenPage(operation("order-17")).
-			Click("The provider says it replays a cached error (a repeat is no proof)").
+			Click("The called service says it replays a cached error (a repeat is no proof)").
 			Submit("Propose", "reason=cached", "resend=me").WantHTML("Proposed")
 		consoletest.Equal(t, "key epoch", w.LoadRecord("order-17").Downstream.KeyEpoch, 0)
 		p.AsUser("bob").Click("order-17").Submit("Approve").WantHTML("Done")

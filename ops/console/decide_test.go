@@ -22,7 +22,7 @@ const (
 	neverRun = "The step “pay-back” had no effect and must never run"
 	allDone  = consoletest.CompleteAllLabel
 
-	stillOwed = "It is still owed, and nothing has replaced it" // once it is terminated
+	stillOwed = "It is still needed, and nothing has replaced it" // once it is terminated
 )
 
 func TestTheChoicesAreThoseOfPackageAdmin(t *testing.T) {
@@ -240,7 +240,7 @@ func TestTwoOperatorsCanTerminateAPartialOperationThatAWorkerKeepsRetrying(t *te
 		p := w.OpenPage("").WantHTML("Retryable, unavailable for hours", "do nothing by hand").
 			Click("order-17").WantHTML("Unavailable since")
 		retry()
-		p = p.Click("The provider will never accept it")
+		p = p.Click("The called service will never accept it")
 		retry()
 		p = p.Submit("Propose", "reason=cancelled").WantHTML("Proposed")
 		retry()

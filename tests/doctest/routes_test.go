@@ -61,9 +61,9 @@ func threeRoutes(shop *storefront) consumer.Config {
 	bank, mailer, pdf := shop, shop, shop
 	var cfg consumer.Config
 	cfg.Routes = []consumer.Route{
-		{Operation: "refund", Handler: consumer.Call(bank.Refund), Recovery: dedupe.SameKey(24 * time.Hour)},
 		{Operation: "mail", Handler: consumer.Job(mailer.Send), Recovery: dedupe.AtLeastOnce(), Timeout: time.Minute},
 		{Operation: "invoice", Handler: consumer.Job(pdf.Render), Recovery: dedupe.AtLeastOnce(), Workers: 2},
+		{Operation: "refund", Handler: consumer.Call(bank.Refund), Recovery: dedupe.SameKey(24 * time.Hour)},
 	}
 	return cfg
 }

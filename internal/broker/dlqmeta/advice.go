@@ -35,9 +35,9 @@ func RedriveAdvice(reason string) string {
 		return "ask the provider, and record the outcome before you redrive the message"
 	case deadletter.Terminated:
 		return "it may have been settled in another way; " +
-			"only if it is still owed, run claimonce allow-retry, then redrive"
+			"only if it is still needed, run claimonce allow-retry, then redrive"
 	case deadletter.Failed, deadletter.GivenUp:
-		return "the customer may have been told, and may have ordered again; " +
+		return "its requester may have been told, and may have requested it again; " +
 			"only if they still want this one, run claimonce allow-retry, then redrive the message"
 	case deadletter.OutcomePending:
 		return "ask the provider, record the outcome as claimonce inspect shows, then redrive"
@@ -51,7 +51,7 @@ func RedriveAdvice(reason string) string {
 		return "list the record's settings in Fingerprint.Previous, deploy, then redrive the message"
 	case deadletter.OlderThanWindow:
 		return "a redrive is rejected again, because its record may have expired; make " +
-			"sure that no part of it took effect, then send it anew if it is still owed"
+			"sure that no part of it took effect, then send it anew if it is still needed"
 	case deadletter.OutboxUnsent:
 		return "fix what keeps its outbox messages from being sent, then redrive: it is replayed and they are sent"
 	case deadletter.MalformedBody:

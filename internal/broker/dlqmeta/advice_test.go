@@ -44,10 +44,10 @@ func TestAdviceFitsIntoADeadLettersDetail(t *testing.T) {
 func TestAdviceThatCanLeadToASecondPaymentNamesItsCondition(t *testing.T) {
 	t.Parallel()
 	for reason, conditions := range map[string][]string{
-		deadletter.Failed:              {"ordered again", "only if"},
-		deadletter.GivenUp:             {"ordered again", "only if"},
-		deadletter.Terminated:          {"only if it is still owed"},
-		deadletter.OlderThanWindow:     {"no part of it took effect", "still owed"},
+		deadletter.Failed:              {"requested it again", "only if"},
+		deadletter.GivenUp:             {"requested it again", "only if"},
+		deadletter.Terminated:          {"only if it is still needed"},
+		deadletter.OlderThanWindow:     {"no part of it took effect", "still needed"},
 		deadletter.OperationNameShared: {"delete this message"},
 		deadletter.KeyReuse: {
 			"keeps its key", "only after claimonce terminate", "without --verified", "delete",
