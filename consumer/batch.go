@@ -62,7 +62,7 @@ type BatchResult struct {
 // triggers a lookup, if one is due.
 func (c *Consumer) HandleBatch(ctx context.Context, messages []*queue.Message) (BatchResult, error) {
 	b := c.newBatchProcessor(ctx, messages)
-	b.checkErr = b.check(ctx)
+	b.checkErr = b.checkDependenciesOnce(ctx)
 	result := BatchResult{CheckErr: b.checkErr}
 	if b.checkErr != nil && (ctx.Err() != nil || len(messages) == 0) {
 		return result, b.checkErr
@@ -83,27 +83,27 @@ func (c *Consumer) HandleBatch(ctx context.Context, messages []*queue.Message) (
 // A batchProcessor is the processor for one call of [Consumer.HandleBatch].
 // It remembers its jobs, to report how each has ended.
 type batchProcessor struct {
-	workerProcessor
+	workerProcessorAdapter
 
-	jobs                []*batchJob
+	jobs                []*batchDeliveryJob
 	checkErr            error // If it is set, no job may run.
 	startedAt, deadline time.Time
 	lastOfGroup         map[string]*queue.Message
 
 	// Only NewJob uses these.
 	slowestRuns map[*route]*atomic.Int64
-	spreaders   map[*route]*untriedMessageSplitter // The routes without a limit of their own share those of nil.
+	spreaders   map[*route]*leftoverBatchSplitter // The routes without a limit of their own share those of nil.
 }
 
 func (c *Consumer) newBatchProcessor(ctx context.Context, messages []*queue.Message) *batchProcessor {
 	deadline, _ := ctx.Deadline()
 	return &batchProcessor{
-		workerProcessor: workerProcessor{c},
-		startedAt:       time.Now(),
-		deadline:        deadline,
-		lastOfGroup:     lastOfEachGroup(messages),
-		slowestRuns:     map[*route]*atomic.Int64{},
-		spreaders:       map[*route]*untriedMessageSplitter{},
+		workerProcessorAdapter: workerProcessorAdapter{c},
+		startedAt:              time.Now(),
+		deadline:               deadline,
+		lastOfGroup:            lastOfEachGroup(messages),
+		slowestRuns:            map[*route]*atomic.Int64{},
+		spreaders:              map[*route]*leftoverBatchSplitter{},
 	}
 }
 
@@ -137,7 +137,7 @@ func (b *batchProcessor) describeHungCall() (call string) {
 	return call
 }
 
-func (j *batchJob) describe(what string) string {
+func (j *batchDeliveryJob) describe(what string) string {
 	key := logkey.FormatKey(j.currentKey(), j.route.cfg.Dedupe.LogRawKeys)
 	return fmt.Sprintf("%s of %s (%s)", what, j.route.cfg.Operation, key)
 }
@@ -152,9 +152,9 @@ func lastOfEachGroup(messages []*queue.Message) map[string]*queue.Message {
 	return last
 }
 
-// check leaves half of the time for nacks. Otherwise a store that hangs would use up a delivery with each visibility
+// checkDependenciesOnce leaves half of the time for nacks. Otherwise a store that hangs would use up a delivery with each visibility
 // timeout.
-func (b *batchProcessor) check(ctx context.Context) error {
+func (b *batchProcessor) checkDependenciesOnce(ctx context.Context) error {
 	if b.c.checkPassed.Load() {
 		return nil
 	}
@@ -172,25 +172,25 @@ func (b *batchProcessor) NewJob(d *worker.Delivery) worker.Job {
 	j.inlineLookup = true
 	j.batchStartedAt = b.startedAt
 	j.batchDeadline = b.deadline
-	inBatch := &batchJob{
+	inBatch := &batchDeliveryJob{
 		deliveryJob: j, batch: b, slowestRun: b.slowestRunFor(j.route), spreader: b.batchSplitterFor(j.route),
 	}
 	b.jobs = append(b.jobs, inBatch)
 	return inBatch
 }
 
-// A batchJob is one delivery in [Consumer.HandleBatch]. It cannot hold its message through an outage.
+// A batchDeliveryJob is one delivery in [Consumer.HandleBatch]. It cannot hold its message through an outage.
 // Each nack counts toward maxReceiveCount, so it chooses delays with care.
-type batchJob struct {
+type batchDeliveryJob struct {
 	*deliveryJob
 
 	batch      *batchProcessor
 	slowestRun *atomic.Int64 // the duration of its route's longest run in this batch
-	spreader   *untriedMessageSplitter
+	spreader   *leftoverBatchSplitter
 	running    atomic.Bool
 }
 
-func (j *batchJob) Run() queue.Settlement {
+func (j *batchDeliveryJob) Run() queue.Settlement {
 	b := j.batch
 	began := time.Now()
 	if b.checkErr != nil {
@@ -214,13 +214,13 @@ func (j *batchJob) Run() queue.Settlement {
 // fitsBeforeDeadline reports whether the route's slowest run so far would end before the deadline,
 // with a quarter to spare.
 // Otherwise the deadline might cut the handler off, and its outcome would be unknown.
-func (j *batchJob) fitsBeforeDeadline(now time.Time) bool {
+func (j *batchDeliveryJob) fitsBeforeDeadline(now time.Time) bool {
 	slowest := time.Duration(j.slowestRun.Load())
 	return j.batch.deadline.IsZero() || j.batch.deadline.Sub(now) >= slowest+slowest/4
 }
 
 // updateSlowestRun keeps the longest of the route's runs, which may end at the same time.
-func (j *batchJob) updateSlowestRun(took time.Duration) {
+func (j *batchDeliveryJob) updateSlowestRun(took time.Duration) {
 	for {
 		old := j.slowestRun.Load()
 		if int64(took) <= old || j.slowestRun.CompareAndSwap(old, int64(took)) {
@@ -232,7 +232,7 @@ func (j *batchJob) updateSlowestRun(took time.Duration) {
 // deadLetterExhaustedHead dead-letters a failed head that has no delivery left. Each of its nacks has also cost the
 // messages behind it a delivery. After another nack, the broker would dead-letter them all,
 // although they have never run.
-func (j *batchJob) deadLetterExhaustedHead(d queue.Settlement) queue.Settlement {
+func (j *batchDeliveryJob) deadLetterExhaustedHead(d queue.Settlement) queue.Settlement {
 	receives, group := j.ReceiveBudget(), j.Message.Group
 	isLast := receives.Limit > 0 && receives.Used >= receives.Limit
 	hasFollowers := group != "" && j.batch.lastOfGroup[group] != j.Message
@@ -248,39 +248,39 @@ func (j *batchJob) deadLetterExhaustedHead(d queue.Settlement) queue.Settlement 
 
 // AnnotateSettlement also chooses the delay of a nack, because the worker's usual delays would use up the
 // receives too quickly.
-func (j *batchJob) AnnotateSettlement(settlement queue.Settlement) queue.Settlement {
+func (j *batchDeliveryJob) AnnotateSettlement(settlement queue.Settlement) queue.Settlement {
 	switch {
 	// A skipped message returns with the one before it.
-	case settlement.Disposition != queue.Nacked, j.SkippedBehindHead():
+	case settlement.Disposition != queue.Nacked, j.NackedBehindLaneHead():
 	case settlement.Delay > 0 || j.HandlerStarted() || j.Event.Err != nil:
-		settlement.Delay = j.ReceiveBudget().AfterFailureInBatch(settlement.Delay)
+		settlement.Delay = j.ReceiveBudget().BatchFailureDelay(settlement.Delay)
 	case j.Message.Group == "" && !j.batch.deadline.IsZero():
-		settlement.Delay = retrypolicy.AfterBatchTimeout(j.spreader.nextBatchIndex(),
+		settlement.Delay = retrypolicy.BatchTimeoutDelay(j.spreader.nextBatchIndex(),
 			j.batch.deadline.Sub(j.batch.startedAt),
 			j.Message.ReceiveCount)
 	}
 	return j.deliveryJob.AnnotateSettlement(settlement)
 }
 
-// An untriedMessageSplitter splits the untried messages that share handlers into smaller batches.
-type untriedMessageSplitter struct {
+// A leftoverBatchSplitter splits the untried messages that share handlers into smaller batches.
+type leftoverBatchSplitter struct {
 	handlers       int64
 	tried, untried atomic.Int64
 }
 
 // nextBatchIndex returns the index of the batch in which the next untried message should return.
 // Each such batch has as many messages as this batch has had time for.
-func (s *untriedMessageSplitter) nextBatchIndex() int64 {
+func (s *leftoverBatchSplitter) nextBatchIndex() int64 {
 	return (s.untried.Add(1) - 1) / max(s.tried.Load(), s.handlers)
 }
 
-func (b *batchProcessor) batchSplitterFor(r *route) *untriedMessageSplitter {
+func (b *batchProcessor) batchSplitterFor(r *route) *leftoverBatchSplitter {
 	handlers := cmp.Or(r.maxWorkers, r.cfg.Workers)
 	if r.maxWorkers == 0 {
 		r = nil
 	}
 	if b.spreaders[r] == nil {
-		b.spreaders[r] = &untriedMessageSplitter{handlers: int64(handlers)}
+		b.spreaders[r] = &leftoverBatchSplitter{handlers: int64(handlers)}
 	}
 	return b.spreaders[r]
 }

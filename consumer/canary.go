@@ -21,7 +21,7 @@ import (
 // A storedCanaryResult is the result of a canary. Package canary reads it from the store.
 type storedCanaryResult struct {
 	Version int `json:"version"`
-	canarymsg.Result
+	canarymsg.WorkerReport
 }
 
 // A receivedCanary is a canary message that has reached a worker.
@@ -47,7 +47,7 @@ func (c *receivedCanary) Claim(ctx context.Context) (engine.ClaimResult, error) 
 	if c.cfg.Operation != c.body.Operation {
 		key = c.body.RecordKey("")
 	}
-	req, err := eng.NewRequest(key, []byte("{}"))
+	req, err := eng.NewClaimRequest(key, []byte("{}"))
 	if err != nil {
 		return engine.ClaimResult{}, err
 	}
@@ -65,7 +65,7 @@ func (c *receivedCanary) RecordResult(d *worker.Delivery, claim engine.ClaimResu
 			errors.New("a copy of the canary is being handled")
 	}
 	r := claim.Operation.Run(d.Context(), func(context.Context, *engine.Operation) (dedupe.Result, error) {
-		return engine.JSONResult(storedCanaryResult{Version: 1, Result: c.result(d.Message)}), nil
+		return engine.JSONResult(storedCanaryResult{Version: 1, WorkerReport: c.result(d.Message)}), nil
 	})
 	switch {
 	case r.Err != nil:
@@ -76,8 +76,8 @@ func (c *receivedCanary) RecordResult(d *worker.Delivery, claim engine.ClaimResu
 	return queue.Settlement{Disposition: queue.Acked}, nil
 }
 
-func (c *receivedCanary) result(m *queue.Message) canarymsg.Result {
-	a := canarymsg.Result{
+func (c *receivedCanary) result(m *queue.Message) canarymsg.WorkerReport {
+	a := canarymsg.WorkerReport{
 		Operation: c.cfg.Operation, HasGroup: m.Group != "", ReceiveCount: m.ReceiveCount,
 		SentAt: m.SentAt.UTC(), ReceivedAt: time.Now().UTC(), Key: c.checkKey(m), Tenant: c.checkTenant(m),
 		CreatedAt: c.checkCreatedAt(m), Type: c.checkType(m), Routes: c.router.operations,

@@ -102,9 +102,9 @@ func (c *Consumer) checkRecordsOutliveMessages(ctx context.Context, sourceErr er
 	}
 	if c.sourceSetsWindow { // A topic knows its window only now.
 		window := defaultWindow(c.baseRoute.cfg.Source.Describe())
-		c.baseRoute.engine.SetWindow(window)
+		c.baseRoute.engine.SetDedupeWindow(window)
 		for _, r := range c.routes {
-			r.engine.SetWindow(window)
+			r.engine.SetDedupeWindow(window)
 		}
 	}
 	window, skew := c.baseRoute.engine.Rules().Window, c.baseRoute.engine.Rules().MaxClockSkew
@@ -128,8 +128,8 @@ func (c *Consumer) checkRecordsOutliveMessages(ctx context.Context, sourceErr er
 		queue.ErrMisconfigured, formatDays(window), formatDays(longest), skew, formatDays(need))
 }
 
-// warnOfSlowTakeover is for Run only. A caller of HandleBatch may need a long visibility timeout, as AWS Lambda does.
-func (c *Consumer) warnOfSlowTakeover(ctx context.Context) {
+// warnOfSlowCrashRecovery is for Run only. A caller of HandleBatch may need a long visibility timeout, as AWS Lambda does.
+func (c *Consumer) warnOfSlowCrashRecovery(ctx context.Context) {
 	visibility, lease := c.baseRoute.cfg.Source.Describe().VisibilityTimeout, c.baseRoute.engine.Rules().Lease
 	if visibility > 2*lease+30*time.Second {
 		c.log.WarnContext(ctx, "after a crash, messages wait for the visibility timeout, far longer than the lease; "+

@@ -151,7 +151,7 @@ func TestWrappedStoreKeepsItsSafeguardsAndItsLists(t *testing.T) {
 		if err := c.Check(t.Context()); !errors.Is(err, store.ErrMisconfigured) {
 			t.Errorf("got %v, want the store's check to fail", err)
 		}
-		eng := engine.Of(c.Dedupe())
+		eng := engine.FromClient(c.Dedupe())
 		if got := time.Since(eng.Now()); got != time.Hour {
 			t.Errorf("got a clock that is corrected by %v, want an hour", got)
 		}

@@ -48,11 +48,11 @@ func redriveAdvice(reason string, h dlqmeta.OperationHistory) string {
 	case reason == deadletter.Permanent && h.StepInDoubt == "": // A redrive would meet the same decline.
 		next = "finish or reverse the operation by hand, then resolve the record"
 	}
-	return resendWarning(h) + "; " + next
+	return doNotResubmitWarning(h) + "; " + next
 }
 
-// resendWarning says why an operation must not be started anew, or returns "" if its record shows no effect.
-func resendWarning(h dlqmeta.OperationHistory) string {
+// doNotResubmitWarning says why an operation must not be started anew, or returns "" if its record shows no effect.
+func doNotResubmitWarning(h dlqmeta.OperationHistory) string {
 	const never = ", so never resend it under another key"
 	switch {
 	case h.CompletedSteps != "":
@@ -71,8 +71,8 @@ func deadLetterSettlement(reason, detail string) queue.Settlement {
 	return queue.Settlement{Disposition: queue.DeadLettered, Reason: reason, Detail: detail}
 }
 
-// deadLetterIdentity tells the tools where a dead letter's record is, so that they need none of the worker's settings.
-func (j *deliveryJob) deadLetterIdentity(settlement queue.Settlement) string {
+// deadLetterRecordIdentity tells the tools where a dead letter's record is, so that they need none of the worker's settings.
+func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) string {
 	key := j.Event.Key
 	if j.invalid != nil && j.invalid.Reason == deadletter.MalformedKey { // The worker used no key.
 		key.ID = ""

@@ -35,10 +35,10 @@ func (j *deliveryJob) settlementWhenUnclaimed(claim *engine.ClaimResult) (settle
 		settlement = j.settlementForUnknownOutcome(*rec, j.hasUnknownOutcomeTimedOut(*rec))
 	case result == engine.MessageInProgress:
 		ran := j.route.engine.Now().Sub(rec.Lease.ClaimedAt)
-		settlement = worker.Nack(retrypolicy.WhileInProgress(claim.RetryAfter, ran, j.Message.ReceiveCount,
+		settlement = worker.Nack(retrypolicy.InProgressDelay(claim.RetryAfter, ran, j.Message.ReceiveCount,
 			rec.Retry.Attempt))
 	default:
-		settlement = worker.Nack(j.route.backoff().AfterFailure(max(rec.Retry.Attempt, 1)))
+		settlement = worker.Nack(j.route.backoff().DelayAfterFailure(max(rec.Retry.Attempt, 1)))
 	}
 	settlement.Attempts = rec.Retry.Attempt
 	if result == engine.MessageExhausted { // The record has already started to count anew.
@@ -52,7 +52,7 @@ func (j *deliveryJob) settlementAfterRun(op *engine.Operation, r *engine.RunResu
 	switch result := r.MessageOutcome(); {
 	case result == engine.MessageCompleted:
 		settlement.Disposition = queue.Acked
-	case result == engine.MessageUnrecorded, j.LostErr() != nil:
+	case result == engine.MessageUnrecorded, j.OwnershipLostErr() != nil:
 		// The outcome was not stored, or the broker has taken the message back.
 		// A late ack does no harm, but anything else could disturb the message's next worker.
 		settlement.Disposition = queue.Abandoned
@@ -69,10 +69,10 @@ func (j *deliveryJob) settlementAfterRun(op *engine.Operation, r *engine.RunResu
 	case r.RetryAfter > 0:
 		settlement = worker.Nack(r.RetryAfter)
 	case r.Panicked() && j.Message.Group != "": // A panic is no outage, so its group should not wait for hours.
-		settlement = worker.Nack(j.route.backoff().AfterPanic(r.Record.Retry.Attempt,
+		settlement = worker.Nack(j.route.backoff().DelayAfterPanic(r.Record.Retry.Attempt,
 			j.route.engine.Rules().MaxAttempts))
 	default:
-		settlement = worker.Nack(j.route.backoff().AfterFailure(r.Record.Retry.Attempt))
+		settlement = worker.Nack(j.route.backoff().DelayAfterFailure(r.Record.Retry.Attempt))
 	}
 	settlement.Attempts = op.Attempt()
 	return settlement
@@ -105,7 +105,7 @@ func (r *route) backoff() retrypolicy.Backoff {
 // With no lookup ahead, it doubles.
 func (r *route) unknownOutcomeNackDelay(rec store.Record) time.Duration {
 	if d := r.untilNextLookup(rec); d > 0 {
-		return retrypolicy.UntilLookup(d)
+		return retrypolicy.DelayUntilLookup(d)
 	}
 	return retrypolicy.DoublingDelay(r.unknownOutcomeAge(rec), r.tuning.PendingBackoff, r.tuning.MaxPendingBackoff)
 }
@@ -146,7 +146,7 @@ func (j *deliveryJob) sendOutbox(rec store.Record) (settlement queue.Settlement)
 	e.OutboxFailed = true
 	e.Err = errors.Join(e.Err, err)
 	switch waited := j.route.engine.Now().Sub(rec.EndedAt); {
-	case j.LostErr() != nil:
+	case j.OwnershipLostErr() != nil:
 		settlement.Disposition = queue.Abandoned
 	case errors.Is(err, dedupe.ErrNoResult):
 		settlement = deadLetterSettlement(deadletter.OutboxLost,
@@ -155,7 +155,7 @@ func (j *deliveryJob) sendOutbox(rec store.Record) (settlement queue.Settlement)
 		settlement = deadLetterSettlement(deadletter.OutboxUnsent,
 			"the operation completed, but its outbox messages cannot be sent")
 	default:
-		settlement = worker.Nack(retrypolicy.WhileOutboxUnsent(waited, cfg.Backoff, j.route.tuning.MaxPendingBackoff))
+		settlement = worker.Nack(retrypolicy.UnsentOutboxDelay(waited, cfg.Backoff, j.route.tuning.MaxPendingBackoff))
 	}
 	settlement.Attempts = rec.Retry.Attempt
 	j.route.log.WarnContext(ctx, unsentWarning,

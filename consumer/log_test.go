@@ -243,7 +243,7 @@ func TestLogGivesTheAdviceForADeadLetterOnce(t *testing.T) {
 // secretly is an abandoned record of the secret request.
 func (h *harness) secretly(mode store.RecoveryMode, attempt int) store.Record {
 	rec := h.abandoned(secretKey, mode, attempt)
-	req, err := dedupetest.EngineOf(h.NewConsumer().Dedupe()).NewRequest(rec.Key, []byte(workertest.SecretBody))
+	req, err := dedupetest.EngineOf(h.NewConsumer().Dedupe()).NewClaimRequest(rec.Key, []byte(workertest.SecretBody))
 	if err != nil {
 		h.T.Fatal(err)
 	}

@@ -147,7 +147,7 @@ func (h *harness) abandoned(id string, mode store.RecoveryMode, attempt int) sto
 
 func (h *harness) digest(id string) string {
 	h.T.Helper()
-	req, err := dedupetest.EngineOf(h.NewConsumer().Dedupe()).NewRequest(keyOf(id), []byte(`{"amount":1}`))
+	req, err := dedupetest.EngineOf(h.NewConsumer().Dedupe()).NewClaimRequest(keyOf(id), []byte(`{"amount":1}`))
 	if err != nil {
 		h.T.Fatal(err)
 	}
@@ -237,7 +237,7 @@ func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
 		other := h.NewConsumer() // another process: it meets this one in the store only
 		claimed := make(chan struct{})
 		go func() {
-			req, err := dedupetest.EngineOf(other.Dedupe()).NewRequest(keyOf("k"), []byte(`{"amount":1}`))
+			req, err := dedupetest.EngineOf(other.Dedupe()).NewClaimRequest(keyOf("k"), []byte(`{"amount":1}`))
 			if err != nil {
 				t.Error(err)
 			}

@@ -124,8 +124,8 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 		c, err := workertest.NewConsumer(operation, flakySource{queue.Source(), d},
 			flakyStore{records, d}, consumer.JSON(w.Handle), consumer.Config{
 				Recovery: dedupe.AtLeastOnce(), Workers: 4, DrainTimeout: 5 * time.Second,
-				Dedupe: dedupetest.WithTuning(dedupe.Config{MaxAttempts: 1000},
-					engine.Tuning{StopTimeout: workertest.LongStopTimeout}),
+				Dedupe: dedupetest.WithEngineTimeouts(dedupe.Config{MaxAttempts: 1000},
+					engine.Timeouts{StopTimeout: workertest.LongStopTimeout}),
 			})
 		if err != nil {
 			t.Fatal(err)
@@ -186,8 +186,8 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 		c, err := workertest.NewConsumer(operation, flakySource{queue.Source(), b.rng},
 			flakyStore{records, b.rng}, consumer.JSON(b.handle), consumer.Config{
 				Recovery: reconcile.Lookup(maxMoody, reconcile.Step("pay", b.lookup)), Workers: 4,
-				DrainTimeout: 5 * time.Second, Dedupe: dedupetest.WithTuning(
-					dedupe.Config{MaxAttempts: 1000, Sender: outbox.SendFunc(b.send)}, engine.Tuning{ScanSegments: 4}),
+				DrainTimeout: 5 * time.Second, Dedupe: dedupetest.WithEngineTimeouts(
+					dedupe.Config{MaxAttempts: 1000, Sender: outbox.SendFunc(b.send)}, engine.Timeouts{ScanSegments: 4}),
 				Advanced: consumer.Advanced{Reconciler: reconcile.Config{ScanInterval: 10 * time.Minute}},
 			})
 		if err != nil {

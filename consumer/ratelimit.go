@@ -43,11 +43,11 @@ func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
 	if reserved {
 		return worker.Postpone(wait), false
 	}
-	return worker.Nack(retrypolicy.WhileRateLimited(wait, j.Message.ReceiveCount)), false
+	return worker.Nack(retrypolicy.RateLimitedDelay(wait, j.Message.ReceiveCount)), false
 }
 
-// chargeKeyLimiter tells the limit of a claim that made a record, unless its reservation has counted it.
-func (j *deliveryJob) chargeKeyLimiter(rec *store.Record) {
+// chargeTenantLimiter tells the limit of a claim that made a record, unless its reservation has counted it.
+func (j *deliveryJob) chargeTenantLimiter(rec *store.Record) {
 	if keys := j.route.cfg.TenantLimiter; keys != nil && !j.Event.RateLimited &&
 		rec.CreatedAt.Equal(rec.Lease.ClaimedAt) {
 		keys.Consume(rec.Key.Tenant)

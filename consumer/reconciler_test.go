@@ -89,7 +89,7 @@ func TestRedeliveryTellsTheReconciler(t *testing.T) {
 		dead.Recovery.HandlerKind, dead.Recovery.ReconcileGroup = store.HandlerCall, h.Queue.Describe().Name
 		h.Store.Put(dead)
 		h.UseLookup(workertest.FixedLookup(true, nil))
-		dedupetest.Tuning(&h.Config.Dedupe).AttentionPollInterval = 24 * time.Hour
+		dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).AttentionPollInterval = 24 * time.Hour
 		h.Config.Reconciler.ScanInterval = reconcile.NeverScan
 		h.Queue.Send(message("k", `{"amount":1}`))
 		h.runFor(10*time.Minute, consumer.Call(func(context.Context, string, order) (string, error) {

@@ -101,7 +101,7 @@ type route struct {
 	cfg        Config // with its defaults, and without Routes
 	log        *slog.Logger
 	engine     *engine.Engine
-	tuning     engine.Tuning
+	tuning     engine.Timeouts
 	maxWorkers int // of its handlers; 0 means none
 
 	hasSucceeded atomic.Bool // Its handler has succeeded in this process.
@@ -139,13 +139,13 @@ func (r *route) buildEngine() error {
 	if err != nil {
 		return err
 	}
-	eng := engine.Of(client)
+	eng := engine.FromClient(client)
 	r.cfg.Dedupe.Lease = eng.Rules().Lease // with its default
-	r.tuning = eng.Tuning()
+	r.tuning = eng.Timeouts()
 	// A stop must not wait for the engine or the reconciler longer than for the handlers.
 	r.tuning.OutcomeTimeout = r.tuning.StopTimeout
 	r.tuning.LookupDrainTimeout = min(r.tuning.LookupDrainTimeout, r.cfg.DrainTimeout)
-	r.engine = eng.WithTuning(r.tuning)
+	r.engine = eng.WithTimeouts(r.tuning)
 	return nil
 }
 

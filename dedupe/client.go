@@ -51,7 +51,7 @@ func NewClient(records store.Store, cfg Config) (*Client, error) {
 	return engine.WrapOpaque[Client](eng), nil
 }
 
-func (c *Client) engine() *engine.Engine { return engine.Of(c) }
+func (c *Client) engine() *engine.Engine { return engine.FromClient(c) }
 
 // ValidateKey checks a key without a call to the store. The error wraps [ErrMissingKey] or [ErrMalformedKey].
 func (c *Client) ValidateKey(key Key) error { return c.engine().ValidateKey(key) }
@@ -69,7 +69,7 @@ func (c *Client) Load(ctx context.Context, key Key) (store.Record, error) {
 // The error wraps [ErrNotAllowed] unless the record is completed, or failed with a result. It wraps [ErrMisconfigured]
 // if [Config].Results cannot decode the result. After any other error, a later call may succeed.
 func (c *Client) Result(ctx context.Context, rec store.Record) (Result, error) {
-	return c.engine().Result(ctx, rec)
+	return c.engine().ReplayResult(ctx, rec)
 }
 
 // Config holds the settings of a [Client]. A zero value means the default.
@@ -159,7 +159,7 @@ type Config struct {
 	// Raise it if your clocks are not synchronized. Default 5 s. It must be at least 2 s.
 	MaxClockSkew time.Duration
 
-	tuning engine.Tuning
+	tuning engine.Timeouts
 }
 
 // A ResultStorage is the value for [Config].Results. Make it with results.New.
@@ -199,7 +199,7 @@ func (c Config) engineConfig() engine.Config {
 		ReconcileGroup: c.ReconcileGroup, Transactional: c.Transactional, Fingerprint: c.Fingerprint,
 		KeyCharacters: c.KeyCharacters, MaxResultBytes: c.MaxResultBytes, ReplayHeaders: c.ReplayHeaders,
 		Results: engine.ResultStorageOf(c.Results),
-		Sender:  c.Sender, Trace: c.Trace, Tuning: c.tuning.WithDefaults(c.Lease),
+		Sender:  c.Sender, Trace: c.Trace, Timeouts: c.tuning.WithDefaults(c.Lease),
 		Logger: c.Logger, RedactErrors: c.RedactErrors, LogRawKeys: c.LogRawKeys,
 	}
 	if observe := c.Observe; observe != nil {

@@ -357,7 +357,7 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 				"resolve": second(triage.ResolveOutcome(ctx, client, old, "bob", "looked yesterday",
 					store.StateRetryable,
 					nil)),
-				"override": second(triage.ApplyOverride(ctx, client, old, rules.Override{
+				"override": second(triage.ApplyOverride(ctx, client, old, rules.OperatorOverride{
 					Action: rules.ActionAllowRetry, Operator: "bob", Reason: "old", Resend: "bob",
 				})),
 			} {

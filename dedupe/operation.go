@@ -23,7 +23,7 @@ func (op *Operation) Key() Key { return op.engine().Key() }
 func (op *Operation) Attempt() int { return op.engine().Attempt() }
 
 // Fence rises with every claim of the key. A downstream system can stop a stale worker by rejecting lower fences.
-func (op *Operation) Fence() int64 { return op.engine().Fence() }
+func (op *Operation) Fence() int64 { return op.engine().FencingToken() }
 
 // OnRejected decides what happens if the store rejects one of the application's writes in the completion's transaction.
 // f gets an error that wraps [store.ErrRejected]. It returns the error that counts as the handler's, such as
@@ -31,7 +31,7 @@ func (op *Operation) Fence() int64 { return op.engine().Fence() }
 //
 // Without f, or if f returns nil, the rejection is a plain error, and [AtLeastOnce] retries the operation.
 // If an existing item should count as success, use a write without a condition.
-func (op *Operation) OnRejected(f func(err error) error) { op.engine().OnRejected(f) }
+func (op *Operation) OnRejected(f func(err error) error) { op.engine().OnTxRejected(f) }
 
 // CompleteWith makes the completion part of a transaction. It is for stores: handlers call dynamo.Tx or
 // postgres.Tx. Inside a [Step] it returns an error.
@@ -39,7 +39,7 @@ func (op *Operation) OnRejected(f func(err error) error) { op.engine().OnRejecte
 // It calls join at once, under a lock, so join must not use op. join gets the client's store and the transaction
 // so far (nil at first), and returns the transaction to use. If the handler fails, the transaction is discarded.
 func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (store.Transaction, error)) error {
-	return op.engine().CompleteWith(join)
+	return op.engine().CompleteInTx(join)
 }
 
 // Step performs one effect of an operation, such as a transfer, and stores the id that it returns.

@@ -148,7 +148,7 @@ func TestStatusAfterAnAllowedRetryIsDeclined(t *testing.T) {
 		forEachHarness(t, func(t *testing.T, w *harness) {
 			w.faults["pay"] = []string{first, "decline"}
 			_, _ = w.deliver(w.steps("pay"))
-			err := w.decide(rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: "ann"})
+			err := w.decide(rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: "ann"})
 			if err != nil {
 				t.Fatal(err)
 			}

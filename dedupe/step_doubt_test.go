@@ -212,7 +212,7 @@ func TestOperatorAllowsARetryOfAStepWhoseKeyIsForgotten(t *testing.T) {
 				NewOwner: "ann",
 			}
 			if i%2 == 1 {
-				ev = rules.Override{
+				ev = rules.OperatorOverride{
 					Action: rules.ActionAllowRetry, Operator: "ann", Reason: "not there", NewOwner: "ann",
 				}
 			}

@@ -13,7 +13,7 @@ func capabilityCases() []contractCase {
 		},
 		{"check", "Check finds nothing wrong with a queue that works, and takes no message", testCheckConsumesNothing},
 		{"last poll", "LastPoll is when the broker last responded, even with no message", testLastPoll},
-		{"window", "a recommended Window is positive, and needs no broker", testDefaultWindow},
+		{"window", "a recommended Window is positive, and needs no broker", testDefaultDedupeWindow},
 		{"abandon", "a message that was abandoned is not lost", testAbandonLosesNothing},
 	}
 }
@@ -72,7 +72,7 @@ func testLastPoll(t *caseRunner) {
 	}
 }
 
-func testDefaultWindow(t *caseRunner) {
+func testDefaultDedupeWindow(t *caseRunner) {
 	got := t.newWorker().Describe().Window
 	t.skipUnless(got != 0, "the source recommends no window")
 	if got < 0 {

@@ -175,7 +175,7 @@ func visibilityCases() []contractCase {
 		{"nack long", "a delay may exceed the visibility timeout", testNackLongDelay},
 		{"due first", "nacked messages return in the order in which they are due", testEarliestDueRedeliveredFirst},
 		{"nack wakes", "a nack wakes a worker that waits", testNackWakesReceive},
-		{"extend", "Extend hides a message for another visibility timeout", testExtendHides},
+		{"extend", "Extend hides a message for another visibility timeout", testExtendKeepsInvisible},
 		{"visibility", "VisibilityTimeout says for how long a message stays hidden", testVisibilityTimeout},
 	}
 }
@@ -254,7 +254,7 @@ func testNackWakesReceive(t *caseRunner) {
 	other.ack(again...)
 }
 
-func testExtendHides(t *caseRunner) {
+func testExtendKeepsInvisible(t *caseRunner) {
 	w, other := t.newCompetingWorkers()
 	w.skipUnlessCanExtend()
 	t.send("body")

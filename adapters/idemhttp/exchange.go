@@ -53,7 +53,7 @@ func (pr *protectedRequest) serve(ctx context.Context) *problemResponse {
 	if p != nil {
 		return p
 	}
-	claiming, cancel := context.WithTimeout(ctx, pr.cfg.DuplicateWait+pr.engine.Tuning().MiddlewareTimeout)
+	claiming, cancel := context.WithTimeout(ctx, pr.cfg.DuplicateWait+pr.engine.Timeouts().MiddlewareTimeout)
 	defer cancel()
 	req, handler, err := pr.prepare(claiming, pr, body)
 	if err != nil {
@@ -62,7 +62,7 @@ func (pr *protectedRequest) serve(ctx context.Context) *problemResponse {
 	req.CreatedAt = pr.createdAt
 	claim, err := pr.engine.ClaimWithWait(claiming, req, pr.cfg.DuplicateWait)
 	if err == nil && pr.engine.LookupIfDue(ctx, &claim) { // A provider may need longer than the store.
-		again, cancel := context.WithTimeout(ctx, pr.cfg.DuplicateWait+pr.engine.Tuning().MiddlewareTimeout)
+		again, cancel := context.WithTimeout(ctx, pr.cfg.DuplicateWait+pr.engine.Timeouts().MiddlewareTimeout)
 		defer cancel()
 		claim, err = pr.engine.ClaimWithWait(again, req, pr.cfg.DuplicateWait)
 	}
@@ -113,10 +113,10 @@ func (pr *protectedRequest) replay(ctx context.Context, rec store.Record) *probl
 	}
 	var res dedupe.Result
 	if rec.Result != nil {
-		ctx, cancel := context.WithTimeout(ctx, pr.engine.Tuning().MiddlewareTimeout)
+		ctx, cancel := context.WithTimeout(ctx, pr.engine.Timeouts().MiddlewareTimeout)
 		defer cancel()
 		var err error
-		if res, err = pr.engine.Result(ctx, rec); err != nil {
+		if res, err = pr.engine.ReplayResult(ctx, rec); err != nil {
 			return pr.storeErrorProblem(ctx, err)
 		}
 	}
@@ -163,7 +163,7 @@ func (pr *protectedRequest) writeResult(w http.ResponseWriter, res dedupe.Result
 // sendOutbox withholds success until the outbox messages are sent, because the client's retry sends them again.
 // If a running relay will send them, the client need not retry.
 func (pr *protectedRequest) sendOutbox(ctx context.Context, rec store.Record, replayed bool) *problemResponse {
-	ctx, cancel := context.WithTimeout(ctx, pr.engine.Tuning().MiddlewareTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pr.engine.Timeouts().MiddlewareTimeout)
 	defer cancel()
 	if _, err := pr.engine.SendOutbox(ctx, rec, replayed); err != nil {
 		pr.logError(ctx, "the operation completed, but its outbox messages could not be sent", "err", err)
@@ -201,7 +201,7 @@ func (pr *protectedRequest) runClaimed(
 ) *problemResponse {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	op.SetStepWriteTimeout(pr.engine.Tuning().MiddlewareTimeout)
+	op.SetStepWriteTimeout(pr.engine.Timeouts().MiddlewareTimeout)
 	var res dedupe.Result
 	r := op.Run(running, func(ctx context.Context, op *engine.Operation) (_ dedupe.Result, err error) {
 		defer stop() // This starts the OutcomeTimeout. Otherwise the request would last as long as a store's outage.

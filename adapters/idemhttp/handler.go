@@ -52,7 +52,7 @@ func (m *Middleware) Once(operation string, recovery dedupe.Recovery, h http.Han
 		if err != nil && m.cfg.Webhook == nil {
 			// The body is not JSON. Its digest joins the method, which holds no space and survives a 307.
 			method := fmt.Sprintf("%s %x", x.r.Method, bodyDigest(x.r.Header.Get("Content-Type"), body))
-			req, err = m.engine.NewHTTPRequest(x.key, method, canonicalRequestURI(x.r.URL), nil)
+			req, err = m.engine.NewHTTPClaimRequest(x.key, method, canonicalRequestURI(x.r.URL), nil)
 		}
 		return req, func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
 			return x.callHandler(ctx, engine.WrapOpaque[dedupe.Operation](op), h, body)
@@ -188,7 +188,7 @@ func JSON[T, R any](
 	}
 	rt := e.newRoute(operation, recovery, status)
 	decode := jsonvalue.BodyDecodeFunc[T]()
-	labelsOf := engine.LabelsFunc[T]()
+	labelsOf := engine.LabelsMethodOf[T]()
 	rt.prepare = func(ctx context.Context, x *protectedRequest, body []byte) (engine.ClaimRequest, engine.Handler,
 		error,
 	) {

@@ -82,7 +82,7 @@ func New(store store.Store, cfg Config) (*Middleware, error) {
 	if err = errors.Join(append(problems, cfg.Webhook.validate(), err)...); err != nil {
 		return nil, fmt.Errorf("idemhttp: invalid config: %w", err)
 	}
-	return &Middleware{cfg: cfg, engine: engine.Of(client)}, nil
+	return &Middleware{cfg: cfg, engine: engine.FromClient(client)}, nil
 }
 
 // Dedupe returns the middleware's dedupe client, for a reconciler or an operator.

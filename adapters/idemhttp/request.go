@@ -27,9 +27,9 @@ const (
 	headerCreatedAt = "Operation-Created-At"
 )
 
-// rejectAlways200Protocols rejects protocols that return 200 to everything.
+// rejectGRPCAndGraphQL rejects protocols that return 200 to everything.
 // Their errors would be recorded as successes.
-func rejectAlways200Protocols(r *http.Request) *problemResponse {
+func rejectGRPCAndGraphQL(r *http.Request) *problemResponse {
 	kind := strings.ToLower(r.Header.Get("Content-Type"))
 	for _, prefix := range [...]string{"application/grpc", "application/connect+", "application/graphql"} {
 		if strings.HasPrefix(kind, prefix) {
@@ -42,7 +42,7 @@ func rejectAlways200Protocols(r *http.Request) *problemResponse {
 
 // readKeyAndBody returns the body of a request that has a valid key.
 func (pr *protectedRequest) readKeyAndBody(ctx context.Context) ([]byte, *problemResponse) {
-	if p := rejectAlways200Protocols(pr.r); p != nil {
+	if p := rejectGRPCAndGraphQL(pr.r); p != nil {
 		return nil, p
 	}
 	if pr.cfg.Webhook != nil {
@@ -243,5 +243,5 @@ func (pr *protectedRequest) buildClaimRequest(body []byte) (engine.ClaimRequest,
 	if pr.cfg.Webhook != nil {
 		return pr.buildWebhookClaimRequest(body)
 	}
-	return pr.engine.NewHTTPRequest(pr.key, pr.r.Method, canonicalRequestURI(pr.r.URL), body)
+	return pr.engine.NewHTTPClaimRequest(pr.key, pr.r.Method, canonicalRequestURI(pr.r.URL), body)
 }

@@ -120,7 +120,7 @@ func TestRequestDoesNotWaitALeaseForTheWriteOfAStep(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, memstore.New(), func(c *idemhttp.Config) {
-			dedupetest.Tuning(&c.Dedupe).MiddlewareTimeout = 10 * time.Second
+			dedupetest.EngineTimeoutsOf(&c.Dedupe).MiddlewareTimeout = 10 * time.Second
 		})
 		cut := func(http.ResponseWriter, *http.Request) { h.StoreDown.Store(true) }
 		restore := func(http.ResponseWriter, *http.Request) { h.StoreDown.Store(false) }
@@ -138,7 +138,7 @@ func TestRetryLooksUpOnceMaxLatencyHasPassed(t *testing.T) {
 	for _, found := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHarness(t, memstore.New(), func(c *idemhttp.Config) {
-				dedupetest.Tuning(&c.Dedupe).MiddlewareTimeout, c.Dedupe.Lease = 0, time.Minute
+				dedupetest.EngineTimeoutsOf(&c.Dedupe).MiddlewareTimeout, c.Dedupe.Lease = 0, time.Minute
 			})
 			lookups := 0
 			find := func(ctx context.Context, _ reconcile.Query) (string, bool, error) {

@@ -157,7 +157,7 @@ func (pr *protectedRequest) buildWebhookClaimRequest(body []byte) (engine.ClaimR
 	if err != nil {
 		return engine.ClaimRequest{}, err
 	}
-	req, err := pr.engine.NewHTTPRequest(pr.key, "", "", compared)
+	req, err := pr.engine.NewHTTPClaimRequest(pr.key, "", "", compared)
 	req.KeyEncoded = true
 	return req, err
 }

@@ -112,7 +112,7 @@ func (s *Source) pendingCommits(parts []*assignedPartition, last bool) (all []pa
 // It makes the request itself, because the client's own commit would wait for a running rebalance.
 func (s *Source) sendCommit(ctx context.Context, all []partitionCommit) (tooLarge []*assignedPartition) {
 	for some := range slices.Chunk(all, maxPartitionsPerCommit) {
-		results, err := s.commitUnlessRecreated(ctx, some)
+		results, err := s.commitUnlessTopicRecreated(ctx, some)
 		for _, x := range some {
 			result, ok := results[x.part.topicPartition]
 			if !ok {
@@ -167,10 +167,10 @@ func isBenignCommitError(err error) bool {
 	return false
 }
 
-// commitUnlessRecreated commits only to the topics that were read.
+// commitUnlessTopicRecreated commits only to the topics that were read.
 // Before Kafka 4.2 a commit goes by name, so a recreated topic would get the old position, and its first records would
 // never run. With those brokers it checks the topic's id first.
-func (s *Source) commitUnlessRecreated(ctx context.Context, all []partitionCommit) (map[topicPartition]error, error) {
+func (s *Source) commitUnlessTopicRecreated(ctx context.Context, all []partitionCommit) (map[topicPartition]error, error) {
 	results := map[topicPartition]error{}
 	if !s.commitsByTopicID.Load() || slices.ContainsFunc(all, s.lacksTopicID) {
 		now, err := s.fetchMetadata(ctx)
@@ -194,7 +194,7 @@ func (s *Source) commitUnlessRecreated(ctx context.Context, all []partitionCommi
 		return results, err
 	}
 	s.commitsByTopicID.Store(resp.Version >= topicIDCommitVersion)
-	maps.Copy(results, s.commitResults(resp))
+	maps.Copy(results, s.parseCommitResponse(resp))
 	return results, nil
 }
 
@@ -265,8 +265,8 @@ func groupInstanceID(client *kgo.Client) *string {
 	return nil
 }
 
-// commitResults returns each partition's result. Newer brokers name topics only by id.
-func (s *Source) commitResults(resp *kmsg.OffsetCommitResponse) map[topicPartition]error {
+// parseCommitResponse returns each partition's result. Newer brokers name topics only by id.
+func (s *Source) parseCommitResponse(resp *kmsg.OffsetCommitResponse) map[topicPartition]error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := map[topicPartition]error{}

@@ -39,7 +39,7 @@ func (s *Source) deadLetter(
 	if r.isUnreadableBatch() {
 		s.skipUnreadableBatch(r)
 	}
-	s.finishForwarded(r)
+	s.markForwardedRecordDone(r)
 	return nil
 }
 
@@ -54,8 +54,8 @@ func appendDeadLetterHeaders(all []kgo.RecordHeader, settlement queue.Settlement
 func (s *Source) deadLetterStub(
 	r *recordDelivery, settlement queue.Settlement, key []byte, headers []kgo.RecordHeader,
 ) *kgo.Record {
-	rest := &recordData{offset: r.offset, timestamp: r.sentAt(), key: key, headers: headers}
-	stub := s.copyWithOriginHeaders(&recordDelivery{recordData: rest, part: r.part}, s.cfg.DeadLetter)
+	rest := &recordCopy{offset: r.offset, timestamp: r.sentAt(), key: key, headers: headers}
+	stub := s.copyWithOriginHeaders(&recordDelivery{recordCopy: rest, part: r.part}, s.cfg.DeadLetter)
 	stub.Headers = appendHeader(stub.Headers, deadletter.AttributeStub, strconv.Itoa(len(r.value)))
 	stub.Headers = appendDeadLetterHeaders(stub.Headers, settlement)
 	return stub
@@ -73,9 +73,9 @@ func (s *Source) checkStillHeld(r *recordDelivery) error {
 	return nil
 }
 
-// finishForwarded finishes a record that has a copy.
+// markForwardedRecordDone finishes a record that has a copy.
 // If its partition was revoked meanwhile, the next owner may copy it again.
-func (s *Source) finishForwarded(r *recordDelivery) {
+func (s *Source) markForwardedRecordDone(r *recordDelivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.state == stateInFlight {
@@ -112,7 +112,7 @@ func appendHeader(all []kgo.RecordHeader, name, value string) []kgo.RecordHeader
 // forwardingHeaders holds what the Claimonce- headers say about a record that a worker has forwarded: to the
 // dead-letter topic, to the Retry topic, or back to its own. Any producer can forge them. Handlers never see them.
 type forwardingHeaders struct {
-	dlqmeta.PriorAttributes
+	dlqmeta.EarlierCopyAttributes
 
 	original []kgo.RecordHeader // the producer's headers
 	source   string             // where the record was, as in refunds/3/1042
@@ -179,11 +179,11 @@ func (f *forwardingHeaders) markInvalidTime(h kgo.RecordHeader) {
 }
 
 // originalHeaders returns the producer's headers.
-func (d *recordData) originalHeaders() []kgo.RecordHeader {
-	if d.forwarded != nil {
-		return d.forwarded.original
+func (c *recordCopy) originalHeaders() []kgo.RecordHeader {
+	if c.forwarded != nil {
+		return c.forwarded.original
 	}
-	return d.headers
+	return c.headers
 }
 
 // DeadLetterAttributes gives [deadletter.Read] our headers, which the message lacks.
@@ -201,17 +201,17 @@ func (r *recordDelivery) DeadLetterAttributes() (ours []queue.Attribute) {
 }
 
 // sentAt returns when the record was first sent.
-func (d *recordData) sentAt() time.Time {
-	if d.forwarded != nil && !d.forwarded.SentAt.IsZero() {
-		return d.forwarded.SentAt
+func (c *recordCopy) sentAt() time.Time {
+	if c.forwarded != nil && !c.forwarded.SentAt.IsZero() {
+		return c.forwarded.SentAt
 	}
-	return d.timestamp
+	return c.timestamp
 }
 
 // OriginalTopic returns the topic that a dead letter came from, or "" if its headers do not say.
 // The source must consume a dead-letter topic. In any other topic, a producer could have forged the header.
 func (s *Source) OriginalTopic(m *queue.Message) string {
-	r, err := s.recordOf("read", m)
+	r, err := s.deliveryOf("read", m)
 	if err != nil || r.forwarded == nil {
 		return ""
 	}
@@ -233,7 +233,7 @@ func (s *Source) OriginalTopic(m *queue.Message) string {
 // Check the error of [Source.Close]: it tells you if a dead letter was sent, but is missing from the commit.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, formerNames ...string) error {
 	const what = "redrive"
-	r, err := s.recordOf(what, m)
+	r, err := s.deliveryOf(what, m)
 	if err != nil {
 		return err
 	}
@@ -262,6 +262,6 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 		return s.wrapError("redrive to the topic "+topic, err)
 	}
 	s.trackRedrive(r)
-	s.finishForwarded(r)
+	s.markForwardedRecordDone(r)
 	return nil
 }

@@ -32,7 +32,7 @@ func (s *Source) MemberID() string {
 func CopyOf(r *kgo.Record, group, topic string) *kgo.Record {
 	s := &Source{cfg: Config{Group: group}}
 	from := &assignedPartition{topicPartition: topicPartition{r.Topic, r.Partition}}
-	return s.copyWithOriginHeaders(&recordDelivery{recordData: newRecordData(r), part: from}, topic)
+	return s.copyWithOriginHeaders(&recordDelivery{recordCopy: newRecordData(r), part: from}, topic)
 }
 
 func ReadBack(r *kgo.Record) (original []kgo.RecordHeader, source string, sent time.Time, fault error) {

@@ -13,8 +13,8 @@ const readCommitted int8 = 1
 // maxTransactionAge is the default of the broker's transaction.max.timeout.ms. An older transaction probably hangs.
 const maxTransactionAge = 15 * time.Minute
 
-// An openTransaction keeps the source from reading past its first offset.
-type openTransaction struct {
+// An openProducerTransaction keeps the source from reading past its first offset.
+type openProducerTransaction struct {
 	offset int64
 	since  time.Time
 	logged bool
@@ -50,9 +50,9 @@ func (s *Source) setEndOffset(p *assignedPartition, readable, written int64) {
 	p.endOffset = readable
 	switch t := &p.transaction; {
 	case readable >= written:
-		*t = openTransaction{}
+		*t = openProducerTransaction{}
 	case t.since.IsZero() || t.offset != readable:
-		*t = openTransaction{offset: readable, since: time.Now()}
+		*t = openProducerTransaction{offset: readable, since: time.Now()}
 	case time.Since(t.since) > maxTransactionAge:
 		p.endOffset = written
 		if !t.logged {

@@ -16,7 +16,7 @@ import (
 // A recordDelivery is one delivery of a Kafka record, and its message's receipt. The content never changes, and the
 // source's mutex guards the rest. A nack makes a new record, so late calls about the old delivery fail.
 type recordDelivery struct {
-	*recordData
+	*recordCopy
 
 	part  *assignedPartition
 	lane  *orderedLane // nil: it waits for nothing
@@ -35,8 +35,8 @@ const (
 	stateNacked
 )
 
-// recordData is a copy of a Kafka record. Keeping the original would pin the whole fetch response in memory.
-type recordData struct {
+// recordCopy is a copy of a Kafka record. Keeping the original would pin the whole fetch response in memory.
+type recordCopy struct {
 	offset     int64
 	epoch      int32
 	isControl  bool // It ends a transaction, and is no message.
@@ -53,12 +53,12 @@ const (
 	headerOverheadBytes = 40
 )
 
-func newRecordData(r *kgo.Record) *recordData {
+func newRecordData(r *kgo.Record) *recordCopy {
 	n := len(r.Key) + len(r.Value)
 	for _, h := range r.Headers {
 		n += len(h.Key) + len(h.Value)
 	}
-	c := &recordData{
+	c := &recordCopy{
 		offset: r.Offset, epoch: r.LeaderEpoch, size: n + recordOverheadBytes + headerOverheadBytes*len(r.Headers),
 	}
 	c.isControl = r.Attrs.IsControl()
@@ -115,7 +115,7 @@ func (r *recordDelivery) location() string {
 }
 
 // isTombstone reports whether the record says that its key was deleted. An empty value is not a null one.
-func (d *recordData) isTombstone() bool { return d.key != nil && d.value == nil }
+func (c *recordCopy) isTombstone() bool { return c.key != nil && c.value == nil }
 
 const tombstoneHint = "it is a tombstone: set SkipTombstones in kafka.Config, or handle it as docs/kafka.md shows"
 

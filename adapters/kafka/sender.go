@@ -187,7 +187,7 @@ func (s *Sender) Send(ctx context.Context, d store.OutboxBatch) error {
 	if err != nil {
 		return safecall.MarkLoggable(err)
 	}
-	lines := groupIntoLanes(all)
+	lines := groupByTopicAndKey(all)
 	errs := make([]error, len(lines))
 	var tasks sync.WaitGroup
 	for i, line := range lines {
@@ -197,8 +197,8 @@ func (s *Sender) Send(ctx context.Context, d store.OutboxBatch) error {
 	return safecall.MarkLoggable(errors.Join(errs...))
 }
 
-// groupIntoLanes groups records by topic and key, keeping their order.
-func groupIntoLanes(all []*kgo.Record) (lines [][]*kgo.Record) {
+// groupByTopicAndKey groups records by topic and key, keeping their order.
+func groupByTopicAndKey(all []*kgo.Record) (lines [][]*kgo.Record) {
 	type name struct{ topic, key string }
 	at := map[name]int{}
 	for _, r := range all {

@@ -72,7 +72,7 @@ func (s *Source) admitUnreadableBatch(batch *kgo.ErrDecompressTooLarge) {
 	if p.tracker != nil {
 		p.tracker.UnmarkDone(first) // An earlier owner may have finished the first record, but not the others.
 	}
-	s.admitRecord(p, &recordData{
+	s.admitRecord(p, &recordCopy{
 		offset: first, epoch: batch.Epoch, size: recordOverheadBytes,
 		forwarded: &forwardingHeaders{
 			decodeErr: decodeErr,
@@ -83,7 +83,7 @@ func (s *Source) admitUnreadableBatch(batch *kgo.ErrDecompressTooLarge) {
 }
 
 // isUnreadableBatch reports whether the record stands for an unreadable batch.
-func (d *recordData) isUnreadableBatch() bool { return d.forwarded != nil && d.forwarded.batchEnd > 0 }
+func (c *recordCopy) isUnreadableBatch() bool { return c.forwarded != nil && c.forwarded.batchEnd > 0 }
 
 // skipUnreadableBatch reads on behind an unreadable batch.
 // Its stub must be written first, or a crash could hide the loss.

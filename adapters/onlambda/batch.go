@@ -152,15 +152,15 @@ func (m *messagesLeft) Error() string {
 // https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html
 const maxConcurrentCalls = 1000
 
-// A messageAdoptingSource is sqs.Source, or a wrapper that embeds it.
-type messageAdoptingSource interface {
+// A lambdaCapableSource is sqs.Source, or a wrapper that embeds it.
+type lambdaCapableSource interface {
 	queue.Source
 	Adopt(ctx context.Context, queueARN string, received []types.Message) ([]*queue.Message, error)
 }
 
 // An invocationDeadlineSource makes calls that end within their invocation.
 type invocationDeadlineSource struct {
-	messageAdoptingSource
+	lambdaCapableSource
 
 	semaphore chan struct{}
 }
@@ -193,7 +193,7 @@ func (s invocationDeadlineSource) Extend(ctx context.Context, m *queue.Message) 
 		if err := context.Cause(ctx); err != nil {
 			return err
 		}
-		return s.messageAdoptingSource.Extend(limited, m)
+		return s.lambdaCapableSource.Extend(limited, m)
 	})
 }
 
@@ -202,13 +202,13 @@ func (s invocationDeadlineSource) Settle(
 	ctx context.Context, m *queue.Message, settlement queue.Settlement,
 ) (moved bool, err error) {
 	if settlement.Disposition == queue.Abandoned { // It makes no call, and may come after the time for calls.
-		return s.messageAdoptingSource.Settle(ctx, m, settlement)
+		return s.lambdaCapableSource.Settle(ctx, m, settlement)
 	}
 	if settlement.Disposition == queue.Acked {
 		settlement = queue.Settlement{Disposition: queue.Acked}
 	}
 	err = s.callWithDeadline(ctx, func(ctx context.Context) (err error) {
-		moved, err = s.messageAdoptingSource.Settle(ctx, m, settlement)
+		moved, err = s.lambdaCapableSource.Settle(ctx, m, settlement)
 		return err
 	})
 	return moved, err

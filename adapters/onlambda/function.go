@@ -83,7 +83,7 @@ func Reconcile(cfg consumer.Config, flush ...func(context.Context) error) func(c
 //   - An invocation returns before its timeout, whichever call hangs.
 //   - Nothing of an invocation is left for Lambda to freeze. If something still runs, the process ends instead.
 type lambdaHandler struct {
-	source     messageAdoptingSource
+	source     lambdaCapableSource
 	consumer   *consumer.Consumer
 	configErr  error // why no invocation can work
 	flushFuncs []func(context.Context) error
@@ -95,7 +95,7 @@ func newLambdaHandler(cfg consumer.Config, flush []func(context.Context) error) 
 	f := &lambdaHandler{
 		flushFuncs: flush, metrics: newCloudWatchEmitter(&cfg), leakGuard: leakedHandlerGuard{exit: exitNow},
 	}
-	adopts, ok := cfg.Source.(messageAdoptingSource)
+	adopts, ok := cfg.Source.(lambdaCapableSource)
 	if !ok {
 		f.configErr = fmt.Errorf("onlambda: %w: Source is %T; use sqs.Queue(url), "+
 			"or a wrapper that embeds *sqs.Source in place of queue.Source", queue.ErrMisconfigured, cfg.Source)

@@ -175,7 +175,7 @@ const packedAttributesField = "Attributes"
 
 // parsedDeadLetterAttributes holds the producer's attributes, and the values that dead-lettering added.
 type parsedDeadLetterAttributes struct {
-	dlqmeta.PriorAttributes
+	dlqmeta.EarlierCopyAttributes
 
 	values     map[string]types.MessageAttributeValue
 	packedName string // the name of the attribute that was packed, if any

@@ -170,7 +170,7 @@ func (s *Source) untrackDelivery(ds ...*delivery) {
 	s.held = slices.DeleteFunc(s.held, func(d *delivery) bool { return slices.Contains(ds, d) })
 }
 
-func (s *Source) untrackDeliveries() []*delivery {
+func (s *Source) untrackAllDeliveries() []*delivery {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.trackDeliveriesLocked(nil)
@@ -262,13 +262,13 @@ func (s *Source) Adopt(ctx context.Context, queueARN string, received []types.Me
 			stale = append(stale, v)
 		}
 	}
-	s.extendAdoptedVisibility(ctx, stale)
+	s.extendLambdaMessages(ctx, stale)
 	return msgs, nil
 }
 
-// extendAdoptedVisibility revokes the messages whose handles SQS rejects. A standard queue may accept the handle of a
+// extendLambdaMessages revokes the messages whose handles SQS rejects. A standard queue may accept the handle of a
 // message that somebody else has now. The record protects that message, as it does after any other error.
-func (s *Source) extendAdoptedVisibility(ctx context.Context, msgs []*queue.Message) {
+func (s *Source) extendLambdaMessages(ctx context.Context, msgs []*queue.Message) {
 	revoked := make(chan struct{})
 	close(revoked)
 	for part := range slices.Chunk(msgs, maxConcurrentExtends) {

@@ -101,7 +101,7 @@ func serverClient(t *testing.T) *sqs.Client {
 		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: name an SQS server, for example http://127.0.0.1:4566")
 	}
 	return sqs.New(sqs.Options{
-		Region: "us-east-1", BaseEndpoint: aws.String(endpoint), HTTPClient: awsclient.WrapHTTP(nil),
+		Region: "us-east-1", BaseEndpoint: aws.String(endpoint), HTTPClient: awsclient.NewBufferingHTTPClient(nil),
 		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 }

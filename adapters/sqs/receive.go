@@ -36,7 +36,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 	if err != nil {
 		return nil, err
 	}
-	s.markLeftoverPolls()
+	s.markPollsOfEarlierReceives()
 	for ask := limit; ctx.Err() == nil; {
 		s.startPolls(ctx, ask, visibility)
 		select {
@@ -58,8 +58,8 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 	return nil, fmt.Errorf("sqs: receive from %s: %w", queueNameOf(s.url), ctx.Err())
 }
 
-// markLeftoverPolls marks the polls that earlier calls of Receive have left running.
-func (s *Source) markLeftoverPolls() {
+// markPollsOfEarlierReceives marks the polls that earlier calls of Receive have left running.
+func (s *Source) markPollsOfEarlierReceives() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, call := range s.polls {
@@ -161,8 +161,8 @@ func (s *Source) startPollLocked(ctx context.Context, call *receiveCall) {
 	s.tasks.Go(func() { s.runPoll(ctx, call) })
 }
 
-// prefetching is [queue.Capabilities].Prefetching.
-func (s *Source) prefetching() (n int) {
+// prefetchCount is [queue.Capabilities].Prefetching.
+func (s *Source) prefetchCount() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, call := range s.polls {
@@ -276,7 +276,7 @@ func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	limit := s.Describe().MaxReceives
 	for _, d := range ds {
 		used, _ := strconv.Atoi(d.systemAttributes[string(types.MessageSystemAttributeNameApproximateReceiveCount)])
-		delay = max(delay, retrypolicy.ReceiveBudget{Used: used, Limit: limit}.AfterRequeue())
+		delay = max(delay, retrypolicy.ReceiveBudget{Used: used, Limit: limit}.StopOrPauseDelay())
 	}
 	return delay
 }

@@ -134,7 +134,7 @@ func (s *Sender) setClient(client *sqs.Client) {
 
 // Describe implements [store.Sender]. The sender logs to [slog.Default] until it inherits a consumer's logger.
 func (s *Sender) Describe() store.SenderCapabilities {
-	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup, InheritLogger: lazylog.BindFunc(s.log)}
+	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup, InheritLogger: lazylog.SetTargetFunc(s.log)}
 }
 
 // CheckAtStartup verifies the SDK's environment. A missing queue shows only with its first message.
@@ -240,7 +240,7 @@ func splitIntoBatches(entries []outboxBatchEntry) (all [][]outboxBatchEntry) {
 func (s *Sender) sendBatch(ctx context.Context, queue string, entries []outboxBatchEntry) []error {
 	errs := make([]error, len(entries))
 	report := func(i int, err error) { errs[i] = s.wrapError(queue, err) }
-	retryEntries(ctx, s.log.With("queue", queueNameOf(queue)), make([]string, len(entries)), report,
+	sendBatchWithRetries(ctx, s.log.With("queue", queueNameOf(queue)), make([]string, len(entries)), report,
 		func(ctx context.Context, open []int) (batchResult, error) {
 			in := &sqs.SendMessageBatchInput{QueueUrl: &queue}
 			for p, i := range open {

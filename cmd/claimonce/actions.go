@@ -173,7 +173,7 @@ func (a *app) newTerminateCmd() *cobra.Command {
 	}
 	d := a.newDecideCmd(cmd, triage.ActionTerminate)
 	d.addKeysFlags()
-	d.addExhaustedFlags()
+	d.addExhaustedFilterFlags()
 	f := cmd.Flags()
 	f.BoolVar(&d.decision.Verified, "verified", false, "the provider shows no effect beyond the completed steps")
 	f.BoolVar(&d.allowMissingRecord, "queued", false,

@@ -27,7 +27,7 @@ import (
 //
 // Invariants:
 //   - While a command runs, stdout and stderr escape control characters, because keys and errors are untrusted.
-//   - The client is read-only until openAuditTrail, which a command calls only after confirmation: --apply,
+//   - The client is read-only until enableAuditedWrites, which a command calls only after confirmation: --apply,
 //     --yes or --decide.
 type app struct {
 	databaseBackend
@@ -82,7 +82,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 			cleanup()
 		}
 	}()
-	return a.reportExit(ctx, root.ExecuteContext(ctx))
+	return a.printErrorForExit(ctx, root.ExecuteContext(ctx))
 }
 
 // logger returns the logger for warnings beside a command's output.
@@ -138,12 +138,12 @@ Exit codes:
 		commands []*cobra.Command
 	}{
 		{"Investigate", []*cobra.Command{
-			a.newConsoleCmd(), a.newListCmd(), a.newInspectCmd(), a.newDecisionsCmd(), a.newDoctorCmd(),
+			a.newConsoleCmd(), a.newListCmd(), a.newInspectCmd(), a.newListDecisionsCmd(), a.newDoctorCmd(),
 		}},
 		{"Decide", []*cobra.Command{
 			a.newCompleteStepCmd(), a.newResolveCmd(), a.newAllowRetryCmd(), a.newTerminateCmd(), a.newRedriveCmd(),
 		}},
-		{"Reconcile and restore", []*cobra.Command{a.newExportCmd(), a.newCompareCmd(), a.newImportCmd()}},
+		{"Reconcile and restore", []*cobra.Command{a.newExportCmd(), a.newCompareStatementCmd(), a.newImportCmd()}},
 		{"Maintain", []*cobra.Command{a.newTableCmd(), a.newPurgeCmd(), a.newEstimateCmd(), a.newSendCmd()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
@@ -190,8 +190,8 @@ func rejectedErrorf(format string, args ...any) error {
 	return exitError{exitRejected, fmt.Errorf(format, args...)}
 }
 
-// reportExit prints the error and returns its exit code.
-func (a *app) reportExit(ctx context.Context, err error) int {
+// printErrorForExit prints the error and returns its exit code.
+func (a *app) printErrorForExit(ctx context.Context, err error) int {
 	if err == nil {
 		return exitOK
 	}

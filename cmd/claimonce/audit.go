@@ -36,8 +36,8 @@ func (a *app) addActorFlags(cmd *cobra.Command, by *triage.Actor, reasonHelp str
 var errNoAuditTable = errors.New("this needs an audit table: set --audit-table or CLAIMONCE_AUDIT_TABLE. " +
 	"To create one: claimonce table create --audit-table NAME")
 
-// openAuditTrail lets the client make changes.
-func (a *app) openAuditTrail(ctx context.Context) (err error) {
+// enableAuditedWrites lets the client make changes.
+func (a *app) enableAuditedWrites(ctx context.Context) (err error) {
 	trail := callerIdentityAuditSink{Sink: a.audit}
 	switch {
 	case a.audit != nil:
@@ -81,7 +81,7 @@ func (a *app) openAuditFile() (audit.Sink, error) {
 
 // auditTableWideChange stores the one audit entry of a command that changes the whole table.
 func (a *app) auditTableWideChange(ctx context.Context, by triage.Actor, command string) error {
-	if err := a.openAuditTrail(ctx); err != nil {
+	if err := a.enableAuditedWrites(ctx); err != nil {
 		return err
 	}
 	return a.client.WriteIntentAuditEntry(ctx, by, command,
@@ -114,7 +114,7 @@ func whoami() string {
 	return name + "@" + cmp.Or(host, "unknown")
 }
 
-func (a *app) newDecisionsCmd() *cobra.Command {
+func (a *app) newListDecisionsCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "decisions", Short: "Show who decided what, when and why", Args: requireNoArgs,
 		Long: `decisions shows the operators' entries in the audit table, the oldest first. It costs one query.
@@ -136,7 +136,7 @@ An audit trail in a file has one line of JSON for each entry. Follow it with "ta
 		entries, err := a.audit.Decisions(ctx, time.Now().Add(-since))
 		entries = slices.DeleteFunc(entries, func(e audit.Entry) bool { return !isAuditEntryInScope(scope, e) })
 		if err == nil && len(entries) == 0 {
-			a.warnOfTypos(ctx, typoCheckForScope(scope))
+			a.warnOfScopeTypos(ctx, typoCheckForScope(scope))
 		}
 		switch {
 		case err != nil:

@@ -78,7 +78,7 @@ func (a *app) withConnection(run func(ctx context.Context, args []string) error)
 // and the client's default would often be longer.
 const minWindow = 7 * 24 * time.Hour
 
-// connectReadOnly opens a read-only client. See openAuditTrail.
+// connectReadOnly opens a read-only client. See enableAuditedWrites.
 func (a *app) connectReadOnly(ctx context.Context) error {
 	return a.connectWithWorkerSettings(ctx, minWindow, "")
 }
@@ -100,12 +100,12 @@ func (a *app) connectWithWorkerSettings(ctx context.Context, window time.Duratio
 	return err
 }
 
-// adminClient is for the console and for compare. It can make changes only if openAuditTrail was called before.
+// adminClient is for the console and for compare. It can make changes only if enableAuditedWrites was called before.
 func (a *app) adminClient() *admin.Client {
 	return &admin.Client{Dedupe: a.client.Dedupe, AuditSink: a.client.AuditSink, AuditReader: a.audit}
 }
 
-func (a *app) now() time.Time { return engine.Of(a.client.Dedupe).Now() }
+func (a *app) now() time.Time { return engine.FromClient(a.client.Dedupe).Now() }
 
 // openDynamoDB makes no call to DynamoDB.
 func (a *app) openDynamoDB(ctx context.Context) (databaseBackend, error) {
@@ -114,7 +114,7 @@ func (a *app) openDynamoDB(ctx context.Context) (databaseBackend, error) {
 		return databaseBackend{}, err
 	}
 	b := databaseBackend{
-		dynamoDB: dynamodb.NewFromConfig(cfg), createTables: a.createDynamoTables, locate: a.locateDynamoTable,
+		dynamoDB: dynamodb.NewFromConfig(cfg), createTables: a.createDynamoTables, locate: a.dynamoTableARNOrName,
 	}
 	if !awsclient.IsEmulator(aws.ToString(b.dynamoDB.Options().BaseEndpoint)) {
 		b.callerIdentity = func(ctx context.Context) (string, error) { return callerARN(ctx, cfg) }
@@ -126,8 +126,8 @@ func (a *app) openDynamoDB(ctx context.Context) (databaseBackend, error) {
 	return b, err
 }
 
-// locateDynamoTable cannot tell two accounts apart without the permission to describe the table.
-func (a *app) locateDynamoTable(ctx context.Context) string {
+// dynamoTableARNOrName cannot tell two accounts apart without the permission to describe the table.
+func (a *app) dynamoTableARNOrName(ctx context.Context) string {
 	const timeout = 10 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

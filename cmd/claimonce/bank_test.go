@@ -113,7 +113,7 @@ func (b *bank) wantPhase(id string, want dedupe.Phase) {
 	b.t.Helper()
 	status, err := dedupe.StatusOf[string](b.t.Context(), b.dedupeClient(dedupe.Config{}), keyOf(id))
 	consoletest.Must(b.t, err)
-	consoletest.Equal(b.t, "the phase of "+id, status.Phase, want)
+	consoletest.WantEqual(b.t, "the phase of "+id, status.Phase, want)
 }
 
 // linesFile writes a file that is dated in fake time, and returns its path.

@@ -45,19 +45,19 @@ func (d *decideCmd) addKeysFlags() {
 	f.StringVar(&d.bulk.phase, "phase", "", "with --keys: the `phase` that you expect, such as failed or unknown")
 	f.StringVar(&d.bulk.asOf, "as-of", "", "with --keys: the `time` when the list was made, in RFC 3339")
 	numberVar(f, &d.bulk.rate, "rate", defaultBulkRate, "decide at most this `number` per second; 0 means no limit")
-	addKeyEncodingFlags(d.cmd, &d.keyOptions)
+	addKeyListValidationFlags(d.cmd, &d.keyOptions)
 	_ = d.cmd.RegisterFlagCompletionFunc("phase",
 		cobra.FixedCompletions(phaseNames(), cobra.ShellCompDirectiveNoFileComp))
 }
 
 func phaseNames() (names []string) {
-	for _, phase := range triage.BulkKeyListPhases() {
+	for _, phase := range triage.BulkExpectedPhases() {
 		names = append(names, string(phase))
 	}
 	return names
 }
 
-func (d *decideCmd) addExhaustedFlags() {
+func (d *decideCmd) addExhaustedFilterFlags() {
 	d.cmd.Use += " | --exhausted"
 	f := d.cmd.Flags()
 	f.BoolVar(&d.bulk.exhausted, "exhausted", false, "terminate the operation's exhausted jobs, in place of one KEY")
@@ -119,15 +119,15 @@ func (d *decideCmd) loadKeyList() (triage.BulkKeyList, error) {
 		return triage.BulkKeyList{}, usageErrorf("set --as-of to the time when the list was made, " +
 			"as in 2026-06-01T14:30:00+02:00")
 	}
-	if err := checkAsOfTime(d.bulk.keysFile, asOf); err != nil {
+	if err := checkKeyListAsOfTime(d.bulk.keysFile, asOf); err != nil {
 		return triage.BulkKeyList{}, err
 	}
 	keys, err := d.readKeys(d.bulk.keysFile, d.scope, d.keyOptions)
 	return triage.BulkKeyList{Keys: keys, Phase: dedupe.Phase(d.bulk.phase), AsOf: asOf, Step: d.step}, err
 }
 
-// checkAsOfTime stops a script that gives the current time for an old list. Its second run could pay again.
-func checkAsOfTime(file string, asOf time.Time) error {
+// checkKeyListAsOfTime stops a script that gives the current time for an old list. Its second run could pay again.
+func checkKeyListAsOfTime(file string, asOf time.Time) error {
 	info, err := os.Stat(file)
 	switch {
 	case file == "-", err == nil && !info.Mode().IsRegular():
@@ -175,7 +175,7 @@ func (d *decideCmd) decideBulk(ctx context.Context) error {
 	if ok, err := d.confirm.confirmed(ctx, d.app, prompt); !ok {
 		return err
 	}
-	if err := d.openAuditTrail(ctx); err != nil {
+	if err := d.enableAuditedWrites(ctx); err != nil {
 		return err
 	}
 	return d.reportBulk(d.applyBulk(ctx, plan))
@@ -185,13 +185,13 @@ func (d *decideCmd) decideBulk(ctx context.Context) error {
 func (d *decideCmd) warnOfBulkTypos(ctx context.Context, plan triage.BulkDecision) {
 	switch {
 	case d.bulk.exhausted && len(plan.Records)+len(plan.Skipped) == 0:
-		d.warnOfTypos(ctx, typoCheckForScope(d.scope))
+		d.warnOfScopeTypos(ctx, typoCheckForScope(d.scope))
 	case d.allowMissingRecord && len(plan.Records) > 0:
 		keys := make([]dedupe.Key, len(plan.Records))
 		for i, rec := range plan.Records {
 			keys[i] = rec.Key
 		}
-		d.warnOfTypos(ctx, typoCheckForKeys(keys...))
+		d.warnOfScopeTypos(ctx, typoCheckForKeys(keys...))
 	}
 }
 

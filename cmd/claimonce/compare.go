@@ -82,7 +82,7 @@ type compareCmd struct {
 	files []string
 }
 
-func (a *app) newCompareCmd() *cobra.Command {
+func (a *app) newCompareStatementCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "compare FILE...", Short: "Check a provider's statement against the records", Long: compareHelp,
 		Example: `  claimonce compare -o refund --from 2026-06-01 --to 2026-06-03 monday.csv tuesday.csv \
@@ -132,7 +132,7 @@ func (c *compareCmd) addFlags(cmd *cobra.Command) {
 	f.StringVar(&c.keysFile, "keys", "", "print the paid keys of this `file`, and read no records")
 	f.StringSliceVar(&c.compensations, "compensation", nil,
 		"with --keys: `name` of a step that runs only after a decline; repeat it for more")
-	addKeyEncodingFlags(cmd, &c.keyOptions)
+	addKeyListValidationFlags(cmd, &c.keyOptions)
 }
 
 func (c *compareCmd) checkFlags(cmd *cobra.Command) error {
@@ -203,8 +203,8 @@ func (c *compareCmd) readStatements() error {
 	return nil
 }
 
-// explainInconclusive adds the flags, which package admin doesn't know, and the exit code.
-func (c *compareCmd) explainInconclusive(err error) error {
+// addHintsIfInconclusive adds the flags, which package admin doesn't know, and the exit code.
+func (c *compareCmd) addHintsIfInconclusive(err error) error {
 	if !errors.Is(err, admin.ErrInconclusive) {
 		return err
 	}
@@ -240,7 +240,7 @@ func (c *compareCmd) compareWithRecords(ctx context.Context) error {
 	if err != nil && !errors.Is(err, admin.ErrInconclusive) {
 		return err
 	}
-	inconclusive := c.explainInconclusive(err)
+	inconclusive := c.addHintsIfInconclusive(err)
 	if err := c.printComparison(found, inconclusive == nil); err != nil {
 		return err
 	}
@@ -279,20 +279,20 @@ func (f *timeFlag) String() string {
 
 // reportPaidKeys is compare --keys. Standard output gets only keys that are safe to import.
 func (c *compareCmd) reportPaidKeys() error {
-	orders, err := c.readKeysWithSteps()
+	orders, err := c.readRequestedOperations()
 	if err != nil {
 		return err
 	}
 	found, err := admin.FindPaid(orders, c.statement.Lines)
 	if err != nil {
-		return c.explainInconclusive(err)
+		return c.addHintsIfInconclusive(err)
 	}
 	if err := c.printPaid(found.Paid); err != nil {
 		return err
 	}
 	c.printUnpaid(found.Unpaid)
-	c.printBookedStepsTable("COMPENSATED", found.Compensated, compensatedWarning)
-	c.printBookedStepsTable("PARTIALLY PAID", found.Partial, partiallyPaidWarning)
+	c.printPartiallyPaidTable("COMPENSATED", found.Compensated, compensatedWarning)
+	c.printPartiallyPaidTable("PARTIALLY PAID", found.Partial, partiallyPaidWarning)
 	c.printDiscrepancies(c.stderr, found.Discrepancies)
 	fmt.Fprintf(c.stderr, "Read %s: %d paid, %d partially paid, %d compensated, %d not paid.\n",
 		pluralize(len(orders), "key"), len(found.Paid), len(found.Partial), len(found.Compensated), len(found.Unpaid))
@@ -316,7 +316,7 @@ func (c *compareCmd) reportPaidKeys() error {
 	return nil
 }
 
-func (c *compareCmd) readKeysWithSteps() (orders []admin.RequestedOperation, _ error) {
+func (c *compareCmd) readRequestedOperations() (orders []admin.RequestedOperation, _ error) {
 	s := c.statement
 	entries, err := c.readKeyList(c.keysFile, triage.Scope(s.Scope), c.keyOptions)
 	if err != nil {
@@ -374,7 +374,7 @@ func (c *compareCmd) printUnpaid(keys []dedupe.Key) {
 		"Look up the newest at the provider, before any worker starts.\n\n")
 }
 
-func (c *compareCmd) printBookedStepsTable(title string, all []admin.PartialOperation, warning string) {
+func (c *compareCmd) printPartiallyPaidTable(title string, all []admin.PartialOperation, warning string) {
 	if len(all) == 0 {
 		return
 	}

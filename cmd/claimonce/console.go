@@ -41,7 +41,7 @@ It listens only on loopback. To reach it from another machine, set --listen and 
 		user := console.User{Name: by.Name, Permissions: console.View}
 		if *decide {
 			user.Permissions |= console.ViewResults | console.ViewBodies | console.Decide | console.Redrive
-			if err := a.openAuditTrail(ctx); err != nil {
+			if err := a.enableAuditedWrites(ctx); err != nil {
 				return err
 			}
 		}

@@ -22,7 +22,7 @@ type decideCmd struct {
 	cmd        *cobra.Command
 	decision   triage.Decision
 	scope      triage.Scope
-	confirm    *applyFlags
+	confirm    *confirmFlags
 	keyOptions keylist.Options
 
 	revisionPrefix     string // the beginning of the revision that the operator saw
@@ -88,9 +88,9 @@ func (d *decideCmd) decideOne(ctx context.Context, arg string) error {
 	}
 	if !ok {
 		d.suggestApply("--if-revision", fmt.Sprintf("%.8s", triage.OperatorVisibleRevision(plan.Before)))
-		return d.printIfJSON(plan.After)
+		return d.printRecordIfJSON(plan.After)
 	}
-	if err := d.openAuditTrail(ctx); err != nil {
+	if err := d.enableAuditedWrites(ctx); err != nil {
 		return err
 	}
 	d.decision.Revision = plan.Before.Revision
@@ -99,7 +99,7 @@ func (d *decideCmd) decideOne(ctx context.Context, arg string) error {
 		return err
 	}
 	fmt.Fprintln(d.stderr, "done")
-	return d.printIfJSON(rec)
+	return d.printRecordIfJSON(rec)
 }
 
 func (d *decideCmd) planSingleDecision(ctx context.Context, arg string) (triage.DecisionPlan, error) {
@@ -118,7 +118,7 @@ func (d *decideCmd) planSingleDecision(ctx context.Context, arg string) (triage.
 	if err != nil {
 		return triage.DecisionPlan{}, err
 	}
-	return plan, cmp.Or(checkRequiredFlags(plan, d.decision), d.checkRepeatedRetry(rec))
+	return plan, cmp.Or(checkRequiredFlags(plan, d.decision), d.rejectRepeatedAllowRetry(rec))
 }
 
 // loadRecord returns an absent record only for terminate --queued.
@@ -141,7 +141,7 @@ func (d *decideCmd) loadRecord(ctx context.Context, arg string) (store.Record, e
 	if err := d.keyOptions.CheckEncoding(key); err != nil {
 		return rec, usageErrorf("%w", err)
 	}
-	d.warnOfTypos(ctx, typoCheckForKeys(key))
+	d.warnOfScopeTypos(ctx, typoCheckForKeys(key))
 	return store.Record{Key: key}, nil
 }
 
@@ -154,9 +154,9 @@ func (d *decideCmd) checkExpectedStep(rec store.Record) error {
 	return nil
 }
 
-// checkRepeatedRetry stops an allow-retry that is repeated without a new preview, as from a shell's history. Since its
+// rejectRepeatedAllowRetry stops an allow-retry that is repeated without a new preview, as from a shell's history. Since its
 // first run, the retry may have paid, or a colleague may have paid by hand.
-func (d *decideCmd) checkRepeatedRetry(rec store.Record) error {
+func (d *decideCmd) rejectRepeatedAllowRetry(rec store.Record) error {
 	skipsPreview := d.decision.Action == triage.ActionAllowRetry && (d.confirm.yes || d.confirm.apply) &&
 		d.revisionPrefix == ""
 	if skipsPreview && !rec.DecidedAt.IsZero() {
@@ -195,11 +195,11 @@ func missingVerifiedFlagError(rec store.Record) error {
 	}
 	return rejectedErrorf("%s: not terminated, because %s.\nAsk the provider%s. "+
 		"Add --verified only if it shows %s, and no request is in flight.\n%s",
-		describeKey(rec.Key), triage.VerificationReason(rec), where, requiredProviderEvidence(rec), correction)
+		describeKey(rec.Key), triage.ProviderCheckReason(rec), where, requiredEvidenceText(rec), correction)
 }
 
-// requiredProviderEvidence is what the provider must show before an operator gives --verified.
-func requiredProviderEvidence(rec store.Record) string {
+// requiredEvidenceText is what the provider must show before an operator gives --verified.
+func requiredEvidenceText(rec store.Record) string {
 	if rec.Partial() {
 		return "no effect beyond the completed steps"
 	}
@@ -242,7 +242,7 @@ func (a *app) printPlan(p triage.DecisionPlan) {
 	}
 }
 
-func (a *app) printIfJSON(rec store.Record) error {
+func (a *app) printRecordIfJSON(rec store.Record) error {
 	if !a.asJSON {
 		return nil
 	}

@@ -167,7 +167,7 @@ func TestAnOperatorCompletesTheInterruptedStep(t *testing.T) {
 		if logs == "" || strings.Contains(logs, "EUR") {
 			t.Errorf("got %s, want the operation without its labels", logs)
 		}
-		consoletest.Equal(t, "calls", payout.RunOnce(t.Context(), nil), "notify(tr_9)")
+		consoletest.WantEqual(t, "calls", payout.RunOnce(t.Context(), nil), "notify(tr_9)")
 		h.wantState(payout.Key, store.StateCompleted)
 	})
 }
@@ -234,7 +234,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 				}
 				s.send("order-1")
 				s.work(10 * time.Minute)
-				consoletest.Equal(t, "dead letters", s.dead(), 1)
+				consoletest.WantEqual(t, "dead letters", s.dead(), 1)
 
 				source = "" // The new worker takes its queue's name.
 				recovery = reconcile.Lookup(time.Minute, find)
@@ -248,7 +248,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 				remedy(s, &source)
 				s.work(10 * time.Minute)
 				s.wantState(keyOf("order-1"), store.StateCompleted)
-				consoletest.Equal(t, "payments", payments, 1)
+				consoletest.WantEqual(t, "payments", payments, 1)
 			})
 		})
 	}
@@ -274,7 +274,7 @@ func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
 		s.work(time.Minute)
 		s.wantState(keyOf("p-1"), store.StateCompleted)
 		for i := range rules.MaxSteps {
-			consoletest.Equal(s.t, fmt.Sprint("runs of round ", i), s.runs[consoletest.LongestLoopStepName(i)], 1)
+			consoletest.WantEqual(s.t, fmt.Sprint("runs of round ", i), s.runs[consoletest.LongestLoopStepName(i)], 1)
 		}
 	})
 }

@@ -41,7 +41,7 @@ func (c *compareCmd) newDiscrepancyJSON(d admin.Discrepancy) discrepancyJSON {
 // printComparison keeps standard output to the discrepancies and the unresolved steps if a script reads it.
 func (c *compareCmd) printComparison(found admin.Comparison, complete bool) error {
 	if c.asJSON {
-		c.printCoverage(c.stderr, found)
+		c.printWhatWasCompared(c.stderr, found)
 		all := slices.Clone(found.Discrepancies)
 		for _, d := range found.Unresolved {
 			d.Kind = kindUnresolved
@@ -50,7 +50,7 @@ func (c *compareCmd) printComparison(found admin.Comparison, complete bool) erro
 		return printJSONLines(c.app, all, c.newDiscrepancyJSON)
 	}
 	c.printDiscrepancies(c.stdout, found.Discrepancies)
-	c.printCoverage(c.stdout, found)
+	c.printWhatWasCompared(c.stdout, found)
 	if len(found.Discrepancies) > 0 {
 		c.printLegend(c.stdout, found)
 	} else if complete {
@@ -103,8 +103,8 @@ func (c *compareCmd) lineLocation(line admin.StatementLine) string {
 	return strconv.Itoa(line.Number)
 }
 
-// printCoverage says what was compared and what was not, so that "no discrepancies" promises no more than it should.
-func (c *compareCmd) printCoverage(w io.Writer, found admin.Comparison) {
+// printWhatWasCompared says what was compared and what was not, so that "no discrepancies" promises no more than it should.
+func (c *compareCmd) printWhatWasCompared(w io.Writer, found admin.Comparison) {
 	lines := pluralize(len(c.statement.Lines), "line")
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
 		lines, pluralize(found.InScope, "record"), c.statement.Operation, pluralize(found.Matched, "step"))

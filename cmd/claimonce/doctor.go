@@ -62,7 +62,7 @@ which operations the worker serves, and whether the attribute Operation-Name arr
 	durationVar(f, &cfg.CanaryTimeout, "canary", "send a test message, and wait this long for a worker's response")
 	f.StringVar(&cfg.CanaryDestination, "canary-to", "",
 		"`name` of the queue or topic that producers send to, if it differs")
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return a.connectDoctor(cmd.Context(), &cfg) }
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return a.openDoctorClients(cmd.Context(), &cfg) }
 	cmd.RunE = a.withConnection(func(ctx context.Context, _ []string) error {
 		cfg.Store = a.store
 		cfg.Table = a.table
@@ -76,8 +76,8 @@ which operations the worker serves, and whether the attribute Operation-Name arr
 	return cmd
 }
 
-// connectDoctor adds the clients that the flags need.
-func (a *app) connectDoctor(ctx context.Context, cfg *doctor.Config) error {
+// openDoctorClients adds the clients that the flags need.
+func (a *app) openDoctorClients(ctx context.Context, cfg *doctor.Config) error {
 	if cfg.LambdaFunction != "" && cfg.Worker.Queue == "" {
 		return usageErrorf("--function needs --queue, the SQS queue that the function reads")
 	}

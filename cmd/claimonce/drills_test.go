@@ -116,25 +116,25 @@ func (d *drill) badDeploy() {
 func theReasonIsFound(d *drill) {
 	d.badDeploy()
 	d.sees("redrive", "body_malformed", subject, "--invalid")
-	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
+	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
 }
 
 func theWorkerIsRolledBack(d *drill) {
 	d.badDeploy()
 	d.applies("redrive") // This is too early, and loses nothing.
 	d.work(moment)
-	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
+	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
 
 	d.deploy(func(*consumer.Config) {})
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
-	consoletest.Equal(d.t, "dead letters", d.dead(), 0)
+	consoletest.WantEqual(d.t, "dead letters", d.dead(), 0)
 }
 
 func theProducerSendsAgain(d *drill) {
 	d.put(d.queue, `"1"`, queue.DefaultKeyAttribute, subject)
 	d.work(moment)
-	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
+	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
 	d.send(subject)
 	d.wantEnd(store.StateCompleted, 1)
 
@@ -269,11 +269,11 @@ func aRequestInDoubtIsCorrected(d *drill) {
 }
 
 func unknownOutcomesAreCounted(d *drill) {
-	consoletest.Equal(d.t, "count", d.types("list", 0), "0")
+	consoletest.WantEqual(d.t, "count", d.types("list", 0), "0")
 	d.leave("order-1", true, errReset)
 	d.leave("order-2", true, errReset)
 	d.leave("order-3", true, nil)
-	consoletest.Equal(d.t, "count", d.types("list", 0), "2")
+	consoletest.WantEqual(d.t, "count", d.types("list", 0), "2")
 }
 
 func oneOrderIsUnavailable(d *drill) {
@@ -282,7 +282,7 @@ func oneOrderIsUnavailable(d *drill) {
 	d.wantSays("list --attention", "unavailable for hours")
 	d.applies("terminate")
 	d.wantEnd(store.StateTerminated, 0)
-	consoletest.Equal(d.t, "dead letters", d.dead(), 1)
+	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
 }
 
 func theQueueWasRenamed(d *drill) {
@@ -378,7 +378,7 @@ func (d *drill) wantReceipts(want int) {
 	d.t.Helper()
 	d.wantEnd(store.StateCompleted, 1)
 	d.wantNo(d.does("inspect "+keyOf(subject).StoreID(), 0), "not sent")
-	consoletest.Equal(d.t, "receipts", len(d.server.Messages("receipts")), want)
+	consoletest.WantEqual(d.t, "receipts", len(d.server.Messages("receipts")), want)
 }
 
 func theDestinationIsMissing(d *drill) {
@@ -398,7 +398,7 @@ func theRefundBecameADeadLetter(d *drill) {
 	createQueue()
 	d.applies("redrive")
 	d.wantReceipts(1)
-	consoletest.Equal(d.t, "dead letters", d.dead(), 0)
+	consoletest.WantEqual(d.t, "dead letters", d.dead(), 0)
 }
 
 func theMessagesAreSentByHand(d *drill) {

@@ -80,7 +80,7 @@ func (a *app) printEstimate(w cost.Workload) error {
 	fmt.Fprint(a.stdout, "Costs are in US dollars, at the 2025 prices of us-east-1 unless you set --price-*.\n\n")
 	a.printCharges(b)
 	fmt.Fprintf(a.stdout, "\nOne scan takes %s. Scans are %.0f%% of the total.\n", formatScanTime(b.OneScan),
-		100*b.ScanShare())
+		100*b.ScanCostFraction())
 	fmt.Fprintf(a.stdout, "One compare or export costs %.2f, and takes %s with enough cores.\n",
 		b.OneExport.Cost, formatScanTime(b.OneExport))
 	if len(limits) > 0 {

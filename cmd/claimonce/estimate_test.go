@@ -30,7 +30,7 @@ func TestEstimateIsWhatIsBilled(t *testing.T) {
 			before := h.server.Usage("claimonce").Write
 			client := h.dedupeClient(dedupe.Config{})
 			key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("%026d", i)}
-			req, err := dedupetest.EngineOf(client).NewRequest(key, []byte("1"))
+			req, err := dedupetest.EngineOf(client).NewClaimRequest(key, []byte("1"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -95,7 +95,7 @@ func TestEstimateMatchesAWorkerWithAnAuditTrail(t *testing.T) {
 
 		b := h.estimate("--rate 1 --duplicates 1 --result-size 29 --audit-retention 1d")
 		entries := h.server.Usage("trail").Write
-		consoletest.Equal(t, "the trail's write units", b.Audit.Writes.PerSecond(), entries)
+		consoletest.WantEqual(t, "the trail's write units", b.Audit.Writes.PerSecond(), entries)
 		const overhead = 100
 		for name, c := range map[string]struct{ estimated, stored float64 }{
 			"record": {b.OneScan.ReadUnits * 8192 / b.Records, h.deletedBytes(key)},
@@ -133,9 +133,9 @@ func TestScansCostAtMost15PercentAt200OperationsASecond(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		for _, flags := range []string{"", "--fifo", "--batch 10", "--steps 1", "--steps 1 --batch 10"} {
 			b := h.estimate("--rate 200 " + flags)
-			if b.ScanShare() > 0.15 || b.OneScan.Seconds > day.Seconds() {
+			if b.ScanCostFraction() > 0.15 || b.OneScan.Seconds > day.Seconds() {
 				t.Errorf("%q: got a share of %.3f and %s, want at most 0.15 and a day",
-					flags, b.ScanShare(), formatScanTime(b.OneScan))
+					flags, b.ScanCostFraction(), formatScanTime(b.OneScan))
 			}
 		}
 	})
@@ -153,7 +153,7 @@ func TestEstimateNamesOnlyTheLimitsThatAreNear(t *testing.T) {
 		} {
 			named := regexp.MustCompile(`warm_write_units|quota|high-throughput`).
 				FindAllString(h.does("estimate "+flags, 0), -1)
-			consoletest.Equal(t, flags, strings.Join(named, " "), want)
+			consoletest.WantEqual(t, flags, strings.Join(named, " "), want)
 		}
 	})
 }
@@ -170,7 +170,7 @@ func TestPagesShowWhatEstimateComputes(t *testing.T) {
 		} {
 			b := h.estimate("--rate 200 " + flags)
 			shares = append(shares, fmt.Sprintf("| `%s` | $%s | $%s | %.0f %% |",
-				flags, formatCount(b.Total), formatCount(b.Scans.Cost), 100*b.ScanShare()))
+				flags, formatCount(b.Total), formatCount(b.Scans.Cost), 100*b.ScanCostFraction()))
 		}
 		wantTable(t, page, "| `estimate --rate 200` with | total | scans | share |", shares)
 

@@ -138,7 +138,7 @@ func (e *exportCmd) export(ctx context.Context) error {
 		return err
 	}
 	if err := e.scanIntoFile(ctx, file); err != nil {
-		return file.closeWithError(err)
+		return file.closeWithResumeHint(err)
 	}
 	if err := file.finalize(); err != nil {
 		return err
@@ -151,11 +151,11 @@ func (e *exportCmd) export(ctx context.Context) error {
 		return rejectedErrorf("%s lacks %s; \"claimonce doctor\" and \"inspect\" say more", e.path,
 			pluralize(e.checkpoint.Corrupt, "unreadable record"))
 	}
-	return cmp.Or(err, e.checkTypos())
+	return cmp.Or(err, e.checkScopeForTypos())
 }
 
-// checkTypos tells a misspelled name from an empty period. The file stays, because the name may just be out of use.
-func (e *exportCmd) checkTypos() error {
+// checkScopeForTypos tells a misspelled name from an empty period. The file stays, because the name may just be out of use.
+func (e *exportCmd) checkScopeForTypos() error {
 	problem := e.checkpoint.TypoCheck.describeTypo()
 	if e.checkpoint.Written > 0 && len(e.checkpoint.UnseenLabels) > 0 {
 		problem = fmt.Sprintf("no exported record has the label %q (found %s)",
@@ -218,7 +218,7 @@ func (e *exportCmd) optionsString() string {
 func (e *exportCmd) scanIntoFile(ctx context.Context, file *partialExportFile) error {
 	opts, finish := e.scanOptionsWithProgress(e.rate)
 	defer finish()
-	out := &exportPageWriter{file: file, fileSize: e.checkpoint.FileSize}
+	out := &asyncExportWriter{file: file, fileSize: e.checkpoint.FileSize}
 	if e.isCSV() && e.checkpoint.FileSize == 0 {
 		var header bytes.Buffer
 		if err := e.writeCSV(&header, nil, true); err != nil {
@@ -246,7 +246,7 @@ func (e *exportCmd) scanIntoFile(ctx context.Context, file *partialExportFile) e
 	return cmp.Or(out.close(), err)
 }
 
-func (e *exportCmd) engine() *engine.Engine { return engine.Of(e.client.Dedupe) }
+func (e *exportCmd) engine() *engine.Engine { return engine.FromClient(e.client.Dedupe) }
 
 // countCorrupt counts an unreadable item, unless its id shows that it is no record of this scope.
 func (e *exportCmd) countCorrupt(id string, cause error) {

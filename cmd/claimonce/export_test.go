@@ -106,7 +106,7 @@ func TestARecordBelongsToThePeriodInWhichItEnded(t *testing.T) {
 				keys = append(keys, key)
 			}
 			slices.Sort(keys)
-			consoletest.Equal(t, flags, strings.Join(keys, " "), want.keys)
+			consoletest.WantEqual(t, flags, strings.Join(keys, " "), want.keys)
 			if !strings.Contains(printed, want.says) {
 				t.Errorf("%s: got %q, want %q", flags, printed, want.says)
 			}
@@ -122,7 +122,7 @@ func TestExportForASpreadsheet(t *testing.T) {
 		for _, flags := range []string{"--result --label amount", "--result --per-step", "--tenant acme"} {
 			text, _ := h.export("-o refund --unfinished "+flags, "refunds.csv")
 			text, marked := strings.CutPrefix(text, byteOrderMark)
-			consoletest.Equal(t, "byte order mark", marked, true)
+			consoletest.WantEqual(t, "byte order mark", marked, true)
 			if _, err := csv.NewReader(strings.NewReader(text)).ReadAll(); err != nil {
 				t.Error(err)
 			}
@@ -141,7 +141,7 @@ func TestNoCellIsAFormula(t *testing.T) {
 		"\t=1": "' =1", "\r\n=1": "'  =1", "-1\n=1": "'-1 =1", `a;=1;"@b`: `a;'=1;'"@b`, "a\x1b[0m": "a?[0m",
 		"-12.50": "-12.50", "-1.200,50": "-1.200,50", "order-17": "order-17", "a=b": "a=b", "": "",
 	} {
-		consoletest.Equal(t, text, escapeFormula(text), want)
+		consoletest.WantEqual(t, text, escapeFormula(text), want)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestAnInterruptedExportLeavesNoFileThatLooksComplete(t *testing.T) {
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("got %v, want no file under the final name", err)
 		}
-		consoletest.Equal(t, "items after half a scan", len(h.server.Items("claimonce")), 8)
+		consoletest.WantEqual(t, "items after half a scan", len(h.server.Items("claimonce")), 8)
 
 		h.does(line, exitUsage)
 		h.does(line+" --resume --to 2000-01-02", exitUsage)
@@ -203,12 +203,12 @@ func TestAnInterruptedExportLeavesNoFileThatLooksComplete(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.wantSays(line+" --resume", "Wrote 8 records", "Removed 8 expired")
-		consoletest.Equal(t, "lines", len(linesByKey(t, readFile(t, path))), 8)
+		consoletest.WantEqual(t, "lines", len(linesByKey(t, readFile(t, path))), 8)
 		left, _ := filepath.Glob(path + ".*")
-		consoletest.Equal(t, "files left beside it", len(left), 0)
+		consoletest.WantEqual(t, "files left beside it", len(left), 0)
 
 		h.does(line, exitUsage) // The file is now the only copy.
-		consoletest.Equal(t, "lines after another run", len(linesByKey(t, readFile(t, path))), 8)
+		consoletest.WantEqual(t, "lines after another run", len(linesByKey(t, readFile(t, path))), 8)
 	})
 }
 
@@ -220,7 +220,7 @@ func TestALongExportLogsItsProgress(t *testing.T) {
 		if !strings.Contains(printed, "items read so far, about ") {
 			t.Errorf("got %q, want progress", printed)
 		}
-		consoletest.Equal(t, "rows with the one header", strings.Count(text, "\n"), 9)
+		consoletest.WantEqual(t, "rows with the one header", strings.Count(text, "\n"), 9)
 	})
 }
 
@@ -238,7 +238,7 @@ func TestExportNamesACorruptRecord(t *testing.T) {
 		if out := h.does("export -o refund "+path, exitRejected); !strings.Contains(out, "refund, key bad") {
 			t.Errorf("got %q, want the record's key", out)
 		}
-		consoletest.Equal(t, "lines", len(linesByKey(t, readFile(t, path))), 1)
+		consoletest.WantEqual(t, "lines", len(linesByKey(t, readFile(t, path))), 1)
 		returns(h, h.dedupeClient(dedupe.Config{}), dedupe.Key{Operation: "mail", ID: "sent"}, 1)
 		h.export("-o mail", "mails.csv")
 	})
@@ -257,7 +257,7 @@ func TestExportRejectsFlagsThatMakeNoSense(t *testing.T) {
 		h.silent = true
 		h.does("export a.csv", exitFailed)
 		left, _ := filepath.Glob("*")
-		consoletest.Equal(t, "files", len(left), 0)
+		consoletest.WantEqual(t, "files", len(left), 0)
 	})
 }
 
@@ -319,7 +319,7 @@ func TestOnlyOneOfTwoRunsGoesOnWithAPartialFile(t *testing.T) {
 		t.Error("both runs have written the second page")
 	}
 	consoletest.Must(t, errors.Join(slow.file.Close(), second.finalize()))
-	consoletest.Equal(t, "the file", readFile(t, path), "1\n2\n")
+	consoletest.WantEqual(t, "the file", readFile(t, path), "1\n2\n")
 }
 
 // The order of pages varies, so a file of the expected size may hold other records.
@@ -414,7 +414,7 @@ func TestARunLeavesAFileThatHasReplacedItsOwn(t *testing.T) {
 	for name, end := range map[string]func(*partialExportFile) error{
 		"publish": (*partialExportFile).finalize,
 		"append": func(p *partialExportFile) error {
-			return p.closeWithError(p.appendAndCheckpoint([]byte("1\n"), &exportCheckpoint{}))
+			return p.closeWithResumeHint(p.appendAndCheckpoint([]byte("1\n"), &exportCheckpoint{}))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -429,7 +429,7 @@ func TestARunLeavesAFileThatHasReplacedItsOwn(t *testing.T) {
 			}
 			consoletest.Must(t, errors.Join(second.appendAndCheckpoint([]byte("2\n"), &exportCheckpoint{}),
 				second.finalize()))
-			consoletest.Equal(t, "the file", readFile(t, path), "2\n")
+			consoletest.WantEqual(t, "the file", readFile(t, path), "2\n")
 		})
 	}
 }
@@ -449,6 +449,6 @@ func TestACheckpointInAnotherFormatIsNotResumed(t *testing.T) {
 		if _, err := resumePartialFile(path, &exportCheckpoint{}); err == nil {
 			t.Errorf("a checkpoint without %s was resumed", field)
 		}
-		consoletest.Equal(t, "the partial file", readFile(t, path+partialSuffix), "1\n")
+		consoletest.WantEqual(t, "the partial file", readFile(t, path+partialSuffix), "1\n")
 	}
 }

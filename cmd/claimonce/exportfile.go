@@ -52,8 +52,8 @@ type exportCounts struct {
 	Archived   int `json:"archived"`
 }
 
-// encodesTo is false if saved has other fields than this version writes. Ignoring one could leave out records.
-func (c exportCheckpoint) encodesTo(saved []byte) bool {
+// equalsSavedJSON is false if saved has other fields than this version writes. Ignoring one could leave out records.
+func (c exportCheckpoint) equalsSavedJSON(saved []byte) bool {
 	var got, want any
 	encoded, err := json.Marshal(c)
 	err = errors.Join(err, json.Unmarshal(encoded, &got), json.Unmarshal(saved, &want))
@@ -116,7 +116,7 @@ func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, e
 	if err := json.Unmarshal(saved, at); err != nil {
 		return nil, cannot(err)
 	}
-	if !at.encodesTo(saved) {
+	if !at.equalsSavedJSON(saved) {
 		return nil, cannot(errors.New("another version of claimonce has written it"))
 	}
 	if at.Options != options {
@@ -216,8 +216,8 @@ func (p *partialExportFile) saveCheckpoint(at exportCheckpoint) error {
 	return nil
 }
 
-// closeWithError closes the file after a failure, and adds to the error how to go on.
-func (p *partialExportFile) closeWithError(cause error) error {
+// closeWithResumeHint closes the file after a failure, and adds to the error how to go on.
+func (p *partialExportFile) closeWithResumeHint(cause error) error {
 	lost := p.checkNotReplaced() != nil
 	_ = p.file.Close() // All that the checkpoint counts is on disk.
 	if lost {
@@ -260,9 +260,9 @@ const (
 	maxBatchBytes = 32 << 20
 )
 
-// An exportPageWriter collects pages, and appends one batch at a time in the background. So the scan does not wait for
+// An asyncExportWriter collects pages, and appends one batch at a time in the background. So the scan does not wait for
 // each fsync, but a slow disk still slows it down. After an error it writes nothing more.
-type exportPageWriter struct {
+type asyncExportWriter struct {
 	pages         [][]byte
 	bufferedBytes int
 	checkpoint    *exportCheckpoint // after those pages; nil if it is saved already
@@ -274,13 +274,13 @@ type exportPageWriter struct {
 	err          error
 }
 
-func (w *exportPageWriter) add(lines []byte) {
+func (w *asyncExportWriter) add(lines []byte) {
 	w.pages = append(w.pages, lines)
 	w.bufferedBytes += len(lines)
 }
 
 // endPage takes the checkpoint that covers all lines so far.
-func (w *exportPageWriter) endPage(at exportCheckpoint) error {
+func (w *asyncExportWriter) endPage(at exportCheckpoint) error {
 	w.checkpoint = at.clone()
 	if time.Since(w.flushedAt) < batchInterval && w.bufferedBytes < maxBatchBytes {
 		return nil
@@ -289,7 +289,7 @@ func (w *exportPageWriter) endPage(at exportCheckpoint) error {
 }
 
 // flush begins to write a batch. It returns the error of the batch before.
-func (w *exportPageWriter) flush() error {
+func (w *asyncExportWriter) flush() error {
 	w.pendingWrite.Wait()
 	if w.err != nil || w.checkpoint == nil {
 		return w.err
@@ -305,7 +305,7 @@ func (w *exportPageWriter) flush() error {
 }
 
 // close returns once all pages are on disk.
-func (w *exportPageWriter) close() error {
+func (w *asyncExportWriter) close() error {
 	if err := w.flush(); err != nil {
 		return err
 	}

@@ -78,18 +78,18 @@ func numberVar(f *pflag.FlagSet, to *float64, name string, value float64, help s
 	f.Var((*numberFlag)(to), name, help)
 }
 
-// applyFlags holds the flags that turn a preview into a change.
-type applyFlags struct{ apply, yes bool }
+// confirmFlags holds the flags that turn a preview into a change.
+type confirmFlags struct{ apply, yes bool }
 
-func addConfirmFlags(cmd *cobra.Command) *applyFlags {
-	c := &applyFlags{}
+func addConfirmFlags(cmd *cobra.Command) *confirmFlags {
+	c := &confirmFlags{}
 	cmd.Flags().BoolVar(&c.apply, "apply", false, "ask for confirmation, then make the change")
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "make the change without asking")
 	return c
 }
 
 // confirmed reports whether the user confirms. With --apply it asks.
-func (f *applyFlags) confirmed(ctx context.Context, a *app, prompt string) (bool, error) {
+func (f *confirmFlags) confirmed(ctx context.Context, a *app, prompt string) (bool, error) {
 	switch {
 	case f.yes:
 		return true, nil
@@ -125,11 +125,11 @@ func (a *app) confirmFlagName() string {
 
 // suggestApply prints the command that applies the preview.
 func (a *app) suggestApply(flags ...string) {
-	a.suggestCommand("Nothing was changed. To do it", append(flags, a.confirmFlagName())...)
+	a.printRerunCommand("Nothing was changed. To do it", append(flags, a.confirmFlagName())...)
 }
 
-// suggestCommand prints the running command without --apply or --yes, and with more flags.
-func (a *app) suggestCommand(title string, flags ...string) {
+// printRerunCommand prints the running command without --apply or --yes, and with more flags.
+func (a *app) printRerunCommand(title string, flags ...string) {
 	end := slices.Index(a.args, "--") // Everything after it is a key.
 	if end < 0 {
 		end = len(a.args)

@@ -56,7 +56,7 @@ type importCmd struct {
 
 	scope        triage.Scope
 	actor        triage.Actor
-	confirm      *applyFlags
+	confirm      *confirmFlags
 	asTerminated bool
 	window       time.Duration
 	rate         float64
@@ -84,7 +84,7 @@ func (a *app) newImportCmd() *cobra.Command {
 	f.BoolVar(&im.skipNameCheck, "skip-name-check", false, "accept an operation or tenant that has no records yet")
 	durationVar(f, &im.window, "window", "keep the records this long, if your workers' window is longer")
 	numberVar(f, &im.rate, "rate", defaultImportRate, "write at most this `number` per second; 0 means no limit")
-	addKeyEncodingFlags(cmd, &im.keyOptions)
+	addKeyListValidationFlags(cmd, &im.keyOptions)
 	cmd.RunE = func(cmd *cobra.Command, files []string) error {
 		if err := im.checkFlags(files); err != nil {
 			return err
@@ -163,7 +163,7 @@ func (im *importCmd) importAll(ctx context.Context, keys []dedupe.Key) error {
 	if err != nil {
 		return err
 	}
-	if err := im.checkTypos(ctx, plan); err != nil {
+	if err := im.checkScopeForTypos(ctx, plan); err != nil {
 		return err
 	}
 	im.printPreview(plan, len(keys))
@@ -176,10 +176,10 @@ func (im *importCmd) importAll(ctx context.Context, keys []dedupe.Key) error {
 	}
 	if !ok {
 		left := im.printResult(plan, "new") // Below the suggestion, its commands would seem to be part of that.
-		im.suggestCommand("Nothing was changed. To import the new keys", im.confirmFlagName())
+		im.printRerunCommand("Nothing was changed. To import the new keys", im.confirmFlagName())
 		return left
 	}
-	if err := im.openAuditTrail(ctx); err != nil {
+	if err := im.enableAuditedWrites(ctx); err != nil {
 		return err
 	}
 	opts, finish = im.batchOptionsWithProgress(len(plan.NewKeys), "keys imported", im.rate)
@@ -192,13 +192,13 @@ func (im *importCmd) importAll(ctx context.Context, keys []dedupe.Key) error {
 	return im.printResult(done, "imported")
 }
 
-// checkTypos rejects an operation or tenant that the table does not know. A record of any listed key proves them.
-func (im *importCmd) checkTypos(ctx context.Context, plan triage.ImportPlan) error {
+// checkScopeForTypos rejects an operation or tenant that the table does not know. A record of any listed key proves them.
+func (im *importCmd) checkScopeForTypos(ctx context.Context, plan triage.ImportPlan) error {
 	recorded := plan.Completed + plan.Terminated + len(plan.Unresolved) + len(plan.Unreadable)
 	if im.skipNameCheck || recorded > 0 {
 		return nil
 	}
-	problem, err := im.sampleForTypos(ctx, typoCheckForKeys(plan.NewKeys...), sampleSizeToReject)
+	problem, err := im.sampleTableForScopeTypos(ctx, typoCheckForKeys(plan.NewKeys...), sampleSizeToReject)
 	if problem == "" {
 		return err
 	}
@@ -301,8 +301,8 @@ func (im *importCmd) printImportJSON(result triage.ImportPlan, action string) er
 	)
 }
 
-// addKeyEncodingFlags adds the flags of a command that reads a list of keys.
-func addKeyEncodingFlags(cmd *cobra.Command, o *keylist.Options) {
+// addKeyListValidationFlags adds the flags of a command that reads a list of keys.
+func addKeyListValidationFlags(cmd *cobra.Command, o *keylist.Options) {
 	f := cmd.Flags()
 	f.StringVar(&o.KeyCharacters, "key-characters", "", "the worker's extra `characters` in keys from an attribute")
 	f.BoolVar(&o.ExactTenants, "exact-tenants", false, "accept listed tenants that look misspelled")

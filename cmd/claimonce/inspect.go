@@ -200,7 +200,7 @@ func (a *app) printSuggestedCommands(rec store.Record) {
 		fmt.Fprintf(a.stdout, "\n  %s\n", advice.ConfigSnippet)
 	}
 	for _, c := range advice.Suggestions {
-		heading, command := a.commandLineForChoice(rec, c)
+		heading, command := a.commandForSuggestedAction(rec, c)
 		fmt.Fprintf(a.stdout, "\n%s:\n  %s\n", heading, command)
 	}
 	if advice.CanBulkTerminate {
@@ -209,8 +209,8 @@ func (a *app) printSuggestedCommands(rec store.Record) {
 	}
 }
 
-// commandLineForChoice returns a choice's command, and the heading that says when to run it.
-func (a *app) commandLineForChoice(rec store.Record, c triage.SuggestedAction) (heading, command string) {
+// commandForSuggestedAction returns a choice's command, and the heading that says when to run it.
+func (a *app) commandForSuggestedAction(rec store.Record, c triage.SuggestedAction) (heading, command string) {
 	heading = sanitizeForTerminal(c.Condition)
 	if c.Action == triage.ActionRedrive {
 		// A record does not say which broker its message came from.
@@ -224,7 +224,7 @@ func (a *app) commandLineForChoice(rec store.Record, c triage.SuggestedAction) (
 	case c.Action == triage.ActionCompleteStep:
 		command += " --step " + shellQuote(step.Name) + " --provider-id '…'"
 	case plan.NeedsVerified: // Whoever copies the flag must have read what it states.
-		heading += ".\nYou have asked the provider, and it shows " + requiredProviderEvidence(rec)
+		heading += ".\nYou have asked the provider, and it shows " + requiredEvidenceText(rec)
 		command += " --verified"
 	case plan.NeedsDropMessages:
 		command += " --drop-messages"

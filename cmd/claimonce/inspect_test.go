@@ -183,7 +183,7 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 			consoletest.Must(t, err)
 			cause, id := client.Advise(rec).Cause, rec.Key.StoreID()
 			causes[cause], states[rec.State] = true, true
-			consoletest.Equal(t, name+" needs attention", cause.NeedsAttention(), row[2] == "yes")
+			consoletest.WantEqual(t, name+" needs attention", cause.NeedsAttention(), row[2] == "yes")
 			h.wantSays("inspect "+id, "  "+name+"\n")
 			h.wantSays("list --state "+rec.State.String(), "  "+name+"  ")
 			h.console("", func(b consoletest.BrowserPage) {
@@ -194,8 +194,8 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 				}
 			})
 		}
-		consoletest.Equal(t, "causes in docs/states.md", len(causes), int(triage.CauseNone)+1)
-		consoletest.Equal(t, "states in docs/states.md", len(states), int(store.StateTerminated))
+		consoletest.WantEqual(t, "causes in docs/states.md", len(causes), int(triage.CauseNone)+1)
+		consoletest.WantEqual(t, "states in docs/states.md", len(states), int(store.StateTerminated))
 	})
 }
 

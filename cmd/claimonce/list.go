@@ -68,7 +68,7 @@ To follow the list, run "watch -n 30 claimonce list --attention".`,
 			return err
 		}
 		if len(recs) == 0 {
-			a.warnOfTypos(ctx, typoCheckForScope(filter.Scope))
+			a.warnOfScopeTypos(ctx, typoCheckForScope(filter.Scope))
 		}
 		return a.printList(recs, more)
 	})

@@ -242,8 +242,8 @@ func TestPostgresTransactionOfAStalledWorkerDoesNotCommitAfterAnEnd(t *testing.T
 				})
 			}
 			_, err = dedupe.Do(t.Context(), client, keyOf("o1"), []byte(`{}`), dedupe.AtLeastOnce(), stall)
-			consoletest.Equal(t, verb+": lease lost", errors.Is(err, dedupe.ErrLeaseLost), true)
-			consoletest.Equal(t, verb+": credits", pgtest.QueryValue[int](t, pool, `SELECT count(*) FROM credits`), 0)
+			consoletest.WantEqual(t, verb+": lease lost", errors.Is(err, dedupe.ErrLeaseLost), true)
+			consoletest.WantEqual(t, verb+": credits", pgtest.QueryValue[int](t, pool, `SELECT count(*) FROM credits`), 0)
 			h.wantState(keyOf("o1"), want)
 		})
 	}
@@ -265,7 +265,7 @@ func TestPostgresExportIsNotResumedOnAnotherTable(t *testing.T) {
 		}
 	}()
 	code, _, _ := h.runIn(ctx, "export --rate 0.01 "+path)
-	consoletest.Equal(t, "exit code", code, exitInterrupted)
+	consoletest.WantEqual(t, "exit code", code, exitInterrupted)
 	wantTexts(t, h.does("export --resume "+path+other, exitUsage), "this one reads")
 	wantTexts(t, h.does("export --resume "+path, exitRejected), "1001 unreadable")
 }

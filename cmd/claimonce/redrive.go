@@ -24,7 +24,7 @@ type redriveFlags struct {
 	options triage.RedriveOptions
 	actor   triage.Actor
 	rate    float64
-	confirm *applyFlags
+	confirm *confirmFlags
 }
 
 func (a *app) newRedriveCmd() *cobra.Command {
@@ -115,7 +115,7 @@ func (a *app) warnUnmatchedOperations(ctx context.Context, s triage.DeadLetterFi
 		if !slices.ContainsFunc(deadLetters, func(l triage.DeadLetter) bool {
 			return l.Record.Key.Operation == operation
 		}) {
-			a.warnOfTypos(ctx, typoCheckForScope(triage.Scope{Tenant: s.Scope.Tenant, Operation: operation}))
+			a.warnOfScopeTypos(ctx, typoCheckForScope(triage.Scope{Tenant: s.Scope.Tenant, Operation: operation}))
 		}
 	}
 }
@@ -190,7 +190,7 @@ func (a *app) adviseOnRemainingDeadLetters(r *redriveFlags, deadLetters []triage
 	}
 	invalid := func(l triage.DeadLetter) bool { return l.Outcome == triage.RedriveInvalid }
 	if !r.options.IncludeInvalid && slices.ContainsFunc(deadLetters, invalid) {
-		a.suggestCommand("For the invalid dead letters, fix the cause and then preview (add keys to take only some)",
+		a.printRerunCommand("For the invalid dead letters, fix the cause and then preview (add keys to take only some)",
 			"--invalid")
 	}
 }
@@ -198,7 +198,7 @@ func (a *app) adviseOnRemainingDeadLetters(r *redriveFlags, deadLetters []triage
 func (a *app) redriveDeadLetters(
 	ctx context.Context, r *redriveFlags, batch *triage.DeadLetterBatch, deadLetters []triage.DeadLetter,
 ) error {
-	if err := a.openAuditTrail(ctx); err != nil {
+	if err := a.enableAuditedWrites(ctx); err != nil {
 		return err
 	}
 	sent := 0
@@ -258,7 +258,7 @@ func newDeadLetterJSON(l triage.DeadLetter, opts triage.RedriveOptions) deadLett
 		CanPayAgain: l.ShouldRedrive(opts) && l.NeedsWarning(),
 	}
 	v.Operation = l.Record.Key.Operation
-	if key := l.Record.Key; key.ID != "" && !l.IsOperationUnknown() {
+	if key := l.Record.Key; key.ID != "" && !l.LacksOperationName() {
 		v.ID = key.StoreID()
 		v.KeyHash = key.Hash()
 	}

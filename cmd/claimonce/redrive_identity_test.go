@@ -139,7 +139,7 @@ func TestALetterThatSQSMovedIsRedrivenWithoutItsRecord(t *testing.T) {
 			previewRedrive(b).WantHTML("its record was not found").Submit("Redrive", "reason=fixed").WantText("Done")
 		})
 		s.work(time.Minute)
-		consoletest.Equal(t, "operations that ran", len(s.runs), 2)
+		consoletest.WantEqual(t, "operations that ran", len(s.runs), 2)
 	})
 }
 
@@ -158,8 +158,8 @@ func TestAForgedIdentityChangesNoRecordAndLosesNoLetter(t *testing.T) {
 		s.overReceive()
 		s.does("redrive --invalid --reason all --yes "+onlyRefunds, exitRejected)
 		s.work(time.Minute)
-		consoletest.Equal(t, "revision", s.wantState(keyOf("victim"), store.StateFailed).Revision, before.Revision)
-		consoletest.Equal(t, "dead letters", s.dead(), 2)
+		consoletest.WantEqual(t, "revision", s.wantState(keyOf("victim"), store.StateFailed).Revision, before.Revision)
+		consoletest.WantEqual(t, "dead letters", s.dead(), 2)
 		s.wantState(keyOf("unpaid"), store.StateCompleted)
 	})
 }
@@ -178,7 +178,7 @@ func TestARedriveKeepsTheFirstMessageID(t *testing.T) {
 		s.wantSays("redrive --yes "+onSQS, first, "retryable")
 		s.work(time.Minute)
 		s.wantState(keyOf(first), store.StateCompleted)
-		consoletest.Equal(t, "operations that ran", len(s.runs), 1)
+		consoletest.WantEqual(t, "operations that ran", len(s.runs), 1)
 
 		forged := dlqmeta.RecordIdentity{MessageIDs: []string{"somebody-elses"}}
 		own := s.put(s.queue, "1", deadletter.AttributeIdentity, forged.String())
@@ -206,7 +206,7 @@ func TestARedriveMakesNoMessageYounger(t *testing.T) {
 		s.does("redrive --invalid --yes "+onSQS, 0)
 		s.work(time.Minute)
 		s.wantSays("redrive "+onSQS, deadletter.OlderThanWindow)
-		consoletest.Equal(t, "runs", s.runs["withdrawn"], 0)
+		consoletest.WantEqual(t, "runs", s.runs["withdrawn"], 0)
 	})
 }
 

@@ -68,7 +68,7 @@ func TestAMovedDeadLetterIsCheckedOnlyAgainstItsOwnOperationsRecord(t *testing.T
 		s.wantSays(redrive+"-o refund -o mail --type order.refund=refund --yes", "OPERATION", "refunds: 2")
 		s.work(time.Minute)
 		s.wantState(mailKey("order-17"), store.StateCompleted)
-		consoletest.Equal(s.t, "refunds", s.runs["order-17"], 1)
+		consoletest.WantEqual(s.t, "refunds", s.runs["order-17"], 1)
 	})
 }
 
@@ -131,7 +131,7 @@ func TestALetterOfAnUnknownTypeKeepsTheIDThatIsItsKey(t *testing.T) {
 		s.change = newer
 		s.work(time.Minute)
 		s.wantState(keyOf(first), store.StateCompleted)
-		consoletest.Equal(t, "operations that ran", len(s.runs), 1)
+		consoletest.WantEqual(t, "operations that ran", len(s.runs), 1)
 	})
 }
 
@@ -145,7 +145,7 @@ func TestTheConsoleShowsAQueueWithSeveralOperationsOnce(t *testing.T) {
 			b.Get("").WantText(" 2 dead letters")
 			previewRedrive(b).Submit("Do all 2", "reason=fixed", "count=2").WantHTML("2 done")
 		})
-		consoletest.Equal(s.t, "dead letters", s.dead(), 0)
+		consoletest.WantEqual(s.t, "dead letters", s.dead(), 0)
 	})
 }
 

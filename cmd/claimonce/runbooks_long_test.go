@@ -40,7 +40,7 @@ func aStatementResolvesCallsWithoutTenants(d *drill) {
 func (d *drill) resolvesFromStatement(tenant string) {
 	d.leavesUnknownPaymentsAndAStatement()
 	report := d.comparesAsJSON()
-	consoletest.Equal(d.t, "unpaid keys while a booked one is unknown", d.listsUnpaid(report), "")
+	consoletest.WantEqual(d.t, "unpaid keys while a booked one is unknown", d.listsUnpaid(report), "")
 
 	args, err := words(d.runsShell(map[string]string{"found.jsonl": report}, "complete.sh",
 		"booked=", "decide=", "jq -r"))
@@ -59,7 +59,7 @@ func (d *drill) resolvesFromStatement(tenant string) {
 	d.wantState(key("unpaid"), store.StateCompleted)
 	d.wantState(key("booked"), store.StateCompleted)
 	d.wantSays("inspect --result "+key("booked").StoreID(), "re_500")
-	consoletest.Equal(d.t, "payments", d.payments, 4)
+	consoletest.WantEqual(d.t, "payments", d.payments, 4)
 }
 
 // Of the four refunds, early and late are paid although the statement lacks them.

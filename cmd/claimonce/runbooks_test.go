@@ -314,5 +314,5 @@ func (d *drill) wantEnd(state store.State, payments int) {
 	d.emptiesTheQueue()
 	d.wantState(keyOf(subject), state)
 	d.wantSays("list --attention", "nothing found")
-	consoletest.Equal(d.t, "payments", d.payments, payments)
+	consoletest.WantEqual(d.t, "payments", d.payments, payments)
 }

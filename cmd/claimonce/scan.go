@@ -123,7 +123,7 @@ func (a *app) purgeTable(ctx context.Context, s purgeScanFlags, dryRun bool) err
 	read, deleted := 0, 0
 	err := a.scanTable(ctx, s.startCursor, func(at string) (string, int, error) {
 		page, err := a.store.Purge(ctx, store.PurgeRequest{
-			Cursor: at, ExpiredBy: engine.Of(a.client.Dedupe).Rules().ExpiryCutoff(a.now()), DryRun: dryRun,
+			Cursor: at, ExpiredBy: engine.FromClient(a.client.Dedupe).Rules().ExpiryCutoff(a.now()), DryRun: dryRun,
 			Wait: func(ctx context.Context) error { return throttle(ctx, s.rate) },
 		})
 		read += page.Scanned

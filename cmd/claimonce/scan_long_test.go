@@ -54,7 +54,7 @@ func (h *harness) timeScan(line string, records int64) time.Duration {
 		h.interruptAfter(5*time.Second, line)
 	} else {
 		h.does(line+" --rate 92593", exitOK)
-		consoletest.Equal(h.t, "records read", h.large.Usage().Records, records)
+		consoletest.WantEqual(h.t, "records read", h.large.Usage().Records, records)
 	}
 	return time.Since(began)
 }

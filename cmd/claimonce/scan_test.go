@@ -148,9 +148,9 @@ func TestAParallelExportResumesWithEachRecordOnce(t *testing.T) {
 		h.interruptAfter(220*time.Millisecond, "export --rate 0 --resume "+path)
 		h.wantSays("export --resume "+path, "Wrote 20001 records")
 		rows := slices.Sorted(strings.Lines(readFile(t, path)))
-		consoletest.Equal(t, "rows with header and template", len(rows), records+2)
-		consoletest.Equal(t, "distinct rows", len(slices.Compact(rows)), records+2)
-		consoletest.Equal(t, "parallel", h.large.Usage().MaxInFlight > 1, true)
+		consoletest.WantEqual(t, "rows with header and template", len(rows), records+2)
+		consoletest.WantEqual(t, "distinct rows", len(slices.Compact(rows)), records+2)
+		consoletest.WantEqual(t, "parallel", h.large.Usage().MaxInFlight > 1, true)
 	})
 }
 

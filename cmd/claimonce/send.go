@@ -19,10 +19,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A sendCmdMessage is the message of the command send.
-type sendCmdMessage struct{ operation, tenant, key, body string }
+// An outgoingMessage is the message of the command send.
+type outgoingMessage struct{ operation, tenant, key, body string }
 
-func (m sendCmdMessage) attributes() []queue.Attribute {
+func (m outgoingMessage) attributes() []queue.Attribute {
 	all := []queue.Attribute{
 		{Name: queue.DefaultKeyAttribute, Value: []byte(m.key)},
 		{Name: queue.DefaultTenantAttribute, Value: []byte(m.tenant)},
@@ -50,7 +50,7 @@ also the record's key.`,
 	name := cmd.Flags().String("queue", "", "`name` or URL of the SQS queue")
 	var k queueflags.KafkaFlags
 	a.addKafkaFlags(cmd, &k, "`name` of the Kafka topic")
-	var m sendCmdMessage
+	var m outgoingMessage
 	// A default that was meant for inspect must not choose the work that a message orders.
 	cmd.Flags().StringVarP(&m.operation, "operation", "o", "",
 		"`name` to put into the attribute Operation-Name; $CLAIMONCE_OPERATION is not used")
@@ -87,7 +87,7 @@ also the record's key.`,
 	return cmd
 }
 
-func produceToKafka(ctx context.Context, k *queueflags.KafkaFlags, m sendCmdMessage) error {
+func produceToKafka(ctx context.Context, k *queueflags.KafkaFlags, m outgoingMessage) error {
 	if len(k.Topics) > 1 {
 		return usageErrorf("send sends one message: give one --topic")
 	}
@@ -116,7 +116,7 @@ func produceToKafka(ctx context.Context, k *queueflags.KafkaFlags, m sendCmdMess
 	return nil
 }
 
-func newSQSSendInput(url string, m sendCmdMessage) *sqs.SendMessageInput {
+func newSQSSendInput(url string, m outgoingMessage) *sqs.SendMessageInput {
 	in := &sqs.SendMessageInput{
 		QueueUrl: &url, MessageBody: &m.body, MessageAttributes: map[string]types.MessageAttributeValue{},
 	}

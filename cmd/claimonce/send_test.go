@@ -89,10 +89,10 @@ func TestAMessageWithTenAttributesKeepsItsOperationsName(t *testing.T) {
 		}
 		s.put(s.queue, "1", ten...)
 		s.work(35 * time.Minute)
-		consoletest.Equal(t, "the dead letter's", s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"],
+		consoletest.WantEqual(t, "the dead letter's", s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"],
 			"mail")
 		s.does("redrive --invalid --yes -o mail --queue refunds", 0)
-		consoletest.Equal(t, "the copy's", s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
+		consoletest.WantEqual(t, "the copy's", s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
 		s.change = withMail
 		s.work(time.Minute)
 		s.wantState(mailKey("order-17"), store.StateCompleted)

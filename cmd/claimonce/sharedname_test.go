@@ -42,7 +42,7 @@ func (b *bank) post(operation, id string, cents int) {
 	request.Header.Set("Idempotency-Key", id)
 	response := httptest.NewRecorder()
 	idemhttp.JSON(e, operation, dedupe.AtLeastOnce(), http.StatusAccepted, accept).ServeHTTP(response, request)
-	consoletest.Equal(b.t, "status", response.Code, http.StatusAccepted)
+	consoletest.WantEqual(b.t, "status", response.Code, http.StatusAccepted)
 	b.drain()
 }
 
@@ -60,7 +60,7 @@ func TestASharedNameIsFixedByRenamingANewWorker(t *testing.T) {
 		b.redriveAll(0) // The dead letter names the old operation.
 		b.post("refund", "order-1", 1200)
 		b.wantPaid(1200)
-		consoletest.Equal(t, "dead letters", b.dead(), 0)
+		consoletest.WantEqual(t, "dead letters", b.dead(), 0)
 	})
 }
 
@@ -71,7 +71,7 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 		b.wantSays("redrive --queue refunds", deadletter.OperationNameShared, "-v2")
 
 		for range 2 { // In the second round, the dead letter comes from the client's retry.
-			consoletest.Equal(t, "dead letters", b.dead(), 1)
+			consoletest.WantEqual(t, "dead letters", b.dead(), 1)
 			b.order("order-1-v2", 1200)
 			purge := &awssqs.PurgeQueueInput{QueueUrl: new(b.queue + "-dlq")}
 			_, err := awssqs.NewFromConfig(b.aws()).PurgeQueue(t.Context(), purge)
@@ -82,7 +82,7 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 		b.post("accept-refund", "order-2", 3000)
 		b.order("order-0", 500)
 		b.wantPaid(500, 1200, 3000)
-		consoletest.Equal(t, "dead letters", b.dead(), 0)
+		consoletest.WantEqual(t, "dead letters", b.dead(), 0)
 	})
 }
 
@@ -122,7 +122,7 @@ func (b *bank) produce(operation, id string, cents int) dedupe.Phase {
 
 func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
-		consoletest.Equal(t, "phase", b.produce("refund", "order-1", 1200), dedupe.PhaseEnqueued)
+		consoletest.WantEqual(t, "phase", b.produce("refund", "order-1", 1200), dedupe.PhaseEnqueued)
 		b.wantPaid()
 		for command, want := range map[string]string{
 			"inspect order-1 -o refund -t acme": "SendTx wrote this record",

@@ -28,7 +28,7 @@ func (a *app) newTableCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printTables(reports)
+			return a.printTableSetupReports(reports)
 		})
 	}
 	cmd.AddCommand(&cobra.Command{
@@ -48,7 +48,7 @@ lack. It builds missing and invalid indexes. Workers can keep running.`,
 On DynamoDB, a note says what your credentials could not check, and whether they may not write.`,
 		Example: "  claimonce table check",
 		RunE:    report(a.checkTables),
-	}, a.newActivateCmd())
+	}, a.newActivateRegionCmd())
 	return cmd
 }
 
@@ -77,7 +77,7 @@ func (a *app) checkTables(ctx context.Context) ([]tableSetupReport, error) {
 	return append(reports, tableSetupReport{Table: a.auditTable}), a.audit.Check(ctx)
 }
 
-func (a *app) printTables(all []tableSetupReport) error {
+func (a *app) printTableSetupReports(all []tableSetupReport) error {
 	problems := 0
 	for _, v := range all {
 		problems += len(v.Problems)
@@ -112,7 +112,7 @@ func (a *app) printTables(all []tableSetupReport) error {
 	return nil
 }
 
-func (a *app) newActivateCmd() *cobra.Command {
+func (a *app) newActivateRegionCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "activate", Short: "Make your region the only one that may write to the table", Args: requireNoArgs,
 		Long: `activate is the switch of a failover. Run it in the new region, after the old region's workers have
@@ -142,7 +142,7 @@ A request whose record has not arrived here would be paid again.
 A running worker notices the switch only while replication works.
 `
 
-func (a *app) switchRegion(ctx context.Context, by triage.Actor, c *applyFlags) error {
+func (a *app) switchRegion(ctx context.Context, by triage.Actor, c *confirmFlags) error {
 	table, ok := a.store.(*dynamo.Store)
 	if !ok {
 		return usageErrorf("only a DynamoDB table has an active region")

@@ -166,6 +166,6 @@ func TestAMistakenResolveIsPaidUnderANewKey(t *testing.T) {
 		b.redriveAll(0)
 		b.wantState(keyOf("o1-v2"), store.StateCompleted)
 		b.wantPaid(1200)
-		consoletest.Equal(t, "dead letters", b.dead(), 0)
+		consoletest.WantEqual(t, "dead letters", b.dead(), 0)
 	})
 }

@@ -106,7 +106,7 @@ func shellQuote(words ...string) string {
 	out := make([]string, len(words))
 	for i, w := range words {
 		if sanitizeForTerminal(w) != w {
-			w = "$'" + escapeBytes(w) + "'"
+			w = "$'" + shellEscapeBytes(w) + "'"
 		} else if w == "" || strings.ContainsFunc(w, func(r rune) bool { return !isShellSafe(r) }) {
 			w = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
 		}
@@ -115,8 +115,8 @@ func shellQuote(words ...string) string {
 	return strings.Join(out, " ")
 }
 
-// escapeBytes writes bytes, not characters. bash reads \u only in a UTF-8 locale, and the bash of macOS never does.
-func escapeBytes(s string) string {
+// shellEscapeBytes writes bytes, not characters. bash reads \u only in a UTF-8 locale, and the bash of macOS never does.
+func shellEscapeBytes(s string) string {
 	var out strings.Builder
 	for _, b := range []byte(s) {
 		if b < ' ' || b > '~' || b == '\'' || b == '\\' {

@@ -80,11 +80,11 @@ const (
 	sampleSizeToReject  = 50_000
 )
 
-// sampleForTypos reads up to limit items, and stops at a record with the names. Without one, it returns the problem.
-func (a *app) sampleForTypos(ctx context.Context, c scopeTypoCheck, limit int) (problem string, _ error) {
+// sampleTableForScopeTypos reads up to limit items, and stops at a record with the names. Without one, it returns the problem.
+func (a *app) sampleTableForScopeTypos(ctx context.Context, c scopeTypoCheck, limit int) (problem string, _ error) {
 	q := store.Query{Full: true, Limit: firstSamplePageSize}
 	for read := 0; !c.Found && read < limit; {
-		page, err := engine.Of(a.client.Dedupe).List(ctx, q)
+		page, err := engine.FromClient(a.client.Dedupe).List(ctx, q)
 		if err != nil {
 			return "", fmt.Errorf("cannot check --operation and --tenant: %w", err)
 		}
@@ -104,9 +104,9 @@ func (a *app) sampleForTypos(ctx context.Context, c scopeTypoCheck, limit int) (
 	return fmt.Sprintf("in a sample of %d items, %s", limit, c.describeTypo()), nil
 }
 
-// warnOfTypos is for a command that has found nothing. It only warns, because a sample can miss a rare name.
-func (a *app) warnOfTypos(ctx context.Context, c scopeTypoCheck) {
-	switch problem, err := a.sampleForTypos(ctx, c, sampleSizeToWarn); {
+// warnOfScopeTypos is for a command that has found nothing. It only warns, because a sample can miss a rare name.
+func (a *app) warnOfScopeTypos(ctx context.Context, c scopeTypoCheck) {
+	switch problem, err := a.sampleTableForScopeTypos(ctx, c, sampleSizeToWarn); {
 	case err != nil:
 		fmt.Fprintln(a.stderr, "warning:", err)
 	case problem != "":

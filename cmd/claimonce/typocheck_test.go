@@ -72,7 +72,7 @@ func TestImportRejectsAMisspelledName(t *testing.T) {
 		} {
 			wantTexts(t, h.does("import --reason lost - "+flags, exitNotFound), says, "--skip-name-check")
 		}
-		consoletest.Equal(t, "items", len(h.server.Items("claimonce")), 1)
+		consoletest.WantEqual(t, "items", len(h.server.Items("claimonce")), 1)
 	})
 }
 
@@ -117,14 +117,14 @@ func TestTheSearchForANameIsBounded(t *testing.T) {
 			returns(h, a.client.Dedupe, dedupe.Key{Tenant: fmt.Sprint("shop", i), Operation: "refund", ID: "a"}, 1)
 		}
 		h.server.ResetCalls()
-		problem, err := a.sampleForTypos(t.Context(), typoCheckForScope(triage.Scope{Operation: "refund"}), 25)
+		problem, err := a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Operation: "refund"}), 25)
 		consoletest.Must(t, err)
-		consoletest.Equal(t, "problem of a common name", problem, "")
-		consoletest.Equal(t, "calls for a common name", len(h.server.Calls()), 1)
+		consoletest.WantEqual(t, "problem of a common name", problem, "")
+		consoletest.WantEqual(t, "calls for a common name", len(h.server.Calls()), 1)
 
-		problem, err = a.sampleForTypos(t.Context(), typoCheckForScope(triage.Scope{Tenant: "acme"}), 25)
+		problem, err = a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Tenant: "acme"}), 25)
 		consoletest.Must(t, err)
 		wantTexts(t, problem, "in a sample of 25 items", "and more")
-		consoletest.Equal(t, "names shown", strings.Count(problem, "shop"), maxNamesShown)
+		consoletest.WantEqual(t, "names shown", strings.Count(problem, "shop"), maxNamesShown)
 	})
 }

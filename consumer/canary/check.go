@@ -105,7 +105,7 @@ func (c *Check) otherWorkerOperations(ctx context.Context, records store.Store) 
 		return nil
 	}
 	result, _ := readResult(ctx, records, rec)
-	if a, ok := result.(canarymsg.Result); ok {
+	if a, ok := result.(canarymsg.WorkerReport); ok {
 		return a.ServedOperations()
 	}
 	return nil
@@ -116,11 +116,11 @@ func readResult(ctx context.Context, store store.Store, rec store.Record) (Resul
 	if err != nil {
 		return nil, fmt.Errorf("canary: %w", err)
 	}
-	res, err := eng.Result(ctx, rec)
+	res, err := eng.ReplayResult(ctx, rec)
 	if err != nil {
 		return nil, fmt.Errorf("canary: reading the result: %w", err)
 	}
-	var a canarymsg.Result
+	var a canarymsg.WorkerReport
 	if json.Unmarshal(res.Body, &a) != nil {
 		return nil, errors.New("canary: it arrived, but the result cannot be read; use the workers' release")
 	}

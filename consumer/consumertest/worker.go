@@ -112,7 +112,7 @@ func (w *Worker) deliverUntilDone(cfg consumer.Config, m queue.Message, o *Outco
 	})
 	defer watchdog.Stop()
 	for m.ReceiveCount = 1; m.ReceiveCount <= maxDeliveries; m.ReceiveCount++ {
-		p, err := w.startProcess(cfg, w.records, o)
+		p, err := w.startCrashableWorker(cfg, w.records, o)
 		if err != nil {
 			return err
 		}
@@ -262,11 +262,11 @@ func recoveryOf(operation string, cfg consumer.Config) dedupe.Recovery {
 // It skips the back-off, whose jitter would make two runs of a test differ.
 func (w *Worker) expireLeaseAndReconcile(ctx context.Context, last *crashableWorker, rec store.Record) error {
 	if rec.State == store.StateInProgress {
-		margin := engine.Of(last.consumer.Dedupe()).Rules().MaxClockSkew
+		margin := engine.FromClient(last.consumer.Dedupe()).Rules().MaxClockSkew
 		return backdateRecord(ctx, w.records, rec, rec.Lease.LockedUntil.Add(margin))
 	}
 	for rec.State == store.StateUnknown {
-		p, err := w.startProcess(configForOperation(rec.Key.Operation, last.cfg), w.records, last.outcome)
+		p, err := w.startCrashableWorker(configForOperation(rec.Key.Operation, last.cfg), w.records, last.outcome)
 		if err != nil {
 			return err
 		}
@@ -352,7 +352,7 @@ func (w *Worker) checkLookupFalsePositive(
 	}
 	cfg := last.cfg
 	cfg.Reconciler.Observe = nil // The test did not send this operation.
-	p, err := w.startProcess(cfg, memstore.New(), &Outcome{})
+	p, err := w.startCrashableWorker(cfg, memstore.New(), &Outcome{})
 	if err != nil {
 		return err
 	}

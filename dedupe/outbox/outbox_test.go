@@ -87,7 +87,7 @@ func TestAllowRetryLeavesTheMessagesOfACompletedOperation(t *testing.T) {
 	office, reg := &fakeSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), office.DedupeConfig())
 	rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails"))
-	_, err := triage.ApplyOverride(t.Context(), client, rec, rules.Override{
+	_, err := triage.ApplyOverride(t.Context(), client, rec, rules.OperatorOverride{
 		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "lost", Resend: "ann",
 	})
 	if !errors.Is(err, dedupe.ErrNotAllowed) || !reg.Get(key).HasUnsentMessages() {

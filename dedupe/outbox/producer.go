@@ -35,7 +35,7 @@ func Stage(
 	ctx context.Context, client *dedupe.Client, key dedupe.Key, messages []dedupe.OutboxMessage,
 	swap func(expect store.Precondition, next store.Record) (store.Record, error),
 ) error {
-	eng := engine.Of(client)
+	eng := engine.FromClient(client)
 	claim, err := newProducerClaim(eng, key, messages)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func Stage(
 		case d.Outcome == outcome.Replay: // An imported record is replayed for any role.
 			return ErrDuplicate
 		case d.Outcome == outcome.Failed:
-			return engine.FailedErrorOf(seen)
+			return engine.ErrorOfFailedRecord(seen)
 		case d.Next.Role != claim.Role:
 			return dedupe.ErrOperationNameShared
 		case d.Outcome != outcome.Claimed:
@@ -137,7 +137,7 @@ func newProducerClaim(eng *engine.Engine, key dedupe.Key, messages []dedupe.Outb
 			fmt.Fprintf(content, "for %x\n", o.Operation)
 		}
 	}
-	req, err := eng.NewRequest(key, fmt.Appendf(nil, `{"messages":"%x"}`, content.Sum(nil)))
+	req, err := eng.NewClaimRequest(key, fmt.Appendf(nil, `{"messages":"%x"}`, content.Sum(nil)))
 	return rules.Claim{
 		Owner: rand.Text(), Fingerprint: req.Digest, Role: store.RoleProduce, Mode: store.Rerun, Transactional: true,
 	}, cmp.Or(eng.ValidateKey(key), err)
@@ -150,7 +150,7 @@ func newProducerClaim(eng *engine.Engine, key dedupe.Key, messages []dedupe.Outb
 //
 // It costs one read, one call of the Sender and one write. After an error, a [Relay] sends the messages.
 func Flush(ctx context.Context, client *dedupe.Client, key dedupe.Key) error {
-	eng := engine.Of(client)
+	eng := engine.FromClient(client)
 	rec, err := eng.Load(ctx, key)
 	if err == nil {
 		_, err = eng.SendOutbox(ctx, rec, false)

@@ -38,7 +38,7 @@ type Relay struct {
 // NewRelay builds a relay for the operations whose messages the client's Sender can send.
 // Name at least one, because other services with other brokers may share the table. Its error lists every problem.
 func NewRelay(client *dedupe.Client, operations ...string) (*Relay, error) {
-	eng := engine.Of(client)
+	eng := engine.FromClient(client)
 	if eng == nil {
 		return nil, errors.New("outbox: the relay's client is nil or empty; make it with dedupe.NewClient")
 	}
@@ -71,7 +71,7 @@ func (r *Relay) Run(ctx context.Context) {
 		if err = errors.Join(r.resender.SendAll(ctx, keys), err); err != nil && ctx.Err() == nil {
 			r.logFailure(ctx, err)
 		}
-		if !retry.Sleep(ctx, retry.AddJitter(r.engine.Tuning().RelayInterval)) {
+		if !retry.Sleep(ctx, retry.AddJitter(r.engine.Timeouts().RelayInterval)) {
 			return
 		}
 	}

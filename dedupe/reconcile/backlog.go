@@ -46,8 +46,8 @@ func (b Backlog) Fresh() bool { return !b.ListedAt.IsZero() && time.Since(b.List
 
 // Backlog returns the latest backlog. For the result of [Join], it is the sum of all operations.
 func (r *Reconciler) Backlog() Backlog {
-	lists := cmp.Or(r.firstOperationReconciler().lastListCount.Load(), &listBacklogCount{})
-	scan := cmp.Or(r.firstOperationReconciler().lastScanCount.Load(), &scanBacklogCount{})
+	lists := cmp.Or(r.firstOperationReconciler().lastListCount.Load(), &backlogFromLists{})
+	scan := cmp.Or(r.firstOperationReconciler().lastScanCount.Load(), &backlogFromScan{})
 	b := Backlog{ListedAt: lists.EndedAt, ScannedAt: scan.EndedAt}
 	for _, res := range r.resolvers {
 		listed, lost := lists.ByOperation[res.operation].withJobsEscalated(), scan.ByOperation[res.operation]
@@ -84,7 +84,7 @@ func (r *Reconciler) OtherOutboxBacklogs() map[string]Backlog {
 }
 
 // setBacklogFromList makes a count the backlog. Nobody may change the count afterwards.
-func (r *Reconciler) setBacklogFromList(last listBacklogCount) {
+func (r *Reconciler) setBacklogFromList(last backlogFromLists) {
 	if last.EndedAt.IsZero() {
 		return
 	}
@@ -95,7 +95,7 @@ func (r *Reconciler) setBacklogFromList(last listBacklogCount) {
 }
 
 // setBacklogFromScan is like setBacklogFromList.
-func (r *Reconciler) setBacklogFromScan(last scanBacklogCount) {
+func (r *Reconciler) setBacklogFromScan(last backlogFromScan) {
 	for _, res := range r.resolvers {
 		res.lastScanCount.Store(&last)
 	}
@@ -141,14 +141,14 @@ func (c backlogCounts) withJobsEscalated() backlogCounts {
 	return c
 }
 
-// A listBacklogCount is the result of a whole reading of the lists.
-type listBacklogCount struct {
+// A backlogFromLists is the result of a whole reading of the lists.
+type backlogFromLists struct {
 	ByOperation map[string]backlogCounts `json:"counts"`
 	EndedAt     time.Time                `json:"ended_at"` // on the engine's clock; zero if there has been no reading
 }
 
-// A scanBacklogCount is the result of a whole scan.
-type scanBacklogCount struct {
+// A backlogFromScan is the result of a whole scan.
+type backlogFromScan struct {
 	ByOperation map[string]expiredLeaseCount `json:"counts,omitempty"`
 	Scanned     int64                        `json:"scanned"` // records of all operations
 	EndedAt     time.Time                    `json:"ended_at"`

@@ -62,7 +62,7 @@ func newCheckpoint(r *Reconciler) *sharedCheckpoint {
 	// A worker's permissions may cover only the keys of its own operations.
 	key := dedupe.Key{Operation: first.operation, ID: fmt.Sprintf("%s-%x", engine.CheckpointFingerprint, sum[:12])}
 	return &sharedCheckpoint{
-		engine: first.engine, holderID: rand.Text(), maxLease: r.pollIntervals(2 * leaseRenewIntervals),
+		engine: first.engine, holderID: rand.Text(), maxLease: r.scaledPollInterval(2 * leaseRenewIntervals),
 		rec: store.Record{Key: key},
 	}
 }

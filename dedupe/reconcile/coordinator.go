@@ -31,7 +31,7 @@ const (
 	releaseTimeout = 2 * time.Second
 )
 
-func (r *Reconciler) pollIntervals(n float64) time.Duration {
+func (r *Reconciler) scaledPollInterval(n float64) time.Duration {
 	return time.Duration(n * float64(r.pollInterval()))
 }
 
@@ -62,19 +62,19 @@ func (pc *passCoordinator) startQueueWorkers(ctx, workCtx context.Context) (drai
 // run leads whenever it gets the lease, until ctx ends.
 func (pc *passCoordinator) run(ctx, workCtx context.Context) {
 	failures := 0
-	for pause := retry.FullJitter(pc.pollIntervals(startJitterIntervals)); retry.Sleep(ctx, pause); {
+	for pause := retry.FullJitter(pc.scaledPollInterval(startJitterIntervals)); retry.Sleep(ctx, pause); {
 		wait, err := pc.acquireLease(ctx)
 		pc.reportError(ctx, err)
 		failures++
 		if err == nil {
 			failures = 0
 		}
-		pause = retry.AddJitter(pc.pollIntervals(followerPollIntervals))
+		pause = retry.AddJitter(pc.scaledPollInterval(followerPollIntervals))
 		switch {
 		case wait > 0: // The jitter keeps the fleet from racing for a lease that ends.
 			pause = min(pause, wait+retry.EqualJitter(pc.pollInterval()/2))
 		case err != nil && failures < maxCheckpointAttempts:
-			pause = retry.EqualJitter(pc.pollIntervals(checkpointRetryIntervals))
+			pause = retry.EqualJitter(pc.scaledPollInterval(checkpointRetryIntervals))
 			continue
 		default:
 			pc.setFollowing(false)
@@ -125,7 +125,7 @@ func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration
 	next.Lease = c.newLease(pc.renewInterval(0), pc.isRunOnce)
 	err := c.save(ctx, next)
 	if errors.Is(err, store.ErrConflict) {
-		return pc.pollIntervals(startJitterIntervals), nil // Another process was quicker, and will soon have a count.
+		return pc.scaledPollInterval(startJitterIntervals), nil // Another process was quicker, and will soon have a count.
 	}
 	return 0, err
 }
@@ -134,9 +134,9 @@ func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration
 // Otherwise processes that keep crashing would save nothing, and spend their lives waiting for a dead holder.
 func (pc *passCoordinator) renewInterval(leadingFor time.Duration) time.Duration {
 	if pc.isRunOnce {
-		return pc.pollIntervals(leaseRenewIntervals)
+		return pc.scaledPollInterval(leaseRenewIntervals)
 	}
-	return min(max(leadingFor, pc.pollIntervals(checkpointRetryIntervals)), pc.pollIntervals(leaseRenewIntervals))
+	return min(max(leadingFor, pc.scaledPollInterval(checkpointRetryIntervals)), pc.scaledPollInterval(leaseRenewIntervals))
 }
 
 // A leaderTerm is the time for which a coordinator leads.
@@ -201,7 +201,7 @@ func (t *leaderTerm) listAndScanOnce(ctx, leading, workCtx context.Context) erro
 func (t *leaderTerm) pollLists(ctx, workCtx context.Context, pause time.Duration, stop <-chan struct{}) {
 	for {
 		if !t.checkpoint.holdsLease() {
-			pause = max(pause, t.pollIntervals(standalonePollIntervals))
+			pause = max(pause, t.scaledPollInterval(standalonePollIntervals))
 		}
 		select {
 		case <-stop:
@@ -240,7 +240,7 @@ func (t *leaderTerm) renewLeaseLoop(ctx context.Context, ended <-chan struct{}) 
 			t.reportError(ctx, err)
 		}
 		if err != nil && t.checkpoint.holdsLease() {
-			pause = t.pollIntervals(checkpointRetryIntervals)
+			pause = t.scaledPollInterval(checkpointRetryIntervals)
 		}
 	}
 }
@@ -251,7 +251,7 @@ func (t *leaderTerm) shouldYieldLease() bool {
 		slices.ContainsFunc(t.resolvers, (*operationReconciler).lookupsAreFailing) ||
 		slices.ContainsFunc(t.resolvers, (*operationReconciler).sendsAreFailing)
 	return t.isRunOnce || t.lists.failing.Load() ||
-		unhealthy && time.Since(t.startedAt) >= t.pollIntervals(minTermIntervals)
+		unhealthy && time.Since(t.startedAt) >= t.scaledPollInterval(minTermIntervals)
 }
 
 func (t *leaderTerm) saveCheckpoint(ctx context.Context, l leaderLease) error {

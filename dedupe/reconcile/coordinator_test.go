@@ -247,7 +247,7 @@ func TestScanGetsPastAPageThatOutlastsAnInvocation(t *testing.T) {
 		for range 6 {
 			r := newTestReconciler(t, newClient(t, table, withoutLookups),
 				reconcile.Lookup(6*time.Hour, closed),
-				config{Tuning: engine.Tuning{ScanSegments: 1}})
+				config{Timeouts: engine.Timeouts{ScanSegments: 1}})
 			ctx, cancel := context.WithTimeout(t.Context(), 23*time.Second)
 			_, err := r.RunOnce(ctx)
 			cancel()

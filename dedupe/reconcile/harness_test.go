@@ -36,7 +36,7 @@ const maxLatency = 55 * time.Second
 // A config has a reconciler's settings, and the values that replace those of its client.
 type config struct {
 	reconcile.Config
-	engine.Tuning
+	engine.Timeouts
 
 	Logger *slog.Logger // replaces the client's
 }
@@ -79,7 +79,7 @@ func newTestReconciler(t *testing.T, client *dedupe.Client, by dedupe.Recovery, 
 		}
 	}
 	own := e.Config()
-	own.Tuning, own.Logger = cfg.WithDefaults(e.Rules().Lease), cmp.Or(cfg.Logger, own.Logger)
+	own.Timeouts, own.Logger = cfg.WithDefaults(e.Rules().Lease), cmp.Or(cfg.Logger, own.Logger)
 	own.CallOperation = "pay"
 	e, err := engine.New(e.Store(), own)
 	if err == nil {

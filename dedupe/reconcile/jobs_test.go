@@ -17,7 +17,7 @@ import (
 func exhaust(t *testing.T, records store.Store, recovery dedupe.Recovery, id int) {
 	t.Helper()
 	eng := dedupetest.EngineOf(newClientWith(t, records, recovery, dedupe.Config{MaxAttempts: 1}))
-	req, err := eng.NewRequest(keyOf(id), []byte("{}"))
+	req, err := eng.NewClaimRequest(keyOf(id), []byte("{}"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,7 @@ const (
 // listProgress is the list pass's part of the checkpoint.
 type listProgress struct {
 	Position  listPosition     `json:"position,omitzero"`
-	LastCount listBacklogCount `json:"last,omitzero"`
+	LastCount backlogFromLists `json:"last,omitzero"`
 	// ResumeAfter is each operation's last unknown outcome that has had its turn.
 	ResumeAfter map[string]dedupe.Key `json:"after,omitempty"`
 }
@@ -81,7 +81,7 @@ type attentionListPass struct {
 	*passCoordinator
 	listPosition
 
-	lastCount  listBacklogCount
+	lastCount  backlogFromLists
 	candidates map[*operationReconciler]*candidateRecords // in the pages that this run has read
 	processors map[*operationReconciler]*candidatePassProgress
 
@@ -92,9 +92,9 @@ type attentionListPass struct {
 
 // candidateRecords are the listed records of one operation that may need work.
 type candidateRecords struct {
-	unknown []listedRecord // all of them, because countUnknown must say whom each waits for
-	others  []listedRecord // those that the reconciler has not seen yet; only the newest are kept
-	unsent  []listedRecord // from the list of unsent messages
+	unknown []attentionListEntry // all of them, because countUnknown must say whom each waits for
+	others  []attentionListEntry // those that the reconciler has not seen yet; only the newest are kept
+	unsent  []attentionListEntry // from the list of unsent messages
 }
 
 // candidatePassProgress is the work on one operation's listed records.
@@ -104,14 +104,14 @@ type candidatePassProgress struct {
 	resumeAfter atomic.Pointer[dedupe.Key] // see listProgress.ResumeAfter
 }
 
-// A listedRecord is what a list promises of a record. It is far smaller than a record.
-type listedRecord struct {
+// An attentionListEntry is what a list promises of a record. It is far smaller than a record.
+type attentionListEntry struct {
 	key      dedupe.Key
 	listedAt time.Time
 }
 
-func (r listedRecord) record() store.Record {
-	return store.Record{Key: r.key, Attention: store.Attention{At: r.listedAt}}
+func (e attentionListEntry) record() store.Record {
+	return store.Record{Key: e.key, Attention: store.Attention{At: e.listedAt}}
 }
 
 func (pc *passCoordinator) newListPass(from listProgress) *attentionListPass {
@@ -158,7 +158,7 @@ func (p *attentionListPass) run(ctx, workCtx context.Context) (pause time.Durati
 		return p.pollInterval(), fmt.Errorf("reading the attention list: %w", err)
 	}
 	if err == nil {
-		p.lastCount = listBacklogCount{ByOperation: p.ByOperation, EndedAt: p.firstOperationReconciler().engine.Now()}
+		p.lastCount = backlogFromLists{ByOperation: p.ByOperation, EndedAt: p.firstOperationReconciler().engine.Now()}
 		p.listPosition = listPosition{}
 		p.setBacklogFromList(p.lastCount)
 	}
@@ -226,7 +226,7 @@ func (p *attentionListPass) pageDelay(records int) time.Duration {
 
 // countRecord counts one record of a page.
 func (p *attentionListPass) countRecord(ctx context.Context, rec store.Record) {
-	r, entry := p.reconcilerForOperation(rec.Key.Operation), listedRecord{rec.Key, rec.Attention.At}
+	r, entry := p.reconcilerForOperation(rec.Key.Operation), attentionListEntry{rec.Key, rec.Attention.At}
 	switch {
 	case p.InUnsentList: // A producer exports no metrics, so its operations are counted too.
 		if r != nil {
@@ -248,7 +248,7 @@ func (p *attentionListPass) countRecord(ctx context.Context, rec store.Record) {
 }
 
 // addKnownOutcomeCandidate keeps a record whose outcome is not unknown, if the reconciler has yet to look at it.
-func (p *attentionListPass) addKnownOutcomeCandidate(r *operationReconciler, entry listedRecord) {
+func (p *attentionListPass) addKnownOutcomeCandidate(r *operationReconciler, entry attentionListEntry) {
 	if !r.shouldLoadRecord(entry) {
 		return
 	}
@@ -340,18 +340,18 @@ func (r *operationReconciler) isExhaustedJob(ctx context.Context, key dedupe.Key
 func (r *operationReconciler) isBeingReconciled(rec store.Record) bool {
 	waited := r.engine.Now().Sub(rec.Attention.At)
 	switch {
-	case r.seenFacts.has(awaitsOtherGroupFact(rec)):
+	case r.seenFacts.has(awaitsOtherGroupMarker(rec)):
 		return waited < otherGroupGracePeriod
-	case !r.hasLookups() || r.seenFacts.has(skippedRecordFact(rec)):
+	case !r.hasLookups() || r.seenFacts.has(skippedRecordMarker(rec)):
 		return false
 	}
-	return r.seenFacts.has(loadedUnknownFact(rec)) || waited < firstCheckGracePeriod
+	return r.seenFacts.has(loadedUnknownMarker(rec)) || waited < firstCheckGracePeriod
 }
 
 // shouldLoadRecord is false if a listed record is left to others, or if the reconciler has planned when to look at it.
-func (r *operationReconciler) shouldLoadRecord(e listedRecord) bool {
+func (r *operationReconciler) shouldLoadRecord(e attentionListEntry) bool {
 	rec := e.record()
-	return !r.seenFacts.has(skippedRecordFact(rec)) && !r.queue.isRunningOrDelayed(rec, time.Now())
+	return !r.seenFacts.has(skippedRecordMarker(rec)) && !r.queue.isRunningOrDelayed(rec, time.Now())
 }
 
 // pickCandidates chooses the records to load: first up to limit unknown outcomes, then the newest of the others.
@@ -383,7 +383,7 @@ func compareKeys(a, b dedupe.Key) int {
 	return cmp.Or(strings.Compare(a.Tenant, b.Tenant), strings.Compare(a.ID, b.ID))
 }
 
-func newestEntries(all []listedRecord, n int) []listedRecord {
-	slices.SortFunc(all, func(a, b listedRecord) int { return b.listedAt.Compare(a.listedAt) })
+func newestEntries(all []attentionListEntry, n int) []attentionListEntry {
+	slices.SortFunc(all, func(a, b attentionListEntry) int { return b.listedAt.Compare(a.listedAt) })
 	return all[:min(n, len(all))]
 }

@@ -40,7 +40,7 @@ func newOutboxRetrier(r *operationReconciler) *outboxRetrier {
 
 // resendUnsentOutbox makes one pass over the operation's entries on the list of unsent messages. complete says that
 // waiting has all of them. It does nothing without a Sender, or while an earlier pass still runs.
-func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []listedRecord, complete bool) {
+func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []attentionListEntry, complete bool) {
 	o := r.outbox
 	if r.engine.Config().Sender == nil || !o.passMu.TryLock() {
 		return
@@ -48,7 +48,7 @@ func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []
 	defer o.passMu.Unlock()
 	keys, cutoff := resend.UnsentSinceByKey{}, o.resender.DueCutoff()
 	for _, e := range waiting {
-		if !e.listedAt.After(cutoff) && !r.seenFacts.has(lostOutboxFact(e.record())) {
+		if !e.listedAt.After(cutoff) && !r.seenFacts.has(lostOutboxMarker(e.record())) {
 			keys[e.key] = e.listedAt
 		}
 	}
@@ -66,7 +66,7 @@ func (r *operationReconciler) processUnsentOutbox(ctx context.Context, rec store
 	if !then.firstSend {
 		return then
 	}
-	r.tryFirstSend(ctx, rec.Key) // The messages can go out even while the store is unavailable for writes.
+	r.tryFirstOutboxSend(ctx, rec.Key) // The messages can go out even while the store is unavailable for writes.
 	if err != nil {
 		return r.handleStoreError(ctx, rec.Key, rec.State, err)
 	}
@@ -88,7 +88,7 @@ func (r *operationReconciler) addToUnsentList(ctx context.Context, rec store.Rec
 	return recheckPlan{at: time.Now(), firstSend: true}, err
 }
 
-func (r *operationReconciler) tryFirstSend(ctx context.Context, key dedupe.Key) {
+func (r *operationReconciler) tryFirstOutboxSend(ctx context.Context, key dedupe.Key) {
 	r.outbox.sendDue(ctx, resend.UnsentSinceByKey{key: r.engine.Now()})
 }
 
@@ -119,13 +119,13 @@ func (r *operationReconciler) handleSendResult(ctx context.Context, res resend.K
 	}
 	r.outbox.backOff(res.Key, r.backoff)
 	if rec.AwaitsRelay() && errors.Is(err, dedupe.ErrNoResult) {
-		r.seenFacts.add(lostOutboxFact(rec))
+		r.seenFacts.add(lostOutboxMarker(rec))
 	}
 }
 
-// lostOutboxFact marks listed messages that are lost, so that no retry can help.
-func lostOutboxFact(rec store.Record) recordStageHash {
-	return newRecordFactHash("unsent", rec.Key, rec.Attention.At, "")
+// lostOutboxMarker marks listed messages that are lost, so that no retry can help.
+func lostOutboxMarker(rec store.Record) seenRecordMarker {
+	return newSeenRecordMarker("unsent", rec.Key, rec.Attention.At, "")
 }
 
 // sendDue removes the keys that are backing off, and makes a pass over the others.

@@ -25,7 +25,7 @@ func (r *operationReconciler) processRecord(
 		return r.recheckSoon()
 	}
 	if known.firstSend {
-		r.tryFirstSend(workCtx, key)
+		r.tryFirstOutboxSend(workCtx, key)
 		return recheckPlan{}
 	}
 	rec, err := loadRecord(ctx, r.engine, key)
@@ -35,7 +35,7 @@ func (r *operationReconciler) processRecord(
 	case rec.HasUnsentMessages():
 		return r.processUnsentOutbox(workCtx, rec)
 	case rec.State == store.StateUnknown:
-		r.seenFacts.add(loadedUnknownFact(rec))
+		r.seenFacts.add(loadedUnknownMarker(rec))
 	}
 	from, what := r.nextAction(rec, r.reconcileGroup)
 	if rec.Reconcile.Attempts > 0 && r.isFollower.Load() && r.lookupsAreFailing() {
@@ -58,9 +58,9 @@ func (r *operationReconciler) processRecord(
 	return r.lookUpAndResolve(workCtx, rec, r.reconcileGroup)
 }
 
-// addScannedToList puts a record that the scan has found on the list where it belongs, and returns when to look at it.
+// flagScannedRecord puts a record that the scan has found on the list where it belongs, and returns when to look at it.
 // It calls no provider. Once the record is listed, it no longer depends on this process or on the next scan.
-func (r *operationReconciler) addScannedToList(ctx context.Context, key dedupe.Key) (recheckPlan, error) {
+func (r *operationReconciler) flagScannedRecord(ctx context.Context, key dedupe.Key) (recheckPlan, error) {
 	rec, err := r.engine.Load(ctx, key)
 	if err != nil {
 		return recheckPlan{}, err
@@ -142,8 +142,8 @@ func (r *operationReconciler) rememberSkippedRecord(ctx context.Context, rec sto
 	if rec.Attention.Reasons == 0 {
 		return
 	}
-	r.seenFacts.add(skippedRecordFact(rec))
-	if r.awaitsOtherGroup(rec) && r.seenFacts.add(awaitsOtherGroupFact(rec)) {
+	r.seenFacts.add(skippedRecordMarker(rec))
+	if r.awaitsOtherGroup(rec) && r.seenFacts.add(awaitsOtherGroupMarker(rec)) {
 		r.engine.Config().Logger.InfoContext(ctx, "an unknown outcome waits for another reconcile group",
 			"operation", r.operation, r.engine.KeyLogAttr(rec.Key),
 			"reconcile_group", rec.Recovery.ReconcileGroup)
@@ -159,7 +159,7 @@ func (r *operationReconciler) awaitsOtherGroup(rec store.Record) bool {
 // because the one that ran the last lookup may have died.
 func (r *operationReconciler) leaveToOperator(ctx context.Context, rec store.Record) {
 	r.rememberSkippedRecord(ctx, rec)
-	if r.reportedFacts.add(lastLookupFact(rec)) {
+	if r.reportedFacts.add(lastLookupMarker(rec)) {
 		r.reportEvent(ctx, Event{Kind: KindGivenUp, Key: rec.Key, State: rec.State, Lookups: rec.Reconcile.Attempts})
 	}
 }
@@ -198,7 +198,7 @@ func (r *operationReconciler) handleStoreError(
 	}
 	e := Event{Kind: KindError, Key: key, State: state, Err: err}
 	if errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrNewerSchema) {
-		if r.reportedFacts.add(unusableRecordFact(key, err)) {
+		if r.reportedFacts.add(unusableRecordMarker(key, err)) {
 			r.reportEvent(ctx, e)
 		}
 		return recheckPlan{} // Another try cannot help. The list or the scan finds the record again after its repair.
@@ -207,66 +207,66 @@ func (r *operationReconciler) handleStoreError(
 	return r.recheckSoon()
 }
 
-// maxSeenCacheSize bounds a seenStageSet: some 10 MB.
+// maxSeenCacheSize bounds a seenMarkerSet: some 10 MB.
 const maxSeenCacheSize = 250_000
 
-// seenStageSet is a compact set of facts about records. When it is full it forgets them all, which costs one more
+// seenMarkerSet is a compact set of facts about records. When it is full it forgets them all, which costs one more
 // read or report per record.
-type seenStageSet struct {
+type seenMarkerSet struct {
 	mu    sync.Mutex
-	known map[recordStageHash]struct{}
+	known map[seenRecordMarker]struct{}
 }
 
-// A recordStageHash identifies one stage of a record. The next stage has another key.
-type recordStageHash [16]byte
+// A seenRecordMarker identifies one stage of a record. The next stage has another key.
+type seenRecordMarker [16]byte
 
-func newRecordFactHash(what string, key dedupe.Key, at time.Time, by string) recordStageHash {
+func newSeenRecordMarker(what string, key dedupe.Key, at time.Time, by string) seenRecordMarker {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s\x00%d\x00%s", what, key.StoreID(), at.UnixMilli(), by))
-	return recordStageHash(sum[:16])
+	return seenRecordMarker(sum[:16])
 }
 
-// skippedRecordFact marks one stay of a record on the attention list.
-func skippedRecordFact(rec store.Record) recordStageHash {
-	return newRecordFactHash("listed", rec.Key, rec.Attention.At, "")
+// skippedRecordMarker marks one stay of a record on the attention list.
+func skippedRecordMarker(rec store.Record) seenRecordMarker {
+	return newSeenRecordMarker("listed", rec.Key, rec.Attention.At, "")
 }
 
-// loadedUnknownFact marks an unknown outcome that the reconciler has loaded. Unless it has a skippedRecordFact too, the
-// reconciler looks it up. The two share a seenStageSet, so both are forgotten and learned again together.
-func loadedUnknownFact(rec store.Record) recordStageHash {
-	return newRecordFactHash("loaded_unknown", rec.Key, rec.Attention.At, "")
+// loadedUnknownMarker marks an unknown outcome that the reconciler has loaded. Unless it has a skippedRecordMarker too, the
+// reconciler looks it up. The two share a seenMarkerSet, so both are forgotten and learned again together.
+func loadedUnknownMarker(rec store.Record) seenRecordMarker {
+	return newSeenRecordMarker("loaded_unknown", rec.Key, rec.Attention.At, "")
 }
 
-// awaitsOtherGroupFact marks a listed record that waits for another reconcile group.
-// It shares a seenStageSet with skippedRecordFact too.
-func awaitsOtherGroupFact(rec store.Record) recordStageHash {
-	return newRecordFactHash("other_group", rec.Key, rec.Attention.At, "")
+// awaitsOtherGroupMarker marks a listed record that waits for another reconcile group.
+// It shares a seenMarkerSet with skippedRecordMarker too.
+func awaitsOtherGroupMarker(rec store.Record) seenRecordMarker {
+	return newSeenRecordMarker("other_group", rec.Key, rec.Attention.At, "")
 }
 
-// lastLookupFact is the last lookup of a record.
-func lastLookupFact(rec store.Record) recordStageHash {
-	return newRecordFactHash("last_lookup", rec.Key, time.Time{}, rec.Reconcile.Owner)
+// lastLookupMarker is the last lookup of a record.
+func lastLookupMarker(rec store.Record) seenRecordMarker {
+	return newSeenRecordMarker("last_lookup", rec.Key, time.Time{}, rec.Reconcile.Owner)
 }
 
-// unusableRecordFact is one reason why a record cannot be read or changed.
-func unusableRecordFact(key dedupe.Key, why error) recordStageHash {
-	return newRecordFactHash("unusable", key, time.Time{}, why.Error())
+// unusableRecordMarker is one reason why a record cannot be read or changed.
+func unusableRecordMarker(key dedupe.Key, why error) seenRecordMarker {
+	return newSeenRecordMarker("unusable", key, time.Time{}, why.Error())
 }
 
 // add is false if it is known already.
-func (s *seenStageSet) add(k recordStageHash) bool {
+func (s *seenMarkerSet) add(k seenRecordMarker) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, known := s.known[k]; known {
 		return false
 	}
 	if s.known == nil || len(s.known) >= maxSeenCacheSize {
-		s.known = map[recordStageHash]struct{}{}
+		s.known = map[seenRecordMarker]struct{}{}
 	}
 	s.known[k] = struct{}{}
 	return true
 }
 
-func (s *seenStageSet) has(k recordStageHash) bool {
+func (s *seenMarkerSet) has(k seenRecordMarker) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, known := s.known[k]

@@ -51,7 +51,7 @@ func New(client *dedupe.Client, operation string, recovery dedupe.Recovery, cfg 
 	cfg = cfg.withDefaults()
 	plan := engine.RecoveryPolicyOf(recovery)
 	p := cfg.validate()
-	eng := engine.Of(client)
+	eng := engine.FromClient(client)
 	p.AddIf(eng == nil, "the client is nil or empty; make it with dedupe.NewClient")
 	p.AddIf(eng != nil && plan.Lookups != nil && eng.Config().ReconcileGroup == "",
 		`ReconcileGroup is empty, so the reconciler could look up another service's payments; `+

@@ -35,14 +35,14 @@ type operationReconciler struct {
 	reconcileGroup string
 	lookups        *stepLookupSet // without steps if the recovery runs no lookups
 	cfg            Config
-	tuning         engine.Tuning
+	tuning         engine.Timeouts
 	// atLeastOnce says that this is the operation's recovery. Under any other, each exhausted record is urgent.
 	atLeastOnce bool
 
 	// Each of these guards itself. The resolver has no lock of its own, and holds none during a call.
 	queue           *delayQueue
-	seenFacts       seenStageSet  // what loads have shown, such as which records are left to others
-	reportedFacts   seenStageSet  // records reported as given up or unusable
+	seenFacts       seenMarkerSet // what loads have shown, such as which records are left to others
+	reportedFacts   seenMarkerSet // records reported as given up or unusable
 	lookupsInFlight keySet        // of lookups that have not returned
 	workerSlots     chan struct{} // one for each record that is worked on
 	lookupSlots     chan struct{} // one for each lookup under way, those that hang too
@@ -50,13 +50,13 @@ type operationReconciler struct {
 	failedLookups   atomic.Int64                     // in a row
 	failedSends     atomic.Int64                     // in a row
 	isFollower      atomic.Bool                      // another process holds the checkpoint's lease
-	lastListCount   atomic.Pointer[listBacklogCount] // for Backlog, with EndedAt on this machine's clock
-	lastScanCount   atomic.Pointer[scanBacklogCount]
+	lastListCount   atomic.Pointer[backlogFromLists] // for Backlog, with EndedAt on this machine's clock
+	lastScanCount   atomic.Pointer[backlogFromScan]
 	outbox          *outboxRetrier
 }
 
 func newOperationReconciler(eng *engine.Engine, operation string, all *stepLookupSet, cfg Config) *operationReconciler {
-	t := eng.Tuning()
+	t := eng.Timeouts()
 	t.ScanSegments = cmp.Or(t.ScanSegments, cfg.scanSegments())
 	r := &operationReconciler{
 		engine: eng, operation: operation, reconcileGroup: eng.Config().ReconcileGroup, lookups: all,

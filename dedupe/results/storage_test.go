@@ -173,9 +173,9 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				restored := time.AfterFunc(c.down, func() { b.SetDown(nil) })
 				defer restored.Stop()
 				// OutcomeTimeout as a consumer has it.
-				client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupetest.WithTuning(dedupe.Config{
+				client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupetest.WithEngineTimeouts(dedupe.Config{
 					MaxResultBytes: 100, Results: newResultStorage(t, results.Config{Blobs: b}),
-				}, engine.Tuning{OutcomeTimeout: 5 * time.Second}))
+				}, engine.Timeouts{OutcomeTimeout: 5 * time.Second}))
 				ctx, stop := context.WithCancel(t.Context())
 				defer stop()
 				started := time.Now()
@@ -415,7 +415,7 @@ func TestWhatHangsIsBounded(t *testing.T) {
 			MaxResultBytes: 10, Logger: slog.New(slog.DiscardHandler),
 		})
 		omitted := func(id, body string) string {
-			reply, err := dedupetest.EngineOf(client).NewRequest(dedupe.Key{Operation: "refund", ID: id}, []byte("1"))
+			reply, err := dedupetest.EngineOf(client).NewClaimRequest(dedupe.Key{Operation: "refund", ID: id}, []byte("1"))
 			if err != nil {
 				t.Fatal(err)
 			}

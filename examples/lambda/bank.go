@@ -16,8 +16,8 @@ import (
 // A bank pays each request that it gets, and can list payments by their key. Replace it with your provider's client.
 type bank struct{ url string }
 
-// send follows no redirect, because the page behind one says nothing about a payment.
-func send(req *http.Request) (*http.Response, error) {
+// doHTTPRequest follows no redirect, because the page behind one says nothing about a payment.
+func doHTTPRequest(req *http.Request) (*http.Response, error) {
 	client := http.Client{
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
@@ -38,7 +38,7 @@ func (b bank) refund(ctx context.Context, key string, r Refund) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	resp, err := send(req) // The context ends before the function's timeout.
+	resp, err := doHTTPRequest(req) // The context ends before the function's timeout.
 	if err == nil {
 		defer func() { _ = resp.Body.Close() }()
 	}
@@ -61,7 +61,7 @@ func (b bank) find(ctx context.Context, q reconcile.Query) (id string, found boo
 	if err != nil {
 		return "", false, err
 	}
-	resp, err := send(req)
+	resp, err := doHTTPRequest(req)
 	if err != nil {
 		return "", false, err
 	}

@@ -31,8 +31,8 @@ const (
 	table     = "claimonce"
 )
 
-// A drill is a staged incident: the workers with their queues, their table and their provider.
-type drill struct {
+// An incidentDrill is a staged incident: the workers with their queues, their table and their provider.
+type incidentDrill struct {
 	server       *awstest.Server
 	socket       *awstest.Listener
 	client       *awssqs.Client
@@ -49,8 +49,8 @@ type drill struct {
 }
 
 // startDrill starts the workers and waits until the incident has happened.
-func startDrill(ctx context.Context, p *provider) (*drill, error) {
-	d := &drill{
+func startDrill(ctx context.Context, p *provider) (*incidentDrill, error) {
+	d := &incidentDrill{
 		server: awstest.New(), workerErrors: make(chan error, 2), stagedKeys: make(chan string, 100), provider: p,
 	}
 	d.operator = &admin.Client{AuditSink: &d.trail, AuditReader: &d.trail, Queues: map[string]admin.Queue{}}
@@ -88,7 +88,7 @@ func startDrill(ctx context.Context, p *provider) (*drill, error) {
 
 // stageIncident sends the provider's orders and payouts, and waits until each has met the outage.
 // Then the provider is back.
-func (d *drill) stageIncident(ctx context.Context, p *provider) error {
+func (d *incidentDrill) stageIncident(ctx context.Context, p *provider) error {
 	url, err := d.startWorker(ctx, queueName, consumer.Config{Operation: "refund", Handler: consumer.JSON(p.refund)})
 	d.refunds = url
 	for _, id := range p.orders {
@@ -100,7 +100,7 @@ func (d *drill) stageIncident(ctx context.Context, p *provider) error {
 		})
 	}
 	for _, id := range p.payouts {
-		err = errors.Join(err, sendPayout(ctx, d.client, url, payouts()[id]))
+		err = errors.Join(err, sendPayout(ctx, d.client, url, samplePayouts()[id]))
 	}
 	for seen := map[string]bool{}; err == nil && len(seen) < len(p.orders)+len(p.payouts); {
 		select {
@@ -116,7 +116,7 @@ func (d *drill) stageIncident(ctx context.Context, p *provider) error {
 }
 
 // startWorker creates a queue, and starts its worker. Short delays let the incident happen within seconds.
-func (d *drill) startWorker(ctx context.Context, name string, cfg consumer.Config) (url string, err error) {
+func (d *incidentDrill) startWorker(ctx context.Context, name string, cfg consumer.Config) (url string, err error) {
 	url, err = createQueue(ctx, d.client, name)
 	if err != nil {
 		return "", err
@@ -129,7 +129,7 @@ func (d *drill) startWorker(ctx context.Context, name string, cfg consumer.Confi
 	cfg.Backoff = 10 * time.Millisecond
 	cfg.MaxBackoff = cfg.Backoff
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
-		if e.Disposition != queue.Nacked || getsNoResponse(e.Key.ID) {
+		if e.Disposition != queue.Nacked || isOrderHitByOutage(e.Key.ID) {
 			select {
 			case d.stagedKeys <- e.Key.ID:
 			default: // The channel is full only after the staging, when nobody reads it.
@@ -151,7 +151,7 @@ func (d *drill) startWorker(ctx context.Context, name string, cfg consumer.Confi
 }
 
 // awaitEmptyQueue gives the worker time for what the operator has redriven or allowed.
-func (d *drill) awaitEmptyQueue(timeout time.Duration) {
+func (d *incidentDrill) awaitEmptyQueue(timeout time.Duration) {
 	end := time.After(timeout)
 	for len(d.server.Messages(queueName)) > 0 {
 		select {
@@ -162,7 +162,7 @@ func (d *drill) awaitEmptyQueue(timeout time.Duration) {
 	}
 }
 
-func (d *drill) close(ctx context.Context) error {
+func (d *incidentDrill) close(ctx context.Context) error {
 	d.stop()
 	d.workers.Wait()
 	close(d.workerErrors)

@@ -70,7 +70,7 @@ func run(ctx context.Context, shell bool, stdout, stderr io.Writer) error {
 	} else {
 		err = openConsole(ctx, d, stdout)
 	}
-	return errors.Join(err, d.close(ctx), p.report(stdout))
+	return errors.Join(err, d.close(ctx), p.printPaymentCounts(stdout))
 }
 
 func runStatementDrill(ctx context.Context, stdout, stderr io.Writer) error {
@@ -81,7 +81,7 @@ func runStatementDrill(ctx context.Context, stdout, stderr io.Writer) error {
 	return errors.Join(openStatementShell(ctx, d, stdout, stderr), d.close(ctx))
 }
 
-func openConsole(ctx context.Context, d *drill, stdout io.Writer) error {
+func openConsole(ctx context.Context, d *incidentDrill, stdout io.Writer) error {
 	return serveConsole(ctx, d, func(url string) {
 		fmt.Fprintln(stdout, "Your payment provider had a bad night, and is back now. Get everybody paid once.")
 		fmt.Fprintln(stdout, "Bob's payout is a dead letter without a key, so it never ran. "+
@@ -94,7 +94,7 @@ func openConsole(ctx context.Context, d *drill, stdout io.Writer) error {
 }
 
 // serveConsole calls ready with the address, and serves until ctx ends.
-func serveConsole(ctx context.Context, d *drill, ready func(url string)) error {
+func serveConsole(ctx context.Context, d *incidentDrill, ready func(url string)) error {
 	dashboard := httptest.NewServer(d.provider)
 	defer dashboard.Close()
 	you := console.User{Name: "on-call", Permissions: console.View | console.Decide | console.Redrive}

@@ -67,13 +67,13 @@ func (p *provider) pay(order, key string, outage bool) (id string, _ error) {
 	if !outage || order != requestLost {
 		id = p.recordPayment(payment{id, "12.00", order, key})
 	}
-	if outage && getsNoResponse(order) {
+	if outage && isOrderHitByOutage(order) {
 		return "", errors.New("no response from the provider")
 	}
 	return id, nil
 }
 
-func getsNoResponse(order string) bool {
+func isOrderHitByOutage(order string) bool {
 	return order == responseLost || order == requestLost || order == overlooked
 }
 
@@ -97,8 +97,8 @@ func (p *provider) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
-// report says how often each order was paid. It returns an error for each second payment.
-func (p *provider) report(stdout io.Writer) (err error) {
+// printPaymentCounts says how often each order was paid. It returns an error for each second payment.
+func (p *provider) printPaymentCounts(stdout io.Writer) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	times := map[string]int{}
@@ -122,7 +122,7 @@ const (
 	keyless = "w52/bob@example.com"      // A newer producer sends it, and the worker cannot find its key.
 )
 
-func payouts() map[string]payout {
+func samplePayouts() map[string]payout {
 	return map[string]payout{
 		partial: {ID: partial, Amount: "1250.00", Account: "DE89 3704 0044 0532 0130 00"},
 		keyless: {Reference: keyless, Amount: "80.00", Account: "FR14 2004 1010 0505 0001 3M02 606"},

@@ -23,8 +23,8 @@ func statementDrillOrders() (orders []string) {
 }
 
 // openStatementShell lets a colleague make a mistake, and then opens a shell with the statement, and the console.
-func openStatementShell(ctx context.Context, d *drill, stdout, stderr io.Writer) (err error) {
-	if err := d.retryTooSoon(ctx); err != nil {
+func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io.Writer) (err error) {
+	if err := d.simulateMistakenRetry(ctx); err != nil {
 		return err
 	}
 	dir, err := os.MkdirTemp("", "statement")
@@ -32,7 +32,7 @@ func openStatementShell(ctx context.Context, d *drill, stdout, stderr io.Writer)
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := os.WriteFile(filepath.Join(dir, "statement.csv"), d.provider.statement(), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "statement.csv"), d.provider.statementCSV(), 0o600); err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancel(ctx)
@@ -50,8 +50,8 @@ func openStatementShell(ctx context.Context, d *drill, stdout, stderr io.Writer)
 	return errors.Join(err, shellErr)
 }
 
-// retryTooSoon plays a colleague who overlooks a payment in the provider's dashboard, and lets the refund run again.
-func (d *drill) retryTooSoon(ctx context.Context) error {
+// simulateMistakenRetry plays a colleague who overlooks a payment in the provider's dashboard, and lets the refund run again.
+func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
 	rec, err := d.operator.Dedupe.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
 	if err != nil {
 		return err
@@ -80,8 +80,8 @@ func (d *drill) retryTooSoon(ctx context.Context) error {
 	return nil
 }
 
-// statement is the provider's export. Like a real one, it knows our downstream key, but not our order.
-func (p *provider) statement() []byte {
+// statementCSV is the provider's export. Like a real one, it knows our downstream key, but not our order.
+func (p *provider) statementCSV() []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	text := []byte("ID;Type;Amount;Reference\n")

@@ -72,7 +72,7 @@ func (l *loop) handle(ctx context.Context, m types.Message) {
 	log := l.log.With("message_id", aws.ToString(m.MessageId))
 	reply, err := l.refund(ctx, m)
 	if reply.Action == dedupe.ActionRetry &&
-		time.Since(timestamp(m, "ApproximateFirstReceiveTimestamp")) > giveUpAfter {
+		time.Since(timeAttribute(m, "ApproximateFirstReceiveTimestamp")) > giveUpAfter {
 		reply.Action = dedupe.ActionDeadLetter
 	}
 	if err != nil {
@@ -111,7 +111,7 @@ func (l *loop) delay(ctx context.Context, m types.Message, d time.Duration) erro
 func (l *loop) deadLetter(ctx context.Context, m types.Message) error {
 	attributes := map[string]types.MessageAttributeValue{}
 	if len(m.MessageAttributes) < maxAttributes { // The copy keeps its age, so Do can reject a late redrive.
-		sent := timestamp(m, "SentTimestamp").Format(time.RFC3339)
+		sent := timeAttribute(m, "SentTimestamp").Format(time.RFC3339)
 		attributes[createdAttribute] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &sent}
 	}
 	maps.Copy(attributes, m.MessageAttributes)

@@ -1,5 +1,5 @@
 // Command sqsloop shows dedupe.Do in an SQS loop of your own.
-// Copy the folder and replace payBack and memoryRefundTable.
+// Copy the folder and replace callRefundProvider and memoryRefundTable.
 //
 //	go run ./examples/sqsloop QUEUE_URL DEAD_LETTER_QUEUE_URL TABLE
 //
@@ -50,18 +50,18 @@ func run(args []string) error {
 	}
 	l := loop{
 		sqs: sqs.NewFromConfig(cfg), queue: args[0], deadLetters: args[1],
-		dedupe: client, refunds: &memoryRefundTable{}, pay: payBack, log: log,
+		dedupe: client, refunds: &memoryRefundTable{}, pay: callRefundProvider, log: log,
 	}
 	l.run(ctx)
 	return nil
 }
 
-// payBack stands for the call to your provider. Send providerKey as the provider's idempotency key.
+// callRefundProvider stands for the call to your provider. Send providerKey as the provider's idempotency key.
 //
 // Return dedupe.Permanent(err) if the provider declines, and dedupe.NotCommitted(err) if it surely did nothing.
 // Make one request, with ctx. The step then stops an HTTP client that would repeat it.
 // Any other error, such as a timeout, marks the refund unknown. It then waits for an operator.
-func payBack(_ context.Context, providerKey string, r refund) (string, error) {
+func callRefundProvider(_ context.Context, providerKey string, r refund) (string, error) {
 	fmt.Printf("paying back %d cents of %q\n", r.Cents, r.Charge)
 	return "re_" + providerKey, nil
 }

@@ -73,7 +73,7 @@ func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (str
 
 // createdAt is the earlier of the producer's time and the queue's. A redrive resets the queue's time.
 func createdAt(m types.Message) (time.Time, error) {
-	sent := timestamp(m, "SentTimestamp")
+	sent := timeAttribute(m, "SentTimestamp")
 	attribute, ok := m.MessageAttributes[createdAttribute]
 	if !ok {
 		return sent, nil
@@ -85,8 +85,8 @@ func createdAt(m types.Message) (time.Time, error) {
 	return created, err
 }
 
-// timestamp reads a system attribute. A missing one reads as 1970, so the message is dead-lettered.
-func timestamp(m types.Message, name string) time.Time {
+// timeAttribute reads a system attribute. A missing one reads as 1970, so the message is dead-lettered.
+func timeAttribute(m types.Message, name string) time.Time {
 	millis, _ := strconv.ParseInt(m.Attributes[name], 10, 64)
 	return time.UnixMilli(millis).UTC()
 }

@@ -58,7 +58,7 @@ func (c *Client) Advise(rec store.Record) OperatorAdvice {
 		a.explainInProgress(rec, rec.Lease.LockedUntil.Add(c.engine().Rules().MaxClockSkew), c.engine().Now())
 	case store.StateRetryable:
 		a.explainRetryable(rec)
-		a.CanBulkTerminate = notExhaustedReason(rec, c.engine().Rules(), c.engine().Now()) == ""
+		a.CanBulkTerminate = manualReviewReason(rec, c.engine().Rules(), c.engine().Now()) == ""
 	case store.StateCompleted:
 		a.explainCompleted(rec)
 	case store.StateFailed:
@@ -97,7 +97,7 @@ func (a *OperatorAdvice) suggestNewKey(rec store.Record) {
 func (a *OperatorAdvice) explainUnknown(rec store.Record, now time.Time) {
 	a.addText("Nobody knows whether "+describeEffectInDoubt(rec)+" took effect.", describePartialCompletion(rec))
 	a.explainWhoResolves(rec, now)
-	if rec.MayHaveEffect() && !rules.LostKeyProtection(&rec) {
+	if rec.MayHaveEffect() && !rules.ProviderMayNotDedupe(&rec) {
 		a.addText("A retry was allowed before, and it ran again. The earlier attempt may still take effect.")
 	}
 	a.adviseProviderCheck(rec)
@@ -122,7 +122,7 @@ func (a *OperatorAdvice) explainInProgress(rec store.Record, takeover, now time.
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 func (a *OperatorAdvice) explainRetryable(rec store.Record) {
-	if rules.RejectedJobHandler(&rec) || rules.RejectedPlainHandler(&rec) {
+	if rules.WasJobHandlerRejected(&rec) || rules.WasPlainHandlerRejected(&rec) {
 		a.explainHandlerChanged(rec)
 		return
 	}
@@ -168,7 +168,7 @@ func (a *OperatorAdvice) explainHandlerChanged(rec store.Record) {
 		a.adviseProviderCheck(rec)
 		return
 	}
-	if rules.RejectedPlainHandler(&rec) {
+	if rules.WasPlainHandlerRejected(&rec) {
 		a.addSuggestedAction(ActionAllowRetry, "The deployed handler still calls the same steps",
 			describeRetryConsequence(rec))
 	}
@@ -340,7 +340,7 @@ func (a *OperatorAdvice) suggestResolutions(rec store.Record) {
 	} else {
 		a.suggestCompletion(rec)
 	}
-	if interrupted && rules.IsSingleCall(&rec) { // Two suggestions are then true at once.
+	if interrupted && rules.IsSingleStepOperation(&rec) { // Two suggestions are then true at once.
 		a.addText("It has only this step. If that took effect, complete the step: "+
 			"duplicates then get the provider's id.",
 			"Resolve the whole operation only if its message or request will never come again.")
@@ -349,7 +349,7 @@ func (a *OperatorAdvice) suggestResolutions(rec store.Record) {
 	case declinedAfterDoubt(rec):
 		a.addSuggestedAction(ActionAllowRetry, subject+" had no effect, so its decline stands",
 			describeRetryConsequence(rec))
-	case rules.RejectedPlainHandler(&rec):
+	case rules.WasPlainHandlerRejected(&rec):
 		a.addSuggestedAction(ActionAllowRetry,
 			subject+" had no effect, and the deployed handler still calls the same steps",
 			describeRetryConsequence(rec))

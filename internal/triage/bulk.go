@@ -29,8 +29,8 @@ type BulkKeyList struct {
 	Step  string
 }
 
-// BulkKeyListPhases returns the phases that a [BulkKeyList] can expect.
-func BulkKeyListPhases() []dedupe.Phase {
+// BulkExpectedPhases returns the phases that a [BulkKeyList] can expect.
+func BulkExpectedPhases() []dedupe.Phase {
 	return []dedupe.Phase{
 		dedupe.PhaseFailed, dedupe.PhaseUnknown, dedupe.PhaseProcessing, dedupe.PhaseTerminated, dedupe.PhasePartial,
 		dedupe.PhaseNotSeen, dedupe.PhaseCompleted, dedupe.PhaseDeclined, dedupe.PhaseEnqueued,
@@ -41,8 +41,8 @@ func (l BulkKeyList) validate(now time.Time) error {
 	switch {
 	case len(l.Keys) == 0:
 		return fmt.Errorf("%w: the list has no keys", ErrIncompleteDecision)
-	case !slices.Contains(BulkKeyListPhases(), l.Phase):
-		return fmt.Errorf("%w: name the phase that you expect, one of %v", ErrIncompleteDecision, BulkKeyListPhases())
+	case !slices.Contains(BulkExpectedPhases(), l.Phase):
+		return fmt.Errorf("%w: name the phase that you expect, one of %v", ErrIncompleteDecision, BulkExpectedPhases())
 	case l.AsOf.IsZero():
 		return fmt.Errorf("%w: say when the list was made", ErrIncompleteDecision)
 	case l.AsOf.After(now):
@@ -177,7 +177,7 @@ func (c *Client) planBulkItem(rec store.Record, dec Decision) bulkItem {
 	case err != nil:
 		item.skipReason = cmp.Or(errors.Unwrap(err), err).Error() // The outer error only repeats the key.
 	case plan.NeedsVerified:
-		item.skipReason = VerificationReason(rec)
+		item.skipReason = ProviderCheckReason(rec)
 	case plan.NeedsSkipSteps && !dec.SkipSteps:
 		item.skipReason = "its handler may have steps left, and you have not said to skip them"
 	case plan.NeedsDropMessages && !dec.DropMessages:
@@ -262,22 +262,22 @@ func (c *Client) PlanTerminateExhausted(ctx context.Context, which ExhaustedFilt
 		case item.skipReason != "":
 			plan.add(item)
 		case filter.matches(item.record, c.engine().Now()):
-			item.skipReason = notExhaustedReason(item.record, c.engine().Rules(), c.engine().Now())
+			item.skipReason = manualReviewReason(item.record, c.engine().Rules(), c.engine().Now())
 			plan.add(item)
 		}
 	}
 	return plan, nil
 }
 
-// notExhaustedReason says why an operator must look at a listed record alone. It returns "" for a plain exhausted job.
-func notExhaustedReason(rec store.Record, r rules.Rules, now time.Time) string {
+// manualReviewReason says why an operator must look at a listed record alone. It returns "" for a plain exhausted job.
+func manualReviewReason(rec store.Record, r rules.Rules, now time.Time) string {
 	switch {
 	case rec.State == store.StateUnknown:
 		return "its outcome is unknown"
 	case rec.State == store.StateInProgress:
 		return "it is in progress"
-	case VerificationReason(rec) != "":
-		return VerificationReason(rec)
+	case ProviderCheckReason(rec) != "":
+		return ProviderCheckReason(rec)
 	case !rec.Retry.UnavailableSince.IsZero(): // Also after a redrive, which leaves AttentionExhausted set.
 		return "the provider is unavailable for it"
 	case rec.State != store.StateRetryable || rec.Attention.Reasons&store.AttentionExhausted == 0:

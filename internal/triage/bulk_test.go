@@ -190,7 +190,7 @@ func TestAListMustBeNewerThanItsRecordByTheSkewMargin(t *testing.T) {
 			withBacklog(t, func(t *testing.T, b backlog) {
 				c.arrange(b, "x")
 				list := listOf(dedupe.PhaseOf(b.load("x")), "x")
-				boundary := list.AsOf.Add(-engine.Of(b.Dedupe).Rules().MaxClockSkew)
+				boundary := list.AsOf.Add(-engine.FromClient(b.Dedupe).Rules().MaxClockSkew)
 				b.edit("x", func(rec *store.Record) { c.set(rec, boundary) })
 				b.wantSkipped(list, retryAll, c.why)
 				b.edit("x", func(rec *store.Record) { c.set(rec, boundary.Add(-time.Millisecond)) })

@@ -28,7 +28,7 @@ type Client struct {
 	ScanOptions tablescan.Options // for a List of a state that has no index
 }
 
-func (c *Client) engine() *engine.Engine { return engine.Of(c.Dedupe) }
+func (c *Client) engine() *engine.Engine { return engine.FromClient(c.Dedupe) }
 
 // ErrNotFound means that there is no such record.
 var ErrNotFound = errors.New("nothing is stored under this key: it was never claimed here, or its record has expired")
@@ -51,7 +51,7 @@ func (c *Client) LoadResult(ctx context.Context, rec store.Record) (dedupe.Resul
 	if err != nil {
 		return dedupe.Result{}, err
 	}
-	return reader.Result(ctx, rec)
+	return reader.ReplayResult(ctx, rec)
 }
 
 // resultStorageOf returns the engine's result storage, or one that only compresses.

@@ -61,8 +61,8 @@ type DeadLetter struct {
 // NeedsWarning reports whether an operator must be told that a redrive can take effect twice.
 func (l DeadLetter) NeedsWarning() bool { return l.CanPayAgain && !l.NoEffect }
 
-// IsOperationUnknown reports whether the dead letter's operation is not known. No record was read for it.
-func (l DeadLetter) IsOperationUnknown() bool { return l.Record.Key.Operation == "" }
+// LacksOperationName reports whether the dead letter's operation is not known. No record was read for it.
+func (l DeadLetter) LacksOperationName() bool { return l.Record.Key.Operation == "" }
 
 // PreviewRedrive says what the worker would do with a dead letter. It usually costs one read, and writes nothing.
 // It never looks at the body, which only the worker can decode and compare. Of s it uses Scope and Routing.
@@ -145,10 +145,10 @@ func (l DeadLetter) predictRedriveOutcome(
 			" took effect, and it waits for " +
 			describeLookupFunc(rec) + ": if that queue is gone, redrive it with --invalid, " +
 			"but only to a worker whose lookup function queries the same provider"
-	case rules.RejectedJobHandler(&rec) || rules.RejectedPlainHandler(&rec):
+	case rules.WasJobHandlerRejected(&rec) || rules.WasPlainHandlerRejected(&rec):
 		return RedriveInvalid, "the worker's handler could repeat a step: " +
 			"deploy the handler and the recovery that started its steps, then redrive with --invalid"
-	case l.IsOperationUnknown():
+	case l.LacksOperationName():
 		return RedriveRuns, "no worker wrote this dead letter, and it may belong to any operation of the queue; " +
 			"the worker finds its record if there is one, and otherwise runs it"
 	case rec.State == store.StateAbsent && locator.keysGuessed:

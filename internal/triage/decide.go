@@ -88,7 +88,7 @@ func (dec Decision) validate(p DecisionPlan) error {
 		return fmt.Errorf("%w: give the revision of the record that was shown", ErrIncompleteDecision)
 	case p.NeedsVerified && !dec.Verified:
 		return fmt.Errorf("%w: %s; ask the provider, then set Verified",
-			ErrIncompleteDecision, VerificationReason(p.Before))
+			ErrIncompleteDecision, ProviderCheckReason(p.Before))
 	case p.NeedsDropMessages && !dec.DropMessages:
 		return fmt.Errorf("%w: it is completed already; to drop its unsent messages, set DropMessages",
 			ErrIncompleteDecision)
@@ -111,7 +111,7 @@ func (dec Decision) toRulesEvent(rec store.Record) rules.Event {
 	resolve := func(to store.State, res *dedupe.Result) rules.Resolve {
 		return rules.Resolve{To: to, Result: res, Operator: dec.By.Name, Reason: dec.By.Reason}
 	}
-	o := rules.Override{Operator: dec.By.Name, Reason: dec.By.Reason, Resend: dec.ResendBy}
+	o := rules.OperatorOverride{Operator: dec.By.Name, Reason: dec.By.Reason, Resend: dec.ResendBy}
 	switch dec.Action { //nolint:exhaustive // A redrive is no decision.
 	case ActionCompleteStep:
 		e := resolve(store.StateRetryable, nil)
@@ -149,7 +149,7 @@ func (dec Decision) toRulesEvent(rec store.Record) rules.Event {
 // retryConfirmsHandlerSteps reports whether allowing a retry says that the deployed handler has the record's steps.
 // A step that the provider has declined must be resolved first.
 func retryConfirmsHandlerSteps(rec store.Record) bool {
-	return rules.RejectedPlainHandler(&rec) && !declinedAfterDoubt(rec)
+	return rules.WasPlainHandlerRejected(&rec) && !declinedAfterDoubt(rec)
 }
 
 // ErrRecordChanged means that the record is no longer the one that the operator saw.
@@ -165,7 +165,7 @@ func OperatorVisibleRevision(rec store.Record) string {
 	if rec.State == store.StateAbsent {
 		return rec.State.String()
 	}
-	if !isUnavailableWithoutDoubt(rec) {
+	if !isInOutageAndSafeToRepeat(rec) {
 		return rec.Revision
 	}
 	// The clock may start again at the same millisecond, so the steps and the count of restarts are facts too.
@@ -176,16 +176,16 @@ func OperatorVisibleRevision(rec store.Record) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(facts))
 }
 
-// isUnavailableWithoutDoubt is false for a record in doubt. Each of its attempts may be the one that takes effect, and
+// isInOutageAndSafeToRepeat is false for a record in doubt. Each of its attempts may be the one that takes effect, and
 // would make the provider's response to the operator wrong.
-func isUnavailableWithoutDoubt(rec store.Record) bool {
+func isInOutageAndSafeToRepeat(rec store.Record) bool {
 	return rec.State == store.StateRetryable && !rec.Retry.UnavailableSince.IsZero() && !UnsafeToRepeat(rec)
 }
 
 // reloadAfterOutageRetries returns the record to write a decision on. If only outage retries have rewritten the record,
 // it returns the stored one. After any other change it returns seen, so that the write fails with a conflict.
 func (c *Client) reloadAfterOutageRetries(ctx context.Context, seen store.Record) (store.Record, error) {
-	if !isUnavailableWithoutDoubt(seen) {
+	if !isInOutageAndSafeToRepeat(seen) {
 		return seen, nil
 	}
 	stored, err := c.Dedupe.Load(ctx, seen.Key)

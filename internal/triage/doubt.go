@@ -105,7 +105,7 @@ func quoteStepName(step store.Step) string { return "step â€œ" + step.Name + "â€
 // allEffectsRecorded reports whether the record shows every effect of the operation: it is completed, or it is a Call
 // whose step has completed. A delivery then cannot pay, even if the record comes from a backup.
 func allEffectsRecorded(rec store.Record) bool {
-	return rec.State == store.StateCompleted || rules.IsSingleCall(&rec) && rec.Partial()
+	return rec.State == store.StateCompleted || rules.IsSingleStepOperation(&rec) && rec.Partial()
 }
 
 // describePartialCompletion returns a sentence that names the completed steps,

@@ -19,7 +19,7 @@ const maxLookupInterval = 15 * time.Minute
 
 // awaitsLookup reports whether a reconciler of the record's group can still resolve it.
 func awaitsLookup(rec store.Record, now time.Time) bool {
-	if !rec.AwaitsLookup() || rules.LostKeyProtection(&rec) || lookupsHaveStopped(rec, now) {
+	if !rec.AwaitsLookup() || rules.ProviderMayNotDedupe(&rec) || lookupsHaveStopped(rec, now) {
 		return false
 	}
 	if rec.Downstream.KeyExpiresAt.IsZero() {

@@ -202,7 +202,7 @@ func TestAdviceOffersNoRetryForAJobOverSteps(t *testing.T) {
 		p := newPayout(t, "payouts")
 		p.deliver(lookupRecovery(), dedupe.NotCommitted(errDown))
 		worker := must(dedupetest.EngineOf(p.client.Dedupe).WithRecovery(engine.RecoveryPolicyOf(dedupe.AtLeastOnce())))
-		job := must(worker.NewRequest(p.key, []byte("{}")))
+		job := must(worker.NewClaimRequest(p.key, []byte("{}")))
 		job.IsJob = true
 		must(worker.Claim(t.Context(), job))
 

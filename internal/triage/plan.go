@@ -60,7 +60,7 @@ func (c *Client) PlanDecision(rec store.Record, dec Decision) (DecisionPlan, err
 	case ActionTerminate:
 		p.Consequence = consequenceTerminated
 		p.Warning = terminateWarning(rec)
-		p.NeedsVerified = VerificationReason(rec) != ""
+		p.NeedsVerified = ProviderCheckReason(rec) != ""
 	}
 	return p, nil
 }
@@ -83,10 +83,10 @@ func (c *Client) dryRunDecision(rec store.Record, dec Decision) (store.Record, e
 
 const reasonInDoubt = "an attempt may have taken effect"
 
-// VerificationReason says why an operator must ask the provider before terminating a record, or returns "".
+// ProviderCheckReason says why an operator must ask the provider before terminating a record, or returns "".
 // If no check is needed, the termination proves that this key is never paid, as a correction requires.
 // The exception is a job under AtLeastOnce, whose application has declared a repeat harmless.
-func VerificationReason(rec store.Record) string {
+func ProviderCheckReason(rec store.Record) string {
 	switch {
 	case rec.State == store.StateCompleted:
 		return "it was imported as completed"

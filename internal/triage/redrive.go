@@ -103,7 +103,7 @@ func (b *DeadLetterBatch) extendVisibilityIfDue(ctx context.Context) {
 // recheckRecord rejects a risk that the operator has not seen.
 // A harmless change passes, because an earlier dead letter with the same key causes one.
 func (b *DeadLetterBatch) recheckRecord(ctx context.Context, l DeadLetter) error {
-	if l.Record.Key.ID == "" || l.IsOperationUnknown() {
+	if l.Record.Key.ID == "" || l.LacksOperationName() {
 		return nil
 	}
 	rec, err := b.client.Dedupe.Load(ctx, l.Record.Key)

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// writeDecision applies a decision, which is a [rules.Resolve] or a [rules.Override],
+// writeDecision applies a decision, which is a [rules.Resolve] or a [rules.OperatorOverride],
 // and audits its outcome.
 // Call [Client.WriteIntentAuditEntry] first: no record may change without an entry that says who changed it.
 func (c *Client) writeDecision(
@@ -38,7 +38,7 @@ func (c *Client) writeDecision(
 	if e, ok := ev.(rules.Resolve); ok {
 		rec, err = writeResolution(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, e)
 	} else {
-		o, _ := ev.(rules.Override)
+		o, _ := ev.(rules.OperatorOverride)
 		rec, err = ApplyOverride(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, o)
 	}
 	return rec, cmp.Or(err, unaudited)
@@ -74,18 +74,18 @@ func writeResolution(
 	e.NewOwner = rand.Text()
 	err := errMissingActor
 	if e.Operator != "" && e.Reason != "" {
-		e.Result, err = encodeResult(ctx, engine.Of(client), seen, e.NewOwner, e.Result)
+		e.Result, err = encodeResult(ctx, engine.FromClient(client), seen, e.NewOwner, e.Result)
 	}
 	if err != nil {
 		return store.Record{}, &engine.Error{Op: e.Name(), Key: seen.Key, Err: err}
 	}
-	return engine.Of(client).ApplyEvent(ctx, seen, e)
+	return engine.FromClient(client).ApplyEvent(ctx, seen, e)
 }
 
 // ApplyOverride allows a retry, drops messages, corrects a result or imports a key. It costs one write.
 // Operator and Reason are required. Like [ResolveOutcome], it neither audits nor asks for confirmations.
 func ApplyOverride(
-	ctx context.Context, client *dedupe.Client, seen store.Record, o rules.Override,
+	ctx context.Context, client *dedupe.Client, seen store.Record, o rules.OperatorOverride,
 ) (store.Record, error) {
 	o.NewOwner = rand.Text()
 	var err error
@@ -93,12 +93,12 @@ func ApplyOverride(
 	case o.Operator == "" || o.Reason == "":
 		err = errMissingActor
 	case o.Action == rules.ActionCorrectResult && o.Result != nil:
-		o.Result, err = encodeCorrectedResult(ctx, engine.Of(client), seen, o)
+		o.Result, err = encodeCorrectedResult(ctx, engine.FromClient(client), seen, o)
 	}
 	if err != nil {
 		return store.Record{}, &engine.Error{Op: o.Name(), Key: seen.Key, Err: err}
 	}
-	return engine.Of(client).ApplyEvent(ctx, seen, o)
+	return engine.FromClient(client).ApplyEvent(ctx, seen, o)
 }
 
 // encodeResult prepares a result and its messages for the store.
@@ -118,7 +118,7 @@ func encodeResult(
 
 // encodeCorrectedResult prepares the new result for the store. It fails if the body would be lost or lose its seal.
 func encodeCorrectedResult(
-	ctx context.Context, eng *engine.Engine, rec store.Record, o rules.Override,
+	ctx context.Context, eng *engine.Engine, rec store.Record, o rules.OperatorOverride,
 ) (*dedupe.Result, error) {
 	if resultStorageOf(eng).WouldDropEncryption(rec) {
 		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",

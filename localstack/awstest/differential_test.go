@@ -70,7 +70,7 @@ func configAt(url string) aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &url, RetryMaxAttempts: 1,
-		HTTPClient: awsclient.WrapHTTP(nil), // the SDK's own loses responses now and then
+		HTTPClient: awsclient.NewBufferingHTTPClient(nil), // the SDK's own loses responses now and then
 	}
 }
 

@@ -242,7 +242,7 @@ func (f Fault) performPartialBatch(ctx context.Context, svc wire.Service, c Call
 			Message: "awstest: FailEntries is for the batch calls of SQS; this " + c.Operation + " has no Entries",
 		}
 	}
-	kept, failed := f.splitEntries(entries)
+	kept, failed := f.splitOffFailedEntries(entries)
 	out := map[string]any{}
 	if len(kept) > 0 {
 		// Both values were decoded from JSON, so they can be encoded.
@@ -261,8 +261,8 @@ func (f Fault) performPartialBatch(ctx context.Context, svc wire.Service, c Call
 	return out, nil
 }
 
-// splitEntries returns the entries that reach the service, and the response's failure for each of the others.
-func (f Fault) splitEntries(entries []json.RawMessage) (kept []json.RawMessage, failed []any) {
+// splitOffFailedEntries returns the entries that reach the service, and the response's failure for each of the others.
+func (f Fault) splitOffFailedEntries(entries []json.RawMessage) (kept []json.RawMessage, failed []any) {
 	code := "InternalError"
 	if f.senderFault {
 		code = "InvalidParameterValue"

@@ -100,9 +100,9 @@ func New(t testing.TB) *Stack {
 		"AWS_REGION=" + region, "AWS_DEFAULT_REGION=" + region, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
 	}
 	cfg := aws.Config{Region: region, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
-	cfg.BaseEndpoint = new(s.exportServiceURL("SQS"))
+	cfg.BaseEndpoint = new(s.addEndpointToEnv("SQS"))
 	s.sqs = awssqs.NewFromConfig(cfg)
-	cfg.BaseEndpoint = new(s.exportServiceURL("DYNAMODB"))
+	cfg.BaseEndpoint = new(s.addEndpointToEnv("DYNAMODB"))
 	s.dynamo = dynamodb.NewFromConfig(cfg)
 
 	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
@@ -112,14 +112,14 @@ func New(t testing.TB) *Stack {
 	s.QueueURL = s.createQueue(ctx, s.Table, queues.WorkerQueueAttributes(deadARN, queues.MaxReceives))
 	_, err := dynamo.Setup(ctx, s.dynamo, s.Table)
 	s.must("create the table; if the server has no DynamoDB, set only AWS_ENDPOINT_URL_SQS", err)
-	s.cleanUp(func(ctx context.Context) (any, error) {
+	s.registerCleanup(func(ctx context.Context) (any, error) {
 		return s.dynamo.DeleteTable(ctx, &dynamodb.DeleteTableInput{TableName: &s.Table})
 	})
 	return s
 }
 
-// exportServiceURL returns the URL of a service, and adds it to Env. It starts a server if the environment names none.
-func (s *Stack) exportServiceURL(service string) string {
+// addEndpointToEnv returns the URL of a service, and adds it to Env. It starts a server if the environment names none.
+func (s *Stack) addEndpointToEnv(service string) string {
 	s.t.Helper()
 	variable := "AWS_ENDPOINT_URL_" + service
 	url := cmp.Or(os.Getenv(variable), os.Getenv("AWS_ENDPOINT_URL"))
@@ -129,7 +129,7 @@ func (s *Stack) exportServiceURL(service string) string {
 	case url == "":
 		server, err := awstest.New().Listen("127.0.0.1:0")
 		s.must("start a server", err)
-		s.cleanUp(func(context.Context) (any, error) { return nil, server.Close() })
+		s.registerCleanup(func(context.Context) (any, error) { return nil, server.Close() })
 		url = server.URL()
 		s.t.Logf("localtest: %s runs inside this test, because %s and AWS_ENDPOINT_URL are not set", service, variable)
 	default:
@@ -143,7 +143,7 @@ func (s *Stack) createQueue(ctx context.Context, name string, attributes map[str
 	s.t.Helper()
 	made, err := s.sqs.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	s.must("create a queue; is the server running?", err)
-	s.cleanUp(func(ctx context.Context) (any, error) { //nolint:contextcheck // It runs after ctx has ended.
+	s.registerCleanup(func(ctx context.Context) (any, error) { //nolint:contextcheck // It runs after ctx has ended.
 		return s.sqs.DeleteQueue(ctx, &awssqs.DeleteQueueInput{QueueUrl: made.QueueUrl})
 	})
 	return *made.QueueUrl
@@ -158,7 +158,7 @@ func (s *Stack) queueAttributes(ctx context.Context, url string) map[string]stri
 	return got.Attributes
 }
 
-func (s *Stack) cleanUp(remove func(context.Context) (any, error)) {
+func (s *Stack) registerCleanup(remove func(context.Context) (any, error)) {
 	s.t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout) // The test's context has ended.
 		defer cancel()
@@ -197,10 +197,10 @@ func (s *Stack) Send(messages ...queue.Message) {
 // Call it after you have published to SNS or EventBridge, which deliver later, and before the worker starts.
 func (s *Stack) WaitForMessages(n int) {
 	s.t.Helper()
-	s.awaitArrival(max(n, 1), func() int { return s.countMessages(s.QueueURL) })
+	s.awaitMessageCount(max(n, 1), func() int { return s.countMessages(s.QueueURL) })
 }
 
-func (s *Stack) awaitArrival(want int, count func() int) {
+func (s *Stack) awaitMessageCount(want int, count func() int) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), s.Timeout)
 	defer cancel()
@@ -309,7 +309,7 @@ func (s *Stack) substituteSource(configured queue.Source) *sqs.Source {
 func (s *Stack) Wait() {
 	s.t.Helper()
 	if !s.arrived {
-		s.awaitArrival(1, func() int {
+		s.awaitMessageCount(1, func() int {
 			return s.countMessages(s.QueueURL) + s.countMessages(s.deadLetterURL) + s.countRecords()
 		})
 	}

@@ -141,7 +141,7 @@ func (c *Client) Compare(ctx context.Context, s Statement) (Comparison, error) {
 		return Comparison{}, err
 	}
 	s.MaxLatency = cmp.Or(s.MaxLatency, defaultMaxLatency)
-	eng := engine.Of(c.Dedupe)
+	eng := engine.FromClient(c.Dedupe)
 	run := newStatementComparer(s, eng.Now(), eng.Rules().MaxClockSkew)
 	defer run.close()
 	opts := tablescan.Options{Rate: s.ScanRate}

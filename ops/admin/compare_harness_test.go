@@ -157,7 +157,7 @@ func (s shuffled) Describe() store.Capabilities {
 
 // checkOtherOrders repeats a comparison, because parallel segments deliver the records in any order.
 func (d *day) checkOtherOrders(want admin.Comparison, wantErr error) {
-	records := engine.Of(d.client.Dedupe).Store()
+	records := engine.FromClient(d.client.Dedupe).Store()
 	for seed := range uint64(8) {
 		client := admin.Client{Dedupe: must(dedupe.NewClient(shuffled{records, seed}, dedupe.Config{}))}
 		got, err := client.Compare(d.t.Context(), d.Statement)

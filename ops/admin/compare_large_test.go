@@ -64,7 +64,7 @@ func (p padded) list(ctx context.Context, q store.Query) (page store.Page, err e
 func (d *day) compareAmongFailures(thousands int) {
 	d.refund("a", d.booksAnd(dedupe.NotCommitted(errLost)))
 	d.deliver("b", step{"pay", returns("re_9", nil)}, step{"hold", returns("", errLost)})
-	d.use(padded{engine.Of(d.client.Dedupe).Store(), thousands})
+	d.use(padded{engine.FromClient(d.client.Dedupe).Store(), thousands})
 	time.Sleep(24 * time.Hour)
 	found := must(d.client.Compare(d.t.Context(), d.Statement))
 	if got, want := inWords(found.Discrepancies), "unexpected a pay re_1; missing b pay"; got != want {

@@ -122,8 +122,8 @@ func (d *day) respell(spell func(key string) string) {
 }
 
 func (d *day) importKey(id string) {
-	ev := rules.Override{Action: rules.ActionImport, Operator: "ann", Reason: "a restore", NewOwner: "import"}
-	must(engine.Of(d.client.Dedupe).ApplyEvent(d.t.Context(), store.Record{Key: d.key(id)}, ev))
+	ev := rules.OperatorOverride{Action: rules.ActionImport, Operator: "ann", Reason: "a restore", NewOwner: "import"}
+	must(engine.FromClient(d.client.Dedupe).ApplyEvent(d.t.Context(), store.Record{Key: d.key(id)}, ev))
 }
 
 func TestCompareFindsOtherDiscrepancies(t *testing.T) {

@@ -28,10 +28,10 @@ type statementComparer struct {
 	index        *statementIndex
 	result       Comparison
 
-	deferredSteps  []*stepWithLines
+	deferredSteps  []*stepWithStatementLines
 	incomplete     []*partialHistoryRecord
-	spooledRecords diskSpillList[spooledRecord]
-	unbookedSteps  diskSpillList[stepWithoutLine]
+	spooledRecords diskSpillList[diskSpilledRecord]
+	unbookedSteps  diskSpillList[stepMissingFromStatement]
 	stepNames      map[string]bool // of the operation's steps, without iterations
 	bookedSteps    map[string]bool // the steps that a line belongs to, without the ids of iterations
 
@@ -63,8 +63,8 @@ const (
 	tookEffect
 )
 
-// A stepWithLines is one step of one record, with its lines.
-type stepWithLines struct {
+// A stepWithStatementLines is one step of one record, with its lines.
+type stepWithStatementLines struct {
 	key                store.Key
 	step, providerID   string
 	expected           expectedStepOutcome
@@ -102,7 +102,7 @@ func (c *statementComparer) close() {
 	c.unbookedSteps.close()
 }
 
-func (c *statementComparer) spoolError() error {
+func (c *statementComparer) diskSpillError() error {
 	return cmp.Or(c.spooledRecords.err, c.unbookedSteps.err)
 }
 
@@ -117,7 +117,7 @@ func (c *statementComparer) prefilterScanPage(_ context.Context, page store.Page
 		for i := range page.Records {
 			c.addRecord(&page.Records[i], mentioned[i])
 		}
-		return c.spoolError()
+		return c.diskSpillError()
 	}
 }
 
@@ -133,13 +133,13 @@ func (c *statementComparer) addRecord(rec *store.Record, mentioned bool) {
 	if rec.Imported {
 		c.result.Imported++
 	}
-	var effects []*stepWithLines
+	var effects []*stepWithStatementLines
 	for _, step := range rec.Steps {
-		effects = append(effects, c.newStepWithLines(rec, step, mentioned))
+		effects = append(effects, c.matchStepToLines(rec, step, mentioned))
 	}
 	// A failed attempt drops a step without effect, and the retry of a failure drops all steps.
 	if rec.State != store.StateCompleted || len(rec.Steps) == 0 || rec.Downstream.KeyEpoch > 0 {
-		maxCounters := downstreamKeyCounters{
+		maxCounters := keyEpochAndGeneration{
 			generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch,
 		}
 		c.addPartialHistoryRecord(&partialHistoryRecord{rec.Key, maxCounters, expectedEffectIfUnrecorded(rec), effects})
@@ -155,9 +155,9 @@ func (c *statementComparer) matchOutOfScopeLines(rec *store.Record) {
 		scope.Tenant = rec.Key.Tenant
 	}
 	for _, step := range stepsOf(rec) {
-		matches := c.index.matchKeys(rec.Key, step.Name, downstreamKeyCountersOf(rec, step), keySearchRange{})
-		c.index.markRecordedBooking(matches, step.ProviderID)
-		lines := linesOfStepItself(matches)
+		matches := c.index.matchKeys(rec.Key, step.Name, keyEpochAndGenerationOf(rec, step), keySearchRange{})
+		c.index.markLinesOfRecordedPayment(matches, step.ProviderID)
+		lines := directlyMatchedLines(matches)
 		if len(lines) > 0 {
 			c.result.OutOfScope[scope] += len(lines)
 		}
@@ -174,17 +174,17 @@ func stepsOf(rec *store.Record) []store.Step {
 	return rec.Steps
 }
 
-func downstreamKeyCountersOf(rec *store.Record, step store.Step) downstreamKeyCounters {
-	return downstreamKeyCounters{
+func keyEpochAndGenerationOf(rec *store.Record, step store.Step) keyEpochAndGeneration {
+	return keyEpochAndGeneration{
 		generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch, stepEpoch: step.Epoch,
 	}
 }
 
-func (c *statementComparer) newStepWithLines(rec *store.Record, step store.Step, mentioned bool) *stepWithLines {
+func (c *statementComparer) matchStepToLines(rec *store.Record, step store.Step, mentioned bool) *stepWithStatementLines {
 	if !strings.Contains(step.Name, rules.LoopItemSeparator) {
 		c.stepNames[step.Name] = true
 	}
-	e := &stepWithLines{
+	e := &stepWithStatementLines{
 		key: rec.Key, step: step.Name, startedAt: step.StartedAt, endedAt: rec.EndedAt, notInStatement: !mentioned,
 	}
 	e.retried = rec.Retry.Attempt > 1 || rec.Retry.Restarts > 0
@@ -196,8 +196,8 @@ func (c *statementComparer) newStepWithLines(rec *store.Record, step store.Step,
 		e.endedAt = rec.NextLookupAt(0)
 	}
 	if mentioned {
-		e.lines = c.index.matchKeys(rec.Key, step.Name, downstreamKeyCountersOf(rec, step), keySearchRange{})
-		c.index.markRecordedBooking(e.lines, step.ProviderID)
+		e.lines = c.index.matchKeys(rec.Key, step.Name, keyEpochAndGenerationOf(rec, step), keySearchRange{})
+		c.index.markLinesOfRecordedPayment(e.lines, step.ProviderID)
 	}
 	switch step.State {
 	case store.StepCompleted:
@@ -225,7 +225,7 @@ func expectedEffectIfUnrecorded(rec *store.Record) expectedStepOutcome {
 }
 
 // compareUnambiguousSteps defers the other steps to the end. It keeps no more, because a store holds millions.
-func (c *statementComparer) compareUnambiguousSteps(effects []*stepWithLines) {
+func (c *statementComparer) compareUnambiguousSteps(effects []*stepWithStatementLines) {
 	for _, e := range effects {
 		if slices.ContainsFunc(c.linesMentioningStep(e), func(i int32) bool { return c.index.flags[i].mayHaveKey }) {
 			c.deferredSteps = append(c.deferredSteps, e) // That line's key may belong to a record that comes later.
@@ -235,9 +235,9 @@ func (c *statementComparer) compareUnambiguousSteps(effects []*stepWithLines) {
 	}
 }
 
-// compareUnblockedSteps compares the steps that wait only because their record came before another.
+// compareReadyDeferredSteps compares the steps that wait only because their record came before another.
 // The same steps then remain, whatever the order of the pages was.
-func (c *statementComparer) compareUnblockedSteps() {
+func (c *statementComparer) compareReadyDeferredSteps() {
 	for {
 		waiting := c.deferredSteps
 		c.deferredSteps = nil
@@ -250,11 +250,11 @@ func (c *statementComparer) compareUnblockedSteps() {
 
 // linesMentioningStep returns the lines that name a step's id,
 // and the unexplained payments with its key in a second cell.
-func (c *statementComparer) linesMentioningStep(e *stepWithLines) []int32 {
+func (c *statementComparer) linesMentioningStep(e *stepWithStatementLines) []int32 {
 	if e.notInStatement {
 		return nil
 	}
-	related := c.index.relatedLines(linesOfStepItself(e.lines))
+	related := c.index.linesReferencingPayments(directlyMatchedLines(e.lines))
 	for _, m := range e.lines {
 		if m.mentionOnly && c.Lines[m.line].Status == LinePaid && !c.index.flags[m.line].isRecordedBooking {
 			related = append(related, m.line)
@@ -266,19 +266,19 @@ func (c *statementComparer) linesMentioningStep(e *stepWithLines) []int32 {
 	return append(related, c.index.linesWithID(e.providerID)...)
 }
 
-func (c *statementComparer) compareStep(e *stepWithLines) {
-	c.recordedSteps[trimLoopItemSuffix(e.step)] = true
+func (c *statementComparer) compareStep(e *stepWithStatementLines) {
+	c.recordedSteps[baseStepName(e.step)] = true
 	if slices.Contains(c.Steps, e.step) {
 		c.recordedSteps[e.step] = true
 	}
-	lines := slices.Concat(linesOfStepItself(e.lines), c.linesMentioningStep(e))
+	lines := slices.Concat(directlyMatchedLines(e.lines), c.linesMentioningStep(e))
 	if len(lines) > 0 {
-		c.noteBookedStepName(e, c.Lines[slices.Min(lines)].File)
+		c.noteStepNameSeenInFile(e, c.Lines[slices.Min(lines)].File)
 	}
 	e.retried = e.retried && !c.endedBeforePeriod(e) // The declines of its attempts are in earlier statements then.
 	o := c.index.summarizePayments(lines, e.retried)
 	if len(o.paid) == 1 {
-		c.checkPaymentAtBoundary(e, o.paid[0])
+		c.checkPaymentAtPeriodStart(e, o.paid[0])
 	}
 	c.noteAmbiguousDeclines(e, o)
 	switch {
@@ -288,7 +288,7 @@ func (c *statementComparer) compareStep(e *stepWithLines) {
 	case e.expected != noEffect && e.isPaymentReturned(o):
 		c.addDiscrepancy(Returned, e, o.failed)
 	case len(o.paid) == 0:
-		c.addStepWithoutLine(e)
+		c.addStepMissingFromStatement(e)
 	case e.expected == noEffect:
 		c.addDiscrepancy(Unexpected, e, o.paid)
 	case e.expected == effectUnknown:
@@ -305,7 +305,7 @@ func (c *statementComparer) compareStep(e *stepWithLines) {
 
 // noteAmbiguousDeclines notes the declines that only a retry can explain. A record keeps no ids of its failed attempts,
 // so each may as well be a later failure of the payment.
-func (c *statementComparer) noteAmbiguousDeclines(e *stepWithLines, o stepPaymentSummary) {
+func (c *statementComparer) noteAmbiguousDeclines(e *stepWithStatementLines, o stepPaymentSummary) {
 	if e.expected != tookEffect || e.isPaymentReturned(o) {
 		return
 	}
@@ -325,8 +325,8 @@ func (c *statementComparer) ambiguousDeclineProblems() []string {
 		"if it does, compare a copy without the line", c.ambiguousDeclines)
 }
 
-func (c *statementComparer) noteBookedStepName(e *stepWithLines, file string) {
-	c.bookedSteps[trimLoopItemSuffix(e.step)] = true
+func (c *statementComparer) noteStepNameSeenInFile(e *stepWithStatementLines, file string) {
+	c.bookedSteps[baseStepName(e.step)] = true
 	if slices.ContainsFunc(e.lines, func(m lineKeyMatch) bool { return c.Lines[m.line].Status != LineIgnored }) {
 		c.keyMinusIDMatches[file]++
 	} else {
@@ -335,7 +335,7 @@ func (c *statementComparer) noteBookedStepName(e *stepWithLines, file string) {
 }
 
 // isPaymentReturned also counts a decline whose payment is in an earlier statement.
-func (l *stepWithLines) isPaymentReturned(o stepPaymentSummary) bool {
+func (l *stepWithStatementLines) isPaymentReturned(o stepPaymentSummary) bool {
 	return o.returned || slices.ContainsFunc(o.failed, func(declined StatementLine) bool {
 		alone := len(o.paid) == 0 && l.expected != effectUnknown
 		return declined.mentionsID(l.providerID) ||
@@ -343,15 +343,15 @@ func (l *stepWithLines) isPaymentReturned(o stepPaymentSummary) bool {
 	})
 }
 
-func (l *stepWithLines) toDiscrepancy(kind DiscrepancyKind, lines []StatementLine) Discrepancy {
+func (l *stepWithStatementLines) toDiscrepancy(kind DiscrepancyKind, lines []StatementLine) Discrepancy {
 	return Discrepancy{Kind: kind, Key: l.key, Step: l.step, Lines: lines, RecordedID: l.providerID}
 }
 
-func (c *statementComparer) addDiscrepancy(kind DiscrepancyKind, e *stepWithLines, lines []StatementLine) {
+func (c *statementComparer) addDiscrepancy(kind DiscrepancyKind, e *stepWithStatementLines, lines []StatementLine) {
 	c.result.Discrepancies = append(c.result.Discrepancies, e.toDiscrepancy(kind, lines))
 }
 
-func (c *statementComparer) markMatched(e *stepWithLines) {
+func (c *statementComparer) markMatched(e *stepWithStatementLines) {
 	c.result.Matched++
 	if e.expected != tookEffect {
 		return // Nobody knows when it happened.
@@ -365,11 +365,11 @@ func (c *statementComparer) markMatched(e *stepWithLines) {
 }
 
 func (c *statementComparer) finish(ctx context.Context) (Comparison, error) {
-	c.compareUnblockedSteps()
+	c.compareReadyDeferredSteps()
 	if err := c.matchPartialHistoryRecords(ctx); err != nil {
 		return Comparison{}, err
 	}
-	slices.SortFunc(c.deferredSteps, func(a, b *stepWithLines) int { // Two steps may compete for one line.
+	slices.SortFunc(c.deferredSteps, func(a, b *stepWithStatementLines) int { // Two steps may compete for one line.
 		return cmp.Or(cmp.Compare(a.key.Tenant, b.key.Tenant), cmp.Compare(a.key.ID, b.key.ID),
 			cmp.Compare(a.step, b.step))
 	})
@@ -377,7 +377,7 @@ func (c *statementComparer) finish(ctx context.Context) (Comparison, error) {
 		c.compareStep(e)
 	}
 	c.reportMissingPayments()
-	if err := c.spoolError(); err != nil {
+	if err := c.diskSpillError(); err != nil {
 		return Comparison{}, err
 	}
 
@@ -385,7 +385,7 @@ func (c *statementComparer) finish(ctx context.Context) (Comparison, error) {
 	c.result.Discrepancies = append(c.result.Discrepancies, unexplained...)
 	c.result.UnrelatedLines = foreign
 	c.result.RepeatedLines = c.index.repeatedLines
-	gaps := slices.Concat(c.unmatchedScopeProblems(), c.uncoveredPeriodProblems(), c.boundary.describeProblems(),
+	gaps := slices.Concat(c.scopeTypoProblems(), c.uncoveredPeriodProblems(), c.boundary.describeProblems(),
 		c.ambiguousDeclineProblems(), c.index.unclearLineProblems())
 	if len(c.idMismatches) > 1 && c.idMatches == 0 {
 		gaps = append(gaps, "the keys match, but no id does; name the column with the ids that the steps return, "+
@@ -398,9 +398,9 @@ func (c *statementComparer) finish(ctx context.Context) (Comparison, error) {
 	return c.result, inconclusiveError(gaps)
 }
 
-// unmatchedScopeProblems tells a misspelled name from a quiet day: after a quiet day,
+// scopeTypoProblems tells a misspelled name from a quiet day: after a quiet day,
 // older records still have the name.
-func (c *statementComparer) unmatchedScopeProblems() []string {
+func (c *statementComparer) scopeTypoProblems() []string {
 	recorded := slices.Sorted(maps.Keys(c.recordedSteps))
 	absent := slices.DeleteFunc(slices.Clone(c.Steps), func(step string) bool { return c.recordedSteps[step] })
 	allNamed := !slices.ContainsFunc(recorded, func(step string) bool { return !includesStep(c.Steps, step) })
@@ -429,10 +429,10 @@ func (c *statementComparer) fileHasKeys(l StatementLine) bool {
 }
 
 func includesStep(steps []string, step string) bool {
-	return slices.Contains(steps, step) || slices.Contains(steps, trimLoopItemSuffix(step))
+	return slices.Contains(steps, step) || slices.Contains(steps, baseStepName(step))
 }
 
-func trimLoopItemSuffix(step string) string {
+func baseStepName(step string) string {
 	name, _, _ := strings.Cut(step, rules.LoopItemSeparator)
 	return name
 }
@@ -446,9 +446,9 @@ func sortDiscrepancies(all []Discrepancy) {
 	})
 }
 
-// A stepWithoutLine took effect and has no line. Whether it is missing depends on the statement's steps and period, and
+// A stepMissingFromStatement took effect and has no line. Whether it is missing depends on the statement's steps and period, and
 // only the end of the scan shows their defaults. A day's statement leaves a month of such steps, so they are packed.
-type stepWithoutLine struct {
+type stepMissingFromStatement struct {
 	StartedAt, EndedAt int64  // in Unix milliseconds
 	PackedFields       string // tenant, key, step and id
 }
@@ -456,19 +456,19 @@ type stepWithoutLine struct {
 // fieldSeparator stands between the parts of a text. Of those parts, only the last can contain it.
 const fieldSeparator = "\x00"
 
-// addStepWithoutLine keeps a step without a line, unless the statement's own settings say that it needs none.
-func (c *statementComparer) addStepWithoutLine(e *stepWithLines) {
+// addStepMissingFromStatement keeps a step without a line, unless the statement's own settings say that it needs none.
+func (c *statementComparer) addStepMissingFromStatement(e *stepWithStatementLines) {
 	otherStep := len(c.Steps) > 0 && !includesStep(c.Steps, e.step)
 	laterPeriod := !c.To.IsZero() && e.endedAt.After(c.To)
 	if e.expected != tookEffect || otherStep || laterPeriod {
 		return
 	}
 	if e.startedAt.Before(c.From) {
-		c.checkMissingAtBoundary(e)
+		c.checkMissingAtPeriodStart(e)
 		return
 	}
 	text := strings.Join([]string{e.key.Tenant, e.key.ID, e.step, e.providerID}, fieldSeparator)
-	c.unbookedSteps.add(stepWithoutLine{e.startedAt.UnixMilli(), e.endedAt.UnixMilli(), text})
+	c.unbookedSteps.add(stepMissingFromStatement{e.startedAt.UnixMilli(), e.endedAt.UnixMilli(), text})
 }
 
 func (c *statementComparer) reportMissingPayments() {
@@ -479,11 +479,11 @@ func (c *statementComparer) reportMissingPayments() {
 		}
 		parts := strings.SplitN(u.PackedFields, fieldSeparator, 4)
 		key := store.Key{Tenant: parts[0], Operation: c.Operation, ID: parts[1]}
-		e := stepWithLines{key: key, step: parts[2], providerID: parts[3]}
-		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[trimLoopItemSuffix(e.step)]
+		e := stepWithStatementLines{key: key, step: parts[2], providerID: parts[3]}
+		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(e.step)]
 		switch {
 		case !expected:
-			c.skippedSteps[trimLoopItemSuffix(e.step)] = true
+			c.skippedSteps[baseStepName(e.step)] = true
 		case u.EndedAt >= to.UnixMilli():
 			c.result.Unchecked++
 		default:

@@ -12,24 +12,24 @@ import (
 // A partialHistoryRecord may have had steps or keys that it no longer shows. Its lines are searched for after the scan.
 type partialHistoryRecord struct {
 	key                  store.Key
-	maxCounters          downstreamKeyCounters
-	expectedIfUnrecorded expectedStepOutcome // about a step that is not recorded
-	effects              []*stepWithLines    // of its recorded steps
+	maxCounters          keyEpochAndGeneration
+	expectedIfUnrecorded expectedStepOutcome       // about a step that is not recorded
+	effects              []*stepWithStatementLines // of its recorded steps
 }
 
 func (r *partialHistoryRecord) hasLines() bool {
-	return slices.ContainsFunc(r.effects, func(e *stepWithLines) bool { return len(e.lines) > 0 })
+	return slices.ContainsFunc(r.effects, func(e *stepWithStatementLines) bool { return len(e.lines) > 0 })
 }
 
-// A spooledRecord is an partialHistoryRecord without lines. Each failed or imported operation in the table leaves one.
-type spooledRecord struct {
+// A diskSpilledRecord is an partialHistoryRecord without lines. Each failed or imported operation in the table leaves one.
+type diskSpilledRecord struct {
 	Key                  store.Key
 	Generation, KeyEpoch int
 	ExpectedIfUnrecorded expectedStepOutcome
-	Effects              []spooledStep
+	Effects              []diskSpilledStep
 }
 
-type spooledStep struct {
+type diskSpilledStep struct {
 	Step, ProviderID                   string
 	Expected                           expectedStepOutcome
 	Retried                            bool
@@ -41,25 +41,25 @@ func (c *statementComparer) addPartialHistoryRecord(v *partialHistoryRecord) {
 		c.incomplete = append(c.incomplete, v)
 		return
 	}
-	s := spooledRecord{
+	s := diskSpilledRecord{
 		Key: v.key, Generation: v.maxCounters.generation, KeyEpoch: v.maxCounters.keyEpoch,
 		ExpectedIfUnrecorded: v.expectedIfUnrecorded,
 	}
 	for _, e := range v.effects {
-		s.Effects = append(s.Effects, spooledStep{
+		s.Effects = append(s.Effects, diskSpilledStep{
 			e.step, e.providerID, e.expected, e.retried, e.startedAt, e.endedAt, e.firstAttemptAt,
 		})
 	}
 	c.spooledRecords.add(s)
 }
 
-func (s spooledRecord) toPartialHistoryRecord() *partialHistoryRecord {
+func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
 	v := &partialHistoryRecord{
-		key: s.Key, maxCounters: downstreamKeyCounters{generation: s.Generation, keyEpoch: s.KeyEpoch},
+		key: s.Key, maxCounters: keyEpochAndGeneration{generation: s.Generation, keyEpoch: s.KeyEpoch},
 		expectedIfUnrecorded: s.ExpectedIfUnrecorded,
 	}
 	for _, e := range s.Effects {
-		v.effects = append(v.effects, &stepWithLines{
+		v.effects = append(v.effects, &stepWithStatementLines{
 			key: s.Key, step: e.Step, providerID: e.ProviderID, expected: e.Expected, retried: e.Retried,
 			startedAt: e.StartedAt, endedAt: e.EndedAt, firstAttemptAt: e.FirstAttemptAt,
 		})
@@ -78,7 +78,7 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 			break
 		}
 		for _, v := range c.incomplete {
-			c.searchUnrecordedKeys(v, names, keys)
+			c.matchLinesByGuessedKeys(v, names, keys)
 		}
 		for i, s := range c.spooledRecords.all() {
 			if ctx.Err() != nil {
@@ -88,7 +88,7 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 				continue
 			}
 			v := s.toPartialHistoryRecord()
-			c.searchUnrecordedKeys(v, names, keys)
+			c.matchLinesByGuessedKeys(v, names, keys)
 			if v.hasLines() {
 				moved[i] = true
 				c.incomplete = append(c.incomplete, v)
@@ -106,20 +106,20 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 	return nil
 }
 
-// searchUnrecordedKeys tries the keys that a record does not show: those of the other records' steps,
+// matchLinesByGuessedKeys tries the keys that a record does not show: those of the other records' steps,
 // and those of a lost record.
-func (c *statementComparer) searchUnrecordedKeys(v *partialHistoryRecord, names []string, keys keySearchRange) {
+func (c *statementComparer) matchLinesByGuessedKeys(v *partialHistoryRecord, names []string, keys keySearchRange) {
 	for _, e := range v.effects {
 		e.lines = append(e.lines, c.index.matchKeys(v.key, e.step, v.maxCounters, keys)...)
 	}
 	for _, step := range names {
-		if slices.ContainsFunc(v.effects, func(e *stepWithLines) bool { return e.step == step }) {
+		if slices.ContainsFunc(v.effects, func(e *stepWithStatementLines) bool { return e.step == step }) {
 			continue
 		}
 		if lines := c.index.matchKeys(v.key, step, v.maxCounters, keys); len(lines) > 0 {
-			c.index.markRecordedBooking(lines, "")
+			c.index.markLinesOfRecordedPayment(lines, "")
 			v.effects = append(v.effects,
-				&stepWithLines{key: v.key, step: step, expected: v.expectedIfUnrecorded, lines: lines})
+				&stepWithStatementLines{key: v.key, step: step, expected: v.expectedIfUnrecorded, lines: lines})
 		}
 	}
 }

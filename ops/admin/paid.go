@@ -70,7 +70,7 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 		}
 		for i, op := range ops {
 			for j, step := range op.allSteps() {
-				booked[i][j] = append(booked[i][j], idx.matchKeys(op.Key, step, downstreamKeyCounters{}, search)...)
+				booked[i][j] = append(booked[i][j], idx.matchKeys(op.Key, step, keyEpochAndGeneration{}, search)...)
 			}
 		}
 	}
@@ -96,9 +96,9 @@ func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]line
 		if slices.Contains(steps[:j], step) {
 			continue
 		}
-		lines := linesOfStepItself(booked[j])
+		lines := directlyMatchedLines(booked[j])
 		mentioned = mentioned || len(lines) == 0 && len(booked[j]) > 0
-		o := idx.summarizePayments(slices.Concat(lines, idx.relatedLines(lines)), false) // No record can show a retry.
+		o := idx.summarizePayments(slices.Concat(lines, idx.linesReferencingPayments(lines)), false) // No record can show a retry.
 		if len(o.paid) > 1 {
 			p.Discrepancies = append(p.Discrepancies,
 				Discrepancy{Kind: Duplicate, Key: op.Key, Step: step, Lines: o.paid})

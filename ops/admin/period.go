@@ -65,13 +65,13 @@ type periodBoundaryPayments struct {
 }
 
 // endedBeforePeriod reports whether all requests of a step should have been booked before the period.
-func (c *statementComparer) endedBeforePeriod(e *stepWithLines) bool {
+func (c *statementComparer) endedBeforePeriod(e *stepWithStatementLines) bool {
 	return !e.endedAt.IsZero() && e.endedAt.Add(c.MaxLatency+c.maxClockSkew).Before(c.From)
 }
 
 // straddlesStatementPeriods reports whether a step began before this period,
 // and fitted into that of no earlier night either.
-func (c *statementComparer) straddlesStatementPeriods(e *stepWithLines) bool {
+func (c *statementComparer) straddlesStatementPeriods(e *stepWithStatementLines) bool {
 	if !e.firstAttemptAt.Before(c.From) || c.To.IsZero() {
 		return false
 	}
@@ -79,8 +79,8 @@ func (c *statementComparer) straddlesStatementPeriods(e *stepWithLines) bool {
 	return e.endedAt.Add(c.MaxLatency).After(c.To.Add(-back))
 }
 
-// checkPaymentAtBoundary looks at the only payment of a step.
-func (c *statementComparer) checkPaymentAtBoundary(e *stepWithLines, paid StatementLine) {
+// checkPaymentAtPeriodStart looks at the only payment of a step.
+func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines, paid StatementLine) {
 	old := c.endedBeforePeriod(e)
 	switch {
 	// The ids show whether it is the same booking, in a later stage.
@@ -93,8 +93,8 @@ func (c *statementComparer) checkPaymentAtBoundary(e *stepWithLines, paid Statem
 	c.boundary.anyInPeriod = c.boundary.anyInPeriod || !old
 }
 
-// checkMissingAtBoundary looks at a completed step without a line, which began before the period.
-func (c *statementComparer) checkMissingAtBoundary(e *stepWithLines) {
+// checkMissingAtPeriodStart looks at a completed step without a line, which began before the period.
+func (c *statementComparer) checkMissingAtPeriodStart(e *stepWithStatementLines) {
 	due := e.endedAt.Add(c.MaxLatency).Before(c.To)
 	if due && e.endedAt.After(c.From) && c.straddlesStatementPeriods(e) {
 		c.boundary.unbookedRecords = append(c.boundary.unbookedRecords, e.key.String())

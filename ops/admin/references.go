@@ -19,14 +19,14 @@ const (
 	cellSeparator = "\x00"
 )
 
-// A keyOrIDDigest is the beginning of a downstream key, or the digest of an id.
-type keyOrIDDigest [keyPrefixDigits / 2]byte
+// A searchToken is the beginning of a downstream key, or the digest of an id.
+type searchToken [keyPrefixDigits / 2]byte
 
 // extractKeyTokens returns each run of 16 hex digits that can begin a version 4 UUID. It skips hyphens and spaces,
 // because banks drop the former and add the latter.
 //
 // Any row of numbers can have such a run. likely says that one is worth an alarm even if no record has it.
-func extractKeyTokens(text string) (keys []keyOrIDDigest, likely bool) {
+func extractKeyTokens(text string) (keys []searchToken, likely bool) {
 	const (
 		version, variant   = 12, 16 // positions of the digits that RFC 9562 fixes
 		shortKey, wholeKey = 20, 32
@@ -49,12 +49,12 @@ func extractKeyTokens(text string) (keys []keyOrIDDigest, likely bool) {
 			if digits[i+version] != '4' || longEnough && !hasVariant && !startsWord {
 				continue
 			}
-			var key keyOrIDDigest
+			var key searchToken
 			_, _ = hex.Decode(key[:], digits[i:i+keyPrefixDigits]) // They are all hexadecimal.
 			keys = append(keys, key)
 			if startsWord || i+wholeKey <= len(digits) {
-				looksRandom := hasVariant && hasEnoughHexLetters(digits[i:min(i+wholeKey, len(digits))])
-				looksTruncated := !longEnough && hasEnoughHexLetters(digits[i:])
+				looksRandom := hasVariant && looksLikeRandomHex(digits[i:min(i+wholeKey, len(digits))])
+				looksTruncated := !longEnough && looksLikeRandomHex(digits[i:])
 				looksFormatted := hasUUIDHyphens(text[offsets[i]:]) && (hasVariant || looksTruncated)
 				likely = likely || looksRandom || looksFormatted
 			}
@@ -68,7 +68,7 @@ func extractKeyTokens(text string) (keys []keyOrIDDigest, likely bool) {
 	return keys, likely
 }
 
-func containsKey(text string) bool {
+func containsDownstreamKey(text string) bool {
 	_, likely := extractKeyTokens(text)
 	return likely
 }
@@ -76,16 +76,16 @@ func containsKey(text string) bool {
 func haveCommonKey(a, b string) bool {
 	inA, _ := extractKeyTokens(a)
 	inB, _ := extractKeyTokens(b)
-	return slices.ContainsFunc(inA, func(key keyOrIDDigest) bool { return slices.Contains(inB, key) })
+	return slices.ContainsFunc(inA, func(key searchToken) bool { return slices.Contains(inB, key) })
 }
 
 func hasUUIDHyphens(key string) bool {
 	return key[8] == '-' && key[13] == '-' && (len(key) <= 18 || !isNumber(key[18:19]))
 }
 
-// hasEnoughHexLetters is true of 99 in 100 short keys.
+// looksLikeRandomHex is true of 99 in 100 short keys.
 // It is false of dates and amounts, even behind an IBAN's country code.
-func hasEnoughHexLetters(digits []byte) bool {
+func looksLikeRandomHex(digits []byte) bool {
 	const maxInNumbers = 2
 	letters := 0
 	for _, digit := range digits {
@@ -97,14 +97,14 @@ func hasEnoughHexLetters(digits []byte) bool {
 }
 
 // searchTokenOfKey is a faster extractKeyTokens for a well-formed key.
-func searchTokenOfKey(key string) (t keyOrIDDigest) {
+func searchTokenOfKey(key string) (t searchToken) {
 	_, _ = hex.Decode(t[:], []byte(key[:8]+key[9:13]+key[14:18])) // The groups of a UUID are hexadecimal.
 	return t
 }
 
-func searchTokenOfID(id string) keyOrIDDigest {
+func searchTokenOfID(id string) searchToken {
 	sum := sha256.Sum256([]byte(normalizeID(id)))
-	return keyOrIDDigest(sum[:len(keyOrIDDigest{})])
+	return searchToken(sum[:len(searchToken{})])
 }
 
 // normalizeID undoes what exports do to an id. Some write it in upper case, Wise puts a word such as TRANSFER- before
@@ -124,7 +124,7 @@ func isNumber(text string) bool { return text != "" && strings.Trim(text, decima
 
 // extractIDTokens returns the cells and words of a row that may be ids.
 // A return often names its payment in a description.
-func extractIDTokens(text string) (ids []keyOrIDDigest) {
+func extractIDTokens(text string) (ids []searchToken) {
 	words := strings.Split(text, cellSeparator)
 	for _, joiners := range []string{"_", "_-"} {
 		words = slices.AppendSeq(words, strings.FieldsFuncSeq(text, func(r rune) bool {
@@ -161,5 +161,7 @@ func (l StatementLine) hasProviderID() bool {
 	return isNumber(l.ID) || l.ID != "" && !haveCommonKey(l.ID, l.Reference)
 }
 
-// hasID is false of an empty id.
-func (l StatementLine) hasID(id string) bool { return id != "" && normalizeID(l.ID) == normalizeID(id) }
+// idEquals is false of an empty id.
+func (l StatementLine) idEquals(id string) bool {
+	return id != "" && normalizeID(l.ID) == normalizeID(id)
+}

@@ -157,7 +157,7 @@ func newStatementReader(file string, c StatementColumns) (*statementReader, erro
 			return nil, fmt.Errorf("admin: %q must be a column and a value, as in status=paid, and occur once", cell)
 		case value == wildcardValue && (status != LinePaid || strings.HasSuffix(column, "status")):
 			return nil, fmt.Errorf("admin: %q could hide a failed or a second payment; name each value", cell)
-		case status == LineIgnored && isFailureValue(column, value):
+		case status == LineIgnored && isFailureStatusText(column, value):
 			return nil, fmt.Errorf("admin: ignoring %q could hide a failure; call it declined or returned", cell)
 		case s.statuses[column] == nil:
 			s.statuses[column] = map[string]LineStatus{}
@@ -169,8 +169,8 @@ func newStatementReader(file string, c StatementColumns) (*statementReader, erro
 	return s, nil
 }
 
-// isFailureValue is false of the fee for a failure.
-func isFailureValue(column, value string) bool {
+// isFailureStatusText is false of the fee for a failure.
+func isFailureStatusText(column, value string) bool {
 	return failureWordPattern.MatchString(value) && !strings.Contains(value, "fee") &&
 		(statusColumnPattern.MatchString(column) || isOutcomeColumn(column))
 }
@@ -235,7 +235,7 @@ func (s *statementReader) appendLine(line StatementLine) {
 
 // searchableText keeps little of a payment with a key, because a million whole rows would not fit into memory.
 func searchableText(line StatementLine, cells []string) *string {
-	if line.Status != LinePaid || !containsKey(line.Reference) {
+	if line.Status != LinePaid || !containsDownstreamKey(line.Reference) {
 		return new(strings.Join(cells, cellSeparator))
 	}
 	for _, cell := range cells {
@@ -255,7 +255,7 @@ func (s *statementReader) lacksCells(cells []string) bool {
 		return true
 	}
 	last := len(cells) - 1
-	return s.header[last] == s.referenceColumn && !containsKey(cells[last])
+	return s.header[last] == s.referenceColumn && !containsDownstreamKey(cells[last])
 }
 
 func (s *statementReader) cell(cells []string, column string) string {
@@ -269,9 +269,9 @@ func (s *statementReader) cell(cells []string, column string) string {
 func (s *statementReader) addTitleOrFooter(number int, cells []string) error {
 	text := strings.Join(cells, cellSeparator)
 	switch {
-	case s.header == nil && containsKey(text):
+	case s.header == nil && containsDownstreamKey(text):
 		return errors.New("it is above the header, but holds what may be a step's key")
-	case s.header != nil && (containsKey(text) || cellsHaveSameFormat(cells[0], s.firstCell)):
+	case s.header != nil && (containsDownstreamKey(text) || cellsHaveSameFormat(cells[0], s.firstCell)):
 		return fmt.Errorf("it has %d cells, but the header has %d", len(cells), len(s.header))
 	case cells[0] == "FH": // PayPal's file
 		s.expectedFooters = append(s.expectedFooters, "FF")
@@ -304,7 +304,7 @@ func (s *statementReader) classifyRowStatus(line *StatementLine, cells []string)
 			line.Status = max(line.Status, status)
 			byStatus[status] += strconv.Quote(column+"="+value) + "\n"
 			mayHaveFailed = mayHaveFailed || status == LineDeclined || status == LineReturned ||
-				status == lineUnclassified && cell != "" && (isOutcomeColumn(column) || isFailureValue(column, value))
+				status == lineUnclassified && cell != "" && (isOutcomeColumn(column) || isFailureStatusText(column, value))
 		}
 		if cell == "" || value == wildcardValue || column == s.referenceColumn || column == s.idColumn {
 			continue
@@ -334,7 +334,7 @@ func (s *statementReader) statusOf(column, cell string) (string, LineStatus) {
 	known := s.statuses[column]
 	cell = strings.ToLower(cell)
 	for _, value := range []string{cell, amountSign(cell), wildcardValue} {
-		if status, ok := known[value]; ok && (value != wildcardValue || !isFailureValue(column, cell)) {
+		if status, ok := known[value]; ok && (value != wildcardValue || !isFailureStatusText(column, cell)) {
 			return value, status
 		}
 	}

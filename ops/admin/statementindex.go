@@ -39,7 +39,7 @@ type lineMatchFlags struct {
 type linesByToken []tokenLinePair
 
 type tokenLinePair struct {
-	tag  keyOrIDDigest
+	tag  searchToken
 	line int32
 }
 
@@ -66,7 +66,7 @@ func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
 		return
 	}
 	if len(keys) > 0 {
-		idx.flags[at] = lineMatchFlags{mayHaveKey: true, hasKey: containsKey(line.Reference)}
+		idx.flags[at] = lineMatchFlags{mayHaveKey: true, hasKey: containsDownstreamKey(line.Reference)}
 		idx.anyLineHasKey = idx.anyLineHasKey || idx.flags[at].hasKey
 		idx.unmatchedKeyLines++
 	}
@@ -80,8 +80,8 @@ func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
 	}
 }
 
-func (l linesByToken) find(t keyOrIDDigest) (lines []int32) {
-	i, _ := slices.BinarySearchFunc(l, t, func(e tokenLinePair, t keyOrIDDigest) int {
+func (l linesByToken) find(t searchToken) (lines []int32) {
+	i, _ := slices.BinarySearchFunc(l, t, func(e tokenLinePair, t searchToken) int {
 		return bytes.Compare(e.tag[:], t[:])
 	})
 	for ; i < len(l) && l[i].tag == t; i++ {
@@ -90,8 +90,8 @@ func (l linesByToken) find(t keyOrIDDigest) (lines []int32) {
 	return lines
 }
 
-// downstreamKeyCounters are the parts of a downstream key that can rise.
-type downstreamKeyCounters struct{ generation, keyEpoch, stepEpoch int }
+// keyEpochAndGeneration are the parts of a downstream key that can rise.
+type keyEpochAndGeneration struct{ generation, keyEpoch, stepEpoch int }
 
 // A keySearchRange says which keys to try beyond those that a record shows. The zero value adds none.
 type keySearchRange struct {
@@ -117,8 +117,8 @@ type lineKeyMatch struct {
 	mentionOnly bool
 }
 
-// linesOfStepItself returns the lines that are about the step itself.
-func linesOfStepItself(matches []lineKeyMatch) (lines []int32) {
+// directlyMatchedLines returns the lines that are about the step itself.
+func directlyMatchedLines(matches []lineKeyMatch) (lines []int32) {
 	for _, m := range matches {
 		if !m.mentionOnly {
 			lines = append(lines, m.line)
@@ -127,12 +127,12 @@ func linesOfStepItself(matches []lineKeyMatch) (lines []int32) {
 	return lines
 }
 
-// markRecordedBooking notes which lines are a step's recorded booking.
+// markLinesOfRecordedPayment notes which lines are a step's recorded booking.
 // Those may name other steps, as a capture names its hold.
-func (idx *statementIndex) markRecordedBooking(matches []lineKeyMatch, id string) {
-	for _, i := range linesOfStepItself(matches) {
+func (idx *statementIndex) markLinesOfRecordedPayment(matches []lineKeyMatch, id string) {
+	for _, i := range directlyMatchedLines(matches) {
 		line := idx.lines[i]
-		if line.hasID(id) || line.Status == LinePaid && (id == "" || line.ID == "") {
+		if line.idEquals(id) || line.Status == LinePaid && (id == "" || line.ID == "") {
 			idx.flags[i].isRecordedBooking = true
 		}
 	}
@@ -141,18 +141,18 @@ func (idx *statementIndex) markRecordedBooking(matches []lineKeyMatch, id string
 // matchKeys takes the lines that carry a key of a step whose counters have reached maxCounters, or risen as the search
 // allows.
 func (idx *statementIndex) matchKeys(
-	key store.Key, step string, maxCounters downstreamKeyCounters, s keySearchRange,
+	key store.Key, step string, maxCounters keyEpochAndGeneration, s keySearchRange,
 ) (lines []lineKeyMatch) {
-	forEachDownstreamKey(key, step, maxCounters, s, func(t keyOrIDDigest) { lines = append(lines, idx.matchKey(t)...) })
+	forEachDownstreamKey(key, step, maxCounters, s, func(t searchToken) { lines = append(lines, idx.matchKey(t)...) })
 	return lines
 }
 
 // mentionsRecord reports whether any line has a key or an id of a record's steps. It reads only the indexes, which
 // never change, so any goroutine may call it at any time.
 func (idx *statementIndex) mentionsRecord(rec *store.Record) (found bool) {
-	check := func(key keyOrIDDigest) { found = found || len(idx.byKey.find(key)) > 0 }
+	check := func(key searchToken) { found = found || len(idx.byKey.find(key)) > 0 }
 	for _, step := range stepsOf(rec) {
-		forEachDownstreamKey(rec.Key, step.Name, downstreamKeyCountersOf(rec, step), keySearchRange{}, check)
+		forEachDownstreamKey(rec.Key, step.Name, keyEpochAndGenerationOf(rec, step), keySearchRange{}, check)
 		if !found && step.ProviderID != "" {
 			id := searchTokenOfID(step.ProviderID)
 			found = len(idx.byID.find(id)) > 0 || len(idx.byMentionedID.find(id)) > 0
@@ -163,7 +163,7 @@ func (idx *statementIndex) mentionsRecord(rec *store.Record) (found bool) {
 
 // forEachDownstreamKey derives the keys for matchKeys.
 func forEachDownstreamKey(
-	key store.Key, step string, maxCounters downstreamKeyCounters, s keySearchRange, visit func(keyOrIDDigest),
+	key store.Key, step string, maxCounters keyEpochAndGeneration, s keySearchRange, visit func(searchToken),
 ) {
 	maxCounters.keyEpoch = max(maxCounters.keyEpoch, s.firstKeyEpoch)
 	rec := store.Record{Key: key, Steps: []store.Step{{Name: step}}}
@@ -182,7 +182,7 @@ func forEachDownstreamKey(
 
 // matchKey returns the lines with a key in any cell, and takes those that have it as their reference. The others stay
 // open to other steps: the row of a refund often has the key of its charge too.
-func (idx *statementIndex) matchKey(key keyOrIDDigest) (matches []lineKeyMatch) {
+func (idx *statementIndex) matchKey(key searchToken) (matches []lineKeyMatch) {
 	for _, i := range idx.byKey.find(key) {
 		line := idx.lines[i]
 		keys, hasKey := extractKeyTokens(line.Reference)
@@ -225,14 +225,14 @@ func (idx *statementIndex) linesWithID(id string) []int32 {
 	}
 	return slices.DeleteFunc(lines, func(i int32) bool {
 		line, flags := idx.lines[i], idx.flags[i]
-		ownFailure := line.Status != LinePaid && line.hasID(id)
+		ownFailure := line.Status != LinePaid && line.idEquals(id)
 		mayReturn := line.Status != LinePaid && line.Status != LineDeclined && !flags.isRecordedBooking
 		return flags.hasKey && flags.matched && !ownFailure && !mayReturn
 	})
 }
 
-// relatedLines returns the lines that name the id of a found payment, such as its return.
-func (idx *statementIndex) relatedLines(found []int32) (lines []int32) {
+// linesReferencingPayments returns the lines that name the id of a found payment, such as its return.
+func (idx *statementIndex) linesReferencingPayments(found []int32) (lines []int32) {
 	for _, i := range found {
 		if idx.lines[i].Status == LinePaid {
 			lines = append(lines, idx.linesWithID(idx.lines[i].ID)...)
@@ -293,7 +293,7 @@ func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o ste
 
 // isDifferentAttempt reports whether a decline and a payment belong to different attempts of their step.
 func isDifferentAttempt(declined, paid StatementLine, retried bool) bool {
-	bothKeyed := containsKey(declined.Reference) && containsKey(paid.Reference)
+	bothKeyed := containsDownstreamKey(declined.Reference) && containsDownstreamKey(paid.Reference)
 	return bothKeyed && !haveCommonKey(declined.searchText(), paid.Reference) ||
 		retried && declined.hasProviderID() && paid.hasProviderID()
 }
@@ -308,7 +308,7 @@ func (idx *statementIndex) distinctBookings(booked []StatementLine) (lines []Sta
 			continue
 		}
 		idx.repeatedLines++
-		if i := slices.IndexFunc(earlier, line.conflictsWith); i >= 0 {
+		if i := slices.IndexFunc(earlier, line.mayBeSeparateBooking); i >= 0 {
 			idx.conflicts = append(idx.conflicts, earlier[i].location()+" and "+line.location())
 		}
 	}
@@ -318,17 +318,17 @@ func (idx *statementIndex) distinctBookings(booked []StatementLine) (lines []Sta
 // isRepeatOf reports whether two payments of a step seem to be one booking.
 func (l StatementLine) isRepeatOf(other StatementLine) bool {
 	if l.hasProviderID() {
-		return l.hasID(other.ID)
+		return l.idEquals(other.ID)
 	}
 	return l.metadata().exportIndex > 0 && l.equals(other) && !l.isFromSameExport(other)
 }
 
-// conflictsWith reports whether a line that seems to be a repeat may be another booking after all.
-func (l StatementLine) conflictsWith(other StatementLine) bool {
+// mayBeSeparateBooking reports whether a line that seems to be a repeat may be another booking after all.
+func (l StatementLine) mayBeSeparateBooking(other StatementLine) bool {
 	switch {
 	case !l.hasProviderID():
 		return l.equals(other) && (!l.metadata().hasTimeOfDay || l.isFromSameExport(other))
-	case !l.hasID(other.ID):
+	case !l.idEquals(other.ID):
 		return false
 	case l.metadata().statusCells == other.metadata().statusCells:
 		return l.digest != other.digest || l.isFromSameExport(other)
@@ -426,7 +426,7 @@ func (idx *statementIndex) unmatchedLines(
 func (idx *statementIndex) filesWithKeys() map[string]bool {
 	files := map[string]bool{}
 	for i, line := range idx.lines {
-		if idx.flags[i].hasKey && !files[line.File] && containsKey(line.Reference) {
+		if idx.flags[i].hasKey && !files[line.File] && containsDownstreamKey(line.Reference) {
 			files[line.File] = true
 		}
 	}

@@ -124,8 +124,8 @@ func (b *entryBuffer) markEntriesDone(n int) {
 	b.inFlight -= n
 }
 
-// count returns how many entries are buffered or being appended, including a pending marker, and how many were dropped.
-func (b *entryBuffer) count() (waiting int, dropped int64) {
+// pendingAndDroppedCounts returns how many entries are buffered or being appended, including a pending marker, and how many were dropped.
+func (b *entryBuffer) pendingAndDroppedCounts() (waiting int, dropped int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	waiting = len(b.entries) + b.inFlight

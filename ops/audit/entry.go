@@ -129,7 +129,7 @@ func isRecordedByDefault(tr dedupe.Transition) bool {
 		return false
 	}
 	switch tr.Event { // A repeat means that an earlier try landed. The trail has only that try's error.
-	case rules.Claim{}.Name(), rules.Renew{}.Name(), rules.StartStep{}.Name(), rules.MarkSent{}.Name():
+	case rules.Claim{}.Name(), rules.RenewLease{}.Name(), rules.StartStep{}.Name(), rules.MarkOutboxSent{}.Name():
 		return false
 	}
 	return true

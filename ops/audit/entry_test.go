@@ -182,7 +182,7 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := rules.Override{
+		o := rules.OperatorOverride{
 			Action: rules.ActionCorrectResult, Operator: "kim", Reason: "paid back", Result: &dedupe.Result{},
 		}
 		if _, err := triage.ApplyOverride(t.Context(), client, rec, o); err != nil {

@@ -170,7 +170,7 @@ type Counts struct {
 
 // Counts may be called at any time, also after Close.
 func (t *Trail) Counts() Counts {
-	waiting, dropped := t.buffer.count()
+	waiting, dropped := t.buffer.pendingAndDroppedCounts()
 	return Counts{
 		Appended: t.appended.Load(), Dropped: dropped, Rejected: t.rejected.Load(),
 		Failures: t.failures.Load(), Waiting: waiting,
@@ -256,7 +256,7 @@ func (t *Trail) waitForBatch() {
 	linger := time.NewTimer(t.tuning.Linger)
 	defer linger.Stop()
 	for {
-		if n, _ := t.buffer.count(); n >= t.tuning.BatchSize {
+		if n, _ := t.buffer.pendingAndDroppedCounts(); n >= t.tuning.BatchSize {
 			return
 		}
 		select {

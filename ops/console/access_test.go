@@ -42,10 +42,10 @@ func fullForm(w *testEnv) url.Values {
 func wantUntouched(t *testing.T, w *testEnv) {
 	t.Helper()
 	synctest.Wait()
-	consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
-	consoletest.Equal(t, "scans", w.Store.Scans.Load(), 0)
-	consoletest.Equal(t, "audit entries", w.Trail.Appends.Load(), 0)
-	consoletest.Equal(t, "looks at dead letters", w.Queue.Opens.Load(), 0)
+	consoletest.WantEqual(t, "writes", w.Store.Writes.Load(), 0)
+	consoletest.WantEqual(t, "scans", w.Store.Scans.Load(), 0)
+	consoletest.WantEqual(t, "audit entries", w.Trail.Appends.Load(), 0)
+	consoletest.WantEqual(t, "looks at dead letters", w.Queue.Opens.Load(), 0)
 }
 
 func TestEveryEndpointNeedsItsPermission(t *testing.T) {
@@ -63,7 +63,7 @@ func TestEveryEndpointNeedsItsPermission(t *testing.T) {
 					w.NewTab("", consoletest.AllPermissions))
 			}
 			for _, tab := range tabs {
-				consoletest.Equal(t, pattern, tab.SendRequest(method, target, fullForm(w)).Status, http.StatusForbidden)
+				consoletest.WantEqual(t, pattern, tab.SendRequest(method, target, fullForm(w)).Status, http.StatusForbidden)
 			}
 		}
 		wantUntouched(t, w)
@@ -95,7 +95,7 @@ func TestForeignRequestsAreRejected(t *testing.T) {
 			"other port": {func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "same-site") }, 403},
 			"signed out": {func(r *http.Request) { *r = *r.WithContext(t.Context()) }, 401},
 		} {
-			consoletest.Equal(t, name, w.OpenPage("").SendRequest("POST", "decide", fullForm(w), c.change).Status,
+			consoletest.WantEqual(t, name, w.OpenPage("").SendRequest("POST", "decide", fullForm(w), c.change).Status,
 				c.want)
 		}
 		wantUntouched(t, w)
@@ -106,13 +106,13 @@ func TestForeignRequestsAreRejected(t *testing.T) {
 func TestHostsReplaceLocalhost(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		w.OpenPage("http://ADMIN.example.com:8443/").WantHTML("order-17")
-		consoletest.Equal(t, "localhost", w.OpenPage("").Status, http.StatusMisdirectedRequest)
+		consoletest.WantEqual(t, "localhost", w.OpenPage("").Status, http.StatusMisdirectedRequest)
 	}, func(c *console.Config) { c.Hosts = []string{"admin.example.com"} })
 }
 
 func TestNobodyDecidesWithoutATrail(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
-		consoletest.Equal(t, "status", w.OpenPage("").SendRequest("POST", "decide", fullForm(w)).Status,
+		consoletest.WantEqual(t, "status", w.OpenPage("").SendRequest("POST", "decide", fullForm(w)).Status,
 			http.StatusForbidden)
 	}, func(c *console.Config) { c.Client.AuditSink = nil })
 }
@@ -139,12 +139,12 @@ func TestAScopeHidesOtherQueues(t *testing.T) {
 func TestPagesStayOnTheirHost(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		p := w.OpenPage("")
-		consoletest.Equal(t, "policy", p.Header.Get("Content-Security-Policy"),
+		consoletest.WantEqual(t, "policy", p.Header.Get("Content-Security-Policy"),
 			"default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "+
 				"connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'")
-		consoletest.Equal(t, "referrer", p.Header.Get("Referrer-Policy"), "same-origin")
-		consoletest.Equal(t, "cache", p.Header.Get("Cache-Control"), "no-store")
-		consoletest.Equal(t, "redirect", p.Submit("Dark", "back=//evil.example/").URL.Host, "localhost")
+		consoletest.WantEqual(t, "referrer", p.Header.Get("Referrer-Policy"), "same-origin")
+		consoletest.WantEqual(t, "cache", p.Header.Get("Cache-Control"), "no-store")
+		consoletest.WantEqual(t, "redirect", p.Submit("Dark", "back=//evil.example/").URL.Host, "localhost")
 	})
 }
 
@@ -181,9 +181,9 @@ func TestTheIDsOfAnOperationWithoutAResultNeedAClickToo(t *testing.T) {
 func TestOnlyAssetsAreServedWithoutSigningIn(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		stranger := w.NewTab("", 0)
-		consoletest.Equal(t, "an asset", stranger.Get("assets/base.css").Status, http.StatusOK)
+		consoletest.WantEqual(t, "an asset", stranger.Get("assets/base.css").Status, http.StatusOK)
 		for _, path := range []string{"..%2fpages%2fnow.html", "%2e%2e%2fpages%2f", "%2e%2e", "%2e"} {
-			consoletest.Equal(t, path, stranger.Get("assets/"+path).WantAbsent("{{").Status, http.StatusNotFound)
+			consoletest.WantEqual(t, path, stranger.Get("assets/"+path).WantAbsent("{{").Status, http.StatusNotFound)
 		}
 	})
 }
@@ -228,8 +228,8 @@ func TestATenantsConsoleFindsAndHoldsOnlyItsOwnDeadLetters(t *testing.T) {
 		p := receiveDeadLetters(w)
 		pass(time.Minute)
 		hidden := slices.DeleteFunc(server.Messages("refunds-dlq"), func(m awstest.Message) bool { return !m.InFlight })
-		consoletest.Equal(t, "hidden dead letters", len(hidden), 1)
-		consoletest.Equal(t, "records read", w.Store.Loads.Load(), 1)
+		consoletest.WantEqual(t, "hidden dead letters", len(hidden), 1)
+		consoletest.WantEqual(t, "records read", w.Store.Loads.Load(), 1)
 		p.WantHTML("acme-77").WantAbsent("other-")
 	})
 }
@@ -260,16 +260,16 @@ func TestTheTokenSignsInOneBrowser(t *testing.T) {
 	consoletest.Must(t, console.Serve(ctx, "127.0.0.1:0", cfg, func(address string) {
 		defer stop()
 		home, _, _ := strings.Cut(address, "?")
-		consoletest.Equal(t, "no cookie", status(jar, home), http.StatusUnauthorized)
-		consoletest.Equal(t, "wrong token", status(jar, address+"A"), http.StatusUnauthorized)
-		consoletest.Equal(t, "token", status(jar, address), http.StatusOK)
-		consoletest.Equal(t, "cookie", status(jar, home), http.StatusOK)
+		consoletest.WantEqual(t, "no cookie", status(jar, home), http.StatusUnauthorized)
+		consoletest.WantEqual(t, "wrong token", status(jar, address+"A"), http.StatusUnauthorized)
+		consoletest.WantEqual(t, "token", status(jar, address), http.StatusOK)
+		consoletest.WantEqual(t, "cookie", status(jar, home), http.StatusOK)
 		stranger, _ := cookiejar.New(nil)
-		consoletest.Equal(t, "used token", status(stranger, address), http.StatusUnauthorized)
+		consoletest.WantEqual(t, "used token", status(stranger, address), http.StatusUnauthorized)
 		neighbour := &url.URL{Scheme: "http", Host: "127.0.0.1:1", Path: "/"}
-		consoletest.Equal(t, "cookies for another port", len(jar.Cookies(neighbour)), 0)
+		consoletest.WantEqual(t, "cookies for another port", len(jar.Cookies(neighbour)), 0)
 		stranger.SetCookies(neighbour, []*http.Cookie{{Name: "claimonce-session", Value: "guess"}})
-		consoletest.Equal(t, "wrong cookie", status(stranger, home), http.StatusUnauthorized)
+		consoletest.WantEqual(t, "wrong cookie", status(stranger, home), http.StatusUnauthorized)
 	}))
 }
 

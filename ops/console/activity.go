@@ -170,8 +170,8 @@ func chartStart(now time.Time, width time.Duration) time.Time {
 	return now.Truncate(width).Add(-(chartBars - 1) * width)
 }
 
-// barInterval returns the narrowest bar with which the chart reaches back to oldest.
-func barInterval(now, oldest time.Time) time.Duration {
+// chartBucketDuration returns the narrowest bar with which the chart reaches back to oldest.
+func chartBucketDuration(now, oldest time.Time) time.Duration {
 	const s, m = time.Second, time.Minute
 	for _, width := range []time.Duration{s, 5 * s, 15 * s, m, 5 * m, 15 * m} {
 		if !chartStart(now, width).After(oldest) {
@@ -185,7 +185,7 @@ func newThroughputChart(r recentOutcomesSnapshot) *throughputChart {
 	if len(r.entries) == 0 {
 		return nil
 	}
-	t := &throughputChart{BarInterval: barInterval(r.At, cmp.Or(r.TruncatedBefore, r.entries[0].Time))}
+	t := &throughputChart{BarInterval: chartBucketDuration(r.At, cmp.Or(r.TruncatedBefore, r.entries[0].Time))}
 	add := func(s store.State, description string) {
 		t.Totals = append(t.Totals, outcomeTotal{badge: stateBadge(s), State: s.String(), Description: description})
 	}

@@ -36,7 +36,7 @@ func TestAHealthyDayShowsTheActivity(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		completed(t, w, "acme", 100, time.Hour/2) // 48 of them fall into the last day.
 		w.OpenPage("").WantAbsent("acme-99")
-		consoletest.Equal(t, "reads during an incident", w.Trail.Reads.Load(), 0)
+		consoletest.WantEqual(t, "reads during an incident", w.Trail.Reads.Load(), 0)
 		pass(time.Second)
 		w.OpenPage(operation("order-17")).Click(consoletest.CompleteAllLabel).Submit("Resolve", "reason=paid")
 		p := w.OpenPage("").WantHTML("Nothing needs you", counts("Completed", "49"), counts("Unknown", "1"),
@@ -51,8 +51,8 @@ func TestTabsShareOneReadOfTheActivity(t *testing.T) {
 		for _, ref := range []string{"activity", "activity?state=failed", "activity?q=order"} {
 			w.OpenPage(ref)
 		}
-		consoletest.Equal(t, "reads", w.Trail.Reads.Load(), 1)
-		consoletest.Equal(t, "records read", w.Store.Loads.Load(), 0)
+		consoletest.WantEqual(t, "reads", w.Trail.Reads.Load(), 1)
+		consoletest.WantEqual(t, "records read", w.Store.Loads.Load(), 0)
 		pass(11 * time.Second)
 		w.Trail.Down = true
 		w.OpenPage("activity").WantHTML("could not be read: the server is down").WantAbsent("no outcomes")
@@ -77,7 +77,7 @@ func TestActivityStaysInTheScope(t *testing.T) {
 		hash := dedupe.Key{Tenant: "other", Operation: "refund", ID: "other-1"}.Hash()
 		for _, tenant := range []string{"other", "acme", ""} {
 			p := w.OpenPage("history?operation=refund&tenant=" + tenant + "&hash=" + hash).WantAbsent("other-1")
-			consoletest.Equal(t, "as "+tenant, p.Status, http.StatusNotFound)
+			consoletest.WantEqual(t, "as "+tenant, p.Status, http.StatusNotFound)
 		}
 		pass(time.Minute)
 		completed(t, w, "other", 2001, time.Millisecond)

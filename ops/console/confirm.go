@@ -18,9 +18,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A confirmForm is an action on the rows that a form lists. Decisions and redrives both go from a preview, through a
+// An actionConfirmationForm is an action on the rows that a form lists. Decisions and redrives both go from a preview, through a
 // reason, to a report. No form can say "all that match".
-type confirmForm struct {
+type actionConfirmationForm struct {
 	Path               string // "decide" or "redrive"
 	Action, Queue      string
 	Title, Button      string
@@ -61,8 +61,8 @@ type actionReport struct {
 	By              triage.Actor
 	At              time.Time
 	Results         []rowActionResult
-	RemainingRowIDs []string    // the items that wait for another confirmation
-	Form            confirmForm // without its rows
+	RemainingRowIDs []string               // the items that wait for another confirmation
+	Form            actionConfirmationForm // without its rows
 }
 
 func doneRowResult(key dedupe.Key, detail string) rowActionResult {
@@ -73,8 +73,8 @@ func skippedRowResult(key dedupe.Key, reason string) rowActionResult {
 	return rowActionResult{badge: badge{"Skipped", toneWarn}, Key: key, Detail: reason}
 }
 
-// rowResultOf reports a write. then describes its success.
-func rowResultOf(key dedupe.Key, consequence string, err error) rowActionResult {
+// rowResultFromError reports a write. then describes its success.
+func rowResultFromError(key dedupe.Key, consequence string, err error) rowActionResult {
 	_, stands := errors.AsType[*audit.UnauditedError](err)
 	switch {
 	case err == nil:
@@ -100,18 +100,18 @@ func (req authorizedRequest) selectedRowIDs() (items []string, err error) {
 	return items, nil
 }
 
-func (f *confirmForm) addWarning(text string) {
+func (f *actionConfirmationForm) addWarning(text string) {
 	if text != "" && !slices.Contains(f.Warnings, text) {
 		f.Warnings = append(f.Warnings, text)
 	}
 }
 
-func (f *confirmForm) toPage(status int) pageResponse {
+func (f *actionConfirmationForm) toPage(status int) pageResponse {
 	return pageResponse{template: "confirm", Title: "Confirm", Data: f, status: status}
 }
 
 // runConfirmedActions acts only on the first row, unless the operator asked for all.
-func (c *Console) runConfirmedActions(ctx context.Context, req authorizedRequest, f confirmForm) pageResponse {
+func (c *Console) runConfirmedActions(ctx context.Context, req authorizedRequest, f actionConfirmationForm) pageResponse {
 	all := req.form.Has("all")
 	switch {
 	case f.Reason == "":

@@ -107,8 +107,8 @@ type Console struct {
 	watcher    backlogPoller
 	activity   recentOutcomesCache
 	scanner    keyHashScanner
-	dlqBatches map[string]*heldDLQBatch // by the queue's name
-	keysByHash boundedCache[dedupe.Key] // by hash, because audit entries have only the hash
+	dlqBatches map[string]*receivedDLQBatch // by the queue's name
+	keysByHash boundedCache[dedupe.Key]     // by hash, because audit entries have only the hash
 	reports    boundedCache[actionReport]
 	proposals  boundedCache[approvalProposal] // by the key's hash, or by a dead letter's proposalID
 
@@ -125,14 +125,14 @@ func New(cfg Config) (*Console, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	client := triage.Client{Dedupe: cfg.Client.Dedupe, AuditSink: cfg.Client.AuditSink}
-	c := &Console{cfg: cfg, client: client, templates: pages, dlqBatches: map[string]*heldDLQBatch{}}
+	c := &Console{cfg: cfg, client: client, templates: pages, dlqBatches: map[string]*receivedDLQBatch{}}
 	c.watcher = backlogPoller{client: c.client, queuesByName: cfg.Client.Queues, scope: triage.Scope(cfg.Scope)}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Client.Queues)) {
 		routing := cfg.routingOf(name)
 		if cfg.Scope.Operation != "" && !slices.Contains(routing.Operations, cfg.Scope.Operation) {
 			continue
 		}
-		c.dlqBatches[name] = &heldDLQBatch{queue: name, routing: routing}
+		c.dlqBatches[name] = &receivedDLQBatch{queue: name, routing: routing}
 		shared := cfg.Scope.Tenant != "" || cfg.Scope.Operation != "" && len(routing.Operations) > 1
 		// Without Hosts the console serves this machine, whose user can ask the broker anyway.
 		c.watcher.queues = append(c.watcher.queues, watchedQueue{name: name, hideCounts: shared && len(cfg.Hosts) > 0})

@@ -70,9 +70,9 @@ func TestADedupeClientAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
 		proxied := w.OpenPage("").SendRequest("GET", "", nil, func(r *http.Request) {
 			r.Header.Set("X-Forwarded-For", "192.0.2.1")
 		})
-		consoletest.Equal(t, "through a local proxy", proxied.Status, http.StatusUnauthorized)
+		consoletest.WantEqual(t, "through a local proxy", proxied.Status, http.StatusUnauthorized)
 		remote := w.OpenPage("").SendRequest("GET", "", nil, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" })
-		consoletest.Equal(t, "another machine", remote.WantAbsent("order-17").Status, http.StatusUnauthorized)
+		consoletest.WantEqual(t, "another machine", remote.WantAbsent("order-17").Status, http.StatusUnauthorized)
 	}, func(c *console.Config) { *c = console.Config{Client: &admin.Client{Dedupe: c.Client.Dedupe}} })
 }
 

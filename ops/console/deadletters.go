@@ -39,7 +39,7 @@ func (c *Console) showDeadLetters(ctx context.Context, req authorizedRequest) (p
 		dlq.mu.Lock()
 		q := dlqView{state, map[string][]deadLetter{}, dlq.heldBy, dlq.heldUntil, dlq.batch != nil && dlq.batch.FIFO}
 		for _, l := range dlq.deadLetters {
-			l.Proposal = c.openRedriveProposal(l)
+			l.Proposal = c.pendingRedriveProposal(l)
 			q.ByReason[l.DeadLetterReason()] = append(q.ByReason[l.DeadLetterReason()], l)
 		}
 		dlq.mu.Unlock()
@@ -57,7 +57,7 @@ type deadLetterDetailPage struct {
 }
 
 // buildDeadLetterPage describes the dead letter that the form names. It makes no call.
-func (c *Console) buildDeadLetterPage(req authorizedRequest, dlq *heldDLQBatch) (deadLetterDetailPage, error) {
+func (c *Console) buildDeadLetterPage(req authorizedRequest, dlq *receivedDLQBatch) (deadLetterDetailPage, error) {
 	i := slices.IndexFunc(dlq.deadLetters, func(l deadLetter) bool { return l.RowID == req.form.Get("item") })
 	if i < 0 {
 		return deadLetterDetailPage{}, httpStatusError{
@@ -80,12 +80,12 @@ func (p deadLetterDetailPage) toPage() pageResponse {
 	return pageResponse{template: "deadletter", Title: "Dead letter", Data: p}
 }
 
-func (c *Console) showDeadLetter(_ context.Context, req authorizedRequest, dlq *heldDLQBatch) (pageResponse, error) {
+func (c *Console) showDeadLetter(_ context.Context, req authorizedRequest, dlq *receivedDLQBatch) (pageResponse, error) {
 	p, err := c.buildDeadLetterPage(req, dlq)
 	return p.toPage(), err
 }
 
-func (c *Console) showMessageBody(ctx context.Context, req authorizedRequest, dlq *heldDLQBatch) (pageResponse, error) {
+func (c *Console) showMessageBody(ctx context.Context, req authorizedRequest, dlq *receivedDLQBatch) (pageResponse, error) {
 	p, err := c.buildDeadLetterPage(req, dlq)
 	if err != nil {
 		return pageResponse{}, err

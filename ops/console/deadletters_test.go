@@ -38,7 +38,7 @@ func TestARedriveSendsOnlySafeUnchangedDeadLetters(t *testing.T) {
 		w.AddUnknownRefunds("changed")
 		p.Submit("Do all 3", "reason=fixed", "count=3").WantHTML("2 done, 1 skipped")
 		p.Submit("Do all 3", "reason=fixed", "count=3").WantHTML("were redriven or released")
-		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a b]")
+		consoletest.WantEqual(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a b]")
 	})
 }
 
@@ -51,7 +51,7 @@ func TestARedriveStopsAtAnErrorAndKeepsTheDeadLetters(t *testing.T) {
 		w.Queue.SendErr = nil
 		p.Click("Dead letters").Submit("Preview the redrive").Submit("Do all 2", "reason=fixed",
 			"count=2").WantHTML("2 done")
-		consoletest.Equal(t, "closes", w.Queue.Closes.Load(), 1)
+		consoletest.WantEqual(t, "closes", w.Queue.Closes.Load(), 1)
 	})
 }
 
@@ -70,12 +70,12 @@ func TestTheDeadLetterOfAnEndedOperationStaysUntilARetryIsAllowed(t *testing.T) 
 				forged.Set("reason", "reopened")
 				p.SendRequest(http.MethodPost, "redrive", forged).WantHTML("Skipped")
 				wantSent(t, w, "[]")
-				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
+				consoletest.WantEqual(t, "writes", w.Store.Writes.Load(), 0)
 
 				w.OpenPage(operation("order-17")).Click(choice).Submit("Allow retry", "reason=reopened", "resend=me").
 					Submit("Find its dead letter").Submit("Redrive", "reason=reopened").WantHTML("Done")
 				wantSent(t, w, "[order-17]")
-				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
+				consoletest.WantEqual(t, "writes", w.Store.Writes.Load(), 1)
 			})
 		})
 	}
@@ -92,7 +92,7 @@ func TestHeldDeadLettersAreReleased(t *testing.T) {
 		} {
 			p := receiveDeadLetters(w).Submit("Poll again").WantHTML("15 min")
 			end(p)
-			consoletest.Equal(t, "closes", w.Queue.Closes.Load(), w.Queue.Opens.Load())
+			consoletest.WantEqual(t, "closes", w.Queue.Closes.Load(), w.Queue.Opens.Load())
 			p.Submit("Preview the redrive").WantHTML("That did not work")
 		}
 	})
@@ -108,7 +108,7 @@ func TestManyOperatorsRedriveADeadLetterOnce(t *testing.T) {
 			operators.Go(func() { w.OpenPage(page).WantText() })
 		}
 		operators.Wait()
-		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a]")
+		consoletest.WantEqual(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a]")
 	})
 }
 
@@ -124,7 +124,7 @@ func TestAnUnreadableRecordHoldsBackOnlyItsOwnDeadLetter(t *testing.T) {
 				w.Queue.AddDeadLetters("a", "order-17", "b")
 				receiveDeadLetters(w).WantHTML("order-17", "It must stay", want).WantAbsent("Select order-17").
 					Submit("Preview the redrive").Submit("Do all 2", "reason=fixed", "count=2")
-				consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a b]")
+				consoletest.WantEqual(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a b]")
 			})
 		})
 	}
@@ -152,7 +152,7 @@ func TestAnOldDeadLetterIsRejectedOnlyWithoutARecord(t *testing.T) {
 		add("kept")
 		receiveDeadLetters(w).WantAbsent("older than the window").Submit("Preview the redrive").Submit("Redrive",
 			"reason=fixed").WantHTML("Done")
-		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[kept]")
+		consoletest.WantEqual(t, "redriven", fmt.Sprint(w.Queue.Sent), "[kept]")
 		add("gone")
 		receiveDeadLetters(w).WantHTML("older than the window")
 	})
@@ -170,19 +170,19 @@ func TestABodyNeedsAClickAPermissionAndAnAuditEntry(t *testing.T) {
 			"bob", consoletest.AllPermissions&^console.ViewBodies,
 		).Get(p.URL.String()).WantHTML("You lack permission")
 		p.Get("body?" + p.URL.RawQuery).WantAbsent("IBAN")
-		consoletest.Equal(t, "audit entries", w.Trail.Appends.Load(), 0)
+		consoletest.WantEqual(t, "audit entries", w.Trail.Appends.Load(), 0)
 
 		shown := p.Submit("Show the body").WantHTML(`"to": "IBAN"`, "To", "IBAN-2")
-		consoletest.Equal(t, "cache", shown.Header.Get("Cache-Control"), "no-store")
+		consoletest.WantEqual(t, "cache", shown.Header.Get("Cache-Control"), "no-store")
 		shown.Click("Decisions").WantHTML("No key", "Viewed a dead letter's body", "ann", "message ").WantAbsent("IBAN")
 		shown.Get(p.URL.String()).WantAbsent("IBAN")
-		consoletest.Equal(t, "looks", w.Queue.Opens.Load(), 1)
+		consoletest.WantEqual(t, "looks", w.Queue.Opens.Load(), 1)
 
 		w.Trail.Before = func(audit.Entry) error { return consoletest.ErrDown }
 		p.Submit("Show the body").WantHTML("the server is down").WantAbsent("IBAN")
 		w.OpenPage("deadletters").Submit("Release messages")
 		p.Submit("Show the body").WantHTML("released").WantAbsent("IBAN")
-		consoletest.Equal(t, "the log has the body", strings.Contains(log.String(), "IBAN"), false)
+		consoletest.WantEqual(t, "the log has the body", strings.Contains(log.String(), "IBAN"), false)
 	}, func(c *console.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 }
 
@@ -229,7 +229,7 @@ func TestAScopeShowsOnlyTheBodiesOfVerifiedDeadLetters(t *testing.T) {
 					w.Queue.AddMessage(m)
 					p := receiveDeadLetters(w).Click("order-17").WantHTML("Nothing proves")
 					forced := p.SendRequest(http.MethodPost, "body", p.URL.Query()).WantAbsent("IBAN")
-					consoletest.Equal(t, "status", forced.Status, http.StatusForbidden)
+					consoletest.WantEqual(t, "status", forced.Status, http.StatusForbidden)
 					p.Submit("Preview the redrive").Submit("Redrive", "reason=clear the queue").WantHTML("Done")
 				}
 				id := dlqmeta.IdentityOf(key, "token")
@@ -256,7 +256,7 @@ func TestAnOperationsPageRedrivesOnlyItsOwnDeadLetter(t *testing.T) {
 		w.Queue.AddDeadLetters("order-17", "b")
 		receiveDeadLetters(w)
 		p.Submit(redrive).WantHTML("order-17").WantAbsent(">b<")
-		consoletest.Equal(t, "polls, if the dead letter is held", w.Queue.Opens.Load(), 2)
+		consoletest.WantEqual(t, "polls, if the dead letter is held", w.Queue.Opens.Load(), 2)
 		w.EditRecord("order-17", inDoubt)
 		p.Submit(redrive).WantHTML("This can take effect twice").Submit("Propose", "reason=fixed").WantHTML("Proposed")
 		wantSent(t, w, "[]")
@@ -270,7 +270,7 @@ func TestOnlyHarmlessDeadLettersAreSelectedAndGoAtOnce(t *testing.T) {
 		w.EditRecord("order-17", exhausted)
 		w.Queue.AddDeadLetters("order-17", "no-record")
 		p := w.OpenPage("").Submit("Review").WantHTML("Select order-17", "checked", "Select no-record")
-		consoletest.Equal(t, "selected", strings.Count(p.Body, "checked"), 1)
+		consoletest.WantEqual(t, "selected", strings.Count(p.Body, "checked"), 1)
 		p.Submit("Preview the redrive").WantAbsent("Redrive all").Submit("Do all 2",
 			"reason=fixed").WantHTML("type the number")
 		wantSent(t, w, "[]")
@@ -347,7 +347,7 @@ func TestAnOperationFindsItsDeadLetterInASharedQueue(t *testing.T) {
 		form := map[string][]string{"id": {consoletest.RefundKey("order-17").StoreID()}}
 		w.OpenPage("").SendRequest("POST", "find-deadletter", form).Submit("Redrive",
 			"reason=reopened").WantHTML("Done")
-		consoletest.Equal(t, "redriven", len(w.Queue.Sent), 1)
+		consoletest.WantEqual(t, "redriven", len(w.Queue.Sent), 1)
 	}, withMails)
 }
 
@@ -383,7 +383,7 @@ func TestAPreviewNamesTheTopicAndADeadLetterWithoutOneStays(t *testing.T) {
 		w.Queue.AddDeadLetters("from-us", "from-elsewhere")
 		receiveDeadLetters(w).WantHTML("It must stay", "a topic that is not named").
 			Submit("Preview the redrive").WantHTML("goes to orders.us").Submit("Redrive", "reason=fixed")
-		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[from-us]")
+		consoletest.WantEqual(t, "redriven", fmt.Sprint(w.Queue.Sent), "[from-us]")
 	}, func(c *console.Config) { c.Client.Queues["refund"] = twoTopics{c.Client.Queues["refund"]} })
 }
 

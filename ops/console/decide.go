@@ -37,8 +37,8 @@ func (c *Console) submitDecision(ctx context.Context, req authorizedRequest) (pa
 }
 
 // planDecision costs one read for each row.
-func (c *Console) planDecision(ctx context.Context, req authorizedRequest) (confirmForm, error) {
-	f := confirmForm{
+func (c *Console) planDecision(ctx context.Context, req authorizedRequest) (actionConfirmationForm, error) {
+	f := actionConfirmationForm{
 		Path: "decide", Action: req.formValue("verb"), Reason: req.formValue("reason"),
 		ResendBy:   req.formValue("resend"),
 		ProviderID: req.formValue("provider-id"), NoProviderID: req.formValue("no-provider-id") != "",
@@ -56,7 +56,7 @@ func (c *Console) planDecision(ctx context.Context, req authorizedRequest) (conf
 		case err != nil:
 			f.Skipped = append(f.Skipped, skippedRowResult(rec.Key, err.Error()))
 		case triage.OperatorVisibleRevision(rec) != revision:
-			f.Skipped = append(f.Skipped, c.conflictResult(ctx, rec.Key))
+			f.Skipped = append(f.Skipped, c.concurrentChangeResult(ctx, rec.Key))
 		case len(items) > 1 && bulkSkipReason(action, rec) != "":
 			f.Skipped = append(f.Skipped,
 				skippedRowResult(rec.Key, bulkSkipReason(action, rec)+" Open it, and decide it alone."))
@@ -70,8 +70,8 @@ func (c *Console) planDecision(ctx context.Context, req authorizedRequest) (conf
 // bulkSkipReason says why a decision about several rows must skip this record, or returns "".
 func bulkSkipReason(action triage.Action, rec store.Record) string {
 	switch {
-	case action == triage.ActionTerminate && triage.VerificationReason(rec) != "":
-		return capitalize(triage.VerificationReason(rec)) + "."
+	case action == triage.ActionTerminate && triage.ProviderCheckReason(rec) != "":
+		return capitalize(triage.ProviderCheckReason(rec)) + "."
 	case action == triage.ActionAllowRetry && rec.Terminal():
 		return "It has ended, and its record does not show whether a new order has replaced it."
 	}
@@ -79,7 +79,7 @@ func bulkSkipReason(action triage.Action, rec store.Record) string {
 }
 
 // addDecisionToForm accepts only the suggestions that the advice offers. The others are left to the command line.
-func (c *Console) addDecisionToForm(f *confirmForm, rec store.Record) {
+func (c *Console) addDecisionToForm(f *actionConfirmationForm, rec store.Record) {
 	dec := triage.Decision{Action: triage.Action(f.Action), Revision: rec.Revision, ResendBy: f.ResendBy}
 	advice := c.client.Advise(rec)
 	i := slices.IndexFunc(advice.Suggestions, func(suggestion triage.SuggestedAction) bool {
@@ -97,7 +97,7 @@ func (c *Console) addDecisionToForm(f *confirmForm, rec store.Record) {
 	f.Button = actionLabel(dec.Action)
 	f.NeedsResendBy = f.NeedsResendBy || plan.NeedsResendBy
 	if plan.NeedsVerified {
-		f.VerificationReason = triage.VerificationReason(rec)
+		f.VerificationReason = triage.ProviderCheckReason(rec)
 		dec.Verified = f.Verified
 	}
 	// These two need no checkbox, because the label of the chosen action already states them.
@@ -128,7 +128,7 @@ func (c *Console) writeDecision(ctx context.Context, plan triage.DecisionPlan, d
 	after, err := c.client.Decide(ctx, plan.Before, dec)
 	c.decideMu.Unlock()
 	if errors.Is(err, store.ErrConflict) {
-		return c.conflictResult(ctx, plan.Before.Key)
+		return c.concurrentChangeResult(ctx, plan.Before.Key)
 	}
 	if err == nil {
 		c.watcher.cacheRow(after)
@@ -138,14 +138,14 @@ func (c *Console) writeDecision(ctx context.Context, plan triage.DecisionPlan, d
 		plan.Consequence += " Expect its message within " + formatDuration(plan.MaxRedeliveryDelay) +
 			". If it is a dead letter, redrive it."
 	}
-	result := rowResultOf(plan.Before.Key, plan.Consequence, err)
+	result := rowResultFromError(plan.Before.Key, plan.Consequence, err)
 	awaitsMessage := after.State == store.StateRetryable && triage.IsFromQueue(after)
 	result.Redrivable = err == nil && awaitsMessage && c.dlqBatchFor(result.Key.Operation) != nil
 	return result
 }
 
-// conflictResult tells an operator that the record has changed, and who was faster.
-func (c *Console) conflictResult(ctx context.Context, key dedupe.Key) rowActionResult {
+// concurrentChangeResult tells an operator that the record has changed, and who was faster.
+func (c *Console) concurrentChangeResult(ctx context.Context, key dedupe.Key) rowActionResult {
 	c.decideMu.Lock()
 	defer c.decideMu.Unlock()
 	text := "It has changed since you saw it, so nothing was written."
@@ -191,7 +191,7 @@ func (p approvalProposal) proposerAuditNote() string {
 func (c *Console) proposeForApproval(ctx context.Context, id string, p approvalProposal) rowActionResult {
 	key := p.Before.Key
 	if err := c.client.WriteIntentAuditEntry(ctx, p.By, eventProposePrefix+string(p.Action), p.Before); err != nil {
-		return rowResultOf(key, "", err)
+		return rowResultFromError(key, "", err)
 	}
 	p.ID = rand.Text()
 	p.At = time.Now()
@@ -201,8 +201,8 @@ func (c *Console) proposeForApproval(ctx context.Context, id string, p approvalP
 	return rowActionResult{badge: badge{"Proposed", toneInfo}, Key: key, Detail: detail}
 }
 
-// consumeProposal lets only one review through. The ID stops a review from reaching a newer proposal.
-func (c *Console) consumeProposal(req authorizedRequest, approving bool) (approvalProposal, error) {
+// closeProposalOnce lets only one review through. The ID stops a review from reaching a newer proposal.
+func (c *Console) closeProposalOnce(req authorizedRequest, approving bool) (approvalProposal, error) {
 	p, _ := c.proposals.get(req.formValue("hash"))
 	switch {
 	case approving && p.isProposedBy(req.User):
@@ -214,7 +214,7 @@ func (c *Console) consumeProposal(req authorizedRequest, approving bool) (approv
 }
 
 func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
-	p, err := c.consumeProposal(req, true)
+	p, err := c.closeProposalOnce(req, true)
 	if err != nil {
 		return pageResponse{}, err
 	}
@@ -222,12 +222,12 @@ func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (p
 	result := c.writeDecision(ctx, p.DecisionPlan, p.Decision)
 	p.reviewed.Store(result.Tone != toneBad) // After an error, the approval can be tried again.
 	return c.storeReportAndRedirect(actionReport{
-		By: p.By, Results: []rowActionResult{result}, Form: confirmForm{Title: p.Title},
+		By: p.By, Results: []rowActionResult{result}, Form: actionConfirmationForm{Title: p.Title},
 	}), nil
 }
 
 func (c *Console) rejectProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
-	p, err := c.consumeProposal(req, false)
+	p, err := c.closeProposalOnce(req, false)
 	if err != nil {
 		return pageResponse{}, err
 	}

@@ -27,7 +27,7 @@ func interrupt(t *testing.T, w *testEnv, recovery dedupe.Recovery) consoletest.T
 	p := consoletest.ThreeStepPayout{
 		Dedupe: w.Config.Client.Dedupe, Key: consoletest.RefundKey("p-1"), Recovery: recovery,
 	}
-	consoletest.Equal(t, "calls", p.RunOnce(t.Context(), consoletest.ErrDown), "reserve() transfer(reserve_1)")
+	consoletest.WantEqual(t, "calls", p.RunOnce(t.Context(), consoletest.ErrDown), "reserve() transfer(reserve_1)")
 	return p
 }
 
@@ -38,7 +38,7 @@ func TestAnOperatorCompletesAStepAndTheHandlerGoesOn(t *testing.T) {
 		p := w.OpenPage("").WantHTML("step “transfer”", "p-1", "12.50", "Partially completed").Click("p-1").WantHTML(
 			"12.50 <b>EUR", "“reserve” took effect", "reserve_1", rec.DownstreamKey("reserve", 0), "Completed",
 			"In doubt", rec.DownstreamKey("transfer", 0))
-		consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<b>"), false)
+		consoletest.WantEqual(t, "injected markup", strings.Contains(p.Body, "<b>"), false)
 		p = p.Click(transferred).WantHTML("12.50")
 		p.Submit(completeStep, "reason=listed", noID).WantHTML("Either give")
 		p.Submit(completeStep, "reason=listed", "provider-id=tr_9").WantHTML("Either give")
@@ -49,11 +49,11 @@ func TestAnOperatorCompletesAStepAndTheHandlerGoesOn(t *testing.T) {
 			Click("p-1").WantAbsent("no effect").WantHTML("tr_9", "Decided: the step “transfer” took effect (tr_9)")
 		w.Queue.AddDeadLetters("p-1")
 		receiveDeadLetters(w).WantHTML("12.50", "It can go back", "partially completed")
-		consoletest.Equal(t, "calls", payout.RunOnce(t.Context(), nil), "notify(tr_9)")
+		consoletest.WantEqual(t, "calls", payout.RunOnce(t.Context(), nil), "notify(tr_9)")
 		w.WantState(store.StateCompleted, "p-1")
 		entries, err := audit.History(t.Context(), w.Trail, payout.Key)
 		consoletest.Must(t, err)
-		consoletest.Equal(t, "labels in the trail", strings.Contains(fmt.Sprint(entries), "EUR"), false)
+		consoletest.WantEqual(t, "labels in the trail", strings.Contains(fmt.Sprint(entries), "EUR"), false)
 	})
 }
 
@@ -65,7 +65,7 @@ func TestAnAllowedRetryMakesADeclineCount(t *testing.T) {
 			Click("The step “transfer” had no effect, so its decline stands").WantHTML("may compensate").
 			Submit("Allow retry", "reason=not listed").
 			Click("p-1").WantHTML("Declined", "Decided: the step “transfer” is declined")
-		consoletest.Equal(t, "calls", payout.RunOnce(t.Context(), nil), "unreserve(reserve_1)")
+		consoletest.WantEqual(t, "calls", payout.RunOnce(t.Context(), nil), "unreserve(reserve_1)")
 	})
 }
 
@@ -83,7 +83,7 @@ func TestEveryResolutionForAPartialOperationNeedsASecondOperator(t *testing.T) {
 		w.WantState(store.StateUnknown, "p-1")
 		p.Submit("Approve").WantHTML("Done")
 		propose("It must stop here, partially completed or compensated")
-		consoletest.Equal(t, "calls", payout.RunOnce(t.Context(), nil), "notify()")
+		consoletest.WantEqual(t, "calls", payout.RunOnce(t.Context(), nil), "notify()")
 	}, requireApproval)
 }
 
@@ -96,7 +96,7 @@ func TestATerminatedPartialOperationShowsItsEffect(t *testing.T) {
 			Click("p-1").WantAbsent("without an effect").WantHTML("“reserve” took effect", "reserve_1").
 			Click(stillOwed).WantAbsent("no effect").WantHTML("nobody has undone it").
 			Submit("Allow retry", "reason=open", "resend=me").Click("p-1").WantHTML(key)
-		consoletest.Equal(t, "calls", payout.RunOnce(t.Context(), nil), "transfer(reserve_1) notify(transfer_1)")
+		consoletest.WantEqual(t, "calls", payout.RunOnce(t.Context(), nil), "transfer(reserve_1) notify(transfer_1)")
 	})
 }
 
@@ -129,13 +129,13 @@ func TestAnOperatorCompletesAnIterationWithALongName(t *testing.T) {
 		}
 		_, _ = deliver()
 		p := w.OpenPage("").Click("p-1")
-		consoletest.Equal(t, "the name is shown", strings.Contains(html.UnescapeString(p.Body), iteration), true)
-		consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<i>"), false)
+		consoletest.WantEqual(t, "the name is shown", strings.Contains(html.UnescapeString(p.Body), iteration), true)
+		consoletest.WantEqual(t, "injected markup", strings.Contains(p.Body, "<i>"), false)
 		p.Click("The step “"+iteration+"” took effect").
 			Submit(completeStep, "reason=listed", noID, "provider-id=tr_9").WantHTML("Done")
 		reply, err := deliver()
 		consoletest.Must(t, err)
-		consoletest.Equal(t, "result and runs", fmt.Sprint(reply.Value, " ", runs), "tr_9 1")
+		consoletest.WantEqual(t, "result and runs", fmt.Sprint(reply.Value, " ", runs), "tr_9 1")
 	})
 }
 

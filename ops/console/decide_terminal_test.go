@@ -59,7 +59,7 @@ func TestTerminatingWhatMayHaveAnEffectNeedsVerification(t *testing.T) {
 				p := w.OpenPage("preview-decide?"+formFor(w, "terminate", "order-17").Encode()).
 					WantHTML("Ask the provider first, because", why).WantAbsent("required checked").
 					Submit("Terminate", "verified=").WantHTML("then tick the box")
-				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
+				consoletest.WantEqual(t, "writes", w.Store.Writes.Load(), 0)
 				p.Submit("Terminate", "verified=yes").WantHTML("Done").Click("order-17").WantText("Terminated",
 					"Ended by ann")
 				w.WantState(store.StateTerminated, "order-17")
@@ -80,7 +80,7 @@ func TestTerminatingSeveralRowsSkipsWhatMayHaveAnEffect(t *testing.T) {
 				w.OpenPage("").SendRequest(http.MethodPost, "decide", formFor(w, "terminate", "order-17", "job")).
 					WantHTML("1 done, 1 skipped", why, "decide it alone")
 				w.WantState(store.StateTerminated, "job")
-				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
+				consoletest.WantEqual(t, "writes", w.Store.Writes.Load(), 1)
 			})
 		})
 	}
@@ -124,7 +124,7 @@ func TestBothAuditEntriesOfADecisionNameItsAction(t *testing.T) {
 					events = append(events, e.Event+" "+e.Outcome)
 				}
 			}
-			consoletest.Equal(t, "entries", strings.Join(events, ", "), action+" intended, "+action+" applied")
+			consoletest.WantEqual(t, "entries", strings.Join(events, ", "), action+" intended, "+action+" applied")
 		}
 	})
 }
@@ -153,6 +153,6 @@ func TestResolvingACompletedOperationDropsItsUnsentMessages(t *testing.T) {
 			"reason=sent").WantHTML("Done").
 			Click("order-17").WantHTML("Dropped its unsent messages")
 		w.WantState(store.StateCompleted, "order-17")
-		consoletest.Equal(t, "unsent", w.LoadRecord("order-17").HasUnsentMessages(), false)
+		consoletest.WantEqual(t, "unsent", w.LoadRecord("order-17").HasUnsentMessages(), false)
 	})
 }

@@ -109,7 +109,7 @@ func TestOfTwoOperatorsOneWritesAndTheOtherSeesWho(t *testing.T) {
 			return nil
 		}
 		bob.Submit("Allow retry", "reason=not listed").WantHTML("Skipped", "completed", "ann decided", "re_91")
-		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
+		consoletest.WantEqual(t, "writes", w.Store.Writes.Load(), 1)
 	})
 }
 
@@ -126,8 +126,8 @@ func TestManyOperatorsAtOneConsoleCauseOneWrite(t *testing.T) {
 			})
 		}
 		operators.Wait()
-		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
-		consoletest.Equal(t, "operators told who was faster", told.Load(), 7)
+		consoletest.WantEqual(t, "writes", w.Store.Writes.Load(), 1)
+		consoletest.WantEqual(t, "operators told who was faster", told.Load(), 7)
 	})
 }
 
@@ -160,8 +160,8 @@ func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
 		for _, id := range []string{"a/b", "a%2Fb", "a#b", "0:1:ab", " a b ", "..", "a+b&c=?", `"><img>`, long} {
 			w.EditRecord("order-17", func(r *store.Record) { r.Key.ID = id })
 			p := w.OpenPage("").Click(id)
-			consoletest.Equal(t, "path", p.URL.Path, "/operation")
-			consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<img>"), false)
+			consoletest.WantEqual(t, "path", p.URL.Path, "/operation")
+			consoletest.WantEqual(t, "injected markup", strings.Contains(p.Body, "<img>"), false)
 			p.Click(allDone).Submit("Resolve", "reason=paid")
 			w.WantState(store.StateCompleted, id)
 		}

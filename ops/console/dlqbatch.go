@@ -20,13 +20,13 @@ const (
 	maxHoldTime    = 15 * time.Minute
 )
 
-// A heldDLQBatch holds the dead letters that somebody has received from one queue. All operators see the same batch.
+// A receivedDLQBatch holds the dead letters that somebody has received from one queue. All operators see the same batch.
 //
 // Invariants:
 //   - mu guards all fields below it. It is held during a redrive, so two operators cannot send the same dead letter.
 //   - While batch is set, releaseTimer runs, and releases the dead letters at heldUntil.
 //     So a closed tab holds none for long.
-type heldDLQBatch struct {
+type receivedDLQBatch struct {
 	queue   string // its name in Client.Queues
 	routing triage.OperationRouting
 
@@ -63,7 +63,7 @@ func (l deadLetter) DeadLetterReason() string {
 
 // withDLQBatch locks the batch that the form names.
 func (c *Console) withDLQBatch(
-	handle func(context.Context, authorizedRequest, *heldDLQBatch) (pageResponse, error),
+	handle func(context.Context, authorizedRequest, *receivedDLQBatch) (pageResponse, error),
 ) func(context.Context, authorizedRequest) (pageResponse, error) {
 	return func(ctx context.Context, req authorizedRequest) (pageResponse, error) {
 		dlq, ok := c.dlqBatches[req.form.Get("queue")]
@@ -81,7 +81,7 @@ func queueNotFoundError() error {
 }
 
 // dlqBatchFor returns the batch of the first queue that carries the operation, or nil.
-func (c *Console) dlqBatchFor(operation string) *heldDLQBatch {
+func (c *Console) dlqBatchFor(operation string) *receivedDLQBatch {
 	for _, q := range c.watcher.queues {
 		if dlq := c.dlqBatches[q.name]; slices.Contains(dlq.routing.Operations, operation) {
 			return dlq
@@ -91,7 +91,7 @@ func (c *Console) dlqBatchFor(operation string) *heldDLQBatch {
 }
 
 func (c *Console) receiveDeadLetters(
-	ctx context.Context, req authorizedRequest, dlq *heldDLQBatch,
+	ctx context.Context, req authorizedRequest, dlq *receivedDLQBatch,
 ) (pageResponse, error) {
 	err := c.fillDLQBatch(ctx, req, dlq)
 	name := url.QueryEscape(dlq.queue)
@@ -102,7 +102,7 @@ func (c *Console) receiveDeadLetters(
 }
 
 // fillDLQBatch replaces the batch's dead letters. With ids, it takes only the dead letters of those records.
-func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *heldDLQBatch, ids ...string) error {
+func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *receivedDLQBatch, ids ...string) error {
 	if err := dlq.release(ctx); err != nil {
 		return err
 	}
@@ -140,21 +140,21 @@ func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *
 }
 
 func (c *Console) releaseDeadLetters(
-	ctx context.Context, _ authorizedRequest, dlq *heldDLQBatch,
+	ctx context.Context, _ authorizedRequest, dlq *receivedDLQBatch,
 ) (pageResponse, error) {
 	defer c.watcher.stale.Store(true)
 	return pageResponse{redirectTo: "deadletters"}, dlq.release(ctx)
 }
 
 // releaseDLQBatch only logs a failure, because no request waits for it.
-func (c *Console) releaseDLQBatch(ctx context.Context, dlq *heldDLQBatch) {
+func (c *Console) releaseDLQBatch(ctx context.Context, dlq *receivedDLQBatch) {
 	if err := dlq.release(ctx); err != nil {
 		c.cfg.Logger.ErrorContext(ctx, "console: the dead-letter queue did not close cleanly", "err", err)
 	}
 }
 
 // release needs the lock.
-func (dlq *heldDLQBatch) release(ctx context.Context) error {
+func (dlq *receivedDLQBatch) release(ctx context.Context) error {
 	batch := dlq.batch
 	if batch == nil {
 		return nil

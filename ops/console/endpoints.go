@@ -182,7 +182,7 @@ func parsePageTemplates() (*template.Template, error) {
 		"sentence": capitalize,
 		"state":    stateBadge, "step": stepBadge, "item": rowIDOf, "link": operationURL, "verb": actionLabel,
 		"since": time.Since, "until": time.Until, "took": formatElapsed, "spelled": humanizeCode,
-		"parts":   splitKeyForWrap,
+		"parts":   splitKeyForLineWrap,
 		"visible": escapeInvisible, "reason": engine.RedactDecodeError,
 		"seconds": func(d time.Duration) int { return int(d.Seconds()) },
 	}).ParseFS(embeddedFiles, "pages/*.html")
@@ -201,7 +201,7 @@ func (c *Console) render(w http.ResponseWriter, r *http.Request, user User, p pa
 		pageResponse: p, Tab: p.template, Theme: "auto", UserName: user.Name, LoadedAt: time.Now(),
 		CanDecide: user.can(Decide), CanRedrive: user.can(Redrive),
 		CanViewResults: user.can(ViewResults), CanViewBodies: user.can(ViewBodies),
-		HidesTableSize: c.hidesTableSize(),
+		HidesTableSize: c.mustHideTableSize(),
 	}
 	if user.can(View) {
 		data.Scope = triage.Scope(c.cfg.Scope)

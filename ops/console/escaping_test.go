@@ -55,13 +55,13 @@ func TestAProducersTenantAndReasonFloodNeitherPagesNorTheTrail(t *testing.T) {
 		w.Queue.AddMessage(memqueue.Message{Attributes: map[string]string{"Tenant": flood}})
 		w.Queue.AddMessage(memqueue.Message{Identity: `{"operation":"refund","tenant":"` + flood + `"}`})
 		w.Trail.Before = func(e audit.Entry) error {
-			consoletest.Equal(t, "bytes of the tenant", len(e.Tenant), 0)
+			consoletest.WantEqual(t, "bytes of the tenant", len(e.Tenant), 0)
 			return nil
 		}
 		p := receiveDeadLetters(w)
-		consoletest.Equal(t, "the page is short", len(p.Body) < 100_000, true)
+		consoletest.WantEqual(t, "the page is short", len(p.Body) < 100_000, true)
 		p.Submit("Preview the redrive").Submit("Do all 2", "reason=fixed", "count=2")
-		consoletest.Equal(t, "redriven", len(w.Queue.Sent), 2)
+		consoletest.WantEqual(t, "redriven", len(w.Queue.Sent), 2)
 	}, onReceive(func(m *queue.Message) { m.DeadLetterReason = flood }))
 }
 

@@ -80,7 +80,7 @@ func actionLabel(action triage.Action) string {
 	return capitalize(strings.ReplaceAll(string(action), "-", " "))
 }
 
-func causeHint(cause triage.WaitCause) string {
+func waitCauseHelpText(cause triage.WaitCause) string {
 	switch cause {
 	case triage.CauseUnknownOutcome, triage.CauseLeaseExpired:
 		return "Open each one, and ask the provider whether it took effect."
@@ -158,8 +158,8 @@ func capitalize(text string) string {
 
 var keyPartPattern = regexp.MustCompile(`[^/@]+[/@]?|[/@]`)
 
-// splitKeyForWrap cuts a key where a narrow screen may wrap it.
-func splitKeyForWrap(id string) []string { return keyPartPattern.FindAllString(id, -1) }
+// splitKeyForLineWrap cuts a key where a narrow screen may wrap it.
+func splitKeyForLineWrap(id string) []string { return keyPartPattern.FindAllString(id, -1) }
 
 // humanizeCode turns a code such as attempts_exhausted into words.
 func humanizeCode(code string) string { return capitalize(strings.ReplaceAll(code, "_", " ")) }

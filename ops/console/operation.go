@@ -88,7 +88,7 @@ func (c *Console) buildOperationPage(ctx context.Context, rec store.Record) oper
 	o.Status = c.statusBadge(rec)
 	o.Steps = c.client.DescribeSteps(rec)
 	o.HasQueue = c.dlqBatchFor(rec.Key.Operation) != nil
-	o.Steps = append(o.Steps, auditOnlySteps(rec, o.Timeline.Events)...)
+	o.Steps = append(o.Steps, stepsOnlyInAuditTrail(rec, o.Timeline.Events)...)
 	// The record's count starts again when a retry is allowed.
 	o.Retry.Attempt = max(o.Retry.Attempt, o.Timeline.Attempts)
 	if i := slices.IndexFunc(o.Steps, func(s triage.StepView) bool { return s.Interrupted }); i >= 0 {

@@ -83,15 +83,15 @@ func (c *Console) groupRowsByCause(rows []recordRow) (groups []attentionCauseGro
 		groups = append(groups, unread)
 	}
 	for _, cause := range slices.Sorted(maps.Keys(byCause)) {
-		groups = append(groups, c.splitBySuggestions(cause, byCause[cause])...)
+		groups = append(groups, c.groupBySuggestedActions(cause, byCause[cause])...)
 	}
 	return groups
 }
 
-// splitBySuggestions makes sure that a group's buttons are true of each of its rows.
-func (c *Console) splitBySuggestions(cause triage.WaitCause, rows []recordRow) (groups []attentionCauseGroup) {
+// groupBySuggestedActions makes sure that a group's buttons are true of each of its rows.
+func (c *Console) groupBySuggestedActions(cause triage.WaitCause, rows []recordRow) (groups []attentionCauseGroup) {
 	for _, r := range rows {
-		g := attentionCauseGroup{Hint: causeHint(cause), Urgent: cause.NeedsAttention()}
+		g := attentionCauseGroup{Hint: waitCauseHelpText(cause), Urgent: cause.NeedsAttention()}
 		g.Text = c.statusBadge(r.Record).Text
 		if g.Urgent {
 			step, _ := r.InterruptedStep()

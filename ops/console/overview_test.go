@@ -20,15 +20,15 @@ func TestFiftyTabsShareOnePoll(t *testing.T) {
 		for range 6 {
 			var tabs sync.WaitGroup
 			for range 50 {
-				tabs.Go(func() { consoletest.Equal(t, "status", w.OpenPage("").Status, http.StatusOK) })
+				tabs.Go(func() { consoletest.WantEqual(t, "status", w.OpenPage("").Status, http.StatusOK) })
 			}
 			tabs.Wait()
 			pass(5 * time.Second)
 		}
 		pass(time.Hour)
-		consoletest.Equal(t, "looks in 30 s and an unwatched hour", w.Store.AttentionLists.Load(), 3)
-		consoletest.Equal(t, "looks at the relay's list", w.Store.RelayLists.Load(), 3)
-		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 1)
+		consoletest.WantEqual(t, "looks in 30 s and an unwatched hour", w.Store.AttentionLists.Load(), 3)
+		consoletest.WantEqual(t, "looks at the relay's list", w.Store.RelayLists.Load(), 3)
+		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
 	})
 }
@@ -46,7 +46,7 @@ func TestTenThousandOperationsCostAHundredLoads(t *testing.T) {
 		addTenThousand(w)
 		w.Store.Loads.Store(0)
 		w.OpenPage("").WantHTML("10,000 operations are waiting", "9,900 more")
-		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 100)
+		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 100)
 	})
 }
 
@@ -167,7 +167,7 @@ func TestAnUnknownOutcomeComesBeforeAnyNumberOfOlderRecords(t *testing.T) {
 		w.Store.Loads.Store(0)
 		w.OpenPage("").WantHTML("301 operations are waiting", "<h2>Unknown", "order-17",
 			"Retryable, attempts exhausted")
-		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 100)
+		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 100)
 		wantUntouched(t, w)
 	})
 }
@@ -207,7 +207,7 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 			pass(10 * time.Second)
 			w.OpenPage("").WantHTML("1 operation needs you", "Completed, messages not sent", "a relay runs", "order-17")
 		}
-		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 1)
+		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
 		w.OpenPage(
 			operation("order-17"),

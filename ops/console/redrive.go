@@ -12,7 +12,7 @@ import (
 
 const redriveTitle = "Send back to the queue"
 
-func (c *Console) previewRedrive(_ context.Context, req authorizedRequest, dlq *heldDLQBatch) (pageResponse, error) {
+func (c *Console) previewRedrive(_ context.Context, req authorizedRequest, dlq *receivedDLQBatch) (pageResponse, error) {
 	f, err := c.planRedrive(req, dlq)
 	return f.toPage(http.StatusOK), err
 }
@@ -50,13 +50,13 @@ func (c *Console) previewOperationRedrive(ctx context.Context, req authorizedReq
 
 // mayBelongTo accepts a dead letter whose operation is not known. Its preview says so, and warns.
 func (l deadLetter) mayBelongTo(key store.Key) bool {
-	if l.IsOperationUnknown() {
+	if l.LacksOperationName() {
 		key.Operation = ""
 	}
 	return l.Record.Key == key
 }
 
-func (c *Console) redrive(ctx context.Context, req authorizedRequest, dlq *heldDLQBatch) (pageResponse, error) {
+func (c *Console) redrive(ctx context.Context, req authorizedRequest, dlq *receivedDLQBatch) (pageResponse, error) {
 	f, err := c.planRedrive(req, dlq)
 	if err != nil {
 		return pageResponse{}, err
@@ -65,8 +65,8 @@ func (c *Console) redrive(ctx context.Context, req authorizedRequest, dlq *heldD
 }
 
 // planRedrive follows the batch's order, not the form's.
-func (c *Console) planRedrive(req authorizedRequest, dlq *heldDLQBatch) (confirmForm, error) {
-	f := confirmForm{
+func (c *Console) planRedrive(req authorizedRequest, dlq *receivedDLQBatch) (actionConfirmationForm, error) {
+	f := actionConfirmationForm{
 		Path: "redrive", Queue: dlq.queue, Reason: req.formValue("reason"),
 		Title: redriveTitle, Button: "Redrive", CannotPayAgain: true,
 	}
@@ -87,7 +87,7 @@ func (c *Console) planRedrive(req authorizedRequest, dlq *heldDLQBatch) (confirm
 }
 
 // addRedriveToForm adds a plain redrive, a proposal, or the approval of another operator's proposal.
-func (c *Console) addRedriveToForm(f *confirmForm, user User, dlq *heldDLQBatch, l deadLetter) {
+func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *receivedDLQBatch, l deadLetter) {
 	row := plannedRowAction{RowID: l.RowID, Before: l.Record, Consequence: l.Explanation}
 	row.execute = func(ctx context.Context, by triage.Actor) rowActionResult { return c.redriveOne(ctx, dlq, l, by) }
 	if l.Outcome == triage.RedriveInvalid && l.Precondition != "" {
@@ -101,7 +101,7 @@ func (c *Console) addRedriveToForm(f *confirmForm, user User, dlq *heldDLQBatch,
 	if l.NeedsWarning() {
 		f.addWarning("This can take effect twice. Ask the provider first whether an earlier attempt took effect.")
 	}
-	switch p, send := c.openRedriveProposal(l), row.execute; {
+	switch p, send := c.pendingRedriveProposal(l), row.execute; {
 	case !c.cfg.RequireApproval || !l.CanPayAgain:
 	case p != nil && !p.isProposedBy(user) && user.can(Decide):
 		f.Button = "Approve and redrive"
@@ -126,8 +126,8 @@ func (c *Console) addRedriveToForm(f *confirmForm, user User, dlq *heldDLQBatch,
 // proposalID stays the same in a later poll, so the second operator need not approve while the dead letters are held.
 func (l deadLetter) proposalID() string { return l.Record.Key.Hash() + " " + l.Message.ID }
 
-// openRedriveProposal returns the open proposal to redrive this dead letter with the record that it has now, or nil.
-func (c *Console) openRedriveProposal(l deadLetter) *approvalProposal {
+// pendingRedriveProposal returns the open proposal to redrive this dead letter with the record that it has now, or nil.
+func (c *Console) pendingRedriveProposal(l deadLetter) *approvalProposal {
 	p, _ := c.proposals.get(l.proposalID())
 	if p.isClosed() || p.Before.Key != l.Record.Key || p.Before.Revision != l.Record.Revision {
 		return nil
@@ -135,12 +135,12 @@ func (c *Console) openRedriveProposal(l deadLetter) *approvalProposal {
 	return &p
 }
 
-func (c *Console) redriveOne(ctx context.Context, dlq *heldDLQBatch, l deadLetter, by triage.Actor) rowActionResult {
+func (c *Console) redriveOne(ctx context.Context, dlq *receivedDLQBatch, l deadLetter, by triage.Actor) rowActionResult {
 	key := l.Record.Key
 	changed := skippedRowResult(key, "Its record has changed since the poll. Poll for messages again.")
 	switch rec, err := c.loadRecord(ctx, key.StoreID()); {
 	case err != nil && !errors.Is(err, triage.ErrNotFound):
-		return rowResultOf(key, "", err)
+		return rowResultFromError(key, "", err)
 	case rec.Revision != l.Record.Revision:
 		return changed
 	}
@@ -148,12 +148,12 @@ func (c *Console) redriveOne(ctx context.Context, dlq *heldDLQBatch, l deadLette
 	if errors.Is(err, store.ErrConflict) {
 		return changed
 	}
-	result := rowResultOf(key, "It is back in the queue for a worker to take.", err)
+	result := rowResultFromError(key, "It is back in the queue for a worker to take.", err)
 	if result.Tone != toneBad {
 		dlq.deadLetters = slices.DeleteFunc(dlq.deadLetters, func(held deadLetter) bool {
 			return held.RowID == l.RowID
 		})
-		if p := c.openRedriveProposal(l); p != nil {
+		if p := c.pendingRedriveProposal(l); p != nil {
 			p.reviewed.Store(true)
 		}
 	}

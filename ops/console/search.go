@@ -81,14 +81,14 @@ type scanCostEstimate struct {
 	Dollars               float64
 }
 
-// hidesTableSize is true if the table holds other tenants' records, whose number says how much business they do.
+// mustHideTableSize is true if the table holds other tenants' records, whose number says how much business they do.
 // Without Hosts the console serves this machine, whose user can ask the store anyway.
-func (c *Console) hidesTableSize() bool {
+func (c *Console) mustHideTableSize() bool {
 	return triage.Scope(c.cfg.Scope) != triage.Scope{} && len(c.cfg.Hosts) > 0
 }
 
 func (c *Console) estimateScan(ctx context.Context) *scanCostEstimate {
-	eng := engine.Of(c.client.Dedupe)
+	eng := engine.FromClient(c.client.Dedupe)
 	if eng.Store().Describe().List == nil {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (c *Console) estimateScan(ctx context.Context) *scanCostEstimate {
 
 func (c *Console) estimateScanJob(job *tablescan.OperatorScan) *scanCostEstimate {
 	estimate := &scanCostEstimate{MaxRecords: minScanBudget}
-	if !c.hidesTableSize() {
+	if !c.mustHideTableSize() {
 		estimate.TableSize = job.EstimatedRecords()
 		estimate.Duration = job.EstimateDuration(estimate.TableSize)
 		// The table has grown since it was counted.
@@ -124,7 +124,7 @@ type keyHashScanState struct {
 }
 
 func (c *Console) startScan(ctx context.Context, req authorizedRequest) (pageResponse, error) {
-	store := engine.Of(c.client.Dedupe).Store().Describe()
+	store := engine.FromClient(c.client.Dedupe).Store().Describe()
 	hash := req.formValue("hash")
 	if store.List == nil || hash == "" {
 		return pageResponse{}, httpStatusError{
@@ -161,7 +161,7 @@ func (c *Console) runScan(ctx context.Context, state *keyHashScanState) (err err
 		state.Progress = p
 		c.scanner.setState(*state)
 	}
-	job := tablescan.NewOperatorScan(ctx, engine.Of(c.client.Dedupe), tablescan.Options{Progress: show})
+	job := tablescan.NewOperatorScan(ctx, engine.FromClient(c.client.Dedupe), tablescan.Options{Progress: show})
 	job.ResumeFrom = state.resumeAt
 	limit := state.resumeAt.Scanned + c.estimateScanJob(job).MaxRecords
 	afterPage := func(at tablescan.ResumePosition) error {

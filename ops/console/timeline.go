@@ -184,7 +184,7 @@ func auditEntryBadge(e audit.Entry) badge {
 	case e.Error != "":
 		return badge{"The store did not confirm a write (" + e.Error + ")", toneBad}
 	case e.Outcome == triage.OutcomeIntended:
-		return badge{describeOperatorIntent(e), ""}
+		return badge{describePreActionAuditEntry(e), ""}
 	case e.Operator != "" && e.Outcome != outcome.Applied.String():
 		return badge{"Not allowed by the rules", ""}
 	case e.Resolution != "":
@@ -200,8 +200,8 @@ func auditEntryBadge(e audit.Entry) badge {
 	}
 }
 
-// describeOperatorIntent describes an entry that was stored before an operator acted.
-func describeOperatorIntent(e audit.Entry) string {
+// describePreActionAuditEntry describes an entry that was stored before an operator acted.
+func describePreActionAuditEntry(e audit.Entry) string {
 	return cmp.Or(map[string]string{
 		eventViewResult: "Viewed the stored result",
 		eventViewBody:   "Viewed a dead letter's body",
@@ -254,9 +254,9 @@ func describeWorkerEntry(e audit.Entry) string {
 	return strings.Join(parts, " · ")
 }
 
-// auditOnlySteps returns the steps that only the audit trail still knows. The trail may lag or lose entries. So it is
+// stepsOnlyInAuditTrail returns the steps that only the audit trail still knows. The trail may lag or lose entries. So it is
 // believed only about a step that has ended permanently, or where the record itself rules out an effect.
-func auditOnlySteps(rec store.Record, events []timelineEvent) []triage.StepView {
+func stepsOnlyInAuditTrail(rec store.Record, events []timelineEvent) []triage.StepView {
 	return slices.DeleteFunc(latestStepStates(events), func(s triage.StepView) bool {
 		switch {
 		case slices.ContainsFunc(rec.Steps, func(step store.Step) bool { return step.Name == s.Name }):

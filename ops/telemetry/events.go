@@ -25,19 +25,19 @@ func (t *Telemetry) recordDelivery(ctx context.Context, e consumer.Event) {
 		operation: operationLabel(e.Key.Operation), tenant: t.tenantLabel(e.Key.Tenant),
 		disposition: e.Disposition.String(), outcome: outcomeLabel(e),
 	}
-	t.metrics.deliveries.Add(ctx, 1, t.seriesOptionsFor(l).add...)
+	t.metrics.deliveries.Add(ctx, 1, t.metricOptionsFor(l).add...)
 	if e.Disposition == queue.DeadLettered {
 		t.metrics.deadLetters.Add(ctx, 1,
-			t.seriesOptionsFor(seriesLabels{operation: l.operation, reason: e.Reason}).add...)
+			t.metricOptionsFor(seriesLabels{operation: l.operation, reason: e.Reason}).add...)
 	}
 	if e.RateLimited {
 		t.metrics.rateLimited.Add(ctx, 1,
-			t.seriesOptionsFor(seriesLabels{operation: l.operation, tenant: l.tenant}).add...)
+			t.metricOptionsFor(seriesLabels{operation: l.operation, tenant: l.tenant}).add...)
 	}
-	t.metrics.consumed.Add(ctx, 1, t.seriesOptionsFor(seriesLabels{messaging: true, operation: l.operation}).add...)
+	t.metrics.consumed.Add(ctx, 1, t.metricOptionsFor(seriesLabels{messaging: true, operation: l.operation}).add...)
 	if e.OutboxSent > 0 {
 		t.metrics.outboxSent.Add(ctx, int64(e.OutboxSent),
-			t.seriesOptionsFor(seriesLabels{operation: l.operation}).add...)
+			t.metricOptionsFor(seriesLabels{operation: l.operation}).add...)
 	}
 	if e.Panicked {
 		t.countIncident(ctx, l.operation, incidentHandlerPanicked)
@@ -53,7 +53,7 @@ func (t *Telemetry) recordDelivery(ctx context.Context, e consumer.Event) {
 	took := min(time.Since(d.startedAt), e.Duration)
 	if e.Ran { // Only messages that reached the handler count as processed.
 		of := seriesLabels{messaging: true, operation: l.operation, errorType: errorType(e)}
-		t.metrics.processDuration.Record(ctx, took.Seconds(), t.seriesOptionsFor(of).record...)
+		t.metrics.processDuration.Record(ctx, took.Seconds(), t.metricOptionsFor(of).record...)
 	}
 	d.end(e, l, took)
 }
@@ -104,7 +104,7 @@ const (
 )
 
 func (t *Telemetry) countIncident(ctx context.Context, operation, kind string) {
-	t.metrics.incidents.Add(ctx, 1, t.seriesOptionsFor(seriesLabels{operation: operation, kind: kind}).add...)
+	t.metrics.incidents.Add(ctx, 1, t.metricOptionsFor(seriesLabels{operation: operation, kind: kind}).add...)
 }
 
 // recordTransition records one transition of a record.
@@ -112,18 +112,18 @@ func (t *Telemetry) recordTransition(ctx context.Context, transition dedupe.Tran
 	operation := transition.Key.Operation
 	if transition.StoreTime > 0 {
 		t.metrics.storeDuration.Record(ctx, transition.StoreTime.Seconds(),
-			t.seriesOptionsFor(seriesLabels{operation: operation, event: transition.Event}).record...)
+			t.metricOptionsFor(seriesLabels{operation: operation, event: transition.Event}).record...)
 	}
 	if transition.Failure != "" {
 		recordSpanError(ctx, transition.Failure)
 	}
 	if transition.Err != nil {
 		t.metrics.storeErrors.Add(ctx, 1,
-			t.seriesOptionsFor(seriesLabels{operation: operation, event: transition.Event}).add...)
+			t.metricOptionsFor(seriesLabels{operation: operation, event: transition.Event}).add...)
 		return
 	}
 	outcome := transition.Outcome.String()
-	t.metrics.transitions.Add(ctx, 1, t.seriesOptionsFor(seriesLabels{
+	t.metrics.transitions.Add(ctx, 1, t.metricOptionsFor(seriesLabels{
 		operation: operation, tenant: t.tenantLabel(transition.Key.Tenant),
 		event: transition.Event, from: transition.From.String(), to: transition.To.String(), outcome: outcome,
 	}).add...)
@@ -155,11 +155,11 @@ func (t *Telemetry) countDeclines(ctx context.Context, transition dedupe.Transit
 	l := seriesLabels{operation: transition.Key.Operation}
 	for _, step := range transition.Steps {
 		if step.State == store.StepDeclined {
-			t.metrics.declinedSteps.Add(ctx, 1, t.seriesOptionsFor(l).add...)
+			t.metrics.declinedSteps.Add(ctx, 1, t.metricOptionsFor(l).add...)
 		}
 	}
 	if transition.Incident&outcome.IncidentLastStepDeclined != 0 {
-		t.metrics.declinedCompletions.Add(ctx, 1, t.seriesOptionsFor(l).add...)
+		t.metrics.declinedCompletions.Add(ctx, 1, t.metricOptionsFor(l).add...)
 	}
 }
 
@@ -174,7 +174,7 @@ func incidentsOf(transition dedupe.Transition) (kinds []string) {
 		kinds = append(kinds, incidentOutcomeUnknown)
 	}
 	if transition.Outcome == outcome.Lost &&
-		(transition.Event == (rules.Renew{}).Name() || transition.Event == (rules.StartStep{}).Name()) {
+		(transition.Event == (rules.RenewLease{}).Name() || transition.Event == (rules.StartStep{}).Name()) {
 		kinds = append(kinds, incidentLeaseLost)
 	}
 	if transition.Incident == 0 {
@@ -204,10 +204,10 @@ func (t *Telemetry) recordReconcileEvent(ctx context.Context, e reconcile.Event)
 	if e.Kind == reconcile.KindResolved {
 		l.to = e.State.String()
 	}
-	t.metrics.reconciled.Add(ctx, 1, t.seriesOptionsFor(l).add...)
+	t.metrics.reconciled.Add(ctx, 1, t.metricOptionsFor(l).add...)
 	if e.Took > 0 && e.Kind != reconcile.KindScanLate {
 		t.metrics.lookupDuration.Record(ctx, e.Took.Seconds(),
-			t.seriesOptionsFor(seriesLabels{operation: l.operation}).record...)
+			t.metricOptionsFor(seriesLabels{operation: l.operation}).record...)
 	}
 	switch e.Kind { //nolint:exhaustive // The others are normal, or the engine reports them too.
 	case reconcile.KindGivenUp:

@@ -152,7 +152,7 @@ func (g *healthGauges) observeReconciler(o metric.Observer, operation string, w 
 func (g *healthGauges) observeBacklog(o metric.Observer, operation string, b *reconcile.Backlog) {
 	all := operationLabels(operation)
 	o.ObserveInt64(g.hungLookups, b.HungLookups, all)
-	o.ObserveFloat64(g.attentionReadAge, min(secondsSince(g.startedAt), backlogStaleness(b)), all)
+	o.ObserveFloat64(g.attentionReadAge, min(secondsSince(g.startedAt), secondsSinceBacklogCounted(b)), all)
 	g.observeAttentionList(o, operation, b)
 	if !b.ScannedAt.IsZero() {
 		o.ObserveInt64(g.expiredLeases, int64(b.ExpiredLeases), all)
@@ -160,8 +160,8 @@ func (g *healthGauges) observeBacklog(o metric.Observer, operation string, b *re
 	}
 }
 
-// backlogStaleness is endless if the list has never been counted.
-func backlogStaleness(b *reconcile.Backlog) float64 {
+// secondsSinceBacklogCounted is endless if the list has never been counted.
+func secondsSinceBacklogCounted(b *reconcile.Backlog) float64 {
 	if b.ListedAt.IsZero() {
 		return math.Inf(1)
 	}

@@ -86,13 +86,13 @@ func newInstruments(m metric.Meter) (i instruments, err error) {
 		lookupDuration: histogram("claimonce.reconcile.lookup.duration",
 			"Duration of lookups at the provider.", processDurationBuckets()),
 	}
-	errs = append(errs, reportStartTime(m))
+	errs = append(errs, registerStartTimeGauge(m))
 	return i, errors.Join(errs...)
 }
 
-// reportStartTime lets the alerts tell a new or restarted process from an old one that has new labels.
+// registerStartTimeGauge lets the alerts tell a new or restarted process from an old one that has new labels.
 // If several Telemetry values share a provider, they share its counters, and the SDK keeps only the first callback.
-func reportStartTime(m metric.Meter) error {
+func registerStartTimeGauge(m metric.Meter) error {
 	started := time.Now().Unix()
 	_, err := m.Int64ObservableGauge("claimonce.start_time", metric.WithUnit("s"),
 		metric.WithDescription("Unix time at which the counters began at zero."),
@@ -113,23 +113,23 @@ func (t *Telemetry) precreateCounterSeries(ctx context.Context, h *consumer.Heal
 	}
 	for _, reason := range []string{deadletter.UnknownOperation, deadletter.MalformedBody} {
 		t.metrics.deadLetters.Add(ctx, 0,
-			t.seriesOptionsFor(seriesLabels{operation: noRouteLabel, reason: reason}).add...)
+			t.metricOptionsFor(seriesLabels{operation: noRouteLabel, reason: reason}).add...)
 	}
 }
 
 func (t *Telemetry) precreateOperationSeries(ctx context.Context, operation string) {
-	t.metrics.declinedSteps.Add(ctx, 0, t.seriesOptionsFor(seriesLabels{operation: operation}).add...)
-	t.metrics.declinedCompletions.Add(ctx, 0, t.seriesOptionsFor(seriesLabels{operation: operation}).add...)
+	t.metrics.declinedSteps.Add(ctx, 0, t.metricOptionsFor(seriesLabels{operation: operation}).add...)
+	t.metrics.declinedCompletions.Add(ctx, 0, t.metricOptionsFor(seriesLabels{operation: operation}).add...)
 	for _, kind := range []string{
 		incidentLeaseExpired, incidentLeaseLost, incidentOutcomeUnknown, incidentContradicted,
 		incidentEffectByLostOwner, incidentNoStep, incidentNeverRedelivered,
 		incidentLongOutage, incidentHandlerPanicked, incidentOutboxUnsent, incidentReconcilerGaveUp, incidentLookupHung,
 		incidentScanLate,
 	} {
-		t.metrics.incidents.Add(ctx, 0, t.seriesOptionsFor(seriesLabels{operation: operation, kind: kind}).add...)
+		t.metrics.incidents.Add(ctx, 0, t.metricOptionsFor(seriesLabels{operation: operation, kind: kind}).add...)
 	}
 	for _, reason := range dlqmeta.Reasons() {
-		t.metrics.deadLetters.Add(ctx, 0, t.seriesOptionsFor(seriesLabels{operation: operation, reason: reason}).add...)
+		t.metrics.deadLetters.Add(ctx, 0, t.metricOptionsFor(seriesLabels{operation: operation, reason: reason}).add...)
 	}
 	for _, usual := range []struct {
 		outcome     outcome.Outcome
@@ -146,6 +146,6 @@ func (t *Telemetry) precreateOperationSeries(ctx context.Context, operation stri
 		l := seriesLabels{
 			operation: operation, outcome: usual.outcome.String(), disposition: usual.disposition.String(),
 		}
-		t.metrics.deliveries.Add(ctx, 0, t.seriesOptionsFor(l).add...)
+		t.metrics.deliveries.Add(ctx, 0, t.metricOptionsFor(l).add...)
 	}
 }

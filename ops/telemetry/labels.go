@@ -31,8 +31,8 @@ type seriesLabels struct {
 	messaging bool // add the conventional messaging attributes
 }
 
-// seriesOptions caches the attributes of a series, so that counting allocates nothing.
-type seriesOptions struct {
+// cachedMetricOptions caches the attributes of a series, so that counting allocates nothing.
+type cachedMetricOptions struct {
 	add    []metric.AddOption
 	record []metric.RecordOption
 }
@@ -42,12 +42,12 @@ const maxCachedSeries = 20_000
 
 type seriesCache struct {
 	mu       sync.RWMutex
-	byLabels map[seriesLabels]*seriesOptions
+	byLabels map[seriesLabels]*cachedMetricOptions
 	tenants  map[string]bool
 }
 
-// seriesOptionsFor gives the options of a series.
-func (t *Telemetry) seriesOptionsFor(l seriesLabels) *seriesOptions {
+// metricOptionsFor gives the options of a series.
+func (t *Telemetry) metricOptionsFor(l seriesLabels) *cachedMetricOptions {
 	t.cache.mu.RLock()
 	o := t.cache.byLabels[l]
 	t.cache.mu.RUnlock()
@@ -55,7 +55,7 @@ func (t *Telemetry) seriesOptionsFor(l seriesLabels) *seriesOptions {
 		return o
 	}
 	set := metric.WithAttributeSet(attribute.NewSet(t.attributes(l)...))
-	o = &seriesOptions{add: []metric.AddOption{set}, record: []metric.RecordOption{set}}
+	o = &cachedMetricOptions{add: []metric.AddOption{set}, record: []metric.RecordOption{set}}
 	t.cache.mu.Lock()
 	defer t.cache.mu.Unlock()
 	if len(t.cache.byLabels) < maxCachedSeries {

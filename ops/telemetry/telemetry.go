@@ -36,7 +36,7 @@ func New(cfg Config) (*Telemetry, error) {
 		return nil, fmt.Errorf("telemetry: %w", err)
 	}
 	t := &Telemetry{
-		cfg: cfg, cache: seriesCache{byLabels: map[seriesLabels]*seriesOptions{}, tenants: map[string]bool{}},
+		cfg: cfg, cache: seriesCache{byLabels: map[seriesLabels]*cachedMetricOptions{}, tenants: map[string]bool{}},
 		meter:  cfg.MeterProvider.Meter(instrumentationScope, metric.WithSchemaURL(semconv.SchemaURL)),
 		tracer: cfg.TracerProvider.Tracer(instrumentationScope, trace.WithSchemaURL(semconv.SchemaURL)),
 		messagingAttrs: []attribute.KeyValue{

@@ -66,17 +66,17 @@ func (t *Telemetry) NewConsumer(cfg consumer.Config) (*consumer.Consumer, error)
 	}
 	switch source := cfg.Source.(type) {
 	case interface{ Partitions() []kafkaPartitionStatus }:
-		err = t.watchPartitions(source.Partitions)
+		err = t.registerPartitionGauges(source.Partitions)
 	case interface{ Batches() (int64, int64) }:
-		err = t.watchSQSBatchCalls(source.Batches)
+		err = t.registerSQSBatchCounters(source.Batches)
 	}
-	if err = errors.Join(err, t.watchHealth(c)); err != nil {
+	if err = errors.Join(err, t.registerHealthGauges(c)); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-func (t *Telemetry) watchHealth(c *consumer.Consumer) error {
+func (t *Telemetry) registerHealthGauges(c *consumer.Consumer) error {
 	m := &asyncInstrumentSet{meter: t.meter}
 	g := newHealthGauges(m)
 	var first sync.Once
@@ -167,8 +167,8 @@ type kafkaPartitionStatus = struct {
 	Paused       bool
 }
 
-// watchPartitions exports the lag of each Kafka partition, and how long its offset has been stalled.
-func (t *Telemetry) watchPartitions(from func() []kafkaPartitionStatus) error {
+// registerPartitionGauges exports the lag of each Kafka partition, and how long its offset has been stalled.
+func (t *Telemetry) registerPartitionGauges(from func() []kafkaPartitionStatus) error {
 	m := &asyncInstrumentSet{meter: t.meter}
 	lag := m.gauge("claimonce.partition.lag", "{message}", "Messages of the partition that are not settled.")
 	open := m.gauge("claimonce.partition.unsettled", "{message}", "Messages that were read and are not settled.")
@@ -190,8 +190,8 @@ func (t *Telemetry) watchPartitions(from func() []kafkaPartitionStatus) error {
 	})
 }
 
-// watchSQSBatchCalls counts the batch calls of an SQS source, and their entries.
-func (t *Telemetry) watchSQSBatchCalls(from func() (calls, entries int64)) error {
+// registerSQSBatchCounters counts the batch calls of an SQS source, and their entries.
+func (t *Telemetry) registerSQSBatchCounters(from func() (calls, entries int64)) error {
 	m := &asyncInstrumentSet{meter: t.meter}
 	calls := m.counter("claimonce.batch.calls", "{call}", "Calls that carry several messages.")
 	entries := m.counter("claimonce.batch.entries", "{entry}", "Messages carried by batch calls.")

@@ -39,7 +39,7 @@ func Read(m *queue.Message) (Metadata, error) {
 		r.message = &queue.Message{Attributes: receipt.DeadLetterAttributes()}
 	}
 	r.unpackAttributes()
-	identity := r.identity(m.Identity)
+	identity := r.operationTenantAndKey(m.Identity)
 	l := Metadata{
 		Reason:    cmp.Or(m.DeadLetterReason, r.text(AttributeReason)),
 		Detail:    r.text(AttributeDetail),
@@ -97,7 +97,7 @@ func (r *attributeReader) attempts() int {
 	return n
 }
 
-func (r *attributeReader) identity(fromSource string) (id struct{ Operation, Tenant, Key string }) {
+func (r *attributeReader) operationTenantAndKey(fromSource string) (id struct{ Operation, Tenant, Key string }) {
 	text := cmp.Or(fromSource, r.text(AttributeIdentity), "{}")
 	r.recordError(AttributeIdentity, json.Unmarshal([]byte(text), &id))
 	return id

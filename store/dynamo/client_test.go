@@ -23,7 +23,7 @@ func newDedupeClient(t *testing.T, s store.Store, cfg dedupe.Config) *dedupe.Cli
 
 func request(t *testing.T, client *dedupe.Client, key store.Key, body string) engine.ClaimRequest {
 	t.Helper()
-	req, err := dedupetest.EngineOf(client).NewRequest(key, []byte(body))
+	req, err := dedupetest.EngineOf(client).NewClaimRequest(key, []byte(body))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,7 @@ func SendTx(
 	ctx context.Context, client *dedupe.Client, writes []types.TransactWriteItem,
 	key store.Key, messages ...store.OutboxMessage,
 ) error {
-	t, err := transactionalStoreOf(engine.Of(client).Store())
+	t, err := transactionalStoreOf(engine.FromClient(client).Store())
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func SendTx(
 		return fmt.Errorf("dynamo: send: %w", err)
 	}
 	if err := outbox.Flush(ctx, client, key); err != nil {
-		eng := engine.Of(client)
+		eng := engine.FromClient(client)
 		eng.Config().Logger.WarnContext(ctx, "committed messages are left to the relay",
 			"operation", key.Operation, eng.KeyLogAttr(key), "err", err)
 	}

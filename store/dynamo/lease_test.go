@@ -129,9 +129,9 @@ func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				h, told := newHarness(t), &tally{}
-				cfg := dedupetest.WithTuning(
+				cfg := dedupetest.WithEngineTimeouts(
 					dedupe.Config{Lease: 8 * time.Second, MaxClockSkew: c.margin, Observe: told.observe},
-					engine.Tuning{RenewInterval: 2 * time.Second, LeaseSafetyMargin: time.Second})
+					engine.Timeouts{RenewInterval: 2 * time.Second, LeaseSafetyMargin: time.Second})
 				contender := store.Store(fast{h.again(t), 10 * time.Second})
 				if c.measured {
 					contender = measuring{fast{h.again(t), 10 * time.Second}}
@@ -257,8 +257,8 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 			return ofRenewals(c) && second == 5
 		}
 		h.server.Inject(hang)
-		cfg := dedupetest.WithTuning(dedupe.Config{Lease: 10 * time.Second, Observe: told.observe},
-			engine.Tuning{RenewInterval: 2 * time.Second, LeaseSafetyMargin: 2 * time.Second})
+		cfg := dedupetest.WithEngineTimeouts(dedupe.Config{Lease: 10 * time.Second, Observe: told.observe},
+			engine.Timeouts{RenewInterval: 2 * time.Second, LeaseSafetyMargin: 2 * time.Second})
 		client, other, key := newDedupeClient(t, h.store, cfg), newDedupeClient(t, h.again(t), cfg), keyOf(t)
 		op, ended := want(t, client, key, `{}`, outcome.Claimed).Operation, make(chan engine.RunResult, 1)
 		go func() {

@@ -239,8 +239,8 @@ func TestDDB20_StalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
 			}
 		}
 		h.wantStored(t, key, before)
-		if first.Fence() >= second.Fence() {
-			t.Errorf("the fence went from %d to %d, want it to rise", first.Fence(), second.Fence())
+		if first.FencingToken() >= second.FencingToken() {
+			t.Errorf("the fence went from %d to %d, want it to rise", first.FencingToken(), second.FencingToken())
 		}
 		if set := run(t, engine.WrapOpaque[dedupe.Operation](second), store.Result{Body: []byte("second")},
 			nil); set.State != store.StateCompleted {
@@ -300,8 +300,8 @@ func lateOutcome(t *testing.T, h harness, size int) {
 	if got := replayed(t, client, a); got != noise(2, size) {
 		t.Errorf("replayed %.20q, want the successor's result", got)
 	}
-	if late.Fence() >= successor.Fence() {
-		t.Errorf("the fence went from %d to %d, want it to rise", late.Fence(), successor.Fence())
+	if late.FencingToken() >= successor.FencingToken() {
+		t.Errorf("the fence went from %d to %d, want it to rise", late.FencingToken(), successor.FencingToken())
 	}
 }
 

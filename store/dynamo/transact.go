@@ -42,7 +42,7 @@ func (s *Store) CompareAndSwapWith(
 		return s.compareAndSwapWith(ctx, key, expect, &next, with)
 	})
 	if err != nil {
-		return recordOrZero(current), s.wrapError("transaction with", err)
+		return derefRecordOrZero(current), s.wrapError("transaction with", err)
 	}
 	return next, nil
 }
@@ -50,7 +50,7 @@ func (s *Store) CompareAndSwapWith(
 func (s *Store) compareAndSwapWith(
 	ctx context.Context, key store.Key, expect store.Precondition, next *store.Record, with []types.TransactWriteItem,
 ) (*store.Record, error) {
-	record, err := encodeForKey(key, next)
+	record, err := validateAndEncodeRecord(key, next)
 	if err == nil {
 		err = s.validateApplicationWrites(with, next.Key)
 	}

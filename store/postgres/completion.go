@@ -38,7 +38,7 @@ func (h *handlerTx) CompareAndSwap(
 ) (store.Record, error) {
 	if h.tx != nil {
 		a, err := h.commit(ctx, key, expect, next)
-		current, err := h.store.awaitDurable(ctx, a, err)
+		current, err := h.store.awaitReplicated(ctx, a, err)
 		if err == nil || errors.Is(err, store.ErrConflict) { // After a conflict, the client may decide again.
 			return current, wrapError("commit", err)
 		}
@@ -47,7 +47,7 @@ func (h *handlerTx) CompareAndSwap(
 	}
 	// A COMMIT may still be in flight. It holds the record's lock, so this read waits and then shows the outcome.
 	a, err := h.store.runRecordQuery(ctx, h.store.pool, selectRecordForShare, rowIDOf(key))
-	current, err := h.store.awaitDurable(ctx, a, err)
+	current, err := h.store.awaitReplicated(ctx, a, err)
 	switch {
 	case err != nil:
 		return current, wrapError("find the outcome of a commit", err)

@@ -132,7 +132,7 @@ func TestWaitForAConnectionEnds(t *testing.T) {
 				_, err := bookWithPgx(b, succeed)(ctx, op)
 				return store.Result{}, err
 			}
-			req, _ := dedupetest.EngineOf(client).NewRequest(key, []byte(`{}`))
+			req, _ := dedupetest.EngineOf(client).NewClaimRequest(key, []byte(`{}`))
 			a, err := dedupetest.EngineOf(client).Claim(t.Context(), req)
 			wantErr(t, err, nil)
 			var r engine.RunResult
@@ -209,7 +209,7 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 	pair, sent := pooltest.NewReplicaPair(t), 0
 	cfg := dedupe.Config{Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error { sent++; return nil })}
 	b := process(t, bankOn(t, pooltest.Connect(t, pair.MultiHostURL)).pool, dedupe.AtLeastOnce(), cfg)
-	eager := dedupetest.EngineOf(b.client).WithTuning(engine.Tuning{RelayInterval: 1}.WithDefaults(time.Minute))
+	eager := dedupetest.EngineOf(b.client).WithTimeouts(engine.Timeouts{RelayInterval: 1}.WithDefaults(time.Minute))
 	relay, err := outbox.NewRelay(engine.WrapOpaque[dedupe.Client](eager), key.Operation)
 	wantErr(t, err, nil)
 	wantErr(t, relay.RunOnce(t.Context()), nil)

@@ -41,8 +41,8 @@ func TestOnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
 	store := postgres.New(pool)
 	e, err := idemhttp.New(store, idemhttp.Config{
 		SingleTenant: true,
-		Dedupe: dedupetest.WithTuning(dedupe.Config{Transactional: true},
-			engine.Tuning{MiddlewareTimeout: time.Hour}),
+		Dedupe: dedupetest.WithEngineTimeouts(dedupe.Config{Transactional: true},
+			engine.Timeouts{MiddlewareTimeout: time.Hour}),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -44,7 +44,7 @@ func (p *payer) payInStep(ctx context.Context, op *dedupe.Operation) (int64, err
 // process returns the bank as another process sees it. Its client soon gives up on an outcome that it cannot write.
 func process(t *testing.T, pool *pgxpool.Pool, recovery dedupe.Recovery, cfg dedupe.Config) bank {
 	t.Helper()
-	dedupetest.Tuning(&cfg).OutcomeTimeout, cfg.Logger = time.Second, slog.New(slog.DiscardHandler)
+	dedupetest.EngineTimeoutsOf(&cfg).OutcomeTimeout, cfg.Logger = time.Second, slog.New(slog.DiscardHandler)
 	store := postgres.New(pool)
 	return bank{pool, store, dedupetest.NewClient(t, store, recovery, cfg)}
 }
@@ -172,7 +172,7 @@ func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	}
 	b.pool.Reset()
 	stop = pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
-	eager := dedupetest.EngineOf(b.client).WithTuning(engine.Tuning{RelayInterval: 1}.WithDefaults(time.Minute))
+	eager := dedupetest.EngineOf(b.client).WithTimeouts(engine.Timeouts{RelayInterval: 1}.WithDefaults(time.Minute))
 	relay, err := outbox.NewRelay(engine.WrapOpaque[dedupe.Client](eager), key.Operation)
 	wantErr(t, err, nil)
 	if flushErr, passErr := outbox.Flush(t.Context(), b.client, key), relay.RunOnce(t.Context()); sent != 0 {
@@ -287,7 +287,7 @@ func (o outage) endAfterOutcome(t *testing.T, run func()) {
 func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	cfg := dedupetest.WithTuning(dedupe.Config{}, engine.Tuning{RenewInterval: time.Second})
+	cfg := dedupetest.WithEngineTimeouts(dedupe.Config{}, engine.Timeouts{RenewInterval: time.Second})
 	o, provider := newOutage(t, dedupe.AtMostOnce(), cfg), payer{}
 	revision := func() string {
 		return pgtest.QueryValue[string](t, o.observer.pool, `SELECT record ->> 'revision' FROM claimonce_records`)

@@ -30,7 +30,7 @@ type Store struct {
 	table        *pgtable.Table
 	clockSkew    clockskew.Estimator
 	log          *slog.Logger
-	sweepMonitor unsweptWarningState
+	sweepMonitor noSweeperWarningState
 	// txSlots limits the handlers' transactions. If they held every connection, no lease could be renewed.
 	txSlots  chan struct{}
 	ownsPool bool
@@ -90,7 +90,7 @@ func (s *Store) checkWritable(ctx context.Context) error {
 func (s *Store) Describe() store.Capabilities {
 	return store.Capabilities{
 		Name: "PostgreSQL", List: s.List, Check: s.Check, ClockSkew: s.clockSkew.Estimate, Size: s.Size,
-		InheritLogger: lazylog.BindFunc(s.log),
+		InheritLogger: lazylog.SetTargetFunc(s.log),
 	}
 }
 

@@ -45,7 +45,7 @@ type recordQueryResult struct {
 // Load implements [store.Store].
 func (s *Store) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	a, err := s.runRecordQuery(ctx, s.pool, selectRecord, rowIDOf(key))
-	rec, err := s.awaitDurable(ctx, a, err)
+	rec, err := s.awaitReplicated(ctx, a, err)
 	return rec, wrapError("load", err)
 }
 
@@ -54,16 +54,16 @@ func (s *Store) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	a, err := s.compareAndSwap(ctx, s.pool, key, expect, next)
-	current, err := s.awaitDurable(ctx, a, err)
+	current, err := s.awaitReplicated(ctx, a, err)
 	if err == nil {
-		s.warnIfUnswept(ctx)
+		s.warnIfNoSweeper(ctx)
 	}
 	return current, wrapError("swap", err)
 }
 
-// awaitDurable returns the response's record and err once the record would survive a failover. Every record that
+// awaitReplicated returns the response's record and err once the record would survive a failover. Every record that
 // callers act on must pass here: they would otherwise pay, ack or send because of a write that only the primary has.
-func (s *Store) awaitDurable(ctx context.Context, a recordQueryResult, err error) (store.Record, error) {
+func (s *Store) awaitReplicated(ctx context.Context, a recordQueryResult, err error) (store.Record, error) {
 	if a.record.State != store.StateAbsent {
 		if err := s.table.AwaitReplication(ctx, a.serverID); err != nil {
 			return store.Record{}, err
@@ -127,7 +127,7 @@ func (s *Store) compareAndSwap(
 }
 
 // runRecordQuery runs one of the statements above.
-// On the pool, its commit does not wait for the standby, because awaitDurable will.
+// On the pool, its commit does not wait for the standby, because awaitReplicated will.
 func (s *Store) runRecordQuery(
 	ctx context.Context, db pgtable.Querier, statement string, args ...any,
 ) (a recordQueryResult, err error) {

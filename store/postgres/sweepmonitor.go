@@ -27,8 +27,8 @@ const selectUnswept = `SELECT CASE WHEN EXISTS (
 	) due WHERE expires_at <= now() - $1::interval
 ) THEN (SELECT id::text FROM claimonce_records ORDER BY sweep_after LIMIT 1) ELSE '' END`
 
-// An unsweptWarningState holds the state of [Store.warnIfUnswept].
-type unsweptWarningState struct {
+// A noSweeperWarningState holds the state of [Store.warnIfNoSweeper].
+type noSweeperWarningState struct {
 	timeout time.Duration // replaces sweepCheckTimeout in tests
 
 	mu        sync.Mutex
@@ -36,11 +36,11 @@ type unsweptWarningState struct {
 	oldest    string    // the last result of selectUnswept
 }
 
-// warnIfUnswept logs a warning if nothing deletes expired records. It asks the table, so anybody may do the deleting.
+// warnIfNoSweeper logs a warning if nothing deletes expired records. It asks the table, so anybody may do the deleting.
 // Two checks in a row must find the same oldest row, because a sweeper needs time to catch up after a pause.
 //
 // Writes drive it. It thus needs no goroutine, and also works on Lambda and without a consumer.
-func (s *Store) warnIfUnswept(ctx context.Context) {
+func (s *Store) warnIfNoSweeper(ctx context.Context) {
 	w := &s.sweepMonitor
 	if !w.mu.TryLock() {
 		return

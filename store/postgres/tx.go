@@ -38,7 +38,7 @@ func Tx[R any](ctx context.Context, op *dedupe.Operation, f func(tx pgx.Tx) (R, 
 		return s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	}
 	return runInOperationTx(ctx, op, begin, func(tx pgx.Tx) (R, error) {
-		result, err := f(noCommitTx{tx})
+		result, err := f(commitRejectingTx{tx})
 		const idle = 'I' // f has sent COMMIT or ROLLBACK as a statement.
 		if tx.Conn().PgConn().TxStatus() == idle {
 			err = txEndedEarlyError(err)
@@ -47,14 +47,14 @@ func Tx[R any](ctx context.Context, op *dedupe.Operation, f func(tx pgx.Tx) (R, 
 	})
 }
 
-// noCommitTx keeps a handler from committing its writes without the record.
-type noCommitTx struct{ pgx.Tx }
+// commitRejectingTx keeps a handler from committing its writes without the record.
+type commitRejectingTx struct{ pgx.Tx }
 
 var errManagedTx = errors.New("postgres: do not end the transaction: return nil to commit, or an error to roll back")
 
-func (noCommitTx) Commit(context.Context) error { return errManagedTx }
+func (commitRejectingTx) Commit(context.Context) error { return errManagedTx }
 
-func (noCommitTx) Rollback(context.Context) error { return errManagedTx }
+func (commitRejectingTx) Rollback(context.Context) error { return errManagedTx }
 
 // txEndedEarlyError prevents a retry, because the handler may have committed its writes.
 func txEndedEarlyError(err error) error { return dedupe.Unknown(errors.Join(errManagedTx, err)) }
@@ -225,7 +225,7 @@ func SendSQLTx(
 func appendOutbox(
 	ctx context.Context, client *dedupe.Client, tx pgtable.Querier, key store.Key, messages []store.OutboxMessage,
 ) error {
-	s, err := storeOf(engine.Of(client).Store())
+	s, err := storeOf(engine.FromClient(client).Store())
 	if err != nil {
 		return wrapError("send", err)
 	}
@@ -235,7 +235,7 @@ func appendOutbox(
 			if a.written { // The caller commits it, and the load before the send waits for the standby.
 				return a.record, nil
 			}
-			return s.awaitDurable(ctx, a, err)
+			return s.awaitReplicated(ctx, a, err)
 		})
 	return wrapError("send", err)
 }

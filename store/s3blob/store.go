@@ -101,7 +101,7 @@ func (s *Store) setClient(client *s3.Client) error {
 		return err
 	}
 	s.client = s3.New(client.Options(), func(o *s3.Options) {
-		o.HTTPClient = awsclient.WrapHTTP(o.HTTPClient)
+		o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
 		o.RetryMaxAttempts = maxAttempts
 	})
 	return nil

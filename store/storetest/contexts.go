@@ -81,7 +81,7 @@ func (r *ruleTester) callWithTimeout(what string, f func()) {
 // testCancelInFlight cancels calls in flight at random. A canceled swap may or may not be stored. If it is, it must be
 // intact, whatever the caller later does with its record.
 func testCancelInFlight(p *ruleTester) {
-	hs, random := p.openHandles(2), p.newRand(0)
+	hs, random := p.openStoreHandles(2), p.newRand(0)
 	const tries = 30
 	for i := range tries {
 		before := claimedRecord(newKey())

@@ -41,7 +41,7 @@ func (r *ruleTester) roundTrip(what string, hs []assertingStore, rec store.Recor
 func numberedText(n int) string { return fmt.Sprint("text ", n) }
 
 func testFieldsRoundTrip(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	p.roundTrip("all fields are set", hs, p.filledRecord("", numberedText))
 	for _, path := range fieldPaths("", reflect.TypeFor[store.Record]()) {
 		p.roundTrip("only "+path+" is set", hs, p.filledRecord(path, numberedText))
@@ -49,7 +49,7 @@ func testFieldsRoundTrip(p *ruleTester) {
 }
 
 func testStatesRoundTrip(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	for state := store.StateInProgress; state <= store.StateTerminated; state++ {
 		rec := claimedRecord(newKey())
 		rec.State = state
@@ -78,7 +78,7 @@ func testStatesRoundTrip(p *ruleTester) {
 }
 
 func testNumbersRoundTrip(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	for _, n := range []int64{0, 1, 1 << 31, 1<<53 + 1, 1<<63 - 1, -1, -1 << 63} {
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Lease.Fence = n
@@ -98,7 +98,7 @@ func testNumbersRoundTrip(p *ruleTester) {
 }
 
 func testTimesRoundTrip(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	for _, at := range []time.Time{
 		time.Date(1970, 1, 1, 0, 0, 1, 0, time.UTC), time.Date(2016, 12, 31, 23, 59, 59, 999_000_000, time.UTC),
 		time.Date(2038, 1, 19, 3, 14, 8, 1_000_000, time.UTC),
@@ -124,7 +124,7 @@ func edgeCaseTexts() []string {
 }
 
 func testTextsRoundTrip(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	odd := edgeCaseTexts()
 	for i, s := range odd {
 		all := p.filledRecord("", func(n int) string { return odd[(i+n)%len(odd)] + strconv.Itoa(n) })
@@ -140,7 +140,7 @@ func testTextsRoundTrip(p *ruleTester) {
 }
 
 func testStepsRoundTrip(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	for what, n := range map[string]int{"an empty list": 0, "one": 1, "two of one name": 2, "many": 60} {
 		rec := claimedRecord(newKey())
 		rec.Steps = make([]store.Step, n)

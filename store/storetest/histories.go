@@ -61,7 +61,7 @@ func testLinearizable(p *ruleTester) {
 		for range keysPerHistory {
 			h.keys = append(h.keys, newKey())
 		}
-		hs := p.openHandles(4)
+		hs := p.openStoreHandles(4)
 		start := newBarrier(historyWorkers)
 		var wg sync.WaitGroup
 		for i := range historyWorkers {

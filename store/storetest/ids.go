@@ -127,7 +127,7 @@ func testRandomIDs(p *ruleTester) {
 
 // wantKeysDistinct writes a record under each key, then checks that each is still there.
 func (r *ruleTester) wantKeysDistinct(keys []store.Key) {
-	hs := r.openHandles(2)
+	hs := r.openStoreHandles(2)
 	recs := map[store.Key]store.Record{}
 	for _, key := range keys {
 		if _, again := recs[key]; again {

@@ -127,7 +127,7 @@ func (s assertingStore) putAll(own map[store.Key]store.Record) {
 }
 
 func testListsAttention(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	l := hs[1].Describe()
 	if l.List == nil {
 		return
@@ -175,7 +175,7 @@ func testListsAttention(p *ruleTester) {
 }
 
 func testScan(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	s := hs[1].Describe()
 	if s.List == nil {
 		return

@@ -52,14 +52,14 @@ const (
 // own, each would double the search.
 func casRegisterModel(tries []modelCall) porcupine.Model {
 	m := porcupine.NondeterministicModel{
-		Init: func() []any { return []any{timedKeyState{}} },
+		Init: func() []any { return []any{keyStateAtTick{}} },
 		Step: func(state, input, output any) (next []any) {
-			from, _ := state.(timedKeyState)
+			from, _ := state.(keyStateAtTick)
 			in, _ := input.(modelCall)
 			out, _ := output.(callResult)
 			for _, at := range from.reachableStates(tries, in.end) {
 				if ok, after := applyCallToModel(at.modelKeyState, in, out); ok {
-					next = append(next, timedKeyState{after, max(at.tick, in.start)})
+					next = append(next, keyStateAtTick{after, max(at.tick, in.start)})
 				}
 			}
 			return next
@@ -69,23 +69,23 @@ func casRegisterModel(tries []modelCall) porcupine.Model {
 	return m.ToModel()
 }
 
-// A timedKeyState is a key's state, and the earliest tick at which it can have been reached.
-type timedKeyState struct {
+// A keyStateAtTick is a key's state, and the earliest tick at which it can have been reached.
+type keyStateAtTick struct {
 	modelKeyState
 	tick int64
 }
 
 // reachableStates returns m and every state to which tries can lead from it, up to the tick last.
-func (s timedKeyState) reachableStates(tries []modelCall, last int64) []timedKeyState {
+func (s keyStateAtTick) reachableStates(tries []modelCall, last int64) []keyStateAtTick {
 	if s.tick > last {
 		return nil
 	}
-	all := []timedKeyState{s}
+	all := []keyStateAtTick{s}
 	for i := 0; i < len(all); i++ {
 		for _, try := range tries {
 			if at := all[i]; at.tick <= try.end && try.start <= last &&
 				preconditionMet(try.precondition, at.modelKeyState) {
-				if next := (timedKeyState{try.next, max(at.tick, try.start)}); !slices.Contains(all, next) {
+				if next := (keyStateAtTick{try.next, max(at.tick, try.start)}); !slices.Contains(all, next) {
 					all = append(all, next)
 				}
 			}

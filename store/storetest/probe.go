@@ -84,8 +84,8 @@ func (r *ruleTester) open() assertingStore {
 	return assertingStore{s, r}
 }
 
-// openHandles opens n handles on the same data.
-func (r *ruleTester) openHandles(n int) []assertingStore {
+// openStoreHandles opens n handles on the same data.
+func (r *ruleTester) openStoreHandles(n int) []assertingStore {
 	all := make([]assertingStore, n)
 	for i := range all {
 		all[i] = r.open()

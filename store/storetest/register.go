@@ -28,7 +28,7 @@ func compareAndSwapRules() []storeRule {
 			"A rejected CompareAndSwap returns the whole stored record, or the zero Record if there is none.",
 			testConflictReturnsStored,
 		},
-		{"revision", "AtRevision expects the stored record to have exactly this revision.", testAtRevision},
+		{"revision", "AtRevision expects the stored record to have exactly this revision.", testSwapAtRevision},
 		{
 			"own write",
 			"A retry that conflicts with its own first try is an ordinary conflict: " +
@@ -44,7 +44,7 @@ func compareAndSwapRules() []storeRule {
 }
 
 func testLoadAbsent(p *ruleTester) {
-	for _, h := range p.openHandles(2) {
+	for _, h := range p.openStoreHandles(2) {
 		key := newKey()
 		h.wantStored("nothing was written", key, store.Record{})
 		h.wantStored("nothing was written, second look", key, store.Record{})
@@ -90,7 +90,7 @@ func testConflictReturnsStored(p *ruleTester) {
 func forEachConflictCase(
 	p *ruleTester, check func(h assertingStore, what string, expect store.Precondition, rec, stored store.Record),
 ) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	for _, key := range []store.Key{newKey(), newKey(), newKey()} {
 		check(hs[0], "nothing is stored, a revision is expected",
 			store.AtRevision(newRevision()), claimedRecord(key), store.Record{})
@@ -112,7 +112,7 @@ func forEachConflictCase(
 	}
 }
 
-func testAtRevision(p *ruleTester) {
+func testSwapAtRevision(p *ruleTester) {
 	h := p.open()
 	stored := claimedRecord(newKey())
 	stored.Revision = "Revision-" + newRevision() + "-aBc"
@@ -132,7 +132,7 @@ func testAtRevision(p *ruleTester) {
 }
 
 func testConflictWithOwnWrite(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	for _, size := range []int{10, 5000} {
 		first := completedRecord(newKey(), fixedTime())
 		first.Result.Body = randomBytes(size)
@@ -152,7 +152,7 @@ func testConflictWithOwnWrite(p *ruleTester) {
 }
 
 func testStaleRevision(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	first := completedRecord(newKey(), fixedTime())
 	hs[0].mustSwap(store.AbsentAt(fixedTime()), first)
 	second := first.Clone()

@@ -38,7 +38,7 @@ func randomBytes(size int) []byte {
 }
 
 func testBodiesRoundTrip(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	all := make([]byte, 256)
 	for i := range all {
 		all[i] = byte(i)
@@ -67,7 +67,7 @@ func testBodiesRoundTrip(p *ruleTester) {
 
 // testLargeResults tries sizes on both sides of common limits, such as DynamoDB's write unit.
 func testLargeResults(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	sizes := []int{
 		300, 400, 500, 600, 700, 800, 900, 1000, 1023, 1024, 1025, 2048, 4095, 4097, 32 << 10, 64<<10 + 1, 256 << 10,
 	}
@@ -119,7 +119,7 @@ func testTooLarge(p *ruleTester) {
 }
 
 func testLongestKey(p *ruleTester) {
-	hs := p.openHandles(2)
+	hs := p.openStoreHandles(2)
 	for what, char := range map[string]string{"of ASCII": "k", "of four bytes each": "\U0001F600"} {
 		key := newKey()
 		for _, part := range []*string{&key.Tenant, &key.Operation} {

@@ -26,7 +26,7 @@ func Run(t *testing.T, harness Harness) {
 		t.Run(rule.Name, func(t *testing.T) {
 			t.Helper()
 			harness := harness
-			if keepsArtifacts() {
+			if isArtifactsFlagSet() {
 				harness.artifactDir = t.ArtifactDir()
 			}
 			problems := rule.findViolations(t.Context(), harness)
@@ -43,8 +43,8 @@ func Run(t *testing.T, harness Harness) {
 	}
 }
 
-// keepsArtifacts reports whether -artifacts is set. Without it, go test removes the artifact folder.
-func keepsArtifacts() bool {
+// isArtifactsFlagSet reports whether -artifacts is set. Without it, go test removes the artifact folder.
+func isArtifactsFlagSet() bool {
 	f := flag.Lookup("test.artifacts")
 	return f != nil && f.Value.String() == "true"
 }

@@ -42,7 +42,7 @@ func concurrencyRules() []storeRule {
 
 func testStrongRead(p *ruleTester) {
 	const rounds = 30
-	hs := p.openHandles(3)
+	hs := p.openStoreHandles(3)
 	rec := completedRecord(newKey(), fixedTime())
 	for i := range rounds {
 		writer, reader, third := hs[i%3], hs[(i+1)%3], hs[(i+2)%3]
@@ -92,7 +92,7 @@ type contendedKey struct {
 // processors hit that gap once in a hundred rounds. If it does, background loads widen the gap.
 func (r *ruleTester) runRace(before func(assertingStore, store.Key) store.Precondition) {
 	const rounds, workers = 6, 16
-	hs := r.openHandles(4)
+	hs := r.openStoreHandles(4)
 	for range rounds {
 		r.runRaceRound(hs, workers, 1, before)
 	}
@@ -230,7 +230,7 @@ func (r *ruleTester) loadInBackground(hs []assertingStore) (stop func()) {
 // writes by rewriting a whole page, file or cache along with one key.
 func testConcurrentKeys(p *ruleTester) {
 	const workers, each = 16, 12
-	hs := p.openHandles(4)
+	hs := p.openStoreHandles(4)
 	recs := make([]store.Record, workers*each)
 	expect := make([]store.Precondition, len(recs))
 	for i := range recs {

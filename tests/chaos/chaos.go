@@ -202,7 +202,7 @@ func (s *testbed) awaitAllWorkDone(ctx context.Context) error {
 func simulateOperator(ctx context.Context, client *dedupe.Client, heard *workerReports) {
 	for retry.Sleep(ctx, 5*time.Second) {
 		for page, first := "", true; first || page != ""; first = false {
-			list, err := engine.Of(client).List(ctx, store.Query{Attention: true, Cursor: page, Limit: 100})
+			list, err := engine.FromClient(client).List(ctx, store.Query{Attention: true, Cursor: page, Limit: 100})
 			if err != nil {
 				break
 			}

@@ -65,7 +65,7 @@ func printAndSaveResult(o options, r runResult) error {
 	if err := o.writeResultsPage(all); err != nil {
 		return err
 	}
-	if err := o.addSummaryLine(r); err != nil {
+	if err := o.appendToSummaryFile(r); err != nil {
 		return err
 	}
 	return r.checkGuarantees()

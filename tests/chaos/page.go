@@ -111,8 +111,8 @@ func formatTable(all []runResult) string {
 	return b.String()
 }
 
-// addSummaryLine adds a line to the table that make exhaustive shows at its end.
-func (o options) addSummaryLine(r runResult) error {
+// appendToSummaryFile adds a line to the table that make exhaustive shows at its end.
+func (o options) appendToSummaryFile(r runResult) error {
 	path := os.Getenv("CLAIMONCE_SUMMARY_TABLE")
 	if path == "" {
 		return nil
@@ -154,7 +154,7 @@ func (o options) writeResultsPage(all []runResult) error {
 		return err
 	}
 	//nolint:gosec // for everybody to read
-	return errors.Join(os.WriteFile(list, []byte(formatHistories(all)), 0o644), os.WriteFile(o.page, b.Bytes(), 0o644))
+	return errors.Join(os.WriteFile(list, []byte(formatUnknownHistories(all)), 0o644), os.WriteFile(o.page, b.Bytes(), 0o644))
 }
 
 // Repeat returns the arguments that repeat a run, including its seed.

@@ -29,7 +29,7 @@ func newWorkerReports() *workerReports {
 	return &workerReports{deliveries: map[string]int{}, unknown: map[string]unknownOutcomeHistory{}}
 }
 
-// parseLine parses a line that a worker wrote with [reportDelivery] or [reportTransition].
+// parseLine parses a line that a worker wrote with [printDeliveryEvent] or [printTransitionEvent].
 func (r *workerReports) parseLine(line string) {
 	word, rest, _ := strings.Cut(line, " ")
 	id, what, _ := strings.Cut(rest, " ")
@@ -79,8 +79,8 @@ func formatResolutions(all []runResult) []resultRow {
 	return lines
 }
 
-// formatHistories lists each unknown outcome under its history.
-func formatHistories(all []runResult) string {
+// formatUnknownHistories lists each unknown outcome under its history.
+func formatUnknownHistories(all []runResult) string {
 	keys := map[string][]string{}
 	for _, r := range all {
 		for l := range strings.Lines(r.Histories) {
@@ -109,7 +109,7 @@ func formatHistories(all []runResult) string {
 	return b.String()
 }
 
-// describeTransitionReport turns a report from [reportTransition] or the operator into prose.
+// describeTransitionReport turns a report from [printTransitionEvent] or the operator into prose.
 func describeTransitionReport(report string) string {
 	return strings.NewReplacer(
 		"unknown by claim", "lease expired, as another delivery found",

@@ -42,17 +42,17 @@ func newRoutes(provider *fakebank.Client, kind fakebank.KeyBehavior, allCalls bo
 	var routes []consumer.Route
 	for _, name := range routeNames() {
 		p := routeHandler{route: name, provider: provider}
-		handler := consumer.JSON(p.holdAndPay)
+		handler := consumer.JSON(p.runHoldAndPaySteps)
 		if allCalls || name == routePayout {
-			handler = consumer.Call(p.payAsCall)
+			handler = consumer.Call(p.payInSingleStep)
 		}
 		routes = append(routes, consumer.Route{Operation: name, Handler: handler, Recovery: p.recovery(kind)})
 	}
 	return routes
 }
 
-// misrouteCharges is the fault of -misrouted: the route of refunds also takes the charges.
-func misrouteCharges(routes []consumer.Route) []consumer.Route {
+// injectMisroutingBug is the fault of -misrouted: the route of refunds also takes the charges.
+func injectMisroutingBug(routes []consumer.Route) []consumer.Route {
 	routes = slices.DeleteFunc(routes, func(r consumer.Route) bool { return r.Operation == routeCharge })
 	refunds := slices.IndexFunc(routes, func(r consumer.Route) bool { return r.Operation == routeRefund })
 	routes[refunds].Types = []string{routeRefund, routeCharge}
@@ -80,7 +80,7 @@ type routeHandler struct {
 	provider *fakebank.Client
 }
 
-func (h routeHandler) holdAndPay(ctx context.Context, op *dedupe.Operation, r paymentRequest) (string, error) {
+func (h routeHandler) runHoldAndPaySteps(ctx context.Context, op *dedupe.Operation, r paymentRequest) (string, error) {
 	if r.Hold != "" {
 		if _, err := h.runPaymentStep(ctx, op, stepHold, r.Hold, r); err != nil {
 			return "", err
@@ -101,8 +101,8 @@ func (h routeHandler) runPaymentStep(
 	return id, err
 }
 
-// payAsCall is holdAndPay as a consumer.Call, for requests without a hold.
-func (h routeHandler) payAsCall(ctx context.Context, key string, r paymentRequest) (string, error) {
+// payInSingleStep is runHoldAndPaySteps as a consumer.Call, for requests without a hold.
+func (h routeHandler) payInSingleStep(ctx context.Context, key string, r paymentRequest) (string, error) {
 	id, err := h.pay(ctx, key, r.Reference, r)
 	if err == nil {
 		sleep(time.Duration(r.After) * time.Millisecond)

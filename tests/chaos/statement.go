@@ -161,7 +161,7 @@ func (c statementChecker) injectedBugs() []injectedDiscrepancy {
 		{"wrong-decline", admin.Unexpected, c.injectWrongDecline},
 		{"lost-record", admin.Duplicate, c.injectLostRecord},
 		// This one waits for a lease, so the swallowed error is no longer at the period's boundary.
-		{"wrong-not-found", admin.Duplicate, c.injectWrongNotFound},
+		{"wrong-not-found", admin.Duplicate, c.injectFalseNegativeLookup},
 	}
 }
 
@@ -232,7 +232,7 @@ func (c statementChecker) injectLostRecord(ctx context.Context, key dedupe.Key) 
 	return c.deliverRefund(ctx, key, c.pay)
 }
 
-func (c statementChecker) injectWrongNotFound(ctx context.Context, key dedupe.Key) error {
+func (c statementChecker) injectFalseNegativeLookup(ctx context.Context, key dedupe.Key) error {
 	if err := c.payAndFail(ctx, key, errors.New("no response")); err != nil {
 		return err
 	}

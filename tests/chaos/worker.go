@@ -89,7 +89,7 @@ func runWorker(ctx context.Context, source string) error {
 		}
 	}
 	if os.Getenv(envMisrouted) != "" {
-		cfg.Routes = misrouteCharges(cfg.Routes)
+		cfg.Routes = injectMisroutingBug(cfg.Routes)
 	}
 	w, err := consumer.New(cfg)
 	if err != nil {
@@ -143,11 +143,11 @@ func dialViaKafkaProxy(address string) []kgo.Opt {
 
 func workerConfig(log *slog.Logger) consumer.Config {
 	return consumer.Config{
-		DrainTimeout: 3 * time.Second, Workers: 16, Logger: log, Observe: reportDelivery,
-		Dedupe: dedupetest.WithTuning(dedupe.Config{
+		DrainTimeout: 3 * time.Second, Workers: 16, Logger: log, Observe: printDeliveryEvent,
+		Dedupe: dedupetest.WithEngineTimeouts(dedupe.Config{
 			Lease: lease, MaxClockSkew: maxClockSkew,
-			MaxAttempts: 50, Observe: reportTransition, // more attempts than kills that one operation is likely to meet
-		}, engine.Tuning{
+			MaxAttempts: 50, Observe: printTransitionEvent, // more attempts than kills that one operation is likely to meet
+		}, engine.Timeouts{
 			RenewInterval: 1500 * time.Millisecond, LeaseSafetyMargin: time.Second,
 			PendingBackoff: time.Second, MaxPendingBackoff: 5 * time.Second,
 			AttentionPollInterval: 8 * time.Second, LookupBackoff: time.Second, MaxLookupBackoff: 30 * time.Second,
@@ -167,7 +167,7 @@ const (
 	prefixResolved = "resolved" // the operation's route and key, the event and the state that it led to
 )
 
-func reportDelivery(_ context.Context, e consumer.Event) {
+func printDeliveryEvent(_ context.Context, e consumer.Event) {
 	what := cmp.Or(e.Reason, e.Disposition.String())
 	switch {
 	case e.Ran:
@@ -178,7 +178,7 @@ func reportDelivery(_ context.Context, e consumer.Event) {
 	fmt.Fprintf(os.Stdout, "%s %s\n", prefixDelivery, what)
 }
 
-func reportTransition(_ context.Context, o dedupe.Transition) {
+func printTransitionEvent(_ context.Context, o dedupe.Transition) {
 	switch {
 	case o.Err != nil || o.From == o.To:
 	case o.To == store.StateUnknown:

@@ -199,7 +199,7 @@ func dies(h *harness) {
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
 	eng := dedupetest.EngineOf(dedupetest.NewClient(h.t, h.store, h.recovery,
 		dedupe.Config{ReconcileGroup: sourceName}))
-	req, err := eng.NewRequest(key, []byte(`{"amount":1}`))
+	req, err := eng.NewClaimRequest(key, []byte(`{"amount":1}`))
 	if err == nil {
 		_, err = eng.Claim(h.t.Context(), req)
 	}

@@ -80,7 +80,7 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 				told := &resolutions{by: map[string]int{}}
 				h.Config.Workers = 3 * c.n
 				h.Config.Reconciler.Observe = told.observe
-				tuned := dedupetest.Tuning(&h.Config.Dedupe)
+				tuned := dedupetest.EngineTimeoutsOf(&h.Config.Dedupe)
 				tuned.AttentionPollInterval, tuned.MaxLookupBackoff = 30*time.Second, 5*time.Minute
 				// By the list both reconcilers know of a record before it is due; both read it before either has
 				// it, and one asks for a while.

@@ -99,7 +99,7 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 				}
 
 				h.Config.Recovery = b.lookup(maxLatency)
-				dedupetest.Tuning(&h.Config.Dedupe).AttentionPollInterval = 0 // The default.
+				dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).AttentionPollInterval = 0 // The default.
 				w = h.StartWorker()
 				// The workers together read the list once a minute.
 				elapse(90 * time.Second)
@@ -294,7 +294,7 @@ func TestCloudRandomFaults(t *testing.T) {
 				h.Handle = w.Handle
 				h.Config.Workers = 4
 				h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = 5*time.Second, 1000
-				dedupetest.Tuning(&h.Config.Dedupe).StopTimeout = workertest.LongStopTimeout
+				dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).StopTimeout = workertest.LongStopTimeout
 				for i := range keys * 3 {
 					h.cloud.keyed(fmt.Sprint("k", i%keys), `{"amount":1}`)
 				}

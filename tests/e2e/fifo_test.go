@@ -386,7 +386,7 @@ func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
 	h.Handle = o.handle
 	h.Config.Workers = 4
 	h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = 5*time.Second, 1000
-	dedupetest.Tuning(&h.Config.Dedupe).StopTimeout = workertest.LongStopTimeout
+	dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).StopTimeout = workertest.LongStopTimeout
 	want, poison := sendOrdered(h)
 	workers := []*worker{h.StartWorker(), h.StartWorker(), h.StartWorker()}
 	elapse(time.Second)

@@ -61,7 +61,7 @@ type harness struct {
 func newHarness(t *testing.T) *harness {
 	t.Helper()
 	h := &harness{Harness: workertest.NewHarness(t)}
-	dedupetest.Tuning(&h.Config.Dedupe).ScanSegments = 2 // The table is small.
+	dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = 2 // The table is small.
 	dedupetest.SlowDownReconciler(&h.Config.Dedupe)
 	h.Open = func() (queue.Source, store.Store) {
 		if h.cloud == nil {

@@ -235,7 +235,7 @@ func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 func (h *harness) claimed(id string) *dedupe.Operation {
 	h.T.Helper()
 	client := h.NewConsumer().Dedupe()
-	req, err := dedupetest.EngineOf(client).NewRequest(keyOf(id), []byte(`{"amount":1}`))
+	req, err := dedupetest.EngineOf(client).NewClaimRequest(keyOf(id), []byte(`{"amount":1}`))
 	if err != nil {
 		h.T.Fatal(err)
 	}

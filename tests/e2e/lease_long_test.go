@@ -130,7 +130,7 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				s := &stalled{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
 				h.Config.Recovery = s.recovery()
-				h.Config.Reconciler.ScanInterval, dedupetest.Tuning(&h.Config.Dedupe).ScanSegments = time.Minute, 1
+				h.Config.Reconciler.ScanInterval, dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = time.Minute, 1
 				h.Handle = s.handle(h)
 				id := h.cloud.keyed("k", `{"amount":1}`)
 				first, plug := h.startPlugged()
@@ -192,7 +192,7 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 					h.Config.Recovery = recovery
 				}
 				h.cloud.access.VisibilityTimeout = 2 * time.Minute // longer than the pauses too
-				dedupetest.Tuning(&h.Config.Dedupe).AttentionPollInterval = 15 * time.Second
+				dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).AttentionPollInterval = 15 * time.Second
 				h.Config.Reconciler.ScanInterval = 15 * time.Second
 				h.Config.Reconciler.Observe = func(_ context.Context, e reconcile.Event) {
 					if e.Kind != reconcile.KindError { // what is cut off may say so

@@ -25,7 +25,7 @@ func TestAWorkerSumsUpEachMinute(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		var log page
 		h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		h.Config.Backoff, dedupetest.Tuning(&h.Config.Dedupe).PendingBackoff = time.Hour, time.Hour
+		h.Config.Backoff, dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).PendingBackoff = time.Hour, time.Hour
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			return "done", map[string]error{"lost": dedupe.Unknown(errPlain), "fails": errPlain}[op.Key().ID]
 		}

@@ -94,7 +94,7 @@ func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
 func die(t *testing.T, h *harness, id string) {
 	t.Helper()
 	client := h.NewConsumer().Dedupe()
-	req, err := dedupetest.EngineOf(client).NewRequest(dedupe.Key{Operation: h.Operation, ID: id},
+	req, err := dedupetest.EngineOf(client).NewClaimRequest(dedupe.Key{Operation: h.Operation, ID: id},
 		[]byte(`{"amount":1}`))
 	if err != nil {
 		t.Fatal(err)

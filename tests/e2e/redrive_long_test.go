@@ -68,7 +68,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		elapse(5 * time.Second)
 		h.cloud.wantState(keyOf("finished"), store.StateCompleted)
 		_, err := triage.ApplyOverride(t.Context(), w.Dedupe(), workertest.LoadRecord(t, w.Dedupe(), keyOf("declined")),
-			rules.Override{
+			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 			})
 		if err != nil {

@@ -126,7 +126,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 
 		client := w.Dedupe()
 		if _, err := triage.ApplyOverride(t.Context(), client, workertest.LoadRecord(t, client, keyOf("declined")),
-			rules.Override{
+			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 			}); err != nil {
 			t.Fatal(err)

@@ -117,7 +117,7 @@ func (h *harness) resolve(ctx context.Context, t *testing.T, rec store.Record) {
 	if len(paid) > 0 {
 		resolution.StepTookEffect, resolution.ProviderID = true, paid[0].ID
 	}
-	if _, err := engine.Of(h.dedupe).ApplyEvent(ctx, rec, resolution); err != nil {
+	if _, err := engine.FromClient(h.dedupe).ApplyEvent(ctx, rec, resolution); err != nil {
 		t.Fatalf("the operator's resolution: %v", err)
 	}
 	h.resolutions++

@@ -63,7 +63,7 @@ func (p place) config(endpoint string) aws.Config {
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &endpoint,
 		// The SDK's own loses responses now and then, and what it then receives or sends again would be counted.
-		HTTPClient: awsclient.WrapHTTP(nil),
+		HTTPClient: awsclient.NewBufferingHTTPClient(nil),
 	}
 }
 

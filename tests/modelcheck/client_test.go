@@ -131,7 +131,7 @@ func (l *life) deliver() {
 	defer cancel()
 	p := &process{life: l, name: "worker " + strconv.Itoa(l.workers), end: cancel}
 	client := l.newClient(p)
-	req, err := dedupetest.EngineOf(client).NewRequest(key, []byte(`{"amount":1}`))
+	req, err := dedupetest.EngineOf(client).NewClaimRequest(key, []byte(`{"amount":1}`))
 	if err != nil {
 		panic(err)
 	}
@@ -241,7 +241,7 @@ func (l *life) reconcile() {
 	resolution := rules.Resolve{
 		To: store.StateRetryable, Reason: "looked", StepTookEffect: l.effects[stepRecord.Name] > 0,
 	}
-	if resolution.StepTookEffect && rules.IsSingleCall(&c.Record) {
+	if resolution.StepTookEffect && rules.IsSingleStepOperation(&c.Record) {
 		resolution = rules.Resolve{To: store.StateCompleted, Result: &store.Result{Status: 200}}
 	}
 	_, _ = c.Resolve(ctx, resolution) // a conflict is a resolution that came too late

@@ -33,7 +33,7 @@ func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, step
 	}
 	for ; int(at) < len(nodes) && last < 0; at++ {
 		s := nodes[at].state
-		m.emitAllMoves(&s)
+		m.emitSuccessorStates(&s)
 	}
 	if last < 0 {
 		return "", 0
@@ -60,7 +60,7 @@ func (m *model) describePath(way []worldState, p Invariant) string {
 				next, did = unsorted, d
 			}
 		}
-		m.emitAllMoves(&s)
+		m.emitSuccessorStates(&s)
 		if did.actor >= 0 && names[did.actor] == 0 { // the first to act is worker 1
 			named++
 			names[did.actor] = named
@@ -93,7 +93,7 @@ func (m *model) describeMove(d move, names [3]int, before, after *worldState) st
 		text += fmt.Sprintf("%s → %s", d.verb, d.result)
 	}
 	if d.clock != right {
-		text += fmt.Sprintf(" (its clock is fast by %v)", d.clock.ahead())
+		text += fmt.Sprintf(" (its clock is fast by %v)", d.clock.duration())
 	}
 	if before.record != after.record && d.actor != theTime {
 		text += "  [" + m.recordOf(after).String() + "]"

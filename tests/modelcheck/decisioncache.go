@@ -27,7 +27,7 @@ type decisionCache struct {
 	shapes          []abstractRecord
 	decisions       [][progresses][]ruleDecision
 	shapesAfterJump [][spans]uint16
-	strandings      []strandedStatus
+	strandings      []cachedStuckVerdict
 }
 
 // A ruleDecision is what an event does to a shape.
@@ -62,7 +62,9 @@ const (
 	skews
 )
 
-func (s clockSkew) ahead() time.Duration { return [skews]time.Duration{0, maxClockSkew, 4 * tick}[s] }
+func (s clockSkew) duration() time.Duration {
+	return [skews]time.Duration{0, maxClockSkew, 4 * tick}[s]
+}
 
 func newDecisionCache(step ApplyFunc, r rules.Rules, claim rules.Claim) *decisionCache {
 	claim.Owner = mine
@@ -135,7 +137,7 @@ func (dc *decisionCache) decideUncached(id uint16, o eventWithCaller) ruleDecisi
 		owner = mine
 	}
 	rec := dc.shapes[id].toStoreRecord(owner)
-	d := dc.apply(dc.rules, rec, o.event, fixedNow().Add(o.clock.ahead()))
+	d := dc.apply(dc.rules, rec, o.event, fixedNow().Add(o.clock.duration()))
 	a := ruleDecision{known: true, write: d.Write, outcome: d.Outcome, next: id, broken: dc.violations(rec, o, d)}
 	if !d.Write {
 		return a
@@ -174,9 +176,9 @@ func (dc *decisionCache) recordAfterTimeJump(id uint16, s timeJump) uint16 {
 	return dc.shapesAfterJump[id][s]
 }
 
-// canLookup reports whether a reconciler with clock s may ask the provider about the record.
-func (dc *decisionCache) canLookup(id uint16, s clockSkew) bool {
-	return !fixedNow().Add(s.ahead()).Before(dc.shapes[id].toStoreRecord(theirs).NextLookupAt(lookupDelay))
+// mayLookUpAtProvider reports whether a reconciler with clock s may ask the provider about the record.
+func (dc *decisionCache) mayLookUpAtProvider(id uint16, s clockSkew) bool {
+	return !fixedNow().Add(s.duration()).Before(dc.shapes[id].toStoreRecord(theirs).NextLookupAt(lookupDelay))
 }
 
 // An eventKind is one variant of an event.
@@ -251,14 +253,14 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 	// Under SameKey, only an operator resolves. The model's reconciler does so too, with the same truthful resolutions.
 	keyed := dc.rules.DownstreamKeyTTL > 0
 	ends := p.stepOutcomes()
-	release := func(cause rules.ReleaseCause) rules.Release {
-		return rules.Release{Owner: mine, Cause: cause, StepOutcomes: ends}
+	release := func(cause rules.ReleaseCause) rules.ReleaseClaim {
+		return rules.ReleaseClaim{Owner: mine, Cause: cause, StepOutcomes: ends}
 	}
-	final := func(cause rules.ReleaseCause) rules.Release {
-		return rules.Release{Owner: mine, Cause: cause, StepOutcomes: ends, GivesUp: true}
+	final := func(cause rules.ReleaseCause) rules.ReleaseClaim {
+		return rules.ReleaseClaim{Owner: mine, Cause: cause, StepOutcomes: ends, GivesUp: true}
 	}
-	withdrawn := func(expected string) rules.Release {
-		return rules.Release{Owner: mine, Cause: rules.CauseWithdrawn, Claim: &c, ExpectedRevision: expected}
+	withdrawn := func(expected string) rules.ReleaseClaim {
+		return rules.ReleaseClaim{Owner: mine, Cause: rules.CauseWithdrawn, Claim: &c, ExpectedRevision: expected}
 	}
 	resolve := func(to store.State, voided bool) rules.Resolve {
 		return rules.Resolve{Token: theirs, To: to, Voided: voided}
@@ -272,7 +274,7 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 		return e
 	}
 	return [verbs]rules.Event{
-		claim: c, renew: rules.Renew{Owner: mine, StepOutcomes: ends},
+		claim: c, renew: rules.RenewLease{Owner: mine, StepOutcomes: ends},
 		startStep: rules.StartStep{
 			Owner: mine, Step: p.step.String(), StepOutcomes: ends, EndedSteps: stepNames()[:p.step],
 		},
@@ -282,7 +284,7 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 		resolveHappened:  happened(resolve(store.StateRetryable, false)),
 		operatorHappened: happened(operator(store.StateRetryable)),
 		plainError:       release(rules.CausePlainError),
-		drained:          rules.Release{Owner: mine, Cause: rules.CausePlainError, Draining: true, StepOutcomes: ends},
+		drained:          rules.ReleaseClaim{Owner: mine, Cause: rules.CausePlainError, Draining: true, StepOutcomes: ends},
 		notCommitted:     release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
 		lastPlainError: final(rules.CausePlainError), lastNotCommitted: final(rules.CauseNotCommitted),
 		lastDecline: rules.FailPermanently{Owner: mine, StepOutcomes: ends, GivesUp: true},
@@ -299,6 +301,6 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 		resolveFailed:    resolve(store.StateFailed, true), voidRetryable: resolve(store.StateRetryable, true),
 		operatorCompleted: operator(store.StateCompleted), operatorRetryable: operator(store.StateRetryable),
 		operatorTerminated: operator(store.StateTerminated), operatorFailed: operator(store.StateFailed),
-		overrideAllowRetry: rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: nobody},
+		overrideAllowRetry: rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: nobody},
 	}
 }

@@ -20,7 +20,7 @@ func Compare(seed uint64, steps int) string {
 	c := rules.Claim{Mode: mode, HandlerKind: handlers[r.IntN(len(handlers))]}
 	c.Transactional = mode == store.Rerun && r.IntN(2) == 0
 	c.IsJob = c.HandlerKind == store.HandlerPlain && r.IntN(2) == 0
-	b := newDecisionCache(RealApply, newRules(1+r.IntN(3), r.IntN(2) == 0), c)
+	b := newDecisionCache(ApplyProductionRules, newRules(1+r.IntN(3), r.IntN(2) == 0), c)
 	whole, id := store.Record{Key: operationKey()}, uint16(absent)
 	owned := true // by somebody who may still report
 	for n := range steps {
@@ -45,9 +45,9 @@ func Compare(seed uint64, steps int) string {
 			}
 			owns := owned && r.IntN(2) == 0
 			p := anyProgress(r)
-			d := b.rules.Apply(new(asOwnedBy(whole, owns)), b.buildRuleEvent(v, p), fixedNow().Add(s.ahead()))
+			d := b.rules.Apply(new(asOwnedBy(whole, owns)), b.buildRuleEvent(v, p), fixedNow().Add(s.duration()))
 			a := b.decideWithStepProgress(p, id, v, owns, s)
-			did = fmt.Sprintf("%v (owner: %v, %v ahead)", v, owns, s.ahead())
+			did = fmt.Sprintf("%v (owner: %v, %v ahead)", v, owns, s.duration())
 			if a.outcome != d.Outcome || a.write != d.Write {
 				return fmt.Sprintf("step %d, %s on %v: the shape says %v, the record %v",
 					n, did, before, a.outcome, d.Outcome)
@@ -117,7 +117,7 @@ func (r abstractRecord) seen() abstractRecord {
 
 // Situations counts the states that a search explores, whatever faults and deliveries they have left.
 func Situations(w Scenario, skip bool) int {
-	m := newModel(w, RealApply)
+	m := newModel(w, ApplyProductionRules)
 	seen, situations := newVisitedStateSet(), newVisitedStateSet()
 	pending := []worldState{m.initialState()}
 	m.emit = func(_ move, s worldState) {
@@ -132,7 +132,7 @@ func Situations(w Scenario, skip bool) int {
 	for len(pending) > 0 {
 		s := pending[0]
 		pending = pending[1:]
-		m.emitAllMoves(&s)
+		m.emitSuccessorStates(&s)
 	}
 	return situations.n
 }

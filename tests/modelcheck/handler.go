@@ -115,7 +115,7 @@ func (m *model) returnFromHandler(s *worldState, i int, v eventKind, end stepOut
 	if !m.isJob() {
 		n.workers[i].end = end
 	}
-	m.makeNextCall(&n, i, v, does)
+	m.makeNextStoreCall(&n, i, v, does)
 }
 
 // isJob reports whether the handler has its effect without a step.

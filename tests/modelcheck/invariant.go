@@ -90,14 +90,14 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 	add(v == complete && d.Outcome != outcome.Lost && d.Next.State != store.StateCompleted, AckedIsTerminal)
 	must := d.Outcome == outcome.Exhausted || d.Next.State == store.StateUnknown
 	add(d.Write && must && (d.Next.Attention.Reasons == 0 || d.Next.Attention.At.IsZero()), NoneStranded)
-	add(d.Write && !dc.fenceRises(rec, o, counts), FenceRises)
+	add(d.Write && !dc.fencingTokenIncreases(rec, o, counts), FenceRises)
 	if counts && s != farOff {
-		p |= dc.stepViolations(rec, o, d) | terminalViolations(rec, v, d)
+		p |= dc.stepViolations(rec, o, d) | terminalStateViolations(rec, v, d)
 	}
 	if v == claim && counts && s != farOff {
 		c, _ := o.event.(rules.Claim)
 		c.Fingerprint = other
-		reuse := dc.apply(dc.rules, rec, c, fixedNow().Add(s.ahead()))
+		reuse := dc.apply(dc.rules, rec, c, fixedNow().Add(s.duration()))
 		add(reuse.Write || reuse.Outcome != outcome.KeyReuse, OneRequest)
 	}
 	return p
@@ -106,7 +106,7 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 // stepViolations checks what a single decision does with completed steps.
 func (dc *decisionCache) stepViolations(rec store.Record, o eventWithCaller, d rules.Decision) (p Invariant) {
 	next := abstractRecordOf(*d.Next)
-	if d.Write && next.state == store.StateFailed && rec.State != next.state && next.isPartial() {
+	if d.Write && next.state == store.StateFailed && rec.State != next.state && next.isPartlyCompleted() {
 		p |= NoFalseNothing
 	}
 	reports := o.isOwner && o.verb >= fail && o.verb <= markUnknown && next.state != store.StateCompleted
@@ -121,8 +121,8 @@ func (dc *decisionCache) stepViolations(rec store.Record, o eventWithCaller, d r
 	return p
 }
 
-// terminalViolations checks that a single decision leaves an end final.
-func terminalViolations(rec store.Record, v eventKind, d rules.Decision) (p Invariant) {
+// terminalStateViolations checks that a single decision leaves an end final.
+func terminalStateViolations(rec store.Record, v eventKind, d rules.Decision) (p Invariant) {
 	next := d.Next
 	if rec.State == store.StateCompleted && next.State != rec.State {
 		p |= CompletedStays
@@ -151,9 +151,9 @@ func isUnresolvedOrRetryable(s store.State) bool {
 	return s == store.StateInProgress || s == store.StateUnknown || s == store.StateRetryable
 }
 
-// fenceRises tries the fences that the record can have. Shapes omit the fence, so it also checks that nothing else
+// fencingTokenIncreases tries the fences that the record can have. Shapes omit the fence, so it also checks that nothing else
 // depends on it.
-func (dc *decisionCache) fenceRises(rec store.Record, o eventWithCaller, counts bool) bool {
+func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCaller, counts bool) bool {
 	v, s := o.verb, o.clock
 	latest := fixedNow()
 	if !counts {
@@ -163,10 +163,10 @@ func (dc *decisionCache) fenceRises(rec store.Record, o eventWithCaller, counts 
 	if rec.State == store.StateAbsent || s == farOff || rec.Partial() && v != claim {
 		return true
 	}
-	plain := abstractRecordOf(*dc.apply(dc.rules, rec, o.event, fixedNow().Add(s.ahead())).Next)
+	plain := abstractRecordOf(*dc.apply(dc.rules, rec, o.event, fixedNow().Add(s.duration())).Next)
 	for _, before := range []time.Duration{day, tick, 0, -maxClockSkew, -maxClockSkew - time.Millisecond} {
 		rec.Lease.Fence = latest.Add(-before).UnixMilli()
-		d := dc.apply(dc.rules, rec, o.event, fixedNow().Add(s.ahead()))
+		d := dc.apply(dc.rules, rec, o.event, fixedNow().Add(s.duration()))
 		claimed := v == claim && d.Next.State == store.StateInProgress
 		fence := d.Next.Lease.Fence
 		if fence < rec.Lease.Fence || claimed && fence == rec.Lease.Fence || abstractRecordOf(*d.Next) != plain {
@@ -188,7 +188,7 @@ func (m *model) violations(s *worldState) (p Invariant) {
 	if undone || m.Payout && x.state == store.StateCompleted && m.hasLiveRecord(s) && !m.lastEffectHappened(s) {
 		p |= PayoutIsConsistent
 	}
-	if m.cache.isStrandedCached(s.record) {
+	if m.cache.isStuckUnnoticedCached(s.record) {
 		p |= NoneStranded
 	}
 	trusting := uint8(0)
@@ -232,21 +232,21 @@ func (m *model) stepViolations(s *worldState, step stepID) (p Invariant) {
 	return p
 }
 
-// A strandedStatus caches the result of isStranded.
-type strandedStatus uint8
+// A cachedStuckVerdict caches the result of isStuckUnnoticed.
+type cachedStuckVerdict uint8
 
 const (
-	unexamined strandedStatus = iota
+	unexamined cachedStuckVerdict = iota
 	visible
 	unseen
 )
 
-// isStrandedCached reports whether a record without a message stays unseen. After two days the scan must list it, and a
+// isStuckUnnoticedCached reports whether a record without a message stays unseen. After two days the scan must list it, and a
 // operator must be able to resolve it.
-func (dc *decisionCache) isStrandedCached(id uint16) bool {
+func (dc *decisionCache) isStuckUnnoticedCached(id uint16) bool {
 	if dc.strandings[id] == unexamined {
 		found := visible
-		if dc.isStranded(id) { // This may add shapes, and so move the slice.
+		if dc.isStuckUnnoticed(id) { // This may add shapes, and so move the slice.
 			found = unseen
 		}
 		dc.strandings[id] = found
@@ -254,7 +254,7 @@ func (dc *decisionCache) isStrandedCached(id uint16) bool {
 	return dc.strandings[id] == unseen
 }
 
-func (dc *decisionCache) isStranded(id uint16) bool {
+func (dc *decisionCache) isStuckUnnoticed(id uint16) bool {
 	s := dc.shapes[id]
 	expires := s.expires < relativeTime(window) // nothing that could run it is left
 	if s.state == store.StateAbsent || s.isTerminal() || expires && s.canExpire() {

@@ -49,9 +49,9 @@ func (r row) verdict() string {
 
 func (r row) check(t *testing.T, w modelcheck.Scenario) int {
 	t.Helper()
-	found := modelcheck.Search(w, modelcheck.RealApply, r.breaks)
+	found := modelcheck.Search(w, modelcheck.ApplyProductionRules, r.breaks)
 	if extra := found.AllViolations() &^ (r.breaks | r.beside); extra != 0 {
-		story, _ := modelcheck.Counterexample(w, modelcheck.RealApply, extra)
+		story, _ := modelcheck.Counterexample(w, modelcheck.ApplyProductionRules, extra)
 		t.Errorf("broken: %v\n%s", extra, story)
 	}
 	if missing := r.breaks &^ found.AllViolations(); missing != 0 {

@@ -23,7 +23,7 @@ func completedMutants() []mutant {
 		{
 			name: "allow-retry reopens a completed operation", breaks: modelcheck.CompletedStays,
 			payout: &faults{OperatorActions: 1},
-			before: mistakes[rules.Override](store.StateCompleted, store.StateFailed),
+			before: mistakes[rules.OperatorOverride](store.StateCompleted, store.StateFailed),
 		},
 		{
 			name: "terminate takes any completion for an import", breaks: modelcheck.CompletedStays,
@@ -34,7 +34,7 @@ func completedMutants() []mutant {
 			name: "allow-retry drops the fingerprint", breaks: modelcheck.NothingErased,
 			payout: &faults{Errors: 1, OperatorActions: 1},
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
-				if is[rules.Override](ev) && d.Write {
+				if is[rules.OperatorOverride](ev) && d.Write {
 					d.Next.Fingerprint = ""
 				}
 			},
@@ -43,7 +43,7 @@ func completedMutants() []mutant {
 			name: "the retry of terminated work drops its completed steps", breaks: modelcheck.NothingErased,
 			payout: &faults{Errors: 1, OperatorActions: 2},
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
-				if is[rules.Override](ev) && rec.State == store.StateTerminated {
+				if is[rules.OperatorOverride](ev) && rec.State == store.StateTerminated {
 					dropSteps(d, store.StepCompleted)
 				}
 			},
@@ -63,7 +63,7 @@ func terminatedMutants() []mutant {
 		{
 			name: "a late step reopens terminated work", breaks: modelcheck.TerminatedStays,
 			payout: &faults{OperatorActions: 1, Pause: modelcheck.AnyPause},
-			before: mistakes[rules.Release](terminated, store.StateFailed),
+			before: mistakes[rules.ReleaseClaim](terminated, store.StateFailed),
 		},
 		{
 			name: "a late doubt reopens terminated work", breaks: modelcheck.TerminatedStays,

@@ -133,7 +133,7 @@ func partialMutants() []mutant {
 			name: "an operator's allow-retry drops completed steps", breaks: modelcheck.EffectAtMostOnce,
 			payout: &faults{Errors: 1, OperatorActions: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
-				if is[rules.Override](*ev) {
+				if is[rules.OperatorOverride](*ev) {
 					rec.Steps = without(rec.Steps, store.StepCompleted)
 				}
 			},
@@ -161,7 +161,7 @@ func partialMutants() []mutant {
 }
 
 func givesUp(ev event) bool {
-	release, ok := ev.(rules.Release)
+	release, ok := ev.(rules.ReleaseClaim)
 	return ok && release.GivesUp
 }
 

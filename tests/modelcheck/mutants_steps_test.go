@@ -48,7 +48,7 @@ func completedStepMutants() []mutant {
 			name: "a step that finished late is not stored", breaks: modelcheck.OwnerReportCounts,
 			payout: &faults{Reconciliations: 1, Pause: modelcheck.AnyPause},
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
-				if is[rules.Release](ev) && rec.State == store.StateRetryable {
+				if is[rules.ReleaseClaim](ev) && rec.State == store.StateRetryable {
 					*d = rules.Decision{Next: &rec, Outcome: outcome.Lost}
 				}
 			},
@@ -158,11 +158,11 @@ func dropSteps(d *rules.Decision, state store.StepState) {
 // endsOf returns the ends of the events that save a rejection first.
 func endsOf(ev event) []store.Step {
 	switch e := ev.(type) {
-	case rules.Renew:
+	case rules.RenewLease:
 		return e.StepOutcomes
 	case rules.StartStep:
 		return e.StepOutcomes
-	case rules.Release:
+	case rules.ReleaseClaim:
 		return e.StepOutcomes
 	default:
 		return nil

@@ -73,7 +73,7 @@ func TestMutantsAreCaught(t *testing.T) {
 			}
 			t.Logf("%s\n%s", m.name, story)
 			w.Steps = steps + 2
-			if both := modelcheck.Search(w, modelcheck.RealApply, m.breaks).AllViolations() & m.breaks; both != 0 {
+			if both := modelcheck.Search(w, modelcheck.ApplyProductionRules, m.breaks).AllViolations() & m.breaks; both != 0 {
 				t.Errorf("the real Apply breaks it too: %v", both)
 			}
 		})
@@ -111,7 +111,7 @@ func callMutants() []mutant {
 				d.Next.Steps[0].Epoch = unconfirmed
 			case is[rules.StartStep](ev):
 				d.Next.Steps[0].Epoch = 0
-			case is[rules.Renew](ev) && d.Next.Steps[0].Epoch == unconfirmed:
+			case is[rules.RenewLease](ev) && d.Next.Steps[0].Epoch == unconfirmed:
 				d.Next.Steps = nil
 			}
 		},
@@ -242,7 +242,7 @@ func ownerMutants() []mutant {
 			name: "a plain error releases what was started", breaks: modelcheck.EffectAtMostOnce,
 			mode: store.RerunUnlessStarted, providerKind: modelcheck.IgnoresKeys,
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
-				if r, ok := (*ev).(rules.Release); ok {
+				if r, ok := (*ev).(rules.ReleaseClaim); ok {
 					r.StepOutcomes, rec.Steps = nil, nil
 					*ev = r
 				}

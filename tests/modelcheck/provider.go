@@ -16,8 +16,10 @@ const perEpoch = 4
 
 func (k downstreamKeyID) bitMask() uint8 { return 1 << k }
 
-// olderKeys returns the set of the keys of earlier generations.
-func (k downstreamKeyID) olderKeys() uint8 { return k.bitMask() - (k - k%perEpoch).bitMask() }
+// olderGenerationsMask returns the set of the keys of earlier generations.
+func (k downstreamKeyID) olderGenerationsMask() uint8 {
+	return k.bitMask() - (k - k%perEpoch).bitMask()
+}
 
 // executeUnlessVoid is false if the key is void.
 func (s *providerStepState) executeUnlessVoid(kind ProviderKind, key downstreamKeyID) bool {
@@ -43,7 +45,7 @@ func (m *model) callProvider(s *worldState, i int) {
 	}
 	m.continueAfterStep(&done, i, stepCompleted, "has its effect")
 	if s.faultsUsed.errors < m.Errors && s.bank[w.step].knownKeys&w.key.bitMask() == 0 {
-		m.tryProviderErrors(*s, i)
+		m.exploreProviderErrors(*s, i)
 	}
 	if s.faultsUsed.requests == m.BadRequests {
 		return
@@ -65,8 +67,8 @@ func (m *model) callProvider(s *worldState, i int) {
 	}
 }
 
-// tryProviderErrors tries each way in which the provider can reject a request.
-func (m *model) tryProviderErrors(s worldState, i int) {
+// exploreProviderErrors tries each way in which the provider can reject a request.
+func (m *model) exploreProviderErrors(s worldState, i int) {
 	w := &s.workers[i]
 	s.faultsUsed.errors++
 	if w.mayDecline {

@@ -168,7 +168,7 @@ func (r abstractRecord) normalized() abstractRecord {
 
 // canExpire reports whether the record may be forgotten after its window.
 func (r *abstractRecord) canExpire() bool {
-	return r.isTerminal() || r.state == store.StateRetryable && r.attentionReason == 0 && !r.isPartial() &&
+	return r.isTerminal() || r.state == store.StateRetryable && r.attentionReason == 0 && !r.isPartlyCompleted() &&
 		!r.toStoreRecord(theirs).InDoubt()
 }
 
@@ -237,7 +237,7 @@ func (ms *abstractSteps) interruptedStep() (step stepID, ok bool) {
 	return reserve, false
 }
 
-func (ms *abstractSteps) isPartial() bool {
+func (ms *abstractSteps) isPartlyCompleted() bool {
 	return slices.ContainsFunc(ms[:], abstractStep.isCompleted)
 }
 

@@ -12,9 +12,9 @@ func (m *model) reconcilerMoves(s *worldState, j int) {
 	}
 	switch a.stage {
 	case free:
-		m.tryBeginReconcile(s, j)
+		m.exploreBeginReconcile(s, j)
 	case taken:
-		m.tryLookup(s, j)
+		m.exploreProviderLookup(s, j)
 	case lookedUp:
 		if !a.current {
 			return // the record changed since it was taken: the resolution is void
@@ -43,7 +43,7 @@ func (m *model) possibleResolutions(a *reconcilerState) []eventKind {
 	return []eventKind{resolveRetryable}
 }
 
-func (m *model) tryBeginReconcile(s *worldState, j int) {
+func (m *model) exploreBeginReconcile(s *worldState, j int) {
 	if s.faultsUsed.reconciliations == m.Reconciliations || m.Reconcilers == 1 && s.reconcilers[1-j].stage != free {
 		return
 	}
@@ -69,17 +69,17 @@ func (m *model) tryBeginReconcile(s *worldState, j int) {
 	}
 }
 
-func (m *model) tryLookup(s *worldState, j int) {
+func (m *model) exploreProviderLookup(s *worldState, j int) {
 	a := &s.reconcilers[j]
 	for _, c := range m.possibleSkews(s) {
-		if a.current && !m.cache.canLookup(s.record, c) {
+		if a.current && !m.cache.mayLookUpAtProvider(s.record, c) {
 			continue
 		}
 		n := *s
 		n.faultsUsed.clocks += boolToInt(c == farOff)
 		does := "asks the provider"
 		if m.Provider == VoidsKeys {
-			n.bank[a.step].voidedKeys |= a.voidKeyLimit.olderKeys()
+			n.bank[a.step].voidedKeys |= a.voidKeyLimit.olderGenerationsMask()
 			does = "voids the older keys at the provider"
 		}
 		b := &n.reconcilers[j]
@@ -102,22 +102,22 @@ func (m *model) operatorMoves(s *worldState) {
 	}
 	x := m.recordOf(s)
 	if x.state == store.StateCompleted { // The rules alone must stop an operator who is wrong.
-		m.tryOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed, overrideAllowRetry)
+		m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed, overrideAllowRetry)
 		return
 	}
-	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.DoubtNone && !x.isPartial() {
-		m.tryOperatorActions(s, operatorTerminated) // The operator relies on the record, and does not ask the provider.
+	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.DoubtNone && !x.isPartlyCompleted() {
+		m.exploreOperatorActions(s, operatorTerminated) // The operator relies on the record, and does not ask the provider.
 	}
 	unrecorded := m.hasUnrecordedEffect(s, reserve) || m.hasUnrecordedEffect(s, transfer) ||
 		m.hasUnrecordedEffect(s, releaseHold)
-	if m.cache.canLookup(s.record, right) && (x.state != store.StateRetryable || !s.hasCallInFlight()) {
+	if m.cache.mayLookUpAtProvider(s.record, right) && (x.state != store.StateRetryable || !s.hasCallInFlight()) {
 		if m.lastEffectHappened(s) {
-			m.tryOperatorActions(s, operatorCompleted)
+			m.exploreOperatorActions(s, operatorCompleted)
 		} else if !unrecorded {
-			m.tryOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed)
+			m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed)
 		}
 		if step, ok := x.interruptedStep(); ok && m.Payout && m.hasUnrecordedEffect(s, step) {
-			m.tryOperatorActions(s, operatorHappened)
+			m.exploreOperatorActions(s, operatorHappened)
 		}
 	}
 	if !s.isIdle() { // An override beside a running worker is at the operator's own risk.
@@ -132,10 +132,10 @@ func (m *model) operatorMoves(s *worldState) {
 			again.bank[step].effects = 0 // The operator wants it to run again. A completed step must not.
 		}
 	}
-	m.tryOperatorActions(&again, overrideAllowRetry)
+	m.exploreOperatorActions(&again, overrideAllowRetry)
 }
 
-func (m *model) tryOperatorActions(s *worldState, verbs ...eventKind) {
+func (m *model) exploreOperatorActions(s *worldState, verbs ...eventKind) {
 	for _, v := range verbs {
 		n := *s
 		decided := m.applyDecision(&n, v, noWorker, right)

@@ -101,8 +101,8 @@ const (
 	theStore      = -6
 )
 
-// emitAllMoves generates all successors of a state.
-func (m *model) emitAllMoves(s *worldState) {
+// emitSuccessorStates generates all successors of a state.
+func (m *model) emitSuccessorStates(s *worldState) {
 	for i := range s.workers {
 		if i > 0 && s.workers[i] == s.workers[i-1] {
 			continue // An equal worker has made the same moves.
@@ -110,7 +110,7 @@ func (m *model) emitAllMoves(s *worldState) {
 		m.workerMoves(s, i)
 		m.deliverLateCalls(s, i)
 	}
-	m.tryTimeJumps(s)
+	m.exploreTimeJumps(s)
 	for i := range s.reconcilers {
 		if i > 0 && s.reconcilers[i] == s.reconcilers[i-1] {
 			continue
@@ -175,8 +175,8 @@ type SearchResult struct {
 	Broken map[Invariant]int // the fewest moves that break each invariant
 }
 
-// RealApply is the function that is checked.
-func RealApply(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+// ApplyProductionRules is the function that is checked.
+func ApplyProductionRules(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 	return r.Apply(&rec, ev, now)
 }
 
@@ -200,7 +200,7 @@ func Search(w Scenario, step ApplyFunc, until Invariant) SearchResult {
 	}
 	for ; len(level) > 0 && (w.Steps == 0 || r.Depth < w.Steps); r.Depth++ {
 		for i := range level {
-			m.emitAllMoves(&level[i])
+			m.emitSuccessorStates(&level[i])
 			if until != 0 && r.AllViolations()&until == until {
 				return r
 			}

@@ -80,15 +80,15 @@ func (r relativeTime) roundCoarsely(near, ahead, past relativeTime) relativeTime
 	return past
 }
 
-// tryTimeJumps tries each span that may pass, and the deletion of an expired record.
-func (m *model) tryTimeJumps(s *worldState) {
-	if m.mayTick(s) {
+// exploreTimeJumps tries each span that may pass, and the deletion of an expired record.
+func (m *model) exploreTimeJumps(s *worldState) {
+	if m.canAdvanceClock(s) {
 		n := *s
 		// After the window, old messages are rejected, so any message is a new operation.
 		n.windowJustEnded = false
 		if s.windowJustEnded && m.recordOf(s).canExpire() {
 			n.bank = providerModel{}
-			if m.recordOf(s).isPartial() { // A new operation must not inherit the old one's steps.
+			if m.recordOf(s).isPartlyCompleted() { // A new operation must not inherit the old one's steps.
 				n.deleteRecord()
 			}
 		}
@@ -144,8 +144,8 @@ func (m *model) advanceTime(s *worldState, p timeJump, ticks uint8) {
 	}
 }
 
-// mayTick reports whether a tick can pass without making anybody later than the scenario allows.
-func (m *model) mayTick(s *worldState) bool {
+// canAdvanceClock reports whether a tick can pass without making anybody later than the scenario allows.
+func (m *model) canAdvanceClock(s *worldState) bool {
 	latest := [...]uint8{PauseWithinLease: trusted - 1, ShortPause: trusted}
 	return m.Pause == AnyPause || !slices.ContainsFunc(s.workers[:], func(w workerState) bool {
 		return w.stage == acting && w.confirmedWriteAge >= latest[m.Pause] || w.late && w.lateRequestAge > 0

@@ -22,7 +22,7 @@ func (m *model) workerMoves(s *worldState, i int) {
 		m.movesBeforeStep(s, i)
 	case acting:
 		if m.Provider == Transaction {
-			m.makeNextCall(s, i, complete, "has prepared its write")
+			m.makeNextStoreCall(s, i, complete, "has prepared its write")
 			break
 		}
 		m.callProvider(s, i)
@@ -33,11 +33,11 @@ func (m *model) workerMoves(s *worldState, i int) {
 		n.workers[i].endDelivery()
 		m.emit(move{actor: int8(i), description: "dies"}, n) //nolint:gosec // one of three
 	}
-	m.tryRenewLease(s, i)
+	m.exploreLeaseRenewal(s, i)
 }
 
-// setNextCall sets the worker's next store call. The lease is checked only after a claim or a StartStep.
-func (w *workerState) setNextCall(v eventKind) {
+// setNextStoreCall sets the worker's next store call. The lease is checked only after a claim or a StartStep.
+func (w *workerState) setNextStoreCall(v eventKind) {
 	if w.stepStarted && v != startStep {
 		w.end = notStarted // The handler has returned before its step.
 	}
@@ -60,19 +60,19 @@ func (w *workerState) needsValidLease() bool {
 
 // callStoreNow makes a call at once. Delaying it would reach no new state.
 func (m *model) callStoreNow(s *worldState, i int, v eventKind) {
-	s.workers[i].setNextCall(v)
+	s.workers[i].setNextStoreCall(v)
 	m.callStore(s, i)
 }
 
-// makeNextCall makes the next call of worker i.
-func (m *model) makeNextCall(s *worldState, i int, v eventKind, does string) {
+// makeNextStoreCall makes the next call of worker i.
+func (m *model) makeNextStoreCall(s *worldState, i int, v eventKind, does string) {
 	n := *s
-	n.workers[i].setNextCall(v)
+	n.workers[i].setNextStoreCall(v)
 	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // one of three
 }
 
-// tryRenewLease renews the lease until the outcome is written. A failed renewal is the same as none.
-func (m *model) tryRenewLease(s *worldState, i int) {
+// exploreLeaseRenewal renews the lease until the outcome is written. A failed renewal is the same as none.
+func (m *model) exploreLeaseRenewal(s *worldState, i int) {
 	w := &s.workers[i]
 	old := m.recordOf(s).lockedUntil < relativeTime(lease)
 	if !w.isOwner || !old || w.stage == calling && (w.needsValidLease() || w.pendingEvent == neverStarted) {
@@ -130,10 +130,10 @@ func (m *model) startHandler(s *worldState, i int) {
 	v, step := m.skipStoredSteps(m.recordOf(s))
 	switch {
 	case w.confirmedWriteAge >= trusted:
-		w.setNextCall(neverStarted)
+		w.setNextStoreCall(neverStarted)
 		return
 	case v != startStep:
-		w.setNextCall(v)
+		w.setNextStoreCall(v)
 		return
 	case m.isJob() && m.Provider != Transaction:
 		w.stage = acting
@@ -257,7 +257,7 @@ func (m *model) handleStoreResponse(s *worldState, i int, a ruleDecision, c cloc
 	case w.pendingEvent == claim && a.outcome == outcome.Claimed:
 		m.startHandler(s, i)
 	case w.pendingEvent == claim && a.outcome == outcome.Pending && w.isOwner:
-		w.setNextCall(neverStarted) // a reconciler found it abandoned before it knew that it had won
+		w.setNextStoreCall(neverStarted) // a reconciler found it abandoned before it knew that it had won
 	default:
 		w.endDelivery()
 	}
@@ -274,7 +274,7 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 	}
 	// After a late response, another worker may assume that nothing was started.
 	if !applied || w.confirmedWriteAge >= trusted {
-		w.setNextCall(plainError)
+		w.setNextStoreCall(plainError)
 		w.end = notStarted
 		return
 	}

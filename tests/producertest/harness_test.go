@@ -65,7 +65,7 @@ func (db database) want(t *testing.T, b *broker, rows, messages int) {
 
 func newRelay(t *testing.T, client *dedupe.Client, every time.Duration) *outbox.Relay {
 	t.Helper()
-	tuned := dedupetest.EngineOf(client).WithTuning(engine.Tuning{RelayInterval: every}.WithDefaults(time.Minute))
+	tuned := dedupetest.EngineOf(client).WithTimeouts(engine.Timeouts{RelayInterval: every}.WithDefaults(time.Minute))
 	r, err := outbox.NewRelay(engine.WrapOpaque[dedupe.Client](tuned), key.Operation)
 	wantErr(t, err, nil)
 	return r
@@ -113,7 +113,7 @@ func producesOnce(t *testing.T, db database) {
 	wantErr(t, db.produce(client, stopped, large, true), dedupe.ErrFailed)
 	db.want(t, b, 1, 1)
 	_, err = dedupetest.EngineOf(client).ApplyEvent(t.Context(), dedupetest.LoadRecord(t.Context(), client, stopped),
-		rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: "operator"})
+		rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: "operator"})
 	wantErr(t, err, nil)
 	wantErr(t, db.produce(client, stopped, large, true), nil)
 	db.want(t, b, 2, 2)

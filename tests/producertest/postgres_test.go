@@ -117,7 +117,7 @@ func TestHandlerCommitsRowResponseAndMessageAtOnce(t *testing.T) {
 	address, b := pgtest.NewSchemaURL(t), &broker{}
 	db := onPostgres(t, address)
 	client := db.client(t, b.send)
-	req, err := dedupetest.EngineOf(client).NewHTTPRequest(key, "POST", "/payouts", payout.Body)
+	req, err := dedupetest.EngineOf(client).NewHTTPClaimRequest(key, "POST", "/payouts", payout.Body)
 	wantErr(t, err, nil)
 	claimed, err := dedupetest.EngineOf(client).Claim(t.Context(), req)
 	wantErr(t, err, nil)

@@ -185,9 +185,9 @@ func (s *simulation) settings(p *process, source queue.Source, records store.Sto
 	return consumer.Config{
 		Operation: operationName, Source: source, Store: records, Handler: s.handler(p),
 		Recovery: p.recovery(), Workers: 4, Observe: s.observe(p),
-		Dedupe: dedupetest.WithTuning(dedupe.Config{
+		Dedupe: dedupetest.WithEngineTimeouts(dedupe.Config{
 			MaxAttempts: s.maxAttempts, Transactional: s.row.kind == "", Sender: outbox.SendFunc(s.reply(p)),
-		}, engine.Tuning{AttentionPollInterval: 20 * time.Minute, ScanSegments: 2}),
+		}, engine.Timeouts{AttentionPollInterval: 20 * time.Minute, ScanSegments: 2}),
 		Advanced: consumer.Advanced{PendingTimeout: 30 * time.Minute},
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 )
 
-// unknownCredentials returns well-formed credentials that belong to no account.
-func unknownCredentials() aws.CredentialsProvider {
+// bogusCredentials returns well-formed credentials that belong to no account.
+func bogusCredentials() aws.CredentialsProvider {
 	return credentials.NewStaticCredentialsProvider("AKIAVERIFYAWSVERIFYA", "none", "")
 }
 
@@ -21,7 +21,7 @@ func checkDynamoBadCredentials(ctx context.Context, w *awsEnv) error {
 	if !w.aws {
 		return errAcceptsAnyCredentials
 	}
-	client := dynamodb.New(w.dynamo.Options(), func(o *dynamodb.Options) { o.Credentials = unknownCredentials() })
+	client := dynamodb.New(w.dynamo.Options(), func(o *dynamodb.Options) { o.Credentials = bogusCredentials() })
 	_, err := client.GetItem(ctx, &dynamodb.GetItemInput{
 		TableName: &w.table.name, Key: dynamoItem{"id": stringAttr("~check")},
 	})
@@ -38,7 +38,7 @@ func checkSQSBadCredentials(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
-	client := sqs.New(w.sqs.Options(), func(o *sqs.Options) { o.Credentials = unknownCredentials() })
+	client := sqs.New(w.sqs.Options(), func(o *sqs.Options) { o.Credentials = bogusCredentials() })
 	_, err = client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &q.url})
 	return wantErrorCode("a call with unknown credentials", err,
 		"InvalidClientTokenId", "UnrecognizedClientException",

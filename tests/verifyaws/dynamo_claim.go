@@ -44,7 +44,7 @@ func checkOneClaimWins(ctx context.Context, w *awsEnv) error {
 			return other
 		}
 		if won != 1 {
-			return contradictionf("%d of %d racing claims won", won, writers)
+			return factDisprovedf("%d of %d racing claims won", won, writers)
 		}
 	}
 	return nil
@@ -64,7 +64,7 @@ func checkFailedConditionWritesNothing(ctx context.Context, w *awsEnv) error {
 	}
 	it, err := w.getItem(ctx, id)
 	if err == nil && attrValue(it, "revision") != "first" {
-		return contradictionf("the rejected write left revision %q", attrValue(it, "revision"))
+		return factDisprovedf("the rejected write left revision %q", attrValue(it, "revision"))
 	}
 	return err
 }
@@ -88,7 +88,7 @@ func checkFailedConditionReturnsItem(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got, want := slices.Sorted(maps.Keys(it)), slices.Sorted(maps.Keys(stored)); !slices.Equal(got, want) {
-		return contradictionf("the rejection brought the attributes %v, not %v", got, want)
+		return factDisprovedf("the rejection brought the attributes %v, not %v", got, want)
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func checkFailedConditionOnMissingItem(ctx context.Context, w *awsEnv) error {
 		w.putItemIf(ctx, dynamoItem{"id": stringAttr(w.uniqueName())}, "revision = :r",
 			dynamoItem{":r": stringAttr("r")}))
 	if err == nil && len(it) > 0 {
-		return contradictionf("the rejection brought the item %v", it)
+		return factDisprovedf("the rejection brought the item %v", it)
 	}
 	return err
 }
@@ -117,7 +117,7 @@ func checkConsistentRead(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 		if got := attrValue(it, "n"); got != want {
-			return contradictionf("a consistent read after write %s gave %q", want, got)
+			return factDisprovedf("a consistent read after write %s gave %q", want, got)
 		}
 	}
 	return nil
@@ -127,7 +127,7 @@ func checkConsistentRead(ctx context.Context, w *awsEnv) error {
 func checkGetMissingItem(ctx context.Context, w *awsEnv) error {
 	it, err := w.getItem(ctx, w.uniqueName())
 	if err == nil && len(it) > 0 {
-		return contradictionf("a read of an absent id gave %v", it)
+		return factDisprovedf("a read of an absent id gave %v", it)
 	}
 	return err
 }
@@ -158,7 +158,7 @@ func checkNumericOrder(ctx context.Context, w *awsEnv) error {
 	}
 	if err := w.putItemIf(ctx, it, "expires_at <= :t", dynamoItem{":t": numberAttr("10")}); err != nil {
 		_, e := wantConditionFailed("", err)
-		return errors.Join(e, contradictionf("9 <= 10 was false"))
+		return errors.Join(e, factDisprovedf("9 <= 10 was false"))
 	}
 	_, err := wantConditionFailed("a write on the condition 9 <= 8",
 		w.putItemIf(ctx, it, "expires_at <= :t", dynamoItem{":t": numberAttr("8")}))
@@ -203,7 +203,7 @@ func checkClaimCondition(ctx context.Context, w *awsEnv) error {
 		switch {
 		case c.wins && err != nil:
 			_, e := wantConditionFailed("", err)
-			return errors.Join(e, contradictionf("a claim of %s was rejected", c.what))
+			return errors.Join(e, factDisprovedf("a claim of %s was rejected", c.what))
 		case !c.wins:
 			if _, err := wantConditionFailed("a claim of "+c.what, err); err != nil {
 				return err
@@ -226,15 +226,15 @@ func checkPutReplaces(ctx context.Context, w *awsEnv) error {
 	}
 	it, err := w.getItem(ctx, id)
 	if err == nil && len(it) != 2 {
-		return contradictionf("the item has %v", slices.Sorted(maps.Keys(it)))
+		return factDisprovedf("the item has %v", slices.Sorted(maps.Keys(it)))
 	}
 	return err
 }
 
-// checkRetrySeesOwnWrite: the SDK's retry after a lost response is rejected,
+// checkSDKRetrySeesOwnWrite: the SDK's retry after a lost response is rejected,
 // and the rejection shows the write's own revision.
-func checkRetrySeesOwnWrite(ctx context.Context, w *awsEnv) error {
-	client := w.withHTTPClient(func(base aws.HTTPClient) aws.HTTPClient { return &responseDropper{base: base} })
+func checkSDKRetrySeesOwnWrite(ctx context.Context, w *awsEnv) error {
+	client := w.dynamoWithHTTPClient(func(base aws.HTTPClient) aws.HTTPClient { return &responseDropper{base: base} })
 	id := w.uniqueName()
 	_, err := client.PutItem(ctx, &dynamodb.PutItemInput{
 		TableName: &w.table.name, Item: dynamoItem{"id": stringAttr(id), "revision": stringAttr("own")},
@@ -246,7 +246,7 @@ func checkRetrySeesOwnWrite(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := attrValue(it, "revision"); got != "own" {
-		return contradictionf("the repeat was rejected by the revision %q, not by its own", got)
+		return factDisprovedf("the repeat was rejected by the revision %q, not by its own", got)
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func checkRetrySeesOwnWrite(ctx context.Context, w *awsEnv) error {
 // checkDateHeader: responses and rejections have a Date of this moment, and no Age.
 func checkDateHeader(ctx context.Context, w *awsEnv) error {
 	rec := &headerRecorder{}
-	client := w.withHTTPClient(func(base aws.HTTPClient) aws.HTTPClient { rec.base = base; return rec })
+	client := w.dynamoWithHTTPClient(func(base aws.HTTPClient) aws.HTTPClient { rec.base = base; return rec })
 	in := &dynamodb.PutItemInput{
 		TableName: &w.table.name, Item: dynamoItem{"id": stringAttr(w.uniqueName())},
 		ConditionExpression: aws.String(absentCondition),
@@ -263,15 +263,15 @@ func checkDateHeader(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if _, err := client.PutItem(ctx, in); err == nil {
-		return contradictionf("a second claim was accepted")
+		return factDisprovedf("a second claim was accepted")
 	}
 	headers := rec.headers()
 	if len(headers) < 2 {
 		return fmt.Errorf("%d responses instead of 2", len(headers))
 	}
 	for i, h := range headers {
-		if err := wantCurrentDate(h); err != nil {
-			return contradictionf("response %d %v", i+1, err)
+		if err := wantCurrentDateHeader(h); err != nil {
+			return factDisprovedf("response %d %v", i+1, err)
 		}
 	}
 	return nil
@@ -295,7 +295,7 @@ func checkConditionalDelete(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if err := deleteIf("new"); errorCode(err) == "ConditionalCheckFailedException" {
-		return contradictionf("the rejected delete changed or removed the item")
+		return factDisprovedf("the rejected delete changed or removed the item")
 	} else if err != nil {
 		return err
 	}
@@ -318,7 +318,7 @@ func checkBatchWrite(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 		if len(it) == 0 {
-			return contradictionf("item %d of the batch was neither written nor returned as unprocessed", i)
+			return factDisprovedf("item %d of the batch was neither written nor returned as unprocessed", i)
 		}
 	}
 	return wantErrorCode("a batch of 26", w.writeBatch(ctx, puts), "ValidationException")

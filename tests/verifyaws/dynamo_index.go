@@ -58,7 +58,7 @@ func (e *awsEnv) wantIndexed(ctx context.Context, shard string, want ...string) 
 		got = append(got, attrValue(it, "id"))
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		return contradictionf("the index has %v, not %v", got, want)
+		return factDisprovedf("the index has %v, not %v", got, want)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func checkKeysOnlyIndex(ctx context.Context, w *awsEnv) error {
 	}
 	for _, it := range items {
 		if len(it) != 3 || attrValue(it, attrShard) != shard || attrValue(it, attrAt) == "" {
-			return contradictionf("the index brought %v", it)
+			return factDisprovedf("the index brought %v", it)
 		}
 	}
 	return nil
@@ -154,7 +154,7 @@ func (e *awsEnv) queryInPagesOfTwo(ctx context.Context, shard, from string) (ids
 			return nil, err
 		}
 		if len(out.Items) > 2 {
-			return nil, contradictionf("a page with the limit 2 has %d items", len(out.Items))
+			return nil, factDisprovedf("a page with the limit 2 has %d items", len(out.Items))
 		}
 		for _, it := range out.Items {
 			ids = append(ids, attrValue(it, "id"))
@@ -165,7 +165,7 @@ func (e *awsEnv) queryInPagesOfTwo(ctx context.Context, shard, from string) (ids
 		}
 		in.ExclusiveStartKey = dynamoItem{"id": last["id"], attrShard: stringAttr(shard), attrAt: last[attrAt]}
 	}
-	return nil, contradictionf("the query had not ended after %d pages", maxPages)
+	return nil, factDisprovedf("the query had not ended after %d pages", maxPages)
 }
 
 // putTaggedItems writes n items with a new tag, by which a scan tells them from the items of other checks.
@@ -205,11 +205,11 @@ func (e *awsEnv) scanAllPages(ctx context.Context, in *dynamodb.ScanInput) (ids 
 		}
 		pages++
 		if in.Limit != nil && out.ScannedCount > *in.Limit {
-			return nil, 0, contradictionf("a page with the limit %d read %d items", *in.Limit, out.ScannedCount)
+			return nil, 0, factDisprovedf("a page with the limit %d read %d items", *in.Limit, out.ScannedCount)
 		}
 		for _, it := range out.Items {
 			if len(it) != 1 {
-				return nil, 0, contradictionf("a scan for ids returned %d attributes", len(it))
+				return nil, 0, factDisprovedf("a scan for ids returned %d attributes", len(it))
 			}
 			ids = append(ids, attrValue(it, "id"))
 		}
@@ -218,13 +218,13 @@ func (e *awsEnv) scanAllPages(ctx context.Context, in *dynamodb.ScanInput) (ids 
 		}
 		in.ExclusiveStartKey = dynamoItem{"id": out.LastEvaluatedKey["id"]}
 	}
-	return nil, 0, contradictionf("the scan had not ended after %d pages", maxPages)
+	return nil, 0, factDisprovedf("the scan had not ended after %d pages", maxPages)
 }
 
 // wantSameElements compares two lists in any order.
 func wantSameElements(what string, got, want []string) error {
 	if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
-		return contradictionf("%s returned %v, not %v", what, got, want)
+		return factDisprovedf("%s returned %v, not %v", what, got, want)
 	}
 	return nil
 }
@@ -265,7 +265,7 @@ func checkScanPageLimit(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if pages == 1 {
-		return contradictionf("one page read 1.5 MB")
+		return factDisprovedf("one page read 1.5 MB")
 	}
 	return wantSameElements("the pages", got, want)
 }

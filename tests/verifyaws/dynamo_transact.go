@@ -27,7 +27,7 @@ func (e *awsEnv) transactWrite(ctx context.Context, token string, puts ...types.
 	return err
 }
 
-func claimPut(id string) types.Put {
+func conditionalPutForClaim(id string) types.Put {
 	return types.Put{
 		Item:                dynamoItem{"id": stringAttr(id), "revision": stringAttr("new")},
 		ConditionExpression: aws.String(absentCondition),
@@ -37,7 +37,7 @@ func claimPut(id string) types.Put {
 // cancellationReasons gives the reasons of a transaction that did not happen.
 func cancellationReasons(err error) ([]types.CancellationReason, error) {
 	if err == nil {
-		return nil, contradictionf("a transaction with a condition that is false was accepted")
+		return nil, factDisprovedf("a transaction with a condition that is false was accepted")
 	}
 	c, ok := errors.AsType[*types.TransactionCanceledException](err)
 	if !ok {
@@ -53,19 +53,19 @@ func checkTxReasonOrder(ctx context.Context, w *awsEnv) error {
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(taken), "revision": stringAttr("old")}); err != nil {
 		return err
 	}
-	reasons, err := cancellationReasons(w.transactWrite(ctx, "", claimPut(w.uniqueName()), claimPut(taken)))
+	reasons, err := cancellationReasons(w.transactWrite(ctx, "", conditionalPutForClaim(w.uniqueName()), conditionalPutForClaim(taken)))
 	if err != nil {
 		return err
 	}
 	if len(reasons) != 2 {
-		return contradictionf("%d reasons for 2 actions", len(reasons))
+		return factDisprovedf("%d reasons for 2 actions", len(reasons))
 	}
 	a, b := aws.ToString(reasons[0].Code), aws.ToString(reasons[1].Code)
 	if a != "None" || b != "ConditionalCheckFailed" {
-		return contradictionf("the reasons are %q and %q", a, b)
+		return factDisprovedf("the reasons are %q and %q", a, b)
 	}
 	if got := attrValue(reasons[1].Item, "revision"); got != "old" {
-		return contradictionf("the reason brought the item %v", reasons[1].Item)
+		return factDisprovedf("the reason brought the item %v", reasons[1].Item)
 	}
 	return nil
 }
@@ -76,12 +76,12 @@ func checkTxAtomic(ctx context.Context, w *awsEnv) error {
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(taken)}); err != nil {
 		return err
 	}
-	if _, err := cancellationReasons(w.transactWrite(ctx, "", claimPut(free), claimPut(taken))); err != nil {
+	if _, err := cancellationReasons(w.transactWrite(ctx, "", conditionalPutForClaim(free), conditionalPutForClaim(taken))); err != nil {
 		return err
 	}
 	it, err := w.getItem(ctx, free)
 	if err == nil && len(it) > 0 {
-		return contradictionf("one of the actions of a canceled transaction was written")
+		return factDisprovedf("one of the actions of a canceled transaction was written")
 	}
 	return err
 }
@@ -90,12 +90,12 @@ func checkTxAtomic(ctx context.Context, w *awsEnv) error {
 // succeeds again and is not applied again.
 func checkTxTokenIdempotent(ctx context.Context, w *awsEnv) error {
 	id, token := w.uniqueName(), (rand.Text() + rand.Text())[:36]
-	if err := w.transactWrite(ctx, token, claimPut(id)); err != nil {
+	if err := w.transactWrite(ctx, token, conditionalPutForClaim(id)); err != nil {
 		return err
 	}
-	if err := w.transactWrite(ctx, token, claimPut(id)); err != nil {
+	if err := w.transactWrite(ctx, token, conditionalPutForClaim(id)); err != nil {
 		if _, e := cancellationReasons(err); e == nil {
-			return contradictionf("the repeat was canceled by its own first try")
+			return factDisprovedf("the repeat was canceled by its own first try")
 		}
 		return err
 	}
@@ -105,18 +105,18 @@ func checkTxTokenIdempotent(ctx context.Context, w *awsEnv) error {
 // checkTxTokenMismatch: another transaction with the same token is rejected.
 func checkTxTokenMismatch(ctx context.Context, w *awsEnv) error {
 	token := rand.Text()
-	if err := w.transactWrite(ctx, token, claimPut(w.uniqueName())); err != nil {
+	if err := w.transactWrite(ctx, token, conditionalPutForClaim(w.uniqueName())); err != nil {
 		return err
 	}
 	return wantErrorCode("another transaction with the same token",
-		w.transactWrite(ctx, token, claimPut(w.uniqueName())), "IdempotentParameterMismatchException")
+		w.transactWrite(ctx, token, conditionalPutForClaim(w.uniqueName())), "IdempotentParameterMismatchException")
 }
 
 // checkTxOneActionPerItem: two actions on one item are rejected as a whole.
 func checkTxOneActionPerItem(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	return wantErrorCode("a transaction with two actions on one item",
-		w.transactWrite(ctx, "", claimPut(id), claimPut(id)), "ValidationException")
+		w.transactWrite(ctx, "", conditionalPutForClaim(id), conditionalPutForClaim(id)), "ValidationException")
 }
 
 // checkTxMaxActions: a transaction has up to 100 actions.
@@ -124,7 +124,7 @@ func checkTxMaxActions(ctx context.Context, w *awsEnv) error {
 	base := w.uniqueName()
 	var puts []types.Put
 	for i := range 101 {
-		puts = append(puts, claimPut(base+"/"+strconv.Itoa(i)))
+		puts = append(puts, conditionalPutForClaim(base+"/"+strconv.Itoa(i)))
 	}
 	if err := w.transactWrite(ctx, "", puts[:100]...); err != nil {
 		return fmt.Errorf("a transaction of 100 actions: %w", err)
@@ -141,7 +141,7 @@ func checkTxReasonPerAction(ctx context.Context, w *awsEnv) error {
 		if err := w.putItem(ctx, dynamoItem{"id": stringAttr(id), "revision": stringAttr("old")}); err != nil {
 			return err
 		}
-		puts = append(puts, claimPut(id))
+		puts = append(puts, conditionalPutForClaim(id))
 	}
 	reasons, err := cancellationReasons(w.transactWrite(ctx, "", puts...))
 	if err != nil {
@@ -149,7 +149,7 @@ func checkTxReasonPerAction(ctx context.Context, w *awsEnv) error {
 	}
 	for i, r := range reasons {
 		if aws.ToString(r.Code) != "ConditionalCheckFailed" || attrValue(r.Item, "revision") != "old" {
-			return contradictionf("of three false conditions, reason %d is %q with the item %v",
+			return factDisprovedf("of three false conditions, reason %d is %q with the item %v",
 				i, aws.ToString(r.Code), r.Item)
 		}
 	}
@@ -169,10 +169,10 @@ func checkTxWriteUnits(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 		if len(out.ConsumedCapacity) != 1 {
-			return contradictionf("the response does not say what was billed: %v", out.ConsumedCapacity)
+			return factDisprovedf("the response does not say what was billed: %v", out.ConsumedCapacity)
 		}
 		if got := aws.ToFloat64(out.ConsumedCapacity[0].CapacityUnits); got != want {
-			return contradictionf("a transaction that writes %d bytes was billed %g units, not %g", size, got, want)
+			return factDisprovedf("a transaction that writes %d bytes was billed %g units, not %g", size, got, want)
 		}
 	}
 	return nil
@@ -182,7 +182,7 @@ func checkTxWriteUnits(ctx context.Context, w *awsEnv) error {
 func checkTxItemTooLarge(ctx context.Context, w *awsEnv) error {
 	err := w.transactWrite(ctx, "", types.Put{Item: itemOfSize(w.uniqueName(), maxItemBytes+1)})
 	if err == nil {
-		return contradictionf("a transaction with an item of 409,601 bytes was accepted")
+		return factDisprovedf("a transaction with an item of 409,601 bytes was accepted")
 	}
 	said := err.Error()
 	if c, ok := errors.AsType[*types.TransactionCanceledException](err); ok {
@@ -195,7 +195,7 @@ func checkTxItemTooLarge(ctx context.Context, w *awsEnv) error {
 		return e
 	}
 	if !strings.Contains(said, "maximum allowed size") {
-		return contradictionf("the text of the rejection is %q: the store looks for \"maximum allowed size\"", said)
+		return factDisprovedf("the text of the rejection is %q: the store looks for \"maximum allowed size\"", said)
 	}
 	return nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// wantCurrentDate checks the Date header against this machine's clock. A larger skew would stop all takeovers.
-func wantCurrentDate(h http.Header) error {
+// wantCurrentDateHeader checks the Date header against this machine's clock. A larger skew would stop all takeovers.
+func wantCurrentDateHeader(h http.Header) error {
 	at, err := http.ParseTime(h.Get("Date"))
 	switch {
 	case err != nil:
@@ -38,7 +38,7 @@ func checkNumberRoundTrip(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 		if got := attrValue(it, "v"); got != want {
-			return contradictionf("%s came back as %s", want, got)
+			return factDisprovedf("%s came back as %s", want, got)
 		}
 	}
 	return nil
@@ -52,7 +52,7 @@ func checkStringRoundTrip(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := attrValue(it, "v"); got != odd {
-		return contradictionf("%q came back as %q", odd, got)
+		return factDisprovedf("%q came back as %q", odd, got)
 	}
 	all := make([]byte, 256)
 	for i := range all {
@@ -62,14 +62,14 @@ func checkStringRoundTrip(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got, _ := it["v"].(*types.AttributeValueMemberB); got == nil || !bytes.Equal(got.Value, all) {
-		return contradictionf("bytes of every value came back as %v", it["v"])
+		return factDisprovedf("bytes of every value came back as %v", it["v"])
 	}
 	id := w.uniqueName() + "/é😀\x01:é" // the last letter composed of two: another id than with one
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(id)}); err != nil {
 		return err
 	}
 	if it, err = w.getItem(ctx, id); err == nil && attrValue(it, "id") != id {
-		return contradictionf("the id %q came back as %q", id, attrValue(it, "id"))
+		return factDisprovedf("the id %q came back as %q", id, attrValue(it, "id"))
 	}
 	return err
 }
@@ -87,7 +87,7 @@ func checkEmptyValues(ctx context.Context, w *awsEnv) error {
 			return fmt.Errorf("empty %s: %w", name, err)
 		}
 		if it["v"] == nil {
-			return contradictionf("empty %s came back as absent", name)
+			return factDisprovedf("empty %s came back as absent", name)
 		}
 	}
 	return nil
@@ -116,7 +116,7 @@ func itemOfSize(id string, size int) dynamoItem {
 func checkMaxItemSize(ctx context.Context, w *awsEnv) error {
 	if err := w.putItem(ctx, itemOfSize(w.uniqueName(), maxItemBytes)); err != nil {
 		if errorCode(err) == "ValidationException" {
-			return contradictionf("an item of %d bytes was rejected: %v", maxItemBytes, err)
+			return factDisprovedf("an item of %d bytes was rejected: %v", maxItemBytes, err)
 		}
 		return err
 	}
@@ -130,7 +130,7 @@ func checkItemTooLarge(ctx context.Context, w *awsEnv) error {
 		return e
 	}
 	if !strings.Contains(err.Error(), "maximum allowed size") {
-		return contradictionf("the text of the rejection is %q: the store looks for \"maximum allowed size\"", err)
+		return factDisprovedf("the text of the rejection is %q: the store looks for \"maximum allowed size\"", err)
 	}
 	return nil
 }
@@ -146,14 +146,14 @@ func checkWriteUnits(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 		if got != c.want {
-			return contradictionf("a write of %d bytes was billed %g units, not %g", c.size, got, c.want)
+			return factDisprovedf("a write of %d bytes was billed %g units, not %g", c.size, got, c.want)
 		}
 	}
 	return nil
 }
 
-// checkNestedSizes: a list or map counts 3 bytes, and 1 for each element.
-func checkNestedSizes(ctx context.Context, w *awsEnv) error {
+// checkListAndMapSizeOverhead: a list or map counts 3 bytes, and 1 for each element.
+func checkListAndMapSizeOverhead(ctx context.Context, w *awsEnv) error {
 	const elements = 10
 	for _, kind := range []string{"list", "map"} {
 		for over, want := range []float64{1, 2} {
@@ -166,7 +166,7 @@ func checkNestedSizes(ctx context.Context, w *awsEnv) error {
 				return err
 			}
 			if got != want {
-				return contradictionf("an item with a %s, by the rules %d bytes, was billed %g units, not %g",
+				return factDisprovedf("an item with a %s, by the rules %d bytes, was billed %g units, not %g",
 					kind, writeUnitBytes+over, got, want)
 			}
 		}
@@ -195,7 +195,7 @@ func (e *awsEnv) consumedWriteUnits(ctx context.Context, it dynamoItem) (float64
 		return 0, err
 	}
 	if out.ConsumedCapacity == nil {
-		return 0, contradictionf("the response does not say what was billed")
+		return 0, factDisprovedf("the response does not say what was billed")
 	}
 	return aws.ToFloat64(out.ConsumedCapacity.CapacityUnits), nil
 }
@@ -205,7 +205,7 @@ func checkMaxKeySize(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName() + "é"
 	id += strings.Repeat("x", maxIDBytes-len(id))
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(id)}); errorCode(err) == "ValidationException" {
-		return contradictionf("an id of %d bytes was rejected: %v", maxIDBytes, err)
+		return factDisprovedf("an id of %d bytes was rejected: %v", maxIDBytes, err)
 	} else if err != nil {
 		return err
 	}

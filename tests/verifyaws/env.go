@@ -156,7 +156,7 @@ func errorCode(err error) string {
 // wantErrorCode checks that a call failed with one of the codes.
 func wantErrorCode(what string, err error, codes ...string) error {
 	if err == nil {
-		return contradictionf("%s was accepted, instead of %s", what, strings.Join(codes, " or "))
+		return factDisprovedf("%s was accepted, instead of %s", what, strings.Join(codes, " or "))
 	}
 	got := errorCode(err)
 	switch {
@@ -165,7 +165,7 @@ func wantErrorCode(what string, err error, codes ...string) error {
 	case got == "":
 		return err
 	}
-	return contradictionf("%s was rejected with %s, instead of %s", what, got, strings.Join(codes, " or "))
+	return factDisprovedf("%s was rejected with %s, instead of %s", what, got, strings.Join(codes, " or "))
 }
 
 // responseDropper drops the first response: the call is made, and the connection is gone before the response.
@@ -225,7 +225,7 @@ func (h *headerRecorder) headers() []http.Header {
 	return h.responseHeaders
 }
 
-// withHTTPClient returns the environment's DynamoDB client with another HTTP client around its own.
-func (e *awsEnv) withHTTPClient(wrap func(base aws.HTTPClient) aws.HTTPClient) *dynamodb.Client {
+// dynamoWithHTTPClient returns the environment's DynamoDB client with another HTTP client around its own.
+func (e *awsEnv) dynamoWithHTTPClient(wrap func(base aws.HTTPClient) aws.HTTPClient) *dynamodb.Client {
 	return dynamodb.New(e.dynamo.Options(), func(o *dynamodb.Options) { o.HTTPClient = wrap(o.HTTPClient) })
 }

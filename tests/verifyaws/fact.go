@@ -21,20 +21,20 @@ type awsFact struct {
 	table         bool   // the check uses the run's table
 }
 
-// A checkFunc returns nil if the fact holds, a [contradictionError] if it does not,
+// A checkFunc returns nil if the fact holds, a [factDisprovedError] if it does not,
 // and [skipError] if this server cannot show it.
 // Any other error means the check was inconclusive.
 type checkFunc func(context.Context, *awsEnv) error
 
-// A contradictionError is the evidence that a fact does not hold.
-type contradictionError struct{ text string }
+// A factDisprovedError is the evidence that a fact does not hold.
+type factDisprovedError struct{ text string }
 
 // Error implements error.
-func (c *contradictionError) Error() string { return c.text }
+func (e *factDisprovedError) Error() string { return e.text }
 
-// contradictionf says what was seen instead of the fact.
-func contradictionf(format string, args ...any) error {
-	return &contradictionError{fmt.Sprintf(format, args...)}
+// factDisprovedf says what was seen instead of the fact.
+func factDisprovedf(format string, args ...any) error {
+	return &factDisprovedError{fmt.Sprintf(format, args...)}
 }
 
 // skipError is the reason why a check does not apply to this server.
@@ -84,7 +84,7 @@ func (k verdictKind) String() string {
 func verdictFor(f awsFact, err error, reason string, listed bool) factVerdict {
 	v := factVerdict{fact: f}
 	_, skip := errors.AsType[*skipError](err)
-	_, isContradiction := errors.AsType[*contradictionError](err)
+	_, isContradiction := errors.AsType[*factDisprovedError](err)
 	switch {
 	case skip:
 		v.kind = unchecked
@@ -119,7 +119,7 @@ const (
 // checkAllFacts returns the verdicts in the order of the facts. SQS checks mostly wait, so they run in parallel. Table
 // checks run one by one: some servers undo a canceled transaction by restoring all tables,
 // which loses concurrent writes.
-func checkAllFacts(ctx context.Context, w *awsEnv, p checkPlan) []factVerdict {
+func checkAllFacts(ctx context.Context, w *awsEnv, p factsToCheck) []factVerdict {
 	var running sync.WaitGroup
 	running.Go(func() { w.table.create(ctx, w) }) // what it may create must be known before the clean-up
 	verdicts := make([]factVerdict, len(p.facts))

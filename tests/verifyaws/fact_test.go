@@ -20,14 +20,14 @@ func TestJudge(t *testing.T) {
 		fine   bool
 	}{
 		{"holds", nil, false, holds, "", true},
-		{"contradicted", contradictionf("two won"), false, fails, "two won", false},
+		{"contradicted", factDisprovedf("two won"), false, fails, "two won", false},
 		{"an error", errors.New("no route"), false, broken, "no route", false},
-		{"known", contradictionf("two won"), true, known, "two won", true},
+		{"known", factDisprovedf("two won"), true, known, "two won", true},
 		{"known, by an error", errors.New("no such call"), true, known, "no such call", true},
 		{"holds although listed", nil, true, unexpected, "take it off", false},
 		{"skipped", &skipError{"not here"}, false, unchecked, "not here", true},
 		{"skipped and listed", &skipError{"not here"}, true, unchecked, "not here", true},
-		{"contradicted among others", errors.Join(errors.New("x"), contradictionf("y")), false, fails, "y", false},
+		{"contradicted among others", errors.Join(errors.New("x"), factDisprovedf("y")), false, fails, "y", false},
 	} {
 		v := verdictFor(awsFact{id: "A1"}, c.err, "its reason", c.listed)
 		if v.kind != c.want || !strings.Contains(v.evidence, c.says) {
@@ -44,7 +44,7 @@ func TestJudge(t *testing.T) {
 
 func TestRaceThatIsListedMayHold(t *testing.T) {
 	t.Parallel()
-	for err, want := range map[error]verdictKind{nil: holds, contradictionf("two won"): known} {
+	for err, want := range map[error]verdictKind{nil: holds, factDisprovedf("two won"): known} {
 		if v := verdictFor(awsFact{id: "A1"}, err, "sometimes two claims win", true); v.kind != want {
 			t.Errorf("after %v: got %v, want %v", err, v.kind, want)
 		}

@@ -19,7 +19,7 @@ func dynamoFacts() []awsFact {
 		{id: "A8", name: "numeric-order", check: checkNumericOrder},
 		{id: "A9", name: "claim-condition", check: checkClaimCondition},
 		{id: "A10", name: "put-replaces", check: checkPutReplaces},
-		{id: "A11", name: "repeat-meets-itself", check: checkRetrySeesOwnWrite},
+		{id: "A11", name: "repeat-meets-itself", check: checkSDKRetrySeesOwnWrite},
 		{id: "A12", name: "date-header", check: checkDateHeader},
 		{id: "A13", name: "exact-numbers", check: checkNumberRoundTrip},
 		{id: "A14", name: "exact-texts", check: checkStringRoundTrip},
@@ -27,7 +27,7 @@ func dynamoFacts() []awsFact {
 		{id: "A16", name: "item-of-400k", check: checkMaxItemSize},
 		{id: "A17", name: "item-too-large", check: checkItemTooLarge},
 		{id: "A18", name: "units-by-kilobyte", check: checkWriteUnits},
-		{id: "A19", name: "nested-sizes", check: checkNestedSizes},
+		{id: "A19", name: "nested-sizes", check: checkListAndMapSizeOverhead},
 		{id: "A20", noCheckReason: "a rejection doesn't report its cost; " +
 			"the metric ConsumedWriteCapacityUnits does, minutes later"},
 		{id: "A21", name: "long-ids", check: checkMaxKeySize},
@@ -61,10 +61,10 @@ func dynamoFacts() []awsFact {
 		{id: "A50", name: "batch-of-25", check: checkBatchWrite},
 		{id: "A141", noCheckReason: "adding an index to a table takes minutes"},
 	}
-	return makeAllAwaitTable(list)
+	return wrapChecksToWaitForTable(list)
 }
 
-func makeAllAwaitTable(list []awsFact) []awsFact {
+func wrapChecksToWaitForTable(list []awsFact) []awsFact {
 	for i := range list {
 		if list[i].check != nil {
 			list[i].check = awaitTableBeforeCheck(list[i].check)
@@ -121,7 +121,7 @@ func sqsFacts() []awsFact {
 		{id: "A93", name: "bad-credentials-for-sqs", check: checkSQSBadCredentials},
 		{id: "A94", noCheckReason: "the shortest retention is a minute, and the deletion comes some time after"},
 		{id: "A96", name: "sends-ten", check: checkSendBatch},
-		{id: "A97", name: "batch-too-long", check: checkBatchTooLong},
+		{id: "A97", name: "batch-too-long", check: checkBatchPayloadLimit},
 		{id: "A98", name: "messages-are-counted", check: checkMessageCounts},
 	}
 }

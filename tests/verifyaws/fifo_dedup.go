@@ -28,7 +28,7 @@ func checkFIFODedup(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := aws.ToString(m.Body); got != "first" {
-		return contradictionf("the message that came is the %s", got)
+		return factDisprovedf("the message that came is the %s", got)
 	}
 	if err := q.delete(ctx, m); err != nil {
 		return err
@@ -87,7 +87,7 @@ func checkDedupByContent(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := strings.Join(messageBodies(ms), ""); got != "xy" {
-		return contradictionf("what came is %q", got)
+		return factDisprovedf("what came is %q", got)
 	}
 	return q.wantNoMessage(ctx, "after one message for each body", 2)
 }
@@ -101,7 +101,7 @@ func checkFIFOMaxIDLength(ctx context.Context, w *awsEnv) error {
 	long := "!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~"
 	long += strings.Repeat("x", 128-len(long))
 	if _, err := q.send(ctx, "x", withMessageGroup(long, long)); errorCode(err) != "" {
-		return contradictionf("ids of 128 characters were rejected: %v", err)
+		return factDisprovedf("ids of 128 characters were rejected: %v", err)
 	} else if err != nil {
 		return err
 	}
@@ -141,14 +141,14 @@ func checkReceiveAttemptID(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(once) == 0 {
-		return contradictionf("no message came")
+		return factDisprovedf("no message came")
 	}
 	again, err := q.receiveWithAttemptID(ctx, id)
 	if err != nil {
 		return err
 	}
 	if a, b := receiptHandles(once), receiptHandles(again); !slices.Equal(a, b) {
-		return contradictionf("%d messages came, and %d at the repeat: %v, then %v",
+		return factDisprovedf("%d messages came, and %d at the repeat: %v, then %v",
 			len(a), len(b), messageBodies(once), messageBodies(again))
 	}
 	other, err := q.receiveWithAttemptID(ctx, w.uniqueName())
@@ -156,7 +156,7 @@ func checkReceiveAttemptID(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(other) > 0 {
-		return contradictionf("under another id %v came of a group that is held", messageBodies(other))
+		return factDisprovedf("under another id %v came of a group that is held", messageBodies(other))
 	}
 	return q.delete(ctx, again[0])
 }

@@ -44,7 +44,7 @@ func checkGroupOrder(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := bodiesInGroup(ms, "a"); !slices.Equal(got, []string{"0", "1", "2", "3", "4"}) {
-		return contradictionf("the group came as %v", got)
+		return factDisprovedf("the group came as %v", got)
 	}
 	return nil
 }
@@ -60,14 +60,14 @@ func checkInFlightBlocksGroup(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := messageBodies([]sqsMessage{head}); got[0] != "0" {
-		return contradictionf("the first message to come was %v", got)
+		return factDisprovedf("the first message to come was %v", got)
 	}
 	other, err := q.receiveSeveral(ctx, 1, 60)
 	if err != nil {
 		return err
 	}
 	if got := messageBodies(other); got[0] != "b" {
-		return contradictionf("while the head of a group was held, %v came", got)
+		return factDisprovedf("while the head of a group was held, %v came", got)
 	}
 	if err := q.wantNoMessage(ctx, "while both groups are held", 2); err != nil {
 		return err
@@ -77,7 +77,7 @@ func checkInFlightBlocksGroup(ctx context.Context, w *awsEnv) error {
 	}
 	next, err := q.receiveOne(ctx, 60)
 	if err == nil && messageBodies([]sqsMessage{next})[0] != "1" {
-		return contradictionf("after the head was deleted, %v came", messageBodies([]sqsMessage{next}))
+		return factDisprovedf("after the head was deleted, %v came", messageBodies([]sqsMessage{next}))
 	}
 	return err
 }
@@ -102,7 +102,7 @@ func checkOrderAfterNack(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := bodiesInGroup(again, "a"); !slices.Equal(got, []string{"0", "1", "2"}) {
-		return contradictionf("the group came again as %v", got)
+		return factDisprovedf("the group came again as %v", got)
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func checkDelayedHeadBlocksGroup(ctx context.Context, w *awsEnv) error {
 	}
 	again, err := q.receiveOne(ctx, 60)
 	if err == nil && messageBodies([]sqsMessage{again})[0] != "0" {
-		return contradictionf("%v came before the head", messageBodies([]sqsMessage{again}))
+		return factDisprovedf("%v came before the head", messageBodies([]sqsMessage{again}))
 	}
 	return err
 }
@@ -165,7 +165,7 @@ func checkFIFOStaleHandle(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if err := q.changeVisibility(ctx, newer, 0); err != nil {
-		return contradictionf("after calls with an older handle the newest one no longer counts: %v", err)
+		return factDisprovedf("after calls with an older handle the newest one no longer counts: %v", err)
 	}
 	again, err := q.receiveOne(ctx, 30)
 	if err != nil {
@@ -215,10 +215,10 @@ func checkFIFOAttributes(ctx context.Context, w *awsEnv) error {
 		n := systemAttributeOf(m, types.MessageSystemAttributeNameSequenceNumber)
 		if systemAttributeOf(m, types.MessageSystemAttributeNameMessageGroupId) != "a" ||
 			systemAttributeOf(m, types.MessageSystemAttributeNameMessageDeduplicationId) != "d"+strconv.Itoa(i) {
-			return contradictionf("message %d has %v", i, m.Attributes)
+			return factDisprovedf("message %d has %v", i, m.Attributes)
 		}
 		if n == "" || len(n) < len(last) || (len(n) == len(last) && n <= last) {
-			return contradictionf("message %d has the sequence number %q, the one before had %q", i, n, last)
+			return factDisprovedf("message %d has the sequence number %q, the one before had %q", i, n, last)
 		}
 		last = n
 	}
@@ -262,7 +262,7 @@ func checkDLQKeepsGroup(ctx context.Context, w *awsEnv) error {
 	}
 	if systemAttributeOf(after, types.MessageSystemAttributeNameMessageGroupId) != "a" ||
 		aws.ToString(after.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return contradictionf("it came with %v and %v", after.Attributes, after.MessageAttributes)
+		return factDisprovedf("it came with %v and %v", after.Attributes, after.MessageAttributes)
 	}
 	if _, err := q.send(ctx, "next", withMessageGroup("a")); err != nil {
 		return err
@@ -279,7 +279,7 @@ func checkDLQReplacesDedupID(ctx context.Context, w *awsEnv) error {
 	}
 	got := systemAttributeOf(after, types.MessageSystemAttributeNameMessageDeduplicationId)
 	if got != aws.ToString(before.MessageId) {
-		return contradictionf("its deduplication id was d1, and is %q after the move; its message id was %s",
+		return factDisprovedf("its deduplication id was d1, and is %q after the move; its message id was %s",
 			got, aws.ToString(before.MessageId))
 	}
 	return nil
@@ -296,7 +296,7 @@ func checkFIFORedrive(ctx context.Context, w *awsEnv) error {
 	}
 	again, err := q.redriveAndReceive(ctx, dead)
 	if err == nil && systemAttributeOf(again, types.MessageSystemAttributeNameMessageGroupId) != "a" {
-		return contradictionf("it came back with %v", again.Attributes)
+		return factDisprovedf("it came back with %v", again.Attributes)
 	}
 	return err
 }

@@ -56,7 +56,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if !opts.yes && !askToProceed(stdin, stdout) {
 		return errors.New("nothing was created: it takes the answer yes, or -yes")
 	}
-	return runChecksAndCleanUp(ctx, opts, checkPlan{allFacts(), list}, s, d, stdout)
+	return runChecksAndCleanUp(ctx, opts, factsToCheck{allFacts(), list}, s, d, stdout)
 }
 
 func printPlan(stdout io.Writer, o options, region string) {
@@ -83,15 +83,15 @@ func askToProceed(stdin io.Reader, stdout io.Writer) bool {
 	return strings.EqualFold(strings.TrimSpace(line), "yes")
 }
 
-// A checkPlan lists the facts to check, and those that the server is known to fail.
-type checkPlan struct {
+// A factsToCheck lists the facts to check, and those that the server is known to fail.
+type factsToCheck struct {
 	facts            []awsFact
 	expectedFailures knownFailures
 }
 
 // runChecksAndCleanUp runs the checks and cleans up in any case.
 func runChecksAndCleanUp(
-	ctx context.Context, o options, p checkPlan, s *sqs.Client, d *dynamodb.Client, stdout io.Writer,
+	ctx context.Context, o options, p factsToCheck, s *sqs.Client, d *dynamodb.Client, stdout io.Writer,
 ) error {
 	w := newAWSEnv(s, d, o.prefix, o.isRealAWS())
 	if err := w.checkReachable(ctx); err != nil {
@@ -205,14 +205,14 @@ const maxTries = 6
 // They use the same HTTP clients as the adapter and the store.
 func (o options) clients(cfg aws.Config) (*sqs.Client, *dynamodb.Client) {
 	s := sqs.NewFromConfig(cfg, func(client *sqs.Options) {
-		client.HTTPClient = awsclient.WrapHTTP(client.HTTPClient)
+		client.HTTPClient = awsclient.NewBufferingHTTPClient(client.HTTPClient)
 		client.RetryMaxAttempts = maxTries
 		if o.endpoint != "" {
 			client.BaseEndpoint = &o.endpoint
 		}
 	})
 	d := dynamodb.NewFromConfig(cfg, func(client *dynamodb.Options) {
-		client.HTTPClient = awsclient.WrapHTTP(client.HTTPClient)
+		client.HTTPClient = awsclient.NewBufferingHTTPClient(client.HTTPClient)
 		client.RetryMaxAttempts = maxTries
 		if o.endpoint != "" {
 			client.BaseEndpoint = &o.endpoint

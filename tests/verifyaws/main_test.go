@@ -23,7 +23,7 @@ func bubble(t *testing.T, f func(h *harness)) {
 	synctest.Test(t, func(t *testing.T) { f(newHarness(t)) })
 }
 
-func (h *harness) verify(ctx context.Context, p checkPlan) (out string, err error) {
+func (h *harness) verify(ctx context.Context, p factsToCheck) (out string, err error) {
 	h.Helper()
 	var buf bytes.Buffer
 	err = runChecksAndCleanUp(ctx, options{prefix: "test-", endpoint: "http://aws.invalid"}, p, h.sqs, h.dynamo, &buf)
@@ -57,7 +57,7 @@ func making(more checkFunc) awsFact {
 
 func TestAWholeRunHoldsAndLeavesNothing(t *testing.T) {
 	bubble(t, func(h *harness) {
-		out, err := h.verify(h.Context(), checkPlan{facts: allFacts()})
+		out, err := h.verify(h.Context(), factsToCheck{facts: allFacts()})
 		if err != nil {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
@@ -72,8 +72,8 @@ func TestAWholeRunHoldsAndLeavesNothing(t *testing.T) {
 
 func TestAFailedCheckLeavesNothing(t *testing.T) {
 	bubble(t, func(h *harness) {
-		out, err := h.verify(h.Context(), checkPlan{facts: []awsFact{
-			making(func(context.Context, *awsEnv) error { return contradictionf("otherwise") }),
+		out, err := h.verify(h.Context(), factsToCheck{facts: []awsFact{
+			making(func(context.Context, *awsEnv) error { return factDisprovedf("otherwise") }),
 			making(func(context.Context, *awsEnv) error { panic("a nil response") }),
 		}})
 		if err == nil || !strings.Contains(out, "DOES NOT HOLD: making: otherwise") ||
@@ -89,7 +89,7 @@ func TestAFailedCheckLeavesNothing(t *testing.T) {
 func TestAnInterruptLeavesNothing(t *testing.T) {
 	bubble(t, func(h *harness) {
 		ctx, interrupt := context.WithCancel(h.Context())
-		out, err := h.verify(ctx, checkPlan{facts: []awsFact{
+		out, err := h.verify(ctx, factsToCheck{facts: []awsFact{
 			making(func(ctx context.Context, _ *awsEnv) error {
 				interrupt()
 				return sleepContext(ctx, time.Hour)
@@ -112,7 +112,7 @@ func TestWhatWasMadeWithoutAResponseIsDeleted(t *testing.T) {
 		for _, call := range []string{"CreateQueue", "CreateTable"} {
 			h.server.Inject(awstest.FailAfter(call, http.StatusForbidden, "AccessDenied"))
 		}
-		out, err := h.verify(h.Context(), checkPlan{
+		out, err := h.verify(h.Context(), factsToCheck{
 			facts: []awsFact{making(func(context.Context, *awsEnv) error { return nil })},
 		})
 		if err == nil || !strings.Contains(out, "NO RESULT") {
@@ -129,7 +129,7 @@ func TestWhatCannotBeDeletedIsNamed(t *testing.T) {
 		for _, call := range []string{"DeleteQueue", "DeleteTable"} {
 			h.server.Inject(awstest.FailBefore(call, http.StatusForbidden, "AccessDenied"))
 		}
-		_, err := h.verify(h.Context(), checkPlan{facts: []awsFact{making(func(context.Context, *awsEnv) error {
+		_, err := h.verify(h.Context(), factsToCheck{facts: []awsFact{making(func(context.Context, *awsEnv) error {
 			return nil
 		})}})
 		for _, want := range []string{"queue test-", "table test-", "created-by=claimonce-verifyaws"} {
@@ -148,7 +148,7 @@ func TestNothingIsMadeWhereNothingCanBeUsed(t *testing.T) {
 		t.Run(call, func(t *testing.T) {
 			bubble(t, func(h *harness) {
 				remove := h.server.Inject(awstest.FailBefore(call, http.StatusForbidden, "AccessDenied"))
-				out, err := h.verify(h.Context(), checkPlan{facts: allFacts()})
+				out, err := h.verify(h.Context(), factsToCheck{facts: allFacts()})
 				remove()
 				if err == nil || !strings.Contains(err.Error(), "so nothing was created") || out != "" {
 					h.Errorf("verify: %v\n%s", err, out)
@@ -165,7 +165,7 @@ func TestKeepLeavesEverything(t *testing.T) {
 	bubble(t, func(h *harness) {
 		var out bytes.Buffer
 		err := runChecksAndCleanUp(h.Context(), options{prefix: "test-", keep: true},
-			checkPlan{facts: []awsFact{making(func(context.Context, *awsEnv) error {
+			factsToCheck{facts: []awsFact{making(func(context.Context, *awsEnv) error {
 				return nil
 			})}}, h.sqs, h.dynamo, &out)
 		if err != nil || !strings.Contains(out.String(), "Kept: everything whose name begins with test-") ||

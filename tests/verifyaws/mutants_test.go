@@ -188,7 +188,7 @@ func TestEveryCheckSeesAServerThatIsWrong(t *testing.T) {
 			t.Run(name+" "+m.what, func(t *testing.T) {
 				t.Parallel()
 				err := m.found(t, f)
-				if _, ok := errors.AsType[*contradictionError](err); !ok {
+				if _, ok := errors.AsType[*factDisprovedError](err); !ok {
 					t.Errorf("the check of %s does not see that %s: %v", f.id, m.what, err)
 				}
 			})

@@ -25,7 +25,7 @@ func (q *scratchQueue) deleteBatch(ctx context.Context, ms ...sqsMessage) ([]typ
 		return nil, err
 	}
 	if len(out.Successful)+len(out.Failed) != len(ms) {
-		return nil, contradictionf("of %d entries %d succeeded and %d failed",
+		return nil, factDisprovedf("of %d entries %d succeeded and %d failed",
 			len(ms), len(out.Successful), len(out.Failed))
 	}
 	return out.Failed, nil
@@ -48,7 +48,7 @@ func checkPartialDeleteBatch(ctx context.Context, w *awsEnv) error {
 func wantOneFailedEntry(failed []types.BatchResultErrorEntry) error {
 	if len(failed) != 1 || aws.ToString(failed[0].Id) != "0" ||
 		aws.ToString(failed[0].Code) != "ReceiptHandleIsInvalid" || !failed[0].SenderFault {
-		return contradictionf("of a bad entry 0 and a good entry 1 failed: %+v", failed)
+		return factDisprovedf("of a bad entry 0 and a good entry 1 failed: %+v", failed)
 	}
 	return nil
 }
@@ -137,14 +137,14 @@ func checkSendBatch(ctx context.Context, w *awsEnv) error {
 	}
 	for _, m := range ms {
 		if entry := aws.ToString(m.MessageAttributes["entry"].StringValue); entry != aws.ToString(m.Body) {
-			return contradictionf("message %s arrived with the attribute %q", aws.ToString(m.Body), entry)
+			return factDisprovedf("message %s arrived with the attribute %q", aws.ToString(m.Body), entry)
 		}
 	}
 	return wantSameElements("the queue", messageBodies(ms), digits)
 }
 
-// checkBatchTooLong: a batch of more than 1 MiB fails as a whole, although each of its messages would fit.
-func checkBatchTooLong(ctx context.Context, w *awsEnv) error {
+// checkBatchPayloadLimit: a batch of more than 1 MiB fails as a whole, although each of its messages would fit.
+func checkBatchPayloadLimit(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
 		return err
@@ -175,7 +175,7 @@ func checkMessageCounts(ctx context.Context, w *awsEnv) error {
 		const count = "ApproximateNumberOfMessages"
 		got := []string{a[count+"NotVisible"], a[count], a[count+"Delayed"]}
 		if err == nil && !slices.Equal(got, []string{"1", "2", "3"}) {
-			return contradictionf("1 message in flight, 2 visible and 3 delayed are counted as %q", got)
+			return factDisprovedf("1 message in flight, 2 visible and 3 delayed are counted as %q", got)
 		}
 		return err
 	})

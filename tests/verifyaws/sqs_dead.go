@@ -34,10 +34,10 @@ func checkRedrivePolicy(ctx context.Context, w *awsEnv) error {
 		Max    json.Number `json:"maxReceiveCount"`
 	}
 	if err := json.Unmarshal([]byte(attrs["RedrivePolicy"]), &p); err != nil {
-		return contradictionf("the policy is told as %q", attrs["RedrivePolicy"])
+		return factDisprovedf("the policy is told as %q", attrs["RedrivePolicy"])
 	}
 	if p.Target != target["QueueArn"] || p.Max.String() != "1" {
-		return contradictionf("the policy is told as %q; the target is %s", attrs["RedrivePolicy"], target["QueueArn"])
+		return factDisprovedf("the policy is told as %q; the target is %s", attrs["RedrivePolicy"], target["QueueArn"])
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ func checkDLQKeepsMessage(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if aws.ToString(after.Body) != "x" || aws.ToString(after.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return contradictionf("it came as %q with %v", aws.ToString(after.Body), after.MessageAttributes)
+		return factDisprovedf("it came as %q with %v", aws.ToString(after.Body), after.MessageAttributes)
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func checkDLQKeepsSentTimestamp(ctx context.Context, w *awsEnv) error {
 	}
 	b, err := sentAt(after)
 	if err == nil && a != b {
-		return contradictionf("SentTimestamp was %d, and is %d after the move", a, b)
+		return factDisprovedf("SentTimestamp was %d, and is %d after the move", a, b)
 	}
 	return err
 }
@@ -105,7 +105,7 @@ func (q *scratchQueue) redriveAndReceive(ctx context.Context, dead *scratchQueue
 			return firstMessageOrZero(ms), err
 		}
 	}
-	return sqsMessage{}, contradictionf("a redrive brought nothing back within a minute")
+	return sqsMessage{}, factDisprovedf("a redrive brought nothing back within a minute")
 }
 
 func firstMessageOrZero(ms []sqsMessage) sqsMessage {
@@ -150,7 +150,7 @@ func checkRedriveAssignsNewID(ctx context.Context, w *awsEnv) error {
 	}
 	if aws.ToString(again.MessageId) == id || b <= a ||
 		aws.ToString(again.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return contradictionf("id %s (sent as %s), SentTimestamp %d (sent %d), attributes %v",
+		return factDisprovedf("id %s (sent as %s), SentTimestamp %d (sent %d), attributes %v",
 			aws.ToString(again.MessageId), id, b, a, again.MessageAttributes)
 	}
 	return nil

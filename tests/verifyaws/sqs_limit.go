@@ -20,7 +20,7 @@ func checkMaxMessageSize(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if _, err := q.send(ctx, strings.Repeat("x", maxMessageBytes)); errorCode(err) != "" {
-		return contradictionf("a message of 1 MiB was rejected: %v", err)
+		return factDisprovedf("a message of 1 MiB was rejected: %v", err)
 	} else if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func checkAttributesCountTowardSize(ctx context.Context, w *awsEnv) error {
 	extra := withAttributes(map[string]types.MessageAttributeValue{"name": stringMessageAttribute("value")})
 	const takes = len("name") + len("String") + len("value")
 	if _, err := q.send(ctx, strings.Repeat("x", 1024-takes), extra); errorCode(err) != "" {
-		return contradictionf("a message that is full with its attribute was rejected: %v", err)
+		return factDisprovedf("a message that is full with its attribute was rejected: %v", err)
 	} else if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func checkMaxAttributes(ctx context.Context, w *awsEnv) error {
 		many["a"+strconv.Itoa(i)] = stringMessageAttribute("v")
 	}
 	if _, err := q.send(ctx, "x", withAttributes(many)); errorCode(err) != "" {
-		return contradictionf("ten attributes were rejected: %v", err)
+		return factDisprovedf("ten attributes were rejected: %v", err)
 	} else if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func checkAllowedCharacters(ctx context.Context, w *awsEnv) error {
 	good := "\t\n\r \u007f\u0085\ud7ff\ue000\ufffd\U00010000\U0010ffff"
 	withGood := withAttributes(map[string]types.MessageAttributeValue{"a": stringMessageAttribute(good)})
 	if _, err := q.send(ctx, good, withGood); errorCode(err) != "" {
-		return contradictionf("allowed characters were rejected: %v", err)
+		return factDisprovedf("allowed characters were rejected: %v", err)
 	} else if err != nil {
 		return err
 	}
@@ -119,17 +119,17 @@ func checkQueueURLFromARN(ctx context.Context, w *awsEnv) error {
 	parts := strings.Split(attrs["QueueArn"], ":")
 	region := w.sqs.Options().Region
 	if len(parts) != 6 || parts[2] != "sqs" || parts[3] != region || parts[5] != q.name {
-		return contradictionf("the ARN is %q", attrs["QueueArn"])
+		return factDisprovedf("the ARN is %q", attrs["QueueArn"])
 	}
 	url, err := w.queueURLOf(ctx, parts[5], parts[4])
 	if err != nil {
 		return err
 	}
 	if url != q.url || !strings.HasSuffix(url, "/"+q.name) {
-		return contradictionf("the URL of %s is %q, it was created as %q", attrs["QueueArn"], url, q.url)
+		return factDisprovedf("the URL of %s is %q, it was created as %q", attrs["QueueArn"], url, q.url)
 	}
 	if host := "https://sqs." + region + ".amazonaws.com"; w.aws && !strings.HasPrefix(url, host) {
-		return contradictionf("the URL %q does not begin with %s", url, host)
+		return factDisprovedf("the URL %q does not begin with %s", url, host)
 	}
 	return nil
 }

@@ -38,10 +38,10 @@ func checkOnlyRequestedAttributes(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(out.Messages) != 1 {
-		return contradictionf("no message came within %d s", pollTime)
+		return factDisprovedf("no message came within %d s", pollTime)
 	}
 	if m := out.Messages[0]; len(m.MessageAttributes)+len(m.Attributes) > 0 {
-		return contradictionf("%v and %v came unasked", m.MessageAttributes, m.Attributes)
+		return factDisprovedf("%v and %v came unasked", m.MessageAttributes, m.Attributes)
 	}
 	if err := q.changeVisibility(ctx, out.Messages[0], 0); err != nil {
 		return err
@@ -52,7 +52,7 @@ func checkOnlyRequestedAttributes(ctx context.Context, w *awsEnv) error {
 	}
 	if len(m.MessageAttributes) != 2 || m.Attributes["SentTimestamp"] == "" ||
 		m.Attributes["ApproximateReceiveCount"] == "" {
-		return contradictionf("All brought %v and %v", m.MessageAttributes, m.Attributes)
+		return factDisprovedf("All brought %v and %v", m.MessageAttributes, m.Attributes)
 	}
 	return nil
 }
@@ -78,17 +78,17 @@ func checkMessageRoundTrip(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := aws.ToString(m.Body); got != body {
-		return contradictionf("the body %q came as %q", body, got)
+		return factDisprovedf("the body %q came as %q", body, got)
 	}
 	if len(m.MessageAttributes) != len(sent) {
-		return contradictionf("%d of %d attributes came", len(m.MessageAttributes), len(sent))
+		return factDisprovedf("%d of %d attributes came", len(m.MessageAttributes), len(sent))
 	}
 	for name, want := range sent {
 		got := m.MessageAttributes[name]
 		if aws.ToString(got.DataType) != aws.ToString(want.DataType) ||
 			aws.ToString(got.StringValue) != aws.ToString(want.StringValue) ||
 			!bytes.Equal(got.BinaryValue, want.BinaryValue) {
-			return contradictionf("the attribute %s came as %s %q %v",
+			return factDisprovedf("the attribute %s came as %s %q %v",
 				name, aws.ToString(got.DataType), aws.ToString(got.StringValue), got.BinaryValue)
 		}
 	}
@@ -123,7 +123,7 @@ func checkRedeliveryKeepsID(ctx context.Context, w *awsEnv) error {
 		handles[aws.ToString(m.ReceiptHandle)] = true
 		if aws.ToString(m.MessageId) != id || at != sent ||
 			receiveCount(m) != strconv.Itoa(receive) || len(handles) != receive {
-			return contradictionf(
+			return factDisprovedf(
 				"at receive %d: id %s (sent as %s), SentTimestamp %d (first %d), count %s, %d handles in all",
 				receive, aws.ToString(m.MessageId), id, at, sent, receiveCount(m), len(handles))
 		}
@@ -135,7 +135,7 @@ func checkRedeliveryKeepsID(ctx context.Context, w *awsEnv) error {
 		}
 	}
 	if off := time.Since(time.UnixMilli(sent)); off > time.Minute || off < -time.Minute {
-		return contradictionf("SentTimestamp %d is %v from this machine's clock in milliseconds since 1970", sent, off)
+		return factDisprovedf("SentTimestamp %d is %v from this machine's clock in milliseconds since 1970", sent, off)
 	}
 	return nil
 }
@@ -156,13 +156,13 @@ func checkTraceHeader(ctx context.Context, w *awsEnv) error {
 		}
 	})
 	if errorCode(err) == "InvalidParameterValue" {
-		return contradictionf("a full message with a trace header was rejected: %v", err)
+		return factDisprovedf("a full message with a trace header was rejected: %v", err)
 	} else if err != nil {
 		return err
 	}
 	m, err := q.receiveOne(ctx, 30)
 	if err == nil && systemAttributeOf(m, types.MessageSystemAttributeNameAWSTraceHeader) != trace {
-		return contradictionf("the header came as %q",
+		return factDisprovedf("the header came as %q",
 			systemAttributeOf(m, types.MessageSystemAttributeNameAWSTraceHeader))
 	}
 	return err
@@ -186,7 +186,7 @@ func checkGroupOnStandardQueue(ctx context.Context, w *awsEnv) error {
 	}
 	for _, m := range ms {
 		if got := systemAttributeOf(m, types.MessageSystemAttributeNameMessageGroupId); got != "g" {
-			return contradictionf("the group id came as %q", got)
+			return factDisprovedf("the group id came as %q", got)
 		}
 	}
 	return nil
@@ -203,7 +203,7 @@ func checkLongPollWaits(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if took := time.Since(start); took < 2500*time.Millisecond || took > 15*time.Second {
-		return contradictionf("a poll of 3 s returned after %v", took)
+		return factDisprovedf("a poll of 3 s returned after %v", took)
 	}
 	return nil
 }
@@ -231,7 +231,7 @@ func checkLongPollWakesOnSend(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if took := time.Since(start); took > 15*time.Second {
-		return contradictionf("the poll returned after %v, the message was sent after 2 s", took)
+		return factDisprovedf("the poll returned after %v, the message was sent after 2 s", took)
 	}
 	return nil
 }

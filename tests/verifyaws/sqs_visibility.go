@@ -38,7 +38,7 @@ func checkReceiveVisibilityTimeout(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if took := time.Since(start); took > 12*time.Second || receiveCount(m) != "2" {
-		return contradictionf("it came back %v after the end of its visibility of 4 s, at receive %s",
+		return factDisprovedf("it came back %v after the end of its visibility of 4 s, at receive %s",
 			took, receiveCount(m))
 	}
 	return nil
@@ -91,10 +91,10 @@ func checkMaxTotalVisibility(ctx context.Context, w *awsEnv) error {
 		return e
 	}
 	if isHandleExpired(err) {
-		return contradictionf("the adapter would take the rejection for a lost message: %v", err)
+		return factDisprovedf("the adapter would take the rejection for a lost message: %v", err)
 	}
 	if err := q.changeVisibility(ctx, m, twelveHours-60); err != nil { // what is left, and a margin
-		return contradictionf("after the rejection the message could not be hidden for less: %v", err)
+		return factDisprovedf("after the rejection the message could not be hidden for less: %v", err)
 	}
 	return q.delete(ctx, m)
 }
@@ -124,7 +124,7 @@ func checkLongPollWakesOnExpiry(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if took := time.Since(start); took > 15*time.Second {
-		return contradictionf("the poll returned after %v, the message was visible after 3 s", took)
+		return factDisprovedf("the poll returned after %v, the message was visible after 3 s", took)
 	}
 	return nil
 }
@@ -148,7 +148,7 @@ func checkQueueAttributes(ctx context.Context, w *awsEnv) error {
 	}
 	for name, v := range want {
 		if got[name] != v {
-			return contradictionf("%s was set to %s and is told as %q", name, v, got[name])
+			return factDisprovedf("%s was set to %s and is told as %q", name, v, got[name])
 		}
 	}
 	plain, err := w.newQueue(ctx)
@@ -164,7 +164,7 @@ func checkQueueAttributes(ctx context.Context, w *awsEnv) error {
 	}
 	for name, v := range defaults {
 		if got[name] != v {
-			return contradictionf("%s of a new queue is %q, not %s", name, got[name], v)
+			return factDisprovedf("%s of a new queue is %q, not %s", name, got[name], v)
 		}
 	}
 	return nil
@@ -196,11 +196,11 @@ func checkDeleteTwice(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if err := q.delete(ctx, m); err != nil {
-		return contradictionf("the second delete: %v", err)
+		return factDisprovedf("the second delete: %v", err)
 	}
 	failed, err := q.deleteBatch(ctx, m)
 	if err == nil && len(failed) > 0 {
-		return contradictionf("the third delete, in a batch: %s %s",
+		return factDisprovedf("the third delete, in a batch: %s %s",
 			aws.ToString(failed[0].Code), aws.ToString(failed[0].Message))
 	}
 	return err

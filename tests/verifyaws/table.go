@@ -134,7 +134,7 @@ func (e *awsEnv) getItem(ctx context.Context, id string) (dynamoItem, error) {
 // It returns the item that came with the rejection.
 func wantConditionFailed(what string, err error) (dynamoItem, error) {
 	if err == nil {
-		return nil, contradictionf("%s was accepted", what)
+		return nil, factDisprovedf("%s was accepted", what)
 	}
 	failed, ok := errors.AsType[*types.ConditionalCheckFailedException](err)
 	if !ok {
@@ -163,16 +163,16 @@ func checkDescribeTable(ctx context.Context, w *awsEnv) error {
 	t := out.Table
 	switch {
 	case t.BillingModeSummary == nil || t.BillingModeSummary.BillingMode != types.BillingModePayPerRequest:
-		return contradictionf("the table's billing is %+v, not on demand", t.BillingModeSummary)
+		return factDisprovedf("the table's billing is %+v, not on demand", t.BillingModeSummary)
 	case len(t.KeySchema) != 1 || aws.ToString(t.KeySchema[0].AttributeName) != "id" ||
 		len(t.AttributeDefinitions) != 3:
-		return contradictionf("the table's key is %+v", t.KeySchema)
+		return factDisprovedf("the table's key is %+v", t.KeySchema)
 	case len(t.GlobalSecondaryIndexes) != 1:
-		return contradictionf("the table has %d indexes, not 1", len(t.GlobalSecondaryIndexes))
+		return factDisprovedf("the table has %d indexes, not 1", len(t.GlobalSecondaryIndexes))
 	}
 	x := t.GlobalSecondaryIndexes[0]
 	if len(x.KeySchema) != 2 || x.Projection == nil || x.Projection.ProjectionType != types.ProjectionTypeKeysOnly {
-		return contradictionf("the index is %+v with projection %+v", x.KeySchema, x.Projection)
+		return factDisprovedf("the index is %+v with projection %+v", x.KeySchema, x.Projection)
 	}
 	return nil
 }
@@ -206,7 +206,7 @@ func checkDescribeTTL(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if d := before.TimeToLiveDescription; d != nil && d.TimeToLiveStatus != types.TimeToLiveStatusDisabled {
-		return contradictionf("the TTL of a new table is %q", d.TimeToLiveStatus)
+		return factDisprovedf("the TTL of a new table is %q", d.TimeToLiveStatus)
 	}
 	_, err = w.dynamo.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{
 		TableName: &w.table.name,
@@ -224,7 +224,7 @@ func checkDescribeTTL(ctx context.Context, w *awsEnv) error {
 	d := after.TimeToLiveDescription
 	if d == nil || aws.ToString(d.AttributeName) != "expires_at" ||
 		(d.TimeToLiveStatus != types.TimeToLiveStatusEnabling && d.TimeToLiveStatus != types.TimeToLiveStatusEnabled) {
-		return contradictionf("after it was switched on the description is %+v", d)
+		return factDisprovedf("after it was switched on the description is %+v", d)
 	}
 	return nil
 }
@@ -243,12 +243,12 @@ func checkExpiredItemReadable(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(got) == 0 {
-		return contradictionf("an item that expired an hour ago is not there right after it was written")
+		return factDisprovedf("an item that expired an hour ago is not there right after it was written")
 	}
 	now := numberAttr(strconv.FormatInt(time.Now().Unix(), 10))
 	if err := w.putItemIf(ctx, it, "expires_at <= :t", dynamoItem{":t": now}); err != nil {
 		_, e := wantConditionFailed("", err)
-		return errors.Join(e, contradictionf("the condition of a write did not see the expired item"))
+		return errors.Join(e, factDisprovedf("the condition of a write did not see the expired item"))
 	}
 	return nil
 }

@@ -25,17 +25,17 @@ func (p capacityPoolKind) String() string {
 	return enum.Name(p, "active", "parked", "queued", "idle")
 }
 
-// A PoolUsage is a number of messages and their size.
-type PoolUsage struct{ Messages, Bytes int }
+// A MessageCountAndBytes is a number of messages and their size.
+type MessageCountAndBytes struct{ Messages, Bytes int }
 
-func (u *PoolUsage) add(e *Entry) {
-	u.Messages++
-	u.Bytes += e.Size
+func (b *MessageCountAndBytes) add(e *Entry) {
+	b.Messages++
+	b.Bytes += e.Size
 }
 
-func (u *PoolUsage) remove(e *Entry) {
-	u.Messages--
-	u.Bytes -= e.Size
+func (b *MessageCountAndBytes) remove(e *Entry) {
+	b.Messages--
+	b.Bytes -= e.Size
 }
 
 // setPool is the only function that changes an entry's pool, so the counts follow it.
@@ -95,7 +95,7 @@ func (s *Scheduler) shouldPark(e *Entry) bool {
 	switch {
 	case !s.IsThrottled(e):
 		return false
-	case e.WasUnavailable(): // The error may concern this message alone.
+	case e.HasHitOutage(): // The error may concern this message alone.
 		return true
 	case (o.atJobLimit() || o.slowdown.active()) && s.receiveBudget(e).NearLimit():
 		// Each restart costs every held message a receive. A healthy backlog can last for many restarts.
@@ -178,7 +178,7 @@ func compareEvictionOrder(a, b *Entry) int {
 	return cmp.Or(
 		cmp.Compare(a.scope.entryCount, b.scope.entryCount),
 		cmp.Compare(a.ReceiveCount, b.ReceiveCount),
-		cmp.Compare(boolToInt(a.WasUnavailable()), boolToInt(b.WasUnavailable())),
+		cmp.Compare(boolToInt(a.HasHitOutage()), boolToInt(b.HasHitOutage())),
 	)
 }
 
@@ -216,7 +216,7 @@ const longRunThreshold = 30 * time.Second
 // An entry stays parked during a quick try. Then the worker has new messages at hand when a slot gets free, and the
 // retries cannot take every slot. A long run must take capacity, or the worker would hold jobs for a busy slot.
 func (s *Scheduler) unparkIfLongRunning(e *Entry, now time.Time) {
-	if e.pool == poolParked && s.isDueElseWake(e.stateSince.Add(longRunThreshold), now) {
+	if e.pool == poolParked && s.checkDueOrScheduleWake(e.stateSince.Add(longRunThreshold), now) {
 		s.setPool(e, poolActive)
 	}
 }

@@ -35,7 +35,7 @@ func (h *harness) play(commands string) []string {
 //	wait TIME [store-is-slow] [unsettled]
 //	                     lets time pass, and starts nothing
 //	suspend, resume      begin and end an outage of the store
-//	advance              calls Advance although WakeAt has not asked for it
+//	advance              calls Advance although NextWakeTime has not asked for it
 //	run TIME TENANT=OUTCOME... [takes=10ms] [order]
 //	                     starts what can start, ends each run as its tenant does, and counts the starts
 //	spare NAMES          prints whether their lanes can spare a receive
@@ -49,7 +49,7 @@ func (h *harness) do(verb string, a arguments) {
 		h.configure(a.config())
 	case "add":
 		for _, name := range a.names {
-			scope := Scope{Operation: a.text["operation"], Tenant: tenantOf(name)}
+			scope := FailureScope{Operation: a.text["operation"], Tenant: tenantOf(name)}
 			h.add(&Entry{
 				UserData: name, Scope: scope, ReceiveCount: a.number("receives", 1), Size: a.number("size", 1),
 			},
@@ -83,7 +83,7 @@ func (h *harness) do(verb string, a arguments) {
 			h.print("%v can spare a receive: %t", e.UserData, h.s.LaneHasSpareReceives(e))
 		})
 	case "slowed":
-		h.print("slowed: %t", !h.s.SlowedSince("", h.now).IsZero())
+		h.print("slowed: %t", !h.s.UnknownThrottleSince("", h.now).IsZero())
 	case "capacity":
 		h.print("capacity: %d", h.s.ReceiveCapacity(h.now))
 	default:
@@ -150,7 +150,7 @@ func (h *harness) printPools() {
 	groups := map[string][]string{}
 	for _, e := range h.s.entries {
 		group := fmt.Sprint(e.state, ", ", e.pool)
-		if e.state == Running && e.IsFailingAlone() {
+		if e.state == Running && e.FailsWhileOthersSucceed() {
 			group += ", failing alone"
 		}
 		groups[group] = append(groups[group], nameOf(e))
@@ -221,7 +221,7 @@ func (a arguments) config() Config {
 	}
 	cfg.SlotsByOperation = map[string]int{"pdf": a.number("pdf-slots", 0)}
 	if a.has("max-parked") {
-		cfg.MaxParked = PoolUsage{Messages: a.number("max-parked", 0), Bytes: a.number("parked-bytes", 1000)}
+		cfg.MaxParked = MessageCountAndBytes{Messages: a.number("max-parked", 0), Bytes: a.number("parked-bytes", 1000)}
 	}
 	return cfg
 }

@@ -49,7 +49,7 @@
 //  3. [Scheduler.StartNext] picks a ready queue (nextQueue), takes a credit (spendStartCredit), and gives its
 //     first entry a slot.
 //  4. [Scheduler.Finish] frees the slot, and changes the ready queue's credit and probe interval (recordResult).
-//  5. An unavailable entry is Delayed and parked (parkLaneIfNeeded). [Scheduler.Advance] later repeats step 2.
+//  5. An unavailable entry is Delayed and parked (parkLaneIfNeeded). [Scheduler.ProcessDueTimers] later repeats step 2.
 //  6. Any other entry is Settling, until the broker has responded and the worker calls [Scheduler.Remove].
 //
 // An entry can also be evicted while it waits. The worker learns that from [Scheduler.TakeEvictions].
@@ -98,8 +98,8 @@
 //  4. No more entries are Running than there are slots, and no operation has more jobs than its limit.
 //  5. A ready queue's credit is between zero and full, and its probe interval is between the minimum and the maximum.
 //  6. The parked pool holds at most [Config].MaxParked messages.
-//  7. Nothing is forgotten. A ready queue that may start is in its heap, or else [Scheduler.WakeAt] is no later than
-//     its time. WakeAt is also no later than the end of any delay.
+//  7. Nothing is forgotten. A ready queue that may start is in its heap, or else [Scheduler.NextWakeTime] is no later than
+//     its time. NextWakeTime is also no later than the end of any delay.
 //  8. Evictions make no dead letters, although each costs one of the receives that the queue's maxReceiveCount allows.
 //     A message never overflows during its last four receives, and is offloaded only during the first quarter.
 //     The end of a hold time evicts it only if its next receive is not among the last four.
@@ -127,5 +127,5 @@
 //	a failing worker keeps its messages          holdTimeExpired                      hold-time.txt
 //	an outage leaves many outcomes unknown       slowdown.recordOutcome               slowdown.txt
 //	a route exceeds its Workers                  operationLimits.atJobLimit           operation-slots.txt
-//	too many entries are partial                 operationLimits.atPartialLimit       partial.txt
+//	too many entries are partial                 operationLimits.atPartiallyCompletedLimit       partial.txt
 package sched

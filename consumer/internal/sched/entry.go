@@ -32,10 +32,10 @@ func (s EntryState) isRunningOrHung() bool { return s == Running || s == Hung }
 // An Entry is what the scheduler knows of one delivery. Set the exported fields before [Scheduler.Add].
 // Only the scheduler changes the others.
 type Entry struct {
-	Scope        Scope // its operation and tenant
-	Size         int   // in bytes
-	ReceiveCount int   // how often the broker has delivered the message, or 0 if it does not count
-	UserData     any   // for the caller
+	Scope        FailureScope // its operation and tenant
+	Size         int          // in bytes
+	ReceiveCount int          // how often the broker has delivered the message, or 0 if it does not count
+	UserData     any          // for the caller
 
 	state      EntryState
 	stateSince time.Time        // when it entered its state
@@ -63,12 +63,12 @@ func (e *Entry) State() EntryState { return e.state }
 // StateSince returns when the entry entered its state. For a Hung entry, that is the start of its run.
 func (e *Entry) StateSince() time.Time { return e.stateSince }
 
-// WasUnavailable reports whether the provider or the store was unavailable for this delivery before.
-func (e *Entry) WasUnavailable() bool { return e.unavailableCount > 0 }
+// HasHitOutage reports whether the provider or the store was unavailable for this delivery before.
+func (e *Entry) HasHitOutage() bool { return e.unavailableCount > 0 }
 
-// IsFailingAlone reports whether another message of the scope has succeeded since this one was unavailable.
+// FailsWhileOthersSucceed reports whether another message of the scope has succeeded since this one was unavailable.
 // A second such error then probably concerns this message alone. The result does not change during a run.
-func (e *Entry) IsFailingAlone() bool { return e.failingAlone }
+func (e *Entry) FailsWhileOthersSucceed() bool { return e.failingAlone }
 
 // IsParked reports whether the entry, or the first of its lane, is throttled, for example in an outage. A parked entry
 // doesn't count against the receive limit, so that the worker can still receive healthy messages.

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A harness plays the worker and the clock. It calls Advance only when WakeAt asks for it, so a missing wake-up shows.
+// A harness plays the worker and the clock. It calls Advance only when NextWakeTime asks for it, so a missing wake-up shows.
 type harness struct {
 	t          *testing.T
 	s          *Scheduler
@@ -104,7 +104,7 @@ func (h *harness) drop(e *Entry) {
 
 // wakesBy reports whether the scheduler wants an Advance no later than end.
 func (h *harness) wakesBy(end time.Time) bool {
-	return !h.s.WakeAt().IsZero() && !h.s.WakeAt().After(end)
+	return !h.s.NextWakeTime().IsZero() && !h.s.NextWakeTime().After(end)
 }
 
 func (h *harness) advance() {
@@ -112,8 +112,8 @@ func (h *harness) advance() {
 	if h.storeIsSlow {
 		inHandlers = 0
 	}
-	h.now = laterTime(h.now, h.s.WakeAt())
-	h.s.Advance(h.now, inHandlers)
+	h.now = laterTime(h.now, h.s.NextWakeTime())
+	h.s.ProcessDueTimers(h.now, inHandlers)
 	h.act()
 }
 

@@ -13,7 +13,7 @@ import (
 // The jitter is wide on purpose. Healthy workers receive only what they can start, so if many messages went back
 // together, the failing worker would get most of them again.
 func (s *Scheduler) randomHoldTime(e *Entry) time.Duration {
-	mean, ok := s.receiveBudget(e).HoldTime()
+	mean, ok := s.receiveBudget(e).MaxLocalHoldTime()
 	if !ok {
 		return 0
 	}
@@ -54,5 +54,5 @@ func (s *Scheduler) IsThrottled(e *Entry) bool {
 // isThrottledByFailures reports whether an entry waits because it has failed, or because others have.
 func (e *Entry) isThrottledByFailures() bool {
 	o := e.scope.operation
-	return e.WasUnavailable() || e.readyQueue.credit == 0 || o.atPartialLimit() || o.slowdown.active()
+	return e.HasHitOutage() || e.readyQueue.credit == 0 || o.atPartiallyCompletedLimit() || o.slowdown.active()
 }

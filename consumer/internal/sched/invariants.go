@@ -46,8 +46,8 @@ func (c *invariantChecker) assert(invariant int, holds bool, format string, args
 
 func (c *invariantChecker) checkCounts(s *Scheduler) {
 	var byState [numStates]int
-	var byPool [numPools]PoolUsage
-	held := map[Scope]int{}
+	var byPool [numPools]MessageCountAndBytes
+	held := map[FailureScope]int{}
 	partial, jobs := map[string]int{}, map[string]int{} // by operation
 	for i, e := range s.entries {
 		c.assert(1, e.index == i, "%v is at %d, not at %d", e.UserData, i, e.index)
@@ -106,7 +106,7 @@ func (c *invariantChecker) checkQueue(s *Scheduler, queue *readyQueue, now time.
 		c.assert(2, e.state == Ready && e.readyQueue == queue, "%v is %v, but in a ready queue of %v", e.UserData,
 			e.state,
 			name)
-		c.assert(2, queue.isRetryQueue() || !e.WasUnavailable(),
+		c.assert(2, queue.isRetryQueue() || !e.HasHitOutage(),
 			"%v was unavailable, but is among the first tries of %v",
 			e.UserData, name)
 		partial += boolToInt(e.partial)

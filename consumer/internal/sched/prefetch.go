@@ -66,7 +66,7 @@ func (s *Scheduler) shouldOffload(e *Entry, now time.Time, inHandlers int) bool 
 	case e.pool == poolParked:
 		return s.shouldOffloadAfterOutage(e, now)
 	}
-	waited := !e.hasRun && s.isDueElseWake(e.arrivedAt.Add(maxSlotWait), now)
+	waited := !e.hasRun && s.checkDueOrScheduleWake(e.arrivedAt.Add(maxSlotWait), now)
 	return waited && s.allSlotsBusy() && s.LaneHasSpareReceives(e) && s.prefetchedTooMuch(now, inHandlers)
 }
 
@@ -78,7 +78,7 @@ func (s *Scheduler) shouldOffloadAfterOutage(e *Entry, now time.Time) bool {
 	healthySince := laterTime(e.readyQueue.failedAt, s.resumedAt)
 	waitsSince := laterTime(healthySince, e.stateSince)
 	noSlot := s.allSlotsBusy() || e.scope.operation.atJobLimit()
-	return s.isDueElseWake(waitsSince.Add(maxParkedSlotWait), now) && noSlot && s.LaneHasSpareReceives(e)
+	return s.checkDueOrScheduleWake(waitsSince.Add(maxParkedSlotWait), now) && noSlot && s.LaneHasSpareReceives(e)
 }
 
 // prefetchedTooMuch reports whether the worker has prefetched for quick handlers, and they have turned slow.

@@ -10,7 +10,7 @@ import (
 // firstTriesPerRetry is the share of first tries within a scope, while both of its ready queues wait.
 const firstTriesPerRetry = 3
 
-// CanStart reports whether StartNext would return an entry. Like StartNext, it may make [Scheduler.WakeAt] earlier.
+// CanStart reports whether StartNext would return an entry. Like StartNext, it may make [Scheduler.NextWakeTime] earlier.
 func (s *Scheduler) CanStart(now time.Time) bool { return s.nextQueue(now) != nil }
 
 // StartNext gives a free slot to the entry that has the next turn. It returns nil if there is no such slot or entry.
@@ -24,7 +24,7 @@ func (s *Scheduler) StartNext(now time.Time) *Entry {
 	s.spendStartCredit(queue, now)
 	s.setState(e, Running, now)
 	e.hasRun = true
-	e.failingAlone = e.WasUnavailable() && e.scope.successes > e.successesAtUnavailable
+	e.failingAlone = e.HasHitOutage() && e.scope.successes > e.successesAtUnavailable
 	if queue.scope.operation.atJobLimit() {
 		s.scheduleWake(now) // The operation's other entries now need to be parked.
 	}
@@ -37,7 +37,7 @@ func (s *Scheduler) StartNext(now time.Time) *Entry {
 // nextEntry returns the entry that a ready queue starts in its turn.
 func (s *Scheduler) nextEntry(queue *readyQueue) *Entry {
 	switch o := queue.scope.operation; {
-	case o.atPartialLimit(): // earliestStart has made sure that the ready queue has a partially completed entry.
+	case o.atPartiallyCompletedLimit(): // earliestStart has made sure that the ready queue has a partially completed entry.
 		return queue.ready[slices.IndexFunc(queue.ready, func(e *Entry) bool { return e.partial })]
 	case o.slowdown.active(): // Bad messages come in runs, and each would cost a pause.
 		return queue.ready[s.rng.IntN(len(queue.ready))]
@@ -112,7 +112,7 @@ func (s *Scheduler) deactivateWaitingQueues(now time.Time) {
 // isStartDue reports whether a ready queue's start time has come. If that lies ahead, it asks for an Advance then.
 func (s *Scheduler) isStartDue(queue *readyQueue, now time.Time) bool {
 	at, ok := s.earliestStart(queue)
-	return ok && s.isDueElseWake(at, now)
+	return ok && s.checkDueOrScheduleWake(at, now)
 }
 
 func (s *Scheduler) allSlotsBusy() bool { return s.countByState[Running] >= s.cfg.Slots }
@@ -121,7 +121,7 @@ func (s *Scheduler) allSlotsBusy() bool { return s.countByState[Running] >= s.cf
 func (s *Scheduler) earliestStart(queue *readyQueue) (at time.Time, ok bool) {
 	at = queue.scope.operation.slowdown.earliestStart(queue.scope.name.Tenant)
 	switch {
-	case len(queue.ready) == 0, queue.scope.operation.atPartialLimit() && queue.partialCount == 0:
+	case len(queue.ready) == 0, queue.scope.operation.atPartiallyCompletedLimit() && queue.partialCount == 0:
 		return time.Time{}, false
 	case queue.credit > 0:
 		return at, true
@@ -180,7 +180,7 @@ type operationLimits struct {
 	firstTries, retries      readyQueueHeap
 }
 
-func (s *Scheduler) operationOf(c Scope) *operationLimits {
+func (s *Scheduler) operationLimitsOf(c FailureScope) *operationLimits {
 	o := s.operations[c.Operation]
 	if o == nil {
 		o = &operationLimits{maxJobs: s.cfg.SlotsByOperation[c.Operation], maxPartial: s.cfg.MaxPartial}
@@ -192,13 +192,13 @@ func (s *Scheduler) operationOf(c Scope) *operationLimits {
 // atJobLimit reports whether no entry of the operation may start.
 func (o *operationLimits) atJobLimit() bool { return o.maxJobs > 0 && o.jobs >= o.maxJobs }
 
-// atPartialLimit reports whether only its partially completed entries may start.
+// atPartiallyCompletedLimit reports whether only its partially completed entries may start.
 // The limit caps the money at risk, so it holds back healthy tenants too.
-func (o *operationLimits) atPartialLimit() bool {
+func (o *operationLimits) atPartiallyCompletedLimit() bool {
 	return o.maxPartial > 0 && o.partialCount >= o.maxPartial
 }
 
-func (o *operationLimits) atLimit() bool { return o.atJobLimit() || o.atPartialLimit() }
+func (o *operationLimits) atLimit() bool { return o.atJobLimit() || o.atPartiallyCompletedLimit() }
 
 // countPartiallyCompleted counts an unavailable entry against MaxPartial, until it is Settling.
 func (s *Scheduler) countPartiallyCompleted(e *Entry) {

@@ -46,7 +46,7 @@ func (c *chaos) config() Config {
 	return Config{
 		Slots: oneOf(c, 1, 2, 8), MaxPartial: oneOf(c, 0, 1, 5), MaxReceives: oneOf(c, 0, 5, 100),
 		MultiTenant: oneOf(c, true, false), MultiOperation: oneOf(c, true, false), SharedQueue: oneOf(c, true, false),
-		MaxParked: PoolUsage{Messages: oneOf(c, 3, 20), Bytes: oneOf(c, 30, 1000)}, Seed: c.rng.Uint64(),
+		MaxParked: MessageCountAndBytes{Messages: oneOf(c, 3, 20), Bytes: oneOf(c, 30, 1000)}, Seed: c.rng.Uint64(),
 		SlotsByOperation: map[string]int{"mail": oneOf(c, 0, 1, 2)},
 	}
 }
@@ -64,7 +64,7 @@ func (c *chaos) event(n int) {
 			c.lose(oneOf(c, c.s.entries...))
 		}
 	default:
-		scope := Scope{Operation: oneOf(c, "pay", "mail"), Tenant: oneOf(c, "a", "b", "c")}
+		scope := FailureScope{Operation: oneOf(c, "pay", "mail"), Tenant: oneOf(c, "a", "b", "c")}
 		e := &Entry{UserData: n, Scope: scope, ReceiveCount: oneOf(c, 0, 1, 1, 2, 30, 99), Size: oneOf(c, 1, 10)}
 		c.add(e, oneOf(c, "", "", "g", "h"))
 	}

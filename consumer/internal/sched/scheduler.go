@@ -25,7 +25,7 @@ type Config struct {
 	MaxReceives int
 
 	// MaxParked is the size of the parked pool. Default: 2,000 messages or 32 MiB. Only tests change it.
-	MaxParked PoolUsage
+	MaxParked MessageCountAndBytes
 	// Seed decides the hold times, and the order in which held entries are tried.
 	Seed uint64
 }
@@ -38,18 +38,18 @@ type Config struct {
 //   - Only setState changes an entry's state, and only setPool its pool. So the counts follow each change.
 //   - Whatever may let a ready queue start is followed by activateQueue, or by scheduleWake.
 //     Otherwise it would wait forever.
-//   - Whatever waits for a time asks for it with isDueElseWake or scheduleWake.
+//   - Whatever waits for a time asks for it with checkDueOrScheduleWake or scheduleWake.
 //     Advance forgets wakeAt, and asks for each time again.
-//   - After any event, the caller acts on [Scheduler.TakeEvictions], [Scheduler.WakeAt] and [Scheduler.StartNext].
+//   - After any event, the caller acts on [Scheduler.TakeEvictions], [Scheduler.NextWakeTime] and [Scheduler.StartNext].
 type Scheduler struct {
 	cfg Config
 	rng *rand.Rand
 
-	entries      []*Entry            // all entries, in no order
-	countByState [numStates]int      // counts entries by state
-	usageByPool  [numPools]PoolUsage // counts entries by pool
+	entries      []*Entry                       // all entries, in no order
+	countByState [numStates]int                 // counts entries by state
+	usageByPool  [numPools]MessageCountAndBytes // counts entries by pool
 
-	scopes     map[Scope]*scopeState
+	scopes     map[FailureScope]*scopeState
 	operations map[string]*operationLimits
 
 	heaps       []*readyQueueHeap // the ready queues that may be able to start an entry
@@ -60,7 +60,7 @@ type Scheduler struct {
 	throughput  recentFastJobCounter
 
 	evictions []Eviction // for the next TakeEvictions
-	wakeAt    time.Time  // see WakeAt
+	wakeAt    time.Time  // see NextWakeTime
 }
 
 // The default size of the parked pool. docs/guarantees.md promises it.
@@ -71,11 +71,11 @@ const (
 
 // New returns a scheduler that holds nothing.
 func New(cfg Config) *Scheduler {
-	cfg.MaxParked = cmp.Or(cfg.MaxParked, PoolUsage{Messages: maxParkedMessages, Bytes: maxParkedBytes})
+	cfg.MaxParked = cmp.Or(cfg.MaxParked, MessageCountAndBytes{Messages: maxParkedMessages, Bytes: maxParkedBytes})
 	return &Scheduler{
 		cfg:        cfg,
 		rng:        rand.New(rand.NewPCG(cfg.Seed, 0)), //nolint:gosec // It spreads retries, and guards nothing.
-		scopes:     map[Scope]*scopeState{},
+		scopes:     map[FailureScope]*scopeState{},
 		operations: map[string]*operationLimits{},
 	}
 }
@@ -206,13 +206,13 @@ func (s *Scheduler) ResumeStarts(now time.Time) {
 	s.resumedAt = now
 }
 
-// Advance does what has become due. It takes time in proportion to the held entries.
+// ProcessDueTimers does what has become due. It takes time in proportion to the held entries.
 //
-// The caller must call it by [Scheduler.WakeAt], and also every few seconds.
+// The caller must call it by [Scheduler.NextWakeTime], and also every few seconds.
 // Those calls give out free space in the parked pool, and find entries that other workers should get.
 //
 // inHandlers is how many of the running jobs are in their handler. The others wait for the store.
-func (s *Scheduler) Advance(now time.Time, inHandlers int) {
+func (s *Scheduler) ProcessDueTimers(now time.Time, inHandlers int) {
 	s.wakeAt = time.Time{}
 	for _, o := range s.operations {
 		o.slowdown.resetIfExpired(now)
@@ -224,7 +224,7 @@ func (s *Scheduler) Advance(now time.Time, inHandlers int) {
 			s.unparkIfLongRunning(e, now)
 		case e.isWaitingToRun() && s.holdTimeExpired(e, now):
 			s.evict(e, EvictHoldExpired, now)
-		case e.state == Delayed && s.isDueElseWake(e.dueAt, now):
+		case e.state == Delayed && s.checkDueOrScheduleWake(e.dueAt, now):
 			s.MakeLaneHead(e, now)
 		case e.state == Ready && s.shouldOffload(e, now, inHandlers):
 			s.evict(e, EvictOffload, now)
@@ -240,14 +240,14 @@ func (s *Scheduler) Advance(now time.Time, inHandlers int) {
 	}
 }
 
-// WakeAt returns when Advance is needed next. That may be in the past. It is zero if nothing waits for a time.
-func (s *Scheduler) WakeAt() time.Time { return s.wakeAt }
+// NextWakeTime returns when Advance is needed next. That may be in the past. It is zero if nothing waits for a time.
+func (s *Scheduler) NextWakeTime() time.Time { return s.wakeAt }
 
 // CountInState returns how many entries are in a state.
 func (s *Scheduler) CountInState(state EntryState) int { return s.countByState[state] }
 
 // HasScope reports whether the scope has an entry.
-func (s *Scheduler) HasScope(c Scope) bool { return s.scopes[c] != nil }
+func (s *Scheduler) HasScope(c FailureScope) bool { return s.scopes[c] != nil }
 
 // setState is the only place that changes a state, so the counts and the ready queues follow it.
 func (s *Scheduler) setState(e *Entry, to EntryState, now time.Time) {
@@ -276,8 +276,8 @@ func (s *Scheduler) setState(e *Entry, to EntryState, now time.Time) {
 	e.stateSince = now
 }
 
-// isDueElseWake reports whether t has come. If not, it asks for an Advance at t.
-func (s *Scheduler) isDueElseWake(t, now time.Time) bool {
+// checkDueOrScheduleWake reports whether t has come. If not, it asks for an Advance at t.
+func (s *Scheduler) checkDueOrScheduleWake(t, now time.Time) bool {
 	if now.Before(t) {
 		s.scheduleWake(t)
 		return false

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// A Scope names the messages that probably fail together.
-type Scope struct{ Operation, Tenant string }
+// A FailureScope names the messages that probably fail together.
+type FailureScope struct{ Operation, Tenant string }
 
 // A scopeState exists while the worker holds one of its messages. A scope that returns starts with full credit.
 //
 // It has two ready queues, because retries fail more often than new work does, and must not slow it down.
 type scopeState struct {
-	name                Scope
+	name                FailureScope
 	operation           *operationLimits
 	firstTries, retries readyQueue
 	entryCount          int    // its entries, in any state
@@ -77,7 +77,7 @@ func (s *Scheduler) maxStartCredit() int {
 func (s *Scheduler) joinScope(e *Entry, now time.Time) {
 	c := s.scopes[e.Scope]
 	if c == nil {
-		c = &scopeState{name: e.Scope, operation: s.operationOf(e.Scope)}
+		c = &scopeState{name: e.Scope, operation: s.operationLimitsOf(e.Scope)}
 		// The probe interval begins now. Otherwise a new scope would seem to have waited longest, and win every tie.
 		c.firstTries = readyQueue{
 			scope: c, credit: s.maxStartCredit(), probeInterval: minProbeInterval, intervalStart: now,
@@ -99,7 +99,7 @@ func (s *Scheduler) leaveScope(e *Entry) {
 func (q *readyQueue) isRetryQueue() bool { return q == &q.scope.retries }
 
 // isRetry reports whether the entry has met an outage here, or was delivered before and so may have failed elsewhere.
-func (e *Entry) isRetry() bool { return e.WasUnavailable() || e.ReceiveCount > 1 }
+func (e *Entry) isRetry() bool { return e.HasHitOutage() || e.ReceiveCount > 1 }
 
 // enqueueReady puts a Ready entry at the end of its ready queue.
 //
@@ -164,7 +164,7 @@ func (s *Scheduler) recordSuccess(e *Entry, now time.Time) {
 	c.firstTries.probeInterval = minProbeInterval
 	c.retries.probeInterval = minProbeInterval
 	// If one scope has recovered, the others probably have too. The next need not wait for its probe.
-	if e.WasUnavailable() && s.nextProbeAt.After(now) {
+	if e.HasHitOutage() && s.nextProbeAt.After(now) {
 		s.nextProbeAt = now
 		s.scheduleWake(now)
 	}

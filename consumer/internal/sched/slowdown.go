@@ -79,8 +79,8 @@ func (u *unknownOutcomeThrottle) earliestStart(tenant string) time.Time {
 	return at
 }
 
-// SlowedSince returns since when unknown outcomes slow an operation down, or the zero time.
-func (s *Scheduler) SlowedSince(operation string, now time.Time) time.Time {
+// UnknownThrottleSince returns since when unknown outcomes slow an operation down, or the zero time.
+func (s *Scheduler) UnknownThrottleSince(operation string, now time.Time) time.Time {
 	if o := s.operations[operation]; o != nil && o.slowdown.active() && !o.slowdown.expired(now) {
 		return o.slowdown.since
 	}

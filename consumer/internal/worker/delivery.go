@@ -23,7 +23,7 @@ import (
 //     awaitDelivery until it is Delayed or released. A waiting delivery has no owner, until settleAsyncLocked or
 //     takeFollowersLocked picks one to settle it. Ownership passes under Worker.mu. StartRun names the one exception.
 //   - The job may run several times, but the delivery is settled once.
-//   - No handler starts once LostErr returns an error, because another worker may have the message.
+//   - No handler starts once OwnershipLostErr returns an error, because another worker may have the message.
 //   - No extension is under way when a nack is sent. It would hide the message again.
 type Delivery struct {
 	Message    *queue.Message
@@ -32,7 +32,7 @@ type Delivery struct {
 	// Only [Processor].NewJob may set it.
 	Key string
 	// Scope keeps the failures of some messages from slowing down the others. Only [Processor].NewJob may set it.
-	Scope sched.Scope
+	Scope sched.FailureScope
 
 	// These do not change after Worker.acceptMessages.
 	w                *Worker
@@ -76,17 +76,17 @@ var (
 // HandlerStarted reports whether the handler was called in this run of the job.
 func (d *Delivery) HandlerStarted() bool { return d.started.Load() }
 
-// SkippedBehindHead reports whether the worker nacks the delivery before its turn,
+// NackedBehindLaneHead reports whether the worker nacks the delivery before its turn,
 // because an earlier one failed or is slow.
-func (d *Delivery) SkippedBehindHead() bool { return d.skipped }
+func (d *Delivery) NackedBehindLaneHead() bool { return d.skipped }
 
 // Offloaded reports whether the worker nacks the delivery so that another worker can run it.
 // Either all slots are taken by slow jobs, or its hold time is over.
 func (d *Delivery) Offloaded() bool { return d.offloaded }
 
-// TimeToSettle returns the time since a settled delivery arrived.
+// SettleLatency returns the time since a settled delivery arrived.
 // An ack that lingers keeps nobody waiting, and does not count.
-func (d *Delivery) TimeToSettle() time.Duration {
+func (d *Delivery) SettleLatency() time.Duration {
 	if d.lingerUntil != nil {
 		return d.decidedAt.Sub(d.ReceivedAt)
 	}
@@ -102,8 +102,8 @@ func (d *Delivery) InterruptedByShutdown() bool {
 	return d.w.workCtx.Err() != nil || d.isWorkerStopping() && !d.HandlerStarted()
 }
 
-// LostErr returns why the delivery is no longer this worker's, or nil. The error wraps [queue.ErrNotHeld].
-func (d *Delivery) LostErr() error {
+// OwnershipLostErr returns why the delivery is no longer this worker's, or nil. The error wraps [queue.ErrNotHeld].
+func (d *Delivery) OwnershipLostErr() error {
 	switch cause := d.lostErr.Load(); {
 	case cause != nil:
 		return *cause
@@ -156,21 +156,21 @@ func (d *Delivery) withContextValues(ctx context.Context) context.Context {
 	if d.values == nil {
 		return ctx
 	}
-	return valuesContext{Context: ctx, values: d.values}
+	return mergedValuesContext{Context: ctx, values: d.values}
 }
 
-// valuesContext ends like one context and has the values of another.
+// mergedValuesContext ends like one context and has the values of another.
 // The other must come from WithoutCancel, or else context.Cause would find the wrong cause.
 //
 //nolint:containedctx // It is a context.
-type valuesContext struct {
+type mergedValuesContext struct {
 	context.Context
 
 	values context.Context
 }
 
 // Value implements [context.Context].
-func (c valuesContext) Value(key any) any {
+func (c mergedValuesContext) Value(key any) any {
 	if v := c.values.Value(key); v != nil {
 		return v
 	}
@@ -238,7 +238,7 @@ func (d *Delivery) StartRun() HandlerStopSignals {
 	s := HandlerStopSignals{Context: d.Context(), Grace: d.withContextValues(d.w.graceCtx), Abandon: d.w.abandon}
 	if d.isWorkerStopping() {
 		s.Context = canceledContext(s.Context, sentinel.ErrDraining)
-	} else if err := d.LostErr(); err != nil {
+	} else if err := d.OwnershipLostErr(); err != nil {
 		s.Context = canceledContext(s.Context, err)
 	}
 	d.runState.Store(int64(time.Since(d.ReceivedAt)) + 1)

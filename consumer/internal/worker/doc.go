@@ -58,7 +58,7 @@
 //   - The receiver is the goroutine of [Worker.Run].
 //   - The pool has a goroutine for each job that runs or is being settled, and keeps them for later jobs.
 //   - The delivery timer serves all held messages. It has their visibility timeouts extended, notices lost messages
-//     and hung handlers, and calls [sched.Scheduler.Advance] (monitor.go).
+//     and hung handlers, and calls [sched.Scheduler.ProcessDueTimers] (monitor.go).
 //   - Background goroutines make the other calls: extensions, pings, and the nacks that no job has decided.
 //
 // Worker.mu guards all scheduling, and callers of a method named ...Locked must hold it. No such method releases it.

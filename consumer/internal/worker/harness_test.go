@@ -71,7 +71,7 @@ func (h *harness) wantNacksOnlyAfterHoldTimes() {
 	defer h.Queue.Mu.Unlock()
 	for _, e := range h.Queue.Entries {
 		for i, delay := range e.NackDelays {
-			mean, _ := retrypolicy.ReceiveBudget{Used: i + 1, Limit: h.Queue.Describe().MaxReceives}.HoldTime()
+			mean, _ := retrypolicy.ReceiveBudget{Used: i + 1, Limit: h.Queue.Describe().MaxReceives}.MaxLocalHoldTime()
 			left := e.VisibleAt
 			if i+1 < len(e.ReceiveTimes) {
 				left = e.ReceiveTimes[i+1]

@@ -21,7 +21,7 @@ type Health struct {
 	Stalled     error
 
 	Stats // of all operations together
-	// Operations has the stats of each [sched.Scope].Operation. One without messages and failures may be missing.
+	// Operations has the stats of each [sched.FailureScope].Operation. One without messages and failures may be missing.
 	Operations map[string]Stats
 }
 
@@ -141,7 +141,7 @@ func (w *Worker) failureStatsLocked(operation string, now time.Time) Stats {
 	t := w.failuresByOperation[operation]
 	stats := Stats{ExtendFailures: t.extendFailures, SettleFailures: t.settleFailures}
 	stats.FailingWidely = w.gate.isBlockedBy(storeDown) || t.recent.isWidespread(w.cfg.MultiTenant, now)
-	stats.SlowedSince = w.scheduler.SlowedSince(operation, now)
+	stats.SlowedSince = w.scheduler.UnknownThrottleSince(operation, now)
 	if t.providerOutage.reported {
 		stats.ProviderErr = t.providerOutage.err
 	}

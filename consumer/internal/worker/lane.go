@@ -70,8 +70,8 @@ func (l *lane) flushLingeringAcks() {
 	}
 }
 
-// settleHead settles the head of a lane as d.settlement says, and lets the lane go on if it has waited for that.
-func (d *Delivery) settleHead() {
+// settleLaneHead settles the head of a lane as d.settlement says, and lets the lane go on if it has waited for that.
+func (d *Delivery) settleLaneHead() {
 	if d.followersNacked != nil { // Only one goroutine at a time nacks a lane's deliveries, so they keep their order.
 		<-d.followersNacked
 	}
@@ -119,7 +119,7 @@ func (d *Delivery) canLaneAdvance() bool {
 // again. A poll can bring a message back before its nack is confirmed.
 // The newer delivery then becomes the head, so the lane has no reason to go back to the queue.
 func (d *Delivery) isSupersededLocked() bool {
-	lostUnstarted := d.settlement.Disposition == queue.Abandoned && !d.HandlerStarted() && d.LostErr() != nil
+	lostUnstarted := d.settlement.Disposition == queue.Abandoned && !d.HandlerStarted() && d.OwnershipLostErr() != nil
 	return (lostUnstarted || d.offloaded) && d.isRedeliveredLocked()
 }
 
@@ -144,7 +144,7 @@ func (w *Worker) skipFollowersIfSlowLocked(d *Delivery, now time.Time) {
 		}
 		since = latestTime(since, head.StateSince()) // The hours of an outage do not show that this run is slow.
 	}
-	if !w.isDueElseArmLocked(since.Add(maxLaneWait), now) || w.canWaitForHeadLocked(d) {
+	if !w.checkDueOrArmTimerLocked(since.Add(maxLaneWait), now) || w.canWaitForHeadLocked(d) {
 		return
 	}
 	rest := w.takeFollowersLocked(l)
@@ -152,7 +152,7 @@ func (w *Worker) skipFollowersIfSlowLocked(d *Delivery, now time.Time) {
 	l.followersNacked = done
 	w.background.Go(func() {
 		defer close(done)
-		w.nackFollowers(rest, retrypolicy.BehindSlowHead(now.Sub(since)))
+		w.nackFollowers(rest, retrypolicy.HeadOfLineBlockedDelay(now.Sub(since)))
 		w.withLock(func() {
 			l.followersNacked = nil
 			w.armDeliveryTimerLocked(time.Now())
@@ -227,7 +227,7 @@ func (d *Delivery) redeliveryDelay() time.Duration {
 	}
 	// Without a nack, the message returns when its visibility timeout ends. For a lost message that has happened,
 	// unless only our own clock says so: an extension whose response was lost may still hide it.
-	lost := d.LostErr()
+	lost := d.OwnershipLostErr()
 	unsure := s.Disposition == queue.Abandoned && errors.Is(lost, errVisibilityEnded)
 	if !unsure && (lost != nil || errors.Is(s.err, queue.ErrNotHeld)) {
 		return s.Delay

@@ -51,8 +51,8 @@ func (w *Worker) armDeliveryTimerLocked(t time.Time) {
 	}
 }
 
-// isDueElseArmLocked reports whether t has come. If not, the monitor will look again at t.
-func (w *Worker) isDueElseArmLocked(t, now time.Time) bool {
+// checkDueOrArmTimerLocked reports whether t has come. If not, the monitor will look again at t.
+func (w *Worker) checkDueOrArmTimerLocked(t, now time.Time) bool {
 	if now.Before(t) {
 		w.armDeliveryTimerLocked(t)
 		return false
@@ -62,7 +62,7 @@ func (w *Worker) isDueElseArmLocked(t, now time.Time) bool {
 
 // monitorTick is what the timer calls. It does all that has become due, in the worker and in the scheduler.
 // It forgets the timer's time, so whatever still waits must ask again,
-// with isDueElseArmLocked or armDeliveryTimerLocked.
+// with checkDueOrArmTimerLocked or armDeliveryTimerLocked.
 func (w *Worker) monitorTick() {
 	if isChannelClosed(w.abandon) { // The remaining deliveries are stuck, and must become visible to other workers.
 		return
@@ -79,7 +79,7 @@ func (w *Worker) monitorTick() {
 	}
 	w.expireOutagesLocked(now)
 	delayed := w.scheduler.CountInState(sched.Delayed)
-	w.scheduler.Advance(now, int(w.pool.inHandlers.Load()))
+	w.scheduler.ProcessDueTimers(now, int(w.pool.inHandlers.Load()))
 	if w.scheduler.CountInState(sched.Delayed) < delayed {
 		w.progressAt = now
 	}
@@ -94,7 +94,7 @@ func (w *Worker) monitorDeliveryLocked(d *Delivery, now time.Time) {
 	if isChannelClosed(d.Message.Revoked) {
 		d.markLostLocked(errRevoked)
 	}
-	if !d.extendAt.IsZero() && d.extension == nil && w.isDueElseArmLocked(d.extendAt, now) {
+	if !d.extendAt.IsZero() && d.extension == nil && w.checkDueOrArmTimerLocked(d.extendAt, now) {
 		d.startExtensionLocked()
 	}
 	switch d.entry.State() {
@@ -115,7 +115,7 @@ func (w *Worker) freeSlotIfHungLocked(d *Delivery, now time.Time) {
 		return
 	}
 	d.hungSince = cmp.Or(d.hungSince, now)
-	if w.isDueElseArmLocked(d.hungSince.Add(w.cfg.GracePeriod), now) {
+	if w.checkDueOrArmTimerLocked(d.hungSince.Add(w.cfg.GracePeriod), now) {
 		w.scheduler.MarkHung(&d.entry)
 		w.blockIfTooManyHungLocked()
 		w.logAsync(slog.LevelError, "a handler ignores its ended context; other messages get its slot",

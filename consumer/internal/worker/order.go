@@ -100,7 +100,7 @@ func (s *laneSet) add(d *Delivery) *lane {
 	}
 	// If the message returns to an old position, move ahead of it those that the source has put before it.
 	for k := i + 1; k < len(l.positions) && l.positions[i].isRequeued(); k++ {
-		if p := l.positions[k]; !p.isRequeued() && p.deliveries[0].precedes(d, l.positions[i]) {
+		if p := l.positions[k]; !p.isRequeued() && p.deliveries[0].isAheadOfRequeued(d, l.positions[i]) {
 			l.positions = slices.Insert(slices.Delete(l.positions, k, k+1), i, p)
 			i++
 		}
@@ -110,9 +110,9 @@ func (s *laneSet) add(d *Delivery) *lane {
 	return l
 }
 
-// precedes reports whether the source has put d before a message that returns to its position.
+// isAheadOfRequeued reports whether the source has put d before a message that returns to its position.
 // The source's order beats their remembered positions, because d may have lost its position after a failed ack.
-func (d *Delivery) precedes(returning *Delivery, to lanePosition) bool {
+func (d *Delivery) isAheadOfRequeued(returning *Delivery, to lanePosition) bool {
 	sameResponse := d.ReceivedAt.Equal(returning.ReceivedAt) && d.requeueSeqAtPoll == returning.requeueSeqAtPoll
 	return sameResponse || d.Message.ReceiveCount > 1 && !d.polledBeforeRequeue(to)
 }

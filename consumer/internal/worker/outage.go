@@ -19,7 +19,7 @@ type outageMonitor struct {
 	failuresByOperation map[string]*operationFailures
 	// awaitingRedelivery has the scopes of the messages whose hold time has just ended. Their outages last until the
 	// given time even without a message. Otherwise each hold time would restart the alerts.
-	awaitingRedelivery map[sched.Scope]time.Time
+	awaitingRedelivery map[sched.FailureScope]time.Time
 }
 
 // redeliveryGrace is long enough for the message's next worker to announce the outage, and for a scrape.
@@ -88,12 +88,12 @@ func (w *Worker) updateOutagesAfterRunLocked(d *Delivery, outcome sched.RunOutco
 }
 
 // logSlowdownLocked logs when unknown outcomes begin and cease to slow an operation down.
-func (w *Worker) logSlowdownLocked(c sched.Scope, now time.Time) {
+func (w *Worker) logSlowdownLocked(c sched.FailureScope, now time.Time) {
 	t := w.failuresByOperation[c.Operation]
 	if t == nil {
 		return
 	}
-	since := w.scheduler.SlowedSince(c.Operation, now)
+	since := w.scheduler.UnknownThrottleSince(c.Operation, now)
 	switch {
 	case since.Equal(t.slowedSince):
 	case since.IsZero():
@@ -146,7 +146,7 @@ func (w *Worker) recordProviderOutageLocked(d *Delivery, now time.Time) {
 }
 
 // routeLogArgs names a scope's operation in a log line. With only one operation, the logger names it already.
-func (w *Worker) routeLogArgs(c sched.Scope) []any {
+func (w *Worker) routeLogArgs(c sched.FailureScope) []any {
 	if !w.cfg.MultiOperation {
 		return nil
 	}
@@ -154,7 +154,7 @@ func (w *Worker) routeLogArgs(c sched.Scope) []any {
 }
 
 // endEmptyOutagesLocked ends the outages that have no message left, because nothing could show that they are over.
-func (w *Worker) endEmptyOutagesLocked(c sched.Scope) {
+func (w *Worker) endEmptyOutagesLocked(c sched.FailureScope) {
 	_, expected := w.awaitingRedelivery[c]
 	if t := w.failuresByOperation[c.Operation]; t != nil && t.providerOutage.err != nil && !expected &&
 		!w.scheduler.HasScope(c) {
@@ -176,7 +176,7 @@ func (w *Worker) expireOutagesLocked(now time.Time) {
 }
 
 // endScopeOutageLocked is for a scope that has succeeded, or has no message left. t belongs to its operation.
-func (w *Worker) endScopeOutageLocked(t *operationFailures, c sched.Scope) {
+func (w *Worker) endScopeOutageLocked(t *operationFailures, c sched.FailureScope) {
 	if t.providerOutage.err == nil {
 		return
 	}

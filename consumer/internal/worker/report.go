@@ -44,10 +44,10 @@ const maxFreeErrors = 30
 // IsOutageProbe reports whether the message met an outage in one of its last runs,
 // and its scope has had no success since.
 // Any error is then probably part of the same outage.
-func (d *Delivery) IsOutageProbe() bool { return d.freeErrors > 0 && !d.IsFailingAlone() }
+func (d *Delivery) IsOutageProbe() bool { return d.freeErrors > 0 && !d.FailsWhileOthersSucceed() }
 
-// IsFailingAlone reports whether the message met an outage before, and another of its scope has succeeded since.
-func (d *Delivery) IsFailingAlone() bool { return d.entry.IsFailingAlone() }
+// FailsWhileOthersSucceed reports whether the message met an outage before, and another of its scope has succeeded since.
+func (d *Delivery) FailsWhileOthersSucceed() bool { return d.entry.FailsWhileOthersSucceed() }
 
 // ReportSuccess reports a success, which lets the message's scope speed up.
 func (d *Delivery) ReportSuccess() { d.report.succeeded = true }
@@ -85,7 +85,7 @@ func (d *Delivery) ReportStoreFailure(err error) (how queue.Settlement, isolated
 	if d.w.workCtx.Err() != nil { // The stop has ended the call.
 		return d.StopOrPauseNack(), false
 	}
-	if d.storeUnavailable && d.IsFailingAlone() {
+	if d.storeUnavailable && d.FailsWhileOthersSucceed() {
 		d.isolatedFailures++
 	}
 	d.storeUnavailable = true
@@ -100,7 +100,7 @@ func (d *Delivery) postponeForOutage(t jobRunReport) queue.Settlement {
 	}
 	d.report = t
 	d.retryAt = time.Now().Add(t.retryAfter)
-	alone := d.IsFailingAlone() && !t.fromStore // The store's tries are limited by their number instead.
+	alone := d.FailsWhileOthersSucceed() && !t.fromStore // The store's tries are limited by their number instead.
 	return Postpone(max(t.retryAfter, retrypolicy.UnavailableDelay(time.Since(d.ReceivedAt), alone)))
 }
 

@@ -55,7 +55,7 @@ func (w *Worker) applyScheduleLocked() {
 		}
 	}
 	w.wakeJobGoroutineLocked()
-	if at := w.scheduler.WakeAt(); !at.IsZero() {
+	if at := w.scheduler.NextWakeTime(); !at.IsZero() {
 		w.armDeliveryTimerLocked(at)
 	}
 	w.signalCapacity()
@@ -79,7 +79,7 @@ func (w *Worker) mayStartLocked() bool { return !w.gate.isBlocked() && !isChanne
 
 // settleIfUnrunnableLocked ends a waiting head that cannot run here any more, and reports whether it did.
 func (w *Worker) settleIfUnrunnableLocked(d *Delivery) bool {
-	switch lost := d.LostErr(); {
+	switch lost := d.OwnershipLostErr(); {
 	case lost != nil:
 		w.settleAsyncLocked(d, settlementResult{
 			Settlement: queue.Settlement{Disposition: queue.Abandoned}, err: lost,
@@ -98,14 +98,14 @@ func (w *Worker) settleAsyncLocked(d *Delivery, s settlementResult) {
 	w.scheduler.MarkSettling(&d.entry, w.progressAt)
 	d.settlement = s
 	d.followersNacked = d.lane.followersNacked
-	w.background.Go(d.settleHead)
+	w.background.Go(d.settleLaneHead)
 }
 
 // StopOrPauseNack returns the nack for a message that a stop or a pause has kept from running, or has interrupted.
 func (d *Delivery) StopOrPauseNack() queue.Settlement {
 	w := d.w
 	if !w.batchMode {
-		return d.orderPreservingNack(d.ReceiveBudget().AfterRequeue())
+		return d.orderPreservingNack(d.ReceiveBudget().StopOrPauseDelay())
 	}
 	// If the store has not responded during a whole batch, it seems to hang. Each invocation would cost a receive.
 	if !w.storeResponded.Load() && time.Since(w.startedAt) >= time.Second {
@@ -220,7 +220,7 @@ func (w *Worker) awaitDelivery(woken bool) *Delivery {
 // run runs the job and acts on its decision, even if the job panics or ends the goroutine.
 func (d *Delivery) run() {
 	safecall.Finally(func() {
-		if lost := d.LostErr(); lost != nil {
+		if lost := d.OwnershipLostErr(); lost != nil {
 			d.settlement.Disposition = queue.Abandoned
 			d.settlement.err = lost
 		} else {
@@ -240,7 +240,7 @@ func (d *Delivery) freeSlotAndSettle(panicErr error) {
 		_ = safecall.RunInGoroutine(func() { d.settlement.Settlement = d.job.Recover(panicErr) })
 	}
 	if d.w.freeSlot(d) {
-		d.settleHead()
+		d.settleLaneHead()
 	}
 }
 

@@ -21,7 +21,7 @@ type settlementResult struct {
 // settle carries out d.settlement, and tells the job how it turned out.
 func (d *Delivery) settle() {
 	s := &d.settlement
-	if lost := d.LostErr(); d.skipped && lost != nil {
+	if lost := d.OwnershipLostErr(); d.skipped && lost != nil {
 		// A lane makes one call at a time. If these nacks were slow, the group's next batch would time out behind them.
 		s.Disposition = queue.Abandoned
 		s.err = lost
@@ -74,7 +74,7 @@ func (d *Delivery) handleDeadLetterError() {
 		return
 	}
 	s.Settlement = queue.Settlement{
-		Disposition: queue.Nacked, Delay: d.w.cfg.Backoff.AfterFailure(max(d.Message.ReceiveCount, 1)),
+		Disposition: queue.Nacked, Delay: d.w.cfg.Backoff.DelayAfterFailure(max(d.Message.ReceiveCount, 1)),
 		Attempts: s.Attempts,
 	}
 	if errors.Is(err, queue.ErrNoDeadLetterQueue) || errors.Is(err, queue.ErrOriginalNotDeleted) ||

@@ -94,7 +94,7 @@ func New(source queue.Source, p Processor, cfg Config) (*Worker, error) {
 	}
 	w.pool.workReady.L = &w.mu
 	w.failuresByOperation = map[string]*operationFailures{}
-	w.awaitingRedelivery = map[sched.Scope]time.Time{}
+	w.awaitingRedelivery = map[sched.FailureScope]time.Time{}
 	return w, nil
 }
 

@@ -61,13 +61,13 @@ func (s Shop) routes(records store.Store, cfg dedupe.Config) (http.Handler, *ded
 	}
 	a := api{s, e.Dedupe()}
 	mux := http.NewServeMux()
-	mux.Handle("POST /payments", idemhttp.JSON(e, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted, a.accept))
-	mux.HandleFunc("GET /payments/{key}", a.status)
+	mux.Handle("POST /payments", idemhttp.JSON(e, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted, a.handleCreatePayment))
+	mux.HandleFunc("GET /payments/{key}", a.handlePaymentStatus)
 	return mux, e.Dedupe(), nil
 }
 
-// accept passes the customer's key on to the worker. One write stores both the response and the message.
-func (a api) accept(ctx context.Context, op *dedupe.Operation, o Order) (Payment, error) {
+// handleCreatePayment passes the customer's key on to the worker. One write stores both the response and the message.
+func (a api) handleCreatePayment(ctx context.Context, op *dedupe.Operation, o Order) (Payment, error) {
 	if o.Item != "coffee" {
 		return Payment{}, idemhttp.Fail(http.StatusUnprocessableEntity, "unknown_item", "We only sell coffee.")
 	}
@@ -79,14 +79,14 @@ func (a api) accept(ctx context.Context, op *dedupe.Operation, o Order) (Payment
 		dedupe.OutboxMessage{To: a.Queue, Key: op.Key().ID, Body: body})
 }
 
-// status looks among the customer's own payments, so a stolen key reveals nothing.
-func (a api) status(w http.ResponseWriter, r *http.Request) {
+// handlePaymentStatus looks among the customer's own payments, so a stolen key reveals nothing.
+func (a api) handlePaymentStatus(w http.ResponseWriter, r *http.Request) {
 	key := dedupe.Key{Tenant: a.Customer(r), Operation: operationCharge, ID: r.PathValue("key")}
 	if a.client.ValidateKey(key) != nil {
 		http.NotFound(w, r)
 		return
 	}
-	payment, err := a.payment(r.Context(), key)
+	payment, err := a.loadPayment(r.Context(), key)
 	if err != nil {
 		http.Error(w, "The payment cannot be read right now. Try again.", http.StatusServiceUnavailable)
 		return
@@ -96,8 +96,8 @@ func (a api) status(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(payment)
 }
 
-// payment reads the status of the worker's operation. It has no record while the message waits in the queue.
-func (a api) payment(ctx context.Context, key dedupe.Key) (Payment, error) {
+// loadPayment reads the status of the worker's operation. It has no record while the message waits in the queue.
+func (a api) loadPayment(ctx context.Context, key dedupe.Key) (Payment, error) {
 	status, err := dedupe.StatusOf[string](ctx, a.client, key)
 	switch {
 	case err != nil:

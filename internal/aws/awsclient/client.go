@@ -11,9 +11,9 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 )
 
-// WrapHTTP returns a [BufferingHTTPClient] around the user's. If base is nil or the SDK's default, the result also
+// NewBufferingHTTPClient returns a [BufferingHTTPClient] around the user's. If base is nil or the SDK's default, the result also
 // keeps enough idle connections for concurrent calls.
-func WrapHTTP(base aws.HTTPClient) aws.HTTPClient {
+func NewBufferingHTTPClient(base aws.HTTPClient) aws.HTTPClient {
 	switch c := base.(type) {
 	case nil:
 		return BufferingHTTPClient{newDefaultHTTPClient()}

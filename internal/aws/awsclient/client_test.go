@@ -28,7 +28,7 @@ func TestTheTransportSeesOnlyReadAndClose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := awsclient.WrapHTTP(s).Do(req)
+	resp, err := awsclient.NewBufferingHTTPClient(s).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,8 +46,8 @@ func TestTheTransportSeesOnlyReadAndClose(t *testing.T) {
 
 func TestWrappingTwiceIsWrappingOnce(t *testing.T) {
 	t.Parallel()
-	once := awsclient.WrapHTTP(&spy{})
-	if twice := awsclient.WrapHTTP(once); twice != once {
+	once := awsclient.NewBufferingHTTPClient(&spy{})
+	if twice := awsclient.NewBufferingHTTPClient(once); twice != once {
 		t.Errorf("got another wrapper around the wrapper")
 	}
 }

@@ -88,7 +88,7 @@ func TestWithWrapNoResponseIsLost(t *testing.T) {
 		"own client":    nil,
 		"user's client": &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone()},
 	} {
-		got, err := call(t, awsclient.WrapHTTP(base), release)
+		got, err := call(t, awsclient.NewBufferingHTTPClient(base), release)
 		if want := "first half, second half"; err != nil || got != want {
 			t.Errorf("%s: got %q, %v, want %q", name, got, err, want)
 		}

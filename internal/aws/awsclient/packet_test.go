@@ -40,7 +40,7 @@ func TestASmallRequestIsSentAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	req.ContentLength = int64(len("request"))
-	resp, err := awsclient.WrapHTTP(&http.Client{Transport: transport}).Do(req)
+	resp, err := awsclient.NewBufferingHTTPClient(&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ func TestHalfAResponseIsNone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return awsclient.WrapHTTP(responding{body}).Do(req)
+		return awsclient.NewBufferingHTTPClient(responding{body}).Do(req)
 	}
 	cut := io.MultiReader(strings.NewReader("half an answ"), iotest.ErrReader(io.ErrUnexpectedEOF))
 	resp, err := get(cut)

@@ -11,7 +11,7 @@ import (
 
 // ApplyOptions gives a client the HTTP client of package awsclient, and lets it work in FIPS mode.
 func ApplyOptions(o *sqs.Options) {
-	o.HTTPClient = awsclient.WrapHTTP(o.HTTPClient)
+	o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
 	// The SDK checks the MD5 of each message that it sends or receives. With GODEBUG=fips140=only, MD5 panics.
 	if fips140.Enforced() {
 		o.DisableMessageChecksumValidation = true

@@ -71,8 +71,8 @@ func NewEngine(store store.Store) (*engine.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := engine.Of(client)
-	t := e.Tuning()
+	e := engine.FromClient(client)
+	t := e.Timeouts()
 	t.OutcomeTimeout = t.StopTimeout // A worker handles canaries, and they must not delay its stop.
-	return e.WithTuning(t).WithRecovery(engine.RecoveryPolicyOf(dedupe.AtLeastOnce()))
+	return e.WithTimeouts(t).WithRecovery(engine.RecoveryPolicyOf(dedupe.AtLeastOnce()))
 }

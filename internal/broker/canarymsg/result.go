@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A Result is what a worker saw of a check. It holds the names of attributes, but none of their values.
-type Result struct {
+// A WorkerReport is what a worker saw of a check. It holds the names of attributes, but none of their values.
+type WorkerReport struct {
 	Operation    string     `json:"operation"` // the worker's
 	Type         FieldCheck `json:"type"`      // the attribute that names the operation
 	Key          FieldCheck `json:"key"`
@@ -25,7 +25,7 @@ type Result struct {
 }
 
 // ServedOperations returns the worker's operations.
-func (r Result) ServedOperations() []string {
+func (r WorkerReport) ServedOperations() []string {
 	if len(r.Routes) == 0 {
 		return []string{r.Operation}
 	}
@@ -52,14 +52,14 @@ const (
 )
 
 // OK reports whether everything arrived as it was sent.
-func (r Result) OK() bool {
+func (r WorkerReport) OK() bool {
 	return r.Key.ok() && r.Tenant.ok() && r.CreatedAt.ok() && r.Type.ok()
 }
 
 func (c FieldCheck) ok() bool { return c.State == Equal || c.State == Unused }
 
 // String returns a report of several lines.
-func (r Result) String() string {
+func (r WorkerReport) String() string {
 	outcome := "all arrived"
 	if !r.OK() {
 		outcome = "not all arrived as it was sent"

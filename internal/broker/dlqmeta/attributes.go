@@ -48,8 +48,8 @@ func Truncate(text string, size int) string {
 	return text[:size]
 }
 
-// PriorAttributes are the attributes of an earlier copy that matter when the message is delivered again.
-type PriorAttributes struct {
+// EarlierCopyAttributes are the attributes of an earlier copy that matter when the message is delivered again.
+type EarlierCopyAttributes struct {
 	Reason   string
 	Identity string
 	SentAt   time.Time // when the message was first sent; zero if unknown
@@ -59,7 +59,7 @@ type PriorAttributes struct {
 //
 // An error means that the message's age is unknown. It must not run then, because its record may have expired.
 // The caller keeps the attribute on every copy, so that the copy is rejected too.
-func (a *PriorAttributes) ParseAttribute(name, value string) error {
+func (a *EarlierCopyAttributes) ParseAttribute(name, value string) error {
 	switch {
 	case EqualAttributeName(name, deadletter.AttributeReason):
 		a.Reason = value

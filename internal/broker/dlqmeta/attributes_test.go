@@ -34,7 +34,7 @@ func TestExplanationHasItsNamesAndOrder(t *testing.T) {
 
 func TestNoTimeMakesAMessageYounger(t *testing.T) {
 	t.Parallel()
-	var m dlqmeta.PriorAttributes
+	var m dlqmeta.EarlierCopyAttributes
 	for _, c := range []struct {
 		name, value string
 		readable    bool

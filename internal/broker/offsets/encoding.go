@@ -88,7 +88,7 @@ func (s *bitStream) read() (n int64) {
 }
 
 // readRanges adds one list of ranges to m, and reports whether the list was valid.
-func (s *bitStream) readRanges(m *DoneMap, forwarded bool) bool {
+func (s *bitStream) readRanges(m *DoneOffsets, forwarded bool) bool {
 	count := s.read() - 1
 	end := m.Base - 1
 	for range count {

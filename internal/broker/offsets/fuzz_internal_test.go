@@ -33,7 +33,7 @@ type owner struct {
 	open    []int64
 }
 
-func (o *owner) own(base int64, restored *DoneMap) {
+func (o *owner) own(base int64, restored *DoneOffsets) {
 	o.tracker, o.from, o.next, o.open = New(base, restored), base, base, nil
 }
 
@@ -107,11 +107,11 @@ func FuzzHandOver(f *testing.F) {
 			case 2:
 				o.finish(n)
 			case 3:
-				base, text := o.committed(), o.tracker.encodeDoneMap(topic, limit, 0)
+				base, text := o.committed(), o.tracker.encodeDoneOffsets(topic, limit, 0)
 				if len(text) > limit {
 					t.Fatalf("%d characters of metadata, want at most %d", len(text), limit)
 				}
-				restored, err := parseDoneMap(text, topic, base)
+				restored, err := parseDoneOffsets(text, topic, base)
 				if text != "" && err != nil {
 					t.Fatalf("the next owner cannot read %q: %v", text, err)
 				}

@@ -11,15 +11,15 @@ type doneRange struct {
 	// forwarded reaches from the range's first forwarded record to its last. A commit keeps all of that, so a million
 	// dead letters between two unfinished records take a few bytes.
 	// It leaves the acked ends out, so no ack makes it take more.
-	forwarded offsetSpan
+	forwarded forwardedSubrange
 }
 
-// An offsetSpan is a part of a range. An empty one is always the zero value.
-type offsetSpan struct{ from, to int64 }
+// A forwardedSubrange is a part of a range. An empty one is always the zero value.
+type forwardedSubrange struct{ from, to int64 }
 
 func newDoneRange(from, to int64, forwarded bool) doneRange {
 	if forwarded {
-		return doneRange{from, to, offsetSpan{from, to}}
+		return doneRange{from, to, forwardedSubrange{from, to}}
 	}
 	return doneRange{from: from, to: to}
 }
@@ -29,14 +29,14 @@ func (r doneRange) merge(other doneRange) doneRange {
 	if !isForwarded(r) {
 		r.forwarded = other.forwarded
 	} else if isForwarded(other) {
-		r.forwarded = offsetSpan{min(r.forwarded.from, other.forwarded.from), max(r.forwarded.to, other.forwarded.to)}
+		r.forwarded = forwardedSubrange{min(r.forwarded.from, other.forwarded.from), max(r.forwarded.to, other.forwarded.to)}
 	}
 	return doneRange{min(r.from, other.from), max(r.to, other.to), r.forwarded}
 }
 
 // slice returns the part [from, to) of the range.
 func (r doneRange) slice(from, to int64) doneRange {
-	if forwarded := (offsetSpan{max(r.forwarded.from, from), min(r.forwarded.to, to)}); forwarded.from < forwarded.to {
+	if forwarded := (forwardedSubrange{max(r.forwarded.from, from), min(r.forwarded.to, to)}); forwarded.from < forwarded.to {
 		return doneRange{from, to, forwarded}
 	}
 	return doneRange{from: from, to: to}
@@ -98,7 +98,7 @@ func (rs rangeSet) filter(keep func(doneRange) bool) (kept rangeSet) {
 	return kept
 }
 
-func isForwarded(r doneRange) bool { return r.forwarded != offsetSpan{} }
+func isForwarded(r doneRange) bool { return r.forwarded != forwardedSubrange{} }
 
 // forwardedParts appends the parts that a commit must hold to parts.
 func (rs rangeSet) forwardedParts(parts rangeSet) rangeSet {
@@ -136,19 +136,19 @@ func (rs rangeSet) countOffsetsFrom(offset int64) (n int64) {
 	return n
 }
 
-// A DoneMap records which offsets above a base are done. All offsets below the base are done too.
-type DoneMap struct {
+// A DoneOffsets records which offsets above a base are done. All offsets below the base are done too.
+type DoneOffsets struct {
 	Base int64
 	// Epoch is the highest leader epoch of the mapped records. A later leader may have replaced them.
 	Epoch int32
 	done  rangeSet
 }
 
-// MergeDoneMaps returns the union of two maps of one partition. A nil map is empty.
+// MergeDoneOffsets returns the union of two maps of one partition. A nil map is empty.
 //
 // If their epochs differ, it returns the later map. A union would hold only up to the earlier epoch, and so would lose
 // the forwarded records of the later one.
-func MergeDoneMaps(a, b *DoneMap) *DoneMap {
+func MergeDoneOffsets(a, b *DoneOffsets) *DoneOffsets {
 	switch {
 	case a == nil:
 		return b
@@ -162,13 +162,13 @@ func MergeDoneMaps(a, b *DoneMap) *DoneMap {
 		done = done.add(r)
 	}
 	base := max(a.Base, b.Base)
-	return &DoneMap{Base: base, Epoch: a.Epoch, done: done.remove(0, base)}
+	return &DoneOffsets{Base: base, Epoch: a.Epoch, done: done.remove(0, base)}
 }
 
 // Snapshot returns a map to keep in memory, in case this process gets the partition back.
-func (t *Tracker) Snapshot() *DoneMap {
+func (t *Tracker) Snapshot() *DoneOffsets {
 	if !t.started {
 		return nil
 	}
-	return &DoneMap{Base: t.base, Epoch: t.epoch, done: slices.Clone(t.done)}
+	return &DoneOffsets{Base: t.base, Epoch: t.epoch, done: slices.Clone(t.done)}
 }

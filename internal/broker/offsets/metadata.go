@@ -36,8 +36,8 @@ const (
 	charsPerDelay = 8
 )
 
-// mapCapacityBits returns how many bits the ranges may take in metadata of limit characters.
-func mapCapacityBits(limit int) int {
+// metadataCapacityBits returns how many bits the ranges may take in metadata of limit characters.
+func metadataCapacityBits(limit int) int {
 	return 8 * (metadataEncoding().DecodedLen(max(limit-len(versionPrefix)-minDelaysChars,
 		0)) - epochSize - checksumSize)
 }
@@ -50,14 +50,14 @@ func (t *Tracker) MetadataUsage(limit int) float64 {
 		return 0
 	}
 	t.scratch = t.done.forwardedParts(t.scratch[:0])
-	return float64(t.scratch.encodedSizeBits(t.base)) / float64(max(mapCapacityBits(limit), 1))
+	return float64(t.scratch.encodedSizeBits(t.base)) / float64(max(metadataCapacityBits(limit), 1))
 }
 
 // EncodeMetadata returns the metadata for a commit of the tracker's base, in at most limit characters.
 // It returns "" if there is nothing to say. topic is the id, which changes when a topic is recreated.
 func EncodeMetadata(t *Tracker, delays RecordDelays, topic [16]byte, limit int) string {
 	const quarter = 4
-	text := t.encodeDoneMap(topic, limit, min(charsPerDelay*len(delays), limit/quarter))
+	text := t.encodeDoneOffsets(topic, limit, min(charsPerDelay*len(delays), limit/quarter))
 	if text == "" {
 		text = versionPrefix
 	}
@@ -72,41 +72,41 @@ func EncodeMetadata(t *Tracker, delays RecordDelays, topic [16]byte, limit int) 
 
 // DecodeMetadata reads the metadata of a commit at base.
 // A part is nil unless it certainly describes this topic and offset.
-func DecodeMetadata(metadata string, topic [16]byte, base int64) (*DoneMap, RecordDelays) {
+func DecodeMetadata(metadata string, topic [16]byte, base int64) (*DoneOffsets, RecordDelays) {
 	if !strings.HasPrefix(metadata, versionPrefix) {
 		return nil, nil
 	}
 	done, due, _ := strings.Cut(metadata, delaysSeparator)
-	finished, _ := parseDoneMap(done, topic, base) // It is nil after an error.
+	finished, _ := parseDoneOffsets(done, topic, base) // It is nil after an error.
 	return finished, parseDelays(due, topic, base)
 }
 
-// encodeDoneMap returns the version and the map in at most limit characters, or "" if nothing is done above the base.
+// encodeDoneOffsets returns the version and the map in at most limit characters, or "" if nothing is done above the base.
 // The forwarded ranges come first. The acked ones get the rest, but leave spare characters free.
-func (t *Tracker) encodeDoneMap(topic [16]byte, limit, spare int) string {
-	forwarded := t.done.forwardedParts(nil).trimToFit(t.base, mapCapacityBits(limit)-rangeSet{}.encodedSizeBits(t.base))
-	acked := t.done.ackedParts().trimToFit(t.base, mapCapacityBits(limit-spare)-forwarded.encodedSizeBits(t.base))
+func (t *Tracker) encodeDoneOffsets(topic [16]byte, limit, spare int) string {
+	forwarded := t.done.forwardedParts(nil).trimToFit(t.base, metadataCapacityBits(limit)-rangeSet{}.encodedSizeBits(t.base))
+	acked := t.done.ackedParts().trimToFit(t.base, metadataCapacityBits(limit-spare)-forwarded.encodedSizeBits(t.base))
 	if len(forwarded)+len(acked) == 0 {
 		return ""
 	}
 	var stream bitStream
 	forwarded.encodeDeltas(t.base, stream.write)
 	acked.encodeDeltas(t.base, stream.write)
-	epoch := binary.BigEndian.AppendUint32(nil, uint32(t.epoch)) //nolint:gosec // parseDoneMap converts it back.
+	epoch := binary.BigEndian.AppendUint32(nil, uint32(t.epoch)) //nolint:gosec // parseDoneOffsets converts it back.
 	return versionPrefix + encodeWithChecksum(append(epoch, stream.data...), topic, t.base)
 }
 
 // errForeignMetadata means that the metadata belongs to another client, version, topic or offset.
 var errForeignMetadata = errors.New("the commit's metadata is no map of this topic and offset")
 
-// parseDoneMap reverses encodeDoneMap.
-func parseDoneMap(metadata string, topic [16]byte, base int64) (*DoneMap, error) {
+// parseDoneOffsets reverses encodeDoneOffsets.
+func parseDoneOffsets(metadata string, topic [16]byte, base int64) (*DoneOffsets, error) {
 	text, ours := strings.CutPrefix(metadata, versionPrefix)
 	body := decodeWithChecksum(text, topic, base)
 	if !ours || len(body) < epochSize || base < 0 {
 		return nil, errForeignMetadata
 	}
-	m := &DoneMap{Base: base, Epoch: int32(binary.BigEndian.Uint32(body))} //nolint:gosec // It was an int32.
+	m := &DoneOffsets{Base: base, Epoch: int32(binary.BigEndian.Uint32(body))} //nolint:gosec // It was an int32.
 	stream := bitStream{data: body[epochSize:]}
 	if !stream.readRanges(m, true) || !stream.readRanges(m, false) {
 		return nil, errForeignMetadata

@@ -31,7 +31,7 @@ type leaderEpochStart struct {
 }
 
 // New starts at committed, or at the first record if committed is negative. It skips offsets that restored marks done.
-func New(committed int64, restored *DoneMap) *Tracker {
+func New(committed int64, restored *DoneOffsets) *Tracker {
 	t := &Tracker{epoch: -1, baseEpoch: -1}
 	if restored != nil {
 		t.epoch = restored.Epoch
@@ -51,7 +51,7 @@ func New(committed int64, restored *DoneMap) *Tracker {
 // AfterLogTruncation returns a tracker that starts again at the base, and skips only what is done before offset.
 func (t *Tracker) AfterLogTruncation(offset int64) *Tracker {
 	done := slices.Clone(t.done).remove(offset, math.MaxInt64)
-	again := New(t.base, &DoneMap{Base: t.base, Epoch: t.epoch, done: done})
+	again := New(t.base, &DoneOffsets{Base: t.base, Epoch: t.epoch, done: done})
 	again.baseEpoch = t.baseEpoch
 	return again
 }
@@ -88,7 +88,7 @@ func (t *Tracker) Add(offset int64, epoch int32) DeliveryDecision {
 	t.next = offset + 1
 	t.recordEpoch(offset, epoch)
 	_, wasDone := t.done.find(offset)
-	t.advanceBase()
+	t.advanceCommitOffset()
 	if wasDone {
 		return Skip
 	}
@@ -115,7 +115,7 @@ func (t *Tracker) markOffsetDone(offset int64, forwarded bool) bool {
 	}
 	t.done = t.done.add(newDoneRange(offset, offset+1, forwarded))
 	t.unfinished--
-	return t.advanceBase()
+	return t.advanceCommitOffset()
 }
 
 // CommitOffset returns the offset to commit and the leader epoch of the record before it, or -1 for an unknown epoch.
@@ -164,9 +164,9 @@ func (t *Tracker) NextUnfinishedAfter(offset int64) int64 {
 	return max(r.to, t.base)
 }
 
-// advanceBase moves the base past done offsets.
+// advanceCommitOffset moves the base past done offsets.
 // It stops at next, because only a record's epoch confirms a restored range.
-func (t *Tracker) advanceBase() bool {
+func (t *Tracker) advanceCommitOffset() bool {
 	if len(t.done) == 0 || t.done[0].from > t.base {
 		return false
 	}

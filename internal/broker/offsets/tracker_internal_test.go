@@ -82,11 +82,11 @@ func (m *model) wantRestored(t *testing.T, tr *Tracker, rnd *rand.Rand) {
 	if rnd.IntN(3) == 0 {
 		limit = rnd.IntN(200)
 	}
-	text := tr.encodeDoneMap(topic, limit, 0)
+	text := tr.encodeDoneOffsets(topic, limit, 0)
 	if len(text) > limit {
 		t.Fatalf("%d characters, want at most %d", len(text), limit)
 	}
-	restored, err := parseDoneMap(text, topic, m.base)
+	restored, err := parseDoneOffsets(text, topic, m.base)
 	if text != "" && err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func TestMergeKeepsTheCopiedRecordsOfALaterLeader(t *testing.T) {
 	readAll(between, 2)
 	between.Add(2, 2)
 	between.MarkForwarded(2)
-	back := New(0, MergeDoneMaps(before.Snapshot(), between.Snapshot()))
+	back := New(0, MergeDoneOffsets(before.Snapshot(), between.Snapshot()))
 	if len(readAll(back, 2)) != 1 || back.Add(2, 2) != Skip {
 		t.Error("a finished record is taken again")
 	}
@@ -184,7 +184,7 @@ func TestMergeKeepsTheCopiedRecordsOfALaterLeader(t *testing.T) {
 
 func TestForgetKeepsTheRestOfTheMap(t *testing.T) {
 	t.Parallel()
-	tr := New(0, &DoneMap{Epoch: 1, done: rangeSet{newDoneRange(1, 9, true)}})
+	tr := New(0, &DoneOffsets{Epoch: 1, done: rangeSet{newDoneRange(1, 9, true)}})
 	tr.UnmarkDone(4)
 	if got := readAll(tr, 9); !slices.Equal(got, []int64{0, 4}) {
 		t.Errorf("got %v, want 0 and 4", got)
@@ -222,7 +222,7 @@ func TestAMapOutlivesAShortOwner(t *testing.T) {
 	}
 	for read := range int64(3) {
 		for _, how := range []string{"metadata", "kept", "both"} {
-			known, err := parseDoneMap(long.encodeDoneMap(topic, 4096, 0), topic, 0)
+			known, err := parseDoneOffsets(long.encodeDoneOffsets(topic, 4096, 0), topic, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -234,12 +234,12 @@ func TestAMapOutlivesAShortOwner(t *testing.T) {
 			base, _, _ := short.CommitOffset()
 			next := New(base, short.Snapshot())
 			if how != "kept" {
-				m, err := parseDoneMap(short.encodeDoneMap(topic, 4096, 0), topic, base)
+				m, err := parseDoneOffsets(short.encodeDoneOffsets(topic, 4096, 0), topic, base)
 				if err != nil {
 					t.Fatalf("%d were read: %v", read, err)
 				}
 				if how == "both" {
-					m = MergeDoneMaps(New(base, nil).Snapshot(), m)
+					m = MergeDoneOffsets(New(base, nil).Snapshot(), m)
 				}
 				next = New(base, m)
 			}
@@ -259,23 +259,23 @@ func TestForeignMetadataIsIgnored(t *testing.T) {
 		tr.Add(offset, 3)
 	}
 	tr.MarkDone(15)
-	text := tr.encodeDoneMap(topic, 4096, 0)
-	if _, err := parseDoneMap(text, topic, 10); err != nil {
+	text := tr.encodeDoneOffsets(topic, 4096, 0)
+	if _, err := parseDoneOffsets(text, topic, 10); err != nil {
 		t.Fatal(err)
 	}
 	other := topic
 	other[0]++
-	for name, try := range map[string]func() (*DoneMap, error){
-		"another topic":   func() (*DoneMap, error) { return parseDoneMap(text, other, 10) },
-		"another offset":  func() (*DoneMap, error) { return parseDoneMap(text, topic, 11) },
-		"a member's name": func() (*DoneMap, error) { return parseDoneMap("kgo-1234", topic, 10) },
-		"none":            func() (*DoneMap, error) { return parseDoneMap("", topic, 10) },
-		"half of it":      func() (*DoneMap, error) { return parseDoneMap(text[:len(text)-3], topic, 10) },
-		"a changed letter": func() (*DoneMap, error) {
-			return parseDoneMap(text[:len(versionPrefix)+9]+"x"+text[len(versionPrefix)+10:], topic, 10)
+	for name, try := range map[string]func() (*DoneOffsets, error){
+		"another topic":   func() (*DoneOffsets, error) { return parseDoneOffsets(text, other, 10) },
+		"another offset":  func() (*DoneOffsets, error) { return parseDoneOffsets(text, topic, 11) },
+		"a member's name": func() (*DoneOffsets, error) { return parseDoneOffsets("kgo-1234", topic, 10) },
+		"none":            func() (*DoneOffsets, error) { return parseDoneOffsets("", topic, 10) },
+		"half of it":      func() (*DoneOffsets, error) { return parseDoneOffsets(text[:len(text)-3], topic, 10) },
+		"a changed letter": func() (*DoneOffsets, error) {
+			return parseDoneOffsets(text[:len(versionPrefix)+9]+"x"+text[len(versionPrefix)+10:], topic, 10)
 		},
-		"the version alone": func() (*DoneMap, error) { return parseDoneMap(versionPrefix, topic, 10) },
-		"a negative offset": func() (*DoneMap, error) { return parseDoneMap(text, topic, -1) },
+		"the version alone": func() (*DoneOffsets, error) { return parseDoneOffsets(versionPrefix, topic, 10) },
+		"a negative offset": func() (*DoneOffsets, error) { return parseDoneOffsets(text, topic, -1) },
 	} {
 		if m, err := try(); err == nil {
 			t.Errorf("%s: got a map of %d, want none", name, m.done.countOffsets())
@@ -295,8 +295,8 @@ func TestMerge(t *testing.T) {
 	}
 	a.MarkDone(80)
 	b.MarkDone(100)
-	for name, m := range map[string]*DoneMap{
-		"a, b": MergeDoneMaps(a.Snapshot(), b.Snapshot()), "b, a": MergeDoneMaps(b.Snapshot(), a.Snapshot()),
+	for name, m := range map[string]*DoneOffsets{
+		"a, b": MergeDoneOffsets(a.Snapshot(), b.Snapshot()), "b, a": MergeDoneOffsets(b.Snapshot(), a.Snapshot()),
 	} {
 		next := New(10, m)
 		for offset := int64(10); offset < 200; offset++ {
@@ -306,9 +306,9 @@ func TestMerge(t *testing.T) {
 			}
 		}
 	}
-	if MergeDoneMaps(nil, a.Snapshot()).done.countOffsets() != 1 ||
-		MergeDoneMaps(a.Snapshot(), nil).done.countOffsets() != 1 ||
-		MergeDoneMaps(nil, nil) != nil {
+	if MergeDoneOffsets(nil, a.Snapshot()).done.countOffsets() != 1 ||
+		MergeDoneOffsets(a.Snapshot(), nil).done.countOffsets() != 1 ||
+		MergeDoneOffsets(nil, nil) != nil {
 		t.Error("a map that says nothing takes something away")
 	}
 }

@@ -4,21 +4,21 @@
 // through no fault of its own must be delayed long enough. [ReceiveBudget] has those rules:
 //
 //	an outage, with a full parked pool or in a batch  OutageDelay       15 s to 1 h, by the receives left
-//	an outage, in a worker on a shared queue          HoldTime          held for 15 s to 1 h, then at once
-//	a stop, a pause, or a poll that nobody collects   AfterRequeue      at once, or 25 s, 200 s, 16 min
+//	an outage, in a worker on a shared queue          MaxLocalHoldTime          held for 15 s to 1 h, then at once
+//	a stop, a pause, or a poll that nobody collects   StopOrPauseDelay      at once, or 25 s, 200 s, 16 min
 //	a type that the worker does not know              UnknownTypeDelay  until it is 30 min old
-//	a failure in a batch                              AfterFailureInBatch
+//	a failure in a batch                              BatchFailureDelay
 //
 // In the other cases the message waits for something of its own:
 //
-//	its attempt has failed                 Backoff.AfterFailure, Backoff.AfterPanic, MisconfigurationDelay
+//	its attempt has failed                 Backoff.DelayAfterFailure, Backoff.DelayAfterPanic, MisconfigurationDelay
 //	the worker holds it through an outage  UnavailableDelay
-//	another worker runs its operation      WhileInProgress, JitteredAtLeast
-//	its outcome is unknown                 UntilLookup, Doubling
-//	its outbox messages are unsent         WhileOutboxUnsent
-//	its tenant makes too many keys         WhileRateLimited
-//	its lane's head is slow                BehindSlowHead
-//	its batch had no time left             AfterBatchTimeout
+//	another worker runs its operation      InProgressDelay, JitteredAtLeast
+//	its outcome is unknown                 DelayUntilLookup, Doubling
+//	its outbox messages are unsent         UnsentOutboxDelay
+//	its tenant makes too many keys         RateLimitedDelay
+//	its lane's head is slow                HeadOfLineBlockedDelay
+//	its batch had no time left             BatchTimeoutDelay
 //	its dead letter was rejected           AfterDeadLetterFailure
 //
 // Package sched defines parked pool, shared queue and lane. A batch is one that the caller has received, as on Lambda.
@@ -71,12 +71,12 @@ func (r ReceiveBudget) OutageDelay() time.Duration {
 	return min(retry.AddJitter(time.Duration(factor*float64(first))), last)
 }
 
-// HoldTime is how long a worker holds a message that it cannot run, before it lets other workers try.
+// MaxLocalHoldTime is how long a worker holds a message that it cannot run, before it lets other workers try.
 // ok is false if the message must stay.
 //
 // It grows from 15 s to an hour, so a day costs about 40 receives. Once no receive is spare, the message goes back
 // hourly, but only while enough are left for restarts and for its attempts.
-func (r ReceiveBudget) HoldTime() (d time.Duration, ok bool) {
+func (r ReceiveBudget) MaxLocalHoldTime() (d time.Duration, ok bool) {
 	const first, longest, growth = 15 * time.Second, time.Hour, 1.4
 	const reserve = 25 // the default number of attempts
 	next := ReceiveBudget{Used: r.used() + 1, Limit: r.Limit}
@@ -86,11 +86,11 @@ func (r ReceiveBudget) HoldTime() (d time.Duration, ok bool) {
 	return time.Duration(min(float64(first)*math.Pow(growth, float64(r.used()-1)), float64(longest))), true
 }
 
-// AfterRequeue is the delay of a message that a worker gives up because it stops or pauses.
+// StopOrPauseDelay is the delay of a message that a worker gives up because it stops or pauses.
 //
 // With a receive to spare, the next worker should get it at once. Otherwise it must outlast the last polls of other
 // stopping workers, and then the deploy, because each of them would cost it a receive.
-func (r ReceiveBudget) AfterRequeue() time.Duration {
+func (r ReceiveBudget) StopOrPauseDelay() time.Duration {
 	if r.HasSpare() || r.used() >= r.Limit { // After the last delivery, waiting only delays the dead letter.
 		return 0
 	}
@@ -99,9 +99,9 @@ func (r ReceiveBudget) AfterRequeue() time.Duration {
 	return retry.AddJitter(retry.ExponentialDelay(first, longest, doublingsPerReceive*(beyondSpare-1)))
 }
 
-// AfterFailureInBatch lengthens a back-off before each of the last four deliveries.
+// BatchFailureDelay lengthens a back-off before each of the last four deliveries.
 // A batch cannot hold its messages, and a back-off of seconds would use those deliveries up in a short outage.
-func (r ReceiveBudget) AfterFailureInBatch(backoff time.Duration) time.Duration {
+func (r ReceiveBudget) BatchFailureDelay(backoff time.Duration) time.Duration {
 	if left := r.Limit - r.used(); left < 1 || left > reservedReceives {
 		return backoff
 	}
@@ -124,7 +124,7 @@ func (r ReceiveBudget) UnknownTypeDelay(sentAt, now time.Time) (delay time.Durat
 	if left <= 0 || r.Limit > 0 && r.used() >= r.Limit {
 		return 0, false
 	}
-	delay = r.AfterFailureInBatch(retry.AddJitter(retry.ExponentialDelay(15*time.Second, deployTime, r.used()-1)))
+	delay = r.BatchFailureDelay(retry.AddJitter(retry.ExponentialDelay(15*time.Second, deployTime, r.used()-1)))
 	return min(delay, left), true
 }
 
@@ -134,17 +134,17 @@ const minBackoff = 500 * time.Millisecond
 // A Backoff is the user's setting for failed attempts.
 type Backoff struct{ Initial, Max time.Duration }
 
-// AfterFailure doubles with each attempt, counted from 1. Jitter takes off at most half, so the attempts always outlast
+// DelayAfterFailure doubles with each attempt, counted from 1. Jitter takes off at most half, so the attempts always outlast
 // an outage of a known length.
-func (b Backoff) AfterFailure(attempt int) time.Duration {
+func (b Backoff) DelayAfterFailure(attempt int) time.Duration {
 	d := retry.ExponentialDelay(b.Initial, b.Max, attempt-1)
 	return min(max(retry.EqualJitter(d), minBackoff), d)
 }
 
-// AfterPanic is for the head of a group. A panic is no outage, so all attempts fit into 25 minutes.
-func (b Backoff) AfterPanic(attempt, attempts int) time.Duration {
+// DelayAfterPanic is for the head of a group. A panic is no outage, so all attempts fit into 25 minutes.
+func (b Backoff) DelayAfterPanic(attempt, attempts int) time.Duration {
 	const allAttempts = 25 * time.Minute
-	return min(b.AfterFailure(attempt), allAttempts/time.Duration(attempts))
+	return min(b.DelayAfterFailure(attempt), allAttempts/time.Duration(attempts))
 }
 
 // MisconfigurationDelay grows with the error's age, because such an attempt is not counted and its back-off
@@ -174,9 +174,9 @@ func JitteredAtLeast(wait time.Duration) time.Duration {
 	return retry.AddJitter(min(max(wait, time.Second), time.Hour))
 }
 
-// WhileInProgress lasts as long as the other run has, so a long run costs few redeliveries. But that run may be dead.
+// InProgressDelay lasts as long as the other run has, so a long run costs few redeliveries. But that run may be dead.
 // So it lasts at most the rest of the lease, doubled for each delivery that has started no attempt.
-func WhileInProgress(leaseLeft, ran time.Duration, receives, attempts int) time.Duration {
+func InProgressDelay(leaseLeft, ran time.Duration, receives, attempts int) time.Duration {
 	if receives == attempts+1 { // This is how a message returns after a crash, so come back when the lease ends.
 		return JitteredAtLeast(leaseLeft)
 	}
@@ -186,9 +186,9 @@ func WhileInProgress(leaseLeft, ran time.Duration, receives, attempts int) time.
 	return JitteredAtLeast(max(leaseLeft, ran))
 }
 
-// UntilLookup lasts until the reconciler has probably finished its next lookup.
+// DelayUntilLookup lasts until the reconciler has probably finished its next lookup.
 // The margin grows with the wait, because a message that comes too early must wait for the lookup after.
-func UntilLookup(untilLookup time.Duration) time.Duration {
+func DelayUntilLookup(untilLookup time.Duration) time.Duration {
 	margin := min(max(untilLookup/10, 5*time.Second), time.Minute)
 	return untilLookup + margin + retry.FullJitter(margin)
 }
@@ -198,24 +198,24 @@ func DoublingDelay(waited, minDelay, maxDelay time.Duration) time.Duration {
 	return retry.AddJitter(min(max(waited, minDelay), maxDelay))
 }
 
-// WhileOutboxUnsent is a back-off by time, because no record counts the failed sends.
-func WhileOutboxUnsent(waited, minDelay, maxDelay time.Duration) time.Duration {
+// UnsentOutboxDelay is a back-off by time, because no record counts the failed sends.
+func UnsentOutboxDelay(waited, minDelay, maxDelay time.Duration) time.Duration {
 	return max(retry.EqualJitter(min(max(waited, minDelay), maxDelay)), minBackoff)
 }
 
-// WhileRateLimited lasts until the tenant may make a key.
+// RateLimitedDelay lasts until the tenant may make a key.
 // Its minimum doubles with each delivery, to keep those few.
-func WhileRateLimited(wait time.Duration, receives int) time.Duration {
+func RateLimitedDelay(wait time.Duration, receives int) time.Duration {
 	return JitteredAtLeast(max(wait, retry.ExponentialDelay(2*time.Second, time.Hour, receives-1)))
 }
 
-// BehindSlowHead lasts as long again as the head of the lane has taken.
-func BehindSlowHead(waited time.Duration) time.Duration { return JitteredAtLeast(waited) }
+// HeadOfLineBlockedDelay lasts as long again as the head of the lane has taken.
+func HeadOfLineBlockedDelay(waited time.Duration) time.Duration { return JitteredAtLeast(waited) }
 
-// AfterBatchTimeout lets the rest of a batch that was too large return in smaller batches, numbered from 0.
+// BatchTimeoutDelay lets the rest of a batch that was too large return in smaller batches, numbered from 0.
 // If it all returned at once, it would make the next such batch, until SQS dead-letters messages that nobody has tried.
 // Those batches can meet again in a batching window, so each further delivery spreads them wider.
-func AfterBatchTimeout(batchIndex int64, batchTime time.Duration, receives int) time.Duration {
+func BatchTimeoutDelay(batchIndex int64, batchTime time.Duration, receives int) time.Duration {
 	const longest = MaxDelay / 2
 	apart := retry.ExponentialDelay(min(batchTime, longest), longest, 2*(receives-1))
 	return (time.Duration(batchIndex) * apart % longest).Truncate(time.Second)

@@ -17,9 +17,9 @@ func TestDelays(t *testing.T) {
 	t.Parallel()
 	backoff := retrypolicy.Backoff{Initial: second, Max: 10 * minute}
 	for name, c := range map[string]struct{ got, minDelay, maxDelay time.Duration }{
-		"busy, first redelivery":        {retrypolicy.WhileInProgress(30*second, hour, 2, 1), 30 * second, 33 * second},
-		"busy, second redelivery":       {retrypolicy.WhileInProgress(30*second, hour, 3, 1), 2 * minute, 132 * second},
-		"busy, a new copy":              {retrypolicy.WhileInProgress(30*second, hour, 1, 1), 30 * second, 33 * second},
+		"busy, first redelivery":        {retrypolicy.InProgressDelay(30*second, hour, 2, 1), 30 * second, 33 * second},
+		"busy, second redelivery":       {retrypolicy.InProgressDelay(30*second, hour, 3, 1), 2 * minute, 132 * second},
+		"busy, a new copy":              {retrypolicy.InProgressDelay(30*second, hour, 1, 1), 30 * second, 33 * second},
 		"outage, first receive":         {of(1, 5).OutageDelay(), 15 * second, 17 * second},
 		"outage, uncounted":             {of(0, 0).OutageDelay(), 15 * second, 17 * second},
 		"outage, second of five":        {of(2, 5).OutageDelay(), 93 * second, 103 * second},
@@ -28,21 +28,21 @@ func TestDelays(t *testing.T) {
 		"outage, tenth without a limit": {of(10, 0).OutageDelay(), 150 * second, 165 * second},
 		"outage, far beyond the limit":  {of(1<<30, 2).OutageDelay(), hour, hour},
 
-		"requeue with a spare receive":   {of(25, 100).AfterRequeue(), 0, 0},
-		"requeue without a limit":        {of(500, 0).AfterRequeue(), 0, 0},
-		"requeue beyond a quarter":       {of(26, 100).AfterRequeue(), 25 * second, 28 * second},
-		"requeue, third of five":         {of(3, 5).AfterRequeue(), 200 * second, 220 * second},
-		"requeue, fourth of five":        {of(4, 5).AfterRequeue(), 16 * minute, 18 * minute},
-		"requeue after the last receive": {of(5, 5).AfterRequeue(), 0, 0},
+		"requeue with a spare receive":   {of(25, 100).StopOrPauseDelay(), 0, 0},
+		"requeue without a limit":        {of(500, 0).StopOrPauseDelay(), 0, 0},
+		"requeue beyond a quarter":       {of(26, 100).StopOrPauseDelay(), 25 * second, 28 * second},
+		"requeue, third of five":         {of(3, 5).StopOrPauseDelay(), 200 * second, 220 * second},
+		"requeue, fourth of five":        {of(4, 5).StopOrPauseDelay(), 16 * minute, 18 * minute},
+		"requeue after the last receive": {of(5, 5).StopOrPauseDelay(), 0, 0},
 
-		"batch, many receives left":    {of(95, 100).AfterFailureInBatch(second), second, second},
-		"batch, four left":             {of(1, 5).AfterFailureInBatch(second), 15 * second, 17 * second},
-		"batch, none left":             {of(5, 5).AfterFailureInBatch(second), second, second},
-		"batch with a longer back-off": {of(1, 5).AfterFailureInBatch(hour), hour, hour},
+		"batch, many receives left":    {of(95, 100).BatchFailureDelay(second), second, second},
+		"batch, four left":             {of(1, 5).BatchFailureDelay(second), 15 * second, 17 * second},
+		"batch, none left":             {of(5, 5).BatchFailureDelay(second), second, second},
+		"batch with a longer back-off": {of(1, 5).BatchFailureDelay(hour), hour, hour},
 
-		"first failure":         {backoff.AfterFailure(1), second / 2, second},
-		"late failure":          {backoff.AfterFailure(25), 5 * minute, 10 * minute},
-		"late panic":            {backoff.AfterPanic(20, 25), minute, minute},
+		"first failure":         {backoff.DelayAfterFailure(1), second / 2, second},
+		"late failure":          {backoff.DelayAfterFailure(25), 5 * minute, 10 * minute},
+		"late panic":            {backoff.DelayAfterPanic(20, 25), minute, minute},
 		"first unavailable":     {retrypolicy.UnavailableDelay(0, false), second / 2, second},
 		"unavailable in outage": {retrypolicy.UnavailableDelay(hour, false), 5 * second, 10 * second},
 		"unavailable, alone":    {retrypolicy.UnavailableDelay(hour, true), 150 * second, 5 * minute},
@@ -88,7 +88,7 @@ func TestHoldTimeGrowsAndLeavesAReserveOfReceives(t *testing.T) {
 		of(1, 10): 15 * second, of(2, 10): stays,
 		of(1, 8): 15 * second, of(1, 7): stays, of(1, 5): stays, of(1, 1): stays,
 	} {
-		got, ok := r.HoldTime()
+		got, ok := r.MaxLocalHoldTime()
 		if ok != (want != stays) || ok && got.Round(second) != want {
 			t.Errorf("%+v: got %v and %t, want %v", r, got, ok, want)
 		}

@@ -241,7 +241,7 @@ func schemeFor(c fingerprint.Config) string {
 		s += "h"
 	}
 	if len(c.Volatile) > 0 || c.Select != "" || c.Secret != nil {
-		s += "-" + configTag(c)
+		s += "-" + configHash(c)
 	}
 	if c.Version != "" {
 		s += "." + c.Version
@@ -249,9 +249,9 @@ func schemeFor(c fingerprint.Config) string {
 	return s
 }
 
-// configTag gives different rules different schemes, even if the application forgot to change Version. Older records
+// configHash gives different rules different schemes, even if the application forgot to change Version. Older records
 // then have an unknown scheme instead of looking like key reuse.
-func configTag(c fingerprint.Config) string {
+func configHash(c fingerprint.Config) string {
 	pointers := slices.Clone(c.Volatile)
 	slices.Sort(pointers) // their order and repetition mean nothing
 	pointers = slices.Compact(pointers)

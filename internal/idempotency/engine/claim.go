@@ -127,7 +127,7 @@ func (eng *Engine) checkRequest(req *ClaimRequest) error {
 	case err != nil:
 		return err
 	case req.Digest == "":
-		return errors.New("the request has no digest; make it with Engine.NewRequest")
+		return errors.New("the request has no digest; make it with Engine.NewClaimRequest")
 	case eng.cfg.Recovery.Mode == 0:
 		return errNoRecovery
 	}
@@ -144,7 +144,7 @@ func (eng *Engine) releaseUnconfirmedClaim(ctx context.Context, c rules.Claim, w
 	ctx, cancel := retry.DetachWithTimeout(ctx, withdrawTimeout)
 	defer cancel()
 	expected, _ := w.Precondition.Revision()
-	ev := rules.Release{
+	ev := rules.ReleaseClaim{
 		Owner: c.Owner, Cause: rules.CauseWithdrawn, Reason: "claim withdrawn", Claim: &c,
 		ExpectedRevision: expected,
 	}
@@ -157,7 +157,7 @@ const withdrawTimeout = 3 * time.Second
 // releaseUnstarted releases an unknown record whose handler never started. If that fails, a reconciler resolves the
 // record. The caller gets outcome.Pending either way.
 func (eng *Engine) releaseUnstarted(ctx context.Context, c rules.Claim, rec *store.Record) *store.Record {
-	ev := rules.Release{Owner: c.Owner, Cause: rules.CauseNeverStarted, Reason: "the claim's response came too late"}
+	ev := rules.ReleaseClaim{Owner: c.Owner, Cause: rules.CauseNeverStarted, Reason: "the claim's response came too late"}
 	w, err := eng.casLoop(ctx, rec, constantEvent(ev), retryUpTo(ctx, maxClaimTries), &casLoopState{})
 	eng.reportTransition(ctx, ev, w, err, nil)
 	if err != nil {
@@ -216,7 +216,7 @@ func (c ClaimResult) Err(key store.Key) error {
 			err = outcome.ErrOperationNameShared
 		}
 	case outcome.Failed:
-		err = FailedErrorOf(c.Record)
+		err = ErrorOfFailedRecord(c.Record)
 	case outcome.Exhausted:
 		err = outcome.ErrExhausted
 	case outcome.NotAllowed:

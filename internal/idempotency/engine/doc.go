@@ -4,7 +4,7 @@
 // the time until that claim expires.
 //
 // Applications use package dedupe, whose Client and Operation hide this package's types and offer fewer methods.
-// The other packages of claimonce get all methods with [Of] and [OperationOf]: see [Opaque].
+// The other packages of claimonce get all methods with [FromClient] and [OperationOf]: see [Opaque].
 //
 // # Reading order
 //

@@ -38,7 +38,7 @@ type Engine struct {
 // Config holds an engine's settings, with the defaults filled in. dedupe.Config explains and checks them.
 type Config struct {
 	rules.Rules
-	Tuning
+	Timeouts
 
 	Recovery       RecoveryPolicy // zero in an engine that cannot claim: see [Engine.WithRecovery]
 	ReconcileGroup string
@@ -88,21 +88,21 @@ func (eng *Engine) Rules() rules.Rules {
 	return r
 }
 
-// SetWindow is for a consumer whose source learns its window from the broker. It ignores a window that a lease could
+// SetDedupeWindow is for a consumer whose source learns its window from the broker. It ignores a window that a lease could
 // outlast. A record keeps the longest window that it has had.
-func (eng *Engine) SetWindow(window time.Duration) {
+func (eng *Engine) SetDedupeWindow(window time.Duration) {
 	if window > eng.cfg.Lease+2*eng.cfg.MaxClockSkew {
 		eng.window.Store(int64(window))
 	}
 }
 
-// Tuning returns the waits and timeouts that were derived from the lease.
-func (eng *Engine) Tuning() Tuning { return eng.cfg.Tuning }
+// Timeouts returns the waits and timeouts that were derived from the lease.
+func (eng *Engine) Timeouts() Timeouts { return eng.cfg.Timeouts }
 
-// WithTuning returns a copy of the engine with other waits and timeouts.
-func (eng *Engine) WithTuning(v Tuning) *Engine {
+// WithTimeouts returns a copy of the engine with other waits and timeouts.
+func (eng *Engine) WithTimeouts(v Timeouts) *Engine {
 	tuned := *eng
-	tuned.cfg.Tuning = v
+	tuned.cfg.Timeouts = v
 	return &tuned
 }
 
@@ -203,9 +203,9 @@ const DefaultMaxAttempts = 25
 // DefaultMaxLookups is the default of reconcile.Config.MaxLookups.
 const DefaultMaxLookups = 30
 
-// Tuning holds the waits and timeouts of an engine, and of the parts that are built on it. They derive from the lease,
+// Timeouts holds the waits and timeouts of an engine, and of the parts that are built on it. They derive from the lease,
 // so that users have one setting for all.
-type Tuning struct {
+type Timeouts struct {
 	RenewInterval     time.Duration // between two renewals of a lease; two of them may fail
 	LeaseSafetyMargin time.Duration // how long before its lease ends an owner stops trusting it
 	OutcomeTimeout    time.Duration // how long a run tries to record its outcome after its context has ended
@@ -232,7 +232,7 @@ type Tuning struct {
 //
 // Neither grows with a longer lease: long handlers are no reason to stop or to recover slowly.
 // Only RenewInterval and LeaseSafetyMargin are always fractions of the lease.
-func (v Tuning) WithDefaults(lease time.Duration) Tuning {
+func (v Timeouts) WithDefaults(lease time.Duration) Timeouts {
 	const usualLeaseInSeconds = 60
 	short := min(lease, usualLeaseInSeconds*time.Second)
 	wait := func(usual time.Duration) time.Duration { // Counting in seconds keeps the product from overflowing.

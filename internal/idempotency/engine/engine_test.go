@@ -27,7 +27,7 @@ import (
 func TestValuesFollowTheLease(t *testing.T) {
 	t.Parallel()
 	const ms, s = time.Millisecond, time.Second
-	usual := engine.Tuning{
+	usual := engine.Timeouts{
 		RenewInterval: 20 * s, LeaseSafetyMargin: 5 * s, OutcomeTimeout: 25 * s, StopTimeout: 5 * s,
 		MiddlewareTimeout: 10 * s,
 		PendingBackoff:    30 * s, MaxPendingBackoff: time.Hour, RelayInterval: 10 * s,
@@ -36,7 +36,7 @@ func TestValuesFollowTheLease(t *testing.T) {
 	}
 	longest := usual
 	longest.RenewInterval, longest.LeaseSafetyMargin = dedupe.Forever/3, dedupe.Forever/12
-	for lease, want := range map[time.Duration]engine.Tuning{
+	for lease, want := range map[time.Duration]engine.Timeouts{
 		time.Minute: usual, dedupe.Forever: longest,
 		s: {
 			RenewInterval: s / 3, LeaseSafetyMargin: s / 12, OutcomeTimeout: s, StopTimeout: s, MiddlewareTimeout: s,
@@ -45,7 +45,7 @@ func TestValuesFollowTheLease(t *testing.T) {
 			LookupDrainTimeout: 20 * s, LookupWorkers: 4,
 		},
 	} {
-		if got := (engine.Tuning{}).WithDefaults(lease); got != want {
+		if got := (engine.Timeouts{}).WithDefaults(lease); got != want {
 			t.Errorf("lease %v: got %+v, want %+v", lease, got, want)
 		}
 	}
@@ -62,7 +62,7 @@ func BenchmarkOperation(b *testing.B) {
 	opts := engine.FinishOptions{OutcomeContext: ctx}
 	b.ReportAllocs()
 	for b.Loop() {
-		req, _ := dedupetest.EngineOf(client).NewRequest(key, body)
+		req, _ := dedupetest.EngineOf(client).NewClaimRequest(key, body)
 		a, err := dedupetest.EngineOf(client).Claim(ctx, req)
 		if err != nil || dedupetest.RunHandlerWithOptions(ctx, a.Operation, handler,
 			opts).State != store.StateCompleted {
@@ -102,7 +102,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		_, err = dedupetest.EngineOf(client).Claim(ctx, engine.ClaimRequest{Key: secret})
 		add(err)
-		_, err = dedupetest.EngineOf(client).NewRequest(secret, []byte(body+card))
+		_, err = dedupetest.EngineOf(client).NewClaimRequest(secret, []byte(body+card))
 		add(err)
 		_, err = dedupetest.Do(ctx, client, secret, []byte(body+card),
 			func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
@@ -145,7 +145,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 			store.StateRetryable,
 			nil)
 		add(err)
-		_, err = triage.ApplyOverride(ctx, client, loadRecord(ctx, client, secret), rules.Override{})
+		_, err = triage.ApplyOverride(ctx, client, loadRecord(ctx, client, secret), rules.OperatorOverride{})
 		add(err)
 		_, err = dedupetest.Do(ctx, client, secret, []byte(body),
 			func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })

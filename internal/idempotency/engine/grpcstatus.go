@@ -29,12 +29,12 @@ func hasAmbiguousRPCStatus(err error) bool {
 	if code := rpcStatusCode(err); code != "" && !isRPCRejection(code) {
 		return true
 	}
-	return quotesAmbiguousRPCStatus(err, inner) || slices.ContainsFunc(inner, hasAmbiguousRPCStatus)
+	return textAddsAmbiguousRPCStatus(err, inner) || slices.ContainsFunc(inner, hasAmbiguousRPCStatus)
 }
 
-// quotesAmbiguousRPCStatus reports whether err adds an ambiguous status to the texts of the errors that it wraps.
+// textAddsAmbiguousRPCStatus reports whether err adds an ambiguous status to the texts of the errors that it wraps.
 // The verb %v keeps only the text of a status. The wrapped errors are checked separately, and some are exempt.
-func quotesAmbiguousRPCStatus(err error, inner []error) bool {
+func textAddsAmbiguousRPCStatus(err error, inner []error) bool {
 	text := errorText(err)
 	quoted := countAmbiguousRPCStatuses(text)
 	if quoted == 0 {

@@ -88,13 +88,13 @@ func (op *Operation) renewLease(ctx context.Context, timeout time.Duration) erro
 		return err
 	}
 	defer op.writeLock.unlock()
-	return op.extendLease(ctx, rules.Renew{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry)
+	return op.extendLease(ctx, rules.RenewLease{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry)
 }
 
 // renewWithoutHeartbeat tries to renew the lease before or after the handler, when no heartbeat runs.
 func (op *Operation) renewWithoutHeartbeat(ctx context.Context) (renewed bool) {
 	started := time.Now()
-	w, err := op.writeOwnerEvent(ctx, rules.Renew{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry,
+	w, err := op.writeOwnerEvent(ctx, rules.RenewLease{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry,
 		&casLoopState{})
 	if err != nil || !w.Write {
 		return false

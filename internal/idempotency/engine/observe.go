@@ -77,7 +77,7 @@ func (eng *Engine) reportTransition(ctx context.Context, ev rules.Event, w *writ
 	if e, ok := ev.(rules.Resolve); ok {
 		transition.Operator, transition.Reason = e.Operator, e.Reason
 	}
-	if e, ok := ev.(rules.Override); ok {
+	if e, ok := ev.(rules.OperatorOverride); ok {
 		transition.Operator, transition.Reason, transition.Resend = e.Operator, e.Reason, e.Resend
 	}
 	if w.Next.Result != nil {

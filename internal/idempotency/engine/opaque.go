@@ -4,7 +4,7 @@ package engine
 // ResultStorage of package dedupe each embed one, under a private name, and so does reconcile.Reconciler.
 //
 // An Opaque has no exported field or method, so applications see only what package dedupe adds. The other packages of
-// claimonce get the value with [Of] and its siblings, and go the other way with [WrapOpaque].
+// claimonce get the value with [FromClient] and its siblings, and go the other way with [WrapOpaque].
 type Opaque[T any] struct{ value T }
 
 func (o Opaque[T]) get() T       { return o.value }
@@ -26,8 +26,8 @@ func WrapOpaque[Public, T any, P interface {
 	return public
 }
 
-// Of returns the engine behind a *dedupe.Client, or nil for nil.
-func Of[F opaqueWrapper[*Engine]](eng F) *Engine { return unwrapOpaque[*Engine](eng) }
+// FromClient returns the engine behind a *dedupe.Client, or nil for nil.
+func FromClient[F opaqueWrapper[*Engine]](eng F) *Engine { return unwrapOpaque[*Engine](eng) }
 
 // OperationOf returns the operation behind a *dedupe.Operation, or nil for nil.
 func OperationOf[F opaqueWrapper[*Operation]](op F) *Operation { return unwrapOpaque[*Operation](op) }

@@ -82,8 +82,8 @@ func (op *Operation) Key() store.Key { return op.key }
 // Attempt is the number of this attempt, from 1.
 func (op *Operation) Attempt() int { return op.claimedRecord.Retry.Attempt }
 
-// Fence rises with every claim of the key.
-func (op *Operation) Fence() int64 { return op.claimedRecord.Lease.Fence }
+// FencingToken rises with every claim of the key.
+func (op *Operation) FencingToken() int64 { return op.claimedRecord.Lease.Fence }
 
 // Engine returns the engine that runs the operation.
 func (op *Operation) Engine() *Engine { return op.engine }
@@ -218,7 +218,7 @@ func (op *Operation) Finish(ctx context.Context, c FinishOptions, r *RunResult) 
 	}
 	defer op.heartbeat.stop() // After a panic, a leftover heartbeat would hold the lease forever.
 	op.finishOptions = c
-	res, err := &op.res, op.closeAttemptToHandler(inDoubtIfCanceled(op.heartbeat.ctx, op.err))
+	res, err := &op.res, op.rejectFurtherHandlerCalls(inDoubtIfCanceled(op.heartbeat.ctx, op.err))
 	switch {
 	case err == nil:
 		op.warnIfLastStepUnstarted(ctx)

@@ -165,7 +165,7 @@ func TestReasonsOfResolutionsAreCut(t *testing.T) {
 		if n := len(mapStore.Get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
-		_, err = triage.ApplyOverride(t.Context(), client, mapStore.Get(key), rules.Override{
+		_, err = triage.ApplyOverride(t.Context(), client, mapStore.Get(key), rules.OperatorOverride{
 			Action: rules.ActionAllowRetry, Operator: "ann", Reason: long, Resend: "ann",
 		})
 		if err != nil {

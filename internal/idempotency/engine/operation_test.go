@@ -154,8 +154,8 @@ func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
 		slow.SetPersistentFault(loseRequest)
 		time.Sleep(66 * time.Second)
 		second := claim(t, client, bodyA).Operation
-		if second.Fence() <= first.Fence() {
-			t.Errorf("fence %d after %d; want it to rise", second.Fence(), first.Fence())
+		if second.FencingToken() <= first.FencingToken() {
+			t.Errorf("fence %d after %d; want it to rise", second.FencingToken(), first.FencingToken())
 		}
 		dedupetest.RunHandler(t.Context(), second, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{Body: []byte("RB")}, nil

@@ -155,7 +155,7 @@ func (eng *Engine) SendOutbox(ctx context.Context, rec store.Record, replayed bo
 	if err := eng.sendUnsent(ctx, rec, replayed, sendDirectly); err != nil {
 		return rec, err
 	}
-	return eng.ApplyEvent(ctx, rec, rules.MarkSent{Owner: rec.Lease.Owner})
+	return eng.ApplyEvent(ctx, rec, rules.MarkOutboxSent{Owner: rec.Lease.Owner})
 }
 
 // sendDirectly is the [SendInterceptor] that only sends.
@@ -180,7 +180,7 @@ func (eng *Engine) sendUnsent(ctx context.Context, rec store.Record, replayed bo
 		return nil
 	}
 	if len(accepted) > 0 { // If this write fails, the next try only sends more copies.
-		_, _ = eng.ApplyEvent(ctx, rec, rules.MarkSent{Owner: rec.Lease.Owner, Indexes: accepted})
+		_, _ = eng.ApplyEvent(ctx, rec, rules.MarkOutboxSent{Owner: rec.Lease.Owner, Indexes: accepted})
 	}
 	// After a configuration error, the relay cannot send either until an operator acts.
 	relayed := eng.hasRelay(rec.Key) && !errors.Is(err, store.ErrMisconfigured)
@@ -296,7 +296,7 @@ func (eng *Engine) RelayOutbox(
 	if err := eng.sendUnsent(ctx, rec, true, interceptor); err != nil {
 		return false, err
 	}
-	ev := rules.MarkSent{Owner: rec.Lease.Owner}
+	ev := rules.MarkOutboxSent{Owner: rec.Lease.Owner}
 	w, err := eng.applyEvent(ctx, rec, ev)
 	if err == nil {
 		err = w.Err()

@@ -94,7 +94,7 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error, misconfig *Misc
 	case unstarted:
 		cause = rules.CauseNeverStarted
 	}
-	release := rules.Release{
+	release := rules.ReleaseClaim{
 		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
 		// The store has failed to record a step's start, which is not the handler's fault.
 		UncountAttempt: misconfig != nil || stepUnwritten,
@@ -127,13 +127,13 @@ func withStepOutcomes(ev rules.Event, steps []store.Step) rules.Event {
 	case rules.MarkUnknown:
 		e.StepOutcomes = steps
 		return e
-	case rules.Release:
+	case rules.ReleaseClaim:
 		e.StepOutcomes = steps
 		return e
 	case rules.Complete:
 		e.StepOutcomes = steps
 		return e
-	case rules.StartStep, rules.Claim, rules.MarkSent, rules.Override, rules.Renew, rules.Resolve, rules.BeginReconcile:
+	case rules.StartStep, rules.Claim, rules.MarkOutboxSent, rules.OperatorOverride, rules.RenewLease, rules.Resolve, rules.BeginReconcile:
 		// These are no outcomes.
 	}
 	return ev
@@ -213,11 +213,11 @@ func (op *Operation) writeOutcome(ctx context.Context, ev rules.Event, tried *ca
 //go:noinline
 func (op *Operation) dropResultBody(ctx context.Context, ev rules.Event, why error) rules.Event {
 	if c, ok := ev.(rules.Complete); ok {
-		c.Result = new(op.engine.dropBody(ctx, op.key, *c.Result, why))
+		c.Result = new(op.engine.dropUnstorableBody(ctx, op.key, *c.Result, why))
 		return c
 	}
 	if f, ok := ev.(rules.FailPermanently); ok && f.Result != nil {
-		f.Result = new(op.engine.dropBody(ctx, op.key, *f.Result, why))
+		f.Result = new(op.engine.dropUnstorableBody(ctx, op.key, *f.Result, why))
 		return f
 	}
 	return ev

@@ -99,16 +99,16 @@ func TestApplyRejectsAnOwnersEvents(t *testing.T) {
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		seen := claim(t, client, bodyA).Record
 		_, err := dedupetest.EngineOf(client).ApplyEvent(t.Context(), seen,
-			rules.Release{Owner: seen.Lease.Owner, Cause: rules.CauseNotCommitted})
+			rules.ReleaseClaim{Owner: seen.Lease.Owner, Cause: rules.CauseNotCommitted})
 		if now := loadRecord(t.Context(), client, key); err == nil || now.Revision != seen.Revision {
 			t.Errorf("got %v and state %v, want an error and no write", err, now.State)
 		}
 	})
 }
 
-func correction(body string) rules.Override {
+func correction(body string) rules.OperatorOverride {
 	res := &dedupe.Result{Body: []byte(body)}
-	return rules.Override{Action: rules.ActionCorrectResult, Operator: "ann", Reason: "typo", Result: res}
+	return rules.OperatorOverride{Action: rules.ActionCorrectResult, Operator: "ann", Reason: "typo", Result: res}
 }
 
 func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {

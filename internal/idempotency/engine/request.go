@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A ClaimRequest is the key and the fingerprint that a claim is made for. Make it with [Engine.NewRequest].
+// A ClaimRequest is the key and the fingerprint that a claim is made for. Make it with [Engine.NewClaimRequest].
 type ClaimRequest struct {
 	Key    store.Key
 	Digest string
@@ -65,14 +65,14 @@ func (r ClaimRequest) digestWithoutURL(rec *store.Record) string {
 	return digest
 }
 
-// NewRequest computes a body's fingerprint. Its errors wrap [fingerprint.ErrMalformed].
+// NewClaimRequest computes a body's fingerprint. Its errors wrap [fingerprint.ErrMalformed].
 // Do not change body before the claim is made.
-func (eng *Engine) NewRequest(key store.Key, body []byte) (ClaimRequest, error) {
+func (eng *Engine) NewClaimRequest(key store.Key, body []byte) (ClaimRequest, error) {
 	return eng.fingerprintRequest(ClaimRequest{Key: key, body: body})
 }
 
-// NewTypedRequest is [Engine.NewRequest] for a body whose envelope names its type. The fingerprint covers both.
-func (eng *Engine) NewTypedRequest(key store.Key, kind string, body []byte) (ClaimRequest, error) {
+// NewTypedClaimRequest is [Engine.NewClaimRequest] for a body whose envelope names its type. The fingerprint covers both.
+func (eng *Engine) NewTypedClaimRequest(key store.Key, kind string, body []byte) (ClaimRequest, error) {
 	return eng.fingerprintRequest(ClaimRequest{Key: key, target: kind, body: body})
 }
 
@@ -90,9 +90,9 @@ func MarshalFingerprintInput(data any) ([]byte, error) {
 	return body, nil
 }
 
-// NewHTTPRequest is [Engine.NewRequest] for [store.RoleAccept]. The fingerprint also covers method and target (path and
+// NewHTTPClaimRequest is [Engine.NewClaimRequest] for [store.RoleAccept]. The fingerprint also covers method and target (path and
 // query).
-func (eng *Engine) NewHTTPRequest(key store.Key, method, target string, body []byte) (ClaimRequest, error) {
+func (eng *Engine) NewHTTPClaimRequest(key store.Key, method, target string, body []byte) (ClaimRequest, error) {
 	return eng.fingerprintRequest(ClaimRequest{
 		Key: key, role: store.RoleAccept, method: method, target: target, body: body,
 	})
@@ -229,8 +229,8 @@ func sanitizeText(text string) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(text, "?"), "\x00", "?")
 }
 
-// LabelsFunc returns a function that calls the method Labels of a T or a *T, or nil if there is no such method.
-func LabelsFunc[T any]() func(T) map[string]string {
+// LabelsMethodOf returns a function that calls the method Labels of a T or a *T, or nil if there is no such method.
+func LabelsMethodOf[T any]() func(T) map[string]string {
 	type labelled interface{ Labels() map[string]string }
 	if _, ok := any(new(T)).(labelled); ok {
 		return func(v T) map[string]string { return any(&v).(labelled).Labels() }

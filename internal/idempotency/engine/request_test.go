@@ -84,7 +84,7 @@ func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 	finish(t, client, key, `{"id":1,"payload":{"amount":1}}`)
 	wantOutcome(t, claim(t, client, `{"id":2,"payload":{"amount":1}}`), outcome.Replay)
 	wantOutcome(t, claim(t, client, `{"id":2,"payload":{"amount":2}}`), outcome.KeyReuse)
-	if _, err := dedupetest.EngineOf(client).NewRequest(key, []byte(`{"id":3}`)); !errors.Is(err,
+	if _, err := dedupetest.EngineOf(client).NewClaimRequest(key, []byte(`{"id":3}`)); !errors.Is(err,
 		fingerprint.ErrMalformed) {
 		t.Errorf("a body without the payload: got %v, want %v", err, fingerprint.ErrMalformed)
 	}

@@ -56,7 +56,7 @@ func (eng *Engine) prepareResult(ctx context.Context, rec *store.Record, writer 
 	if err != nil {
 		res = eng.filterForReplay(res)
 		res.Omitted = kept.Omitted
-		return eng.dropBody(ctx, rec.Key, res, err)
+		return eng.dropUnstorableBody(ctx, rec.Key, res, err)
 	}
 	return kept
 }
@@ -71,9 +71,9 @@ func (eng *Engine) encodeResult(
 	return eng.cfg.Results.EncodeResult(retryguard.WithoutGuard(ctx), eng, *rec, writer, res)
 }
 
-// dropBody logs why a body cannot be stored, and returns a result that fits any store.
+// dropUnstorableBody logs why a body cannot be stored, and returns a result that fits any store.
 // Outbox messages stay, because they are effects. Package outbox limits their size.
-func (eng *Engine) dropBody(ctx context.Context, key store.Key, res store.Result, err error) store.Result {
+func (eng *Engine) dropUnstorableBody(ctx context.Context, key store.Key, res store.Result, err error) store.Result {
 	log, why := eng.loggerForKey(key).ErrorContext, cmp.Or(res.Omitted, store.OmittedStorageFailed)
 	if errors.Is(err, store.ErrTooLarge) {
 		log, why = eng.loggerForKey(key).WarnContext, store.OmittedTooLarge
@@ -129,8 +129,8 @@ func equalsAnyFold(header string, names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(header, name) })
 }
 
-// Result returns the response for a duplicate of a completed operation.
-func (eng *Engine) Result(ctx context.Context, rec store.Record) (store.Result, error) {
+// ReplayResult returns the response for a duplicate of a completed operation.
+func (eng *Engine) ReplayResult(ctx context.Context, rec store.Record) (store.Result, error) {
 	res, err := eng.redactForReplay(rec)
 	switch {
 	case err != nil, rec.Result == nil:
@@ -190,7 +190,7 @@ func JSONResult(v any) (res store.Result) {
 // AmendResult adds to the result that is stored if the handler succeeds. Package outbox is built on it.
 //
 // It calls edit at once with the claimed record and the additions so far. edit may set OutboxMessages.
-// It runs under a lock, so it must not call Step, AmendResult, CompleteWith or OnRejected.
+// It runs under a lock, so it must not call Step, AmendResult, CompleteInTx or OnTxRejected.
 // If the addition could be lost, as inside a step, AmendResult returns an error and does not call edit.
 func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Result)) error {
 	op.mu.Lock()
@@ -254,8 +254,8 @@ func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
 	*res = op.engine.prepareResult(ctx, op.claimedRecord, op.owner, *res)
 }
 
-// CompleteWith makes the completion part of the transaction that join returns.
-func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (store.Transaction, error)) error {
+// CompleteInTx makes the completion part of the transaction that join returns.
+func (op *Operation) CompleteInTx(join func(store.Store, store.Transaction) (store.Transaction, error)) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	if err := op.checkAmendableLocked(); err != nil {
@@ -288,8 +288,8 @@ func (op *Operation) discardTx(ctx context.Context) {
 	}
 }
 
-// OnRejected sets the function that turns a rejected transaction into the handler's error.
-func (op *Operation) OnRejected(f func(err error) error) {
+// OnTxRejected sets the function that turns a rejected transaction into the handler's error.
+func (op *Operation) OnTxRejected(f func(err error) error) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	op.onRejected = f

@@ -54,7 +54,7 @@ func (r *RunResult) Failure(key store.Key) error {
 	case r.HandlerErr == nil:
 		return nil
 	case r.State == store.StateFailed, r.State == store.StateTerminated:
-		return wrap(fmt.Errorf("%w: %w", FailedErrorOf(r.Record), r.HandlerErr))
+		return wrap(fmt.Errorf("%w: %w", ErrorOfFailedRecord(r.Record), r.HandlerErr))
 	case r.State == store.StateUnknown:
 		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, r.HandlerErr))
 	case r.Outcome == outcome.Exhausted:
@@ -63,8 +63,8 @@ func (r *RunResult) Failure(key store.Key) error {
 	return wrap(r.HandlerErr)
 }
 
-// FailedErrorOf returns the error that a caller gets from a failed or terminated record.
-func FailedErrorOf(rec store.Record) *outcome.FailedError {
+// ErrorOfFailedRecord returns the error that a caller gets from a failed or terminated record.
+func ErrorOfFailedRecord(rec store.Record) *outcome.FailedError {
 	return &outcome.FailedError{Reason: rec.Reason, MayHaveEffect: rec.State == store.StateTerminated}
 }
 

@@ -52,13 +52,13 @@ func (op *Operation) Step(ctx context.Context, name string, effect EffectFunc) (
 		if err != nil {
 			return "", op.abortStep(ctx, stepRec, err)
 		}
-		stepRec, err = op.runEffectWithWatcher(ctx, name, key, effect)
+		stepRec, err = op.runEffectWithInterceptor(ctx, name, key, effect)
 		if err != nil && stepRec.State != store.StepDeclined {
 			return "", err
 		}
 		decline = err
 	}
-	op.releaseGuardAfterEnded(stepRec)
+	op.releaseGuardOfFinishedStep(stepRec)
 	if decline != nil {
 		op.logDeclinedStep(ctx, name, decline)
 	}
@@ -175,7 +175,7 @@ func (op *Operation) runEffect(ctx context.Context, name, key string, effect Eff
 	case store.StepCompleted, store.StepDeclined:
 		return stepRec, err
 	case store.StepNotStarted:
-		op.releaseGuardAfterUnstarted(name)
+		op.releaseGuardOfUnstartedStep(name)
 		return stepRec, err
 	case store.StepStarted, store.StepInDoubt:
 	}
@@ -284,9 +284,9 @@ type TestStepInterceptor interface {
 	WatchStep(ctx context.Context, step string) (_ context.Context, after func(), _ error)
 }
 
-// runEffectWithWatcher is runEffect, with a [TestStepInterceptor] around the effect if there is one.
+// runEffectWithInterceptor is runEffect, with a [TestStepInterceptor] around the effect if there is one.
 // The watcher never gets the effect, because every handler's closure would then move to the heap.
-func (op *Operation) runEffectWithWatcher(
+func (op *Operation) runEffectWithInterceptor(
 	ctx context.Context, name, key string, effect EffectFunc,
 ) (store.Step, error) {
 	watcher, ok := op.engine.store.(TestStepInterceptor)
@@ -324,7 +324,7 @@ func (op *Operation) writeStepStart(ctx context.Context, ev rules.StartStep) err
 	err := op.extendLease(ctx, ev, again)
 	if err == nil && failed && op.lease.remaining() > 0 && time.Since(began) > op.engine.cfg.Lease/3 {
 		// A lease counts from the first try. If it ended during the effect, the outcome would be unknown.
-		err = op.extendLease(ctx, rules.Renew{Owner: op.owner}, again)
+		err = op.extendLease(ctx, rules.RenewLease{Owner: op.owner}, again)
 	}
 	if err != nil && failed && errors.Is(op.lease.expiryCause(), outcome.ErrLeaseExpired) && op.lease.remaining() == 0 {
 		return &stepWriteError{err}

@@ -118,8 +118,8 @@ func invalidStepNameReason(step string) string {
 	return ""
 }
 
-// releaseGuardAfterEnded frees the attempt for the next step, after one that is completed or declined.
-func (op *Operation) releaseGuardAfterEnded(stepRec store.Step) {
+// releaseGuardOfFinishedStep frees the attempt for the next step, after one that is completed or declined.
+func (op *Operation) releaseGuardOfFinishedStep(stepRec store.Step) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	s := &op.steps
@@ -128,8 +128,8 @@ func (op *Operation) releaseGuardAfterEnded(stepRec store.Step) {
 	s.ended = append(s.ended, stepRec.Name)
 }
 
-// releaseGuardAfterUnstarted frees the attempt after a step that did not happen.
-func (op *Operation) releaseGuardAfterUnstarted(name string) {
+// releaseGuardOfUnstartedStep frees the attempt after a step that did not happen.
+func (op *Operation) releaseGuardOfUnstartedStep(name string) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	op.steps.running = ""
@@ -182,10 +182,10 @@ func (op *Operation) releaseStepGuard(stop error) {
 	}
 }
 
-// closeAttemptToHandler rejects further steps, additions and transactions.
+// rejectFurtherHandlerCalls rejects further steps, additions and transactions.
 // It returns the error that counts as the handler's.
 // A handler cannot hide a step in doubt or a misuse, with nil or with another error.
-func (op *Operation) closeAttemptToHandler(returned error) error {
+func (op *Operation) rejectFurtherHandlerCalls(returned error) error {
 	op.mu.Lock()
 	op.ended = true
 	running, stop := op.steps.running, op.steps.abortErr

@@ -480,7 +480,7 @@ func TestUSR25_EveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
 		withAccountDB(t, func(t *testing.T, _ *accountDB, client *dedupe.Client) {
 			tx, op := &openTx{err: c.swapErr}, claim(t, client, bodyA).Operation
 			dedupetest.RunHandler(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				err := op.CompleteWith(tx.join)
+				err := op.CompleteInTx(tx.join)
 				if c.then != nil {
 					c.then()
 				}
@@ -490,7 +490,7 @@ func TestUSR25_EveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
 			if tx.calls != c.want {
 				t.Errorf("%s: got the calls %q, want %q", name, tx.calls, c.want)
 			}
-			if op.CompleteWith(tx.join) == nil {
+			if op.CompleteInTx(tx.join) == nil {
 				t.Errorf("%s: a transaction joined after the run, so nobody would end it", name)
 			}
 		})

@@ -169,9 +169,9 @@ func (t *randomTokenPool) next() string {
 // ApplyEvent applies one event to a record that the caller has read, and returns the record as it is afterwards. It
 // costs one write. Packages reconcile and admin are built on it; applications use those.
 //
-//   - A [rules.Resolve] or a [rules.Override] holds only for the record that was seen. If the record has changed,
+//   - A [rules.Resolve] or a [rules.OperatorOverride] holds only for the record that was seen. If the record has changed,
 //     the error wraps [store.ErrConflict]. The event's Result is stored as it is given.
-//   - A [rules.BeginReconcile] or a [rules.MarkSent] is decided again if the record has changed.
+//   - A [rules.BeginReconcile] or a [rules.MarkOutboxSent] is decided again if the record has changed.
 //   - All other events belong to an owner: see [Engine.Claim].
 //
 // If the rules reject the event, the error wraps [outcome.ErrNotAllowed] and says why.
@@ -179,7 +179,7 @@ func (eng *Engine) ApplyEvent(ctx context.Context, seen store.Record, ev rules.E
 	w, err := eng.applyEvent(ctx, seen, ev)
 	if r, ok := ev.(rules.Resolve); ok && r.Result != nil && errors.Is(err, store.ErrTooLarge) {
 		// The operation took effect. The record must say so even if the result does not fit.
-		r.Result = new(eng.dropBody(ctx, seen.Key, *r.Result, err))
+		r.Result = new(eng.dropUnstorableBody(ctx, seen.Key, *r.Result, err))
 		w, err = eng.applyEvent(ctx, seen, r)
 	}
 	if err == nil {
@@ -198,12 +198,12 @@ func (eng *Engine) applyEvent(ctx context.Context, seen store.Record, ev rules.E
 		e.Reason = truncate(e.Reason, rules.MaxReasonBytes)
 		ev = e
 		tried.failOnConflict = true
-	case rules.Override:
+	case rules.OperatorOverride:
 		e.Reason = truncate(e.Reason, rules.MaxReasonBytes)
 		ev = e
 		tried.failOnConflict = true
-	case rules.BeginReconcile, rules.MarkSent:
-	case rules.Claim, rules.Renew, rules.StartStep, rules.Complete, rules.FailPermanently, rules.Release,
+	case rules.BeginReconcile, rules.MarkOutboxSent:
+	case rules.Claim, rules.RenewLease, rules.StartStep, rules.Complete, rules.FailPermanently, rules.ReleaseClaim,
 		rules.MarkUnknown:
 		return writeResult{}, errors.New("only an owner writes this event; use Engine.Claim")
 	}

@@ -54,7 +54,9 @@ func (u UnsentSinceByKey) oldestFirst() []store.Key {
 }
 
 // DueCutoff returns the time up to which listed messages are due. Younger ones are left to their producer.
-func (r *Resender) DueCutoff() time.Time { return r.engine.Now().Add(-r.engine.Tuning().RelayInterval) }
+func (r *Resender) DueCutoff() time.Time {
+	return r.engine.Now().Add(-r.engine.Timeouts().RelayInterval)
+}
 
 // ForgetKeysExcept frees the memory of all other keys. Call it with a complete listing.
 func (r *Resender) ForgetKeysExcept(waiting UnsentSinceByKey) { r.attempts.forgetKeysExcept(waiting) }

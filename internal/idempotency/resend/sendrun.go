@@ -35,8 +35,8 @@ const (
 	leastTriedFirst
 )
 
-// A resendPass is one attempt at each of the waiting keys.
-type resendPass struct {
+// An outboxSendRound is one attempt at each of the waiting keys.
+type outboxSendRound struct {
 	*Resender
 
 	startedAt     time.Time
@@ -57,9 +57,9 @@ var (
 	errGoexit             = errors.New("the store ended its goroutine")
 )
 
-// newPass fits a pass over so many keys into the time that ctx has left.
-func (r *Resender) newPass(ctx context.Context, keys int) *resendPass {
-	p := &resendPass{
+// newSendRound fits a pass over so many keys into the time that ctx has left.
+func (r *Resender) newSendRound(ctx context.Context, keys int) *outboxSendRound {
+	p := &outboxSendRound{
 		Resender: r, startedAt: time.Now(), keyTimeout: r.maxKeyTimeout, failedSendTime: map[string]time.Duration{},
 	}
 	deadline, ok := ctx.Deadline()
@@ -80,7 +80,7 @@ func (r *Resender) newPass(ctx context.Context, keys int) *resendPass {
 // SendAll tries each key once, until ctx ends. A failing key does not stop the others.
 func (r *Resender) SendAll(ctx context.Context, waiting UnsentSinceByKey) (err error) {
 	keys := waiting.oldestFirst()
-	p := r.newPass(ctx, len(keys))
+	p := r.newSendRound(ctx, len(keys))
 	var workers sync.WaitGroup
 	slots := make(chan struct{}, maxParallelKeys)
 	current := oldestFirst
@@ -107,14 +107,14 @@ func (r *Resender) SendAll(ctx context.Context, waiting UnsentSinceByKey) (err e
 }
 
 // stopReason returns why the pass may begin no further key.
-func (run *resendPass) stopReason(ctx context.Context) error {
+func (run *outboxSendRound) stopReason(ctx context.Context) error {
 	if !run.sendDeadline.IsZero() && !time.Now().Before(run.sendDeadline) {
 		return context.DeadlineExceeded
 	}
 	return ctx.Err()
 }
 
-func (run *resendPass) currentOrder() keySelectionStrategy {
+func (run *outboxSendRound) currentOrder() keySelectionStrategy {
 	run.mu.Lock()
 	defer run.mu.Unlock()
 	switch {
@@ -126,7 +126,7 @@ func (run *resendPass) currentOrder() keySelectionStrategy {
 	return oldestFirst
 }
 
-func (run *resendPass) reorderKeys(keys []store.Key, o keySelectionStrategy) {
+func (run *outboxSendRound) reorderKeys(keys []store.Key, o keySelectionStrategy) {
 	if o == leastTriedFirst {
 		run.attempts.sortLeastTriedFirst(keys)
 	} else {
@@ -135,7 +135,7 @@ func (run *resendPass) reorderKeys(keys []store.Key, o keySelectionStrategy) {
 }
 
 // recordKeyResult records how the attempt at a key has ended.
-func (run *resendPass) recordKeyResult(overtaken bool, err error) {
+func (run *outboxSendRound) recordKeyResult(overtaken bool, err error) {
 	run.mu.Lock()
 	defer run.mu.Unlock()
 	run.otherSenderSeen = run.otherSenderSeen || overtaken
@@ -149,7 +149,7 @@ func (run *resendPass) recordKeyResult(overtaken bool, err error) {
 }
 
 // sendMessagesOfKey sends the messages of one key. If skips is set, it leaves out those whose destination has stalled.
-func (run *resendPass) sendMessagesOfKey(ctx context.Context, key store.Key, skips bool) {
+func (run *outboxSendRound) sendMessagesOfKey(ctx context.Context, key store.Key, skips bool) {
 	res, overtaken := KeySendResult{Key: key, Err: errGoexit}, false
 	defer func() {
 		run.recordKeyResult(overtaken, res.Err)
@@ -171,7 +171,7 @@ func (run *resendPass) sendMessagesOfKey(ctx context.Context, key store.Key, ski
 
 // sendInterceptor returns the function that wraps each send of a key.
 // It leaves out what is sent already or would stall.
-func (run *resendPass) sendInterceptor(key store.Key, deadline time.Time, skips bool) engine.SendInterceptor {
+func (run *outboxSendRound) sendInterceptor(key store.Key, deadline time.Time, skips bool) engine.SendInterceptor {
 	return func(ctx context.Context, o store.OutboxMessage, send func(context.Context) error) error {
 		if skips && run.hasStalled(o.To) {
 			return errDestinationStalled // This is no try, so the key keeps its place in the next pass.
@@ -194,14 +194,14 @@ func (run *resendPass) sendInterceptor(key store.Key, deadline time.Time, skips 
 	}
 }
 
-func (run *resendPass) hasStalled(destination string) bool {
+func (run *outboxSendRound) hasStalled(destination string) bool {
 	run.mu.Lock()
 	defer run.mu.Unlock()
 	return run.failedSendTime[destination] >= run.keyTimeout*2/3 // A single timeout is enough, even after a slow load.
 }
 
 // recordDestinationResult records how a send to the destination has ended.
-func (run *resendPass) recordDestinationResult(destination string, took time.Duration, err error) {
+func (run *outboxSendRound) recordDestinationResult(destination string, took time.Duration, err error) {
 	run.mu.Lock()
 	defer run.mu.Unlock()
 	if err == nil {

@@ -59,11 +59,11 @@ type RequestCounts struct {
 	attemptedAfterSend          bool
 	readAfterSend               bool
 	awaitingFinalStatus         bool // a response began with a status 1xx, and nobody has reported its final status
-	lastHeader                  requestHints
+	lastHeader                  observedHeaderFlags
 }
 
-// A requestHints is what the fields of a request's header have shown. HTTP/1 does not show the method.
-type requestHints struct{ afterRedirect, hasBody bool }
+// An observedHeaderFlags is what the fields of a request's header have shown. HTTP/1 does not show the method.
+type observedHeaderFlags struct{ afterRedirect, hasBody bool }
 
 // ErrRedirected says that a response belongs to the GET that has followed a redirect. It fits into a record's reason.
 // It must not advise http.ErrUseLastResponse: an SDK may take the 302 itself for a success, which no hook shows.
@@ -231,7 +231,7 @@ func (g *Guard) wroteHeaderField(name string, values []string) {
 	switch name { // HTTP/2 writes names in lower case. Both versions begin with the host.
 	case "Host", ":authority":
 		// A later read must not hide a redirect, so only a request with a body clears it.
-		g.updateCounts(func(c *RequestCounts) { c.lastHeader = requestHints{afterRedirect: c.Redirected()} })
+		g.updateCounts(func(c *RequestCounts) { c.lastHeader = observedHeaderFlags{afterRedirect: c.Redirected()} })
 		for _, conn := range g.admitRequestToHost(normalizeHost(values[0])) {
 			closeConn(conn) // TLS may block here, so the lock is not held.
 		}

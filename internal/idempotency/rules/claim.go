@@ -17,7 +17,7 @@ func (m *stateMachine) claim(e Claim) Decision {
 		return m.reject(rejectTooOld)
 	}
 	if m.isRecordAbsent() {
-		return m.decideWrite(m.startCallStep(m.newRecord(e), e), outcome.Claimed)
+		return m.decideWrite(m.startOnlyStepOnClaim(m.newRecord(e), e), outcome.Claimed)
 	}
 	if !m.isSameRequest(e) {
 		return m.noChange(outcome.KeyReuse)
@@ -90,7 +90,7 @@ func (m *stateMachine) rerunIfSafe(next *store.Record, e Claim, last codedReason
 	if IsRequestTooOld(next, e.RunDeadline, m.now) {
 		return m.reject(rejectTooOld)
 	}
-	if why := m.checkKeyProtection(next, e); why.code != "" {
+	if why := m.checkProviderWillDedupe(next, e); why.code != "" {
 		return m.decideWrite(m.toUnknown(next, why.text), outcome.Pending).withReasonCode(why.code)
 	}
 	if next.Retry.Attempt >= m.MaxAttempts {
@@ -138,7 +138,7 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 		next.Labels = maps.Clone(e.Labels)
 	}
 	next.Reason = ""
-	reopenDoubt(next)
+	markInDoubtAgain(next)
 	endAttemptSteps(next)
 	if i := interruptedStepIndex(next); i >= 0 {
 		next.Steps[i].DeclineReason = "" // The decline applies only to the attempts so far.
@@ -202,7 +202,7 @@ func isHTTPWithoutEffect(rec *store.Record) bool {
 
 // releaseWithoutAttention neither counts the attempt nor sets a date for attention.
 // Otherwise any caller could page operators.
-func (m *stateMachine) releaseWithoutAttention(next *store.Record, e Release) Decision {
+func (m *stateMachine) releaseWithoutAttention(next *store.Record, e ReleaseClaim) Decision {
 	next = m.toRetryable(uncountAttempt(next), e.Reason, 0)
 	next.Attention.At = time.Time{}
 	return m.decideWrite(next, outcome.Applied)

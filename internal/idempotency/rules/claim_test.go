@@ -103,7 +103,7 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	_, terr := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), key, engine.ReconcileOptions{})
 	_, rerr := triage.ResolveOutcome(t.Context(), client, loadRecord(t.Context(), client, key),
 		"ann", "looked", store.StateCompleted, nil)
-	_, oerr := triage.ApplyOverride(t.Context(), client, loadRecord(t.Context(), client, key), rules.Override{
+	_, oerr := triage.ApplyOverride(t.Context(), client, loadRecord(t.Context(), client, key), rules.OperatorOverride{
 		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked", Resend: "ann",
 	})
 	for what, err := range map[string]error{"claim": err, "begin_reconcile": terr, "resolve": rerr, "override": oerr} {
@@ -177,11 +177,11 @@ func TestRedirectRules(t *testing.T) {
 		}{
 			{claim("ann", "/old"), outcome.Claimed, ""},
 			{claim("ann", "/new"), outcome.KeyReuse, ""},
-			{rules.Release{Owner: "ann/old", Cause: cause, DigestWithoutURL: "ann"}, outcome.Applied, "ann"},
+			{rules.ReleaseClaim{Owner: "ann/old", Cause: cause, DigestWithoutURL: "ann"}, outcome.Applied, "ann"},
 			{claim("bob", "/new"), outcome.KeyReuse, "ann"},
 			{claim("ann", "/old"), outcome.Claimed, "ann"}, // A retry overtakes the redirected request.
 			{claim("ann", "/new"), outcome.InProgress, "ann"},
-			{rules.Release{Owner: "ann/old", Cause: cause}, outcome.Applied, "ann"},
+			{rules.ReleaseClaim{Owner: "ann/old", Cause: cause}, outcome.Applied, "ann"},
 			{claim("ann", "/new"), outcome.Claimed, "ann/new"},
 			{rules.Complete{Owner: "ann/new"}, outcome.Applied, "ann/new"},
 			{claim("ann", "/old"), outcome.Replay, "ann/new"},

@@ -35,9 +35,9 @@ func reliesOnDownstreamKey(rec *store.Record) bool {
 	return rec.MayHaveEffect() && !rec.Downstream.KeyExpiresAt.IsZero()
 }
 
-// checkKeyProtection says why the provider might not recognize this claim's request as a repeat.
+// checkProviderWillDedupe says why the provider might not recognize this claim's request as a repeat.
 // It returns the zero reason if the key protects the request, or if the request needs no protection.
-func (m *stateMachine) checkKeyProtection(rec *store.Record, e Claim) codedReason {
+func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) codedReason {
 	// Without a step record, Doubt would pass to the handler's first step, which may be another one, with a lookup.
 	stepReliesOnKey := e.StepReliesOnKey && interruptedStepIndex(rec) >= 0
 	switch {
@@ -89,26 +89,26 @@ func CanReconcile(rec *store.Record, group string, reliesOnKey bool) bool {
 	return rec.Recovery.ReconcileGroup == group && recordReliesOnKey == reliesOnKey
 }
 
-// IsSingleCall reports whether the interrupted step is all that the operation consists of. Only then may a reconciler
+// IsSingleStepOperation reports whether the interrupted step is all that the operation consists of. Only then may a reconciler
 // complete it: any other handler has code after its step. After a rollback, a Call can meet a longer handler's steps.
-func IsSingleCall(rec *store.Record) bool {
+func IsSingleStepOperation(rec *store.Record) bool {
 	return rec.Recovery.HandlerKind == store.HandlerCall &&
 		len(rec.Steps) == 1 && rec.Steps[0].Name == rec.Key.Operation
 }
 
-// RejectedJobHandler reports whether the last claim was rejected because its handler is a Job.
-func RejectedJobHandler(rec *store.Record) bool { return rec.ReasonCode == store.ReasonJobOverSteps }
+// WasJobHandlerRejected reports whether the last claim was rejected because its handler is a Job.
+func WasJobHandlerRejected(rec *store.Record) bool { return rec.ReasonCode == store.ReasonJobOverSteps }
 
-// RejectedPlainHandler reports whether the last claim was rejected because its handler may lack the steps
+// WasPlainHandlerRejected reports whether the last claim was rejected because its handler may lack the steps
 // that were started.
 // [ActionAllowRetry] lets such a handler run.
-func RejectedPlainHandler(rec *store.Record) bool {
+func WasPlainHandlerRejected(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonStepsNotVouchedFor
 }
 
-// LostKeyProtection reports whether a claim has made the outcome unknown,
+// ProviderMayNotDedupe reports whether a claim has made the outcome unknown,
 // because a key would not have protected its run.
-func LostKeyProtection(rec *store.Record) bool {
+func ProviderMayNotDedupe(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonKeyNotReliedOn || rec.ReasonCode == store.ReasonKeyExpired
 }
 

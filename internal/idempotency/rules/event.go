@@ -46,10 +46,10 @@ type Claim struct {
 	RunDeadline time.Time
 }
 
-// Renew extends the owner's lease.
+// RenewLease extends the owner's lease.
 //
 // In all events of an owner, StepOutcomes says what has become of its steps since its last write: see steps.go.
-type Renew struct {
+type RenewLease struct {
 	Owner        string
 	StepOutcomes []store.Step
 }
@@ -83,13 +83,13 @@ type FailPermanently struct {
 	Reason       string
 	StepOutcomes []store.Step
 	Result       *store.Result // the response for duplicates, if there is one
-	GivesUp      bool          // see [Release]
+	GivesUp      bool          // see [ReleaseClaim]
 }
 
 // ReleaseCause says why a worker gives its claim back.
 type ReleaseCause uint8
 
-// Causes of a [Release].
+// Causes of a [ReleaseClaim].
 const (
 	CausePlainError ReleaseCause = iota + 1 // the handler returned an error or panicked: proves nothing
 	// CauseNotCommitted: the handler says that this attempt had no effect beyond its completed steps.
@@ -104,8 +104,8 @@ func (c ReleaseCause) String() string {
 	return enum.Name(c-1, "plain_error", "not_committed", "never_started", "withdrawn")
 }
 
-// Release gives the operation back, if its cause and the record's mode and steps allow it.
-type Release struct {
+// ReleaseClaim gives the operation back, if its cause and the record's mode and steps allow it.
+type ReleaseClaim struct {
 	Owner     string
 	Cause     ReleaseCause
 	MessageID string // see [engine.ClaimRequest]
@@ -136,7 +136,7 @@ type Release struct {
 type MarkUnknown struct {
 	Owner        string
 	Reason       string
-	Draining     bool // see [Release]
+	Draining     bool // see [ReleaseClaim]
 	StepOutcomes []store.Step
 }
 
@@ -157,7 +157,7 @@ type BeginReconcile struct {
 // Resolve supplies a missing outcome. It comes from the reconciler that leased the record, or from an operator.
 type Resolve struct {
 	Token string // of the BeginReconcile; not needed by an operator
-	// To is StateRetryable or a terminal state. A reconciler completes only what [IsSingleCall].
+	// To is StateRetryable or a terminal state. A reconciler completes only what [IsSingleStepOperation].
 	// Only a reconciler may choose StateFailed, and only an operator StateTerminated.
 	To     store.State
 	Result *store.Result
@@ -173,10 +173,10 @@ type Resolve struct {
 	NewOwner     string // replaces the owner token if an operator resolves a record that is not running
 }
 
-// OverrideAction is what an operator's [Override] does.
+// OverrideAction is what an operator's [OperatorOverride] does.
 type OverrideAction uint8
 
-// Actions of an [Override].
+// Actions of an [OperatorOverride].
 const (
 	// ActionAllowRetry: may run again; with new downstream keys unless an attempt is in doubt.
 	ActionAllowRetry    OverrideAction = iota + 1
@@ -191,8 +191,8 @@ func (a OverrideAction) String() string {
 	return enum.Name(a-1, "allow-retry", "drop-messages", "correct", "import")
 }
 
-// Override is an operator's decision that overrules the record. It is audited.
-type Override struct {
+// OperatorOverride is an operator's decision that overrules the record. It is audited.
+type OperatorOverride struct {
 	Action     OverrideAction
 	Operator   string
 	Reason     string
@@ -202,30 +202,30 @@ type Override struct {
 	NewOwner   string        // replaces the owner token, so that the old owner's late report is rejected
 }
 
-// MarkSent records that the messages of a completed operation were sent.
-type MarkSent struct {
+// MarkOutboxSent records that the messages of a completed operation were sent.
+type MarkOutboxSent struct {
 	Owner string // the token of the run that made the messages
 	// Indexes, if set, holds the positions of the messages that were sent. The record still waits for the others.
 	Indexes []int
 }
 
-func (Claim) event()           {}
-func (Renew) event()           {}
-func (StartStep) event()       {}
-func (Complete) event()        {}
-func (FailPermanently) event() {}
-func (Release) event()         {}
-func (MarkUnknown) event()     {}
-func (BeginReconcile) event()  {}
-func (Resolve) event()         {}
-func (Override) event()        {}
-func (MarkSent) event()        {}
+func (Claim) event()            {}
+func (RenewLease) event()       {}
+func (StartStep) event()        {}
+func (Complete) event()         {}
+func (FailPermanently) event()  {}
+func (ReleaseClaim) event()     {}
+func (MarkUnknown) event()      {}
+func (BeginReconcile) event()   {}
+func (Resolve) event()          {}
+func (OperatorOverride) event() {}
+func (MarkOutboxSent) event()   {}
 
 // Name implements [Event].
 func (Claim) Name() string { return "claim" }
 
 // Name implements [Event].
-func (Renew) Name() string { return "renew" }
+func (RenewLease) Name() string { return "renew" }
 
 // Name implements [Event].
 func (StartStep) Name() string { return "start_step" }
@@ -237,7 +237,7 @@ func (Complete) Name() string { return "complete" }
 func (FailPermanently) Name() string { return "fail" }
 
 // Name implements [Event].
-func (Release) Name() string { return "release" }
+func (ReleaseClaim) Name() string { return "release" }
 
 // Name implements [Event].
 func (MarkUnknown) Name() string { return "mark_unknown" }
@@ -249,10 +249,10 @@ func (BeginReconcile) Name() string { return "begin_reconcile" }
 func (Resolve) Name() string { return "resolve" }
 
 // Name implements [Event].
-func (Override) Name() string { return "override" }
+func (OperatorOverride) Name() string { return "override" }
 
 // Name implements [Event].
-func (MarkSent) Name() string { return "mark_sent" }
+func (MarkOutboxSent) Name() string { return "mark_sent" }
 
 // MaxReasonBytes keeps the record small, even if an error quotes a whole response.
 const MaxReasonBytes = 200

@@ -117,7 +117,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	case 0, 1, 2:
 		return claim
 	case 3:
-		return rules.Renew{Owner: owner, StepOutcomes: ends}
+		return rules.RenewLease{Owner: owner, StepOutcomes: ends}
 	case 4:
 		return rules.StartStep{
 			Owner: owner, Step: one(r, "charge", "mail"), StepOutcomes: ends, EndedSteps: []string{"charge"},
@@ -129,13 +129,13 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		return rules.FailPermanently{Owner: owner, Reason: "no", StepOutcomes: ends, GivesUp: r.pick(4) == 0}
 	case 7, 8:
 		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseWithdrawn)
-		return rules.Release{
+		return rules.ReleaseClaim{
 			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0, Unavailable: r.pick(2) == 0,
 			Delay: one(r, 0, time.Minute, 1<<62), StepOutcomes: ends, GivesUp: len(rec.Steps)%2 == rec.Retry.Attempt%2,
 			Claim: one(r, nil, &claim), ExpectedRevision: one(r, "", rec.Revision, "other"),
 		}
 	case 12:
-		return rules.MarkSent{Owner: owner, Indexes: one(r, nil, nil, []int{0}, []int{7})}
+		return rules.MarkOutboxSent{Owner: owner, Indexes: one(r, nil, nil, []int{0}, []int{7})}
 	case 9:
 		return rules.MarkUnknown{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, StepOutcomes: ends}
 	case 10:
@@ -152,7 +152,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 			StepTookEffect: ends != nil && to == store.StateRetryable, ProviderID: "id",
 		}
 	}
-	return rules.Override{
+	return rules.OperatorOverride{
 		Action: one(r, rules.ActionAllowRetry, rules.ActionDropMessages, rules.ActionCorrectResult,
 			rules.ActionImport),
 		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""), Terminated: r.pick(2) == 1, Result: res,

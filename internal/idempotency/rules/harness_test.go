@@ -225,16 +225,16 @@ func tableEvents() []namedEvent {
 	older.Fingerprint, older.EquivalentFingerprints = "v2:a", []string{requestAOld, requestA}
 	stranger := rules.Claim{Owner: "lost", Fingerprint: requestA, Mode: store.NoRerun}
 	res := &store.Result{Status: 201, Body: []byte(`{"id":2}`)}
-	release := func(owner string, c rules.ReleaseCause) rules.Release {
-		return rules.Release{Owner: owner, Cause: c, Reason: "busy", Delay: time.Minute}
+	release := func(owner string, c rules.ReleaseCause) rules.ReleaseClaim {
+		return rules.ReleaseClaim{Owner: owner, Cause: c, Reason: "busy", Delay: time.Minute}
 	}
-	draining := func(c rules.ReleaseCause) rules.Release {
+	draining := func(c rules.ReleaseCause) rules.ReleaseClaim {
 		e := release("own", c)
 		e.Draining = true
 		return e
 	}
-	withdrawn := func(expected string) rules.Release {
-		return rules.Release{
+	withdrawn := func(expected string) rules.ReleaseClaim {
+		return rules.ReleaseClaim{
 			Owner: "lost", Cause: rules.CauseWithdrawn, Reason: "withdrawn", Claim: &stranger,
 			ExpectedRevision: expected,
 		}
@@ -245,8 +245,8 @@ func tableEvents() []namedEvent {
 	operator := func(to store.State) rules.Resolve {
 		return rules.Resolve{To: to, Result: resultFor(to, res), Reason: "looked", Operator: "ann", NewOwner: "ops"}
 	}
-	override := func(a rules.OverrideAction) rules.Override {
-		return rules.Override{Action: a, Operator: "ann", Reason: "looked", Resend: "ann", NewOwner: "ops"}
+	override := func(a rules.OverrideAction) rules.OperatorOverride {
+		return rules.OperatorOverride{Action: a, Operator: "ann", Reason: "looked", Resend: "ann", NewOwner: "ops"}
 	}
 	notStarted := []store.Step{{Name: "charge", State: store.StepNotStarted}}
 	declined := []store.Step{{Name: "charge", State: store.StepDeclined, DeclineReason: "no"}}
@@ -255,12 +255,12 @@ func tableEvents() []namedEvent {
 		{"claim other", "a new claim for another request", other},
 		{"claim own", "the owner retries its claim after a lost response", own},
 		{"claim older", "a new claim whose digest under an older scheme is the stored one", older},
-		{"renew", "renewal by the owner", rules.Renew{Owner: "own"}},
+		{"renew", "renewal by the owner", rules.RenewLease{Owner: "own"}},
 		{
 			"renew not started", "the same, and the step charge had no effect",
-			rules.Renew{Owner: "own", StepOutcomes: notStarted},
+			rules.RenewLease{Owner: "own", StepOutcomes: notStarted},
 		},
-		{"renew stranger", "renewal by a former owner", rules.Renew{Owner: "old"}},
+		{"renew stranger", "renewal by a former owner", rules.RenewLease{Owner: "old"}},
 		{
 			"start_step", "the owner begins the step ship, and has replayed no step",
 			rules.StartStep{Owner: "own", Step: "ship"},
@@ -282,7 +282,7 @@ func tableEvents() []namedEvent {
 			"release error", "a plain error or panic of the owner's handler, another try in a minute",
 			release("own", rules.CausePlainError),
 		},
-		{"release not started", "the same, and the step charge had no effect", func() rules.Release {
+		{"release not started", "the same, and the step charge had no effect", func() rules.ReleaseClaim {
 			r := release("own", rules.CausePlainError)
 			r.StepOutcomes = notStarted
 			return r
@@ -337,8 +337,8 @@ func tableEvents() []namedEvent {
 		{"operator terminated", "an operator: never run it", operator(store.StateTerminated)},
 		{"operator failed", "an operator: failed", operator(store.StateFailed)},
 		{"operator unknown", "an operator: no resolution", operator(store.StateUnknown)},
-		{"mark_sent", "the messages of the owner's run were sent", rules.MarkSent{Owner: "own"}},
-		{"mark_sent stranger", "the messages of a former owner's run were sent", rules.MarkSent{Owner: "old"}},
+		{"mark_sent", "the messages of the owner's run were sent", rules.MarkOutboxSent{Owner: "own"}},
+		{"mark_sent stranger", "the messages of a former owner's run were sent", rules.MarkOutboxSent{Owner: "old"}},
 		{"override allow-retry", "an operator gives it a new series of attempts", override(rules.ActionAllowRetry)},
 		{"override drop-messages", "an operator drops its unsent messages", override(rules.ActionDropMessages)},
 	}

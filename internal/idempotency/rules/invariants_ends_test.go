@@ -51,7 +51,7 @@ func checkTerminated(rec store.Record, ev rules.Event, next store.Record, must f
 	keepsDoubt := rules.EndedInDoubt(&next)
 	if rec.State != store.StateTerminated && next.State == store.StateTerminated {
 		_, fails := ev.(rules.FailPermanently)
-		release, _ := ev.(rules.Release)
+		release, _ := ev.(rules.ReleaseClaim)
 		jobEnds := rec.Recovery.RepeatableJob && (fails || release.GivesUp)
 		must(operatorOf(ev) != "" || jobEnds && keepsDoubt, "neither an operator nor a Job in doubt terminates it")
 		unverified := rec.State == store.StateRetryable && rec.MayHaveEffect() && !rec.InDoubt()
@@ -126,7 +126,7 @@ func checkDecision(rec store.Record, ev rules.Event, next store.Record, now time
 
 func operatorOf(ev rules.Event) string {
 	resolution, _ := ev.(rules.Resolve)
-	override, _ := ev.(rules.Override)
+	override, _ := ev.(rules.OperatorOverride)
 	return resolution.Operator + override.Operator
 }
 
@@ -137,7 +137,7 @@ func TestErrorTextCannotForgeAReasonCode(t *testing.T) {
 		return []rules.Event{
 			rules.FailPermanently{Owner: "own", Reason: text},
 			rules.MarkUnknown{Owner: "own", Reason: text},
-			rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Reason: text},
+			rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, Reason: text},
 		}
 	}
 	limits, retry := startState{}.rules(), byOverride(rules.ActionAllowRetry)
@@ -146,8 +146,8 @@ func TestErrorTextCannotForgeAReasonCode(t *testing.T) {
 			for i, report := range reports(string(code) + ": quoted") {
 				forged, plain := limits.Apply(&rec, report, noon).Next,
 					limits.Apply(&rec, reports("boom")[i], noon).Next
-				if forged.ReasonCode != "" || rules.IsGivenUp(forged) || rules.LostKeyProtection(forged) ||
-					rules.RejectedJobHandler(forged) || rules.RejectedPlainHandler(forged) {
+				if forged.ReasonCode != "" || rules.IsGivenUp(forged) || rules.ProviderMayNotDedupe(forged) ||
+					rules.WasJobHandlerRejected(forged) || rules.WasPlainHandlerRejected(forged) {
 					t.Errorf("%s: the text %q counts as a code", report.Name(), forged.Reason)
 				}
 				got, want := limits.Apply(forged, retry, noon).Next, limits.Apply(plain, retry, noon).Next

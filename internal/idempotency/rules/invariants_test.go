@@ -84,7 +84,7 @@ func violations(limits rules.Rules, rec store.Record, ev rules.Event, d rules.De
 
 // checkSteps checks what no event may do to the steps of a record that has not expired.
 func checkSteps(rec store.Record, ev rules.Event, next store.Record, must func(bool, string)) {
-	_, override := ev.(rules.Override)
+	_, override := ev.(rules.OperatorOverride)
 	for _, m := range rec.Steps {
 		kept := slices.Contains(next.Steps, m)
 		learnsID := rec.State == store.StateCompleted && next.State == rec.State && m.ProviderID == ""
@@ -160,30 +160,30 @@ func mayExpire(r store.Record) bool {
 }
 
 func isAction(ev rules.Event, action rules.OverrideAction) bool {
-	o, ok := ev.(rules.Override)
+	o, ok := ev.(rules.OperatorOverride)
 	return ok && o.Action == action
 }
 
 func isMarkSent(ev rules.Event) bool {
-	_, ok := ev.(rules.MarkSent)
+	_, ok := ev.(rules.MarkOutboxSent)
 	return ok
 }
 
 // isPartial reports whether only some messages were sent.
 func isPartial(ev rules.Event) bool {
-	d, _ := ev.(rules.MarkSent)
+	d, _ := ev.(rules.MarkOutboxSent)
 	return len(d.Indexes) > 0
 }
 
 func isWithdrawn(ev rules.Event) bool {
-	r, ok := ev.(rules.Release)
+	r, ok := ev.(rules.ReleaseClaim)
 	return ok && r.Cause == rules.CauseWithdrawn
 }
 
 // isStranger: an owner's event under a token that is not the record's.
 func isStranger(rec store.Record, ev rules.Event) bool {
 	switch e := ev.(type) {
-	case rules.Renew:
+	case rules.RenewLease:
 		return e.Owner != rec.Lease.Owner || e.Owner == ""
 	case rules.StartStep:
 		return e.Owner != rec.Lease.Owner || e.Owner == ""
@@ -193,9 +193,9 @@ func isStranger(rec store.Record, ev rules.Event) bool {
 		return e.Owner != rec.Lease.Owner || e.Owner == ""
 	case rules.MarkUnknown:
 		return e.Owner != rec.Lease.Owner || e.Owner == ""
-	case rules.Release:
+	case rules.ReleaseClaim:
 		return e.Cause != rules.CauseWithdrawn && (e.Owner != rec.Lease.Owner || e.Owner == "")
-	case rules.MarkSent:
+	case rules.MarkOutboxSent:
 		return e.Owner != rec.Lease.Owner || e.Owner == ""
 	case rules.Resolve:
 		return e.Operator == "" && (e.Token != rec.Reconcile.Owner || e.Token == "")
@@ -277,7 +277,7 @@ func readable(rec store.Record) bool {
 // Only the fuzzer makes one, because no handler ever runs with such a token.
 func reportsWithoutAttempt(rec store.Record, ev rules.Event) bool {
 	switch ev.(type) {
-	case rules.Complete, rules.FailPermanently, rules.Release, rules.MarkUnknown:
+	case rules.Complete, rules.FailPermanently, rules.ReleaseClaim, rules.MarkUnknown:
 		return rec.Lease.Owner == "ops" || rec.State != store.StateCompleted && rec.Lease.LockedUntil.IsZero()
 	}
 	return false

@@ -9,7 +9,7 @@ import (
 )
 
 // applyOperatorOverride carries out an operator's decision. None applies while the owner is presumed alive.
-func (m *stateMachine) applyOperatorOverride(e Override) Decision {
+func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 	switch {
 	case e.Action == ActionImport:
 		return m.importRecord(e)
@@ -38,7 +38,7 @@ func (m *stateMachine) stampDecidedAt(operator string, d Decision) Decision {
 }
 
 // correctResult replaces a stored result. The record stays completed throughout, so no duplicate can run.
-func (m *stateMachine) correctResult(e Override) Decision {
+func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 	switch {
 	case m.rec.State != store.StateCompleted:
 		return m.reject("only a completed operation has a result to correct")
@@ -62,7 +62,7 @@ func (m *stateMachine) correctResult(e Override) Decision {
 const MaxLostKeyRotations = 4
 
 // allowRetry begins a new series of attempts. The old owner can no longer report.
-func (m *stateMachine) allowRetry(e Override) Decision {
+func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	if m.rec.State == store.StateCompleted {
 		return m.reject(terminalRejectReason(m.rec))
 	}
@@ -83,7 +83,7 @@ func (m *stateMachine) allowRetry(e Override) Decision {
 	next.Retry = store.Retry{Restarts: next.Retry.Restarts + 1}
 	next.Downstream.KeyExpiresAt = time.Time{}
 	// The operator vouches that the handler has these steps: see checkHandlerCompatible.
-	if RejectedPlainHandler(m.rec) {
+	if WasPlainHandlerRejected(m.rec) {
 		next.Recovery.HandlerKind = store.HandlerPlain
 	}
 	return m.decideWrite(m.toRetryable(next, e.Reason, 0), outcome.Applied)
@@ -122,7 +122,7 @@ func (m *stateMachine) markOutboxDrained(next *store.Record) *store.Record {
 }
 
 // markOutboxSent records that the messages were sent, unless the record belongs to another run by now.
-func (m *stateMachine) markOutboxSent(e MarkSent) Decision {
+func (m *stateMachine) markOutboxSent(e MarkOutboxSent) Decision {
 	switch {
 	case m.isRecordAbsent() || m.rec.State != store.StateCompleted || !m.isOwner(e.Owner):
 		return m.noChange(outcome.Lost)

@@ -13,7 +13,7 @@ import (
 // This file has the rules for the owner, who holds the token of the last claim. Ownership outlasts the lease and ends
 // when the token is replaced, because a late report is better evidence than any guess.
 
-func (m *stateMachine) renewLease(e Renew) Decision {
+func (m *stateMachine) renewLease(e RenewLease) Decision {
 	if m.isRecordAbsent() || m.rec.State != store.StateInProgress || !m.isOwner(e.Owner) {
 		return m.noChange(outcome.Lost)
 	}
@@ -107,7 +107,7 @@ func (m *stateMachine) failIfNoEffect(e FailPermanently) Decision {
 	case e.GivesUp && mayGiveUp(next):
 		code = store.ReasonGivenUp
 	case hasStartedStep(next): // The handler cannot speak for a step that has not ended.
-		return m.releaseClaim(Release{
+		return m.releaseClaim(ReleaseClaim{
 			Owner: e.Owner, Cause: CausePlainError, Reason: e.Reason, StepOutcomes: e.StepOutcomes,
 		})
 	case next.MayHaveEffect() && !isRepeatableJob(next):
@@ -182,7 +182,7 @@ func (m *stateMachine) markUnknown(e MarkUnknown) Decision {
 
 // releaseClaim ends a failed attempt. It first decides whether the attempt may have had an effect, and then whether it
 // counts towards MaxAttempts.
-func (m *stateMachine) releaseClaim(e Release) Decision {
+func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 	if !m.canRecordOutcome(e.Owner) {
 		if e.Cause == CauseWithdrawn {
 			return m.fenceInFlightClaim(e)
@@ -233,7 +233,7 @@ func uncountAttempt(next *store.Record) *store.Record {
 
 // fenceInFlightClaim changes the record so that a claim still in flight fails when it arrives. Otherwise the record
 // would be in progress without a handler.
-func (m *stateMachine) fenceInFlightClaim(e Release) Decision {
+func (m *stateMachine) fenceInFlightClaim(e ReleaseClaim) Decision {
 	switch {
 	case e.ExpectedRevision != "" && m.rec.Revision == e.ExpectedRevision:
 		return m.decideWrite(cloneRecord(m.rec), outcome.Applied) // Only the revision changes.
@@ -258,7 +258,7 @@ func (m *stateMachine) withdrawnClaimRecord(e Claim, reason string) *store.Recor
 func CanRestoreOwnerCopy(own, stored *store.Record, ev Event, now time.Time) bool {
 	// After the window, a missing record may be a successor's that has expired.
 	until := own.Lease.LockedUntil.Add(own.Window)
-	_, renews := ev.(Renew)
+	_, renews := ev.(RenewLease)
 	if _, begins := ev.(StartStep); renews || begins {
 		until = own.Lease.LockedUntil // These allow an effect, so they need a lease that nobody can have taken over.
 	}

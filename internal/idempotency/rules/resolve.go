@@ -149,7 +149,7 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 		next = m.toFailed(next, e.Reason)
 	case store.StateTerminated:
 		next = m.toTerminated(next, e.Reason)
-		if mayHaveHarmlessEffect(m.rec) {
+		if mayHaveRepeatableEffect(m.rec) {
 			next.ReasonCode = store.ReasonJobMayHaveEffect
 		}
 	default:
@@ -159,10 +159,10 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// mayHaveHarmlessEffect reports whether a waiting job may have had an effect whose repeat does no harm. An operator may
+// mayHaveRepeatableEffect reports whether a waiting job may have had an effect whose repeat does no harm. An operator may
 // terminate it without asking the provider.
 // The record must remember the possible effect, or a retry could end as failed.
-func mayHaveHarmlessEffect(rec *store.Record) bool {
+func mayHaveRepeatableEffect(rec *store.Record) bool {
 	return rec.State == store.StateRetryable && rec.MayHaveEffect() && !rec.InDoubt()
 }
 
@@ -178,7 +178,7 @@ func checkResolveAllowed(rec *store.Record, e Resolve) string {
 		return ""
 	case rec.State != store.StateUnknown || e.Token == "" || e.Token != rec.Reconcile.Owner:
 		return "it is not leased by this reconciler; call BeginReconcile first"
-	case e.To == store.StateCompleted && !IsSingleCall(rec):
+	case e.To == store.StateCompleted && !IsSingleStepOperation(rec):
 		return "its handler may have more to do, so resolve only the step"
 	case e.To == store.StateTerminated:
 		return "only an operator may terminate it"

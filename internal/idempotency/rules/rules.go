@@ -38,7 +38,7 @@ func (r Rules) Apply(rec *store.Record, ev Event, now time.Time) Decision {
 	switch e := ev.(type) {
 	case Claim:
 		return m.claim(e).withExhaustedMessageID(e.MessageID)
-	case Renew:
+	case RenewLease:
 		return m.renewLease(e)
 	case StartStep:
 		return m.startStep(e)
@@ -46,7 +46,7 @@ func (r Rules) Apply(rec *store.Record, ev Event, now time.Time) Decision {
 		return m.complete(e)
 	case FailPermanently:
 		return m.failIfNoEffect(e).withExhaustedMessageID(e.MessageID)
-	case Release:
+	case ReleaseClaim:
 		return m.releaseClaim(e).withExhaustedMessageID(e.MessageID)
 	case MarkUnknown:
 		return m.markUnknown(e)
@@ -54,9 +54,9 @@ func (r Rules) Apply(rec *store.Record, ev Event, now time.Time) Decision {
 		return m.beginReconcile(e)
 	case Resolve:
 		return m.stampDecidedAt(e.Operator, m.applyResolution(e))
-	case Override:
+	case OperatorOverride:
 		return m.stampDecidedAt(e.Operator, m.applyOperatorOverride(e))
-	case MarkSent:
+	case MarkOutboxSent:
 		return m.markOutboxSent(e)
 	}
 	return m.reject("there is no such event")

@@ -225,7 +225,7 @@ func decisions() map[string]func(context.Context, *dedupe.Client, store.Record) 
 		rules.ActionAllowRetry, rules.ActionDropMessages, rules.OverrideAction(9),
 	} {
 		m["override: "+action.String()] = func(ctx context.Context, client *dedupe.Client, seen store.Record) error {
-			return second(triage.ApplyOverride(ctx, client, seen, rules.Override{
+			return second(triage.ApplyOverride(ctx, client, seen, rules.OperatorOverride{
 				Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
 			}))
 		}

@@ -60,13 +60,13 @@ func (m *stateMachine) startStep(e StartStep) Decision {
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// startCallStep lets the first claim of a Call start its only step, as a StartStep would. That saves a write. If the
+// startOnlyStepOnClaim lets the first claim of a Call start its only step, as a StartStep would. That saves a write. If the
 // owner then sends no request, its outcome must say that the step has not started.
 //
 // A later claim starts no step, because its record may be in doubt or hold another version's steps,
 // which StartStep must check.
 // Mode Rerun needs no step record. In mode NoRerun, a missing step record shows an operator that no request was sent.
-func (m *stateMachine) startCallStep(fresh *store.Record, e Claim) *store.Record {
+func (m *stateMachine) startOnlyStepOnClaim(fresh *store.Record, e Claim) *store.Record {
 	if e.HandlerKind == store.HandlerCall && e.Mode == store.RerunUnlessStarted {
 		fresh.Steps = []store.Step{{Name: fresh.Key.Operation, StartedAt: m.now, State: store.StepStarted}}
 		fresh.Downstream.KeyExpiresAt = m.stepKeyExpiry(StartStep{KeyTTL: e.KeyTTL})

@@ -227,7 +227,7 @@ func (h *harness) operator(what string) {
 			state, nil)
 	} else {
 		action := map[string]rules.OverrideAction{"allow-retry": rules.ActionAllowRetry}[what]
-		_, err = triage.ApplyOverride(ctx, client, loadRecord(ctx, client, key), rules.Override{
+		_, err = triage.ApplyOverride(ctx, client, loadRecord(ctx, client, key), rules.OperatorOverride{
 			Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
 		})
 	}

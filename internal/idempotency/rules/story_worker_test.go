@@ -146,7 +146,7 @@ func (w *worker) request(other bool) engine.ClaimRequest {
 	if other {
 		body = `{"amount":900}`
 	}
-	req, err := dedupetest.EngineOf(w.client).NewRequest(key, []byte(body))
+	req, err := dedupetest.EngineOf(w.client).NewClaimRequest(key, []byte(body))
 	if err != nil {
 		w.harness.t.Error(err)
 	}

@@ -65,7 +65,7 @@ func keyCases() []stepCase {
 		{
 			"An error before the first step leaves no unknown outcome, if all effects are in steps",
 			steps,
-			rules.Release{Owner: "own", Cause: rules.CausePlainError},
+			rules.ReleaseClaim{Owner: "own", Cause: rules.CausePlainError},
 			"applied → retryable, may expire",
 		},
 	}
@@ -108,7 +108,7 @@ func handlerCases() []stepCase {
 		},
 		{
 			"A handler that has bypassed its steps gets no further attempt", marked(held),
-			rules.Release{Owner: "own", Cause: rules.CausePlainError, LastAttempt: true},
+			rules.ReleaseClaim{Owner: "own", Cause: rules.CausePlainError, LastAttempt: true},
 			"exhausted → retryable: attempt 0, attention exhausted",
 		},
 		{
@@ -203,7 +203,7 @@ func TestOneKeyedStepDoesNotCoverAnUnknownOutcomeWithoutAStepRecord(t *testing.T
 	rec.Doubt = store.DoubtOpen
 	withKey := claimBy(store.HandlerSteps)
 	withKey.StepReliesOnKey = true
-	if d := (startState{}).rules().Apply(&rec, withKey, noon); !rules.LostKeyProtection(d.Next) {
+	if d := (startState{}).rules().Apply(&rec, withKey, noon); !rules.ProviderMayNotDedupe(d.Next) {
 		t.Errorf("got the outcome %v and the state %v, want it left to an operator", d.Outcome, d.Next.State)
 	}
 }
@@ -225,7 +225,7 @@ func TestCodesOfRejectionsAreStable(t *testing.T) {
 	job.ReasonCode, plain.ReasonCode = "job_over_steps", "steps_not_vouched_for"
 	keyless := unknown(store.Rerun)
 	keyless.ReasonCode = "key_not_relied_on"
-	if !rules.RejectedJobHandler(&job) || !rules.RejectedPlainHandler(&plain) || !rules.LostKeyProtection(&keyless) {
+	if !rules.WasJobHandlerRejected(&job) || !rules.WasPlainHandlerRejected(&plain) || !rules.ProviderMayNotDedupe(&keyless) {
 		t.Error("got a code that is no longer recognized")
 	}
 }

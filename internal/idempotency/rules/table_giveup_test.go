@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func givingUp(cause rules.ReleaseCause, ends ...string) rules.Release {
-	return rules.Release{Owner: "own", Cause: cause, GivesUp: true, StepOutcomes: steps(ends...)}
+func givingUp(cause rules.ReleaseCause, ends ...string) rules.ReleaseClaim {
+	return rules.ReleaseClaim{Owner: "own", Cause: cause, GivesUp: true, StepOutcomes: steps(ends...)}
 }
 
 func giveUpCases() []stepCase {
@@ -62,7 +62,7 @@ func TestRecordSaysThatItWasGivenUp(t *testing.T) {
 		event rules.Event
 		want  bool
 	}{
-		{rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Reason: "x" + long[2:], GivesUp: true}, true},
+		{rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, Reason: "x" + long[2:], GivesUp: true}, true},
 		{rules.FailPermanently{Owner: "own", Reason: long, GivesUp: true}, true},
 		{rules.FailPermanently{Owner: "own", Reason: long}, false},
 	} {
@@ -82,7 +82,7 @@ func TestLastAttemptIsTheOneThatExhausts(t *testing.T) {
 		for _, outage := range []change{attempt(n), unavailableFor(day - time.Millisecond), unavailableFor(day)} {
 			for _, rejected := range []bool{false, true} {
 				rec := with(marked(), attempt(n), outage)
-				release := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: rejected}
+				release := rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: rejected}
 				d := limits.Apply(&rec, release, noon)
 				if got := limits.IsLastAttempt(&rec, rejected, noon); got != (d.Outcome == outcome.Exhausted) {
 					t.Errorf("attempt %d of %s, unavailable: %t: got %t", n, stepsOf(rec), rejected, got)

@@ -18,8 +18,8 @@ func unavailableFor(d time.Duration) change {
 	}
 }
 
-func unavailableRelease(ends ...string) rules.Release {
-	return rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: true, StepOutcomes: steps(ends...)}
+func unavailableRelease(ends ...string) rules.ReleaseClaim {
+	return rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: true, StepOutcomes: steps(ends...)}
 }
 
 func outageCases() []stepCase {
@@ -55,7 +55,7 @@ func outageCases() []stepCase {
 		{"It stays listed while it runs", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
 		{
 			"And after another kind of error", listed,
-			rules.Release{Owner: "own", Cause: rules.CausePlainError},
+			rules.ReleaseClaim{Owner: "own", Cause: rules.CausePlainError},
 			"applied → retryable",
 		},
 		{
@@ -76,8 +76,10 @@ func TestOutageClock(t *testing.T) {
 	runs, waits := with(marked(), unavailableFor(long)), with(retryable(), unavailableFor(long))
 	lastTried := func(d time.Duration) change { return func(r *store.Record) { r.Lease.HeartbeatAt = ago(d) } }
 	accepts := func(r *store.Record) { r.Role = store.RoleAccept }
-	act := func(a rules.OverrideAction) rules.Override { return rules.Override{Action: a, Operator: "ann"} }
-	plain := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted}
+	act := func(a rules.OverrideAction) rules.OperatorOverride {
+		return rules.OperatorOverride{Action: a, Operator: "ann"}
+	}
+	plain := rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted}
 	var stopped time.Time
 	for name, c := range map[string]struct {
 		rec   store.Record
@@ -90,9 +92,9 @@ func TestOutageClock(t *testing.T) {
 		"another error later":   {runs, plain, ago(long)},
 		"the next attempt":      {with(waits, lastTried(24*time.Hour)), newClaim(nil), ago(long)},
 		"a redrive after a day": {with(waits, lastTried(25*time.Hour)), newClaim(nil), stopped},
-		"a completed step":      {runs, rules.Renew{Owner: "own", StepOutcomes: steps(held)}, stopped},
+		"a completed step":      {runs, rules.RenewLease{Owner: "own", StepOutcomes: steps(held)}, stopped},
 		"a declined step": {
-			runs, rules.Renew{Owner: "own", StepOutcomes: steps("hold declined no")}, stopped,
+			runs, rules.RenewLease{Owner: "own", StepOutcomes: steps("hold declined no")}, stopped,
 		},
 		"the next step's Unavailable":  {runs, unavailableRelease(held), noon},
 		"a step that completed before": {with(marked(held), unavailableFor(long)), unavailableRelease(held), ago(long)},

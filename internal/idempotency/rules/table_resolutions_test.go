@@ -138,6 +138,6 @@ func labelCases() []stepCase {
 	}
 }
 
-func byOverride(a rules.OverrideAction) rules.Override {
-	return rules.Override{Action: a, Operator: "ann", NewOwner: "ops"}
+func byOverride(a rules.OverrideAction) rules.OperatorOverride {
+	return rules.OperatorOverride{Action: a, Operator: "ann", NewOwner: "ops"}
 }

@@ -74,11 +74,13 @@ func startStepCases() []stepCase {
 }
 
 func endCases() []stepCase {
-	renew := func(ends ...string) rules.Renew { return rules.Renew{Owner: "own", StepOutcomes: steps(ends...)} }
+	renew := func(ends ...string) rules.RenewLease {
+		return rules.RenewLease{Owner: "own", StepOutcomes: steps(ends...)}
+	}
 	fail := func(ends ...string) rules.FailPermanently {
 		return rules.FailPermanently{Owner: "own", StepOutcomes: steps(ends...)}
 	}
-	newKey := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, StepOutcomes: steps("pay not_started")}
+	newKey := rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, StepOutcomes: steps("pay not_started")}
 	newKey.StepOutcomes[0].Epoch = 1
 	again := with(marked("pay started"), doubtful)
 	job := rules.FailPermanently{Owner: "own"}
@@ -124,7 +126,7 @@ func endCases() []stepCase {
 		},
 		{
 			"Neither can NotCommitted", marked("pay started"),
-			rules.Release{Owner: "own", Cause: rules.CauseNotCommitted},
+			rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted},
 			"applied → unknown: attention unknown",
 		},
 		{
@@ -145,8 +147,8 @@ func endCases() []stepCase {
 }
 
 func partialCases() []stepCase {
-	plain := func(owner string, ends ...string) rules.Release {
-		return rules.Release{Owner: owner, Cause: rules.CausePlainError, StepOutcomes: steps(ends...)}
+	plain := func(owner string, ends ...string) rules.ReleaseClaim {
+		return rules.ReleaseClaim{Owner: owner, Cause: rules.CausePlainError, StepOutcomes: steps(ends...)}
 	}
 	accepted := with(marked(held), func(r *store.Record) { r.Role = store.RoleAccept })
 	return []stepCase{

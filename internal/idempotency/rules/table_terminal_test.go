@@ -49,12 +49,12 @@ func storyCases() []stepCase {
 		},
 		{
 			"A former owner's other id shows a second effect", having(completed(), "pay completed p1"),
-			rules.Release{Owner: "former", StepOutcomes: steps("pay completed p2")},
+			rules.ReleaseClaim{Owner: "former", StepOutcomes: steps("pay completed p2")},
 			"lost [effect_by_lost_owner]",
 		},
 		{
 			"The same id shows none", having(completed(), "pay completed p1"),
-			rules.Release{Owner: "former", StepOutcomes: steps("pay completed p1")},
+			rules.ReleaseClaim{Owner: "former", StepOutcomes: steps("pay completed p1")},
 			"lost",
 		},
 		{

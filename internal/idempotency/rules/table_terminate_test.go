@@ -44,7 +44,7 @@ func terminateCases() []stepCase {
 		{
 			"A late step is recorded, but reopens nothing",
 			stopped,
-			rules.Release{Owner: "own", StepOutcomes: steps(held)},
+			rules.ReleaseClaim{Owner: "own", StepOutcomes: steps(held)},
 			learns,
 		},
 		{"Also with Permanent", stopped, rules.FailPermanently{Owner: "own", StepOutcomes: steps(held)}, learns},
@@ -109,9 +109,9 @@ func TestOwnersCopyDoesNotUndoATermination(t *testing.T) {
 	}
 	retried := with(*own, func(r *store.Record) { r.Retry.Restarts++ })
 	for _, ev := range []rules.Event{
-		rules.Renew{},
+		rules.RenewLease{},
 		rules.StartStep{},
-		rules.Release{},
+		rules.ReleaseClaim{},
 		rules.FailPermanently{},
 		rules.MarkUnknown{},
 		rules.Complete{},

@@ -89,7 +89,7 @@ func resetInterruptedStep(next *store.Record) {
 }
 
 // importRecord records a key as completed or terminated although nothing has run. It never replaces a record.
-func (m *stateMachine) importRecord(e Override) Decision {
+func (m *stateMachine) importRecord(e OperatorOverride) Decision {
 	switch {
 	case e.Operator == "":
 		return m.reject("an import must say who makes it")

@@ -99,9 +99,9 @@ func (m *stateMachine) toTerminated(next *store.Record, reason string) *store.Re
 	return next
 }
 
-// reopenDoubt sets DoubtResolved back to DoubtOpen, because an attempt has made the provider's earlier
+// markInDoubtAgain sets DoubtResolved back to DoubtOpen, because an attempt has made the provider's earlier
 // response outdated.
-func reopenDoubt(next *store.Record) {
+func markInDoubtAgain(next *store.Record) {
 	if next.Doubt == store.DoubtResolved {
 		next.Doubt = store.DoubtOpen
 	}
@@ -112,7 +112,7 @@ func reopenDoubt(next *store.Record) {
 func (m *stateMachine) toUnknown(next *store.Record, reason string) *store.Record {
 	next = clearPreviousStateFields(next)
 	clearOutage(next)
-	reopenDoubt(next)
+	markInDoubtAgain(next)
 	next.State = store.StateUnknown
 	next.Reason = reason
 	next.Attention.Reasons |= store.AttentionUnknown
@@ -174,7 +174,7 @@ func IsGivenUp(rec *store.Record) bool {
 }
 
 // IsLastAttempt reports whether a failure of the running attempt would use up the attempts.
-// unavailable is [Release].Unavailable. The record must know how the attempt's steps have ended:
+// unavailable is [ReleaseClaim].Unavailable. The record must know how the attempt's steps have ended:
 // see [WithStepOutcomes].
 func (r Rules) IsLastAttempt(rec *store.Record, unavailable bool, now time.Time) bool {
 	return rec.Retry.Attempt >= r.MaxAttempts && (!unavailable || !inOutageGracePeriod(rec, now))

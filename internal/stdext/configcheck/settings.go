@@ -2,16 +2,16 @@ package configcheck
 
 import "reflect"
 
-// A Settings lets the test kits read the settings of the user's source or store, which needs no public method for that.
+// An InspectableSettings lets the test kits read the settings of the user's source or store, which needs no public method for that.
 // Embed it under an unexported alias.
-type Settings struct{ values []any }
+type InspectableSettings struct{ values []any }
 
-// NewSettings returns Settings that hold values of different types.
-func NewSettings(values ...any) Settings { return Settings{values} }
+// NewInspectableSettings returns Settings that hold values of different types.
+func NewInspectableSettings(values ...any) InspectableSettings { return InspectableSettings{values} }
 
-func (s Settings) settingValues() []any { return s.values }
+func (s InspectableSettings) settingValues() []any { return s.values }
 
-// SettingOf returns the setting of type T, if part embeds a [Settings] that has one.
+// SettingOf returns the setting of type T, if part embeds a [InspectableSettings] that has one.
 func SettingOf[T any](part any) (value T, ok bool) {
 	carrier, ok := part.(interface{ settingValues() []any })
 	if !ok || reflect.ValueOf(part).IsZero() { // A test may pass a nil pointer for a part that the kit replaces.

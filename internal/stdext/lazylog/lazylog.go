@@ -8,20 +8,20 @@ import (
 	"sync/atomic"
 )
 
-// New returns a logger that writes to [slog.Default] until [Bind] is called.
+// New returns a logger that writes to [slog.Default] until [SetTarget] is called.
 func New() *slog.Logger { return slog.New(&lateBoundHandler{}) }
 
-// Bind sends all later records of late to target.
+// SetTarget sends all later records of late to target.
 // It does nothing if late is bound already or does not come from [New]. It is safe for concurrent use.
-func Bind(late, target *slog.Logger) {
+func SetTarget(late, target *slog.Logger) {
 	if h, ok := late.Handler().(*lateBoundHandler); ok {
 		h.target.CompareAndSwap(nil, target)
 	}
 }
 
-// BindFunc returns a function that binds late. It suits the capability InheritLogger.
-func BindFunc(late *slog.Logger) func(*slog.Logger) {
-	return func(target *slog.Logger) { Bind(late, target) }
+// SetTargetFunc returns a function that binds late. It suits the capability InheritLogger.
+func SetTargetFunc(late *slog.Logger) func(*slog.Logger) {
+	return func(target *slog.Logger) { SetTarget(late, target) }
 }
 
 type lateBoundHandler struct{ target atomic.Pointer[slog.Logger] }

@@ -13,8 +13,8 @@ func TestTheDefaultLoggerServesUntilTheFirstTargetIsBound(t *testing.T) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(&standard, nil)))
 	late := lazylog.New()
 	late.Warn("early")
-	lazylog.Bind(late, slog.New(slog.NewTextHandler(&first, nil)))
-	lazylog.Bind(late, slog.New(slog.NewTextHandler(&second, nil)))
+	lazylog.SetTarget(late, slog.New(slog.NewTextHandler(&first, nil)))
+	lazylog.SetTarget(late, slog.New(slog.NewTextHandler(&second, nil)))
 	late.With("queue", "q").Info("later")
 	if !strings.HasSuffix(standard.String(), "early\n") || !strings.Contains(first.String(), "later queue=q") ||
 		second.Len() > 0 {

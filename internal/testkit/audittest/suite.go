@@ -30,9 +30,9 @@ func RunConformanceTests(t *testing.T, create func(*testing.T) TableUnderTest) {
 		"an entry comes back whole":          testRoundTrip,
 		"history is in order of time":        testOrder,
 		"repeated entries are stored once":   testDuplicateAppend,
-		"gaps and decisions since a time":    testSince,
+		"gaps and decisions since a time":    testSinceFilter,
 		"the newest outcomes have no holes":  func(t *testing.T, table TableUnderTest) { CheckOutcomesQuery(t, table) },
-		"an impossible entry is rejected":    testRejected,
+		"an impossible entry is rejected":    testInvalidEntryRejected,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, create(t)) })
 	}
@@ -95,7 +95,7 @@ func testDuplicateAppend(t *testing.T, table TableUnderTest) {
 	WantEntriesInOrder(t, got, err, len(list))
 }
 
-func testSince(t *testing.T, table TableUnderTest) {
+func testSinceFilter(t *testing.T, table TableUnderTest) {
 	list := SampleEntries(NthOperationKey(1), 5)
 	for i := range 2 {
 		list[i].Event = audit.EventDropped
@@ -114,7 +114,7 @@ func testSince(t *testing.T, table TableUnderTest) {
 	}
 }
 
-func testRejected(t *testing.T, table TableUnderTest) {
+func testInvalidEntryRejected(t *testing.T, table TableUnderTest) {
 	list := SampleEntries(NthOperationKey(1), 2)
 	list[0].Time = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)
 	list[1].ID = strings.Repeat("x", 1<<20)
@@ -238,8 +238,8 @@ func MustAppend(t *testing.T, table TableUnderTest, entries ...audit.Entry) {
 	}
 }
 
-// WantOperators checks whom each entry in the history of operation 1 names, as its operator and its caller.
-func WantOperators(t *testing.T, table TableUnderTest, want ...string) {
+// WantEntryOperators checks whom each entry in the history of operation 1 names, as its operator and its caller.
+func WantEntryOperators(t *testing.T, table TableUnderTest, want ...string) {
 	t.Helper()
 	entries, err := audit.History(t.Context(), table, NthOperationKey(1))
 	var got []string

@@ -93,8 +93,8 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Equal reports a difference.
-func Equal[T comparable](t testing.TB, what string, got, want T) {
+// WantEqual reports a difference.
+func WantEqual[T comparable](t testing.TB, what string, got, want T) {
 	t.Helper()
 	if got != want {
 		t.Errorf("%s: got %v, want %v", what, got, want)
@@ -143,7 +143,7 @@ func (h *Harness) EditRecord(id string, change func(*store.Record)) {
 func (h *Harness) WantState(want store.State, ids ...string) {
 	h.t.Helper()
 	for _, id := range ids {
-		Equal(h.t, "state of "+id, h.LoadRecord(id).State, want)
+		WantEqual(h.t, "state of "+id, h.LoadRecord(id).State, want)
 	}
 }
 
@@ -220,7 +220,7 @@ func (s *CountingStore) CompareAndSwap(
 func (s *CountingStore) List(ctx context.Context, q store.Query) (store.Page, error) {
 	switch {
 	case q.Full:
-		return s.listFull(q), nil
+		return s.listFullRecords(q), nil
 	case !q.Attention && !q.AwaitingRelay:
 		s.Scans.Add(1)
 	case q.Cursor == "" && q.Attention && !q.Unknown:
@@ -240,7 +240,7 @@ func (s *CountingStore) List(ctx context.Context, q store.Query) (store.Page, er
 	return s.Store.List(ctx, q)
 }
 
-func (s *CountingStore) listFull(q store.Query) store.Page {
+func (s *CountingStore) listFullRecords(q store.Query) store.Page {
 	s.Scans.Add(1)
 	if q.Segment > 0 {
 		return store.Page{}

@@ -137,7 +137,7 @@ func (p BrowserPage) Submit(text string, fields ...string) BrowserPage {
 // WantText is [BrowserPage.WantHTML] for the text without its markup. It also checks that the status is 200.
 func (p BrowserPage) WantText(texts ...string) {
 	p.t.Helper()
-	Equal(p.t, "status of "+p.URL.String(), p.Status, http.StatusOK)
+	WantEqual(p.t, "status of "+p.URL.String(), p.Status, http.StatusOK)
 	p.Body = markup.ReplaceAllString(p.Body, " ")
 	p.WantHTML(texts...)
 }
@@ -179,7 +179,7 @@ func RunSmokeTest(t *testing.T, prefix string, mount func(http.Handler) http.Han
 		see := func(next BrowserPage, texts ...string) {
 			t.Helper()
 			p = next.WantHTML(texts...)
-			checkReferences(p, prefix)
+			checkPageLinks(p, prefix)
 		}
 		see(p.Get(prefix), "1 operation needs you")
 		see(p.Click("order-17"), w.LoadRecord("order-17").DownstreamKeys("pay-back")[0])
@@ -194,11 +194,11 @@ func RunSmokeTest(t *testing.T, prefix string, mount func(http.Handler) http.Han
 		see(p.Click("order-17"), "Completed")
 		see(p.Click("Overview"), "Nothing needs you")
 		w.WantState(store.StateCompleted, "order-17")
-		Equal(t, "redriven", strings.Join(w.Queue.Sent, " "), "order-18")
+		WantEqual(t, "redriven", strings.Join(w.Queue.Sent, " "), "order-18")
 	})
 }
 
-func checkReferences(p BrowserPage, prefix string) {
+func checkPageLinks(p BrowserPage, prefix string) {
 	for _, match := range references.FindAllStringSubmatch(p.Body, -1) {
 		target, err := p.URL.Parse(match[1])
 		Must(p.t, err)
@@ -206,7 +206,7 @@ func checkReferences(p BrowserPage, prefix string) {
 			p.t.Errorf("%s refers to %s, want only URLs under %s/", p.URL, target, prefix)
 		}
 		if strings.Contains(target.Path, "/assets/") {
-			Equal(p.t, target.Path, p.Get(match[1]).Status, http.StatusOK)
+			WantEqual(p.t, target.Path, p.Get(match[1]).Status, http.StatusOK)
 		}
 	}
 }

@@ -27,7 +27,7 @@ var Key = dedupe.Key{Tenant: "acme", Operation: "refund", ID: "refund-4711"}
 // RequestForBody fingerprints body.
 func RequestForBody(t testing.TB, client *dedupe.Client, k dedupe.Key, body string) engine.ClaimRequest {
 	t.Helper()
-	req, err := EngineOf(client).NewRequest(k, []byte(body))
+	req, err := EngineOf(client).NewClaimRequest(k, []byte(body))
 	if err != nil {
 		t.Fatalf("request: %v", err)
 	}
@@ -108,14 +108,14 @@ func CloneClientWithStore(t testing.TB, client *dedupe.Client, s store.Store) *d
 	return engine.WrapOpaque[dedupe.Client](twin)
 }
 
-// Tuning returns the config's unexported values, so that a test can set one that would be derived from the lease.
-func Tuning(cfg *dedupe.Config) *engine.Tuning {
-	return (*engine.Tuning)(reflect.ValueOf(cfg).Elem().FieldByName("tuning").Addr().UnsafePointer())
+// EngineTimeoutsOf returns the config's unexported values, so that a test can set one that would be derived from the lease.
+func EngineTimeoutsOf(cfg *dedupe.Config) *engine.Timeouts {
+	return (*engine.Timeouts)(reflect.ValueOf(cfg).Elem().FieldByName("tuning").Addr().UnsafePointer())
 }
 
-// WithTuning returns cfg with these values. The zero ones are derived.
-func WithTuning(cfg dedupe.Config, v engine.Tuning) dedupe.Config {
-	*Tuning(&cfg) = v
+// WithEngineTimeouts returns cfg with these values. The zero ones are derived.
+func WithEngineTimeouts(cfg dedupe.Config, v engine.Timeouts) dedupe.Config {
+	*EngineTimeoutsOf(&cfg) = v
 	return cfg
 }
 
@@ -127,8 +127,8 @@ func WithTuning(cfg dedupe.Config, v engine.Tuning) dedupe.Config {
 // With the tag long it does nothing, so that at night reconcilers meet workers as often as in production.
 func SlowDownReconciler(cfg *dedupe.Config) {
 	if !basetest.Long {
-		Tuning(cfg).AttentionPollInterval = 20 * time.Minute
-		Tuning(cfg).ScanSegments = 2
+		EngineTimeoutsOf(cfg).AttentionPollInterval = 20 * time.Minute
+		EngineTimeoutsOf(cfg).ScanSegments = 2
 	}
 }
 
@@ -182,7 +182,7 @@ func RunAsOnlyStep[R any](
 }
 
 // EngineOf gives access to the calls that applications do not see.
-func EngineOf(client *dedupe.Client) *engine.Engine { return engine.Of(client) }
+func EngineOf(client *dedupe.Client) *engine.Engine { return engine.FromClient(client) }
 
 // A Handler is a handler as applications write it.
 type Handler func(context.Context, *dedupe.Operation) (dedupe.Result, error)
@@ -247,7 +247,7 @@ func TerminateAsOperator(t testing.TB, client *dedupe.Client, key dedupe.Key) {
 		To: store.StateTerminated, Operator: operator, Reason: reason, NewOwner: operator,
 	}
 	if rec.State == store.StateAbsent {
-		decision = rules.Override{
+		decision = rules.OperatorOverride{
 			Action: rules.ActionImport, Terminated: true, Operator: operator, Reason: reason, NewOwner: operator,
 		}
 	}

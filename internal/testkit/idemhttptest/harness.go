@@ -67,7 +67,7 @@ func New(t *testing.T, store store.Store, edits ...func(*idemhttp.Config)) *Harn
 			Lease: time.Hour, Sender: outbox.SendFunc(h.Send), Logger: slog.New(slog.NewTextHandler(&h.Log, nil)),
 		},
 	}
-	*dedupetest.Tuning(&cfg.Dedupe) = engine.Tuning{MiddlewareTimeout: time.Hour, OutcomeTimeout: time.Hour}
+	*dedupetest.EngineTimeoutsOf(&cfg.Dedupe) = engine.Timeouts{MiddlewareTimeout: time.Hour, OutcomeTimeout: time.Hour}
 	for _, edit := range edits {
 		edit(&cfg)
 	}
@@ -260,7 +260,7 @@ func (h *Harness) WantEqualResponses(responses <-chan Response, n int, summary s
 	return first
 }
 
-func (h *Harness) wantAll(summary string, edits ...RequestOption) Response {
+func (h *Harness) wantAllResponses(summary string, edits ...RequestOption) Response {
 	h.T.Helper()
 	return h.WantEqualResponses(h.postConcurrently(edits...), concurrentClients, summary)
 }

@@ -169,7 +169,7 @@ func (c responseCase) test(r *Harness) {
 		r.WantStateAndRuns(c.state, 2)
 		return
 	}
-	later := r.wantAll(c.later)
+	later := r.wantAllResponses(c.later)
 	if c.later == c.first+" replayed" && later.Body != first.Body {
 		r.T.Errorf("got the replay %.50q, want %.50q", later.Body, first.Body)
 	}
@@ -182,19 +182,19 @@ func (c responseCase) test(r *Harness) {
 func testBadRequests(h *Harness) {
 	h.Listen(h.ProtectedHandler(RespondingHandler(201, ReceiptBody)))
 	h.StoreDown.Store(true) // Any claim would now give 503.
-	h.wantAll("403 tenant_missing", WithHeader("Account"))
-	h.wantAll("400 idempotency_key_missing", WithKey())
-	h.wantAll("400 idempotency_key_malformed", WithKey("a b"))
-	h.wantAll("400 idempotency_key_malformed", WithKey("a", "a"))
-	h.wantAll("400 created_at_malformed", WithHeader("Operation-Created-At", "yesterday"))
-	h.wantAll("410 older_than_window", WithHeader("Operation-Created-At", "2001-01-01T00:00:00Z")) // It only reads.
-	h.wantAll("503 store_unavailable retry")
+	h.wantAllResponses("403 tenant_missing", WithHeader("Account"))
+	h.wantAllResponses("400 idempotency_key_missing", WithKey())
+	h.wantAllResponses("400 idempotency_key_malformed", WithKey("a b"))
+	h.wantAllResponses("400 idempotency_key_malformed", WithKey("a", "a"))
+	h.wantAllResponses("400 created_at_malformed", WithHeader("Operation-Created-At", "yesterday"))
+	h.wantAllResponses("410 older_than_window", WithHeader("Operation-Created-At", "2001-01-01T00:00:00Z")) // It only reads.
+	h.wantAllResponses("503 store_unavailable retry")
 	h.WantStateAndRuns(store.StateAbsent, 0)
 
 	h.StoreDown.Store(false)
 	h.PostAndWantResponse("201", WithHeader("Operation-Created-At", time.Now().Format(time.RFC3339Nano)))
-	h.wantAll("422 idempotency_key_reuse", WithBody(`{"cents":1}`))
-	h.wantAll("201", func(req *http.Request) { req.Header.Set("Account", rand.Text()) })
+	h.wantAllResponses("422 idempotency_key_reuse", WithBody(`{"cents":1}`))
+	h.wantAllResponses("201", func(req *http.Request) { req.Header.Set("Account", rand.Text()) })
 	h.WantStateAndRuns(store.StateCompleted, 1+concurrentClients)
 }
 
@@ -211,6 +211,6 @@ func testClientGone(r *Harness) {
 		h.ServeHTTP(w, req)
 	}))
 	r.PostAndWantResponse("broken", func(req *http.Request) { *req = *req.WithContext(ctx) })
-	r.wantAll("201 replayed")
+	r.wantAllResponses("201 replayed")
 	r.WantStateAndRuns(store.StateCompleted, 1)
 }

@@ -127,7 +127,7 @@ func (h *FlakyHandler) Handle(ctx context.Context, op *dedupe.Operation, _ Order
 // UseLookup makes the worker call find for the step of [SingleStepHandler], 30 s after a lease has ended.
 func (h *Harness) UseLookup(find reconcile.LookupFunc) {
 	h.Config.Recovery = reconcile.Lookup(10*time.Second, reconcile.Step("pay", find)) // MaxClockSkew adds 20 s.
-	dedupetest.Tuning(&h.Config.Dedupe).ScanSegments = 2                              // The table is small.
+	dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = 2                    // The table is small.
 }
 
 // FixedLookup returns a lookup function that always gives the same result.

@@ -119,12 +119,12 @@ func NewCanaryMessage(t *testing.T, tenant string) *canary.Check {
 }
 
 // AwaitCanary polls for a minute.
-func AwaitCanary(t *testing.T, check *canary.Check, s store.Store) (canarymsg.Result, error) {
+func AwaitCanary(t *testing.T, check *canary.Check, s store.Store) (canarymsg.WorkerReport, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	result, err := check.Await(ctx, s)
-	details, _ := result.(canarymsg.Result)
+	details, _ := result.(canarymsg.WorkerReport)
 	return details, err
 }
 

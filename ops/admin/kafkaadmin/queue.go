@@ -43,7 +43,7 @@ const (
 	maxHeldMessages = 1 << 17          // A poll holds each message that it passes, so this limits how far it can read.
 )
 
-func (q Queue) redriveGroup() string {
+func (q Queue) redriveConsumerGroup() string {
 	return cmp.Or(q.RedriveGroup, "claimonce-redrive-"+q.Config.DeadLetter)
 }
 
@@ -69,10 +69,10 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 	}
 	dead := kafka.Topic(q.Config.DeadLetter, kafka.Config{
 		Brokers: q.Config.Brokers, Options: q.Config.Options, Logger: q.Config.Logger,
-		Group: q.redriveGroup(), Order: kafka.OrderNone, MaxRecords: maxHeldMessages,
+		Group: q.redriveConsumerGroup(), Order: kafka.OrderNone, MaxRecords: maxHeldMessages,
 		DeadLetter: q.Topic, // This makes the source check that it may write to the first topic.
 	})
-	to := func(m *queue.Message) (string, error) { return q.redriveTopic(dead.OriginalTopic(m)) }
+	to := func(m *queue.Message) (string, error) { return q.redriveTargetTopic(dead.OriginalTopic(m)) }
 	send := func(ctx context.Context, m *queue.Message) error {
 		topic, err := to(m)
 		if err != nil {
@@ -97,8 +97,8 @@ func (c sourceWithUnreadCount) Unread() (n int64) {
 	return n
 }
 
-// redriveTopic returns the topic for a dead letter that came from origin. Another program's dead letter has no origin.
-func (q Queue) redriveTopic(origin string) (string, error) {
+// redriveTargetTopic returns the topic for a dead letter that came from origin. Another program's dead letter has no origin.
+func (q Queue) redriveTargetTopic(origin string) (string, error) {
 	switch {
 	case slices.Contains(q.topics(), origin):
 		return origin, nil
@@ -138,7 +138,7 @@ func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 		return depth, fmt.Errorf("kafkaadmin: %w", err)
 	}
 	defer admin.Close()
-	depth.DeadLetters, err = countUnacked(ctx, admin, q.redriveGroup(), q.Config.DeadLetter)
+	depth.DeadLetters, err = countUnacked(ctx, admin, q.redriveConsumerGroup(), q.Config.DeadLetter)
 	if err == nil && q.Config.Group != "" {
 		depth.Waiting, err = countUnacked(ctx, admin, q.Config.Group, q.topics()...)
 	}

@@ -30,23 +30,23 @@ func (t *Table) HistoryByHash(ctx context.Context, tenant, operation, hash strin
 	if err != nil {
 		return nil, err
 	}
-	if err := t.verifyOperatorEntries(ctx, entries); err != nil {
+	if err := t.flagForgedOperatorEntries(ctx, entries); err != nil {
 		return nil, err
 	}
 	return entries, nil
 }
 
-// verifyOperatorEntries marks each operator's entry that differs from its copy among the decisions,
+// flagForgedOperatorEntries marks each operator's entry that differs from its copy among the decisions,
 // where no worker may write.
 // It queries, because a viewer has no permission for GetItem.
-func (t *Table) verifyOperatorEntries(ctx context.Context, entries []audit.Entry) error {
+func (t *Table) flagForgedOperatorEntries(ctx context.Context, entries []audit.Entry) error {
 	for i, e := range entries {
 		if e.Operator == "" {
 			continue
 		}
 		in := t.queryInput(decisionsPartition, e.Time)
 		in.KeyConditionExpression = aws.String("#o = :o AND #a = :a")
-		in.ExpressionAttributeValues[":a"] = textValue(sortKey(e))
+		in.ExpressionAttributeValues[":a"] = stringAttr(sortKey(e))
 		copies, err := t.decodePage(t.client.Query(ctx, in))
 		if err != nil {
 			return err
@@ -85,7 +85,7 @@ func (t *Table) queryInput(id string, since time.Time) *dynamodb.QueryInput {
 		KeyConditionExpression:   aws.String("#o = :o AND #a >= :a"),
 		ExpressionAttributeNames: map[string]string{"#o": attrOperation, "#a": attrEntryAt},
 		ExpressionAttributeValues: map[string]types.AttributeValue{
-			":o": textValue(id), ":a": textValue(since.UTC().Format(timeLayout)),
+			":o": stringAttr(id), ":a": stringAttr(since.UTC().Format(timeLayout)),
 		},
 	}
 }
@@ -106,16 +106,16 @@ func (t *Table) decodePage(page *dynamodb.QueryOutput, err error) ([]audit.Entry
 // make a history unreadable with it.
 func decodeEntry(it map[string]types.AttributeValue) audit.Entry {
 	var e audit.Entry
-	if err := json.Unmarshal([]byte(decodeText(it[attrEntry])), &e); err == nil {
+	if err := json.Unmarshal([]byte(decodeStringAttr(it[attrEntry])), &e); err == nil {
 		return e
 	}
-	stamp, id, _ := strings.Cut(decodeText(it[attrEntryAt]), " ")
+	stamp, id, _ := strings.Cut(decodeStringAttr(it[attrEntryAt]), " ")
 	at, _ := time.Parse(timeLayout, stamp) // The marker is useful without a time too.
 	return audit.Entry{ID: id, Time: at, Event: audit.EventDropped, Dropped: 1, DroppedSince: at}
 }
 
-// decodeText returns "" for a missing attribute, and for one of another type.
-func decodeText(attribute types.AttributeValue) string {
+// decodeStringAttr returns "" for a missing attribute, and for one of another type.
+func decodeStringAttr(attribute types.AttributeValue) string {
 	if s, ok := attribute.(*types.AttributeValueMemberS); ok {
 		return s.Value
 	}
@@ -134,7 +134,7 @@ func outcomeShardKey(n uint32) string { return "outcomes-" + strconv.Itoa(int(n%
 // copyToOutcomeShard takes the shard from the entry's ID, so that a repeated entry replaces itself.
 func (t *Table) copyToOutcomeShard(e audit.Entry, it map[string]types.AttributeValue) map[string]types.AttributeValue {
 	it = maps.Clone(it)
-	it[attrOperation] = textValue(outcomeShardKey(crc32.ChecksumIEEE([]byte(e.ID))))
+	it[attrOperation] = stringAttr(outcomeShardKey(crc32.ChecksumIEEE([]byte(e.ID))))
 	if t.cfg.Retention == KeepForever || t.cfg.Retention > outcomeCopyTTL {
 		it[attrExpiresAt] = ttlValue(e.Time.Add(outcomeCopyTTL))
 	}
@@ -181,5 +181,5 @@ func (t *Table) newestOutcomesInShard(
 		return nil, "", err
 	}
 	entries = slices.DeleteFunc(entries, func(e audit.Entry) bool { return e.Event == audit.EventDropped })
-	return entries, decodeText(page.LastEvaluatedKey[attrEntryAt]), t.verifyOperatorEntries(ctx, entries)
+	return entries, decodeStringAttr(page.LastEvaluatedKey[attrEntryAt]), t.flagForgedOperatorEntries(ctx, entries)
 }

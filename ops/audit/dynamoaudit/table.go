@@ -87,7 +87,7 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	if cfg.Retention == 0 {
 		cfg.Retention = defaultRetention
 	}
-	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) { o.HTTPClient = awsclient.WrapHTTP(o.HTTPClient) })
+	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) { o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient) })
 	return &Table{client: own, table: table, cfg: cfg}, nil
 }
 
@@ -104,7 +104,7 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 		puts = append(puts, types.WriteRequest{PutRequest: &types.PutRequest{Item: it}})
 		if e.Operator != "" {
 			it = maps.Clone(it)
-			it[attrOperation] = textValue(decisionsPartition)
+			it[attrOperation] = stringAttr(decisionsPartition)
 			puts = append(puts, types.WriteRequest{PutRequest: &types.PutRequest{Item: it}})
 		}
 		if e.IsOutcome() {
@@ -144,8 +144,8 @@ func (t *Table) encodeEntry(e audit.Entry) (map[string]types.AttributeValue, err
 		return nil, err
 	}
 	it := map[string]types.AttributeValue{
-		attrOperation: textValue(partitionKey(e)), attrEntryAt: textValue(sortKey(e)),
-		attrEntry: textValue(string(data)),
+		attrOperation: stringAttr(partitionKey(e)), attrEntryAt: stringAttr(sortKey(e)),
+		attrEntry: stringAttr(string(data)),
 	}
 	if t.cfg.Retention != KeepForever {
 		it[attrExpiresAt] = ttlValue(e.Time.Add(t.cfg.Retention))
@@ -168,7 +168,7 @@ func partitionKey(e audit.Entry) string {
 	return dedupe.Key{Tenant: e.Tenant, Operation: e.Operation, ID: e.KeyHash}.StoreID()
 }
 
-func textValue(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
+func stringAttr(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
 
 // Open opens a table using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
 // the environment is read.

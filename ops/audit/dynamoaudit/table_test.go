@@ -260,7 +260,7 @@ func TestHistoryMarksADecisionThatOnlyAWorkerCanHaveWritten(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	audittest.WantOperators(t, table, "kim", "unverified: kim", "unverified: kim")
+	audittest.WantEntryOperators(t, table, "kim", "unverified: kim", "unverified: kim")
 }
 
 func TestOutcomeThatIsNotAmongTheDecisionsIsUnverified(t *testing.T) {

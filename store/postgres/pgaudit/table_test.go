@@ -92,7 +92,7 @@ func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
 		`INSERT INTO claimonce_audit (time, id, key_hash, event, entry) VALUES ($1, $2, $3, '', $4)`,
 		forged.Time, forged.ID, forged.KeyHash, forged)
 
-	audittest.WantOperators(t, table, "kim", "", "unverified: kim")
+	audittest.WantEntryOperators(t, table, "kim", "", "unverified: kim")
 	if got, err := table.Decisions(t.Context(), time.Time{}); err != nil || len(got) != 1 {
 		t.Errorf("got the decisions %+v, %v, want only the true one", got, err)
 	}

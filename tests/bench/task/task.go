@@ -117,6 +117,6 @@ func DecodeRefund(body []byte) (Refund, error) {
 func (t Task) AWSConfig() aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
-		BaseEndpoint: aws.String(t.Endpoint), HTTPClient: awsclient.WrapHTTP(nil),
+		BaseEndpoint: aws.String(t.Endpoint), HTTPClient: awsclient.NewBufferingHTTPClient(nil),
 	}
 }

@@ -45,7 +45,7 @@ func (p *payoutHandlers) handle(ctx context.Context, op *dedupe.Operation, req p
 	case "refund":
 		return p.payAndWriteRow(ctx, op, req)
 	case "ledger":
-		return p.writeEntryInTx(op, req)
+		return p.writeLedgerEntryInTx(op, req)
 	}
 	if p.hasReserveStep {
 		hold := req
@@ -124,9 +124,9 @@ func (p *payoutHandlers) payAndWriteRow(ctx context.Context, op *dedupe.Operatio
 	return id, err
 }
 
-// writeEntryInTx writes an entry and a balance in the completion's transaction.
+// writeLedgerEntryInTx writes an entry and a balance in the completion's transaction.
 // A second run would raise the balance again.
-func (p *payoutHandlers) writeEntryInTx(op *dedupe.Operation, req payoutRequest) (string, error) {
+func (p *payoutHandlers) writeLedgerEntryInTx(op *dedupe.Operation, req payoutRequest) (string, error) {
 	id := "entry#" + op.Key().StoreID()
 	return id, dynamo.Tx(op,
 		types.TransactWriteItem{Put: &types.Put{TableName: &p.appTable, Item: dynamoItem{"id": stringAttr(id)}}},

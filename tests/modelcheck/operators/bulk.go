@@ -25,11 +25,13 @@ type bulkKeyList struct {
 	current bool
 }
 
-// blocksPayments reports whether the shop holds back new orders and cheques for the key, as it must before a bulk
+// holdsBackOtherPayments reports whether the shop holds back new orders and cheques for the key, as it must before a bulk
 // retry. The block ends as early as it can: from the record's next write on, the list's time must protect the key.
-func (l bulkKeyList) blocksPayments() bool { return l.verb == triage.ActionAllowRetry && l.current }
+func (l bulkKeyList) holdsBackOtherPayments() bool {
+	return l.verb == triage.ActionAllowRetry && l.current
+}
 
-func (m *model) bulkEvents() []possibleEvent {
+func (m *model) possibleBulkDecisions() []possibleEvent {
 	decision := searchBudgetUsed{decisions: 1}
 	events := []possibleEvent{
 		{name: "terminate --exhausted", cost: decision, applyFunc: m.bulkTerminateExhausted},
@@ -43,11 +45,11 @@ func (m *model) bulkEvents() []possibleEvent {
 			name:      "an operator lists the key for " + string(verb),
 			applyFunc: func() bool { return m.makeKeyList(verb) },
 		})
-		for _, phase := range triage.BulkKeyListPhases() {
+		for _, phase := range triage.BulkExpectedPhases() {
 			events = append(events, possibleEvent{
 				name:      fmt.Sprintf("%s --keys --phase %s", verb, phase),
 				cost:      decision,
-				applyFunc: func() bool { return m.list.verb == verb && m.applyKeyList(phase) },
+				applyFunc: func() bool { return m.list.verb == verb && m.runBulkDecisionOnList(phase) },
 			})
 		}
 	}
@@ -62,15 +64,15 @@ func (m *model) makeKeyList(verb triage.Action) bool {
 	m.list = bulkKeyList{verb: verb, asOf: time.Now()}
 	if verb == triage.ActionAllowRetry {
 		m.list.current = true
-		m.list.unpaid = m.providerAllowsRetry()
+		m.list.unpaid = m.providerShowsRetryIsSafe()
 		m.list.stillOwed = m.list.unpaid && m.outsidePayment == notSettled
 		return m.outsidePayment != byNewOrder
 	}
 	return m.allPaid()
 }
 
-// applyKeyList keeps the list, so that it can be run again.
-func (m *model) applyKeyList(phase dedupe.Phase) bool {
+// runBulkDecisionOnList keeps the list, so that it can be run again.
+func (m *model) runBulkDecisionOnList(phase dedupe.Phase) bool {
 	if m.list.verb == triage.ActionAllowRetry {
 		namesTerminated := phase == dedupe.PhaseTerminated || phase == dedupe.PhasePartial
 		if phase == dedupe.PhaseUnknown && !m.list.unpaid || namesTerminated && !m.list.stillOwed {

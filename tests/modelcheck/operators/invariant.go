@@ -40,8 +40,8 @@ func (s *state) checkPaymentInvariants(step string) {
 	s.checkInvariant(CorrectionReplaces, s.outsidePayment != byCorrection)
 }
 
-// checkShownStatus compares what the customer and the support staff see with what has happened.
-func (m *model) checkShownStatus() {
+// checkCustomerVisibleStatus compares what the customer and the support staff see with what has happened.
+func (m *model) checkCustomerVisibleStatus() {
 	phase := m.customerVisiblePhase()
 	if phase == dedupe.PhaseCompleted {
 		promise := CompletedIsPaid
@@ -68,18 +68,18 @@ func (m *model) allPaid() bool {
 // hasUnrecordedPayment reports whether the provider shows an effect beyond the record's completed steps.
 func (m *model) hasUnrecordedPayment() bool {
 	return slices.ContainsFunc(m.steps, func(step string) bool {
-		return m.provider.hasPaid(step) && !m.isCompleted(step)
+		return m.provider.hasPaid(step) && !m.isStepCompleted(step)
 	})
 }
 
 // hasReversedStep reports whether the record has a completed step whose payment no longer stands.
 func (m *model) hasReversedStep() bool {
 	return slices.ContainsFunc(m.steps, func(step string) bool {
-		return m.isCompleted(step) && !m.provider.hasPaid(step)
+		return m.isStepCompleted(step) && !m.provider.hasPaid(step)
 	})
 }
 
-func (m *model) isCompleted(step string) bool {
+func (m *model) isStepCompleted(step string) bool {
 	return slices.ContainsFunc(m.record.Steps, func(s store.Step) bool {
 		return s.Name == step && s.State == store.StepCompleted
 	})

@@ -24,7 +24,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	withRestore := model.Scenario{Recovery: model.SameKey, Decisions: 1, Faults: 1, Restore: true}
 	mutants := []struct {
 		name     string
-		tools    model.ClientWrapper
+		tools    model.TriageClientWrapper
 		scenario model.Scenario
 		breaks   model.Invariant
 	}{
@@ -87,7 +87,7 @@ func TestMutantsOfTheRunbooksAreCaught(t *testing.T) {
 			t.Parallel()
 			mistaken := m.scenario
 			mistaken.Mistake = m.mistake
-			requireBroken(t, mistaken, model.RealClient, m.breaks)
+			requireBroken(t, mistaken, model.UnmodifiedClient, m.breaks)
 			requireInvariantsHold(t, m.scenario)
 		})
 	}
@@ -177,7 +177,7 @@ func ignorePhase(list *triage.BulkKeyList, rec store.Record) { list.Phase = dedu
 
 // overwrite stores a changed copy of the current record, without asking the rules.
 func overwrite(ctx context.Context, c *triage.Client, rec store.Record) (store.Record, error) {
-	_, err := engine.Of(c.Dedupe).Store().CompareAndSwap(ctx, rec.Key, store.AtRevision(rec.Revision), rec)
+	_, err := engine.FromClient(c.Dedupe).Store().CompareAndSwap(ctx, rec.Key, store.AtRevision(rec.Revision), rec)
 	return rec, err
 }
 
@@ -197,15 +197,15 @@ type mutant struct {
 	beforePlan   listFunc
 }
 
-func onDecide(verb triage.Action, f decideFunc) model.ClientWrapper {
+func onDecide(verb triage.Action, f decideFunc) model.TriageClientWrapper {
 	return func(c *triage.Client) model.TriageClient { return mutant{Client: c, verb: verb, decide: f} }
 }
 
-func onPreview(f previewFunc) model.ClientWrapper {
+func onPreview(f previewFunc) model.TriageClientWrapper {
 	return func(c *triage.Client) model.TriageClient { return mutant{Client: c, afterPreview: f} }
 }
 
-func onPlanBulk(f listFunc) model.ClientWrapper {
+func onPlanBulk(f listFunc) model.TriageClientWrapper {
 	return func(c *triage.Client) model.TriageClient { return mutant{Client: c, beforePlan: f} }
 }
 

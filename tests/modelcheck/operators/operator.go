@@ -23,7 +23,7 @@ func (m *model) operatorEvents() []possibleEvent {
 		{name: "resolve", cost: decision, applyFunc: m.resolveAsCompleted},
 		{name: "allow-retry", cost: decision, applyFunc: m.allowRetry},
 		{name: "allow-retry, to pay a second time", cost: decision, applyFunc: m.retryCompleted},
-		{name: "terminate --verified", cost: decision, applyFunc: m.terminateVerified},
+		{name: "terminate --verified", cost: decision, applyFunc: m.terminateAfterProviderCheck},
 		{name: "an operator pays by cheque", applyFunc: m.payManually},
 
 		// These operators know only what claimonce tells them.
@@ -51,18 +51,18 @@ func (m *model) tryOperatorDecision(d triage.Decision) bool {
 	return true
 }
 
-// seesNoFurtherEffect is the operator's check that the provider shows no effect beyond the completed steps.
-func (m *model) seesNoFurtherEffect() bool {
+// operatorSeesNoExtraPayment is the operator's check that the provider shows no effect beyond the completed steps.
+func (m *model) operatorSeesNoExtraPayment() bool {
 	return !m.hasUnrecordedPayment() || m.scenario.Mistake == Lies
 }
 
-// providerAllowsRetry adds that the completed steps still stand, because the handler builds on them.
+// providerShowsRetryIsSafe adds that the completed steps still stand, because the handler builds on them.
 // The restore guide also forbids the retry of a compensated key, whose record may not show those steps.
-func (m *model) providerAllowsRetry() bool {
+func (m *model) providerShowsRetryIsSafe() bool {
 	if m.compensated && m.scenario.Mistake != RetriesCompensatedAfterRestore {
 		return false
 	}
-	return m.seesNoFurtherEffect() && !m.hasReversedStep()
+	return m.operatorSeesNoExtraPayment() && !m.hasReversedStep()
 }
 
 // completeStep says: "The interrupted step happened, with this id".
@@ -80,7 +80,7 @@ func (m *model) resolveAsCompleted() bool {
 
 // allowRetry says: "The rest did not happen, and is still owed".
 func (m *model) allowRetry() bool {
-	if !m.providerAllowsRetry() || m.outsidePayment != notSettled {
+	if !m.providerShowsRetryIsSafe() || m.outsidePayment != notSettled {
 		return false
 	}
 	m.terminated = false
@@ -93,16 +93,16 @@ func (m *model) retryCompleted() bool {
 	return completed && m.tryOperatorDecision(triage.Decision{Action: triage.ActionAllowRetry, ResendBy: "the shop"})
 }
 
-// terminateVerified says: "The rest did not happen, and must never run". It also corrects a wrong import.
-func (m *model) terminateVerified() bool {
-	return m.seesNoFurtherEffect() && m.tryOperatorDecision(triage.Decision{
+// terminateAfterProviderCheck says: "The rest did not happen, and must never run". It also corrects a wrong import.
+func (m *model) terminateAfterProviderCheck() bool {
+	return m.operatorSeesNoExtraPayment() && m.tryOperatorDecision(triage.Decision{
 		Action: triage.ActionTerminate, Verified: true,
 	})
 }
 
 // payManually pays what a terminated operation still owes, at any time after the termination.
 func (m *model) payManually() bool {
-	blocked := m.list.blocksPayments() && m.scenario.Mistake != AllowsManualPayAfterList
+	blocked := m.list.holdsBackOtherPayments() && m.scenario.Mistake != AllowsManualPayAfterList
 	if !m.terminated || m.outsidePayment != notSettled || m.allPaid() || blocked {
 		return false
 	}
@@ -168,7 +168,7 @@ func endedUnpaid(rec *store.Record) bool {
 
 // placeNewOrder is the application's "try again" button, which works once. The new order is paid.
 func (m *model) placeNewOrder() bool {
-	blocked := m.list.blocksPayments() && m.scenario.Mistake != AllowsOrdersAfterList
+	blocked := m.list.holdsBackOtherPayments() && m.scenario.Mistake != AllowsOrdersAfterList
 	if m.outsidePayment == byNewOrder || blocked || m.customerVisiblePhase() != dedupe.PhaseFailed {
 		return false
 	}

@@ -16,7 +16,7 @@ func TestMain(m *testing.M) {
 }
 
 func search(
-	t *testing.T, w model.Scenario, tools model.ClientWrapper, stopAt ...model.Invariant,
+	t *testing.T, w model.Scenario, tools model.TriageClientWrapper, stopAt ...model.Invariant,
 ) (found model.SearchResult) {
 	synctest.Test(t, func(*testing.T) { found = model.Search(w, tools, stopAt...) })
 	return found
@@ -35,7 +35,7 @@ func everyConsumer(w model.Scenario) (all []model.Scenario) {
 // requireInvariantsHold accepts only the case of TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid.
 func requireInvariantsHold(t *testing.T, w model.Scenario) (states int) {
 	t.Helper()
-	found := search(t, w, model.RealClient)
+	found := search(t, w, model.UnmodifiedClient)
 	for _, c := range found.Counterexamples {
 		known := w.Recovery == model.SameKey &&
 			slices.Equal(c.Broken, []model.Invariant{model.CompletedIsPaidAfterLostRetry})
@@ -102,7 +102,7 @@ func TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid(t *testing.T) {
 		"allow-retry",
 		"delivery",
 	}
-	if got := requireBroken(t, w, model.RealClient, model.CompletedIsPaidAfterLostRetry); !slices.Equal(got.History,
+	if got := requireBroken(t, w, model.UnmodifiedClient, model.CompletedIsPaidAfterLostRetry); !slices.Equal(got.History,
 		want) {
 		t.Errorf("the shortest history is %q, want %q", got.History, want)
 	}
@@ -123,7 +123,7 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 		{Recovery: model.SameKey, Handler: model.Call, Decisions: 1, Faults: 1, Restore: true},
 		{Recovery: model.Lookup, Handler: model.TwoSteps, Decisions: 2, Faults: 1, List: true},
 	} {
-		for name, n := range search(t, w, model.RealClient).Events {
+		for name, n := range search(t, w, model.UnmodifiedClient).Events {
 			counts[name] += n
 		}
 	}
@@ -150,7 +150,7 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 }
 
 // requireBroken returns the shortest history that breaks an invariant.
-func requireBroken(t *testing.T, w model.Scenario, tools model.ClientWrapper, p model.Invariant) model.Counterexample {
+func requireBroken(t *testing.T, w model.Scenario, tools model.TriageClientWrapper, p model.Invariant) model.Counterexample {
 	t.Helper()
 	all := search(t, w, tools, p).Counterexamples
 	i := slices.IndexFunc(all, func(c model.Counterexample) bool { return slices.Contains(c.Broken, p) })

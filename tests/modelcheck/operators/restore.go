@@ -20,14 +20,14 @@ type storeBackup struct {
 	payments int // how many the provider had made by then
 }
 
-func (m *model) restoreEvents() []possibleEvent {
+func (m *model) backupAndRestoreEvents() []possibleEvent {
 	if !m.scenario.Restore {
 		return nil
 	}
 	return []possibleEvent{
 		{name: "backup", applyFunc: m.takeBackup},
 		{name: "restore", applyFunc: func() bool { return m.restoreBackup(0) }},
-		{name: "restore, with a statement that begins at the backup", applyFunc: m.restoreWithShortStatement},
+		{name: "restore, with a statement that begins at the backup", applyFunc: m.restoreWithPartialStatement},
 	}
 }
 
@@ -39,8 +39,8 @@ func (m *model) takeBackup() bool {
 	return true
 }
 
-// restoreWithShortStatement needs a terminal record, because the statement begins before the oldest unfinished one.
-func (m *model) restoreWithShortStatement() bool {
+// restoreWithPartialStatement needs a terminal record, because the statement begins before the oldest unfinished one.
+func (m *model) restoreWithPartialStatement() bool {
 	if m.backup.payments == 0 {
 		return false
 	}
@@ -57,7 +57,7 @@ func (m *model) restoreBackup(skip int) bool {
 	m.record = m.backup.record
 	m.backup = storeBackup{}
 	m.restored = true
-	lostKeys := lost.Downstream.KeyEpoch > lastSkippedEpoch(m.record)
+	lostKeys := lost.Downstream.KeyEpoch > highestRetiredKeyEpoch(m.record)
 	m.lostPaidRetry = lostKeys && m.scenario.Handler == Call && len(m.provider.payments) > 0
 
 	if m.scenario.Mistake != KeepsListAfterRestore {
@@ -73,8 +73,8 @@ func (m *model) restoreBackup(skip int) bool {
 	return true
 }
 
-// lastSkippedEpoch is the highest key epoch that a retry of a restored record promises not to use again.
-func lastSkippedEpoch(rec *store.Record) int {
+// highestRetiredKeyEpoch is the highest key epoch that a retry of a restored record promises not to use again.
+func highestRetiredKeyEpoch(rec *store.Record) int {
 	if rec.State == store.StateAbsent {
 		return rules.MaxLostKeyRotations
 	}

@@ -42,9 +42,9 @@ type possibleEvent struct {
 // ends early if that invariant is one of stopAt.
 //
 // Call it in a synctest bubble, where the clock stands still.
-func Search(w Scenario, tools ClientWrapper, stopAt ...Invariant) SearchResult {
+func Search(w Scenario, tools TriageClientWrapper, stopAt ...Invariant) SearchResult {
 	m := newModel(w, tools)
-	events := slices.Concat(m.workerEvents(), m.providerEvents(), m.operatorEvents(), m.bulkEvents(), m.restoreEvents())
+	events := slices.Concat(m.workerEvents(), m.providerEvents(), m.operatorEvents(), m.possibleBulkDecisions(), m.backupAndRestoreEvents())
 	result := SearchResult{Events: map[string]int{}}
 	for _, e := range events {
 		result.Events[e.name] = 0
@@ -87,7 +87,7 @@ func (m *model) tryEvent(from state, e possibleEvent) bool {
 		m.list = bulkKeyList{} // Nobody can run it any more, so it would only multiply the states.
 	}
 	m.passTime(betweenEvents)
-	m.checkShownStatus()
+	m.checkCustomerVisibleStatus()
 	return true
 }
 

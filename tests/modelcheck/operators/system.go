@@ -20,11 +20,11 @@ const (
 	reconcilerWait = time.Minute
 )
 
-// ClientWrapper wraps the operators' client. A test uses it to plant a bug.
-type ClientWrapper func(*triage.Client) TriageClient
+// TriageClientWrapper wraps the operators' client. A test uses it to plant a bug.
+type TriageClientWrapper func(*triage.Client) TriageClient
 
-// RealClient is the [ClientWrapper] without a bug.
-func RealClient(c *triage.Client) TriageClient { return c }
+// UnmodifiedClient is the [TriageClientWrapper] without a bug.
+func UnmodifiedClient(c *triage.Client) TriageClient { return c }
 
 // A TriageClient has the methods of [triage.Client] that a test can replace.
 type TriageClient interface {
@@ -47,7 +47,7 @@ type model struct {
 	tools    TriageClient // wraps client
 }
 
-func newModel(w Scenario, tools ClientWrapper) *model {
+func newModel(w Scenario, tools TriageClientWrapper) *model {
 	m := &model{scenario: w, key: store.Key{Operation: operation, ID: "order-17"}, steps: w.Handler.steps()}
 	m.record = &store.Record{Key: m.key}
 
@@ -56,11 +56,11 @@ func newModel(w Scenario, tools ClientWrapper) *model {
 	m.client = &triage.Client{Dedupe: client, AuditSink: discardAudit{}}
 	m.tools = tools(m.client)
 
-	m.worker = must(engine.Of(client).WithRecovery(engine.RecoveryPolicyOf(m.recovery())))
+	m.worker = must(engine.FromClient(client).WithRecovery(engine.RecoveryPolicyOf(m.recovery())))
 	if w.Handler == Call {
 		m.worker = m.worker.WithSingleStepOperation(operation)
 	}
-	m.request = must(m.worker.NewRequest(m.key, []byte(`{"amount":1200}`)))
+	m.request = must(m.worker.NewClaimRequest(m.key, []byte(`{"amount":1200}`)))
 	m.request.IsCall = w.Handler == Call
 	return m
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A comparableRuleEvent is a [rules.Event] in a form that can be the key of a map.
-type comparableRuleEvent struct {
+// A hashableRuleEvent is a [rules.Event] in a form that can be the key of a map.
+type hashableRuleEvent struct {
 	kind           eventKind
 	version        uint8 // an index into [Scenario].Versions
 	stepsPassed    uint8 // for startStep: how many steps precede this one
@@ -94,7 +94,7 @@ func (o unsavedStepOutcomes) toStoreSteps() (all []store.Step) {
 }
 
 // workerEvent returns what the client of version v sends for e.
-func workerEvent(e comparableRuleEvent, v Version, rec *store.Record) rules.Event {
+func workerEvent(e hashableRuleEvent, v Version, rec *store.Record) rules.Event {
 	outcomes := e.stepOutcomes.toStoreSteps()
 	switch e.kind { //nolint:exhaustive // The rest are plain errors, or no events of a worker.
 	case claim:
@@ -119,17 +119,17 @@ func workerEvent(e comparableRuleEvent, v Version, rec *store.Record) rules.Even
 		}
 		return b
 	case renew:
-		return rules.Renew{Owner: owner, StepOutcomes: outcomes}
+		return rules.RenewLease{Owner: owner, StepOutcomes: outcomes}
 	case complete:
 		return rules.Complete{Owner: owner}
 	case notCommitted:
-		return rules.Release{Owner: owner, Cause: rules.CauseNotCommitted, StepOutcomes: outcomes, GivesUp: e.givesUp}
+		return rules.ReleaseClaim{Owner: owner, Cause: rules.CauseNotCommitted, StepOutcomes: outcomes, GivesUp: e.givesUp}
 	case permanent:
 		return rules.FailPermanently{Owner: owner, StepOutcomes: outcomes, GivesUp: e.givesUp}
 	case unknown:
 		return rules.MarkUnknown{Owner: owner, StepOutcomes: outcomes}
 	}
-	return rules.Release{
+	return rules.ReleaseClaim{
 		Owner: owner, Cause: rules.CausePlainError, StepOutcomes: outcomes, LastAttempt: e.kind == skippedStepError,
 		GivesUp: e.givesUp,
 	}
@@ -147,7 +147,7 @@ func stepInDoubt(rec *store.Record) stepID {
 }
 
 // reconcilerEvent returns what the reconciler of version v sends for e.
-func reconcilerEvent(e comparableRuleEvent, v Version, rec *store.Record) rules.Event {
+func reconcilerEvent(e hashableRuleEvent, v Version, rec *store.Record) rules.Event {
 	stepRecord, _ := rec.InterruptedStep()
 	voids := v.Recovery == Void
 	resolution := rules.Resolve{Token: reconcileOwner, To: store.StateRetryable, Voided: voids}
@@ -187,13 +187,13 @@ func operatorEvent(v eventKind) rules.Event {
 	case terminate:
 		resolution.To = store.StateTerminated
 	case allowRetry:
-		return rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: nobody}
+		return rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: nobody}
 	}
 	return resolution
 }
 
 // decideByRules asks the rules what an event does to a record.
-func (m *model) decideByRules(id recordID, e comparableRuleEvent) ruleDecision {
+func (m *model) decideByRules(id recordID, e hashableRuleEvent) ruleDecision {
 	known := m.entries[id]
 	for i := range known.decisions {
 		if known.decisions[i].event == e {
@@ -212,7 +212,7 @@ func (m *model) decideByRules(id recordID, e comparableRuleEvent) ruleDecision {
 	}
 	result := ruleDecision{event: e, next: id, outcome: d.Outcome, write: d.Write}
 	if d.Write {
-		result.brokenInvariant = terminalViolation(&known.Record, e.kind, d.Next)
+		result.brokenInvariant = terminalStateViolation(&known.Record, e.kind, d.Next)
 		if !m.Exhausts {
 			d.Next.Retry.Attempt = 0
 		}
@@ -228,6 +228,6 @@ func (m *model) decideByRules(id recordID, e comparableRuleEvent) ruleDecision {
 // dependsOnReasonCode reports whether a decision may depend on the record's reason code. Only allow-retry reads it, to
 // learn which handler was rejected, and whether a terminated job was in doubt.
 func (m *model) dependsOnReasonCode(rec *store.Record) bool {
-	return m.Overrides > 0 && (rules.EndedInDoubt(rec) || rules.RejectedPlainHandler(rec) ||
-		rules.RejectedJobHandler(rec))
+	return m.Overrides > 0 && (rules.EndedInDoubt(rec) || rules.WasPlainHandlerRejected(rec) ||
+		rules.WasJobHandlerRejected(rec))
 }

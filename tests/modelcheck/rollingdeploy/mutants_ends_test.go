@@ -15,7 +15,7 @@ func correctionMutants() []mutant {
 		{
 			name: "a timeout leaves a record that needs no verification", breaks: rollingdeploy.CorrectionIsSafe,
 			scenario: w,
-			step: after[rules.Release](func(_, next *store.Record, _ time.Time) {
+			step: after[rules.ReleaseClaim](func(_, next *store.Record, _ time.Time) {
 				next.Doubt = store.DoubtNone
 				next.Steps = without(next.Steps, store.StepInDoubt)
 			}),
@@ -44,11 +44,11 @@ func finalEndMutants() []mutant {
 	return []mutant{
 		{
 			name: "allow-retry reopens a completed operation", breaks: rollingdeploy.CompletedStays, scenario: w,
-			step: mistakes[rules.Override](store.StateCompleted, store.StateFailed),
+			step: mistakes[rules.OperatorOverride](store.StateCompleted, store.StateFailed),
 		},
 		{
 			name: "allow-retry drops the fingerprint", breaks: rollingdeploy.NothingErased, scenario: w,
-			step: after[rules.Override](func(_, next *store.Record, _ time.Time) { next.Fingerprint = "" }),
+			step: after[rules.OperatorOverride](func(_, next *store.Record, _ time.Time) { next.Fingerprint = "" }),
 		},
 		{
 			name: "terminate drops the completed steps", breaks: rollingdeploy.NothingErased, scenario: w,
@@ -80,7 +80,7 @@ func jobEndMutants() []mutant {
 		{
 			name: "the retry of a terminated Job drops its unknown outcome", breaks: rollingdeploy.NoticeIsTrue,
 			scenario: job,
-			step:     before(func(rec *store.Record, _ *rules.Override) { rec.ReasonCode = "" }),
+			step:     before(func(rec *store.Record, _ *rules.OperatorOverride) { rec.ReasonCode = "" }),
 		},
 		{
 			name: "terminate drops an unknown outcome that nobody has verified", breaks: rollingdeploy.NoticeIsTrue,
@@ -96,16 +96,16 @@ func repeatableJobMutants() []mutant {
 	return []mutant{
 		{
 			name: "GiveUp fails a Job in doubt", breaks: rollingdeploy.NoticeIsTrue, scenario: among(job),
-			step: after[rules.Release](failInstead),
+			step: after[rules.ReleaseClaim](failInstead),
 		},
 		{
 			name: "GiveUp drops the unknown outcome of a Job", breaks: rollingdeploy.NoticeIsTrue,
 			scenario: withOverride(among(job)),
-			step:     after[rules.Release](func(_, next *store.Record, _ time.Time) { next.ReasonCode = "" }),
+			step:     after[rules.ReleaseClaim](func(_, next *store.Record, _ time.Time) { next.ReasonCode = "" }),
 		},
 		{
 			name: "a Job cannot give up after a plain error", breaks: rollingdeploy.JobCanGiveUp, scenario: among(job),
-			step: before(func(rec *store.Record, _ *rules.Release) { rec.Recovery.RepeatableJob = false }),
+			step: before(func(rec *store.Record, _ *rules.ReleaseClaim) { rec.Recovery.RepeatableJob = false }),
 		},
 		{
 			name: "only the last claim must be a repeatable job", breaks: rollingdeploy.OnlyJobsAreExempt,

@@ -135,7 +135,7 @@ func keyMutants() []mutant {
 			name: "a lookup function decides for a step of AtMostOnce", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(version(rollingdeploy.AtMostOnce, rollingdeploy.Call),
 				version(rollingdeploy.Lookup, rollingdeploy.Call)),
-			step: after[rules.Release](func(_, next *store.Record, _ time.Time) {
+			step: after[rules.ReleaseClaim](func(_, next *store.Record, _ time.Time) {
 				next.Recovery.Mode = store.RerunUnlessStarted
 			}),
 		},
@@ -257,7 +257,7 @@ func errorMutants() []mutant {
 	// An unknown outcome without a step record must come from another version.
 	unrecordedDoubt := withOverride(among(version(rollingdeploy.AtMostOnce, rollingdeploy.Job), sameKey))
 	unrecordedDoubt.Risk = rollingdeploy.BlindRetry
-	asPlain := before(func(rec *store.Record, _ *rules.Release) { rec.Recovery.HandlerKind = store.HandlerPlain })
+	asPlain := before(func(rec *store.Record, _ *rules.ReleaseClaim) { rec.Recovery.HandlerKind = store.HandlerPlain })
 	return []mutant{
 		{
 			name: "an error before the first step leaves an unknown outcome", breaks: rollingdeploy.NoFalseDoubt,
@@ -271,7 +271,7 @@ func errorMutants() []mutant {
 		{
 			name: "an error in an open step leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(sameKey, lookup),
-			step: after[rules.Release](func(rec, next *store.Record, _ time.Time) {
+			step: after[rules.ReleaseClaim](func(rec, next *store.Record, _ time.Time) {
 				next.Doubt = rec.Doubt
 			}),
 		},
@@ -331,7 +331,7 @@ func vouchMutants() []mutant {
 	steps, plain := version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
 		version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps)
 	vouchesIf := func(applies func(*store.Record) bool) rollingdeploy.ApplyFunc {
-		return after[rules.Override](func(rec, next *store.Record, _ time.Time) {
+		return after[rules.OperatorOverride](func(rec, next *store.Record, _ time.Time) {
 			if applies(rec) {
 				next.Recovery.HandlerKind = store.HandlerPlain
 			}
@@ -347,7 +347,7 @@ func vouchMutants() []mutant {
 			name:     "allow-retry vouches for a plain handler after a Job was rejected",
 			breaks:   rollingdeploy.EffectAtMostOnce,
 			scenario: withOverride(among(steps, plain, version(rollingdeploy.AtMostOnce, rollingdeploy.Job))),
-			step:     vouchesIf(rules.RejectedJobHandler),
+			step:     vouchesIf(rules.WasJobHandlerRejected),
 		},
 	}
 }
@@ -392,7 +392,7 @@ func expiryMutants() []mutant {
 	w := among(version(rollingdeploy.SameKey, rollingdeploy.TwoSteps))
 	w.Exhausts = true
 	expires := func(listed, partial, inDoubt bool) rollingdeploy.ApplyFunc {
-		return after[rules.Release](func(_, next *store.Record, now time.Time) {
+		return after[rules.ReleaseClaim](func(_, next *store.Record, now time.Time) {
 			if (next.Attention.Reasons != 0) == listed && next.Partial() == partial && next.InDoubt() == inDoubt {
 				next.ExpiresAt = now.Add(rules.DefaultWindow)
 			}

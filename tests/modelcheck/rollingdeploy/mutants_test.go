@@ -37,7 +37,7 @@ func TestMutantsAreCaught(t *testing.T) {
 				t.Fatalf("not noticed; it should break: %v", m.breaks)
 			}
 			t.Logf("\n%s", found.Counterexample)
-			if own := rollingdeploy.Search(m.scenario, rollingdeploy.RealApply, m.breaks); own.Broken != 0 {
+			if own := rollingdeploy.Search(m.scenario, rollingdeploy.ApplyProductionRules, m.breaks); own.Broken != 0 {
 				t.Errorf("the real Apply breaks it too:\n%s", own.Counterexample)
 			}
 		})
@@ -87,7 +87,7 @@ func claimStepMutants() []mutant {
 		{
 			name: "an error before the request leaves the claim's step record", breaks: rollingdeploy.NoFalseDoubt,
 			scenario: among(call),
-			step:     before(func(_ *store.Record, e *rules.Release) { e.StepOutcomes = nil }),
+			step:     before(func(_ *store.Record, e *rules.ReleaseClaim) { e.StepOutcomes = nil }),
 		},
 		{
 			name:     "the claim's step record does not say that it relies on its key",
@@ -104,7 +104,7 @@ func giveUpMutants() []mutant {
 	return []mutant{
 		{
 			name: "a Job gives up after an attempt in doubt", breaks: rollingdeploy.NoticeIsTrue, scenario: job,
-			step: before(func(rec *store.Record, e *rules.Release) {
+			step: before(func(rec *store.Record, e *rules.ReleaseClaim) {
 				if e.GivesUp {
 					rec.Doubt = store.DoubtNone
 				}
@@ -112,7 +112,7 @@ func giveUpMutants() []mutant {
 		},
 		{
 			name: "a Job gives up after its own timeout", breaks: rollingdeploy.NoticeIsTrue, scenario: job,
-			step: before(func(_ *store.Record, e *rules.Release) {
+			step: before(func(_ *store.Record, e *rules.ReleaseClaim) {
 				if e.GivesUp {
 					e.Cause = rules.CauseNotCommitted
 				}

@@ -61,7 +61,7 @@ type cachedRecord struct {
 
 // A ruleDecision is what an event does to a record.
 type ruleDecision struct {
-	event           comparableRuleEvent
+	event           hashableRuleEvent
 	next            recordID
 	outcome         outcome.Outcome
 	write           bool
@@ -127,8 +127,8 @@ func (c *decisionCache) internKey(text string) downstreamKeyID {
 	return id
 }
 
-// withoutOwner returns the record without what only its owner's reports read.
-func (c *decisionCache) withoutOwner(id recordID) recordID {
+// recordWithoutOwnerFields returns the record without what only its owner's reports read.
+func (c *decisionCache) recordWithoutOwnerFields(id recordID) recordID {
 	e := c.entries[id]
 	if e.withoutOwner == 0 && e.State != store.StateAbsent {
 		rec := e.Record

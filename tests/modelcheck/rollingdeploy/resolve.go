@@ -15,7 +15,7 @@ import (
 // It is bolder than the real one, so that the rules alone must stop it: it tries to take every record for whose step
 // it has a lookup function, and to complete every operation whose step it finds. Nothing happens between its take and
 // its resolution, because any write would discard the resolution.
-func (m *model) reconcilerMoves(s worldState, taking comparableRuleEvent) {
+func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 	v, rec := m.Versions[taking.version], m.entries[s.record]
 	if !v.Recovery.hasLookups() || !rec.AwaitsLookup() {
 		return
@@ -34,14 +34,14 @@ func (m *model) reconcilerMoves(s worldState, taking comparableRuleEvent) {
 	rec = m.entries[s.record]
 	m.emit(did, m.afterReconcilerCrash(s))
 	if rec.Reconcile.Owner == reconcileOwner { // Otherwise it has only listed the record.
-		m.tryResolutions(s, taking.version, asked)
+		m.exploreResolutions(s, taking.version, asked)
 	}
 }
 
-// tryResolutions tries the resolutions of a reconciler that has taken the record.
-func (m *model) tryResolutions(s worldState, version uint8, asked stepID) {
+// exploreResolutions tries the resolutions of a reconciler that has taken the record.
+func (m *model) exploreResolutions(s worldState, version uint8, asked stepID) {
 	v := m.Versions[version]
-	resolution := func(how eventKind) { m.applyIfAllowed(s, comparableRuleEvent{kind: how, version: version}) }
+	resolution := func(how eventKind) { m.applyIfAllowed(s, hashableRuleEvent{kind: how, version: version}) }
 	if v.Recovery.reliesOnKey(asked) {
 		resolution(retryWithSameKey)
 		return
@@ -49,7 +49,7 @@ func (m *model) tryResolutions(s worldState, version uint8, asked stepID) {
 	// Completion is judged even if the lookup function finds nothing now,
 	// because a late request could change its result.
 	whole := s.lastKind == store.HandlerCall && asked == refund && !s.accounts[booking].protected
-	did, next := m.nextState(s, comparableRuleEvent{kind: lookupFoundLastStep, version: version})
+	did, next := m.nextState(s, hashableRuleEvent{kind: lookupFoundLastStep, version: version})
 	if did.outcome == outcome.Applied && !whole {
 		did.brokenInvariant = NoCodeSkipped
 		m.emit(did, next)
@@ -91,11 +91,11 @@ func (m *model) operatorMoves(s worldState) {
 	rec := m.entries[s.record]
 	if rec.State == store.StateCompleted { // The rules alone must stop an operator who is wrong.
 		for _, v := range []eventKind{operatorRetryable, terminate, allowRetry} {
-			m.applyIfAllowed(s, comparableRuleEvent{kind: v})
+			m.applyIfAllowed(s, hashableRuleEvent{kind: v})
 		}
 		return
 	}
-	m.terminateUnverified(s)
+	m.terminateWithoutChecking(s)
 	unrecorded := func(e effectKind) bool {
 		spared := slices.ContainsFunc(rec.Steps, func(stepRecord store.Step) bool {
 			return stepRecord.State == store.StepCompleted && stepNamed(stepRecord.Name).effect() == e
@@ -104,14 +104,14 @@ func (m *model) operatorMoves(s worldState) {
 	}
 	hidden := unrecorded(refunding) || unrecorded(booking)
 	if !hidden {
-		m.emitEventMove(s, comparableRuleEvent{kind: operatorRetryable})
-		m.emitEventMove(s, comparableRuleEvent{kind: terminate})
+		m.emitEventMove(s, hashableRuleEvent{kind: operatorRetryable})
+		m.emitEventMove(s, hashableRuleEvent{kind: terminate})
 	}
 	if stepRecord, ok := rec.InterruptedStep(); ok && unrecorded(stepNamed(stepRecord.Name).effect()) {
-		m.emitEventMove(s, comparableRuleEvent{kind: operatorCompletedStep})
+		m.emitEventMove(s, hashableRuleEvent{kind: operatorCompletedStep})
 	}
 	if s.accounts[refunding].happened {
-		m.emitEventMove(s, comparableRuleEvent{kind: operatorCompleted})
+		m.emitEventMove(s, hashableRuleEvent{kind: operatorCompleted})
 	}
 	if s.overrides == m.Overrides {
 		return
@@ -124,7 +124,7 @@ func (m *model) operatorMoves(s worldState) {
 }
 
 // applyIfAllowed makes a move, unless the rules reject it.
-func (m *model) applyIfAllowed(s worldState, e comparableRuleEvent) {
+func (m *model) applyIfAllowed(s worldState, e hashableRuleEvent) {
 	if did, next := m.nextState(s, e); did.outcome == outcome.Applied {
 		m.emit(did, next)
 	}
@@ -133,14 +133,14 @@ func (m *model) applyIfAllowed(s worldState, e comparableRuleEvent) {
 // allowRetry lets the operation run again.
 // An operator who reads that a plain handler was rejected vouches for its steps.
 func (m *model) allowRetry(s worldState) {
-	s.retryAllowed = s.retryAllowed || rules.RejectedPlainHandler(&m.entries[s.record].Record)
-	m.applyIfAllowed(s, comparableRuleEvent{kind: allowRetry})
+	s.retryAllowed = s.retryAllowed || rules.WasPlainHandlerRejected(&m.entries[s.record].Record)
+	m.applyIfAllowed(s, hashableRuleEvent{kind: allowRetry})
 }
 
-// terminateUnverified begins a correction. The operator has not asked the provider, and relies on the record.
-func (m *model) terminateUnverified(s worldState) {
-	did, next := m.nextState(s, comparableRuleEvent{kind: terminate})
-	if did.outcome != outcome.Applied || triage.VerificationReason(m.entries[s.record].Record) != "" {
+// terminateWithoutChecking begins a correction. The operator has not asked the provider, and relies on the record.
+func (m *model) terminateWithoutChecking(s worldState) {
+	did, next := m.nextState(s, hashableRuleEvent{kind: terminate})
+	if did.outcome != outcome.Applied || triage.ProviderCheckReason(m.entries[s.record].Record) != "" {
 		return
 	}
 	if s.hasProtectedEffect() {

@@ -98,8 +98,8 @@ func (p Invariant) String() string {
 // An ApplyFunc is [rules.Rules.Apply], or a faulty variant that the search must catch.
 type ApplyFunc func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision
 
-// RealApply is the function that is checked.
-func RealApply(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+// ApplyProductionRules is the function that is checked.
+func ApplyProductionRules(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 	return r.Apply(&rec, ev, now)
 }
 
@@ -116,7 +116,7 @@ type worldState struct {
 
 // A move leads from one state to the next.
 type move struct {
-	event           comparableRuleEvent
+	event           hashableRuleEvent
 	outcome         outcome.Outcome // 0 if the move is no event
 	description     string          // describes a move that is no event
 	brokenInvariant Invariant
@@ -199,7 +199,7 @@ func (m *model) dropStaleOwner(s worldState) worldState {
 		s.owner = claimOwnerState{}
 	}
 	if s.owner.phase == gone {
-		s.record = m.withoutOwner(s.record)
+		s.record = m.recordWithoutOwnerFields(s.record)
 	}
 	return s
 }
@@ -223,9 +223,9 @@ func (m *model) emitNonClaimMoves(s worldState) {
 		return
 	}
 	for v := 0; v < len(m.Versions) && m.entries[s.record].AwaitsLookup(); v++ {
-		m.reconcilerMoves(s, comparableRuleEvent{kind: beginReconcile, version: uint8(v)})
+		m.reconcilerMoves(s, hashableRuleEvent{kind: beginReconcile, version: uint8(v)})
 	}
-	m.emitEventMove(s, comparableRuleEvent{kind: addToAttentionList})
+	m.emitEventMove(s, hashableRuleEvent{kind: addToAttentionList})
 	m.operatorMoves(s)
 	m.emit(move{description: "a while passes"}, m.stateAgedBy(s, aWhile))
 	m.emit(move{description: "a day passes"}, m.stateAgedBy(s, aDay))
@@ -243,7 +243,7 @@ func (m *model) stateAgedBy(s worldState, span time.Duration) worldState {
 }
 
 // nextState returns the state after an event, and the move with any invariant that the write breaks.
-func (m *model) nextState(s worldState, e comparableRuleEvent) (move, worldState) {
+func (m *model) nextState(s worldState, e hashableRuleEvent) (move, worldState) {
 	d := m.decideByRules(s.record, e)
 	did := move{event: e, outcome: d.outcome}
 	before := m.entries[s.record]
@@ -265,8 +265,8 @@ func (m *model) nextState(s worldState, e comparableRuleEvent) (move, worldState
 	return did, s
 }
 
-// terminalViolation returns the invariant about final ends that a write breaks, or 0.
-func terminalViolation(rec *store.Record, v eventKind, next *store.Record) Invariant {
+// terminalStateViolation returns the invariant about final ends that a write breaks, or 0.
+func terminalStateViolation(rec *store.Record, v eventKind, next *store.Record) Invariant {
 	erased := func(was store.Step) bool {
 		return was.State == store.StepCompleted && findStep(next, stepNamed(was.Name)).State != was.State
 	}
@@ -284,7 +284,7 @@ func terminalViolation(rec *store.Record, v eventKind, next *store.Record) Invar
 	return 0
 }
 
-func (m *model) emitEventMove(s worldState, e comparableRuleEvent) { m.emit(m.nextState(s, e)) }
+func (m *model) emitEventMove(s worldState, e hashableRuleEvent) { m.emit(m.nextState(s, e)) }
 
 func (s *worldState) hasProtectedEffect() bool {
 	return s.accounts[refunding].protected || s.accounts[booking].protected

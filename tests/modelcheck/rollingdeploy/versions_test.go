@@ -54,7 +54,7 @@ func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
 	for name, w := range scenarios() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			found := rollingdeploy.Search(w, rollingdeploy.RealApply)
+			found := rollingdeploy.Search(w, rollingdeploy.ApplyProductionRules)
 			if found.Broken != 0 {
 				t.Fatalf("\n%s", found.Counterexample)
 			}
@@ -92,7 +92,7 @@ func TestAcceptedRisksRepeatAnEffect(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			found := rollingdeploy.Search(w, rollingdeploy.RealApply, rollingdeploy.EffectAtMostOnce)
+			found := rollingdeploy.Search(w, rollingdeploy.ApplyProductionRules, rollingdeploy.EffectAtMostOnce)
 			if found.Broken == 0 {
 				t.Fatal("no effect was repeated; promise that, and remove the risk from the model")
 			}

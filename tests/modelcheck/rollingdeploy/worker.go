@@ -30,7 +30,7 @@ const (
 
 // deliver gives a message to a worker of version v.
 func (m *model) deliver(s worldState, v uint8) {
-	did, next := m.nextState(s, comparableRuleEvent{kind: claim, version: v})
+	did, next := m.nextState(s, hashableRuleEvent{kind: claim, version: v})
 	switch did.outcome { //nolint:exhaustive // After the others, the worker does nothing.
 	case outcome.Claimed:
 		if risk := m.acceptedRiskOf(s, m.Versions[v]); risk != 0 && risk != m.Risk {
@@ -47,7 +47,7 @@ func (m *model) deliver(s worldState, v uint8) {
 		next.onlyJobs = isJob && (s.onlyJobs || m.entries[s.record].State == store.StateAbsent)
 	case outcome.Pending:
 		if next == s {
-			m.reconcilerMoves(s, comparableRuleEvent{kind: beginReconcile, version: v, hasOwnDelivery: true})
+			m.reconcilerMoves(s, hashableRuleEvent{kind: beginReconcile, version: v, hasOwnDelivery: true})
 		}
 	}
 	m.emit(did, next)
@@ -91,7 +91,7 @@ func (m *model) workerMoves(s worldState) {
 		}
 	}
 	if w.ends != (unsavedStepOutcomes{}) { // A heartbeat saves them.
-		m.emitEventMove(s, comparableRuleEvent{kind: renew, version: m.versionClasses[w.version], stepOutcomes: w.ends})
+		m.emitEventMove(s, hashableRuleEvent{kind: renew, version: m.versionClasses[w.version], stepOutcomes: w.ends})
 	}
 	s.owner = claimOwnerState{}
 	m.emit(move{description: "the worker dies"}, s)
@@ -110,7 +110,7 @@ func (m *model) handlerMoves(s worldState) {
 	}
 	if m.Slow {
 		_, slow := m.nextState(m.stateAgedBy(s, aDay),
-			comparableRuleEvent{kind: renew, version: m.versionClasses[w.version], stepOutcomes: w.ends})
+			hashableRuleEvent{kind: renew, version: m.versionClasses[w.version], stepOutcomes: w.ends})
 		m.emit(move{description: "a day passes, and heartbeats keep the lease"}, slow)
 	}
 	next := handler.steps()[w.stepsPassed]
@@ -156,7 +156,7 @@ func successEvent(rec *store.Record, h HandlerVariant) eventKind {
 // startStep asks for the next step. If the rules reject it, the handler returns an error, which run has tried already.
 func (m *model) startStep(s worldState) {
 	w := s.owner
-	did, next := m.nextState(s, comparableRuleEvent{
+	did, next := m.nextState(s, hashableRuleEvent{
 		kind: startStep, version: w.version, stepsPassed: w.stepsPassed, stepOutcomes: w.ends,
 	})
 	if did.outcome == outcome.Applied {
@@ -230,7 +230,7 @@ func equivalentVersions(all []Version) (alike []uint8) {
 
 func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 	w, before := s.owner, m.entries[s.record]
-	did, next := m.nextState(s, comparableRuleEvent{
+	did, next := m.nextState(s, hashableRuleEvent{
 		kind: report, version: m.versionClasses[w.version], stepOutcomes: w.ends,
 	})
 	v := m.Versions[w.version]
@@ -239,23 +239,23 @@ func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 	if report == plainError && allInSteps && noRequest && m.entries[next.record].InDoubt() {
 		did.brokenInvariant = NoFalseDoubt
 	}
-	if m.failsAfterEffect(s, next) {
+	if m.marksFailedDespiteEffect(s, next) {
 		did.brokenInvariant = cmp.Or(did.brokenInvariant, NoticeIsTrue)
 	}
-	if m.wronglyAppliesJobRules(s, next) {
+	if m.wronglyTreatsAsRepeatable(s, next) {
 		did.brokenInvariant = cmp.Or(did.brokenInvariant, OnlyJobsAreExempt)
 	}
 	next.owner = claimOwnerState{}
 	m.emit(did, next)
 	if report == plainError || report == notCommitted || report == permanent {
-		m.giveUp(s, report)
+		m.returnGiveUpError(s, report)
 	}
 }
 
-// giveUp reports an error that is wrapped in GiveUp. Unless the operation ends, the search knows the result already.
-func (m *model) giveUp(s worldState, report eventKind) {
+// returnGiveUpError reports an error that is wrapped in GiveUp. Unless the operation ends, the search knows the result already.
+func (m *model) returnGiveUpError(s worldState, report eventKind) {
 	w := s.owner
-	did, next := m.nextState(s, comparableRuleEvent{
+	did, next := m.nextState(s, hashableRuleEvent{
 		kind: report, version: m.versionClasses[w.version], stepOutcomes: w.ends, givesUp: true,
 	})
 	ends := next.record != s.record && m.entries[next.record].Terminal()
@@ -264,26 +264,26 @@ func (m *model) giveUp(s worldState, report eventKind) {
 		did.brokenInvariant = JobCanGiveUp
 	case !ends:
 		return
-	case m.failsAfterEffect(s, next):
+	case m.marksFailedDespiteEffect(s, next):
 		did.brokenInvariant = NoticeIsTrue
-	case m.wronglyAppliesJobRules(s, next):
+	case m.wronglyTreatsAsRepeatable(s, next):
 		did.brokenInvariant = OnlyJobsAreExempt
 	}
 	next.owner = claimOwnerState{}
 	m.emit(did, next)
 }
 
-// wronglyAppliesJobRules reports whether a report gets the rules of a repeatable job,
+// wronglyTreatsAsRepeatable reports whether a report gets the rules of a repeatable job,
 // although another version has run.
-func (m *model) wronglyAppliesJobRules(s, next worldState) bool {
+func (m *model) wronglyTreatsAsRepeatable(s, next worldState) bool {
 	after := &m.entries[next.record].Record
 	terminates := m.entries[s.record].State != store.StateTerminated && after.State == store.StateTerminated
 	return !s.onlyJobs && (terminates || rules.IsExhaustedJob(after, fixedNow()))
 }
 
-// failsAfterEffect reports whether a report makes the record failed,
+// marksFailedDespiteEffect reports whether a report makes the record failed,
 // although it should show an effect or an unknown outcome.
-func (m *model) failsAfterEffect(s, next worldState) bool {
+func (m *model) marksFailedDespiteEffect(s, next worldState) bool {
 	before := &m.entries[s.record].Record
 	fails := before.State != store.StateFailed && m.entries[next.record].State == store.StateFailed
 	happened := s.accounts[refunding].happened || s.accounts[booking].happened

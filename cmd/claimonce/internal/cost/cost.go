@@ -109,24 +109,24 @@ type TableScanEstimate struct {
 // PerSecond returns the average rate of a charge for units or requests.
 func (c Charge) PerSecond() float64 { return c.Quantity / month.Seconds() }
 
-// ScanShare returns the scans' share of the total, from 0 to 1.
-func (b Bill) ScanShare() float64 {
+// ScanCostFraction returns the scans' share of the total, from 0 to 1.
+func (b Bill) ScanCostFraction() float64 {
 	if b.Total == 0 {
 		return 0
 	}
 	return b.Scans.Cost / b.Total
 }
 
-// recordWriteUnits returns the cost of a write that stores the completed record, or that the record rejects.
-func (w Workload) recordWriteUnits() float64 {
+// writeUnitsPerRecord returns the cost of a write that stores the completed record, or that the record rejects.
+func (w Workload) writeUnitsPerRecord() float64 {
 	return 1 + math.Ceil(float64(w.ResultBytes-maxInlineResultBytes)/writeUnitBytes)
 }
 
 // WriteUnitsPerOperation returns the write units of one operation.
 func (w Workload) WriteUnitsPerOperation() float64 {
-	n := 1 + float64(w.Steps) + w.recordWriteUnits() // claim, steps and completion
+	n := 1 + float64(w.Steps) + w.writeUnitsPerRecord() // claim, steps and completion
 	if w.OutboxMessages > 0 {
-		n += w.recordWriteUnits() // The record is written again when its messages are sent.
+		n += w.writeUnitsPerRecord() // The record is written again when its messages are sent.
 	}
 	return n
 }
@@ -140,7 +140,7 @@ func (w Workload) Bill() Bill {
 	size := float64(recordBytes + w.ResultBytes)
 	// The reconciler saves its checkpoint each minute.
 	accepted := b.Operations*w.WriteUnitsPerOperation() + month.Minutes()
-	rejected := b.Operations * w.Duplicates * w.recordWriteUnits()
+	rejected := b.Operations * w.Duplicates * w.writeUnitsPerRecord()
 	b.RecordTable = w.tableCharges(accepted+rejected, gigabytes(b.Records, size))
 
 	tableUnits := b.Records * size / scanUnitBytes
@@ -153,7 +153,7 @@ func (w Workload) Bill() Bill {
 	b.Audit = w.auditCharges()
 	if w.HasStandbyRegion {
 		// A rejected write is not replicated. A deletion by TTL is free in one region, but billed in the other.
-		deletions := b.Operations*w.recordWriteUnits() + b.Audit.Writes.Quantity
+		deletions := b.Operations*w.writeUnitsPerRecord() + b.Audit.Writes.Quantity
 		stored := b.RecordTable.Storage.Quantity + b.Audit.Storage.Quantity
 		b.Standby = w.tableCharges(accepted+b.Audit.Writes.Quantity+deletions, stored)
 	}

@@ -42,7 +42,7 @@ func (c *checker) runCanary(ctx context.Context) error {
 			c.addErrorFindingIf(true, err.Error(), "")
 			continue
 		}
-		result, _ := results[i].(canarymsg.Result)
+		result, _ := results[i].(canarymsg.WorkerReport)
 		c.reportCanaryResult(result)
 		c.checkRoutes(result)
 	}
@@ -69,21 +69,21 @@ func (c *checker) sendCanary(ctx context.Context, operation string) (*canary.Che
 	return check, nil
 }
 
-func (c *checker) reportCanaryResult(a canarymsg.Result) {
+func (c *checker) reportCanaryResult(a canarymsg.WorkerReport) {
 	of := ""
 	if len(c.Worker.Operations) > 1 {
 		of = fmt.Sprintf("%q: ", a.Operation)
 	}
-	lost := c.reportLostAttributes(a)
+	lost := c.reportLostCanaryAttributes(a)
 	c.addErrorFindingIf(lost, a.String(), "let every bridge, topic and gateway on the way pass the attributes on")
 	c.addWarningFindingIf(a.OK(), of+"the canary's key, tenant and time arrived at a worker as they were sent", "")
 	c.addWarningFindingIf(!lost && !a.OK(),
 		of+"the canary arrived at a worker, with every attribute that the worker reads", "")
 }
 
-// reportLostAttributes accepts that a worker ignores an attribute, for example for a key in the body,
+// reportLostCanaryAttributes accepts that a worker ignores an attribute, for example for a key in the body,
 // unless a flag has named it.
-func (c *checker) reportLostAttributes(a canarymsg.Result) bool {
+func (c *checker) reportLostCanaryAttributes(a canarymsg.WorkerReport) bool {
 	bad := func(v canarymsg.FieldCheck, named bool) bool {
 		return v.State == canarymsg.Missing || v.State == canarymsg.Changed || v.State == canarymsg.Ignored && named
 	}

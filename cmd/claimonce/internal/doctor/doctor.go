@@ -78,7 +78,7 @@ func (c *checker) run(ctx context.Context) error {
 		return nil
 	}
 	c.addErrors(cons.Check(ctx))
-	c.checkClockSkew(engine.Of(cons.Dedupe()).Rules().MaxClockSkew)
+	c.checkClockSkew(engine.FromClient(cons.Dedupe()).Rules().MaxClockSkew)
 	c.checkStore(ctx, cons.Dedupe())
 	if c.SampleMessages && c.Worker.Queue == "" {
 		for _, topic := range c.Worker.Kafka.Topics {
@@ -175,7 +175,7 @@ func (c *checker) addErrors(err error) {
 		return
 	}
 	head := "" // the heading of the indented lines that follow
-	deniedCalls := deniedListCalls(err)
+	deniedCalls := deniedQueryAndScanErrors(err)
 	whole := err.Error()
 	if rest, ok := strings.CutPrefix(whole, "consumer: "); ok {
 		if name, err := strconv.QuotedPrefix(rest); err == nil {

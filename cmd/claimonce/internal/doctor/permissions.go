@@ -33,18 +33,18 @@ func (c *checker) reportIfDenied(err error, isError bool, on, consequence string
 	return true
 }
 
-// deniedListCalls returns each query and scan in a tree of errors that lacked its permission.
-func deniedListCalls(err error) (calls []error) {
+// deniedQueryAndScanErrors returns each query and scan in a tree of errors that lacked its permission.
+func deniedQueryAndScanErrors(err error) (calls []error) {
 	switch e := err.(type) { //nolint:errorlint // errors.As would stop at the first call.
 	case *smithy.OperationError:
 		if denied := awsclient.MissingPermission(e); denied == "dynamodb:Query" || denied == "dynamodb:Scan" {
 			return []error{e}
 		}
 	case interface{ Unwrap() error }:
-		return deniedListCalls(e.Unwrap())
+		return deniedQueryAndScanErrors(e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, part := range e.Unwrap() {
-			calls = append(calls, deniedListCalls(part)...)
+			calls = append(calls, deniedQueryAndScanErrors(part)...)
 		}
 	}
 	return calls

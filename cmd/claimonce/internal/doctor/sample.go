@@ -85,7 +85,7 @@ func (c *checker) checkMessageAttributes(
 	default:
 		anyOperation := dedupe.Key{Tenant: key.Tenant, Operation: c.Worker.Operations[0], ID: id}
 		if err = client.ValidateKey(anyOperation); err == nil {
-			err = c.checkWithinWindow(ctx, engine.Of(client), key, m)
+			err = c.checkAgeWithinDedupeWindow(ctx, engine.FromClient(client), key, m)
 		}
 	}
 	if errors.Is(err, errAgeUnchecked) {
@@ -94,7 +94,7 @@ func (c *checker) checkMessageAttributes(
 	if err != nil {
 		return []Finding{{true, "would be rejected: " + err.Error(), ""}}
 	}
-	if same, lifetime := findUnstableKeySource(m, id, name); lifetime != lifetimeStable {
+	if same, lifetime := findShortLivedIDWithKey(m, id, name); lifetime != lifetimeStable {
 		risk := ": if the producer makes a new one for each attempt, retries take effect again"
 		if lifetime == lifetimePerAttempt {
 			risk = ": a request, message or trace id changes with each attempt, so retries take effect again"
@@ -113,8 +113,8 @@ func (c *checker) checkMessageAttributes(
 
 var errAgeUnchecked = errors.New("are older than the window, and their records could not be read")
 
-// checkWithinWindow judges as a worker's claim would. It reads the record only of an old message.
-func (c *checker) checkWithinWindow(ctx context.Context, eng *engine.Engine, key dedupe.Key, m *queue.Message) error {
+// checkAgeWithinDedupeWindow judges as a worker's claim would. It reads the record only of an old message.
+func (c *checker) checkAgeWithinDedupeWindow(ctx context.Context, eng *engine.Engine, key dedupe.Key, m *queue.Message) error {
 	text, dated, err := m.Attribute(c.CreatedAtAttribute)
 	if !dated || err != nil {
 		return err
@@ -241,7 +241,7 @@ func (c *checker) checkMessageType(m *queue.Message) []Finding {
 }
 
 // checkRoutes reports the routes of a worker that has responded to a canary, and the flags that contradict them.
-func (c *checker) checkRoutes(a canarymsg.Result) {
+func (c *checker) checkRoutes(a canarymsg.WorkerReport) {
 	actual := triage.OperationRouting{
 		Operations: a.ServedOperations(), Types: map[string]string{}, DefaultOperation: a.Types[""],
 	}

@@ -26,7 +26,7 @@ func (c *checker) checkStore(ctx context.Context, client *dedupe.Client) {
 			return
 		}
 	}
-	c.checkAttentionList(ctx, client, c.checkDescribePermissions(ctx))
+	c.checkRecordsNeedingAttention(ctx, client, c.checkDescribePermissions(ctx))
 	if caps := c.Store.Describe(); caps.List != nil {
 		c.sampleStore(ctx, caps)
 	}
@@ -51,8 +51,8 @@ func (c *checker) probeTable(ctx context.Context, operation string) bool {
 	return true
 }
 
-// checkAttentionList reports the operations that need attention.
-func (c *checker) checkAttentionList(ctx context.Context, deduper *dedupe.Client, described bool) {
+// checkRecordsNeedingAttention reports the operations that need attention.
+func (c *checker) checkRecordsNeedingAttention(ctx context.Context, deduper *dedupe.Client, described bool) {
 	client := triage.Client{Dedupe: deduper}
 	found, err := client.ListAttention(ctx, triage.Scope{})
 	if !c.reportIfDenied(err, true, "the table's index", textNeededByWorker) &&

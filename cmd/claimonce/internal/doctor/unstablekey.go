@@ -8,18 +8,18 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A keyFieldStability is how long an id stays the same, as far as its name tells.
-type keyFieldStability int
+// An idLifetime is how long an id stays the same, as far as its name tells.
+type idLifetime int
 
 const (
-	lifetimeStable          keyFieldStability = iota // as far as anybody can tell
-	lifetimeMaybePerAttempt                          // it depends on the producer
-	lifetimePerAttempt                               // a producer's retry has a new id
+	lifetimeStable          idLifetime = iota // as far as anybody can tell
+	lifetimeMaybePerAttempt                   // it depends on the producer
+	lifetimePerAttempt                        // a producer's retry has a new id
 )
 
-// findUnstableKeySource finds a short-lived id, such as a trace id, that contains the key.
+// findShortLivedIDWithKey finds a short-lived id, such as a trace id, that contains the key.
 // own names the key's attributes.
-func findUnstableKeySource(m *queue.Message, key string, own ...string) (name string, lifetime keyFieldStability) {
+func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name string, lifetime idLifetime) {
 	if key == "" {
 		return "", lifetimeStable
 	}
@@ -41,7 +41,7 @@ func findUnstableKeySource(m *queue.Message, key string, own ...string) (name st
 
 // guessIDLifetime knows the names that libraries and brokers use.
 // A business name, such as refund_request_id, is stable.
-func guessIDLifetime(name string) keyFieldStability {
+func guessIDLifetime(name string) idLifetime {
 	name = strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {
 			return unicode.ToLower(r)

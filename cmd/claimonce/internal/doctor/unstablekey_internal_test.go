@@ -15,7 +15,7 @@ func TestTwinsOfTheKey(t *testing.T) {
 	)
 	for _, c := range []struct {
 		name, value, key string
-		want             keyFieldStability
+		want             idLifetime
 	}{
 		{"message_id", uuid, uuid, lifetimePerAttempt},
 		{"MessageId", uuid, uuid, lifetimePerAttempt},
@@ -52,12 +52,12 @@ func TestTwinsOfTheKey(t *testing.T) {
 			ID:         "m-1",
 			Attributes: []queue.Attribute{{Name: "Other", Value: []byte("x")}, {Name: c.name, Value: []byte(c.value)}},
 		}
-		name, got := findUnstableKeySource(m, c.key, queue.DefaultKeyAttribute, "X-Request-Key")
+		name, got := findShortLivedIDWithKey(m, c.key, queue.DefaultKeyAttribute, "X-Request-Key")
 		if got != c.want || (name == "") != (c.want == lifetimeStable) {
 			t.Errorf("%s %s, key %s: got %q, %d, want %d", c.name, c.value, c.key, name, got, c.want)
 		}
 	}
-	name, got := findUnstableKeySource(&queue.Message{ID: uuid}, uuid, "", "")
+	name, got := findShortLivedIDWithKey(&queue.Message{ID: uuid}, uuid, "", "")
 	if got != lifetimePerAttempt || name != "the broker's id of the message" {
 		t.Errorf("the broker's own id: got %q, %d", name, got)
 	}

@@ -159,7 +159,7 @@ func Write(w io.Writer, keys []store.Key) error {
 func (o Options) CheckEncoding(key store.Key) error {
 	err := key.Validate(keyenc.ExtraCharacters + o.KeyCharacters)
 	// A comma joins the fields of a key. A quote is more likely the file's than the key's, and err says so.
-	if char, spelling := firstUnencodedChar(key.ID, encodeKey, `,"`+o.KeyCharacters); char != "" {
+	if char, spelling := firstCharNeedingEscape(key.ID, encodeKey, `,"`+o.KeyCharacters); char != "" {
 		if err == nil {
 			err = store.ErrMalformedKey
 		}
@@ -173,7 +173,7 @@ func (o Options) CheckEncoding(key store.Key) error {
 	if strings.TrimSpace(key.Tenant) != key.Tenant {
 		return errors.New("its tenant begins or ends with a space; remove that, or add --exact-tenants")
 	}
-	if char, spelling := firstUnencodedChar(key.Tenant, keyenc.EncodeTenant, ""); char != "" {
+	if char, spelling := firstCharNeedingEscape(key.Tenant, keyenc.EncodeTenant, ""); char != "" {
 		return fmt.Errorf("if your worker takes tenants from the body or a function, write %s for %q, as "+
 			"docs/keys.md says. Otherwise add --exact-tenants", spelling, char)
 	}
@@ -182,8 +182,8 @@ func (o Options) CheckEncoding(key store.Key) error {
 
 func encodeKey(id string) string { return keyenc.EncodeKey(id) }
 
-// firstUnencodedChar returns the first character that encode would have changed and that is not allowed, or "".
-func firstUnencodedChar(text string, encode func(string) string, allowed string) (char, spelling string) {
+// firstCharNeedingEscape returns the first character that encode would have changed and that is not allowed, or "".
+func firstCharNeedingEscape(text string, encode func(string) string, allowed string) (char, spelling string) {
 	for rest := keyenc.StripEscapes(text); rest != ""; rest = rest[len(char):] {
 		_, size := utf8.DecodeRuneInString(rest)
 		char = rest[:size]

@@ -12,7 +12,7 @@ import (
 // bankClient implements shop.Provider.
 type bankClient struct {
 	client *fakebank.Client
-	timelineURL
+	timelineClient
 }
 
 func (b bankClient) Charge(ctx context.Context, key, orderKey string, c shop.Charge) (string, error) {

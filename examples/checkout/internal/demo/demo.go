@@ -85,7 +85,7 @@ func (s *shopHarness) routes(web fs.FS) http.Handler {
 	})
 	mux.Handle("GET /panel/", http.FileServerFS(panelFS))
 	mux.HandleFunc("GET /panel/state/{key}", s.serveState)
-	mux.HandleFunc("POST /story/{key}", s.timeline.add)
+	mux.HandleFunc("POST /story/{key}", s.timeline.handlePostEvent)
 	mux.HandleFunc("POST /panel/{part}/{action}", s.serveStopOrStart)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if CustomerFromCookie(r) == "" {

@@ -27,8 +27,8 @@ import (
 
 var errCrashed = errors.New("ended by itself")
 
-// A childProcessProxy is one part of the shop, which can be killed and started again. It is safe for concurrent use.
-type childProcessProxy struct {
+// A restartableProcess is one part of the shop, which can be killed and started again. It is safe for concurrent use.
+type restartableProcess struct {
 	settings childSettings
 	onCrash  func(error)
 	address  atomic.Pointer[string] // the first word that the child printed; nil while it is down
@@ -38,7 +38,7 @@ type childProcessProxy struct {
 }
 
 // start returns when the child is ready. The child outlives ctx.
-func (p *childProcessProxy) start(ctx context.Context) error {
+func (p *restartableProcess) start(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stop != nil {
@@ -75,7 +75,7 @@ func (p *childProcessProxy) start(ctx context.Context) error {
 }
 
 // kill sends SIGKILL, and returns when the child is gone.
-func (p *childProcessProxy) kill() {
+func (p *restartableProcess) kill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stop != nil {
@@ -86,7 +86,7 @@ func (p *childProcessProxy) kill() {
 }
 
 // ServeHTTP acts as a load balancer. 503 means that the child got nothing. After 502, it may have got the request.
-func (p *childProcessProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *restartableProcess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// The server closes a request's body when the response begins. A proxy that still reads it drops the connection.
 	body, err := io.ReadAll(r.Body)
 	r.Body = io.NopCloser(bytes.NewReader(body))
@@ -112,12 +112,12 @@ const (
 
 type childSettings struct {
 	Part, Queue, Provider, Journal string
-	Timeline                       timelineURL
+	Timeline                       timelineClient
 	Guess                          bool
 }
 
-// serveAndAnnounce serves h until ctx ends, and tells the first process where.
-func serveAndAnnounce(ctx context.Context, h http.Handler) error {
+// serveAndPrintAddress serves h until ctx ends, and tells the first process where.
+func serveAndPrintAddress(ctx context.Context, h http.Handler) error {
 	server := httptest.NewServer(h)
 	defer server.Close()
 	fmt.Println(server.Listener.Addr())
@@ -148,11 +148,11 @@ func runChild(ctx context.Context, settings string) error {
 		if err != nil {
 			return err
 		}
-		return serveAndAnnounce(ctx, api)
+		return serveAndPrintAddress(ctx, api)
 	case partWorker:
 		cfg := s.Worker()
 		cfg.Source = sqs.Queue(c.Queue, sqs.Config{WaitTime: time.Second}) // A killed worker's poll must end soon.
-		cfg.Dedupe.Observe = c.Timeline.observe
+		cfg.Dedupe.Observe = c.Timeline.postTransition
 		return runWorker(ctx, cfg, logger, c.Guess)
 	}
 	// A provider that recognized keys would hide the shop's mistakes.
@@ -160,7 +160,7 @@ func runChild(ctx context.Context, settings string) error {
 	if err != nil {
 		return err
 	}
-	return serveAndAnnounce(ctx, provider)
+	return serveAndPrintAddress(ctx, provider)
 }
 
 // runWorker runs the worker with seconds in place of minutes.

@@ -36,7 +36,7 @@ const (
 type shopHarness struct {
 	aws      *awstest.Server
 	dir      string // of the provider's journal
-	parts    map[string]*childProcessProxy
+	parts    map[string]*restartableProcess
 	network  lossyProxy
 	timeline orderTimeline
 	front    *httptest.Server
@@ -45,7 +45,7 @@ type shopHarness struct {
 }
 
 func newShopHarness(crashed func(error)) *shopHarness {
-	s := &shopHarness{aws: awstest.New(), parts: map[string]*childProcessProxy{
+	s := &shopHarness{aws: awstest.New(), parts: map[string]*restartableProcess{
 		partAPI: {onCrash: crashed}, partWorker: {onCrash: crashed}, partProvider: {onCrash: crashed},
 	}}
 	s.network = lossyProxy{api: s.parts[partAPI], responses: map[string][]string{}}
@@ -73,7 +73,7 @@ func (s *shopHarness) open(ctx context.Context, guess, narrate bool) error {
 	for name, p := range s.parts {
 		p.settings = childSettings{Part: name, Queue: queue, Provider: provider, Journal: journal, Guess: guess}
 		if narrate {
-			p.settings.Timeline = timelineURL(s.front.URL + "/story/")
+			p.settings.Timeline = timelineClient(s.front.URL + "/story/")
 		}
 		if err := p.start(ctx); err != nil {
 			return err

@@ -28,7 +28,7 @@ type timelineEvent struct {
 	Text  string    `json:"text"`
 }
 
-func (t *orderTimeline) add(w http.ResponseWriter, r *http.Request) {
+func (t *orderTimeline) handlePostEvent(w http.ResponseWriter, r *http.Request) {
 	var s timelineEvent
 	if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -45,18 +45,18 @@ func (t *orderTimeline) eventsFor(key string) []timelineEvent {
 	return t.events[key]
 }
 
-// A timelineURL is the timeline's address, in a worker. If it is empty, no events are posted.
-type timelineURL string
+// A timelineClient is the timeline's address, in a worker. If it is empty, no events are posted.
+type timelineClient string
 
-func (l timelineURL) postEvent(ctx context.Context, key, tone, title, text string) {
-	if l == "" {
+func (c timelineClient) postEvent(ctx context.Context, key, tone, title, text string) {
+	if c == "" {
 		return
 	}
 	// The demo's bank has the same host, and a step would take this for a second payment.
 	ctx, cancel := context.WithTimeout(provider.ReadOnly(context.WithoutCancel(ctx)), time.Second)
 	defer cancel()
 	body, _ := json.Marshal(timelineEvent{time.Now(), tone, title, text})
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, string(l)+url.PathEscape(key), bytes.NewReader(body))
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, string(c)+url.PathEscape(key), bytes.NewReader(body))
 	if err != nil {
 		return
 	}
@@ -65,9 +65,9 @@ func (l timelineURL) postEvent(ctx context.Context, key, tone, title, text strin
 	}
 }
 
-// observe describes the record's transitions.
-func (l timelineURL) observe(ctx context.Context, o dedupe.Transition) {
-	tell := func(tone, title, text string) { l.postEvent(ctx, o.Key.ID, tone, title, text) }
+// postTransition describes the record's transitions.
+func (c timelineClient) postTransition(ctx context.Context, o dedupe.Transition) {
+	tell := func(tone, title, text string) { c.postEvent(ctx, o.Key.ID, tone, title, text) }
 	switch resolved := o.Event == "resolve"; {
 	case o.From == o.To:
 	case o.To == store.StateInProgress:

@@ -35,7 +35,7 @@ const LostResponsePrefix = "ch_late_"
 // A RefundRequest asks for one refund.
 type RefundRequest struct {
 	Key       string // for [Bank.Void]
-	Reference string // for [Bank.CountEffects]
+	Reference string // for [Bank.CountRefundsAndDuplicates]
 	Charge    string
 }
 
@@ -169,8 +169,8 @@ func (b *Bank) Void(key string) (id string, paid bool) {
 	return pay.ID, paid
 }
 
-// CountEffects counts the refunds of a set of references, and how many of them repeat an earlier refund.
-func (b *Bank) CountEffects(of map[string]bool) (effects, double int) {
+// CountRefundsAndDuplicates counts the refunds of a set of references, and how many of them repeat an earlier refund.
+func (b *Bank) CountRefundsAndDuplicates(of map[string]bool) (effects, double int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	times := map[string]int{}

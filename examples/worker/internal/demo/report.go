@@ -200,7 +200,7 @@ func summarize(
 		case store.StateAbsent, store.StateRetryable:
 		}
 	}
-	s.Effects, s.DoubleEffects = provider.CountEffects(ids)
+	s.Effects, s.DoubleEffects = provider.CountRefundsAndDuplicates(ids)
 	return s, nil
 }
 

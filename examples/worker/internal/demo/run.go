@@ -149,7 +149,7 @@ func runWithOptions(ctx context.Context, build ConfigBuilder, o options, stdout,
 	watch := newProgressTracker(o.runName, len(reqs), show)
 	timeline := startTimeline(show, cfg.Operation, reqs)
 	provider.OnLostResponse = timeline.onLostResponse
-	observe(&cfg, watch, timeline)
+	attachObservers(&cfg, watch, timeline)
 	w, err := consumer.New(cfg)
 	if err != nil {
 		return err
@@ -167,8 +167,8 @@ func runWithOptions(ctx context.Context, build ConfigBuilder, o options, stdout,
 	return s.print(stdout, o.json)
 }
 
-// observe passes the worker's events to the tracker and the timeline.
-func observe(cfg *consumer.Config, watch *progressTracker, timeline *refundTimeline) {
+// attachObservers passes the worker's events to the tracker and the timeline.
+func attachObservers(cfg *consumer.Config, watch *progressTracker, timeline *refundTimeline) {
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
 		timeline.onDelivery(e)
 		watch.onDelivery(e)

@@ -42,7 +42,7 @@ func sendSQS(client *awssqs.Client, url string, o options) requestSender {
 				}
 			}
 			if o.fifo {
-				groupByCharge(&e, r)
+				setFIFOGroupByCharge(&e, r)
 			}
 			in.Entries = append(in.Entries, e)
 		}
@@ -62,9 +62,9 @@ func sendSQS(client *awssqs.Client, url string, o options) requestSender {
 	}
 }
 
-// groupByCharge puts the refunds of one charge into one group. Each message gets its own deduplication id. Otherwise
+// setFIFOGroupByCharge puts the refunds of one charge into one group. Each message gets its own deduplication id. Otherwise
 // SQS would drop the input's duplicates for five minutes.
-func groupByCharge(e *types.SendMessageBatchRequestEntry, r inputMessage) {
+func setFIFOGroupByCharge(e *types.SendMessageBatchRequestEntry, r inputMessage) {
 	e.MessageGroupId = aws.String(cmp.Or(r.chargeID(), "unreadable"))
 	e.MessageDeduplicationId = aws.String(rand.Text())
 }

@@ -91,7 +91,7 @@ func writeInput(w *bufio.Writer) error {
 	g.addInProgressDuplicates()
 	g.addCompletedDuplicates(60)
 	g.addReusedKeys(6)
-	g.addEquivalentJSON()
+	g.addReformattedDuplicate()
 	g.addMalformed()
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
@@ -130,8 +130,8 @@ func (g *refundGenerator) addInProgressDuplicates() {
 	g.out = out
 }
 
-// pickFaultless picks n lines whose charges the provider pays without a fault.
-func (g *refundGenerator) pickFaultless(n int) []inputLine {
+// pickSuccessfulRequests picks n lines whose charges the provider pays without a fault.
+func (g *refundGenerator) pickSuccessfulRequests(n int) []inputLine {
 	var found []inputLine
 	for _, i := range g.rnd.Perm(len(g.out)) {
 		l := g.out[i]
@@ -143,18 +143,20 @@ func (g *refundGenerator) pickFaultless(n int) []inputLine {
 	return found
 }
 
-func (g *refundGenerator) addCompletedDuplicates(n int) { g.out = append(g.out, g.pickFaultless(n)...) }
+func (g *refundGenerator) addCompletedDuplicates(n int) {
+	g.out = append(g.out, g.pickSuccessfulRequests(n)...)
+}
 
 func (g *refundGenerator) addReusedKeys(n int) {
-	for _, l := range g.pickFaultless(n) {
+	for _, l := range g.pickSuccessfulRequests(n) {
 		g.out = append(g.out, inputLine{
 			Attributes: l.Attributes, Body: json.RawMessage(g.refundBody(g.newChargeID(""))),
 		})
 	}
 }
 
-// addEquivalentJSON is one request twice: the second with its members reordered and its amount spelled as 4200.0.
-func (g *refundGenerator) addEquivalentJSON() {
+// addReformattedDuplicate is one request twice: the second with its members reordered and its amount spelled as 4200.0.
+func (g *refundGenerator) addReformattedDuplicate() {
 	attrs := map[string]string{"Idempotency-Key": g.randomKey(), "Tenant": "acme"}
 	g.out = append(g.out,
 		inputLine{Attributes: attrs, Body: json.RawMessage(

@@ -120,7 +120,7 @@ func (t *table) addIndex(in *globalIndexInput) error {
 	if len(in.IndexName) < 3 || len(in.IndexName) > 255 {
 		return validationError("IndexName must be at least 3 characters long and at most 255 characters long")
 	}
-	if err := checkPattern(in.IndexName, "indexName"); err != nil {
+	if err := checkNameCharacters(in.IndexName, "indexName"); err != nil {
 		return err
 	}
 	if t.index(in.IndexName) != nil {

@@ -64,7 +64,7 @@ func (s *Server) prepareGet(in *getItemInput) (*table, *expr.Projection, error) 
 
 // parseProjection parses a request's only expression; nil where none was given.
 func (p expressionPlaceholders) parseProjection(text *string) (*expr.Projection, error) {
-	params, err := p.validatedParams(expressionParameter{"ProjectionExpression", text})
+	params, err := p.validatedPlaceholders(namedExpression{"ProjectionExpression", text})
 	if err != nil || text == nil {
 		return nil, err
 	}

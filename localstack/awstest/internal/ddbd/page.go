@@ -68,11 +68,11 @@ func (in *queryOrScanInput) check() error {
 	return nil
 }
 
-// pageRowVerdict tells a pager to take a row, skip it or stop.
-type pageRowVerdict uint8
+// takeSkipOrStop tells a pager to take a row, skip it or stop.
+type takeSkipOrStop uint8
 
 const (
-	rowTake pageRowVerdict = iota
+	rowTake takeSkipOrStop = iota
 	rowSkip
 	rowStop
 )
@@ -82,7 +82,7 @@ type pageRowSelector struct {
 	tableOrIndexSnapshot
 	limit    int // 0 for none
 	filter   expr.Condition
-	classify func(rowKey) pageRowVerdict
+	classify func(rowKey) takeSkipOrStop
 }
 
 // readPage walks rows until the limit or a megabyte is reached. As on the service, a limit
@@ -139,14 +139,14 @@ func (in *queryOrScanInput) buildOutput(
 func (in *queryOrScanInput) parseExpressions(
 	v tableOrIndexSnapshot, keyCondition *string,
 ) (p pageExpressions, err error) {
-	expressions := []expressionParameter{
+	expressions := []namedExpression{
 		{"ProjectionExpression", in.ProjectionExpression},
 		{"FilterExpression", in.FilterExpression},
 	}
 	if keyCondition != nil {
-		expressions = append(expressions, expressionParameter{"KeyConditionExpression", keyCondition})
+		expressions = append(expressions, namedExpression{"KeyConditionExpression", keyCondition})
 	}
-	params, err := in.validatedParams(expressions...)
+	params, err := in.validatedPlaceholders(expressions...)
 	if err != nil {
 		return p, err
 	}
@@ -197,8 +197,8 @@ type tableOrIndexSnapshot struct {
 	rows  *sortedRows
 }
 
-// snapshotForRead finds the table or index to read, as old as the request allows.
-func (s *Server) snapshotForRead(in *queryOrScanInput) (*table, tableOrIndexSnapshot, error) {
+// possiblyStaleView finds the table or index to read, as old as the request allows.
+func (s *Server) possiblyStaleView(in *queryOrScanInput) (*table, tableOrIndexSnapshot, error) {
 	t, err := s.findTable(in.TableName)
 	if err != nil {
 		return nil, tableOrIndexSnapshot{}, err
@@ -265,7 +265,7 @@ func (s tableOrIndexSnapshot) exclusiveStartRowKey(key attr.Item) (rowKey, error
 	if s.index == nil {
 		return s.keys.rowKey(key, ""), nil
 	}
-	return s.keys.rowKey(key, tiebreakerKey(s.table.keys.rowKey(key, ""))), nil
+	return s.keys.rowKey(key, encodePrimaryKey(s.table.keys.rowKey(key, ""))), nil
 }
 
 func invalidStartKeyError() error {

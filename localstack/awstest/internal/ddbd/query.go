@@ -26,7 +26,7 @@ func (s *Server) query(in *queryInput) (any, error) {
 		return nil, validationError(
 			"Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.")
 	}
-	t, v, err := s.snapshotForRead(&in.queryOrScanInput)
+	t, v, err := s.possiblyStaleView(&in.queryOrScanInput)
 	if err != nil {
 		return nil, err
 	}
@@ -41,11 +41,11 @@ func (s *Server) query(in *queryInput) (any, error) {
 		}
 	}
 	q := queryKeyRange{key: parsed.key, forward: in.ScanIndexForward == nil || *in.ScanIndexForward}
-	if err := q.resume(v, in.ExclusiveStartKey); err != nil {
+	if err := q.setExclusiveStartKey(v, in.ExclusiveStartKey); err != nil {
 		return nil, err
 	}
 	p := pageRowSelector{
-		tableOrIndexSnapshot: v, limit: in.limit(), filter: parsed.filter, classify: q.rowVerdictFunc(),
+		tableOrIndexSnapshot: v, limit: in.limit(), filter: parsed.filter, classify: q.takeSkipOrStopFunc(),
 	}
 	return in.buildOutput(t, p, parsed.projection, q.rows(v.rows)), nil
 }
@@ -57,7 +57,7 @@ type queryKeyRange struct {
 	exclusiveStart *rowKey
 }
 
-func (q *queryKeyRange) resume(v tableOrIndexSnapshot, start attr.Item) error {
+func (q *queryKeyRange) setExclusiveStartKey(v tableOrIndexSnapshot, start attr.Item) error {
 	if start == nil {
 		return nil
 	}
@@ -94,11 +94,11 @@ func (q *queryKeyRange) rows(r *sortedRows) iter.Seq[row] {
 	}
 }
 
-// rowVerdictFunc stops at the first row that does not match after one that did, or at the end of the partition.
+// takeSkipOrStopFunc stops at the first row that does not match after one that did, or at the end of the partition.
 // Matching rows are contiguous.
-func (q *queryKeyRange) rowVerdictFunc() func(rowKey) pageRowVerdict {
+func (q *queryKeyRange) takeSkipOrStopFunc() func(rowKey) takeSkipOrStop {
 	part, started := q.key.Hash.OrderPreservingEncoding(), false
-	return func(k rowKey) pageRowVerdict {
+	return func(k rowKey) takeSkipOrStop {
 		switch {
 		case k.part != part:
 			return rowStop
@@ -129,7 +129,7 @@ func (s *Server) scan(in *scanInput) (any, error) {
 	if err := in.checkSegments(); err != nil {
 		return nil, err
 	}
-	t, v, err := s.snapshotForRead(&in.queryOrScanInput)
+	t, v, err := s.possiblyStaleView(&in.queryOrScanInput)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +154,7 @@ func (s *Server) scan(in *scanInput) (any, error) {
 		}
 		after = &start
 	}
-	judge := func(k rowKey) pageRowVerdict {
+	judge := func(k rowKey) takeSkipOrStop {
 		switch at := k.scanSegment(total); {
 		case at > segment:
 			return rowStop

@@ -43,14 +43,14 @@ func checkTableName(name string) error {
 	case len(name) < 3 || len(name) > 255:
 		return validationError("TableName must be at least 3 characters long and at most 255 characters long")
 	}
-	return checkPattern(name, "tableName")
+	return checkNameCharacters(name, "tableName")
 }
 
 const namePattern = `[a-zA-Z0-9_.-]+`
 
 var validName = regexp.MustCompile("^" + namePattern + "$")
 
-func checkPattern(name, member string) error {
+func checkNameCharacters(name, member string) error {
 	if !validName.MatchString(name) {
 		return invalidValueError("'"+name+"'", member, "Member must satisfy regular expression pattern: "+namePattern)
 	}

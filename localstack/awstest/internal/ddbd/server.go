@@ -158,14 +158,14 @@ type expressionPlaceholders struct {
 	ExpressionAttributeValues expressionAttributeValues
 }
 
-// An expressionParameter is a request's parameter that holds one. text is nil if the request lacks it.
-type expressionParameter struct {
+// A namedExpression is a request's parameter that holds one. text is nil if the request lacks it.
+type namedExpression struct {
 	name string
 	text *string
 }
 
-// validatedParams checks that placeholders come with an expression that can use them.
-func (p expressionPlaceholders) validatedParams(expressions ...expressionParameter) (*expr.Placeholders, error) {
+// validatedPlaceholders checks that placeholders come with an expression that can use them.
+func (p expressionPlaceholders) validatedPlaceholders(expressions ...namedExpression) (*expr.Placeholders, error) {
 	given, withValues := false, []string{}
 	for _, e := range expressions {
 		given = given || e.text != nil

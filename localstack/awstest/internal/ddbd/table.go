@@ -129,7 +129,7 @@ func (g *globalSecondaryIndex) entryForItem(t *table, item attr.Item) (rowKey, a
 			return rowKey{}, nil
 		}
 	}
-	return g.keys.rowKey(item, tiebreakerKey(t.keys.rowKey(item, ""))), g.project(t, item)
+	return g.keys.rowKey(item, encodePrimaryKey(t.keys.rowKey(item, ""))), g.project(t, item)
 }
 
 func (g *globalSecondaryIndex) project(t *table, item attr.Item) attr.Item {
@@ -146,8 +146,8 @@ func (g *globalSecondaryIndex) project(t *table, item attr.Item) attr.Item {
 	return out
 }
 
-// tiebreakerKey makes one string of a table's key, the length first so that no two keys share it.
-func tiebreakerKey(k rowKey) string {
+// encodePrimaryKey makes one string of a table's key, the length first so that no two keys share it.
+func encodePrimaryKey(k rowKey) string {
 	return string(binary.BigEndian.AppendUint16(nil, uint16(len(k.part)))) + k.part + k.sort
 }
 
@@ -281,8 +281,8 @@ type staleReadUndoEntry struct {
 	old attr.Item
 }
 
-// recordForStaleReads notes a write for stale reads and forgets what is too old for any.
-func (t *table) recordForStaleReads(k rowKey, old attr.Item, lag time.Duration) {
+// saveOldItemForStaleReads notes a write for stale reads and forgets what is too old for any.
+func (t *table) saveOldItemForStaleReads(k rowKey, old attr.Item, lag time.Duration) {
 	if lag <= 0 {
 		t.undoLog = nil
 		return

@@ -87,7 +87,7 @@ func (s *Server) DeleteExpired(now time.Time) int {
 			}
 		}
 		for _, r := range expired {
-			t.recordForStaleReads(r.key, r.item, s.readLag)
+			t.saveOldItemForStaleReads(r.key, r.item, s.readLag)
 			t.putOrDeleteItem(r.key, r.item, nil)
 		}
 		deleted += len(expired)

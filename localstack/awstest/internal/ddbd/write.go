@@ -12,14 +12,14 @@ type writeOutput struct {
 }
 
 func (s *Server) putItem(in *writeInput) (any, error) {
-	if err := checkReturnOld(in.ReturnValues); err != nil {
+	if err := checkReturnNoneOrAllOld(in.ReturnValues); err != nil {
 		return nil, err
 	}
 	return s.writeSingleItem(kindPut, in)
 }
 
 func (s *Server) deleteItem(in *writeInput) (any, error) {
-	if err := checkReturnOld(in.ReturnValues); err != nil {
+	if err := checkReturnNoneOrAllOld(in.ReturnValues); err != nil {
 		return nil, err
 	}
 	return s.writeSingleItem(kindDelete, in)
@@ -36,7 +36,7 @@ func checkReturnValues(mode string) error {
 	return checkEnum(mode, "returnValues", "ALL_NEW", "UPDATED_OLD", "ALL_OLD", "NONE", "UPDATED_NEW")
 }
 
-func checkReturnOld(mode string) error {
+func checkReturnNoneOrAllOld(mode string) error {
 	if err := checkReturnValues(mode); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (s *Server) writeSingleItem(kind itemWriteKind, in *writeInput) (any, error
 }
 
 func (s *Server) commitItemWrite(m *validatedItemWrite, old, item attr.Item) {
-	m.table.recordForStaleReads(m.key, old, s.readLag)
+	m.table.saveOldItemForStaleReads(m.key, old, s.readLag)
 	m.table.putOrDeleteItem(m.key, old, item)
 }
 
@@ -165,11 +165,11 @@ func (s *Server) prepareItemWrite(kind itemWriteKind, in *writeInput) (*validate
 	if kind == kindPut {
 		m.item = in.Item
 	}
-	expressions := []expressionParameter{{"ConditionExpression", in.ConditionExpression}}
+	expressions := []namedExpression{{"ConditionExpression", in.ConditionExpression}}
 	if kind == kindUpdate {
-		expressions = append([]expressionParameter{{"UpdateExpression", in.UpdateExpression}}, expressions...)
+		expressions = append([]namedExpression{{"UpdateExpression", in.UpdateExpression}}, expressions...)
 	}
-	params, err := in.validatedParams(expressions...)
+	params, err := in.validatedPlaceholders(expressions...)
 	if err != nil {
 		return nil, err
 	}

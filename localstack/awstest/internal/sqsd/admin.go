@@ -14,7 +14,7 @@ func (s *Server) queueARN(name string) string {
 	return "arn:aws:sqs:" + s.region + ":" + s.account + ":" + name
 }
 
-func (h hostAPI) queueURL(name string) string {
+func (h apiHandler) queueURL(name string) string {
 	return "http://" + h.host + "/" + h.account + "/" + name
 }
 
@@ -47,7 +47,7 @@ func (in createQueueInput) checkFIFOName() (fifo bool, apiErr *wire.Error) {
 	return false, nil
 }
 
-func (h hostAPI) createQueue(in createQueueInput) (any, *wire.Error) {
+func (h apiHandler) createQueue(in createQueueInput) (any, *wire.Error) {
 	fifo, err := in.checkFIFOName()
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ type queueAdminInput struct {
 	Attributes             map[string]string
 }
 
-func (h hostAPI) getQueueURL(in queueAdminInput) (any, *wire.Error) {
+func (h apiHandler) getQueueURL(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if in.QueueName == "" {
@@ -122,7 +122,7 @@ func (s *Server) listQueueNames(in listQueuesInput) (names []string, next string
 	return names, next, nil
 }
 
-func (h hostAPI) queueURLs(names []string) []string {
+func (h apiHandler) queueURLs(names []string) []string {
 	out := []string{}
 	for _, name := range names {
 		out = append(out, h.queueURL(name))
@@ -130,7 +130,7 @@ func (h hostAPI) queueURLs(names []string) []string {
 	return out
 }
 
-func (h hostAPI) listQueues(in listQueuesInput) (any, *wire.Error) {
+func (h apiHandler) listQueues(in listQueuesInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	names, next, err := h.listQueueNames(in)
@@ -143,7 +143,7 @@ func (h hostAPI) listQueues(in listQueuesInput) (any, *wire.Error) {
 	}{h.queueURLs(names), next}, nil
 }
 
-func (h hostAPI) deleteQueue(in queueAdminInput) (any, *wire.Error) {
+func (h apiHandler) deleteQueue(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -155,7 +155,7 @@ func (h hostAPI) deleteQueue(in queueAdminInput) (any, *wire.Error) {
 	return nil, nil
 }
 
-func (h hostAPI) purgeQueue(in queueAdminInput) (any, *wire.Error) {
+func (h apiHandler) purgeQueue(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -169,14 +169,14 @@ func (h hostAPI) purgeQueue(in queueAdminInput) (any, *wire.Error) {
 	return nil, nil
 }
 
-// settingRange holds a setting's default, minimum and maximum.
-type settingRange struct{ def, low, high int }
+// attributeRange holds a setting's default, minimum and maximum.
+type attributeRange struct{ def, low, high int }
 
-// numericSettings are the numeric settings of a queue, in the units of the API.
+// numericAttributeRanges are the numeric settings of a queue, in the units of the API.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
-func numericSettings() map[string]settingRange {
+func numericAttributeRanges() map[string]attributeRange {
 	const day = 24 * 60 * 60
-	return map[string]settingRange{
+	return map[string]attributeRange{
 		"VisibilityTimeout":             {30, 0, maxVisibilitySeconds},
 		"DelaySeconds":                  {0, 0, maxDelaySeconds},
 		"MaximumMessageSize":            {maxMessageBytes, 1024, maxMessageBytes},
@@ -185,8 +185,8 @@ func numericSettings() map[string]settingRange {
 	}
 }
 
-// fifoSettingChoices are settings of FIFO queues only; the first choice is the default.
-func fifoSettingChoices() map[string][]string {
+// fifoAttributeAllowedValues are settings of FIFO queues only; the first choice is the default.
+func fifoAttributeAllowedValues() map[string][]string {
 	return map[string][]string{
 		"FifoQueue":                 {"true"},
 		"ContentBasedDeduplication": {"false", "true"},
@@ -205,11 +205,11 @@ func passThroughSettings() []string {
 
 func defaultAttributes(fifo bool) map[string]string {
 	out := map[string]string{"SqsManagedSseEnabled": "true"}
-	for name, b := range numericSettings() {
+	for name, b := range numericAttributeRanges() {
 		out[name] = strconv.Itoa(b.def)
 	}
 	if fifo {
-		for name, choices := range fifoSettingChoices() {
+		for name, choices := range fifoAttributeAllowedValues() {
 			out[name] = choices[0]
 		}
 	}
@@ -240,14 +240,14 @@ func (s *Server) applyAttributes(q *queue, attributes map[string]string) *wire.E
 
 // normalizeAttribute checks one setting and gives it the form in which it is kept and compared.
 func (s *Server) normalizeAttribute(q *queue, name, v string) (string, *wire.Error) {
-	if b, ok := numericSettings()[name]; ok {
+	if b, ok := numericAttributeRanges()[name]; ok {
 		n, err := strconv.Atoi(v)
 		if err != nil || n < b.low || n > b.high {
 			return "", apiError("InvalidAttributeValue", "Invalid value for the parameter %s.", name)
 		}
 		return strconv.Itoa(n), nil
 	}
-	if choices, ok := fifoSettingChoices()[name]; ok && q.fifo {
+	if choices, ok := fifoAttributeAllowedValues()[name]; ok && q.fifo {
 		if !slices.Contains(choices, v) {
 			return "", apiError("InvalidAttributeValue", "Invalid value for the parameter %s.", name)
 		}
@@ -262,7 +262,7 @@ func (s *Server) normalizeAttribute(q *queue, name, v string) (string, *wire.Err
 	return "", apiError("InvalidAttributeName", "Unknown Attribute %s.", name)
 }
 
-func (h hostAPI) setQueueAttributes(in queueAdminInput) (any, *wire.Error) {
+func (h apiHandler) setQueueAttributes(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -277,7 +277,7 @@ func (h hostAPI) setQueueAttributes(in queueAdminInput) (any, *wire.Error) {
 	return nil, nil
 }
 
-func (h hostAPI) getQueueAttributes(in queueAdminInput) (any, *wire.Error) {
+func (h apiHandler) getQueueAttributes(in queueAdminInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -287,7 +287,7 @@ func (h hostAPI) getQueueAttributes(in queueAdminInput) (any, *wire.Error) {
 	all, out := h.allAttributes(q), map[string]string{}
 	for _, name := range in.AttributeNames {
 		v, ok := all[name]
-		_, fifo := fifoSettingChoices()[name]
+		_, fifo := fifoAttributeAllowedValues()[name]
 		switch {
 		case name == "All":
 			maps.Copy(out, all)

@@ -97,20 +97,20 @@ func (q *queue) changeVisibility(e receiptHandleInput, now time.Time) *wire.Erro
 	return nil
 }
 
-func (h hostAPI) deleteMessage(in receiptHandleInput) (any, *wire.Error) {
-	return h.applyToHandle(in, deleteBatchEntry)
+func (h apiHandler) deleteMessage(in receiptHandleInput) (any, *wire.Error) {
+	return h.runReceiptHandleOp(in, deleteBatchEntry)
 }
 
-func (h hostAPI) changeVisibility(in receiptHandleInput) (any, *wire.Error) {
-	return h.applyToHandle(in, changeVisibilityEntry)
+func (h apiHandler) changeVisibility(in receiptHandleInput) (any, *wire.Error) {
+	return h.runReceiptHandleOp(in, changeVisibilityEntry)
 }
 
-func (h hostAPI) deleteMessageBatch(in batchInput[receiptHandleInput]) (any, *wire.Error) {
-	return h.applyToHandles(in, deleteBatchEntry)
+func (h apiHandler) deleteMessageBatch(in batchInput[receiptHandleInput]) (any, *wire.Error) {
+	return h.runReceiptHandleBatch(in, deleteBatchEntry)
 }
 
-func (h hostAPI) changeVisibilityBatch(in batchInput[receiptHandleInput]) (any, *wire.Error) {
-	return h.applyToHandles(in, changeVisibilityEntry)
+func (h apiHandler) changeVisibilityBatch(in batchInput[receiptHandleInput]) (any, *wire.Error) {
+	return h.runReceiptHandleBatch(in, changeVisibilityEntry)
 }
 
 func deleteBatchEntry(q *queue, e receiptHandleInput) *wire.Error {
@@ -121,7 +121,7 @@ func changeVisibilityEntry(q *queue, e receiptHandleInput) *wire.Error {
 	return q.changeVisibility(e, time.Now())
 }
 
-func (h hostAPI) applyToHandle(
+func (h apiHandler) runReceiptHandleOp(
 	in receiptHandleInput, f func(*queue, receiptHandleInput) *wire.Error,
 ) (any, *wire.Error) {
 	h.mu.Lock()
@@ -133,7 +133,7 @@ func (h hostAPI) applyToHandle(
 	return nil, err
 }
 
-func (h hostAPI) applyToHandles(
+func (h apiHandler) runReceiptHandleBatch(
 	in batchInput[receiptHandleInput], f func(*queue, receiptHandleInput) *wire.Error,
 ) (any, *wire.Error) {
 	h.mu.Lock()

@@ -56,8 +56,8 @@ func (q *queue) durationAttribute(attribute string) time.Duration {
 	return time.Duration(q.intAttribute(attribute)) * time.Second
 }
 
-// changeSignal returns a channel that the next wakePolls closes.
-func (q *queue) changeSignal() <-chan struct{} {
+// pollWakeupChan returns a channel that the next wakePolls closes.
+func (q *queue) pollWakeupChan() <-chan struct{} {
 	if q.changed == nil {
 		q.changed = make(chan struct{})
 	}

@@ -53,7 +53,7 @@ type longPoll struct {
 }
 
 // receiveMessage waits for messages until the poll's time is over, or the client is gone.
-func (h hostAPI) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
+func (h apiHandler) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
 	if err := in.check(); err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (s *Server) tryReceive(
 	for _, m := range list {
 		got = append(got, m.toReceived(q, p.in, s.account))
 	}
-	return got, q.changeSignal(), q.nextVisibleAt(), nil
+	return got, q.pollWakeupChan(), q.nextVisibleAt(), nil
 }
 
 func (p *longPoll) start(q *queue, now time.Time) {

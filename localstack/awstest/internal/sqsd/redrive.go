@@ -102,10 +102,10 @@ type moveTaskOutput struct {
 }
 
 // startMessageMoveTask redrives dead letters. It finishes at once, whatever rate was requested.
-func (h hostAPI) startMessageMoveTask(in moveTaskInput) (any, *wire.Error) {
+func (h apiHandler) startMessageMoveTask(in moveTaskInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	source, target, err := h.moveTaskQueues(in)
+	source, target, err := h.moveTaskSourceAndTarget(in)
 	if err != nil {
 		return nil, err
 	}
@@ -129,8 +129,8 @@ func (h hostAPI) startMessageMoveTask(in moveTaskInput) (any, *wire.Error) {
 	return moveTaskOutput{handle}, nil
 }
 
-// moveTaskQueues returns the queues of a move. A nil target sends each message back to its origin.
-func (s *Server) moveTaskQueues(in moveTaskInput) (source, target *queue, apiErr *wire.Error) {
+// moveTaskSourceAndTarget returns the queues of a move. A nil target sends each message back to its origin.
+func (s *Server) moveTaskSourceAndTarget(in moveTaskInput) (source, target *queue, apiErr *wire.Error) {
 	if in.SourceArn == "" {
 		return nil, nil, missingParameterError("SourceArn")
 	}

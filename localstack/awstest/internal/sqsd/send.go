@@ -36,7 +36,7 @@ type sendOutput struct {
 	SequenceNumber               string `json:",omitempty"`
 }
 
-func (h hostAPI) sendMessage(in sendInput) (any, *wire.Error) {
+func (h apiHandler) sendMessage(in sendInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)
@@ -106,11 +106,11 @@ func (s *Server) findDuplicate(q *queue, m *message, now time.Time) *message {
 
 // checkGroupAndDedupIDs validates group and deduplication ids. A standard queue accepts only a group, for fairness.
 func (q *queue) checkGroupAndDedupIDs(in sendInput) *wire.Error {
-	if !isValidID(in.MessageGroupID) {
+	if !isValidGroupOrDedupID(in.MessageGroupID) {
 		return invalidValueError(in.MessageGroupID, "MessageGroupId",
 			"MessageGroupId can only include alphanumeric and punctuation characters. 1 to 128 in length.")
 	}
-	if !isValidID(in.MessageDeduplicationID) {
+	if !isValidGroupOrDedupID(in.MessageDeduplicationID) {
 		return invalidValueError(in.MessageDeduplicationID, "MessageDeduplicationId",
 			"MessageDeduplicationId can only include alphanumeric and punctuation characters. 1 to 128 in length.")
 	}
@@ -133,7 +133,7 @@ func (q *queue) requireFIFOIDs(in sendInput) *wire.Error {
 	return nil
 }
 
-func isValidID(id string) bool {
+func isValidGroupOrDedupID(id string) bool {
 	return len(id) <= maxIDLength && !strings.ContainsFunc(id, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
@@ -151,7 +151,7 @@ func (q *queue) deliveryDelay(in sendInput) (time.Duration, *wire.Error) {
 	}
 }
 
-func (h hostAPI) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error) {
+func (h apiHandler) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q, err := h.queueByURL(in.QueueUrl)

@@ -46,17 +46,17 @@ func NewWithInFlightLimit(region, account string, inFlight int) *Server {
 }
 
 // WithHost returns a view of the server that uses host in queue URLs.
-func (s *Server) WithHost(host string) wire.Service { return hostAPI{s, host} }
+func (s *Server) WithHost(host string) wire.Service { return apiHandler{s, host} }
 
-// A hostAPI is the server under one host name.
-type hostAPI struct {
+// An apiHandler is the server under one host name.
+type apiHandler struct {
 	*Server
 
 	host string
 }
 
 // Call implements [wire.Service].
-func (h hostAPI) Call(ctx context.Context, op string, body []byte) (any, *wire.Error) {
+func (h apiHandler) Call(ctx context.Context, op string, body []byte) (any, *wire.Error) {
 	switch op {
 	case "SendMessage":
 		return decodeAndRun(body, h.sendMessage)
@@ -76,7 +76,7 @@ func (h hostAPI) Call(ctx context.Context, op string, body []byte) (any, *wire.E
 	return h.callQueueOperation(op, body)
 }
 
-func (h hostAPI) callQueueOperation(op string, body []byte) (any, *wire.Error) {
+func (h apiHandler) callQueueOperation(op string, body []byte) (any, *wire.Error) {
 	switch op {
 	case "CreateQueue":
 		return decodeAndRun(body, h.createQueue)

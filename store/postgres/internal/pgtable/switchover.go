@@ -48,13 +48,13 @@ func (t *Table) Read(ctx context.Context, statement string, args []any, scan fun
 }
 
 // Reader returns the pool as a [Querier] whose statements go through [Table.Read].
-func (t *Table) Reader() Querier { return readQuerier{t} }
+func (t *Table) Reader() Querier { return failoverAwareQuerier{t} }
 
-type readQuerier struct{ table *Table }
+type failoverAwareQuerier struct{ table *Table }
 
-func (r readQuerier) QueryRow(ctx context.Context, statement string, args ...any) pgx.Row {
+func (q failoverAwareQuerier) QueryRow(ctx context.Context, statement string, args ...any) pgx.Row {
 	return lazyRow(func(into ...any) error {
-		return r.table.Read(ctx, statement, args, func(rows pgx.Rows) error {
+		return q.table.Read(ctx, statement, args, func(rows pgx.Rows) error {
 			if !rows.Next() {
 				return cmp.Or(rows.Err(), pgx.ErrNoRows)
 			}

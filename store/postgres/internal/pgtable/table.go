@@ -82,7 +82,7 @@ func Query(ctx context.Context, db Querier, statement string, args []any, into .
 	defer cancel()
 	autocommit := false
 	switch db.(type) {
-	case *pgxpool.Pool, readQuerier:
+	case *pgxpool.Pool, failoverAwareQuerier:
 		autocommit = true
 	}
 	for {

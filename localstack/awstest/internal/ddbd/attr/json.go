@@ -16,7 +16,7 @@ func (v *Value) UnmarshalJSON(b []byte) error { return v.decodeAtDepth(b, 0) }
 // decodeAtDepth decodes a value inside depth lists and maps. Depth is bounded while reading, since
 // every level is scanned anew and a hostile nesting would cost the square of its size.
 func (v *Value) decodeAtDepth(b []byte, depth int) error {
-	if kind, text := scalarFastPath(b); kind != KindNone {
+	if kind, text := decodeScalarFast(b); kind != KindNone {
 		*v = Value{Kind: kind}
 		return v.decode(text)
 	}
@@ -82,9 +82,9 @@ func (v *Value) readMap(b []byte, depth int) error {
 	return nil
 }
 
-// scalarFastPath recognizes most values without parsing them: {"S":"…"}, {"N":"…"} or {"B":"…"} with no other quote.
+// decodeScalarFast recognizes most values without parsing them: {"S":"…"}, {"N":"…"} or {"B":"…"} with no other quote.
 // It returns the kind and the quoted text, or KindNone.
-func scalarFastPath(b []byte) (Kind, []byte) {
+func decodeScalarFast(b []byte) (Kind, []byte) {
 	name, text, _ := bytes.Cut(b, []byte(":"))
 	switch string(name) {
 	case `{"S"`, `{"N"`, `{"B"`:
@@ -250,7 +250,7 @@ func (v Value) writeJSON(b *bytes.Buffer) {
 	case KindNULL:
 		b.WriteString("true")
 	case KindSS, KindBS, KindNS, KindL:
-		v.writeMembers(b)
+		v.writeMembersJSON(b)
 	case KindM:
 		v.Map.writeJSON(b)
 	default:
@@ -259,7 +259,7 @@ func (v Value) writeJSON(b *bytes.Buffer) {
 	b.WriteByte('}')
 }
 
-func (v Value) writeMembers(b *bytes.Buffer) {
+func (v Value) writeMembersJSON(b *bytes.Buffer) {
 	b.WriteByte('[')
 	sep := func(i int) {
 		if i > 0 {

@@ -136,7 +136,7 @@ func (n Number) Cmp(o Number) int {
 // an overflow too when the sum needs more digits than there are.
 func (n Number) Add(o Number) (Number, error) {
 	scale := min(n.exp-len(n.digits), o.exp-len(o.digits))
-	sum := new(big.Int).Add(n.scaled(scale), o.scaled(scale))
+	sum := new(big.Int).Add(n.toScaledBigInt(scale), o.toScaledBigInt(scale))
 	digits := new(big.Int).Abs(sum).String()
 	if len(strings.TrimRight(digits, "0")) > maxDigits {
 		return Number{}, overflowError()
@@ -150,7 +150,7 @@ func (n Number) Sub(o Number) (Number, error) {
 	return n.Add(o)
 }
 
-func (n Number) scaled(scale int) *big.Int {
+func (n Number) toScaledBigInt(scale int) *big.Int {
 	if n.digits == "" {
 		return new(big.Int)
 	}

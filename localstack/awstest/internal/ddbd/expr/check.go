@@ -66,12 +66,12 @@ func (p *parser) checkArguments(name string, args []Operand) {
 		}
 	case fnBeginsWith:
 		for _, arg := range args {
-			if k := operandTypeAtParse(arg); k != attr.KindNone && k != attr.KindS && k != attr.KindB {
+			if k := staticOperandType(arg); k != attr.KindNone && k != attr.KindS && k != attr.KindB {
 				p.recordError(rankTypes, wrongTypeError(name, k.String()))
 			}
 		}
 	case fnSize:
-		switch k := operandTypeAtParse(args[0]); k {
+		switch k := staticOperandType(args[0]); k {
 		case attr.KindN, attr.KindBOOL, attr.KindNULL:
 			p.recordError(rankTypes, wrongTypeError(name, k.String()))
 		}
@@ -102,8 +102,8 @@ func wrongTypeError(name, kind string) error {
 		name, kind)
 }
 
-// operandTypeAtParse is an operand's type where it is known without an item.
-func operandTypeAtParse(o Operand) attr.Kind {
+// staticOperandType is an operand's type where it is known without an item.
+func staticOperandType(o Operand) attr.Kind {
 	switch o := o.(type) {
 	case Literal:
 		return o.Val.Kind
@@ -119,7 +119,7 @@ func operandTypeAtParse(o Operand) attr.Kind {
 // checkOrderableTypes rejects literals of types that have no order.
 func (p *parser) checkOrderableTypes(op string, operands ...Operand) {
 	for _, o := range operands {
-		switch k := operandTypeAtParse(o); k {
+		switch k := staticOperandType(o); k {
 		case attr.KindNone, attr.KindS, attr.KindN, attr.KindB:
 		default:
 			p.recordError(rankTypes, errorf("Incorrect operand type for operator or function; operator: %s, "+

@@ -98,7 +98,7 @@ func (p *parser) parseSetValue() Operand {
 		p.operators++
 		y := p.rejectArithmetic(p.parseSetOperand())
 		for _, o := range []Operand{x, y} {
-			if k := operandTypeAtParse(o).String(); k != "" && k != "N" {
+			if k := staticOperandType(o).String(); k != "" && k != "N" {
 				p.recordError(rankTypes, wrongTypeError(op, k))
 			}
 		}
@@ -158,7 +158,7 @@ func (p *parser) parseSetFunction() Operand {
 		p.recordError(rankTypes, operandCountError(name, len(args)))
 	case name == fnListAppend:
 		for _, arg := range args {
-			if k := operandTypeAtParse(arg).String(); k != "" && k != "L" {
+			if k := staticOperandType(arg).String(); k != "" && k != "L" {
 				p.recordError(rankTypes, wrongTypeError(name, k))
 			}
 		}
@@ -241,8 +241,8 @@ func (a ListAppend) Value(item attr.Item) (attr.Value, error) {
 	return attr.Value{Kind: attr.KindL, List: slices.Concat(x.List, y.List)}, err
 }
 
-// evalRequired evaluates an operand that must have a value.
-func evalRequired(o Operand, item attr.Item) (attr.Value, error) {
+// evalRequiredOperand evaluates an operand that must have a value.
+func evalRequiredOperand(o Operand, item attr.Item) (attr.Value, error) {
 	v, err := o.Value(item)
 	if err == nil && !v.Exists() {
 		err = errorf(msgNoSuchAttribute)
@@ -251,7 +251,7 @@ func evalRequired(o Operand, item attr.Item) (attr.Value, error) {
 }
 
 func evalAsKind(o Operand, item attr.Item, kind attr.Kind) (attr.Value, error) {
-	v, err := evalRequired(o, item)
+	v, err := evalRequiredOperand(o, item)
 	if err == nil && v.Kind != kind {
 		err = errorf(msgInvalidOperand)
 	}
@@ -292,20 +292,20 @@ func (u *Update) Apply(item attr.Item) (attr.Item, error) {
 	}
 	var grow, shrink []change
 	for _, a := range u.Set {
-		v, err := evalRequired(a.Value, item)
+		v, err := evalRequiredOperand(a.Value, item)
 		if err != nil {
 			return nil, err
 		}
-		grow = append(grow, change{a.Path, setEdit(v.Clone())})
+		grow = append(grow, change{a.Path, editForSetAction(v.Clone())})
 	}
 	for _, a := range u.Add {
-		grow = append(grow, change{a.Path, addEdit(evalOperand(a.Value, item))})
+		grow = append(grow, change{a.Path, editForAddAction(evalOperand(a.Value, item))})
 	}
 	for _, a := range u.Remove {
-		shrink = append(shrink, change{a.Path, removeEdit})
+		shrink = append(shrink, change{a.Path, editForRemoveAction})
 	}
 	for _, a := range u.Delete {
-		shrink = append(shrink, change{a.Path, deleteEdit(evalOperand(a.Value, item))})
+		shrink = append(shrink, change{a.Path, editForDeleteAction(evalOperand(a.Value, item))})
 	}
 	// Elements set beyond a list's end are appended in order of their index, and removals
 	// go from the back, so that every index means the list as it was.
@@ -327,13 +327,13 @@ func (u *Update) Apply(item attr.Item) (attr.Item, error) {
 // attributeEditFunc maps the old value at a path to the new one. The zero value means absent.
 type attributeEditFunc func(attr.Value) (attr.Value, error)
 
-func setEdit(v attr.Value) attributeEditFunc {
+func editForSetAction(v attr.Value) attributeEditFunc {
 	return func(attr.Value) (attr.Value, error) { return v, nil }
 }
 
-func removeEdit(attr.Value) (attr.Value, error) { return attr.Value{}, nil }
+func editForRemoveAction(attr.Value) (attr.Value, error) { return attr.Value{}, nil }
 
-func addEdit(v attr.Value) attributeEditFunc {
+func editForAddAction(v attr.Value) attributeEditFunc {
 	return func(old attr.Value) (attr.Value, error) {
 		switch {
 		case !old.Exists():
@@ -349,7 +349,7 @@ func addEdit(v attr.Value) attributeEditFunc {
 	}
 }
 
-func deleteEdit(v attr.Value) attributeEditFunc {
+func editForDeleteAction(v attr.Value) attributeEditFunc {
 	return func(old attr.Value) (attr.Value, error) {
 		if !old.Exists() {
 			return old, nil
