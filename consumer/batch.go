@@ -152,8 +152,8 @@ func lastOfEachGroup(messages []*queue.Message) map[string]*queue.Message {
 	return last
 }
 
-// checkDependenciesOnce leaves half of the time for nacks. Otherwise a store that hangs would use up a delivery with each visibility
-// timeout.
+// checkDependenciesOnce leaves half of the time for nacks. Otherwise a store that hangs would use up a delivery with
+// each visibility timeout.
 func (b *batchProcessor) checkDependenciesOnce(ctx context.Context) error {
 	if b.c.checkPassed.Load() {
 		return nil

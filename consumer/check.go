@@ -128,7 +128,8 @@ func (c *Consumer) checkRecordsOutliveMessages(ctx context.Context, sourceErr er
 		queue.ErrMisconfigured, formatDays(window), formatDays(longest), skew, formatDays(need))
 }
 
-// warnOfSlowCrashRecovery is for Run only. A caller of HandleBatch may need a long visibility timeout, as AWS Lambda does.
+// warnOfSlowCrashRecovery is for Run only.
+// A caller of HandleBatch may need a long visibility timeout, as AWS Lambda does.
 func (c *Consumer) warnOfSlowCrashRecovery(ctx context.Context) {
 	visibility, lease := c.baseRoute.cfg.Source.Describe().VisibilityTimeout, c.baseRoute.engine.Rules().Lease
 	if visibility > 2*lease+30*time.Second {

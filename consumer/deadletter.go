@@ -71,7 +71,8 @@ func deadLetterSettlement(reason, detail string) queue.Settlement {
 	return queue.Settlement{Disposition: queue.DeadLettered, Reason: reason, Detail: detail}
 }
 
-// deadLetterRecordIdentity tells the tools where a dead letter's record is, so that they need none of the worker's settings.
+// deadLetterRecordIdentity tells the tools where a dead letter's record is,
+// so that they need none of the worker's settings.
 func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) string {
 	key := j.Event.Key
 	if j.invalid != nil && j.invalid.Reason == deadletter.MalformedKey { // The worker used no key.

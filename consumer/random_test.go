@@ -187,7 +187,8 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 			flakyStore{records, b.rng}, consumer.JSON(b.handle), consumer.Config{
 				Recovery: reconcile.Lookup(maxMoody, reconcile.Step("pay", b.lookup)), Workers: 4,
 				DrainTimeout: 5 * time.Second, Dedupe: dedupetest.WithEngineTimeouts(
-					dedupe.Config{MaxAttempts: 1000, Sender: outbox.SendFunc(b.send)}, engine.Timeouts{ScanSegments: 4}),
+					dedupe.Config{MaxAttempts: 1000, Sender: outbox.SendFunc(b.send)},
+					engine.Timeouts{ScanSegments: 4}),
 				Advanced: consumer.Advanced{Reconciler: reconcile.Config{ScanInterval: 10 * time.Minute}},
 			})
 		if err != nil {

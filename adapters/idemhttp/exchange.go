@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/httpstatus"
+	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/store"
@@ -42,7 +42,7 @@ func (rt *protectedRoute) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
 		panic(http.ErrAbortHandler)
 	}
-	w.Header().Set(httpstatus.HeaderProblem, p.code)
+	w.Header().Set(httpoutcome.HeaderProblem, p.code)
 	x.writeResult(w, p.toResult(&x.cfg))
 }
 
@@ -120,7 +120,7 @@ func (pr *protectedRequest) replay(ctx context.Context, rec store.Record) *probl
 			return pr.storeErrorProblem(ctx, err)
 		}
 	}
-	pr.w.Header().Set(httpstatus.HeaderReplayed, "true")
+	pr.w.Header().Set(httpoutcome.HeaderReplayed, "true")
 	return pr.respondWithResult(rec, gunzipIfNeeded(pr.r, res))
 }
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/httpstatus"
+	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
 	"github.com/claimonce/claimonce/store"
@@ -83,7 +83,7 @@ func (pr *protectedRequest) callHandler(
 	m := pr.response.classifyOutcome()
 	silent := pr.response.status == 0 && !pr.response.sent
 	switch {
-	case ctx.Err() != nil && (pr.response.status == 0 || m.Outcome != httpstatus.Completed):
+	case ctx.Err() != nil && (pr.response.status == 0 || m.Outcome != httpoutcome.Completed):
 		return dedupe.Result{}, context.Cause(ctx) // Many handlers take a lost lease for a hang-up, and return a 4xx.
 	case silent:
 		pr.logError(ctx, errNoResponse.Error())
@@ -91,7 +91,7 @@ func (pr *protectedRequest) callHandler(
 	}
 	res := pr.response.toStoredResult()
 	if pr.cfg.Webhook != nil {
-		if m.Outcome == httpstatus.Declined && pr.isRerunUnsafe(engine.OperationOf(op)) {
+		if m.Outcome == httpoutcome.Declined && pr.isRerunUnsafe(engine.OperationOf(op)) {
 			pr.logError(ctx, "a webhook's handler rejected its event under AtMostOnce, so an operator must decide; "+
 				"put its effect in a dedupe.Step, and reject events before it with 425",
 				"status", res.Status)
@@ -138,15 +138,15 @@ func Operation(r *http.Request) *dedupe.Operation {
 }
 
 // handlerErrorForResponse translates a response into the error that a queue's handler would return.
-func handlerErrorForResponse(outcome httpstatus.RequestOutcome, err error) error {
+func handlerErrorForResponse(outcome httpoutcome.RequestOutcome, err error) error {
 	switch outcome { //nolint:exhaustive // The others release the key.
-	case httpstatus.Completed:
+	case httpoutcome.Completed:
 		return nil
-	case httpstatus.Declined:
+	case httpoutcome.Declined:
 		return dedupe.Permanent(err)
-	case httpstatus.Unknown:
+	case httpoutcome.Unknown:
 		return err
-	case httpstatus.Redirected:
+	case httpoutcome.Redirected:
 		err = fmt.Errorf("%w: %w", err, sentinel.ErrRedirected)
 	}
 	return dedupe.NotCommitted(err)
@@ -240,8 +240,8 @@ func checkStatusMatchesSteps(op *engine.Operation, status int) error {
 	if status < http.StatusMultipleChoices {
 		return nil
 	}
-	outcome := httpstatus.Classify(status, nil, nil).Outcome
-	if outcome == httpstatus.Completed || outcome == httpstatus.Unknown || !op.MayHaveEffect() {
+	outcome := httpoutcome.Classify(status, nil, nil).Outcome
+	if outcome == httpoutcome.Completed || outcome == httpoutcome.Unknown || !op.MayHaveEffect() {
 		return nil
 	}
 	return dedupe.Permanent(handlerStatusError(status))

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/idempotency/httpstatus"
+	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
 )
 
 // maxBufferedBody limits the memory for one response.
@@ -129,8 +129,8 @@ func (r *responseRecorder) toStoredResult() dedupe.Result {
 	}
 }
 
-func (r *responseRecorder) classifyOutcome() httpstatus.Classification {
-	return httpstatus.Classify(r.status, r.headerSnapshot, r.body)
+func (r *responseRecorder) classifyOutcome() httpoutcome.Classification {
+	return httpoutcome.Classify(r.status, r.headerSnapshot, r.body)
 }
 
 // isListHeader reports whether both outer middleware and the handler may add to a header, as CORS does to Vary.

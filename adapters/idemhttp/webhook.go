@@ -12,7 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/httpstatus"
+	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
 	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
@@ -169,14 +169,14 @@ func (pr *protectedRequest) webhookStatusError(ctx context.Context) error {
 	if status < http.StatusMultipleChoices {
 		return nil
 	}
-	if outcome == httpstatus.Completed {
+	if outcome == httpoutcome.Completed {
 		pr.logError(ctx, "a webhook's handler redirected, so the outcome is unknown; make it return 2xx, "+
 			"and keep routers and logins outside the middleware", "status", status)
 		return dedupe.Unknown(handlerStatusError(status))
 	}
 	pr.logWarning(ctx, "a webhook's handler did not accept its event", "status", status)
-	if outcome == httpstatus.Declined {
-		outcome = httpstatus.NotCommitted
+	if outcome == httpoutcome.Declined {
+		outcome = httpoutcome.NotCommitted
 	}
 	return handlerErrorForResponse(outcome, handlerStatusError(status))
 }

@@ -170,7 +170,9 @@ func isBenignCommitError(err error) bool {
 // commitUnlessTopicRecreated commits only to the topics that were read.
 // Before Kafka 4.2 a commit goes by name, so a recreated topic would get the old position, and its first records would
 // never run. With those brokers it checks the topic's id first.
-func (s *Source) commitUnlessTopicRecreated(ctx context.Context, all []partitionCommit) (map[topicPartition]error, error) {
+func (s *Source) commitUnlessTopicRecreated(
+	ctx context.Context, all []partitionCommit,
+) (map[topicPartition]error, error) {
 	results := map[topicPartition]error{}
 	if !s.commitsByTopicID.Load() || slices.ContainsFunc(all, s.lacksTopicID) {
 		now, err := s.fetchMetadata(ctx)

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 )
@@ -56,7 +56,7 @@ func TestSEC06_EveryChangeIsAuditedFirst(t *testing.T) {
 			for _, h.denied = range []string{"sts.", "BatchWriteItem"} {
 				h.does(line, exitFailed)
 			}
-			if diff := difftest.Diff(state(), before); diff != "" {
+			if diff := testdiff.Diff(state(), before); diff != "" {
 				t.Errorf("%s acted without an audit entry %s", command, diff)
 			}
 			h.denied = ""

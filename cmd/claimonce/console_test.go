@@ -140,7 +140,8 @@ func TestPolicyOfTheViewer(t *testing.T) {
 				b.Get(page).WantText()
 			}
 			for _, action := range []string{"decide", "poll", "redrive"} {
-				consoletest.WantEqual(t, action, b.SendRequest(http.MethodPost, action, nil).Status, http.StatusForbidden)
+				consoletest.WantEqual(t, action, b.SendRequest(http.MethodPost, action, nil).Status,
+					http.StatusForbidden)
 			}
 		})
 		for _, line := range []string{"list --attention", "inspect 4:acme6:refundlost", "decisions"} {

@@ -154,8 +154,8 @@ func (d *decideCmd) checkExpectedStep(rec store.Record) error {
 	return nil
 }
 
-// rejectRepeatedAllowRetry stops an allow-retry that is repeated without a new preview, as from a shell's history. Since its
-// first run, the retry may have paid, or a colleague may have paid by hand.
+// rejectRepeatedAllowRetry stops an allow-retry that is repeated without a new preview, as from a shell's history.
+// Since its first run, the retry may have paid, or a colleague may have paid by hand.
 func (d *decideCmd) rejectRepeatedAllowRetry(rec store.Record) error {
 	skipsPreview := d.decision.Action == triage.ActionAllowRetry && (d.confirm.yes || d.confirm.apply) &&
 		d.revisionPrefix == ""

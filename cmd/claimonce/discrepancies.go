@@ -103,7 +103,8 @@ func (c *compareCmd) lineLocation(line admin.StatementLine) string {
 	return strconv.Itoa(line.Number)
 }
 
-// printWhatWasCompared says what was compared and what was not, so that "no discrepancies" promises no more than it should.
+// printWhatWasCompared says what was compared and what was not,
+// so that "no discrepancies" promises no more than it should.
 func (c *compareCmd) printWhatWasCompared(w io.Writer, found admin.Comparison) {
 	lines := pluralize(len(c.statement.Lines), "line")
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",

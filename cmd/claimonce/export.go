@@ -154,7 +154,8 @@ func (e *exportCmd) export(ctx context.Context) error {
 	return cmp.Or(err, e.checkScopeForTypos())
 }
 
-// checkScopeForTypos tells a misspelled name from an empty period. The file stays, because the name may just be out of use.
+// checkScopeForTypos tells a misspelled name from an empty period.
+// The file stays, because the name may just be out of use.
 func (e *exportCmd) checkScopeForTypos() error {
 	problem := e.checkpoint.TypoCheck.describeTypo()
 	if e.checkpoint.Written > 0 && len(e.checkpoint.UnseenLabels) > 0 {

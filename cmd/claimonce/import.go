@@ -192,7 +192,8 @@ func (im *importCmd) importAll(ctx context.Context, keys []dedupe.Key) error {
 	return im.printResult(done, "imported")
 }
 
-// checkScopeForTypos rejects an operation or tenant that the table does not know. A record of any listed key proves them.
+// checkScopeForTypos rejects an operation or tenant that the table does not know.
+// A record of any listed key proves them.
 func (im *importCmd) checkScopeForTypos(ctx context.Context, plan triage.ImportPlan) error {
 	recorded := plan.Completed + plan.Terminated + len(plan.Unresolved) + len(plan.Unreadable)
 	if im.skipNameCheck || recorded > 0 {

@@ -84,7 +84,8 @@ func (a *app) scanForKeyHash(
 	ctx context.Context, s triage.Scope, hash string, rate readRateFlag,
 ) (store.Record, error) {
 	opts, finish := a.scanOptionsWithProgress(rate)
-	key, err := triage.ScanForKeyHash(ctx, tablescan.NewOperatorScan(ctx, engine.FromClient(a.client.Dedupe), opts), s, hash,
+	key, err := triage.ScanForKeyHash(ctx, tablescan.NewOperatorScan(ctx, engine.FromClient(a.client.Dedupe), opts), s,
+		hash,
 		nil)
 	finish()
 	if key.ID == "" {

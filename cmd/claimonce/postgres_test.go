@@ -243,7 +243,8 @@ func TestPostgresTransactionOfAStalledWorkerDoesNotCommitAfterAnEnd(t *testing.T
 			}
 			_, err = dedupe.Do(t.Context(), client, keyOf("o1"), []byte(`{}`), dedupe.AtLeastOnce(), stall)
 			consoletest.WantEqual(t, verb+": lease lost", errors.Is(err, dedupe.ErrLeaseLost), true)
-			consoletest.WantEqual(t, verb+": credits", pgtest.QueryValue[int](t, pool, `SELECT count(*) FROM credits`), 0)
+			consoletest.WantEqual(t, verb+": credits", pgtest.QueryValue[int](t, pool, `SELECT count(*) FROM credits`),
+				0)
 			h.wantState(keyOf("o1"), want)
 		})
 	}

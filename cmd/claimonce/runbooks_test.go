@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -287,7 +287,7 @@ func (d *drill) applies(part string) {
 	d.t.Helper()
 	records, queued := d.server.Items("claimonce"), len(d.server.Messages("refunds"))
 	d.sees(part, "Nothing was changed")
-	diff := difftest.Diff(d.server.Items("claimonce"), records)
+	diff := testdiff.Diff(d.server.Items("claimonce"), records)
 	if diff != "" || len(d.server.Messages("refunds")) != queued {
 		d.t.Errorf("the preview of %q has changed a record or the queue %s", part, diff)
 	}

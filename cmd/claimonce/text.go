@@ -115,7 +115,8 @@ func shellQuote(words ...string) string {
 	return strings.Join(out, " ")
 }
 
-// shellEscapeBytes writes bytes, not characters. bash reads \u only in a UTF-8 locale, and the bash of macOS never does.
+// shellEscapeBytes writes bytes, not characters.
+// bash reads \u only in a UTF-8 locale, and the bash of macOS never does.
 func shellEscapeBytes(s string) string {
 	var out strings.Builder
 	for _, b := range []byte(s) {

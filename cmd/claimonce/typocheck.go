@@ -80,7 +80,8 @@ const (
 	sampleSizeToReject  = 50_000
 )
 
-// sampleTableForScopeTypos reads up to limit items, and stops at a record with the names. Without one, it returns the problem.
+// sampleTableForScopeTypos reads up to limit items, and stops at a record with the names.
+// Without one, it returns the problem.
 func (a *app) sampleTableForScopeTypos(ctx context.Context, c scopeTypoCheck, limit int) (problem string, _ error) {
 	q := store.Query{Full: true, Limit: firstSamplePageSize}
 	for read := 0; !c.Found && read < limit; {

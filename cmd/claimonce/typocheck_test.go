@@ -117,7 +117,8 @@ func TestTheSearchForANameIsBounded(t *testing.T) {
 			returns(h, a.client.Dedupe, dedupe.Key{Tenant: fmt.Sprint("shop", i), Operation: "refund", ID: "a"}, 1)
 		}
 		h.server.ResetCalls()
-		problem, err := a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Operation: "refund"}), 25)
+		problem, err := a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Operation: "refund"}),
+			25)
 		consoletest.Must(t, err)
 		consoletest.WantEqual(t, "problem of a common name", problem, "")
 		consoletest.WantEqual(t, "calls for a common name", len(h.server.Calls()), 1)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/idempotency/digester"
+	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -112,7 +112,7 @@ func (a *app) newRecordJSON(rec store.Record) recordJSON {
 	if v.Recovery != "" {
 		v.RecoveryMode = rec.Recovery.Mode.String()
 	}
-	if digester.IsHMAC(rec.Fingerprint) {
+	if payloadhash.IsHMAC(rec.Fingerprint) {
 		v.Fingerprint = rec.Fingerprint
 	}
 	v.Steps = stepsToJSON(a.client.DescribeSteps(rec))

@@ -38,7 +38,9 @@ type crashableWorker struct {
 	handlerBug   atomic.Pointer[error]  // of the handler; it fails the test
 }
 
-func (w *Worker) startCrashableWorker(cfg consumer.Config, records store.Store, o *Outcome) (p *crashableWorker, err error) {
+func (w *Worker) startCrashableWorker(
+	cfg consumer.Config, records store.Store, o *Outcome,
+) (p *crashableWorker, err error) {
 	p = &crashableWorker{Store: records, w: w, outcome: o}
 	cfg.Source = settlementRecordingSource{&p.settlement}
 	cfg.Store = p

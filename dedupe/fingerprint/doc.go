@@ -3,7 +3,8 @@
 //	cfg.Dedupe.Fingerprint = fingerprint.Config{Volatile: []string{"/sent_at", "/items/*/updated"}}
 //
 // A record stores a SHA-256 digest of its tenant, operation and body, and on HTTP of its method and path. It never
-// stores the body. To compute the digest in another language, read internal/idempotency/digester and its test vectors.
+// stores the body. To compute the digest in another language,
+// read internal/idempotency/payloadhash and its test vectors.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 //

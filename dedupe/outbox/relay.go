@@ -11,7 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/resend"
+	"github.com/claimonce/claimonce/internal/idempotency/outboxresend"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/store"
@@ -31,7 +31,7 @@ import (
 type Relay struct {
 	engine     *engine.Engine
 	operations []string
-	resender   *resend.Resender
+	resender   *outboxresend.Resender
 	backlogs   atomic.Pointer[map[string]Backlog] // from the last complete listing
 }
 
@@ -52,7 +52,7 @@ func NewRelay(client *dedupe.Client, operations ...string) (*Relay, error) {
 	}
 	const keyTimeout = 30 * time.Second
 	return &Relay{
-		engine: eng, operations: slices.Clone(operations), resender: resend.New(eng, keyTimeout, nil),
+		engine: eng, operations: slices.Clone(operations), resender: outboxresend.New(eng, keyTimeout, nil),
 	}, nil
 }
 
@@ -97,8 +97,8 @@ func (r *Relay) RunOnce(ctx context.Context) error {
 }
 
 // listUnsent returns the waiting keys. After an error it returns those that it has found so far.
-func (r *Relay) listUnsent(ctx context.Context) (since resend.UnsentSinceByKey, err error) {
-	since = resend.UnsentSinceByKey{}
+func (r *Relay) listUnsent(ctx context.Context) (since outboxresend.UnsentSinceByKey, err error) {
+	since = outboxresend.UnsentSinceByKey{}
 	due := r.resender.DueCutoff()
 	q := store.Query{AwaitingRelay: true}
 	for {
@@ -142,7 +142,7 @@ func (r *Relay) Backlogs() map[string]Backlog {
 }
 
 // updateBacklogs keeps the result of a complete listing.
-func (r *Relay) updateBacklogs(waitingSince resend.UnsentSinceByKey) {
+func (r *Relay) updateBacklogs(waitingSince outboxresend.UnsentSinceByKey) {
 	all := map[string]Backlog{}
 	for _, operation := range r.operations {
 		all[operation] = Backlog{ListedAt: r.engine.Now()}

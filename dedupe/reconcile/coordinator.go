@@ -125,7 +125,8 @@ func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration
 	next.Lease = c.newLease(pc.renewInterval(0), pc.isRunOnce)
 	err := c.save(ctx, next)
 	if errors.Is(err, store.ErrConflict) {
-		return pc.scaledPollInterval(startJitterIntervals), nil // Another process was quicker, and will soon have a count.
+		// Another process was quicker, and will soon have a count.
+		return pc.scaledPollInterval(startJitterIntervals), nil
 	}
 	return 0, err
 }
@@ -136,7 +137,8 @@ func (pc *passCoordinator) renewInterval(leadingFor time.Duration) time.Duration
 	if pc.isRunOnce {
 		return pc.scaledPollInterval(leaseRenewIntervals)
 	}
-	return min(max(leadingFor, pc.scaledPollInterval(checkpointRetryIntervals)), pc.scaledPollInterval(leaseRenewIntervals))
+	return min(max(leadingFor, pc.scaledPollInterval(checkpointRetryIntervals)),
+		pc.scaledPollInterval(leaseRenewIntervals))
 }
 
 // A leaderTerm is the time for which a coordinator leads.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/idempotency/resend"
+	"github.com/claimonce/claimonce/internal/idempotency/outboxresend"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -20,7 +20,7 @@ import (
 // outboxRetrier holds a reconciler's back-offs for unsent messages. The store's list of them is the retry queue, so
 // losing this state only brings the next try forward.
 type outboxRetrier struct {
-	resender *resend.Resender
+	resender *outboxresend.Resender
 	passMu   sync.Mutex // held during a pass over the list
 
 	mu       sync.Mutex
@@ -34,7 +34,8 @@ type sendBackoff struct {
 
 func newOutboxRetrier(r *operationReconciler) *outboxRetrier {
 	return &outboxRetrier{
-		resender: resend.New(r.engine, r.cfg.LookupTimeout, r.handleSendResult), backoffs: map[dedupe.Key]sendBackoff{},
+		resender: outboxresend.New(r.engine, r.cfg.LookupTimeout, r.handleSendResult),
+		backoffs: map[dedupe.Key]sendBackoff{},
 	}
 }
 
@@ -46,7 +47,7 @@ func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []
 		return
 	}
 	defer o.passMu.Unlock()
-	keys, cutoff := resend.UnsentSinceByKey{}, o.resender.DueCutoff()
+	keys, cutoff := outboxresend.UnsentSinceByKey{}, o.resender.DueCutoff()
 	for _, e := range waiting {
 		if !e.listedAt.After(cutoff) && !r.seenFacts.has(lostOutboxMarker(e.record())) {
 			keys[e.key] = e.listedAt
@@ -89,7 +90,7 @@ func (r *operationReconciler) addToUnsentList(ctx context.Context, rec store.Rec
 }
 
 func (r *operationReconciler) tryFirstOutboxSend(ctx context.Context, key dedupe.Key) {
-	r.outbox.sendDue(ctx, resend.UnsentSinceByKey{key: r.engine.Now()})
+	r.outbox.sendDue(ctx, outboxresend.UnsentSinceByKey{key: r.engine.Now()})
 }
 
 // earliestSendAt returns the earliest time at which a reconciler may list an operation's messages.
@@ -99,7 +100,7 @@ func (r *operationReconciler) earliestSendAt(rec store.Record) time.Time {
 }
 
 // handleSendResult reports how the try of a key has ended, and decides about the next.
-func (r *operationReconciler) handleSendResult(ctx context.Context, res resend.KeySendResult) {
+func (r *operationReconciler) handleSendResult(ctx context.Context, res outboxresend.KeySendResult) {
 	rec, err := res.Record, res.Err
 	switch {
 	case err == nil:
@@ -129,7 +130,7 @@ func lostOutboxMarker(rec store.Record) seenRecordMarker {
 }
 
 // sendDue removes the keys that are backing off, and makes a pass over the others.
-func (o *outboxRetrier) sendDue(ctx context.Context, keys resend.UnsentSinceByKey) {
+func (o *outboxRetrier) sendDue(ctx context.Context, keys outboxresend.UnsentSinceByKey) {
 	now := time.Now()
 	o.mu.Lock()
 	maps.DeleteFunc(keys, func(key dedupe.Key, _ time.Time) bool { return now.Before(o.backoffs[key].until) })
@@ -152,7 +153,7 @@ func (o *outboxRetrier) clearBackoff(key dedupe.Key) {
 
 // pruneBackoffs frees the memory of keys that no longer wait. A key that was tried lately stays, because the list may
 // lag, or the store may have failed to list it.
-func (o *outboxRetrier) pruneBackoffs(waiting resend.UnsentSinceByKey) {
+func (o *outboxRetrier) pruneBackoffs(waiting outboxresend.UnsentSinceByKey) {
 	const grace = 10 * time.Minute
 	kept := maps.Clone(waiting)
 	o.mu.Lock()

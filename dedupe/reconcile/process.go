@@ -230,8 +230,8 @@ func skippedRecordMarker(rec store.Record) seenRecordMarker {
 	return newSeenRecordMarker("listed", rec.Key, rec.Attention.At, "")
 }
 
-// loadedUnknownMarker marks an unknown outcome that the reconciler has loaded. Unless it has a skippedRecordMarker too, the
-// reconciler looks it up. The two share a seenMarkerSet, so both are forgotten and learned again together.
+// loadedUnknownMarker marks an unknown outcome that the reconciler has loaded. Unless it has a skippedRecordMarker too,
+// the reconciler looks it up. The two share a seenMarkerSet, so both are forgotten and learned again together.
 func loadedUnknownMarker(rec store.Record) seenRecordMarker {
 	return newSeenRecordMarker("loaded_unknown", rec.Key, rec.Attention.At, "")
 }

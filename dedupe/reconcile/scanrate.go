@@ -105,7 +105,8 @@ func (p *tableScanPass) estimateRecords() int64 {
 	return max(p.size.Records, p.state.LastCount.Scanned, extrapolated)
 }
 
-// dutyCycleRateFactor is 20 for a RunOnce that has 15 s every five minutes. A gap of over an hour is taken for an outage.
+// dutyCycleRateFactor is 20 for a RunOnce that has 15 s every five minutes.
+// A gap of over an hour is taken for an outage.
 func (p *tableScanPass) dutyCycleRateFactor() float64 {
 	window := time.Until(p.deadline)
 	if window <= 0 || p.state.ActiveAt.IsZero() {

@@ -415,7 +415,8 @@ func TestWhatHangsIsBounded(t *testing.T) {
 			MaxResultBytes: 10, Logger: slog.New(slog.DiscardHandler),
 		})
 		omitted := func(id, body string) string {
-			reply, err := dedupetest.EngineOf(client).NewClaimRequest(dedupe.Key{Operation: "refund", ID: id}, []byte("1"))
+			reply, err := dedupetest.EngineOf(client).NewClaimRequest(dedupe.Key{Operation: "refund", ID: id},
+				[]byte("1"))
 			if err != nil {
 				t.Fatal(err)
 			}

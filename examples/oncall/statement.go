@@ -50,7 +50,8 @@ func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io
 	return errors.Join(err, shellErr)
 }
 
-// simulateMistakenRetry plays a colleague who overlooks a payment in the provider's dashboard, and lets the refund run again.
+// simulateMistakenRetry plays a colleague who overlooks a payment in the provider's dashboard,
+// and lets the refund run again.
 func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
 	rec, err := d.operator.Dedupe.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
 	if err != nil {

@@ -81,7 +81,9 @@ func (c *Client) Import(
 	if err := c.auditImportIntent(ctx, keys, by); err != nil {
 		return done, err
 	}
-	event := rules.OperatorOverride{Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason, Terminated: plan.AsFailed}
+	event := rules.OperatorOverride{
+		Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason, Terminated: plan.AsFailed,
+	}
 	found, err := mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
 		_, err := c.writeDecision(ctx, store.Record{Key: key}, event, rules.ActionImport.String(), by.Reason)
 		return c.classifyKeyAfterImport(ctx, key, err)

@@ -12,7 +12,7 @@ import (
 	ddbtypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -57,7 +57,7 @@ func TestQueueIsLookedAtWithoutReceiving(t *testing.T) {
 			SentAt: start, VisibleAt: start.Add(time.Minute),
 			ReceiveCount: 1, InFlight: true, Group: "g",
 		}
-		if diff := difftest.Diff(q[0], want); diff != "" {
+		if diff := testdiff.Diff(q[0], want); diff != "" {
 			h.Errorf("the message differs %s", diff)
 		}
 		m := q[2]
@@ -251,7 +251,7 @@ func TestTableIsLookedAtWithoutACall(t *testing.T) {
 		"ss": []string{"a", "b"}, "ns": []json.Number{"1", "2"},
 		"bs": [][]byte{{3}}, "l": []any{map[string]any{"pk": "in"}},
 	}}
-	if diff := difftest.Diff(got, want); diff != "" {
+	if diff := testdiff.Diff(got, want); diff != "" {
 		t.Errorf("the items differ %s", diff)
 	}
 	got[0]["pk"], got[0]["b"].([]byte)[0] = "changed", 9

@@ -21,7 +21,8 @@ func (r *partialHistoryRecord) hasLines() bool {
 	return slices.ContainsFunc(r.effects, func(e *stepWithStatementLines) bool { return len(e.lines) > 0 })
 }
 
-// A diskSpilledRecord is an partialHistoryRecord without lines. Each failed or imported operation in the table leaves one.
+// A diskSpilledRecord is an partialHistoryRecord without lines.
+// Each failed or imported operation in the table leaves one.
 type diskSpilledRecord struct {
 	Key                  store.Key
 	Generation, KeyEpoch int

@@ -98,7 +98,8 @@ func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]line
 		}
 		lines := directlyMatchedLines(booked[j])
 		mentioned = mentioned || len(lines) == 0 && len(booked[j]) > 0
-		o := idx.summarizePayments(slices.Concat(lines, idx.linesReferencingPayments(lines)), false) // No record can show a retry.
+		// No record can show a retry.
+		o := idx.summarizePayments(slices.Concat(lines, idx.linesReferencingPayments(lines)), false)
 		if len(o.paid) > 1 {
 			p.Discrepancies = append(p.Discrepancies,
 				Discrepancy{Kind: Duplicate, Key: op.Key, Step: step, Lines: o.paid})

@@ -304,7 +304,8 @@ func (s *statementReader) classifyRowStatus(line *StatementLine, cells []string)
 			line.Status = max(line.Status, status)
 			byStatus[status] += strconv.Quote(column+"="+value) + "\n"
 			mayHaveFailed = mayHaveFailed || status == LineDeclined || status == LineReturned ||
-				status == lineUnclassified && cell != "" && (isOutcomeColumn(column) || isFailureStatusText(column, value))
+				status == lineUnclassified && cell != "" &&
+					(isOutcomeColumn(column) || isFailureStatusText(column, value))
 		}
 		if cell == "" || value == wildcardValue || column == s.referenceColumn || column == s.idColumn {
 			continue

@@ -124,7 +124,8 @@ func (b *entryBuffer) markEntriesDone(n int) {
 	b.inFlight -= n
 }
 
-// pendingAndDroppedCounts returns how many entries are buffered or being appended, including a pending marker, and how many were dropped.
+// pendingAndDroppedCounts returns how many entries are buffered or being appended, including a pending marker,
+// and how many were dropped.
 func (b *entryBuffer) pendingAndDroppedCounts() (waiting int, dropped int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -157,7 +157,7 @@ func TestLogHasEachFieldOfTheJSONAsAnAttribute(t *testing.T) {
 		}
 		want := fieldsOf(t, lines.Bytes())
 		want["level"], want["msg"], want["service"] = "INFO", "audit", "payouts"
-		if diff := difftest.Diff(fieldsOf(t, logged.Bytes()), want); diff != "" {
+		if diff := testdiff.Diff(fieldsOf(t, logged.Bytes()), want); diff != "" {
 			t.Errorf("%s: the logged fields differ %s", name, diff)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
@@ -220,7 +220,7 @@ func TestGapOfARejectedEntryKeepsItsIDAndTime(t *testing.T) {
 		gap, want := sink.entries[1], audit.Entry{
 			ID: rejected.ID, Time: rejected.Time, Event: audit.EventDropped, Dropped: 1, DroppedSince: rejected.Time,
 		}
-		if diff := difftest.Diff(gap, want); diff != "" {
+		if diff := testdiff.Diff(gap, want); diff != "" {
 			t.Errorf("the marker differs %s", diff)
 		}
 		if c := trail.Counts(); c.Rejected != 1 || c.Dropped != 0 || c.Appended != 3 {

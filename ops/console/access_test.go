@@ -63,7 +63,8 @@ func TestEveryEndpointNeedsItsPermission(t *testing.T) {
 					w.NewTab("", consoletest.AllPermissions))
 			}
 			for _, tab := range tabs {
-				consoletest.WantEqual(t, pattern, tab.SendRequest(method, target, fullForm(w)).Status, http.StatusForbidden)
+				consoletest.WantEqual(t, pattern, tab.SendRequest(method, target, fullForm(w)).Status,
+					http.StatusForbidden)
 			}
 		}
 		wantUntouched(t, w)

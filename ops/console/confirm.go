@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An actionConfirmationForm is an action on the rows that a form lists. Decisions and redrives both go from a preview, through a
-// reason, to a report. No form can say "all that match".
+// An actionConfirmationForm is an action on the rows that a form lists. Decisions and redrives both go from a preview,
+// through a reason, to a report. No form can say "all that match".
 type actionConfirmationForm struct {
 	Path               string // "decide" or "redrive"
 	Action, Queue      string
@@ -111,7 +111,9 @@ func (f *actionConfirmationForm) toPage(status int) pageResponse {
 }
 
 // runConfirmedActions acts only on the first row, unless the operator asked for all.
-func (c *Console) runConfirmedActions(ctx context.Context, req authorizedRequest, f actionConfirmationForm) pageResponse {
+func (c *Console) runConfirmedActions(
+	ctx context.Context, req authorizedRequest, f actionConfirmationForm,
+) pageResponse {
 	all := req.form.Has("all")
 	switch {
 	case f.Reason == "":

@@ -80,12 +80,16 @@ func (p deadLetterDetailPage) toPage() pageResponse {
 	return pageResponse{template: "deadletter", Title: "Dead letter", Data: p}
 }
 
-func (c *Console) showDeadLetter(_ context.Context, req authorizedRequest, dlq *receivedDLQBatch) (pageResponse, error) {
+func (c *Console) showDeadLetter(
+	_ context.Context, req authorizedRequest, dlq *receivedDLQBatch,
+) (pageResponse, error) {
 	p, err := c.buildDeadLetterPage(req, dlq)
 	return p.toPage(), err
 }
 
-func (c *Console) showMessageBody(ctx context.Context, req authorizedRequest, dlq *receivedDLQBatch) (pageResponse, error) {
+func (c *Console) showMessageBody(
+	ctx context.Context, req authorizedRequest, dlq *receivedDLQBatch,
+) (pageResponse, error) {
 	p, err := c.buildDeadLetterPage(req, dlq)
 	if err != nil {
 		return pageResponse{}, err

@@ -20,7 +20,8 @@ const (
 	maxHoldTime    = 15 * time.Minute
 )
 
-// A receivedDLQBatch holds the dead letters that somebody has received from one queue. All operators see the same batch.
+// A receivedDLQBatch holds the dead letters that somebody has received from one queue.
+// All operators see the same batch.
 //
 // Invariants:
 //   - mu guards all fields below it. It is held during a redrive, so two operators cannot send the same dead letter.

@@ -12,7 +12,9 @@ import (
 
 const redriveTitle = "Send back to the queue"
 
-func (c *Console) previewRedrive(_ context.Context, req authorizedRequest, dlq *receivedDLQBatch) (pageResponse, error) {
+func (c *Console) previewRedrive(
+	_ context.Context, req authorizedRequest, dlq *receivedDLQBatch,
+) (pageResponse, error) {
 	f, err := c.planRedrive(req, dlq)
 	return f.toPage(http.StatusOK), err
 }
@@ -135,7 +137,9 @@ func (c *Console) pendingRedriveProposal(l deadLetter) *approvalProposal {
 	return &p
 }
 
-func (c *Console) redriveOne(ctx context.Context, dlq *receivedDLQBatch, l deadLetter, by triage.Actor) rowActionResult {
+func (c *Console) redriveOne(
+	ctx context.Context, dlq *receivedDLQBatch, l deadLetter, by triage.Actor,
+) rowActionResult {
 	key := l.Record.Key
 	changed := skippedRowResult(key, "Its record has changed since the poll. Poll for messages again.")
 	switch rec, err := c.loadRecord(ctx, key.StoreID()); {

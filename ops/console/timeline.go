@@ -254,8 +254,8 @@ func describeWorkerEntry(e audit.Entry) string {
 	return strings.Join(parts, " · ")
 }
 
-// stepsOnlyInAuditTrail returns the steps that only the audit trail still knows. The trail may lag or lose entries. So it is
-// believed only about a step that has ended permanently, or where the record itself rules out an effect.
+// stepsOnlyInAuditTrail returns the steps that only the audit trail still knows. The trail may lag or lose entries. So
+// it is believed only about a step that has ended permanently, or where the record itself rules out an effect.
 func stepsOnlyInAuditTrail(rec store.Record, events []timelineEvent) []triage.StepView {
 	return slices.DeleteFunc(latestStepStates(events), func(s triage.StepView) bool {
 		switch {

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -207,7 +207,7 @@ func TestDDB13_CancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 		r.wantStored(t, next.Key, claim)
 		r.put(t, expect, next)
 		current, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
-		if diff := difftest.Diff(current, next); !errors.Is(err, store.ErrConflict) || diff != "" {
+		if diff := testdiff.Diff(current, next); !errors.Is(err, store.ErrConflict) || diff != "" {
 			t.Errorf("the record is another: got %v, want a conflict that shows it %s", err, diff)
 		}
 	})
@@ -313,7 +313,7 @@ func TestDDB13_RejectionByItsOwnEffectIsSuccess(t *testing.T) {
 				}
 				s, _ := r.responds(t, "TransactWriteItems", reasons(own, "None", "ConditionalCheckFailed"))
 				current, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
-				diff := difftest.Diff(current, next)
+				diff := testdiff.Diff(current, next)
 				if !errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) || diff != "" {
 					t.Errorf("got %v, want a conflict with its own write %s", err, diff)
 				}

@@ -15,7 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/aws/ddbtable"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -118,7 +118,7 @@ func (e env) load(t *testing.T, key store.Key) store.Record {
 
 func (e env) wantStored(t *testing.T, key store.Key, want store.Record) {
 	t.Helper()
-	if diff := difftest.Diff(e.load(t, key), want); diff != "" {
+	if diff := testdiff.Diff(e.load(t, key), want); diff != "" {
 		t.Errorf("the stored record differs %s", diff)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/aws/ddbtable"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/internal/fieldtest"
@@ -49,7 +49,7 @@ func TestGoldenItemsOfSchema1(t *testing.T) {
 				t.Errorf("an item of schema 1 is now written as\n%s\nwant\n%s", got, want)
 			}
 			read, err := dynamo.Decode(rec.Key, unwire(t, want))
-			if diff := difftest.Diff(read, rec); err != nil || diff != "" {
+			if diff := testdiff.Diff(read, rec); err != nil || diff != "" {
 				t.Errorf("got the error %v, want the record read back %s", err, diff)
 			}
 		})
@@ -226,7 +226,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 			if !ok || bad.Attribute != c.blamed {
 				t.Fatalf("got error %v, want an CorruptItemError about %s", err, c.blamed)
 			}
-			if diff := difftest.Diff(got, store.Record{}); diff != "" {
+			if diff := testdiff.Diff(got, store.Record{}); diff != "" {
 				t.Errorf("got a part of the record, want none %s", diff)
 			}
 			if strings.Contains(err.Error(), rec.Key.ID) || strings.Contains(err.Error(), "sleeping") {
@@ -388,7 +388,7 @@ func FuzzRoundTrip(f *testing.F) {
 		if err != nil {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}
-		if diff := difftest.Diff(got, rec); diff != "" {
+		if diff := testdiff.Diff(got, rec); diff != "" {
 			t.Errorf("the decoded record differs %s", diff)
 		}
 	})
@@ -437,7 +437,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		again, err := dynamo.Decode(key, record)
-		if diff := difftest.Diff(again, rec); err != nil || diff != "" {
+		if diff := testdiff.Diff(again, rec); err != nil || diff != "" {
 			t.Errorf("written and read again: got the error %v, want the same record %s", err, diff)
 		}
 	})
@@ -470,7 +470,7 @@ func TestAttributeOfALaterReleaseIsPassedOver(t *testing.T) {
 	record := mustEncode(t, rec)
 	record["colour"] = &types.AttributeValueMemberS{Value: "blue"}
 	read, err := dynamo.Decode(rec.Key, record)
-	if diff := difftest.Diff(read, rec); err != nil || diff != "" {
+	if diff := testdiff.Diff(read, rec); err != nil || diff != "" {
 		t.Fatalf("got the error %v, want the record %s", err, diff)
 	}
 	if again := mustEncode(t, read); again["colour"] != nil {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -104,7 +104,7 @@ func (a *authors) wantAsked(t *testing.T, stored store.Record) {
 	asked := a.asked[stored.Revision]
 	a.mu.Unlock()
 	got := mustEncode(t, stored)
-	if diff := difftest.Diff(got, mustEncode(t, asked)); diff != "" {
+	if diff := testdiff.Diff(got, mustEncode(t, asked)); diff != "" {
 		t.Errorf("the stored item differs %s", diff)
 	}
 }

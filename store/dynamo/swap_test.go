@@ -25,7 +25,7 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -404,7 +404,7 @@ func TestServersRejectionOfASizeIsTooLarge(t *testing.T) {
 func (h harness) writes(t *testing.T, expect store.Precondition, next store.Record) {
 	t.Helper()
 	h.put(t, expect, next)
-	if diff := difftest.Diff(h.item(t, next.Key.StoreID()), mustEncode(t, next)); diff != "" {
+	if diff := testdiff.Diff(h.item(t, next.Key.StoreID()), mustEncode(t, next)); diff != "" {
 		t.Errorf("the stored item differs %s", diff)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -124,7 +124,7 @@ func checkTransactions(t *testing.T, r till) {
 	rival := next.Clone()
 	rival.Revision = "rev-" + rand.Text()
 	current, err := r.swapWith(t, expect, rival, r.add("s-1"))
-	if diff := difftest.Diff(current, next); !errors.Is(err, store.ErrConflict) || diff != "" {
+	if diff := testdiff.Diff(current, next); !errors.Is(err, store.ErrConflict) || diff != "" {
 		t.Errorf("a rival: got %v, want a conflict that shows the winner %s", err, diff)
 	}
 	_, err = r.swapWith(t, store.AtRevision(next.Revision), rival, r.add("s-1"), r.sold("s-2"))
@@ -154,7 +154,7 @@ func TestTransactionWritesAllOrNothing(t *testing.T) {
 				_, next, expect := r.claimed(t, name)
 				r.requests(t, "the transaction", 1, func() {
 					got, err := r.swapWith(t, expect, next, r.add("s-1"), r.sold("s-2"))
-					if diff := difftest.Diff(got, next); err != nil || diff != "" {
+					if diff := testdiff.Diff(got, next); err != nil || diff != "" {
 						t.Fatalf("got the error %v, want the written record %s", err, diff)
 					}
 				})
@@ -215,7 +215,7 @@ func TestDDB13_ConflictShowsTheWinner(t *testing.T) {
 				winner.Revision = "rev-W"
 				r.put(t, expect, winner)
 				current, err := r.swapWith(t, expect, next, with(r))
-				diff := difftest.Diff(current, winner)
+				diff := testdiff.Diff(current, winner)
 				if !errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) || diff != "" {
 					t.Errorf("got %v, want a conflict that shows the winner with its result %s", err, diff)
 				}

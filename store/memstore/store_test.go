@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -47,7 +47,7 @@ func TestAllGivesEveryRecordInOrder(t *testing.T) {
 	all := s.All()
 	s.Delete(record("k-3").Key) // All is of the moment of its call
 	want := []store.Record{record("k-1"), record("k-2"), record("k-3")}
-	if diff := difftest.Diff(slices.Collect(all), want); diff != "" {
+	if diff := testdiff.Diff(slices.Collect(all), want); diff != "" {
 		t.Errorf("the records differ %s", diff)
 	}
 }
@@ -60,7 +60,7 @@ func TestAllGivesCopies(t *testing.T) {
 		rec.Result.Body[0] = 'X'
 		rec.Result.Headers["ETag"] = "2"
 	}
-	if diff := difftest.Diff(slices.Collect(s.All()), []store.Record{record("k-1")}); diff != "" {
+	if diff := testdiff.Diff(slices.Collect(s.All()), []store.Record{record("k-1")}); diff != "" {
 		t.Errorf("the stored record differs from the written one %s", diff)
 	}
 }
@@ -73,7 +73,7 @@ func TestDeleteForgetsOneRecord(t *testing.T) {
 	if got, err := s.Load(t.Context(), record("k-1").Key); err != nil || got.State != store.StateAbsent {
 		t.Errorf("got %+v, %v, want nothing", got, err)
 	}
-	if diff := difftest.Diff(slices.Collect(s.All()), []store.Record{record("k-2")}); diff != "" {
+	if diff := testdiff.Diff(slices.Collect(s.All()), []store.Record{record("k-2")}); diff != "" {
 		t.Errorf("want only the other record left %s", diff)
 	}
 }

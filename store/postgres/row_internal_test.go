@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/fieldtest"
 )
@@ -42,7 +42,7 @@ func TestRowsOfVersion01(t *testing.T) {
 		got[0] = fmt.Sprintf(`\x%x`, got[0])
 		got[1] = json.RawMessage(fmt.Sprint(got[1]))
 		want := []any{row.ID, row.Record, row.NeedsAttention, row.AwaitsRelay, row.ClaimedAt, row.ExpiresAt}
-		if diff := difftest.Diff(plain(got), plain(want)); diff != "" {
+		if diff := testdiff.Diff(plain(got), plain(want)); diff != "" {
 			t.Errorf("%s: the columns differ %s", row.Key, diff)
 		}
 	}

@@ -154,7 +154,8 @@ func (o options) writeResultsPage(all []runResult) error {
 		return err
 	}
 	//nolint:gosec // for everybody to read
-	return errors.Join(os.WriteFile(list, []byte(formatUnknownHistories(all)), 0o644), os.WriteFile(o.page, b.Bytes(), 0o644))
+	return errors.Join(os.WriteFile(list, []byte(formatUnknownHistories(all)), 0o644),
+		os.WriteFile(o.page, b.Bytes(), 0o644))
 }
 
 // Repeat returns the arguments that repeat a run, including its seed.

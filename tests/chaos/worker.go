@@ -146,7 +146,8 @@ func workerConfig(log *slog.Logger) consumer.Config {
 		DrainTimeout: 3 * time.Second, Workers: 16, Logger: log, Observe: printDeliveryEvent,
 		Dedupe: dedupetest.WithEngineTimeouts(dedupe.Config{
 			Lease: lease, MaxClockSkew: maxClockSkew,
-			MaxAttempts: 50, Observe: printTransitionEvent, // more attempts than kills that one operation is likely to meet
+			// more attempts than kills that one operation is likely to meet
+			MaxAttempts: 50, Observe: printTransitionEvent,
 		}, engine.Timeouts{
 			RenewInterval: 1500 * time.Millisecond, LeaseSafetyMargin: time.Second,
 			PendingBackoff: time.Second, MaxPendingBackoff: 5 * time.Second,

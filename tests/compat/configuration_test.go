@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 )
 
 const configurationPage = "../../docs/configuration.md"
@@ -63,7 +63,7 @@ func TestConfigurationPageListsEverySetting(t *testing.T) {
 		if err := os.WriteFile(configurationPage, []byte(want), 0o600); err != nil {
 			t.Fatal(err)
 		}
-	} else if diff := difftest.Diff(page, want); diff != "" {
+	} else if diff := testdiff.Diff(page, want); diff != "" {
 		t.Errorf("docs/configuration.md differs from the doc comments; run make golden:\n%s", diff)
 	}
 }

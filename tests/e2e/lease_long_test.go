@@ -130,7 +130,8 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				s := &stalled{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
 				h.Config.Recovery = s.recovery()
-				h.Config.Reconciler.ScanInterval, dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = time.Minute, 1
+				h.Config.Reconciler.ScanInterval,
+					dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = time.Minute, 1
 				h.Handle = s.handle(h)
 				id := h.cloud.keyed("k", `{"amount":1}`)
 				first, plug := h.startPlugged()

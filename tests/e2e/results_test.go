@@ -195,7 +195,9 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		elapse(2 * time.Minute) // the copy that met it in progress comes back
 		wantDrained()
 
-		allow := rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ops", Reason: "a test", Resend: "ops"}
+		allow := rules.OperatorOverride{
+			Action: rules.ActionAllowRetry, Operator: "ops", Reason: "a test", Resend: "ops",
+		}
 		if _, err := triage.ApplyOverride(t.Context(), w.Dedupe(), workertest.LoadRecord(t, w.Dedupe(), key),
 			allow); err != nil {
 			t.Fatal(err)

@@ -284,8 +284,10 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 		resolveHappened:  happened(resolve(store.StateRetryable, false)),
 		operatorHappened: happened(operator(store.StateRetryable)),
 		plainError:       release(rules.CausePlainError),
-		drained:          rules.ReleaseClaim{Owner: mine, Cause: rules.CausePlainError, Draining: true, StepOutcomes: ends},
-		notCommitted:     release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
+		drained: rules.ReleaseClaim{
+			Owner: mine, Cause: rules.CausePlainError, Draining: true, StepOutcomes: ends,
+		},
+		notCommitted: release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
 		lastPlainError: final(rules.CausePlainError), lastNotCommitted: final(rules.CauseNotCommitted),
 		lastDecline: rules.FailPermanently{Owner: mine, StepOutcomes: ends, GivesUp: true},
 		markUnknown: rules.MarkUnknown{Owner: mine, StepOutcomes: ends},

@@ -151,8 +151,8 @@ func isUnresolvedOrRetryable(s store.State) bool {
 	return s == store.StateInProgress || s == store.StateUnknown || s == store.StateRetryable
 }
 
-// fencingTokenIncreases tries the fences that the record can have. Shapes omit the fence, so it also checks that nothing else
-// depends on it.
+// fencingTokenIncreases tries the fences that the record can have. Shapes omit the fence, so it also checks that
+// nothing else depends on it.
 func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCaller, counts bool) bool {
 	v, s := o.verb, o.clock
 	latest := fixedNow()
@@ -241,8 +241,8 @@ const (
 	unseen
 )
 
-// isStuckUnnoticedCached reports whether a record without a message stays unseen. After two days the scan must list it, and a
-// operator must be able to resolve it.
+// isStuckUnnoticedCached reports whether a record without a message stays unseen. After two days the scan must list it,
+// and a operator must be able to resolve it.
 func (dc *decisionCache) isStuckUnnoticedCached(id uint16) bool {
 	if dc.strandings[id] == unexamined {
 		found := visible

@@ -73,7 +73,8 @@ func TestMutantsAreCaught(t *testing.T) {
 			}
 			t.Logf("%s\n%s", m.name, story)
 			w.Steps = steps + 2
-			if both := modelcheck.Search(w, modelcheck.ApplyProductionRules, m.breaks).AllViolations() & m.breaks; both != 0 {
+			if both := modelcheck.Search(w, modelcheck.ApplyProductionRules,
+				m.breaks).AllViolations() & m.breaks; both != 0 {
 				t.Errorf("the real Apply breaks it too: %v", both)
 			}
 		})

@@ -105,8 +105,10 @@ func (m *model) operatorMoves(s *worldState) {
 		m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed, overrideAllowRetry)
 		return
 	}
-	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.DoubtNone && !x.isPartlyCompleted() {
-		m.exploreOperatorActions(s, operatorTerminated) // The operator relies on the record, and does not ask the provider.
+	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.DoubtNone &&
+		!x.isPartlyCompleted() {
+		// The operator relies on the record, and does not ask the provider.
+		m.exploreOperatorActions(s, operatorTerminated)
 	}
 	unrecorded := m.hasUnrecordedEffect(s, reserve) || m.hasUnrecordedEffect(s, transfer) ||
 		m.hasUnrecordedEffect(s, releaseHold)

@@ -260,7 +260,8 @@ func config(endpoint string) aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &endpoint,
-		HTTPClient:   awsclient.NewBufferingHTTPClient(nil), // The SDK's own client may lose a response, and send a message twice.
+		// The SDK's own client may lose a response, and send a message twice.
+		HTTPClient: awsclient.NewBufferingHTTPClient(nil),
 	}
 }
 

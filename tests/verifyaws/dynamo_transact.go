@@ -53,7 +53,8 @@ func checkTxReasonOrder(ctx context.Context, w *awsEnv) error {
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(taken), "revision": stringAttr("old")}); err != nil {
 		return err
 	}
-	reasons, err := cancellationReasons(w.transactWrite(ctx, "", conditionalPutForClaim(w.uniqueName()), conditionalPutForClaim(taken)))
+	reasons, err := cancellationReasons(w.transactWrite(ctx, "", conditionalPutForClaim(w.uniqueName()),
+		conditionalPutForClaim(taken)))
 	if err != nil {
 		return err
 	}
@@ -76,7 +77,8 @@ func checkTxAtomic(ctx context.Context, w *awsEnv) error {
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(taken)}); err != nil {
 		return err
 	}
-	if _, err := cancellationReasons(w.transactWrite(ctx, "", conditionalPutForClaim(free), conditionalPutForClaim(taken))); err != nil {
+	if _, err := cancellationReasons(w.transactWrite(ctx, "", conditionalPutForClaim(free),
+		conditionalPutForClaim(taken))); err != nil {
 		return err
 	}
 	it, err := w.getItem(ctx, free)

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/httpstatus"
+	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
 )
 
 // maxBufferedBody is how much of a response an attempt reads. If the body breaks off within it, the request is retried.
@@ -107,15 +107,15 @@ func (a attemptResult) decideRetry(doubt bool) retryDecision {
 		return retryDecision{retry: !untrusted, outcomeUnknown: true}
 	}
 	status := a.resp.StatusCode
-	switch m := httpstatus.Classify(status, a.resp.Header, a.bodyPrefix); {
-	case m.Outcome == httpstatus.Unknown:
+	switch m := httpoutcome.Classify(status, a.resp.Header, a.bodyPrefix); {
+	case m.Outcome == httpoutcome.Unknown:
 		return retryDecision{retry: m.Retryable, outcomeUnknown: true}
 	case !doubt && !a.resent, m.Replayed, status < http.StatusMultipleChoices:
 		return retryDecision{retry: m.Retryable}
 	default:
 		// A gateway may have sent this response, or the earlier attempt may have caused it ("locked", "exists").
 		// If the server has recorded it as the outcome, the next attempt gets a replay.
-		return retryDecision{retry: m.Retryable || m.Outcome == httpstatus.Declined, outcomeUnknown: true}
+		return retryDecision{retry: m.Retryable || m.Outcome == httpoutcome.Declined, outcomeUnknown: true}
 	}
 }
 
@@ -123,5 +123,5 @@ func (a attemptResult) retryAfter() time.Duration {
 	if a.resp == nil {
 		return 0
 	}
-	return httpstatus.ParseRetryAfter(a.resp.Header)
+	return httpoutcome.ParseRetryAfter(a.resp.Header)
 }

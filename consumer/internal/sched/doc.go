@@ -98,8 +98,8 @@
 //  4. No more entries are Running than there are slots, and no operation has more jobs than its limit.
 //  5. A ready queue's credit is between zero and full, and its probe interval is between the minimum and the maximum.
 //  6. The parked pool holds at most [Config].MaxParked messages.
-//  7. Nothing is forgotten. A ready queue that may start is in its heap, or else [Scheduler.NextWakeTime] is no later than
-//     its time. NextWakeTime is also no later than the end of any delay.
+//  7. Nothing is forgotten. A ready queue that may start is in its heap, or else [Scheduler.NextWakeTime] is no later
+//     than its time. NextWakeTime is also no later than the end of any delay.
 //  8. Evictions make no dead letters, although each costs one of the receives that the queue's maxReceiveCount allows.
 //     A message never overflows during its last four receives, and is offloaded only during the first quarter.
 //     The end of a hold time evicts it only if its next receive is not among the last four.

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// A harness plays the worker and the clock. It calls Advance only when NextWakeTime asks for it, so a missing wake-up shows.
+// A harness plays the worker and the clock.
+// It calls Advance only when NextWakeTime asks for it, so a missing wake-up shows.
 type harness struct {
 	t          *testing.T
 	s          *Scheduler

@@ -10,7 +10,8 @@ import (
 // firstTriesPerRetry is the share of first tries within a scope, while both of its ready queues wait.
 const firstTriesPerRetry = 3
 
-// CanStart reports whether StartNext would return an entry. Like StartNext, it may make [Scheduler.NextWakeTime] earlier.
+// CanStart reports whether StartNext would return an entry.
+// Like StartNext, it may make [Scheduler.NextWakeTime] earlier.
 func (s *Scheduler) CanStart(now time.Time) bool { return s.nextQueue(now) != nil }
 
 // StartNext gives a free slot to the entry that has the next turn. It returns nil if there is no such slot or entry.
@@ -37,7 +38,8 @@ func (s *Scheduler) StartNext(now time.Time) *Entry {
 // nextEntry returns the entry that a ready queue starts in its turn.
 func (s *Scheduler) nextEntry(queue *readyQueue) *Entry {
 	switch o := queue.scope.operation; {
-	case o.atPartiallyCompletedLimit(): // earliestStart has made sure that the ready queue has a partially completed entry.
+	// earliestStart has made sure that the ready queue has a partially completed entry.
+	case o.atPartiallyCompletedLimit():
 		return queue.ready[slices.IndexFunc(queue.ready, func(e *Entry) bool { return e.partial })]
 	case o.slowdown.active(): // Bad messages come in runs, and each would cost a pause.
 		return queue.ready[s.rng.IntN(len(queue.ready))]

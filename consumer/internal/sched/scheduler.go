@@ -40,7 +40,8 @@ type Config struct {
 //     Otherwise it would wait forever.
 //   - Whatever waits for a time asks for it with checkDueOrScheduleWake or scheduleWake.
 //     Advance forgets wakeAt, and asks for each time again.
-//   - After any event, the caller acts on [Scheduler.TakeEvictions], [Scheduler.NextWakeTime] and [Scheduler.StartNext].
+//   - After any event, the caller acts on [Scheduler.TakeEvictions],
+//     [Scheduler.NextWakeTime] and [Scheduler.StartNext].
 type Scheduler struct {
 	cfg Config
 	rng *rand.Rand

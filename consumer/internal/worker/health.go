@@ -21,7 +21,8 @@ type Health struct {
 	Stalled     error
 
 	Stats // of all operations together
-	// Operations has the stats of each [sched.FailureScope].Operation. One without messages and failures may be missing.
+	// Operations has the stats of each [sched.FailureScope].Operation.
+	// One without messages and failures may be missing.
 	Operations map[string]Stats
 }
 

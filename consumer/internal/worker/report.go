@@ -46,7 +46,8 @@ const maxFreeErrors = 30
 // Any error is then probably part of the same outage.
 func (d *Delivery) IsOutageProbe() bool { return d.freeErrors > 0 && !d.FailsWhileOthersSucceed() }
 
-// FailsWhileOthersSucceed reports whether the message met an outage before, and another of its scope has succeeded since.
+// FailsWhileOthersSucceed reports whether the message met an outage before,
+// and another of its scope has succeeded since.
 func (d *Delivery) FailsWhileOthersSucceed() bool { return d.entry.FailsWhileOthersSucceed() }
 
 // ReportSuccess reports a success, which lets the message's scope speed up.

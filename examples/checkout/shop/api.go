@@ -61,7 +61,8 @@ func (s Shop) routes(records store.Store, cfg dedupe.Config) (http.Handler, *ded
 	}
 	a := api{s, e.Dedupe()}
 	mux := http.NewServeMux()
-	mux.Handle("POST /payments", idemhttp.JSON(e, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted, a.handleCreatePayment))
+	mux.Handle("POST /payments", idemhttp.JSON(e, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted,
+		a.handleCreatePayment))
 	mux.HandleFunc("GET /payments/{key}", a.handlePaymentStatus)
 	return mux, e.Dedupe(), nil
 }

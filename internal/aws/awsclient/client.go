@@ -11,8 +11,8 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 )
 
-// NewBufferingHTTPClient returns a [BufferingHTTPClient] around the user's. If base is nil or the SDK's default, the result also
-// keeps enough idle connections for concurrent calls.
+// NewBufferingHTTPClient returns a [BufferingHTTPClient] around the user's. If base is nil or the SDK's default, the
+// result also keeps enough idle connections for concurrent calls.
 func NewBufferingHTTPClient(base aws.HTTPClient) aws.HTTPClient {
 	switch c := base.(type) {
 	case nil:

@@ -29,14 +29,18 @@ func (r doneRange) merge(other doneRange) doneRange {
 	if !isForwarded(r) {
 		r.forwarded = other.forwarded
 	} else if isForwarded(other) {
-		r.forwarded = forwardedSubrange{min(r.forwarded.from, other.forwarded.from), max(r.forwarded.to, other.forwarded.to)}
+		r.forwarded = forwardedSubrange{
+			min(r.forwarded.from, other.forwarded.from), max(r.forwarded.to, other.forwarded.to),
+		}
 	}
 	return doneRange{min(r.from, other.from), max(r.to, other.to), r.forwarded}
 }
 
 // slice returns the part [from, to) of the range.
 func (r doneRange) slice(from, to int64) doneRange {
-	if forwarded := (forwardedSubrange{max(r.forwarded.from, from), min(r.forwarded.to, to)}); forwarded.from < forwarded.to {
+	if forwarded := (forwardedSubrange{
+		max(r.forwarded.from, from), min(r.forwarded.to, to),
+	}); forwarded.from < forwarded.to {
 		return doneRange{from, to, forwarded}
 	}
 	return doneRange{from: from, to: to}

@@ -81,10 +81,12 @@ func DecodeMetadata(metadata string, topic [16]byte, base int64) (*DoneOffsets, 
 	return finished, parseDelays(due, topic, base)
 }
 
-// encodeDoneOffsets returns the version and the map in at most limit characters, or "" if nothing is done above the base.
+// encodeDoneOffsets returns the version and the map in at most limit characters,
+// or "" if nothing is done above the base.
 // The forwarded ranges come first. The acked ones get the rest, but leave spare characters free.
 func (t *Tracker) encodeDoneOffsets(topic [16]byte, limit, spare int) string {
-	forwarded := t.done.forwardedParts(nil).trimToFit(t.base, metadataCapacityBits(limit)-rangeSet{}.encodedSizeBits(t.base))
+	forwarded := t.done.forwardedParts(nil).trimToFit(t.base,
+		metadataCapacityBits(limit)-rangeSet{}.encodedSizeBits(t.base))
 	acked := t.done.ackedParts().trimToFit(t.base, metadataCapacityBits(limit-spare)-forwarded.encodedSizeBits(t.base))
 	if len(forwarded)+len(acked) == 0 {
 		return ""

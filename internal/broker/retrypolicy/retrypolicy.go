@@ -134,8 +134,8 @@ const minBackoff = 500 * time.Millisecond
 // A Backoff is the user's setting for failed attempts.
 type Backoff struct{ Initial, Max time.Duration }
 
-// DelayAfterFailure doubles with each attempt, counted from 1. Jitter takes off at most half, so the attempts always outlast
-// an outage of a known length.
+// DelayAfterFailure doubles with each attempt, counted from 1. Jitter takes off at most half, so the attempts always
+// outlast an outage of a known length.
 func (b Backoff) DelayAfterFailure(attempt int) time.Duration {
 	d := retry.ExponentialDelay(b.Initial, b.Max, attempt-1)
 	return min(max(retry.EqualJitter(d), minBackoff), d)

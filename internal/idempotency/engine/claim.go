@@ -157,7 +157,9 @@ const withdrawTimeout = 3 * time.Second
 // releaseUnstarted releases an unknown record whose handler never started. If that fails, a reconciler resolves the
 // record. The caller gets outcome.Pending either way.
 func (eng *Engine) releaseUnstarted(ctx context.Context, c rules.Claim, rec *store.Record) *store.Record {
-	ev := rules.ReleaseClaim{Owner: c.Owner, Cause: rules.CauseNeverStarted, Reason: "the claim's response came too late"}
+	ev := rules.ReleaseClaim{
+		Owner: c.Owner, Cause: rules.CauseNeverStarted, Reason: "the claim's response came too late",
+	}
 	w, err := eng.casLoop(ctx, rec, constantEvent(ev), retryUpTo(ctx, maxClaimTries), &casLoopState{})
 	eng.reportTransition(ctx, ev, w, err, nil)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/digester"
+	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/store"
@@ -28,7 +28,7 @@ type Engine struct {
 	store     store.Store
 	clockSkew func() (time.Duration, bool) // the store's ClockSkew, or nil
 	cfg       Config
-	digester  *digester.Digester
+	digester  *payloadhash.Digester
 
 	relays              *sync.Map     // the operations of each working relay
 	window              *atomic.Int64 // replaces cfg.Window
@@ -59,7 +59,7 @@ type Config struct {
 
 // New builds an engine.
 func New(records store.Store, cfg Config) (*Engine, error) {
-	digest, err := digester.New(cfg.Fingerprint)
+	digest, err := payloadhash.New(cfg.Fingerprint)
 	if err != nil {
 		return nil, err
 	}
@@ -88,8 +88,8 @@ func (eng *Engine) Rules() rules.Rules {
 	return r
 }
 
-// SetDedupeWindow is for a consumer whose source learns its window from the broker. It ignores a window that a lease could
-// outlast. A record keeps the longest window that it has had.
+// SetDedupeWindow is for a consumer whose source learns its window from the broker. It ignores a window that a lease
+// could outlast. A record keeps the longest window that it has had.
 func (eng *Engine) SetDedupeWindow(window time.Duration) {
 	if window > eng.cfg.Lease+2*eng.cfg.MaxClockSkew {
 		eng.window.Store(int64(window))
@@ -203,8 +203,8 @@ const DefaultMaxAttempts = 25
 // DefaultMaxLookups is the default of reconcile.Config.MaxLookups.
 const DefaultMaxLookups = 30
 
-// Timeouts holds the waits and timeouts of an engine, and of the parts that are built on it. They derive from the lease,
-// so that users have one setting for all.
+// Timeouts holds the waits and timeouts of an engine, and of the parts that are built on it. They derive from the
+// lease, so that users have one setting for all.
 type Timeouts struct {
 	RenewInterval     time.Duration // between two renewals of a lease; two of them may fail
 	LeaseSafetyMargin time.Duration // how long before its lease ends an owner stops trusting it

@@ -14,8 +14,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/digester"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
@@ -205,8 +205,8 @@ func TestErrorCodes(t *testing.T) {
 			t.Errorf("got %q, want %q", err, want)
 		}
 	}
-	_, ok := errors.AsType[*digester.MalformedBodyError](&engine.Error{
-		Op: "claim", Key: key, Err: &digester.MalformedBodyError{},
+	_, ok := errors.AsType[*payloadhash.MalformedBodyError](&engine.Error{
+		Op: "claim", Key: key, Err: &payloadhash.MalformedBodyError{},
 	})
 	if !ok {
 		t.Error("an *Error hides its cause")

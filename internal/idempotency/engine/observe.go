@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/digester"
 	"github.com/claimonce/claimonce/internal/idempotency/logkey"
+	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
@@ -71,7 +71,7 @@ func (eng *Engine) reportTransition(ctx context.Context, ev rules.Event, w *writ
 	if owner != nil {
 		transition.Duration = time.Since(owner.claimedAt)
 	}
-	if digester.IsHMAC(w.Next.Fingerprint) {
+	if payloadhash.IsHMAC(w.Next.Fingerprint) {
 		transition.Fingerprint = w.Next.Fingerprint
 	}
 	if e, ok := ev.(rules.Resolve); ok {

@@ -133,7 +133,8 @@ func withStepOutcomes(ev rules.Event, steps []store.Step) rules.Event {
 	case rules.Complete:
 		e.StepOutcomes = steps
 		return e
-	case rules.StartStep, rules.Claim, rules.MarkOutboxSent, rules.OperatorOverride, rules.RenewLease, rules.Resolve, rules.BeginReconcile:
+	case rules.StartStep, rules.Claim, rules.MarkOutboxSent, rules.OperatorOverride, rules.RenewLease, rules.Resolve,
+		rules.BeginReconcile:
 		// These are no outcomes.
 	}
 	return ev

@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/idempotency/digester"
+	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -40,7 +40,7 @@ type ClaimRequest struct {
 	labels map[string]string
 	role   store.Role
 	// These recompute the digest if the stored record uses another scheme.
-	digester       *digester.Digester
+	digester       *payloadhash.Digester
 	method, target string
 	body           []byte
 }
@@ -50,9 +50,9 @@ func (r ClaimRequest) Format(f fmt.State, _ rune) { fmt.Fprint(f, "request ", r.
 
 func (r ClaimRequest) digestWithScheme(scheme string) (string, error) {
 	if r.digester == nil {
-		return "", digester.ErrUnknownScheme
+		return "", payloadhash.ErrUnknownScheme
 	}
-	return r.digester.DigestWithScheme(scheme, digester.Request{
+	return r.digester.DigestWithScheme(scheme, payloadhash.Request{
 		Tenant: r.Key.Tenant, Operation: r.Key.Operation, Method: r.method, Path: r.target, Body: r.body,
 	})
 }
@@ -61,7 +61,7 @@ func (r ClaimRequest) digestWithScheme(scheme string) (string, error) {
 // or "" if that scheme rejects the body.
 func (r ClaimRequest) digestWithoutURL(rec *store.Record) string {
 	r.target = "any target" // No URI holds a space.
-	digest, _ := r.digestWithScheme(digester.SchemeOf(rec.Fingerprint))
+	digest, _ := r.digestWithScheme(payloadhash.SchemeOf(rec.Fingerprint))
 	return digest
 }
 
@@ -71,7 +71,8 @@ func (eng *Engine) NewClaimRequest(key store.Key, body []byte) (ClaimRequest, er
 	return eng.fingerprintRequest(ClaimRequest{Key: key, body: body})
 }
 
-// NewTypedClaimRequest is [Engine.NewClaimRequest] for a body whose envelope names its type. The fingerprint covers both.
+// NewTypedClaimRequest is [Engine.NewClaimRequest] for a body whose envelope names its type.
+// The fingerprint covers both.
 func (eng *Engine) NewTypedClaimRequest(key store.Key, kind string, body []byte) (ClaimRequest, error) {
 	return eng.fingerprintRequest(ClaimRequest{Key: key, target: kind, body: body})
 }
@@ -90,8 +91,8 @@ func MarshalFingerprintInput(data any) ([]byte, error) {
 	return body, nil
 }
 
-// NewHTTPClaimRequest is [Engine.NewClaimRequest] for [store.RoleAccept]. The fingerprint also covers method and target (path and
-// query).
+// NewHTTPClaimRequest is [Engine.NewClaimRequest] for [store.RoleAccept]. The fingerprint also covers method and target
+// (path and query).
 func (eng *Engine) NewHTTPClaimRequest(key store.Key, method, target string, body []byte) (ClaimRequest, error) {
 	return eng.fingerprintRequest(ClaimRequest{
 		Key: key, role: store.RoleAccept, method: method, target: target, body: body,
@@ -132,14 +133,14 @@ func (r ClaimRequest) claimEventFunc(claim rules.Event, policy *RecoveryPolicy) 
 		if rec.RedirectedTo != "" {
 			with.DigestWithoutURL = r.digestWithoutURL(rec)
 		}
-		scheme := digester.SchemeOf(rec.Fingerprint)
-		if rec.Fingerprint == "" || scheme == digester.SchemeOf(r.Digest) {
+		scheme := payloadhash.SchemeOf(rec.Fingerprint)
+		if rec.Fingerprint == "" || scheme == payloadhash.SchemeOf(r.Digest) {
 			return with, nil
 		}
 		digest, err := r.digestWithScheme(scheme)
-		if errors.Is(err, digester.ErrUnknownScheme) {
+		if errors.Is(err, payloadhash.ErrUnknownScheme) {
 			return claim, fmt.Errorf("%w, or with other settings: %w %.64q; list them in Fingerprint.Previous",
-				store.ErrNewerSchema, digester.ErrUnknownScheme, scheme)
+				store.ErrNewerSchema, payloadhash.ErrUnknownScheme, scheme)
 		}
 		if err == nil { // If the older scheme rejects the body, it cannot be the same request.
 			with.EquivalentFingerprints = []string{digest}
@@ -268,7 +269,7 @@ func (c *ClaimResult) DiffersOnlyByNulls(r ClaimRequest) bool {
 			return false
 		}
 		r.body = body
-		digest, err := r.digestWithScheme(digester.SchemeOf(c.storedFingerprint))
+		digest, err := r.digestWithScheme(payloadhash.SchemeOf(c.storedFingerprint))
 		return err == nil && digest == c.storedFingerprint
 	}
 	seen := map[string]bool{}

@@ -123,7 +123,7 @@ func (op *Operation) ensureStepRecorded(ctx context.Context, step string, seen [
 	return op.writeStepStart(ctx, ev)
 }
 
-// wasStepStartedByClaim reports whether the claim has started the step: see startCallStep in package rules.
+// wasStepStartedByClaim reports whether the claim has started the step: see startOnlyStepOnClaim in rules.
 // No other started step survives a claim.
 func (op *Operation) wasStepStartedByClaim(step string) bool {
 	return findStep(op.claimedRecord, step).State == store.StepStarted

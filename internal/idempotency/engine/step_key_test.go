@@ -54,7 +54,9 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 			dedupetest.TerminateAsOperator(t, client, key)
 			s.Record = loadRecord(t.Context(), client, key)
 		}
-		override := rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "fixed", Resend: "ann"}
+		override := rules.OperatorOverride{
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "fixed", Resend: "ann",
+		}
 		if _, err := triage.ApplyOverride(t.Context(), client, s.Record, override); err != nil {
 			t.Fatal(err)
 		}
@@ -128,7 +130,9 @@ func TestAllowRetryAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 		if redriven != first {
 			t.Errorf("%v: a redrive got a new key, want the old one", mode)
 		}
-		override := rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "funded", Resend: "ann"}
+		override := rules.OperatorOverride{
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "funded", Resend: "ann",
+		}
 		rec, err := triage.ApplyOverride(t.Context(), client, s.Record, override)
 		if err != nil || rec.MayHaveEffect() {
 			t.Errorf("%v: got %v and MayHaveEffect %t, want retryable and false", mode, err, rec.MayHaveEffect())

@@ -169,8 +169,8 @@ func (t *randomTokenPool) next() string {
 // ApplyEvent applies one event to a record that the caller has read, and returns the record as it is afterwards. It
 // costs one write. Packages reconcile and admin are built on it; applications use those.
 //
-//   - A [rules.Resolve] or a [rules.OperatorOverride] holds only for the record that was seen. If the record has changed,
-//     the error wraps [store.ErrConflict]. The event's Result is stored as it is given.
+//   - A [rules.Resolve] or a [rules.OperatorOverride] holds only for the record that was seen. If the record has
+//     changed, the error wraps [store.ErrConflict]. The event's Result is stored as it is given.
 //   - A [rules.BeginReconcile] or a [rules.MarkOutboxSent] is decided again if the record has changed.
 //   - All other events belong to an owner: see [Engine.Claim].
 //

@@ -89,8 +89,9 @@ func CanReconcile(rec *store.Record, group string, reliesOnKey bool) bool {
 	return rec.Recovery.ReconcileGroup == group && recordReliesOnKey == reliesOnKey
 }
 
-// IsSingleStepOperation reports whether the interrupted step is all that the operation consists of. Only then may a reconciler
-// complete it: any other handler has code after its step. After a rollback, a Call can meet a longer handler's steps.
+// IsSingleStepOperation reports whether the interrupted step is all that the operation consists of. Only then may a
+// reconciler complete it: any other handler has code after its step.
+// After a rollback, a Call can meet a longer handler's steps.
 func IsSingleStepOperation(rec *store.Record) bool {
 	return rec.Recovery.HandlerKind == store.HandlerCall &&
 		len(rec.Steps) == 1 && rec.Steps[0].Name == rec.Key.Operation

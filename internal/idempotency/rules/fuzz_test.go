@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -68,7 +68,7 @@ func play(t *testing.T, script []byte) {
 		ev := anyEvent(&r, rec)
 		before := rec.Clone()
 		d := rules.Apply(&rec, ev, now)
-		if diff := difftest.Diff(rec, before); diff != "" {
+		if diff := testdiff.Diff(rec, before); diff != "" {
 			t.Fatalf("step %d, %s: Step changed its input %s", step, ev.Name(), diff)
 		}
 		for _, wrong := range violations(rules, before, ev, d, now) {
@@ -223,7 +223,7 @@ func TestStepSharesNothingWithItsInput(t *testing.T) {
 			if c, ok := ev.(rules.Complete); ok {
 				spoil(store.Record{Result: c.Result})
 			}
-			if diff := difftest.Diff(*d.Next, kept); diff != "" {
+			if diff := testdiff.Diff(*d.Next, kept); diff != "" {
 				t.Errorf("%s, %s: what is written shares memory with what was given %s", s.name, e.name, diff)
 			}
 		}

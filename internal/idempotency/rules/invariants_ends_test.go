@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -151,7 +151,7 @@ func TestErrorTextCannotForgeAReasonCode(t *testing.T) {
 					t.Errorf("%s: the text %q counts as a code", report.Name(), forged.Reason)
 				}
 				got, want := limits.Apply(forged, retry, noon).Next, limits.Apply(plain, retry, noon).Next
-				if diff := difftest.Diff(*got, *want); diff != "" {
+				if diff := testdiff.Diff(*got, *want); diff != "" {
 					t.Errorf("%s: the text %q changes a retry %s", report.Name(), forged.Reason, diff)
 				}
 			}

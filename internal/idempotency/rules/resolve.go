@@ -159,8 +159,8 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// mayHaveRepeatableEffect reports whether a waiting job may have had an effect whose repeat does no harm. An operator may
-// terminate it without asking the provider.
+// mayHaveRepeatableEffect reports whether a waiting job may have had an effect whose repeat does no harm. An operator
+// may terminate it without asking the provider.
 // The record must remember the possible effect, or a retry could end as failed.
 func mayHaveRepeatableEffect(rec *store.Record) bool {
 	return rec.State == store.StateRetryable && rec.MayHaveEffect() && !rec.InDoubt()

@@ -68,12 +68,14 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 			loadRecord(ctx, deduper, key), "", "looked", store.StateRetryable, nil)),
 		"resolve without why": second(triage.ResolveOutcome(ctx, deduper,
 			loadRecord(ctx, deduper, key), "ann", "", store.StateRetryable, nil)),
-		"override without who": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key), rules.OperatorOverride{
-			Action: rules.ActionAllowRetry, Reason: "looked", Resend: "ann",
-		})),
-		"override without why": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key), rules.OperatorOverride{
-			Action: rules.ActionAllowRetry, Operator: "ann", Resend: "ann",
-		})),
+		"override without who": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+			rules.OperatorOverride{
+				Action: rules.ActionAllowRetry, Reason: "looked", Resend: "ann",
+			})),
+		"override without why": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+			rules.OperatorOverride{
+				Action: rules.ActionAllowRetry, Operator: "ann", Resend: "ann",
+			})),
 		"retry without resend": second(client.Decide(ctx, atNow(failed()), triage.Decision{
 			Action: triage.ActionAllowRetry, By: triage.Actor{Name: "ann", Reason: "looked"}, Revision: "r1",
 		})),
@@ -94,7 +96,9 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
-		rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
+		rules.OperatorOverride{
+			Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong", Resend: "eve",
+		}); err != nil {
 		t.Fatal(err)
 	}
 	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" ||

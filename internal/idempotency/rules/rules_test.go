@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -98,11 +98,11 @@ func TestStepCells(t *testing.T) {
 					t.Errorf("%s: %s", e.name, wrong)
 				}
 				if !d.Write {
-					if diff := difftest.Diff(*d.Next, before); diff != "" {
+					if diff := testdiff.Diff(*d.Next, before); diff != "" {
 						t.Errorf("%s: nothing is written, but Next differs %s", e.name, diff)
 					}
 				}
-				if diff := difftest.Diff(s.rec, before); diff != "" {
+				if diff := testdiff.Diff(s.rec, before); diff != "" {
 					t.Errorf("%s: Step changed its input %s", e.name, diff)
 				}
 			}

@@ -60,8 +60,8 @@ func (m *stateMachine) startStep(e StartStep) Decision {
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// startOnlyStepOnClaim lets the first claim of a Call start its only step, as a StartStep would. That saves a write. If the
-// owner then sends no request, its outcome must say that the step has not started.
+// startOnlyStepOnClaim lets the first claim of a Call start its only step, as a StartStep would. That saves a write. If
+// the owner then sends no request, its outcome must say that the step has not started.
 //
 // A later claim starts no step, because its record may be in doubt or hold another version's steps,
 // which StartStep must check.

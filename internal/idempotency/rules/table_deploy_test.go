@@ -225,7 +225,8 @@ func TestCodesOfRejectionsAreStable(t *testing.T) {
 	job.ReasonCode, plain.ReasonCode = "job_over_steps", "steps_not_vouched_for"
 	keyless := unknown(store.Rerun)
 	keyless.ReasonCode = "key_not_relied_on"
-	if !rules.WasJobHandlerRejected(&job) || !rules.WasPlainHandlerRejected(&plain) || !rules.ProviderMayNotDedupe(&keyless) {
+	if !rules.WasJobHandlerRejected(&job) || !rules.WasPlainHandlerRejected(&plain) ||
+		!rules.ProviderMayNotDedupe(&keyless) {
 		t.Error("got a code that is no longer recognized")
 	}
 }

@@ -19,7 +19,9 @@ func unavailableFor(d time.Duration) change {
 }
 
 func unavailableRelease(ends ...string) rules.ReleaseClaim {
-	return rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: true, StepOutcomes: steps(ends...)}
+	return rules.ReleaseClaim{
+		Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: true, StepOutcomes: steps(ends...),
+	}
 }
 
 func outageCases() []stepCase {

@@ -2,7 +2,8 @@ package configcheck
 
 import "reflect"
 
-// An InspectableSettings lets the test kits read the settings of the user's source or store, which needs no public method for that.
+// An InspectableSettings lets the test kits read the settings of the user's source or store,
+// which needs no public method for that.
 // Embed it under an unexported alias.
 type InspectableSettings struct{ values []any }
 

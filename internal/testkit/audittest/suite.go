@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -70,7 +70,7 @@ func testRoundTrip(t *testing.T, table TableUnderTest) {
 	e.Steps = []audit.Step{{Name: "transfer", StartedAt: e.Time, State: "started"}}
 	MustAppend(t, table, e)
 	got, err := audit.History(t.Context(), table, NthOperationKey(1))
-	if diff := difftest.Diff(got, []audit.Entry{e}); err != nil || diff != "" {
+	if diff := testdiff.Diff(got, []audit.Entry{e}); err != nil || diff != "" {
 		t.Errorf("got the error %v, want the entry %s", err, diff)
 	}
 }
@@ -107,7 +107,7 @@ func testSinceFilter(t *testing.T, table TableUnderTest) {
 		both := list[2*i : 2*i+2]
 		for since, want := range map[time.Time][]audit.Entry{{}: both, both[1].Time: both[1:]} {
 			got, err := read(t.Context(), since)
-			if diff := difftest.Diff(got, want); err != nil || diff != "" {
+			if diff := testdiff.Diff(got, want); err != nil || diff != "" {
 				t.Errorf("since %v: got the error %v, want the entries %s", since, err, diff)
 			}
 		}
@@ -161,7 +161,7 @@ func CheckOutcomesQuery(t *testing.T, table interface {
 		if err != nil || more != c.more || len(got) < c.least || len(got) > c.limit || !more && len(got) != c.least {
 			t.Fatalf("%+v: got %d entries, more %v, %v", c, len(got), more, err)
 		}
-		if diff := difftest.Diff(got, outcomes[len(outcomes)-len(got):]); len(got) > 0 && diff != "" {
+		if diff := testdiff.Diff(got, outcomes[len(outcomes)-len(got):]); len(got) > 0 && diff != "" {
 			t.Errorf("%+v: the entries differ %s", c, diff)
 		}
 	}

@@ -108,7 +108,8 @@ func CloneClientWithStore(t testing.TB, client *dedupe.Client, s store.Store) *d
 	return engine.WrapOpaque[dedupe.Client](twin)
 }
 
-// EngineTimeoutsOf returns the config's unexported values, so that a test can set one that would be derived from the lease.
+// EngineTimeoutsOf returns the config's unexported values, so that a test can set one that would be derived
+// from the lease.
 func EngineTimeoutsOf(cfg *dedupe.Config) *engine.Timeouts {
 	return (*engine.Timeouts)(reflect.ValueOf(cfg).Elem().FieldByName("tuning").Addr().UnsafePointer())
 }

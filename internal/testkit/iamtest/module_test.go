@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
 	"github.com/claimonce/claimonce/internal/testkit/iamtest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 )
 
 // A tableFile is what Terraform makes the table of.
@@ -63,7 +63,7 @@ func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
 		}
 		var got tableFile
 		iamtest.ReadTerraformJSON(h.T, "table.json", &got)
-		if diff := difftest.Diff(got, want); diff != "" {
+		if diff := testdiff.Diff(got, want); diff != "" {
 			h.Errorf("table.json differs from the table that Setup makes %s", diff)
 		}
 	})

@@ -187,7 +187,8 @@ func testBadRequests(h *Harness) {
 	h.wantAllResponses("400 idempotency_key_malformed", WithKey("a b"))
 	h.wantAllResponses("400 idempotency_key_malformed", WithKey("a", "a"))
 	h.wantAllResponses("400 created_at_malformed", WithHeader("Operation-Created-At", "yesterday"))
-	h.wantAllResponses("410 older_than_window", WithHeader("Operation-Created-At", "2001-01-01T00:00:00Z")) // It only reads.
+	// It only reads.
+	h.wantAllResponses("410 older_than_window", WithHeader("Operation-Created-At", "2001-01-01T00:00:00Z"))
 	h.wantAllResponses("503 store_unavailable retry")
 	h.WantStateAndRuns(store.StateAbsent, 0)
 

@@ -97,7 +97,8 @@ func (c sourceWithUnreadCount) Unread() (n int64) {
 	return n
 }
 
-// redriveTargetTopic returns the topic for a dead letter that came from origin. Another program's dead letter has no origin.
+// redriveTargetTopic returns the topic for a dead letter that came from origin.
+// Another program's dead letter has no origin.
 func (q Queue) redriveTargetTopic(origin string) (string, error) {
 	switch {
 	case slices.Contains(q.topics(), origin):

@@ -87,7 +87,9 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	if cfg.Retention == 0 {
 		cfg.Retention = defaultRetention
 	}
-	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) { o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient) })
+	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) {
+		o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
+	})
 	return &Table{client: own, table: table, cfg: cfg}, nil
 }
 

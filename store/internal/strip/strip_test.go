@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/strip"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -62,7 +62,7 @@ func TestLabelsAndIDsAreNotKeptForever(t *testing.T) {
 		s := &lastWrite{}
 		done, err := strip.RemoveUnneededData(t.Context(), s, c.rec)
 		s.rec.Revision = ""
-		if diff := difftest.Diff(s.rec, c.want); err != nil || !done || diff != "" {
+		if diff := testdiff.Diff(s.rec, c.want); err != nil || !done || diff != "" {
 			t.Errorf("%s: got %t and %v, want true and the stripped record %s", name, done, err, diff)
 		}
 		if strip.HasRemovableData(s.rec) {

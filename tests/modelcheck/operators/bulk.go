@@ -25,8 +25,8 @@ type bulkKeyList struct {
 	current bool
 }
 
-// holdsBackOtherPayments reports whether the shop holds back new orders and cheques for the key, as it must before a bulk
-// retry. The block ends as early as it can: from the record's next write on, the list's time must protect the key.
+// holdsBackOtherPayments reports whether the shop holds back new orders and cheques for the key, as it must before a
+// bulk retry. The block ends as early as it can: from the record's next write on, the list's time must protect the key.
 func (l bulkKeyList) holdsBackOtherPayments() bool {
 	return l.verb == triage.ActionAllowRetry && l.current
 }

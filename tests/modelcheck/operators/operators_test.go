@@ -102,7 +102,8 @@ func TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid(t *testing.T) {
 		"allow-retry",
 		"delivery",
 	}
-	if got := requireBroken(t, w, model.UnmodifiedClient, model.CompletedIsPaidAfterLostRetry); !slices.Equal(got.History,
+	if got := requireBroken(t, w, model.UnmodifiedClient,
+		model.CompletedIsPaidAfterLostRetry); !slices.Equal(got.History,
 		want) {
 		t.Errorf("the shortest history is %q, want %q", got.History, want)
 	}
@@ -150,7 +151,9 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 }
 
 // requireBroken returns the shortest history that breaks an invariant.
-func requireBroken(t *testing.T, w model.Scenario, tools model.TriageClientWrapper, p model.Invariant) model.Counterexample {
+func requireBroken(
+	t *testing.T, w model.Scenario, tools model.TriageClientWrapper, p model.Invariant,
+) model.Counterexample {
 	t.Helper()
 	all := search(t, w, tools, p).Counterexamples
 	i := slices.IndexFunc(all, func(c model.Counterexample) bool { return slices.Contains(c.Broken, p) })

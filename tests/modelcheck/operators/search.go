@@ -44,7 +44,8 @@ type possibleEvent struct {
 // Call it in a synctest bubble, where the clock stands still.
 func Search(w Scenario, tools TriageClientWrapper, stopAt ...Invariant) SearchResult {
 	m := newModel(w, tools)
-	events := slices.Concat(m.workerEvents(), m.providerEvents(), m.operatorEvents(), m.possibleBulkDecisions(), m.backupAndRestoreEvents())
+	events := slices.Concat(m.workerEvents(), m.providerEvents(), m.operatorEvents(), m.possibleBulkDecisions(),
+		m.backupAndRestoreEvents())
 	result := SearchResult{Events: map[string]int{}}
 	for _, e := range events {
 		result.Events[e.name] = 0

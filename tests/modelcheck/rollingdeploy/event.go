@@ -123,7 +123,9 @@ func workerEvent(e hashableRuleEvent, v Version, rec *store.Record) rules.Event 
 	case complete:
 		return rules.Complete{Owner: owner}
 	case notCommitted:
-		return rules.ReleaseClaim{Owner: owner, Cause: rules.CauseNotCommitted, StepOutcomes: outcomes, GivesUp: e.givesUp}
+		return rules.ReleaseClaim{
+			Owner: owner, Cause: rules.CauseNotCommitted, StepOutcomes: outcomes, GivesUp: e.givesUp,
+		}
 	case permanent:
 		return rules.FailPermanently{Owner: owner, StepOutcomes: outcomes, GivesUp: e.givesUp}
 	case unknown:

@@ -252,7 +252,8 @@ func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 	}
 }
 
-// returnGiveUpError reports an error that is wrapped in GiveUp. Unless the operation ends, the search knows the result already.
+// returnGiveUpError reports an error that is wrapped in GiveUp.
+// Unless the operation ends, the search knows the result already.
 func (m *model) returnGiveUpError(s worldState, report eventKind) {
 	w := s.owner
 	did, next := m.nextState(s, hashableRuleEvent{

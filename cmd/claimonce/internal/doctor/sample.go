@@ -114,7 +114,9 @@ func (c *checker) checkMessageAttributes(
 var errAgeUnchecked = errors.New("are older than the window, and their records could not be read")
 
 // checkAgeWithinDedupeWindow judges as a worker's claim would. It reads the record only of an old message.
-func (c *checker) checkAgeWithinDedupeWindow(ctx context.Context, eng *engine.Engine, key dedupe.Key, m *queue.Message) error {
+func (c *checker) checkAgeWithinDedupeWindow(
+	ctx context.Context, eng *engine.Engine, key dedupe.Key, m *queue.Message,
+) error {
 	text, dated, err := m.Attribute(c.CreatedAtAttribute)
 	if !dated || err != nil {
 		return err

@@ -62,8 +62,8 @@ func sendSQS(client *awssqs.Client, url string, o options) requestSender {
 	}
 }
 
-// setFIFOGroupByCharge puts the refunds of one charge into one group. Each message gets its own deduplication id. Otherwise
-// SQS would drop the input's duplicates for five minutes.
+// setFIFOGroupByCharge puts the refunds of one charge into one group. Each message gets its own deduplication id.
+// Otherwise SQS would drop the input's duplicates for five minutes.
 func setFIFOGroupByCharge(e *types.SendMessageBatchRequestEntry, r inputMessage) {
 	e.MessageGroupId = aws.String(cmp.Or(r.chargeID(), "unreadable"))
 	e.MessageDeduplicationId = aws.String(rand.Text())

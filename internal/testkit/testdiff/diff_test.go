@@ -1,4 +1,4 @@
-package difftest_test
+package testdiff_test
 
 import (
 	"net"
@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/difftest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 )
 
 func TestDiffShowsEveryDifference(t *testing.T) {
@@ -28,10 +28,10 @@ func TestDiffShowsEveryDifference(t *testing.T) {
 		"an unexported field": {record{hidden: 17}, record{}, "17"},
 		"an Equal method":     {record{IP: net.IPv4zero}, record{IP: net.IPv4zero.To4()}, "0xff"},
 	} {
-		if diff := difftest.Diff(c.got, c.want); !strings.Contains(diff, c.shows) {
+		if diff := testdiff.Diff(c.got, c.want); !strings.Contains(diff, c.shows) {
 			t.Errorf("%s: got %q, want %q in it", name, diff, c.shows)
 		}
-		if diff := difftest.Diff(c.got, c.got); diff != "" {
+		if diff := testdiff.Diff(c.got, c.got); diff != "" {
 			t.Errorf("%s: got %q for equal values, want no diff", name, diff)
 		}
 	}

@@ -1,6 +1,6 @@
-// Package httpstatus says what an HTTP response tells about its request's effect. The middleware reads its handlers'
+// Package httpoutcome says what an HTTP response tells about its request's effect. The middleware reads its handlers'
 // responses with it, and the client reads the server's, so the two cannot disagree.
-package httpstatus
+package httpoutcome
 
 import (
 	"cmp"

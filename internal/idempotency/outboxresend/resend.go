@@ -1,6 +1,6 @@
-// Package resend sends the outbox messages that their producer or worker has left unsent.
+// Package outboxresend sends the outbox messages that their producer or worker has left unsent.
 // outbox.Relay and the reconciler each read the list of unsent messages, and pass its keys to a [Resender].
-package resend
+package outboxresend
 
 import (
 	"context"

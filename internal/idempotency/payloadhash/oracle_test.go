@@ -1,4 +1,4 @@
-package digester_test
+package payloadhash_test
 
 import (
 	"bytes"

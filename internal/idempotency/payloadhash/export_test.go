@@ -1,4 +1,4 @@
-package digester
+package payloadhash
 
 // Canonical shows tests the text that is hashed.
 func (d *Digester) Canonical(body []byte) ([]byte, error) {

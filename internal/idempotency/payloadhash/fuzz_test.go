@@ -1,4 +1,4 @@
-package digester_test
+package payloadhash_test
 
 import (
 	"errors"
@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/idempotency/digester"
+	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
@@ -29,7 +29,7 @@ func FuzzCanonical(f *testing.F) {
 	})
 }
 
-func agree(t *testing.T, d *digester.Digester, body []byte) {
+func agree(t *testing.T, d *payloadhash.Digester, body []byte) {
 	t.Helper()
 	before := string(body)
 	got, err := d.Canonical(body)
@@ -40,7 +40,7 @@ func agree(t *testing.T, d *digester.Digester, body []byte) {
 	if string(body) != before {
 		t.Fatalf("Canonical changed its input %q to %q", before, body)
 	}
-	var typed *digester.MalformedBodyError
+	var typed *payloadhash.MalformedBodyError
 	if err != nil {
 		if !errors.As(err, &typed) || typed.Offset < -1 || typed.Offset > len(body) {
 			t.Fatalf("Canonical(%q): got error %#v, want an *Error with an offset inside", body, err)
@@ -70,7 +70,7 @@ func FuzzPointers(f *testing.F) {
 
 func agreePointers(t *testing.T, body []byte, selected string, volatile ...string) {
 	t.Helper()
-	d, err := digester.New(fingerprint.Config{Volatile: volatile, Select: selected})
+	d, err := payloadhash.New(fingerprint.Config{Volatile: volatile, Select: selected})
 	if err != nil {
 		return
 	}
@@ -175,8 +175,8 @@ func FuzzDigest(f *testing.F) {
 			t.Skip()
 		}
 		same := [...]string{t1, o1, m1, p1, one} == [...]string{t2, o2, m2, p2, two}
-		got, err := d.Digest(digester.Request{Tenant: t1, Operation: o1, Method: m1, Path: p1, Body: b1})
-		other, otherErr := d.Digest(digester.Request{Tenant: t2, Operation: o2, Method: m2, Path: p2, Body: b2})
+		got, err := d.Digest(payloadhash.Request{Tenant: t1, Operation: o1, Method: m1, Path: p1, Body: b1})
+		other, otherErr := d.Digest(payloadhash.Request{Tenant: t2, Operation: o2, Method: m2, Path: p2, Body: b2})
 		if err != nil || otherErr != nil || (got == other) != same {
 			t.Fatalf("got %s, %v and %s, %v, want the same: %v", got, err, other, otherErr, same)
 		}

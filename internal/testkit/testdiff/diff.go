@@ -1,5 +1,5 @@
-// Package difftest compares records and other large values in tests, and shows the fields that differ.
-package difftest
+// Package testdiff compares records and other large values in tests, and shows the fields that differ.
+package testdiff
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package digester
+package payloadhash
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package digester_test
+package payloadhash_test
 
 import (
 	"errors"
@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/idempotency/digester"
+	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
@@ -136,7 +136,7 @@ func TestFPR13_OtherPayloadInAnyProcess(t *testing.T) {
 	stored := digest(t, first, `{"amount":100}`)
 	fresh := newDigester(t, fingerprint.Config{Version: "1"})
 	for body, want := range map[string]bool{`{"amount":1e2}`: true, `{"amount":101}`: false} {
-		got, err := fresh.DigestWithScheme(digester.SchemeOf(stored), request(body))
+		got, err := fresh.DigestWithScheme(payloadhash.SchemeOf(stored), request(body))
 		if err != nil || (got == stored) != want {
 			t.Errorf("%s equals the stored digest: %v, %v; want %v", body, got == stored, err, want)
 		}
@@ -169,7 +169,7 @@ func TestFPR16_VolatileMembers(t *testing.T) {
 func TestFPR16_EverythingLeftOut(t *testing.T) {
 	t.Parallel()
 	for _, pointer := range []string{"", "/*"} {
-		if _, err := digester.New(fingerprint.Config{Volatile: []string{pointer}}); err == nil {
+		if _, err := payloadhash.New(fingerprint.Config{Volatile: []string{pointer}}); err == nil {
 			t.Errorf("New with Volatile %q: got no error, want one", pointer)
 		}
 	}
@@ -191,7 +191,7 @@ func TestFPR17_SelectedPartOfAnEnvelope(t *testing.T) {
 	wantRejected(t, d, `{}`, `{"data":{}}`, `{"data":{"Refund":1}}`,
 		`{"refund":{"amount":1}}`, `{"data":"refund"}`, `null`, ``,
 		`[{"data":{"refund":1}}]`)
-	if _, err := d.Digest(digester.Request{Operation: "refund"}); err == nil {
+	if _, err := d.Digest(payloadhash.Request{Operation: "refund"}); err == nil {
 		t.Error("Digest without a body: got no error, want one")
 	}
 
@@ -236,7 +236,7 @@ func TestKAF10_NilEmptyAndNull(t *testing.T) {
 		d := newDigester(t, fingerprint.Config{Format: format})
 		seen := map[string]bool{}
 		for _, body := range [][]byte{nil, {}, []byte("null"), []byte(`""`)} {
-			got, err := d.Digest(digester.Request{Body: body})
+			got, err := d.Digest(payloadhash.Request{Body: body})
 			if err != nil {
 				t.Fatalf("format %d, Digest(%q) = %v", format, body, err)
 			}
@@ -258,7 +258,7 @@ func TestIgnoredPartMayHoldNamesThatDifferInCase(t *testing.T) {
 		`{"data":{"cents":1,"labels":{},"Labels":{}}}`:            false,
 		`{"data":{"cents":1},"Data":{"cents":2}}`:                 false,
 	} {
-		if _, err := d.Digest(digester.Request{Body: []byte(body)}); (err == nil) != accepted {
+		if _, err := d.Digest(payloadhash.Request{Body: []byte(body)}); (err == nil) != accepted {
 			t.Errorf("%s: got %v, want it accepted: %v", body, err, accepted)
 		}
 	}
@@ -308,7 +308,7 @@ func TestLimits_Size(t *testing.T) {
 func TestError_Offset(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
-	for body, want := range map[string]digester.MalformedBodyError{
+	for body, want := range map[string]payloadhash.MalformedBodyError{
 		`{"a":1,"b":2,"a":3}`: {Offset: 13, Reason: "member name occurs twice in one object"},
 		`{"a":1} x`:           {Offset: 8, Reason: "data after the JSON value"},
 		`{"a":`:               {Offset: 5, Reason: "ends in the middle of a value"},
@@ -324,7 +324,7 @@ func TestError_Offset(t *testing.T) {
 		"\ufeff1":             {Offset: 0, Reason: "byte order mark; send JSON without one"},
 	} {
 		_, err := d.Digest(request(body))
-		got, ok := errors.AsType[*digester.MalformedBodyError](err)
+		got, ok := errors.AsType[*payloadhash.MalformedBodyError](err)
 		if !ok || *got != want {
 			t.Errorf("Digest(%q) = %v; want %v", body, err, &want)
 		}

@@ -1,4 +1,4 @@
-// Package digester computes the digests that package fingerprint describes.
+// Package payloadhash computes the digests that package fingerprint describes.
 //
 // A [Digester] is built once from a [fingerprint.Config] and turns a [Request] into a short
 // string that is stored with the record:
@@ -43,11 +43,11 @@
 // The 1 is the version of the algorithm, and h means that a secret is in use. Always compare a request under the rules
 // of the stored record:
 //
-//	digest, err := d.DigestWithScheme(digester.SchemeOf(stored), request)
+//	digest, err := d.DigestWithScheme(payloadhash.SchemeOf(stored), request)
 //	if err != nil {
 //		return err // the requests cannot be compared
 //	}
 //	same := digest == stored
 //
 // [ErrUnknownScheme] proves nothing about the request, so retry later and never treat it as key reuse.
-package digester
+package payloadhash

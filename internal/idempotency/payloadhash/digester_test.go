@@ -1,4 +1,4 @@
-package digester_test
+package payloadhash_test
 
 import (
 	"encoding/hex"
@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/idempotency/digester"
+	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 )
 
 var secret = []byte("0123456789abcdef")
@@ -21,7 +21,7 @@ func TestEveryFieldCounts(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	// Moving a character from one field to the next must show.
-	requests := []digester.Request{
+	requests := []payloadhash.Request{
 		{},
 		{Tenant: "ab", Operation: "c"},
 		{Tenant: "a", Operation: "bc"},
@@ -68,7 +68,7 @@ func TestScheme(t *testing.T) {
 		if !regexp.MustCompile(`^` + want + `:[A-Za-z0-9_-]{43}$`).MatchString(got) {
 			t.Errorf("got digest %q, want scheme %s and 43 characters", got, want)
 		}
-		if s := digester.SchemeOf(got); s != d.Scheme() || strings.Contains(s, ":") {
+		if s := payloadhash.SchemeOf(got); s != d.Scheme() || strings.Contains(s, ":") {
 			t.Errorf("SchemeOf(%q) = %q, want %q", got, s, d.Scheme())
 		}
 	}
@@ -115,13 +115,13 @@ func TestPreviousRules(t *testing.T) {
 	for _, cfg := range []fingerprint.Config{oldest, older, current} {
 		stored := digest(t, newDigester(t, cfg), `{"amount":1,"sent_at":2}`)
 		for body, want := range map[string]bool{`{"sent_at":2,"amount":1.0}`: true, `{"sent_at":2,"amount":3}`: false} {
-			got, err := d.DigestWithScheme(digester.SchemeOf(stored), request(body))
+			got, err := d.DigestWithScheme(payloadhash.SchemeOf(stored), request(body))
 			if err != nil || (got == stored) != want {
 				t.Errorf("%v, %s: equal %v, %v; want %v", cfg, body, got == stored, err, want)
 			}
 		}
 	}
-	if got := digest(t, d, `{}`); digester.SchemeOf(got) != d.Scheme() {
+	if got := digest(t, d, `{}`); payloadhash.SchemeOf(got) != d.Scheme() {
 		t.Errorf("Digest = %q, want the current scheme %q", got, d.Scheme())
 	}
 }
@@ -134,8 +134,8 @@ func TestDigestAs_UnknownScheme(t *testing.T) {
 		"1j.1:" + strings.Repeat("A", 43), "1j.2:short", ":" + strings.Repeat("A", 43),
 		strings.Repeat("x", 1000),
 	} {
-		got, err := d.DigestWithScheme(digester.SchemeOf(stored), request(`{}`))
-		if got != "" || !errors.Is(err, digester.ErrUnknownScheme) || errors.Is(err, fingerprint.ErrMalformed) {
+		got, err := d.DigestWithScheme(payloadhash.SchemeOf(stored), request(`{}`))
+		if got != "" || !errors.Is(err, payloadhash.ErrUnknownScheme) || errors.Is(err, fingerprint.ErrMalformed) {
 			t.Errorf("stored %q: got %q, %v; want ErrUnknownScheme", stored, got, err)
 		}
 		if err != nil && len(err.Error()) > 300 {
@@ -146,7 +146,7 @@ func TestDigestAs_UnknownScheme(t *testing.T) {
 
 func TestNew_JoinsProblems(t *testing.T) {
 	t.Parallel()
-	_, err := digester.New(fingerprint.Config{
+	_, err := payloadhash.New(fingerprint.Config{
 		Format:   7,
 		Volatile: []string{"/ok", "no slash", "/a~2", "/a~", ""},
 		Select:   "/a/*",
@@ -257,7 +257,7 @@ type vector struct {
 	Digest       string
 }
 
-func (v vector) digester(tb testing.TB) *digester.Digester {
+func (v vector) digester(tb testing.TB) *payloadhash.Digester {
 	tb.Helper()
 	cfg := fingerprint.Config{Select: v.Config.Select, Version: v.Config.Version, Volatile: v.Config.Volatile}
 	if v.Config.Format == "raw" {
@@ -269,9 +269,9 @@ func (v vector) digester(tb testing.TB) *digester.Digester {
 	return newDigester(tb, cfg)
 }
 
-func (v vector) request(tb testing.TB) digester.Request {
+func (v vector) request(tb testing.TB) payloadhash.Request {
 	tb.Helper()
-	r := digester.Request{
+	r := payloadhash.Request{
 		Tenant: v.Request.Tenant, Operation: v.Request.Operation, Method: v.Request.Method, Path: v.Request.Path,
 	}
 	switch {
@@ -356,20 +356,20 @@ func TestVectors_CanonicalFormIsStable(t *testing.T) {
 	}
 }
 
-func newDigester(tb testing.TB, cfg fingerprint.Config) *digester.Digester {
+func newDigester(tb testing.TB, cfg fingerprint.Config) *payloadhash.Digester {
 	tb.Helper()
-	d, err := digester.New(cfg)
+	d, err := payloadhash.New(cfg)
 	if err != nil {
 		tb.Fatalf("New(%v) = %v", cfg, err)
 	}
 	return d
 }
 
-func request(body string) digester.Request {
-	return digester.Request{Tenant: "acme", Operation: "refund", Body: []byte(body)}
+func request(body string) payloadhash.Request {
+	return payloadhash.Request{Tenant: "acme", Operation: "refund", Body: []byte(body)}
 }
 
-func digest(tb testing.TB, d *digester.Digester, body string) string {
+func digest(tb testing.TB, d *payloadhash.Digester, body string) string {
 	tb.Helper()
 	got, err := d.Digest(request(body))
 	if err != nil {
@@ -379,7 +379,7 @@ func digest(tb testing.TB, d *digester.Digester, body string) string {
 }
 
 // wantEqual and wantDistinct compare every body with every other one.
-func wantEqual(t *testing.T, d *digester.Digester, bodies ...string) {
+func wantEqual(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 	t.Helper()
 	for _, body := range bodies[1:] {
 		if got, want := digest(t, d, body), digest(t, d, bodies[0]); got != want {
@@ -388,7 +388,7 @@ func wantEqual(t *testing.T, d *digester.Digester, bodies ...string) {
 	}
 }
 
-func wantDistinct(t *testing.T, d *digester.Digester, bodies ...string) {
+func wantDistinct(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 	t.Helper()
 	seen := map[string]string{}
 	for _, body := range bodies {
@@ -400,12 +400,12 @@ func wantDistinct(t *testing.T, d *digester.Digester, bodies ...string) {
 	}
 }
 
-func wantRejected(t *testing.T, d *digester.Digester, bodies ...string) {
+func wantRejected(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 	t.Helper()
 	for _, body := range bodies {
 		for range 2 { // a duplicate is rejected as the first delivery was
 			got, err := d.Digest(request(body))
-			var typed *digester.MalformedBodyError
+			var typed *payloadhash.MalformedBodyError
 			if got != "" || !errors.As(err, &typed) || !errors.Is(err, fingerprint.ErrMalformed) {
 				t.Errorf("Digest(%q) = %q, %v; want an *Error", body, got, err)
 			}

@@ -1,0 +1,62 @@
+package admin
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// A stepMissingFromStatement took effect and has no line. Whether it is missing depends on the statement's steps and
+// period, and only the end of the scan shows their defaults.
+// A day's statement leaves a month of such steps, so they are packed.
+type stepMissingFromStatement struct {
+	StartedAt, EndedAt int64  // in Unix milliseconds
+	PackedFields       string // tenant, key, step and id
+}
+
+// fieldSeparator stands between the parts of a text. Of those parts, only the last can contain it.
+const fieldSeparator = "\x00"
+
+// addStepMissingFromStatement keeps a step without a line, unless the statement's own settings say that it needs none.
+func (c *statementComparer) addStepMissingFromStatement(e *stepWithStatementLines) {
+	otherStep := len(c.Steps) > 0 && !includesStep(c.Steps, e.step)
+	laterPeriod := !c.To.IsZero() && e.endedAt.After(c.To)
+	if e.expected != tookEffect || otherStep || laterPeriod {
+		return
+	}
+	if e.startedAt.Before(c.From) {
+		c.checkMissingAtPeriodStart(e)
+		return
+	}
+	text := strings.Join([]string{e.key.Tenant, e.key.ID, e.step, e.providerID}, fieldSeparator)
+	c.unbookedSteps.add(stepMissingFromStatement{e.startedAt.UnixMilli(), e.endedAt.UnixMilli(), text})
+}
+
+func (c *statementComparer) reportMissingPayments() {
+	from, to := c.coveredPeriod()
+	for _, u := range c.unbookedSteps.all() {
+		if u.StartedAt < from.UnixMilli() {
+			continue
+		}
+		parts := strings.SplitN(u.PackedFields, fieldSeparator, 4)
+		key := store.Key{Tenant: parts[0], Operation: c.Operation, ID: parts[1]}
+		e := stepWithStatementLines{key: key, step: parts[2], providerID: parts[3]}
+		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(e.step)]
+		switch {
+		case !expected:
+			c.skippedSteps[baseStepName(e.step)] = true
+		case u.EndedAt >= to.UnixMilli():
+			c.result.Unchecked++
+		default:
+			c.addDiscrepancy(Missing, &e, nil)
+		}
+	}
+	c.result.From = from
+	c.result.To = to
+	c.result.Steps = c.Steps
+	if len(c.Steps) == 0 {
+		c.result.Steps = slices.Sorted(maps.Keys(c.bookedSteps))
+	}
+}
