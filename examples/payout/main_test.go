@@ -27,7 +27,7 @@ func TestJSONPrintsOnlyTheCounts(t *testing.T) {
 
 func TestRunWithoutFlagsEndsWithTheCounts(t *testing.T) {
 	if testing.Short() {
-		t.Skip("too slow for -short")
+		t.Skip("left to the nightly run: run it without -short")
 	}
 	t.Parallel()
 	const want = "\n" + `{"payouts":6,"double_effects":0,"lost":0,"unknown":0,"paid_again":2}` + "\n"

@@ -129,6 +129,9 @@ func (s *Service) save(ctx context.Context, p Payout) error {
 // requireUnpaid returns [ErrConflict] if an order may be on its way to the bank, or the bank has a transfer that has
 // not failed. A worker that starts later changes the row's version, so the caller's write fails.
 func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
+	if s.MaxLatency <= 0 { // It would turn off the wait below.
+		return errors.New("set Service.MaxLatency to the worker's value")
+	}
 	rec, err := s.Dedupe.Load(ctx, p.Key())
 	if err != nil {
 		return fmt.Errorf("read the order's record: %w", err)

@@ -165,3 +165,58 @@ func TestQueuedPayoutIsEitherClosedOrOrdered(t *testing.T) {
 		h.want(state{status: pay.Requested, try: 1, transfers: 1})
 	})
 }
+
+// An admin tool runs no worker, so nothing else notices that the field is missing.
+func TestCloseNeedsMaxLatency(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{fault: lostRequest, search: searchIsDown}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.decideFirstTry(admin.Decision{Action: admin.ActionTerminate, Verified: true})
+		tool := pay.Service{Table: h.app.Table, Bank: h.app.Bank, Dedupe: h.app.Dedupe}
+		err := tool.Close(t.Context(), payoutID, 1, "olga")
+		h.deliverLateOrder()
+		h.want(state{status: pay.Requested, try: 1, transfers: 1})
+		wantErrorText(t, err, "MaxLatency")
+	})
+}
+
+func TestReturnIsSavedOnceItsOrderHasEnded(t *testing.T) {
+	t.Parallel()
+	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
+		h.requestAndWork()
+		h.decideFirstTry(admin.Decision{Action: admin.ActionCompleteStep, ProviderID: "tr_1"})
+		h.finishLastTransfer()
+		h.want(state{status: pay.Paid, try: 1, transfers: 1})
+		h.bank.setStatus("tr_1", pay.Failed)
+		wantErrorText(t, h.app.Refresh(t.Context(), payoutID), "still processing")
+		wantErrorText(t, h.compareStatement(t.Context()), "failed at the bank, but paid in the table")
+		h.decideFirstTry(admin.Decision{Action: admin.ActionTerminate, Verified: true})
+		<-time.After(2 * maxLatency)
+		must(t, h.app.Refresh(t.Context(), payoutID))
+		must(t, h.closePayout(1))
+	})
+}
+
+// The backup has only the request. After it was made, the bank declined the first try and accepted the second.
+func TestRestoredRowPaysAgainUnlessItGetsTheLatestTry(t *testing.T) {
+	t.Parallel()
+	for repair, want := range map[bool]state{
+		true:  {status: pay.Pending, try: 2, transfers: 1},
+		false: {status: pay.Pending, try: 1, transfers: 2},
+	} {
+		withHarness(t, scenario{}, func(t *testing.T, h harness) {
+			must(t, h.app.Request(t.Context(), customer, payoutID, "ann", payoutCents))
+			p, err := h.app.Table.Get(t.Context(), payoutID)
+			must(t, err)
+			p.Try, p.Status = 2, pay.Pending
+			p.TransferID, err = h.bank.Transfer(t.Context(), "second-try", p.Order)
+			must(t, err)
+			if repair {
+				must(t, h.app.Table.Save(t.Context(), p))
+			}
+			h.work()
+			h.poll()
+			h.want(want)
+		})
+	}
+}
