@@ -18,6 +18,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"slices"
@@ -55,7 +56,7 @@ const (
 	pollInterval   = 50 * time.Millisecond
 )
 
-// A Stack is one test's standard queue, dead-letter queue and table.
+// A Stack is one test's queue, dead-letter queue and table.
 // No other test shares them, so tests can run in parallel on one server.
 //
 // Its methods fail the test after an error or a timeout, so call them only on the test's goroutine.
@@ -75,6 +76,7 @@ type Stack struct {
 	Timeout time.Duration
 
 	t             testing.TB
+	fifo          bool
 	deadLetterURL string
 	sqs           *awssqs.Client
 	dynamo        *dynamodb.Client
@@ -91,8 +93,19 @@ type Stack struct {
 // It rejects an endpoint of AWS, and never reads your credentials.
 func New(t testing.TB) *Stack {
 	t.Helper()
+	return newStack(t, false)
+}
+
+// NewFIFO is like [New], but creates FIFO queues. Set the Group of each message that you send.
+func NewFIFO(t testing.TB) *Stack {
+	t.Helper()
+	return newStack(t, true)
+}
+
+func newStack(t testing.TB, fifo bool) *Stack {
+	t.Helper()
 	s := &Stack{
-		t: t, Table: "test-" + strings.ToLower(rand.Text()),
+		t: t, fifo: fifo, Table: "test-" + strings.ToLower(rand.Text()),
 		namespace: testnamespace.NewNamespace(), Timeout: defaultTimeout,
 	}
 	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1")
@@ -141,6 +154,10 @@ func (s *Stack) addEndpointToEnv(service string) string {
 
 func (s *Stack) createQueue(ctx context.Context, name string, attributes map[string]string) (url string) {
 	s.t.Helper()
+	if s.fifo {
+		name += ".fifo"
+		attributes["FifoQueue"] = "true"
+	}
 	made, err := s.sqs.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	s.must("create a queue; is the server running?", err)
 	s.registerCleanup(func(ctx context.Context) (any, error) { //nolint:contextcheck // It runs after ctx has ended.
@@ -176,6 +193,7 @@ func (s *Stack) must(what string, err error) {
 }
 
 // Send puts messages into the queue, with their bodies and text attributes. Make them with consumertest.Message.
+// On a FIFO queue, each gets a new deduplication ID, so that duplicates reach the worker.
 func (s *Stack) Send(messages ...queue.Message) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
@@ -185,9 +203,16 @@ func (s *Stack) Send(messages ...queue.Message) {
 		for _, a := range m.Attributes {
 			attributes[a.Name] = types.MessageAttributeValue{DataType: new("String"), StringValue: new(string(a.Value))}
 		}
-		_, err := s.sqs.SendMessage(ctx, &awssqs.SendMessageInput{
+		input := &awssqs.SendMessageInput{
 			QueueUrl: &s.QueueURL, MessageBody: new(string(m.Body)), MessageAttributes: attributes,
-		})
+		}
+		if s.fifo {
+			if m.Group == "" {
+				s.t.Fatalf("localtest: a message for a FIFO queue needs a Group")
+			}
+			input.MessageGroupId, input.MessageDeduplicationId = &m.Group, new(rand.Text())
+		}
+		_, err := s.sqs.SendMessage(ctx, input)
 		s.must("send a message", err)
 		s.arrived = true
 	}
@@ -219,7 +244,7 @@ func (s *Stack) awaitMessageCount(want int, count func() int) {
 // Handlers run concurrently, as in production.
 //
 // Run redirects the config's Source and Store, so they may be nil or point at production:
-//   - The source becomes the stack's standard queue, also if yours is a FIFO queue. It keeps your envelope and the
+//   - The source becomes the stack's queue, which is FIFO only with [NewFIFO]. It keeps your envelope and the
 //     rest of your sqs.Config, except for DeadLetterURL and WaitTime.
 //   - A *dynamo.Store becomes the stack's table, and keeps your dynamo.Config.
 //     Any other store needs UseConfiguredStore.
@@ -263,7 +288,8 @@ func (s *Stack) Run(cfg consumer.Config) {
 	s.waitUntilEmpty(ctx)
 }
 
-// substituteStore returns the store that stands for the user's. It rejects one that it could only drop.
+// substituteStore returns the test's replacement for the configured store. Without UseConfiguredStore, it fails the
+// test for any store but DynamoDB, rather than silently test another kind of store.
 func (s *Stack) substituteStore(configured store.Store) store.Store {
 	s.t.Helper()
 	if s.UseConfiguredStore {
@@ -345,6 +371,7 @@ func (s *Stack) waitUntilEmpty(until context.Context) {
 
 // DeadLetters returns the dead letters, and leaves them in their queue. DeadLetterReason holds the reason of each.
 // It removes the envelope that the last Run has used.
+// A FIFO queue shows only the first ten of each group, so with more it fails the test.
 func (s *Stack) DeadLetters() (deadLetters []queue.Message) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
@@ -358,6 +385,9 @@ func (s *Stack) DeadLetters() (deadLetters []queue.Message) {
 		for _, m := range got {
 			deadLetters = append(deadLetters, *m)
 		}
+	}
+	if err != nil && s.fifo {
+		err = fmt.Errorf("%w; a FIFO queue shows at most ten of one group", err)
 	}
 	s.must("read the dead letters", errors.Join(err, source.Close(ctx)))
 	return deadLetters

@@ -145,3 +145,33 @@ func TestUnknownTypeFailsTheTestAndIsNamed(t *testing.T) {
 		t.Errorf("got the failure %q, want the type named", f.why)
 	}
 }
+
+func TestFIFOQueueKeepsOrderAndDeliversDuplicates(t *testing.T) {
+	t.Parallel()
+	var order, deliveries atomic.Int64
+	cfg := consumer.Config{
+		Operation: "book", Recovery: dedupe.AtLeastOnce(),
+		Observe: func(context.Context, consumer.Event) { deliveries.Add(1) },
+		Handler: consumer.Job(func(_ context.Context, n int64) error {
+			order.Store(order.Load()*10 + n)
+			if n != 2 {
+				return dedupe.Permanent(errors.New("rejected"))
+			}
+			return nil
+		}),
+	}
+
+	stack := localtest.NewFIFO(t)
+	for _, n := range []int{1, 2, 2, 3} {
+		m := consumertest.Message(fmt.Sprint("entry-", n), n)
+		m.Group = "account-7"
+		stack.Send(m)
+	}
+	stack.Run(cfg)
+
+	dead := stack.DeadLetters()
+	if order.Load() != 123 || deliveries.Load() < 4 || len(dead) != 2 || dead[0].Group != "account-7" {
+		t.Errorf("got the order %d, %d deliveries and the dead letters %+v, want 123, 4 and two in their group",
+			order.Load(), deliveries.Load(), dead)
+	}
+}

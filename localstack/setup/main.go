@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/signal"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -81,6 +83,9 @@ func ensureResources(ctx context.Context, cfg aws.Config, opts options, found *r
 // ensureTable lets the store create or check its table.
 func ensureTable(ctx context.Context, client *dynamodb.Client, table string, found *resourceReport) error {
 	got, err := dynamo.Setup(ctx, client, table)
+	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok && e.HTTPStatusCode() == http.StatusNotImplemented {
+		return fmt.Errorf("this server has no DynamoDB; see docs/localstack.md#without-docker: %w", err)
+	}
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,8 @@ package main
 
 import (
 	"bytes"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -68,4 +70,18 @@ func serve(t *testing.T) string {
 		}
 	})
 	return listener.URL()
+}
+
+func TestServerWithoutDynamoDBIsExplained(t *testing.T) {
+	t.Setenv("AWS_ACCESS_KEY_ID", "test")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	aws := awstest.New()
+	aws.Inject(awstest.FailBefore("", http.StatusNotImplemented, "InternalFailure"))
+	server := httptest.NewServer(aws)
+	defer server.Close()
+
+	_, err := setup(t, "-endpoint", server.URL, "-queue", "")
+	if err == nil || !strings.Contains(err.Error(), "this server has no DynamoDB") {
+		t.Errorf("got error %v, want it to say that DynamoDB is missing", err)
+	}
 }
