@@ -62,7 +62,7 @@ func lowestCostsOfThreeRuns(
 	}
 	p := contest.RunPlan{Workers: 50}
 	p.Messages = 2000
-	// Slow calls fill the batches equally on every machine.
+	// The added latency makes the batch sizes, and so the number of calls, independent of the machine's speed.
 	p.SetLatency(10 * time.Millisecond)
 	for range 3 {
 		r, err := harness.RunContender(ctx, c, p)

@@ -24,7 +24,9 @@ type compareCommand struct {
 	only, brokers, out, profiles       string
 }
 
-// runCompareCommand runs the parts of the comparison one after another. Each part updates only its own figures.
+// runCompareCommand benchmarks the contenders: consumer programs written with claimonce, by hand, or with other
+// libraries. Its parts run one after another: payments repeated or lost in crashes, CPU and calls per message, and load
+// on PostgreSQL. Each part updates only its own figures in benchmarks.md.
 func runCompareCommand(ctx context.Context, args []string) error {
 	var c compareCommand
 	if err := c.parseFlags(args); err != nil {

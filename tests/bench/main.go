@@ -51,7 +51,7 @@ func run(ctx context.Context, args []string) error {
 	return fmt.Errorf("%q is none of compare, scale, claims, check and soak", args[0])
 }
 
-// runSoak runs a steady load for long, and fails where the worker grows.
+// runSoak runs a long, steady load, and fails if the worker's memory or number of goroutines grows.
 func runSoak(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("soak", flag.ContinueOnError)
 	p := soak.RunPlan{}

@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/server"
 )
 
-// benchScaling measures how the costs grow. Each part updates only its own figures.
+// benchScaling measures how the cost of a message changes with the number of handlers, processes, stored records and
+// tenants. Each part updates only its own figures.
 func benchScaling(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("scale", flag.ContinueOnError)
 	rounds := flags.Int("rounds", 3, "how often each contender runs; medians are reported")
@@ -55,8 +56,8 @@ func benchScaling(ctx context.Context, args []string) error {
 	return fmt.Errorf("-only: no part is called %q; use sqs or tenants", *only)
 }
 
-// benchTenants fails if many tenants make a message much more expensive.
-// Each held message then has a tenant of its own.
+// benchTenants fails if many tenants make a message much more expensive. With more tenants than handlers, the messages
+// in a worker mostly belong to different tenants.
 func benchTenants(ctx context.Context, rounds int, out string) error {
 	const workers, messages, maxRatio = 4096, 30_000, 2
 	one, many := contest.MultiTenantContender("one tenant"), contest.MultiTenantContender("10,000 tenants")
@@ -85,7 +86,8 @@ func benchTenants(ctx context.Context, rounds int, out string) error {
 	return result.UpdatePage(out)
 }
 
-// runSQS runs claimonce and the hand-written loop with one thing changed at a time. numbers has the lists, by flag.
+// runSQS runs claimonce and the hand-written loop with one thing changed at a time. numbers has the values to try, by
+// the name of their flag.
 func (s *scalingBenchmark) runSQS(ctx context.Context, numbers map[string][]int, out string) error {
 	var err error
 	s.harness, err = contest.StartHarness(ctx)

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// RunConsumerLoop receives and handles messages until ctx ends.
-// A message that fails stays hidden and is delivered again.
+// RunConsumerLoop is the hand-written worker pool that the benchmarks compare claimonce with. It receives and handles
+// messages until ctx ends. A message that fails stays hidden and is delivered again.
 func RunConsumerLoop[M any](
 	ctx context.Context, workers int, receive func(context.Context) ([]M, error), handle func(context.Context, M) error,
 ) {

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A BatchingQueue receives ten messages at a time and deletes ten at a time.
+// A BatchingQueue is the SQS client of the hand-written consumer that the benchmarks compare claimonce with. It
+// receives ten messages at a time and deletes ten at a time.
 type BatchingQueue struct {
 	client *sqs.Client
 	url    string

@@ -6,8 +6,9 @@ import (
 	"sync"
 )
 
-// A WatermillKeyRepository makes one conditional put per message. Watermill's Deduplicator allows no more, so only the
-// handler can record that it succeeded.
+// A WatermillKeyRepository keeps the keys of Watermill's Deduplicator middleware in DynamoDB, so that the benchmark can
+// compare Watermill with claimonce. The Deduplicator calls it only before the handler, which allows one conditional put
+// per message. So only the handler can record that it succeeded.
 type WatermillKeyRepository struct {
 	Table     ClaimTable
 	Completes bool     // The handler calls Complete.
@@ -30,7 +31,7 @@ func (r *WatermillKeyRepository) IsDuplicate(ctx context.Context, key string) (b
 	return claim.Owner == "", nil
 }
 
-// Complete is the handler's second write.
+// Complete stores the result of a key that IsDuplicate has claimed. The handler calls it after its work.
 func (r *WatermillKeyRepository) Complete(ctx context.Context, key string, result any) error {
 	owner, _ := r.owners.LoadAndDelete(key)
 	name, ok := owner.(string)

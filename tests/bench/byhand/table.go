@@ -1,5 +1,6 @@
 // Package byhand runs an operation once, as a careful team would with the bare SDK: a conditional put before the
-// handler and a conditional update after it. The hand-written loop and the peers' DynamoDB plug-ins make these calls.
+// handler and a conditional update after it. The benchmark's hand-written loop, and its DynamoDB plug-ins for other
+// libraries, make these calls.
 package byhand
 
 import (
@@ -69,8 +70,8 @@ func (t ClaimTable) Claim(ctx context.Context, key string, body []byte) (ClaimRe
 	return ClaimResult{Owner: owner}, nil
 }
 
-// PutIfAbsent reports whether this is the first call for a key in the window.
-// It does not record whether the work was done.
+// PutIfAbsent reports whether this is the first call for a key within window, the time for which keys are kept. It does
+// not record whether the work was done.
 func (t ClaimTable) PutIfAbsent(ctx context.Context, key string) (bool, error) {
 	now := time.Now()
 	_, err := t.client.PutItem(ctx, &dynamodb.PutItemInput{

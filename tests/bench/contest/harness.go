@@ -22,8 +22,9 @@ import (
 // ServerCommand is how this program is told to be the server.
 const ServerCommand = "serve"
 
-// A Harness holds the server process and the built programs. The server prepares one run at a time, so a Harness is not
-// safe for concurrent use.
+// A Harness builds and measures the contenders, the consumer programs that the benchmark compares. A separate server
+// process provides their queue and table, so that its CPU time is not charged to them. The server prepares one run at a
+// time, so a Harness is not safe for concurrent use.
 type Harness struct {
 	folder    string // of the built programs
 	process   *subprocess.Process
@@ -84,7 +85,8 @@ func (h *Harness) programPath(c Contender) string {
 	return filepath.Join(h.folder, filepath.Base(c.Program))
 }
 
-// CallServer sends the server a request, and waits for its response. The soak uses it without [Harness.RunContender].
+// CallServer sends the server a request, and waits for its response. The soak test uses it without
+// [Harness.RunContender].
 func (h *Harness) CallServer(req server.Request) (server.Response, error) {
 	var a server.Response
 	if err := h.requests.Encode(req); err != nil {
@@ -150,7 +152,7 @@ func (h *Harness) RunContender(ctx context.Context, c Contender, p RunPlan) (Run
 	return r, nil
 }
 
-// runProcess runs one process to its end. stdin, if any, ends a shared run.
+// runProcess runs one process to its end. If several processes share the messages, each runs until its stdin ends.
 func runProcess(ctx context.Context, program string, t task.Task, stdin io.Reader) (task.Report, error) {
 	var r task.Report
 	cmd, err := t.Command(ctx, program)
@@ -236,15 +238,15 @@ func (h *Harness) runProcesses(ctx context.Context, c Contender, t task.Task, pr
 			sum = mergeReports(sum, one)
 		})
 	}
-	if err := h.awaitEmptyQueue(ctx); err != nil {
-		errs = append(errs, err)
+	waitErr := h.awaitEmptyQueue(ctx)
+	if waitErr != nil {
 		cancel()
 	}
 	for _, e := range ends {
 		_ = e.Close()
 	}
 	running.Wait()
-	return sum, errors.Join(errs...)
+	return sum, errors.Join(append(errs, waitErr)...)
 }
 
 func (h *Harness) awaitEmptyQueue(ctx context.Context) error {

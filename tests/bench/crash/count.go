@@ -5,6 +5,9 @@ import (
 	"slices"
 )
 
+// This file scores a trial of the crash benchmark, in which one consumer program (the contender) is killed while it
+// pays refunds. It judges by the provider's payments and by what is left in the queue.
+
 // A RefundOutcome is what became of one refund. Each refund has exactly one.
 type RefundOutcome int
 
@@ -26,7 +29,8 @@ func (o RefundOutcome) String() string {
 	return [...]string{"paid once", "paid twice", "lost", "waiting for an operator", "dead letters"}[o]
 }
 
-// TrialEndState is what is left when a trial's last worker has stopped. All lists hold charges.
+// TrialEndState is what is left when a trial's last worker has stopped. Each slice names refunds by the id of their
+// charge.
 type TrialEndState struct {
 	Statement      []string // an entry for each payment that the provider made
 	Queued         []string // messages that can still be delivered

@@ -29,8 +29,9 @@ func (p ProviderKind) String() string {
 	return [...]string{"honors keys", "ignores keys, but can be searched", "ignores keys, and cannot be searched"}[p]
 }
 
-// A bank is the provider of one trial. It keeps the statement, and holds a handler where the script wants its worker
-// killed.
+// A bank is the fake payment provider of one trial of the crash benchmark. It records each payment, and also times the
+// kills. Handlers report to it before and after they pay. Where the script wants a worker killed, the bank holds
+// (blocks) the handler's request, so that the kill hits exactly that point.
 //
 // Invariants:
 //   - Each refund is held at most once.

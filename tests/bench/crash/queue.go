@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A Queue holds the messages of one trial.
+// A Queue holds the messages of one trial of the crash benchmark, in which one consumer program (the contender) is
+// killed while it pays refunds. It is an interface because River keeps its jobs in PostgreSQL, not in SQS.
 type Queue interface {
 	// Task tells a worker where the queue is.
 	Task() task.Task
@@ -23,8 +24,8 @@ type Queue interface {
 	// Backlog lists the charges of the messages that can still be delivered, even if a worker holds them now, and
 	// those of the dead letters.
 	Backlog(ctx context.Context) (queued, deadLetters []string, err error)
-	// NeedsAttention reports whether the contender has listed a refund for an operator,
-	// and will not resolve it by itself.
+	// NeedsAttention reports whether the contender has flagged a refund for an operator, and will not resolve it by
+	// itself.
 	NeedsAttention(ctx context.Context, charge string) (bool, error)
 	Close()
 }

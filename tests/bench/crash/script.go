@@ -1,4 +1,5 @@
-// Package crash counts the payments that a contender repeats or loses when its workers are killed.
+// Package crash counts the payments that a contender repeats or loses when its workers are killed. A contender is one
+// of the consumer programs that the benchmark compares.
 //
 // A [Trial] sends one contender the refunds of a script, and kills its worker with SIGKILL where the script says. The
 // provider and the queue live outside the worker, so the counts don't depend on the worker's own reports.

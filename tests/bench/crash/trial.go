@@ -14,15 +14,16 @@ import (
 const (
 	// trialTimeout ends a trial whose contender never empties its queue. Such a trial has no result.
 	trialTimeout = 9 * time.Minute
-	// holdTimeout is how long a handler may be held for its kill. It is below every timeout and lease of a contender,
-	// so that a slow machine makes a trial fail, and cannot change its counts.
+	// holdTimeout is how long a handler may stay blocked while it waits to be killed. It is below every timeout and
+	// lease of a contender, so that a slow machine makes a trial fail, and cannot change its counts.
 	holdTimeout = 20 * time.Second
 
 	ackPoll     = 20 * time.Millisecond
 	backlogPoll = time.Second
 )
 
-// A Trial runs one contender against one provider.
+// A Trial runs one of the compared consumer programs (a contender) against a fake payment provider. It kills the worker
+// where the script says, and counts the refunds that are paid twice or never.
 //
 // Its counts depend on the script and not on timing, because each kill interrupts exactly one refund:
 //   - One worker runs at a time, and it runs one handler at a time.

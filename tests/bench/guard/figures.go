@@ -23,8 +23,8 @@ func (c CostBaseline) KeepMin(name string, v float64) {
 	}
 }
 
-// Compare lists as problems the figures of got that exceed those of f or are missing on one side. It lists as better
-// those that are so much lower that f should be updated.
+// Compare lists as problems the figures of got that exceed the baseline or are missing on one side. It lists as better
+// those that are so much lower that the baseline should be updated.
 func (c CostBaseline) Compare(got CostBaseline) (problems, better []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		is, ok := got[name]

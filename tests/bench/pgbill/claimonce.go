@@ -18,11 +18,15 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
+// This file defines the claimonce consumers whose cost on PostgreSQL is measured. Their handlers write to the
+// idempotency record in different ways: one completes it in its own transaction, one makes a single provider call, and
+// one makes three calls that are each recorded as a step.
+
 // Handlers is how many quick handlers run at a time.
 const Handlers = 16
 
 // With this many slow handlers, claims fill many pages before the first of them ends. That is the hard case for
-// heap-only updates, which need room on the row's own page.
+// PostgreSQL's heap-only (HOT) updates, which need room on the row's own page.
 const slowHandlers = 400
 
 // A workload is a consumer without its source and store.

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 )
 
-// A Contender handles each message once.
+// A Contender is one of the compared ways to handle each message once, such as claimonce or an inbox table.
 type Contender struct {
 	Name  string
 	Table string // holds one row for each message
@@ -23,7 +23,7 @@ type Contender struct {
 
 	// SetUp creates the contender's tables. It is not measured.
 	SetUp func(ctx context.Context, pool *pgxpool.Pool) error
-	// Run handles the messages with the keys from Key(0) on, and returns when all are done.
+	// Run handles the messages with the keys from UUIDLikeKey(0) on, and returns when all are done.
 	Run func(ctx context.Context, pool *pgxpool.Pool, messages int) error
 }
 
@@ -131,7 +131,7 @@ func (m costMeter) readTableStats(ctx context.Context, table string) (b MessageC
 	return b, err
 }
 
-// checkOneEntryPerMessage fails unless each message of the last run has booked once.
+// checkOneEntryPerMessage fails unless each message of the last run has inserted exactly one ledger entry.
 func (m costMeter) checkOneEntryPerMessage(ctx context.Context) error {
 	var once bool
 	const statement = `SELECT count(*) = $1 AND count(DISTINCT amount) = $1 FROM entries`

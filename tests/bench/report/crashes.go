@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/crash"
 )
 
-// CrashComparison are the results of one comparison of crashes, in the order of the tables' rows.
+// CrashComparison holds the results of the crash benchmark, in the order of the tables' rows. Each says what became of
+// the refunds of one consumer program (a contender) whose workers were killed.
 type CrashComparison []crash.TrialResult
 
 // UpdatePage updates the tables of crashes in a folder's benchmarks.md.
@@ -50,7 +51,8 @@ func (c CrashComparison) contenders() []string {
 	return names
 }
 
-// summaryCell names every outcome but the wanted one. Those that nobody is told about are bold.
+// summaryCell names every outcome except "paid once". Double and lost payments are bold, because nobody is alerted to
+// them.
 func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) string {
 	i := slices.IndexFunc(c, func(r crash.TrialResult) bool { return r.Contender == contender && r.Provider == p })
 	if i < 0 {

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/contest"
 )
 
-// A ScalingSeries has one thing changed from point to point.
+// A ScalingSeries holds benchmark runs that differ in one parameter, such as the number of handlers.
 type ScalingSeries struct {
 	Title  string
 	Of     string // what X counts
@@ -18,7 +18,7 @@ type ScalingSeries struct {
 	Points []ScalingPoint
 }
 
-// A ScalingPoint has the figures of all contenders.
+// A ScalingPoint has the figures of all compared consumers for one value of the parameter.
 type ScalingPoint struct {
 	X       int
 	Figures []contest.ContenderStats

@@ -20,9 +20,10 @@ const (
 	keys       = 1000 // distinct Kafka keys; records with one key run in order
 )
 
-// A kafkaBackend has one topic, and one for dead letters. The consumer group has the topic's name.
+// A kafkaBackend is the Kafka of one benchmark run. It has one prefilled topic, and one for dead letters. The consumer
+// group has the topic's name.
 type kafkaBackend struct {
-	own      *kfake.Cluster // nil: somebody else's
+	own      *kfake.Cluster // nil if the run uses an external broker
 	client   *kgo.Client
 	addrs    []string
 	topic    string
@@ -94,7 +95,7 @@ func (b *kafkaBackend) Task() task.Task {
 	return task.Task{Brokers: b.addrs, Topic: b.topic, DeadLetter: b.topic + "-dead"}
 }
 
-// backlog counts the records behind the committed offsets.
+// backlog counts the records whose offsets are not committed yet.
 func (b *kafkaBackend) backlog(ctx context.Context) (int, error) {
 	offsets, err := kadm.NewClient(b.client).FetchOffsets(ctx, b.topic)
 	if err != nil {

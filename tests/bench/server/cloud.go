@@ -147,8 +147,11 @@ func sendMessages(ctx context.Context, client *sqs.Client, url string, messages 
 			})
 		}
 		out, err := client.SendMessageBatch(ctx, &sqs.SendMessageBatchInput{QueueUrl: &url, Entries: entries})
-		if err != nil || len(out.Failed) > 0 {
-			return fmt.Errorf("sending: %w, %d failed", err, len(out.Failed))
+		if err != nil {
+			return fmt.Errorf("sending: %w", err)
+		}
+		if len(out.Failed) > 0 {
+			return fmt.Errorf("sending: %d failed", len(out.Failed))
 		}
 	}
 	return nil

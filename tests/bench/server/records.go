@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// countRecords counts the records of messages.
-// The table also holds those of prefillTable, and a reconciler's checkpoints.
+// countRecords counts the items that the benchmarked consumer has stored for its messages, to check that it has done
+// the work. It skips the items of prefillTable, and those in which claimonce's reconciler saves its progress.
 func (b *AWSBackend) countRecords() int {
 	n := 0
 	for _, item := range b.server.Items(table) {
@@ -38,8 +38,11 @@ func (b *AWSBackend) prefillTable(ctx context.Context, client *dynamodb.Client, 
 		out, err := client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
 			RequestItems: map[string][]types.WriteRequest{table: puts},
 		})
-		if err != nil || len(out.UnprocessedItems) > 0 {
-			return fmt.Errorf("filling the table: %w, %d left", err, len(out.UnprocessedItems))
+		if err != nil {
+			return fmt.Errorf("filling the table: %w", err)
+		}
+		if len(out.UnprocessedItems) > 0 {
+			return fmt.Errorf("filling the table: %d left", len(out.UnprocessedItems))
 		}
 	}
 	return nil

@@ -86,7 +86,9 @@ func ServeControlRequests(ctx context.Context, r io.Reader, w io.Writer) error {
 		var err error
 		if req.Stats {
 			a, err = statsResponse(ctx, now, req)
-		} else if now, err = newBackend(ctx, req); err == nil {
+		} else if now, err = newBackend(ctx, req); err != nil {
+			now = nil // The interface may hold a nil pointer.
+		} else {
 			t := now.Task()
 			a.Task = &t
 		}

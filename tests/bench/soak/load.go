@@ -16,6 +16,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
+// This file generates the messages of the soak test, which looks for leaks in a worker under a long, steady load.
+
 // A Request is what each message asks for.
 type Request struct {
 	Number int    `json:"number"`
@@ -93,8 +95,7 @@ func newSender(queue, topic task.Task) (*loadSender, error) {
 	return &loadSender{queue: sqs.NewFromConfig(queue.AWSConfig()), url: queue.QueueURL, topic: client}, nil
 }
 
-// sendAtRate sends at a rate until the context ends.
-// What was meant to be sent while a call took long is sent afterwards.
+// sendAtRate sends at a rate until the context ends. After a slow call, it catches up.
 func (s *loadSender) sendAtRate(ctx context.Context, rate int) error {
 	// The odd interval avoids running in step with the samples, which would always find the worker busy or always idle.
 	start, tick := time.Now(), time.NewTicker(97*time.Millisecond)

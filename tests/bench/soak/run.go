@@ -18,7 +18,7 @@ import (
 // WorkerCommand is how this program is told to be the worker.
 const WorkerCommand = "soak-worker"
 
-// A Result is what a run found.
+// A Result is the outcome of a soak test, which looks for leaks in a worker under a long, steady load.
 type Result struct {
 	Plan    RunPlan
 	Samples []ResourceSample
@@ -74,7 +74,7 @@ func (r *Result) run(ctx context.Context, queue, topic *contest.Harness) error {
 	out, ended := w.stop()
 	r.Sum = out.sum
 	r.Sent = s.next
-	for _, one := range out.samples { // what comes later is no load
+	for _, one := range out.samples { // Samples from after the load would distort the trend.
 		if one.After <= r.Plan.Duration {
 			r.Samples = append(r.Samples, one)
 		}
@@ -104,7 +104,7 @@ func awaitEmptyBacklog(ctx context.Context, queue, topic *contest.Harness, s *lo
 		if err != nil {
 			return err
 		}
-		// The server was not told of any records, so its Left is minus the number committed.
+		// The server computes Left as prefilled minus committed records. It has prefilled none, so add those sent here.
 		records := s.records + t.Stats.Left
 		if q.Stats.Left == 0 && records == 0 {
 			return nil

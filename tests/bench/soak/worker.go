@@ -38,7 +38,8 @@ type outputLine struct {
 	Sum    *EffectChecksum `json:",omitempty"`
 }
 
-// RunWorker is the process that is measured. It ends when its input does.
+// RunWorker is the process that the soak test checks for leaks. It consumes SQS and Kafka, and prints samples of its
+// own memory and goroutines. It ends when its input does.
 func RunWorker(ctx context.Context, arg string, in io.Reader, out io.Writer) error {
 	var w workerArgs
 	if err := json.Unmarshal([]byte(arg), &w); err != nil {
@@ -60,7 +61,7 @@ func RunWorker(ctx context.Context, arg string, in io.Reader, out io.Writer) err
 	ended := make([]error, len(consumers))
 	for i, c := range consumers {
 		running.Go(func() {
-			defer stop() // one alone is not the load
+			defer stop() // The test needs both consumers.
 			ended[i] = c.Run(ctx)
 		})
 	}
@@ -108,7 +109,8 @@ func (w workerArgs) consumers(l *effectCounter) ([]*consumer.Consumer, error) {
 	return []*consumer.Consumer{first, second}, err
 }
 
-// An effectCounter counts effects.
+// An effectCounter counts the operations that have succeeded. If plant is set, it leaks that many bytes for each, to
+// prove that the test detects a leak.
 type effectCounter struct {
 	mu    sync.Mutex
 	sum   EffectChecksum
@@ -116,7 +118,8 @@ type effectCounter struct {
 	kept  [][]byte
 }
 
-// runInStep is run as a step. Some results are too long for its id.
+// runInStep calls run inside a dedupe.Step, as the recovery Lookup requires. The step returns a fixed id, because some
+// results are too long to be stored as one.
 func (c *effectCounter) runInStep(ctx context.Context, op *dedupe.Operation, r Request) (result string, err error) {
 	_, err = dedupe.Step(ctx, op, "pay", func(context.Context, string) (_ string, err error) {
 		result, err = c.run(op, r)
@@ -175,7 +178,7 @@ func printSamples(ctx context.Context, every time.Duration, l *effectCounter, li
 
 func takeSample() (ResourceSample, error) {
 	runtime.GC()
-	runtime.GC() // what a sync.Pool holds outlives one
+	runtime.GC() // The contents of a sync.Pool survive one collection.
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	resident, err := residentMemory()

@@ -30,7 +30,9 @@ type RunMeter struct {
 	last    atomic.Int64 // and of the last that counts
 }
 
-// Main runs a contender. The context ends once enough messages are handled. run must then acknowledge them and return.
+// Main is the main function of each contender, a consumer program that the benchmark compares. It reads the [Task] from
+// the command line, calls run, and prints the measurements as JSON. The context ends once enough messages are handled.
+// run must then acknowledge them and return.
 func Main(run func(context.Context, Task, *RunMeter) error) {
 	if err := measureContender(run); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -112,7 +114,7 @@ func (m *RunMeter) Handle(r Refund) (Receipt, error) {
 	return Receipt{ID: r.Charge}, nil
 }
 
-// HandleBody is Decode and Handle.
+// HandleBody decodes a refund, and calls Handle.
 func (m *RunMeter) HandleBody(body []byte) (Receipt, error) {
 	r, err := DecodeRefund(body)
 	if err != nil {

@@ -11,6 +11,9 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
+// The crash benchmark compares consumer programs (contenders) by killing them in the middle of a refund. They all run
+// the handler in this file, which reports its progress over HTTP, so that each is killed at the same points.
+
 // CheckpointPath is where a handler tells the comparison how far it has come. The comparison kills the handler's
 // process there, or responds and lets it go on.
 const CheckpointPath = "/checkpoint"
@@ -66,8 +69,8 @@ func (p RefundPayer) callProvider(ctx context.Context, key string, r Refund) (id
 	return receipt.ID, err
 }
 
-// reportKillPoint does not use the handler's context, because claimonce would take the request for a call
-// to the provider.
+// reportKillPoint does not use the handler's context, because claimonce watches the HTTP requests of that context, and
+// would mistake this one for a call to the provider.
 func (p RefundPayer) reportKillPoint(checkpoint string, r Refund) error {
 	query := url.Values{"name": {checkpoint}, "charge": {r.Charge}}
 	address := p.url + CheckpointPath + "?" + query.Encode()

@@ -1,4 +1,5 @@
-// Command claimonce is this module over SQS and DynamoDB, with its defaults.
+// Command claimonce is the consumer that represents this library in the benchmarks. It runs on SQS and DynamoDB, with
+// its defaults.
 package main
 
 import (
@@ -55,14 +56,15 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	return c.Run(ctx)
 }
 
-// countingHandler is the handler of the comparison of costs.
+// countingHandler only counts messages, so that the cost benchmark measures the library alone.
 func countingHandler(meter *task.RunMeter) consumer.Handler {
 	return consumer.JSON(func(_ context.Context, _ *dedupe.Operation, r task.Refund) (task.Receipt, error) {
 		return meter.Handle(r)
 	})
 }
 
-// payingHandler is the handler of the comparison of crashes, with the recovery that the task's variant names.
+// payingHandler returns the handler of the crash benchmark, which pays at a fake provider, and the recovery that the
+// task's variant names.
 func payingHandler(t task.Task) (consumer.Handler, dedupe.Recovery) {
 	const maxLatency = 5 * time.Second // The provider is on this machine, and its search is never behind.
 	payer := t.Payer()
@@ -86,7 +88,8 @@ func lookupFunc(list func(ctx context.Context, key string) ([]fakebank.Receipt, 
 	}
 }
 
-// singlePollSource leaves the source no capacity for a second poll.
+// singlePollSource asks for at most one SQS batch, so that only one ReceiveMessage runs at a time. It is the baseline
+// that shows what concurrent polls gain.
 type singlePollSource struct{ *sqs.Source }
 
 // Receive implements [queue.Source].

@@ -1,4 +1,5 @@
-// Command claimoncekafka is this module over Kafka. Its records are in the task's table, or else in memory.
+// Command claimoncekafka is the consumer that represents this library in the Kafka benchmarks. It keeps its idempotency
+// records in DynamoDB if the benchmark's task names a table, or else in memory.
 package main
 
 import (

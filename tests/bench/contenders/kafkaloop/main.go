@@ -1,5 +1,5 @@
-// Command kafkaloop is the bare client. It runs partitions in parallel, each in order, and commits offsets after the
-// handler. It deduplicates only if its task has a table.
+// Command kafkaloop is the baseline of the Kafka benchmarks: a hand-written franz-go consumer. It runs partitions in
+// parallel, each in order, and commits offsets after the handler. It deduplicates only if its task has a table.
 package main
 
 import (
@@ -56,7 +56,8 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	return nil
 }
 
-// newRecordHandler returns the work for one record. With a table, it makes the same two writes as the loop over SQS.
+// newRecordHandler returns the work for one record. With a table, it claims the key before the handler, and stores the
+// result afterwards.
 func newRecordHandler(ctx context.Context, t task.Task, meter *task.RunMeter) func(*kgo.Record) error {
 	if t.Table == "" {
 		return func(r *kgo.Record) error {

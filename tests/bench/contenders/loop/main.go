@@ -1,4 +1,5 @@
-// Command loop is the hand-written loop: receive ten, conditional put, handler, conditional update, batch delete.
+// Command loop is the hand-written SQS consumer that the benchmarks use as their baseline: receive ten, conditional
+// put, handler, conditional update, batch delete.
 package main
 
 import (

@@ -1,5 +1,5 @@
 // Command benthos runs the core of Benthos (Redpanda Connect) with its dedupe processor and a DynamoDB cache. It brings
-// its own input and cache, because the project's AWS plug-ins are in another module with another license.
+// its own input and cache, because Benthos's AWS plug-ins are in another module with another license.
 package main
 
 import (

@@ -14,7 +14,10 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A sqsInput receives ten messages at a time and deletes them in batches, as the project's own does.
+// These plug-ins let Benthos do the same work as claimonce in the benchmarks: read SQS, deduplicate in DynamoDB, and
+// run the refund handler.
+
+// A sqsInput receives ten messages at a time and deletes them in batches, as Benthos's own SQS input does.
 type sqsInput struct {
 	queue *byhand.BatchingQueue
 	got   []types.Message
@@ -48,8 +51,8 @@ func (i *sqsInput) Close(context.Context) error {
 	return nil
 }
 
-// dynamoDedupeCache implements Add as one conditional put. The processor calls nothing else, so only the handler can
-// record that a message was handled.
+// dynamoDedupeCache implements Add as one conditional put. Benthos's dedupe processor calls nothing else, so only the
+// handler can record that a message was handled.
 type dynamoDedupeCache struct {
 	table     byhand.ClaimTable
 	completes bool
@@ -87,7 +90,7 @@ func (*dynamoDedupeCache) Delete(context.Context, string) error { return nil }
 
 func (*dynamoDedupeCache) Close(context.Context) error { return nil }
 
-// complete is the handler's second write.
+// complete stores the result of a key that Add has claimed.
 func (c *dynamoDedupeCache) complete(ctx context.Context, key string, result any) error {
 	owner, _ := c.owners.LoadAndDelete(key)
 	name, ok := owner.(string)

@@ -1,5 +1,5 @@
-// Command crashes counts the payments that each contender repeats or loses when its workers are killed.
-// Run it in the module's folder, where it builds the contenders.
+// Command crashes counts the payments that each contender (a consumer written with claimonce, by hand, or with another
+// library) repeats or loses when its workers are killed. Run it in the module's folder, where it builds the contenders.
 package main
 
 import (
@@ -65,8 +65,8 @@ func (c contender) supportsProvider(p crash.ProviderKind) bool {
 	return true
 }
 
-// searchesBeforePaying gives every peer the search that a careful team would write.
-// claimonce must rely on its recovery.
+// searchesBeforePaying reports whether the handler first searches the provider for an earlier payment. For fairness,
+// the other contenders get this check, which a careful team would write. claimonce must rely on its recovery.
 func (c contender) searchesBeforePaying(p crash.ProviderKind) bool {
 	return p == crash.Searchable && c.program != claimonce
 }
@@ -142,7 +142,7 @@ func (c crashComparison) buildContenders(ctx context.Context, all []contender) e
 // runAllTrials runs all trials at the same time, since they mostly wait for redeliveries and leases.
 func (c crashComparison) runAllTrials(ctx context.Context, all []contender) ([]crash.TrialResult, error) {
 	var results []crash.TrialResult
-	var reconcilers []contender
+	var rowContenders []contender
 	for _, one := range all {
 		for _, provider := range crash.ProviderKinds() {
 			if one.supportsProvider(provider) {
@@ -150,7 +150,7 @@ func (c crashComparison) runAllTrials(ctx context.Context, all []contender) ([]c
 					crash.TrialResult{
 						Contender: one.name, Provider: provider, SearchFirst: one.searchesBeforePaying(provider),
 					})
-				reconcilers = append(reconcilers, one)
+				rowContenders = append(rowContenders, one)
 			}
 		}
 	}
@@ -161,7 +161,7 @@ func (c crashComparison) runAllTrials(ctx context.Context, all []contender) ([]c
 		trials.Go(func() {
 			r := &results[i]
 			name := fmt.Sprintf("%s, with a provider that %v", r.Contender, r.Provider)
-			counts, err := c.runTrial(ctx, reconcilers[i], r.Provider)
+			counts, err := c.runTrial(ctx, rowContenders[i], r.Provider)
 			if err != nil {
 				errs[i] = fmt.Errorf("%s: %w", name, err)
 				fmt.Fprintf(os.Stderr, "failed: %s\n", name)

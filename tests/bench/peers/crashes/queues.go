@@ -18,7 +18,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A queueOpener makes the queue of one trial. postgres is the address of the server that all trials share.
+// A queueOpener makes the queue of one trial, in which one of the compared consumers is killed while it pays refunds.
+// postgres is the address of the server that all trials share.
 type queueOpener func(ctx context.Context, postgres string) (crash.Queue, error)
 
 func openSQS(ctx context.Context, _ string) (crash.Queue, error) { return crash.OpenSQS(ctx, 0) }

@@ -1,5 +1,5 @@
 // Command watermill runs Watermill's router and Deduplicator on a DynamoDB repository. It brings its own SQS
-// subscriber, because the project's is not published where this module gets its dependencies.
+// subscriber, because Watermill's is not published where this module gets its dependencies.
 package main
 
 import (

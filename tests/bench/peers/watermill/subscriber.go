@@ -16,8 +16,9 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A sqsSubscriber follows the documented settings of the project's own. Each concurrent worker receives its own
-// messages, runs them in turn, and deletes each with one call. It receives ten at a time; the project's default is one.
+// A sqsSubscriber stands in for Watermill's SQS subscriber in the benchmarks, and follows its documented settings. Each
+// concurrent worker receives its own messages, runs them in turn, and deletes each with one call. It receives ten at a
+// time; Watermill's default is one.
 type sqsSubscriber struct {
 	client  *sqs.Client
 	workers int
@@ -74,7 +75,8 @@ func (s *sqsSubscriber) receiveLoop(ctx context.Context, url string, out chan<- 
 	}
 }
 
-// deliverAndAwaitAck says whether the message was acknowledged. What runs while the subscriber is closed is waited for.
+// deliverAndAwaitAck says whether the message was acknowledged. Once the router has the message, it waits for the
+// result even during a shutdown.
 func (s *sqsSubscriber) deliverAndAwaitAck(
 	ctx context.Context, url string, m types.Message, out chan<- *message.Message,
 ) bool {
