@@ -69,7 +69,7 @@ require (
 	github.com/pierrec/lz4/v4 v4.1.34 // indirect
 	golang.org/x/sync v0.24.0 // indirect
 	golang.org/x/text v0.43.0 // indirect
-	golang.org/x/time v0.16.0 // indirect
+	golang.org/x/time v0.16.0
 )
 
 replace (

@@ -11,6 +11,14 @@ import (
 	"github.com/claimonce/claimonce/internal/triage"
 )
 
+// This file defines the help and the flags of the four commands with which an operator decides an operation's outcome
+// by hand, usually after checking at the provider. decide.go runs them.
+//
+// A handler may consist of several steps (dedupe.Step), each with one side effect and its own idempotency key for the
+// provider, the downstream key. A consumer.Call is a handler with a single step. A step is interrupted, or in doubt, if
+// it was started but its outcome was never stored. A failed operation ended without an effect, so its customer may
+// order again. A terminated one was stopped on purpose, and makes no such promise.
+
 const completeStepHelp = `complete-step marks the interrupted step as completed.
 Use it when the provider shows that the step took effect.
 
@@ -130,9 +138,9 @@ func (a *app) newAllowRetryCmd() *cobra.Command {
 	d := a.newDecideCmd(cmd, triage.ActionAllowRetry)
 	d.addKeysFlags()
 	cmd.Flags().StringVar(&d.step, "step", "",
-		"`name` of the step that you have checked (required with --keys, except for a Call)")
+		"`name` of the step that you have checked (with --keys, for a handler with steps)")
 	cmd.Flags().StringVar(&d.decision.ResendBy, "resend", "",
-		"`who` sends the message again (required for one KEY whose outcome is known)")
+		"audit note on `who` resends the message (required for one KEY with a known outcome)")
 	return cmd
 }
 

@@ -20,6 +20,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// Operators may change records only with an audit trail, which says who did what and why. This file opens that trail, a
+// table or (on emulators only) a local file, and has the decisions command, which prints the operators' entries.
+
 // addActorFlags adds the flags of a command that writes audit entries. Without reasonHelp there is no --reason.
 func (a *app) addActorFlags(cmd *cobra.Command, by *triage.Actor, reasonHelp string) {
 	f := cmd.Flags()
@@ -119,6 +122,7 @@ func (a *app) newListDecisionsCmd() *cobra.Command {
 		Use: "decisions", Short: "Show who decided what, when and why", Args: requireNoArgs,
 		Long: `decisions shows the operators' entries in the audit table, the oldest first. It costs one query.
 If there are none, it checks --operation and --tenant as list does.
+Entries show the hash of a key. "inspect hash:HASH --scan" finds its record.
 
 An "intended" entry is stored before each action. If the action writes a record, a second entry
 shows how the write ended.

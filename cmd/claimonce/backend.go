@@ -60,7 +60,7 @@ type databaseBackend struct {
 	// It is nil on an emulator, where a file may be the trail.
 	callerIdentity func(ctx context.Context) (string, error)
 	createTables   func(ctx context.Context) ([]tableSetupReport, error)
-	// locate tells the table from others of its name. Its text has no password.
+	// locate returns the table's full address, such as its ARN. Its text has no password.
 	locate func(ctx context.Context) string
 }
 
@@ -74,8 +74,9 @@ func (a *app) withConnection(run func(ctx context.Context, args []string) error)
 	}
 }
 
-// minWindow leaves each record its own window. A decision keeps a record for the longer of that and the client's,
-// and the client's default would often be longer.
+// minWindow is this program's dedupe window: how long a finished record is kept. After an operator's change, a record
+// is kept for the longer of this and the window that its worker stored in it. minWindow is short so that the worker's
+// setting wins. The default of 29 days would often override it.
 const minWindow = 7 * 24 * time.Hour
 
 // connectReadOnly opens a read-only client. See enableAuditedWrites.

@@ -16,6 +16,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file applies one operator decision (resolve, allow-retry or terminate) to many records. They come from a file of
+// keys (--keys), or are the jobs that have run out of attempts (--exhausted). The command previews its plan, and writes
+// only after confirmation. A file can be out of date, so --phase and --as-of say which status the operator saw, and
+// when.
+
 const keysHelp = `--keys decides a list of one operation's keys: one in each line, or CSV with the header tenant,key.
 Take the list from the provider or from your own database, because no record knows of a new order.
 The command skips each key that is not in --phase, or was claimed or decided since --as-of. It says
@@ -181,7 +186,8 @@ func (d *decideCmd) decideBulk(ctx context.Context) error {
 	return d.reportBulk(d.applyBulk(ctx, plan))
 }
 
-// warnOfBulkTypos covers the two forms in which a misspelled name skips no key.
+// warnOfBulkTypos looks for a misspelled --operation or --tenant where no skipped key would reveal it: --exhausted
+// would just find nothing, and --queued would create records under the wrong name.
 func (d *decideCmd) warnOfBulkTypos(ctx context.Context, plan triage.BulkDecision) {
 	switch {
 	case d.bulk.exhausted && len(plan.Records)+len(plan.Skipped) == 0:

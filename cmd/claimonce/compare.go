@@ -64,7 +64,10 @@ var statusFlags = [...]struct {
 	{"ignore", "say nothing about a payment, such as its fee", admin.LineIgnored},
 }
 
-// A compareCmd is one run of the compare command.
+// A compareCmd is one run of the compare command, which finds double and missing payments. It matches the lines of a
+// provider's statement with steps: the single side effects of an operation, such as one payment. A line names its step
+// by the provider's id, or by the downstream key, the idempotency key that the provider got. A step is booked if the
+// statement shows it as paid.
 type compareCmd struct {
 	*app
 
@@ -277,7 +280,8 @@ func (f *timeFlag) String() string {
 	return time.Time(*f).Format(time.RFC3339)
 }
 
-// reportPaidKeys is compare --keys. Standard output gets only keys that are safe to import.
+// reportPaidKeys is compare --keys. After a restore has lost records, it finds the keys that were paid already, so that
+// the import command can record them as completed. Standard output gets only keys that are safe to import.
 func (c *compareCmd) reportPaidKeys() error {
 	orders, err := c.readRequestedOperations()
 	if err != nil {
@@ -389,7 +393,8 @@ func (c *compareCmd) printPartiallyPaidTable(title string, all []admin.PartialOp
 	fmt.Fprintf(c.stderr, "\n%s\nResolve each as docs/restore.md says, before any worker starts.\n\n", warning)
 }
 
-// keyAndHashCells lets an operator find the key of a lost decision, because the audit trail has only its hash.
+// keyAndHashCells lets an operator find the key of a manual decision that a restore has lost, because the audit trail
+// has only its hash.
 func keyAndHashCells(key dedupe.Key) []string {
 	tenant, operation, id := keyTableCells(key)
 	return []string{tenant, operation, id, key.Hash()}

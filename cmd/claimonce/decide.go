@@ -15,7 +15,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A decideCmd is one run of complete-step, resolve, allow-retry or terminate. bulk.go has its methods for many records.
+// A decideCmd is one run of complete-step, resolve, allow-retry or terminate. With these commands an operator sets an
+// operation's outcome by hand. Each loads the record, previews the change, and after confirmation writes it, unless the
+// record's revision has changed meanwhile. bulk.go has the methods for many records.
 type decideCmd struct {
 	*app
 
@@ -145,7 +147,8 @@ func (d *decideCmd) loadRecord(ctx context.Context, arg string) (store.Record, e
 	return store.Record{Key: key}, nil
 }
 
-// checkExpectedStep stops a repeated command from deciding a later step.
+// checkExpectedStep stops a repeated command from deciding a later step. A step is one side effect of a handler, and
+// --step must name the one whose outcome is unknown now.
 func (d *decideCmd) checkExpectedStep(rec store.Record) error {
 	if step, _ := rec.InterruptedStep(); d.step != "" && step.Name != d.step {
 		return rejectedErrorf("the step %q is not in doubt; check again with claimonce inspect %s",
@@ -178,11 +181,13 @@ func checkRequiredFlags(plan triage.DecisionPlan, dec triage.Decision) error {
 		return rejectedErrorf("resolve completes the whole operation, and skips all further steps. " +
 			"To confirm, add --skip-steps. If only the interrupted step took effect, use claimonce complete-step")
 	case plan.NeedsResendBy && dec.ResendBy == "":
-		return usageErrorf("its message may be gone: say who sends it again, for example --resend 'the shop'")
+		return usageErrorf("its message may be gone: say who sends it again, for example --resend 'a redrive'")
 	}
 	return nil
 }
 
+// missingVerifiedFlagError refuses to terminate an operation that may have taken effect. It also warns against sending
+// a corrected request, such as one with another amount, under a new key.
 func missingVerifiedFlagError(rec store.Record) error {
 	correction := "Send no correction under a new key before that, because both requests could be paid."
 	if rec.Partial() {

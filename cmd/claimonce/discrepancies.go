@@ -12,6 +12,10 @@ import (
 	"github.com/claimonce/claimonce/ops/admin"
 )
 
+// This file prints the report of the compare command, which checks a provider's statement against the stored records.
+// It compares steps: the single side effects of an operation, such as one payment. A step is booked if the statement
+// shows it as paid, and in doubt if its record does not say whether it took effect.
+
 // kindUnresolved marks a booked step that is still running or in doubt. It is not a discrepancy, so it does not change
 // the exit code.
 const kindUnresolved admin.DiscrepancyKind = "unresolved"

@@ -12,6 +12,9 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 )
 
+// newEstimateCmd builds the command that prints the monthly AWS bill for a workload. Package cost does the arithmetic.
+// A handler that records each of its side effects as a step pays one more write for each. The defaults assume a handler
+// that is a single function (consumer.Call or consumer.Job).
 func (a *app) newEstimateCmd() *cobra.Command {
 	w := cost.Workload{Window: rules.DefaultWindow}
 	cmd := &cobra.Command{
@@ -90,6 +93,8 @@ func (a *app) printEstimate(w cost.Workload) error {
 	return nil
 }
 
+// printCharges prints the lines of the bill. The reconciler has two: its scans of the whole table, and "lists", its
+// index queries for operations that need attention and for unsent outbox messages.
 func (a *app) printCharges(b cost.Bill) {
 	line := func(name, quantity, unit string, money float64) {
 		fmt.Fprintf(a.stdout, "%-22s %15s %-11s %10.2f\n", name, quantity, unit, money)

@@ -44,7 +44,12 @@ A table's TTL deletes records within days of their expiry, so export at least on
 scans the whole table, at half a read unit for each 4 KiB. The rows are in no particular order.
 docs/reconciliation.md explains the columns.`
 
-// An exportCmd is one run of the export command.
+// An exportCmd is one run of the export command, which copies records (the stored state of each idempotency key) to a
+// file, for accounting or as an archive. It scans the table into a partial file, with checkpoints for --resume, and
+// renames that file at the end. With --remove it then reads the file back, and prunes those records.
+//
+// A finished record normally expires after its window: the time for which duplicates must be recognized, 29 days by
+// default. [exportCmd.pruneRecord] explains the exception.
 //
 // Invariants:
 //   - A file under the name that the operator gave is complete, and is never overwritten.
@@ -71,7 +76,7 @@ type exportOptions struct {
 	includeUnresolved bool
 	withResult        bool
 	labels            []string
-	perStep           bool
+	perStep           bool // one row for each side effect (dedupe.Step), or for each iteration of one in a loop
 }
 
 func (a *app) newExportCmd() *cobra.Command {
@@ -297,7 +302,8 @@ func (e *exportCmd) updateSummary(recs []store.Record, counts exportCounts) {
 	}
 }
 
-// shouldExport reports whether the record belongs in the file. It counts the archived and the unfinished.
+// shouldExport reports whether the record belongs in the file. It counts the unfinished records, and the archived ones,
+// whose result an earlier --remove has deleted.
 func (e *exportCmd) shouldExport(rec store.Record, counts *exportCounts) bool {
 	if !e.scope.Contains(rec.Key) {
 		return false
@@ -407,7 +413,11 @@ func (e *exportCmd) removeExported(ctx context.Context) error {
 	}
 }
 
-// pruneRecord deletes an exported record, or all of it that can go, if the table no longer needs it.
+// pruneRecord deletes an exported record if it has expired, and has not changed since the export.
+//
+// A record never expires if the reconciler has voided one of its keys, that is, told the provider to reject that
+// idempotency key forever. Only the record knows that a newer key is in use: without it, a new claim would send the
+// voided key again. So after its window such a record is only stripped of its result, labels and provider ids.
 func (e *exportCmd) pruneRecord(ctx context.Context, line exportedRecordRef) error {
 	rules, now := e.engine().Rules(), e.now()
 	if line.ExpiresAt.After(now) {

@@ -18,6 +18,9 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
 )
 
+// An export scans the whole table, which can take hours. This file makes its output survive a crash: lines go to
+// FILE.partial, the scan's progress goes to FILE.checkpoint, and only a complete file is renamed to FILE.
+
 // The endings of the two files that exist while an export is not complete.
 const (
 	partialSuffix    = ".partial"
@@ -39,7 +42,7 @@ type exportCheckpoint struct {
 	FileSize     int64                    `json:"size"` // of the lines before that position, in bytes
 
 	Corrupt   int           `json:"corrupt"`
-	MinWindow time.Duration `json:"window"` // the shortest among the records seen
+	MinWindow time.Duration `json:"window"` // the shortest retention among the records seen
 
 	TypoCheck    scopeTypoCheck `json:"typo_check"`
 	Labels       cappedNameSet  `json:"labels"`        // of the scope's records, in any period

@@ -18,12 +18,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file formats records for the export command, as JSON lines or as CSV that is safe to open in a spreadsheet. A
+// record holds an operation's state, its handler's result, and its steps: one for each side effect, such as a payment.
+
 // An exportLine is one record in an export. Scripts depend on the JSON names.
 type exportLine struct {
 	recordJSON
 
 	InDoubt bool            `json:"in_doubt,omitempty"`
-	Result  *exportedResult `json:"result,omitempty"` // hides the view's, whose body is in base64
+	Result  *exportedResult `json:"result,omitempty"` // hides recordJSON.Result, whose body is in base64
 }
 
 // An exportedResult has its body in at most one of JSON, Text, Base64 and Stored, and only with --result.
@@ -39,7 +42,8 @@ type exportedResult struct {
 	Stored        *undecodedResultBody `json:"stored,omitempty"`
 }
 
-// An undecodedResultBody is a body that the command line cannot read, as the table has it. A sealed body stays sealed.
+// An undecodedResultBody is a body that the command line cannot read, as the table has it. An encrypted ("sealed") body
+// stays encrypted.
 type undecodedResultBody struct {
 	Body       []byte `json:"body,omitempty"` // in base64
 	Encoding   string `json:"encoding,omitempty"`

@@ -50,7 +50,9 @@ const defaultImportRate = 300
 // readsPerWrite is how much faster the records are read than written.
 const readsPerWrite = 10
 
-// An importCmd is one run of the import command.
+// An importCmd is one run of the import command. Work that was done before claimonce was adopted, or whose record a
+// restore has lost, would run again if its message came back. import prevents that: it creates a finished record for
+// each such key, and keeps it for --window.
 type importCmd struct {
 	*app
 
@@ -90,7 +92,8 @@ func (a *app) newImportCmd() *cobra.Command {
 			return err
 		}
 		im.storeArgs = changedFlagArgs(cmd, "table", "audit-table", "audit-file", "postgres", "tenant", "by")
-		// An id would then also be read as a key, which a customer can choose.
+		// Printed commands name a record by its full id, so clear the default operation. Otherwise the id would also be
+		// read as a plain key, which a customer can choose.
 		if a.getenv("CLAIMONCE_OPERATION") != "" {
 			im.storeArgs = append(im.storeArgs, "--operation=")
 		}
@@ -156,7 +159,7 @@ func (im *importCmd) importAll(ctx context.Context, keys []dedupe.Key) error {
 	opts, finish := im.batchOptionsWithProgress(len(keys), "keys read", im.rate*readsPerWrite)
 	planImport, as := im.client.PlanImport, "completed"
 	if im.asTerminated {
-		planImport, as = im.client.PlanImportAsFailed, "terminated"
+		planImport, as = im.client.PlanImportAsTerminated, "terminated"
 	}
 	plan, err := planImport(ctx, keys, opts)
 	finish()
@@ -193,7 +196,7 @@ func (im *importCmd) importAll(ctx context.Context, keys []dedupe.Key) error {
 }
 
 // checkScopeForTypos rejects an operation or tenant that the table does not know.
-// A record of any listed key proves them.
+// If any key of the file has a record, the names are right.
 func (im *importCmd) checkScopeForTypos(ctx context.Context, plan triage.ImportPlan) error {
 	recorded := plan.Completed + plan.Terminated + len(plan.Unresolved) + len(plan.Unreadable)
 	if im.skipNameCheck || recorded > 0 {
@@ -218,7 +221,7 @@ func (a *app) batchOptionsWithProgress(
 func (im *importCmd) printPreview(plan triage.ImportPlan, keys int) {
 	ended := fmt.Sprintf("%d completed", plan.Completed)
 	then := "are duplicates"
-	if plan.AsFailed {
+	if plan.AsTerminated {
 		ended += fmt.Sprintf(", %d terminated", plan.Terminated)
 		then = "become dead letters"
 	}
@@ -261,9 +264,10 @@ func (im *importCmd) printResult(result triage.ImportPlan, action string) error 
 	return errors.Join(left...)
 }
 
-// resolveOrTerminateCommand ends a record as the operator has listed its key.
-// If that is completed, no further step may run.
-// The command never has --verified, because a list of failures does not rule out an earlier payment.
+// resolveOrTerminateCommand returns the command line that gives an existing, unfinished record the state being
+// imported. If that is completed, the handler's remaining steps (side effects) must not run.
+// The command never has --verified (the operator's word that the provider shows no effect), because a list of failures
+// does not rule out an earlier payment.
 func (im *importCmd) resolveOrTerminateCommand(rec store.Record) string {
 	action, flags := "resolve", []string{"--skip-steps"}
 	if im.asTerminated {

@@ -17,6 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// newInspectCmd builds the read-only command that prints the stored record of one idempotency key, followed by the
+// commands that an operator could run next.
 func (a *app) newInspectCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "inspect KEY", Short: "Show one operation and what you can do about it",
@@ -115,6 +117,7 @@ func (f recordFieldPrinter) printRecord(v recordJSON) {
 	f.printText("hash in logs", v.KeyHash)
 	f.printText("fingerprint", v.Fingerprint)
 	f.printOutcome(v)
+	// This is the queue, topic or service that claimed the record. It says whose lookup functions may resolve it.
 	f.printText("reconcile group", v.ReconcileGroup)
 	f.printText("recovery", v.Recovery)
 	f.printTime("unavailable since", v.UnavailableSince)
@@ -153,6 +156,7 @@ func (f recordFieldPrinter) printAttempts(v recordJSON) {
 	if v.Attempt > 0 {
 		f.printLine("attempts", strconv.Itoa(v.Attempt))
 	}
+	// A step is one side effect of the handler. Its downstream keys are the idempotency keys for the provider.
 	for _, s := range v.Steps {
 		f.printLine("step", s.Name+": "+s.statusText)
 		f.printTime("  started", s.StartedAt)

@@ -18,6 +18,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file finds the record that a KEY argument names, and prints keys so that they can be pasted into commands. KEY
+// is an idempotency key, a record's full id (which includes its tenant and operation), or the hash that logs show in
+// place of a key. A hash cannot be reversed, so it is searched for on the attention list: the store's index of records
+// that wait for a lookup, a redelivery or an operator. With --scan, the whole table is searched too.
+
 func (a *app) addScopeFlags(cmd *cobra.Command, s *triage.Scope) {
 	cmd.Flags().StringVarP(&s.Operation, "operation", "o", a.getenv("CLAIMONCE_OPERATION"),
 		"`name` of the operation (default $CLAIMONCE_OPERATION)")

@@ -75,8 +75,8 @@ To follow the list, run "watch -n 30 claimonce list --attention".`,
 	return cmd
 }
 
-// appendUnsentOutboxRecords adds the operations whose outbox messages are unsent. They need attention too, but
-// the store lists them apart.
+// appendUnsentOutboxRecords adds the operations that have completed, but whose outbox messages are not yet published.
+// They need attention too, but the store returns them from a separate index query.
 func (a *app) appendUnsentOutboxRecords(
 	ctx context.Context, recs []store.Record, f triage.RecordFilter,
 ) (all []store.Record, more bool, err error) {
@@ -93,7 +93,7 @@ func (a *app) appendUnsentOutboxRecords(
 			return nil, false, err
 		}
 		old := f.OlderThan == 0 || a.now().Sub(rec.Lease.ClaimedAt) >= f.OlderThan
-		if rec.AwaitsRelay() && old { // The list may lag behind the record.
+		if rec.AwaitsRelay() && old { // The index may lag behind the record.
 			recs = append(recs, rec)
 		}
 	}

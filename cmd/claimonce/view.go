@@ -11,7 +11,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// recordJSON is a record as --json prints it. Scripts depend on the JSON names. A stored field keeps its stored name.
+// recordJSON is a record as --json prints it. Scripts depend on the JSON names. A stored field keeps its stored name. A
+// record is the stored state of one idempotency key, and its steps are the handler's calls to providers. [store.Record]
+// explains the stored fields.
 type recordJSON struct {
 	ID             string `json:"id"` // the KEY argument of other commands
 	Tenant         string `json:"tenant,omitempty"`
@@ -19,7 +21,7 @@ type recordJSON struct {
 	Key            string `json:"key"`
 	KeyHash        string `json:"key_hash"` // as in logs, metrics and dead letters
 	Role           string `json:"role,omitempty"`
-	ReconcileGroup string `json:"reconcile_group,omitempty"` // of the last claim; only its lookups run
+	ReconcileGroup string `json:"reconcile_group,omitempty"` // the queue or service of the last claim
 
 	State      string           `json:"state"`
 	Phase      dedupe.Phase     `json:"phase"` // as dedupe.StatusOf reports it, and as --phase takes it
@@ -30,18 +32,18 @@ type recordJSON struct {
 
 	Labels map[string]string `json:"labels,omitempty"`
 
-	Fingerprint string `json:"fingerprint,omitempty"` // if it was made with a secret, or with inspect --result
+	Fingerprint string `json:"fingerprint,omitempty"` // the request's hash; only if an HMAC, or with inspect --result
 
 	Exhausted   bool      `json:"exhausted,omitempty"`   // its attempts are used up, or no message came
 	WasUnknown  bool      `json:"was_unknown,omitempty"` // its outcome is or was unknown
 	LongOutage  bool      `json:"long_outage,omitempty"` // the provider has been unavailable for four hours
 	AttentionAt time.Time `json:"attention_at,omitzero"`
-	Retrying    bool      `json:"retrying,omitempty"` // still listed, but running again or about to
+	Retrying    bool      `json:"retrying,omitempty"` // needed attention, and runs again or is about to
 
 	Recovery     string      `json:"recovery,omitempty"` // of the last claim
 	RecoveryMode string      `json:"recovery_mode,omitempty"`
 	Attempt      int         `json:"attempt,omitempty"`
-	Doubt        store.Doubt `json:"doubt,omitempty"`   // also if a repeat is harmless
+	Doubt        store.Doubt `json:"doubt,omitempty"`   // set if an attempt may have taken effect
 	Partial      bool        `json:"partial,omitempty"` // a step took effect
 	Steps        []stepJSON  `json:"steps,omitempty"`
 
@@ -72,7 +74,7 @@ type stepJSON struct {
 	State         string    `json:"state"` // started, in_doubt, not_started, completed or declined
 	ProviderID    string    `json:"provider_id,omitempty"`
 	DeclineReason string    `json:"decline_reason,omitempty"`
-	// DownstreamKeys that the provider may know the effect by, the newest first.
+	// DownstreamKeys are the idempotency keys that the step may have sent to the provider, the newest first.
 	DownstreamKeys []string `json:"downstream_keys"`
 
 	statusText string // in words

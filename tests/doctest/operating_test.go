@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
@@ -229,5 +231,25 @@ func TestTenantLimiterDelaysKeysBeyondTheBurst(t *testing.T) {
 		env.send(1, "", "bolt")
 		env.wantStartedAfter(t, time.Millisecond, 201)
 		env.wantStartedAfter(t, time.Second, 204)
+	})
+}
+
+func TestLimiterInTheJobCapsItsCalls(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		env := newBacklogEnv(jobLasting(0))
+		cfg := &env.cfg
+		send := func(context.Context, Reminder) error { env.started.Add(1); return nil }
+		limiter := rate.NewLimiter(10, 1) // ten calls a second
+		cfg.Handler = consumer.Job(func(ctx context.Context, r Reminder) error {
+			if err := limiter.Wait(ctx); err != nil {
+				return err
+			}
+			return send(ctx, r)
+		})
+		env.send(30, "", "")
+		env.start(t)
+		env.wantStartedAfter(t, 950*time.Millisecond, 10)
+		env.wantStartedAfter(t, 2*time.Second, 30)
 	})
 }

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Workload is the input of an estimate.
+// Workload is the input of an estimate. Each operation leaves one record in DynamoDB, which is kept for Window.
 type Workload struct {
 	Rate             float64 // operations per second
 	Duplicates       float64 // per operation
-	Steps            int     // per operation, if they cost a write
+	Steps            int     // separately recorded side effects per operation; each costs a write
 	OutboxMessages   int     // outbox messages per operation
 	ResultBytes      int     // bytes, after compression
 	Window           time.Duration
@@ -47,7 +47,9 @@ const (
 	auditCopyTTL             = 48 * time.Hour
 )
 
-// The reconciler's defaults.
+// The defaults of the reconciler, the background task that resolves unknown outcomes. Each minute it queries an index
+// for two lists: operations that need attention, and unsent outbox messages. It also scans the whole table slowly, to
+// find the operations of dead workers, and saves its progress in a checkpoint item.
 const (
 	listReadUnitsPerMinute = 17  // to read the two lists and the checkpoint, each minute
 	minScanUnits           = 128 // to scan an empty table
@@ -58,7 +60,7 @@ const (
 	largeScanInterval = 24 * time.Hour
 )
 
-// The defaults of compare and export.
+// The defaults of the commands compare and export, which each scan the whole table once.
 const (
 	minExportRate  = 25_000 // records per second
 	exportTime     = 90 * time.Minute
@@ -117,7 +119,8 @@ func (b Bill) ScanCostFraction() float64 {
 	return b.Scans.Cost / b.Total
 }
 
-// writeUnitsPerRecord returns the cost of a write that stores the completed record, or that the record rejects.
+// writeUnitsPerRecord returns the cost of a write that stores the completed record, or of a duplicate's conditional
+// write that fails on it.
 func (w Workload) writeUnitsPerRecord() float64 {
 	return 1 + math.Ceil(float64(w.ResultBytes-maxInlineResultBytes)/writeUnitBytes)
 }

@@ -18,6 +18,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// A canary is a test message that shows whether anything between producer and worker drops or changes attributes, such
+// as the idempotency key. A worker recognizes it and writes what it received to the store, which the doctor polls.
+
 // runCanary sends one message for each operation over the real path, because each route reads its own attributes.
 // It reports which attributes reached a worker, and which operations it serves. No handler runs.
 func (c *checker) runCanary(ctx context.Context) error {
@@ -81,8 +84,8 @@ func (c *checker) reportCanaryResult(a canarymsg.WorkerReport) {
 		of+"the canary arrived at a worker, with every attribute that the worker reads", "")
 }
 
-// reportLostCanaryAttributes accepts that a worker ignores an attribute, for example for a key in the body,
-// unless a flag has named it.
+// reportLostCanaryAttributes reports whether an attribute was lost or changed. It accepts that a worker ignores an
+// attribute, for example for a key in the body, unless a flag has named it.
 func (c *checker) reportLostCanaryAttributes(a canarymsg.WorkerReport) bool {
 	bad := func(v canarymsg.FieldCheck, named bool) bool {
 		return v.State == canarymsg.Missing || v.State == canarymsg.Changed || v.State == canarymsg.Ignored && named

@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 )
 
-// checkQueues compares the queue, its dead-letter queue and the worker. It skips what the worker's own check finds.
+// checkQueues compares the queue, its dead-letter queue and the worker. It skips what the worker's own startup check
+// (Consumer.Check) finds, because the doctor runs that too.
 func (c *checker) checkQueues(ctx context.Context, url string, source *sqs.Source) {
 	queue, err := sqsclient.GetAttributes(ctx, c.Worker.SQS, url)
 	if err != nil {
@@ -65,7 +66,7 @@ func (c *checker) checkMaxReceiveCount(q sqsclient.QueueAttributes) {
 	// The worker's own check reports an unreadable policy.
 	_ = json.Unmarshal([]byte(q[string(types.QueueAttributeNameRedrivePolicy)]), &policy)
 	maxReceives, _ := strconv.Atoi(policy.Max.String())
-	const advised, forWaits, limitOfSQS = 100, 50, 1000 // Each wait is a receive too.
+	const advised, forWaits, limitOfSQS = 100, 50, 1000 // A message that waits for its key uses up receives too.
 	enough := min(max(advised, attempts+forWaits), limitOfSQS)
 	fix := fmt.Sprintf("set maxReceiveCount to %d", enough)
 	switch {
@@ -84,6 +85,7 @@ func (c *checker) checkSourceQueue(q sqsclient.QueueAttributes) {
 	c.addErrorFindingIf(retention > 0 && retention < 24*time.Hour,
 		fmt.Sprintf("the queue keeps messages for only %v: an overnight outage loses them", retention),
 		"set MessageRetentionPeriod to 4 days or more")
+	// The lease is how long a dead worker's claim blocks its key. Hiding the message much longer only delays the retry.
 	lease := cmp.Or(c.Dedupe.Lease, time.Minute)
 	visibility := q.Duration(types.QueueAttributeNameVisibilityTimeout)
 	polls := c.LambdaFunction == "" // A function has other rules for the visibility timeout.
@@ -98,7 +100,7 @@ func (c *checker) checkSourceQueue(q sqsclient.QueueAttributes) {
 	c.addErrorFindingIf(q[string(types.QueueAttributeNameContentBasedDeduplication)] == "true",
 		"the FIFO queue deduplicates by content: "+
 			"it drops a second operation with the same body within five minutes, whatever its key",
-		"switch ContentBasedDeduplication off and send the operation's key as MessageDeduplicationId")
+		"switch ContentBasedDeduplication off and give every send its own MessageDeduplicationId")
 	inFlight := q.Int(types.QueueAttributeNameApproximateNumberOfMessagesNotVisible)
 	c.addErrorFindingIf(inFlight > inFlightWarnThreshold,
 		fmt.Sprintf("%d messages are in flight, and SQS stops delivering at %d", inFlight, maxInFlight),
@@ -112,6 +114,7 @@ func (c *checker) checkDeadLetterQueue(queue, dead sqsclient.QueueAttributes) {
 		fmt.Sprintf("the dead-letter queue takes %d bytes, the queue %d: a large message does not fit",
 			dlqSize, size),
 		"raise the dead-letter queue's MaximumMessageSize to 1 MiB")
+	// A message that does not fit together with its reason is dead-lettered in pieces, called stubs.
 	const reason = 8 << 10 // bytes that a dead letter's attributes can add
 	fix := "raise the dead-letter queue's MaximumMessageSize to 1 MiB"
 	if size+reason > maxMessageSize {

@@ -25,6 +25,10 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
+// This file implements doctor --sample: it reads a few real messages, and reports those that a worker would reject or
+// whose key would change on a retry. It also checks routing. A worker with several operations has a route for each, and
+// picks one by the message's type, by default the attribute Operation-Name.
+
 const (
 	messageSampleSize = 10
 	sampleTimeout     = 5 * time.Second
@@ -113,7 +117,8 @@ func (c *checker) checkMessageAttributes(
 
 var errAgeUnchecked = errors.New("are older than the window, and their records could not be read")
 
-// checkAgeWithinDedupeWindow judges as a worker's claim would. It reads the record only of an old message.
+// checkAgeWithinDedupeWindow rejects a message, as a worker would, if it is so old that the store may have forgotten
+// its key. The window is how long keys are remembered. It reads the record only of an old message.
 func (c *checker) checkAgeWithinDedupeWindow(
 	ctx context.Context, eng *engine.Engine, key dedupe.Key, m *queue.Message,
 ) error {
@@ -242,7 +247,8 @@ func (c *checker) checkMessageType(m *queue.Message) []Finding {
 	}}
 }
 
-// checkRoutes reports the routes of a worker that has responded to a canary, and the flags that contradict them.
+// checkRoutes reports the routes of a worker that has responded to a canary (the doctor's test message), and the flags
+// that contradict them.
 func (c *checker) checkRoutes(a canarymsg.WorkerReport) {
 	actual := triage.OperationRouting{
 		Operations: a.ServedOperations(), Types: map[string]string{}, DefaultOperation: a.Types[""],

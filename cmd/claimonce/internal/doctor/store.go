@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// checkStore tries a worker's calls on the table.
+// checkStore tries a worker's calls on the table, to find missing permissions and unreadable items. It leaves out what
+// the worker's own startup check (Consumer.Check) reports, because the doctor runs that too.
 func (c *checker) checkStore(ctx context.Context, client *dedupe.Client) {
 	for _, operation := range c.Worker.Operations { // A policy can allow the keys of one, and not those of another.
 		if !c.probeTable(ctx, operation) {
@@ -51,7 +52,8 @@ func (c *checker) probeTable(ctx context.Context, operation string) bool {
 	return true
 }
 
-// checkRecordsNeedingAttention reports the operations that need attention.
+// checkRecordsNeedingAttention reports how many operations may need the reconciler or an operator, such as those with
+// an unknown outcome. described says that the doctor was allowed to describe the table.
 func (c *checker) checkRecordsNeedingAttention(ctx context.Context, deduper *dedupe.Client, described bool) {
 	client := triage.Client{Dedupe: deduper}
 	found, err := client.ListAttention(ctx, triage.Scope{})

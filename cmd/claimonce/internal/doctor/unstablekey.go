@@ -8,6 +8,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// An idempotency key must stay the same when its producer retries. A key that was copied from a trace, request or
+// message id does not, so the retry would take effect again. This file detects such keys in sampled messages.
+
 // An idLifetime is how long an id stays the same, as far as its name tells.
 type idLifetime int
 

@@ -1,7 +1,9 @@
-// Package keylist reads and writes a list of one operation's keys.
+// Package keylist reads and writes a list of one operation's idempotency keys, for commands that work on many keys.
+// For example, "claimonce import" records them as done, so that their messages don't run again.
 //
 // A list has one key in each line, or is CSV whose first line has the columns tenant and key. A column steps may name
-// more steps of each key, with spaces between them. Keys are spelled as on the command line: see docs/keys.md.
+// more steps (provider calls) of each key, with spaces between them. Keys are spelled as on the command line: see
+// docs/keys.md.
 package keylist
 
 import (
@@ -36,7 +38,7 @@ type Entry struct {
 }
 
 // Read returns each key once, in the order of the list. If a line is malformed, it returns no keys, and an error with
-// the line's number. A misread key would leave the real one unprotected.
+// the line's number. If a key were misread, the real one would get no record, and could run again.
 func Read(r io.Reader, o Options) ([]Entry, error) {
 	if err := store.ValidateCharacters(o.KeyCharacters); err != nil {
 		return nil, err
@@ -154,8 +156,8 @@ func Write(w io.Writer, keys []store.Key) error {
 	return csv.NewWriter(w).WriteAll(rows)
 }
 
-// CheckEncoding rejects the spellings that a worker may not use. A worker encodes the ids that it takes from a body or
-// a function. A record under the id's own spelling would protect nothing, and nobody would notice.
+// CheckEncoding rejects the spellings that a worker may not use. A worker percent-encodes the ids that it takes from a
+// body or a function. A record under the unencoded id would stop no duplicate, and nobody would notice.
 func (o Options) CheckEncoding(key store.Key) error {
 	err := key.Validate(keyenc.ExtraCharacters + o.KeyCharacters)
 	// A comma joins the fields of a key. A quote is more likely the file's than the key's, and err says so.
