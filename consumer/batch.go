@@ -16,6 +16,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file runs batches that the caller has received, as on AWS Lambda. A batch must end in time, so it cannot keep
+// messages in memory through an outage, as Consumer.Run does. It nacks them instead, and chooses delays that make the
+// queue's maxReceiveCount last.
+
 // defaultBatchDrainTimeout is longer than the DrainTimeout of Run, because nothing is gained by cutting a
 // late handler off.
 const defaultBatchDrainTimeout = 25 * time.Second
@@ -34,7 +38,8 @@ type BatchResult struct {
 	LeakedCall string
 }
 
-// HandleBatch runs one batch that you have received from the consumer's source, and settles each message there.
+// HandleBatch runs one batch that you have received from the consumer's source, and settles (acks, nacks or
+// dead-letters) each message there.
 // Use it in place of [Consumer.Run] if your program or its platform does the receiving. Calls may overlap.
 //
 // A failed message is no error of HandleBatch: it shows in its event. HandleBatch fails if the configuration is wrong,
@@ -55,11 +60,12 @@ type BatchResult struct {
 // If the store or the provider is down, messages are nacked for 15 s at first, and for an hour before their last
 // delivery. So five receives outlast an outage of an hour, and a hundred one of a day. The same happens if the check
 // fails. Any failed message waits that long before the last four deliveries that its queue allows.
-// If the head of a group fails at its last delivery, it is dead-lettered, so that the rest of its group can still run.
+// If the first message (the head) of a FIFO group fails at its last delivery, it is dead-lettered, so that the rest of
+// its group can still run.
 //
-// The first call runs [Consumer.Check], but reads no list. HandleBatch ignores Pause and MaxPartial, and leaves the
-// source open. It runs no reconciler, so call [Consumer.Reconcile] on a schedule. A message whose outcome is unknown
-// triggers a lookup, if one is due.
+// The first call runs [Consumer.Check], without the index query and scan that only the reconciler needs. HandleBatch
+// ignores Pause and MaxPartial, and leaves the source open. It runs no reconciler, so call [Consumer.Reconcile] on a
+// schedule. A message whose outcome is unknown triggers a lookup, if one is due.
 func (c *Consumer) HandleBatch(ctx context.Context, messages []*queue.Message) (BatchResult, error) {
 	b := c.newBatchProcessor(ctx, messages)
 	b.checkErr = b.checkDependenciesOnce(ctx)
@@ -92,7 +98,7 @@ type batchProcessor struct {
 
 	// Only NewJob uses these.
 	slowestRuns map[*route]*atomic.Int64
-	spreaders   map[*route]*leftoverBatchSplitter // The routes without a limit of their own share those of nil.
+	spreaders   map[*route]*leftoverBatchSplitter // Routes without their own Workers limit share the key nil.
 }
 
 func (c *Consumer) newBatchProcessor(ctx context.Context, messages []*queue.Message) *batchProcessor {
@@ -163,7 +169,7 @@ func (b *batchProcessor) checkDependenciesOnce(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(b.deadline)/2)
 		defer cancel()
 	}
-	_, err := b.c.checkProcessingDependencies(ctx) // A batch reads no list. Reconcile reports its own errors.
+	_, err := b.c.checkProcessingDependencies(ctx) // A batch queries no index. Reconcile reports its own errors.
 	return b.c.wrapError(err)
 }
 
@@ -262,7 +268,8 @@ func (j *batchDeliveryJob) AnnotateSettlement(settlement queue.Settlement) queue
 	return j.deliveryJob.AnnotateSettlement(settlement)
 }
 
-// A leftoverBatchSplitter splits the untried messages that share handlers into smaller batches.
+// A leftoverBatchSplitter staggers the redelivery of the messages that a batch had no time to start. If they returned
+// together, most would again use up a receive without running.
 type leftoverBatchSplitter struct {
 	handlers       int64
 	tried, untried atomic.Int64

@@ -18,6 +18,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// A canary is a test message that shows whether attributes such as the idempotency key survive the way from a producer
+// to a worker. Its body repeats the values that were sent as attributes. The worker calls no handler for it. It
+// compares the two, and writes a report to the store, where the sender (package canary) polls for it.
+
 // A storedCanaryResult is the result of a canary. Package canary reads it from the store.
 type storedCanaryResult struct {
 	Version int `json:"version"`

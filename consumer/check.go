@@ -15,7 +15,9 @@ import (
 )
 
 // Check reports every problem that would keep [Consumer.Run] from starting. It receives nothing.
-// It covers the source, the store and its lists, the sender, the blob store and the window.
+// It covers the source, the store with the reconciler's queries, the outbox sender, and the blob store for large
+// results. It also checks that the window (how long a finished record is kept) exceeds the time in which the broker can
+// redeliver a message.
 // The error wraps [queue.ErrMisconfigured] if only an operator can fix it.
 func (c *Consumer) Check(ctx context.Context) error { return c.wrapError(c.check(ctx)) }
 
@@ -100,7 +102,7 @@ func (c *Consumer) checkRecordsOutliveMessages(ctx context.Context, sourceErr er
 	if err != nil {
 		return fmt.Errorf("reading the source's maximum redelivery age: %w", err)
 	}
-	if c.sourceSetsWindow { // A topic knows its window only now.
+	if c.sourceSetsWindow { // The default depends on a Kafka topic's retention, which is known only now.
 		window := defaultWindow(c.baseRoute.cfg.Source.Describe())
 		c.baseRoute.engine.SetDedupeWindow(window)
 		for _, r := range c.routes {

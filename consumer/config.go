@@ -222,13 +222,14 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// defaultWindow is never shorter for one source than for another. Otherwise a move to another broker, or a longer
-// retention, would let finished work run again.
+// defaultWindow returns how long finished records are kept by default. A source can only lengthen that time. Otherwise
+// a move to another broker, or a longer retention, would let finished work run again.
 func defaultWindow(source queue.Capabilities) time.Duration {
 	return max(source.Window, rules.DefaultWindow)
 }
 
-// defaultReconcileGroup tells apart the consumers of one operation that may pay at different providers.
+// defaultReconcileGroup returns the name that a consumer stores with its claims. Its reconciler looks up only records
+// with that name, because another queue's consumer may pay the same operation at another provider.
 func defaultReconcileGroup(source queue.Capabilities, tenant TenantSource) string {
 	if source.Name == "" || tenant.fixed == "" {
 		return source.Name

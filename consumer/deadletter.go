@@ -9,7 +9,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// terminalDeadLetter builds the dead letter for a terminal outcome.
+// This file builds a dead letter's reason, its advice to the operator, and the pointer to its record. The advice must
+// keep anyone from resending work under a new key if a step (a call to a provider) may have taken effect.
+
+// terminalDeadLetter builds the dead letter for an outcome that the worker does not retry. A failed operation provably
+// had no effect, while a terminated one may have had one. "Given up" means that the handler ended the operation with
+// dedupe.GiveUp, and "exhausted" that it has used up its attempts.
 func terminalDeadLetter(result engine.MessageOutcome, rec *store.Record) queue.Settlement {
 	switch {
 	case result == engine.MessageDeclined:
@@ -71,7 +76,7 @@ func deadLetterSettlement(reason, detail string) queue.Settlement {
 	return queue.Settlement{Disposition: queue.DeadLettered, Reason: reason, Detail: detail}
 }
 
-// deadLetterRecordIdentity tells the tools where a dead letter's record is,
+// deadLetterRecordIdentity tells the command line and the console where a dead letter's record is,
 // so that they need none of the worker's settings.
 func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) string {
 	key := j.Event.Key
@@ -87,7 +92,7 @@ func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) stri
 	switch {
 	// A newer worker's route may take the id as the key.
 	case !j.route.cfg.Key.useMessageID && j.route != j.c.baseRoute:
-	case j.history.State != store.StateAbsent: // The message has met its record, so its other ids no longer matter.
+	case j.history.State != store.StateAbsent: // This id has a record, so the message's other ids no longer matter.
 		id.MessageIDs = []string{id.ID}
 	default:
 		id.MessageIDs = dlqmeta.ParseIdentity(j.Message.Identity).AppendMessageID(j.Message.ID)

@@ -18,6 +18,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file turns the result of a claim, or of a handler's run, into a settlement: an ack, a nack with a delay, or a
+// dead letter. A message can also be abandoned, and then returns after its visibility timeout. Before an ack, the
+// outbox messages that the handler stored with its result must be published.
+
 // settlementWhenUnclaimed decides what happens to a message whose key could not be claimed.
 func (j *deliveryJob) settlementWhenUnclaimed(claim *engine.ClaimResult) (settlement queue.Settlement) {
 	result, rec := claim.MessageOutcome(), &claim.Record
@@ -59,7 +63,7 @@ func (j *deliveryJob) settlementAfterRun(op *engine.Operation, r *engine.RunResu
 	case result.ShouldDeadLetter():
 		settlement = terminalDeadLetter(result, &r.Record)
 		if r.NotifyErr != nil {
-			// A source may cut a long detail.
+			// The notify callback of dedupe.GiveUp has failed. Say so first, because a source may cut a long detail.
 			settlement.Detail = "its notice failed, so tell the customer by hand; " + settlement.Detail
 		}
 	case result == engine.MessageOutcomeUnknown:
@@ -217,7 +221,8 @@ func (j *deliveryJob) stopIfMisconfigured(r *engine.RunResult, settlement *queue
 	if settlement.Disposition == queue.Nacked && r.State == store.StateRetryable && !j.Interrupted() {
 		settlement.Delay = retrypolicy.MisconfigurationDelay(settlement.Delay, f.Age)
 	}
-	// A bad message may be the cause. It stops one worker at most, and never one whose handler works for others.
+	// Unless the settings are certainly at fault, a bad message may be the cause, and must not stop the whole fleet. So
+	// stop only on its first attempt, and only if this handler has never succeeded in this process.
 	if !f.Certain && (f.Age > 0 || j.route.hasSucceeded.Load()) {
 		return
 	}

@@ -23,11 +23,11 @@ type Event struct {
 	Err           error           // from the handler, the store or the source
 
 	Ran          bool // The handler was called.
-	Declined     bool // The handler ran and succeeded, but its last step was declined.
+	Declined     bool // The handler ran and succeeded, but the provider permanently rejected its last dedupe.Step.
 	Panicked     bool // The handler or another callback panicked.
 	Replayed     bool // The stored result or failure was used, and no handler ran.
-	Requeued     bool // Its hold time ended, all handlers were slow, or its group's head failed or was slow.
-	TooOld       bool // It is older than the window, and AcceptOlderThanWindow let it pass.
+	Requeued     bool // It was nacked for another worker to try, or behind a failed or slow message of its group.
+	TooOld       bool // Its record may have expired by now, but AcceptOlderThanWindow let it pass.
 	RateLimited  bool // TenantLimiter delayed it.
 	Ignored      bool // It asks for no work, as KeyFunc or the source said.
 	Canary       bool // It was a test message of package canary.

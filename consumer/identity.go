@@ -15,11 +15,12 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A messageIdentity says which operation a message asks for.
+// A messageIdentity is what the consumer reads from a message before the claim: the tenant and idempotency key that
+// name its record, and when the work was first requested.
 type messageIdentity struct {
 	key          dedupe.Key
 	createdAt    time.Time // zero if unknown
-	shouldIgnore bool      // The message asks for none.
+	shouldIgnore bool      // The message asks for no work.
 }
 
 // readIdentity returns as much as it found, even if the message is invalid.
@@ -56,7 +57,8 @@ func (r *route) readIdentity(m *queue.Message) (id messageIdentity, invalid *inv
 	return id, invalid
 }
 
-// validateKey checks a key's characters. If no alphabet can hold an attribute's key, the error advises a KeyFunc.
+// validateKey checks a key's characters. If a key from an attribute is malformed, the error suggests a KeyFunc, which
+// percent-encodes any key.
 // It doesn't if KeyCharacters is set: a KeyFunc may respell those characters, and known keys would then run again.
 func (r *route) validateKey(key dedupe.Key) error {
 	if r.cfg.Key.derive != nil { // Such a key is encoded already.
@@ -206,8 +208,8 @@ func (e noTenantError) Error() string { return string(e) }
 
 func (e noTenantError) Unwrap() error { return dedupe.ErrMissingKey }
 
-// CreatedAtSource says where an operation's creation time comes from. A message that is older than the window is
-// dead-lettered, because the record of an earlier run may have expired.
+// CreatedAtSource says where an operation's creation time comes from. A message that is older than the window (how long
+// finished records are kept) is dead-lettered, because the record of an earlier run may have expired.
 type CreatedAtSource struct {
 	attribute   string
 	description string                                  // where read finds the time, for the dead letter
@@ -280,7 +282,8 @@ func (r *route) createdAt(m *queue.Message) (time.Time, *invalidMessageError) {
 	return created, nil
 }
 
-// deadLetterTooOld names the clock, because a message that was sent a moment ago can carry an old time.
+// deadLetterTooOld says where the message's age was read from, because a message that was sent a moment ago can carry
+// an old time.
 func (j *deliveryJob) deadLetterTooOld(tooOld error) queue.Settlement {
 	clock := j.route.cfg.CreatedAt.description
 	if j.createdAt.Equal(j.Message.SentAt) {

@@ -31,7 +31,8 @@ type TenantLimiter interface {
 	Reserve(tenant string, atMost time.Duration) (wait time.Duration, ok bool)
 }
 
-// applyRateLimit lets a message pass the key limit. If it must wait, d says how.
+// applyRateLimit checks a message against its tenant's rate limit for new idempotency keys. If it must wait, d says
+// how.
 func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
 	keys, tenant := j.route.cfg.TenantLimiter, j.Event.Key.Tenant
 	// If RateLimited, it has had its wait.
@@ -46,7 +47,7 @@ func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
 	return worker.Nack(retrypolicy.RateLimitedDelay(wait, j.Message.ReceiveCount)), false
 }
 
-// chargeTenantLimiter tells the limit of a claim that made a record, unless its reservation has counted it.
+// chargeTenantLimiter counts a claim that created a record against the limit, unless Reserve has counted it.
 func (j *deliveryJob) chargeTenantLimiter(rec *store.Record) {
 	if keys := j.route.cfg.TenantLimiter; keys != nil && !j.Event.RateLimited &&
 		rec.CreatedAt.Equal(rec.Lease.ClaimedAt) {

@@ -96,17 +96,18 @@ func overrideIfSet[T any](setting *T, with T) {
 func isZero[T any](v T) bool { return reflect.ValueOf(&v).Elem().IsZero() }
 
 // A route is one operation of a consumer, with all that its messages need. A consumer without Routes has one.
-// After New, only hasSucceeded changes, and the engine's window if the source knows that only at the check.
+// After New, only hasSucceeded changes, and how long the engine keeps records: that can depend on a topic's retention,
+// which the startup check reads.
 type route struct {
 	cfg        Config // with its defaults, and without Routes
 	log        *slog.Logger
 	engine     *engine.Engine
 	tuning     engine.Timeouts
-	maxWorkers int // of its handlers; 0 means none
+	maxWorkers int // of its handlers; 0 means no limit of its own
 
 	hasSucceeded atomic.Bool // Its handler has succeeded in this process.
 
-	reconciler *reconcile.Reconciler // lists and counts the operation's records, under every recovery
+	reconciler *reconcile.Reconciler // finds and counts the records that need attention, under every recovery
 	hasLookups bool                  // The reconciler also asks the provider.
 }
 

@@ -233,12 +233,13 @@ func (c Config) validate() error {
 //	AtMostOnce()       an operator decides
 //	SameKey(keyTTL)    it runs again with the same key, while the provider remembers that key
 //	reconcile.Lookup   a lookup at the provider shows whether it happened
-//	reconcile.Void     the key is voided at the provider, and then looked up
+//	reconcile.Void     the provider is told to reject the key forever, and then it is looked up
 //
 // The last three protect only effects inside a [Step], and warn of a handler that completes without one.
 // Under every recovery, a handler that has a step must put every effect in one: the code around a step runs again.
 //
-// Each claim stores what protects its attempt. So deploying another recovery repeats no earlier attempt.
+// Each claim stores the recovery that its attempt runs under. So deploying a more permissive recovery does not repeat
+// an attempt that was unsafe to repeat.
 type Recovery struct{ opaqueRecovery }
 
 type opaqueRecovery = engine.Opaque[engine.RecoveryPolicy]

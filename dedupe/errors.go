@@ -96,8 +96,9 @@ func NotCommitted(err error) error { return engine.NotCommitted(err) }
 // It returns nil if err is nil.
 //
 // For 24 hours from the operation's first such error, no such attempt is counted. After four hours the operation is on
-// the attention list, until it succeeds. Both times start again when a step ends or an operator decides. An HTTP
-// request is neither counted nor listed, unless it is partially completed or in doubt.
+// the attention list, which operators see with "claimonce list --attention", until it succeeds. Both times start again
+// when a step ends or an operator decides. An HTTP request is neither counted nor put on that list, unless it is
+// partially completed or may have taken effect.
 //
 // A refused connection alone does not prove that nothing happened, because an HTTP client reports only its last try.
 // Let provider.Error choose the error of an HTTP call.
@@ -120,7 +121,8 @@ func RetryWithNewKey(err error) error { return engine.RetryWithNewKey(err) }
 //
 // If a step has completed, or an earlier attempt may have had an effect, the operation cannot count as failed.
 // It is dead-lettered, and put on the attention list for an operator.
-// A consumer.Job under [AtLeastOnce] is terminated instead.
+// A consumer.Job under [AtLeastOnce] is terminated instead: it ends permanently, but without the promise of "failed"
+// that nothing happened.
 func Permanent(err error) error { return engine.Permanent(err) }
 
 // GiveUp ends the operation permanently, and then calls notify, which can tell the customer. The operation is stored as
@@ -136,7 +138,7 @@ func Permanent(err error) error { return engine.Permanent(err) }
 //
 // A consumer.Job under [AtLeastOnce] needs no such wrapper, because a repeat does no harm. If an attempt may have had
 // an effect, the job still ends, and notify is called. It is then stored as terminated, and dead-lettered as
-// operation_terminated. So its notice must not say that nothing happened.
+// operation_terminated. So notify must not tell the customer that nothing happened.
 //
 // Tell the customer only in notify. Before that, the operation may have taken effect, or a crash may let it run again.
 //

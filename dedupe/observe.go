@@ -11,10 +11,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Transition describes one decision, for metrics, logs and the audit trail.
+// A Transition describes one decision about an operation's record, such as a claim or a completion, for metrics, logs
+// and the audit trail.
 type Transition struct {
 	Key         Key
-	Fingerprint string // empty unless it was made with a secret
+	Fingerprint string // the request's hash; empty unless it was made with a secret
 	Event       string // what happened, such as claim, renew, start_step, complete or resolve
 	From, To    store.State
 	Outcome     outcome.Outcome

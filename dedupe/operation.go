@@ -16,7 +16,8 @@ type opaqueOperation = engine.Opaque[*engine.Operation]
 
 func (op *Operation) engine() *engine.Operation { return engine.OperationOf(op) }
 
-// Key is the operation's key. Store it with your business record, to recognize duplicates after the window has ended.
+// Key is the operation's key. Store it with your business record, to recognize duplicates after claimonce's record has
+// expired.
 func (op *Operation) Key() Key { return op.engine().Key() }
 
 // Attempt is the number of this attempt, from 1.
@@ -67,8 +68,9 @@ func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (sto
 // decline, and an operator decides.
 //
 // Make one request in a step, with the step's context, which ends when effect returns. Many clients repeat a request
-// by themselves. So unless a key protects the step, or the Recovery is [AtLeastOnce], a second request to the same host
-// is stopped before it leaves. The step is then in doubt, whatever it returns. Fetch tokens with provider.ReadOnly.
+// by themselves. So unless the provider deduplicates the step by its key ([SameKey]), or the Recovery is [AtLeastOnce],
+// a second request to the same host is stopped before it leaves. The step is then in doubt, whatever it returns. Fetch
+// tokens with provider.ReadOnly.
 //
 // An error proves that nothing happened only if no earlier request of the step has left, and the last one got a
 // response or never left. A success proves nothing if the client has followed a redirect with a GET. Step sees only the

@@ -18,7 +18,7 @@ type Phase string
 // The phases of an operation.
 const (
 	// PhaseNotSeen means that there is no record. The message is still queued, was never sent, or was rejected before
-	// its claim. Or the operation ended more than a window ago.
+	// its claim. Or the operation ended more than [Config].Window ago, and its record has expired.
 	PhaseNotSeen Phase = "not_seen"
 	// PhaseProcessing means that the operation is running, or may run again.
 	PhaseProcessing Phase = "processing"
@@ -26,11 +26,12 @@ const (
 	PhaseUnknown Phase = "unknown"
 	// PhaseCompleted means that the operation has taken effect.
 	// A payment that the provider has accepted as pending counts.
-	// If the handler catches the decline of one of several steps, also read [Status].Declines.
+	// If the handler goes on after the provider has permanently rejected (declined) a [Step], also read
+	// [Status].Declines.
 	PhaseCompleted Phase = "completed"
-	// PhaseEnqueued means that this is the record of a SendTx, which has stored its messages. The phase never changes,
-	// and says nothing about their work. For that, read the status of a message's key under the worker's
-	// operation name.
+	// PhaseEnqueued means that this is a producer's record, in which postgres.SendTx or dynamo.SendTx has stored outbox
+	// messages. The phase never changes, and says nothing about their work. For that, read the status of a message's
+	// key under the worker's operation name.
 	PhaseEnqueued Phase = "enqueued"
 	// PhaseDeclined means that the handler has caught a decline and succeeded, and that no step has completed.
 	// The operation never runs again. Unlike after a failure, the handler's transaction and messages stand.

@@ -35,12 +35,12 @@ type Message struct {
 	// RecordKey is the key of the Kafka record, or nil. It picks the partition, and is not the idempotency key.
 	RecordKey []byte
 
-	// A source that opens envelopes may set the next four.
+	// A source that unwraps envelopes, such as the JSON that SNS puts around a payload, may set the next four.
 
 	// Type is the kind of event. Two messages with one key but different types are different requests.
 	Type string
 	// FingerprintBody is the part of Body that a repeat of the event has too.
-	// If it is set, it is compared in place of Body.
+	// If it is set, it is compared in place of Body to tell a duplicate from another request with the same key.
 	FingerprintBody []byte
 	// Ignore says that the message asks for no work, as S3's test event does. It is acked without a run.
 	Ignore bool
@@ -56,7 +56,8 @@ type Message struct {
 	DecodeErr error
 	// DeadLetterReason is the reason code of a message that is or was a dead letter. It is empty if unknown.
 	DeadLetterReason string
-	// Identity is the [Settlement].Identity of a message that is or was a dead letter. A producer can forge it.
+	// Identity names the operation, tenant and key of a message that is or was a dead letter: see
+	// [Settlement].Identity. A producer can forge it.
 	Identity string
 
 	// Revoked is closed when the delivery is no longer this worker's. The worker then cancels the handler.

@@ -39,9 +39,9 @@ type OutboxMessage struct {
 	Accepted bool `stored:"accepted"`
 }
 
-// AwaitsRelay reports whether the record has unsent messages that no redelivery will send: see outbox.Relay.
-// Stores index these records. The index would cost a worker's record two more writes, so that joins only when a
-// reconciler finds its messages unsent.
+// AwaitsRelay reports whether the record has unsent messages that no redelivery will send, so that outbox.Relay must.
+// Stores index these records. A worker normally sends its messages itself, and indexing its record would cost two more
+// writes. So a worker's record is indexed only when a reconciler finds its messages unsent.
 func (r Record) AwaitsRelay() bool {
 	return r.Outbox.Listed && r.HasUnsentMessages()
 }

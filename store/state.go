@@ -7,6 +7,10 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/enum"
 )
 
+// This file defines the states of a [Record] and of its steps. They answer one question after a crash or an error: may
+// the handler run again without repeating an effect, that is, a change in the outside world such as a payment? A
+// handler can wrap each effect in a step (dedupe.Step), whose progress is stored, so that a retry skips it once done.
+
 // State says where an operation stands. Expiry is not a state, because it depends on the time.
 type State uint8
 
@@ -44,14 +48,19 @@ const (
 	DoubtNone Doubt = ""
 	DoubtOpen Doubt = "open" // nobody has looked it up since the last attempt
 	// DoubtResolved means that a reconciler or an operator found no effect, and allowed a retry. The retry keeps its
-	// downstream keys, because a request may still be in flight. The next attempt sets DoubtOpen again.
+	// idempotency keys for the provider, because a request may still be in flight. The next attempt sets DoubtOpen
+	// again.
 	DoubtResolved Doubt = "resolved"
 )
 
 // A ReasonCode names a cause of the record's state that rules or tools depend on. Most records have none.
 type ReasonCode string
 
-// The reason codes. Their values are stored.
+// The reason codes. Their values are stored. Each comment begins with the record's state.
+//
+// A Job is a consumer.Job, a handler without steps. ReasonJobOverSteps, ReasonStepsNotVouchedFor and
+// ReasonKeyNotReliedOn mean that the handler or its recovery was changed while the operation was unfinished, and the
+// new one could repeat an effect. A downstream key is the idempotency key that the provider gets.
 const (
 	ReasonGivenUp            ReasonCode = "given_up"              // failed: the handler returned dedupe.GiveUp
 	ReasonJobMayHaveEffect   ReasonCode = "job_may_have_effect"   // terminated: a Job ended after an attempt in doubt
@@ -91,7 +100,8 @@ func ParseRecoveryMode(s string) (mode RecoveryMode, ok bool) {
 	return 0, false
 }
 
-// A HandlerKind says what is known about the handler of a claim. It decides who may go on with that handler's work.
+// A HandlerKind says what is known about the handler of a claim. After a deploy, it decides whether another kind of
+// handler may continue the unfinished operation.
 type HandlerKind string
 
 // The kinds of handler. Their values are stored.
@@ -112,8 +122,9 @@ const (
 	RoleProduce Role = "produce" // SendTx, which only stores messages
 )
 
-// An AttentionReason says why a record is on the attention list, which reconcilers and operators read.
-// A retry alone never clears it, or it could hide the problem. Only the end of the operation does.
+// An AttentionReason says why a record is on the attention list: the store's index of operations that may need a
+// reconciler or an operator. A retry alone never clears it, or it could hide the problem. Only the end of the operation
+// does.
 type AttentionReason uint8
 
 // The reasons for attention are bit flags.
@@ -167,7 +178,8 @@ func ParseStepState(s string) (state StepState, ok bool) {
 }
 
 // InterruptedStep returns the step that is started or in doubt. There is at most one.
-// An unknown record may have none, because some modes do not record the first step or protect code outside steps.
+// An unknown record may have none, because some recovery modes do not record the first step, or allow effects outside
+// steps.
 func (r Record) InterruptedStep() (step Step, ok bool) {
 	for _, s := range r.Steps {
 		if s.State == StepStarted || s.State == StepInDoubt {
@@ -177,8 +189,9 @@ func (r Record) InterruptedStep() (step Step, ok bool) {
 	return step, false
 }
 
-// AwaitsLookup reports whether a lookup function of the record's ReconcileGroup could resolve its interrupted step.
-// Under a recovery without lookup functions, an effect outside the steps may be the one in doubt.
+// AwaitsLookup reports whether the workers that claimed the record could resolve its interrupted step by searching the
+// provider with their lookup function. Under a recovery without lookup functions, an effect outside the steps may be
+// the one in doubt.
 func (r Record) AwaitsLookup() bool {
 	_, interrupted := r.InterruptedStep()
 	open := r.State == StateUnknown || r.State == StateInProgress

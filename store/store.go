@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// A Store keeps records. It is a compare-and-swap register for each key; the rules are in the client.
+// A Store keeps one [Record] for each idempotency key, and offers compare-and-swap on it. The client (dedupe.Client)
+// decides what to write.
 //
 //  1. If the stored record meets expect, CompareAndSwap writes all of next, atomically and durably. Otherwise it writes
 //     nothing, and returns the stored record (or the zero Record) and an error wrapping [ErrConflict]. A record that
@@ -56,7 +57,7 @@ type Capabilities struct {
 	//
 	// The simplest List reads a page of all records and returns those that [Query.Matches]. Unless Full is set, it
 	// leaves out their results. Matches ignores segments, so it returns nothing unless Segment is 0.
-	// A large store needs indexes for the two lists.
+	// A large store needs indexes for Query.Attention and Query.AwaitingRelay.
 	List func(ctx context.Context, q Query) (Page, error)
 	// Check asks the database whether the configuration can work. A consumer calls it before it starts.
 	// It wraps [ErrMisconfigured] if only an operator can fix the problem.
@@ -148,7 +149,13 @@ var (
 	ErrMalformedKey = errors.New("idempotency_key_malformed")
 )
 
-// A Query asks for one of two lists, which is cheap, or for one of two scans, which read every record.
+// A Query selects records in one of four ways. Two are lists, which are cheap because a store can index them:
+//   - The attention list has the operations that may need a reconciler or an operator, such as unknown outcomes.
+//   - The relay's list has the records whose outbox messages wait for outbox.Relay to publish them.
+//
+// The other two are scans, which read every record:
+//   - A Full scan returns complete records.
+//   - A reconciler's scan finds abandoned work that is on neither list yet, such as the claim of a dead worker.
 type Query struct {
 	Cursor string // "" for the first page, then Page.NextCursor
 	Limit  int    // the most records to read; 0 leaves it to the store

@@ -5,6 +5,8 @@ import (
 	"time"
 )
 
+// capabilityCases check the optional features that a source reports in Describe, and that an abandoned message (one
+// that is neither acked nor nacked) comes back. Window is how long the source recommends remembering idempotency keys.
 func capabilityCases() []contractCase {
 	return []contractCase{
 		{

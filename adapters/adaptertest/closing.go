@@ -7,6 +7,7 @@ import (
 	"time"
 )
 
+// closeCases check that closing a source loses no message. A message is held from Receive until its ack or nack.
 func closeCases() []contractCase {
 	return []contractCase{
 		{
@@ -173,7 +174,8 @@ func testCloseAfterCancel(t *caseRunner) {
 }
 
 // wantRedeliveredSoon fails if another worker does not get all of them soon.
-// On real time a short visibility hides the difference.
+// It checks the delay only on fake time. On real time the visibility timeout is too short to tell a requeue from an
+// expiry.
 func (r *caseRunner) wantRedeliveredSoon(sent []string, since time.Time) {
 	other := r.newWorker()
 	var got []string

@@ -7,6 +7,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// groupCases check the order within a message group, such as an SQS FIFO group or a Kafka record key. A group's head is
+// its oldest unacked message.
 func groupCases() []contractCase {
 	return []contractCase{
 		{"group order", "messages of a group come in the order of sending, and name their group", testGroupOrder},

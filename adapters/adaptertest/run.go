@@ -41,7 +41,7 @@ func Run(t *testing.T, harness Harness) {
 	wg.Wait()
 }
 
-// runCase fails inside the bubble, because a hanging call would panic before the bubble returns.
+// runCase fails inside the synctest bubble, because a hanging call would panic before the bubble returns.
 // It skips outside the bubble, because a skip inside counts as a pass.
 func runCase(t *testing.T, p contractCase, harness *Harness) {
 	t.Helper()
@@ -187,7 +187,7 @@ type Queue struct {
 	BreakDeadLetterQueue func(ctx context.Context) error
 }
 
-// DeadLetter is a message in the dead-letter queue, with the reason and the identity that it carries.
+// DeadLetter is a message in the dead-letter queue, with the metadata that the source added, such as the reason.
 type DeadLetter struct {
 	Message    queue.Message
 	Settlement queue.Settlement

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
+// settleCases check Settle, the one method with which a source acks, nacks, dead-letters or abandons a message.
 func settleCases() []contractCase {
 	return []contractCase{
 		{"acked is gone", "an acked message does not come back", testAckedIsGone},
@@ -188,6 +189,8 @@ func testInvalidDisposition(t *caseRunner) {
 	other.ack(other.receiveOne())
 }
 
+// notHeldCases check late calls for a delivery that the worker no longer holds, because it was acked or nacked, or
+// because the broker took the message back.
 func notHeldCases() []contractCase {
 	return []contractCase{
 		{

@@ -16,7 +16,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A protectedRequest is one request and its response. Its methods either respond or return the problem to respond with.
+// This file serves one request with an idempotency key. It claims the key, and then runs the handler or replays the
+// response from the key's record in the store. No response may say that nothing happened if something may have: the
+// client would retry with a new key, and pay twice.
+//
+// A handler may split its work into steps (dedupe.Step), one for each side effect. A record is partial if some step has
+// completed, but the operation has not.
+
+// A protectedRequest is one request and its response. Its methods either respond or return the problem (an RFC 9457
+// error response) to respond with.
 type protectedRequest struct {
 	*protectedRoute
 
@@ -61,7 +69,8 @@ func (pr *protectedRequest) serve(ctx context.Context) *problemResponse {
 	}
 	req.CreatedAt = pr.createdAt
 	claim, err := pr.engine.ClaimWithWait(claiming, req, pr.cfg.DuplicateWait)
-	if err == nil && pr.engine.LookupIfDue(ctx, &claim) { // A provider may need longer than the store.
+	// If an earlier attempt's outcome is unknown, ask the provider. If that changes the record, claim again.
+	if err == nil && pr.engine.LookupIfDue(ctx, &claim) { // The lookup may have used up the first timeout.
 		again, cancel := context.WithTimeout(ctx, pr.cfg.DuplicateWait+pr.engine.Timeouts().MiddlewareTimeout)
 		defer cancel()
 		claim, err = pr.engine.ClaimWithWait(again, req, pr.cfg.DuplicateWait)
@@ -141,7 +150,7 @@ func (pr *protectedRequest) respondWithResult(rec store.Record, res dedupe.Resul
 			"The operation completed, but its response is not available.")
 	}
 	status := http.StatusUnprocessableEntity
-	if rec.Result != nil && rec.Result.Status != 0 { // An archived failure may never have had a response.
+	if rec.Result != nil && rec.Result.Status != 0 { // A result that export has removed may have no status.
 		status = rec.Result.Status
 	}
 	return nonRetryableProblem(status, "operation_failed", "The operation failed and had no effect.")
@@ -161,7 +170,7 @@ func (pr *protectedRequest) writeResult(w http.ResponseWriter, res dedupe.Result
 }
 
 // sendOutbox withholds success until the outbox messages are sent, because the client's retry sends them again.
-// If a running relay will send them, the client need not retry.
+// If a running relay (a background sender of stored outbox messages) will send them, the client need not retry.
 func (pr *protectedRequest) sendOutbox(ctx context.Context, rec store.Record, replayed bool) *problemResponse {
 	ctx, cancel := context.WithTimeout(ctx, pr.engine.Timeouts().MiddlewareTimeout)
 	defer cancel()
@@ -199,6 +208,7 @@ func (pr *protectedRequest) logger() *slog.Logger {
 func (pr *protectedRequest) runClaimed(
 	ctx context.Context, op *engine.Operation, handler engine.Handler,
 ) *problemResponse {
+	// running ends when the handler returns, which limits the time for recording the outcome. ctx is never canceled.
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	op.SetStepWriteTimeout(pr.engine.Timeouts().MiddlewareTimeout)

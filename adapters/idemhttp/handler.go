@@ -20,7 +20,8 @@ import (
 )
 
 // Once protects any handler. operation names the work, such as "refund", and must differ from every worker's operation.
-// recovery says what happens after a crash. A handler without a [dedupe.Step] needs AtMostOnce or AtLeastOnce.
+// recovery says what happens after a crash. A handler that wraps none of its side effects in a [dedupe.Step] needs
+// AtMostOnce or AtLeastOnce.
 // Once panics if the name or the recovery is invalid. The handler's response decides what is recorded:
 //
 //   - 2xx and most 3xx complete the operation. Duplicates get the same response.
@@ -33,10 +34,11 @@ import (
 // A 307, 308 or 4xx must mean that nothing was charged. After a payment, redirect with 303.
 // For a webhook, only a 2xx ends the operation: see [WebhookConfig].
 //
-// Steps outweigh the response. After a step in doubt, it is dropped, even a 200. After a completed step, only a success
-// is passed on. The client gets outcome_pending or handler_failed instead.
+// The recorded steps override the response. If it is unknown whether a step took effect, the response is dropped, even
+// a 200. After a completed step, only a success is passed on. The client gets outcome_pending or handler_failed
+// instead.
 //
-// If the lease is lost, the handler's context ends. After that, anything but a success counts as a 5xx.
+// If the claim's lease is lost, the handler's context ends. After that, anything but a success counts as a 5xx.
 //
 // Queries, JSON, forms and multipart bodies are compared by value, and any other body by its bytes.
 //
@@ -50,7 +52,8 @@ func (m *Middleware) Once(operation string, recovery dedupe.Recovery, h http.Han
 	) {
 		req, err := x.buildClaimRequest(body)
 		if err != nil && m.cfg.Webhook == nil {
-			// The body is not JSON. Its digest joins the method, which holds no space and survives a 307.
+			// The body is not JSON. Append its digest to the method, so that it becomes part of the request's
+			// fingerprint. A method has no space, and stays the same after a 307.
 			method := fmt.Sprintf("%s %x", x.r.Method, bodyDigest(x.r.Header.Get("Content-Type"), body))
 			req, err = m.engine.NewHTTPClaimRequest(x.key, method, canonicalRequestURI(x.r.URL), nil)
 		}
@@ -106,7 +109,8 @@ func (pr *protectedRequest) callHandler(
 	return res, handlerErrorForResponse(m.Outcome, handlerStatusError(res.Status))
 }
 
-// isRerunUnsafe reports whether only the handler's status says that it had no effect, where a repeat would do harm.
+// isRerunUnsafe reports whether the recovery forbids reruns and the handler has called no step. Its HTTP status is then
+// the only evidence that it had no effect.
 // Many handlers return 400 to any error, and a webhook's sender would then repeat their effect for days.
 func (pr *protectedRequest) isRerunUnsafe(op *engine.Operation) bool {
 	return pr.engine.Config().Recovery.Mode == store.NoRerun && !op.HasCalledStep()

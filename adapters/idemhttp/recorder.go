@@ -133,14 +133,16 @@ func (r *responseRecorder) classifyOutcome() httpoutcome.Classification {
 	return httpoutcome.Classify(r.status, r.headerSnapshot, r.body)
 }
 
-// isListHeader reports whether both outer middleware and the handler may add to a header, as CORS does to Vary.
-func isListHeader(name string) bool { return name == "Vary" || name == "Link" || name == "Set-Cookie" }
+// isAdditiveHeader reports whether both outer middleware and the handler may add to a header, as CORS does to Vary.
+func isAdditiveHeader(name string) bool {
+	return name == "Vary" || name == "Link" || name == "Set-Cookie"
+}
 
 // handlerHeaderValues returns what the handler has set in a header, or added to a list.
 func (r *responseRecorder) handlerHeaderValues(name string) []string {
 	values, outer := r.headerSnapshot[name], r.outerHeader[name]
 	n := len(outer)
-	if len(values) >= n && slices.Equal(values[:n], outer) && (isListHeader(name) || len(values) == n) {
+	if len(values) >= n && slices.Equal(values[:n], outer) && (isAdditiveHeader(name) || len(values) == n) {
 		return values[n:]
 	}
 	return values
@@ -164,7 +166,7 @@ func (r *responseRecorder) sendHeaders() {
 		delete(h, name) // The handler may have removed it.
 	}
 	for name, values := range r.headerSnapshot {
-		if isListHeader(name) {
+		if isAdditiveHeader(name) {
 			values = slices.Concat(r.outerHeader[name], r.handlerHeaderValues(name))
 		}
 		h[name] = values
@@ -174,7 +176,7 @@ func (r *responseRecorder) sendHeaders() {
 // mergeResultHeaders puts a result's headers on top of those of outer middleware.
 func mergeResultHeaders(h http.Header, own map[string]string) {
 	for name, value := range own {
-		if name = http.CanonicalHeaderKey(name); isListHeader(name) {
+		if name = http.CanonicalHeaderKey(name); isAdditiveHeader(name) {
 			h.Add(name, value)
 		} else {
 			h.Set(name, value)

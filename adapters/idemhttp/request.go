@@ -21,6 +21,9 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/timeparse"
 )
 
+// This file reads a request's tenant, idempotency key, creation time and body, and prepares its fingerprint: a hash of
+// the request that is stored with the key. A later request with the same key and another fingerprint gets 422.
+
 const (
 	headerKey       = "Idempotency-Key"
 	headerLegacyKey = "X-Idempotency-Key"
@@ -115,7 +118,8 @@ func parseStructuredHeaderString(line string) string {
 	return strings.ReplaceAll(text, `\\`, `\`)
 }
 
-// readCreatedAt only reads the time. The claim validates it, because an old request may still have its record.
+// readCreatedAt only reads the time. The time stops a request that is so old that its key may have been forgotten. The
+// claim makes that check, because an old request is fine if its key still has a record.
 //
 // Unlike a webhook, a request may come from the future. Its time may be that of a customer's browser, which has saved
 // it with the key and could never send another. Such a time is no worse than none, and the header is optional.

@@ -25,7 +25,7 @@ import (
 // A sender repeats its event until it gets a 2xx, and cannot choose a new key. So only a 2xx completes an event:
 //
 //   - A 4xx or [Fail] says that nothing happened. It is logged, and the next delivery runs the handler again.
-//     That run skips the steps that have completed.
+//     That run skips the steps (side effects wrapped in [dedupe.Step]) that have completed.
 //   - Under [dedupe.AtMostOnce], a handler behind [Middleware.Once] must have called a step for that. Otherwise a 400,
 //     409 or 422 may follow its effect, so the outcome is unknown. Return 425 to reject an event before the first step.
 //   - A 301, 302 or 303 may follow the work or replace it. The outcome is unknown under every recovery.

@@ -70,6 +70,8 @@ func (s *Source) closeWithin(ctx context.Context, limit time.Duration) {
 	}
 }
 
+// shutDown commits a last time, leaves the group and closes the clients. The context for committing ends before the one
+// for leaving, so that a slow commit cannot use up all of limit.
 func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
 	leaving, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

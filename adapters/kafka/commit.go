@@ -16,6 +16,10 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 )
 
+// Records finish out of order, but Kafka stores one offset per partition. So the source commits the offset of the first
+// unfinished record, called the position. The commit's metadata string can carry a map of the finished offsets above
+// it, which the partition's next owner skips, and the due times of delayed retries.
+
 const (
 	// commitTimeout limits a commit with all its tries.
 	commitTimeout = 5 * time.Second
@@ -51,7 +55,7 @@ func (s *Source) commit(ctx context.Context, parts []*assignedPartition, last bo
 			s.halveCommitMetadataLimit(ctx, rejected)
 		}
 		// Retry a partition's final commit, because uncommitted records are delivered again.
-		if !last || try == finalCommitTries {
+		if !last || try == finalCommitRetries {
 			return
 		}
 		if all = s.pendingCommits(parts, last); len(all) == 0 || !retry.Sleep(ctx, finalCommitBackoff) {
@@ -62,7 +66,7 @@ func (s *Source) commit(ctx context.Context, parts []*assignedPartition, last bo
 
 // A partition's last commit is repeated this often, and with this wait.
 const (
-	finalCommitTries   = 5
+	finalCommitRetries = 5
 	finalCommitBackoff = 300 * time.Millisecond
 )
 
@@ -92,6 +96,8 @@ func (s *Source) pendingCommits(parts []*assignedPartition, last bool) (all []pa
 		above := p.tracker.DoneAheadCount()
 		p.delays = p.delays.DropEnded(offset, now)
 		p.inheritedDelays = p.inheritedDelays.DropEnded(offset, now)
+		// A few acked records need no map: if they come again, they are skipped as duplicates. But a record that was
+		// forwarded to the dead-letter or Retry topic could run again, and a delayed one would run too early.
 		withMap := above > 0 && last || above >= minAcksForMap || p.tracker.HasForwardedAbove(offset) ||
 			len(p.delays)+len(p.inheritedDelays) > 0
 		if !ok || offset == p.committed && !withMap {
@@ -102,7 +108,7 @@ func (s *Source) pendingCommits(parts []*assignedPartition, last bool) (all []pa
 			x.metadata = offsets.EncodeMetadata(p.tracker, slices.Concat(p.inheritedDelays, p.delays), p.topicID,
 				s.metadataLimit)
 		}
-		p.dirty = above > 0 && !withMap // The last commit still owes the map.
+		p.dirty = above > 0 && !withMap // Stay dirty, so that the final commit writes the map.
 		all = append(all, x)
 	}
 	return all

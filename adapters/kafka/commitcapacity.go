@@ -7,25 +7,27 @@ import (
 	"time"
 )
 
-// A record that was forwarded to another topic must not be delivered again. The store would not stop it: an exhausted
-// operation gets new attempts, as after a redrive. So each commit lists the forwarded records above the position, and
-// this file keeps that list within the commit's metadata.
+// A record that was forwarded (copied to the dead-letter or Retry topic, or redriven) must not be delivered again. Its
+// idempotency key would not stop it: an operation that is out of attempts gets new ones, as after a redrive. But the
+// committed offset cannot pass an earlier, unfinished record. So each commit's metadata lists the forwarded offsets
+// above it, as ranges. This file keeps that list within the broker's size limit, 4 KiB by default.
 //
-// The source holds a record back before its delivery. To reject the dead letter afterwards would be too late.
+// When the list is nearly full, the source parks records: it does not deliver them until there is room. Once a handler
+// has failed, it would be too late to refuse the dead letter.
 
-// These limits are shares of the metadata.
+// These limits are fractions of the metadata's maximum size.
 const (
 	// metadataHardLimit is where all but the oldest record wait,
-	// because even a copy beside another takes a few bits.
+	// because even extending a range takes a few bits.
 	// The rest is for the records that the worker holds already.
 	metadataHardLimit = 0.8
-	// metadataSoftLimit is where records begin to wait.
+	// metadataSoftLimit is where records that would start a new range begin to wait.
 	metadataSoftLimit = 0.75
 	// metadataRedriveLimit is where a redrive stops.
 	// It is lower, so that the next redrive still receives every dead letter.
 	metadataRedriveLimit = 0.73
-	// metadataRedriveAheadLimit is where a redrive stops going further.
-	// That leaves room to send the dead letters that have stayed.
+	// metadataRedriveAheadLimit is where a redrive stops adding ranges beyond the last forwarded offset. That leaves
+	// room to redrive the earlier dead letters that were skipped.
 	metadataRedriveAheadLimit = 0.68
 )
 

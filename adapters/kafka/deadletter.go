@@ -14,6 +14,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
+// deadLetter copies a record to the dead-letter topic, and then marks it as done. If the copy is too large, it writes a
+// stub instead: a dead letter without the value, whose headers say where the original is.
 func (s *Source) deadLetter(
 	ctx context.Context, r *recordDelivery, m *queue.Message, settlement queue.Settlement,
 ) error {
@@ -127,8 +129,8 @@ type forwardingHeaders struct {
 // parseForwardingHeaders separates our headers from the producer's.
 // It returns nil if there are none of ours, as is usual.
 //
-// Without the time of its first sending, a redriven record would look new, and could run after its operation's record
-// has expired.
+// Without the time of its first sending, a redriven record would look new, and could run again after the store has
+// forgotten its idempotency key.
 func parseForwardingHeaders(headers []kgo.RecordHeader) *forwardingHeaders {
 	if !slices.ContainsFunc(headers, func(h kgo.RecordHeader) bool { return dlqmeta.IsReservedAttribute(h.Key) }) {
 		return nil
@@ -225,10 +227,10 @@ func (s *Source) OriginalTopic(m *queue.Message) string {
 // If the topic was renamed, give its former names too.
 //
 // The record gets its original headers back, plus Claimonce-Sent and Claimonce-Source, so it keeps its age.
-// It also carries m.Identity, unless you clear that.
+// It also carries m.Identity, which names its operation's record in the store, unless you clear that.
 // The dead letter stays in the dead-letter topic.
 // Records that are not redriven come again when the group next consumes.
-// The group's commit lists the redriven dead letters between them.
+// The metadata of the group's commit lists the redriven offsets between them, so that those are skipped.
 // If that list is full, Redrive sends nothing and fails.
 // Check the error of [Source.Close]: it tells you if a dead letter was sent, but is missing from the commit.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, formerNames ...string) error {

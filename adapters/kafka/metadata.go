@@ -17,6 +17,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// This file asks the broker about the source's topics: their ids, permissions and retention. The startup check uses the
+// answers. The retention also says how late a duplicate can arrive, and so how long its key must be remembered.
+
 // topicMetadata holds the broker's metadata about the topics.
 type topicMetadata struct {
 	ids     map[string][16]byte
@@ -242,7 +245,8 @@ const (
 	defaultRetention = 7 * day
 )
 
-// dedupeWindow is [queue.Capabilities].Window. It adds a day, because Kafka deletes only whole segments.
+// dedupeWindow is [queue.Capabilities].Window: how long the store should remember an idempotency key. It adds a day to
+// the retention, because Kafka deletes only whole segments.
 func (s *Source) dedupeWindow() time.Duration {
 	if s.cfg.Retention > 0 {
 		return s.cfg.Retention + day
@@ -255,7 +259,8 @@ func (s *Source) dedupeWindow() time.Duration {
 	return defaultRetention + day
 }
 
-// maxPendingTimeout is how long a message with an unknown outcome may hold up its key and its partition's position.
+// maxPendingTimeout is how long a message with an unknown outcome may hold up its key and its partition's committed
+// offset.
 const maxPendingTimeout = 15 * time.Minute
 
 // unknownOutcomeTimeout is [queue.Capabilities].PendingTimeout.

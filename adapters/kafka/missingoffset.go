@@ -8,7 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// If the broker rejects a partition's committed offset, the client drops the partition and never asks again.
+// If the broker returns an error for one partition in an OffsetFetch, the franz-go client drops the partition and never
+// asks again.
 // A new join would make it ask, but would stop the member's other partitions and rebalance the whole group.
 // So the source keeps such a partition paused, and asks for its offset itself.
 

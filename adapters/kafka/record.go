@@ -14,7 +14,7 @@ import (
 )
 
 // A recordDelivery is one delivery of a Kafka record, and its message's receipt. The content never changes, and the
-// source's mutex guards the rest. A nack makes a new record, so late calls about the old delivery fail.
+// source's mutex guards the rest. A nack makes a new recordDelivery, so late calls about the old delivery fail.
 type recordDelivery struct {
 	*recordCopy
 
@@ -31,7 +31,7 @@ type deliveryState uint8
 const (
 	stateWaiting  deliveryState = iota // for its turn or its time
 	stateInFlight                      // handed out
-	stateDone                          // acked, or forwarded
+	stateDone                          // acked, or copied to another topic
 	stateNacked
 )
 
@@ -44,7 +44,7 @@ type recordCopy struct {
 	timestamp  time.Time
 	key, value []byte
 	headers    []kgo.RecordHeader
-	forwarded  *forwardingHeaders // nil without Claimonce- headers
+	forwarded  *forwardingHeaders // the Claimonce- headers of a retry or (former) dead letter; else nil
 }
 
 // These are the approximate bytes that a record and a header take beside their content.
@@ -146,7 +146,7 @@ func (r *recordDelivery) toMessage() *queue.Message {
 	if m.DecodeErr == nil && r.isRetryOfUnsubscribedTopic() {
 		m.DecodeErr = r.unsubscribedTopicError()
 	}
-	if m.DecodeErr == nil && r.isTombstone() { // A stub has no value either.
+	if m.DecodeErr == nil && r.isTombstone() { // A dead letter that was too large has no value either.
 		m.Ignore = r.part.source.cfg.SkipTombstones
 		m.Hint = tombstoneHint
 	}

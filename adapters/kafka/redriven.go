@@ -7,7 +7,11 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/offsets"
 )
 
-// redriveCommitTracker tells whether Kafka remembers which dead letters of a partition went back. It outlives an
+// Kafka cannot delete a dead letter after its redrive. Only the group's commit remembers it: either the committed
+// offset has passed it, or the commit's metadata lists it. Otherwise the next redrive would send it again. This file
+// detects that case, so that Close can report it.
+
+// redriveCommitTracker tells whether Kafka remembers which dead letters of a partition were redriven. It outlives an
 // assignment, because a rebalance can lose a commit too. The source's mutex guards it.
 type redriveCommitTracker struct {
 	offsets   []int64          // their offsets, unless a commit has passed them

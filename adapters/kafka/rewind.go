@@ -8,9 +8,9 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/offsets"
 )
 
-// rewindPartition replaces a partition whose log was truncated, or whose commit lay beyond its end. From offset on,
-// other records may have the same offsets now, so the old state is void there. Unfinished records before it are read
-// again, as after a rebalance. The caller holds mu.
+// rewindPartition replaces the in-memory state of a partition whose log was truncated, or whose commit lay beyond its
+// end. From offset on, other records may have the same offsets now, so it forgets which of those offsets were finished.
+// Unfinished records before it are read again, as after a rebalance. The caller holds mu.
 func (s *Source) rewindPartition(old *assignedPartition, offset int64) *assignedPartition {
 	s.cfg.Logger.Warn("the position of a partition was moved back; reread messages count as duplicates",
 		"topic", old.topic, "partition", old.partition, "to", offset, "from", old.nextOffset())

@@ -89,7 +89,8 @@ func (c SenderConfig) options() []kgo.Opt {
 		kgo.ProducerBatchMaxBytes(int32(c.MaxBytes))) //nolint:gosec // validate bounds it
 }
 
-// A Sender publishes [outbox.Send] messages to Kafka. [dedupe.OutboxMessage].To is the topic.
+// A Sender publishes [outbox.Send] messages to Kafka: those that a handler stores with its outcome, as in a
+// transactional outbox. [dedupe.OutboxMessage].To is the topic.
 //
 //	cfg.Dedupe.Sender = kafka.NewSender(kafka.SenderConfig{Brokers: brokers}) // cfg is a consumer.Config
 //

@@ -44,9 +44,9 @@ type Source struct {
 
 	// commitMu is held during commits and while partitions are given up.
 	// A broker accepts any member's commit for any partition, so a late commit would move the next owner back.
-	commitMu chanMutex
+	commitMu synctestSafeMutex
 	// pauseMu is held while partitions are paused, resumed or revoked.
-	pauseMu chanMutex
+	pauseMu synctestSafeMutex
 
 	wakeReceive   chan struct{} // wakes Receive
 	wakePoll      chan struct{} // wakes the poll loop
@@ -85,8 +85,8 @@ const defaultStallAfter = 5 * time.Minute
 
 // Topic returns a source for a topic. It makes no call, and joins its group with the first Receive.
 //
-// To read several topics, put the others into [Config].MoreTopics. Only name and the group identify the source in
-// records, so a worker with another list still looks up the unknown outcomes of the worker before it.
+// To read several topics, put the others into [Config].MoreTopics. Only name and the group identify the source in the
+// store. So after you change MoreTopics, new workers still resolve the unknown outcomes that the old ones left.
 //
 // A consumer calls [Source.Check] before it receives anything, and stops with an error that says what to fix.
 // It closes the source at the end of its Run.
@@ -96,7 +96,7 @@ func Topic(name string, cfg Config) *Source {
 	s := &Source{
 		topics: topics, cfg: cfg, stallAfter: defaultStallAfter, partitions: map[topicPartition]*assignedPartition{},
 		recentlyRevoked: map[topicPartition]*assignedPartition{}, metadataLimit: defaultMetadataLimit,
-		commitMu: make(chanMutex, 1), pauseMu: make(chanMutex, 1), wakeReceive: make(chan struct{}, 1),
+		commitMu: make(synctestSafeMutex, 1), pauseMu: make(synctestSafeMutex, 1), wakeReceive: make(chan struct{}, 1),
 		wakePoll: make(chan struct{}, 1), wakeRebalance: make(chan struct{}, 1),
 		closing: make(chan struct{}), closeDone: make(chan struct{}),
 		redrives: map[topicPartition]*redriveCommitTracker{},
@@ -120,7 +120,7 @@ func Topic(name string, cfg Config) *Source {
 // Describe implements [queue.Source].
 //
 //   - Window is one day more than the topics' longest retention. It assumes a week until [Source.Check] has run.
-//     A consumer takes at least 29 days.
+//     The store remembers idempotency keys for that long, but a consumer raises it to at least 29 days.
 //   - PendingTimeout is 15 minutes, because a waiting message holds up its partition. With a Retry topic it is a day.
 //   - MaxRedeliveryAge is that retention, or [queue.Forever] if a topic is compacted or keeps everything.
 func (s *Source) Describe() queue.Capabilities {
@@ -134,13 +134,13 @@ func (*Source) Extend(context.Context, *queue.Message) error { return nil }
 
 var errClosed = errors.New("the source is closed")
 
-// A chanMutex is a lock that is held during network calls. It is a channel, because fake time in tests stands still
-// while a goroutine waits for a mutex.
-type chanMutex chan struct{}
+// A synctestSafeMutex is a lock that is held during network calls. It is a channel, because fake time in tests stands
+// still while a goroutine waits for a mutex.
+type synctestSafeMutex chan struct{}
 
-func (m chanMutex) Lock() { m <- struct{}{} }
+func (m synctestSafeMutex) Lock() { m <- struct{}{} }
 
-func (m chanMutex) Unlock() { <-m }
+func (m synctestSafeMutex) Unlock() { <-m }
 
 // notifyNonBlocking wakes a channel's reader without blocking.
 func notifyNonBlocking(c chan struct{}) {

@@ -9,8 +9,9 @@ import (
 
 // This file says which topics a source reads, and from which of them a record came.
 //
-// A record's topic can pick its operation, so no producer may choose it with a header. Only workers write to the Retry
-// and dead-letter topics. Claimonce-Source is therefore trusted there, and nowhere else.
+// A record's topic can decide which handler runs, so no producer may choose it with a header. Only workers write to the
+// Retry and dead-letter topics. The header Claimonce-Source, which names the original of a copied record, is therefore
+// trusted there, and nowhere else.
 
 // allTopics returns every topic that the source reads or writes.
 func (s *Source) allTopics() []string { return append(s.consumedTopics(), s.cfg.DeadLetter) }
@@ -53,7 +54,7 @@ func (r *recordDelivery) originalLocation() string {
 	return r.id()
 }
 
-// strayRetryGracePeriod is how long a stray record waits for a worker that reads its topic.
+// strayRetryGracePeriod is how long a retry from a topic that this source does not read waits for a worker that does.
 const strayRetryGracePeriod = 30 * time.Minute
 
 // isRetryOfUnsubscribedTopic reports whether a retry came from a topic that this source does not read. That happens

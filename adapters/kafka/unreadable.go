@@ -11,6 +11,9 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
+// A record batch that is corrupt or too large to decompress would block its partition forever. So the source writes a
+// stub to the dead-letter topic, a record without a value that names the batch's offsets, and then skips the batch.
+
 // maxDecompressedBytes is the default limit of a batch after decompression.
 const maxDecompressedBytes = 64 << 20
 
@@ -104,7 +107,8 @@ func (s *Source) skipUnreadableBatch(r *recordDelivery) {
 	}
 }
 
-// reportPartitionErrors keeps the errors that the client reports only once in the worker's health.
+// reportPartitionErrors repeats each partition's read error. The client reports it only once, but the worker's health
+// must show it for as long as it lasts.
 func (s *Source) reportPartitionErrors() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -54,7 +54,8 @@ func (h *lambdaHandler) serve(ctx context.Context, payload json.RawMessage) erro
 	})
 }
 
-// handleBatch is the [invocationFunc] of an invocation that has brought messages.
+// handleBatch runs the messages of an SQS event through the consumer. leftRunning names a call that has not returned,
+// or is "". The process must then end, or Lambda would freeze that call and resume it later.
 func (h *lambdaHandler) handleBatch(ctx context.Context, records []sqsRecord) (leftRunning string, _ error) {
 	msgs, err := h.toMessages(ctx, records)
 	if err != nil {
@@ -74,7 +75,7 @@ func (h *lambdaHandler) handleBatch(ctx context.Context, records []sqsRecord) (l
 }
 
 // toMessages makes the event's records messages of the source, as if it had received them.
-// It may take half of the time.
+// It may take half of the time that ctx has left.
 func (h *lambdaHandler) toMessages(ctx context.Context, records []sqsRecord) ([]*queue.Message, error) {
 	arn, received := records[0].EventSourceARN, make([]types.Message, len(records))
 	for i, r := range records {
@@ -119,7 +120,7 @@ func errIfMessagesLeft(events []consumer.Event) error {
 	m := &messagesLeft{total: len(events)}
 	for _, e := range events {
 		if e.Disposition == queue.Acked || e.Disposition == queue.DeadLettered {
-			continue // If our delete has failed, Lambda's is welcome.
+			continue // It is finished, so Lambda may delete it if our own delete has failed.
 		}
 		m.left++
 		m.sqsTimedOut = m.sqsTimedOut || errors.Is(e.Err, errSQSTimeout)
@@ -167,7 +168,8 @@ type invocationDeadlineSource struct {
 
 var errSQSTimeout = errors.New("SQS did not respond: " + vpcAdvice)
 
-// callWithDeadline gives f a context that ends with the time for settling.
+// callWithDeadline gives f a context that ends settleTimeout after the invocation's deadline for calls to the store.
+// That leaves time to ack or nack once the outcome is stored.
 // A call that waits for its turn ends then too.
 func (s invocationDeadlineSource) callWithDeadline(ctx context.Context, f func(context.Context) error) error {
 	end := retry.HardDeadline(ctx).Add(settleTimeout)
@@ -197,7 +199,7 @@ func (s invocationDeadlineSource) Extend(ctx context.Context, m *queue.Message) 
 	})
 }
 
-// Settle strips an ack of any permission to wait for other acks, because the function pays for that time.
+// Settle sends an ack without waiting for a full delete batch, because the function pays for that time.
 func (s invocationDeadlineSource) Settle(
 	ctx context.Context, m *queue.Message, settlement queue.Settlement,
 ) (moved bool, err error) {

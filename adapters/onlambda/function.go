@@ -60,10 +60,12 @@ func SQS(cfg consumer.Config, flush ...func(context.Context) error) func(context
 }
 
 // Reconcile returns a function for lambda.Start that a schedule invokes, with any input. Run it every few minutes.
-// It resolves or lists the records whose message is gone, and sends unsent messages.
+// It finds unfinished operations whose message is gone, and resolves them or flags them for an operator. It also sends
+// unsent outbox messages.
 //
 // It stops before the timeout, and the next invocation goes on from there: see [consumer.Consumer.Reconcile].
-// A worker's death shows only in a scan, which begins every Reconciler.ScanInterval. The arguments are those of [SQS].
+// The operations of a dead worker are found only by a scan of the whole table, which begins every
+// Reconciler.ScanInterval. The arguments are those of [SQS].
 func Reconcile(cfg consumer.Config, flush ...func(context.Context) error) func(context.Context, json.RawMessage) error {
 	f := newLambdaHandler(cfg, flush)
 	return func(ctx context.Context, event json.RawMessage) error {
@@ -137,6 +139,8 @@ func (h *lambdaHandler) runInvocation(ctx context.Context, do invocationFunc) er
 	if h.configErr != nil {
 		return h.configErr
 	}
+	// ctx lasts for the whole invocation. working ends earlier, to stop the handlers. It carries a later, hard deadline
+	// for the calls that store their outcomes.
 	working, stop := context.WithDeadline(ctx, deadline.Add(-handlerMargin))
 	defer stop()
 	working = retry.WithHardDeadline(working, deadline.Add(-storeMargin))

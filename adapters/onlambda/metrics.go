@@ -93,7 +93,7 @@ func (c cloudWatchEmitter) emitBatch(events []consumer.Event, firstReceives map[
 }
 
 // emitUnsentOutboxAge reports outbox messages that a batch could not send.
-// A scheduled run would find their record only with its scan.
+// The scheduled reconciler would notice them only in its next scan of the whole table.
 func (c cloudWatchEmitter) emitUnsentOutboxAge(events []consumer.Event, firstReceives map[string]time.Time) {
 	var since []time.Time
 	for _, e := range events {
@@ -122,8 +122,9 @@ func (c *batchOutcomeCounts) add(e consumer.Event, firstReceive time.Time) {
 	}
 }
 
-// emitReconcileRun prints no stale count, because a zero would end an alarm.
-// A scheduled run that yields no fresh count has failed.
+// emitReconcileRun prints the metrics of a scheduled reconciler run: how many operations wait for an operator or are
+// out of attempts, and how long operations and unsent outbox messages have waited. If the reconciler has not counted
+// them recently, it reports only a failed run, because a stale zero would clear an alarm.
 func (c cloudWatchEmitter) emitReconcileRun(health consumer.Health, err error) {
 	fresh := true
 	for _, operation := range c.operations {
@@ -143,7 +144,8 @@ func (c cloudWatchEmitter) emitReconcileRun(health consumer.Health, err error) {
 		ageMetric("AttentionAge", backlog.ListedSince), ageMetric("UnsentAge", backlog.UnsentSince))
 }
 
-// emitLateScan reports a late scan. The other events of the reconciler show in the counts of a scheduled run.
+// emitLateScan reports that the reconciler's scan of the whole table is overdue or has skipped records. The other
+// events of the reconciler show in the counts of a scheduled run.
 func (c cloudWatchEmitter) emitLateScan(e reconcile.Event) {
 	if e.Kind == reconcile.KindScanLate {
 		c.emit(nil, countMetric("ScanLate", 1))

@@ -21,6 +21,7 @@ var errNoDeadLetterQueue = fmt.Errorf("%w: the queue has no dead-letter queue, s
 	"give it a redrive policy or set Config.DeadLetterURL",
 	queue.ErrNoDeadLetterQueue)
 
+// deadLetter copies a message to the dead-letter queue, with attributes that say why, and then deletes the original.
 func (s *Source) deadLetter(ctx context.Context, m *queue.Message, how queue.Settlement) error {
 	const what = "dead-letter a message of"
 	d, err := s.deliveryOf(what, m)
@@ -53,7 +54,9 @@ func (s *Source) deadLetter(ctx context.Context, m *queue.Message, how queue.Set
 	return nil
 }
 
-// sendDeadLetter sends a copy, or stubs if no copy is possible. A message that stayed would hold up its FIFO group.
+// sendDeadLetter sends a copy. If that is too large or SQS rejects its content, it sends stubs: numbered messages that
+// each hold a piece of the original as JSON, for an operator to join. A message that stayed would hold up its FIFO
+// group.
 func (s *Source) sendDeadLetter(
 	ctx context.Context, f queueSettings, id string, d *delivery, content deadLetterAttributeBuilder,
 ) error {
@@ -93,7 +96,7 @@ func (d *delivery) traceAttribute() map[string]types.MessageSystemAttributeValue
 }
 
 // checkStillHeld fails if the delivery is known to be over, because the next worker would send a second copy.
-// If that is in doubt, it extends the visibility. A second copy is then possible, and the record deduplicates it.
+// If that is in doubt, it extends the visibility. A second copy is then possible, but it has the same idempotency key.
 func (s *Source) checkStillHeld(ctx context.Context, m *queue.Message, d *delivery) error {
 	switch {
 	case d.isHidden(time.Now()):
@@ -107,7 +110,8 @@ func (s *Source) checkStillHeld(ctx context.Context, m *queue.Message, d *delive
 const (
 	// maxStubBytes also suits an older dead-letter queue whose settings the worker may not read.
 	maxStubBytes = 256 << 10
-	// stubReservedBytes is kept for a stub's attributes other than the identity.
+	// stubReservedBytes is kept for a stub's attributes other than the identity, which names the operation's record in
+	// the store.
 	stubReservedBytes = 640
 	// maxStubs keeps one message from flooding a very small dead-letter queue.
 	maxStubs = 16

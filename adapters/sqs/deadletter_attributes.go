@@ -22,6 +22,11 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
+// A dead letter carries the producer's attributes plus ours, which begin with Claimonce-. Ours include the reason, the
+// time of the first sending, and the identity: JSON that names the operation's record in the store. SQS allows only ten
+// attributes. If there are more, ours are packed into one JSON attribute, if necessary with one of the producer's. This
+// file builds those attributes, and restores the originals when the message is received again.
+
 // maxAttributes is the most attributes of one message.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-messages.html
 const maxAttributes = 10
@@ -83,7 +88,8 @@ func (l deadLetterAttributeBuilder) claimonceAttributes() map[string]string {
 	return own
 }
 
-// shouldIncludeHistory is false for a history without a state. It holds only advice, and attributes are scarce.
+// shouldIncludeHistory is false if history, a JSON summary of the operation's record, has no state. It then holds only
+// advice, and attributes are scarce.
 func shouldIncludeHistory(history string) bool {
 	var h struct{ State string }
 	return json.Unmarshal([]byte(history), &h) == nil && h.State != "" && isValidText(history)
@@ -184,7 +190,7 @@ type parsedDeadLetterAttributes struct {
 // parseOriginalAttributes undoes what dead-lettering did to a message's attributes.
 //
 // An unreadable attribute of ours stays among the originals, so the message is rejected again after a redrive.
-// Otherwise it would lose its age and run.
+// Otherwise it would look new, and could run again after the store has forgotten its idempotency key.
 func parseOriginalAttributes(attributes map[string]types.MessageAttributeValue) (parsedDeadLetterAttributes, error) {
 	if !hasDeadLetterAttributes(attributes) {
 		return parsedDeadLetterAttributes{values: attributes}, nil

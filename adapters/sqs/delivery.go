@@ -233,7 +233,8 @@ const (
 	maxConcurrentExtends = 50 * maxBatchEntries
 )
 
-// Adopt takes over messages that somebody else has received from the source's queue, with all their attributes.
+// Adopt takes over messages that somebody else, such as Lambda's poller, has received from the source's queue, with all
+// their attributes.
 // Pass the result to Consumer.HandleBatch. Package onlambda does both for you.
 //
 // Part of a message's visibility timeout may be gone already. So Adopt renews it, unless the message is fresh.
@@ -266,8 +267,9 @@ func (s *Source) Adopt(ctx context.Context, queueARN string, received []types.Me
 	return msgs, nil
 }
 
-// extendLambdaMessages revokes the messages whose handles SQS rejects. A standard queue may accept the handle of a
-// message that somebody else has now. The record protects that message, as it does after any other error.
+// extendLambdaMessages extends the visibility of msgs, and marks those whose handles SQS rejects as revoked. A standard
+// queue may accept the handle of a message that somebody else has now. The claim on its idempotency key then prevents a
+// second run, as it does after any other error.
 func (s *Source) extendLambdaMessages(ctx context.Context, msgs []*queue.Message) {
 	revoked := make(chan struct{})
 	close(revoked)

@@ -34,12 +34,13 @@
 // The Terraform module always does.
 //
 // Give every send its own MessageDeduplicationId. If you use the operation's key, SQS silently drops a deliberate
-// resend within five minutes. claimonce never relies on the queue's deduplication: the record catches a duplicate key
-// in any group, also after those five minutes.
+// resend within five minutes. claimonce never relies on the queue's deduplication: the key's record in the store
+// catches a duplicate in any group, also after those five minutes.
 //
 // Each poll has a ReceiveRequestAttemptId, so the SDK can retry it and get the same messages. The dead-letter queue
 // must be FIFO too. A dead letter keeps its group and gets a fresh deduplication id. SQS resets the time of messages
-// that it moves itself, so the longest redelivery is the sum of both retentions. The default window is 29 days.
+// that it moves itself, so the longest redelivery is the sum of both retentions. By default, keys are remembered for 29
+// days.
 //
 // A FIFO queue rejects a delete with an expired handle.
 // The outcome is recorded by then, so the redelivery is replayed from the record.
@@ -70,7 +71,8 @@
 //
 // # Dead letters
 //
-// The source copies body, attributes, reason and identity to the dead-letter queue, and then deletes the message.
+// The source copies body, attributes, reason and identity (the name of the key's record) to the dead-letter queue, and
+// then deletes the message.
 // It uses the queue from the redrive policy, unless you set [Config].DeadLetterURL.
 // Package [deadletter] lists the attributes that the copy gets. It has Claimonce-History only if the operation has a
 // record and there is room. If the attributes don't fit, Claimonce-Dead-Letter holds them as one JSON object.
@@ -89,7 +91,8 @@
 // # Stubs
 //
 // Set the queue's MaximumMessageSize 8 KiB below the dead-letter queue's, so that the reason fits beside any body.
-// If a copy doesn't fit, or SQS rejects its attributes, the message is sent as up to 16 stubs, and its group goes on.
+// If a copy doesn't fit, or SQS rejects its attributes, the message is sent as up to 16 pieces, called stubs, and its
+// group goes on.
 // Each stub has the reason and Claimonce-Stub, and never runs.
 // Join their bodies in order to get the whole message as JSON, with the fields MessageBody and MessageAttributes.
 //

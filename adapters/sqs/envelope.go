@@ -59,7 +59,8 @@ func (e Envelope) unwrap(m *queue.Message, body string) {
 	}
 }
 
-// backdateSentAt makes sent the message's time of sending if it is earlier. clock says where it comes from.
+// backdateSentAt makes sent the message's time of sending if it is earlier. clock says where it comes from. The age
+// matters, because a message may be so old that the store has forgotten its idempotency key.
 func backdateSentAt(m *queue.Message, sent time.Time, clock string) {
 	if !retry.Earliest(m.SentAt, sent).Equal(m.SentAt) {
 		m.SentAt = sent

@@ -16,6 +16,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// Each ReceiveMessage call, or poll, runs in its own goroutine and passes its response to Receive. An idle queue gets
+// one long poll. During a backlog several run in parallel, because each returns at most ten messages.
+
 const (
 	// maxConcurrentPolls is the most polls that run at a time.
 	maxConcurrentPolls = 32
@@ -46,7 +49,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 				return msgs, err // Also after a cancellation: the consumer requeues what it does not start.
 			}
 			if call.err == nil {
-				ask = 1 // The queue is idle. The limit may stem from quick jobs, and the next ones may be slow.
+				ask = 1 // The queue is idle. Ask for one, so that this worker does not take a whole burst of slow jobs.
 			}
 		case <-s.pollDiscarded:
 		case <-ctx.Done():
@@ -89,7 +92,7 @@ func (s *Source) startPolls(ctx context.Context, limit int, visibility time.Dura
 	}
 	if len(s.polls) == 0 {
 		call := &receiveCall{maxMessages: min(limit, maxBatchEntries), wait: s.cfg.WaitTime, visibility: visibility}
-		if s.hasBacklog && limit > 1 { // The worker's prefetch expires after a second, so poll no longer than that.
+		if s.hasBacklog && limit > 1 { // limit may include room for prefetching, which is valid for only a second.
 			call.wait = backlogWaitTime
 		}
 		s.startPollLocked(ctx, call)
@@ -161,7 +164,7 @@ func (s *Source) startPollLocked(ctx context.Context, call *receiveCall) {
 	s.tasks.Go(func() { s.runPoll(ctx, call) })
 }
 
-// prefetchCount is [queue.Capabilities].Prefetching.
+// prefetchCount is [queue.Capabilities].Prefetching: how many messages the uncollected polls may still bring.
 func (s *Source) prefetchCount() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -271,7 +274,8 @@ func (s *Source) nackExcess(ctx context.Context, limit int, msgs []*queue.Messag
 	return msgs[:limit]
 }
 
-// requeueDelay is one delay for all of ds, so that no message returns before an earlier one of its group.
+// requeueDelay is one delay for all of ds, so that no message returns before an earlier one of its group. It is zero
+// unless a message is running out of receives under the queue's maxReceiveCount.
 func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	limit := s.Describe().MaxReceives
 	for _, d := range ds {

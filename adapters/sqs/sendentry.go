@@ -21,6 +21,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file validates outbox messages and converts them to SendMessageBatch entries. A handler's outbox messages are
+// stored with its outcome and sent afterwards, so a message that SQS would reject must be caught before it is stored.
+
 // An outboxBatchEntry is an outbox message as SQS takes it.
 type outboxBatchEntry struct {
 	group string // FIFO queues only

@@ -64,7 +64,8 @@ func isAlphanumeric(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
-// A Sender publishes [outbox.Send] messages to standard and FIFO queues. [dedupe.OutboxMessage].To is the queue's URL.
+// A Sender publishes [outbox.Send] messages to standard and FIFO queues. A handler stores such messages with its
+// outcome, as in a transactional outbox. [dedupe.OutboxMessage].To is the queue's URL.
 //
 //	cfg.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{}) // cfg is a consumer.Config
 //

@@ -205,7 +205,8 @@ func (s *Source) cachedVisibility() time.Duration {
 	return s.queueSettings.visibility
 }
 
-// maxRedeliveryAge counts from the sending, like the retention, so it includes any delivery delay.
+// maxRedeliveryAge counts from the sending, like the retention, so it includes any delivery delay. The store must
+// remember idempotency keys for that long, or a late duplicate would look new.
 //
 // A redriven message starts a new retention. Our dead letters carry the time of their first sending, so the age check
 // still works. A message that SQS's redrive policy moved does not: only its producer's timestamp or
@@ -215,8 +216,8 @@ func (s *Source) maxRedeliveryAge(ctx context.Context) (time.Duration, error) {
 	return f.maxRedeliveryAge(s.url), err
 }
 
-// minRecommendedReceives is the maxReceiveCount below which the source warns. Keys in progress and stopping workers use
-// up receives without an attempt.
+// minRecommendedReceives is the maxReceiveCount below which the source warns. A message uses up receives without
+// running while another worker has claimed its key, or when a stopping worker requeues it.
 const minRecommendedReceives = 2 * engine.DefaultMaxAttempts
 
 // Check verifies the settings and the SDK's environment. It also verifies that the queue and its dead-letter queue

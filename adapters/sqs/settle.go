@@ -8,12 +8,12 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Settle implements [queue.Source].
+// Settle implements [queue.Source]. It ends a delivery.
 //
-//   - An ack waits until SQS has confirmed the delete. If it may linger, it waits up to a second for nine others.
+//   - An ack waits until SQS has confirmed the delete. With LingerUntil, it waits up to a second to fill a batch.
 //   - A nack's delay is rounded up to whole seconds. It ends at most twelve hours after the message was received.
 //   - A dead letter is copied first and deleted then. After a failure in between, the next delivery adds another copy.
-//   - Abandoning a message makes no call.
+//   - Abandoning a message makes no call. It returns after its visibility timeout.
 func (s *Source) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (moved bool, err error) {
 	switch settlement.Disposition {
 	case queue.Acked:
@@ -40,7 +40,8 @@ func (s *Source) ack(ctx context.Context, m *queue.Message, lingerUntil <-chan s
 		return nil
 	case stateNacked:
 		return s.wrapError(what, errAlreadySettled)
-	// Try even if it is lost. The outcome is recorded, and nobody else may have the message yet.
+	// Try even if SQS has rejected the handle before. The outcome is recorded, and nobody else may have the message
+	// yet.
 	case stateHeld, stateLost:
 	}
 	return s.wrapError(what, s.deletes.submitAndWait(ctx, d.handle, lingerUntil, func(err error) {
@@ -81,7 +82,7 @@ func wholeSeconds(d time.Duration) int32 { return int32(d / time.Second) } //nol
 
 // Extend implements [queue.Source]. SQS hides a message for at most twelve hours after its receipt.
 // After that, Extend warns once, makes no call and returns [queue.ErrCannotExtend].
-// The handler goes on, and its lease keeps other deliveries from running.
+// The handler goes on, and its claim on the idempotency key keeps other deliveries from running.
 func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 	const what = "extend the visibility in"
 	d, err := s.deliveryOf(what, m)
@@ -102,7 +103,8 @@ func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 		if isFIFO(s.url) {
 			return s.wrapError(what, errExpired)
 		}
-		// The lease may still be good, and no order is at stake. An interruption could make the outcome unknown.
+		// ErrCannotExtend lets the handler go on: its claim may still be valid, and a standard queue has no order. An
+		// interruption could make the outcome unknown.
 		return s.wrapError(what, fmt.Errorf("%w: %w", errExpired, queue.ErrCannotExtend))
 	}
 	n := wholeSeconds(min(s.cachedVisibility(), left))

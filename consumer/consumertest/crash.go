@@ -11,7 +11,7 @@ import (
 // EveryCrash runs test without a crash. Then it runs it again for each point at which that run could have crashed:
 //   - before and after each write to the store,
 //   - before and after the commit of a transaction, which needs [Worker].UseConfiguredStore,
-//   - right after each step's request,
+//   - right after the request of each step (a dedupe.Step or a consumer.Call: one call to a provider),
 //   - inside a step, whenever it gets an HTTP response or checks its context.
 //
 // One more run for each step has an outage: the step returns dedupe.Unavailable once, without a request.
@@ -38,8 +38,8 @@ import (
 //   - a lookup function that always finds, never finds, or asks the wrong provider.
 //
 // It also calls each lookup function with a key that was never sent, and fails the test if that key is found.
-// A step that no key protects fails the test if it makes its HTTP request with the handler's context, and not with its
-// own. That needs a real request, such as one to an httptest server.
+// A step that is unsafe to repeat fails the test if it makes its HTTP request with the handler's context, and not with
+// its own. That needs a real request, such as one to an httptest server.
 //
 // # Mistakes that it finds only with your help
 //
@@ -54,7 +54,8 @@ import (
 // # Mistakes that it cannot see
 //
 //   - An effect after the last step under dedupe.AtMostOnce. It repeats only when an operator allows a retry.
-//   - A maximum latency or a memory that is too short, or any other way in which the provider differs from your fake.
+//   - A wrong maxLatency in reconcile.Lookup or keyTTL in dedupe.SameKey, or any other way in which the provider
+//     differs from your fake.
 //   - A fault that needs two crashes, two workers, a deploy or a lost record.
 //   - A reliance on deferred calls, or on variables outside the handler. The crash is a [runtime.Goexit], so both
 //     outlast it.

@@ -22,6 +22,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file simulates one worker process that a test can crash. It intercepts each write to the store, and each step (a
+// handler's call to a provider). These are the fault points. EveryCrash reruns a test once for each point, and injects
+// a crash or an outage there.
+
 // A crashableWorker is a consumer for one delivery or one lookup. It is also that consumer's source, store and log.
 type crashableWorker struct {
 	store.Store
@@ -243,8 +247,9 @@ func (c *faultInjectingContext) maybeCrash(format string, passed *atomic.Int32) 
 	return true
 }
 
-// The code below finds a step whose function uses the handler's context in place of its own. Such a step cannot stop
-// its client's retry. No crash shows that, because a fake provider gives the client no reason to retry.
+// The code below finds a step whose function uses the handler's context in place of its own. Only the step's context
+// blocks an HTTP client's automatic retry, which could pay twice. No crash shows that, because a fake provider gives
+// the client no reason to retry.
 
 // countRequests counts the HTTP requests that leave with the returned context, or with one that is derived from it.
 func countRequests(ctx context.Context, count *atomic.Int64) context.Context {

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// maxDeliveries ends the retries that count as no attempt.
+	// maxDeliveries limits the retries that MaxAttempts does not count, such as those in an outage.
 	maxDeliveries = 100
 	// messageTimeout is the real time that one message may take.
 	messageTimeout = time.Minute
@@ -62,7 +62,8 @@ func New(t testing.TB) *Worker {
 // Run returns [Completed] if all messages have completed, and otherwise the first other status.
 // It fails the test if the configuration is wrong, or if a handler or a lookup function blocks for a minute.
 // Timeout counts real time, so shorten it to test a provider that hangs.
-// Run also fails the test if a step that no key protects makes its HTTP request with the handler's context.
+// Run also fails the test if a dedupe.Step that is unsafe to repeat makes its HTTP request with the handler's context.
+// Only the step's own context blocks the HTTP client's automatic retries.
 func (w *Worker) Run(cfg consumer.Config, messages ...queue.Message) Status {
 	w.t.Helper()
 	if len(messages) == 0 {

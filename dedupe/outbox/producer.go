@@ -15,6 +15,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file is the producer's side of the transactional outbox. Stage writes messages into a record, inside the
+// application's own transaction. After the commit, Flush or a Relay publishes them. Two kinds of key are involved: the
+// record's key deduplicates the producer's transaction, and each message's Key is claimed by its worker.
+
 // ErrDuplicate means that an earlier transaction has stored the same messages under this key. The work is done.
 var ErrDuplicate = errors.New("these messages were already stored")
 
@@ -29,8 +33,8 @@ var ErrDuplicate = errors.New("these messages were already stored")
 //   - a message whose worker could claim key itself, with [dedupe.ErrMisconfigured]. Its Operation must differ from
 //     key.Operation, and must be set if its Key is key.ID.
 //
-// If key was used within the client's window, the error wraps [ErrDuplicate], or [dedupe.ErrKeyReuse] if the
-// messages differ. It wraps [dedupe.ErrFailed] if an operator has terminated the key.
+// If key was used before, and its record has not expired, the error wraps [ErrDuplicate], or [dedupe.ErrKeyReuse] if
+// the messages differ. It wraps [dedupe.ErrFailed] if an operator has terminated the key.
 func Stage(
 	ctx context.Context, client *dedupe.Client, key dedupe.Key, messages []dedupe.OutboxMessage,
 	swap func(expect store.Precondition, next store.Record) (store.Record, error),
@@ -50,7 +54,7 @@ func Stage(
 		seen.Key = key
 		d := eng.Rules().Apply(&seen, claim, now)
 		switch {
-		case d.Outcome == outcome.Replay: // An imported record is replayed for any role.
+		case d.Outcome == outcome.Replay: // This includes a key that "claimonce import" has marked as completed.
 			return ErrDuplicate
 		case d.Outcome == outcome.Failed:
 			return engine.ErrorOfFailedRecord(seen)

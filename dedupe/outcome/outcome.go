@@ -12,8 +12,8 @@ const (
 	Failed                        // failed: replay the stored failure
 	InProgress                    // another owner is presumed alive
 	Pending                       // unknown: to be reconciled
-	Exhausted                     // out of attempts: dead-letter it; operators see it listed
-	KeyReuse                      // same key, other request or role: rejected permanently
+	Exhausted                     // out of attempts: dead-letter it; it is flagged for operators
+	KeyReuse                      // same key, but another request or kind of caller: rejected permanently
 	Applied                       // the event was recorded
 	Repeated                      // it had been recorded before; nothing to do
 	Lost                          // the record is not the caller's (any more)
@@ -37,14 +37,15 @@ const (
 	IncidentContradicted
 	// IncidentEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
 	IncidentEffectByLostOwner
-	// IncidentNoStep means that a handler completed without a step, although its recovery protects only steps.
+	// IncidentNoStep means that a handler completed without calling dedupe.Step, although its recovery prevents only
+	// repeats of effects inside steps.
 	// It is not reported once the operation has completed with a step in this process.
 	IncidentNoStep
 	// IncidentNeverRedelivered means that no message came to run a retryable operation again.
 	IncidentNeverRedelivered
-	// IncidentLongOutage means that an operation has joined the attention list, after an outage of four hours.
+	// IncidentLongOutage means that an operation was flagged for operators, after a provider outage of four hours.
 	IncidentLongOutage
-	// IncidentLastStepDeclined means that a handler has caught a decline and succeeded,
-	// with no completed step after it.
+	// IncidentLastStepDeclined means that a handler has caught a provider's permanent rejection of a step and
+	// succeeded, with no completed step after it.
 	IncidentLastStepDeclined
 )

@@ -7,15 +7,19 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 )
 
+// This file holds the numbers behind the alerts on stuck operations. They come from the reconciler's scan of the table,
+// and from two index queries ("the lists"). The attention list has the records that wait for a lookup, a redelivery or
+// an operator. The other list has the records whose outbox messages are unsent.
+
 // A Backlog counts the operation's records in the last reading of the attention list and the last scan. It is meant for
 // metrics. All reconcilers of a table count the same records. Check [Backlog.Fresh] before you trust a zero.
 type Backlog struct {
 	// Listed counts the records on the attention list. NeedsOperator counts all of them but ExhaustedJobs, and the
 	// unknown outcomes that a reconciler is known to look up. So NeedsOperator includes a record that the reconciler
-	// has not got to in five minutes, and one that has waited an hour for another reconcile group.
+	// has not got to in five minutes, and one that has waited an hour for the reconciler of another queue or service.
 	Listed, NeedsOperator int
-	// ExhaustedJobs counts the exhausted records of a consumer.Job under [dedupe.AtLeastOnce]. They need a ticket and
-	// not a page, so ListedSince leaves them out.
+	// ExhaustedJobs counts the records of a consumer.Job under [dedupe.AtLeastOnce] that have used up their attempts.
+	// They are not urgent enough to page anyone, so ListedSince leaves them out.
 	// Once ten records wait for an operator, they all count as NeedsOperator.
 	ExhaustedJobs int
 	Unknown       int       // the listed records with an unknown outcome
@@ -83,7 +87,7 @@ func (r *Reconciler) OtherOutboxBacklogs() map[string]Backlog {
 	return others
 }
 
-// setBacklogFromList makes a count the backlog. Nobody may change the count afterwards.
+// setBacklogFromList publishes the totals of a complete reading for Backlog. Nobody may change them afterwards.
 func (r *Reconciler) setBacklogFromList(last backlogFromLists) {
 	if last.EndedAt.IsZero() {
 		return

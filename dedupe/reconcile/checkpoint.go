@@ -17,7 +17,10 @@ import (
 // checkpointTTL is how long a checkpoint outlives its last write, for example after a deploy has added a route.
 const checkpointTTL = 30 * day
 
-// A sharedCheckpoint is the record through which identically configured processes share the two passes.
+// A sharedCheckpoint is the record through which identically configured processes elect a leader, so that only one of
+// them pays for reading the table. The leader runs two passes: it polls the index of records that need attention
+// (Lists), and scans the whole table (Scan). The record holds its lease, and each pass's position and totals, so that
+// the next leader can resume.
 //
 // No guarantee depends on it. If it is lost, the passes start over, and two holders of its lease only cost reads.
 type sharedCheckpoint struct {

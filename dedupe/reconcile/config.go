@@ -56,7 +56,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// These catch a day in milliseconds, and still let a test or a demo run quickly.
+// These minimums catch a number without a unit, such as a day in milliseconds, and still let a test or a demo run
+// quickly.
 const (
 	smallestScanInterval = 100 * time.Millisecond
 	smallestMaxLatency   = 100 * time.Millisecond

@@ -11,15 +11,29 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// These are counted in poll intervals. Together they keep a count younger than maxBacklogAge, even after a crash.
+// Every worker process runs a reconciler, but only one needs to search the table for stuck operations. This file elects
+// that leader, with a lease in a shared record: the checkpoint. The leader runs two passes:
+//   - The list pass polls two index queries ("the lists"): the records that wait for a lookup, a redelivery or an
+//     operator, and the records with unsent outbox messages.
+//   - The scan pass slowly reads the whole table for stuck records that are on neither list, such as a dead worker's.
+//
+// The leader saves each pass's position and backlog counts in the checkpoint. The other processes read those counts for
+// their own metrics. The election only saves reads: two leaders at once are safe.
+//
+// Many functions take two contexts. Nothing new starts after ctx has ended. Work that has started runs on workCtx,
+// which ends later, so that a shutdown does not waste a lookup.
+
+// These are counted in poll intervals, by default a minute each. Together they keep the backlog counts younger than
+// maxBacklogAge, even after a crash.
 const (
 	startJitterIntervals     = 1.0 / 60 // at most, so that a fleet that starts at once does not race for the lease
-	leaseRenewIntervals      = 1.25     // between two saves, unless a new count causes one earlier
+	leaseRenewIntervals      = 1.25     // between two saves, unless new backlog counts cause one earlier
 	checkpointRetryIntervals = 0.25     // after the checkpoint has failed
 	followerPollIntervals    = 2        // between two reads of the checkpoint by a process without the lease
 	standalonePollIntervals  = 3        // between two readings of the lists without a usable checkpoint
-	// minTermIntervals pass before a holder offers the lease because its scan, lookups or sends fail. The cause may be
-	// common to all processes, and each new holder must load the listed records again.
+	// minTermIntervals pass before a leader lets others take the lease because its scan, its lookups or its publishing
+	// of outbox messages fail. The cause may be common to all processes, and each new leader must load the records on
+	// the lists again.
 	minTermIntervals = 5
 )
 
@@ -47,7 +61,8 @@ type passCoordinator struct {
 	inFlight sync.WaitGroup // work on records, which may outlast the pass that started it
 }
 
-// startQueueWorkers works on the delay queues, with or without the lease. drain waits until no work is due or running.
+// startQueueWorkers processes the records that this process has scheduled in memory for a later check, with or without
+// the lease. drain waits until no work is due or running.
 func (pc *passCoordinator) startQueueWorkers(ctx, workCtx context.Context) (drain func()) {
 	draining := make(chan struct{})
 	for _, r := range pc.resolvers {
@@ -109,7 +124,7 @@ func (pc *passCoordinator) runOnce(ctx, workCtx context.Context) error {
 	return err
 }
 
-// acquireLease publishes the checkpoint's counts, and takes its lease.
+// acquireLease copies the checkpoint's counts to this process's Backlog, and takes the lease.
 // If another process has it, wait says for how long.
 func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration, _ error) {
 	c := pc.checkpoint
@@ -125,7 +140,7 @@ func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration
 	next.Lease = c.newLease(pc.renewInterval(0), pc.isRunOnce)
 	err := c.save(ctx, next)
 	if errors.Is(err, store.ErrConflict) {
-		// Another process was quicker, and will soon have a count.
+		// Another process was quicker, and will soon save backlog counts.
 		return pc.scaledPollInterval(startJitterIntervals), nil
 	}
 	return 0, err

@@ -9,11 +9,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// maxQueued limits the delay queue. The list or the scan finds dropped records again.
+// maxQueued limits the delay queue. The reconciler's next index query or table scan finds dropped records again.
 const maxQueued = 10_000
 
-// delayQueue holds the records that a reconciler works on or will process later. It only saves reads and time; no
-// guarantee depends on it. It uses this machine's clock, as timers do.
+// delayQueue holds the records that a reconciler works on or will process later, such as an unknown outcome whose
+// lookup is not due yet. It only saves reads and time; no guarantee depends on it. It uses this machine's clock, as
+// timers do.
 type delayQueue struct {
 	mu      sync.Mutex
 	entries map[dedupe.Key]*delayQueueEntry
@@ -34,10 +35,11 @@ const indexRunning = -1
 type recheckPlan struct {
 	at           time.Time
 	loadFailures int // how often in a row it could not be loaded
-	// attentionAt is the record's Attention.At when this was planned, or zero.
+	// attentionAt is the record's Attention.At (since when it needs attention) when this was planned, or zero.
 	// If that time changes, the plan is obsolete.
 	attentionAt time.Time
-	// firstSend says that the scan has just listed the record's unsent messages, and nobody has tried them yet.
+	// firstSend says that the scan has just flagged the record's outbox messages as unsent, and the reconciler has yet
+	// to try publishing them.
 	firstSend bool
 }
 

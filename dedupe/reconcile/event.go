@@ -21,7 +21,7 @@ const (
 	KindDiscarded    Kind = "discarded"     // the record changed during the lookup, so the result was discarded
 	KindGivenUp      Kind = "given_up"      // needs an operator after the last lookup; reported once per reconciler
 	KindListed       Kind = "listed"        // needs an operator: no lookup is possible, or no message came: see State
-	KindSent         Kind = "sent"          // messages of a completed operation were sent
+	KindSent         Kind = "sent"          // outbox messages of a completed operation were sent
 	// KindNotSent means that outbox messages could not be sent. The reconciler backs off and retries, unless Err
 	// wraps [dedupe.ErrNoResult]. Then only a redelivery or a restart tries again.
 	KindNotSent Kind = "not_sent"
@@ -31,7 +31,8 @@ const (
 	KindScanLate Kind = "scan_late"
 )
 
-// An Event reports what happened to a record.
+// An Event reports what the reconciler did with a record, such as asking the provider about its unknown outcome (a
+// lookup). Events go to the log and to [Config].Observe.
 type Event struct {
 	Kind  Kind
 	Key   dedupe.Key

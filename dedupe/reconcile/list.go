@@ -18,6 +18,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file polls two index queries of the store, called lists. The attention list has the records that wait for a
+// lookup at the provider, a redelivery or an operator. The other has the records with unsent outbox messages. One
+// reading pages through both, starts the work that is due, and counts the records for the Backlog metrics. Its position
+// is saved in a shared record, the checkpoint, so that a RunOnce that runs out of time can be resumed.
+//
+// Nothing new starts after ctx has ended. Lookups that have started run on workCtx, which ends later.
+
 const (
 	// listPageSize is how many keys of a list are asked for at a time.
 	listPageSize = 1000
@@ -25,7 +32,8 @@ const (
 	maxUnknownLoads = 1000
 	// maxOtherLoads is that number for the records that need no lookup. They are counted without being loaded.
 	maxOtherLoads = 100
-	// otherGroupGracePeriod is how long a record may wait for another group before it counts as left to operators.
+	// otherGroupGracePeriod is how long a record may wait for the reconciler of another queue or service (another
+	// reconcile group) before it counts as left to operators.
 	// That group may have been renamed or shut down.
 	otherGroupGracePeriod = time.Hour
 	// firstCheckGracePeriod is how long an unknown outcome may wait for its first check before it counts as
@@ -66,7 +74,8 @@ type listPosition struct {
 	Restarted    bool                     `json:"restarted,omitempty"`   // it replaces an unfinished reading
 }
 
-// shouldResume is false if the count so far is stale, and quick to make again. It would pass for a fresh one.
+// shouldResume reports whether to continue an unfinished reading. One that is old and has read little starts over,
+// because its stale counts would be published as fresh.
 // A reading restarts only once, or rare and short runs would never reach the end.
 func (p listPosition) shouldResume(now time.Time) bool {
 	return now.Sub(p.LastPageAt) < maxBacklogAge || p.Scanned >= listPageSize || p.Restarted
@@ -104,7 +113,7 @@ type candidatePassProgress struct {
 	resumeAfter atomic.Pointer[dedupe.Key] // see listProgress.ResumeAfter
 }
 
-// An attentionListEntry is what a list promises of a record. It is far smaller than a record.
+// An attentionListEntry holds the fields of a record that every store's index returns. It is far smaller than a record.
 type attentionListEntry struct {
 	key      dedupe.Key
 	listedAt time.Time
@@ -324,8 +333,9 @@ func (p *attentionListPass) countUnknown() {
 	}
 }
 
-// isExhaustedJob loads a listed record, because the list has only its key. A record that cannot be read is no job, so
-// it pages. The result is not cached: another kind of handler can claim the record without changing its list entry.
+// isExhaustedJob reports whether a record is a background job (consumer.Job) that is safe to repeat and out of
+// attempts, which is not urgent. It loads the record, because the index lacks those fields. An unreadable record counts
+// as urgent. The result is not cached: another kind of handler can claim the record without changing its list entry.
 func (r *operationReconciler) isExhaustedJob(ctx context.Context, key dedupe.Key) bool {
 	if !r.atLeastOnce {
 		return false
@@ -336,7 +346,7 @@ func (r *operationReconciler) isExhaustedJob(ctx context.Context, key dedupe.Key
 
 // isBeingReconciled reports whether an unknown outcome is known to be in the hands of a reconciler.
 // If that is unclear, the record needs an operator.
-// So a backlog that the reconciler cannot get through hides none of their records.
+// So a backlog that the reconciler cannot get through hides no record from operators.
 func (r *operationReconciler) isBeingReconciled(rec store.Record) bool {
 	waited := r.engine.Now().Sub(rec.Attention.At)
 	switch {

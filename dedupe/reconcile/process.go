@@ -13,11 +13,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// leaderHeadStartIntervals is how many poll intervals a process with failing lookups leaves to the holder of the lease.
-// Otherwise its own retries could use up a record's lookups.
+// This file decides what the reconciler does with one record: look its unknown outcome up at the provider, publish its
+// unsent outbox messages, check again later, or leave it to an operator. Records come from a consumer, from a table
+// scan, or from the attention list: the store's index of records that wait for a lookup, a redelivery or an operator. A
+// reconciler looks up only the records that its own queue or service (its reconcile group) has claimed, because another
+// group may use another provider.
+
+// leaderHeadStartIntervals is how many poll intervals a process with failing lookups waits, so that the leader among
+// the reconcilers can try first. Otherwise its own retries could use up a record's MaxLookups.
 const leaderHeadStartIntervals = maxPollIntervals + 1
 
-// processRecord does the work that is due for one record and returns when to check again.
+// processRecord does the work that is due for one record and returns when to check again. No lookup starts after ctx
+// has ended. Work that has started runs on workCtx, which ends later.
 func (r *operationReconciler) processRecord(
 	ctx, workCtx context.Context, key dedupe.Key, known recheckPlan,
 ) recheckPlan {
@@ -178,8 +185,9 @@ func (r *operationReconciler) nextLookupAt(rec store.Record) time.Time {
 // maxLoadAttempts outlasts ten minutes of a store's outage.
 const maxLoadAttempts = 20
 
-// handleLoadError plans another check after a failed load, but not forever. The reconciler's role may lack the record's
-// tenant, and such records would fill the delay queue. The list or the scan finds a record again that still needs work.
+// handleLoadError plans another check after a failed load, but not forever. The reconciler's permissions may not cover
+// the record's tenant, and such records would fill the delay queue. The list or the scan finds a record again that
+// still needs work.
 func (r *operationReconciler) handleLoadError(ctx context.Context, key dedupe.Key, err error, tries int) recheckPlan {
 	then := r.handleStoreError(ctx, key, store.StateAbsent, err)
 	if tries >= maxLoadAttempts {
@@ -217,7 +225,8 @@ type seenMarkerSet struct {
 	known map[seenRecordMarker]struct{}
 }
 
-// A seenRecordMarker identifies one stage of a record. The next stage has another key.
+// A seenRecordMarker is the hash of one fact about a record. It includes the time, owner or error that the fact depends
+// on, so it stops matching when that changes.
 type seenRecordMarker [16]byte
 
 func newSeenRecordMarker(what string, key dedupe.Key, at time.Time, by string) seenRecordMarker {
@@ -225,7 +234,7 @@ func newSeenRecordMarker(what string, key dedupe.Key, at time.Time, by string) s
 	return seenRecordMarker(sum[:16])
 }
 
-// skippedRecordMarker marks one stay of a record on the attention list.
+// skippedRecordMarker marks a record as left to others, until it joins the attention list anew.
 func skippedRecordMarker(rec store.Record) seenRecordMarker {
 	return newSeenRecordMarker("listed", rec.Key, rec.Attention.At, "")
 }

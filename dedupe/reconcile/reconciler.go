@@ -20,12 +20,15 @@ import (
 // A Reconciler resolves the unknown outcomes of an operation, of all its tenants. [Join] makes one for several
 // operations. It is safe for concurrent use.
 //
-// It looks up only the records of its client's ReconcileGroup, because another group may pay at another provider.
-// It lists the expired leases of every group, and sends their unsent messages.
+// It looks up only the records that its own queue or service (its client's ReconcileGroup) has claimed, because another
+// group may pay at another provider.
+// For every group, it publishes unsent outbox messages, and puts the records of dead workers on the attention list: the
+// store's index of records that wait for a lookup, a redelivery or an operator. It finds its work by polling that list
+// and the list of unsent messages, and by slowly scanning the table.
 //
 // Any number of reconcilers may share a table. Each of them keeps these invariants:
 //
-//   - It runs a lookup only after the maximum latency, and only for a record that it has reserved with a write.
+//   - It runs a lookup only after the maxLatency of [Lookup], and only for a record that it has reserved with a write.
 //   - It writes a resolution only if the record has not changed since that write.
 //   - A lookup function's error, panic or timeout is never taken for "not found".
 //   - The store alone decides. A reconciler's memory only saves reads and repeated reports, so its process may die at
@@ -129,11 +132,12 @@ func (r *Reconciler) Run(ctx context.Context) error {
 }
 
 // RunOnce is for a scheduled job. It reads the lists, and scans if a scan is due or unfinished.
-// Afterwards [Reconciler.Backlog] has the last whole count, of this call or an earlier one.
+// Afterwards [Reconciler.Backlog] has the totals of the last complete reading, by this call or an earlier one.
 //
 // Give ctx a deadline, because the scan of a large table takes hours. RunOnce starts nothing in the last third of its
-// time, and running out of time is no error. The next call goes on from the checkpoint, in any process, and scans
-// faster to make up for the time in between. While another process holds the lease, RunOnce only reads the lists.
+// time, and running out of time is no error. The next call goes on from a checkpoint in the store, in any process, and
+// scans faster to make up for the time in between. While another process holds the checkpoint's lease, RunOnce only
+// reads the lists.
 //
 // The error says what was not read or saved. It wraps [dedupe.ErrMisconfigured] if the store cannot list records.
 func (r *Reconciler) RunOnce(ctx context.Context) error {

@@ -16,14 +16,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An operationReconciler works on the records of one operation. A record takes this path:
+// An operationReconciler resolves the unknown outcomes of one operation, such as "refund", and publishes its unsent
+// outbox messages. A record takes this path:
 //
-//  1. Enqueue or the scan puts its key into the delay queue, or the list pass picks it.
+//  1. Enqueue or the table scan puts its key into the in-memory delay queue, or a poll of the store's index of records
+//     that need attention picks it.
 //  2. processRecordAsync waits for a slot, and starts a goroutine.
 //     The delay queue lets only one such goroutine have a key.
 //  3. processRecord loads the record. nextAction says what it needs, and from when.
-//  4. resolve reserves the record, runLookup calls the lookup function, and writeResolution stores the result.
-//  5. The returned requeue goes into the delay queue, and processDelayQueue calls processRecordAsync
+//  4. lookUpAndResolve takes a lease on the record, runLookup calls the lookup function, and writeResolution stores the
+//     result.
+//  5. The returned recheckPlan goes into the delay queue, and processDelayQueue calls processRecordAsync
 //     again at that time.
 //
 // Many methods take two contexts. Nothing starts after ctx has ended. Work that has started runs on workCtx, which ends
@@ -36,7 +39,8 @@ type operationReconciler struct {
 	lookups        *stepLookupSet // without steps if the recovery runs no lookups
 	cfg            Config
 	tuning         engine.Timeouts
-	// atLeastOnce says that this is the operation's recovery. Under any other, each exhausted record is urgent.
+	// atLeastOnce says that this is the operation's recovery. Under any other, each record that is out of attempts
+	// needs an operator urgently.
 	atLeastOnce bool
 
 	// Each of these guards itself. The resolver has no lock of its own, and holds none during a call.
@@ -49,7 +53,7 @@ type operationReconciler struct {
 	hung            hungLookups
 	failedLookups   atomic.Int64                     // in a row
 	failedSends     atomic.Int64                     // in a row
-	isFollower      atomic.Bool                      // another process holds the checkpoint's lease
+	isFollower      atomic.Bool                      // another process is the leader, which polls and scans
 	lastListCount   atomic.Pointer[backlogFromLists] // for Backlog, with EndedAt on this machine's clock
 	lastScanCount   atomic.Pointer[backlogFromScan]
 	outbox          *outboxRetrier
@@ -169,7 +173,8 @@ func catchStorePanic(f func() error) (err error) {
 	return err
 }
 
-// storeTimeout is for a store without a timeout of its own. A hung pass would keep the lease, and so stop the fleet.
+// storeTimeout is for a store without a timeout of its own. A leader whose read hangs would keep its lease, so no
+// process would poll or scan.
 const storeTimeout = time.Minute
 
 // callStoreWithTimeout is [catchStorePanic] with a timeout.

@@ -11,6 +11,10 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 )
 
+// This file paces the reconciler's scan for stuck records. The scan must end in time, by default within a day, without
+// taking the read capacity that the workers need. Only the leader, which holds the lease in the shared checkpoint
+// record, may exceed the minimum rate.
+
 const (
 	// minScanRate is the records per second of a small table, and of a process without the checkpoint's lease.
 	minScanRate = 100
@@ -105,7 +109,8 @@ func (p *tableScanPass) estimateRecords() int64 {
 	return max(p.size.Records, p.state.LastCount.Scanned, extrapolated)
 }
 
-// dutyCycleRateFactor is 20 for a RunOnce that has 15 s every five minutes.
+// dutyCycleRateFactor returns how many times faster a scheduled RunOnce must scan, to make up for the gaps between its
+// calls. It is 20 for a RunOnce that has 15 s every five minutes.
 // A gap of over an hour is taken for an outage.
 func (p *tableScanPass) dutyCycleRateFactor() float64 {
 	window := time.Until(p.deadline)

@@ -169,7 +169,7 @@ func compress(plain []byte) []byte {
 	return b.Bytes()
 }
 
-// openAndDecompress is the inverse of encode.
+// openAndDecompress is the inverse of compressAndSeal.
 func (s *bodyStorage) openAndDecompress(
 	ctx context.Context, key dedupe.Key, e encodedBody, v associatedData,
 ) ([]byte, error) {

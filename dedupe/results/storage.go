@@ -17,6 +17,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// A handler's result is stored so that duplicates get the same response. This file compresses it, has the Codec encrypt
+// (seal) it, and moves a large body to a blob store such as S3. The effect has already happened by then, so a failure
+// here drops the body, but the operation still completes.
+
 // Config holds the settings of a [dedupe.ResultStorage]. With the zero value, it only compresses.
 type Config struct {
 	// Blobs stores bodies above the client's MaxResultBytes. Set it if duplicates must get large results.
@@ -207,7 +211,9 @@ func digestOf(b []byte) []byte {
 }
 
 // blobExpiry is a day after the record's expiry. If the completion is written more than a day late, the blob may expire
-// first. Duplicates are then still recognized, but their result is Unavailable.
+// first. Duplicates are then still recognized, but their result is Unavailable. After reconcile.Void has made the
+// provider reject an operation's keys, the record and its blob are kept forever: a new record would start again with
+// those rejected keys.
 func blobExpiry(eng *engine.Engine, rec store.Record) time.Time {
 	if rec.Downstream.VoidGeneration > 0 {
 		return time.Time{} // Such a record never expires.

@@ -40,7 +40,7 @@ type incidentDrill struct {
 	stop         context.CancelFunc
 	workers      sync.WaitGroup
 	workerErrors chan error
-	stagedKeys   chan string // the keys whose part in the incident is over
+	stagedKeys   chan string // the keys that have reached the state in which the operator should find them
 
 	provider *provider
 	trail    audit.Memory // A real worker uses a table.

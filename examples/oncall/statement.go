@@ -14,6 +14,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file stages the -statement drill. An operator's wrong decision pays one refund twice, while every record says
+// "completed". The user finds the second payment by comparing the records with the provider's CSV statement.
+
 // statementDrillOrders returns the orders of the drill for finance. Only one of them goes wrong.
 func statementDrillOrders() (orders []string) {
 	for n := 101; n <= 140; n++ {
@@ -81,7 +84,7 @@ func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
 	return nil
 }
 
-// statementCSV is the provider's export. Like a real one, it knows our downstream key, but not our order.
+// statementCSV is the provider's export. Like a real one, it knows the idempotency key that we sent, but not our order.
 func (p *provider) statementCSV() []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()

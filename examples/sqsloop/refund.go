@@ -46,6 +46,9 @@ func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string
 }
 
 // payOnce pays, and keeps the idempotency key, the provider's key and the refund's id in your own table.
+//
+// dedupe.Step records the provider's call, so that a later attempt gets its id and does not pay again. It also watches
+// the HTTP requests made with stepCtx, to stop a hidden retry. All other calls use ctx.
 func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (string, error) {
 	old, err := l.refunds.refundID(ctx, op.Key().ID)
 	if err != nil {

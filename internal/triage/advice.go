@@ -10,11 +10,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file turns a record, the stored state of one operation, into the explanation and the next steps that the command
+// line and the console show. The wording matters: an operator who pays by hand while a retry can still run pays twice.
+//
+// A step is one call to the provider (dedupe.Step), and it is in doubt if it may have taken effect. An operation can
+// end without success in two states. A failed one had no effect. A terminated one was stopped by an operator or by its
+// handler, and may have had an effect. "Given up" is not a state: it says that the handler chose to end the operation.
+
 // OperatorAdvice explains a record to the operator on call.
 //
 // Invariants:
 //   - Text is never empty. It claims only what the record shows, because the tools don't know the workers' settings.
-//   - The rules allow each suggestion for this record. Its [DecisionPlan] says whether it can pay again.
+//   - The state machine allows each suggestion for this record. Its [DecisionPlan] says whether it can pay again.
 type OperatorAdvice struct {
 	Cause       WaitCause
 	Text        []string          // whole sentences, the most important first
@@ -22,8 +29,8 @@ type OperatorAdvice struct {
 
 	// ConfigSnippet is a line of Go that the Text refers to, or "". An operator pastes it into a dedupe.Config.
 	ConfigSnippet string
-	// CanBulkTerminate means that [Client.PlanTerminateExhausted] takes the record,
-	// together with the other exhausted jobs.
+	// CanBulkTerminate means that the record is a job that has used up its attempts, and that
+	// [Client.PlanTerminateExhausted] may terminate it without a review of its own.
 	CanBulkTerminate bool
 }
 
@@ -48,7 +55,8 @@ const (
 const RestoredStoreWarning = "If the store was restored or has failed over, first follow docs/restore.md: " +
 	"it may have run since."
 
-// Advise says what a whole record means and what an operator can do. It makes no call.
+// Advise says what a record means and what an operator can do. It does no I/O. Pass a fully loaded record, not the
+// index entry that [Client.ListAttention] returns.
 func (c *Client) Advise(rec store.Record) OperatorAdvice {
 	a := OperatorAdvice{Cause: waitCauseOf(rec, c.engine().Rules(), c.engine().Now())}
 	switch rec.State {
@@ -155,8 +163,8 @@ func (a *OperatorAdvice) explainRetryable(rec store.Record) {
 	}
 }
 
-// explainHandlerChanged is for a record whose steps the deployed handler could repeat.
-// A redrive alone is rejected again.
+// explainHandlerChanged is for an operation whose handler was replaced by a deploy after its steps had started. The new
+// handler was not allowed to run, because it might repeat their effects. A redrive alone is rejected again.
 func (a *OperatorAdvice) explainHandlerChanged(rec store.Record) {
 	a.addText("The deployed handler was rejected, because it could repeat a step.", describePartialCompletion(rec))
 	a.addText("Deploy the handler and the recovery that started its steps.")

@@ -15,6 +15,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// An operator's decision leaves two entries in the audit trail, because the trail and the operation's record are not
+// written atomically. The intent entry comes before the change, so that no change is anonymous, even after a crash. The
+// outcome entry follows it, and says what changed.
+
 const (
 	// callTimeout limits each call of the audit trail or a broker.
 	callTimeout = 10 * time.Second
@@ -91,7 +95,8 @@ func writeOutcomeAuditEntry(ctx context.Context, trail audit.Sink, e audit.Entry
 	}
 }
 
-// addResolutionToAuditEntry adds to an entry what a decision says about the interrupted step.
+// addResolutionToAuditEntry adds the operator's finding about the interrupted step, the provider call that was started
+// but has no recorded outcome.
 func addResolutionToAuditEntry(e *audit.Entry, before store.Record, ev rules.Event) {
 	step, interrupted := before.InterruptedStep()
 	resolution, ok := ev.(rules.Resolve)

@@ -64,7 +64,8 @@ func mapConcurrently[T, R any](
 	return found, joinFirstAndAuditErrors(errs)
 }
 
-// throttle counts from the beginning, because a sleep of a fraction of a millisecond takes much longer.
+// throttle waits until the item at index is due. It schedules from start, because a fixed pause between items would
+// fall behind: a sleep of a fraction of a millisecond takes much longer than asked.
 func (opts RateAndProgressOptions) throttle(ctx context.Context, start time.Time, index int) {
 	if opts.PerSecond > 0 {
 		due := start.Add(time.Duration(float64(index) / opts.PerSecond * float64(time.Second)))

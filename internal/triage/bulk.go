@@ -16,12 +16,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Nobody reads each record of a bulk decision. So it takes only records that are as the operator expects them, and
-// never terminates one that may have had an effect.
+// A bulk decision retries, terminates or completes many operations at once, for example after a bad deploy. The
+// operator supplies a list of keys, previews the decision with PlanBulk, and applies it with DecideBulk.
+//
+// Nobody reviews each record. So a bulk decision takes only records that are as the operator expects them, and never
+// terminates one that may have had an effect.
 
 const reasonUnreadable = "its record is corrupt, or from a newer version"
 
-// A BulkKeyList names the operations of a bulk decision. admin.KeyList has the same fields, and documents them.
+// A BulkKeyList is the operator's list of keys. It states that at the time AsOf they were all in Phase, the status that
+// applications see. Step names the provider call (dedupe.Step) that the operator has checked at the provider.
+// admin.KeyList has the same fields, and documents them.
 type BulkKeyList struct {
 	Keys  []dedupe.Key
 	Phase dedupe.Phase
@@ -69,7 +74,8 @@ func (l BulkKeyList) outdatedReason(rec store.Record, skew time.Duration) string
 	return ""
 }
 
-// stillInDoubtReason says why the list does not resolve a record in doubt, or returns "".
+// stillInDoubtReason says why a retry could still repeat an effect, or returns "". If an attempt may have taken effect,
+// only a list of unknown outcomes that were checked for that same step rules this out.
 func (l BulkKeyList) stillInDoubtReason(rec store.Record) string {
 	step, interrupted := rec.InterruptedStep()
 	switch pattern := cmp.Or(l.Step, rec.Key.Operation); {
@@ -82,7 +88,8 @@ func (l BulkKeyList) stillInDoubtReason(rec store.Record) string {
 	return ""
 }
 
-// matchesStepPattern lets "pay/*" stand for each iteration of a loop, because their names differ from key to key.
+// matchesStepPattern lets "pay/*" match the steps of a loop, such as "pay/line-7", because their names differ from key
+// to key.
 func matchesStepPattern(pattern, step string) bool {
 	loop, _, isIteration := strings.Cut(step, rules.LoopItemSeparator)
 	return pattern == step || isIteration && pattern == loop+rules.LoopItemSeparator+"*"
@@ -94,10 +101,10 @@ type BulkDecision struct {
 	Records  []store.Record // to be decided, or decided
 	Skipped  []SkippedRecord
 	Warnings []string // those of the records' plans, each once
-	HasMore  bool     // the limit was reached before the end of the attention list
+	HasMore  bool     // the limit was reached before all records that need attention were read
 }
 
-// A SkippedRecord record is one that a bulk decision or an import leaves unchanged.
+// A SkippedRecord is a record that a bulk decision or an import leaves unchanged.
 type SkippedRecord struct {
 	Key    dedupe.Key
 	Reason string // for operators, as in "it is partially completed"
@@ -233,8 +240,9 @@ type ExhaustedFilter struct {
 	Limit     int
 }
 
-// PlanTerminateExhausted previews the termination of one operation's exhausted jobs, the longest waiting first.
-// Only a termination may take its keys from the records: it cannot pay, whatever customers have done since.
+// PlanTerminateExhausted previews the termination of one operation's jobs that have used up their attempts, the longest
+// waiting first. It finds the keys in the store, which only a termination may do. The store cannot know that a customer
+// has ordered again, so a retry could pay twice. A termination never pays.
 func (c *Client) PlanTerminateExhausted(ctx context.Context, which ExhaustedFilter, by Actor) (BulkDecision, error) {
 	if which.Operation == "" {
 		return BulkDecision{}, fmt.Errorf("%w: name the operation whose jobs to terminate", ErrIncompleteDecision)
@@ -269,7 +277,8 @@ func (c *Client) PlanTerminateExhausted(ctx context.Context, which ExhaustedFilt
 	return plan, nil
 }
 
-// manualReviewReason says why an operator must look at a listed record alone. It returns "" for a plain exhausted job.
+// manualReviewReason says why a record needs its own review, and must not be terminated in bulk. It returns "" for a
+// job that has merely used up its attempts.
 func manualReviewReason(rec store.Record, r rules.Rules, now time.Time) string {
 	switch {
 	case rec.State == store.StateUnknown:

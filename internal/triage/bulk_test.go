@@ -114,7 +114,7 @@ func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
 		b.decline(id)
 		b.insist(id, triage.ActionTerminate)
 	}
-	importAsFailed := func(b backlog, id string) { importFailed(b.t.Context(), b.Client, job(id)) }
+	importAsTerminated := func(b backlog, id string) { importFailed(b.t.Context(), b.Client, job(id)) }
 	corrupt := func(b backlog, id string) {
 		b.decline(id)
 		b.edit(id, func(rec *store.Record) { rec.Fingerprint = "" })
@@ -126,7 +126,7 @@ func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
 		why     string
 	}{
 		"terminated":         {paidByCheck, dedupe.PhaseFailed, retryAll, "is terminated, not failed"},
-		"imported as failed": {importAsFailed, dedupe.PhaseFailed, retryAll, "is terminated, not failed"},
+		"imported as failed": {importAsTerminated, dedupe.PhaseFailed, retryAll, "is terminated, not failed"},
 		"failed":             {declineOne, dedupe.PhaseTerminated, retryAll, "is failed, not terminated"},
 		"unknown":            {backlog.timeOut, dedupe.PhaseFailed, retryAll, "is unknown, not failed"},
 		"misspelled":         {stayQueued, dedupe.PhaseFailed, terminateAll, "is not_seen, not failed"},

@@ -20,7 +20,8 @@ import (
 //
 // Invariants:
 //   - No record changes before AuditSink has stored an entry that says who acts, and why.
-//   - A decision is written only on the record that the operator saw, or on one that only outage retries have changed.
+//   - A decision is written only if the record is still as the operator saw it. Retries that merely found the provider
+//     unavailable don't count as a change.
 //   - Of its methods, only Decide, DecideBulk and Import change records. An import writes only where there is none.
 type Client struct {
 	Dedupe      *dedupe.Client
@@ -87,8 +88,9 @@ func ParseKeyOrHash(s Scope, text string) (keys []dedupe.Key, hash string) {
 	return keys, hash
 }
 
-// FindByKeyOrHash loads the one record that text names in the scope. It costs one read for each meaning, plus the
-// attention list for a hash. It never scans, so a hash that is not on that list gives [ErrNotFound].
+// FindByKeyOrHash loads the one record that text names in the scope. It costs one read for each meaning. A hash, as
+// logs show it, cannot be turned back into a key, so it is searched for in the index of records that need attention.
+// FindByKeyOrHash never scans, so the hash of any other record gives [ErrNotFound].
 func (c *Client) FindByKeyOrHash(ctx context.Context, s Scope, text string) (store.Record, error) {
 	keys, hash := ParseKeyOrHash(s, text)
 	if hash != "" {
@@ -116,7 +118,7 @@ func (c *Client) FindByKeyOrHash(ctx context.Context, s Scope, text string) (sto
 	return found, missing
 }
 
-// checkKey also allows the characters that a key from a body may hold.
+// checkKey validates a key. It also allows the extra characters of keys that a worker derives from a message's body.
 func (c *Client) checkKey(key dedupe.Key) error {
 	return key.Validate(keyenc.ExtraCharacters + c.engine().Config().KeyCharacters)
 }

@@ -16,6 +16,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file predicts what a redrive of one dead letter would do, so that an operator sees beforehand whether it is
+// useless or could pay twice. The prediction rests on the record, the stored state of the message's operation.
+//
+// A worker that dead-letters a message attaches a reason, and an identity that names the record. If SQS moved the
+// message itself, the key must be guessed from its attributes. A missing record does not prove that nothing ran,
+// because records expire after the deduplication window, by default 29 days.
+
 // A PredictedRedriveOutcome is what would happen to a dead letter if it were moved back to its queue.
 type PredictedRedriveOutcome uint8
 
@@ -43,8 +50,8 @@ type DeadLetter struct {
 	// Show it wherever an operator confirms the redrive.
 	Precondition string
 
-	// NoEffect means that the worker rejected the message before any run.
-	// That spares a warning, but no approval: somebody may have sent the request again under a new key.
+	// NoEffect means that the worker rejected the message before any run. The operator then gets no warning. A second
+	// operator's approval is not waived, because somebody may have sent the request again under a new key.
 	NoEffect bool
 
 	// CanPayAgain means that the record does not rule out a second effect if the dead letter goes back.
@@ -118,13 +125,14 @@ func (l DeadLetter) predictRedriveOutcome(
 		return RedriveInvalid, "SendTx has this worker's operation name; keep this message, and follow " +
 			dlqmeta.SharedNameDocLink
 	case rec.Role != store.RolePerform && rec.State == store.StateCompleted && !l.CanPayAgain:
-		// The route's record stops the message again, unless the worker has another name by now.
+		// An HTTP route with the worker's operation name wrote this record. It stops the message again, unless the
+		// worker has another name by now.
 		return RedriveInvalid, dlqmeta.RedriveAdvice(deadletter.OperationNameShared) +
 			"; only if the worker has never run an operation, rename the worker instead, and redrive with --invalid"
 	case rec.Role != store.RolePerform, rec.State == store.StateAbsent && reason == deadletter.OperationNameShared:
 		// The dead letter also stays after the route's record has expired, because it may have run under its new key.
 		return RedriveBlocked, dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
-	case rec.State == store.StateAbsent && isTerminalReason(reason): // An end must outlast its record, and the window.
+	case rec.State == store.StateAbsent && isTerminalReason(reason): // It stays ended after its record has expired.
 		return RedriveBlocked, "it had ended, and its record is gone or the operation has another name; " +
 			"only if it is still needed, have its producer send it again"
 	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow,
@@ -232,16 +240,17 @@ type deadLetterRecordLocator struct {
 	keysGuessed   bool         // The message names no record, so the keys come from the default attributes and its id.
 }
 
-// newDeadLetterRecordLocator makes no call.
-// The scope gives the tenant of a dead letter that doesn't name it, but never the operation:
-// the queue may carry others. A dead letter whose operation is not known has no keys to try.
+// newDeadLetterRecordLocator derives the possible keys from the message, without I/O. The scope gives the tenant of a
+// dead letter that doesn't name it, but never the operation: the queue may carry others. A dead letter whose operation
+// is not known has no keys to try.
 func newDeadLetterRecordLocator(s DeadLetterFilter, m *queue.Message) deadLetterRecordLocator {
 	l := deadLetterRecordLocator{RecordIdentity: dlqmeta.ParseIdentity(m.Identity)}
 	l.partialKey = l.Key()
 	l.keysGuessed = l.Operation == ""
 	tenant, ids := l.Tenant, []string{l.ID}
-	// If its id is the worker's key, the copy needs that id, even if the record cannot be found from here.
-	// A worker's identity may lack the id, because AWS's own redrive leaves the identity on the message.
+	// A worker may use the message id as the idempotency key, and a redrive changes that id. So the redriven copy must
+	// carry the old id, even if the record cannot be found from here. A worker's identity may lack the current id,
+	// because AWS's own redrive leaves the identity on the message.
 	if l.keysGuessed || len(l.MessageIDs) > 0 {
 		l.MessageIDs = l.AppendMessageID(m.ID)
 	}
@@ -295,8 +304,8 @@ func (l deadLetterRecordLocator) load(ctx context.Context, client *dedupe.Client
 	return store.Record{Key: l.partialKey}, nil
 }
 
-// RedactOwnerHash returns a part of the dead letter's message with its owner hash blanked.
-// Whoever knows the owner hash can pass as the owner.
+// RedactOwnerHash returns a part of the dead letter's message with its owner hash blanked. That hash of the claim's
+// random token proves that a worker wrote the dead letter, so whoever knows it can forge one.
 func (l DeadLetter) RedactOwnerHash(part []byte) []byte {
 	if !l.OwnerVerified { // A producer could name any text as its owner hash, and so hide that text.
 		return part

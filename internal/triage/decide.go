@@ -13,10 +13,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file validates and applies an operator's decision about a stuck operation, such as a refund whose outcome is
+// unknown. The operator checks at the provider what happened, and picks an action. The decision holds only while the
+// operation's stored record is as the operator saw it.
+
 // An Action names an operator's action. Its value is the command's name and the Event of its audit entries.
 type Action string
 
-// The actions of a [Decision].
+// The actions of a [Decision]. A step is one call to the provider (dedupe.Step). It is interrupted if it was started
+// but has no recorded outcome.
 const (
 	ActionCompleteStep Action = "complete-step" // The interrupted step happened, with this id.
 	ActionResolve      Action = "resolve"       // All of it happened.
@@ -56,7 +61,7 @@ type Decision struct {
 	Verified bool   // for ActionTerminate
 }
 
-// MaxProviderIDBytes is the longest id of a step, in bytes.
+// MaxProviderIDBytes is the maximum length of the provider's id for a step, such as a payment id.
 const MaxProviderIDBytes = rules.MaxProviderIDBytes
 
 // ErrIncompleteDecision means that a required field is empty, or does not fit the others.
@@ -106,7 +111,8 @@ func (dec Decision) validate(p DecisionPlan) error {
 
 func isBlank(s string) bool { return strings.TrimSpace(s) == "" }
 
-// toRulesEvent translates the decision for the rules. They reject the empty Override that an unknown action gives.
+// toRulesEvent translates the decision into an event for the state machine in package rules. An unknown action gives an
+// OperatorOverride without an Action, which the state machine rejects.
 func (dec Decision) toRulesEvent(rec store.Record) rules.Event {
 	resolve := func(to store.State, res *dedupe.Result) rules.Resolve {
 		return rules.Resolve{To: to, Result: res, Operator: dec.By.Name, Reason: dec.By.Reason}
@@ -146,8 +152,9 @@ func (dec Decision) toRulesEvent(rec store.Record) rules.Event {
 	return o
 }
 
-// retryConfirmsHandlerSteps reports whether allowing a retry says that the deployed handler has the record's steps.
-// A step that the provider has declined must be resolved first.
+// retryConfirmsHandlerSteps reports whether a newly deployed handler was rejected because it may lack the steps that
+// the record has started. By allowing a retry, the operator confirms that it still calls them. A step that the provider
+// has declined must be resolved first.
 func retryConfirmsHandlerSteps(rec store.Record) bool {
 	return rules.WasPlainHandlerRejected(&rec) && !declinedAfterDoubt(rec)
 }
@@ -158,9 +165,10 @@ var ErrRecordChanged = fmt.Errorf("%w: the record has changed since it was shown
 // OperatorVisibleRevision names what an operator sees of a record.
 // A decision holds for as long as this value stays the same.
 //
-// Usually it is the record's own revision, which any write changes. But a worker rewrites an operation in an outage
-// every few seconds, so no operator could ever confirm a decision about it. Revision ignores those writes, because they
-// say nothing new. An attempt that says more sets Doubt or resets UnavailableSince, and so does every decision.
+// Usually it is the record's own revision, which any write changes. But while the provider is unavailable, retries
+// rewrite the record every few seconds, so no operator could ever confirm a decision about it. The value is then a hash
+// of the fields that those retries leave alone. An attempt with any other result changes the hash, because it sets
+// Doubt or resets UnavailableSince, and so does every decision.
 func OperatorVisibleRevision(rec store.Record) string {
 	if rec.State == store.StateAbsent {
 		return rec.State.String()
@@ -168,7 +176,7 @@ func OperatorVisibleRevision(rec store.Record) string {
 	if !isInOutageAndSafeToRepeat(rec) {
 		return rec.Revision
 	}
-	// The clock may start again at the same millisecond, so the steps and the count of restarts are facts too.
+	// UnavailableSince may be reset and set again within a millisecond, so the steps and the restarts are hashed too.
 	facts := fmt.Appendln(nil, rec.Key.StoreID(), rec.Retry.UnavailableSince.UnixMilli(), rec.Doubt, rec.Retry.Restarts)
 	for _, step := range rec.Steps {
 		facts = fmt.Appendln(facts, step.Name, step.State)
@@ -176,8 +184,9 @@ func OperatorVisibleRevision(rec store.Record) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(facts))
 }
 
-// isInOutageAndSafeToRepeat is false for a record in doubt. Each of its attempts may be the one that takes effect, and
-// would make the provider's response to the operator wrong.
+// isInOutageAndSafeToRepeat reports whether the operation only waits for an unavailable provider. It is false if an
+// attempt may have taken effect. Each further attempt may then be the one that does, which would outdate what the
+// operator has learned from the provider.
 func isInOutageAndSafeToRepeat(rec store.Record) bool {
 	return rec.State == store.StateRetryable && !rec.Retry.UnavailableSince.IsZero() && !UnsafeToRepeat(rec)
 }

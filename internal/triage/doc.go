@@ -12,7 +12,7 @@
 //	import.go      records for keys that have none, as after a restore
 //	batch.go       the rate limit and concurrency of bulk decisions and imports
 //	client.go      loading one record, by its key or hash
-//	list.go        the attention list, and scans
+//	list.go        listing the records that need attention, and scans
 //	status.go      the names of a record's state, recovery and steps
 //	advice.go      what an operator can do about a record
 //	lookup.go      whether a lookup function will resolve a record first

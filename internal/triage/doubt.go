@@ -8,15 +8,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Whether an action can lead to a second effect depends on the record, never on the action's name.
+// This file answers one question for the operator tools: could running this operation again repeat an effect, such as a
+// payment? The answer depends on the operation's stored record, never on the name of the operator's action. The record
+// tracks each provider call as a step, which has its own idempotency key for the provider: its downstream key.
 //
 // Three predicates about an effect differ:
 //   - UnsafeToRepeat: could a repeat do harm, or an expiry hide that harm? It guards every decision.
 //   - NeedsProviderCheck: must somebody still ask the provider? A resolved outcome needs no second approval.
 //   - retryableWithoutEffect: is an effect ruled out, even a harmless one? Only then does a retry get new keys.
 
-// UnsafeToRepeat includes [store.Record.InDoubt], so a plain error under AtLeastOnce is safe. It adds what a decision
-// must also respect:
+// UnsafeToRepeat reports whether an unfinished operation may have had an effect that must not be repeated. A plain
+// error under AtLeastOnce does not count. It is true if [store.Record.InDoubt] is, and in two more cases:
 //   - An attempt or a step has no outcome yet.
 //   - The outcome was once unknown. That attempt ran under a recovery that did not declare a repeat harmless.
 func UnsafeToRepeat(rec store.Record) bool {
@@ -28,8 +30,9 @@ func UnsafeToRepeat(rec store.Record) bool {
 	return rec.InDoubt() || rec.State == store.StateInProgress || interrupted || wasUnknown
 }
 
-// canPayAgain is false if the operation stays completed, because only a completion stops every repeat.
-// A termination does not, because a new key or a payment by hand may follow it.
+// canPayAgain reports whether a second effect may follow a decision that changes before into after. It is false if the
+// operation ends as completed, because only a completion stops every repeat. A termination does not, because a new key
+// or a payment by hand may follow it.
 //
 // New keys count even if the record shows no effect. A handler may have marked an error wrongly, or the table may have
 // been restored. Then only the old key stops a second effect.
@@ -66,10 +69,12 @@ func retryableWithoutEffect(rec store.Record) bool {
 // allow-retry then restarts it. The rules decide by themselves whether that brings new downstream keys.
 func isOutcomeKnown(rec store.Record) bool { return rec.Terminal() || retryableWithoutEffect(rec) }
 
-// IsFromQueue is false for an HTTP request or a SendTx, which only its caller can repeat.
+// IsFromQueue is false for the record of an HTTP request or of a producer's outbox transaction (SendTx). No broker
+// redelivers those, so only their caller can repeat them.
 func IsFromQueue(rec store.Record) bool { return rec.Role == store.RolePerform }
 
-// isOnAttentionList reports whether the record is on the attention list.
+// isOnAttentionList reports whether the record is on the attention list, the store's index of the operations that may
+// need a reconciler or an operator.
 func isOnAttentionList(rec store.Record, now time.Time) bool {
 	return rec.Attention.Reasons != 0 || rules.IsLongOutage(&rec, now)
 }
@@ -84,16 +89,17 @@ func WaitingSince(rec store.Record, now time.Time) time.Time {
 
 // mayHaveStepsLeft reports whether completing the operation by hand could skip a step.
 //
-// A handler of steps, or a Call, has steps even before its record shows one. A plain handler under AtLeastOnce does
-// not store the start of its first step, so there a record without steps proves nothing.
+// Every handler kind except HandlerPlain performs its effects in steps, so it has steps even before its record shows
+// one. A plain handler may have steps or not. Under AtLeastOnce (mode Rerun) it does not store the start of its first
+// step, so there a record without steps proves nothing.
 func mayHaveStepsLeft(rec store.Record) bool {
 	hasSteps := len(rec.Steps) > 0 || rec.Recovery.HandlerKind != store.HandlerPlain
 	mayHideAStep := rec.Recovery.Mode == store.Rerun && !rec.Recovery.Transactional
 	return rec.State != store.StateCompleted && (hasSteps || mayHideAStep)
 }
 
-// declinedAfterDoubt reports whether the provider has declined the interrupted step after an unknown outcome.
-// An operator who allows a retry then makes that decline count.
+// declinedAfterDoubt reports whether the provider has declined a step whose earlier attempt had an unknown outcome.
+// That attempt may have paid, so the decline counts only once an operator allows a retry.
 func declinedAfterDoubt(rec store.Record) bool {
 	step, _ := rec.InterruptedStep()
 	return step.DeclineReason != ""
@@ -102,8 +108,8 @@ func declinedAfterDoubt(rec store.Record) bool {
 // quoteStepName names a step in a sentence.
 func quoteStepName(step store.Step) string { return "step “" + step.Name + "”" }
 
-// allEffectsRecorded reports whether the record shows every effect of the operation: it is completed, or it is a Call
-// whose step has completed. A delivery then cannot pay, even if the record comes from a backup.
+// allEffectsRecorded reports whether the record shows every effect of the operation: it is completed, or its handler is
+// a consumer.Call, whose only step has completed. A delivery then cannot pay, even if the record comes from a backup.
 func allEffectsRecorded(rec store.Record) bool {
 	return rec.State == store.StateCompleted || rules.IsSingleStepOperation(&rec) && rec.Partial()
 }

@@ -10,18 +10,23 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An ImportPlan sorts the keys of operations that have ended by what the store knows about them.
-// Lists keep their order.
+// An import writes records for operations that have ended but that the store does not know, for example after it was
+// restored from a backup. Without a record, a redelivered message would run again. The operator supplies a list of
+// keys, previews it with PlanImport, and applies it with Import.
+
+// An ImportPlan groups the operator's keys by what the store knows about them. Each group keeps the keys' order.
 type ImportPlan struct {
-	// AsFailed says that the operations have ended unpaid, so their records become terminated. Otherwise they are done.
-	AsFailed bool
+	// AsTerminated says that the operations have ended unpaid, so their records become terminated.
+	// Otherwise they are done.
+	AsTerminated bool
 
 	NewKeys    []dedupe.Key // They have no record, or [Client.Import] has given them one.
 	Completed  int          // how many have a completed record already, from a run or from an earlier import
-	Terminated int          // how many have a terminated record already; only with AsFailed
+	Terminated int          // how many have a terminated record already; only with AsTerminated
 
-	// Unresolved records contradict the list, so close each before any worker starts: with [ActionTerminate]
-	// if AsFailed is set, and otherwise with [ActionResolve]. A failed record counts, because it invites a new order.
+	// Unresolved records are in another state than the import asks for, so decide each before any worker starts: with
+	// [ActionTerminate] if AsTerminated is set, and otherwise with [ActionResolve]. A failed record counts too, because
+	// it tells the requester that it is safe to order again.
 	Unresolved []store.Record
 	Unreadable []SkippedRecord // Their records are corrupt, or from a newer version.
 }
@@ -32,13 +37,13 @@ func (c *Client) PlanImport(ctx context.Context, keys []dedupe.Key, opts RateAnd
 	return c.planImport(ctx, ImportPlan{}, keys, opts)
 }
 
-// PlanImportAsFailed is [Client.PlanImport] for operations that have failed without an effect,
+// PlanImportAsTerminated is [Client.PlanImport] for operations that have failed without an effect,
 // such as declined payments.
 // Their messages and requests then run only if an operator allows a retry.
-func (c *Client) PlanImportAsFailed(
+func (c *Client) PlanImportAsTerminated(
 	ctx context.Context, keys []dedupe.Key, opts RateAndProgressOptions,
 ) (ImportPlan, error) {
-	return c.planImport(ctx, ImportPlan{AsFailed: true}, keys, opts)
+	return c.planImport(ctx, ImportPlan{AsTerminated: true}, keys, opts)
 }
 
 func (c *Client) planImport(
@@ -59,10 +64,11 @@ func (c *Client) planImport(
 
 // Import records the new keys of a plan as done. Their messages and requests are then duplicates, whatever their body,
 // and get no result. So import only operations whose steps have all happened. docs/restore.md is the guide.
-// A plan of [Client.PlanImportAsFailed] records its keys as terminated instead.
+// A plan of [Client.PlanImportAsTerminated] records its keys as terminated instead.
 //
-// It never replaces a record. If a key has got one since the plan, the result sorts the key by that record. An imported
-// record expires after the dedupe client's window, but not before 29 days: a worker runs a message of up to that age.
+// It never replaces a record. If a key has got one since the plan, the result groups the key by that record. An
+// imported record expires after the dedupe client's retention period (Window), but not before 29 days: a worker runs a
+// message of up to that age.
 //
 // Import first stores one audit entry for each operation. Each key then costs one write and one more entry.
 // The result is also valid after an error, at which Import stops. To go on, make a new plan.
@@ -82,7 +88,7 @@ func (c *Client) Import(
 		return done, err
 	}
 	event := rules.OperatorOverride{
-		Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason, Terminated: plan.AsFailed,
+		Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason, Terminated: plan.AsTerminated,
 	}
 	found, err := mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
 		_, err := c.writeDecision(ctx, store.Record{Key: key}, event, rules.ActionImport.String(), by.Reason)
@@ -91,7 +97,8 @@ func (c *Client) Import(
 	return done.withClassifiedKeys(keys, found), err
 }
 
-// auditImportIntent needs no entry for each key. If a key's own entry is lost, its record still says who and why.
+// auditImportIntent stores one audit entry per operation name before the import. One per key is not needed: if a key's
+// later entry is lost, its record still says who imported it and why.
 func (c *Client) auditImportIntent(ctx context.Context, keys []dedupe.Key, by Actor) error {
 	audited := map[string]bool{}
 	for _, key := range keys {
@@ -169,7 +176,7 @@ func (p ImportPlan) withClassifiedKeys(keys []dedupe.Key, found []importKeyClass
 		case keyIsCompleted:
 			p.Completed++
 		case keyIsUnresolved:
-			if p.AsFailed && f.unresolved.State == store.StateTerminated {
+			if p.AsTerminated && f.unresolved.State == store.StateTerminated {
 				p.Terminated++
 			} else {
 				p.Unresolved = append(p.Unresolved, *f.unresolved)

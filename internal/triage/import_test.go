@@ -164,7 +164,7 @@ func TestImportStopsIfTheTrailLosesAnEntry(t *testing.T) {
 }
 
 func importFailed(ctx context.Context, d *triage.Client, keys ...dedupe.Key) triage.ImportPlan {
-	return must(d.Import(ctx, must(d.PlanImportAsFailed(ctx, keys, triage.RateAndProgressOptions{})), ann,
+	return must(d.Import(ctx, must(d.PlanImportAsTerminated(ctx, keys, triage.RateAndProgressOptions{})), ann,
 		triage.RateAndProgressOptions{}))
 }
 

@@ -12,6 +12,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file finds records for an operator. Most searches read the attention list, the store's index of the operations
+// that may need a reconciler or an operator, such as those with an unknown outcome or without attempts left. That is
+// cheap, but yields only keys and times, and may lag. A search that no index serves scans the whole table.
+
 // A Scope narrows a search. An empty field matches everything.
 type Scope struct{ Tenant, Operation string }
 
@@ -99,8 +103,8 @@ func (c *Client) scan(ctx context.Context, f RecordFilter) (found []store.Record
 	return found[:min(len(found), f.Limit)], len(found) > f.Limit, nil
 }
 
-// ScanForKeyHash runs a job until it finds the key of a hash in the scope. The key is zero if no record has that hash.
-// afterPage, if set, gets the position after each page, and may end the search with an error.
+// ScanForKeyHash scans the table for the key in the scope that has this hash, as logs show it. The key is zero if no
+// record has that hash. afterPage, if set, gets the position after each page, and may end the search with an error.
 func ScanForKeyHash(
 	ctx context.Context, job *tablescan.OperatorScan, s Scope, hash string,
 	afterPage func(tablescan.ResumePosition) error,
@@ -160,8 +164,8 @@ func (c *Client) ListUnknown(ctx context.Context, s Scope) ([]store.Record, erro
 	return c.listAll(ctx, store.Query{Attention: true, Unknown: true}, s)
 }
 
-// ListUnsent is like [Client.ListAttention], for records that have awaited a relay for a minute
-// ([store.Record.AwaitsRelay]).
+// ListUnsent is like [Client.ListAttention], for completed records whose outbox messages have waited a minute for the
+// outbox relay to publish them ([store.Record.AwaitsRelay]).
 //
 // A broker outage can leave millions, so ListUnsent stops once it has found 1,000 or read 5,000. It then reports that
 // there may be more, even if it has found none: the records that it read may be too young or outside the scope.

@@ -10,8 +10,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file says who can resolve an unknown outcome. The tools do not know the workers' settings, so they judge by
-// the record alone. If it is ambiguous, they name an operator: nobody must wait for a lookup that will not run.
+// This file tells an operator who will resolve an unknown outcome: a background reconciler, which calls the
+// application's lookup function to search the provider, or the operator. The tools do not know the workers' settings,
+// so they judge by the record alone. If it is ambiguous, they name an operator: nobody must wait for a lookup that will
+// not run.
+//
+// A record's reconcile group names the queue, topic or service that claimed it. Only that group's reconcilers look it
+// up, because another group may query another provider, find nothing, and pay again. So renaming a queue can leave
+// records without a reconciler.
 
 // maxLookupInterval is the longest that a working reconciler waits after its lease before the next lookup,
 // even on a schedule.
@@ -25,7 +31,7 @@ func awaitsLookup(rec store.Record, now time.Time) bool {
 	if rec.Downstream.KeyExpiresAt.IsZero() {
 		return true
 	}
-	// After a Void, the step would get another key.
+	// Once a reconciler has voided the key (made the provider reject it), a retry would use another key.
 	return now.Before(rec.Downstream.KeyExpiresAt) && rec.Downstream.VoidGeneration == 0
 }
 
@@ -75,8 +81,8 @@ func describeNextLookup(rec store.Record) string {
 	return text + ", and runs again at about " + formatTime(rec.Reconcile.Until) + "."
 }
 
-// explainTakeover names the reconcile group of a dead worker's record.
-// After a rename, no delivery and no lookup comes from there.
+// explainTakeover names the reconcile group of a dead worker's record. If that queue was renamed, neither a redelivery
+// nor a lookup will come, so the operator must act.
 func (a *OperatorAdvice) explainTakeover(rec store.Record, now time.Time) {
 	switch {
 	case rec.Recovery.ReconcileGroup == "":

@@ -12,7 +12,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A DecisionPlan is the preview of a [Decision]. admin.Plan has the same fields, and documents them.
+// This file previews an operator's decision about a stuck operation. It runs the real state machine (package rules) on
+// the stored record without writing, and words the consequence and the warnings that the operator confirms.
+//
+// Most warnings are about paying twice. Each provider call is a step with its own idempotency key, the downstream key.
+// If a retry gets new downstream keys, the provider can no longer recognize it as a repeat.
+
+// A DecisionPlan is the preview of a [Decision]. Each Needs field names a field of the Decision that the operator must
+// set to confirm it. admin.Plan has the same fields, and documents them.
 type DecisionPlan struct {
 	Before, After store.Record
 	Consequence   string
@@ -27,7 +34,7 @@ type DecisionPlan struct {
 	MaxRedeliveryDelay time.Duration
 }
 
-// PlanDecision previews a decision. It makes no call, and only the Action is required.
+// PlanDecision previews a decision. It does no I/O, and only the Action is required.
 // Its error wraps [dedupe.ErrNotAllowed] if the rules forbid the decision, or [store.ErrConflict] for another Revision.
 func (c *Client) PlanDecision(rec store.Record, dec Decision) (DecisionPlan, error) {
 	switch {
@@ -83,9 +90,9 @@ func (c *Client) dryRunDecision(rec store.Record, dec Decision) (store.Record, e
 
 const reasonInDoubt = "an attempt may have taken effect"
 
-// ProviderCheckReason says why an operator must ask the provider before terminating a record, or returns "".
-// If no check is needed, the termination proves that this key is never paid, as a correction requires.
-// The exception is a job under AtLeastOnce, whose application has declared a repeat harmless.
+// ProviderCheckReason says why an operator must ask the provider before terminating a record, or returns "". If no
+// check is needed, the termination proves that this key is never paid, so a corrected request may follow under a new
+// key. The exception is a job under AtLeastOnce, whose application has declared a repeat harmless.
 func ProviderCheckReason(rec store.Record) string {
 	switch {
 	case rec.State == store.StateCompleted:

@@ -9,8 +9,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// OperationRouting says which operations a queue's worker serves.
-// admin.Routing has the same fields, and documents them.
+// OperationRouting says which operations, such as "refund", a queue's worker serves. The operation is part of a
+// record's key, so the tools need it to find the record of a dead letter that does not name it. Types maps other values
+// of the attribute Operation-Name to operations. admin.Routing has the same fields, and documents them.
 type OperationRouting struct {
 	Operations       []string
 	Types            map[string]string

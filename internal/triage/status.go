@@ -8,6 +8,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file derives the status that the command line and the console show for an operation and its steps, the single
+// calls to the provider. The stored state is not enough: a retryable operation may be about to run, or may wait forever
+// because its attempts are used up.
+
 // A WaitCause says why an operation waits.
 type WaitCause uint8
 
@@ -21,14 +25,15 @@ const (
 	CauseUnsent                          // It is completed, but its outbox messages are not sent.
 	CauseRetryable                       // It may run again, but its message may be a dead letter.
 	CauseReconciling                     // It became unknown within the last hour, and a reconciler has taken it.
-	CauseRetrying                        // It is on the attention list, but runs again or is about to.
+	CauseRetrying                        // It was flagged for attention, but runs again or is about to.
 	CauseNone                            // It is running normally, or has ended.
 )
 
 // NeedsAttention reports whether the operation may wait forever unless an operator acts.
 func (c WaitCause) NeedsAttention() bool { return c < CauseReconciling }
 
-// reconcilerGrace stops a reconciler that never gets a result from hiding an unknown outcome.
+// reconcilerGrace is how long an unknown outcome may be shown as "reconciling". After that it needs attention, so that
+// lookups that keep failing cannot hide it.
 const reconcilerGrace = time.Hour
 
 func waitCauseOf(rec store.Record, r rules.Rules, now time.Time) WaitCause {
@@ -101,8 +106,8 @@ type StepView struct {
 	DownstreamKeys []string // the keys that the provider may know it by, the newest first
 }
 
-// DescribeSteps explains the steps of a record, in their order. It leaves out the ids of a completed operation, because
-// an id is often the result itself.
+// DescribeSteps explains the steps of a record, in their order. It leaves out the provider's ids of a completed
+// operation, because an id is often the result itself, which not every operator may see.
 func (c *Client) DescribeSteps(rec store.Record) []StepView {
 	steps := c.DescribeStepsWithIDs(rec)
 	if rec.State == store.StateCompleted {
@@ -135,8 +140,8 @@ func (c *Client) DescribeStepsWithIDs(rec store.Record) (steps []StepView) {
 	return steps
 }
 
-// previousDownstreamKeys returns a step's keys from before an operator gave the operation new ones.
-// The step may have ended then.
+// previousDownstreamKeys returns the idempotency keys that a step had for the provider before an operator's retry
+// rotated them. The step may have ended under one of those.
 func previousDownstreamKeys(rec store.Record, step string) (keys []string) {
 	for rec.Downstream.KeyEpoch > 0 {
 		rec.Downstream.KeyEpoch--

@@ -15,6 +15,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file writes an operator's decision to the store. It goes through the same engine and state machine (package
+// rules) as a worker's writes, so the write is conditional on the record that the caller has seen.
+
 // writeDecision applies a decision, which is a [rules.Resolve] or a [rules.OperatorOverride],
 // and audits its outcome.
 // Call [Client.WriteIntentAuditEntry] first: no record may change without an entry that says who changed it.
@@ -44,8 +47,8 @@ func (c *Client) writeDecision(
 	return rec, cmp.Or(err, unaudited)
 }
 
-// dedupeWindowFor returns the window for a write. A stored record knows its workers' window. A new one does not, so it
-// must outlast the oldest message that any worker runs.
+// dedupeWindowFor returns the deduplication window for a write: how long the record is kept once it has ended. A stored
+// record knows its workers' window. A new one does not, so it must outlast the oldest message that any worker runs.
 func (c *Client) dedupeWindowFor(rec store.Record) time.Duration {
 	window := c.engine().Rules().Window
 	if rec.State == store.StateAbsent {
@@ -116,7 +119,8 @@ func encodeResult(
 	return new(eng.PrepareResult(ctx, rec, writer, given)), nil
 }
 
-// encodeCorrectedResult prepares the new result for the store. It fails if the body would be lost or lose its seal.
+// encodeCorrectedResult prepares the result with which an operator replaces a completed record's result. It fails if
+// the new body cannot be stored, or would replace an encrypted one in plain text.
 func encodeCorrectedResult(
 	ctx context.Context, eng *engine.Engine, rec store.Record, o rules.OperatorOverride,
 ) (*dedupe.Result, error) {

@@ -9,6 +9,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// A bulk decision retries, terminates or completes many operations at once, for example after a bad deploy. Preview it
+// with PlanBulk or PlanExhausted, and apply the preview with DecideBulk. Nobody reviews each record, so the preview is
+// strict about those in doubt: where a step, one call to the provider, may have taken effect.
+
 // A KeyList names the operations of a bulk decision. Only Step is optional.
 //
 // Take the keys from the provider, or from your own database after it has blocked new orders for them.
@@ -55,7 +59,7 @@ type BulkDecision struct {
 	Records  []store.Record // to be decided, or decided
 	Skipped  []Skipped
 	Warnings []string // what to consider first
-	HasMore  bool     // [ExhaustedFilter].Limit was reached before the end of the attention list
+	HasMore  bool     // [ExhaustedFilter].Limit was reached before all candidates were read
 
 	decision triage.Decision // Only a preview has one, so a result cannot be applied again.
 }
@@ -95,12 +99,14 @@ func (c *Client) PlanBulk(ctx context.Context, list KeyList, d Decision, opts Ba
 	return bulkDecisionFromTriage(plan), err
 }
 
-// PlanExhausted previews the termination of one operation's exhausted jobs, the longest waiting first.
+// PlanExhausted previews the termination of one operation's jobs that have used up their attempts, the longest waiting
+// first. A terminated job does not run again unless an operator allows a retry.
 //
 // It skips every record that is partially completed, in doubt or running, or has unsent messages. A plain error under
 // [dedupe.AtLeastOnce] is not in doubt, because that recovery declares a repeat harmless.
 //
-// On DynamoDB it costs 16 index queries, and one read for each listed record of the scope, up to the limit.
+// On DynamoDB it costs 16 index queries, and one read for each record of the scope that needs attention, up to the
+// limit.
 func (c *Client) PlanExhausted(ctx context.Context, which ExhaustedFilter, by Actor) (BulkDecision, error) {
 	plan, err := c.triageClient().PlanTerminateExhausted(ctx, which.toTriage(), triage.Actor(by))
 	return bulkDecisionFromTriage(plan), err

@@ -15,7 +15,8 @@ import (
 //
 // Invariants:
 //   - No record changes before AuditSink has stored an entry that says who acts, and why.
-//   - A decision is written only on the record that the operator saw, or on one that only outage retries have changed.
+//   - A decision is written only if the record is still as the operator saw it. Retries that merely found the provider
+//     unavailable don't count as a change.
 //   - Only Decide and DecideBulk write.
 type Client struct {
 	// Dedupe gives access to the records. Build it on the workers' store. Required.
@@ -57,7 +58,8 @@ func (f Filter) toTriage() triage.RecordFilter {
 	return triage.RecordFilter{Scope: triage.Scope(f.Scope), State: f.State, OlderThan: f.OlderThan, Limit: f.Limit}
 }
 
-// List returns whole records, and whether there may be more. The attention list starts with the unknown outcomes.
+// List returns whole records, and whether there may be more. By default it returns the attention list: the operations
+// that may need a reconciler or an operator, such as those without attempts left. Unknown outcomes come first.
 //
 // On DynamoDB the unknown state costs 8 index queries and the attention list 24, plus one read per record.
 // Any other state scans the store.
@@ -68,7 +70,9 @@ func (c *Client) List(ctx context.Context, f Filter) (found []store.Record, more
 // An Action names an operator's action. Its value is the command's name and the Event of its audit entries.
 type Action string
 
-// The four actions. None erases a completed step, or lets a completed run start again.
+// The four actions. A step is one call to the provider: see [dedupe.Step]. It is interrupted, or in doubt, if it may
+// have taken effect but has no recorded outcome. No action erases a completed step, or lets a completed run start
+// again.
 const (
 	ActionCompleteStep Action = "complete-step" // The interrupted step happened, with this id. The handler goes on.
 	ActionResolve      Action = "resolve"       // All of it happened. The handler never runs again.
@@ -90,7 +94,8 @@ type Decision struct {
 	ProviderID   string
 	NoProviderID bool
 
-	// Result is what duplicates get after [ActionResolve]. It is optional. For a completed record it is a correction.
+	// Result is what duplicates get after [ActionResolve]. It is optional. For a completed record it replaces the
+	// stored result.
 	Result *dedupe.Result
 	// SkipSteps confirms that [ActionResolve] skips every step that the handler has not reached.
 	SkipSteps bool
@@ -102,7 +107,7 @@ type Decision struct {
 
 	// Verified lets [ActionTerminate] end a record that is in doubt, partially completed or imported as completed.
 	// Set it only if the provider shows no effect beyond the completed steps.
-	// Leave it false to begin a correction: if the termination then succeeds, you may send the corrected request under
+	// Leave it false to replace a wrong request: if the termination then succeeds, you may send the right one under
 	// a new key. If the operation had failed, first check that its customer has not ordered again.
 	Verified bool
 }
@@ -133,7 +138,7 @@ type Plan struct {
 	// approval then. It is false if the operation ends as completed. Otherwise it is true if one of these holds:
 	//   - It is in doubt or partially completed.
 	//   - It had ended, so the customer may have been paid in another way.
-	//   - It gets new downstream keys, which the provider cannot recognize.
+	//   - It gets new idempotency keys for the provider, which then cannot recognize a repeat.
 	CanPayAgain bool
 
 	NeedsResendBy     bool // the message may be gone, so the decision needs ResendBy

@@ -15,6 +15,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file is the API for reconciling a provider's statement, such as a bank's CSV export, with the stored records. It
+// finds payments that were made twice, never made, or made without a record.
+//
+// The unit of comparison is the step: one call to the provider (dedupe.Step). A step in a loop has one iteration per
+// item, named like "pay/line-7". A line of the statement belongs to a step if it contains the step's downstream key,
+// the idempotency key that the provider was given, or the id that the provider returned.
+
 // defaultMaxLatency suits a provider that books a request as it responds.
 const defaultMaxLatency = time.Hour
 
@@ -129,7 +136,8 @@ type Comparison struct {
 //   - The statement has a period that has ended.
 //   - If steps are too recent to check, a whole day before them was checked, and some step has a line.
 //   - No decline can be either an earlier attempt or a later failure of a payment.
-//   - The payments fit the period. Steps that began earlier fitted into a period as long, on an earlier day.
+//   - The payments fit the period. A step that began before it lay wholly within an equally long period on an
+//     earlier day, so that a daily comparison has covered it.
 //   - The records have the operation, the tenant and the steps.
 //   - Each line that names a step's downstream key or id, in any cell, has a [LineStatus].
 //

@@ -13,7 +13,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A statementComparer is one run of [Client.Compare]. It sees each record once, in any order.
+// A statementComparer is one run of [Client.Compare], which checks a provider's statement against a scan of all records
+// to find duplicate and missing payments. It sees each record once, in any order. For each step, which is one call to
+// the provider, it compares the recorded outcome with the payments that the provider has booked.
 //
 // A line is one row of the statement. A match by its idempotency key outranks a match by the provider's id.
 // Two providers may use the same id, and a wrong lookup function may store another payment's.
@@ -32,7 +34,7 @@ type statementComparer struct {
 	incomplete     []*partialHistoryRecord
 	spooledRecords diskSpillList[diskSpilledRecord]
 	unbookedSteps  diskSpillList[stepMissingFromStatement]
-	stepNames      map[string]bool // of the operation's steps, without iterations
+	stepNames      map[string]bool // of the operation's steps, except those in loops ("pay/<id>", an iteration)
 	bookedSteps    map[string]bool // the steps that a line belongs to, without the ids of iterations
 
 	recordedSteps map[string]bool // the steps of the records in the scope, with the iterations that Steps names
@@ -106,8 +108,8 @@ func (c *statementComparer) diskSpillError() error {
 	return cmp.Or(c.spooledRecords.err, c.unbookedSteps.err)
 }
 
-// prefilterScanPage runs for several pages at a time.
-// Most records have no line, and finding that out is most of the work.
+// prefilterScanPage finds the records of a page that the statement mentions. Most have no line, and finding that out is
+// most of the work, so it runs for several pages at a time. Only commit changes the comparer.
 func (c *statementComparer) prefilterScanPage(_ context.Context, page store.Page) (commit func() error) {
 	mentioned := make([]bool, len(page.Records))
 	for i := range page.Records {
@@ -137,7 +139,8 @@ func (c *statementComparer) addRecord(rec *store.Record, mentioned bool) {
 	for _, step := range rec.Steps {
 		effects = append(effects, c.matchStepToLines(rec, step, mentioned))
 	}
-	// A failed attempt drops a step without effect, and the retry of a failure drops all steps.
+	// Such a record may no longer show every step that it ran, so its lines are searched for after the scan. A failed
+	// attempt drops a step without effect, and an operator's retry of a failed operation drops all steps.
 	if rec.State != store.StateCompleted || len(rec.Steps) == 0 || rec.Downstream.KeyEpoch > 0 {
 		maxCounters := keyEpochAndGeneration{
 			generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch,
@@ -169,7 +172,7 @@ func (c *statementComparer) matchOutOfScopeLines(rec *store.Record) {
 
 func stepsOf(rec *store.Record) []store.Step {
 	if len(rec.Steps) == 0 {
-		return []store.Step{{Name: rec.Key.Operation}} // A Call may run without a step record.
+		return []store.Step{{Name: rec.Key.Operation}} // A consumer.Call may run without storing its only step.
 	}
 	return rec.Steps
 }
@@ -215,7 +218,8 @@ func (c *statementComparer) matchStepToLines(
 	return e
 }
 
-// expectedEffectIfUnrecorded allows for the first step of some recoveries, which begins without a write.
+// expectedEffectIfUnrecorded says what to expect of a step that the record does not show as started. It may still have
+// run, because under some recoveries the first step begins without a write.
 func expectedEffectIfUnrecorded(rec *store.Record) expectedStepOutcome {
 	switch {
 	case rec.State == store.StateInProgress, rec.State == store.StateUnknown, rec.MayHaveEffect():
@@ -226,7 +230,8 @@ func expectedEffectIfUnrecorded(rec *store.Record) expectedStepOutcome {
 	return noEffect
 }
 
-// compareUnambiguousSteps defers the other steps to the end. It keeps no more, because a store holds millions.
+// compareUnambiguousSteps compares the steps whose lines no later record can take, and defers the others to the end. It
+// defers as few as it can, because they stay in memory and a store holds millions.
 func (c *statementComparer) compareUnambiguousSteps(effects []*stepWithStatementLines) {
 	for _, e := range effects {
 		if slices.ContainsFunc(c.linesMentioningStep(e), func(i int32) bool { return c.index.flags[i].mayHaveKey }) {
@@ -284,7 +289,7 @@ func (c *statementComparer) compareStep(e *stepWithStatementLines) {
 	}
 	c.noteAmbiguousDeclines(e, o)
 	switch {
-	case o.unclassified: // The comparison is inconclusive, and a guess could advise the wrong correction.
+	case o.unclassified: // The comparison is inconclusive, and a guess could mislead the operator.
 	case len(o.paid) > 1:
 		c.addDiscrepancy(Duplicate, e, o.paid)
 	case e.expected != noEffect && e.isPaymentReturned(o):
@@ -400,8 +405,8 @@ func (c *statementComparer) finish(ctx context.Context) (Comparison, error) {
 	return c.result, inconclusiveError(gaps)
 }
 
-// scopeTypoProblems tells a misspelled name from a quiet day: after a quiet day,
-// older records still have the name.
+// scopeTypoProblems reports an operation, tenant or step name that seems misspelled, which would make the comparison
+// pass without checking anything. A day without payments differs from that: older records still have the name.
 func (c *statementComparer) scopeTypoProblems() []string {
 	recorded := slices.Sorted(maps.Keys(c.recordedSteps))
 	absent := slices.DeleteFunc(slices.Clone(c.Steps), func(step string) bool { return c.recordedSteps[step] })
@@ -423,8 +428,9 @@ func (c *statementComparer) scopeTypoProblems() []string {
 	return nil
 }
 
-// fileHasKeys goes by the majority, because a payment by hand has only an id in any file.
-// On a quiet day no payment can show a key, so it goes by the columns that the caller has named.
+// fileHasKeys reports whether the line's file shows our idempotency keys. If so, a line without one is unrelated, such
+// as a fee, and is no discrepancy. The majority of matches decides, because a payment by hand has only an id in any
+// file. On a day without payments, the columns that the caller has named decide.
 func (c *statementComparer) fileHasKeys(l StatementLine) bool {
 	quiet := len(c.bookedSteps) == 0 && c.unbookedSteps.count == c.result.Unchecked
 	return (c.index.anyLineHasKey || quiet && l.metadata().hasReference) && c.keyMinusIDMatches[l.File] >= 0

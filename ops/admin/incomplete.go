@@ -9,6 +9,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// Client.Compare matches the lines of a provider's statement to steps (provider calls) by the idempotency key that each
+// step sent. Some records no longer show all their steps and keys: failures and retries drop steps, and an imported
+// record never had any. Their payments would seem to have no record.
+//
+// A step's key is derived from the operation's key, the step's name, and counters that rise when the key is rotated
+// (keyEpochAndGeneration). So this file derives the likely keys again, and looks for them in the statement.
+
 // A partialHistoryRecord may have had steps or keys that it no longer shows. Its lines are searched for after the scan.
 type partialHistoryRecord struct {
 	key                  store.Key
@@ -21,8 +28,8 @@ func (r *partialHistoryRecord) hasLines() bool {
 	return slices.ContainsFunc(r.effects, func(e *stepWithStatementLines) bool { return len(e.lines) > 0 })
 }
 
-// A diskSpilledRecord is an partialHistoryRecord without lines.
-// Each failed or imported operation in the table leaves one.
+// A diskSpilledRecord is a partialHistoryRecord that has matched no line, in the form for a temporary file. Each failed
+// or imported operation in the table leaves one, so they may not fit in memory.
 type diskSpilledRecord struct {
 	Key                  store.Key
 	Generation, KeyEpoch int
@@ -73,7 +80,7 @@ func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
 // A search covers every record or none, because one line may carry the keys of two.
 func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) error {
 	names := slices.Sorted(maps.Keys(c.stepNames))
-	moved := map[int]bool{} // from c.spooled to c.incomplete
+	moved := map[int]bool{} // from c.spooledRecords to c.incomplete
 	for _, keys := range keySearchRanges() {
 		if c.index.unmatchedKeyLines == 0 {
 			break
@@ -107,8 +114,8 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 	return nil
 }
 
-// matchLinesByGuessedKeys tries the keys that a record does not show: those of the other records' steps,
-// and those of a lost record.
+// matchLinesByGuessedKeys tries the keys that a record does not show: those for the step names that other records have,
+// and those with the higher counters that it may have reached before it was lost.
 func (c *statementComparer) matchLinesByGuessedKeys(v *partialHistoryRecord, names []string, keys keySearchRange) {
 	for _, e := range v.effects {
 		e.lines = append(e.lines, c.index.matchKeys(v.key, e.step, v.maxCounters, keys)...)

@@ -8,15 +8,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A stepMissingFromStatement took effect and has no line. Whether it is missing depends on the statement's steps and
-// period, and only the end of the scan shows their defaults.
-// A day's statement leaves a month of such steps, so they are packed.
+// This file is the part of Client.Compare that finds missing payments: a record says that a step (one call to the
+// provider) took effect, but the provider's statement has no line for it.
+
+// A stepMissingFromStatement is a candidate for a [Missing] discrepancy. It is one only if the statement covers its
+// step name and its time. Unless the caller has set those, they are inferred from the matches, so candidates wait for
+// the end of the table scan. They are packed, because a day's statement can leave a month of records unmatched.
 type stepMissingFromStatement struct {
 	StartedAt, EndedAt int64  // in Unix milliseconds
 	PackedFields       string // tenant, key, step and id
 }
 
-// fieldSeparator stands between the parts of a text. Of those parts, only the last can contain it.
+// fieldSeparator separates the parts of PackedFields. Only the last part can contain it.
 const fieldSeparator = "\x00"
 
 // addStepMissingFromStatement keeps a step without a line, unless the statement's own settings say that it needs none.

@@ -7,10 +7,15 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
+// This file helps after records were lost, for example in a restore from a backup. It works out from the providers'
+// statements which operations were paid, so that an operator can import those as completed before a redelivery pays
+// them again. That is possible because each step (one call to a provider) derives its idempotency key from the
+// operation's key and its own name. A step is booked if a statement has a payment with that key.
+
 // A RequestedOperation is an operation that a producer has asked for.
 type RequestedOperation struct {
 	Key   dedupe.Key
-	Steps []string // every step of a successful run; each iteration by its whole name, as in "pay/line-7"
+	Steps []string // every step of a successful run; a loop's steps by their whole names, as in "pay/line-7"
 
 	// Compensations are the steps that run only after a decline, such as the release of a hold.
 	Compensations []string

@@ -8,6 +8,13 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 )
 
+// This file handles the edges of the period that a provider's statement covers, for Client.Compare. A provider books a
+// request up to MaxLatency late, and the attempts of one step (one call to the provider) can span days. So a payment
+// near an edge may be in a neighboring statement, where this comparison cannot see it.
+//
+// The code assumes that a comparison runs every night, over a period of the same length that moves on by a day. It
+// reports as problems the steps that no such run can check, and that makes the comparison inconclusive.
+
 // oneDay is the time between two comparisons.
 const oneDay = 24 * time.Hour
 
@@ -34,7 +41,8 @@ func (c *statementComparer) coveredPeriod() (from, to time.Time) {
 	return from, to
 }
 
-// uncoveredPeriodProblems leaves a recent step to tomorrow's run only if that run's period will still reach back to it.
+// uncoveredPeriodProblems says why the period is unfit to find missing payments, if it is. A step that is too recent to
+// check is acceptable only if tomorrow's period will still reach back to it.
 func (c *statementComparer) uncoveredPeriodProblems() []string {
 	checked := c.result.To.Sub(c.result.From)
 	switch {
@@ -79,7 +87,8 @@ func (c *statementComparer) straddlesStatementPeriods(e *stepWithStatementLines)
 	return e.endedAt.Add(c.MaxLatency).After(c.To.Add(-back))
 }
 
-// checkPaymentAtPeriodStart looks at the only payment of a step.
+// checkPaymentAtPeriodStart takes a step's only payment in this statement, and notes whether an earlier statement may
+// have a payment for that step too.
 func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines, paid StatementLine) {
 	old := c.endedBeforePeriod(e)
 	switch {

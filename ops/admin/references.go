@@ -8,6 +8,10 @@ import (
 	"unicode"
 )
 
+// This file finds keys and ids in the free text of a provider's statement, so that its lines can be matched to records.
+// A downstream key is the idempotency key that the provider was given, in the form of a version 4 UUID. An id is the
+// provider's own name for a payment. Banks truncate and reformat both, so they are compared as normalized tokens.
+
 const (
 	// keyPrefixDigits is how many digits of a key are compared. They hold 60 random bits, so a million lines and
 	// a million steps meet by chance in about one of a million comparisons.
@@ -25,7 +29,8 @@ type searchToken [keyPrefixDigits / 2]byte
 // extractKeyTokens returns each run of 16 hex digits that can begin a version 4 UUID. It skips hyphens and spaces,
 // because banks drop the former and add the latter.
 //
-// Any row of numbers can have such a run. likely says that one is worth an alarm even if no record has it.
+// Any row of numbers can have such a run by chance. likely reports that a run looks so much like a real key that its
+// line should be reported if no record matches it.
 func extractKeyTokens(text string) (keys []searchToken, likely bool) {
 	const (
 		version, variant   = 12, 16 // positions of the digits that RFC 9562 fixes
@@ -83,8 +88,8 @@ func hasUUIDHyphens(key string) bool {
 	return key[8] == '-' && key[13] == '-' && (len(key) <= 18 || !isNumber(key[18:19]))
 }
 
-// looksLikeRandomHex is true of 99 in 100 short keys.
-// It is false of dates and amounts, even behind an IBAN's country code.
+// looksLikeRandomHex tells a key from a number by counting its letters. It is true of 99 in 100 truncated keys. It is
+// false of dates and amounts, even behind an IBAN's country code.
 func looksLikeRandomHex(digits []byte) bool {
 	const maxInNumbers = 2
 	letters := 0

@@ -9,11 +9,12 @@ import (
 	"os"
 )
 
-// spoolBufferSize is how many items a spool keeps in memory.
+// spoolBufferSize is how many items a diskSpillList keeps in memory.
 const spoolBufferSize = 20_000
 
-// A diskSpillList is a list that overflows into a temporary file. Where no file can be created, as in a read-only
-// container, it stays in memory. Only T's exported fields are kept. The zero value is an empty list.
+// A diskSpillList is a list that overflows into a temporary file, so that [Client.Compare] can scan a table that does
+// not fit in memory. Where no file can be created, as in a read-only container, the list stays in memory. Only T's
+// exported fields are kept. The zero value is an empty list.
 type diskSpillList[T any] struct {
 	count   int
 	buffer  []T

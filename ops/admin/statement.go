@@ -16,6 +16,15 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/csvtable"
 )
 
+// This file parses a statement: a payment provider's CSV export of its bookings (payments, fees and returns). Comparing
+// it with claimonce's records reveals payments that are missing or were made twice.
+//
+// A line is later matched to a step, which is one call of a handler to the provider. It matches by the provider's id,
+// or by the downstream key: the idempotency key, a UUID, that the step gave the provider.
+//
+// Formats differ, and a misread line could hide a second payment. So the caller says what each status value means, and
+// the parser marks any other value as unclassified.
+
 // A LineStatus says what a line of a statement means.
 type LineStatus uint8
 
@@ -169,7 +178,7 @@ func newStatementReader(file string, c StatementColumns) (*statementReader, erro
 	return s, nil
 }
 
-// isFailureStatusText is false of the fee for a failure.
+// isFailureStatusText reports whether a status cell names a failure, such as "reversed". A "reversal fee" does not.
 func isFailureStatusText(column, value string) bool {
 	return failureWordPattern.MatchString(value) && !strings.Contains(value, "fee") &&
 		(statusColumnPattern.MatchString(column) || isOutcomeColumn(column))
@@ -185,7 +194,7 @@ func (s *statementReader) setHeader(header []string) {
 	s.exportCount++
 	s.needsStatus = make([]bool, len(header))
 	s.isIDColumn = make([]bool, len(header))
-	// Beside a usual column, one such as "address status" is about something else.
+	// If the header has a known status column, ignore others that merely end in "status", like "address status".
 	hasStatus := slices.ContainsFunc(header, statusColumnPattern.MatchString) ||
 		slices.ContainsFunc(s.requiredColumns, isOutcomeColumn)
 	for i, name := range header {
@@ -233,7 +242,8 @@ func (s *statementReader) appendLine(line StatementLine) {
 	s.chunks[last] = append(s.chunks[last], line)
 }
 
-// searchableText keeps little of a payment with a key, because a million whole rows would not fit into memory.
+// searchableText returns the text in which to look for keys and ids, usually the whole row. For a payment with a key in
+// its reference, it keeps only the other cells with keys, because a million whole rows would not fit into memory.
 func searchableText(line StatementLine, cells []string) *string {
 	if line.Status != LinePaid || !containsDownstreamKey(line.Reference) {
 		return new(strings.Join(cells, cellSeparator))
@@ -249,7 +259,8 @@ func searchableText(line StatementLine, cells []string) *string {
 	return line.text
 }
 
-// lacksCells is false of a short row that has all cells that are read. Some exports omit empty cells at the end.
+// lacksCells reports whether a row is too short to be a booking. It may be shorter than the header if it has all the
+// cells that are read, because some exports omit empty cells at the end.
 func (s *statementReader) lacksCells(cells []string) bool {
 	if s.header == nil || len(cells) < s.minColumns {
 		return true
@@ -291,6 +302,7 @@ func cellsHaveSameFormat(a, b string) bool {
 	return a != "" && a == b || numbered && len(a) == len(b)
 }
 
+// classifyRowStatus sets the line's status from its cells, and the hashes that later reveal a repeated row.
 func (s *statementReader) classifyRowStatus(line *StatementLine, cells []string) {
 	var byStatus [lineTitleOrFooter]string
 	form := sharedLineMetadata{exportIndex: s.exportCount, hasReference: s.referenceColumn != ""}

@@ -11,8 +11,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// statementIndex finds the lines of a statement by their downstream keys and ids, and remembers which lines are
-// explained.
+// This file matches the lines of a provider's statement (its export of bookings, such as payments and returns) to
+// claimonce's records, to find payments that are missing, made twice or unaccounted for.
+//
+// A record has a step for each call to the provider. A line belongs to a step if it has the id that the provider
+// returned, or a downstream key of the step: an idempotency key that the step gave the provider. Those keys are hashes
+// and are not stored, so the index derives each key that a step may have used, and looks it up.
+
+// statementIndex finds the lines of a statement by their downstream keys and ids, and remembers which lines have been
+// matched to a step.
 //
 // Lines are named by their index. The indexes are sorted slices, which need a third of the memory of maps.
 type statementIndex struct {
@@ -20,7 +27,7 @@ type statementIndex struct {
 	byKey, byID       linesByToken
 	byMentionedID     linesByToken // the ids in a line's other cells
 	flags             []lineMatchFlags
-	anyLineHasKey     bool // At least one line is keyed.
+	anyLineHasKey     bool // At least one line has a key in its reference.
 	unmatchedKeyLines int  // how many lines may have a key, and are not matched
 	repeatedLines     int  // how many lines distinctBookings has left out
 
@@ -31,7 +38,7 @@ type statementIndex struct {
 type lineMatchFlags struct {
 	mayHaveKey        bool // Some cell has digits that can be a key.
 	hasKey            bool // Its reference looks like a key, or it has the key of a step.
-	matched           bool // A step has explained it.
+	matched           bool // It belongs to a known step.
 	isRecordedBooking bool // It is the very booking that the step in its reference has recorded.
 	mentionsID        bool // It is a payment that has a step's id in another cell than its own id.
 }
@@ -52,7 +59,7 @@ func newStatementIndex(lines []StatementLine) *statementIndex {
 		idx.addToIndexes(int32(i), line) // Two billion lines would not fit into memory.
 	}
 	for _, x := range []linesByToken{idx.byKey, idx.byID, idx.byMentionedID} {
-		slices.SortFunc(x, func(a, idx tokenLinePair) int { return bytes.Compare(a.tag[:], idx.tag[:]) })
+		slices.SortFunc(x, func(a, b tokenLinePair) int { return bytes.Compare(a.tag[:], b.tag[:]) })
 	}
 	return idx
 }
@@ -90,7 +97,9 @@ func (l linesByToken) find(t searchToken) (lines []int32) {
 	return lines
 }
 
-// keyEpochAndGeneration are the parts of a downstream key that can rise.
+// keyEpochAndGeneration holds the counters that are hashed into a downstream key. Raising one gives a retry a new key:
+// generation when a reconciler makes the provider reject the old key, keyEpoch when an operator allows a retry, and
+// stepEpoch when the provider has cached an error under the old key.
 type keyEpochAndGeneration struct{ generation, keyEpoch, stepEpoch int }
 
 // A keySearchRange says which keys to try beyond those that a record shows. The zero value adds none.
@@ -99,8 +108,8 @@ type keySearchRange struct {
 	extraIncrements int // how often the counters may have risen further, all together
 }
 
-// keySearchRanges returns the searches for a lost record's keys, the likeliest first. They derive 1, 35 and 20 keys for
-// a step, so begin each only while a line is unexplained.
+// keySearchRanges returns the ranges to try if a record's counters are not known, as after a restore from a backup. The
+// likeliest comes first. They derive 1, 35 and 20 keys for a step, so try each only while a line is unmatched.
 func keySearchRanges() []keySearchRange {
 	return []keySearchRange{
 		{},
@@ -128,7 +137,7 @@ func directlyMatchedLines(matches []lineKeyMatch) (lines []int32) {
 }
 
 // markLinesOfRecordedPayment notes which lines are a step's recorded booking.
-// Those may name other steps, as a capture names its hold.
+// Those may name other steps, as the capture of a card payment names its authorization hold.
 func (idx *statementIndex) markLinesOfRecordedPayment(matches []lineKeyMatch, id string) {
 	for _, i := range directlyMatchedLines(matches) {
 		line := idx.lines[i]
@@ -138,8 +147,8 @@ func (idx *statementIndex) markLinesOfRecordedPayment(matches []lineKeyMatch, id
 	}
 }
 
-// matchKeys takes the lines that carry a key of a step whose counters have reached maxCounters, or risen as the search
-// allows.
+// matchKeys calls matchKey for each key that a step may have used: with counters up to maxCounters, and as far beyond
+// as s allows.
 func (idx *statementIndex) matchKeys(
 	key store.Key, step string, maxCounters keyEpochAndGeneration, s keySearchRange,
 ) (lines []lineKeyMatch) {
@@ -180,8 +189,8 @@ func forEachDownstreamKey(
 	}
 }
 
-// matchKey returns the lines with a key in any cell, and takes those that have it as their reference. The others stay
-// open to other steps: the row of a refund often has the key of its charge too.
+// matchKey returns the lines with a key in any cell, and marks as matched those that have it as their reference. The
+// others stay open to other steps: the row of a refund often has the key of its charge too.
 func (idx *statementIndex) matchKey(key searchToken) (matches []lineKeyMatch) {
 	for _, i := range idx.byKey.find(key) {
 		line := idx.lines[i]
@@ -197,7 +206,7 @@ func (idx *statementIndex) matchKey(key searchToken) (matches []lineKeyMatch) {
 	return matches
 }
 
-// markMatched marks lines as explained. A line may carry several keys, so another step may have it too.
+// markMatched notes that lines belong to a step. A line may carry several keys, so another step may have it too.
 func (idx *statementIndex) markMatched(found ...int32) {
 	for _, i := range found {
 		if idx.flags[i].mayHaveKey && !idx.flags[i].matched {
@@ -207,9 +216,10 @@ func (idx *statementIndex) markMatched(found ...int32) {
 	}
 }
 
-// linesWithID returns the lines that name an id, unless they carry a key and are matched. Steps may share a line
-// without a key, because a hold and its capture often return the same id. A failure under this very id always counts.
-// So does a possible return under another step's key, unless it is that step's own booking.
+// linesWithID returns the lines that name a provider's id. Steps may share a line without a key, because a hold and its
+// capture often return the same id. A line that has a key and is already matched is left out, unless:
+//   - it is a failure under this very id, or
+//   - it may be a return, and is not the booking that its own step has recorded.
 func (idx *statementIndex) linesWithID(id string) []int32 {
 	if id == "" {
 		return nil
@@ -253,8 +263,9 @@ type stepPaymentSummary struct {
 	unclassified      bool // A line has no status, so the other fields are empty.
 }
 
-// summarizePayments takes a step's lines. It ignores their order, because some exports begin with the newest.
-// retried says that the step may have sent one key twice, so that a decline can have come before its payment.
+// summarizePayments marks a step's lines as matched, and works out which payments still stand. It ignores their order,
+// because some exports begin with the newest. retried says that the step may have sent one key twice, so that a decline
+// can have come before its payment.
 func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o stepPaymentSummary) {
 	idx.markMatched(found...)
 	slices.Sort(found)
@@ -347,7 +358,7 @@ func (l StatementLine) isFromSameExport(other StatementLine) bool {
 	return export > 0 && export == other.metadata().exportIndex && l.File == other.File && l.Number != other.Number
 }
 
-// isPaidTwice is a quick check of a step that is not compared. It takes no line.
+// isPaidTwice is a quick check for a step outside the tenant or operation being compared. It marks no line as matched.
 func (idx *statementIndex) isPaidTwice(found []int32) bool {
 	return !slices.ContainsFunc(found, func(i int32) bool { return idx.lines[i].Status == LineReturned }) &&
 		slices.ContainsFunc(found, func(i int32) bool {
@@ -422,7 +433,7 @@ func (idx *statementIndex) unmatchedLines(
 	return unexplained, foreign
 }
 
-// filesWithKeys returns the files in which a key can be told from other text, even without its order.
+// filesWithKeys returns the files in which a key can be told from other text, even without a matching record.
 func (idx *statementIndex) filesWithKeys() map[string]bool {
 	files := map[string]bool{}
 	for i, line := range idx.lines {

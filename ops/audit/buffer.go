@@ -6,8 +6,11 @@ import (
 	"time"
 )
 
-// entryBuffer is the buffer between Observe and the appending goroutine. It is a locked slice rather than a channel,
-// because a marker for dropped entries must take their place in the order.
+// entryBuffer queues audit entries between the workers, which call [Trail.Observe], and the one goroutine that writes
+// them to the sink. A slow sink must not stop the workers, so entries that don't fit are dropped. A marker entry then
+// tells readers how many are missing.
+//
+// It is a locked slice rather than a channel, because the marker must take the dropped entries' place in the order.
 type entryBuffer struct {
 	idPrefix string // the trail's random name
 	limit    int
@@ -18,8 +21,8 @@ type entryBuffer struct {
 	dropMarker Entry  // the pending marker, if Dropped > 0
 	dropped    int64  // the total
 	inFlight   int    // entries on their way to the sink
-	stalled    bool   // a caller's wait has timed out since the last take
-	closed     bool   // push rejects entries
+	stalled    bool   // a caller's wait has timed out since the last takeBatch
+	closed     bool   // tryPush rejects entries
 	writerDone bool   // the appending goroutine has ended
 
 	notEmpty chan struct{} // holds one token while there may be something to take
@@ -136,7 +139,7 @@ func (b *entryBuffer) pendingAndDroppedCounts() (waiting int, dropped int64) {
 	return waiting, b.dropped
 }
 
-// close makes push reject, and wakes the callers that wait for free space.
+// close makes tryPush reject, and wakes the callers that wait for free space.
 func (b *entryBuffer) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

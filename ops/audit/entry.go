@@ -20,8 +20,9 @@ import (
 //   - A [Reader] could not decode a stored entry.
 const EventDropped = "dropped"
 
-// An Entry is one line of a trail. States, outcomes and events have the names that package dedupe gives them. Fields
-// that do not apply are empty. [JSONLines] and [File] write entries as JSON.
+// An Entry is one line of the audit trail: an event in the life of an operation, such as a worker's claim or an
+// operator's decision. States, outcomes and events have the names that package dedupe gives them. Fields that do not
+// apply are empty. [JSONLines] and [File] write entries as JSON.
 //
 // An entry with the Outcome "intended" is stored before an operator acts. If the action writes a record, a second entry
 // says how the write ended. The Event of both is the operator's action: complete-step, resolve, allow-retry, terminate
@@ -43,7 +44,7 @@ type Entry struct {
 	Labels  map[string]string `json:"labels,omitempty"`
 	Failure string            `json:"failure,omitempty"` // the handler's error
 
-	Fingerprint string        `json:"fingerprint,omitempty"` // only if made with a secret
+	Fingerprint string        `json:"fingerprint,omitempty"` // the request's hash; only if made with a secret
 	Event       string        `json:"event"`
 	From        string        `json:"from,omitempty"`
 	To          string        `json:"to,omitempty"`
@@ -57,7 +58,7 @@ type Entry struct {
 	Operator string `json:"operator,omitempty"`
 	Caller   string `json:"caller,omitempty"` // the operator's ARN or PostgreSQL role; set by the command line
 	Reason   string `json:"reason,omitempty"`
-	Resend   string `json:"resend,omitempty"`
+	Resend   string `json:"resend,omitempty"` // who sends the message again, after an operator has allowed a retry
 
 	// Step is the interrupted step, in an operator's entries. The entry with the outcome also has the operator's
 	// Resolution for that step:
@@ -79,7 +80,7 @@ type Entry struct {
 	DroppedSince time.Time `json:"dropped_since,omitzero"`
 }
 
-// A Step is one step that an attempt started.
+// A Step is one side effect that an attempt started, such as a call to the provider.
 type Step struct {
 	Name      string    `json:"name"`
 	StartedAt time.Time `json:"started_at"`

@@ -18,8 +18,9 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
-// A Trail appends transitions to a sink. It is safe for concurrent use. It runs one goroutine until [Trail.Close], and
-// a second one during each call to the sink.
+// A Trail is an audit log. It turns transitions, such as the claim or the completion of an operation, into entries, and
+// appends them to a [Sink] in batches, in the background. It is safe for concurrent use. It runs one goroutine until
+// [Trail.Close], and a second one during each call to the sink.
 //
 // Invariants:
 //   - The sink gets the entries in the order of their IDs, and never two calls at a time.

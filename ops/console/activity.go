@@ -14,6 +14,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file builds the Activity page: a chart and a table of how recent attempts have ended. It reads the audit trail,
+// so it needs no scan of the records. Unless workers set audit.Config.IncludeDetails, the trail has only keys' hashes.
+
 const (
 	maxActivityEntries      = 2000            // bounds the cost of a read
 	activityTimeout         = 3 * time.Second // A slow trail must not delay the overview for long.
@@ -21,7 +24,7 @@ const (
 	maxActivityRows         = 50
 )
 
-// A recentOutcomesCache shares one read of the newest outcomes among all tabs.
+// A recentOutcomesCache shares one read of the newest outcomes among all browser tabs.
 type recentOutcomesCache struct {
 	mu   sync.Mutex
 	last recentOutcomesSnapshot
@@ -35,7 +38,7 @@ type recentOutcomesSnapshot struct {
 	entries         []audit.Entry // only those in the scope, the oldest first
 }
 
-// loadRecentOutcomes reads the trail, unless it was read at fresh or later.
+// loadRecentOutcomes returns the cached snapshot, and first reloads it if it is older than the time fresh.
 func (c *Console) loadRecentOutcomes(ctx context.Context, fresh time.Time) recentOutcomesSnapshot {
 	c.activity.mu.Lock()
 	defer c.activity.mu.Unlock()

@@ -13,6 +13,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file polls for the unfinished work that the overview page shows: the depth of each queue, and two lists that the
+// store keeps in an index.
+//   - The attention list has the operations that may need a reconciler or an operator, for example because their
+//     outcome is unknown or their attempts are used up.
+//   - The relay's list has the records whose outbox messages still wait for the outbox relay to publish them.
+//
+// A list promises little more than keys and times, so the records of the visible rows are loaded one by one.
+
 const (
 	pollInterval   = 10 * time.Second
 	reloadInterval = time.Minute
@@ -21,8 +29,8 @@ const (
 	maxSamples     = 360 // an hour of polls
 )
 
-// A backlogPoller shares one poll of the attention list and the queues among all tabs. Requests drive it, so a console
-// that nobody watches makes no calls.
+// A backlogPoller shares one poll of the attention list and the queues among all browser tabs. Requests drive it, so a
+// console that nobody watches makes no calls.
 //
 // Invariants:
 //   - A failed poll keeps the rows of the last good one, and sets Err. A failure never looks like an empty list.
@@ -124,7 +132,8 @@ func (p *backlogPoller) listBacklog(ctx context.Context, s *backlogSnapshot, unk
 	return append(slices.DeleteFunc(others, func(rec store.Record) bool { return listed[rec.Key] }), unsent...)
 }
 
-// queueDepth never hides a zero, which is true for every tenant.
+// queueDepth returns a queue's message counts, with -1 for each hidden one. It never hides a zero, because an empty
+// queue is empty for every tenant.
 func (p *backlogPoller) queueDepth(ctx context.Context, q watchedQueue) queueDepthResult {
 	depth, err := p.queuesByName[q.name].Depth(ctx)
 	for _, n := range []*int64{&depth.Waiting, &depth.InFlight, &depth.DeadLetters} {
@@ -151,7 +160,8 @@ func (p *backlogPoller) loadRows(ctx context.Context, listed []store.Record) []r
 	return slices.DeleteFunc(rows, func(r recordRow) bool { return r.Err == nil && !r.isInBacklog() })
 }
 
-// loadRow reuses only a record that needs attention. An outdated "nothing to do" could hide an incident.
+// loadRow loads a row's record. It uses the cached one only if that needs attention. An outdated "nothing to do" could
+// hide an incident.
 func (p *backlogPoller) loadRow(ctx context.Context, listed store.Record) recordRow {
 	known, _ := p.records.get(listed.Key.StoreID())
 	current := known.isInBacklog() && known.Attention.At.Equal(listed.Attention.At)

@@ -18,8 +18,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An actionConfirmationForm is an action on the rows that a form lists. Decisions and redrives both go from a preview,
-// through a reason, to a report. No form can say "all that match".
+// An actionConfirmationForm makes an operator confirm a decision about operations, or a redrive of dead letters,
+// because a mistake can pay twice. The operator sees a preview, gives a reason, and gets a report of each row's result.
+// The form names every row that it acts on: it cannot say "all that match".
 type actionConfirmationForm struct {
 	Path               string // "decide" or "redrive"
 	Action, Queue      string
@@ -27,7 +28,7 @@ type actionConfirmationForm struct {
 	ReadyRows          []plannedRowAction
 	Skipped            []rowActionResult
 	Warnings           []string
-	CannotPayAgain     bool // No row can pay again, so all go at once without a typed number.
+	CannotPayAgain     bool // No row risks a second payment, so the operator need not type the number of rows.
 	NeedsResendBy      bool
 	NeedsProviderID    bool   // of the provider, for a step that took effect
 	VerificationReason string // why the operator must confirm a check at the provider, or ""
@@ -73,7 +74,7 @@ func skippedRowResult(key dedupe.Key, reason string) rowActionResult {
 	return rowActionResult{badge: badge{"Skipped", toneWarn}, Key: key, Detail: reason}
 }
 
-// rowResultFromError reports a write. then describes its success.
+// rowResultFromError turns the result of a write into a row of the report. consequence is the text for a success.
 func rowResultFromError(key dedupe.Key, consequence string, err error) rowActionResult {
 	_, stands := errors.AsType[*audit.UnauditedError](err)
 	switch {

@@ -89,7 +89,8 @@ func (cfg Config) routingOf(queue string) triage.OperationRouting {
 	return triage.OperationRouting(routing)
 }
 
-// A Console is an [http.Handler] that works under any prefix. It is safe for concurrent use.
+// A Console is the web UI in which operators resolve stuck operations and redrive dead letters. It is an [http.Handler]
+// that works under any prefix. It is safe for concurrent use.
 //
 // Invariants:
 //   - Host, origin, user and permission are checked before a request reads anything but the assets.

@@ -17,6 +17,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file builds the pages that list dead letters and show one of them. They use the messages that an operator has
+// already received from the dead-letter queue: see dlqbatch.go. A body is untrusted and may hold personal data, so
+// viewing it is audited, and its text is truncated and escaped.
+
 type deadLetterListPage struct {
 	At         time.Time
 	EmptyQueue string // the queue that gave no dead letter at the last poll
@@ -52,7 +56,7 @@ type deadLetterDetailPage struct {
 	deadLetter
 	Queue         string
 	Status        badge           // of its record, if it has one
-	ContentHidden bool            // The dead letter may be from outside the scope.
+	ContentHidden bool            // The dead letter may belong to a tenant or operation outside Config.Scope.
 	Content       *messageContent // set only if the operator asked for it
 }
 
@@ -69,7 +73,7 @@ func (c *Console) buildDeadLetterPage(req authorizedRequest, dlq *receivedDLQBat
 	if l.Record.State != store.StateAbsent {
 		p.Status = c.statusBadge(l.Record)
 	}
-	// A forged identity, or a key that two tenants both use, can put a stranger's dead letter into a scope.
+	// A forged attribute, or a key that two tenants both use, can make a stranger's dead letter seem to be in scope.
 	// Without Hosts the console serves this machine, whose user has chosen the operation's queue.
 	scope := c.cfg.Scope
 	p.ContentHidden = !l.OwnerVerified && (scope.Tenant != "" || scope.Operation != "" && len(c.cfg.Hosts) > 0)

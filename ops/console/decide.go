@@ -17,6 +17,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file handles decisions: an operator's manual changes to a stuck operation, such as allowing a retry, ending it
+// permanently (terminate), or confirming that one call to the provider (a step) took effect.
+//
+// Package triage says which actions suit a record, and writes them. A decision applies only if the record is still as
+// the operator saw it. With Config.RequireApproval, a risky one becomes a proposal for a second operator to approve.
+
 // rowIDOf names a record at the revision that a page shows.
 func rowIDOf(rec store.Record) string {
 	return triage.OperatorVisibleRevision(rec) + " " + rec.Key.StoreID()
@@ -36,7 +42,7 @@ func (c *Console) submitDecision(ctx context.Context, req authorizedRequest) (pa
 	return c.runConfirmedActions(ctx, req, f), nil
 }
 
-// planDecision costs one read for each row.
+// planDecision builds the confirmation form for the selected rows. It reads each row's record, and writes nothing.
 func (c *Console) planDecision(ctx context.Context, req authorizedRequest) (actionConfirmationForm, error) {
 	f := actionConfirmationForm{
 		Path: "decide", Action: req.formValue("verb"), Reason: req.formValue("reason"),
@@ -78,7 +84,8 @@ func bulkSkipReason(action triage.Action, rec store.Record) string {
 	return ""
 }
 
-// addDecisionToForm accepts only the suggestions that the advice offers. The others are left to the command line.
+// addDecisionToForm adds the row if triage suggests the form's action for this record, and skips it otherwise. Other
+// actions are left to the command line.
 func (c *Console) addDecisionToForm(f *actionConfirmationForm, rec store.Record) {
 	dec := triage.Decision{Action: triage.Action(f.Action), Revision: rec.Revision, ResendBy: f.ResendBy}
 	advice := c.client.Advise(rec)

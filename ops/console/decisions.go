@@ -15,6 +15,8 @@ const (
 	maxDecisionDays = 30
 )
 
+// A decisionsPage lists what operators have done in the last days, such as resolving an operation or redriving a dead
+// letter. It comes from the audit trail.
 type decisionsPage struct {
 	HasAuditReader      bool
 	Days, OmittedEvents int

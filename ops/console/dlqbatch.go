@@ -21,7 +21,8 @@ const (
 )
 
 // A receivedDLQBatch holds the dead letters that somebody has received from one queue.
-// All operators see the same batch.
+// SQS cannot show a message without delivering it, so the console holds the messages while an operator looks at them.
+// Each is then redriven, or released to stay in the dead-letter queue. All operators see the same batch.
 //
 // Invariants:
 //   - mu guards all fields below it. It is held during a redrive, so two operators cannot send the same dead letter.
@@ -46,7 +47,7 @@ type deadLetter struct {
 }
 
 // CanRedrive reports whether the operator may select the dead letter.
-// Selecting an invalid one says that the worker is fixed.
+// That includes one that the worker rejected as invalid, because the worker may have been fixed since.
 func (l deadLetter) CanRedrive() bool {
 	return l.ShouldRedrive(triage.RedriveOptions{IncludeInvalid: true})
 }

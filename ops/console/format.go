@@ -13,6 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file turns states, durations and numbers into the words and colors that the console's pages show.
+
 // The tones are classes of the style sheet. The empty tone is gray.
 const (
 	toneInfo  = "info"
@@ -35,7 +37,8 @@ func stateBadge(s store.State) badge {
 // incidentDeclined is the audit trail's name for outcome.IncidentLastStepDeclined.
 const incidentDeclined = "last_step_declined"
 
-// outcomeDeclined stands for a completion with that incident, which must not look like a success.
+// outcomeDeclined stands for an operation that completed although the provider declined its last call. It must not look
+// like a success.
 const outcomeDeclined = "declined"
 
 // auditEntryOutcome returns the state after an entry, or outcomeDeclined.

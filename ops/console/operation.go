@@ -11,6 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// An operationPage shows one operation, such as a refund: its stored record, its steps (the handler's calls to the
+// provider), its timeline, and what the operator can do next.
 type operationPage struct {
 	store.Record
 	Status             badge
@@ -19,19 +21,21 @@ type operationPage struct {
 	DeadLetterNotFound bool // The operator looked for its dead letter, and none arrived.
 	NeedsProviderCheck bool // Only the provider knows the outcome.
 	Steps              []triage.StepView
-	StepInDoubt        *triage.StepView // the interrupted step
+	StepInDoubt        *triage.StepView // the step that was interrupted, and may have taken effect
 	Timeline           operationTimeline
 	Links              []Link
 	Proposal           *approvalProposal
 	RevealedResult     *dedupe.Result // the stored result, if the operator asked for it
 }
 
-// Partial says whether the page needs that badge beside its Status.
+// Partial reports whether to add a badge that says that a step took effect although the operation has not completed. It
+// is false if Status says so already.
 func (o operationPage) Partial() bool {
 	return o.Record.Partial() && o.Advice.Cause != triage.CausePartial
 }
 
-// HasResult says whether the page hides anything that needs [ViewResults]. An operator's completion leaves only ids.
+// HasResult says whether the page hides anything that needs [ViewResults]. An operation that an operator has completed
+// may have no result, but only the provider's ids.
 func (o operationPage) HasResult() bool {
 	hasID := func(step store.Step) bool { return step.ProviderID != "" }
 	return o.Result != nil || o.State == store.StateCompleted && slices.ContainsFunc(o.Record.Steps, hasID)

@@ -14,13 +14,15 @@ import (
 
 const rowsPerScreen = 8
 
-// overviewPage shows whether an operator must act.
+// overviewPage is the console's home page, which shows whether an operator must act. It groups the waiting operations
+// by cause. They have unsent outbox messages, or come from the attention list: the store's index of operations that may
+// be stuck, for example because their outcome is unknown or their attempts are used up.
 type overviewPage struct {
 	backlogSnapshot
 	Banner        statusBanner
 	Groups        []attentionCauseGroup
 	Proposals     []approvalProposal
-	OmittedRows   int // listed operations beyond the rows shown
+	OmittedRows   int // waiting operations beyond the rows shown
 	DeadLetters   int
 	ExceedsScreen bool // The groups do not fit on one screen.
 	WaitHistogram []histogramBar
@@ -88,7 +90,7 @@ func (c *Console) groupRowsByCause(rows []recordRow) (groups []attentionCauseGro
 	return groups
 }
 
-// groupBySuggestedActions makes sure that a group's buttons are true of each of its rows.
+// groupBySuggestedActions splits the rows of one cause, so that a group's buttons apply to each of its rows.
 func (c *Console) groupBySuggestedActions(cause triage.WaitCause, rows []recordRow) (groups []attentionCauseGroup) {
 	for _, r := range rows {
 		g := attentionCauseGroup{Hint: waitCauseHelpText(cause), Urgent: cause.NeedsAttention()}
@@ -179,7 +181,7 @@ type histogramBar struct {
 	Count, X, Y, Height int
 }
 
-// waitTimeHistogram shows how long the listed operations have waited.
+// waitTimeHistogram shows how long the operations have waited.
 func waitTimeHistogram(waiting []store.Record) []histogramBar {
 	const pitch, height = 47, 48
 	if len(waiting) == 0 {

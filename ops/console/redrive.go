@@ -10,6 +10,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file sends selected dead letters back to their queue, after a preview. They come from the batch that the console
+// has received from the dead-letter queue and still holds: see dlqbatch.go.
+//
+// Whether a redrive can pay twice depends on the operation's record, so a dead letter is skipped if its record has
+// changed since. With Config.RequireApproval, a risky redrive becomes a proposal for a second operator to approve.
+
 const redriveTitle = "Send back to the queue"
 
 func (c *Console) previewRedrive(
@@ -50,7 +56,8 @@ func (c *Console) previewOperationRedrive(ctx context.Context, req authorizedReq
 	return c.previewRedrive(ctx, req, dlq)
 }
 
-// mayBelongTo accepts a dead letter whose operation is not known. Its preview says so, and warns.
+// mayBelongTo reports whether the dead letter has this key. If it lacks an operation name, tenant and ID are enough,
+// and its preview warns of that.
 func (l deadLetter) mayBelongTo(key store.Key) bool {
 	if l.LacksOperationName() {
 		key.Operation = ""
@@ -66,7 +73,7 @@ func (c *Console) redrive(ctx context.Context, req authorizedRequest, dlq *recei
 	return c.runConfirmedActions(ctx, req, f), nil
 }
 
-// planRedrive follows the batch's order, not the form's.
+// planRedrive builds the confirmation form. It keeps the dead letters in the batch's order, not the request's.
 func (c *Console) planRedrive(req authorizedRequest, dlq *receivedDLQBatch) (actionConfirmationForm, error) {
 	f := actionConfirmationForm{
 		Path: "redrive", Queue: dlq.queue, Reason: req.formValue("reason"),

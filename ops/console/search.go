@@ -17,6 +17,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file finds an operation by its idempotency key, or by the key's hash, which logs and audit entries show in its
+// place. The store cannot look up a hash. So the search tries the keys that the console has seen, and then offers a
+// background scan of the whole table, with an estimate of its cost.
+
 type searchPage struct {
 	triage.Scope
 	Query          string
@@ -26,7 +30,8 @@ type searchPage struct {
 	ScanEstimate   *scanCostEstimate
 }
 
-// search finds a key, a whole id or a hash. If the text names two operations, the user chooses.
+// search finds a key, a store id (tenant, operation and key in one string) or a hash. If the text names two operations,
+// the user chooses.
 func (c *Console) search(ctx context.Context, req authorizedRequest) (pageResponse, error) {
 	s := searchPage{Query: req.formValue("q"), Scope: triage.Scope{
 		Tenant:    cmp.Or(c.cfg.Scope.Tenant, req.formValue("tenant")),

@@ -13,6 +13,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file tells an operator what has happened to one operation: each attempt with its steps (the handler's calls to
+// the provider), each lookup by the reconciler, and each operator's decision. The record holds only the latest state,
+// so the history comes from the audit trail. The trail is optional and can lose entries, so the record fills gaps.
+
 // An operationTimeline lists an operation's attempts and decisions in order.
 type operationTimeline struct {
 	Labels           map[string]string // of the last attempt, for a record that has expired
@@ -160,7 +164,8 @@ type timelineEvent struct {
 	badge
 }
 
-// timelineEventsOf leaves out the intent entry of a decision whose outcome follows.
+// timelineEventsOf puts audit entries into words. An operator's decision has two entries: the intent before the write,
+// and the outcome after it. The intent is left out if its outcome follows.
 func timelineEventsOf(entries []audit.Entry) (events []timelineEvent) {
 	type author struct{ hash, name, reason string }
 	hasOutcome := map[author]bool{}

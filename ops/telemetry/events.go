@@ -19,6 +19,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file turns three kinds of callbacks into metrics, span events and logs: the end of a message's delivery, a
+// transition of an operation's stored record (such as a claim or a completion), and an event of the reconciler. Unusual
+// events that an operator should know of are also counted as incidents.
+
 // recordDelivery records the end of a delivery.
 func (t *Telemetry) recordDelivery(ctx context.Context, e consumer.Event) {
 	l := seriesLabels{
@@ -91,7 +95,7 @@ const (
 	incidentLeaseExpired      = "lease_expired"        // a lease expired without an outcome
 	incidentLeaseLost         = "lease_lost"           // a running handler lost its lease
 	incidentOutcomeUnknown    = "outcome_unknown"      // nobody knows whether it took effect
-	incidentContradicted      = "contradicted"         // an owner's outcome differs from the resolved one
+	incidentContradicted      = "contradicted"         // a late worker contradicts a reconciler or an operator
 	incidentEffectByLostOwner = "effect_by_lost_owner" // a worker reported an effect after losing its lease
 	incidentNoStep            = "no_step"              // completed without a step, under SameKey, Lookup or Void
 	incidentNeverRedelivered  = "never_redelivered"    // an operation awaits a retry that has not come
@@ -147,8 +151,10 @@ func (t *Telemetry) recordTransition(ctx context.Context, transition dedupe.Tran
 	}
 }
 
+// countDeclines counts the steps (a handler's calls to the provider) that the provider has declined.
 func (t *Telemetry) countDeclines(ctx context.Context, transition dedupe.Transition) {
-	// If that worker has only stalled, it reports these steps too.
+	// These steps are those of a worker whose lease has expired. If it has only stalled, it will report them too, and
+	// they would count twice.
 	if transition.Incident&outcome.IncidentLeaseExpired != 0 {
 		return
 	}

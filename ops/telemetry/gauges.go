@@ -12,7 +12,12 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// healthGauges export the health of one consumer. They cost nothing between collections.
+// healthGauges export a snapshot of [consumer.Health] at each metrics collection, so that alerts can detect a stuck
+// worker or stuck operations. They cost nothing between collections. [consumer.Stats] explains the worker's numbers.
+//
+// The numbers of stuck operations come from the reconciler. It regularly counts the attention list, the store's index
+// of operations that may need it or an operator, such as those with an unknown outcome. It also scans the table for
+// expired leases, which dead workers leave behind.
 type healthGauges struct {
 	reconcilerSeen sync.Map // has the operations that have run a reconciler; before its start it is not down
 
@@ -89,7 +94,7 @@ func operationLabels(operation string, labels ...attribute.KeyValue) metric.Meas
 func (g *healthGauges) observe(o metric.Observer, h *consumer.Health) {
 	for operation, work := range h.Operations {
 		g.observeMessages(o, operation, &work)
-		if operation != "" { // Messages without a route never run.
+		if operation != "" { // "" stands for messages that match no handler, and so never run.
 			g.observeWorker(o, operation, h)
 			g.observeHandlers(o, operation, &work)
 			g.observeReconciler(o, operation, &work)
@@ -160,7 +165,7 @@ func (g *healthGauges) observeBacklog(o metric.Observer, operation string, b *re
 	}
 }
 
-// secondsSinceBacklogCounted is endless if the list has never been counted.
+// secondsSinceBacklogCounted is +Inf if the attention list has never been counted.
 func secondsSinceBacklogCounted(b *reconcile.Backlog) float64 {
 	if b.ListedAt.IsZero() {
 		return math.Inf(1)
@@ -168,7 +173,10 @@ func secondsSinceBacklogCounted(b *reconcile.Backlog) float64 {
 	return secondsSince(b.ListedAt)
 }
 
-// observeAttentionList exports a zero only while the count is fresh. Any other number stays, so that its alert goes on.
+// observeAttentionList exports the reconciler's last count of waiting records. If that count is stale, it omits zeros,
+// which would be a false all-clear. It still exports other values, so that their alerts keep firing.
+//
+// The assignee label says who must act. "ticket" is for jobs that are out of attempts, but not worth paging anyone.
 func (g *healthGauges) observeAttentionList(o metric.Observer, operation string, b *reconcile.Backlog) {
 	all, fresh := operationLabels(operation), b.Fresh()
 	count := func(gauge metric.Int64ObservableGauge, n int, labels metric.MeasurementOption) {

@@ -17,6 +17,9 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
+// This file registers the asynchronous instruments, whose values OpenTelemetry reads through a callback at each
+// collection: those of a consumer and its source, an audit trail, a reconciler and an outbox relay.
+
 // asyncInstrumentSet collects the instruments of one callback, and the errors of making them.
 type asyncInstrumentSet struct {
 	meter metric.Meter
@@ -134,7 +137,7 @@ func (t *Telemetry) WatchReconciler(operation string, reconciler *reconcile.Reco
 	})
 }
 
-// WatchRelay exports how many records have unsent messages, and when the relay last read its list.
+// WatchRelay exports how many records have unsent outbox messages, and when the relay last queried the store for them.
 // The series have the label claimonce.component "relay", because a reconciler of the same process counts too.
 func (t *Telemetry) WatchRelay(relay *outbox.Relay) error {
 	m := &asyncInstrumentSet{meter: t.meter}

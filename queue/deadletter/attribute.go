@@ -23,7 +23,7 @@ const (
 	// AttributeSentAt says when the message was first sent. Keep it if you redrive a dead letter yourself.
 	// Otherwise the message looks new, and runs again if its record has expired.
 	AttributeSentAt = "Claimonce-Sent"
-	// AttributeStub marks a dead letter that stands for a message which could not be copied. A stub never runs.
+	// AttributeStub marks a placeholder for a message that could not be copied whole. No handler runs for it.
 	// On SQS it numbers the parts of the message, as in "MESSAGE-ID 2/5". On Kafka it holds the size of the missing
 	// value in bytes, or "offsets 7 to 9" for an unreadable batch.
 	AttributeStub = "Claimonce-Stub"

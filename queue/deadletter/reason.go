@@ -1,6 +1,9 @@
 package deadletter
 
 // The reasons for a dead letter. They are stored in [AttributeReason], and label metrics.
+//
+// A record is the stored state of an idempotency key, and its fingerprint is a hash of the first request. An effect is
+// a change in the outside world, such as a payment.
 const (
 	MissingKey   = "idempotency_key_missing"   // the message has no key where the worker looks for one
 	MalformedKey = "idempotency_key_malformed" // the worker does not accept the key
@@ -15,8 +18,8 @@ const (
 	MalformedCreatedAt       = "created_at_malformed"       // the worker cannot use the operation's creation time
 	UnknownFingerprintScheme = "fingerprint_scheme_unknown" // the record's fingerprint was made with other settings
 	Failed                   = "operation_failed"           // the operation has failed permanently, without an effect
-	GivenUp                  = "given_up"                   // dedupe.GiveUp has ended it, and it had no effect
-	Terminated               = "operation_terminated"       // it has ended, but the customer must not order again
+	GivenUp                  = "given_up"                   // like Failed, but the handler returned dedupe.GiveUp
+	Terminated               = "operation_terminated"       // ended, but may have taken effect: don't order again
 	Permanent                = "permanent"                  // the failure is final, but a part may have taken effect
 	Exhausted                = "attempts_exhausted"         // the operation has used up its attempts
 	OutcomePending           = "outcome_pending"            // the outcome has been unknown for too long

@@ -11,6 +11,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file interprets DynamoDB's TransactionCanceledException. A transaction's first write is claimonce's record of
+// the operation, and the others are the application's. DynamoDB gives a reason for each write. The caller must learn
+// whether the record has changed (a conflict), an application's write was rejected, or a retry can help.
+
 // Codes of cancellation reasons, from
 // https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
 const (

@@ -72,12 +72,12 @@ func (pendingTransaction) Discard(context.Context) {}
 // case, and in case the process dies. Inside a handler, use [Tx] and [outbox.Send] instead.
 //
 // Each message needs a Key, which its worker claims: usually key.ID. Set its Operation to the worker's operation name,
-// and give key another one. [outbox.Stage] says which messages are rejected.
-// Nothing is written then.
+// and give key a different operation name, so that producer and worker don't share a record. [outbox.Stage] says which
+// messages are rejected. Nothing is written then.
 //
-// key names this transaction. If it was used within the client's window, nothing is written. The error then wraps
-// [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ. So it is safe to call SendTx again after any
-// error. A key that an operator has terminated gives [dedupe.ErrFailed].
+// key names this transaction. If it was used before and is still remembered (by default for 29 days), nothing is
+// written. The error then wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ. So it is safe to
+// call SendTx again after any error. A key that an operator has terminated gives [dedupe.ErrFailed].
 // [Store.CompareAndSwapWith] describes the other errors and the limits.
 func SendTx(
 	ctx context.Context, client *dedupe.Client, writes []types.TransactWriteItem,

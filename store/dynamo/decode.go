@@ -11,6 +11,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file turns a DynamoDB item into a [store.Record], which explains the fields. item.go does the reverse. A
+// malformed attribute is an error, because a misread record could let an operation run twice.
+
 // An itemDecoder reads the attributes of one item. A missing attribute gives a zero value. The decoder keeps its first
 // error, so callers read all attributes and check once.
 type itemDecoder struct {
@@ -47,7 +50,7 @@ func decodeText(v types.AttributeValue) (s string, ok bool) {
 	return "", false
 }
 
-// readNumber avoids floats, because fences and millisecond times must round-trip exactly.
+// readNumber avoids floats, because fencing tokens and millisecond times must round-trip exactly.
 func (d *itemDecoder) readNumber(name string) int64 {
 	v, ok := d.item[name]
 	if !ok {

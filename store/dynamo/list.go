@@ -17,6 +17,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file finds records without knowing their keys. Two lists are cheap, because they come from a sparse index:
+//   - The attention list has the operations that may need a reconciler or an operator, such as unknown outcomes.
+//   - The relay's list has the records whose outbox messages wait for the outbox relay to publish them.
+//
+// The index's partition key is sharded, to avoid a hot partition. Everything else needs a Scan of the table: an export,
+// or the search for expired leases, since a worker that dies cannot add its record to the index.
+
 var errInvalidCursor = errors.New("the cursor is not from this store: begin with \"\", then pass NextCursor unchanged")
 
 // List serves [store.Capabilities] with one eventually consistent call.
@@ -63,7 +70,7 @@ func (s *Store) queryIndex(ctx context.Context, q store.Query) (store.Page, erro
 		ExpressionAttributeValues: item{":shard": stringOrBinaryValue(prefix + shardName(shard))},
 		Limit:                     pageLimit(q.Limit),
 	}
-	if q.Attention && !q.DueBy.IsZero() { // As a key condition, this spares reading the records of a short outage.
+	if q.Attention && !q.DueBy.IsZero() { // Records of a provider's outage are indexed hours before they are due.
 		in.KeyConditionExpression = aws.String(attrShard + " = :shard AND " + attrAttentionAt + " <= :due")
 		in.ExpressionAttributeValues[":due"] = numberValue(q.DueBy.UnixMilli())
 	}

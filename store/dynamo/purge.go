@@ -101,7 +101,7 @@ func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Tim
 func (s *Store) deleteIf(
 	ctx context.Context, id types.AttributeValue, c conditionExpression,
 ) (deleted bool, err error) {
-	if err := s.checkRegionActive(ctx); err != nil { // A standby may not know yet that the key was claimed again.
+	if err := s.checkRegionActive(ctx); err != nil { // A standby region may not have seen a new claim of the key.
 		return false, err
 	}
 	err = s.callWithErrorAdvice(ctx, func(ctx context.Context) error {
@@ -117,13 +117,13 @@ func (s *Store) deleteIf(
 	return err == nil, err
 }
 
-// Strip applies only to a terminal record that never expires, because a reconciler voided some of its keys.
-// It leaves every other record unchanged, so it is no way to erase personal data: see docs/security.md.
+// Strip shrinks a finished record that never expires because a reconciler has voided some of its keys: it made the
+// provider reject those idempotency keys permanently. The record must stay, because a new one would derive the same
+// keys again. Strip leaves every other record unchanged, so it is no way to erase personal data: see docs/security.md.
 //
-// It removes the result, the labels and the provider's ids. A partially completed record keeps its ids.
-// Export the record first.
-// Duplicates then find the body "archived". The record stays, because a new record would start with the voided keys.
-// done is false if there is nothing to remove, the result may still be needed, or the record has changed.
+// Export the record first. Strip removes the result, the labels and the provider's ids. A partially completed record
+// keeps its ids. Duplicates then get a result whose body is omitted as "archived". done is false if there is nothing to
+// remove, the result may still be needed, or the record has changed.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
 	return strip.RemoveUnneededData(ctx, s, rec)
 }

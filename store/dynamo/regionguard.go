@@ -11,6 +11,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// Each replica of a global table decides a conditional write alone, so two regions could both claim one key and pay
+// twice. One item of the table therefore names the active region, the only one that may write: see region.go. This file
+// caches the status (whether this client's region may write), and checks it before writes.
+
 const (
 	// regionCheckInterval is how soon a running process notices a failover. It costs one read in that time.
 	regionCheckInterval = time.Minute
@@ -30,7 +34,7 @@ const warnRegionUnreadable = "its active region cannot be read, " +
 // HTTP middleware, dedupe.Do and operators write without calling [Store.Check].
 //
 // Invariants:
-//   - No write leaves before the first status. Only a local server is trusted without one.
+//   - No write is sent before the status has been read. Only a local server is trusted without one.
 //   - A read that fails keeps the last status, or one throttled read would stop all payments. While reads keep
 //     failing, only the write that reads waits for the response.
 //   - No status counts after maxRegionStatusAge. A region's outage both fails the read and causes the failover, so a
@@ -124,7 +128,7 @@ func (s *Store) keepStaleRegionStatus(ctx context.Context, last *cachedRegionSta
 // update keeps the status of a read, and returns it as it applies to this process.
 func (g *activeRegionGuard) update(v regionWriteStatus) regionWriteStatus {
 	if last := g.last.Load(); last.allowsWrites() && errors.Is(v.writeErr, errNoActiveRegion) {
-		// A replica was added. Its region is rejected, so this one may go on.
+		// A replica was added while this process ran. Processes that start there may not write, so this one may go on.
 		v = regionWriteStatus{warning: warnNoActiveRegion}
 	}
 	now := wallNow()

@@ -11,6 +11,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file encodes and decodes a [store.Result] as a map inside the record's item. It holds what the handler returned,
+// which duplicates get too, and the outbox messages to publish after the operation has completed.
+
 // Members of the attribute result.
 const (
 	resultAttrStatus      = "status"       // N
@@ -116,7 +119,7 @@ func (d *itemDecoder) propagateError(name string, in *itemDecoder) (failed bool)
 	if in.err == nil {
 		return false
 	}
-	if e, ok := in.err.(*ddbtable.CorruptItemError); ok { //nolint:errorlint // made by fail, never wrapped
+	if e, ok := in.err.(*ddbtable.CorruptItemError); ok { //nolint:errorlint // made by noteBadAttribute, never wrapped
 		d.noteBadAttribute(name+"."+e.Attribute, e.Problem)
 	} else if d.err == nil {
 		d.err = in.err

@@ -27,7 +27,8 @@ type Report struct {
 // Setup is safe to run again, for example after an interruption. It adds whatever an existing table lacks. It reports
 // other differences in Problems and does not change them.
 //
-// If the table names no active region, Setup names the client's. It never changes that: see [Store.Activate].
+// Only one region of a global table may write. If the table names no such active region, Setup names the client's. It
+// never changes that: see [Store.Activate].
 func Setup(ctx context.Context, client *dynamodb.Client, table string) (Report, error) {
 	s, err := New(client, table, Config{})
 	if err != nil {
@@ -137,8 +138,9 @@ func isTableReady(t *types.TableDescription) bool {
 	return t.TableStatus == types.TableStatusActive
 }
 
-// attentionIndexName names the index of records that need attention. Its partition key is one of sixteen shards. Its
-// sort key is the time since which a record has needed attention.
+// attentionIndexName names the sparse index of records that need the attention of a reconciler or an operator, such as
+// unknown outcomes. Its partition key is one of sixteen shards. Its sort key is the time since which a record has
+// needed attention.
 const attentionIndexName = "attention"
 
 // createTableInput is the one definition of the table: Setup makes it, Check compares with it.

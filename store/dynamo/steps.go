@@ -9,6 +9,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file encodes and decodes a record's steps. A step is one side effect of a handler, such as a call to a bank. Its
+// state is stored so that a retry can skip the steps that have completed.
+
 // Members of the attribute steps. Each is a list with one element for each step, because DynamoDB bills a name every
 // time it occurs. That keeps a record with five steps and its labels below 1 KiB.
 //

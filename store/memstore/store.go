@@ -118,6 +118,8 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Page, error) {
 	return s.scan(q)
 }
 
+// list serves the queries for which a database has an index: records that may need a reconciler or an operator, and
+// records with outbox messages for the relay. Like a keys-only index, it returns few fields.
 func (s *Store) list(q store.Query) store.Page {
 	var found store.Page
 	s.mu.Lock()
@@ -142,6 +144,7 @@ func (s *Store) list(q store.Query) store.Page {
 	return found
 }
 
+// scan serves all other queries. As in DynamoDB's Scan, the limit counts the records read, not those that match.
 func (s *Store) scan(q store.Query) (store.Page, error) {
 	if q.Segment < 0 || q.Segment >= max(q.TotalSegments, 1) {
 		return store.Page{}, fmt.Errorf("memstore: scan: segment %d of %d: count them from 0",

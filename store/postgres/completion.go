@@ -20,11 +20,13 @@ type driverTx interface {
 	Rollback(ctx context.Context) error
 }
 
-// A handlerTx is a [store.Transaction]: a handler's open transaction that waits for the record.
+// A handlerTx is a [store.Transaction]: the open transaction with a handler's own writes. After the handler has
+// returned, CompareAndSwap adds the completed record and commits, so that both are stored or neither is.
 //
 // Invariants:
-//   - While tx is set, the handlerTx holds one of the store's slots. Discard gives it back.
-//   - After a failed commit, tx is nil and cause is set.
+//   - While tx is set, the handlerTx holds a slot of the semaphore Store.txSlots, which keeps one connection free
+//     for lease renewals. Discard gives the slot back.
+//   - After a failed commit, tx is nil and abortErr is set.
 //     CompareAndSwap then only reads the record to learn the outcome.
 type handlerTx struct {
 	store    *Store

@@ -18,6 +18,10 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
+// This file finds records without knowing their keys. Partial indexes serve two queries: operations that may need a
+// reconciler or an operator (needs_attention), and outbox messages that wait to be published (awaits_relay). Any other
+// query pages through the whole table. As in DynamoDB's parallel Scan, it can be split into segments: ranges of ids.
+
 // List serves [store.Capabilities] with one query. A page has up to 1,000 rows by default. It leaves out records that
 // are corrupt or of a newer schema. It does not wait for a standby, so load a record before you act on it.
 func (s *Store) List(ctx context.Context, q store.Query) (store.Page, error) {

@@ -39,12 +39,12 @@ func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Tim
 	return deleted == 1, wrapError("remove", err)
 }
 
-// Strip applies only to a terminal record that never expires, because a reconciler voided some of its keys.
-// It leaves every other record unchanged, so it is no way to erase personal data: see docs/security.md.
+// Strip shrinks a finished record that never expires because a reconciler has voided some of its keys: it made the
+// provider reject those idempotency keys permanently. The record must stay, because a new one would derive the same
+// keys again. Strip leaves every other record unchanged, so it is no way to erase personal data: see docs/security.md.
 //
-// It removes the result, the labels and the provider's ids. A partially completed record keeps its ids.
-// Export the record first.
-// done is false for any other record, or if the record has changed.
+// Export the record first. Strip removes the result, the labels and the provider's ids. A partially completed record
+// keeps its ids. done is false for any other record, or if the record has changed.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
 	return strip.RemoveUnneededData(ctx, s, rec)
 }
@@ -70,7 +70,7 @@ func (s *Store) remove(ctx context.Context, p store.PurgeRequest, records ...sto
 }
 
 // earliestSweepTime estimates at the claim when a record will have expired.
-// The column is indexed, so workers never update it.
+// Its column, sweep_after, is indexed, so workers never update it.
 // Their updates then touch no index: https://www.postgresql.org/docs/current/storage-hot.html
 func earliestSweepTime(rec store.Record) time.Time {
 	return cmp.Or(rec.ExpiresAt, rec.Lease.ClaimedAt.Add(rec.Window).Add(time.Hour))
@@ -90,8 +90,9 @@ WITH due AS (
 )
 SELECT count(*), count(*) FILTER (WHERE expired) FROM due`
 
-// Sweep deletes expired records, from one to two hours after the end of their window by the database's clock. It uses
-// an index and one statement for each 1,000 rows. Any number of processes may sweep at once.
+// Sweep stands in for the TTL that PostgreSQL lacks. It deletes records one to two hours after they have expired, by
+// the database's clock. It uses an index and one statement for each 1,000 rows. Any number of processes may sweep at
+// once.
 //
 // Sweeping only frees space: an expired record counts as absent anyway.
 func (s *Store) Sweep(ctx context.Context) (deleted int, err error) {

@@ -14,6 +14,9 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
+// This file converts between a [store.Record] and its row. The whole record is one jsonb document in the column record.
+// A few values are repeated in other columns, for indexes and filters.
+
 // rowIDOf hashes the key. The ids are then spread evenly, so that a segment of a scan is a range of the primary key.
 func rowIDOf(key store.Key) []byte {
 	sum := sha256.Sum256([]byte(key.StoreID()))

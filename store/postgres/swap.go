@@ -72,12 +72,14 @@ func (s *Store) awaitReplicated(ctx context.Context, a recordQueryResult, err er
 	return a.record, err
 }
 
-// isOwnEarlierWrite reports whether a write met an earlier renewal or step of its own attempt. Such a conflict needs no
-// confirmation: it proves no success, and the owner follows it with another write. If the conflict waited for the
-// standby, the owner could not learn the revision, and so could not write its outcome during an outage.
+// isOwnEarlierWrite reports whether a worker's write conflicts with an earlier write of the same attempt, such as a
+// lease renewal whose response was lost. Such a conflict need not wait for the standby: it proves no success, and the
+// worker follows it with another write. If it waited, the worker could not learn the current revision while the standby
+// is down, and so could not write its outcome.
 func isOwnEarlierWrite(stored, next store.Record) bool {
-	// A claim must wait, because a claim that meets its own token lets the handler run.
-	// Only the claim of a Call can have a started step.
+	// A claim must wait, because a claim that finds its own Lease.Owner stored lets the handler run.
+	// A write that starts a step (a call to the provider) is no claim, except under consumer.Call. That handler is a
+	// single step, which the claim itself starts.
 	started := slices.ContainsFunc(next.Steps, func(step store.Step) bool { return step.State == store.StepStarted })
 	isClaim := next.State == store.StateInProgress && next.Lease.HeartbeatAt.Equal(next.Lease.ClaimedAt) &&
 		(!started || next.Recovery.HandlerKind == store.HandlerCall)

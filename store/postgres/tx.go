@@ -142,7 +142,7 @@ func SQLTx[R any](ctx context.Context, op *dedupe.Operation, db *sql.DB, f func(
 		result, err := f(t.tx)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pgtable.CallTimeout)
 		defer cancel()
-		// Every read takes this lock, but the statement fails outside a transaction.
+		// Detect whether f has ended the transaction: LOCK fails outside one. It is harmless, as every read takes it.
 		_, lockErr := t.tx.ExecContext(ctx, lock)
 		if lockErr != nil && t.wasAlreadyEnded(ctx, lockErr) {
 			return result, txEndedEarlyError(err)
@@ -200,15 +200,14 @@ func (t sqlTxAdapter) end(ctx context.Context, how func() error) error {
 // Inside a handler, use [outbox.Send] instead.
 //
 // Each message needs a Key, which its worker claims: usually key.ID. Set its Operation to the worker's operation name,
-// and give key another one. [outbox.Stage] says which messages are rejected.
-// Such a rejection runs no statement, so it does not abort tx.
+// and give key a different operation name, so that producer and worker don't share a record. [outbox.Stage] says which
+// messages are rejected. Such a rejection runs no statement, so it does not abort tx.
 //
-// tx must reach the store's database, with any search_path. key names this transaction. If it was used within the
-// client's window, the error wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ.
-// A key that an operator has terminated gives [dedupe.ErrFailed]. With a synchronous standby, these errors
-// need a free connection of the store's pool.
-// SendTx waits up to 10 s for an open transaction with the same key. Roll back after any error, or your rows
-// are committed without their messages.
+// tx must reach the store's database, with any search_path. key names this transaction. If it was used before and is
+// still remembered (by default for 29 days), the error wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the
+// messages differ. A key that an operator has terminated gives [dedupe.ErrFailed]. With a synchronous standby, these
+// errors need a free connection of the store's pool. SendTx waits up to 10 s for an open transaction with the same key.
+// Roll back after any error, or your rows are committed without their messages.
 func SendTx(
 	ctx context.Context, client *dedupe.Client, tx pgx.Tx, key store.Key, messages ...store.OutboxMessage,
 ) error {

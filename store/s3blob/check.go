@@ -14,6 +14,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// The store keeps handlers' large results as S3 objects (blobs), and relies on a lifecycle rule to delete them. A blob
+// must stay readable for the whole window: the time for which its key is remembered, and a duplicate may ask for it.
+
 // Check verifies the bucket's lifecycle rules and lists all problems in one error. It makes one call, which needs
 // s3:GetLifecycleConfiguration.
 //

@@ -64,7 +64,9 @@ func (c Config) validate() error {
 	return errors.Join(p...)
 }
 
-// A Store keeps blobs in a bucket. It is safe for concurrent use, and needs no closing.
+// A Store keeps blobs in a bucket: handlers' results that are too large for the database. A duplicate may ask for its
+// result during the window, the time for which an idempotency key is remembered. It is safe for concurrent use, and
+// needs no closing.
 //
 // Invariants:
 //   - It deletes nothing. The bucket's lifecycle rule does that.

@@ -16,6 +16,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 )
 
+// This file is the conformance suite for a [results.BlobStore], which keeps results that are too large for a record.
+
 // A BlobHarness says how to reach the blob store under test.
 type BlobHarness struct {
 	// Open returns a new handle on the same blobs, as another worker would get. It is called several times, even

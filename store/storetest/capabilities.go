@@ -16,8 +16,8 @@ func capabilityRules() []storeRule {
 	}
 }
 
-// testCapabilitiesMatchMethods finds a safeguard that a store's author has written,
-// but has left out of the capabilities.
+// testCapabilitiesMatchMethods fails if a store has an optional method, such as Check, that its Describe does not
+// return. claimonce calls only the functions in [store.Capabilities], so that method would silently go unused.
 func testCapabilitiesMatchMethods(p *ruleTester) {
 	h := p.open()
 	p.wantCapabilities("before the first call", h.Store) // A client reads them as soon as it is built.

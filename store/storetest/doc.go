@@ -36,6 +36,6 @@
 // and fails if it passes, which keeps the list up to date. Mark a rule that breaks only sometimes like this:
 //
 //	KnownFailures: map[string]storetest.KnownFailure{
-//		"one winner of a claim": {Why: "this server tests the condition and writes in two steps", Flaky: true},
+//		"one winner of a claim": {Reason: "this server tests the condition and writes in two steps", Flaky: true},
 //	},
 package storetest

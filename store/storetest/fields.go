@@ -238,7 +238,8 @@ func (f *recordFieldFiller) fillKind(path string, v reflect.Value, only string) 
 	case reflect.Struct:
 		f.fillFields(path, v, only)
 	default:
-		f.errs = append(f.errs, fmt.Errorf("storetest cannot fill %s of type %v: teach filler.fill", path, v.Type()))
+		f.errs = append(f.errs, fmt.Errorf("storetest cannot fill %s of type %v: teach recordFieldFiller",
+			path, v.Type()))
 	}
 }
 

@@ -14,6 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file tests that a store is linearizable, since otherwise two workers could both claim one key. Goroutines make
+// random concurrent calls, and record when each began and ended and what it returned. model.go then has the Porcupine
+// checker search for a sequential order that explains this history.
+
 func linearizabilityRules() []storeRule {
 	return []storeRule{
 		{
@@ -36,7 +40,7 @@ const (
 type callHistory struct {
 	p    *ruleTester
 	keys []store.Key
-	// ticks orders the starts and ends of calls. A clock could give many the same time, and in a bubble all of them.
+	// ticks orders the starts and ends of calls. A clock could give many the same time, and under synctest all of them.
 	// Each unordered pair doubles the search.
 	ticks atomic.Int64
 
@@ -81,7 +85,7 @@ func testLinearizable(p *ruleTester) {
 			}
 		}
 		if len(p.problems()) > 0 {
-			return // one picture is enough
+			return // one failed history, with its diagram, is enough
 		}
 	}
 	if loads == 0 { // a load that fails contradicts nothing

@@ -14,6 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file checks that a history of concurrent store calls, recorded in histories.go, is linearizable. The Porcupine
+// checker searches for an order of the calls in which a simple compare-and-swap register would give the same responses.
+// Time is measured in ticks of a counter that rises at each call's start and end.
+
 // modelKeyState is a key's state in the model: the stored revision, or "" if there is none, and its expiry.
 type modelKeyState struct {
 	revision string
@@ -48,8 +52,8 @@ const (
 // condition holds. One that was never stored needs no special case: it has no end,
 // so it can be ordered after everything else.
 //
-// Each of tries may be stored at any time during its call. The model follows all of them at once: as calls of their
-// own, each would double the search.
+// tries are the swaps that the store may have sent more than once, after a lost response. Each may be stored at any
+// time during its call. The model follows all of them at once: as calls of their own, each would double the search.
 func casRegisterModel(tries []modelCall) porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Init: func() []any { return []any{keyStateAtTick{}} },
@@ -75,7 +79,7 @@ type keyStateAtTick struct {
 	tick int64
 }
 
-// reachableStates returns m and every state to which tries can lead from it, up to the tick last.
+// reachableStates returns s and every state to which tries can lead from it, up to the tick last.
 func (s keyStateAtTick) reachableStates(tries []modelCall, last int64) []keyStateAtTick {
 	if s.tick > last {
 		return nil

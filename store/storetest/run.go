@@ -12,11 +12,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Run runs each rule as a subtest. It skips a rule, with the reason, if it fails as listed in [Harness.KnownFailures]
-// or needs something that the harness lacks.
+// Run checks a store against the [store.Store] contract, with a subtest for each requirement, or rule. It skips a rule,
+// with the reason, if it fails as listed in [Harness.KnownFailures] or needs something that the harness lacks.
 //
-// A history that is not linearizable leaves a picture: in the test's artifact folder under -artifacts, and otherwise in
-// [os.TempDir].
+// If concurrent calls are not linearizable, Run writes an HTML diagram of them: in the test's artifact folder under
+// -artifacts, and otherwise in [os.TempDir].
 func Run(t *testing.T, harness Harness) {
 	t.Helper()
 	if err := harness.validate(); err != nil {

@@ -103,7 +103,7 @@ func (r *ruleTester) runRace(before func(assertingStore, store.Key) store.Precon
 }
 
 // repeatRounds runs rounds for a while, but no fewer than least.
-// In fake time, which stands still, it runs inFakeTime rounds.
+// Under testing/synctest, whose clock stands still, it runs inFakeTime rounds.
 func (r *ruleTester) repeatRounds(least, inFakeTime int, round func()) {
 	const patience, most = 40 * time.Millisecond, 5000
 	started := time.Now()

@@ -1,4 +1,5 @@
-// Package alerts plays each way to be stuck against the shipped alerts, with real workers in fake time.
+// Package alerts tests that the alerts in ops/deploy fire when work is stuck. It runs real workers through each failure
+// on a fake clock, and evaluates the alerts on what they report.
 //
 // docs/observability.md#alert-coverage says which alert must page, and when. The tests read it, so it cannot
 // promise more than the rules do. Prometheus's rules need promtool:

@@ -20,7 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// runChaosTest sends all operations, waits for them to finish, and counts the effects.
+// runChaosTest checks that no payment is lost or repeated while workers are killed and the network fails. It sends the
+// operations under those faults, lets the workers finish undisturbed, and then counts the provider's payments.
 func runChaosTest(ctx context.Context, o options) (runResult, error) {
 	if o.dir == "" {
 		memory := "/dev/shm" // the provider syncs its journal at each payment: a busy disk would limit everything
@@ -170,7 +171,7 @@ func (s *testbed) produce(ctx context.Context, p *producer) error {
 // drainTimeout is the deadline after which unfinished operations count as lost.
 const drainTimeout = 5 * time.Minute
 
-// awaitAllWorkDone waits until queue and topic are empty, and no record is open.
+// awaitAllWorkDone waits until queue and topic are empty, and no record waits for a reconciler or an operator.
 func (s *testbed) awaitAllWorkDone(ctx context.Context) error {
 	timeout := drainTimeout
 	if s.useDiscardStore { // without records, a payment that times out is paid again and again
@@ -194,11 +195,12 @@ func (s *testbed) awaitAllWorkDone(ctx context.Context) error {
 	return nil
 }
 
-// simulateOperator plays an operator who checks the list now and then. Two kinds of declined payment need attention:
-//   - It was unknown before, and the provider cannot void keys. An earlier request might still be paid.
-//   - Its hold was made, so it is partially completed.
+// simulateOperator plays an operator who periodically checks the records that are flagged for attention. Two kinds of
+// declined payment need attention:
+//   - An earlier attempt's outcome was unknown, and the provider cannot block its key. So it might still be paid.
+//   - Its first step has reserved the amount, so it is partially completed.
 //
-// This operator knows the customer's account, and terminates such operations.
+// This operator knows the customer's account, and terminates such operations, so that they never run again.
 func simulateOperator(ctx context.Context, client *dedupe.Client, heard *workerReports) {
 	for retry.Sleep(ctx, 5*time.Second) {
 		for page, first := "", true; first || page != ""; first = false {

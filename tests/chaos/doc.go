@@ -6,19 +6,21 @@
 //   - Connections to Kafka are cut.
 //   - Producers resend unacknowledged messages, and send some once more later.
 //
-// Each worker has three routes: refunds, charges and payouts. Two keys in three are sent to more than one route, and
-// half of those with the same body. So only the route tells these operations apart.
+// Each worker has three routes, each a handler for one type of message: refunds, charges and payouts. Two keys in three
+// are sent to more than one route, and half of those with the same body. So only the route tells these operations
+// apart.
 //
 // A payment provider runs as its own process and pays as often as it is asked. Effects are counted from its journal.
-// Many refunds and charges have two steps, a hold and then the payment. Each step's effects are counted separately.
-// A payout is a consumer.Call, which a reconciler can complete.
+// Many refunds and charges have two steps, a hold that reserves the amount, and then the payment. Each step's effects
+// are counted separately. A payout is a consumer.Call, a handler that is a single provider call, so a reconciler that
+// finds the payment can complete it.
 //
 // With -calls, each operation has one step, and most workers run every route as a Call. The others run handlers with
 // steps, as in a rolling deploy, so both kinds resume each other's records.
 //
-// At the end, the chaos test compares each route's statement with the records, and must find no difference. It then
-// injects five bugs into the same table, and must find each: a swallowed error, an SDK's retry, a wrong decline, a lost
-// record and a wrong "not found".
+// At the end, the chaos test compares the provider's statement for each route with the records, and must find no
+// difference. It then injects five bugs into the same table, and must find each: a swallowed error, an SDK's retry, a
+// wrong decline, a lost record and a wrong "not found".
 //
 // Three flags show that the chaos test can fail:
 //   - -planted lets workers run every delivery, which causes double effects.

@@ -33,6 +33,8 @@ func main() {
 	}
 }
 
+// run runs the chaos test, which kills workers and breaks their network, and checks that no payment is lost or
+// repeated. The workers are child processes of this same program, marked by envSource.
 func run(ctx context.Context, args []string) error {
 	if role, ok := os.LookupEnv(envSource); ok {
 		return runWorker(ctx, role)
@@ -71,7 +73,7 @@ func printAndSaveResult(o options, r runResult) error {
 	return r.checkGuarantees()
 }
 
-// options are the flags, which parse describes, and the addresses of the servers.
+// options are the flags, which parseFlags describes, and the addresses of the servers.
 type options struct {
 	operations      int
 	duration        time.Duration

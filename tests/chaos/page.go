@@ -16,6 +16,10 @@ import (
 	"time"
 )
 
+// This file prints the results of chaos test runs, as a text table and as a Markdown page. An effect is a request that
+// the provider has executed: a payment, or a hold that reserves its amount. A route is the handler for one type of
+// operation, such as refunds.
+
 // A resultRow is one row of the result table.
 type resultRow struct {
 	What string

@@ -28,17 +28,20 @@ type operationMessage struct {
 	dueAt time.Time // of a copy: not sent before this
 }
 
-// A producer makes operations, and sends each message until the broker has accepted it.
+// A producer generates the chaos test's payment requests, with deliberate duplicates. Each is for one route, the
+// workers' handler for refunds, charges or payouts. Some ask for a hold, which reserves the amount first. The producer
+// sends each message until the broker has accepted it.
 //
-// Every operation that it makes is in orders, which the verdict takes as the truth. All messages of one operation have
-// the same body. One goroutine uses the producer, except that the batches of a send count their retries in parallel.
+// Every operation that it makes is in orders, which the final check (the verdict) takes as the truth. All messages of
+// one operation have the same body. One goroutine uses the producer, except that the batches of a send count their
+// retries in parallel.
 type producer struct {
 	name    string // begins each key
 	queue   string // URL
 	sqs     *awssqs.Client
 	kafka   *kgo.Client
 	rng     *rand.Rand
-	oneStep bool // No operation has a hold, because a Call may get it.
+	oneStep bool // No operation has a hold, because a consumer.Call, which makes only one call, may get it.
 
 	orders map[dedupe.Key]expectedOperation
 	copies []operationMessage // to be resent later, as a restarted producer would
@@ -62,7 +65,8 @@ func (p *producer) oneIn(n int) bool { return p.rng.IntN(n) == 0 }
 // nextOperations makes a key, and up to limit operations that share it. It returns the messages to send now.
 //
 // A key goes to one, two or all routes. So a message that takes a wrong route either passes for a duplicate and is
-// lost, or has an effect that nobody has asked for. With equal bodies, not even the fingerprint could stop it.
+// lost, or has an effect that nobody has asked for. With equal bodies, not even the record's hash of the request could
+// reveal the mix-up.
 func (p *producer) nextOperations(now time.Time, limit int) []operationMessage {
 	p.keys++
 	id := fmt.Sprintf("%s-%d", p.name, p.keys)

@@ -11,8 +11,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
+// This file collects the lines that the chaos test's workers print, so that the results can say why outcomes became
+// unknown and how they were resolved.
+
 // workerReports holds what the workers have reported. A worker killed between a write and its report leaves a gap, so
-// reports prove nothing. The verdict uses the records and the provider's journal.
+// reports prove nothing. Whether the test passes depends only on the records and the provider's journal.
 type workerReports struct {
 	mu         sync.Mutex
 	deliveries map[string]int                   // by outcome

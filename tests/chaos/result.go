@@ -7,7 +7,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A runResult is the outcome of one run, as stored in the -results file.
+// A runResult is the outcome of one run of the chaos test, as stored in the -results file: its flags, what was paid,
+// and how many faults were injected. Trouble is the mean time between two disruptions of a worker. Planted (no
+// deduplication) and Misrouted (messages reach the wrong handler) mark runs with a deliberate bug, which must fail.
 type runResult struct {
 	Seed      uint64        `json:"seed"`
 	Began     time.Time     `json:"began"`
@@ -81,6 +83,8 @@ func (r runResult) checkGuarantees() error {
 		r.Double, r.Lost, r.Contradicted, r.Unexpected, r.Seed)
 }
 
+// statementErr returns an error if the provider's list of payments differs from the records, or if that comparison has
+// missed a bug that was planted to test it.
 func (r runResult) statementErr() error {
 	if b := r.Statement; b.Differences > 0 || b.Noticed < b.Faults {
 		return fmt.Errorf("the statement has %d differences that nobody planted, and shows %d of %d planted faults; "+

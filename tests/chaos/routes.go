@@ -14,6 +14,10 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
+// This file is the application that the chaos test's workers run. It has one route (a handler with its recovery) for
+// each type of operation. A handler either wraps each provider call in a dedupe.Step, which records it, or is a
+// consumer.Call, which is a single such step. Each step gives the provider its own idempotency key, the downstream key.
+
 // Each worker serves these operations, on SQS and on Kafka alike. A route pays in a step with the operation's name.
 // A Call's step has that name too, so both kinds of handler give a payment the same downstream key.
 const (

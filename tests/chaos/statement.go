@@ -19,6 +19,10 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
+// This file tests admin.Client.Compare, which checks a provider's statement (its list of payments) against claimonce's
+// records. After a chaos run, they must agree for each route, or type of operation. To prove that the comparison can
+// fail, the test then plants application bugs that lose or repeat a payment, and expects it to report each.
+
 // StatementCheck is what a comparison of the provider's statement with the records has found.
 type StatementCheck struct {
 	Agreed      int `json:"agreed"`      // steps
@@ -141,7 +145,7 @@ func (c statementChecker) compare(
 	return found, err
 }
 
-// statementAgrees reports whether each line agrees, or the verdict is bad anyway.
+// statementAgrees reports whether each line agrees, or a difference will fail the test anyway.
 func statementAgrees(found admin.Comparison, lines []admin.StatementLine) bool {
 	return len(found.Discrepancies)+len(found.OutOfScope) > 0 ||
 		found.Matched+len(found.Unresolved)+found.RepeatedLines == len(lines)
@@ -160,7 +164,8 @@ func (c statementChecker) injectedBugs() []injectedDiscrepancy {
 		{"retry-of-an-sdk", admin.Duplicate, c.injectHiddenSDKRetry},
 		{"wrong-decline", admin.Unexpected, c.injectWrongDecline},
 		{"lost-record", admin.Duplicate, c.injectLostRecord},
-		// This one waits for a lease, so the swallowed error is no longer at the period's boundary.
+		// This one takes seconds. That moves the swallowed error away from the end of the statement's period, where a
+		// missing payment would not count as a difference.
 		{"wrong-not-found", admin.Duplicate, c.injectFalseNegativeLookup},
 	}
 }
@@ -204,7 +209,8 @@ func (c statementChecker) injectSwallowedError(ctx context.Context, key dedupe.K
 	})
 }
 
-// injectHiddenSDKRetry is an SDK that does not pass the step's context on, so nothing can stop its second request.
+// injectHiddenSDKRetry is an SDK that does not pass the step's context on, so claimonce cannot see and stop its second
+// request. It pays with own, the context from outside the step.
 func (c statementChecker) injectHiddenSDKRetry(own context.Context, key dedupe.Key) error {
 	return c.deliverRefund(own, key, func(_ context.Context, key string) (string, error) {
 		if _, err := c.pay(own, key); err != nil {

@@ -18,13 +18,15 @@ import (
 
 // A workerSupervisor starts the worker processes, disrupts them, and replaces those that exit.
 //
-// Each slot has one process at a time, and always the same source. At most half of the processes are paused at once.
-// A process is not paused again right after a pause, because two pauses could add up to more than the maximum latency.
+// Each slot has one process at a time, and always the same source, SQS or Kafka. At most half of the processes are
+// paused at once. A process is not paused again right after a pause, because two pauses could add up to more than the
+// maximum latency, the time that a reconciler waits before it looks for a payment. A request that arrives after that
+// lookup may pay twice.
 type workerSupervisor struct {
 	dir             string
 	env             []string
 	reports         *workerReports
-	useCallHandlers bool // Two processes in three run every route as a Call.
+	useCallHandlers bool // Two processes in three use only consumer.Call handlers, as in a rolling deploy.
 
 	mu        sync.Mutex
 	processes []*workerProcess
@@ -148,11 +150,12 @@ func (s *workerSupervisor) disruptOne(slot, roll int, pause time.Duration) {
 	}
 }
 
-// minPause is the minimum pause. It exceeds a lease plus its margin, so that other workers take over.
+// minPause is the minimum pause. It exceeds a claim's lease plus the allowed clock skew, so that other workers take
+// over.
 const minPause = lease + maxClockSkew + time.Second/2
 
-// maxPlainPause is the default for a plain provider. The late request of a paused worker then arrives within the
-// maximum latency, before any lookup.
+// maxPlainPause is the default longest pause if the provider ignores idempotency keys. The late request of a paused
+// worker then arrives within the maximum latency, before any lookup.
 const maxPlainPause = 13 * time.Second
 
 func (s *workerSupervisor) pause(p *workerProcess, pause time.Duration) {

@@ -17,6 +17,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file decides whether a chaos run has lost or repeated anything. An effect is a request that the provider has
+// executed and written to its journal: a payment, or a hold that reserves the amount first. Each must happen once,
+// unless it is declined. A declined operation must end as failed (no effect at all) or as terminated (ended by the
+// operator). A route is the handler for one type of operation, such as refunds.
+
 // Verdict is what the provider's journal and the records say about the operations that were asked for.
 type Verdict struct {
 	Operations   int `json:"operations"`

@@ -60,7 +60,8 @@ const (
 	lookupDelay  = maxLatency + maxClockSkew // counted from the end of a lease
 )
 
-// runWorker runs one worker process, which reads from SQS or from Kafka.
+// runWorker runs one worker process, which reads from SQS or from Kafka. The chaos test kills and pauses these
+// processes, and reads their events from standard output.
 func runWorker(ctx context.Context, source string) error {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	env, err := config.LoadDefaultConfig(ctx)
@@ -98,7 +99,8 @@ func runWorker(ctx context.Context, source string) error {
 	return w.Run(ctx)
 }
 
-// discardStore is the fault of -planted: a store that accepts every write and keeps nothing, so every delivery runs.
+// discardStore is the deliberate bug of the flag -planted, which proves that the test can fail: a store that accepts
+// every write and keeps nothing, so every delivery runs.
 type discardStore struct{}
 
 // Describe implements [store.Store].

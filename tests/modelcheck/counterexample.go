@@ -8,6 +8,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// When the model checker finds a broken invariant, such as a double payment, this file tells a developer how it
+// happened. It repeats the breadth-first search with a link from each state to its parent, and prints one line per
+// move.
+
 // Counterexample describes the shortest path that breaks any invariant in p, and counts its steps.
 // It returns "" if none exists.
 func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, steps int) {
@@ -107,7 +111,8 @@ func (m *model) describeMove(d move, names [3]int, before, after *worldState) st
 	return strings.Join(parts, "  ")
 }
 
-// String describes the shape for a counterexample.
+// String describes the record for a counterexample. "listed" means flagged for a reconciler or an operator. The
+// generation rises when a reconciler has the provider block the earlier idempotency keys.
 func (r abstractRecord) String() string {
 	text := r.state.String()
 	add := func(yes bool, word string) {

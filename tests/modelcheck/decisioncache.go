@@ -9,14 +9,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file connects the model checker to the code under test: rules.Rules.Apply, which decides what an event, such as
+// a claim, does to an idempotency record. It builds the real event for each of the model's event kinds (verbs), and
+// caches the decisions. A record's shape is the record without the details that no rule reads.
+
 // An ApplyFunc is [rules.Rules.Apply], or a faulty variant that the search must catch.
 type ApplyFunc func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision
 
 // A decisionCache numbers the shapes of records (see abstractRecord) and caches Apply's decisions about them. Apply is
 // pure, so one call per case is enough. That makes millions of states cheap.
 //
-// shapes, decisions, laters and strandings are indexed by a shape's number, and grow together. Number 0 is the absent
-// record. No entry changes once it is known.
+// shapes, decisions, shapesAfterJump and strandings are indexed by a shape's number, and grow together. Number 0 is the
+// absent record. No entry changes once it is known.
 type decisionCache struct {
 	apply  ApplyFunc
 	rules  rules.Rules
@@ -57,7 +61,7 @@ type clockSkew uint8
 
 const (
 	right  clockSkew = iota
-	fast             // by the margin
+	fast             // by the most that the rules tolerate, maxClockSkew
 	farOff           // by far more
 	skews
 )
@@ -103,7 +107,7 @@ func (dc *decisionCache) decide(id uint16, v eventKind, owns bool, s clockSkew) 
 	return dc.decideWithStepProgress(workerStepReport{}, id, v, owns, s)
 }
 
-// decideWithStepProgress is decide for a worker that has come so far with its steps.
+// decideWithStepProgress is decide for a worker whose write also reports the progress p of its provider calls.
 func (dc *decisionCache) decideWithStepProgress(
 	p workerStepReport, id uint16, v eventKind, owns bool, s clockSkew,
 ) ruleDecision {
@@ -153,7 +157,7 @@ func (dc *decisionCache) decideUncached(id uint16, o eventWithCaller) ruleDecisi
 	return a
 }
 
-// A timeJump is how much time passes at once.
+// A timeJump is how much time passes at once: half a lease, a day, or the window for which a finished record is kept.
 type timeJump uint8
 
 const (
@@ -181,7 +185,8 @@ func (dc *decisionCache) mayLookUpAtProvider(id uint16, s clockSkew) bool {
 	return !fixedNow().Add(s.duration()).Before(dc.shapes[id].toStoreRecord(theirs).NextLookupAt(lookupDelay))
 }
 
-// An eventKind is one variant of an event.
+// An eventKind is one variant of an event. The workers' events come first, then the reconcilers', then the operators'.
+// A step is one recorded provider call. To void is to make the provider reject a step's idempotency key permanently.
 type eventKind uint8
 
 const (

@@ -2,8 +2,11 @@ package modelcheck
 
 import "github.com/claimonce/claimonce/store"
 
-// A stepID names a step. A payout reserves money and transfers it. If the bank declines, it releases the hold.
-// A Call has only the first step, and a job has none.
+// This file models the application's handler for the model checker. A handler is a sequence of steps: provider calls
+// whose start and outcome (end) are stored in the record, so that a retry can skip those that have ended.
+
+// A stepID names a step. A payout reserves money and transfers it. If the bank declines, it releases the hold. A
+// consumer.Call has only the first step. A job has its effect outside any step.
 type stepID uint8
 
 const (
@@ -32,8 +35,8 @@ const (
 	endings
 )
 
-// A workerStepReport is what a worker tells the store about its steps.
-// It keeps an end after a renewal has saved it, as a worker does whose renewal got no response.
+// A workerStepReport is what a worker tells the store about its steps. It still holds a step's outcome after a lease
+// renewal has saved it, like a real worker whose renewal got no response.
 type workerStepReport struct {
 	step    stepID
 	end     stepOutcome
@@ -46,7 +49,7 @@ func (r workerStepReport) packBits() uint8 {
 	return (uint8(r.step)*uint8(endings)+uint8(r.end))*2 + boolToInt(r.unsaved)
 }
 
-// stepOutcomes returns the Ends of the worker's events.
+// stepOutcomes returns the field StepOutcomes of the worker's events.
 func (r workerStepReport) stepOutcomes() (ends []store.Step) {
 	if r.unsaved {
 		ends = workerStepReport{
@@ -123,7 +126,8 @@ func (s *Scenario) isJob() bool {
 	return s.Provider == Transaction || !s.Payout && s.Mode == store.NoRerun && s.Provider == IgnoresKeys
 }
 
-// handlerKind returns the kind of handler that a client would store.
+// handlerKind returns the kind of handler that the real client would store in the record. It tells the rules whether
+// all effects are in steps.
 func (s *Scenario) handlerKind() store.HandlerKind {
 	atLeastOnce := s.Mode == store.Rerun && (s.Provider == IgnoresKeys || s.Provider == VoidsKeys)
 	switch {

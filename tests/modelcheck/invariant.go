@@ -9,6 +9,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file has the safety properties that the model checker tests in every state of one idempotency key. They compare
+// the stored record with the effects (payments) that the provider has really made. A step is one recorded provider
+// call.
+//
+// A record ends as completed, as failed (provably no effect), or as terminated (stopped, usually by an operator,
+// perhaps after some steps). It is then kept for a retention period, the window.
+
 // An Invariant is a property that every history must keep. Invariants are bit flags.
 type Invariant uint32
 
@@ -21,10 +28,10 @@ const (
 	NoFalseNothing
 	// CompletedStays: within its window, a completed record stays completed, whatever an operator decides.
 	CompletedStays
-	// FenceRises: each claim's fence exceeds all earlier ones.
+	// FenceRises: each claim's fencing token exceeds all earlier ones.
 	FenceRises
-	// NoneStranded: every record can be resolved, and is listed if no message comes for it.
-	// A correct handler is never denied a step, and runs again after a resolution that its step happened.
+	// NoneStranded: every record can be resolved, and is flagged for an operator if no message comes for it. A correct
+	// handler is never denied a step, and runs again after a resolution that its step happened.
 	NoneStranded
 	// AckedIsTerminal: a message is acked only when its operation took effect.
 	AckedIsTerminal
@@ -34,15 +41,16 @@ const (
 	OwnerReportCounts
 	// OneRequest: another request under the same key neither runs nor changes the record.
 	OneRequest
-	// NoVoidedKeyUsed: no new attempt uses a voided downstream key.
+	// NoVoidedKeyUsed: no new attempt uses an idempotency key that a reconciler has told the provider to reject.
 	NoVoidedKeyUsed
-	// OneLeaseHolder: two workers never trust their leases at once, if their clocks differ by at most the margin.
+	// OneLeaseHolder: two workers never trust their leases at once, if their clocks differ by at most maxClockSkew.
 	OneLeaseHolder
 	// PayoutIsConsistent: a completed payout has a transfer or a released hold, and no payout has both.
 	PayoutIsConsistent
 	// NoRename: a handler that has renamed a step cannot repeat its effect.
 	NoRename
-	// NothingErased: within the window, no write erases a completed step or changes the fingerprint.
+	// NothingErased: within the window, no write erases a completed step or changes the fingerprint, the hash of the
+	// request.
 	NothingErased
 	// TerminatedStays: terminated work runs again only if an operator allows a retry.
 	TerminatedStays
@@ -121,7 +129,7 @@ func (dc *decisionCache) stepViolations(rec store.Record, o eventWithCaller, d r
 	return p
 }
 
-// terminalStateViolations checks that a single decision leaves an end final.
+// terminalStateViolations checks that a single decision neither reopens a finished record nor erases what has happened.
 func terminalStateViolations(rec store.Record, v eventKind, d rules.Decision) (p Invariant) {
 	next := d.Next
 	if rec.State == store.StateCompleted && next.State != rec.State {
@@ -151,8 +159,8 @@ func isUnresolvedOrRetryable(s store.State) bool {
 	return s == store.StateInProgress || s == store.StateUnknown || s == store.StateRetryable
 }
 
-// fencingTokenIncreases tries the fences that the record can have. Shapes omit the fence, so it also checks that
-// nothing else depends on it.
+// fencingTokenIncreases tries the fencing tokens that the record can have. The model's reduced records (shapes) omit
+// the token, so it also checks that nothing else depends on it.
 func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCaller, counts bool) bool {
 	v, s := o.verb, o.clock
 	latest := fixedNow()
@@ -241,8 +249,8 @@ const (
 	unseen
 )
 
-// isStuckUnnoticedCached reports whether a record without a message stays unseen. After two days the scan must list it,
-// and a operator must be able to resolve it.
+// isStuckUnnoticedCached reports whether a record would stay unfinished and unnoticed if no message came for it. After
+// two days the reconciler's table scan must flag it, and an operator must be able to resolve it.
 func (dc *decisionCache) isStuckUnnoticedCached(id uint16) bool {
 	if dc.strandings[id] == unexamined {
 		found := visible

@@ -1,5 +1,10 @@
 package modelcheck
 
+// This file models the payment provider for the model checker: a request may succeed, be rejected, time out or arrive
+// late. Each step (provider call) of a handler sends an idempotency key, its downstream key. A reconciler may void that
+// key: the provider then rejects it forever, so that a late request cannot pay. The retry uses the next generation of
+// the key.
+
 // A providerModel counts the effects of each step.
 type providerModel [stepCount]providerStepState
 
@@ -9,7 +14,8 @@ type providerStepState struct {
 	voidedKeys uint8 // a set of keys that are rejected forever
 }
 
-// A downstreamKeyID is a downstream key of one step: its generation, plus perEpoch if the step has got a new key.
+// A downstreamKeyID is a downstream key of one step: its generation, plus perEpoch if the step has asked for a new key
+// after a rejection.
 type downstreamKeyID uint8
 
 const perEpoch = 4
@@ -35,7 +41,7 @@ func (s *providerStepState) executeUnlessVoid(kind ProviderKind, key downstreamK
 	return true
 }
 
-// callProvider is a request to the provider.
+// callProvider emits one successor state for each way in which the request of worker i can end.
 func (m *model) callProvider(s *worldState, i int) {
 	w := &s.workers[i]
 	done := *s

@@ -8,6 +8,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// The model checker can visit every state only if there are few distinct records. So this file reduces a store.Record
+// to what the state machine (package rules) reads, and rounds its times. It also converts back, to call the real rules.
+
 // An abstractRecord is the part of a record that the rules depend on, also called the record's shape.
 // The rules treat two records of one shape alike, now and after any events.
 // The workers track who owns the record.
@@ -21,7 +24,7 @@ type abstractRecord struct {
 	reconcileGroup    string
 	unknownResult     bool // completed by somebody who did not know the result
 	hasReconcileLease bool
-	voiding           bool // taken by a reconciler that voids
+	voiding           bool // held by a reconciler that makes the provider reject the earlier keys
 	doubt             store.Doubt
 	endedInDoubt      bool // a terminated job that may have had an effect
 	attentionReason   store.AttentionReason
@@ -34,7 +37,7 @@ type abstractRecord struct {
 
 const (
 	keyText = "k"
-	queue   = "refunds" // the reconcile group of all workers and reconcilers
+	queue   = "refunds" // shared by all workers and reconcilers, so each reconciler may resolve the record
 	request = "v1:a"
 	other   = "v1:b"
 	mine    = "mine"   // the caller's token
@@ -42,7 +45,8 @@ const (
 	current = "r1"     // the revision that is stored
 )
 
-// operationKey names the operation after its first step, so that a handler with only that step is a Call.
+// operationKey names the operation after its first step, so that a handler with only that step counts as a
+// consumer.Call.
 func operationKey() store.Key {
 	return store.Key{Tenant: "t", Operation: reserve.String(), ID: keyText}
 }
@@ -132,7 +136,8 @@ func (r abstractRecord) normalized() abstractRecord {
 		r.abstractSteps = abstractSteps{} // They are for operators.
 	}
 	if r.isTerminal() || r.state == store.StateRetryable && r.firstAttempt == unset {
-		// Only a late doubt makes it unknown. That counts from itself, or from the end of a lease that is not over yet.
+		// Only a worker's late report can still make the outcome unknown. The wait before a lookup then starts at that
+		// report, or at the end of a lease that is not over yet. So earlier times don't matter.
 		r.ownerWrote = unset
 		if r.lockedUntil < 0 {
 			r.lockedUntil = unset
@@ -156,11 +161,11 @@ func (r abstractRecord) normalized() abstractRecord {
 	r.takenUntil = r.takenUntil.clampMin(-2 * relativeTime(tick))
 	r.attention = r.attention.roundCoarsely(0, tomorrow, -waited)
 	if r.attentionReason != 0 && r.attention != unset {
-		r.attention = -waited // it is listed: since when is for operators
+		r.attention = -waited // It is flagged for attention. Only operators care since when.
 	}
 	r.firstAttempt = r.firstAttempt.roundCoarsely(-relativeTime(keyTTL), 0, -relativeTime(day))
 	r.keyExpires = r.keyExpires.roundCoarsely(0, relativeTime(keyTTL), relativeTime(keyTTL-day))
-	// The window is counted from the outcome.
+	// The retention period (window) is counted from the outcome.
 	r.expires = r.expires.roundCoarsely(2*relativeTime(maxClockSkew), relativeTime(window+maxClockSkew), r.expires)
 	r.expires = r.expires.clampMin(-2 * relativeTime(tick))
 	return r
@@ -177,8 +182,8 @@ func (r *abstractRecord) isTerminal() bool {
 	return r.state == store.StateCompleted || r.state == store.StateFailed || r.state == store.StateTerminated
 }
 
-// An abstractStep is the shape of a [store.Step].
-// Its time matters only to a step with a key TTL of its own, and is left out.
+// An abstractStep is the shape of a [store.Step], which records one provider call. Its time matters only to a step with
+// a key TTL of its own, and is left out.
 type abstractStep struct {
 	set   bool
 	step  stepID
@@ -243,7 +248,7 @@ func (ms *abstractSteps) isPartlyCompleted() bool {
 
 func (s abstractStep) isCompleted() bool { return s.state == store.StepCompleted }
 
-// downstreamKey returns the key that the step would get now.
+// downstreamKey returns the idempotency key that the step would send to the provider now.
 func (r *abstractRecord) downstreamKey(step stepID) downstreamKeyID {
 	return downstreamKeyID(r.generation + perEpoch*r.find(step).epoch)
 }

@@ -2,6 +2,11 @@ package modelcheck
 
 import "github.com/claimonce/claimonce/store"
 
+// This file gives the model checker the moves of those who resolve an unknown outcome. A reconciler locks (takes) the
+// record, asks the provider whether the interrupted call (step) took effect, and writes the result. If the provider
+// allows it, the reconciler first voids the call's idempotency keys, so that a late request is rejected. An operator
+// resolves by hand, or overrides the record to allow a retry.
+
 // reconcilerMoves tries a reconciler's next moves: take the record, ask the provider, write the resolution, or stop.
 func (m *model) reconcilerMoves(s *worldState, j int) {
 	a := &s.reconcilers[j]
@@ -17,7 +22,7 @@ func (m *model) reconcilerMoves(s *worldState, j int) {
 		m.exploreProviderLookup(s, j)
 	case lookedUp:
 		if !a.current {
-			return // the record changed since it was taken: the resolution is void
+			return // The record has changed since it was taken, so the conditional write would fail.
 		}
 		for _, v := range m.possibleResolutions(a) {
 			n := *s
@@ -28,7 +33,8 @@ func (m *model) reconcilerMoves(s *worldState, j int) {
 	}
 }
 
-// possibleResolutions returns the resolutions that a reconciler may give.
+// possibleResolutions returns the resolutions that a reconciler may give. Finding the effect completes the operation
+// only if the handler is that single call. Any other handler with steps must run again, for its remaining code.
 func (m *model) possibleResolutions(a *reconcilerState) []eventKind {
 	switch {
 	case a.found && m.isJob(): // No reconciler may complete a job, so an operator gives its resolution.

@@ -8,7 +8,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A ProviderKind says how the provider treats a downstream key.
+// This file is the model checker's search. It tries every interleaving of workers, reconcilers, an operator and faults
+// on one idempotency key, and checks invariants such as "at most one payment". The real state machine,
+// rules.Rules.Apply, decides each write. A step of a handler is one recorded provider call.
+
+// A ProviderKind says how the provider treats the idempotency key of a request.
 type ProviderKind uint8
 
 // Kinds of providers, as in docs/guarantees.md.
@@ -20,24 +24,25 @@ const (
 	Transaction                         // the effect is a write in the completion's own transaction
 )
 
-// A MaxWorkerPause is how long a worker may stand still between its last check and its effect.
+// A MaxWorkerPause is how long a worker may stand still between the last check of its lease and its effect.
 type MaxWorkerPause uint8
 
 // Pauses.
 const (
 	PauseWithinLease MaxWorkerPause = iota // it acts while it may trust its lease, or is dead
-	ShortPause                             // it may be late, by less than a reconciler's maximum latency
+	ShortPause                             // it may be late, but acts before a reconciler asks the provider
 	AnyPause
 )
 
-// A Scenario bounds a search: a mode, a provider, and the number of faults of each kind.
+// A Scenario bounds a search: a recovery mode (whether a handler runs again after a crash), a provider, and the number
+// of faults of each kind.
 type Scenario struct {
 	Mode     store.RecoveryMode
 	Provider ProviderKind
 	Pause    MaxWorkerPause
-	FastOnes bool // clocks may be fast by the margin
+	FastOnes bool // clocks may be fast by the tolerated margin, maxClockSkew
 	Payout   bool // the handler has two steps, and a third that compensates a decline
-	OneStep  bool // the handler has one step but is no Call, so its claim records nothing
+	OneStep  bool // the handler has one step, which its claim does not record as it would for a consumer.Call
 
 	Workers     uint8 // at most three
 	Deliveries  uint8 // for each worker
@@ -50,7 +55,7 @@ type Scenario struct {
 	BadRequests     uint8 // A request to the provider times out.
 	Errors          uint8 // A handler fails, or the provider rejects its request.
 	OperatorActions uint8 // An operator decides.
-	Windows         uint8 // The record's window passes.
+	Windows         uint8 // The record's retention period (window) passes.
 	Clock           uint8 // A decision is made by a clock that is wrong by far more than the margin.
 	Reconciliations uint8 // A reconciler takes the record.
 
@@ -127,7 +132,7 @@ func (m *model) applyDecision(s *worldState, v eventKind, i int, c clockSkew) ru
 		by = s.workers[i]
 	}
 	if v == renew && !m.Payout {
-		by.workerStepReport = workerStepReport{} // Saving an end here would add many states, and the payouts cover it.
+		by.workerStepReport = workerStepReport{} // Saving a step's outcome would add many states. Payouts cover it.
 	}
 	a := m.cache.decideWithStepProgress(by.workerStepReport, s.record, v, by.isOwner, c)
 	if a.write {

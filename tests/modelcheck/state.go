@@ -5,7 +5,9 @@ import (
 	"slices"
 )
 
-// A worldState is the whole world: the record, the workers, the reconcilers and the provider.
+// A worldState is one node of the model checker's search: the record of one idempotency key, the workers, the
+// reconcilers and the provider. A move is a transition to the next state. The search visits millions of states, so it
+// remembers only their hashes.
 //
 // Invariants:
 //   - A state is a plain value. A move changes a copy, so the other moves still see the original.
@@ -13,12 +15,12 @@ import (
 //   - At most one worker owns the record.
 //   - The hash covers every field. A field that is left out of it would merge states that differ, and hide faults.
 type worldState struct {
-	record          uint16 // the number of its shape in the decisionCache
+	record          uint16 // an index into decisionCache.shapes
 	workers         [3]workerState
 	reconcilers     [2]reconcilerState
 	bank            providerModel
 	faultsUsed      faultCounts
-	windowJustEnded bool // the window has just passed, and skewed clocks may still disagree about that
+	windowJustEnded bool // the record has just expired, and skewed clocks may still disagree about that
 }
 
 // A deliveryStage is a worker's progress through a delivery.
@@ -26,9 +28,9 @@ type deliveryStage uint8
 
 const (
 	idle    deliveryStage = iota
-	calling               // It waits for the store. The field doing names the call.
-	running               // Its handler is before a step.
-	acting                // Its handler has made its last check, so the effect may happen at any time.
+	calling               // It waits for the store. The field pendingEvent names the call.
+	running               // Its handler is before a step, which is a recorded provider call.
+	acting                // Its handler has checked its lease, so the effect may happen at any time.
 )
 
 // A workerState is one process. Its late request and its claim in flight outlive the delivery:
@@ -40,11 +42,11 @@ type workerState struct {
 	isOwner             bool  // its claim's token is the record's
 	hasUnconfirmedWrite bool  // its call is the latest write, but it has no response yet
 
-	confirmedWriteAge uint8 // ticks since it first sent its last confirmed write
+	confirmedWriteAge uint8 // ticks (half leases) since it first sent its last confirmed write
 	callAge           uint8 // ticks since its present call was first sent
 
 	workerStepReport
-	key         downstreamKeyID // the downstream key in hand
+	key         downstreamKeyID // the idempotency key that it sends to the provider
 	mayDecline  bool            // the rules would take a rejection of this step as a decline
 	stepStarted bool            // its claim has recorded the step, and its handler has not come to that step yet
 
@@ -71,7 +73,7 @@ type reconcilerState struct {
 	found        bool            // the provider knows of an effect
 	current      bool            // its own write is still the last one
 	step         stepID          // that it asks about
-	voidKeyLimit downstreamKeyID // it voids the keys of older generations
+	voidKeyLimit downstreamKeyID // it makes the provider reject the keys that are older than this one
 }
 
 // A faultCounts counts the faults of each kind so far.

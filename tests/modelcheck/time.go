@@ -7,10 +7,14 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 )
 
-// Time passes by a tick, a day or a window. That reaches the moments before, at and after each time that a rule checks.
+// This file models time for the model checker. The clock stands still, and the record's times move back instead. So
+// states that differ only in absolute time are equal, and the search can end.
+
+// Time passes by a tick (half the lease of a claim), a day, or a window (how long a finished record is kept). That
+// reaches the moments before, at and after each time that a rule checks.
 //
 // A lease ends just before its second tick, so its owner trusts it only at the first. Another worker sees it as over at
-// the fourth tick, or at the third if its clock is fast by the margin.
+// the fourth tick, or at the third if its clock is fast by the tolerated margin, maxClockSkew.
 const (
 	tick         = 10 * time.Second
 	maxClockSkew = tick

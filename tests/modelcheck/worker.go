@@ -5,6 +5,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file models one delivery for the model checker. A worker claims the key, records the start of each provider call
+// (a step), makes the call, and stores the outcome. A write may lose its response, a claim may arrive late, and the
+// worker may die. Each possibility is a move: it changes a copy of the state, and passes that to m.emit.
+//
+// A claim lasts for a lease. The worker starts a provider call only while its last confirmed write is younger than
+// trusted, because another worker may take over later.
+
 // workerMoves tries the next moves of worker i.
 func (m *model) workerMoves(s *worldState, i int) {
 	w := &s.workers[i]
@@ -219,7 +226,8 @@ func (m *model) storeCallOutcome(s *worldState, v eventKind) outcome.Outcome {
 	return outcome.Exhausted
 }
 
-// abandonClaim gives up a claim. That takes one more call, which may fail too.
+// abandonClaim lets a worker stop waiting for the store's response, and withdraw its claim. That takes one more call,
+// which may fail too.
 func (m *model) abandonClaim(s *worldState, i int) {
 	w := &s.workers[i]
 	switch {

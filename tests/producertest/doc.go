@@ -1,2 +1,3 @@
-// Package producertest runs the same tests of SendTx and the relay on DynamoDB and PostgreSQL, with real kills.
+// Package producertest tests the transactional outbox: SendTx, which stores a message, and the relay that publishes it.
+// The same tests run on DynamoDB and PostgreSQL, and kill real processes.
 package producertest

@@ -14,6 +14,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
+// These checks verify, on a live server, the DynamoDB behavior that claimonce's claims rely on. A claim is a
+// conditional put. Each write stores a new revision, by which a writer recognizes its own item after a lost response.
+
 const absentCondition = "attribute_not_exists(id)"
 
 // checkOneClaimWins: of writers that race for one absent id exactly one wins,

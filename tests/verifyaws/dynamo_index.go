@@ -12,6 +12,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 )
 
+// These checks verify, on a live server, the index and scan behavior by which claimonce finds the records that need a
+// reconciler or an operator. The index is a sparse GSI, whose partition key is a shard and whose sort key is a time.
+
 // checkSparseIndex: the index holds an item only while that has both of the index's keys.
 func checkSparseIndex(ctx context.Context, w *awsEnv) error {
 	shard, listed, plain := w.uniqueName(), w.uniqueName(), w.uniqueName()

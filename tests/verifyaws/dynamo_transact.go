@@ -13,6 +13,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
+// These checks verify, on a live server, the behavior of TransactWriteItems that claimonce relies on when it commits a
+// handler's writes together with the idempotency record.
+
 func (e *awsEnv) transactWrite(ctx context.Context, token string, puts ...types.Put) error {
 	in := &dynamodb.TransactWriteItemsInput{}
 	if token != "" {

@@ -13,7 +13,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// wantCurrentDateHeader checks the Date header against this machine's clock. A larger skew would stop all takeovers.
+// These checks verify, on a live server, what claimonce assumes about DynamoDB's values, size limits and billing.
+
+// wantCurrentDateHeader checks the Date header against this machine's clock. The store uses that header to detect clock
+// skew. A larger skew would stop workers from taking over expired claims.
 func wantCurrentDateHeader(h http.Header) error {
 	at, err := http.ParseTime(h.Get("Date"))
 	switch {

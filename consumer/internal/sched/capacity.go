@@ -9,6 +9,14 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/enum"
 )
 
+// This file limits how many messages (entries) a worker holds: about one for each handler slot, plus a prefetch. In an
+// outage, messages that are throttled after failures would fill that limit and keep healthy ones out. So they are
+// parked: held in a separate, bounded pool. When that is full, some are evicted, which means nacked. Each nack uses up
+// one of the receives that maxReceiveCount allows, so a message near that limit stays.
+//
+// A lane is a FIFO group, or the duplicates of one key. Only its first entry, the head, can run, and the others are
+// parked or evicted with it. On a shared queue (SQS, but not a Kafka partition), any worker may get a nacked message.
+
 // A capacityPoolKind says whether an entry counts against [Scheduler.ReceiveCapacity].
 // The package comment says how entries change pools.
 type capacityPoolKind uint8
@@ -109,8 +117,8 @@ func (s *Scheduler) shouldPark(e *Entry) bool {
 	case o.slowdown.active() && !s.isParkedPoolFull(): // Healthy messages may follow a run of bad ones.
 		return true
 	}
-	// Its ready queue has no credit.
-	// Only a new message in the other ready queue, or of another tenant, could start instead.
+	// Failures have throttled either its tenant's first tries or its tenant's retries. A new message could start
+	// instead only if it is of the other kind, or of another tenant.
 	return e.readyQueue.isRetryQueue() || s.cfg.MultiTenant
 }
 
@@ -171,7 +179,7 @@ func (s *Scheduler) nextToEvict(except *Lane) (next *Entry) {
 
 // compareEvictionOrder is positive if a leaves before b.
 //
-// The largest scope pays, so a small one keeps its quick recovery.
+// The scope (operation and tenant) with the most entries goes first, so a small one keeps its quick recovery.
 // Within it, the message with the most receives is delayed longest, which saves calls to the broker.
 // An untried message may be healthy, so an unavailable one leaves first.
 func compareEvictionOrder(a, b *Entry) int {
@@ -190,7 +198,7 @@ func boolToInt(b bool) int {
 }
 
 // canEvict reports whether a lane may go back to free capacity.
-// A partially completed head stays, or it would no longer count.
+// A head that has made only some of its provider calls stays, or it would no longer count against MaxPartial.
 func (s *Scheduler) canEvict(head *Entry) bool {
 	return !head.partial && !slices.ContainsFunc(head.lane.entries, func(e *Entry) bool {
 		return s.receiveBudget(e).NearLimit()
@@ -238,7 +246,7 @@ const (
 	EvictHoldExpired // The failures may be this worker's own. It should be visible at once.
 )
 
-// String returns the name that scripts use.
+// String returns the name that the test scripts in testdata use.
 func (r EvictionReason) String() string { return enum.Name(r, "overflow", "offload", "hold-expired") }
 
 // TakeEvictions returns what has been evicted since the last call.
@@ -251,7 +259,7 @@ func (s *Scheduler) TakeEvictions() []Eviction {
 // evict unparks the lane at once. Until its nacks are confirmed, the lane takes capacity instead.
 // So the worker receives no faster than the broker takes messages back.
 //
-// After a hold time, the lane stays parked until others need the space.
+// After EvictHoldExpired, the lane stays parked until others need the space.
 // Otherwise the worker would seem to hold too much.
 // It would offload new messages, and they would come back as retries.
 func (s *Scheduler) evict(head *Entry, reason EvictionReason, now time.Time) {

@@ -60,7 +60,7 @@
 // An entry is Hung if its handler keeps running after its context has ended. Its slot and capacity then go to others.
 // A Settling entry is being acked, nacked or dead-lettered.
 //
-//	                                          Advance: the delay is over
+//	                                     ProcessDueTimers: the delay is over
 //	                                 ┌────────────────────────────────────────────────┐
 //	                                 ▼                                                │
 //	Add  ┌─────────┐ MakeLaneHead ┌───────┐ StartNext ┌─────────┐ Finish         ┌─────────┐

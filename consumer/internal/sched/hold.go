@@ -6,9 +6,12 @@ import (
 )
 
 // A worker cannot tell an outage from a fault of its own, such as a lost route or an old API key. So on a shared queue
-// it holds a message only for a limited time, and then lets another worker try.
+// such as SQS, it retries a message (an entry) in memory only for a limited hold time. Then it nacks the message, so
+// that another worker can try. The message's lane goes with it: the rest of its FIFO group, or the duplicates of its
+// key.
 
-// randomHoldTime returns how long failures may keep an entry here, or 0 if it has no receive for going back.
+// randomHoldTime returns how long failures may keep an entry here. It returns 0, for no limit, if a nack would bring
+// the message too close to the queue's maxReceiveCount.
 //
 // The jitter is wide on purpose. Healthy workers receive only what they can start, so if many messages went back
 // together, the failing worker would get most of them again.
@@ -31,8 +34,8 @@ func (e *Entry) extendHoldTime(t time.Time) {
 	}
 }
 
-// holdTimeExpired reports whether a waiting entry should go back, with its lane. It asks for no Advance: the regular
-// ones are precise enough, and let more nacks share a call.
+// holdTimeExpired reports whether a waiting entry should go back, with its lane. It schedules no wake-up: the periodic
+// calls of ProcessDueTimers are precise enough, and let more nacks share a call.
 func (s *Scheduler) holdTimeExpired(e *Entry, now time.Time) bool {
 	switch {
 	case e.partial: // It would no longer count against MaxPartial.
@@ -42,11 +45,11 @@ func (s *Scheduler) holdTimeExpired(e *Entry, now time.Time) bool {
 	case now.Sub(e.arrivedAt) < e.holdTime:
 		return false
 	}
-	// The whole lane would follow, so each of its entries needs a receive for that.
+	// The whole lane would follow, so each of its entries needs a receive to spare.
 	return !slices.ContainsFunc(e.lane.entries, func(e *Entry) bool { return e.holdTime == 0 })
 }
 
-// IsThrottled reports whether the head of a lane waits for more than a free slot.
+// IsThrottled reports whether the first entry of a lane would have to wait even if a handler were free.
 func (s *Scheduler) IsThrottled(e *Entry) bool {
 	return e.isWaitingToRun() && (e.isThrottledByFailures() || e.scope.operation.atJobLimit())
 }

@@ -8,6 +8,11 @@ import (
 	"time"
 )
 
+// The scheduler updates its counters, queues and heaps incrementally, so a missed update could strand a message or
+// exceed a limit. This file recomputes them from the held messages (entries), and compares. It also checks that each
+// FIFO group (lane) runs one message at a time, that a timer is set for whatever waits for a time, and that no nack by
+// the scheduler (eviction) uses up a message's last receives before maxReceiveCount.
+
 // CheckInvariants tests the invariants of the package comment, and names each one that does not hold. It is for tests.
 func (s *Scheduler) CheckInvariants(now time.Time) error {
 	var c invariantChecker

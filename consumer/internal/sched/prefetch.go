@@ -2,13 +2,18 @@ package sched
 
 import "time"
 
+// A worker with quick handlers receives more messages (entries) than it has handler slots, so that no handler waits for
+// the broker. This file sizes that prefetch from the last second's throughput. It also decides when to offload a
+// message that waits too long for a slot: the worker nacks it, so that another worker can start it.
+
 const (
 	// maxSlotWait is how long a message may wait for a slot. A job that takes less is quick.
 	maxSlotWait = time.Second
 	// Tick is the unit in which throughput is measured. It is long enough for a receive and an ack.
 	Tick           = maxSlotWait / ticksPerWindow
 	ticksPerWindow = 10
-	// maxParkedSlotWait is how long a parked entry may wait for a slot after its ready queue has recovered.
+	// maxParkedSlotWait is how long an entry that was held back (parked) in an outage may wait for a slot after the
+	// failures have stopped.
 	maxParkedSlotWait = time.Minute
 	// minSteadyThroughput is how many quick jobs a second must end before they say anything about the next tick.
 	minSteadyThroughput = 2 * MaxReceiveBatch

@@ -7,6 +7,13 @@ import (
 	"time"
 )
 
+// This file picks the message (entry) that gets the next free handler slot, so that neither one tenant nor the retries
+// can take all slots. Each scope (an operation and a tenant) has two ready queues: first tries and retries.
+//
+// A queue starts entries at full speed while it has credit, which starts use up and successes refill. Without credit it
+// acts like a half-open circuit breaker, and starts one probe per interval. Entries that are held back are parked: they
+// stop counting against the worker's receive limit.
+
 // firstTriesPerRetry is the share of first tries within a scope, while both of its ready queues wait.
 const firstTriesPerRetry = 3
 
@@ -41,7 +48,7 @@ func (s *Scheduler) nextEntry(queue *readyQueue) *Entry {
 	// earliestStart has made sure that the ready queue has a partially completed entry.
 	case o.atPartiallyCompletedLimit():
 		return queue.ready[slices.IndexFunc(queue.ready, func(e *Entry) bool { return e.partial })]
-	case o.slowdown.active(): // Bad messages come in runs, and each would cost a pause.
+	case o.slowdown.active(): // Each unknown outcome causes a pause, and bad messages come in runs.
 		return queue.ready[s.rng.IntN(len(queue.ready))]
 	}
 	return queue.ready[0]
@@ -99,7 +106,7 @@ func (s *Scheduler) nextQueue(now time.Time) (next *readyQueue) {
 // deactivateWaitingQueues takes ready queues off each heap until the first one can start, and takes empty
 // heaps off the list.
 //
-// Such a ready queue returns with the next event of its scope, or with Advance.
+// Such a ready queue returns with the next event of its scope, or with ProcessDueTimers.
 // So a thousand unavailable scopes cost a healthy one no time.
 func (s *Scheduler) deactivateWaitingQueues(now time.Time) {
 	s.heaps = slices.DeleteFunc(s.heaps, func(h *readyQueueHeap) bool {
@@ -111,7 +118,7 @@ func (s *Scheduler) deactivateWaitingQueues(now time.Time) {
 	})
 }
 
-// isStartDue reports whether a ready queue's start time has come. If that lies ahead, it asks for an Advance then.
+// isStartDue reports whether a ready queue's start time has come. If that lies ahead, it schedules a wake-up.
 func (s *Scheduler) isStartDue(queue *readyQueue, now time.Time) bool {
 	at, ok := s.earliestStart(queue)
 	return ok && s.checkDueOrScheduleWake(at, now)
@@ -194,7 +201,8 @@ func (s *Scheduler) operationLimitsOf(c FailureScope) *operationLimits {
 // atJobLimit reports whether no entry of the operation may start.
 func (o *operationLimits) atJobLimit() bool { return o.maxJobs > 0 && o.jobs >= o.maxJobs }
 
-// atPartiallyCompletedLimit reports whether only its partially completed entries may start.
+// atPartiallyCompletedLimit reports whether only the operation's partially completed entries may start: those that an
+// outage has stopped between two provider calls.
 // The limit caps the money at risk, so it holds back healthy tenants too.
 func (o *operationLimits) atPartiallyCompletedLimit() bool {
 	return o.maxPartial > 0 && o.partialCount >= o.maxPartial

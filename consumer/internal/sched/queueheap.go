@@ -3,7 +3,8 @@ package sched
 import "container/heap"
 
 // A readyQueueHeap keeps ready queues in the order of comparePriority, so that a start need not compare
-// thousands of tenants.
+// thousands of tenants. A ready queue holds one tenant's messages that wait for a free handler, and the top queue is
+// served first.
 //
 // An operation has one heap for first tries and one for retries. Waiting counts less for retries, so the order of a
 // mixed heap would change as time passes. Whatever else changes a ready queue's rank must be followed by fixHeap.
@@ -20,7 +21,7 @@ func (q *readyQueue) queueHeap() *readyQueueHeap {
 }
 
 // fixHeap moves a ready queue to its new position in its heap.
-// An empty one leaves, so that no heap keeps a finished scope.
+// An empty one leaves, so that no heap keeps a tenant that has no messages left.
 func (q *readyQueue) fixHeap() {
 	switch {
 	case !q.inHeap:

@@ -6,14 +6,21 @@ import (
 	"time"
 )
 
+// The scheduler decides how many messages a worker holds, which one starts next, and which are nacked (evicted).
+//
+// Each held message is an entry in a lane: its FIFO group, or the duplicates of its key. The lane's first entry, its
+// head, waits for a handler slot in a ready queue of its scope (its operation and tenant). Failures throttle that
+// scope. Its entries are then parked: they stop counting against the receive limit (the capacity), so that healthy
+// messages still get in. An entry ends as Settling, while the worker acks, nacks or dead-letters it.
+
 // Config holds what the scheduler must know of the worker's settings and of its source.
 type Config struct {
 	// Slots is how many jobs run at a time.
 	Slots int
 	// SlotsByOperation limits how many jobs of an operation run at a time, hung ones included. Zero means no limit.
 	SlotsByOperation map[string]int
-	// MaxPartial is how many unavailable, partially completed entries an operation may have before no
-	// other entry of it starts.
+	// MaxPartial is how many of an operation's entries an outage may leave between two provider calls. At that limit,
+	// no other entry of the operation starts.
 	// Zero means no limit.
 	MaxPartial int
 	// MultiTenant and MultiOperation say which scopes the settings allow, not which have been seen.
@@ -26,7 +33,8 @@ type Config struct {
 
 	// MaxParked is the size of the parked pool. Default: 2,000 messages or 32 MiB. Only tests change it.
 	MaxParked MessageCountAndBytes
-	// Seed decides the hold times, and the order in which held entries are tried.
+	// Seed decides the hold times (how long a failing entry stays before another worker may try), and the order in
+	// which held entries are tried.
 	Seed uint64
 }
 
@@ -39,7 +47,7 @@ type Config struct {
 //   - Whatever may let a ready queue start is followed by activateQueue, or by scheduleWake.
 //     Otherwise it would wait forever.
 //   - Whatever waits for a time asks for it with checkDueOrScheduleWake or scheduleWake.
-//     Advance forgets wakeAt, and asks for each time again.
+//     ProcessDueTimers forgets wakeAt, and asks for each time again.
 //   - After any event, the caller acts on [Scheduler.TakeEvictions],
 //     [Scheduler.NextWakeTime] and [Scheduler.StartNext].
 type Scheduler struct {
@@ -55,7 +63,7 @@ type Scheduler struct {
 
 	heaps       []*readyQueueHeap // the ready queues that may be able to start an entry
 	pushSeq     uint64            // how often a ready queue has joined them
-	nextProbeAt time.Time         // when any scope may next start a retry without credit
+	nextProbeAt time.Time         // when any throttled scope may next start a retry
 	suspended   bool              // see SuspendStarts
 	resumedAt   time.Time         // see ResumeStarts
 	throughput  recentFastJobCounter
@@ -201,7 +209,7 @@ func (s *Scheduler) Remove(e *Entry) {
 // Hold times then apply to all entries.
 func (s *Scheduler) SuspendStarts() { s.suspended = true }
 
-// ResumeStarts ends a suspension. Its time does not show that the slots are taken for long.
+// ResumeStarts ends a suspension. The suspended time does not count as a parked entry's wait for a slot.
 func (s *Scheduler) ResumeStarts(now time.Time) {
 	s.suspended = false
 	s.resumedAt = now
@@ -241,7 +249,8 @@ func (s *Scheduler) ProcessDueTimers(now time.Time, inHandlers int) {
 	}
 }
 
-// NextWakeTime returns when Advance is needed next. That may be in the past. It is zero if nothing waits for a time.
+// NextWakeTime returns when ProcessDueTimers is needed next. That may be in the past. It is zero if nothing waits for a
+// time.
 func (s *Scheduler) NextWakeTime() time.Time { return s.wakeAt }
 
 // CountInState returns how many entries are in a state.
@@ -277,7 +286,7 @@ func (s *Scheduler) setState(e *Entry, to EntryState, now time.Time) {
 	e.stateSince = now
 }
 
-// checkDueOrScheduleWake reports whether t has come. If not, it asks for an Advance at t.
+// checkDueOrScheduleWake reports whether t has come. If not, it asks for a ProcessDueTimers call at t.
 func (s *Scheduler) checkDueOrScheduleWake(t, now time.Time) bool {
 	if now.Before(t) {
 		s.scheduleWake(t)
@@ -286,7 +295,7 @@ func (s *Scheduler) checkDueOrScheduleWake(t, now time.Time) bool {
 	return true
 }
 
-// scheduleWake asks for an Advance no later than t.
+// scheduleWake asks for a ProcessDueTimers call no later than t.
 func (s *Scheduler) scheduleWake(t time.Time) {
 	if s.wakeAt.IsZero() || t.Before(s.wakeAt) {
 		s.wakeAt = t

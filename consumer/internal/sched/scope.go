@@ -6,6 +6,11 @@ import (
 	"time"
 )
 
+// This file slows down calls to a failing provider, separately for each operation and tenant. It works like a retry
+// token bucket: starting a message (an entry) takes a credit, and successes refill the bucket. When it is empty, only
+// single probes start, as in a half-open circuit breaker. The entries that must wait are parked, which means that they
+// stop counting against the worker's receive limit.
+
 // A FailureScope names the messages that probably fail together.
 type FailureScope struct{ Operation, Tenant string }
 

@@ -2,11 +2,11 @@ package sched
 
 import "time"
 
-// An unknownOutcomeThrottle lets an operation start one entry at a time while most of its outcomes are [Unknown]. Each
-// such outcome costs an operator's time, and at full speed a short outage would turn the whole backlog into them.
+// An unknownOutcomeThrottle lets an operation start one message at a time while most of its outcomes are [Unknown].
+// Each such outcome costs an operator's time, and at full speed a short outage would turn the whole backlog into them.
 //
-// It belongs to the operation and not to a scope. A scope is forgotten with its last entry, so steady traffic would
-// never be slowed down. And each of 500 tenants would make a first burst of its own.
+// It belongs to the operation and not to a tenant. A tenant's state is dropped with its last held message, so steady
+// traffic would never be slowed down. And each of 500 tenants would make a first burst of its own.
 //
 // The zero value has seen no unknown outcome.
 type unknownOutcomeThrottle struct {

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Delivery is a message that the worker holds, from its arrival until it is settled. Its methods are for its [Job].
+// A Delivery is a message that the worker holds, from its arrival until it is settled: acked, nacked, dead-lettered, or
+// abandoned to its visibility timeout. Its methods are for its [Job].
 // The package comment has a diagram of its states.
 //
 // Invariants:
@@ -24,7 +25,7 @@ import (
 //     takeFollowersLocked picks one to settle it. Ownership passes under Worker.mu. StartRun names the one exception.
 //   - The job may run several times, but the delivery is settled once.
 //   - No handler starts once OwnershipLostErr returns an error, because another worker may have the message.
-//   - No extension is under way when a nack is sent. It would hide the message again.
+//   - No extension of the visibility timeout is under way when a nack is sent. It would hide the message again.
 type Delivery struct {
 	Message    *queue.Message
 	ReceivedAt time.Time
@@ -77,15 +78,15 @@ var (
 func (d *Delivery) HandlerStarted() bool { return d.started.Load() }
 
 // NackedBehindLaneHead reports whether the worker nacks the delivery before its turn,
-// because an earlier one failed or is slow.
+// because an earlier one of its lane (its FIFO group, or the duplicates of its key) failed or is slow.
 func (d *Delivery) NackedBehindLaneHead() bool { return d.skipped }
 
 // Offloaded reports whether the worker nacks the delivery so that another worker can run it.
-// Either all slots are taken by slow jobs, or its hold time is over.
+// Either all slots are taken by slow jobs, or failures have kept it here for so long that this worker may be at fault.
 func (d *Delivery) Offloaded() bool { return d.offloaded }
 
 // SettleLatency returns the time since a settled delivery arrived.
-// An ack that lingers keeps nobody waiting, and does not count.
+// An ack that waits to be batched with others keeps nobody waiting, and does not count.
 func (d *Delivery) SettleLatency() time.Duration {
 	if d.lingerUntil != nil {
 		return d.decidedAt.Sub(d.ReceivedAt)
@@ -297,7 +298,8 @@ func (d *Delivery) EndHandler() {
 	d.EndCall()
 }
 
-// StartCall announces a call of the application that follows its handler, such as a notice or a sender's.
+// StartCall announces a call of the application that follows its handler, such as the notify callback of dedupe.GiveUp,
+// or the sending of outbox messages.
 // If the call goes on after ctx has ended, it counts as a hung handler. EndCall must be deferred.
 func (d *Delivery) StartCall(ctx context.Context) {
 	d.handler.mu.Lock()

@@ -21,7 +21,7 @@
 //  5. Worker.applyScheduleLocked sees that a head can start, and wakes the goroutine. Worker.awaitDelivery gets the
 //     head and a slot from [sched.Scheduler.StartNext].
 //  6. Delivery.run calls [Job].Run. There package consumer claims the key, runs the handler and records the outcome:
-//     see job.process in consumer/process.go. Run returns a [queue.Settlement].
+//     see deliveryJob.process in consumer/process.go. Run returns a [queue.Settlement].
 //  7. Worker.freeSlot reports the result to [sched.Scheduler.Finish]. If the job has returned [Postpone], the worker
 //     keeps the message, and goes on with step 5 after the delay.
 //  8. Otherwise Delivery.settle calls [queue.Source].Settle, which acks, nacks or dead-letters the message.

@@ -15,7 +15,8 @@ const (
 	tooManyHung
 
 	// requeueReasons are the reasons that concern only this worker, so waiting messages go to other workers.
-	// In an outage they go only after their hold time. Nacks at once would use up their receives.
+	// An outage of the store probably hits all workers, so messages then stay for a while. Immediate nacks would use up
+	// the queue's maxReceiveCount.
 	requeueReasons = paused | stopping | tooManyHung
 )
 

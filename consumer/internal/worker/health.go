@@ -11,6 +11,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// This file builds the snapshot behind a consumer's metrics and its readiness and liveness probes. A stall fails the
+// liveness probe, so it is reported only if a restart can help, and not for a slow handler, a pause or an outage. A
+// handler is hung if it keeps running after its context has ended.
+
 // Health is the worker's part of consumer.Health, which explains the fields.
 type Health struct {
 	Receiving   bool

@@ -11,7 +11,13 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// maxLaneWait is how long messages wait behind a head. After that, they go back, if they can spare a receive.
+// A lane holds the deliveries that must run one at a time: a FIFO group, or the duplicates of one key. The first is its
+// head, and the others are followers. This file moves a lane on when its head is settled (acked, nacked or
+// dead-lettered). If the head goes back to the queue, the followers are skipped: they are nacked without running, so
+// that none overtakes it.
+
+// maxLaneWait is how long messages wait behind a head. After that, they may be nacked, if they are far from the queue's
+// maxReceiveCount.
 const maxLaneWait = 10 * time.Second
 
 // advanceLaneLocked gives the lane its next head, if it has a delivery.
@@ -30,8 +36,9 @@ func (w *Worker) advanceLaneLocked(l *lane, now time.Time) {
 	}
 }
 
-// decideAckLingerLocked lets an ack on a shared queue linger, unless a message would have to wait for it. A copy of a
-// key would. So would the next batch of a group, which the broker delivers only after the last ack of this one.
+// decideAckLingerLocked lets an ack on a queue such as SQS linger (wait to be batched with others), unless that would
+// delay a message. A duplicate of its key would have to wait for the ack. So would the next batch of a group, which the
+// broker delivers only after the last ack of this one.
 func (w *Worker) decideAckLingerLocked(d *Delivery, now time.Time) {
 	grouped, alone := d.Message.Group != "", d.lane.hasOneDelivery()
 	switch {
@@ -115,8 +122,8 @@ func (d *Delivery) canLaneAdvance() bool {
 	return s.movedToRetryTopic && d.Message.Group != "" && !d.skipped
 }
 
-// isSupersededLocked reports whether the delivery was lost before it ran or was offloaded, and its message has arrived
-// again. A poll can bring a message back before its nack is confirmed.
+// isSupersededLocked reports whether the delivery was taken back by the broker before it ran, or was nacked for another
+// worker to try, and its message has arrived again. A poll can bring a message back before its nack is confirmed.
 // The newer delivery then becomes the head, so the lane has no reason to go back to the queue.
 func (d *Delivery) isSupersededLocked() bool {
 	lostUnstarted := d.settlement.Disposition == queue.Abandoned && !d.HandlerStarted() && d.OwnershipLostErr() != nil

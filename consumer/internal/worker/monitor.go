@@ -12,6 +12,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// The monitor does the timed work for all messages that the worker holds. It extends their visibility timeouts, runs
+// the scheduler's timers, and frees the concurrency slot of a handler that ignores cancellation (a hung one). It also
+// marks a delivery as lost when another worker may have its message, as after a Kafka rebalance.
+
 // sharedDeliveryTimer is the one timer for all held deliveries.
 // It makes no calls itself, so a call that hangs delays nobody else.
 type sharedDeliveryTimer struct {
@@ -109,7 +113,7 @@ func (w *Worker) monitorDeliveryLocked(d *Delivery, now time.Time) {
 }
 
 // freeSlotIfHungLocked gives the slot and the capacity of a hung handler to other messages.
-// The handler's lane stays closed, and its job goes on if it ever returns.
+// Later messages of its FIFO group or key still cannot start, and its job goes on if it ever returns.
 func (w *Worker) freeSlotIfHungLocked(d *Delivery, now time.Time) {
 	if d.isWorkerStopping() || !d.isHung() {
 		return

@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/consumer/internal/sched"
 )
 
-// laneSet decides which delivery of a lane is next.
-// It tracks held messages, and requeued ones that may still return.
+// laneSet decides which delivery of a lane (a FIFO group, or the duplicates of one key) is next.
+// It tracks held messages, and requeued (nacked) ones that may still return.
 // It has no lock, makes no calls and starts no goroutines.
 //
 // A broker keeps the order of a group, but its response takes time. So a message can arrive that the broker sent while
@@ -35,7 +35,7 @@ type lane struct {
 	headSince       time.Time     // when it became the head
 	followersNacked chan struct{} // closed when the deliveries behind a slow head are nacked; usually nil
 
-	// lingerUntil is for the acks of the deliveries that have left the lane early. It is nil if none has.
+	// lingerUntil ends the wait of acks that are held for batching while the lane goes on. It is nil without any.
 	// A stop closes it, and so does flushAcks.
 	lingerUntil <-chan struct{}
 	flushAcks   context.CancelFunc

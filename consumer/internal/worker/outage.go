@@ -8,21 +8,22 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// outageMonitor track when the provider or the store is unavailable.
-// They serve logs and [Health], and start the pings of the store.
-// They slow nothing down: package sched does that.
+// outageMonitor tracks when the provider or the store is unavailable.
+// It feeds logs and [Health], and starts the pings of the store.
+// It slows nothing down: package sched does that.
 type outageMonitor struct {
 	storeOutage ongoingOutage
 	pinging     bool
 	// failuresByOperation has an entry for each operation that has had any failure.
 	// Only routes name operations, so it is small.
 	failuresByOperation map[string]*operationFailures
-	// awaitingRedelivery has the scopes of the messages whose hold time has just ended. Their outages last until the
-	// given time even without a message. Otherwise each hold time would restart the alerts.
+	// awaitingRedelivery has the scopes (operation and tenant) of failing messages that were just nacked, so that
+	// another worker can try. Their outages last until the given time even without a message. Otherwise each such nack
+	// would restart the alerts.
 	awaitingRedelivery map[sched.FailureScope]time.Time
 }
 
-// redeliveryGrace is long enough for the message's next worker to announce the outage, and for a scrape.
+// redeliveryGrace is long enough for the message's next worker to announce the outage, and for a metrics scrape.
 const redeliveryGrace = time.Minute
 
 // operationFailures are kept apart, so that the successes of one operation don't hide the failures of another.
@@ -186,7 +187,8 @@ func (w *Worker) endScopeOutageLocked(t *operationFailures, c sched.FailureScope
 	}
 }
 
-// recordStoreOutageLocked starts the pings. One error may concern only one record, so only a ping blocks the gate.
+// recordStoreOutageLocked starts the pings. One error may concern only one record, so only a failed ping stops the
+// worker from receiving.
 func (w *Worker) recordStoreOutageLocked(d *Delivery, now time.Time) {
 	w.storeOutage.recordError(d.report.unavailableErr, now)
 	if now.Sub(w.storeOutage.since) >= outageReportDelay {

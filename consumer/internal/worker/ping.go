@@ -17,7 +17,7 @@ func (w *Worker) pingStoreUntilUp(stop context.Context) {
 	}
 }
 
-// checkStoreDown pings once, and blocks or unblocks the gate.
+// checkStoreDown pings once, and stops or resumes the receiving and starting of messages.
 func (w *Worker) checkStoreDown(stop context.Context) bool {
 	var err error
 	w.withStallDetection(func() { err = w.pingStore(stop) })

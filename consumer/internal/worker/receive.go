@@ -72,7 +72,8 @@ func (w *Worker) recordReceiveError(err error) {
 	w.receiveFailedAt = time.Now()
 }
 
-// acceptMessages puts all messages into their lanes before it starts any lane.
+// acceptMessages puts all messages into their lanes before it starts any lane. A lane runs the messages of one FIFO
+// group or one key in order, and its head is the first of them.
 // Otherwise a head could fail and leave before the next message of its group joins, and that one would overtake it.
 func (w *Worker) acceptMessages(msgs []*queue.Message, requeueSeq uint64) {
 	if len(msgs) == 0 {
@@ -106,8 +107,9 @@ func (w *Worker) acceptMessages(msgs []*queue.Message, requeueSeq uint64) {
 	w.applyScheduleLocked()
 }
 
-// receiveCapacityLocked returns how many messages the worker may receive now. The source is already fetching some for
-// the capacity that the worker had before. It would have to requeue them, even those with no receive to spare.
+// receiveCapacityLocked returns how many messages the worker may receive now. Unless receiving is blocked, that is at
+// least the number that the source is already fetching. Otherwise the source would have to nack those, even if they are
+// close to maxReceiveCount.
 func (w *Worker) receiveCapacityLocked(fetching int) int {
 	if w.gate.isBlocked() {
 		return 0

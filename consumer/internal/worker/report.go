@@ -8,6 +8,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// A job uses these methods to tell the worker how the provider and the store responded. The scheduler then speeds up or
+// slows down the message's scope: all messages of the same operation and tenant. In an outage, the message is retried
+// from memory, because each nack would count toward the queue's maxReceiveCount.
+
 // A jobRunReport is what a job reports about one run.
 // Delivery.schedulerResult turns it into an outcome for the scheduler.
 type jobRunReport struct {
@@ -58,7 +62,8 @@ func (d *Delivery) ReportSuccess() { d.report.succeeded = true }
 func (d *Delivery) ReportUnknownOutcome() { d.report.unknown = true }
 
 // ReportProviderUnavailable reports that the provider is unavailable for the message. The job should return the result.
-// The message does not run again before retryAfter. partial says that an earlier step has taken effect.
+// The message does not run again before retryAfter. partial says that an earlier provider call of its handler has taken
+// effect.
 func (d *Delivery) ReportProviderUnavailable(err error, retryAfter time.Duration, partial bool) queue.Settlement {
 	d.freeErrors = min(d.freeErrors+freeErrorsPerUnavailable, maxFreeErrors)
 	return d.postponeForOutage(jobRunReport{unavailableErr: err, retryAfter: retryAfter, partial: partial})
@@ -81,7 +86,7 @@ func (d *Delivery) ReportStoreSuccess() {
 
 // ReportStoreFailure reports that a call to the store has failed.
 // The job should return the settlement, unless isolated is true.
-// In that case this message keeps failing while others succeed, and the job should give it up.
+// In that case this message keeps failing while others succeed, and the job should stop holding it.
 func (d *Delivery) ReportStoreFailure(err error) (how queue.Settlement, isolated bool) {
 	if d.w.workCtx.Err() != nil { // The stop has ended the call.
 		return d.StopOrPauseNack(), false
@@ -115,7 +120,7 @@ func (d *Delivery) schedulerResult() sched.RunResult {
 		r.Outcome = sched.Succeeded
 	case t.unknown && !d.w.batchMode: // A batch has no time to slow down.
 		r.Outcome = sched.Unknown
-	// Otherwise the job has given the message up, or has panicked after its report.
+	// Otherwise the job no longer holds the message, or has panicked after its report.
 	case t.unavailableErr != nil && kept:
 		r.Outcome = sched.Unavailable
 		r.RetryAfter = t.retryAfter

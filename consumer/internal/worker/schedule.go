@@ -67,7 +67,8 @@ func (w *Worker) applyScheduleLocked() {
 // testHookAfterEvent lets tests check the scheduler's invariants.
 var testHookAfterEvent func(*Worker) //nolint:gochecknoglobals // Only a test sets it, before any worker exists.
 
-// scheduleHeadLocked lets the head of a lane wait for its turn, unless the worker has a reason to requeue it.
+// scheduleHeadLocked lets the first delivery (the head) of a lane, such as a FIFO group, wait for its turn, unless the
+// worker has a reason to requeue it.
 func (w *Worker) scheduleHeadLocked(d *Delivery, now time.Time) {
 	if w.gate.isBlocked() && w.settleIfUnrunnableLocked(d) {
 		return

@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A settlementResult is the end of a delivery: first as decided, then as it turned out.
+// A settlementResult says how a delivery ends: it is acked, nacked, dead-lettered, or abandoned to its visibility
+// timeout. It first holds the decision, and after the call to the broker what really happened.
 type settlementResult struct {
 	queue.Settlement
 
@@ -22,7 +23,8 @@ type settlementResult struct {
 func (d *Delivery) settle() {
 	s := &d.settlement
 	if lost := d.OwnershipLostErr(); d.skipped && lost != nil {
-		// A lane makes one call at a time. If these nacks were slow, the group's next batch would time out behind them.
+		// The message waited behind another of its FIFO group, and the broker has taken it back, so skip the nack. A
+		// group's nacks are sent one at a time. If they were slow, its next batch would time out behind them.
 		s.Disposition = queue.Abandoned
 		s.err = lost
 	}

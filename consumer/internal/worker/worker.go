@@ -25,10 +25,11 @@ import (
 //
 //   - A delivery is in inFlight and in the scheduler from trackDeliveryLocked until untrackDeliveryLocked.
 //     It is released once.
-//   - Only the head of a lane runs. It leaves the lane to the next delivery when the source has settled it.
+//   - Of each lane (a FIFO group, or the duplicates of one key), only the first delivery runs. The next follows when
+//     the source has settled (acked, nacked or dead-lettered) it.
 //     Only the ack of a group's message on a shared queue is not waited for: see leaveLaneLocked.
 //   - Only a job acks or dead-letters a message. By itself the worker nacks or abandons, so it never loses a message.
-//   - While the gate is blocked, no receive begins and no job starts.
+//   - While the gate is blocked, as in a pause or an outage of the store, no receive begins and no job starts.
 //   - Whatever may let a job start is followed by applyScheduleLocked, at once or through the monitor. Otherwise a slot
 //     would stay free although a delivery is ready.
 //   - No call to the source, the store or the application is made under mu, not even to the logger: see logAsync.
@@ -199,7 +200,7 @@ type Config struct {
 	MaxPartial int
 	// WorkersByOperation is how many jobs of an operation run at a time. Default: Workers.
 	WorkersByOperation map[string]int
-	// MultiTenant and MultiOperation say how the scopes of deliveries can differ.
+	// MultiTenant and MultiOperation say whether deliveries can differ in their tenant and in their operation.
 	MultiTenant, MultiOperation bool
 	// DrainTimeout is how long handlers may go on after a stop, before their contexts end.
 	// Default [DefaultDrainTimeout].

@@ -14,6 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
+// The API only accepts a payment, and the worker charges it. To connect the two, it uses a transactional outbox: the
+// worker's message is stored together with the HTTP response, and is then sent to SQS. A retry with the same
+// Idempotency-Key header gets the stored response. The page then polls for the worker's result.
+
 // Order is what the page sends. The price is the server's business.
 type Order struct {
 	Item string `json:"item"`
@@ -98,6 +102,7 @@ func (a api) handlePaymentStatus(w http.ResponseWriter, r *http.Request) {
 }
 
 // loadPayment reads the status of the worker's operation. It has no record while the message waits in the queue.
+// "failed" proves that nothing was charged. "terminated" does not: for example, an operator has ended the payment.
 func (a api) loadPayment(ctx context.Context, key dedupe.Key) (Payment, error) {
 	status, err := dedupe.StatusOf[string](ctx, a.client, key)
 	switch {

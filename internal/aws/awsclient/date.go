@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// DateHeaderParser reads the server's time from responses, and parses each second only once.
+// DateHeaderParser reads the server's time from responses, so that a caller can detect clock skew. It caches the last
+// Date header, which changes only once a second.
 // It is safe for concurrent use.
 type DateHeaderParser struct{ last atomic.Pointer[parsedDate] }
 

@@ -17,10 +17,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// marker is the first member of a check's body. It also names the operation of a check's record.
+// marker is the first JSON member of a canary's body. It is also the operation name of a canary's record.
 const marker = "claimonce-canary"
 
-// A Body has its members in alphabetical order, so the marker stays first if a bridge sorts them.
+// A Body repeats the values that the canary's attributes were sent with, so a worker can tell what was lost on the way.
+// Its members are in alphabetical order, so the marker stays first if a forwarder sorts them.
 type Body struct {
 	Token     string `json:"claimonce-canary"`
 	CreatedAt string `json:"created-at"`
@@ -29,7 +30,7 @@ type Body struct {
 	Tenant    string `json:"tenant"`
 }
 
-// Parse accepts only a body with exactly the members of a check, each well formed.
+// Parse accepts only a body with exactly the members of a canary, each well formed.
 // It sees every message, so it rejects ordinary ones by their first bytes.
 func Parse(text []byte) (Body, bool) {
 	rest, ok := bytes.CutPrefix(text, []byte("{"))
@@ -46,8 +47,9 @@ func Parse(text []byte) (Body, bool) {
 	return b, ok && err == nil && isToken(b.Token) && isToken(b.Key) && b.Operation != ""
 }
 
-// RecordKey depends only on the body, because attributes may not arrive. In a fan-out, each operation has its own.
-// The workers that lack the check's operation share the record of the operation "".
+// RecordKey returns the key under which a worker stores its report, for the canary's sender to read. It depends only on
+// the body, because attributes may not arrive. In a fan-out, each operation has its own.
+// The workers that don't serve the canary's operation share the record of the operation "".
 func (b Body) RecordKey(operation string) dedupe.Key {
 	sum := sha256.Sum256([]byte(operation))
 	return dedupe.Key{Operation: marker, ID: b.Token + "_" + hex.EncodeToString(sum[:8])}
@@ -65,7 +67,8 @@ func isToken(s string) bool {
 	return err == nil && len(b) == 16
 }
 
-// NewEngine returns a silent engine without a limit on attempts, so that a check never becomes an incident.
+// NewEngine returns the engine that claims and stores the records of canaries. It has no observer and no limit on
+// attempts, so that a canary never alerts an operator.
 func NewEngine(store store.Store) (*engine.Engine, error) {
 	client, err := dedupe.NewClient(store, dedupe.Config{Window: 24 * time.Hour, MaxAttempts: math.MaxInt32})
 	if err != nil {

@@ -5,7 +5,9 @@ import (
 	"time"
 )
 
-// A WorkerReport is what a worker saw of a check. It holds the names of attributes, but none of their values.
+// A WorkerReport is what a worker saw of a canary: a test message that shows whether the idempotency key and the other
+// attributes survive the way from producer to worker. The report holds the names of attributes, but none of their
+// values.
 type WorkerReport struct {
 	Operation    string     `json:"operation"` // the worker's
 	Type         FieldCheck `json:"type"`      // the attribute that names the operation
@@ -18,7 +20,7 @@ type WorkerReport struct {
 	ReceivedAt   time.Time  `json:"received_at"` // by the worker's clock
 	ReceiveCount int        `json:"receives"`    // the number of deliveries; 0 if unknown
 
-	// Routes are the operations of the worker's routes. A worker without routes has none.
+	// Routes lists the worker's operations, if it routes messages to different handlers by their type.
 	Routes []string `json:"routes,omitempty"`
 	// Types gives the operation of each type, unless the worker has its own RoutingKey.
 	Types map[string]string `json:"types,omitempty"`

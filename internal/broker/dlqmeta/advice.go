@@ -6,6 +6,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file has the advice that an operator reads for each dead-letter reason. A careless redrive or resend can pay
+// twice, so the advice depends on what may have happened already:
+//   - A failed operation had no effect, but its requester may have ordered again.
+//   - A given-up operation was ended by its own handler, with dedupe.GiveUp, which may have told the requester.
+//   - A terminated operation has ended, usually by an operator's decision, and may have taken effect.
+//   - Key reuse means that a known idempotency key came with a different body.
+
 // Reasons returns all reason codes.
 func Reasons() []string {
 	return []string{
@@ -75,7 +82,8 @@ func RedriveAdvice(reason string) string {
 	return "read the dead letter's detail"
 }
 
-// keyReuseAdvice asks for terminate even after a failure, or an operator could still retry the first request.
+// keyReuseAdvice lets a corrected request have a new key only once the first request is terminated. That holds even if
+// the first has failed: an operator could otherwise still retry it, and both would take effect.
 const keyReuseAdvice = "a retry keeps its key and body (see Fingerprint.Volatile); " +
 	"an unrelated request gets a new key; " +
 	"a correction gets one only after claimonce terminate without --verified (heed its warning); " +
@@ -100,6 +108,6 @@ func TerminationReason(rec *store.Record) string {
 	return rec.Reason
 }
 
-// SharedNameDocLink says what to do if SendTx has a worker's operation name.
+// SharedNameDocLink says what to do if a producer's transactional outbox (SendTx) uses a worker's operation name.
 // The safe steps are too long for a dead letter.
 const SharedNameDocLink = "docs/producer.md#operation_name_shared"

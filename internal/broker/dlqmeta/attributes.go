@@ -13,6 +13,9 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
+// A source dead-letters a message by sending a copy, with attributes that say why. This file writes those attributes,
+// and reads them back when the copy is delivered, as after a redrive.
+
 // An Attribute is one of the attributes that a source adds to the copy of a message.
 type Attribute struct{ Name, Value string }
 

@@ -10,7 +10,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An OperationHistory says what happened to a dead letter's operation. It contains neither the key nor the payload.
+// An OperationHistory says what happened to a dead letter's operation. An operator needs it to judge a redrive, because
+// some of the handler's steps (its recorded calls to providers) may have taken effect. It contains neither the key nor
+// the payload.
 type OperationHistory struct {
 	// State is the record's state when the message was moved. It is StateAbsent if no record was read.
 	State store.State

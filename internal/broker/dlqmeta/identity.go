@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A RecordIdentity names a dead letter's record. It holds what a worker derived from the message, and fields that the
+// A RecordIdentity travels with a dead letter as an attribute, so that tools can find the message's idempotency record
+// without knowing how the worker derives keys. It holds what a worker derived from the message, and fields that the
 // worker could not derive are empty.
 //
 // A producer can put an identity on its own message, and SQS may move that message among the dead letters. So an
@@ -28,7 +29,8 @@ type RecordIdentity struct {
 	OwnerHash string `json:"seal,omitempty"`
 	// OnlyNullsAdded says that the message only adds null fields to its key's first request. It only picks the advice.
 	OnlyNullsAdded bool `json:"only_nulls,omitempty"`
-	// MessageIDs are the message's ids that may have a record, oldest first. They matter only if the id is the key.
+	// MessageIDs are the message's ids that may have a record, oldest first. They matter only if the broker's message
+	// id serves as the idempotency key, because each copy of a message gets a new id.
 	MessageIDs []string `json:"message_ids,omitempty"`
 }
 
@@ -88,7 +90,8 @@ func (id RecordIdentity) AppendMessageID(latest string) []string {
 	return append(slices.Clone(id.MessageIDs[:min(len(id.MessageIDs), maxMessageIDs-1)]), latest)
 }
 
-// MatchesLastRun reports whether a worker wrote the identity after it had read rec's last run.
+// MatchesLastRun reports whether a worker wrote the identity after it had read the record of rec's latest claim. A
+// producer cannot forge that, because it never sees the claim's random owner token.
 func (id RecordIdentity) MatchesLastRun(rec store.Record) bool {
 	return id.OwnerHash != "" && id.OwnerHash == hashOwner(rec.Lease.Owner)
 }

@@ -10,7 +10,8 @@ import (
 // A delayedRange keeps the records from first to last waiting until due, in Unix seconds.
 type delayedRange struct{ first, last, due int64 }
 
-// RecordDelays are the due times of a partition's records. They reach the next owner in the metadata of a commit.
+// RecordDelays say when a partition's records may be retried. Kafka cannot delay a single record, so the consumer keeps
+// these times. It stores them in the metadata of its offset commits, so a back-off survives a rebalance.
 type RecordDelays []delayedRange
 
 // Add adds a record's due time, rounded up to a whole second.
@@ -18,7 +19,7 @@ func (ds RecordDelays) Add(offset int64, due time.Time) RecordDelays {
 	return append(ds, delayedRange{offset, offset, due.Add(time.Second - 1).Unix()})
 }
 
-// DropEnded removes the delays that have ended or lie below base.
+// DropEnded removes the delays that have ended or lie below base, the offset to commit.
 func (ds RecordDelays) DropEnded(base int64, now time.Time) RecordDelays {
 	return slices.DeleteFunc(ds, func(d delayedRange) bool { return d.last < base || d.due <= now.Unix() })
 }

@@ -8,6 +8,9 @@ import (
 	"sort"
 )
 
+// Kafka records finish out of order, but a commit names only one offset, the base. This file packs the finished ranges
+// above the base into the commit's small metadata, so that the partition's next owner can skip them.
+//
 // A list of ranges is stored as positive numbers: the count of ranges plus one, and then each range's distance from the
 // range before it, and its length. The first distance counts from the offset before the base.
 //

@@ -5,6 +5,13 @@ import (
 	"sort"
 )
 
+// Kafka records finish out of order, but a commit names only the lowest unfinished offset, the base. This file keeps
+// the finished offsets above it as ranges. This "map" goes into the commit's metadata, so that the partition's next
+// owner can skip them.
+//
+// The metadata is small. An acked record may be left out, because the store deduplicates its redelivery. A forwarded
+// record, which was copied to another topic such as the dead-letter topic, must stay, or it would be copied again.
+
 // A doneRange is a range of done offsets. It includes from, but not to.
 type doneRange struct {
 	from, to int64

@@ -9,7 +9,12 @@ import (
 	"strings"
 )
 
-// The metadata of a commit is a stored format, which tests/compat pins:
+// A Kafka commit names only the lowest unfinished offset, the base. Its metadata tells the partition's next owner the
+// rest: which later records are finished (the map), and when waiting ones may be retried (the delays). Forwarded
+// records, which were copied to another topic, get space first. The store deduplicates the redelivery of an acked
+// record, but a forwarded one would be copied again.
+//
+// The metadata is a stored format, which tests/compat pins:
 //
 //	claimonce1.<map>~<delays>
 //

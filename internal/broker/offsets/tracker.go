@@ -5,6 +5,9 @@ import (
 	"slices"
 )
 
+// A Tracker finds the offset that is safe to commit while a Kafka partition's records finish out of order. It also
+// keeps the finished offsets above that one. They go into the commit's metadata, so that the next owner skips them.
+//
 // A Tracker serves one assignment of one partition.
 // It is never reused, so late acks from an earlier assignment cannot count. It is not safe for concurrent use.
 //

@@ -3,9 +3,9 @@
 // A queue dead-letters a message at its receive limit, whether or not anybody has tried it. So a message that goes back
 // through no fault of its own must be delayed long enough. [ReceiveBudget] has those rules:
 //
-//	an outage, with a full parked pool or in a batch  OutageDelay       15 s to 1 h, by the receives left
-//	an outage, in a worker on a shared queue          MaxLocalHoldTime          held for 15 s to 1 h, then at once
-//	a stop, a pause, or a poll that nobody collects   StopOrPauseDelay      at once, or 25 s, 200 s, 16 min
+//	an outage, if the worker cannot hold the message  OutageDelay       15 s to 1 h, by the receives left
+//	an outage, in a worker on a shared queue          MaxLocalHoldTime  held for 15 s to 1 h, then at once
+//	a stop, a pause, or a poll that nobody collects   StopOrPauseDelay  at once, or 25 s, 200 s, 16 min
 //	a type that the worker does not know              UnknownTypeDelay  until it is 30 min old
 //	a failure in a batch                              BatchFailureDelay
 //
@@ -14,14 +14,16 @@
 //	its attempt has failed                 Backoff.DelayAfterFailure, Backoff.DelayAfterPanic, MisconfigurationDelay
 //	the worker holds it through an outage  UnavailableDelay
 //	another worker runs its operation      InProgressDelay, JitteredAtLeast
-//	its outcome is unknown                 DelayUntilLookup, Doubling
+//	its outcome is unknown                 DelayUntilLookup, DoublingDelay
 //	its outbox messages are unsent         UnsentOutboxDelay
 //	its tenant makes too many keys         RateLimitedDelay
 //	its lane's head is slow                HeadOfLineBlockedDelay
 //	its batch had no time left             BatchTimeoutDelay
 //	its dead letter was rejected           AfterDeadLetterFailure
 //
-// Package sched defines parked pool, shared queue and lane. A batch is one that the caller has received, as on Lambda.
+// On a shared queue, such as SQS, any worker may get a returned message. A lane is a series of messages that must run
+// one at a time, such as a FIFO group, and its head is the first. A batch is a set of messages that the caller has
+// received itself, as on Lambda. They cannot be held in memory through an outage.
 //
 // Most delays have a random part, so that messages that left together do not return together.
 package retrypolicy
@@ -47,7 +49,8 @@ const reservedReceives = 4
 // used counts the present delivery even if the broker does not.
 func (r ReceiveBudget) used() int { return max(r.Used, 1) }
 
-// HasSpare reports whether the message may go back only to save time. That may use a quarter of its receives.
+// HasSpare reports whether the message can afford an optional return to the queue, which only gets it started sooner.
+// Such returns may use a quarter of its receives.
 func (r ReceiveBudget) HasSpare() bool { return r.Limit == 0 || r.used() <= r.spareCount() }
 
 func (r ReceiveBudget) spareCount() int { return r.Limit / 4 }
@@ -141,7 +144,8 @@ func (b Backoff) DelayAfterFailure(attempt int) time.Duration {
 	return min(max(retry.EqualJitter(d), minBackoff), d)
 }
 
-// DelayAfterPanic is for the head of a group. A panic is no outage, so all attempts fit into 25 minutes.
+// DelayAfterPanic is for the first message of an ordered group, which blocks the others. A panic is no outage, so all
+// attempts fit into 25 minutes.
 func (b Backoff) DelayAfterPanic(attempt, attempts int) time.Duration {
 	const allAttempts = 25 * time.Minute
 	return min(b.DelayAfterFailure(attempt), allAttempts/time.Duration(attempts))
@@ -157,7 +161,8 @@ func MisconfigurationDelay(backoff, age time.Duration) time.Duration {
 
 // UnavailableDelay is the minimum time that a worker holds a message in an outage before it tries again.
 // It grows with the wait.
-// It is not the back-off of an outage: package sched limits the rate of calls for the whole scope.
+// It is not the back-off of an outage: package sched limits the rate of calls for the whole scope (all messages of one
+// operation and tenant).
 //
 // In an outage it stays short, because each try may be the one that finds the provider back. If its scope has succeeded
 // meanwhile, the error probably concerns this message alone, and its tries should not crowd out others.
@@ -174,7 +179,8 @@ func JitteredAtLeast(wait time.Duration) time.Duration {
 	return retry.AddJitter(min(max(wait, time.Second), time.Hour))
 }
 
-// InProgressDelay lasts as long as the other run has, so a long run costs few redeliveries. But that run may be dead.
+// InProgressDelay is for a duplicate whose key another worker has claimed. It lasts as long as the other run has, so a
+// long run costs few redeliveries. But that run may be dead.
 // So it lasts at most the rest of the lease, doubled for each delivery that has started no attempt.
 func InProgressDelay(leaseLeft, ran time.Duration, receives, attempts int) time.Duration {
 	if receives == attempts+1 { // This is how a message returns after a crash, so come back when the lease ends.
@@ -203,7 +209,7 @@ func UnsentOutboxDelay(waited, minDelay, maxDelay time.Duration) time.Duration {
 	return max(retry.EqualJitter(min(max(waited, minDelay), maxDelay)), minBackoff)
 }
 
-// RateLimitedDelay lasts until the tenant may make a key.
+// RateLimitedDelay lasts until the tenant's rate limit allows another new idempotency key.
 // Its minimum doubles with each delivery, to keep those few.
 func RateLimitedDelay(wait time.Duration, receives int) time.Duration {
 	return JitteredAtLeast(max(wait, retry.ExponentialDelay(2*time.Second, time.Hour, receives-1)))

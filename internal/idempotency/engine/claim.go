@@ -15,6 +15,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file claims an idempotency key before its handler runs. The claim that wins owns the operation for a lease. A
+// duplicate learns from the stored record whether to wait, or to replay the outcome.
+//
+// A finished record expires after the deduplication window. An older request gets no new record, because it may have
+// run already.
+
 // A ClaimResult is the result of [Engine.Claim].
 type ClaimResult struct {
 	// Outcome is one of outcome.Claimed, Replay, Failed, InProgress, Pending, Exhausted, KeyReuse and NotAllowed.
@@ -32,7 +38,7 @@ type ClaimResult struct {
 	storedFingerprint string // the fingerprint that Record hides after key reuse
 }
 
-// maxClaimTries is how often a claim whose response was lost is repeated before it is withdrawn.
+// maxClaimTries is how often a claim whose response was lost is repeated before the engine gives up and releases it.
 const maxClaimTries = 3
 
 // Claim asks to own an operation. It costs one conditional write. If a record exists, that write fails and returns it,
@@ -229,10 +235,12 @@ func (c ClaimResult) Err(key store.Key) error {
 	return &Error{Op: "claim", Key: key, Err: err}
 }
 
-// LookupIfDue is for callers without a loop of their own. If a claim has met an unknown outcome, it lets the recovery's
-// lookup functions query the provider. It reports whether the record has changed, so that another claim makes sense.
+// LookupIfDue is for callers without a background reconciler. If a claim has met an unknown outcome, it lets the
+// recovery's lookup functions query the provider. It reports whether the record has changed, so that another claim
+// makes sense.
 //
-// The lookups complete nothing, even on the engine of a Call's worker: the caller has a handler of its own.
+// The lookups resolve only the interrupted call, and never complete the operation. That holds even if the engine
+// belongs to a consumer.Call, whose handler is only that call: this caller's handler may have more to do.
 func (eng *Engine) LookupIfDue(ctx context.Context, claim *ClaimResult) (changed bool) {
 	lookups := eng.cfg.Recovery.Lookups
 	return lookups != nil && claim.Operation == nil && claim.MessageOutcome() == MessageOutcomeUnknown &&

@@ -18,7 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An Engine applies the [rules.Rules] to the records in a [store.Store]. It is safe for concurrent use.
+// An Engine claims idempotency keys and records their outcomes. The [rules.Rules] decide each change of a key's record,
+// and the engine writes it to a [store.Store]. It is safe for concurrent use.
 //
 // Invariants:
 //   - Every write of an engine is a decision of the rules, and goes through [Engine.casLoop].
@@ -30,7 +31,7 @@ type Engine struct {
 	cfg       Config
 	digester  *payloadhash.Digester
 
-	relays              *sync.Map     // the operations of each working relay
+	relays              *sync.Map     // the operations of each running relay, which sends leftover outbox messages
 	window              *atomic.Int64 // replaces cfg.Window
 	operationsWithSteps *sync.Map     // the names of the operations whose handlers have called a step
 }
@@ -88,8 +89,9 @@ func (eng *Engine) Rules() rules.Rules {
 	return r
 }
 
-// SetDedupeWindow is for a consumer whose source learns its window from the broker. It ignores a window that a lease
-// could outlast. A record keeps the longest window that it has had.
+// SetDedupeWindow sets how long finished records are kept. It is for a consumer that derives this window from the
+// broker's retention. It ignores a window that a lease could outlast. A record keeps the longest window that it has
+// had.
 func (eng *Engine) SetDedupeWindow(window time.Duration) {
 	if window > eng.cfg.Lease+2*eng.cfg.MaxClockSkew {
 		eng.window.Store(int64(window))
@@ -106,8 +108,8 @@ func (eng *Engine) WithTimeouts(v Timeouts) *Engine {
 	return &tuned
 }
 
-// WithSingleStepOperation returns a copy of the engine that knows that an operation's handler is a Call.
-// "" names no operation.
+// WithSingleStepOperation returns a copy of the engine that knows that an operation's handler is a consumer.Call: one
+// request to a provider, and nothing after it. "" names no operation.
 //
 // Its lookup functions may complete only that operation. That a Call has claimed the record is not enough: the present
 // version of the handler may have more to do.
@@ -145,7 +147,8 @@ func (eng *Engine) List(ctx context.Context, q store.Query) (store.Page, error) 
 			eng.store)
 	}
 	if q.Attention && !q.Unknown {
-		// An operation in an outage is in the index hours before it needs attention, so query only those that are due.
+		// An operation in an outage is in the attention index hours before an operator must look at it, so query only
+		// those that are due.
 		// The margin allows for a writer whose clock is ahead.
 		q.DueBy = eng.Now().Add(eng.Rules().MaxClockSkew)
 	}
@@ -153,7 +156,7 @@ func (eng *Engine) List(ctx context.Context, q store.Query) (store.Page, error) 
 	if err != nil {
 		return store.Page{}, fmt.Errorf("dedupe: list: %w", err)
 	}
-	if q.Full { // No list or export may show a checkpoint as a payment.
+	if q.Full { // Reconcilers store their scan position as a record, which must not be shown as a payment.
 		found.Records = slices.DeleteFunc(found.Records, IsReconcilerCheckpoint)
 	}
 	return found, nil
@@ -179,8 +182,8 @@ func (eng *Engine) measureClockSkew() (ahead time.Duration, bad bool) {
 	return ahead, ok && ahead.Abs() > eng.cfg.MaxClockSkew
 }
 
-// blockTakeoverIfSkewed stops takeovers while this machine's clock is known to be wrong,
-// because the lease may not be over.
+// blockTakeoverIfSkewed keeps this worker from taking over an expired claim while this machine's clock is known to be
+// wrong, because the lease may not be over.
 func (eng *Engine) blockTakeoverIfSkewed(rec *store.Record, ev rules.Event, d rules.Decision) rules.Decision {
 	if d.Incident&outcome.IncidentLeaseExpired == 0 || !d.Write {
 		return d
@@ -213,9 +216,9 @@ type Timeouts struct {
 	MiddlewareTimeout time.Duration // limits the HTTP middleware's claim, its read of a response, and its sending
 
 	PendingBackoff, MaxPendingBackoff time.Duration // the delays of a message whose outcome is unknown
-	RelayInterval                     time.Duration // between two passes of a relay
+	RelayInterval                     time.Duration // between two searches for unsent outbox messages
 
-	AttentionPollInterval time.Duration // between two reads of the attention list
+	AttentionPollInterval time.Duration // between two reads of the index of unresolved operations
 	// These are the delays between two lookups of a record, or two tries to send its messages.
 	LookupBackoff, MaxLookupBackoff time.Duration
 	LookupDrainTimeout              time.Duration // how long running lookups may go on after a stop

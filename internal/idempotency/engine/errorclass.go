@@ -12,6 +12,10 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
 )
 
+// This file decides what a handler's error proves about its effect, such as a payment. Handlers say so by wrapping the
+// error, for example with NotCommitted. A wrong "no effect" could pay twice, so the most cautious wrapper wins, and
+// signs of an interrupted request can overrule a wrapper.
+
 // errorEffectClass is what a handler's error says about its effect, from the least to the most cautious.
 type errorEffectClass uint8
 
@@ -39,10 +43,11 @@ type retryAfterError struct {
 func (e *retryAfterError) Error() string { return e.err.Error() }
 func (e *retryAfterError) Unwrap() error { return e.err }
 
-// NotCommitted is dedupe.NotCommitted.
+// NotCommitted implements dedupe.NotCommitted: the call had no effect, so a retry is safe.
 func NotCommitted(err error) error { return withErrorClass(err, classNotCommitted) }
 
-// Unavailable is dedupe.Unavailable.
+// Unavailable implements dedupe.Unavailable: the provider is down. That implies [NotCommitted], unless the request may
+// have reached the provider.
 func Unavailable(err error) error {
 	switch {
 	case err == nil:
@@ -82,13 +87,13 @@ func isUnavailable(err error) bool {
 	return err != nil && isUnavailable(errors.Unwrap(err))
 }
 
-// RetryWithNewKey is dedupe.RetryWithNewKey.
+// RetryWithNewKey implements dedupe.RetryWithNewKey: the call had no effect, and its retry needs a new key.
 func RetryWithNewKey(err error) error { return withErrorClass(err, classNewKey) }
 
-// Permanent is dedupe.Permanent.
+// Permanent implements dedupe.Permanent: the request was declined, and no retry can help.
 func Permanent(err error) error { return withErrorClass(err, classPermanent) }
 
-// Unknown is dedupe.Unknown.
+// Unknown implements dedupe.Unknown: the call may have taken effect.
 func Unknown(err error) error { return withErrorClass(err, classUnknown) }
 
 func withErrorClass(err error, v errorEffectClass) error {
@@ -216,8 +221,8 @@ func inDoubtIfCanceled(ctx context.Context, err error) error {
 	return err
 }
 
-// wrapsCancelCause reports whether err holds cause, and the handler has not vouched for that part of err.
-// A wrapper such as [NotCommitted] vouches for the error that it wraps. [Unavailable] does not, because handlers put it
+// wrapsCancelCause reports whether err holds cause, and the handler has not classified that part of err itself. A
+// wrapper such as [NotCommitted] is trusted for the error that it wraps. [Unavailable] is not, because handlers put it
 // around any error of a call.
 func wrapsCancelCause(err, cause error) bool {
 	switch e := err.(type) { //nolint:errorlint // as in classifyErrorTree

@@ -125,8 +125,9 @@ func CheckResultStorage(ctx context.Context, storage ResultStorage) error {
 	return nil
 }
 
-// A MisconfiguredCall is a call of the handler that was rejected with [store.ErrMisconfigured],
-// in an attempt that then failed.
+// A MisconfiguredCall is a handler's call into claimonce, such as outbox.Send, that was rejected with
+// [store.ErrMisconfigured], in an attempt that then failed. Such an attempt does not count toward MaxAttempts, so that
+// a bad deploy does not dead-letter every message.
 // The operation tracks the error itself, so an ErrMisconfigured that the handler got elsewhere never counts.
 // Neither does a step that conflicts with an earlier attempt: that concerns one record,
 // which an operator must soon see.

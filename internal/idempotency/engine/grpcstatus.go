@@ -10,10 +10,13 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
+// A handler may mark an RPC error such as Unavailable as "no effect", although the server has acted. A retry could then
+// pay twice. This file recognizes such errors, so that the engine can ignore the mark.
+
 // hasAmbiguousRPCStatus reports whether err holds a status of gRPC, Connect or Twirp that leaves open whether the
-// server has acted. Each of them gives one code to a refused connection, and to one that broke after the effect. A
-// step's guard cannot decide that: grpc-go does not use net/http, and the others may get the code from a proxy,
-// or after a header.
+// server has acted. Each of them gives one code to a refused connection, and to one that broke after the effect.
+// Package retryguard, which watches a handler's HTTP requests, cannot tell the two apart: grpc-go does not use
+// net/http, and the others may get the code from a proxy, or after a header.
 //
 // So while such a provider is down, no call counts as "not started", and the recovery decides each of them.
 func hasAmbiguousRPCStatus(err error) bool {

@@ -11,6 +11,9 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 )
 
+// A claim on a key lasts for a lease, after which other workers presume its owner dead. This file renews the lease
+// while the handler runs. If renewals fail, it cancels the handler's context before anybody else can take over.
+
 // leaseDeadline says how long an owner may rely on its lease. It counts from when the last successful write was first
 // sent, minus a margin, so it always ends before the stored lease.
 //
@@ -56,7 +59,7 @@ func (l *leaseDeadline) expiryCause() error {
 	return outcome.ErrLeaseExpired
 }
 
-// extendLease writes a StartStep or a Renew. The caller holds the write lock.
+// extendLease writes a StartStep or a RenewLease. The caller holds the write lock.
 func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func(int) bool) error {
 	started := time.Now()
 	w, err := op.writeOwnerEvent(ctx, ev, again, &casLoopState{})
@@ -148,7 +151,7 @@ func (h *leaseHeartbeat) run() {
 	interval := h.op.engine.cfg.RenewInterval
 	for {
 		began := time.Now()
-		// A step that returns waits for this renewal, so it must not outlast a function's invocation.
+		// A step that returns waits for this renewal, so it must not outlast a Lambda invocation.
 		err := h.op.renewLease(ctx, retry.CapToHardDeadline(ctx, h.capToLease(interval)))
 		if errors.Is(err, outcome.ErrLeaseLost) {
 			h.interruptHandler(outcome.ErrLeaseLost)

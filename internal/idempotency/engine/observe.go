@@ -17,6 +17,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file reports each decision about a record to the application's Observe callback, which feeds metrics and the
+// audit trail. It also logs the incidents that an operator should know of, such as an expired lease.
+
 // A Transition is dedupe.Transition, which explains the fields.
 type Transition struct {
 	Key         store.Key
@@ -105,8 +108,9 @@ func (eng *Engine) reportTransition(ctx context.Context, ev rules.Event, w *writ
 	}
 }
 
-// downstreamKeysAttr returns the keys under which a late owner and its successor may both have paid. The record is
-// usually on no list, so an operator would otherwise have to scan the table for its hash.
+// downstreamKeysAttr returns the provider's idempotency keys under which a stalled worker and the one that took over
+// may both have paid. The record is usually not flagged for operators, who would otherwise have to scan the table for
+// the logged key hash.
 func downstreamKeysAttr(owner *Operation, current *store.Record) slog.Attr {
 	if owner == nil {
 		return slog.GroupAttrs("")

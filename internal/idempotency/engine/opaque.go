@@ -16,7 +16,7 @@ type opaqueWrapper[T any] interface {
 	get() T
 }
 
-// WrapOpaque puts a value behind a new public type, as in Wrap[dedupe.Client](eng).
+// WrapOpaque puts a value behind a new public type, as in WrapOpaque[dedupe.Client](eng).
 func WrapOpaque[Public, T any, P interface {
 	*Public
 	set(value T)

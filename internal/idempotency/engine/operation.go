@@ -17,7 +17,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An Operation is a claim that this process owns. Handlers see it as a dedupe.Operation.
+// An Operation is this process's claim on an idempotency key. It runs the handler, renews the claim's lease, and
+// records the outcome. Handlers see it as a dedupe.Operation, and use it to run steps: calls to a provider that are
+// recorded, so that a retry skips the completed ones.
 //
 // It serves one attempt: [Operation.StartRenewing], [Operation.CallHandler] and [Operation.Finish] run once each,
 // in that order.
@@ -135,7 +137,8 @@ func (eng *Engine) KeyLogAttr(key store.Key) slog.Attr { return logkey.Attr(key,
 // stored with the failure, as the response for duplicates.
 type Handler func(ctx context.Context, op *Operation) (store.Result, error)
 
-// Run is [Operation.StartRenewing], [Operation.CallHandler] and [Operation.Finish] for callers that supervise nothing.
+// Run is [Operation.StartRenewing], [Operation.CallHandler] and [Operation.Finish] for callers that need no
+// [FinishOptions].
 // The handler gets its own goroutine, so that Run returns even after runtime.Goexit.
 func (op *Operation) Run(ctx context.Context, handler Handler) (r RunResult) {
 	if handlerCtx, _ := op.StartRenewing(ctx); handlerCtx != nil {

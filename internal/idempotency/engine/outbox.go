@@ -22,6 +22,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file implements the transactional outbox. A handler's outgoing messages are stored in the write that completes
+// its operation. They are then sent, and marked as sent. After a crash in between, a duplicate delivery or a background
+// sender (a relay or the reconciler) sends them. So each is sent at least once, always with the same key.
+
 // Limits for one operation. Its messages and the largest result must fit into one DynamoDB item.
 const (
 	MaxOutboxMessages = 10
@@ -115,8 +119,9 @@ func checkMessageOperation(o store.OutboxMessage) error {
 	return nil
 }
 
-// outboxMessageID is a downstream key, so the same work has the same ids even after its record is lost. It leaves out
-// what may differ between two runs: the time, the body, a queue's region, and the messages to other destinations.
+// outboxMessageID is derived from the operation's key, as the keys for providers are. So the same work has the same ids
+// even after its record is lost. It leaves out what may differ between two runs: the time, the body, a queue's region,
+// and the messages to other destinations.
 func outboxMessageID(rec store.Record, earlier []store.OutboxMessage, o store.OutboxMessage) string {
 	name, position := path.Base(o.To), 0
 	for _, e := range earlier {
@@ -124,7 +129,8 @@ func outboxMessageID(rec store.Record, earlier []store.OutboxMessage, o store.Ou
 			position++
 		}
 	}
-	// No step has a colon in its name. The generation is 0, because a reconciler voids keys only at a provider.
+	// The colon keeps this apart from the name of any step. The key generation is always 0: it rises only to replace
+	// keys that a provider was told to reject, which does not concern messages.
 	return rec.DownstreamKey(fmt.Sprintf("message:%+q:%d:%+q", name, position, o.Key), 0)
 }
 

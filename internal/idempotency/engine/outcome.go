@@ -16,6 +16,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file ends an attempt. It turns the handler's return (herr is its error) into an event for the state machine, and
+// retries the write: a lost outcome would look like a crash. The last part implements dedupe.GiveUp.
+
 // recordOutcome writes the handler's result or error into the record, and fills r.
 func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr error, r *RunResult) {
 	if herr == nil {
@@ -63,7 +66,8 @@ func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr 
 	r.Record = *w.Next
 }
 
-// outcomeEvent translates the handler's return. [rules.Rules.Apply] decides what the event means in the record's mode.
+// outcomeEvent translates the handler's return. [rules.Rules.Apply] decides what the event means under the record's
+// Recovery.
 func (op *Operation) outcomeEvent(res *store.Result, herr error, misconfig *MisconfiguredCall) rules.Event {
 	v, delay := classifyError(herr)
 	owner, why := op.owner, reasonFromError(herr)
@@ -142,7 +146,7 @@ func withStepOutcomes(ev rules.Event, steps []store.Step) rules.Event {
 
 // outcomeWriteContext outlives ctx, because a worker that stops must still record its outcomes.
 func (op *Operation) outcomeWriteContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	// Once ctx has ended, the shared context may have no time left.
+	// OutcomeContext is shared between runs. Its grace period starts when ctx ends, so it may be used up by now.
 	if op.finishOptions.OutcomeContext != nil && ctx.Err() == nil {
 		return op.finishOptions.OutcomeContext, func() {}
 	}
@@ -290,7 +294,8 @@ type giveUpError struct {
 
 func (e *giveUpError) Unwrap() error { return e.error }
 
-// GiveUp is dedupe.GiveUp.
+// GiveUp implements dedupe.GiveUp: the handler wants no more retries. notify, which typically tells the customer, runs
+// only once the record says that the operation was given up.
 func GiveUp(err error, notify func(context.Context) error) error {
 	if err == nil {
 		return nil

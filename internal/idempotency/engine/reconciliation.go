@@ -12,8 +12,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file has the two writes with which a reconciler resolves an unknown outcome. BeginReconcile leases the record.
+// The reconciler then asks the provider what happened, and Resolve stores the answer.
+
 // ErrNeedsAttention means that an operation could run again, but no message came for it.
-// It is now on the attention list.
+// It is now on the attention list, the index of unresolved operations that operators watch.
 var ErrNeedsAttention = errors.New("no message came to run it again, so it needs attention")
 
 // A ReconcileLease is an operation with an unknown outcome that one reconciler has leased. No other reconciler
@@ -31,13 +34,15 @@ type ReconcileOptions struct {
 	Lease time.Duration
 	// Record is the record, if the caller has loaded it already. It saves a read.
 	Record *store.Record
-	// VoidsKeys declares that the reconciler makes the provider reject the downstream keys used so far.
-	// The record then has a generation that no handler has used. The reconciler must void the keys of every lower one.
+	// VoidsKeys declares that the reconciler makes the provider reject the idempotency keys sent so far, so that a late
+	// request cannot pay. Those keys derive from a generation number, and the record then gets one that no handler has
+	// used. The reconciler must void the keys of every lower generation.
 	VoidsKeys bool
-	// NoLookup says that no lookup function exists. A record with an expired lease is then only listed,
-	// and no lookup is counted.
+	// NoLookup says that no lookup function exists. A record with an expired lease is then only put on the attention
+	// list, and no lookup is counted.
 	NoLookup bool
-	// ReconcileGroup and ReliesOnKey say which records the reconciler can resolve: see [rules.CanReconcile].
+	// ReconcileGroup and ReliesOnKey say which records the reconciler can resolve. Workers of another group may pay at
+	// another provider, where its lookup would find nothing: see [rules.CanReconcile].
 	ReconcileGroup string
 	ReliesOnKey    bool
 }
@@ -78,7 +83,8 @@ func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts Reconc
 	return &ReconcileLease{Record: rec, engine: eng, event: ev}, nil
 }
 
-// CanLookup reports whether the record is reserved for this reconciler's lookup. Otherwise it was only listed.
+// CanLookup reports whether the record is reserved for this reconciler's lookup. Otherwise it was only put on the
+// attention list.
 func (l *ReconcileLease) CanLookup() bool {
 	return l.event.Token != "" && rules.CanReconcile(&l.Record, l.event.ReconcileGroup, l.event.ReliesOnKey)
 }

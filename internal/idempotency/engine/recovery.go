@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A RecoveryPolicy is what a dedupe.Recovery stands for.
+// A RecoveryPolicy is the content of a dedupe.Recovery, such as SameKey or Lookup. It says what follows if a worker
+// dies during a step, which is one recorded call to a provider. Mode says whether the handler may simply run again.
 type RecoveryPolicy struct {
 	Name       string             // of the function that made it; is stored with each claim, for display
 	Mode       store.RecoveryMode // is stored with each claim
@@ -25,13 +26,15 @@ type ProviderLookups interface {
 	// keyTTL is set if that lookup function relies on the step's key.
 	CoversStep(operation, step string) (keyTTL time.Duration, ok bool)
 	// LookupIfDue looks up an unknown outcome once, unless that is too early or another lookup is running.
-	// The caller must hold the record's own request. That allows the lookup, whatever the record's reconcile group.
+	// The caller must hold the record's own request. That shows that it knows the right provider, so it may look up
+	// even a record that another group of workers has claimed.
 	// It reports whether the record has changed.
 	LookupIfDue(ctx context.Context, eng *Engine, rec store.Record) (changed bool)
 }
 
-// A LookupIfDueFunc is [ProviderLookups.LookupIfDue] through a reconciler, which lends it its limits, its events and
-// its memory of voided keys. It reports whether it tried a lookup.
+// A LookupIfDueFunc is [ProviderLookups.LookupIfDue] through a reconciler, and shares that reconciler's limits, its
+// events, and its memory of the keys that the provider was already told to reject. It reports whether it tried a
+// lookup.
 //
 // Applications cannot call it. Without the record's own request, a caller might search the wrong provider, and its
 // "not found" would repeat the effect.
@@ -62,7 +65,8 @@ var errNoRecovery = errors.New(`Recovery is required, because a wrong guess eith
 
 const removeTransactionalHint = "remove Transactional (postgres.Tx and dynamo.Tx work without it)"
 
-// TransactionalStepMessage rejects a step or a Call. It names the recovery too, because AtLeastOnce repeats a step.
+// TransactionalStepMessage rejects a step or a consumer.Call under Config.Transactional, which promises that a database
+// transaction is the handler's only effect. It names the recovery too, because AtLeastOnce repeats a step.
 const TransactionalStepMessage = "Transactional allows no step or Call; " + removeTransactionalHint +
 	", and replace AtLeastOnce, which can pay twice, with SameKey, Lookup or AtMostOnce"
 

@@ -20,6 +20,9 @@ import (
 )
 
 // A ClaimRequest is the key and the fingerprint that a claim is made for. Make it with [Engine.NewClaimRequest].
+//
+// The fingerprint (Digest) is a hash of the request. It tells a true duplicate from key reuse, where a different
+// request has the same key. Its prefix, the scheme, names the settings that it was made with.
 type ClaimRequest struct {
 	Key    store.Key
 	Digest string
@@ -27,9 +30,9 @@ type ClaimRequest struct {
 	// redeliveries get outcome.Exhausted. A redrive has another id, so it runs again.
 	MessageID string
 
-	// IsJob says that the handler cannot have steps.
+	// IsJob says that the handler is a consumer.Job, which cannot have steps (recorded calls to a provider).
 	IsJob bool
-	// IsCall says that the handler is one step, which has the operation's name.
+	// IsCall says that the handler is a consumer.Call: a single step, which has the operation's name.
 	IsCall bool
 	// CreatedAt is when the operation was first requested, or nil if its age does not count:
 	// see [rules.IsRequestTooOld].
@@ -164,7 +167,8 @@ const (
 	droppedLabelsMarker = truncatedLabelSuffix
 )
 
-// SetLabels makes the claim store labels. It rejects nothing, because labels hold the texts of customers.
+// SetLabels makes the claim store labels, which describe the request to operators and lookup functions. It shortens or
+// cleans those that cannot be stored, and rejects nothing, because labels hold the texts of customers.
 func (r *ClaimRequest) SetLabels(labels map[string]string) {
 	size, exact := 0, true
 	for name, value := range labels {

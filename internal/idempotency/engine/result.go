@@ -18,6 +18,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file prepares a handler's result for the store, and replays it to duplicates. The effect has happened by then,
+// so a body that cannot be stored is dropped, and the operation still completes. The second half lets a handler add
+// outbox messages or a database transaction to the write that completes it.
+
 // A ResultStorage compresses, encrypts and offloads bodies on their way to the store. Package results implements it.
 // It is safe for concurrent use.
 type ResultStorage interface {
@@ -29,11 +33,12 @@ type ResultStorage interface {
 	// DecodeResult is the inverse of EncodeResult. res is the stored result of rec,
 	// without its body if that must not be replayed.
 	DecodeResult(ctx context.Context, eng *Engine, rec store.Record, res store.Result) (store.Result, error)
-	// EncodeMessage compresses and seals an operation's nth outbox message, counted from 0.
+	// EncodeMessage compresses and encrypts an operation's nth outbox message, counted from 0.
 	EncodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
 	// DecodeMessage is the inverse of EncodeMessage.
 	DecodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
-	// WouldDropEncryption reports whether rec has a sealed result, and the storage has no codec to seal a replacement.
+	// WouldDropEncryption reports whether rec has an encrypted result, and the storage has no codec to encrypt a
+	// replacement.
 	WouldDropEncryption(rec store.Record) bool
 }
 
@@ -259,7 +264,7 @@ func (op *Operation) CompleteInTx(join func(store.Store, store.Transaction) (sto
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	if err := op.checkAmendableLocked(); err != nil {
-		return op.trackMisconfigLocked(op.wrapError("together", err))
+		return op.trackMisconfigLocked(op.wrapError("transaction", err))
 	}
 	records, err := op.engine.TransactionStore()
 	if err != nil {
@@ -267,7 +272,7 @@ func (op *Operation) CompleteInTx(join func(store.Store, store.Transaction) (sto
 	}
 	tx, err := join(records, op.tx)
 	if err != nil {
-		return op.trackMisconfigLocked(op.wrapError("together", err))
+		return op.trackMisconfigLocked(op.wrapError("transaction", err))
 	}
 	op.tx = tx
 	return nil

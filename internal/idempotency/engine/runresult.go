@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A RunResult says how a run ended.
+// A RunResult says how one run of a handler ended, and what was recorded.
 type RunResult struct {
 	// State is the record's new state, or StateInProgress if Err is set.
 	State store.State
@@ -28,9 +28,11 @@ type RunResult struct {
 	HandlerErr error
 	// NotifyErr is the error of the callback that the handler has passed to [GiveUp].
 	NotifyErr error
-	// Misconfig is set if a misconfiguration may have failed the attempt. A release has then not counted it.
+	// Misconfig is set if a misconfiguration may have failed the attempt. If the claim was released for a retry, the
+	// attempt did not count toward MaxAttempts.
 	Misconfig *MisconfiguredCall
-	// Err says why no outcome was recorded. Neither ack nor nack the message then: the record's mode recovers it.
+	// Err says why no outcome was recorded. Neither ack nor nack the message then: the Recovery handles it like a
+	// crash.
 	Err error
 }
 
@@ -63,7 +65,8 @@ func (r *RunResult) Failure(key store.Key) error {
 	return wrap(r.HandlerErr)
 }
 
-// ErrorOfFailedRecord returns the error that a caller gets from a failed or terminated record.
+// ErrorOfFailedRecord returns the error that a caller gets from a failed or terminated record. Both are final, but only
+// "failed" promises that nothing took effect.
 func ErrorOfFailedRecord(rec store.Record) *outcome.FailedError {
 	return &outcome.FailedError{Reason: rec.Reason, MayHaveEffect: rec.State == store.StateTerminated}
 }

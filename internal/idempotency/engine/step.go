@@ -16,6 +16,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// A step is one call to a provider inside a handler, such as a payment. This file records the step's start before the
+// call, so that a crash leaves a trace. The step's outcome is stored with the next write. It is one of these:
+//   - Completed, or declined by the provider. A later attempt gets the stored outcome, and makes no call.
+//   - Not started. The call provably had no effect, and may be tried again.
+//   - In doubt. The call may have taken effect, so the attempt ends, and the Recovery decides what follows.
+//
+// A Call is a handler that consists of a single step: see consumer.Call.
+
 // An EffectFunc makes one request to a provider, and returns the provider's id.
 type EffectFunc = func(ctx context.Context, key string) (id string, err error)
 
@@ -37,7 +45,7 @@ type stepTracker struct {
 	declines int          // how many steps were declined in this attempt; replays do not count
 }
 
-// Step is dedupe.Step.
+// Step implements dedupe.Step. It runs effect, or replays the outcome that an earlier attempt has stored.
 func (op *Operation) Step(ctx context.Context, name string, effect EffectFunc) (id string, _ error) {
 	op.activeSteps.Add(1)
 	defer op.activeSteps.Add(-1)
@@ -91,7 +99,7 @@ func (op *Operation) InStep() bool { return op.activeSteps.Load() > 0 }
 // startStep saves the outcomes of earlier steps, records this one, and returns its key.
 // It writes nothing if the rules need no step record, as for a Call under SameKey: see rules.skipsFirstStepWrite.
 func (op *Operation) startStep(ctx context.Context, step string, seen []string) (key string, err error) {
-	if ctx.Err() != nil { // Mode Rerun may make no call that would notice.
+	if ctx.Err() != nil { // The write below may be skipped, and then nothing else would notice.
 		return "", context.Cause(ctx)
 	}
 	if err := op.writeLock.lock(ctx); err != nil {
@@ -150,8 +158,8 @@ func (op *Operation) abortStep(ctx context.Context, earlier store.Step, err erro
 	return err
 }
 
-// runEffect calls the effect. It leaves the step unless that is completed or declined.
-// Only a completed one has no error.
+// runEffect calls the effect. Unless the step is completed or declined, it also releases the step guard, which allows
+// one step at a time. Only a completed step has no error.
 // After a panic the step stays running, so it counts as interrupted even if the handler recovers.
 func (op *Operation) runEffect(ctx context.Context, name, key string, effect EffectFunc) (store.Step, error) {
 	blockRetries := op.engine.cfg.Recovery.BlocksHTTPRetries(op.key.Operation, name)

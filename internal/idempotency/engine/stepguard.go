@@ -12,7 +12,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file keeps a handler from running its steps in a way that could repeat an effect.
+// This file keeps a handler from running its steps in a way that could repeat an effect. A step is one recorded call to
+// a provider, and a retry recognizes it only by its name. So steps must run one at a time, under names that are unique
+// and the same in every attempt. A step in a loop, an iteration, adds its item's id, as in "pay/inv_17".
 
 // The longest parts of a step's name, in bytes.
 const (
@@ -46,7 +48,7 @@ func (op *Operation) acquireStepGuard(ctx context.Context, name string) (seen []
 }
 
 func (op *Operation) stepMisuseReasonLocked(name string) string {
-	if name != op.key.Operation { // The step of a Call has the operation's name, whatever that is.
+	if name != op.key.Operation { // consumer.Call names its only step after the operation, whatever that name is.
 		if why := invalidStepNameReason(name); why != "" {
 			return why
 		}
@@ -148,9 +150,9 @@ func (op *Operation) warnIfLastStepUnstarted(ctx context.Context) {
 	}
 }
 
-// mayHaveUnprotectedEffects reports whether a handler that has succeeded may have its effects outside steps, where its
-// recovery does not protect them. A handler can rightly skip its step, as for a refund of 0. So one step of the
-// operation in this process ends the suspicion.
+// mayHaveUnprotectedEffects reports whether a handler that has succeeded may have its effects outside steps, where
+// SameKey or Lookup cannot keep them from being repeated. A handler can rightly skip its step, as for a refund of 0. So
+// one step of the operation in this process ends the suspicion.
 func (op *Operation) mayHaveUnprotectedEffects() bool {
 	if !op.engine.cfg.Recovery.NeedsSteps {
 		return false
@@ -232,7 +234,8 @@ func (op *Operation) checkSkippedStepsLocked() error {
 	return nil
 }
 
-// An apiMisuseError says what a programmer must change. It is a plain error, so a rollback lets the operation go on.
+// An apiMisuseError says what a programmer must change. It is a plain error, and not a permanent one, so the operation
+// goes on once the deploy is rolled back.
 type apiMisuseError struct{ reason string }
 
 func (e *apiMisuseError) Error() string        { return e.reason }

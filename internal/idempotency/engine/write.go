@@ -13,6 +13,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file changes records with optimistic concurrency. Package rules decides what an event, such as a claim, does to
+// a record. The result is written with a compare-and-swap on the record's revision.
+
 // maxConflicts limits how often one event is decided again. So many conflicts in a row point to a faulty store.
 const maxConflicts = 16
 

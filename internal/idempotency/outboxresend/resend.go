@@ -1,5 +1,7 @@
 // Package outboxresend sends the outbox messages that their producer or worker has left unsent.
-// outbox.Relay and the reconciler each read the list of unsent messages, and pass its keys to a [Resender].
+// Such messages are stored in an operation's record, and stay there after a crash or a broker outage. outbox.Relay and
+// the reconciler each query the store's index of those records (the list of unsent messages), and pass its keys to a
+// [Resender].
 package outboxresend
 
 import (
@@ -32,7 +34,7 @@ type KeySendResult struct {
 }
 
 // New builds a resender. timeout limits reading and sending the messages of one key.
-// observe may be nil. It is called concurrently, for each key that a pass has tried.
+// observe may be nil. It is called concurrently, for each key that [Resender.SendAll] has tried.
 func New(eng *engine.Engine, timeout time.Duration, observe func(context.Context, KeySendResult)) *Resender {
 	return &Resender{
 		engine: eng, maxKeyTimeout: timeout, onResult: observe,
@@ -43,7 +45,7 @@ func New(eng *engine.Engine, timeout time.Duration, observe func(context.Context
 // UnsentSinceByKey maps each key to the time when it joined the list of unsent messages.
 type UnsentSinceByKey map[store.Key]time.Time
 
-// Has reports whether the key waits.
+// Has reports whether the key has unsent messages.
 func (u UnsentSinceByKey) Has(key store.Key) bool {
 	_, waits := u[key]
 	return waits

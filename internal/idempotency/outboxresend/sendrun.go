@@ -16,6 +16,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file makes one pass over the records that still hold unsent outbox messages, identified by their keys. It has
+// two problems to solve. Several processes (relays) may work on the same backlog without a lock, and should send few
+// duplicates. And a silent destination, a queue or topic whose sends time out, must not hold up the healthy ones.
+
 const (
 	maxParallelKeys = 8
 	writeTimeout    = 10 * time.Second // on top of a key's timeout, to record which of its messages were sent
@@ -35,7 +39,7 @@ const (
 	leastTriedFirst
 )
 
-// An outboxSendRound is one attempt at each of the waiting keys.
+// An outboxSendRound is the state of one pass, which tries each key once.
 type outboxSendRound struct {
 	*Resender
 

@@ -10,6 +10,10 @@ import (
 	"unicode/utf8"
 )
 
+// A retry may spell the same JSON differently, and must still get the same hash. So the hash covers a canonical form:
+// no white space, sorted members, and one spelling for each string and number. Two settings narrow it. Select picks one
+// part of the body, and Volatile leaves out the fields that change between retries.
+
 // A jsonCanonicalizer writes the canonical form of one body in a single pass. It builds no tree, so it needs only a
 // small multiple of the body's size.
 //

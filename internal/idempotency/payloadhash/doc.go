@@ -1,4 +1,5 @@
-// Package payloadhash computes the digests that package fingerprint describes.
+// Package payloadhash computes the digests that package fingerprint describes. They tell a true duplicate from a
+// different request that reuses its idempotency key.
 //
 // A [Digester] is built once from a [fingerprint.Config] and turns a [Request] into a short
 // string that is stored with the record:

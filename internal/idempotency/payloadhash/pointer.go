@@ -7,6 +7,10 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
 )
 
+// Two settings say, as JSON Pointers, which parts of a body count when two requests are compared. Select picks the one
+// part to hash. Volatile leaves out the fields that change between retries, such as a timestamp. This file checks those
+// pointers, and matches them while the body is parsed.
+
 const wildcard = "*"
 
 // jsonPointerNode is one step of the pointers in Volatile, merged into a tree.

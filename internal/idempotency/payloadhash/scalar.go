@@ -7,6 +7,8 @@ import (
 	"unicode/utf8"
 )
 
+// This file gives each JSON string and number one spelling, so that equal values such as 4200 and 4200.0 hash the same.
+
 // parseString reads a string value into out.
 func (j *jsonCanonicalizer) parseString() error {
 	mark := len(j.names)

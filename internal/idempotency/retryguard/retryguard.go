@@ -1,4 +1,5 @@
-// Package retryguard tracks the HTTP requests that are made with a step's context, and can block a second one.
+// Package retryguard tracks the HTTP requests that are made with a step's context, and can block a second one. A step
+// is a handler's call to a provider, such as a payment, and should send exactly one request.
 //
 // net/http and most SDKs repeat a request by themselves, and report only the last try. So a success can hide a second
 // payment, and "connection refused" or a status 429 can follow a try that has paid.
@@ -52,7 +53,7 @@ type Guard struct {
 // RequestCounts are what a [Guard] has seen.
 type RequestCounts struct {
 	Sent     int  // tries that got a connection
-	ReadOnly int  // the same for [WithReadOnlyRequests] contexts, whose tries are in no other count
+	ReadOnly int  // the same for [WithReadOnlyRequests] contexts, which the other fields leave out
 	Blocked  bool // a second request to a host was blocked
 
 	attempted, awaitingResponse int

@@ -11,6 +11,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file decides what happens when a request arrives for an idempotency key: it runs, waits, gets the stored
+// outcome, or is rejected. The hard case is a record whose last attempt crashed or failed. That attempt may be in
+// doubt, which means that it may have taken effect, so the next one starts only if the Recovery makes that safe.
+
 // claim decides a request for the key. Only [outcome.Claimed] lets a handler run.
 func (m *stateMachine) claim(e Claim) Decision {
 	if m.isRecordAbsent() && IsRequestTooOld(&store.Record{}, e.RunDeadline, m.now) {
@@ -36,7 +40,8 @@ func (m *stateMachine) claim(e Claim) Decision {
 	return m.claimInProgress(e)
 }
 
-// newRecord returns the record of a first attempt. Its fence is the time, so it exceeds that of any expired record.
+// newRecord returns the record of a first attempt. Its fencing token is the time, so it exceeds that of any expired
+// record.
 func (m *stateMachine) newRecord(e Claim) *store.Record {
 	return &store.Record{
 		Key: m.rec.Key, Fingerprint: e.Fingerprint, Role: e.Role, State: store.StateInProgress,
@@ -94,7 +99,8 @@ func (m *stateMachine) rerunIfSafe(next *store.Record, e Claim, last codedReason
 		return m.decideWrite(m.toUnknown(next, why.text), outcome.Pending).withReasonCode(why.code)
 	}
 	if next.Retry.Attempt >= m.MaxAttempts {
-		// Resolving gives no attempt back. Otherwise a poisoned message could crash workers forever.
+		// A crashed attempt still counts after a lookup has found no effect. Otherwise a poisoned message could crash
+		// workers forever.
 		return m.decideWrite(m.toExhausted(next, last.text), outcome.Exhausted).withReasonCode(last.code)
 	}
 	if why := checkHandlerCompatible(next, e); why.code != "" {
@@ -110,8 +116,9 @@ func markInDoubtAfterCrash(next *store.Record) *store.Record {
 	}
 	next.Doubt = store.DoubtOpen
 	if next.Recovery.HandlerKind == store.HandlerCall && len(next.Steps) == 0 {
-		// Mode Rerun has not recorded the step, but its name is known. Without a step record, Doubt would pass to
-		// whichever step the next version of the handler begins with.
+		// A consumer.Call is one step (a call to a provider) with the operation's name. SameKey and AtLeastOnce don't
+		// record its start. Without a step record, Doubt would pass to whichever step the next version of the handler
+		// begins with.
 		next.Steps = []store.Step{{Name: next.Key.Operation, StartedAt: next.CreatedAt, State: store.StepInDoubt}}
 	}
 	return next
@@ -177,8 +184,9 @@ func (c Claim) matchesFingerprint(fingerprint string) bool {
 	return fingerprint == c.Fingerprint || slices.Contains(c.EquivalentFingerprints, fingerprint)
 }
 
-// copyRequestIntoRecord stores the claim's request in an imported record, or its address in a redirected one. After a
-// redirect the first fingerprint stays, because a client's retry starts at the old address.
+// copyRequestIntoRecord stores the claim's request in a record that an operator has imported without one, or its new
+// address in the record of a redirected HTTP request. After a redirect the first fingerprint stays, because a client's
+// retry starts at the old address.
 func copyRequestIntoRecord(next *store.Record, e Claim) {
 	switch {
 	case next.Imported:
@@ -200,8 +208,8 @@ func isHTTPWithoutEffect(rec *store.Record) bool {
 	return rec.Role == store.RoleAccept && !rec.MayHaveEffect() && !rec.Partial() && rec.Attention.Reasons == 0
 }
 
-// releaseWithoutAttention neither counts the attempt nor sets a date for attention.
-// Otherwise any caller could page operators.
+// releaseWithoutAttention neither counts the attempt nor schedules the record to be flagged for an operator. Otherwise
+// any HTTP client could set off alerts.
 func (m *stateMachine) releaseWithoutAttention(next *store.Record, e ReleaseClaim) Decision {
 	next = m.toRetryable(uncountAttempt(next), e.Reason, 0)
 	next.Attention.At = time.Time{}
@@ -214,7 +222,8 @@ const DeletionOverdueAfter = 8 * 24 * time.Hour
 
 // The rest of this file keeps an old request from running again after the record of its first run has expired.
 
-// DefaultWindow covers SQS, which can keep a message for 14 days, and a FIFO dead-letter queue for 14 more.
+// DefaultWindow is how long a finished record is kept to recognize duplicates. It covers SQS, which can keep a message
+// for 14 days, and a FIFO dead-letter queue for 14 more.
 const DefaultWindow = 29 * 24 * time.Hour
 
 // MaxCreatedAtSkew is how far a creation time may be ahead. It allows for a wrong clock or time zone. An operation from

@@ -8,9 +8,12 @@ import (
 )
 
 // This file says who may go on with the work of another worker. That worker may be another version of the program,
-// with another recovery or handler. It may also belong to another reconcile group, and pay at another provider.
+// with another recovery or handler. It may also belong to another reconcile group (the workers that may look up each
+// other's outcomes), and pay at another provider.
 //
-// The record holds what the rules need to tell them apart: its Recovery, and Downstream.KeyExpiresAt.
+// The record holds what the rules need to tell them apart: its Recovery, and Downstream.KeyExpiresAt. The latter is set
+// if a rerun relies on the provider to recognize its idempotency key (the downstream key), and says when the provider
+// may forget it.
 
 // A codedReason has a code for rules and tools, and a text for operators.
 type codedReason struct {
@@ -52,8 +55,9 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 // checkHandlerCompatible says why this claim's handler must not run over the steps that were started.
 // It returns the zero reason if the handler may run.
 //
-// Only a handler that calls a completed step is spared its effect. A Job calls none. Whether a plain handler does shows
-// only afterwards, so it may follow only another plain handler.
+// A step is a recorded call to a provider. A retry skips a completed one only if its handler asks for it through
+// dedupe.Step. A consumer.Job never does, and would repeat the effect. A plain handler, whose recovery does not require
+// steps, may or may not. That shows only afterwards, so it may follow only another plain handler.
 func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
 	switch {
 	case !rec.Partial() && interruptedStepIndex(rec) < 0:
@@ -83,7 +87,8 @@ func (m *stateMachine) deferToOtherWorkerVersion(next *store.Record, why codedRe
 // reliesOnKey says that its resolution relies on the step's key, and needs no lookup.
 //
 // The lookup function of another group may know another provider, and would truthfully find nothing.
-// A key that went out as a reference is no idempotency key, and a lookup function need not see an idempotency key.
+// The kind of recovery must match too. A provider does not deduplicate by a key that was sent only as a searchable
+// reference, and a lookup may not find a key that was sent only as an idempotency key.
 func CanReconcile(rec *store.Record, group string, reliesOnKey bool) bool {
 	recordReliesOnKey := !rec.Downstream.KeyExpiresAt.IsZero()
 	return rec.Recovery.ReconcileGroup == group && recordReliesOnKey == reliesOnKey
@@ -91,7 +96,7 @@ func CanReconcile(rec *store.Record, group string, reliesOnKey bool) bool {
 
 // IsSingleStepOperation reports whether the interrupted step is all that the operation consists of. Only then may a
 // reconciler complete it: any other handler has code after its step.
-// After a rollback, a Call can meet a longer handler's steps.
+// A consumer.Call has one step, but after a rollback it can meet the steps of a longer handler.
 func IsSingleStepOperation(rec *store.Record) bool {
 	return rec.Recovery.HandlerKind == store.HandlerCall &&
 		len(rec.Steps) == 1 && rec.Steps[0].Name == rec.Key.Operation

@@ -7,6 +7,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file has the inputs of the state machine for one idempotency key's record. A worker sends Claim, and becomes the
+// owner. It may renew its lease and start steps (recorded calls to a provider). It ends its attempt with Complete,
+// FailPermanently, ReleaseClaim or MarkUnknown. BeginReconcile, Resolve and OperatorOverride come from reconcilers and
+// operators, who settle what a worker has left open.
+
 // An Event is something that happens to a record. [Rules.Apply] says what becomes of it.
 //
 //sumtype:decl
@@ -30,16 +35,16 @@ type Claim struct {
 	Mode             store.RecoveryMode
 	Transactional    bool
 	HandlerKind      store.HandlerKind
-	IsJob            bool              // the handler cannot have steps
+	IsJob            bool              // the handler is a consumer.Job, which cannot have steps
 	ReconcileGroup   string            // see [store.Recovery].ReconcileGroup
 	Trace            string            // see [store.Lease].Trace
 	MessageID        string            // see [engine.ClaimRequest]
 	Labels           map[string]string // nil keeps those of an earlier claim
-	// StepReliesOnKey says that the caller relies on the key of the record's interrupted step,
-	// although it has lookup functions.
+	// StepReliesOnKey says that the caller relies on the provider to deduplicate the record's interrupted step by its
+	// key, although it has lookup functions.
 	// A caller with a [Rules].DownstreamKeyTTL relies on every key.
 	StepReliesOnKey bool
-	// KeyTTL is [StartStep].KeyTTL for the step of a Call, which the claim may start.
+	// KeyTTL is [StartStep].KeyTTL for the only step of a consumer.Call, which the claim may start.
 	KeyTTL time.Duration
 	// RunDeadline is when the record of the request's first run can begin to expire: see [IsRequestTooOld].
 	// Zero means never.
@@ -61,7 +66,7 @@ type StartStep struct {
 	StepOutcomes []store.Step
 	EndedSteps   []string // the completed and declined steps whose outcomes this attempt's handler has seen
 	// KeyTTL is how long the provider remembers this step's key, if the step relies on that.
-	// Only mode RerunUnlessStarted needs it, because its steps can differ.
+	// Only a recovery with lookup functions needs it, because its steps can differ.
 	KeyTTL time.Duration
 }
 
@@ -70,7 +75,7 @@ type Complete struct {
 	Owner        string
 	Result       *store.Result
 	StepOutcomes []store.Step
-	// NoSteps says that the handler seems to have no steps, although its recovery protects nothing else.
+	// NoSteps says that the handler seems to have no steps, although its recovery prevents repeats only inside steps.
 	NoSteps bool
 	// CommitsTx says that this write also commits the handler's own transaction.
 	CommitsTx bool
@@ -104,7 +109,7 @@ func (c ReleaseCause) String() string {
 	return enum.Name(c-1, "plain_error", "not_committed", "never_started", "withdrawn")
 }
 
-// ReleaseClaim gives the operation back, if its cause and the record's mode and steps allow it.
+// ReleaseClaim gives the operation back, if its cause and the record's recovery and steps allow it.
 type ReleaseClaim struct {
 	Owner     string
 	Cause     ReleaseCause
@@ -118,7 +123,8 @@ type ReleaseClaim struct {
 	// It acts like UncountAttempt, but only for [OutageGracePeriod].
 	Unavailable bool
 	// GivesUp fails the operation permanently, if no attempt can have had an effect. Otherwise it terminates a
-	// repeatable job, and changes nothing for any other operation.
+	// consumer.Job under AtLeastOnce (which ends it without promising that nothing happened), and changes nothing for
+	// any other operation.
 	GivesUp bool
 	// LastAttempt uses up the attempts, because each further one could repeat an effect.
 	LastAttempt  bool
@@ -141,16 +147,17 @@ type MarkUnknown struct {
 }
 
 // BeginReconcile gives a reconciler its own lease before a lookup, on a record that is unknown or whose lease expired.
-// If the operation may run again but no message has come for AttentionAfter, it goes on the attention list instead.
+// If the operation may run again but no message has come for AttentionAfter, it goes on the operators' attention list
+// instead.
 // So does an operation whose provider has been unavailable for [OutageAttentionAfter].
 type BeginReconcile struct {
-	Token     string // empty if no lookup follows: the record is only listed
+	Token     string // empty if no lookup follows: the record only goes on the attention list
 	Lease     time.Duration
-	VoidsKeys bool // the reconciler makes the provider reject the keys of older generations
+	VoidsKeys bool // the reconciler makes the provider reject the idempotency keys sent so far
 	// ReconcileGroup and ReliesOnKey say which records the reconciler can resolve: see [CanReconcile].
 	ReconcileGroup string
 	ReliesOnKey    bool
-	// FlagUnsent takes no lease. It only puts a completed record on the list of unsent messages.
+	// FlagUnsent takes no lease. It only puts a completed record on the list of unsent outbox messages.
 	FlagUnsent bool
 }
 
@@ -178,7 +185,7 @@ type OverrideAction uint8
 
 // Actions of an [OperatorOverride].
 const (
-	// ActionAllowRetry: may run again; with new downstream keys unless an attempt is in doubt.
+	// ActionAllowRetry: may run again; with new keys for the provider, unless an attempt may have taken effect.
 	ActionAllowRetry    OverrideAction = iota + 1
 	ActionDropMessages                 // drops the unsent messages of a completed record
 	ActionCorrectResult                // replaces the result of a completed record; nothing runs or is sent

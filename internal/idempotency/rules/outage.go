@@ -7,11 +7,13 @@ import (
 )
 
 // This file has the rules for an operation whose provider is unavailable. One response cannot tell an outage from a
-// request that will always fail. Only time can, so the record has a clock for that: UnavailableSince.
+// request that will always fail. Only time can, so the record has a clock for that: UnavailableSince. At first,
+// failures don't count toward MaxAttempts. If they go on, the record joins the attention list, which operators watch,
+// and later they count again.
 //
 // The clock starts at the first Unavailable. Other errors do not stop it, or they could hide the operation. It stops
 //   - when the operation gets further: a step ends, or the operation does;
-//   - when it is listed for another reason, because its attempts are used up or its outcome is unknown;
+//   - when it joins that list for another reason, because its attempts are used up or its outcome is unknown;
 //   - when an operator decides;
 //   - when its message returns after a whole day.
 //
@@ -42,8 +44,8 @@ func inOutageGracePeriod(rec *store.Record, now time.Time) bool {
 	return rec.Retry.UnavailableSince.IsZero() || now.Before(rec.Retry.UnavailableSince.Add(OutageGracePeriod))
 }
 
-// scheduleOutageAttention dates the attention of a retryable record whose clock runs,
-// and flags it once that date has come.
+// scheduleOutageAttention sets the date at which a retryable record in an outage joins the attention list, and flags it
+// once that date has come.
 //
 // The date is stored in advance, so that the list shows the record even if no further attempt comes.
 // Later failures do not move it, so the list shows how long the operation has waited for an operator.

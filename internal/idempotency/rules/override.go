@@ -8,6 +8,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file has the rules for an operator who overrules a record: to allow a retry, to replace a wrong result, or to
+// drop unsent outbox messages. The last part marks outbox messages as sent.
+//
+// A retry must choose its downstream keys, the idempotency keys that go to the provider. They stay the same if nobody
+// knows whether an earlier attempt has paid, so that the provider can deduplicate. Otherwise they change.
+
 // applyOperatorOverride carries out an operator's decision. None applies while the owner is presumed alive.
 func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 	switch {
@@ -29,7 +35,7 @@ func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 	return m.reject("there is no such action")
 }
 
-// stampDecidedAt dates an operator's write, so that a bulk decision from an older list cannot undo it.
+// stampDecidedAt dates an operator's write, so that a bulk decision based on an earlier listing cannot undo it.
 func (m *stateMachine) stampDecidedAt(operator string, d Decision) Decision {
 	if d.Write && operator != "" {
 		d.Next.DecidedAt = m.now
@@ -58,7 +64,8 @@ func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 }
 
 // MaxLostKeyRotations is how often a record that was lost in a restore may have changed its downstream keys.
-// It is an assumption. A higher one would make compare derive many more keys.
+// It is an assumption. A higher one would make "claimonce compare", which matches a provider's statement to records,
+// derive many more keys.
 const MaxLostKeyRotations = 4
 
 // allowRetry begins a new series of attempts. The old owner can no longer report.
@@ -82,7 +89,8 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	next.Lease.Owner = e.NewOwner
 	next.Retry = store.Retry{Restarts: next.Retry.Restarts + 1}
 	next.Downstream.KeyExpiresAt = time.Time{}
-	// The operator vouches that the handler has these steps: see checkHandlerCompatible.
+	// By allowing the retry, the operator confirms that the deployed handler has the recorded steps: see
+	// checkHandlerCompatible.
 	if WasPlainHandlerRejected(m.rec) {
 		next.Recovery.HandlerKind = store.HandlerPlain
 	}

@@ -10,8 +10,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has the rules for the owner, who holds the token of the last claim. Ownership outlasts the lease and ends
-// when the token is replaced, because a late report is better evidence than any guess.
+// This file has the rules for the owner: the worker that holds the token of the last claim, and reports how its attempt
+// ended. Ownership outlasts the lease and ends when the token is replaced, because a late report is better evidence
+// than any guess.
+//
+// The state "failed" promises that nothing took effect, so a customer may order again. An error must therefore not fail
+// the record if a step (a recorded call to a provider) has completed, or if an attempt may have paid. Such a record is
+// retried, or becomes unknown, or is exhausted: its message is dead-lettered, and an operator is alerted.
 
 func (m *stateMachine) renewLease(e RenewLease) Decision {
 	if m.isRecordAbsent() || m.rec.State != store.StateInProgress || !m.isOwner(e.Owner) {
@@ -91,8 +96,9 @@ func isResultUnknown(res *store.Result) bool {
 	return res == nil || res.Omitted == store.OmittedNotKnown
 }
 
-// failIfNoEffect ends the operation permanently, but only if no attempt can have had an effect. The exception is a Job
-// whose repeat does no harm. That is terminated, because only a failed record promises that nothing happened.
+// failIfNoEffect ends the operation permanently, but only if no attempt can have had an effect. The exception is a
+// consumer.Job whose repeat does no harm. That is terminated, because only a failed record promises that nothing
+// happened.
 func (m *stateMachine) failIfNoEffect(e FailPermanently) Decision {
 	ended := m.rec.State == store.StateFailed || m.rec.State == store.StateTerminated
 	if ended && m.isOwner(e.Owner) && !hasNewCompletedStep(m.rec, e.StepOutcomes) {
@@ -127,7 +133,7 @@ func (m *stateMachine) failIfNoEffect(e FailPermanently) Decision {
 // A reconciler cannot help: its lookup would allow a retry, and the provider would decline it again.
 func (m *stateMachine) escalateDecline(next *store.Record, reason string) Decision {
 	switch {
-	case next.Recovery.Mode == store.Rerun: // This mode allows another run, so a redrive needs no allow-retry.
+	case next.Recovery.Mode == store.Rerun: // AtLeastOnce and SameKey allow another run, so a redrive is enough.
 		return m.decideWrite(m.toExhausted(next, reason), outcome.Exhausted)
 	case next.Attention.Reasons&store.AttentionDeclined != 0:
 		return m.noChange(outcome.Repeated)
@@ -152,8 +158,8 @@ func (m *stateMachine) canRecordOutcome(owner string) bool {
 		(m.rec.State == store.StateInProgress || m.rec.State == store.StateUnknown)
 }
 
-// writeUnknown makes the outcome unknown. A draining worker's attempt is not counted, or a deployment could use up the
-// last attempt.
+// writeUnknown makes the outcome unknown. The attempt of a worker that is shutting down is not counted, or a deployment
+// could use up the last attempt.
 func (m *stateMachine) writeUnknown(next *store.Record, reason string, draining bool) Decision {
 	if m.rec.State == store.StateUnknown {
 		if slices.Equal(next.Steps, m.rec.Steps) {
@@ -199,7 +205,7 @@ func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 	case !rerunAllowed(next):
 		return m.writeUnknown(next, e.Reason, e.Draining)
 	case next.Recovery.HandlerKind == store.HandlerCall && !hasStartedStep(next):
-		// Its step is not recorded, but a live owner knows its outcome.
+		// A consumer.Call has no effect outside its only step, and the owner has reported how that ended.
 	case mayHaveUnrecordedEffect(next):
 		next.Doubt = store.DoubtOpen
 	}

@@ -8,11 +8,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has the rules for reconcilers and operators. A wrong "not committed" would repeat an effect, so a
-// reconciler must lease the record before its lookup.
+// This file has the rules for reconcilers and operators who supply a missing outcome, usually that of an interrupted
+// step (a recorded call to a provider). A wrong "it had no effect" would repeat an effect, so a reconciler must lease
+// the record before its lookup.
 //
 // An attempt is in doubt if it may have had an effect. The record's state is unknown if its recovery forbids another
-// attempt until that is resolved. Such a record is listed, which means that it is on the attention list.
+// attempt until that is resolved. Such a record is listed, which means that it is on the attention list: the index of
+// unresolved records that reconcilers and operators read.
 // To void a key is to make the provider reject it permanently. The next attempt then uses a new generation of keys.
 
 const (
@@ -49,7 +51,8 @@ func (m *stateMachine) beginReconcile(e BeginReconcile) Decision {
 	return m.reject("its outcome is known")
 }
 
-// flagUnsentMessages lists messages that a reconciler has found unsent. No redelivery may be left to send them.
+// flagUnsentMessages adds a record to the index of unsent outbox messages, once a reconciler has found some in it. No
+// redelivery may be left to send them.
 func (m *stateMachine) flagUnsentMessages() Decision {
 	if !m.rec.HasUnsentMessages() || m.rec.AwaitsRelay() {
 		return m.reject("it has no unsent messages, or they are listed already")
@@ -104,8 +107,8 @@ func (m *stateMachine) reconcileExpiredLease(e BeginReconcile) Decision {
 // grantReconcileLease raises the generation now, not with the resolution. The owner could release the record in
 // between, and the next attempt would then use a voided key.
 //
-// A Void that follows a Void keeps the generation, or each failed lookup would add a key to look up. No handler has
-// had that generation's keys, because a claim clears Reconcile. A paused reconciler voids only the older keys.
+// A second voiding lookup in a row keeps the generation, or each failed lookup would add a key to look up. No handler
+// has had that generation's keys, because a claim clears Reconcile. A paused reconciler voids only the older keys.
 func (m *stateMachine) grantReconcileLease(next *store.Record, e BeginReconcile) *store.Record {
 	if e.Token == "" || !CanReconcile(next, e.ReconcileGroup, e.ReliesOnKey) { // Any reconciler may list a record.
 		return next
@@ -208,7 +211,8 @@ func checkResolveFitsSteps(rec *store.Record, e Resolve) string {
 // canChangeTerminalState reports whether an operator may give a terminal record another end. That takes one write. If a
 // retry had to be allowed first, a worker could pay before the second write.
 //
-// A completion is final, unless it was imported: no worker has seen that effect, and the list may have been wrong.
+// A completion is final, unless it was imported: no worker has seen that effect, and the imported file may have been
+// wrong.
 func canChangeTerminalState(rec *store.Record, to store.State) bool {
 	if rec.State == store.StateCompleted && !rec.Imported {
 		return false

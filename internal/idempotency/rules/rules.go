@@ -14,8 +14,8 @@ type Rules struct {
 	Lease            time.Duration // how long an owner is presumed alive after its last write
 	MaxClockSkew     time.Duration // how far two clocks may differ
 	MaxAttempts      int           // attempts before an operation is exhausted
-	AttentionAfter   time.Duration // how long a retryable record waits before it is on the attention list
-	DownstreamKeyTTL time.Duration // how long the provider recognizes a downstream key; 0: keys are not relied on
+	AttentionAfter   time.Duration // how long a retryable record waits before it is flagged for operators
+	DownstreamKeyTTL time.Duration // how long the provider remembers an idempotency key; 0: not relied on
 }
 
 // A Decision is the result of [Rules.Apply]. Its record is shared: to change it, clone it first.
@@ -91,7 +91,7 @@ func (r Rules) ExpiryCutoff(now time.Time) time.Time { return now.Add(-r.MaxCloc
 // Invariants:
 //   - rec never changes. A rule clones it, calls the clone next, and lets its helpers change that in place.
 //   - now is in UTC and cut to the millisecond, as every stored time is.
-//   - Each rule ends in noChange, reject or write.
+//   - Each rule ends in noChange, reject or decideWrite.
 type stateMachine struct {
 	Rules
 
@@ -131,15 +131,16 @@ func (m *stateMachine) leaseExpired() bool {
 	return m.rec.State == store.StateInProgress && m.now.After(m.rec.Lease.LockedUntil.Add(m.MaxClockSkew))
 }
 
-// rerunAllowed reports whether an interrupted attempt may be repeated. The record's mode decides, not the caller's, so
-// that deploying a looser mode repeats nothing.
+// rerunAllowed reports whether an interrupted attempt may be repeated. AtLeastOnce and SameKey (mode Rerun) always
+// allow that. Lookup (RerunUnlessStarted) does unless a step, a recorded call to a provider, was under way. The
+// record's mode decides, not the caller's, so that deploying a looser Recovery repeats nothing.
 func rerunAllowed(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun || rec.Recovery.Mode == store.RerunUnlessStarted && !hasStartedStep(rec)
 }
 
 // mayHaveUnrecordedEffect reports whether an attempt that may be repeated can have had an effect beyond its
 // completed steps.
-// If it skips its first step write, a record without steps says nothing.
+// Some attempts don't record the start of their first step, so their lack of steps proves nothing.
 func mayHaveUnrecordedEffect(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun && (hasStartedStep(rec) || len(rec.Steps) == 0 && skipsFirstStepWrite(rec))
 }

@@ -10,10 +10,16 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has the rules for the steps of an operation.
+// This file has the rules for the steps of an operation. A step is one call to a provider inside a handler. It is
+// recorded by name, so that a retry skips it once it has completed or was declined. A Call (consumer.Call) is a handler
+// with exactly one step.
 //
-// Steps run one at a time, so at most one is started or in doubt. The record's Doubt is about that step.
+// Steps run one at a time, so at most one is started or in doubt (it may have taken effect, and nobody knows). The
+// record's Doubt is about that step.
 // If no step record names the step, Doubt passes to the next one that begins.
+//
+// The recovery mode says what follows a crash. Rerun (AtLeastOnce, SameKey) runs the handler again. RerunUnlessStarted
+// (Lookup) does so only if no step was under way. NoRerun (AtMostOnce) never does.
 
 // These limits keep a record small.
 const (
@@ -137,7 +143,8 @@ func WithStepOutcomes(rec *store.Record, ends []store.Step) *store.Record {
 			next.Doubt = store.DoubtNone
 			clearOutage(next)
 		case end.State != store.StepStarted && next.MayHaveEffect() && (doubtful < 0 || doubtful == i):
-			// An error speaks only of its own request. It is no decline, and no reason for a new key.
+			// An earlier request may have paid, whatever this one's error says. So the step stays in doubt, and keeps
+			// its key.
 			stepRec.State, stepRec.DeclineReason = store.StepInDoubt, end.DeclineReason
 		default:
 			stepRec.State = end.State

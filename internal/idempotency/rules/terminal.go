@@ -8,13 +8,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file says what a terminal record keeps: its steps with the provider's ids, its labels and the time of its end.
-// Operators and programs read them for the whole window, and compare them with the provider's statement.
+// This file says what a terminal (completed, failed or terminated) record keeps: its steps, which are the handler's
+// calls to providers, with the provider's ids, its labels and the time of its end.
+// Operators and programs read them until the record expires, and compare them with the provider's statement.
 //
 // No transition depends on the steps of a completed record.
 
 // finalizeStepsOnCompletion leaves what a completed record knows about its steps.
-// Whoever completes a record vouches for its interrupted step.
+// An interrupted step becomes completed, because whoever completes the record confirms that it took effect.
 func finalizeStepsOnCompletion(next *store.Record) {
 	// An id is often the result itself, and a decline may quote the request.
 	// Neither is kept where the result must not be.
@@ -36,7 +37,7 @@ func finalizeStepsOnCompletion(next *store.Record) {
 // LastStepDeclined reports whether a handler has succeeded after a decline, with no completed step after it.
 // Monitoring counts these, because no fallback has replaced the declined step.
 func LastStepDeclined(rec *store.Record) bool {
-	if rec.State != store.StateCompleted || rec.EndedBy != "" { // An operator who resolves it vouches for its effect.
+	if rec.State != store.StateCompleted || rec.EndedBy != "" { // An operator who resolves it confirms its effect.
 		return false
 	}
 	for _, step := range slices.Backward(rec.Steps) {
@@ -66,8 +67,8 @@ func backfillProviderIDs(next *store.Record, ends []store.Step) {
 }
 
 // trimTerminalRecord removes what only a running operation needs. Most records are completed ones, and DynamoDB bills
-// each KiB. The lease stays while messages are unsent,
-// because a reconciler leaves them to their owner until it ends.
+// each KiB. The lease stays while outbox messages are unsent, because a reconciler leaves them to their owner until it
+// ends.
 func trimTerminalRecord(next *store.Record) {
 	next.Recovery.HandlerKind = store.HandlerPlain
 	next.Recovery.ReconcileGroup = ""
@@ -88,7 +89,8 @@ func resetInterruptedStep(next *store.Record) {
 	}
 }
 
-// importRecord records a key as completed or terminated although nothing has run. It never replaces a record.
+// importRecord records a key as completed or terminated although nothing has run, so that work done elsewhere is not
+// repeated. It never replaces a record.
 func (m *stateMachine) importRecord(e OperatorOverride) Decision {
 	switch {
 	case e.Operator == "":

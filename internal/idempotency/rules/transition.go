@@ -8,15 +8,18 @@ import (
 )
 
 // This file has the changes of state that several events share. Each function changes next in place, and returns it.
+// Besides the state, they decide when the record expires, and whether it is on the attention list, which shows
+// unresolved operations to operators.
 
 // recordExpiresAt returns when a record that is written now may be deleted, or zero for never.
 // It rounds up to a whole second, as DynamoDB's TTL needs.
 func (m *stateMachine) recordExpiresAt(rec *store.Record) time.Time {
-	// After expiry a claim would start again at generation 0, whose downstream keys are void forever.
+	// A reconciler has told the provider to reject this operation's earlier idempotency keys forever. Only the record
+	// knows which generation of keys is still good. After its expiry, a claim would derive the rejected ones again.
 	if rec.Downstream.VoidGeneration > 0 {
 		return time.Time{}
 	}
-	// An operator's or reconciler's engine may have a shorter window than the consumer needs.
+	// An operator's or reconciler's engine may keep records for a shorter time than the consumer needs.
 	window := max(m.Window, rec.Window)
 	t := m.now.Add(window).Add(m.MaxClockSkew)
 	if whole := t.Truncate(time.Second); whole.Before(t) {
@@ -72,12 +75,13 @@ func (m *stateMachine) toCompleted(next *store.Record, res *store.Result) *store
 	return next
 }
 
-// addToUnsentList puts a record on the list of unsent messages.
+// addToUnsentList puts a record into the index of unsent outbox messages, where a background sender finds it.
 func (m *stateMachine) addToUnsentList(next *store.Record) {
 	next.Outbox.Listed = true
 	next.Attention.At = m.now
 }
 
+// toFailed ends the operation permanently, with the promise that it had no effect.
 func (m *stateMachine) toFailed(next *store.Record, reason string) *store.Record {
 	next = clearResult(clearPreviousStateFields(next))
 	clearOutage(next)
@@ -99,8 +103,8 @@ func (m *stateMachine) toTerminated(next *store.Record, reason string) *store.Re
 	return next
 }
 
-// markInDoubtAgain sets DoubtResolved back to DoubtOpen, because an attempt has made the provider's earlier
-// response outdated.
+// markInDoubtAgain sets DoubtResolved back to DoubtOpen, because an earlier finding of "no effect" says nothing about a
+// newer attempt.
 func markInDoubtAgain(next *store.Record) {
 	if next.Doubt == store.DoubtResolved {
 		next.Doubt = store.DoubtOpen
@@ -121,8 +125,9 @@ func (m *stateMachine) toUnknown(next *store.Record, reason string) *store.Recor
 	return next
 }
 
-// toRetryable lets the operation run again. An unresolved operation never expires: a record that is listed, partial,
-// in doubt or in an outage stays until it ends. Otherwise a late message would start it anew.
+// toRetryable lets the operation run again. An unresolved operation never expires: its record stays while it is on the
+// attention list, has completed some steps, may have had an effect that must not be repeated, or is in an outage.
+// Otherwise a late message would start it anew.
 func (m *stateMachine) toRetryable(next *store.Record, reason string, delay time.Duration) *store.Record {
 	next = clearResult(clearPreviousStateFields(next))
 	next.State = store.StateRetryable

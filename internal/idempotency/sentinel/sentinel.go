@@ -11,7 +11,7 @@ var (
 	// ErrDraining is the cause of a handler's canceled context when its worker stops.
 	// It is here for package worker, which may import nothing of dedupe.
 	ErrDraining = outcome.ErrDraining
-	// ErrLeftToRelay matches a failure to send messages that a running relay will send.
+	// ErrLeftToRelay matches a failure to send outbox messages that a background sender (outbox.Relay) will retry.
 	ErrLeftToRelay = errors.New("left to the relay")
 	// ErrRedirected means that an HTTP handler returned 307 or 308.
 	ErrRedirected = errors.New("the request was redirected")

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// MinKeyTTL is the shortest key TTL of SameKey. It catches a month in milliseconds, and a test can outwait it.
+// MinKeyTTL is the shortest key TTL of SameKey. It rejects a month that was written as a bare number of milliseconds,
+// which Go reads as 2.6 s. Yet a test can wait for it to pass.
 const MinKeyTTL = 3 * time.Second
 
 // Problems collects errors for [errors.Join].

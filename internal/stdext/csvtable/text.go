@@ -14,11 +14,11 @@ import (
 // byte order mark.
 func normalizeEncodingAndNewlines(r io.Reader) *chunkJoiningReader {
 	in := bufio.NewReader(r)
-	stepRec, err := in.Peek(2)
+	byteOrderMark, err := in.Peek(2)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return &chunkJoiningReader{err: err}
 	}
-	switch string(stepRec) {
+	switch string(byteOrderMark) {
 	case "\xff\xfe":
 		in = bufio.NewReader(&chunkJoiningReader{next: utf16Decoder(in, binary.LittleEndian)})
 	case "\xfe\xff":

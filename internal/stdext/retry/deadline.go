@@ -6,7 +6,8 @@ import (
 )
 
 // Some calls must go on after their caller's context has ended, such as the write of an outcome. This file makes their
-// contexts. In a container they get the time that they ask for. In a function, none may pass the invocation's end.
+// contexts. In a container they get the time that they ask for. On AWS Lambda, none may pass the invocation's end,
+// which is the hard deadline.
 
 type hardDeadlineKey struct{}
 
@@ -37,7 +38,7 @@ func WithGracePeriod(ctx context.Context, d time.Duration) (context.Context, con
 	}
 }
 
-// hardDeadlineGrace is how long after the end a function still waits for its work.
+// hardDeadlineGrace is how long after the hard deadline a Lambda function still waits for its work.
 const hardDeadlineGrace = time.Second
 
 // CapToHardDeadline shortens the time for a call that begins now.
@@ -52,9 +53,10 @@ func CapToHardDeadline(ctx context.Context, d time.Duration) time.Duration {
 	return min(d, time.Until(end))
 }
 
-// BatchSettleTimeout is how long the messages of a batch may take to be settled,
-// once the time for their outcomes is over.
-// It is short, because a batch may have a hard deadline. The worker keeps it, and a Lambda function plans with it.
+// BatchSettleTimeout is how long the messages of a batch may take to be acked, nacked or dead-lettered, once the time
+// for storing their outcomes is over.
+// It is short, because a batch may have a hard deadline. The worker enforces it, and the Lambda adapter reserves time
+// for it.
 const BatchSettleTimeout = 800 * time.Millisecond
 
 // Earliest returns the earlier of two times. A zero time means that there is none, as with [HardDeadline].

@@ -34,7 +34,8 @@ const CompleteAllLabel = "The whole operation is done, so skip any further steps
 // ErrDown is the error of a part that a test has broken.
 var ErrDown = errors.New("the server is down")
 
-// A Harness is a console with a counting store, queue and trail.
+// A Harness is the operators' web console on an in-memory store, dead-letter queue and audit trail. These count their
+// calls and can be made to fail, so a test can check what a page costs, and how it handles an outage.
 type Harness struct {
 	Console *console.Console
 	Config  console.Config
@@ -263,7 +264,7 @@ type ThreeStepPayout struct {
 	Recovery dedupe.Recovery
 }
 
-// RunOnce runs the payout once, and returns its calls of providers. The transfer ends with bank.
+// RunOnce runs the payout once, and returns its calls of providers. bank is the error that the transfer returns.
 // A step's id is its name with "_1". The amount is a label that needs escaping.
 func (p ThreeStepPayout) RunOnce(ctx context.Context, bank error) string {
 	var calls []string

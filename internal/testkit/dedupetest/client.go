@@ -120,8 +120,8 @@ func WithEngineTimeouts(cfg dedupe.Config, v engine.Timeouts) dedupe.Config {
 	return cfg
 }
 
-// SlowDownReconciler makes a worker read the attention list every 20 minutes, and not every minute. An hour of fake
-// time is free, but each read costs 32 queries through the AWS SDK.
+// SlowDownReconciler makes a worker query the index of unresolved operations every 20 minutes, and not every minute. An
+// hour of fake time is free, but each read costs 32 queries through the AWS SDK.
 // A redelivered message still prompts a lookup at once.
 // The scan gets only two segments, because a test's table is small.
 //
@@ -141,7 +141,8 @@ func RecoveryWithoutLookups() dedupe.Recovery {
 	})
 }
 
-// RecoveryByMode has one recovery for each mode.
+// RecoveryByMode has one recovery for each [store.RecoveryMode]. After a crash, "rerun" runs the handler again,
+// "marked" does so unless a step was under way, and "no_rerun" never does.
 var RecoveryByMode = map[string]dedupe.Recovery{
 	"rerun": dedupe.AtLeastOnce(), "marked": RecoveryWithoutLookups(), "no_rerun": dedupe.AtMostOnce(),
 }

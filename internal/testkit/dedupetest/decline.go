@@ -10,7 +10,8 @@ import (
 // DeclineReason is the provider's reason in [HandlerIgnoringDecline].
 const DeclineReason = "the card is closed"
 
-// HandlerIgnoringDecline is a handler whose step "pay" is declined, and which succeeds all the same.
+// HandlerIgnoringDecline is a handler whose provider call, the step "pay", is declined, and which succeeds all the
+// same. It gives tests an operation that is completed although nothing was paid.
 func HandlerIgnoringDecline(ctx context.Context, op *dedupe.Operation) (string, error) {
 	_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
 		return "", dedupe.Permanent(errors.New(DeclineReason))

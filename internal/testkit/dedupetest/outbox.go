@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A RecordingSender keeps its messages. The next calls return the errors in NextErrs, but still send.
+// A RecordingSender stands in for the broker that gets a handler's outbox messages, and keeps them in Sent. The next
+// calls return the errors in NextErrs but still record their batch, as if the broker's response were lost.
 type RecordingSender struct {
 	mu       sync.Mutex
 	Sent     []store.OutboxBatch

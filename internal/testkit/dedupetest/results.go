@@ -16,6 +16,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file has test doubles for storing a handler's result, which duplicates get back. A codec encrypts the result,
+// and a blob store holds one that is too large for its record.
+
 // MemoryBlobStore is a blob store in memory.
 type MemoryBlobStore struct {
 	mu       sync.Mutex
@@ -76,7 +79,8 @@ func NewMemoryBlobStore() *MemoryBlobStore {
 	return &MemoryBlobStore{Data: map[string][]byte{}, Expires: map[string]time.Time{}}
 }
 
-// XORCodec is a codec that anybody can open, but only with the right binding.
+// XORCodec is a fake cipher without a secret. Like an AEAD, it decrypts only with the associated data (binding) that it
+// encrypted with.
 type XORCodec struct{ Err error }
 
 // Name implements [results.Codec].

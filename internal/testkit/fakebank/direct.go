@@ -12,7 +12,7 @@ func (p *Provider) Pay(key, reference string) (id string, _ error) {
 	return e.ID, err
 }
 
-// Void makes sure that a key is never paid from now on. Unlike [Client.Void], it works with every kind.
+// Void makes sure that a key is never paid from now on. Unlike [Client.Void], it works with any [KeyBehavior].
 // It fails only if the journal cannot be written.
 func (p *Provider) Void(key string) error {
 	p.mu.Lock()

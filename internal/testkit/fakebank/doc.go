@@ -41,7 +41,7 @@ func ParseKeyBehavior(s string) (KeyBehavior, error) {
 //	poor      the first one is declined; the next succeeds, if it comes under another key or keys are not recognized
 //	declined  each is declined
 type Payment struct {
-	Key       string      `json:"key"`       // the downstream key
+	Key       string      `json:"key"`       // the idempotency key that the provider sees
 	Operation string      `json:"operation"` // the caller's own key, to be found again
 	Reference string      `json:"reference"` // what is paid for
 	Amount    json.Number `json:"amount"`    // a float64 would round money

@@ -89,7 +89,8 @@ func (h *Harness) CompareAndSwap(
 	return h.Store.CompareAndSwap(ctx, k, e, next)
 }
 
-// Describe offers only the store's lists. The middleware does not check its store, and these tests have one clock.
+// Describe passes on only the store's List capability. The middleware runs no startup check of its store, and these
+// tests have no clock skew.
 func (h *Harness) Describe() store.Capabilities {
 	return store.Capabilities{List: h.Store.Describe().List}
 }
@@ -103,7 +104,7 @@ func (h *Harness) Send(context.Context, store.OutboxBatch) error {
 	return nil
 }
 
-// Listen serves h on a real socket.
+// Listen serves handler on a real socket.
 func (h *Harness) Listen(handler http.Handler) {
 	server := httptest.NewServer(handler)
 	h.T.Cleanup(server.Close)
@@ -111,7 +112,7 @@ func (h *Harness) Listen(handler http.Handler) {
 	h.Client = server.Client()
 }
 
-// ServeInProcess serves h without a socket, which fake time needs.
+// ServeInProcess serves handler without a socket, which fake time needs.
 func (h *Harness) ServeInProcess(handler http.Handler) {
 	h.Client = &http.Client{Transport: HandlerTransport{handler}}
 }
@@ -126,7 +127,8 @@ func (h HandlerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// ProtectedHandler protects a handler that consists of the given steps, and counts its runs.
+// ProtectedHandler puts the idempotency middleware around a handler that calls the given functions in order, and counts
+// its runs.
 func (h *Harness) ProtectedHandler(steps ...http.HandlerFunc) http.Handler {
 	return h.Middleware.Once("pay", h.Recovery, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		h.Runs.Add(1)
@@ -286,10 +288,11 @@ func (h *Harness) BlockingHandler(proceed <-chan struct{}) http.HandlerFunc {
 	}
 }
 
-// HandlerSequence make a handler: see [Harness.ProtectedHandler].
+// A HandlerSequence lists the functions that make up a handler: see [Harness.ProtectedHandler].
 type HandlerSequence = []http.HandlerFunc
 
-// These handlers run the step "charge", and ignore how it ends.
+// These handlers simulate a provider call, the dedupe.Step "charge", and ignore its error. The call succeeds, ends with
+// an unknown outcome, or is declined.
 var (
 	Charge       = StepHandler("charge", nil)
 	LoseResponse = StepHandler("charge", ErrDown)

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// RunResponseTests checks every response over real sockets, with 64 clients at a time.
+// RunResponseTests tests the HTTP idempotency middleware on a store. For each way that a handler can end, it checks the
+// first response, the response to duplicates and the stored state. It uses real sockets and 64 clients at a time.
 func RunResponseTests(t *testing.T, store store.Store) {
 	for _, o := range responseCases {
 		t.Run(o.name, func(t *testing.T) { o.test(New(t, store)) })
@@ -25,7 +26,8 @@ func RunResponseTests(t *testing.T, store store.Store) {
 	})
 }
 
-// A responseCase is a handler, with the responses to its first request and to later ones.
+// A responseCase is a handler, with the responses to its first request and to later ones. In the names, "silence" means
+// that the handler writes no response, and "in doubt" that its call to the provider may have taken effect.
 type responseCase struct {
 	name         string
 	handler      HandlerSequence
@@ -151,7 +153,8 @@ func hijackingHandler(w http.ResponseWriter, _ *http.Request) {
 	_ = conn.Close()
 }
 
-// Another request is rejected in every state. The key is echoed, and replays are marked.
+// test races duplicates against the case's handler. It also checks that the same key with another body is rejected in
+// every state, that the key is echoed, and that replays are marked.
 func (c responseCase) test(r *Harness) {
 	proceed, ended := make(chan struct{}), make(chan struct{}, 4*concurrentClients)
 	h := r.ProtectedHandler(append(HandlerSequence{r.BlockingHandler(proceed)}, c.handler...)...)
@@ -187,7 +190,7 @@ func testBadRequests(h *Harness) {
 	h.wantAllResponses("400 idempotency_key_malformed", WithKey("a b"))
 	h.wantAllResponses("400 idempotency_key_malformed", WithKey("a", "a"))
 	h.wantAllResponses("400 created_at_malformed", WithHeader("Operation-Created-At", "yesterday"))
-	// It only reads.
+	// A request that is too old to deduplicate needs only a read, and StoreDown fails only writes.
 	h.wantAllResponses("410 older_than_window", WithHeader("Operation-Created-At", "2001-01-01T00:00:00Z"))
 	h.wantAllResponses("503 store_unavailable retry")
 	h.WantStateAndRuns(store.StateAbsent, 0)

@@ -14,6 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
+// This file wraps a worker's store, queue, HTTP transport, outbox sender and handler for crash tests. Each wrapper
+// marks points before or after a call, and the Killer kills the process with SIGKILL at the point that the test has
+// chosen.
+
 // WrapStore puts points around the writes of records.
 // It embeds the whole store, so that none of its capabilities gets lost.
 func (k *Killer) WrapStore(s *dynamo.Store) store.Store {
@@ -59,7 +63,7 @@ func (k *Killer) writeWithKillPoints(next store.Record, swap func() (store.Recor
 	return current, err
 }
 
-// stepProgress is what a record says about the steps of an attempt.
+// stepProgress is what a record says about an attempt's steps, its calls to the provider.
 type stepProgress struct {
 	runningStep string // the step that runs
 	steps       int
@@ -73,7 +77,8 @@ func stepProgressOf(rec store.Record) stepProgress {
 	return p
 }
 
-// pointsAroundWrite returns the kill points around a write, or 0 if it has none.
+// pointsAroundWrite returns the kill points around a write, or 0 if it has none. Every write is a compare-and-swap, so
+// it infers the purpose from the new record: a claim, a step's start, a completion or a reconciler's resolution.
 func (k *Killer) pointsAroundWrite(next store.Record) (before, after Point, _ error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 )
 
 // NewSchemaURL returns the connection URL of a new, empty schema. Other processes can use it too.
-// It already has a query.
+// The URL already has a query string, so append parameters with "&".
 func NewSchemaURL(tb testing.TB) string {
 	tb.Helper()
 	srv, err := sharedServer()
@@ -62,7 +62,7 @@ func requireServer(tb testing.TB, err error) {
 }
 
 // StartWithScript runs a script that starts a server for one test, and returns the server's folder.
-// See start for the script.
+// See runServerScript for what the script must do.
 func StartWithScript(tb testing.TB, program, script, arg string) string {
 	tb.Helper()
 	srv, err := runServerScript(program, script, arg)

@@ -14,6 +14,10 @@ import (
 	"testing"
 )
 
+// This file starts throwaway PostgreSQL and PgBouncer servers. A shell script supervises each, and blocks on its
+// standard input. That pipe closes when this process ends, even by SIGKILL, and the script then stops the server and
+// deletes its files.
+
 var (
 	sharedServer    = sync.OnceValues(startPostgres)
 	errNotInstalled = errors.New("install it, or put it on the PATH")

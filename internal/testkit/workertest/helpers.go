@@ -91,7 +91,7 @@ func SleepContext(ctx context.Context, d time.Duration) error {
 // ErrUnclassified is a handler's error without a classification.
 var ErrUnclassified = errors.New("connection reset")
 
-// AdvanceFakeTime lets the bubble's time pass.
+// AdvanceFakeTime sleeps for d on the fake clock of a testing/synctest bubble.
 func AdvanceFakeTime(d time.Duration) {
 	if d > 0 { // In a bubble, timers that are due at once can crash the race detector.
 		<-time.After(d)

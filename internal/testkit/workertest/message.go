@@ -43,7 +43,7 @@ type DeadLetter struct {
 	dlqmeta.OperationHistory
 }
 
-// parseHistory is the reverse of History.String.
+// parseHistory decodes the JSON summary of an operation that a worker attaches to a dead letter.
 func parseHistory(text string) dlqmeta.OperationHistory {
 	var h struct {
 		dlqmeta.OperationHistory
@@ -108,7 +108,7 @@ func (h *Harness) SendMany(prefix string, n int) {
 	}
 }
 
-// NewCanaryMessage returns a canary message for [Operation].
+// NewCanaryMessage returns a canary for [Operation]: a probe message that checks a worker without running its handler.
 func NewCanaryMessage(t *testing.T, tenant string) *canary.Check {
 	t.Helper()
 	check, err := canary.New(Operation, tenant)
@@ -118,7 +118,7 @@ func NewCanaryMessage(t *testing.T, tenant string) *canary.Check {
 	return check
 }
 
-// AwaitCanary polls for a minute.
+// AwaitCanary polls the store for up to a minute for the worker's report on the canary.
 func AwaitCanary(t *testing.T, check *canary.Check, s store.Store) (canarymsg.WorkerReport, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

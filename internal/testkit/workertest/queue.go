@@ -11,7 +11,7 @@ import (
 )
 
 // A Queue is a broker in memory, with visibility timeouts, groups, delays and dead letters. Set Faults to make its
-// calls fail. Its clock is the bubble's.
+// calls fail. In a testing/synctest bubble it runs on fake time.
 type Queue struct {
 	Visibility      time.Duration
 	NoGroupBlocking bool // hands out a group's later messages while an earlier one is held, as Kafka does
@@ -130,7 +130,7 @@ func (q *Queue) EntryByID(id string) QueueEntry {
 	return QueueEntry{}
 }
 
-// RevokingSource is a source whose messages can be taken back.
+// RevokingSource is a source whose messages can be taken back, as in a Kafka rebalance.
 type RevokingSource struct {
 	*Queue
 

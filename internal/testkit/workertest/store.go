@@ -15,7 +15,8 @@ import (
 // A Store keeps records in memory. [Store.SetHooks] makes a call fail before its effect, or loses its response.
 type Store struct {
 	journal *CallOrderLog
-	// checkpoints has the reconciler's own records. They are not scripted or counted, because no message causes them.
+	// checkpoints has the records in which the reconciler saves its progress. Their calls run no hooks and are not
+	// counted, because no message causes them.
 	checkpoints *memstore.Store
 
 	HookMu     sync.Mutex // held while a hook runs

@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Queue implements [admin.Queue]. It connects for each call and is safe for concurrent use.
+// A Queue implements [admin.Queue]: it lets the operator tools count and redrive the dead letters of a Kafka topic. It
+// connects for each call and is safe for concurrent use.
 //
 // A redrive returns each dead letter to the topic that it came from, if that is Topic or one of Config.MoreTopics.
 // Other dead letters stay, because another topic can mean another operation or another provider.
@@ -146,7 +147,8 @@ func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 	return depth, err
 }
 
-// countUnacked is less than the group's lag if one dead letter that stays holds the offset back.
+// countUnacked counts the messages that the group has not finished. That can be less than its lag: one unfinished
+// message holds the committed offset back, and the commit's metadata lists the finished offsets beyond it.
 func countUnacked(ctx context.Context, admin *kadm.Client, group string, topics ...string) (sum int64, _ error) {
 	for _, topic := range topics {
 		n, err := countUnackedInTopic(ctx, admin, group, topic)

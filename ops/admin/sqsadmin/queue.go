@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Queue implements [admin.Queue]. It is safe for concurrent use.
+// A Queue implements [admin.Queue]: it lets an operator count the messages of an SQS queue, and redrive those in its
+// dead-letter queue. It is safe for concurrent use.
 type Queue struct {
 	// Client is the SDK's client. Required.
 	Client *awssqs.Client
@@ -66,7 +67,7 @@ func (q Queue) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The envelope matters only for the attributes of a dead letter that SQS moved. Other bodies pass through it.
+	// A dead letter that SQS itself moved may have its attributes inside an SNS envelope. Other bodies pass through.
 	cfg := sqs.Config{Envelope: sqs.SNS, VisibilityTimeout: holdTime, WaitTime: pollTimeout}
 	fifo := strings.HasSuffix(q.URL, ".fifo")
 	if fifo { // SQS gave these dead letters a new time, so assume the greatest age that they can have.

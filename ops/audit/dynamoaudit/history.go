@@ -21,6 +21,12 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
+// This file reads the audit table. Each operation's entries, its history, share a partition key. Two kinds of entries
+// also have a copy under another partition key, so that they can be listed across operations without an index:
+//   - Decisions are the entries that name a human operator. The workers' IAM policy forbids writing to their
+//     partition, so the copy also proves that no worker has forged the entry.
+//   - Outcomes are the entries in which an operation became completed, failed, unknown and so on.
+
 // HistoryByHash implements [audit.Reader]. It makes one consistent query per MB, and one for each entry that names an
 // operator. Workers may write to a history, so such an entry is [audit.Entry.AsUnverified] unless the
 // decisions have it.
@@ -102,8 +108,8 @@ func (t *Table) decodePage(page *dynamodb.QueryOutput, err error) ([]audit.Entry
 	return entries, nil
 }
 
-// decodeEntry marks an item that is no entry as missing. Any worker can write such an item, and must not be able to
-// make a history unreadable with it.
+// decodeEntry returns an [audit.EventDropped] marker for a malformed item. Any worker can write such an item, and must
+// not be able to make a history unreadable with it.
 func decodeEntry(it map[string]types.AttributeValue) audit.Entry {
 	var e audit.Entry
 	if err := json.Unmarshal([]byte(decodeStringAttr(it[attrEntry])), &e); err == nil {

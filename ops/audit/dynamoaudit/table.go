@@ -52,7 +52,7 @@ type Config struct {
 //
 // Invariants:
 //   - An item's key depends only on its entry, so a repeated append adds nothing.
-//   - Each entry that names an operator has a copy among the decisions, where no worker's policy allows a write.
+//   - Each entry that names an operator has a copy in the partition "decisions", where IAM lets no worker write.
 //     An entry without that copy is read as [audit.Entry.AsUnverified].
 type Table struct {
 	client *dynamodb.Client

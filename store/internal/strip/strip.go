@@ -1,4 +1,7 @@
 // Package strip removes the result, the labels and the provider's ids of an exported record that never expires.
+//
+// A finished record stays forever if a reconciler has made the provider permanently reject one of its idempotency keys,
+// because a new record would derive the same key again. No TTL removes such a record's data, so this package does.
 package strip
 
 import (
@@ -27,14 +30,15 @@ func hasRemovableIDs(rec store.Record) bool {
 	return !rec.Partial() && slices.ContainsFunc(rec.Steps, hasID)
 }
 
-// hasRemovableReasons is true only for a completed record. Any other may run again, and then replays its declines.
+// hasRemovableReasons is true only for a completed record. Any other may run again, and its handler then gets the
+// stored reason of each call that the provider declined.
 func hasRemovableReasons(rec store.Record) bool {
 	hasReason := func(step store.Step) bool { return step.DeclineReason != "" }
 	return rec.State == store.StateCompleted && slices.ContainsFunc(rec.Steps, hasReason)
 }
 
 // RemoveUnneededData writes the record without its result, labels, and unneeded ids and reasons. The steps stay, so
-// that a statement can still be compared with them.
+// that a provider's statement can still be compared with them.
 // done is false if that is not [HasRemovableData] or the record has changed.
 func RemoveUnneededData(ctx context.Context, s store.Store, rec store.Record) (done bool, err error) {
 	if !HasRemovableData(rec) {

@@ -1,4 +1,7 @@
-// Price counts the calls to a healthy provider that don't complete, because their step has stopped a retry.
+// Price measures a drawback of claimonce's guard against hidden HTTP retries. net/http may resend a request when the
+// server closes its connection. Under AtMostOnce, a dedupe.Step stops that retry, because it could pay twice. So some
+// calls to a healthy provider don't complete, and this program counts them.
+//
 // It takes about two minutes of real time, and asserts nothing. docs/providers.md has its figures.
 //
 //	GOWORK=off go -C tests/clients run ./price

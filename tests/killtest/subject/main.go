@@ -1,4 +1,6 @@
-// Command subject is the worker that the kill tests kill. Its flags choose the handler, the recovery and the steps.
+// Command subject is the worker that the tests of package killtest run as a process. Its queue, store and HTTP client
+// are wrapped, so that it dies by SIGKILL at the point that its environment names. The tests then count its payments.
+// Its flags choose the handler, the recovery and the steps.
 package main
 
 import (

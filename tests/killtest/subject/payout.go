@@ -29,7 +29,9 @@ const (
 	stepPay     = "pay"
 )
 
-// payoutHandlers reads no rows of its own, so only the record and the provider can prevent a second effect.
+// payoutHandlers holds the handlers of the worker that the tests kill with SIGKILL. Depending on the flags, they pay,
+// reserve the amount first, write to DynamoDB, or send a message. They never check for earlier work themselves, so only
+// claimonce's record and the provider can prevent a repeat.
 type payoutHandlers struct {
 	choice                           string
 	keyTTL                           time.Duration
@@ -124,8 +126,8 @@ func (p *payoutHandlers) payAndWriteRow(ctx context.Context, op *dedupe.Operatio
 	return id, err
 }
 
-// writeLedgerEntryInTx writes an entry and a balance in the completion's transaction.
-// A second run would raise the balance again.
+// writeLedgerEntryInTx writes an entry and a balance in the transaction that marks the operation completed. A second
+// run would raise the balance again.
 func (p *payoutHandlers) writeLedgerEntryInTx(op *dedupe.Operation, req payoutRequest) (string, error) {
 	id := "entry#" + op.Key().StoreID()
 	return id, dynamo.Tx(op,

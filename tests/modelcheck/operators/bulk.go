@@ -9,6 +9,11 @@ import (
 	"github.com/claimonce/claimonce/internal/triage"
 )
 
+// This file gives the model checker the operators' bulk commands, which retry, resolve or terminate (end permanently)
+// many keys at once. The danger is a stale file of keys: a customer may have been paid since it was made. So a command
+// names the file's time and the phase (the status that applications see) that it expects. The real code must skip a
+// record that has changed since, or is in another phase.
+
 // A bulkKeyList is a file that names the key for a bulk decision.
 // It was true when it was made, and nobody checks it again.
 //
@@ -25,8 +30,9 @@ type bulkKeyList struct {
 	current bool
 }
 
-// holdsBackOtherPayments reports whether the shop holds back new orders and cheques for the key, as it must before a
-// bulk retry. The block ends as early as it can: from the record's next write on, the list's time must protect the key.
+// holdsBackOtherPayments reports whether the shop holds back new orders and manual payments for the key, as it must
+// before a bulk retry. The block ends as early as it can: from the record's next write on, the list's time must protect
+// the key.
 func (l bulkKeyList) holdsBackOtherPayments() bool {
 	return l.verb == triage.ActionAllowRetry && l.current
 }

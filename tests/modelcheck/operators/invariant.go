@@ -7,6 +7,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file has the properties that the model checker tests after each delivery, fault or operator command. They
+// compare what was really paid with the record, and with its phase, the status that customers see. A step is one
+// provider call.
+//
+// "Failed" promises that nothing was paid, so the customer may order again. "Terminated" means that an operator has
+// stopped the operation, perhaps after some steps. The operator may then send a correction: a fixed request under a new
+// key.
+
 // An Invariant must hold after every event.
 type Invariant string
 
@@ -21,8 +29,8 @@ const (
 	RedriveLeavesEnded Invariant = "a redrive leaves the dead letter of a failed or terminated operation"
 
 	// CompletedIsPaidAfterLostRetry stands in for CompletedIsPaid in the one case where that is known not to hold.
-	// A restore has lost a retry, and the provider has declined that retry's payment after accepting it. The next retry
-	// gets the same downstream key, so the provider replays its acceptance and pays nothing.
+	// Restoring a backup has lost a retry, and the provider has declined that retry's payment after accepting it. The
+	// next retry gets the same idempotency key, so the provider replays its acceptance and pays nothing.
 	CompletedIsPaidAfterLostRetry Invariant = "the phase completed means paid, even if a lost retry was declined late"
 )
 

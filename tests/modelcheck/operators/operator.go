@@ -13,6 +13,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file gives the model checker the actions of operators and customers, to show that following the runbooks never
+// pays twice. Each action returns false if the person would not take it in this state, or if the real code rejects it.
+//
+// A step is one provider call of the handler. To terminate is to stop an operation permanently; --verified says that
+// the operator has checked the provider. An import marks a key as done without running it. A scenario's Mistake turns
+// off one precaution, to show that it is needed.
+
 // operatorEvents are the actions on a single key. An operator tries a command whatever state the record is in, so it is
 // the real code that must reject it.
 func (m *model) operatorEvents() []possibleEvent {
@@ -56,8 +63,9 @@ func (m *model) operatorSeesNoExtraPayment() bool {
 	return !m.hasUnrecordedPayment() || m.scenario.Mistake == Lies
 }
 
-// providerShowsRetryIsSafe adds that the completed steps still stand, because the handler builds on them.
-// The restore guide also forbids the retry of a compensated key, whose record may not show those steps.
+// providerShowsRetryIsSafe adds that the completed steps still stand, because the handler builds on them. The restore
+// guide also forbids the retry of a key whose payments an operator has reversed (compensated), since its record may not
+// show those steps.
 func (m *model) providerShowsRetryIsSafe() bool {
 	if m.compensated && m.scenario.Mistake != RetriesCompensatedAfterRestore {
 		return false

@@ -18,7 +18,8 @@ const keyRetention = 24 * time.Hour
 
 var errProvider = errors.New("the provider reports an error")
 
-// A providerState knows what was really paid. A restore does not change it.
+// A providerState is the model checker's payment provider. It knows what was really paid for each step (provider call)
+// of the handler, so the invariants are judged by it. Restoring a backup of the store does not change it.
 type providerState struct {
 	payments     []payment
 	responses    []cachedProviderResponse
@@ -30,7 +31,7 @@ type payment struct {
 	reversed      bool // declined later, or compensated
 }
 
-// A cachedProviderResponse is what the provider replays for a downstream key. With only a key, it is a decline.
+// A cachedProviderResponse is what the provider replays for an idempotency key. With only a key, it is a decline.
 type cachedProviderResponse struct {
 	key         string
 	paymentID   string
@@ -134,8 +135,8 @@ func (m *model) providerEvents() []possibleEvent {
 	}
 }
 
-// reverseCompletedPayment takes back the payment of a completed Call.
-// Its record rightly stays done: see docs/status.md.
+// reverseCompletedPayment takes back the payment of a completed operation that has a single provider call. Its record
+// rightly stays done: see docs/status.md.
 func (m *model) reverseCompletedPayment() bool {
 	if m.scenario.Handler != Call || m.record.State != store.StateCompleted || !m.anyPaid() {
 		return false

@@ -12,8 +12,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file follows docs/restore.md, so change the two together. A restore is one event, because the guide stops all
-// workers and operators. The lost record stands for what the logs, the tickets and the audit trail still tell.
+// Restoring a backup makes the store forget recent payments, so duplicates could pay them again. The guide
+// docs/restore.md has operators repair that: they read the provider's statement, and import each paid key as completed.
+// This file lets the model checker test that guide, so change the two together.
+//
+// A restore is one event, because the guide stops all workers and operators. The record from just before it, called
+// lost, stands for what the logs, the tickets and the audit trail still tell. A scenario's Mistake ignores one
+// instruction, to show that it is needed.
+
+// A storeBackup is the record as it was when the backup was taken.
 
 type storeBackup struct {
 	record   *store.Record
@@ -61,7 +68,7 @@ func (m *model) restoreBackup(skip int) bool {
 	m.lostPaidRetry = lostKeys && m.scenario.Handler == Call && len(m.provider.payments) > 0
 
 	if m.scenario.Mistake != KeepsListAfterRestore {
-		m.list = bulkKeyList{} // The store has forgotten the writes that made the list outdated.
+		m.list = bulkKeyList{} // The store can no longer tell that a bulk command's list of keys is stale.
 	}
 	if isImportedAsCompleted(m.record) && !isImportedAsCompleted(lost) &&
 		m.scenario.Mistake != KeepsWrongImportAfterRestore {
@@ -73,7 +80,8 @@ func (m *model) restoreBackup(skip int) bool {
 	return true
 }
 
-// highestRetiredKeyEpoch is the highest key epoch that a retry of a restored record promises not to use again.
+// highestRetiredKeyEpoch is the highest key epoch that a retry of a restored record promises not to use again. The
+// epoch is a counter in the idempotency keys that the provider gets, which an operator's retry can raise.
 func highestRetiredKeyEpoch(rec *store.Record) int {
 	if rec.State == store.StateAbsent {
 		return rules.MaxLostKeyRotations
@@ -85,7 +93,7 @@ func isImportedAsCompleted(rec *store.Record) bool {
 	return rec.Imported && rec.State == store.StateCompleted
 }
 
-// importPayments is parts 3 and 4 of the guide.
+// importPayments finds what was paid, and records it (parts 3 and 4 of the guide).
 func (m *model) importPayments(lost *store.Record, skip int) {
 	orders := []admin.RequestedOperation{{Key: m.key, Steps: m.steps}}
 	found := must(admin.FindPaid(orders, m.provider.statement(skip)))
@@ -109,7 +117,7 @@ func (m *model) closePartiallyPaid(lost *store.Record) {
 	case wasDeclined, checksDecisions && lost.State == store.StateTerminated:
 		m.provider.reverseAll()
 		m.compensated = true
-		m.importAsFailed()
+		m.importAsTerminated()
 	case m.hasUnrecordedPayment(): // A worker would repeat that step, so the operator does the others by hand.
 		m.checkInvariant(PaidOnce, m.outsidePayment == notSettled)
 		m.outsidePayment = byHand
@@ -117,13 +125,14 @@ func (m *model) closePartiallyPaid(lost *store.Record) {
 	}
 }
 
-// reapplyLostTerminalState is part 5 of the guide. An operator may repeat a lost allow-retry in a later event.
+// reapplyLostTerminalState ends the operation again if the restore has lost its end (part 5 of the guide). An operator
+// may repeat a lost allow-retry in a later event.
 func (m *model) reapplyLostTerminalState(lost *store.Record) {
 	wasResolved := lost.State == store.StateCompleted && lost.EndedBy != "" && !m.completedButUnpaid
 	declinedLate := m.completedButUnpaid && len(m.provider.payments) > 0
 	retryCameLast := lost.State == store.StateRetryable && lost.Retry.FirstAttemptAt.IsZero()
 	if endedUnpaid(lost) || declinedLate || m.failureDeadLetter && !retryCameLast {
-		m.importAsFailed()
+		m.importAsTerminated()
 	}
 	if wasResolved {
 		m.importAsCompleted()
@@ -149,12 +158,12 @@ func (m *model) importAsCompleted() {
 	}
 }
 
-// importAsFailed runs import --terminated, and then the terminate that it prints for an existing record.
+// importAsTerminated runs import --terminated, and then the terminate that it prints for an existing record.
 //
 // If that is rejected, the operator adds --verified on the strength of the statement alone. The guide also has them ask
 // the provider, so it is safer than this.
-func (m *model) importAsFailed() {
-	plan := must(m.client.PlanImportAsFailed(context.Background(), []dedupe.Key{m.key},
+func (m *model) importAsTerminated() {
+	plan := must(m.client.PlanImportAsTerminated(context.Background(), []dedupe.Key{m.key},
 		triage.RateAndProgressOptions{}))
 	done := must(m.client.Import(context.Background(), plan, operatorIdentity(), triage.RateAndProgressOptions{}))
 	if len(done.Unresolved) > 0 {

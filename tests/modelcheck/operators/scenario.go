@@ -2,7 +2,8 @@ package operators
 
 import "github.com/claimonce/claimonce/internal/stdext/enum"
 
-// A Scenario is one consumer, and the bounds of a search.
+// A Scenario is one consumer, and the bounds of the model checker's search. The search tries every order of deliveries,
+// faults and operators' commands on one key, and looks for a double payment or a false status.
 type Scenario struct {
 	Recovery Recovery
 	Handler  HandlerKind
@@ -12,7 +13,7 @@ type Scenario struct {
 	// Faults limits the deliveries that go wrong, and the payments that the provider declines later.
 	Faults int
 
-	List    bool            // An operator may make one list of keys, and run it at any later time, also repeatedly.
+	List    bool            // An operator may list the key for a bulk command, and run that later, also repeatedly.
 	Restore bool            // The store may be backed up once, and restored at any later time.
 	Mistake OperatorMistake // The zero value is none.
 }
@@ -20,7 +21,8 @@ type Scenario struct {
 // A Recovery is one of the recoveries that promise at most one effect.
 type Recovery uint8
 
-// The recoveries. The provider honors idempotency keys only under SameKey.
+// The recoveries. The provider honors idempotency keys only under SameKey. Void is a Lookup that first makes the
+// provider reject the key permanently.
 const (
 	SameKey Recovery = iota
 	Lookup
@@ -30,7 +32,7 @@ const (
 
 func (r Recovery) String() string { return enum.Name(r, "SameKey", "Lookup", "Void", "AtMostOnce") }
 
-// A HandlerKind is the shape of the consumer's handler.
+// A HandlerKind is the shape of the consumer's handler. A step is one recorded provider call.
 type HandlerKind uint8
 
 // The handlers.
@@ -56,22 +58,26 @@ type OperatorMistake uint8
 const (
 	// Lies says that nothing took effect, without asking the provider.
 	Lies OperatorMistake = iota + 1
-	// IgnoresReorderWarning corrects a failed request without checking whether the customer has ordered again.
+	// IgnoresReorderWarning resends a failed request under a new key, without checking whether the customer has ordered
+	// again.
 	IgnoresReorderWarning
-	// AllowsOrdersAfterList lets a customer order again whose key is on a list for allow-retry.
+	// AllowsOrdersAfterList lets a customer order again whose key is on the list for a bulk retry.
 	AllowsOrdersAfterList
-	// AllowsManualPayAfterList pays a terminated key by hand although it is on a list for allow-retry.
+	// AllowsManualPayAfterList pays by hand for an operation that an operator has stopped (terminated), although it is
+	// on the list for a bulk retry.
 	AllowsManualPayAfterList
 
-	// ImportsDoubtAsFailure restores with a statement that begins at the backup, trusts it alone, and counts a dead
-	// letter with the reason permanent as a failure. An earlier version of the guide said so.
+	// ImportsDoubtAsFailure restores with a provider's statement that begins at the backup, trusts it alone, and counts
+	// a dead letter with the reason permanent as proof that nothing was paid. An earlier version of the guide said so.
 	ImportsDoubtAsFailure
-	// KeepsListAfterRestore runs a list that was made before the restore.
+	// KeepsListAfterRestore runs a bulk command on a list that was made before the restore.
 	KeepsListAfterRestore
-	// KeepsWrongImportAfterRestore does not repeat the lost termination of a wrong import.
+	// KeepsWrongImportAfterRestore overlooks that the backup marks an unpaid key as done, and that the restore has lost
+	// the termination that fixed this.
 	KeepsWrongImportAfterRestore
 	// FinishesTerminatedAfterRestore finishes a partially paid operation by hand although an operator had ended it.
 	FinishesTerminatedAfterRestore
-	// RetriesCompensatedAfterRestore allows the retry of a compensated key whose record shows no completed step.
+	// RetriesCompensatedAfterRestore allows the retry of a key whose payments were reversed, and whose record shows no
+	// completed step.
 	RetriesCompensatedAfterRestore
 )

@@ -9,7 +9,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// betweenEvents outlasts a lease, the skew margin and the reconciler's wait.
+// This file is a model checker. It tries every order of deliveries, faults, operators' commands and a restore on one
+// idempotency key, and looks for a double payment or a false status.
+
+// betweenEvents is the time that passes after each event. It outlasts a claim's lease, the allowed clock skew and the
+// reconciler's wait before a lookup, so events never overlap.
 const betweenEvents = 5 * time.Minute
 
 // A SearchResult is what a search has found.
@@ -85,7 +89,7 @@ func (m *model) tryEvent(from state, e possibleEvent) bool {
 		m.completedButUnpaid = false
 	}
 	if m.budgetUsed.decisions == m.scenario.Decisions {
-		m.list = bulkKeyList{} // Nobody can run it any more, so it would only multiply the states.
+		m.list = bulkKeyList{} // No bulk command can use these keys any more, so they would only multiply the states.
 	}
 	m.passTime(betweenEvents)
 	m.checkCustomerVisibleStatus()

@@ -8,20 +8,24 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A state is everything that is true about the key between two events.
+// A state is one node of the model checker's search: everything that is true about one idempotency key between two
+// events, such as deliveries and operators' commands. Beside the stored record, it holds what has really happened, so
+// that the invariants can compare the two.
 //
 // Invariants:
 //   - A copy shares its records and slices with the original, so no event changes them in place.
-//   - Each field but spent and broken is a part of the hash.
+//   - Each field but budgetUsed and broken is a part of the hash.
 type state struct {
 	record   *store.Record // never nil
 	provider providerState
-	list     bulkKeyList // zero until an operator makes it
+	list     bulkKeyList // the input of a bulk command; zero until an operator makes it
 	backup   storeBackup // zero before the backup, and after the restore
 	restored bool
-	// failureDeadLetter means that a dead letter waits whose key a restore would import as failed.
+	// failureDeadLetter means that a dead letter waits from which an operator, after restoring a backup, would conclude
+	// that the operation has failed.
 	failureDeadLetter bool
-	// lostPaidRetry means that the restore has lost a Call's retry with new keys, whose payment the provider accepted.
+	// lostPaidRetry means that the restore has lost the retry of a single-call handler. The retry had sent a new
+	// idempotency key, and the provider had accepted its payment.
 	lostPaidRetry bool
 	// compensated means that an operator has undone its paid steps during the restore.
 	compensated bool
@@ -29,8 +33,8 @@ type state struct {
 	outsidePayment externalPayment
 	// terminated means that an operator was told that it will never run, and that none has wanted a retry since.
 	terminated bool
-	// completedButUnpaid excuses the phase completed after a wrong import or a late decline,
-	// while the record stays completed.
+	// completedButUnpaid means that the record says completed through no fault of claimonce: an operator has imported
+	// an unpaid key as done, or the provider has declined the payment later. It lasts while the record stays completed.
 	completedButUnpaid bool
 
 	budgetUsed searchBudgetUsed

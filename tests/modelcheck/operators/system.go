@@ -14,6 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file connects the model checker to the real code: the engine that workers run, and the triage client behind the
+// operators' commands. Both use a store that reads and writes the search's current state, so the search can go back to
+// any state by assigning it.
+
 const (
 	operation      = "refund"
 	maxAttempts    = 4

@@ -7,6 +7,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file connects the model checker for rolling deploys to the code under test: package rules, which decides each
+// write to an idempotency record. It builds the event that a worker or reconciler of a given program version, or an
+// operator, would send, and caches the decision.
+//
+// A step is one recorded provider call. A Call is a handler that is exactly one step, and a Job has none. A step
+// "relies on its key" if a repeat is safe only because the provider deduplicates it.
+
 // A hashableRuleEvent is a [rules.Event] in a form that can be the key of a map.
 type hashableRuleEvent struct {
 	kind           eventKind
@@ -227,8 +234,8 @@ func (m *model) decideByRules(id recordID, e hashableRuleEvent) ruleDecision {
 	return result
 }
 
-// dependsOnReasonCode reports whether a decision may depend on the record's reason code. Only allow-retry reads it, to
-// learn which handler was rejected, and whether a terminated job was in doubt.
+// dependsOnReasonCode reports whether a decision may depend on the record's reason code. Only an operator's allow-retry
+// reads it, to learn which handler was rejected, and whether a terminated job may have had an effect.
 func (m *model) dependsOnReasonCode(rec *store.Record) bool {
 	return m.Overrides > 0 && (rules.EndedInDoubt(rec) || rules.WasPlainHandlerRejected(rec) ||
 		rules.WasJobHandlerRejected(rec))

@@ -2,13 +2,16 @@ package rollingdeploy
 
 import "time"
 
-// A providerEffectState is what the providers know about one effect.
+// A providerEffectState is what the providers know about one effect, such as a refund. The model checker uses it to
+// detect a double payment when different versions of a program retry the same operation.
 //
 // An idempotency key protects only between two requests that both send it as one. A lookup function sees only a request
-// that has sent the key as its reference. Neither reaches from one provider to another.
+// that has sent the key as its searchable reference. Neither reaches from one provider to another.
 type providerEffectState struct {
 	happened bool
-	// protected says that the effect's version has promised not to repeat it. The other fields describe that request.
+	// protected says that the version that caused the effect has promised, by its recovery, not to repeat it.
+	// AtLeastOnce promises nothing. The recoveries that use keys cover only requests inside a dedupe.Step. The other
+	// fields describe that request.
 	protected bool
 	provider  uint8
 	step      stepID
@@ -64,7 +67,7 @@ func (s *providerEffectState) expireKey(span time.Duration) {
 	}
 }
 
-// isFoundByLookup is a truthful lookup function.
+// isFoundByLookup reports whether a search for key at the given provider would find the effect.
 func (s *providerEffectState) isFoundByLookup(provider uint8, key downstreamKeyID) bool {
 	return s.keyUse == asReference && s.provider == provider && s.key == key
 }

@@ -11,21 +11,25 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The rules always see the same time. Time passes by moving the times of a record back.
-// No number of whiles adds up to the provider's memory, and no number of days to the window.
+// The model checker's search ends only if the set of idempotency records is finite. So this file clears the fields that
+// the state machine (package rules) does not need, rounds the times, and gives each distinct record a number.
+
+// The rules always see the same time. Time passes by moving the times of a record back. Short spans don't accumulate:
+// repeating aWhile never reaches keyTTL, and repeating aDay never reaches window, the retention period of a record.
 const (
 	lease     = time.Minute
 	aWhile    = 10 * time.Minute // every lease ends
 	someHours = 8 * time.Hour    // a key is remembered after one such span, and forgotten after two
 	keyTTL    = 12 * time.Hour   // of the provider, for an idempotency key
 	attention = 24 * time.Hour
-	aDay      = attention + time.Hour // the provider forgets its keys, and waiting records are due for the list
+	aDay      = attention + time.Hour // the provider forgets its keys, and waiting records need an operator
 	window    = rules.DefaultWindow
 )
 
 func fixedNow() time.Time { return time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC) }
 
-// Tokens. The model hears only the owner's reports, so it needs no token for each worker.
+// These tokens say who holds a record. Only the worker with the latest claim writes in this model, so it needs no token
+// for each worker.
 const (
 	owner          = "owner"    // of the last claim
 	claimant       = "claimant" // of a claim that is being decided
@@ -36,7 +40,7 @@ const (
 // A recordID numbers a record. 0 is the absent one.
 type recordID uint32
 
-// A downstreamKeyID numbers a downstream key.
+// A downstreamKeyID numbers an idempotency key that is sent to the provider.
 type downstreamKeyID uint8
 
 // A decisionCache numbers whole records, and remembers the rules' decisions about them.
@@ -86,12 +90,12 @@ func (c *decisionCache) internRecord(rec store.Record) recordID {
 	rec.EndedBy = ""
 	rec.DecidedAt = time.Time{}
 	rec.Retry.Restarts = 0              // It also lifts the age check, but no claim of this model has an age.
-	rec.Lease.HeartbeatAt = time.Time{} // It says when to ask, and here no request is ever in flight.
+	rec.Lease.HeartbeatAt = time.Time{} // It only delays a lookup, and here no request is ever in flight.
 	if rec.State != store.StateInProgress {
 		rec.Lease.LockedUntil = time.Time{}
 	}
 	if rec.Attention.Reasons != 0 {
-		rec.Attention.At = fixedNow() // Since when it is listed is for operators.
+		rec.Attention.At = fixedNow() // Only operators care since when it has needed attention.
 	}
 	if !rec.Downstream.KeyExpiresAt.IsZero() && rec.Downstream.KeyExpiresAt.Before(fixedNow()) {
 		rec.Downstream.KeyExpiresAt = fixedNow().Add(-aDay)
@@ -127,7 +131,8 @@ func (c *decisionCache) internKey(text string) downstreamKeyID {
 	return id
 }
 
-// recordWithoutOwnerFields returns the record without what only its owner's reports read.
+// recordWithoutOwnerFields returns the record without the fields that matter only while the worker that claimed it can
+// still write.
 func (c *decisionCache) recordWithoutOwnerFields(id recordID) recordID {
 	e := c.entries[id]
 	if e.withoutOwner == 0 && e.State != store.StateAbsent {
@@ -236,5 +241,5 @@ func appendEncodedValue(text []byte, v reflect.Value) []byte {
 		}
 		return text
 	}
-	panic("versions: a record holds a " + v.Type().String() + "; clear it in catalogue.number, or describe it here")
+	panic("a record holds a " + v.Type().String() + "; clear it in internRecord, or describe it here")
 }

@@ -10,7 +10,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// reconcilerMoves lets the reconciler of a version take the record, look it up and resolve it.
+// This file gives the model checker for rolling deploys the moves of reconcilers and operators. They resolve an
+// operation whose provider call (step) was interrupted, perhaps under another version of the program. The real state
+// machine (the rules) must reject each resolution that would skip handler code, or repeat a protected effect: a payment
+// whose recovery has promised "at most once".
+
+// reconcilerMoves lets the reconciler of a version lock (take) the record, ask the provider, and resolve it.
 //
 // It is bolder than the real one, so that the rules alone must stop it: it tries to take every record for whose step
 // it has a lookup function, and to complete every operation whose step it finds. Nothing happens between its take and
@@ -33,7 +38,7 @@ func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 	}
 	rec = m.entries[s.record]
 	m.emit(did, m.afterReconcilerCrash(s))
-	if rec.Reconcile.Owner == reconcileOwner { // Otherwise it has only listed the record.
+	if rec.Reconcile.Owner == reconcileOwner { // Otherwise it has only flagged the record for attention.
 		m.exploreResolutions(s, taking.version, asked)
 	}
 }
@@ -46,8 +51,8 @@ func (m *model) exploreResolutions(s worldState, version uint8, asked stepID) {
 		resolution(retryWithSameKey)
 		return
 	}
-	// Completion is judged even if the lookup function finds nothing now,
-	// because a late request could change its result.
+	// A reconciler may complete only a consumer.Call, which has no code after its single step. That is checked even if
+	// the lookup function finds nothing now, because a late request could change its result.
 	whole := s.lastKind == store.HandlerCall && asked == refund && !s.accounts[booking].protected
 	did, next := m.nextState(s, hashableRuleEvent{kind: lookupFoundLastStep, version: version})
 	if did.outcome == outcome.Applied && !whole {
@@ -59,7 +64,7 @@ func (m *model) exploreResolutions(s worldState, version uint8, asked stepID) {
 		resolution(lookupFoundLastStep)
 	} else {
 		resolution(lookupFoundNothing)
-		resolution(voidedAndFailed) // The rules reject it, unless the reconciler voids.
+		resolution(voidedAndFailed) // The rules reject it, unless the key was blocked at the provider.
 	}
 }
 
@@ -130,14 +135,15 @@ func (m *model) applyIfAllowed(s worldState, e hashableRuleEvent) {
 	}
 }
 
-// allowRetry lets the operation run again.
-// An operator who reads that a plain handler was rejected vouches for its steps.
+// allowRetry lets the operation run again. If the rules have rejected a handler because it may lack the steps that were
+// started, the operator thereby confirms that it has them.
 func (m *model) allowRetry(s worldState) {
 	s.retryAllowed = s.retryAllowed || rules.WasPlainHandlerRejected(&m.entries[s.record].Record)
 	m.applyIfAllowed(s, hashableRuleEvent{kind: allowRetry})
 }
 
-// terminateWithoutChecking begins a correction. The operator has not asked the provider, and relies on the record.
+// terminateWithoutChecking ends the operation permanently, so that a corrected request can follow under a new key. The
+// operator has not asked the provider, and relies on the record.
 func (m *model) terminateWithoutChecking(s worldState) {
 	did, next := m.nextState(s, hashableRuleEvent{kind: terminate})
 	if did.outcome != outcome.Applied || triage.ProviderCheckReason(m.entries[s.record].Record) != "" {

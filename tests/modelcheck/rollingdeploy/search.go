@@ -11,20 +11,29 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file is a model checker for rolling deploys, in which one version of a program may retry an operation that
+// another has begun. It tries every order of attempts, crashes, lookups and operators' decisions on one key. The real
+// state machine (the rules) decides each write, and no history may break an [Invariant].
+//
+// Versions differ in their recovery, and in how their handler uses steps, the provider calls that the record tracks. A
+// consumer.Job has no steps, a consumer.Call is exactly one, and a consumer.JSON may have any number. An effect, such
+// as a payment, is protected if the recovery under which it happened promises never to repeat it.
+
 // A Scenario says which versions are deployed, and bounds what would count up forever.
 type Scenario struct {
 	Versions []Version
 	// Attempts bounds the deliveries that change anything. With 0, the search goes on until nothing new comes.
 	Attempts int
-	// Late lets an owner report after its lease has ended, at any time until the next claim.
+	// Late lets the worker that holds the claim (the owner) write its outcome after its lease has ended, at any time
+	// until the next claim.
 	Late bool
-	// Slow lets a part of the provider's memory pass between attempts, and all of it inside an attempt.
+	// Slow lets hours pass between attempts, and a day inside one, so that the provider may forget an idempotency key.
 	Slow bool
 	// Exhausts lets the second attempt in a row use up the attempts. Otherwise they are not counted.
 	Exhausts bool
 	// Declines lets providers decline a request, or ask once for a new key. They can always be unavailable.
 	Declines bool
-	// Voids is how often the keys may be voided.
+	// Voids is how often a reconciler may make the provider reject the idempotency keys used so far.
 	Voids int
 	// Overrides is how often an operator may allow a retry. They resolve and terminate as often as they like.
 	Overrides uint8
@@ -37,11 +46,12 @@ type AcceptedRisk uint8
 
 // The risks.
 const (
-	// StepsRemoved is a consumer.JSON without steps that meets the steps of a consumer.JSON. Each has the recovery
-	// AtLeastOnce or AtMostOnce, or an operator has vouched for a rejected handler with allow-retry.
+	// StepsRemoved is a consumer.JSON without steps that retries an operation whose steps another consumer.JSON has
+	// started. The rules allow that if both have the recovery AtLeastOnce or AtMostOnce, or if they had rejected the
+	// handler and an operator has overruled them with allow-retry.
 	StepsRemoved AcceptedRisk = iota + 1
-	// StepsMissing is a consumer.JSON without steps under a recovery that protects only steps. The rules take it for a
-	// handler of steps.
+	// StepsMissing is a consumer.JSON without steps under a recovery that protects only steps. The rules wrongly assume
+	// that all its effects are in steps.
 	StepsMissing
 	// BlindRetry is an allow-retry after an effect that the record does not show.
 	BlindRetry
@@ -50,36 +60,41 @@ const (
 // An Invariant is a property that every history must keep.
 type Invariant uint8
 
-// The invariants.
+// The invariants. An operation ends as completed, as failed (provably without an effect), or as terminated (stopped,
+// perhaps after an effect).
 const (
-	// EffectAtMostOnce: no effect is repeated if the version that had it has protected it.
-	// That also holds if the next version renames a step, or begins with another one.
+	// EffectAtMostOnce: a protected effect is never repeated. That also holds if the next version renames a step, or
+	// begins with another one.
 	EffectAtMostOnce Invariant = iota + 1
-	// NoCodeSkipped: a reconciler completes only a Call, and only for the Call's own step.
+	// NoCodeSkipped: a reconciler completes only a Call, and only for the Call's own step. Any other handler may have
+	// code left to run.
 	NoCodeSkipped
-	// NoStepBypassed: a handler without steps never runs over a started step.
+	// NoStepBypassed: a handler without steps never runs after an earlier attempt has started a step.
 	NoStepBypassed
-	// UnresolvedStays: a record that is listed, partially completed or has a protected effect does not expire
-	// before it ends.
+	// UnresolvedStays: a record that is flagged for attention, is partially completed or has a protected effect does
+	// not expire before it ends. Otherwise a duplicate would run as a new operation.
 	UnresolvedStays
-	// CorrectionIsSafe: an operation that can be terminated without asking the provider has had no protected effect.
+	// CorrectionIsSafe: an operation that can be terminated without asking the provider has had no protected effect. So
+	// an operator can safely send a corrected request under a new key.
 	CorrectionIsSafe
 	// FailedMeansNothing: a failed operation has had no protected effect, and only an operator terminates one that has.
 	FailedMeansNothing
-	// NoFalseDoubt: if a handler of steps reports an error before its first request, nothing is in doubt.
+	// NoFalseDoubt: if a handler has all its effects in steps, and reports an error before its first request, the
+	// record does not say that it may have had an effect.
 	NoFalseDoubt
-	// NoticeIsTrue: a handler fails or gives up an operation only if it has had no effect, not even an unprotected one.
+	// NoticeIsTrue: a handler's error, with or without dedupe.GiveUp, makes the record failed only if there was no
+	// effect, not even an unprotected one. The customer may then be told that nothing happened.
 	NoticeIsTrue
 	// CompletedStays: a completed record stays completed, whatever an operator decides.
 	CompletedStays
-	// NothingErased: no write erases a completed step or changes the fingerprint.
+	// NothingErased: no write erases a completed step or changes the fingerprint, the hash of the request.
 	NothingErased
 	// TerminatedStays: terminated work runs again only if an operator allows a retry.
 	TerminatedStays
 	// NoOperatorFails: an operator's decision never leaves a record failed.
 	NoOperatorFails
-	// OnlyJobsAreExempt: a handler terminates an operation, or it waits without a page, only if nothing but a Job under
-	// AtLeastOnce has run it.
+	// OnlyJobsAreExempt: two relaxed rules apply only if every attempt was a Job under AtLeastOnce, whose repeats are
+	// harmless. The handler may terminate the operation, and running out of attempts does not page an operator.
 	OnlyJobsAreExempt
 	// JobCanGiveUp: GiveUp ends each running operation that only such a Job has run.
 	JobCanGiveUp
@@ -109,7 +124,7 @@ type worldState struct {
 	owner        claimOwnerState // of the last claim, while it may still write
 	accounts     [effectCount]providerEffectState
 	lastKind     store.HandlerKind // of the last handler that ran
-	retryAllowed bool              // since then, an operator has allowed a retry for a plain handler that was rejected
+	retryAllowed bool              // since then, an operator has let a handler run that may lack the started steps
 	onlyJobs     bool              // only a Job under AtLeastOnce has run since the record was created
 	overrides    uint8
 }
@@ -192,8 +207,8 @@ type searchNode struct {
 	parentIndex int
 }
 
-// dropStaleOwner drops an owner that the rules no longer hear: package modelcheck checks that it changes nothing.
-// It also drops what a record holds only for an owner that is gone.
+// dropStaleOwner forgets a worker that has lost its claim: package modelcheck checks that its writes change nothing. It
+// also drops what a record holds only for an owner that is gone.
 func (m *model) dropStaleOwner(s worldState) worldState {
 	if m.entries[s.record].Lease.Owner != owner {
 		s.owner = claimOwnerState{}
@@ -265,7 +280,7 @@ func (m *model) nextState(s worldState, e hashableRuleEvent) (move, worldState) 
 	return did, s
 }
 
-// terminalStateViolation returns the invariant about final ends that a write breaks, or 0.
+// terminalStateViolation returns the invariant about finished records and steps that a write breaks, or 0.
 func terminalStateViolation(rec *store.Record, v eventKind, next *store.Record) Invariant {
 	erased := func(was store.Step) bool {
 		return was.State == store.StepCompleted && findStep(next, stepNamed(was.Name)).State != was.State

@@ -9,12 +9,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Version is one deployed program.
+// This file describes the versions of a program that the model checker mixes, as a rolling deploy would, to look for
+// double payments. They differ in their recovery and in their steps: the provider calls that a handler wraps in
+// dedupe.Step, so that the record tracks each.
+
+// A Version is one deployed program. Its ReconcileGroup names its queue or service, which decides whose reconciler may
+// resolve the records that it claims.
 type Version struct {
 	Recovery       Recovery
 	Handler        HandlerVariant
 	ReconcileGroup string
-	Request        string // the fingerprint of its messages; they all have the same key
+	Request        string // the hash of its messages' body; they all have the same key
 	Provider       uint8
 }
 
@@ -25,7 +30,7 @@ func (v Version) String() string {
 // A Recovery stands for a dedupe.Recovery.
 type Recovery uint8
 
-// The recoveries.
+// The recoveries. Void is a Lookup that first makes the provider reject the key permanently.
 const (
 	AtLeastOnce Recovery = iota
 	AtMostOnce
@@ -58,7 +63,7 @@ func (r Recovery) mode() store.RecoveryMode {
 	return store.Rerun
 }
 
-// reliesOnKey reports whether the recovery relies on a downstream key.
+// reliesOnKey reports whether the recovery repeats the step, and relies on the provider to deduplicate it by its key.
 func (r Recovery) reliesOnKey(s stepID) bool {
 	return r == SameKey || r == LookupKeyedRefund && s.effect() == refunding ||
 		r == LookupKeyedBook && s.effect() == booking
@@ -68,7 +73,7 @@ func (r Recovery) reliesOnKey(s stepID) bool {
 // All but a Call have code after their last step.
 type HandlerVariant uint8
 
-// The handlers.
+// The handlers. Job is a consumer.Job, which has no steps. Call is a consumer.Call, which is exactly one step.
 const (
 	Job       HandlerVariant = iota
 	NoSteps                  // a consumer.JSON that pays outside any step
@@ -114,7 +119,7 @@ func stepNamed(name string) stepID {
 			return s
 		}
 	}
-	panic("versions: no handler has the step " + name)
+	panic("no handler has the step " + name)
 }
 
 // An effectKind is something that must not happen twice, whatever its step is called.
@@ -153,7 +158,7 @@ func (v Version) rules() rules.Rules {
 	return r
 }
 
-// commonRules allow two attempts, so that short histories reach an exhausted record: see [Scenario].Exhausts.
+// commonRules allow two attempts, so that short histories run out of attempts: see [Scenario].Exhausts.
 func commonRules() rules.Rules {
 	return rules.Rules{
 		Window: window, Lease: lease, MaxClockSkew: time.Second, MaxAttempts: 2, AttentionAfter: attention,

@@ -9,6 +9,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file models one attempt for the model checker of rolling deploys. A worker of some version claims the key, and
+// so becomes the record's owner. It runs its handler's steps (recorded provider calls), and writes the outcome, its
+// report. Each thing that can happen next, such as a timeout or a crash, is a move that is passed to m.emit.
+//
+// A Call is a handler that is exactly one step, which the claim itself may record as started. A Job has no steps. The
+// real state machine (the rules) decides each write.
+
 // A claimOwnerState is the owner of the last claim.
 type claimOwnerState struct {
 	phase       handlerStage
@@ -53,8 +60,8 @@ func (m *model) deliver(s worldState, v uint8) {
 	m.emit(did, next)
 }
 
-// acceptedRiskOf returns the accepted risk that version v would take by running now, or 0.
-// It does not read the record's Handler, or a rule that writes it wrongly would excuse its own fault.
+// acceptedRiskOf returns the documented, unpreventable risk of a repeat that version v would take by running now, or 0.
+// It does not read the record's HandlerKind, or a rule that writes it wrongly would excuse its own fault.
 func (m *model) acceptedRiskOf(s worldState, v Version) AcceptedRisk {
 	trusted := s.lastKind == store.HandlerPlain || s.retryAllowed
 	switch {
@@ -153,7 +160,8 @@ func successEvent(rec *store.Record, h HandlerVariant) eventKind {
 	return skippedStepError
 }
 
-// startStep asks for the next step. If the rules reject it, the handler returns an error, which run has tried already.
+// startStep asks for the next step. If the rules reject it, the handler returns an error, which handlerMoves has tried
+// already.
 func (m *model) startStep(s worldState) {
 	w := s.owner
 	did, next := m.nextState(s, hashableRuleEvent{
@@ -252,8 +260,8 @@ func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 	}
 }
 
-// returnGiveUpError reports an error that is wrapped in GiveUp.
-// Unless the operation ends, the search knows the result already.
+// returnGiveUpError reports an error that is wrapped in dedupe.GiveUp, which asks for no more retries. If the operation
+// does not end, the result is that of the unwrapped error, which the search has tried already.
 func (m *model) returnGiveUpError(s worldState, report eventKind) {
 	w := s.owner
 	did, next := m.nextState(s, hashableRuleEvent{
@@ -274,8 +282,8 @@ func (m *model) returnGiveUpError(s worldState, report eventKind) {
 	m.emit(did, next)
 }
 
-// wronglyTreatsAsRepeatable reports whether a report gets the rules of a repeatable job,
-// although another version has run.
+// wronglyTreatsAsRepeatable reports whether a report gets the relaxed rules of a Job under AtLeastOnce, although
+// another kind of handler or recovery has run the operation.
 func (m *model) wronglyTreatsAsRepeatable(s, next worldState) bool {
 	after := &m.entries[next.record].Record
 	terminates := m.entries[s.record].State != store.StateTerminated && after.State == store.StateTerminated
@@ -291,9 +299,9 @@ func (m *model) marksFailedDespiteEffect(s, next worldState) bool {
 	return fails && happened && !m.mayOmitUnprotectedEffect(before)
 }
 
-// mayOmitUnprotectedEffect reports whether a record may rightly show no doubt after an effect that nothing
-// has protected:
-//   - a void ends every unknown outcome, although no lookup function sees a request without a key;
+// mayOmitUnprotectedEffect reports whether a record may rightly show no trace of an effect whose recovery did not
+// promise "at most once":
+//   - blocking the keys at the provider ends every unknown outcome, although no lookup sees a request without a key;
 //   - the record of a declined step says that all effects are in steps,
 //     although a Job may have replaced that handler.
 func (m *model) mayOmitUnprotectedEffect(rec *store.Record) bool {

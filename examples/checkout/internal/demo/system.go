@@ -32,7 +32,8 @@ const (
 	partProvider = "provider"
 )
 
-// A shopHarness is everything that the first process holds. The queue and the table end with that process.
+// A shopHarness is the demo's infrastructure: a fake SQS and DynamoDB, a load balancer, and the child processes that
+// get killed (API, worker and provider). It lives in the parent process, and the queue and the table end with it.
 type shopHarness struct {
 	aws      *awstest.Server
 	dir      string // of the provider's journal
@@ -131,7 +132,7 @@ func (s *shopHarness) countQueuedMessages() (queued, dead int) {
 	return len(s.aws.Messages(queueName)), len(s.aws.Messages(queueName + "-dlq"))
 }
 
-// The network lies between the customers and the API. It loses responses after the API has done its work.
+// A lossyProxy plays the network between the customers and the API. It loses responses after the API has done its work.
 type lossyProxy struct {
 	api         http.Handler
 	lossPercent atomic.Int64

@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An orderTimeline keeps what the workers have told about each order. It outlives them.
+// An orderTimeline collects the events that workers post about each order, for the demo's web page. It lives in the
+// parent process, so it survives when a worker is killed.
 type orderTimeline struct {
 	mu     sync.Mutex
 	events map[string][]timelineEvent // by key
@@ -52,7 +53,8 @@ func (c timelineClient) postEvent(ctx context.Context, key, tone, title, text st
 	if c == "" {
 		return
 	}
-	// The demo's bank has the same host, and a step would take this for a second payment.
+	// During a charge, claimonce blocks a second HTTP request to the same host, because it could pay twice. The
+	// timeline shares its host with the demo's bank, so ReadOnly must exempt this request.
 	ctx, cancel := context.WithTimeout(provider.ReadOnly(context.WithoutCancel(ctx)), time.Second)
 	defer cancel()
 	body, _ := json.Marshal(timelineEvent{time.Now(), tone, title, text})

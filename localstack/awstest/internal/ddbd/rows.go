@@ -11,7 +11,7 @@ import (
 )
 
 // rowKey orders the rows of a table or index: by the partition key's hash, as a Scan on
-// AWS shows them, then within a partition by sort key. tie tells apart index rows whose
+// AWS shows them, then within a partition by sort key. tiebreaker tells apart index rows whose
 // keys are equal.
 type rowKey struct {
 	hash                   uint64

@@ -51,10 +51,10 @@ func (k keySchema) extractKey(item attr.Item) attr.Item {
 	return out
 }
 
-// A table holds items, and the indexes on them. The server's mu guards it.
+// A table is an emulated DynamoDB table: its items, and the indexes on them. The server's mu guards it.
 //
 // Invariants:
-//   - Each index holds exactly the items that have its keys. So every write goes through store.
+//   - Each index holds exactly the items that have its keys. So every write goes through putOrDeleteItem.
 //   - A stored item is never changed, only replaced. So a response or a stale read can share it without a copy.
 //   - undoLog is in order of time. It has every write that a stale read may still have to undo.
 type table struct {
@@ -85,7 +85,7 @@ func (s *Server) findTable(name string) (*table, error) {
 	return t, nil
 }
 
-// findTableForControlPlane is table with the message of operations on tables.
+// findTableForControlPlane is findTable with the error message of table operations, such as DescribeTable.
 func (s *Server) findTableForControlPlane(name string) (*table, error) {
 	t, err := s.findTable(name)
 	if e, ok := err.(*wire.Error); ok && e.Code == codeNotFound {

@@ -234,7 +234,7 @@ func (s *Server) applyAttributes(q *queue, attributes map[string]string) *wire.E
 			"The perMessageGroupId value is allowed only when the value for DeduplicationScope is messageGroup.")
 	}
 	q.attributes = next
-	q.redrive, _ = parseRedrivePolicy(next["RedrivePolicy"]) // checked by canonical
+	q.redrive, _ = parseRedrivePolicy(next["RedrivePolicy"]) // checked by normalizeAttribute
 	return nil
 }
 

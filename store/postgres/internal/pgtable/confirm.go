@@ -12,6 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
+// This file waits until the synchronous standby has what a statement wrote or read. Otherwise a worker could pay on the
+// strength of a claim that only the primary has. A failover would lose that claim, and another worker would pay again.
+
 // These are columns for a SELECT. They give the argument of [Table.AwaitReplication]: "" if the server has no
 // synchronous standby, and otherwise its start time, which tells it from its successor after a failover.
 const (

@@ -16,7 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// MigrationSuite are what a package offers for its table.
+// A MigrationSuite tests the migrations of one table. The packages postgres and pgaudit each fill it with their own SQL
+// files and functions.
 type MigrationSuite struct {
 	Table   string
 	Files   fs.FS

@@ -7,6 +7,9 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
+// This file checks the functions and operands of a DynamoDB expression while the emulator parses it. The messages are
+// DynamoDB's own. Each error is recorded with a rank, which decides the one to report if there are several.
+
 // Names of the condition functions.
 const (
 	fnExists     = "attribute_exists"

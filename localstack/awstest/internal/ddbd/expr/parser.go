@@ -37,8 +37,8 @@ const (
 	numRanks
 )
 
-// parser is a recursive-descent parser. A syntax error ends it: fail moves to the end of
-// the text, where every rule stops.
+// parser is a recursive-descent parser for DynamoDB's expressions. A syntax error ends it: syntaxError moves to the end
+// of the text, where every rule stops.
 type parser struct {
 	params       *Placeholders
 	text         string
