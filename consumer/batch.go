@@ -20,8 +20,9 @@ import (
 // messages in memory through an outage, as Consumer.Run does. It nacks them instead, and chooses delays that make the
 // queue's maxReceiveCount last.
 
-// defaultBatchDrainTimeout is longer than the DrainTimeout of Run, because nothing is gained by cutting a
-// late handler off.
+// defaultBatchDrainTimeout is how long before a batch's deadline handlers stop being started, at most. It is longer
+// than the DrainTimeout of Run, because a message that is not started is only redelivered, while a handler that the
+// deadline cuts off may leave an unknown outcome.
 const defaultBatchDrainTimeout = 25 * time.Second
 
 // A BatchResult says how a call of [Consumer.HandleBatch] has ended.
@@ -158,8 +159,9 @@ func lastOfEachGroup(messages []*queue.Message) map[string]*queue.Message {
 	return last
 }
 
-// checkDependenciesOnce leaves half of the time for nacks. Otherwise a store that hangs would use up a delivery with
-// each visibility timeout.
+// checkDependenciesOnce checks the source and the store, until that has passed once. It leaves half of the time for
+// nacking the messages with a long delay. Otherwise, while the store hangs, they would return after each visibility
+// timeout and soon reach maxReceiveCount.
 func (b *batchProcessor) checkDependenciesOnce(ctx context.Context) error {
 	if b.c.checkPassed.Load() {
 		return nil
@@ -256,7 +258,7 @@ func (j *batchDeliveryJob) deadLetterExhaustedHead(d queue.Settlement) queue.Set
 // receives too quickly.
 func (j *batchDeliveryJob) AnnotateSettlement(settlement queue.Settlement) queue.Settlement {
 	switch {
-	// A skipped message returns with the one before it.
+	// A message that is nacked only because it follows another of its group or key needs no delay of its own.
 	case settlement.Disposition != queue.Nacked, j.NackedBehindLaneHead():
 	case settlement.Delay > 0 || j.HandlerStarted() || j.Event.Err != nil:
 		settlement.Delay = j.ReceiveBudget().BatchFailureDelay(settlement.Delay)

@@ -35,13 +35,15 @@ type receivedCanary struct {
 	router *router
 }
 
-// canaryRoute falls back on the first route. Its result tells the sender which operations are served here.
+// canaryRoute returns the route of the canary's operation. If this worker does not serve it, the first route writes the
+// report, so that the sender can see which operations are served here.
 func (c *Consumer) canaryRoute(sent canarymsg.Body) *route {
 	i := slices.IndexFunc(c.routes, func(r *route) bool { return r.cfg.Operation == sent.Operation })
 	return c.routes[max(i, 0)]
 }
 
-// Claim claims the record for the result.
+// Claim claims the record that will hold the report. A worker that does not serve the canary's operation uses a
+// separate record. Otherwise, in a fan-out, its report could take the place of the right worker's.
 func (c *receivedCanary) Claim(ctx context.Context) (engine.ClaimResult, error) {
 	eng, err := canarymsg.NewEngine(c.cfg.Store)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // Check reports every problem that would keep [Consumer.Run] from starting. It receives nothing.
 // It covers the source, the store with the reconciler's queries, the outbox sender, and the blob store for large
 // results. It also checks that the window (how long a finished record is kept) exceeds the time in which the broker can
-// redeliver a message.
+// redeliver a message, if the source reports that time. With AcceptShortWindow, a short window only logs a warning.
 // The error wraps [queue.ErrMisconfigured] if only an operator can fix it.
 func (c *Consumer) Check(ctx context.Context) error { return c.wrapError(c.check(ctx)) }
 
@@ -130,8 +130,8 @@ func (c *Consumer) checkRecordsOutliveMessages(ctx context.Context, sourceErr er
 		queue.ErrMisconfigured, formatDays(window), formatDays(longest), skew, formatDays(need))
 }
 
-// warnOfSlowCrashRecovery is for Run only.
-// A caller of HandleBatch may need a long visibility timeout, as AWS Lambda does.
+// warnOfSlowCrashRecovery warns if a dead worker's messages would stay hidden long after its claims have expired. Only
+// Run warns: a caller of HandleBatch may need a long visibility timeout, as AWS Lambda does.
 func (c *Consumer) warnOfSlowCrashRecovery(ctx context.Context) {
 	visibility, lease := c.baseRoute.cfg.Source.Describe().VisibilityTimeout, c.baseRoute.engine.Rules().Lease
 	if visibility > 2*lease+30*time.Second {

@@ -36,13 +36,14 @@ func terminalDeadLetter(result engine.MessageOutcome, rec *store.Record) queue.S
 	return deadLetterSettlement(deadletter.Failed, rec.Reason)
 }
 
-// deadLetterWithAdvice repeats the advice in the detail, because a source may have no room for the history.
+// deadLetterWithAdvice appends the advice to the detail text. The dead letter's history attribute has it too, but a
+// source may have no room for that attribute.
 func deadLetterWithAdvice(reason, cause string, rec *store.Record) queue.Settlement {
 	return deadLetterSettlement(reason, cause+"; "+redriveAdvice(reason, dlqmeta.HistoryOf(*rec)))
 }
 
-// redriveAdvice is [dlqmeta.RedriveAdviceForState], unless a step has completed.
-// Whoever starts such an operation anew pays twice.
+// redriveAdvice tells the operator what to do with a dead letter. If a step has completed, it adds a warning: a redrive
+// skips that step, but a request under a new key would pay it again.
 func redriveAdvice(reason string, h dlqmeta.OperationHistory) string {
 	next := dlqmeta.RedriveAdviceForState(h.State, reason)
 	switch {
@@ -86,11 +87,14 @@ func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) stri
 	id := dlqmeta.IdentityOf(key, j.leaseOwner)
 	id.CreatedAt = j.createdAt.UTC()
 	id.OnlyNullsAdded = settlement.Detail == dlqmeta.OnlyNullsAddedAdvice
+	// RunDeadline lets the tools warn that a worker would reject the redriven message as too old.
 	if !j.createdAt.IsZero() && j.route.cfg.AcceptOlderThanWindow == "" {
 		id.RunDeadline = id.CreatedAt.Add(j.route.engine.Rules().MaxOperationAge())
 	}
 	switch {
-	// A newer worker's route may take the id as the key.
+	// If the broker's message id is the idempotency key, a redrive would change the key. So the dead letter keeps its
+	// ids for restoreOriginalMessageID. A message that matched no route (baseRoute) keeps them too, because a later
+	// deploy may add such a route. Other messages need none.
 	case !j.route.cfg.Key.useMessageID && j.route != j.c.baseRoute:
 	case j.history.State != store.StateAbsent: // This id has a record, so the message's other ids no longer matter.
 		id.MessageIDs = []string{id.ID}
@@ -100,8 +104,9 @@ func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) stri
 	return id.String()
 }
 
-// restoreOriginalMessageID gives a redriven message its first key back, if the key is the message's id.
-// An id without a record doesn't count. A producer could forge it, to take the key of a message that has not run yet.
+// restoreOriginalMessageID gives a redriven message its first key back, if the key is the broker's message id. A
+// redrive assigns a new id, under which completed steps would run again. An id without a record doesn't count. A
+// producer could forge it, to take the key of a message that has not run yet.
 func (j *deliveryJob) restoreOriginalMessageID() error {
 	if !j.route.cfg.Key.useMessageID || j.Message.Identity == "" {
 		return nil

@@ -32,8 +32,10 @@ func (j *deliveryJob) settlementWhenUnclaimed(claim *engine.ClaimResult) (settle
 		settlement = deadLetterSettlement(deadletter.KeyReuse, dlqmeta.OnlyNullsAddedAdvice)
 	case result.ShouldDeadLetter():
 		settlement = terminalDeadLetter(result, rec)
+		// An envelope, such as that of SNS, differs with each sending, so a duplicate looks like another request. The
+		// hint says how to unwrap it.
 		if result == engine.MessageKeyReuse && j.Message.EnvelopeField != "" {
-			settlement.Detail = appendSourceHint(j.Message, settlement.Detail) // An envelope differs with each sending.
+			settlement.Detail = appendSourceHint(j.Message, settlement.Detail)
 		}
 	case result == engine.MessageOutcomeUnknown:
 		settlement = j.settlementForUnknownOutcome(*rec, j.hasUnknownOutcomeTimedOut(*rec))
@@ -45,7 +47,7 @@ func (j *deliveryJob) settlementWhenUnclaimed(claim *engine.ClaimResult) (settle
 		settlement = worker.Nack(j.route.backoff().DelayAfterFailure(max(rec.Retry.Attempt, 1)))
 	}
 	settlement.Attempts = rec.Retry.Attempt
-	if result == engine.MessageExhausted { // The record has already started to count anew.
+	if result == engine.MessageExhausted { // The record's counter is already reset, for a later redrive.
 		settlement.Attempts = j.route.engine.Rules().MaxAttempts
 	}
 	return settlement
@@ -209,7 +211,9 @@ func (w *misconfigWatcher) run(ctx context.Context, run func(context.Context) er
 	return err
 }
 
-// stopIfMisconfigured looks at the end of a run, and may lengthen the message's delay.
+// stopIfMisconfigured stops the worker if the run has failed on a wrong setting, such as a missing outbox Sender, which
+// would fail other messages too. Such an attempt is not counted, so its back-off would never grow. The nack's delay
+// grows with the error's age instead.
 func (j *deliveryJob) stopIfMisconfigured(r *engine.RunResult, settlement *queue.Settlement) {
 	w, f := &j.c.misconfig, r.Misconfig
 	if r.HandlerErr == nil && !j.route.hasSucceeded.Load() {

@@ -112,7 +112,8 @@ func (k KeySource) read(m *queue.Message) (id string, ignore bool, err error) {
 	return "", false, fmt.Errorf("%w: %s", dedupe.ErrMissingKey, missingAttributeText(m, k.attributes[0]))
 }
 
-// callWithMessageCopy runs a function of the application. Its error may quote the body, so it counts as a decoder's.
+// callWithMessageCopy runs a function of the application. Its error may quote the body, so it is reported as a
+// malformed body, whose error text stays out of logs.
 func callWithMessageCopy(name string, m *queue.Message, f func(*queue.Message) error) error {
 	if err := safecall.RunErrInGoroutine(func() error { return f(cloneMessage(m)) }); err != nil {
 		return &invalidMessageError{Reason: deadletter.MalformedBody, Err: fmt.Errorf("%s: %w", name, err)}

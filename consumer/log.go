@@ -34,7 +34,7 @@ func (c *Consumer) startLogging(ctx context.Context) {
 		"from", cmp.Or(shared.cfg.Source.Describe().Name, fmt.Sprintf("%T", shared.cfg.Source)),
 		"workers", c.worker.Config().Workers, "store", store, "lookups", lookupRoute >= 0,
 	}
-	if lookupRoute >= 0 { // Lookups cover only this reconcile group.
+	if lookupRoute >= 0 { // The reconciler looks up only records that this queue or service (its group) claimed.
 		attrs = append(attrs, "reconcile_group", c.routes[lookupRoute].cfg.Dedupe.ReconcileGroup)
 	}
 	c.log.InfoContext(ctx, "receiving", attrs...)
@@ -93,8 +93,8 @@ func (j *deliveryJob) countInLogSummary(ctx context.Context) {
 	}
 }
 
-// logFailedAttempt writes the one line of a failed attempt. It cannot wait for the end of the delivery, because a held
-// message has many attempts in one delivery.
+// logFailedAttempt writes the one line of a failed attempt. It cannot wait for the end of the delivery, because in an
+// outage the worker keeps a message in memory, and retries it many times.
 func (j *deliveryJob) logFailedAttempt(attempt int, r *engine.RunResult, settlement queue.Settlement) {
 	if r.HandlerErr == nil || !j.HandlerStarted() {
 		return
@@ -164,7 +164,7 @@ func (j *deliveryJob) deadLetterCause(settlement queue.Settlement) string {
 	case deadletter.MalformedBody: // The application's decoder or KeyFunc may quote the body.
 		return cmp.Or(j.errorText, "the body cannot be decoded; the dead letter has the error")
 	}
-	// The line has the advice under "redrive".
+	// Cut the redrive advice out of the detail, because the log line already has it in the field "redrive".
 	before, after, _ := strings.Cut(settlement.Detail,
 		dlqmeta.RedriveAdviceForState(j.history.State, settlement.Reason))
 	return strings.TrimSuffix(before, "; ") + after

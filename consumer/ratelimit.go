@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	// maxRateLimitWaiters limits the messages that wait inside a worker, because other tenants' messages
-	// need the capacity.
+	// maxRateLimitWaiters is how many rate-limited messages may wait in a worker's memory. Further ones are nacked, so
+	// that one tenant's flood leaves room for the messages of others.
 	maxRateLimitWaiters = 5
-	// maxRateLimitWait limits such a wait. It saves a redelivery, of which a queue may allow only a few.
+	// maxRateLimitWait is the longest such wait. A short wait is better than a nack, because each redelivery counts
+	// toward the queue's maxReceiveCount.
 	maxRateLimitWait = 10 * time.Second
 )
 
@@ -31,11 +32,11 @@ type TenantLimiter interface {
 	Reserve(tenant string, atMost time.Duration) (wait time.Duration, ok bool)
 }
 
-// applyRateLimit checks a message against its tenant's rate limit for new idempotency keys. If it must wait, d says
-// how.
+// applyRateLimit checks a message against its tenant's rate limit for new idempotency keys. If the message may not run
+// yet, ok is false, and d either postpones it in memory or nacks it.
 func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
 	keys, tenant := j.route.cfg.TenantLimiter, j.Event.Key.Tenant
-	// If RateLimited, it has had its wait.
+	// RateLimited is already set if the message was postponed here before. It has waited, and its key is reserved.
 	if keys == nil || j.Event.RateLimited || keys.Available(tenant) || j.hasRecord() {
 		return d, true
 	}
@@ -55,7 +56,8 @@ func (j *deliveryJob) chargeTenantLimiter(rec *store.Record) {
 	}
 }
 
-// hasRecord lets duplicates and retries pass. If the store fails, it leaves the problem to the claim.
+// hasRecord recognizes duplicates and retries, which create no key and so are not limited. It also returns true if the
+// store fails, because the claim that follows knows how to handle an outage.
 func (j *deliveryJob) hasRecord() bool {
 	const loadTime = 5 * time.Second
 	ctx, cancel := context.WithTimeout(j.Context(), loadTime)

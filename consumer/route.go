@@ -122,7 +122,8 @@ func newRoute(cfg Config) (*route, error) {
 	if cfg.Handler.isCall {
 		r.engine = r.engine.WithSingleStepOperation(cfg.Operation)
 	}
-	// validateOperation has reported a wrong recovery, and lookup functions without a reconcile group.
+	// The error is dropped because validateOperation has reported it. It has also reported lookup functions without a
+	// ReconcileGroup, the name that says which queue's records they may resolve.
 	r.engine, _ = r.engine.WithRecovery(engine.RecoveryPolicyOf(cfg.Recovery))
 	if r.engine != nil && r.engine.Config().Recovery.Lookups != nil && cfg.Dedupe.ReconcileGroup != "" {
 		var err error
@@ -134,7 +135,7 @@ func newRoute(cfg Config) (*route, error) {
 	return r, errors.Join(problems...)
 }
 
-// buildEngine makes an engine that has no recovery yet.
+// buildEngine makes the engine, which claims keys and records outcomes. newRoute adds the recovery afterwards.
 func (r *route) buildEngine() error {
 	client, err := dedupe.NewClient(r.cfg.Store, r.cfg.Dedupe)
 	if err != nil {
@@ -154,7 +155,8 @@ func (r *route) newReconciler() (*reconcile.Reconciler, error) {
 	return reconcile.New(engine.WrapOpaque[dedupe.Client](r.engine), r.cfg.Operation, r.cfg.Recovery, r.cfg.Reconciler)
 }
 
-// buildRoutes fills in routes and baseRoute. Its error names every wrong setting of an operation.
+// buildRoutes fills in routes, and baseRoute, which has the shared settings and takes the messages that match no route.
+// Its error names every wrong setting of an operation.
 func (c *Consumer) buildRoutes(cfg Config) error {
 	c.baseRoute = &route{cfg: cfg.withDefaults(), log: c.log}
 	c.baseRoute.cfg.Operation = ""

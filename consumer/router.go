@@ -15,8 +15,9 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A router finds the operation that a message asks for. It never guesses: a message that it cannot place runs as no
-// operation, and is never acked.
+// A router lets one queue carry several operations, such as refunds and emails. It reads a message's type, by default
+// from the attribute Operation-Name, and picks that type's route: the operation with its handler. It never guesses: a
+// message that it cannot place runs no handler, and is never acked.
 type router struct {
 	key        KeySource
 	byType     map[string]*route // The types are encoded as key encodes a message's.
@@ -96,8 +97,8 @@ func (r *router) onlyRoute() *route {
 	return r.byType[""]
 }
 
-// routesByOperationName reports whether the type comes from the attribute Operation-Name alone,
-// which the tools can read too.
+// routesByOperationName reports whether the type comes from the attribute Operation-Name alone. Only then can the
+// command line and the console tell a message's operation, because they don't have the worker's RoutingKey.
 func (r *router) routesByOperationName() bool {
 	return len(r.key.attributes) == 1 && strings.EqualFold(r.key.attributes[0], queue.DefaultOperationAttribute)
 }
@@ -114,7 +115,8 @@ func (r *router) operationsByType() map[string]string {
 	return types
 }
 
-// unreadableTypeError keeps the reason of an error that may quote the body, so that the log leaves it out.
+// unreadableTypeError wraps an error of RoutingKey, and keeps its dead-letter reason if it has one. Such an error may
+// quote personal data from the body, and the reason MalformedBody is what keeps its text out of the log.
 func unreadableTypeError(err error) *invalidMessageError {
 	if r, ok := errors.AsType[*invalidMessageError](err); ok {
 		return &invalidMessageError{Reason: r.Reason, Err: fmt.Errorf("RoutingKey: %w", r.Err)}
@@ -153,9 +155,10 @@ func (j *deliveryJob) delayUnroutableMessage() (settlement queue.Settlement, wai
 	j.c.log.WarnContext(j.Context(), "a message waits for a worker that knows its type; it is dead-lettered when it "+
 		"is 30 minutes old", "err", j.invalid.Err, "message_id", j.Message.ID, "in", delay.Round(time.Second))
 	settlement = worker.Nack(delay)
-	// It has not failed, so a retry topic must not let its group pass it. Without a group it should move there,
-	// or many such messages would fill the source's memory and hold up every route.
-	// A message from the future stays too: only its receive count limits its wait, and a move would reset that.
+	// On Kafka, a nack can move the message to a retry topic. KeepOrder prevents that in two cases. If the message has
+	// a group, later messages would overtake it although it has not failed. If its timestamp is in the future, only its
+	// receive count limits its wait, and a move would reset that count. Any other message should move, or many of them
+	// would fill the source's memory and hold up every route.
 	settlement.KeepOrder = j.Message.Group != "" || j.Message.SentAt.After(time.Now())
 	return settlement, true
 }

@@ -17,7 +17,8 @@ const (
 	// minTimeout catches a number without a unit. No request could end in time, so each would be left in doubt.
 	minTimeout = time.Millisecond
 	maxTimeout = 100 * 366 * 24 * time.Hour
-	// batchDeadlineMargin lets a timeout come before the stop, which would count no attempt.
+	// batchDeadlineMargin makes a handler time out just before its batch, such as a Lambda invocation, is shut down. A
+	// timeout counts toward MaxAttempts, and a shutdown does not: see timeoutWithinBatch.
 	batchDeadlineMargin = 50 * time.Millisecond
 	// slowHandlerThreshold is the latest time at which a running handler is first logged.
 	slowHandlerThreshold = 10 * time.Minute
@@ -37,7 +38,8 @@ func validateTimeout(d time.Duration) error {
 // A handlerTimeoutError is the cause of a handler's context that its Timeout has ended.
 //
 // HTTP clients return this cause in place of [context.DeadlineExceeded], so it must pass for that error.
-// Otherwise dedupe.Unavailable around it would say that the request has not arrived.
+// Otherwise, if the handler wraps it in dedupe.Unavailable, the request would count as never sent, and its retry could
+// pay twice.
 type handlerTimeoutError struct{ limit time.Duration }
 
 func (e *handlerTimeoutError) Error() string {
@@ -83,8 +85,10 @@ func (j *deliveryJob) startHandlerTimer(ctx context.Context, timeout time.Durati
 
 // timeoutWithinBatch returns the time limit of a handler that begins now, if its batch may end before its Timeout does.
 //
-// A handler that gets most of the batch's time would get no more in the next batch, so the end is its timeout.
-// Otherwise it would run forever without using up an attempt. A handler that starts late is only interrupted.
+// A batch, such as a Lambda invocation, interrupts its handlers at its deadline, and that costs no attempt. A handler
+// that is too slow for any batch would thus be retried forever. So if it starts in the first half of the batch, the
+// deadline is its timeout, which does cost an attempt. One that starts later may only have lacked time, and is just
+// interrupted.
 func (j *deliveryJob) timeoutWithinBatch(timeout time.Duration, now time.Time) time.Duration {
 	left := j.batchDeadline.Sub(now) - batchDeadlineMargin
 	switch {
@@ -96,7 +100,8 @@ func (j *deliveryJob) timeoutWithinBatch(timeout time.Duration, now time.Time) t
 	return NoTimeout
 }
 
-// Interrupted reports whether the worker's stop has ended the run. In a batch, a timeout keeps its back-off.
+// Interrupted reports whether a shutdown has ended the run, so that the message is not at fault. A handler that timed
+// out just before the end of its batch has failed instead, and its retry gets the usual back-off.
 func (j *deliveryJob) Interrupted() bool {
 	return j.InterruptedByShutdown() && (j.batchDeadline.IsZero() || !j.timedOut)
 }

@@ -101,7 +101,8 @@ func StatusOf[R any](ctx context.Context, client *Client, key Key) (Status[R], e
 	return status, err
 }
 
-// checkKeyEncoding rejects a key whose record a worker would keep under another spelling.
+// checkKeyEncoding catches a caller who passes a raw id, although the worker has stored it percent-encoded. The status
+// would otherwise be "not seen" for an operation that may have paid.
 func checkKeyEncoding(ctx context.Context, client *Client, key Key) error {
 	// A worker that takes its keys from bodies allows more characters, without any setting.
 	if err := client.ValidateKey(key); err == nil || !keyenc.MayBeEncoded(key) {

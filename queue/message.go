@@ -25,8 +25,8 @@ type Message struct {
 	// PolledAt is when the poll began that brought the message. Set it only if the message has a Group, and an earlier
 	// call of Receive started that poll. Without it, the message could overtake one that was nacked in between.
 	PolledAt time.Time
-	// SentAtSource says where SentAt comes from, unless that is simply the broker's clock.
-	// A rejection for age quotes it.
+	// SentAtSource says where SentAt comes from, such as an SNS envelope, unless that is simply the broker's clock. A
+	// worker rejects a message so old that its key may have been forgotten, and the error quotes this text.
 	SentAtSource string
 
 	// Topic is the Kafka topic that the message was sent to, even if it now comes from the retry topic.

@@ -11,7 +11,8 @@ type OutboxMessage struct {
 	// To is the destination: a queue's URL for SQS, a topic for Kafka.
 	To string `stored:"to"`
 	// Operation is the operation that the message asks for. Set it if the destination's worker has routes.
-	// SendTx requires it if Key is the id of SendTx's own key, to check that the two operation names differ.
+	// A producer's SendTx stores a record of its own. If that has the same id as Key, SendTx requires Operation, to
+	// check that the two operation names differ. Otherwise producer and worker could share one record.
 	// A sender puts it into the attribute Operation-Name, which Attributes must not hold.
 	// It has no default, because even a worker without routes rejects a message that names another operation.
 	Operation string `stored:"operation"`
@@ -78,7 +79,8 @@ type SenderCapabilities struct {
 	InheritLogger func(*slog.Logger)
 }
 
-// An OutboxBatch holds the messages of one operation, in order. A later try holds one message at a time.
+// An OutboxBatch holds the messages of one operation, in order. A retry passes one message at a time, to learn which of
+// them fails.
 type OutboxBatch struct {
 	Key      Key  // of the operation that sends them
 	Replayed bool // they may have been sent before

@@ -9,7 +9,8 @@ import (
 
 // This file defines the states of a [Record] and of its steps. They answer one question after a crash or an error: may
 // the handler run again without repeating an effect, that is, a change in the outside world such as a payment? A
-// handler can wrap each effect in a step (dedupe.Step), whose progress is stored, so that a retry skips it once done.
+// handler can wrap each effect in a step (dedupe.Step), whose progress is stored, so that a retry skips it once its
+// completion is recorded.
 
 // State says where an operation stands. Expiry is not a state, because it depends on the time.
 type State uint8
@@ -111,8 +112,8 @@ const (
 	HandlerCall  HandlerKind = "call"  // it is one step that has the operation's name: see consumer.Call
 )
 
-// A Role says what a completion means. Two roles never share a record: a worker would take "accepted" for
-// "performed", and skip the work.
+// A Role says what a completion means. Two roles never share a record: an HTTP route may complete a key when it has
+// only queued the request. A worker that found that record would take the work for done, and skip it.
 type Role string
 
 // The roles. Their values are stored.

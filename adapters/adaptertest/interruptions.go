@@ -12,6 +12,10 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
+// These conformance tests check that a queue.Source loses no message when its calls are canceled, as in a shutdown, or
+// when its process dies. An offset-based source, such as Kafka, commits acks later, so it may redeliver acked messages
+// after a crash.
+
 func cancellationCases() []contractCase {
 	return []contractCase{
 		{

@@ -15,8 +15,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A caseRunner checks one test case on one queue.
-// It records problems like a [testing.T] but fails no test, so it can check deliberately broken sources.
+// A caseRunner runs one conformance test of a queue.Source on one queue.
+// It records problems like a [testing.T] but fails no test, so that the suite's own tests can check that it catches
+// deliberately broken sources.
 type caseRunner struct {
 	harness *Harness
 	queue   *Queue
@@ -56,7 +57,8 @@ func (c contractCase) run(ctx context.Context, harness *Harness) caseResult {
 }
 
 // hungCallGracePeriod gives hanging calls time to end.
-// A call that outlives its bubble causes a panic, which hides the findings.
+// A call that outlives its synctest bubble, where this wait takes no real time, causes a panic, which hides the
+// findings.
 const hungCallGracePeriod = 24 * time.Hour
 
 func (r *caseRunner) hasProblems() bool {

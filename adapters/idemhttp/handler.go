@@ -128,8 +128,9 @@ func (pr *protectedRequest) isPathCleanupRedirect() bool {
 	return err == nil && to.Path != from && strings.EqualFold(path.Clean(to.Path), path.Clean(from))
 }
 
-// net/http would take silence for 200. But some routers write a handler's error later, or to another writer.
-// So a completion could lose the work, and a plain error would repeat it for every retry.
+// errNoResponse makes the outcome unknown if a handler writes nothing. net/http would send 200, but some routers write
+// a handler's error later, or to another writer. So the handler may have failed, and recording a success would lose the
+// work. It may also have succeeded, and recording a plain error could repeat the work at every retry.
 var errNoResponse = errors.New("the handler wrote no response; call WriteHeader, or see docs/http.md for echo and gin")
 
 type operationContextKey struct{}

@@ -78,7 +78,8 @@ func (p *problemResponse) toResult(cfg *Config) dedupe.Result {
 		"code": p.code, "detail": p.detail, "retryable": p.retryAfter > 0,
 	})
 	res.ContentType = "application/problem+json"
-	// An SDK would take result_omitted in the format of an error for a failure, and its caller would pay again.
+	// One problem has status 200: result_omitted says that the operation succeeded, but its response is not stored. In
+	// the API's own error format, an SDK would take it for a failure, and its caller would pay again.
 	if cfg.ProblemBody != nil && p.status >= http.StatusBadRequest {
 		res = engine.JSONResult(cfg.ProblemBody(p.status, p.code, p.detail))
 	}

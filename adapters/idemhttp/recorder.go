@@ -21,7 +21,8 @@ import (
 // It exceeds MaxResultBytes because a ResultStorage may compress or offload a body.
 const maxBufferedBody = 8 << 20
 
-// A responseRecorder holds a handler's response back until the outcome is recorded.
+// A responseRecorder holds a handler's response back until the outcome is recorded. Otherwise a client could see a
+// success that its retry would not find. The buffered response is stored, and replayed to retries.
 //
 // Invariants:
 //   - status is 0 until the handler writes one. From then on, status stays, and headerSnapshot is set.
@@ -99,7 +100,8 @@ func (*responseRecorder) CloseNotify() <-chan bool { return nil }
 func (r *responseRecorder) Unwrap() http.ResponseWriter { return r.client }
 
 // startStreaming begins the response early.
-// Without a length, the client still waits for its end, which follows the outcome.
+// It drops Content-Length, so that the client sees the response end only when the middleware returns, after recording
+// the outcome.
 func (r *responseRecorder) startStreaming() {
 	r.WriteHeader(http.StatusOK)
 	r.headerSnapshot.Del("Content-Length")

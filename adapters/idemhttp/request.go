@@ -121,8 +121,9 @@ func parseStructuredHeaderString(line string) string {
 // readCreatedAt only reads the time. The time stops a request that is so old that its key may have been forgotten. The
 // claim makes that check, because an old request is fine if its key still has a record.
 //
-// Unlike a webhook, a request may come from the future. Its time may be that of a customer's browser, which has saved
-// it with the key and could never send another. Such a time is no worse than none, and the header is optional.
+// A time in the future is accepted, unlike a webhook's. A browser with a fast clock saves that time with the key and
+// sends it on every retry, so a rejection would block the operation. Such a time only weakens the age check, as leaving
+// out the optional header does.
 func (pr *protectedRequest) readCreatedAt() *problemResponse {
 	text := pr.r.Header.Get(headerCreatedAt)
 	if text == "" {

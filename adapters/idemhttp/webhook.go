@@ -162,8 +162,8 @@ func (pr *protectedRequest) buildWebhookClaimRequest(body []byte) (engine.ClaimR
 	return req, err
 }
 
-// webhookStatusError is [handlerErrorForResponse] for a webhook.
-// A stored response without a 2xx would turn every redelivery away.
+// webhookStatusError turns any status but 2xx into an error. An ordinary route may store a rejection and replay it. For
+// a webhook, every redelivery would then get that rejection, and the event would be lost.
 func (pr *protectedRequest) webhookStatusError(ctx context.Context) error {
 	status, outcome := pr.response.status, pr.response.classifyOutcome().Outcome
 	if status < http.StatusMultipleChoices {
@@ -181,7 +181,7 @@ func (pr *protectedRequest) webhookStatusError(ctx context.Context) error {
 	return handlerErrorForResponse(outcome, handlerStatusError(status))
 }
 
-// rejectWebhookEvent treats a typed function's result as if a handler behind [Middleware.Once] had written it.
+// rejectWebhookEvent handles a rejection by a function behind [JSON], as if a plain handler had written that response.
 func (pr *protectedRequest) rejectWebhookEvent(ctx context.Context, res dedupe.Result) error {
 	if ctx.Err() != nil { // A lost lease may have cut a payment short, so this rejection must not release the key.
 		return context.Cause(ctx)

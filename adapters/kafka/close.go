@@ -17,8 +17,8 @@ import (
 // commit only costs duplicates. Close fails if ctx ends within 4.5 s, or is canceled, before the work is done.
 // The work then goes on in the background.
 //
-// After [Source.Redrive], Close also fails unless the broker has confirmed a commit with each dead letter
-// that was sent.
+// After [Source.Redrive], Close also fails unless the broker has confirmed a commit that covers each dead letter that
+// was sent back. Without that commit, the next redrive would send them again.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.closed

@@ -188,8 +188,9 @@ func (c *recordCopy) originalHeaders() []kgo.RecordHeader {
 	return c.headers
 }
 
-// DeadLetterAttributes gives [deadletter.Read] our headers, which the message lacks.
-// A record of the Retry topic is no dead letter: its headers only explain the delay.
+// DeadLetterAttributes lets [deadletter.Read] see why a record was dead-lettered. The Claimonce- headers say so, but
+// they are kept out of the message's attributes. A record of the Retry topic is no dead letter: its headers only
+// explain the delay.
 func (r *recordDelivery) DeadLetterAttributes() (ours []queue.Attribute) {
 	if r.part.isRetryTopic {
 		return nil

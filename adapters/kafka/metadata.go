@@ -208,7 +208,8 @@ func parseRetention(text string) time.Duration {
 	return time.Duration(ms) * time.Millisecond
 }
 
-// maxRedeliveryAge ignores the Retry topic, because a record keeps its age there.
+// maxRedeliveryAge returns how old a record can be when Kafka delivers it again. It ignores the Retry topic, because a
+// record keeps its age there.
 func (s *Source) maxRedeliveryAge(ctx context.Context) (time.Duration, error) {
 	if s.configErr != nil || s.cfg.Retention > 0 {
 		return s.cfg.Retention, s.configErr
@@ -263,7 +264,8 @@ func (s *Source) dedupeWindow() time.Duration {
 // offset.
 const maxPendingTimeout = 15 * time.Minute
 
-// unknownOutcomeTimeout is [queue.Capabilities].PendingTimeout.
+// unknownOutcomeTimeout is [queue.Capabilities].PendingTimeout: how long a message waits for its unknown outcome to be
+// resolved before it is dead-lettered. In a Retry topic it does not hold up its key, so it may wait longer.
 func (s *Source) unknownOutcomeTimeout() time.Duration {
 	if s.cfg.Retry != "" {
 		return day

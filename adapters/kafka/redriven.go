@@ -31,8 +31,8 @@ func (s *Source) trackRedrive(r *recordDelivery) {
 	d.offsets = append(d.offsets, r.offset)
 }
 
-// handleCommitResult reads the commit as the next redrive would,
-// because even an accepted one may have left dead letters out.
+// handleCommitResult decodes the commit as the next redrive would. Its metadata has a size limit, so even a successful
+// commit may not list every redriven dead letter.
 func (r *redriveCommitTracker) handleCommitResult(x partitionCommit, err error) {
 	if r.commitErr = err; err != nil {
 		return

@@ -120,7 +120,7 @@ func Topic(name string, cfg Config) *Source {
 // Describe implements [queue.Source].
 //
 //   - Window is one day more than the topics' longest retention. It assumes a week until [Source.Check] has run.
-//     The store remembers idempotency keys for that long, but a consumer raises it to at least 29 days.
+//     Unless Dedupe.Window is set, a consumer remembers idempotency keys for that long, and for at least 29 days.
 //   - PendingTimeout is 15 minutes, because a waiting message holds up its partition. With a Retry topic it is a day.
 //   - MaxRedeliveryAge is that retention, or [queue.Forever] if a topic is compacted or keeps everything.
 func (s *Source) Describe() queue.Capabilities {

@@ -12,7 +12,8 @@ import (
 )
 
 // A record batch that is corrupt or too large to decompress would block its partition forever. So the source writes a
-// stub to the dead-letter topic, a record without a value that names the batch's offsets, and then skips the batch.
+// stub to the dead-letter topic, a record without a value that names the batch's offsets, and then skips the batch. A
+// batch with a wrong checksum is not skipped: it is reported as a read error.
 
 // maxDecompressedBytes is the default limit of a batch after decompression.
 const maxDecompressedBytes = 64 << 20
@@ -52,8 +53,8 @@ func (d *boundedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecT
 	return out, nil
 }
 
-// admitUnreadableBatch admits one undecodable record in place of the batch,
-// so that the consumer dead-letters and counts it.
+// admitUnreadableBatch queues a placeholder record that carries a decoding error in place of the batch, so that the
+// consumer dead-letters and counts it.
 // The client has stopped reading the partition.
 func (s *Source) admitUnreadableBatch(batch *kgo.ErrDecompressTooLarge) {
 	s.mu.Lock()

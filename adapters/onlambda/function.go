@@ -52,7 +52,8 @@ const vpcAdvice = "a function in a VPC needs a NAT gateway, or an endpoint for S
 //
 // It handles EventBridge's default event for a schedule as [Reconcile] does, so one function can serve both.
 //
-// Each flush is called before an invocation returns, in the given order. Its error fails the invocation.
+// Pass a flush for each buffer of metrics, traces or audit entries, because Lambda freezes the process between
+// invocations. Each is called before an invocation returns, in the given order. Its error fails the invocation.
 //
 //	onlambda.SQS(tel.InstrumentConsumer(config), trail.Flush, meters.ForceFlush, traces.ForceFlush)
 func SQS(cfg consumer.Config, flush ...func(context.Context) error) func(context.Context, json.RawMessage) error {
@@ -245,7 +246,7 @@ func (g *leakedHandlerGuard) beginInvocation() {
 }
 
 // endInvocation ends an invocation. leftRunning names what has outlived it, or is "".
-// It returns an error only if a stand-in for the exit has returned.
+// It returns an error only in tests, whose exit function does not end the process.
 func (g *leakedHandlerGuard) endInvocation(leftRunning string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

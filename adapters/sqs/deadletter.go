@@ -223,7 +223,9 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string)
 	return s.ack(ctx, m, nil)
 }
 
-// originalSentAt is when a dead letter was first sent, as far as that is known.
+// originalSentAt is when a dead letter was first sent, as far as that is known. SQS resets the timestamp when it moves
+// a message to a FIFO dead-letter queue. Without a better time, assume the greatest age: a message that looks too young
+// could run again after its record has expired.
 func (s *Source) originalSentAt(d *delivery) time.Time {
 	if d.onlyQueueTimestamp && s.cfg.SourceQueueRetention == 0 && isFIFO(s.url) {
 		return d.sentAt.Add(-maxRetention)
@@ -238,7 +240,8 @@ func (d *delivery) redriveAttributes(sent time.Time, identity string) map[string
 	}
 	all, err := l.mergeMetadata(l.claimonceAttributes())
 	if _, unreadable := l.original[deadletter.AttributeSentAt]; unreadable || err != nil {
-		return l.original // The message must be rejected again.
+		// Don't overwrite an unreadable time with a valid one. The age is unknown, so the worker must reject it again.
+		return l.original
 	}
 	return all
 }

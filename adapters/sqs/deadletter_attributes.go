@@ -95,8 +95,8 @@ func shouldIncludeHistory(history string) bool {
 	return json.Unmarshal([]byte(history), &h) == nil && h.State != "" && isValidText(history)
 }
 
-// mergeMetadata adds our attributes to the message's, packed into one if necessary.
-// It never replaces an unreadable one.
+// mergeMetadata adds our attributes to the message's, packed into one if necessary. It never overwrites an attribute of
+// ours that arrived unreadable. The message's true age is unknown then, and a fresh time would let it run.
 func (l deadLetterAttributeBuilder) mergeMetadata(
 	own map[string]string,
 ) (map[string]types.MessageAttributeValue, error) {
@@ -216,6 +216,7 @@ func (a *parsedDeadLetterAttributes) parseAttribute(name string, v types.Message
 			return fmt.Errorf("its attribute %s cannot be read: %w", deadletter.AttributePacked, err)
 		}
 	case dlqmeta.EqualAttributeName(name, deadletter.AttributeStub):
+		// A stub is one piece of a message that was too large for the dead-letter queue, so it must never run.
 		a.values[deadletter.AttributeStub] = v
 		return fmt.Errorf("it is a stub; join the bodies in the order of %s to get the message as JSON",
 			deadletter.AttributeStub)

@@ -185,6 +185,7 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 	for name, a := range m.MessageAttributes {
 		v.Attributes = append(v.Attributes, toQueueAttribute(name, a))
 	}
+	// SQS allows only ten attributes, so a dead letter may carry one of the producer's packed inside ours. Restore it.
 	if _, beside := m.MessageAttributes[d.original.packedName]; d.original.packedName != "" && !beside {
 		v.Attributes = append(v.Attributes,
 			toQueueAttribute(d.original.packedName, d.original.values[d.original.packedName]))
@@ -195,6 +196,9 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 		v.SentAt = time.UnixMilli(ms).UTC()
 	}
 	v.ReceiveCount, _ = strconv.Atoi(m.Attributes[string(types.MessageSystemAttributeNameApproximateReceiveCount)])
+	// Find the earliest time at which the message can have been sent, because the store may have forgotten the key of
+	// an old one. SQS's own timestamp starts anew when we dead-letter a message, or when SQS moves it to a FIFO
+	// dead-letter queue.
 	arrived := v.SentAt
 	d.source.cfg.Envelope.unwrap(v, d.body)
 	if d.originalErr != nil {

@@ -61,7 +61,9 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 	return nil, fmt.Errorf("sqs: receive from %s: %w", queueNameOf(s.url), ctx.Err())
 }
 
-// markPollsOfEarlierReceives marks the polls that earlier calls of Receive have left running.
+// markPollsOfEarlierReceives marks the polls that earlier calls of Receive have left running. On a FIFO queue, such a
+// poll may have fetched a message before the worker nacked an earlier one of its group. takePollResult then sets
+// PolledAt, so that the worker can keep the later message from overtaking.
 func (s *Source) markPollsOfEarlierReceives() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +72,8 @@ func (s *Source) markPollsOfEarlierReceives() {
 	}
 }
 
-// stopReceiving makes all polls requeue their messages at once, until the next Receive.
+// stopReceiving makes all polls requeue their messages at once, until the next Receive. A canceled Receive usually
+// means that the worker stops or pauses, so other workers should get those messages.
 func (s *Source) stopReceiving() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,7 +133,7 @@ func (s *Source) takePollResult(ctx context.Context, call *receiveCall, limit in
 		return nil, s.wrapError("receive from", call.err)
 	case call.err != nil:
 		s.cfg.Logger.WarnContext(ctx, "one of several polls failed", "err", s.wrapError("receive from", call.err))
-	case time.Now().After(call.expiresAt): // The process was frozen.
+	case time.Now().After(call.expiresAt): // The process was frozen, so SQS may have redelivered the messages.
 		limit = 0
 	case call.inherited && isFIFO(s.url):
 		for _, m := range call.msgs {
@@ -218,9 +221,10 @@ func (s *Source) runPoll(ctx context.Context, call *receiveCall) {
 	s.requeue(context.WithoutCancel(ctx), got)
 }
 
-// offerPollResult reports whether a Receive took the response in time. The worker counts the visibility timeout from
-// Receive's return and keeps a tenth in reserve.
-// So a response may wait for half of that reserve, and at most for a second.
+// offerPollResult reports whether a Receive took the response in time. SQS has already started the messages' visibility
+// timeout, but the worker counts it from Receive's return, with a safety margin of a tenth. After a long wait here, the
+// worker would believe that it still holds a message that SQS has redelivered. So a response may wait for half of that
+// margin, and at most for a second.
 func (s *Source) offerPollResult(call *receiveCall, stopped <-chan struct{}) bool {
 	keep := min(call.visibility/20, time.Second)
 	call.expiresAt = time.Now().Add(keep)
@@ -275,7 +279,8 @@ func (s *Source) nackExcess(ctx context.Context, limit int, msgs []*queue.Messag
 }
 
 // requeueDelay is one delay for all of ds, so that no message returns before an earlier one of its group. It is zero
-// unless a message is running out of receives under the queue's maxReceiveCount.
+// unless a message is running out of receives under the queue's maxReceiveCount. SQS counts each redelivery as a
+// receive, so quick requeues could dead-letter a message that has never run.
 func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	limit := s.Describe().MaxReceives
 	for _, d := range ds {

@@ -40,8 +40,8 @@ func (s *Source) ack(ctx context.Context, m *queue.Message, lingerUntil <-chan s
 		return nil
 	case stateNacked:
 		return s.wrapError(what, errAlreadySettled)
-	// Try even if SQS has rejected the handle before. The outcome is recorded, and nobody else may have the message
-	// yet.
+	// Try the delete even if SQS has rejected the receipt handle before. The work is done and recorded, so a delete can
+	// only save a redelivery.
 	case stateHeld, stateLost:
 	}
 	return s.wrapError(what, s.deletes.submitAndWait(ctx, d.handle, lingerUntil, func(err error) {

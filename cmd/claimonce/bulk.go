@@ -131,7 +131,8 @@ func (d *decideCmd) loadKeyList() (triage.BulkKeyList, error) {
 	return triage.BulkKeyList{Keys: keys, Phase: dedupe.Phase(d.bulk.phase), AsOf: asOf, Step: d.step}, err
 }
 
-// checkKeyListAsOfTime stops a script that gives the current time for an old list. Its second run could pay again.
+// checkKeyListAsOfTime stops a script that passes the current time as --as-of for an old file. Run twice, it would not
+// skip the keys that were retried since its first run, and could pay them again.
 func checkKeyListAsOfTime(file string, asOf time.Time) error {
 	info, err := os.Stat(file)
 	switch {

@@ -123,8 +123,8 @@ func (d *decideCmd) planSingleDecision(ctx context.Context, arg string) (triage.
 	return plan, cmp.Or(checkRequiredFlags(plan, d.decision), d.rejectRepeatedAllowRetry(rec))
 }
 
-// loadRecord returns an absent record only for terminate --queued.
-// Otherwise a misspelled key would look like a success.
+// loadRecord returns an absent record only for terminate --queued, which cancels a message that no worker has claimed
+// yet. Anywhere else a missing record is an error, or a misspelled key would look like a success.
 func (d *decideCmd) loadRecord(ctx context.Context, arg string) (store.Record, error) {
 	rec, err := d.findRecord(ctx, d.cmd, d.scope, arg, keyHashSearchFlags{})
 	switch {

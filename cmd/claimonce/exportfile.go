@@ -169,7 +169,9 @@ func (p *partialExportFile) appendAndCheckpoint(lines []byte, at *exportCheckpoi
 	return p.saveCheckpoint(*at)
 }
 
-// checkSoleWriter also compares the checkpoint, because another run may have written other pages of the same size.
+// checkSoleWriter fails if another run has taken the file over, as when an operator uses --resume while this run is
+// still alive. Two writers would repeat or lose lines. The file's size alone is no proof, because the other run may
+// have written other pages of the same size, so it also compares the checkpoint.
 func (p *partialExportFile) checkSoleWriter(size int64) error {
 	if err := p.checkNotReplaced(); err != nil {
 		return err

@@ -44,7 +44,8 @@ allow-retry.
 
 Without --apply or --yes, this is only a preview.`
 
-// defaultImportRate leaves capacity in DynamoDB's audit table, where one partition takes all decisions.
+// defaultImportRate is in keys per second. Each key adds an audit entry to the one DynamoDB partition that holds all
+// operators' decisions, so a faster import could get their writes throttled.
 const defaultImportRate = 300
 
 // readsPerWrite is how much faster the records are read than written.

@@ -19,7 +19,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // A second signal ends the program at once.
 	a := newApp()
-	slog.SetDefault(a.logger()) // Stores and sources would also log what is no problem.
+	slog.SetDefault(a.logger()) // Keep the routine logs of stores and sources out of the command's output.
 	code := a.run(ctx, os.Args[1:])
 	stop()
 	os.Exit(code)

@@ -51,7 +51,7 @@ also the record's key.`,
 	var k queueflags.KafkaFlags
 	a.addKafkaFlags(cmd, &k, "`name` of the Kafka topic")
 	var m outgoingMessage
-	// A default that was meant for inspect must not choose the work that a message orders.
+	// A user may have set $CLAIMONCE_OPERATION just to inspect records. Here it would silently pick the handler to run.
 	cmd.Flags().StringVarP(&m.operation, "operation", "o", "",
 		"`name` to put into the attribute Operation-Name; $CLAIMONCE_OPERATION is not used")
 	cmd.Flags().StringVarP(&m.tenant, "tenant", "t", a.getenv("CLAIMONCE_TENANT"),

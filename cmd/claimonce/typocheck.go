@@ -13,8 +13,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A scopeTypoCheck looks for a record with the names that the operator typed. Operations and tenants are registered
-// nowhere, so only the records can show a misspelling.
+// A scopeTypoCheck looks for a record with the names that the operator typed. With a misspelled --operation or
+// --tenant, a command finds nothing, which looks as if all were well. Operations and tenants are registered nowhere, so
+// only the records can show a misspelling.
 type scopeTypoCheck struct {
 	operation string          // "" matches all
 	tenants   map[string]bool // one of them is enough; nil matches all

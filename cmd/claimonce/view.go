@@ -114,6 +114,7 @@ func (a *app) newRecordJSON(rec store.Record) recordJSON {
 	if v.Recovery != "" {
 		v.RecoveryMode = rec.Recovery.Mode.String()
 	}
+	// A plain hash would let a reader guess private parts of the request, such as a card number.
 	if payloadhash.IsHMAC(rec.Fingerprint) {
 		v.Fingerprint = rec.Fingerprint
 	}

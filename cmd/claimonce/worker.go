@@ -59,7 +59,9 @@ func (a *app) connectToWorkerBroker(ctx context.Context, w *queueflags.WorkerSet
 	return err
 }
 
-// addRoutingFlags adds the flags that repeat the worker's routes. They take no lists, because a name may have a comma.
+// addRoutingFlags adds the flags that say how the worker maps a message's type to an operation. This program cannot
+// read the worker's config, and needs the operation's name to find a message's record. They take no lists, because a
+// name may have a comma.
 func (a *app) addRoutingFlags(cmd *cobra.Command, r *triage.OperationRouting) {
 	if name := a.getenv("CLAIMONCE_OPERATION"); name != "" {
 		r.Operations = []string{name}

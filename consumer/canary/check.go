@@ -14,11 +14,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Check is one test message. Make a new one for each try.
+// A Check is one test message, which shows whether attributes such as the idempotency key reach a worker. Its body
+// repeats their values. The worker compares the two, runs no handler, and writes a report to the store, where
+// [Check.Await] reads it. Make a new Check for each try.
 type Check struct{ body canarymsg.Body }
 
-// New makes a check with a random key. If the path fans out, only the workers of operation count.
-// Leave tenant empty if your messages carry none. A filter policy may need a real one.
+// New makes a check with a random key. If a topic fans out to several queues, only a report from a worker of operation
+// counts. Leave tenant empty if your messages carry none. An SNS filter policy may need a real one.
 func New(operation, tenant string) (*Check, error) {
 	b := canarymsg.Body{
 		Token: canarymsg.NewToken(), CreatedAt: time.Now().UTC().Format(time.RFC3339), Key: canarymsg.NewToken(),

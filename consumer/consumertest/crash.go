@@ -151,8 +151,8 @@ func (f *faultInjector) shouldInject(p faultPoint, message int) bool {
 	return p == f.target && countFaultPointVisits(f.visited, p) == f.visitsToSkip+1
 }
 
-// faultPointsAroundWrite names the points before and after a write.
-// A renewal has none, because it depends on real time.
+// faultPointsAroundWrite names the points before and after a write to the store, or returns "" for no point. A lease
+// renewal has none: a timer causes it, so the rerun that should crash there might never reach it.
 func faultPointsAroundWrite(old, next store.Record) (before, after string) {
 	was, _ := old.InterruptedStep()
 	step, _ := next.InterruptedStep()

@@ -239,8 +239,8 @@ func encodeBody(body any) []byte {
 	return text
 }
 
-// configForOperation leaves out the routes of other operations.
-// The consumer's dedupe client is then that of the remaining route.
+// configForOperation leaves out the routes of other operations. runLookup needs the dedupe client of this operation's
+// route, and Consumer.Dedupe returns it once that route is the only one.
 func configForOperation(operation string, cfg consumer.Config) consumer.Config {
 	for _, r := range cfg.Routes {
 		if r.Operation == operation {
@@ -285,7 +285,8 @@ func (w *Worker) expireLeaseAndReconcile(ctx context.Context, last *crashableWor
 			return err
 		}
 		if rec.Revision == before.Revision && !p.crashed.Load() {
-			// No lookup runs, so the message's wait runs out.
+			// No lookup ran, as under AtMostOnce, so only an operator could resolve the outcome. Skip a year, so that
+			// the next delivery stops waiting and dead-letters the message.
 			return backdateRecord(ctx, w.records, rec, time.Now().AddDate(1, 0, 0))
 		}
 	}
@@ -336,10 +337,12 @@ func backdateRecord(ctx context.Context, records store.Store, rec store.Record, 
 	return err
 }
 
-// checkLookupFalsePositive checks a lookup function that has just found rec's step.
-// It looks up an operation that seems the same, but has never reached the provider.
-// A lookup function that finds that one too would leave a customer's second payout unpaid.
-// The two operations differ in one part of the key, because a key of several fields needs all of them.
+// checkLookupFalsePositive checks a lookup function that has just found rec's step. It looks up a copy of the operation
+// under a key that has never reached the provider. A function that searches by customer and amount, say, finds that one
+// too, and would leave the customer's second payout unpaid.
+//
+// A function may rightly search by labels that repeat the key, so the copy changes those too. If the key joins several
+// fields, each call changes the label of just one part, to catch a function that ignores that field.
 func (w *Worker) checkLookupFalsePositive(
 	ctx context.Context, last *crashableWorker, rec store.Record, part string,
 ) error {

@@ -37,7 +37,9 @@ type tenantLimiter struct {
 	tenants map[string]tenantBuckets
 }
 
-// tenantBuckets has a limiter for a tenant's new keys, and another that spaces out the return of its nacked messages.
+// tenantBuckets holds one tenant's token buckets. newKeys limits how fast the tenant creates idempotency keys.
+// redeliveries gives each message that is nacked for exceeding the limit its own time to return. Otherwise they would
+// all return together, and most would be nacked again.
 type tenantBuckets struct{ newKeys, redeliveries *rate.Limiter }
 
 // isIdle reports whether the tenant is like a new one, so that forgetting it changes nothing.

@@ -18,8 +18,9 @@ const (
 	tempPrefix    = "tmp-"
 )
 
-// FileStore is a [Store] that keeps one file for each operation. Goroutines and processes on one machine may share a
-// directory.
+// FileStore is a [Store] that saves a producer's idempotency keys on disk, one file for each operation. A producer that
+// crashes can then retry with the same key, whereas a new key would run the operation twice. Goroutines and processes
+// on one machine may share a directory.
 type FileStore struct {
 	dir string
 }

@@ -63,7 +63,8 @@ func Stage(
 		case d.Outcome != outcome.Claimed:
 			return dedupe.ErrKeyReuse
 		}
-		// The ids must not depend on the fingerprint. It covers the bodies, which may differ after a failover.
+		// The messages' ids are derived from the record. If a database failover loses this commit, the repeated
+		// transaction must get the same ids. Its bodies may differ, so leave out the fingerprint, which is their hash.
 		work := *d.Next
 		work.Fingerprint = ""
 		var res dedupe.Result
@@ -87,8 +88,9 @@ func Stage(
 	}
 }
 
-// checkMessageKeys rejects the keys that [Send] would derive or respell. The producer would not know the worker's key,
-// so it would find no status, and a resend under its own key would run again.
+// checkMessageKeys makes sure that each worker claims exactly the Key that the producer gave. [Send] would generate a
+// missing key, or rewrite an invalid one. The producer could then not look up the work's status, and a resend under its
+// own key would run the work again.
 func checkMessageKeys(eng *engine.Engine, key dedupe.Key, messages []dedupe.OutboxMessage) error {
 	type work struct{ to, operation, key string }
 	numbers := map[work]int{}

@@ -58,7 +58,8 @@ func NewRelay(client *dedupe.Client, operations ...string) (*Relay, error) {
 
 // Run makes a pass every 10 s until ctx ends. It reports failures to the client's logger.
 //
-// While Run can list the records, HTTP routes on the same dedupe.Client report success during a broker outage.
+// While Run can list the records, HTTP routes on the same dedupe.Client report success during a broker outage, because
+// the relay will send their messages later.
 func (r *Relay) Run(ctx context.Context) {
 	defer r.engine.RegisterRelay(r, nil)
 	for {

@@ -12,7 +12,8 @@ import (
 var (
 	// ErrKeyReuse means that the key was used for another request.
 	ErrKeyReuse = errors.New("idempotency_key_reuse")
-	// ErrOperationNameShared means that an operation name is shared between a worker, an HTTP route or SendTx.
+	// ErrOperationNameShared means that an operation name is shared between a worker, an HTTP route or a producer's
+	// SendTx. With equal keys they would share a record, and one would take the other's work for its own.
 	ErrOperationNameShared = errors.New("operation_name_shared: a worker, " +
 		"an HTTP route and SendTx each need their own " +
 		"operation name; rename the route's operation, or for SendTx follow docs/producer.md#operation_name_shared")
@@ -26,7 +27,8 @@ var (
 	ErrExhausted = errors.New("attempts_exhausted")
 	// ErrNoResult means that the operation completed, but its result or its outbox messages cannot be read.
 	ErrNoResult = errors.New("completed_without_result")
-	// ErrOlderThanWindow means that the record of the operation's first run may have expired.
+	// ErrOlderThanWindow means that the request is so old that the record of an earlier run may have expired. It is
+	// rejected, because it could be a duplicate.
 	ErrOlderThanWindow = errors.New("older_than_window")
 	// ErrMalformedCreatedAt means that the operation's creation time is more than a day ahead.
 	ErrMalformedCreatedAt = errors.New("created_at_malformed")
@@ -35,11 +37,12 @@ var (
 // ErrNotAllowed means that the record's state does not allow a call.
 var ErrNotAllowed = errors.New("not allowed by the record's state")
 
-// Errors of a step.
+// Errors of a step: one call to a provider, which a handler wraps in dedupe.Step.
 var (
 	// ErrDeclined means that the provider rejected the step permanently.
 	ErrDeclined = errors.New("the step was declined")
-	// ErrSkipped means that an earlier attempt fell back from the step to another.
+	// ErrSkipped means that an earlier attempt fell back from the step to another, such as a second provider. The
+	// handler must fall back again, or both could take effect.
 	ErrSkipped = errors.New("the step is skipped")
 )
 
@@ -89,7 +92,8 @@ func (e *FailedError) Error() string {
 // Is matches [ErrFailed].
 func (e *FailedError) Is(target error) bool { return target == ErrFailed }
 
-// A PanicError stands for a handler's panic. It counts as a plain error, because a panic proves nothing.
+// A PanicError stands for a handler's panic. The panic may have come before or after the payment, so the recovery
+// decides about a retry, as for any unmarked error.
 type PanicError struct {
 	Value any    // the argument of panic
 	Stack []byte // the goroutine's stack trace

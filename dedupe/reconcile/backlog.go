@@ -14,9 +14,10 @@ import (
 // A Backlog counts the operation's records in the last reading of the attention list and the last scan. It is meant for
 // metrics. All reconcilers of a table count the same records. Check [Backlog.Fresh] before you trust a zero.
 type Backlog struct {
-	// Listed counts the records on the attention list. NeedsOperator counts all of them but ExhaustedJobs, and the
-	// unknown outcomes that a reconciler is known to look up. So NeedsOperator includes a record that the reconciler
-	// has not got to in five minutes, and one that has waited an hour for the reconciler of another queue or service.
+	// Listed counts the records on the attention list. NeedsOperator counts those that should page somebody. It leaves
+	// out two kinds: ExhaustedJobs, and the unknown outcomes that a reconciler is known to look up. So NeedsOperator
+	// includes a record that the reconciler has not got to in five minutes, and one that has waited an hour for the
+	// reconciler of another queue or service.
 	Listed, NeedsOperator int
 	// ExhaustedJobs counts the records of a consumer.Job under [dedupe.AtLeastOnce] that have used up their attempts.
 	// They are not urgent enough to page anyone, so ListedSince leaves them out.

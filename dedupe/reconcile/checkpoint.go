@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// checkpointTTL is how long a checkpoint outlives its last write, for example after a deploy has added a route.
+// checkpointTTL is how long a checkpoint outlives its last write. Its key is a hash of the configuration, so a deploy
+// that adds an operation starts a new checkpoint, and leaves the old one to expire.
 const checkpointTTL = 30 * day
 
 // A sharedCheckpoint is the record through which identically configured processes elect a leader, so that only one of
@@ -45,7 +46,8 @@ type checkpointState struct {
 type leaderLease struct {
 	Holder string    `json:"holder"`
 	Until  time.Time `json:"until,omitzero"` // zero once it is released
-	// Preemptible lets any Run take the lease before it ends. The holder works on until then.
+	// Preemptible lets a long-running reconciler (Run) take the lease before it ends. The holder sets it if it is a
+	// scheduled job (RunOnce), or if its own calls keep failing. It works on until the lease is taken.
 	Preemptible bool `json:"preemptible,omitempty"`
 }
 
@@ -89,7 +91,8 @@ func (c *sharedCheckpoint) load(ctx context.Context) (taken bool, _ error) {
 	return taken, nil
 }
 
-// otherLeaseRemaining returns for how much longer another process has the lease, or 0.
+// otherLeaseRemaining returns for how much longer another process has the lease, or 0. It ignores a lease that ends
+// implausibly late, or one process with a fast clock could keep all others from reconciling.
 func (c *sharedCheckpoint) otherLeaseRemaining() time.Duration {
 	left := c.state.Lease.Until.Sub(c.engine.Now())
 	wrongClock := left > 2*c.maxLease

@@ -23,8 +23,8 @@ import (
 // Many functions take two contexts. Nothing new starts after ctx has ended. Work that has started runs on workCtx,
 // which ends later, so that a shutdown does not waste a lookup.
 
-// These are counted in poll intervals, by default a minute each. Together they keep the backlog counts younger than
-// maxBacklogAge, even after a crash.
+// These are multiples of the poll interval, by default a minute. They are short enough that, if the leader crashes,
+// another process counts the stuck records before the metrics turn stale (maxBacklogAge).
 const (
 	startJitterIntervals     = 1.0 / 60 // at most, so that a fleet that starts at once does not race for the lease
 	leaseRenewIntervals      = 1.25     // between two saves, unless new backlog counts cause one earlier
@@ -112,6 +112,7 @@ func (pc *passCoordinator) setFollowing(following bool) {
 
 // runOnce leads until both passes have ended. If another process leads, it only reads the lists.
 func (pc *passCoordinator) runOnce(ctx, workCtx context.Context) error {
+	// Without a scan and without a deadline, a call leaves no unfinished work for the next one to resume.
 	needsCheckpoint := pc.firstOperationReconciler().cfg.ScanInterval != NeverScan || !pc.deadline.IsZero()
 	if needsCheckpoint {
 		limited, cancel := withDeadlineFraction(ctx, pc.deadline, 1, 2) // The lists can be read without the checkpoint.
@@ -147,7 +148,8 @@ func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration
 }
 
 // renewInterval returns the longest pause between two saves. Run begins with short pauses, and so with short leases.
-// Otherwise processes that keep crashing would save nothing, and spend their lives waiting for a dead holder.
+// Otherwise, in a crash loop, each leader would die before its first save, and leave a long lease that blocks its
+// successors.
 func (pc *passCoordinator) renewInterval(leadingFor time.Duration) time.Duration {
 	if pc.isRunOnce {
 		return pc.scaledPollInterval(leaseRenewIntervals)
@@ -262,7 +264,9 @@ func (t *leaderTerm) renewLeaseLoop(ctx context.Context, ended <-chan struct{}) 
 	}
 }
 
-// shouldYieldLease reports whether another process might do better. A Run always does better than a RunOnce.
+// shouldYieldLease reports whether to mark the lease as Preemptible, which lets another process's Run take it at once.
+// A failing leader does so, because the fault may be local, such as bad credentials. RunOnce always does, because it is
+// a scheduled job that soon exits, while Run keeps polling.
 func (t *leaderTerm) shouldYieldLease() bool {
 	unhealthy := t.scan.failures.Load() > 0 || t.Backlog().HungLookups > 0 ||
 		slices.ContainsFunc(t.resolvers, (*operationReconciler).lookupsAreFailing) ||
@@ -290,7 +294,8 @@ func (t *leaderTerm) releaseLease(ctx context.Context) error {
 	defer cancel()
 	save := func() error { return t.saveCheckpoint(ctx, leaderLease{Holder: t.checkpoint.holderID}) }
 	err := save()
-	if errors.Is(err, store.ErrConflict) { // The other write may be a renewal whose response the stop has cut off.
+	// The conflict may be with our own last renewal, if it was written but the shutdown cut off its response.
+	if errors.Is(err, store.ErrConflict) {
 		if taken, loadErr := t.checkpoint.load(ctx); loadErr == nil && !taken {
 			err = save()
 		}

@@ -59,7 +59,8 @@ const (
 type listProgress struct {
 	Position  listPosition     `json:"position,omitzero"`
 	LastCount backlogFromLists `json:"last,omitzero"`
-	// ResumeAfter is each operation's last unknown outcome that has had its turn.
+	// ResumeAfter is the key of the last unknown outcome that was checked, by operation. The next reading continues
+	// behind it, so that a long backlog's first keys cannot starve the rest.
 	ResumeAfter map[string]dedupe.Key `json:"after,omitempty"`
 }
 
@@ -94,7 +95,7 @@ type attentionListPass struct {
 	candidates map[*operationReconciler]*candidateRecords // in the pages that this run has read
 	processors map[*operationReconciler]*candidatePassProgress
 
-	// The lease's goroutine reads these.
+	// The goroutine that renews the leading reconciler's lease and saves the checkpoint reads these.
 	progress atomic.Pointer[listProgress]
 	failing  atomic.Bool
 }
@@ -247,6 +248,7 @@ func (p *attentionListPass) countRecord(ctx context.Context, rec store.Record) {
 	case r == nil:
 	case rec.State == store.StateUnknown:
 		p.candidates[r].unknown = append(p.candidates[r].unknown, entry)
+	// A few exhausted jobs are counted apart, so that they page nobody. Once many records wait, all count as urgent.
 	case !p.ByOperation[r.operation].shouldEscalate() && r.isExhaustedJob(ctx, rec.Key):
 		p.addCounts(r.operation, backlogCounts{Listed: 1, ExhaustedJobs: 1, ExhaustedSince: rec.Attention.At})
 		p.addKnownOutcomeCandidate(r, entry)
@@ -276,7 +278,7 @@ func (p *attentionListPass) addCounts(operation string, c backlogCounts) {
 }
 
 // processCandidates works on the candidates, for all operations at once.
-// Run waits only briefly for that work, or a slow provider would make the count stale.
+// Run waits only briefly for that work, or a slow provider would make the Backlog metrics stale.
 func (p *attentionListPass) processCandidates(ctx, workCtx context.Context) {
 	const patienceShare = 6
 	limit, patience := maxUnknownLoads, time.After(p.pollInterval()/patienceShare)
@@ -320,7 +322,7 @@ func (p *candidatePassProgress) run(
 }
 
 // countUnknown counts the unknown outcomes among the candidates.
-// Only processCandidates shows whom each of them waits for.
+// Call it after processCandidates: only a loaded record shows whether it waits for a reconciler or for an operator.
 func (p *attentionListPass) countUnknown() {
 	for r, found := range p.candidates {
 		for _, e := range found.unknown {
@@ -380,7 +382,8 @@ func (r *operationReconciler) pickCandidates(
 		first++
 	}
 	unknown = slices.Concat(unknown[first:], unknown[:first])
-	if !r.hasLookups() { // It only wants to know whether another group will look it up.
+	// Without lookup functions, it loads records only to learn whether another service's reconciler will resolve them.
+	if !r.hasLookups() {
 		limit = maxOtherLoads
 	}
 	for _, e := range newestEntries(found.others, maxOtherLoads) {

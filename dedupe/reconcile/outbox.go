@@ -59,9 +59,9 @@ func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []
 	o.sendDue(ctx, keys)
 }
 
-// processUnsentOutbox puts a record on the list of unsent messages, and makes the first try.
-// The retries come from the list.
-// The first try does not wait for it, because the next reading may be in another process or invocation.
+// processUnsentOutbox puts a record on the list of unsent messages, and tries to send them at once. Retries are left to
+// later polls of that list. The first try is not, because the next poll may happen only in another process, or in the
+// next run of a scheduled job.
 func (r *operationReconciler) processUnsentOutbox(ctx context.Context, rec store.Record) recheckPlan {
 	then, err := r.addToUnsentList(ctx, rec)
 	if !then.firstSend {
@@ -124,7 +124,8 @@ func (r *operationReconciler) handleSendResult(ctx context.Context, res outboxre
 	}
 }
 
-// lostOutboxMarker marks listed messages that are lost, so that no retry can help.
+// lostOutboxMarker identifies a record that stores fewer outbox messages than its handler made (ErrNoResult). Only an
+// operator can fix that, so the reconciler remembers the marker and stops retrying.
 func lostOutboxMarker(rec store.Record) seenRecordMarker {
 	return newSeenRecordMarker("unsent", rec.Key, rec.Attention.At, "")
 }

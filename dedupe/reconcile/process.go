@@ -19,8 +19,9 @@ import (
 // reconciler looks up only the records that its own queue or service (its reconcile group) has claimed, because another
 // group may use another provider.
 
-// leaderHeadStartIntervals is how many poll intervals a process with failing lookups waits, so that the leader among
-// the reconcilers can try first. Otherwise its own retries could use up a record's MaxLookups.
+// leaderHeadStartIntervals is how many poll intervals a process waits if its lookups keep failing, perhaps for a local
+// cause such as bad credentials. The leader, the one reconciler that polls the attention list, can then try first.
+// Otherwise the broken process could use up a record's MaxLookups.
 const leaderHeadStartIntervals = maxPollIntervals + 1
 
 // processRecord does the work that is due for one record and returns when to check again. No lookup starts after ctx
@@ -65,8 +66,9 @@ func (r *operationReconciler) processRecord(
 	return r.lookUpAndResolve(workCtx, rec, r.reconcileGroup)
 }
 
-// flagScannedRecord puts a record that the scan has found on the list where it belongs, and returns when to look at it.
-// It calls no provider. Once the record is listed, it no longer depends on this process or on the next scan.
+// flagScannedRecord adds a record that the table scan has found to the attention list, or to the index of unsent outbox
+// messages, and returns when to look at it. It calls no provider. If this process then dies, the next poll of that
+// index finds the record, long before the next scan would.
 func (r *operationReconciler) flagScannedRecord(ctx context.Context, key dedupe.Key) (recheckPlan, error) {
 	rec, err := r.engine.Load(ctx, key)
 	if err != nil {
@@ -218,8 +220,9 @@ func (r *operationReconciler) handleStoreError(
 // maxSeenCacheSize bounds a seenMarkerSet: some 10 MB.
 const maxSeenCacheSize = 250_000
 
-// seenMarkerSet is a compact set of facts about records. When it is full it forgets them all, which costs one more
-// read or report per record.
+// seenMarkerSet remembers what the reconciler has learned or reported about records. Each poll returns the same
+// unresolved records, and would otherwise load and report them again. When the set is full it forgets everything, which
+// costs one more read or report per record.
 type seenMarkerSet struct {
 	mu    sync.Mutex
 	known map[seenRecordMarker]struct{}
@@ -251,12 +254,12 @@ func awaitsOtherGroupMarker(rec store.Record) seenRecordMarker {
 	return newSeenRecordMarker("other_group", rec.Key, rec.Attention.At, "")
 }
 
-// lastLookupMarker is the last lookup of a record.
+// lastLookupMarker marks a record as reported for having used up its lookups.
 func lastLookupMarker(rec store.Record) seenRecordMarker {
 	return newSeenRecordMarker("last_lookup", rec.Key, time.Time{}, rec.Reconcile.Owner)
 }
 
-// unusableRecordMarker is one reason why a record cannot be read or changed.
+// unusableRecordMarker marks a corrupt or too new record as reported with this error.
 func unusableRecordMarker(key dedupe.Key, why error) seenRecordMarker {
 	return newSeenRecordMarker("unusable", key, time.Time{}, why.Error())
 }

@@ -101,7 +101,8 @@ func Join(parts ...*Reconciler) (*Reconciler, error) {
 	return newReconciler(all...), nil
 }
 
-// storesDiffer trusts two stores of one type that Go cannot compare.
+// storesDiffer reports whether a and b are known to be different stores. Comparing uncomparable values would panic, so
+// two such stores of one type count as the same.
 func storesDiffer(a, b store.Store) bool {
 	return reflect.TypeOf(a) != reflect.TypeOf(b) || reflect.ValueOf(a).Comparable() && a != b
 }
@@ -144,6 +145,7 @@ func (r *Reconciler) RunOnce(ctx context.Context) error {
 	deadline, _ := ctx.Deadline()
 	starting, cancel := withDeadlineFraction(ctx, deadline, 2, 3)
 	defer cancel()
+	// No new work begins after starting has ended. Lookups that are under way may finish until workCtx ends.
 	workCtx, end := retry.WithGracePeriod(ctx, r.firstOperationReconciler().tuning.LookupDrainTimeout)
 	defer end()
 	workCtx, cancelWork := withDeadlineFraction(workCtx, deadline, 1, 1)
@@ -196,7 +198,8 @@ func (r *Reconciler) Check(ctx context.Context) error {
 	return errors.Join(listErr, scanErr)
 }
 
-// firstOperationReconciler returns the resolver whose store and settings the passes use.
+// firstOperationReconciler returns the resolver whose store and settings are used for the work that joined operations
+// share: polling the lists and scanning the table.
 func (r *Reconciler) firstOperationReconciler() *operationReconciler { return r.resolvers[0] }
 
 // reconcilerForOperation returns nil for another operation.
@@ -209,7 +212,8 @@ func (r *Reconciler) reconcilerForOperation(operation string) *operationReconcil
 	return nil
 }
 
-// pollInterval returns the time between two readings of the lists. The lease is measured in it too.
+// pollInterval returns the time between two polls of the attention list and the list of unsent messages. Processes
+// elect one leader to poll and scan, and the leader's lease is measured in this interval too.
 func (r *Reconciler) pollInterval() time.Duration {
 	return r.firstOperationReconciler().tuning.AttentionPollInterval
 }
@@ -222,7 +226,8 @@ func (r *Reconciler) listPage(ctx context.Context, q store.Query) (page store.Pa
 	return page, err
 }
 
-// reportEvent reports an event of a pass once, under the name of the first operation.
+// reportEvent reports an event of a poll or a scan. All joined operations share those, so it reports the event only
+// once, under the name of the first operation.
 func (r *Reconciler) reportEvent(ctx context.Context, e Event) {
 	e.Key = dedupe.Key{Operation: r.firstOperationReconciler().operation}
 	r.firstOperationReconciler().reportEvent(ctx, e)

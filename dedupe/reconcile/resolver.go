@@ -75,7 +75,8 @@ func newOperationReconciler(eng *engine.Engine, operation string, all *stepLooku
 // hasLookups reports whether the reconciler has lookup functions.
 func (r *operationReconciler) hasLookups() bool { return len(r.lookups.steps) > 0 }
 
-// earliestLookupAt returns the earliest time at which the provider's response about a record can be trusted.
+// earliestLookupAt returns when the worker's last request can no longer be in flight. An earlier lookup could find
+// nothing just before that request pays, and the retry would then pay again.
 func (r *operationReconciler) earliestLookupAt(rec store.Record) time.Time {
 	return rec.NextLookupAt(r.lookups.maxLatency + r.engine.Rules().MaxClockSkew)
 }

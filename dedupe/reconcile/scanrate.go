@@ -55,6 +55,8 @@ func (p *tableScanPass) adjustRate(ctx context.Context) {
 	p.scanner.Rate = p.capRate(rate)
 	p.scanner.Parallel = limits.parallel
 	p.scanner.Query.Limit = min(max(int(p.scanner.Rate), 1), limits.pageSize)
+	// PageLimit is set when a run has ended in the middle of a page. Without shorter pages, each scheduled run might
+	// start that page again and never finish it.
 	if p.state.PageLimit >= limits.pageSize {
 		p.state.PageLimit = 0
 	}
@@ -70,8 +72,9 @@ func (p *tableScanPass) adjustRate(ctx context.Context) {
 	}
 }
 
-// capRate applies ScanRate or its default. Congestion control alone would come too late on a provisioned table, which
-// responds quickly until its burst capacity is gone, and then throttles the workers too.
+// capRate applies ScanRate, or by default a share of a provisioned table's read capacity. The scanner also slows down
+// by itself when pages get slow, but that would come too late here: such a table responds quickly until its burst
+// capacity is gone, and then throttles the workers too.
 func (p *tableScanPass) capRate(rate float64) float64 {
 	const capacityShare = 0.25 // A command such as export takes half.
 	switch {
@@ -110,8 +113,8 @@ func (p *tableScanPass) estimateRecords() int64 {
 }
 
 // dutyCycleRateFactor returns how many times faster a scheduled RunOnce must scan, to make up for the gaps between its
-// calls. It is 20 for a RunOnce that has 15 s every five minutes.
-// A gap of over an hour is taken for an outage.
+// calls. It is 20 for a RunOnce that has 15 s every five minutes. A gap counts as an hour at most, because a longer one
+// is more likely an outage than the schedule.
 func (p *tableScanPass) dutyCycleRateFactor() float64 {
 	window := time.Until(p.deadline)
 	if window <= 0 || p.state.ActiveAt.IsZero() {

@@ -152,8 +152,8 @@ var (
 		"they must end with their context")
 )
 
-// callWithTimeout stops waiting for keep if it ignores the end of ctx.
-// A hanging call then costs the result, but not the completion.
+// callWithTimeout runs keep, a call of the codec or the blob store, and stops waiting if it ignores the end of ctx. The
+// operation is then recorded as completed without its result's body, instead of staying in progress.
 func (s *bodyStorage) callWithTimeout(ctx context.Context, keep func() (dedupe.Result, error)) (dedupe.Result, error) {
 	if s.hungCalls.Load() >= maxHungCalls {
 		return dedupe.Result{}, errTooManyHungCalls

@@ -109,6 +109,8 @@ func addResolutionToAuditEntry(e *audit.Entry, before store.Record, ev rules.Eve
 		e.Resolution = ResolutionCompleted
 		e.ProviderID = strings.ToValidUTF8(resolution.ProviderID, "")
 	} else if resolution.To == store.StateRetryable && declinedAfterDoubt(before) {
+		// The provider declined a retry while an earlier attempt might have paid. The operator has now ruled that out,
+		// so the decline stands.
 		e.Resolution = ResolutionDeclined
 	}
 }

@@ -74,7 +74,8 @@ func (opts RateAndProgressOptions) throttle(ctx context.Context, start time.Time
 }
 
 // joinFirstAndAuditErrors leaves out the later errors, which repeat the first.
-// It keeps those that hold a missing audit entry.
+// It keeps each [audit.UnauditedError], because that reports a record that has changed, and holds the audit entry that
+// could not be stored.
 func joinFirstAndAuditErrors(errs []error) error {
 	var kept []error
 	for i, err := range errs {

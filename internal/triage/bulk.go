@@ -20,7 +20,7 @@ import (
 // operator supplies a list of keys, previews the decision with PlanBulk, and applies it with DecideBulk.
 //
 // Nobody reviews each record. So a bulk decision takes only records that are as the operator expects them, and never
-// terminates one that may have had an effect.
+// terminates one that may have had an effect, unless AtLeastOnce has declared a repeat harmless.
 
 const reasonUnreadable = "its record is corrupt, or from a newer version"
 
@@ -74,8 +74,9 @@ func (l BulkKeyList) outdatedReason(rec store.Record, skew time.Duration) string
 	return ""
 }
 
-// stillInDoubtReason says why a retry could still repeat an effect, or returns "". If an attempt may have taken effect,
-// only a list of unknown outcomes that were checked for that same step rules this out.
+// stillInDoubtReason says why a retry could still repeat an effect, or returns "". By passing a list in the phase
+// unknown, the operator states that the provider shows no effect of Step for these keys. That says nothing about a
+// record in another phase, or about one that was interrupted in another step.
 func (l BulkKeyList) stillInDoubtReason(rec store.Record) string {
 	step, interrupted := rec.InterruptedStep()
 	switch pattern := cmp.Or(l.Step, rec.Key.Operation); {
@@ -241,8 +242,9 @@ type ExhaustedFilter struct {
 }
 
 // PlanTerminateExhausted previews the termination of one operation's jobs that have used up their attempts, the longest
-// waiting first. It finds the keys in the store, which only a termination may do. The store cannot know that a customer
-// has ordered again, so a retry could pay twice. A termination never pays.
+// waiting first. It picks the keys from the store, which is safe because a termination never pays. A bulk retry needs
+// the operator's own list instead: the store cannot know that a customer has ordered again under a new key, and would
+// be paid twice.
 func (c *Client) PlanTerminateExhausted(ctx context.Context, which ExhaustedFilter, by Actor) (BulkDecision, error) {
 	if which.Operation == "" {
 		return BulkDecision{}, fmt.Errorf("%w: name the operation whose jobs to terminate", ErrIncompleteDecision)

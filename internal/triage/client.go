@@ -73,8 +73,8 @@ var (
 )
 
 // ParseKeyOrHash returns everything that text can mean in the scope: a bare key, a whole [dedupe.Key.StoreID], or
-// "hash:" and a [dedupe.Key.Hash]. There can be two meanings,
-// because a client may choose a key that looks like an id or a hash.
+// "hash:" and a [dedupe.Key.Hash]. Operators paste any of them, from a ticket, a listing or a log. There can be two
+// meanings, because a client may choose a key that looks like an id or a hash.
 func ParseKeyOrHash(s Scope, text string) (keys []dedupe.Key, hash string) {
 	if s.Operation != "" {
 		keys = append(keys, dedupe.Key{Tenant: s.Tenant, Operation: s.Operation, ID: text})

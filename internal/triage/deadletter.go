@@ -31,7 +31,8 @@ const (
 	RedriveBlocked   PredictedRedriveOutcome = iota // Moving it back would not help. Explanation says what to do first.
 	RedriveRuns                                     // Its operation would run again.
 	RedriveDuplicate                                // Its operation is done or in progress, so it would be a duplicate.
-	// RedriveInvalid: The worker would not accept it, unless that worker has changed. That is harmless.
+	// RedriveInvalid: The worker would reject it again, which does no harm. An operator redrives it with --invalid
+	// after changing the worker, for example to read the key from another attribute.
 	RedriveInvalid
 )
 
@@ -101,8 +102,8 @@ func (c *Client) PreviewRedrive(ctx context.Context, s DeadLetterFilter, m *queu
 	return l, nil
 }
 
-// isKafkaTombstone leaves out a dead letter that no worker can read,
-// because its body may only have been too large to keep.
+// isKafkaTombstone reports whether the dead letter has a Kafka key and a null value. An unreadable dead letter does not
+// count, because its value may have been dropped for being too large.
 func (l DeadLetter) isKafkaTombstone() bool {
 	return l.Message.RecordKey != nil && l.Message.Body == nil && l.Message.DecodeErr == nil
 }
@@ -122,6 +123,8 @@ func (l DeadLetter) predictRedriveOutcome(
 ) (PredictedRedriveOutcome, string) {
 	switch reason, rec := l.Message.DeadLetterReason, l.Record; {
 	case rec.Role == store.RoleProduce && rec.State == store.StateCompleted && !l.CanPayAgain:
+		// A producer's transactional outbox (SendTx) wrote this record under the worker's operation name. So
+		// "completed" means only that the message was stored, and not that it has run.
 		return RedriveInvalid, "SendTx has this worker's operation name; keep this message, and follow " +
 			dlqmeta.SharedNameDocLink
 	case rec.Role != store.RolePerform && rec.State == store.StateCompleted && !l.CanPayAgain:
@@ -154,6 +157,8 @@ func (l DeadLetter) predictRedriveOutcome(
 			describeLookupFunc(rec) + ": if that queue is gone, redrive it with --invalid, " +
 			"but only to a worker whose lookup function queries the same provider"
 	case rules.WasJobHandlerRejected(&rec) || rules.WasPlainHandlerRejected(&rec):
+		// A deploy has replaced the handler of a half-finished operation, and the new one might not skip the provider
+		// calls (steps) that the old one has made.
 		return RedriveInvalid, "the worker's handler could repeat a step: " +
 			"deploy the handler and the recovery that started its steps, then redrive with --invalid"
 	case l.LacksOperationName():
@@ -313,7 +318,8 @@ func (l DeadLetter) RedactOwnerHash(part []byte) []byte {
 	return bytes.ReplaceAll(part, []byte(dlqmeta.ParseIdentity(l.Message.Identity).OwnerHash), []byte("(hidden)"))
 }
 
-// copyForRedrive leaves only the message's ids in its identity. The worker derives all the rest again.
+// copyForRedrive keeps only the earlier message ids in the identity. A worker that uses the message id as the
+// idempotency key needs them to find the record, because the copy gets a new id. It derives all the rest again.
 func copyForRedrive(m *queue.Message) *queue.Message {
 	back := *m
 	back.Identity = ""

@@ -42,7 +42,9 @@ func (a Actor) validate() error {
 	return nil
 }
 
-// A Decision is an operator's change to one record. admin.Decision documents its fields.
+// A Decision is an operator's change to one record. Its booleans confirm a risk, and Decide rejects a risky decision
+// without them. For example, Verified says that the operator has asked the provider before terminating an operation
+// that may have paid. admin.Decision documents each field.
 type Decision struct {
 	Action   Action
 	By       Actor
@@ -167,8 +169,8 @@ var ErrRecordChanged = fmt.Errorf("%w: the record has changed since it was shown
 //
 // Usually it is the record's own revision, which any write changes. But while the provider is unavailable, retries
 // rewrite the record every few seconds, so no operator could ever confirm a decision about it. The value is then a hash
-// of the fields that those retries leave alone. An attempt with any other result changes the hash, because it sets
-// Doubt or resets UnavailableSince, and so does every decision.
+// of the fields that those retries leave alone. It changes if an attempt sets Doubt or resets UnavailableSince, and
+// with every decision. Another failure without an effect need not change it.
 func OperatorVisibleRevision(rec store.Record) string {
 	if rec.State == store.StateAbsent {
 		return rec.State.String()

@@ -34,8 +34,9 @@ func UnsafeToRepeat(rec store.Record) bool {
 // operation ends as completed, because only a completion stops every repeat. A termination does not, because a new key
 // or a payment by hand may follow it.
 //
-// New keys count even if the record shows no effect. A handler may have marked an error wrongly, or the table may have
-// been restored. Then only the old key stops a second effect.
+// A decision that gives the steps new downstream keys counts even if the record shows no effect. A handler may have
+// wrongly reported "no effect", or the table may come from a backup. Then only the provider's memory of the old key
+// stops a second effect.
 func canPayAgain(before, after store.Record) bool {
 	if after.State == store.StateCompleted {
 		return false
@@ -47,7 +48,8 @@ func canPayAgain(before, after store.Record) bool {
 // maxQueueWait is how long a redriven message is assumed to wait for a worker, at most.
 const maxQueueWait = time.Hour
 
-// redriveCanPayAgain is false only if the record shows that a message is harmless. A missing record shows nothing.
+// redriveCanPayAgain is false only if the record shows that redriving its message is harmless. A missing record may
+// have expired after a payment. A completed one protects only if it outlives the message's wait in the queue.
 func redriveCanPayAgain(rec store.Record, now time.Time) bool {
 	if rec.State == store.StateCompleted {
 		return !rec.ExpiresAt.IsZero() && rec.ExpiresAt.Before(now.Add(maxQueueWait))
@@ -132,8 +134,9 @@ func describePartialCompletion(rec store.Record) string {
 	return "It is partially completed: " + strings.Join(names, ", ") + " took effect."
 }
 
-// awaitsNextAttempt reports whether the record's own worker released it for a retry that is not yet overdue.
-// An exhausted record has no counted attempts, and a resolved one was last written by somebody else.
+// awaitsNextAttempt reports whether a worker has failed an attempt and its automatic retry is not yet overdue, so that
+// no operator is needed. Two other retryable records must not match. One has used up its attempts, which resets the
+// counter. The other was resolved by a reconciler or an operator, so its last write is not the worker's heartbeat.
 func awaitsNextAttempt(rec store.Record, r rules.Rules, now time.Time) bool {
 	hasRun := rec.Retry.Attempt > 0 && !rec.Retry.FirstAttemptAt.IsZero()
 	released := hasRun && rec.Attention.At.Equal(rec.Lease.HeartbeatAt)

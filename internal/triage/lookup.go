@@ -28,6 +28,8 @@ func awaitsLookup(rec store.Record, now time.Time) bool {
 	if !rec.AwaitsLookup() || rules.ProviderMayNotDedupe(&rec) || lookupsHaveStopped(rec, now) {
 		return false
 	}
+	// KeyExpiresAt is set only if the step relies on the provider to deduplicate by idempotency key. The reconciler
+	// then just allows a retry with the same key, which is safe only while the provider remembers that key.
 	if rec.Downstream.KeyExpiresAt.IsZero() {
 		return true
 	}
@@ -35,8 +37,8 @@ func awaitsLookup(rec store.Record, now time.Time) bool {
 	return now.Before(rec.Downstream.KeyExpiresAt) && rec.Downstream.VoidGeneration == 0
 }
 
-// lookupsHaveStopped reports whether a lookup function has run for the record, and no longer does.
-// Without a reconcile group, only a request starts a lookup, so a long pause means nothing.
+// lookupsHaveStopped reports whether a lookup function has run for the record, and no longer does. A record without a
+// reconcile group is looked up only when its caller repeats the request, so there a long pause means nothing.
 func lookupsHaveStopped(rec store.Record, now time.Time) bool {
 	if rec.Reconcile.Attempts == 0 || now.Before(rec.Reconcile.Until) {
 		return false

@@ -26,8 +26,8 @@ type Redriver struct {
 	DeadLetters   queue.Source
 	DestinationOf func(m *queue.Message) (string, error)
 	Send          func(ctx context.Context, m *queue.Message) error
-	HoldTime      time.Duration
-	JoinTimeout   time.Duration
+	HoldTime      time.Duration // the visibility timeout; 0 if messages are held until Close, as on Kafka
+	JoinTimeout   time.Duration // extra time for the first message, such as to join a consumer group
 	FIFO          bool
 }
 
@@ -67,8 +67,8 @@ func (l DeadLetter) ShouldRedrive(opts RedriveOptions) bool {
 }
 
 // RedriveOne stores an audit entry, reads the record again, and sends one of the batch's dead letters back. No error
-// loses the message. It never just deletes a dead letter, even of a completed operation:
-// only the worker knows its true key.
+// loses the message. It sends even a dead letter whose operation seems completed, instead of deleting it. Only the
+// worker knows how to derive the message's key, so the preview may have read the wrong record.
 //
 // The error wraps [dedupe.ErrNotAllowed] if the dead letter must stay.
 // It wraps [queue.ErrNotHeld] if the batch no longer holds the dead letter.
@@ -87,8 +87,8 @@ func (b *DeadLetterBatch) RedriveOne(ctx context.Context, l DeadLetter, by Actor
 	return b.redriver.Send(ctx, copyForRedrive(l.Message))
 }
 
-// extendVisibilityIfDue keeps the dead letters hidden during a long redrive,
-// because a source sends none that has become visible.
+// extendVisibilityIfDue keeps the dead letters hidden during a long redrive. Once a dead letter's visibility timeout
+// has ended, somebody else may have received it, and Send rejects it.
 func (b *DeadLetterBatch) extendVisibilityIfDue(ctx context.Context) {
 	r := b.redriver
 	if left := time.Until(b.HeldUntil); left <= 0 || left > r.HoldTime/2 ||
@@ -100,8 +100,9 @@ func (b *DeadLetterBatch) extendVisibilityIfDue(ctx context.Context) {
 	runConcurrentlyInBatches(b.DeadLetters, func(l DeadLetter) { _ = r.DeadLetters.Extend(ctx, l.Message) })
 }
 
-// recheckRecord rejects a risk that the operator has not seen.
-// A harmless change passes, because an earlier dead letter with the same key causes one.
+// recheckRecord fails if the redrive could now pay twice, unless the operator saw that warning for this very revision
+// of the record. Other changes since the preview pass, because they are normal: if two dead letters share a key, the
+// redrive of the first changes the record of the second.
 func (b *DeadLetterBatch) recheckRecord(ctx context.Context, l DeadLetter) error {
 	if l.Record.Key.ID == "" || l.LacksOperationName() {
 		return nil

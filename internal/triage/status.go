@@ -53,7 +53,9 @@ func waitCauseOf(rec store.Record, r rules.Rules, now time.Time) WaitCause {
 		return CauseNone
 	case running, !rec.Retry.UnavailableSince.IsZero(), awaitsNextAttempt(rec, r, now):
 		return CauseRetrying
-	case rec.Partial() && rec.Retry.FirstAttemptAt.IsZero() && IsFromQueue(rec): // It has not run since its resolution.
+	// A step has taken effect, and the operation has not run since somebody resolved it. That is only half-done work if
+	// the handler may have further steps.
+	case rec.Partial() && rec.Retry.FirstAttemptAt.IsZero() && IsFromQueue(rec):
 		if allEffectsRecorded(rec) {
 			return CauseRetryable
 		}
@@ -150,5 +152,6 @@ func previousDownstreamKeys(rec store.Record, step string) (keys []string) {
 	return keys
 }
 
-// LastStepDeclined reports whether a completed record must not be shown as a success.
+// LastStepDeclined reports whether the handler has succeeded although the provider declined its last call. The record
+// is completed, but must not be shown as a success.
 func LastStepDeclined(rec store.Record) bool { return rules.LastStepDeclined(&rec) }

@@ -24,6 +24,7 @@ import (
 func (c *Client) writeDecision(
 	ctx context.Context, rec store.Record, ev rules.Event, action, reason string,
 ) (store.Record, error) {
+	// A temporary engine makes the write, so that its Observe hook can store the audit entry for just this decision.
 	var unaudited error
 	cfg := c.engine().Config()
 	cfg.Window = c.dedupeWindowFor(rec)
@@ -47,8 +48,9 @@ func (c *Client) writeDecision(
 	return rec, cmp.Or(err, unaudited)
 }
 
-// dedupeWindowFor returns the deduplication window for a write: how long the record is kept once it has ended. A stored
-// record knows its workers' window. A new one does not, so it must outlast the oldest message that any worker runs.
+// dedupeWindowFor returns the deduplication window for a write: how long the record is kept once it has ended. An
+// existing record stores its workers' window, and the rules use the longer one. A record that an operator creates has
+// none, so it gets at least the default. If it expired while its message is still queued, that message would run.
 func (c *Client) dedupeWindowFor(rec store.Record) time.Duration {
 	window := c.engine().Rules().Window
 	if rec.State == store.StateAbsent {
@@ -59,9 +61,9 @@ func (c *Client) dedupeWindowFor(rec store.Record) time.Duration {
 
 var errMissingActor = errors.New("an operator's decision needs who decides and a reason")
 
-// ResolveOutcome records the outcome of an operation that is unknown, retryable or past its lease, or changes its end.
-// It costs one write. It neither audits nor asks for confirmations, so it is only for tests.
-// Tools use [Client.Decide].
+// ResolveOutcome records the outcome of an operation that is unknown, retryable or past its lease, or overrules how it
+// has ended. It costs one write. It neither audits nor asks for confirmations, so it is only for tests. Tools use
+// [Client.Decide].
 //
 // to is StateCompleted, StateTerminated or StateRetryable. res may be nil; its OutboxMessages are stored to be sent.
 func ResolveOutcome(

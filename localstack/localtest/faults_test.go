@@ -99,7 +99,11 @@ func TestKilledWorkerPaysOnce(t *testing.T) {
 	stack := localtest.New(t)
 	stack.Send(consumertest.Message("order-17", `{"cents": 4200}`))
 	kill := startWorker(t, stack, binary, "BANK_URL="+bank.URL)
-	<-paid
+	select {
+	case <-paid:
+	case <-time.After(stack.Timeout):
+		t.Fatal("the worker did not call the bank")
+	}
 	kill()
 	startWorker(t, stack, binary, "BANK_URL="+bank.URL)
 	stack.Wait()

@@ -18,7 +18,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"slices"
@@ -371,13 +370,17 @@ func (s *Stack) waitUntilEmpty(until context.Context) {
 
 // DeadLetters returns the dead letters, and leaves them in their queue. DeadLetterReason holds the reason of each.
 // It removes the envelope that the last Run has used.
-// A FIFO queue shows only the first ten of each group, so with more it fails the test.
+// On a FIFO queue it fails the test if there are more than ten, because one receive blocks the rest of their groups.
 func (s *Stack) DeadLetters() (deadLetters []queue.Message) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
 	defer cancel()
-	source := s.newSource(s.deadLetterURL, sqs.Config{Envelope: s.envelope})
 	want := s.countMessages(s.deadLetterURL)
+	const maxPerReceive = 10
+	if s.fifo && want > maxPerReceive {
+		s.t.Fatalf("localtest: there are %d dead letters, but a FIFO queue can show only ten; send fewer", want)
+	}
+	source := s.newSource(s.deadLetterURL, sqs.Config{Envelope: s.envelope})
 	var err error
 	for err == nil && len(deadLetters) < want {
 		var got []*queue.Message
@@ -385,9 +388,6 @@ func (s *Stack) DeadLetters() (deadLetters []queue.Message) {
 		for _, m := range got {
 			deadLetters = append(deadLetters, *m)
 		}
-	}
-	if err != nil && s.fifo {
-		err = fmt.Errorf("%w; a FIFO queue shows at most ten of one group", err)
 	}
 	s.must("read the dead letters", errors.Join(err, source.Close(ctx)))
 	return deadLetters

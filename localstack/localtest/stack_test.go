@@ -175,3 +175,22 @@ func TestFIFOQueueKeepsOrderAndDeliversDuplicates(t *testing.T) {
 			order.Load(), deliveries.Load(), dead)
 	}
 }
+
+func TestMoreDeadLettersThanAFIFOQueueShowsFailTheTest(t *testing.T) {
+	t.Parallel()
+	f := &fatal{TB: t}
+	var run sync.WaitGroup // The failure ends the goroutine.
+	run.Go(func() {
+		stack := localtest.NewFIFO(f)
+		m := consumertest.Message("", "no key")
+		m.Group = "account-7"
+		for range 11 {
+			stack.Send(m)
+		}
+		stack.Run(mailer(new(atomic.Int32)))
+		stack.DeadLetters()
+	})
+	if run.Wait(); !strings.Contains(f.why, "there are 11 dead letters") {
+		t.Errorf("got the failure %q, want one that counts the dead letters", f.why)
+	}
+}

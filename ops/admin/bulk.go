@@ -16,10 +16,11 @@ import (
 // A KeyList names the operations of a bulk decision. Only Step is optional.
 //
 // Take the keys from the provider, or from your own database after it has blocked new orders for them.
-// Never take them from the records: no record knows that its customer has ordered again.
+// Never take them from the records: a customer who was told of a failure may have ordered again under a new key. The
+// old record does not show that, and its retry would pay twice.
 type KeyList struct {
 	Keys []dedupe.Key
-	// Phase is the phase that you expect. A record in any other phase is skipped.
+	// Phase is the status that you expect, such as failed or unknown. A record in any other phase is skipped.
 	Phase dedupe.Phase
 	// AsOf is when the list was made. A record that has run or was decided since is skipped, so the same list never
 	// retries an operation twice. Keep the time with the list, and never replace it with the current time.
@@ -89,10 +90,10 @@ func (b BulkDecision) toTriage() triage.BulkDecision {
 // PlanBulk previews a decision for each key of a list, at one read each. A repeated key counts once.
 // An empty list or a malformed key is an error.
 //
-// The action cannot be [ActionCompleteStep], because each step has its own id.
-// Leave Revision, Result and Verified unset:
-// a bulk termination skips each record that is in doubt or partially completed. A bulk retry takes a record in doubt
-// only from a list of [dedupe.PhaseUnknown], so make that list from the provider's response.
+// The action cannot be [ActionCompleteStep], which needs the provider's id of each single payment.
+// Leave Revision, Result and Verified unset, because they describe one record that you have checked. So a bulk
+// termination skips each record that is in doubt or partially completed. A bulk retry takes a record in doubt only from
+// a list of [dedupe.PhaseUnknown], so make that list from the provider's response.
 func (c *Client) PlanBulk(ctx context.Context, list KeyList, d Decision, opts BatchOptions) (BulkDecision, error) {
 	plan, err := c.triageClient().PlanBulk(ctx, triage.BulkKeyList(list), d.toTriage(),
 		triage.RateAndProgressOptions(opts))
@@ -100,7 +101,7 @@ func (c *Client) PlanBulk(ctx context.Context, list KeyList, d Decision, opts Ba
 }
 
 // PlanExhausted previews the termination of one operation's jobs that have used up their attempts, the longest waiting
-// first. A terminated job does not run again unless an operator allows a retry.
+// first. Until its record expires, a terminated job does not run again unless an operator allows a retry.
 //
 // It skips every record that is partially completed, in doubt or running, or has unsent messages. A plain error under
 // [dedupe.AtLeastOnce] is not in doubt, because that recovery declares a repeat harmless.

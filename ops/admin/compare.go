@@ -101,7 +101,7 @@ type Comparison struct {
 
 	Matched int // steps that were booked once, as their records say
 	// Unresolved are the steps that were booked once, and are still running or in doubt. They have no Kind.
-	// Never allow their retry.
+	// Never allow their retry: the statement shows that they have paid already.
 	Unresolved []Discrepancy
 
 	// OutOfScope counts the lines that belong to another operation or tenant. They are not compared.
@@ -132,10 +132,11 @@ type Comparison struct {
 // docs/reconciliation.md says what a comparison cannot see.
 //
 // Statement and records agree only if there is no error and no discrepancy.
-// Compare returns [ErrInconclusive], together with the discrepancies that it has found, unless all of this holds:
+// A comparison that has checked too little must not look like agreement. So Compare returns [ErrInconclusive], together
+// with the discrepancies that it has found, unless all of this holds:
 //   - The statement has a period that has ended.
 //   - If steps are too recent to check, a whole day before them was checked, and some step has a line.
-//   - No decline can be either an earlier attempt or a later failure of a payment.
+//   - If a step has both a payment and a decline, it is clear whether the decline came first or undid the payment.
 //   - The payments fit the period. A step that began before it lay wholly within an equally long period on an
 //     earlier day, so that a daily comparison has covered it.
 //   - The records have the operation, the tenant and the steps.

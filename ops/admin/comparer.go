@@ -255,8 +255,9 @@ func (c *statementComparer) compareReadyDeferredSteps() {
 	}
 }
 
-// linesMentioningStep returns the lines that name a step's id,
-// and the unexplained payments with its key in a second cell.
+// linesMentioningStep returns the lines that concern a step although its key did not match them directly. Some name the
+// id of its payment, as a returned payment does. Others are payments under another key that also show this step's key,
+// and that no record accounts for. They may be second payments.
 func (c *statementComparer) linesMentioningStep(e *stepWithStatementLines) []int32 {
 	if e.notInStatement {
 		return nil
@@ -310,8 +311,9 @@ func (c *statementComparer) compareStep(e *stepWithStatementLines) {
 	}
 }
 
-// noteAmbiguousDeclines notes the declines that only a retry can explain. A record keeps no ids of its failed attempts,
-// so each may as well be a later failure of the payment.
+// noteAmbiguousDeclines handles a step that succeeded after a retry, and has a declined line in the statement. That
+// line may be the failed attempt, which is harmless, or the payment may have failed later. A record keeps no ids of its
+// failed attempts, so the operator must ask the provider.
 func (c *statementComparer) noteAmbiguousDeclines(e *stepWithStatementLines, o stepPaymentSummary) {
 	if e.expected != tookEffect || e.isPaymentReturned(o) {
 		return
@@ -341,7 +343,8 @@ func (c *statementComparer) noteStepNameSeenInFile(e *stepWithStatementLines, fi
 	}
 }
 
-// isPaymentReturned also counts a decline whose payment is in an earlier statement.
+// isPaymentReturned reports whether the provider accepted the step's payment, and later failed or reversed it. The
+// payment itself may be in an earlier statement, so a declined line alone can count too.
 func (l *stepWithStatementLines) isPaymentReturned(o stepPaymentSummary) bool {
 	return o.returned || slices.ContainsFunc(o.failed, func(declined StatementLine) bool {
 		alone := len(o.paid) == 0 && l.expected != effectUnknown
@@ -394,6 +397,8 @@ func (c *statementComparer) finish(ctx context.Context) (Comparison, error) {
 	c.result.RepeatedLines = c.index.repeatedLines
 	gaps := slices.Concat(c.scopeTypoProblems(), c.uncoveredPeriodProblems(), c.boundary.describeProblems(),
 		c.ambiguousDeclineProblems(), c.index.unclearLineProblems())
+	// A payment with a step's key but another id is normally a second payment. If no id matches at all, the caller has
+	// more likely named the wrong column.
 	if len(c.idMismatches) > 1 && c.idMatches == 0 {
 		gaps = append(gaps, "the keys match, but no id does; name the column with the ids that the steps return, "+
 			"or name none and use exports that don't overlap")
@@ -428,9 +433,10 @@ func (c *statementComparer) scopeTypoProblems() []string {
 	return nil
 }
 
-// fileHasKeys reports whether the line's file shows our idempotency keys. If so, a line without one is unrelated, such
-// as a fee, and is no discrepancy. The majority of matches decides, because a payment by hand has only an id in any
-// file. On a day without payments, the columns that the caller has named decide.
+// fileHasKeys reports whether the line's file shows our idempotency keys. If so, a line without one that names no
+// step's id either counts as unrelated, such as a fee, and is no discrepancy. The majority of matches decides, because
+// a payment by hand has only an id in any file. On a day without payments, the columns that the caller has named
+// decide.
 func (c *statementComparer) fileHasKeys(l StatementLine) bool {
 	quiet := len(c.bookedSteps) == 0 && c.unbookedSteps.count == c.result.Unchecked
 	return (c.index.anyLineHasKey || quiet && l.metadata().hasReference) && c.keyMinusIDMatches[l.File] >= 0

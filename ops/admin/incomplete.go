@@ -75,9 +75,9 @@ func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
 	return v
 }
 
-// matchPartialHistoryRecords looks for the lines of all incomplete records,
-// and then passes their steps on to be compared.
-// A search covers every record or none, because one line may carry the keys of two.
+// matchPartialHistoryRecords looks for the lines of all incomplete records, and then passes their steps on to be
+// compared. Deriving keys is costly, so it tries a further range of counters only while a line with a key is unmatched.
+// It never stops within a range, because a matched line may also carry the key of a later record.
 func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) error {
 	names := slices.Sorted(maps.Keys(c.stepNames))
 	moved := map[int]bool{} // from c.spooledRecords to c.incomplete
@@ -115,7 +115,7 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 }
 
 // matchLinesByGuessedKeys tries the keys that a record does not show: those for the step names that other records have,
-// and those with the higher counters that it may have reached before it was lost.
+// and those with higher counters, because restoring a backup may have set the record's counters back.
 func (c *statementComparer) matchLinesByGuessedKeys(v *partialHistoryRecord, names []string, keys keySearchRange) {
 	for _, e := range v.effects {
 		e.lines = append(e.lines, c.index.matchKeys(v.key, e.step, v.maxCounters, keys)...)

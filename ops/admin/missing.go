@@ -11,9 +11,10 @@ import (
 // This file is the part of Client.Compare that finds missing payments: a record says that a step (one call to the
 // provider) took effect, but the provider's statement has no line for it.
 
-// A stepMissingFromStatement is a candidate for a [Missing] discrepancy. It is one only if the statement covers its
-// step name and its time. Unless the caller has set those, they are inferred from the matches, so candidates wait for
-// the end of the table scan. They are packed, because a day's statement can leave a month of records unmatched.
+// A stepMissingFromStatement is a candidate for a [Missing] discrepancy. A step from another day, or one that calls
+// another provider, rightly has no line. Unless the caller has named the statement's period and steps, they are
+// inferred from the lines that match, so candidates must wait for the end of the table scan. Their fields are packed to
+// save space, because a day's statement can leave a month of records unmatched.
 type stepMissingFromStatement struct {
 	StartedAt, EndedAt int64  // in Unix milliseconds
 	PackedFields       string // tenant, key, step and id
@@ -51,6 +52,7 @@ func (c *statementComparer) reportMissingPayments() {
 		case !expected:
 			c.skippedSteps[baseStepName(e.step)] = true
 		case u.EndedAt >= to.UnixMilli():
+			// The step may be too recent for this statement, so the lack of a line proves nothing.
 			c.result.Unchecked++
 		default:
 			c.addDiscrepancy(Missing, &e, nil)

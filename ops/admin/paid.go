@@ -46,8 +46,9 @@ type PaymentReport struct {
 	UnrelatedLines []StatementLine // as in a [Comparison]
 }
 
-// A PartialOperation has some of its steps in the statements. BookedSteps may be empty, if a step's key is only in an
-// ignored line, or in the payment of another key.
+// A PartialOperation has some of its steps in the statements. BookedSteps may be empty, if a step's key appears only in
+// an ignored line, or in the payment of another key. Such a mention proves no payment, but it is too much to report the
+// operation as unpaid.
 type PartialOperation struct {
 	Key                        dedupe.Key
 	BookedSteps, UnbookedSteps []string
@@ -63,12 +64,15 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 			return PaymentReport{}, fmt.Errorf("admin: the operation %v has a step that is a compensation too",
 				op.Key)
 		}
-		if len(op.Steps) == 0 { // All of no steps would count as booked.
+		// With no step to find, the operation would be reported as paid.
+		if len(op.Steps) == 0 {
 			return PaymentReport{}, fmt.Errorf("admin: the operation %v has no steps; name them all", op.Key)
 		}
 		booked[i] = make([][]lineKeyMatch, len(op.allSteps()))
 	}
 	idx := newStatementIndex(lines)
+	// A step's key also depends on counters that some retries raise, and those were lost with the record. So try the
+	// likeliest values first, and others only while a line with a key is unmatched.
 	for _, search := range keySearchRanges() {
 		if idx.unmatchedKeyLines == 0 {
 			break
@@ -103,7 +107,8 @@ func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]line
 		}
 		lines := directlyMatchedLines(booked[j])
 		mentioned = mentioned || len(lines) == 0 && len(booked[j]) > 0
-		// No record can show a retry.
+		// Without a record, nothing shows that the step was retried. So a declined line beside a payment cannot be
+		// dismissed as an earlier try with the same key: it may have reversed that payment.
 		o := idx.summarizePayments(slices.Concat(lines, idx.linesReferencingPayments(lines)), false)
 		if len(o.paid) > 1 {
 			p.Discrepancies = append(p.Discrepancies,

@@ -77,8 +77,9 @@ func (c *statementComparer) endedBeforePeriod(e *stepWithStatementLines) bool {
 	return !e.endedAt.IsZero() && e.endedAt.Add(c.MaxLatency+c.maxClockSkew).Before(c.From)
 }
 
-// straddlesStatementPeriods reports whether a step began before this period,
-// and fitted into that of no earlier night either.
+// straddlesStatementPeriods reports whether no nightly comparison sees all attempts of a step: it began before this
+// period, and was not yet over in the last period that included its beginning. If it paid twice, each comparison might
+// see just one payment.
 func (c *statementComparer) straddlesStatementPeriods(e *stepWithStatementLines) bool {
 	if !e.firstAttemptAt.Before(c.From) || c.To.IsZero() {
 		return false
@@ -92,7 +93,8 @@ func (c *statementComparer) straddlesStatementPeriods(e *stepWithStatementLines)
 func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines, paid StatementLine) {
 	old := c.endedBeforePeriod(e)
 	switch {
-	// The ids show whether it is the same booking, in a later stage.
+	// An old step's payment can appear again, such as when it settles. With both ids, compareStep can tell that from a
+	// second payment.
 	case old && paid.hasProviderID() && e.providerID != "":
 		c.boundary.beforePeriod = append(c.boundary.beforePeriod, paid.location())
 	case old, e.retried && c.straddlesStatementPeriods(e):
@@ -102,7 +104,8 @@ func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines,
 	c.boundary.anyInPeriod = c.boundary.anyInPeriod || !old
 }
 
-// checkMissingAtPeriodStart looks at a completed step without a line, which began before the period.
+// checkMissingAtPeriodStart takes a completed step that began before the period and has no line (row of the statement).
+// If no nightly comparison sees the whole step, none would report its payment as missing, so it notes a problem.
 func (c *statementComparer) checkMissingAtPeriodStart(e *stepWithStatementLines) {
 	due := e.endedAt.Add(c.MaxLatency).Before(c.To)
 	if due && e.endedAt.After(c.From) && c.straddlesStatementPeriods(e) {

@@ -52,7 +52,8 @@ type StatementLine struct {
 	// Status is set by [ReadStatement]. If you build lines yourself, include the declined and returned ones.
 	Status LineStatus `json:"-"`
 
-	// A statement may have a million lines, so these are small.
+	// Exports may overlap, so the comparison must tell a row that it sees twice from a second payment. These fields
+	// help with that. They are small, because a statement may have a million lines.
 	idDigest       [3]byte // of its other ids
 	digest         uint32  // of its cells, to tell a repeated row from a new one
 	sharedMetadata unique.Handle[sharedLineMetadata]
@@ -113,8 +114,8 @@ var (
 )
 
 // ReadStatement reads a statement in CSV. file names it in lines and errors. It returns titles and footers as lines
-// too, because only the records can show that a line is of no concern. So pass on all lines.
-// Give each export its own name.
+// too, because what looks like one may name a payment, and only the comparison with the records can tell. So pass on
+// all lines. Give each export its own name.
 //
 // The header is the first line that has all the columns. It shows the separator: a comma, a semicolon, a tab or a bar.
 // If a row is malformed, or the file seems to be cut short, ReadStatement returns only an error.
@@ -276,7 +277,8 @@ func (s *statementReader) cell(cells []string, column string) string {
 	return strings.Clone(cells[slices.Index(s.header, column)]) // A kept cell must not keep its whole row in memory.
 }
 
-// addTitleOrFooter accepts a title or a footer, unless it may be what is left of a payment's row.
+// addTitleOrFooter accepts a title or a footer, unless it may be what is left of a payment's row. If a title belongs to
+// a known format, it notes which footer must follow, to detect a truncated download.
 func (s *statementReader) addTitleOrFooter(number int, cells []string) error {
 	text := strings.Join(cells, cellSeparator)
 	switch {

@@ -114,7 +114,8 @@ func keySearchRanges() []keySearchRange {
 	return []keySearchRange{
 		{},
 		{extraIncrements: rules.MaxLostKeyRotations},
-		// The retry of an imported record skips the key epochs above. That counts as one of its raises.
+		// A key that was imported after a restore jumps past the epochs above when it is retried. That is one
+		// increment.
 		{firstKeyEpoch: rules.MaxLostKeyRotations + 1, extraIncrements: rules.MaxLostKeyRotations - 1},
 	}
 }
@@ -344,7 +345,7 @@ func (l StatementLine) mayBeSeparateBooking(other StatementLine) bool {
 	case l.metadata().statusCells == other.metadata().statusCells:
 		return l.digest != other.digest || l.isFromSameExport(other)
 	}
-	// A later stage may add ids, but changes none.
+	// The statuses differ, as in pending and settled. One booking may gain ids that way, but none of its ids changes.
 	return l.metadata().otherIDCount == other.metadata().otherIDCount && l.idDigest != other.idDigest
 }
 

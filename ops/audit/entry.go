@@ -129,7 +129,9 @@ func isRecordedByDefault(tr dedupe.Transition) bool {
 	if tr.Err == nil && tr.Outcome != outcome.Repeated {
 		return false
 	}
-	switch tr.Event { // A repeat means that an earlier try landed. The trail has only that try's error.
+	// The write has failed, or its retry has found that it was stored after all (Repeated). Record both for an outcome,
+	// or the trail would show only the error. Routine writes need neither.
+	switch tr.Event {
 	case rules.Claim{}.Name(), rules.RenewLease{}.Name(), rules.StartStep{}.Name(), rules.MarkOutboxSent{}.Name():
 		return false
 	}

@@ -9,10 +9,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A Reader queries stored entries. It returns them oldest first, and is safe for concurrent use.
+// A Reader queries the audit trail for the console and the command line. It returns entries oldest first, and is safe
+// for concurrent use.
 //
-// One corrupt entry must not hide the others. A history and the decisions have an [EventDropped] entry in its place,
-// and the outcomes leave it out.
+// One corrupt entry must not hide the others. HistoryByHash and Decisions return an [EventDropped] entry in its place,
+// so that an operator sees the gap. Outcomes leaves it out.
 type Reader interface {
 	// HistoryByHash returns the entries of one operation, whose key has this [dedupe.Key.Hash].
 	HistoryByHash(ctx context.Context, tenant, operation, hash string) ([]Entry, error)

@@ -272,7 +272,8 @@ func (t *Trail) waitForBatch() {
 	}
 }
 
-// appendWithRetry appends a batch, however long that takes. It returns false if Close has timed out.
+// appendWithRetry appends a batch, however long that takes. An entry that the sink rejects permanently is replaced by
+// an [EventDropped] marker, or it would block all later ones. It returns false if Close has timed out.
 func (t *Trail) appendWithRetry(batch []Entry) bool {
 	size := len(batch)
 	pauses := 0 // since the last success

@@ -4,7 +4,8 @@ import "sync"
 
 const maxCacheEntries = 1000
 
-// boundedCache is a map that forgets its oldest entries beyond maxCacheEntries. It is safe for concurrent use.
+// boundedCache is a map that forgets its oldest entries beyond maxCacheEntries. The console keeps recent records,
+// reports and proposals in such maps between requests, and must not grow as it runs. It is safe for concurrent use.
 type boundedCache[V any] struct {
 	mu     sync.Mutex
 	values map[string]V

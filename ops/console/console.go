@@ -113,7 +113,7 @@ type Console struct {
 	reports    boundedCache[actionReport]
 	proposals  boundedCache[approvalProposal] // by the key's hash, or by a dead letter's proposalID
 
-	decideMu sync.Mutex   // The loser of a race waits here until the winner's name is in the audit trail.
+	decideMu sync.Mutex   // If two operators decide at once, the loser waits here, to be told who was faster.
 	closeMu  sync.RWMutex // Requests share this lock, so that Close can wait for them.
 	closed   bool
 }
@@ -135,6 +135,7 @@ func New(cfg Config) (*Console, error) {
 		}
 		c.dlqBatches[name] = &receivedDLQBatch{queue: name, routing: routing}
 		shared := cfg.Scope.Tenant != "" || cfg.Scope.Operation != "" && len(routing.Operations) > 1
+		// A queue's message counts include tenants and operations outside the Scope, so hide them from remote users.
 		// Without Hosts the console serves this machine, whose user can ask the broker anyway.
 		c.watcher.queues = append(c.watcher.queues, watchedQueue{name: name, hideCounts: shared && len(cfg.Hosts) > 0})
 	}

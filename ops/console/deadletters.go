@@ -73,8 +73,10 @@ func (c *Console) buildDeadLetterPage(req authorizedRequest, dlq *receivedDLQBat
 	if l.Record.State != store.StateAbsent {
 		p.Status = c.statusBadge(l.Record)
 	}
-	// A forged attribute, or a key that two tenants both use, can make a stranger's dead letter seem to be in scope.
-	// Without Hosts the console serves this machine, whose user has chosen the operation's queue.
+	// A console that is limited to one tenant or operation (its scope) must not show the bodies of others. A forged
+	// attribute, or a key that two tenants both use, can make a stranger's dead letter seem to be in scope. So it needs
+	// OwnerVerified: proof that the record's own worker wrote it. A console on localhost (no Hosts) that is limited
+	// only by operation needs no proof, because its user has chosen the queue.
 	scope := c.cfg.Scope
 	p.ContentHidden = !l.OwnerVerified && (scope.Tenant != "" || scope.Operation != "" && len(c.cfg.Hosts) > 0)
 	return p, nil
@@ -130,6 +132,8 @@ type bytesPreview struct {
 	OmittedBytes int // bytes that are not shown
 }
 
+// messageContentOf prepares a dead letter for display. It hides the owner hash, the secret that proves that a worker
+// wrote the dead letter, because a viewer could forge one with it.
 func messageContentOf(l triage.DeadLetter) *messageContent {
 	m := l.Message
 	c := &messageContent{OmittedAttributes: max(0, len(m.Attributes)-maxAttributes)}

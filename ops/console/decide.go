@@ -73,7 +73,9 @@ func (c *Console) planDecision(ctx context.Context, req authorizedRequest) (acti
 	return f, err
 }
 
-// bulkSkipReason says why a decision about several rows must skip this record, or returns "".
+// bulkSkipReason says why a decision about several rows must skip this record, or returns "". These records need a
+// check of their own. One that is to be terminated may have paid already. The customer of one that has ended may have
+// ordered again under a new key, so that a retry would pay twice.
 func bulkSkipReason(action triage.Action, rec store.Record) string {
 	switch {
 	case action == triage.ActionTerminate && triage.ProviderCheckReason(rec) != "":
@@ -151,7 +153,8 @@ func (c *Console) writeDecision(ctx context.Context, plan triage.DecisionPlan, d
 	return result
 }
 
-// concurrentChangeResult tells an operator that the record has changed, and who was faster.
+// concurrentChangeResult tells an operator that the record has changed, and who was faster. It takes decideMu to wait
+// until a competing decision has put its operator's name into the audit trail.
 func (c *Console) concurrentChangeResult(ctx context.Context, key dedupe.Key) rowActionResult {
 	c.decideMu.Lock()
 	defer c.decideMu.Unlock()
@@ -170,7 +173,7 @@ func (c *Console) concurrentChangeResult(ctx context.Context, key dedupe.Key) ro
 	return skippedRowResult(key, text)
 }
 
-// proposalTTL is short, because the provider's response behind a proposal goes stale.
+// proposalTTL is short, because a proposal rests on what its author saw at the provider, and that can change.
 const proposalTTL = time.Hour
 
 // An approvalProposal is a decision or a redrive that waits for a second operator.

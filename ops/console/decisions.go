@@ -37,6 +37,7 @@ func (c *Console) showDecisions(ctx context.Context, req authorizedRequest) (pag
 		case len(d.Events) == maxDecisions:
 			d.OmittedEvents++
 		default:
+			// By default, audit entries hold only a key's hash. Show the key itself if this console has seen it.
 			key, _ := c.keysByHash.get(e.KeyHash)
 			e.Key = cmp.Or(e.Key, key.ID)
 			d.Events = append(d.Events, e)

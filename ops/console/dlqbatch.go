@@ -111,7 +111,8 @@ func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *
 	filter := triage.DeadLetterFilter{
 		Routing: dlq.routing, Scope: triage.Scope(c.cfg.Scope), Limit: maxDeadLetters, Keys: ids,
 	}
-	// Without Hosts the console serves this machine, whose user can redrive any dead letter of the queue anyway.
+	// A console that is limited to one operation hides dead letters that name none, because they may be another's. That
+	// is pointless without Config.Hosts: it then serves only localhost, whose user can read the queue anyway.
 	filter.OnlyKnownOperations = c.cfg.Scope.Operation != "" && len(c.cfg.Hosts) > 0
 	redriver, err := c.cfg.Client.Queues[dlq.queue].OpenRedriver(ctx)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	readTimeout  = 8 * time.Second // less than the script waits for a refresh
+	readTimeout  = 8 * time.Second // less than the page's JavaScript waits for a refresh
 	writeTimeout = 2 * time.Minute
 	maxFormBytes = 1 << 20 // bytes
 )
@@ -166,7 +166,8 @@ type layoutData struct {
 
 const themeCookie = "claimonce-theme"
 
-// serveAsset needs no sign-in. An escaped slash gets past the pattern, so it serves only names that it finds.
+// serveAsset needs no sign-in. A name with an escaped slash, such as "..%2Fpages", matches the route too. So the name
+// is checked, to keep the request inside the assets folder.
 func serveAsset(w http.ResponseWriter, r *http.Request) {
 	name := "assets/" + r.PathValue("file")
 	if _, err := fs.Stat(embeddedFiles, name); err != nil { // Stat rejects "." and ".." in a name.

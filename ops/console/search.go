@@ -87,7 +87,7 @@ type scanCostEstimate struct {
 }
 
 // mustHideTableSize is true if the table holds other tenants' records, whose number says how much business they do.
-// Without Hosts the console serves this machine, whose user can ask the store anyway.
+// Without Config.Hosts the console serves only localhost, whose user has the store's credentials anyway.
 func (c *Console) mustHideTableSize() bool {
 	return triage.Scope(c.cfg.Scope) != triage.Scope{} && len(c.cfg.Hosts) > 0
 }

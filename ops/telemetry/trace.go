@@ -59,7 +59,8 @@ func (t *Telemetry) startSpan(ctx context.Context, m *queue.Message) context.Con
 	return context.WithValue(ctx, deliverySpanKey{}, d)
 }
 
-// recordSpanError adds a handler's error to the current span. The span of a held message gets one for each attempt.
+// recordSpanError adds a handler's error to the current span. In an outage, a worker retries a message in memory, so
+// one delivery's span can get several.
 func recordSpanError(ctx context.Context, text string) {
 	trace.SpanFromContext(ctx).AddEvent("exception", trace.WithAttributes(semconv.ExceptionMessage(text)))
 	if d, ok := ctx.Value(deliverySpanKey{}).(*deliverySpan); ok {
@@ -94,7 +95,8 @@ func (d *deliverySpan) end(e consumer.Event, l seriesLabels, took time.Duration)
 	}
 }
 
-// formatTraceparent returns the W3C traceparent of ctx.
+// formatTraceparent returns the W3C traceparent of ctx. The claim stores it in the operation's record, so that the span
+// of a later duplicate can link to the run that did the work.
 // It omits an unsampled trace, which would only take up room in the record.
 func formatTraceparent(ctx context.Context) string {
 	s := trace.SpanContextFromContext(ctx)
@@ -151,7 +153,8 @@ func (c messageTraceCarrier) Keys() []string {
 	return names
 }
 
-// tracingSender adds the delivery's trace to outbox messages. It does not change their keys.
+// tracingSender adds the delivery's trace to the messages that a handler publishes through the outbox, so that their
+// consumers continue it. It does not change their keys.
 type tracingSender struct {
 	store.Sender
 

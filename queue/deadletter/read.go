@@ -29,8 +29,8 @@ type Metadata struct {
 }
 
 // Read returns what a dead letter says about itself, on any broker. Prefer it to [queue.Message.Attribute], which finds
-// nothing if SQS had room only for [AttributePacked], or if the source hides our attributes, as Kafka's does.
-// With a client of your own, fill in only m.Attributes.
+// nothing if SQS's limit of ten attributes has forced ours into one JSON value, [AttributePacked], or if the source
+// hides our attributes, as Kafka's does. With a client of your own, fill in only m.Attributes.
 //
 // If an attribute is unreadable, Read returns an error together with all that it could read.
 func Read(m *queue.Message) (Metadata, error) {

@@ -29,8 +29,8 @@ var errInvalidCursor = errors.New("the cursor is not from this store: begin with
 // List serves [store.Capabilities] with one eventually consistent call.
 //
 // The attention list is a Query of one of the index's sixteen shards. The whole list therefore takes at least sixteen
-// calls, and an empty shard costs half a read unit. Unknown outcomes have the first eight shards to themselves.
-// The relay's list has sixteen more shards in the same index.
+// calls, and an empty shard costs half a read unit. Unknown outcomes have the first eight shards to themselves, so that
+// no backlog of other records can hide them. The relay's list has sixteen more shards in the same index.
 //
 // Any other query is a Scan of at most a megabyte or Limit items. It costs half a read unit for each 4 KiB read.
 // q.OnUnreadable gets an error that names the attribute: "id" if the item belongs to no operation.
@@ -70,7 +70,8 @@ func (s *Store) queryIndex(ctx context.Context, q store.Query) (store.Page, erro
 		ExpressionAttributeValues: item{":shard": stringOrBinaryValue(prefix + shardName(shard))},
 		Limit:                     pageLimit(q.Limit),
 	}
-	if q.Attention && !q.DueBy.IsZero() { // Records of a provider's outage are indexed hours before they are due.
+	// An operation that meets a provider's outage is indexed at once, but needs attention only if that lasts for hours.
+	if q.Attention && !q.DueBy.IsZero() {
 		in.KeyConditionExpression = aws.String(attrShard + " = :shard AND " + attrAttentionAt + " <= :due")
 		in.ExpressionAttributeValues[":due"] = numberValue(q.DueBy.UnixMilli())
 	}

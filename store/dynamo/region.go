@@ -127,7 +127,9 @@ func (s *Store) fetchRegionStatus(
 	t, err := describe(ctx)
 	noResponse := err != nil && !ddbtable.IsAccessDenied(err)
 	switch last := s.regionGuard.last.Load(); {
-	case noResponse && readErr == nil && last.allowsWrites(): // Not even a new replica would stop this process.
+	// A process that already writes may go on even if a replica was added, because new processes are rejected until a
+	// region is named. So a failed DescribeTable need not stop it.
+	case noResponse && readErr == nil && last.allowsWrites():
 		return last.regionWriteStatus, nil
 	case noResponse:
 		return regionWriteStatus{}, err

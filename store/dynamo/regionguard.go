@@ -128,7 +128,8 @@ func (s *Store) keepStaleRegionStatus(ctx context.Context, last *cachedRegionSta
 // update keeps the status of a read, and returns it as it applies to this process.
 func (g *activeRegionGuard) update(v regionWriteStatus) regionWriteStatus {
 	if last := g.last.Load(); last.allowsWrites() && errors.Is(v.writeErr, errNoActiveRegion) {
-		// A replica was added while this process ran. Processes that start there may not write, so this one may go on.
+		// The table got a replica while this process ran, and nobody has named an active region yet. Processes that
+		// start in the new region refuse to write, so this one can safely go on.
 		v = regionWriteStatus{warning: warnNoActiveRegion}
 	}
 	now := wallNow()

@@ -103,8 +103,8 @@ func (d *itemDecoder) readResult() *store.Result {
 	return res
 }
 
-// rejectUnknownFields rejects unknown members.
-// A later release may add one that the result needs, such as a body in another form.
+// rejectUnknownFields fails on a member that a later release has added, such as a body in another form. If this release
+// ignored it, a duplicate could get an incomplete result.
 func (d *itemDecoder) rejectUnknownFields(what string, members map[string]bool) {
 	for name := range d.item {
 		if !members[name] {

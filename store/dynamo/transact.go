@@ -19,6 +19,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// This file commits an application's own DynamoDB writes in one transaction with the operation's record. Otherwise a
+// crash between the two could leave the work done but not recorded, and a redelivery would repeat it.
+
 // maxOtherWrites is the most writes that [Store.CompareAndSwapWith] accepts.
 // A transaction holds 100, and the record needs one.
 // See https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
@@ -141,7 +144,8 @@ func (s *Store) handleTransactError(
 	return nil, err
 }
 
-// readBackTxOutcome reads the record to learn the outcome. The error stands only if the record is still as expected.
+// readBackTxOutcome reads the record after a rejected request, because an earlier try whose response was lost may have
+// committed. It returns the error unwritten if the record is unchanged, and otherwise a conflict.
 func (s *Store) readBackTxOutcome(
 	ctx context.Context, expect store.Precondition, next *store.Record, unwritten error,
 ) (*store.Record, error) {

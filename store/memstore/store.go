@@ -133,7 +133,7 @@ func (s *Store) list(q store.Query) store.Page {
 			return found
 		}
 		listed := store.Record{Key: rec.Key, Attention: store.Attention{At: rec.Attention.At}}
-		if rec.State == store.StateUnknown { // It gives no more than any store must.
+		if rec.State == store.StateUnknown { // Stores need not return other states, so tests must not see them.
 			listed.State = rec.State
 		}
 		found.Records = append(found.Records, listed)

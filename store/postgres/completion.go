@@ -34,7 +34,8 @@ type handlerTx struct {
 	abortErr error    // why it may not be committed
 }
 
-// CompareAndSwap writes the record last, so that the lease can be renewed on another connection until then.
+// CompareAndSwap writes the record just before the commit. That write locks the row, so an earlier one would block the
+// lease renewals, which use another connection.
 func (h *handlerTx) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
@@ -127,6 +128,7 @@ func acquireSlotAndBegin[T driverTx](
 	case !errors.Is(context.Cause(ctx), errNoConnection):
 		return tx, wrapError("begin", pgtable.WithAdvice(ctx, err))
 	case engine.OperationOf(op).Engine().Config().Transactional:
+		// The handler has no effect outside this transaction, so nothing has happened, and a retry is safe.
 		return tx, dedupe.Unavailable(wrapError("begin", errNoConnection))
 	}
 	return tx, wrapError("begin", errNoConnection) // The handler may already have called a provider.

@@ -69,9 +69,9 @@ func (s *Store) remove(ctx context.Context, p store.PurgeRequest, records ...sto
 	return deleted, err
 }
 
-// earliestSweepTime estimates at the claim when a record will have expired.
-// Its column, sweep_after, is indexed, so workers never update it.
-// Their updates then touch no index: https://www.postgresql.org/docs/current/storage-hot.html
+// earliestSweepTime estimates at the claim when a record will have expired. Sweep finds rows by this estimate, in the
+// indexed column sweep_after, which workers never update. They do update expires_at, so an index on that would rule out
+// cheap heap-only updates: https://www.postgresql.org/docs/current/storage-hot.html
 func earliestSweepTime(rec store.Record) time.Time {
 	return cmp.Or(rec.ExpiresAt, rec.Lease.ClaimedAt.Add(rec.Window).Add(time.Hour))
 }

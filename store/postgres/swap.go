@@ -19,7 +19,7 @@ const (
 	selectRecordForShare = `SELECT clock_timestamp(), false,
 		(SELECT record FROM claimonce_records WHERE id = $1 FOR SHARE)`
 
-	// With DO UPDATE, every duplicate would lock the row and write to the log.
+	// insertRecord uses DO NOTHING. With DO UPDATE, every duplicate would lock the row and write to the WAL.
 	insertRecord = `WITH written AS (
 		INSERT INTO claimonce_records (id, record, needs_attention, awaits_relay, claimed_at, expires_at, sweep_after)
 		VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (id) DO NOTHING RETURNING 1)` + selectOutcome

@@ -9,6 +9,9 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 )
 
+// PostgreSQL has no TTL, so the user must run a sweeper that deletes expired records. If they forget, nothing fails and
+// the table just grows. This file notices that, and logs a warning.
+
 const (
 	sweepCheckInterval = 15 * time.Minute // A Lambda environment must live long enough for two checks.
 	sweepWarnInterval  = 24 * time.Hour
@@ -18,8 +21,10 @@ const (
 
 // selectUnswept returns the id of the row that a sweeper would take next, or "" if no deletion is overdue.
 //
-// It reads at most 1,001 rows by the index. It samples the newest due rows, because a plain DELETE leaves rows that
-// never expire at the old end. The extra day allows for operations that ended long after their claim.
+// expires_at has no index, so the query reads at most 1,001 rows by the index on sweep_after, an estimate of the expiry
+// that is made at the claim. It samples the newest due rows: if a user sweeps with a plain DELETE, rows that never
+// expire pile up at the old end, and would fill the sample. The extra day allows for operations that ended long after
+// their claim.
 const selectUnswept = `SELECT CASE WHEN EXISTS (
 	SELECT FROM (
 		SELECT expires_at FROM claimonce_records WHERE sweep_after <= now() - $1::interval - interval '1 day'

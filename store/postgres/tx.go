@@ -76,7 +76,8 @@ func runInOperationTx[T driverTx, R any](
 	if err != nil {
 		return result, engine.OperationOf(op).TrackMisconfig(wrapError("transaction", err))
 	}
-	// While f runs, the placeholder rejects a completion. It also rejects a second transaction, which could deadlock.
+	// A handler may call Tx in a goroutine and return early. The placeholder then keeps the operation from completing
+	// without f's writes. It also rejects a second transaction, which could deadlock.
 	placeholder := &handlerTx{store: s, abortErr: errTxStillRunning}
 	if err := replaceOperationTx(op, nil, placeholder); err != nil {
 		return result, err
@@ -231,7 +232,9 @@ func appendOutbox(
 	err = outbox.Stage(ctx, client, key, messages,
 		func(expect store.Precondition, next store.Record) (store.Record, error) {
 			a, err := s.compareAndSwap(ctx, tx, key, expect, next)
-			if a.written { // The caller commits it, and the load before the send waits for the standby.
+			// The row cannot reach a synchronous standby before the caller commits. Whoever sends the messages loads
+			// the record first, and waits for the standby then.
+			if a.written {
 				return a.record, nil
 			}
 			return s.awaitReplicated(ctx, a, err)

@@ -189,9 +189,8 @@ func (h *callHistory) wantAsWritten(shown store.Record, a callResult) {
 	}
 }
 
-// recordCall adds a call to the history.
-// A call with an unknown outcome gets no end time, because it may still be stored.
-// Its worker continues under a new id.
+// recordCall adds a call to the history. A call with an unknown outcome gets no end time, because it may still be
+// stored. It also gets a client id of its own, because it overlaps its worker's later calls.
 func (h *callHistory) recordCall(worker int, key store.Key, c modelCall, a callResult, called, returned int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -206,6 +205,8 @@ func (h *callHistory) recordCall(worker int, key store.Key, c modelCall, a callR
 	} else if first, ok := h.firstSeen[a.revision]; !ok || returned < first {
 		h.firstSeen[a.revision] = returned
 	}
+	// Such a store fetches the conflicting record with a second request, and another write may come in between. So the
+	// rejection and the read count as two calls.
 	if a.kind == resultConflict && h.p.harness.ReadsAfterConflict && a.revision != c.next.revision {
 		read := modelCall{start: c.start, end: c.end}
 		h.calls[key] = append(h.calls[key], read.toPorcupineOperation(worker, callResult{resultLoaded, a.revision}))

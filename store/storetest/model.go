@@ -211,7 +211,8 @@ func (h *callHistory) possibleUnackedWrites(ops []porcupine.Operation) (tries []
 		c, _ := op.Input.(modelCall)
 		a, _ := op.Output.(callResult)
 		_, shown := h.firstSeen[c.next.revision]
-		// A record that never expires must be seen before it can be replaced.
+		// A swap that ended in a conflict may have been stored by an earlier try, and then replaced. But replacing a
+		// record that never expires takes its revision. So if no call saw that revision, it was never stored.
 		neverStored := (a.kind == resultConflict || a.kind == resultConflictThenRead) && !shown && c.next.expires == 0
 		if h.p.harness.RetriesCalls && c.isSwap && !neverStored {
 			tries = append(tries, c)

@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// compareAndSwapRules are those of a compare-and-swap register.
+// compareAndSwapRules are the conformance tests for a store's Load and CompareAndSwap. That conditional write is all
+// that keeps two workers from claiming one key. A handle is a separate client of the same data, as a second worker has.
 func compareAndSwapRules() []storeRule {
 	return []storeRule{
 		{"absent", "Load returns the record, or the zero Record and nil if nothing is stored.", testLoadAbsent},
@@ -170,6 +171,7 @@ func testStaleRevision(p *ruleTester) {
 	hs[0].wantStored("at the end", first.Key, third)
 }
 
+// expiryRules check when a new claim may replace an old record. If that happens too early, a duplicate runs again.
 func expiryRules() []storeRule {
 	return []storeRule{
 		{
@@ -253,7 +255,8 @@ func testIgnoresWallClock(p *ruleTester) {
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/time-to-live-ttl-before-you-start.html
 func expiryIgnoredByTTL() time.Time { return time.Date(2011, 3, 4, 5, 6, 7, 0, time.UTC) }
 
-// A store may delete expired records, but is unlikely to do so before every read.
+// testExpiredStillReturned passes if one of its tries does. A store may delete an expired record at any time, but is
+// unlikely to do so before every read.
 func testExpiredStillReturned(p *ruleTester) {
 	h := p.open()
 	const tries = 3
@@ -278,6 +281,8 @@ func testExpiredStillReturned(p *ruleTester) {
 	}
 }
 
+// newerSchemaRules cover a rolling deploy or a rollback, in which an old worker meets a newer release's record. If it
+// misread or replaced that record, it could repeat finished work.
 func newerSchemaRules() []storeRule {
 	return []storeRule{
 		{

@@ -87,9 +87,10 @@ type contendedKey struct {
 	errs               []error
 }
 
-// runRace first has many workers swap one key, as on a server. Then a few workers swap a few keys repeatedly, because
-// an in-process store has under a microsecond between its check and its write. If the store holds no lock for long, two
-// processors hit that gap once in a hundred rounds. If it does, background loads widen the gap.
+// runRace catches a store whose check and write are not atomic, so that two workers could both claim one key. A few
+// rounds with many workers expose that in a database server. In an in-process store the gap between check and write is
+// under a microsecond, and only about one round in a hundred hits it. So many short rounds follow, and then some with
+// background reads, which widen the gap if the store locks twice.
 func (r *ruleTester) runRace(before func(assertingStore, store.Key) store.Precondition) {
 	const rounds, workers = 6, 16
 	hs := r.openStoreHandles(4)
@@ -152,7 +153,8 @@ func (r *ruleTester) runRaceRound(
 }
 
 // wantOneWinner checks for exactly one winner.
-// Like the client, it counts a conflict with the worker's own revision as a win.
+// A conflict that shows the worker's own revision is a win: a store may retry a write whose response was lost, and then
+// conflicts with its own first try.
 func (r *ruleTester) wantOneWinner(stored store.Record, c contendedKey) {
 	var winners []store.Record
 	for i, err := range c.errs {

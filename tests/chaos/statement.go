@@ -138,7 +138,8 @@ func (c statementChecker) compare(
 		// The provider records a payment before it responds.
 		From: c.periodStart, To: time.Now(), MaxLatency: time.Millisecond,
 	})
-	// A run is shorter than a day, and may not use each route. The planted faults show that the comparison works.
+	// Compare calls a short or empty statement inconclusive. That is expected here, because a run is shorter than a day
+	// and may not use each route. The planted faults show that the comparison works.
 	if errors.Is(err, admin.ErrInconclusive) && statementAgrees(found, lines) {
 		return found, nil
 	}

@@ -13,7 +13,7 @@ const (
 	reserve stepID = iota
 	transfer
 	releaseHold
-	renamed // no handler has it: see [NoRename]
+	renamed // a step's new name after a deploy; starting it must not repeat the effect: see [NoRename]
 )
 
 const stepCount = int(renamed)
@@ -45,6 +45,7 @@ type workerStepReport struct {
 
 const progresses = stepCount * int(endings) * 2
 
+// packBits numbers the possible reports from 0 to progresses-1, so that one can index the cache of decisions.
 func (r workerStepReport) packBits() uint8 {
 	return (uint8(r.step)*uint8(endings)+uint8(r.end))*2 + boolToInt(r.unsaved)
 }
@@ -121,7 +122,8 @@ func (m *model) returnFromHandler(s *worldState, i int, v eventKind, end stepOut
 	m.makeNextStoreCall(&n, i, v, does)
 }
 
-// isJob reports whether the handler has its effect without a step.
+// isJob reports whether the scenario's handler has its effect without a step. It needs none if the effect commits in
+// one transaction with the record, or if a single call is never rerun after a crash.
 func (s *Scenario) isJob() bool {
 	return s.Provider == Transaction || !s.Payout && s.Mode == store.NoRerun && s.Provider == IgnoresKeys
 }

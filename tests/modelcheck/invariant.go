@@ -45,7 +45,8 @@ const (
 	NoVoidedKeyUsed
 	// OneLeaseHolder: two workers never trust their leases at once, if their clocks differ by at most maxClockSkew.
 	OneLeaseHolder
-	// PayoutIsConsistent: a completed payout has a transfer or a released hold, and no payout has both.
+	// PayoutIsConsistent: the model's payout reserves money and transfers it, or releases the hold after a decline. A
+	// completed payout has a transfer or a released hold, and no payout has both.
 	PayoutIsConsistent
 	// NoRename: a handler that has renamed a step cannot repeat its effect.
 	NoRename
@@ -54,7 +55,8 @@ const (
 	NothingErased
 	// TerminatedStays: terminated work runs again only if an operator allows a retry.
 	TerminatedStays
-	// NoOperatorFails: an operator's decision never leaves a record failed, because they may have paid by hand.
+	// NoOperatorFails: an operator's decision never leaves a record failed, which tells the customer to order again.
+	// The operator may have paid by hand.
 	NoOperatorFails
 	invariantCount
 )
@@ -78,12 +80,14 @@ func (p Invariant) String() string {
 	return strings.Join(broken, ", ")
 }
 
-// violations checks a single decision. [model.violations] checks the invariants that need the whole state.
+// violations checks a single decision: the state machine's response d to the event o on rec. Most checks of what it
+// keeps are skipped for an expired record, or if the caller's clock is off by more than the rules tolerate (farOff).
+// [model.violations] checks the invariants that need the whole state.
 func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules.Decision) (p Invariant) {
 	v := o.verb
 	owns := o.isOwner
 	s := o.clock
-	// Expiry is judged by a correct clock.
+	// counts means that the record exists and has not expired, by a correct clock.
 	counts := rec.State != store.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(fixedNow()))
 	byOwner := v > claim && v < endOfOwnerVerbs && v != withdraw && v != withdrawKnown && v != withdrawBefore
 	add := func(broken bool, which Invariant) {

@@ -124,7 +124,8 @@ func (r abstractRecord) agedBy(d time.Duration) abstractRecord {
 	return r.normalized()
 }
 
-// normalized drops the details that no longer affect any rule.
+// normalized drops the details that no longer affect any rule. The rules only ask whether a wait is over, so times on
+// the same side of such a limit become one value. Otherwise each clock tick would make a new state.
 func (r abstractRecord) normalized() abstractRecord {
 	if r.state == store.StateAbsent {
 		return abstractRecord{
@@ -133,7 +134,7 @@ func (r abstractRecord) normalized() abstractRecord {
 		}
 	}
 	if r.state == store.StateCompleted {
-		r.abstractSteps = abstractSteps{} // They are for operators.
+		r.abstractSteps = abstractSteps{} // A completed record keeps its steps only for display.
 	}
 	if r.isTerminal() || r.state == store.StateRetryable && r.firstAttempt == unset {
 		// Only a worker's late report can still make the outcome unknown. The wait before a lookup then starts at that
@@ -143,7 +144,7 @@ func (r abstractRecord) normalized() abstractRecord {
 			r.lockedUntil = unset
 		}
 	}
-	switch { // the later of the two counts
+	switch { // The wait before a lookup starts at the later of these two times.
 	case r.ownerWrote == unset || r.lockedUntil == unset:
 	case r.ownerWrote <= r.lockedUntil:
 		r.ownerWrote = unset

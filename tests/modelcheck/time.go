@@ -28,7 +28,7 @@ const (
 	day            = attention + 10*tick
 )
 
-// trusted is the number of ticks for which an owner may act after it first sent a write.
+// trusted is a lease in ticks: how long a worker may call the provider after it sent its claim or a renewal.
 const trusted = 2
 
 // fixedNow is an arbitrary whole second. Apply always sees this time.
@@ -73,7 +73,8 @@ func (r relativeTime) agedBy(d time.Duration) relativeTime {
 // clampMin merges all instants that are too old for any rule to tell apart.
 func (r relativeTime) clampMin(earliest relativeTime) relativeTime { return max(r, earliest) }
 
-// roundCoarsely rounds an instant that is a day or a window away. Ticks never add up to that much.
+// roundCoarsely reduces a distant deadline, a day or a window away, to ahead or past. Otherwise each tick toward it
+// would make a new state. So only a long time jump reaches it, and ticks never do.
 func (r relativeTime) roundCoarsely(near, ahead, past relativeTime) relativeTime {
 	switch {
 	case r == unset:

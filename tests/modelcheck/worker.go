@@ -43,7 +43,8 @@ func (m *model) workerMoves(s *worldState, i int) {
 	m.exploreLeaseRenewal(s, i)
 }
 
-// setNextStoreCall sets the worker's next store call. The lease is checked only after a claim or a StartStep.
+// setNextStoreCall sets the worker's next store call. It zeroes the fields that no longer matter, so that the search
+// sees equivalent states as one. The lease's age matters only after a claim or a StartStep.
 func (w *workerState) setNextStoreCall(v eventKind) {
 	if w.stepStarted && v != startStep {
 		w.end = notStarted // The handler has returned before its step.
@@ -113,7 +114,9 @@ func (m *model) movesBeforeStep(s *worldState, i int) {
 		m.callStoreNow(&n, i, plainError)
 		return
 	}
-	if s.workers[i].stepStarted { // It makes no call, so it cannot learn what has become of the record.
+	// The claim has already recorded this step's start. The worker goes to the provider without another write, so it
+	// would not notice a takeover.
+	if s.workers[i].stepStarted {
 		n = *s
 		n.workers[i].stepStarted = false
 		n.workers[i].stage = acting
@@ -160,7 +163,8 @@ func (m *model) startHandler(s *worldState, i int) {
 // callStore makes the store call that worker i waits for. Delaying it models a slow or retried call.
 func (m *model) callStore(s *worldState, i int) {
 	w := &s.workers[i]
-	if w.hasUnconfirmedWrite { // The repeated call finds its own revision.
+	// The write was stored, but its response was lost. The worker retries and recognizes its own write, or gives up.
+	if w.hasUnconfirmedWrite {
 		n := *s
 		m.handleStoreResponse(&n, i, ruleDecision{
 			write: true, outcome: m.storeCallOutcome(s, w.pendingEvent), next: s.record,
@@ -169,7 +173,8 @@ func (m *model) callStore(s *worldState, i int) {
 		m.abandonClaim(s, i)
 		return
 	}
-	if w.pendingClaimRecord != 0 && !w.orphaned { // So does a repeated claim whose first try is still in flight.
+	// The claim's first try is still in flight. The worker's retry stores the same record, or the worker gives up.
+	if w.pendingClaimRecord != 0 && !w.orphaned {
 		n := *s
 		m.setRecord(&n, w.pendingClaimRecord, callers, i)
 		m.handleStoreResponse(&n, i, ruleDecision{write: true, outcome: outcome.Claimed, next: n.record}, right)
@@ -237,6 +242,8 @@ func (m *model) abandonClaim(s *worldState, i int) {
 	case w.pendingEvent != claim:
 		return // an outcome is tried until it lands, is rejected, or the process ends
 	}
+	// The withdrawal names the condition of the unanswered claim, so that the rules can keep it from landing later: an
+	// outdated revision (withdrawBefore), the current one (withdrawKnown), or no record (withdraw).
 	v := withdrawBefore
 	if w.pendingClaimRecord != 0 && w.claimExpectsRecord {
 		v = withdrawKnown
@@ -291,7 +298,9 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 	w.callAge = 0
 	w.hasUnconfirmedWrite = false
 	w.key = m.recordOf(s).downstreamKey(w.step)
-	if m.Payout { // The client asks the rules what a rejection means, with the record that it wrote last.
+	// A payout compensates for a declined step. But a rejection is no decline if an earlier request may have paid. Like
+	// the real worker, ask the rules which it would be, with the record that was just written.
+	if m.Payout {
 		rejected := m.cache.decideWithStepProgress(workerStepReport{step: w.step, end: declined}, s.record, renew, true,
 			right)
 		w.mayDecline = m.cache.shapes[rejected.next].find(w.step).state == store.StepDeclined

@@ -19,7 +19,9 @@ import (
 // maxBufferedBody is how much of a response an attempt reads. If the body breaks off within it, the request is retried.
 const maxBufferedBody = 1 << 20
 
-// An attemptResult ends with a response or an error.
+// An attemptResult is the response or the error of one try of a request with an idempotency key. The transport uses it
+// to decide whether to retry, and whether the server may have acted. The caller must never take "may have acted" for a
+// failure, or it would send the request under a new key and pay twice.
 type attemptResult struct {
 	resp       *http.Response
 	bodyPrefix []byte // the first maxBufferedBody bytes of the response's body
@@ -113,8 +115,9 @@ func (a attemptResult) decideRetry(doubt bool) retryDecision {
 	case !doubt && !a.resent, m.Replayed, status < http.StatusMultipleChoices:
 		return retryDecision{retry: m.Retryable}
 	default:
-		// A gateway may have sent this response, or the earlier attempt may have caused it ("locked", "exists").
-		// If the server has recorded it as the outcome, the next attempt gets a replay.
+		// An earlier copy of the request may have taken effect, and this response does not rule that out. A gateway may
+		// have sent it, or the earlier copy may have caused it ("locked", "exists"). So retry even a rejection: if the
+		// server has stored it as the key's outcome, the next response is marked as a replay, and can be trusted.
 		return retryDecision{retry: m.Retryable || m.Outcome == httpoutcome.Declined, outcomeUnknown: true}
 	}
 }

@@ -69,7 +69,8 @@ func (s *Scheduler) ReceiveCapacity(now time.Time) int {
 		return capacity + MaxReceiveBatch // No other worker could run the spare ones.
 	}
 	forBatches, forCalls := s.throughput.prefetchLimits(s.cfg.Slots, now)
-	// Idle entries and the prefetch for batches share two batches, so that slow acks cannot pile up.
+	// The worker prefetches to fill its receive batches, and to keep slots busy during calls to the broker. Messages
+	// that wait for their ack (idle entries) reduce the first kind, so that slow acks cannot pile up.
 	leftByIdle := 2*MaxReceiveBatch - s.usageByPool[poolIdle].Messages
 	return capacity + forCalls + min(forBatches, leftByIdle)
 }
@@ -96,8 +97,9 @@ func (s *Scheduler) releaseCapacity(e *Entry) {
 	}
 }
 
-// shouldPark reports whether the worker should receive past an entry. That helps only if it may find something that
-// could start instead. Otherwise it would just draw the backlog out of the broker.
+// shouldPark reports whether a throttled entry should free its capacity, so that the worker receives another message.
+// That helps only if the worker may find something that could start instead. Otherwise it would just draw the backlog
+// out of the broker.
 func (s *Scheduler) shouldPark(e *Entry) bool {
 	o := e.scope.operation
 	switch {
@@ -106,14 +108,17 @@ func (s *Scheduler) shouldPark(e *Entry) bool {
 	case e.HasHitOutage(): // The error may concern this message alone.
 		return true
 	case (o.atJobLimit() || o.slowdown.active()) && s.receiveBudget(e).NearLimit():
-		// Each restart costs every held message a receive. A healthy backlog can last for many restarts.
+		// Leave this backlog in the broker. It can last for many restarts, each of which would cost every held message
+		// one of its last receives.
 		return false
 	case s.cfg.MultiOperation: // Another operation may be healthy.
 		return true
 	case o.atLimit(): // All tenants are at the limit.
 		return false
 	case o.slowdown.active() && s.cfg.SharedQueue && e.holdTime == 0:
-		return false // It could never go back, and the unknown outcomes may be this worker's own fault.
+		// Unknown outcomes have slowed this worker down, and may be its own fault. With no holdTime, a parked message
+		// would never be nacked for a healthy worker to take.
+		return false
 	case o.slowdown.active() && !s.isParkedPoolFull(): // Healthy messages may follow a run of bad ones.
 		return true
 	}
@@ -136,7 +141,8 @@ func (s *Scheduler) parkLaneIfNeeded(head *Entry, now time.Time) (fits bool) {
 }
 
 // park puts an entry into the parked pool, and evicts other lanes until it fits.
-// If none may go, the entry keeps its capacity. So the worker stops receiving before it makes a dead letter.
+// If none may go, the entry keeps its capacity. So the worker stops receiving instead of nacking a message until the
+// broker dead-letters it.
 func (s *Scheduler) park(e *Entry, now time.Time) (parked bool) {
 	if e.pool == poolParked {
 		return true

@@ -38,8 +38,11 @@ func (e *Entry) extendHoldTime(t time.Time) {
 // calls of ProcessDueTimers are precise enough, and let more nacks share a call.
 func (s *Scheduler) holdTimeExpired(e *Entry, now time.Time) bool {
 	switch {
-	case e.partial: // It would no longer count against MaxPartial.
+	// MaxPartial limits the half-done operations, such as payouts with money reserved, but counts only those held here.
+	// Nacking one would let the worker start another.
+	case e.partial:
 		return false
+	// The worker is starting messages and no failure holds this one back, so nothing suggests a broken worker.
 	case !s.suspended && !e.isThrottledByFailures():
 		return false
 	case now.Sub(e.arrivedAt) < e.holdTime:
@@ -54,7 +57,8 @@ func (s *Scheduler) IsThrottled(e *Entry) bool {
 	return e.isWaitingToRun() && (e.isThrottledByFailures() || e.scope.operation.atJobLimit())
 }
 
-// isThrottledByFailures reports whether an entry waits because it has failed, or because others have.
+// isThrottledByFailures reports whether an entry waits because it has failed, or because others have: their failures
+// have used up its queue's allowance of starts (credit), or left too many operations half done or unknown.
 func (e *Entry) isThrottledByFailures() bool {
 	o := e.scope.operation
 	return e.HasHitOutage() || e.readyQueue.credit == 0 || o.atPartiallyCompletedLimit() || o.slowdown.active()

@@ -65,7 +65,8 @@ func (c *recentFastJobCounter) prefetchLimits(slots int, now time.Time) (forBatc
 // shouldOffload reports whether a Ready entry should go to other workers, because its slots here are taken for long.
 func (s *Scheduler) shouldOffload(e *Entry, now time.Time, inHandlers int) bool {
 	switch {
-	// A partially completed entry stays, or it would no longer count against MaxPartial.
+	// On Kafka, no other worker would get the message. A half-done operation stays too: MaxPartial limits only those
+	// held here, so nacking one would let the worker start another.
 	case !s.cfg.SharedQueue, e.partial:
 		return false
 	case e.pool == poolParked:
@@ -89,7 +90,8 @@ func (s *Scheduler) shouldOffloadAfterOutage(e *Entry, now time.Time) bool {
 // prefetchedTooMuch reports whether the worker has prefetched for quick handlers, and they have turned slow.
 func (s *Scheduler) prefetchedTooMuch(now time.Time, inHandlers int) bool {
 	stillQuick, _ := s.throughput.prefetchLimits(s.cfg.Slots, now)
-	storeIsSlow := 2*inHandlers <= s.cfg.Slots // It would be just as slow for other workers.
+	// Running jobs that are not in their handler wait for the store, which would be just as slow for other workers.
+	storeIsSlow := 2*inHandlers <= s.cfg.Slots
 	if stillQuick > 0 || storeIsSlow {
 		s.scheduleWake(now.Add(2 * Tick)) // Either can change without an event.
 		return false

@@ -48,7 +48,9 @@ func (s *Scheduler) nextEntry(queue *readyQueue) *Entry {
 	// earliestStart has made sure that the ready queue has a partially completed entry.
 	case o.atPartiallyCompletedLimit():
 		return queue.ready[slices.IndexFunc(queue.ready, func(e *Entry) bool { return e.partial })]
-	case o.slowdown.active(): // Each unknown outcome causes a pause, and bad messages come in runs.
+	// The operation is throttled after many unknown outcomes, and pauses after each further one. Bad messages often
+	// arrive together, so a random pick reaches a healthy one sooner.
+	case o.slowdown.active():
 		return queue.ready[s.rng.IntN(len(queue.ready))]
 	}
 	return queue.ready[0]

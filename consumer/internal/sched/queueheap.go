@@ -4,10 +4,11 @@ import "container/heap"
 
 // A readyQueueHeap keeps ready queues in the order of comparePriority, so that a start need not compare
 // thousands of tenants. A ready queue holds one tenant's messages that wait for a free handler, and the top queue is
-// served first.
+// served first. For fairness, that is the tenant with the fewest running handlers, and among equals the longest wait.
 //
-// An operation has one heap for first tries and one for retries. Waiting counts less for retries, so the order of a
-// mixed heap would change as time passes. Whatever else changes a ready queue's rank must be followed by fixHeap.
+// An operation has one heap for first tries and one for retries. A retry gains priority more slowly as it waits, so in
+// a mixed heap the mere passing of time would break the order. Whatever else changes a ready queue's rank must be
+// followed by fixHeap.
 type readyQueueHeap struct {
 	queues []*readyQueue
 	active bool // It is in Scheduler.heaps.
@@ -35,7 +36,8 @@ func (q *readyQueue) fixHeap() {
 // Len implements [heap.Interface].
 func (h *readyQueueHeap) Len() int { return len(h.queues) }
 
-// Less implements [heap.Interface]. Any time gives the same order.
+// Less implements [heap.Interface]. All queues of one heap gain priority at the same rate, so any time can stand in for
+// now.
 func (h *readyQueueHeap) Less(i, j int) bool {
 	a, b := h.queues[i], h.queues[j]
 	return comparePriority(a, b, a.intervalStart) < 0

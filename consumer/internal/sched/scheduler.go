@@ -20,8 +20,8 @@ type Config struct {
 	// SlotsByOperation limits how many jobs of an operation run at a time, hung ones included. Zero means no limit.
 	SlotsByOperation map[string]int
 	// MaxPartial is how many of an operation's entries an outage may leave between two provider calls. At that limit,
-	// no other entry of the operation starts.
-	// Zero means no limit.
+	// no other entry of the operation starts. Otherwise, while the second provider is down, the whole backlog would
+	// make its first call and be left half done. Zero means no limit.
 	MaxPartial int
 	// MultiTenant and MultiOperation say which scopes the settings allow, not which have been seen.
 	MultiTenant, MultiOperation bool
@@ -118,7 +118,8 @@ func (s *Scheduler) MakeLaneHead(e *Entry, now time.Time) {
 }
 
 // WaitBehindHead lets an entry that has just arrived wait behind the head of its lane. It cannot start soon, so it
-// should not keep the worker from receiving: it is parked with its head, or else it is queued.
+// should not keep the worker from receiving: it is parked with its head, or else counts against the separate limit for
+// entries behind a head (the queued pool).
 func (s *Scheduler) WaitBehindHead(e, head *Entry, now time.Time) {
 	if head.pool == poolParked {
 		s.park(e, now)
@@ -206,7 +207,7 @@ func (s *Scheduler) Remove(e *Entry) {
 }
 
 // SuspendStarts notes that the caller starts no entries, as in an outage of the store.
-// Hold times then apply to all entries.
+// The fault may be this worker's alone, so hold times then apply to all entries, and not only to the failing ones.
 func (s *Scheduler) SuspendStarts() { s.suspended = true }
 
 // ResumeStarts ends a suspension. The suspended time does not count as a parked entry's wait for a slot.

@@ -109,8 +109,9 @@ func (e *Entry) isRetry() bool { return e.HasHitOutage() || e.ReceiveCount > 1 }
 // enqueueReady puts a Ready entry at the end of its ready queue.
 //
 // After its first unavailable error, an entry joins at a random position.
-// Messages that are always unavailable tend to come in runs, and after an outage each of them would cost the healthy
-// ones behind the run a whole probe interval. Later it joins at the end, so no entry passes another twice.
+// Some messages always get that error, and they tend to arrive together. If they stayed together at the front, each
+// would waste a probe, and the healthy messages behind them would wait long after the outage has ended. Later it joins
+// at the end, so no entry passes another twice.
 func (s *Scheduler) enqueueReady(e *Entry) {
 	queue := &e.scope.firstTries
 	if e.isRetry() {
@@ -187,7 +188,8 @@ func (s *Scheduler) recordUnavailable(e *Entry, r RunResult, now time.Time) {
 		// Any new message may be healthy, so first tries never back off by themselves.
 		queue.probeInterval = minProbeInterval
 	}
-	// Only successes pay for a burst of retries. Otherwise 500 tenants would make 500 bursts.
+	// A scope that has never succeeded loses its initial credit for retries. Otherwise, in an outage, each of 500
+	// tenants would send its own burst of retries to the provider.
 	if c.successes == 0 {
 		c.retries.credit = 0
 	}

@@ -39,7 +39,7 @@ type Delivery struct {
 	w                *Worker
 	job              Job
 	lane             *lane
-	requeueSeqAtPoll uint64 // laneSet.requeueSeq when the receive began
+	requeueSeqAtPoll uint64 // laneSet.requeueSeq when the receive began; shows which nacks it may have overtaken
 
 	// Worker.mu guards these. The owner may read offloaded, lingerUntil and decidedAt without it.
 	entry     sched.Entry         // the state
@@ -141,8 +141,9 @@ func (d *Delivery) StoreContext() context.Context {
 	return d.withContextValues(d.w.storeTimeout.context())
 }
 
-// AfterSuccessContext is for calls after a success, which go on during a stop. In a batch it ends [Config].GracePeriod
-// after Context, because the caller's time is then over.
+// AfterSuccessContext is for sending the outbox messages of a completed operation. A shutdown does not cancel it, or
+// they would have to wait for a redelivery. In a batch, as on Lambda, it ends [Config].GracePeriod after Context,
+// because the caller's time is then over.
 func (d *Delivery) AfterSuccessContext() context.Context {
 	if d.w.batchMode {
 		return d.withContextValues(d.w.graceCtx)
@@ -246,7 +247,8 @@ func (d *Delivery) StartRun() HandlerStopSignals {
 	return s
 }
 
-// EndRun must be deferred after StartRun. If the worker has abandoned the delivery, it ends the goroutine.
+// EndRun must be deferred after StartRun. If a shutdown has stopped waiting for this run and abandoned the delivery,
+// EndRun ends the goroutine, which would otherwise settle the delivery a second time.
 func (d *Delivery) EndRun() {
 	if since := d.runState.Load(); since == runDetached || !d.runState.CompareAndSwap(since, 0) {
 		runtime.Goexit()

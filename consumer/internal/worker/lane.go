@@ -28,6 +28,7 @@ func (w *Worker) advanceLaneLocked(l *lane, now time.Time) {
 	switch {
 	case head == nil:
 		l.flushLingeringAcks()
+	// The head was received while an earlier message of its lane was being nacked, so it may have overtaken that one.
 	case early:
 		head.skipped = true
 		w.settleAsyncLocked(head, settlementResult{Settlement: head.followerNack(wait)})
@@ -135,8 +136,8 @@ func (d *Delivery) isRedeliveredLocked() bool {
 	return len(d.lane.positions[d.lane.indexOf(d)].deliveries) > 1
 }
 
-// skipFollowersIfSlowLocked nacks the deliveries that have waited too long behind the head.
-// An outage of the store does not count as waiting, because the nacks would use up their deliveries.
+// skipFollowersIfSlowLocked nacks the deliveries that have waited too long behind the head, to make room for messages
+// that can run. An outage of the store does not count as waiting, because repeated nacks would reach maxReceiveCount.
 func (w *Worker) skipFollowersIfSlowLocked(d *Delivery, now time.Time) {
 	l := d.lane
 	since := latestTime(l.headSince, w.gate.clearedAt)
@@ -144,6 +145,7 @@ func (w *Worker) skipFollowersIfSlowLocked(d *Delivery, now time.Time) {
 		l.head.entry.State() == sched.Settling {
 		return
 	}
+	// The worker is paused, is stopping or has too many hung handlers, so it hands its waiting messages to others.
 	if w.gate.isBlockedBy(requeueReasons) {
 		head := &l.head.entry
 		if head.State() == sched.Ready || head.State() == sched.Delayed {
@@ -173,7 +175,9 @@ func (w *Worker) canWaitForHeadLocked(d *Delivery) bool {
 	switch {
 	case w.gate.isBlockedBy(requeueReasons):
 		return false
-	case e.IsParked(): // It keeps nobody waiting, and nacks would use up its receives in an outage.
+	// It is set aside, as in an outage, and does not keep the worker from receiving. Nacks would only bring it closer
+	// to maxReceiveCount.
+	case e.IsParked():
 		return true
 	case e.IsQueuedBehindHead() && d.Message.Group != "": // No other worker could run the rest of a group.
 		return true

@@ -29,7 +29,8 @@ type sharedDeliveryTimer struct {
 const (
 	// monitorInterval is the longest pause while anything is held. It is how soon a hung handler is noticed.
 	monitorInterval = 5 * time.Second
-	// revokeWatchDelay saves the watcher for messages that are done quickly.
+	// revokeWatchDelay is how long a message is held before a goroutine watches for its revocation. A quick message is
+	// done by then, and needs none.
 	revokeWatchDelay = 10 * time.Millisecond
 	// deliveriesPerCooldownMilli is how many held deliveries earn the monitor a millisecond of rest after a check.
 	deliveriesPerCooldownMilli = 100
@@ -210,11 +211,12 @@ func (d *Delivery) handleExtendResultLocked(calledAt time.Time, err error) {
 	every := d.w.extendInterval()
 	d.extendAt = time.Now().Add(every)
 	if d.entry.IsParked() {
-		// There may be many for a long time, so let them share batches. Truncate alone would drop the monotonic clock.
+		// In an outage, thousands of messages may wait here (parked). Round their next extensions to the same instant,
+		// so that they share batch calls. Truncate alone would drop the monotonic clock.
 		d.extendAt = d.extendAt.Add(d.extendAt.Truncate(every).Sub(d.extendAt))
 	}
 	switch {
-	// A running handler may finish, but none may start.
+	// The broker allows no more extensions, as SQS after 12 hours. A running handler may finish, but none may start.
 	case errors.Is(err, queue.ErrCannotExtend) && d.HandlerStarted():
 	case errors.Is(err, queue.ErrCannotExtend):
 		d.markLostLocked(fmt.Errorf("%w: %w", queue.ErrNotHeld, err))
@@ -228,7 +230,8 @@ func (d *Delivery) handleExtendResultLocked(calledAt time.Time, err error) {
 	if d.isTooLateToStart() { // Even a successful extension comes too late now.
 		d.markLostLocked(errVisibilityEnded)
 	} else if err == nil && !d.visibilityExpired() {
-		// After a gap the running handler goes on, but it must not start again.
+		// If the timeout ran out before this extension, another worker may have received the message. The old deadline
+		// then stays, so the running handler can finish, but is not retried here.
 		d.setVisibilityStart(calledAt)
 	}
 }

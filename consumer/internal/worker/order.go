@@ -12,9 +12,9 @@ import (
 // It tracks held messages, and requeued (nacked) ones that may still return.
 // It has no lock, makes no calls and starts no goroutines.
 //
-// A broker keeps the order of a group, but its response takes time. So a message can arrive that the broker sent while
-// an earlier one of its group was still here, although that one has since gone back. To notice this, a message that
-// goes back keeps its position in the lane, and each requeue gets a number.
+// A broker keeps the order of a group, but its response takes time. Say that message 1 fails and is nacked while a
+// response with message 2 is in transit. Running 2 on arrival would break the order. To notice this, 1 keeps its
+// position in the lane, and each nack gets a sequence number, which shows whether it came after the poll for 2 began.
 type laneSet struct {
 	lanes      map[laneName]*lane
 	idleCount  int    // lanes whose messages are all requeued
@@ -138,7 +138,8 @@ func (p lanePosition) isRequeued() bool { return len(p.deliveries) == 0 }
 //
 // If early is true, the caller must requeue the head for wait. An earlier message went back during the receive that
 // brought the head, so the head may have overtaken it.
-// A later receive is trusted to keep the order, and so is a response that came long after the earlier message was due.
+// A receive that began after the nack is trusted to keep the order, and so is a response that came long after the
+// earlier message was due.
 func (s *laneSet) nextHead(l *lane, now time.Time) (d *Delivery, wait time.Duration, early bool) {
 	i := slices.IndexFunc(l.positions, func(p lanePosition) bool { return !p.isRequeued() })
 	if i < 0 {

@@ -14,8 +14,8 @@ import (
 type outageMonitor struct {
 	storeOutage ongoingOutage
 	pinging     bool
-	// failuresByOperation has an entry for each operation that has had any failure.
-	// Only routes name operations, so it is small.
+	// failuresByOperation has an entry for each operation that has had any failure. Operation names come from the
+	// configuration and not from messages, so the map stays small.
 	failuresByOperation map[string]*operationFailures
 	// awaitingRedelivery has the scopes (operation and tenant) of failing messages that were just nacked, so that
 	// another worker can try. Their outages last until the given time even without a message. Otherwise each such nack
@@ -88,7 +88,8 @@ func (w *Worker) updateOutagesAfterRunLocked(d *Delivery, outcome sched.RunOutco
 	w.logSlowdownLocked(d.Scope, now)
 }
 
-// logSlowdownLocked logs when unknown outcomes begin and cease to slow an operation down.
+// logSlowdownLocked logs when the scheduler starts or stops running an operation's messages one at a time. It does that
+// while most outcomes are unknown, because each further one is work for an operator.
 func (w *Worker) logSlowdownLocked(c sched.FailureScope, now time.Time) {
 	t := w.failuresByOperation[c.Operation]
 	if t == nil {
@@ -118,8 +119,9 @@ func (w *Worker) recordFailureLocked(d *Delivery, now time.Time) {
 	t.recent.add(d.Scope.Tenant, d.Key, now)
 }
 
-// isOperationFailingLocked reports whether an operation's failures still count.
-// The time of an outage is not quiet time.
+// isOperationFailingLocked reports whether [Health] should still show the operation as failing. That normally ends
+// failureTTL after its last failure. But an outage holds messages back, so a lack of new failures then says nothing,
+// and must not clear the alert.
 func (w *Worker) isOperationFailingLocked(t *operationFailures, now time.Time) bool {
 	quietUntil := now
 	if w.storeOutage.err != nil {
@@ -136,7 +138,8 @@ func (w *Worker) recordProviderOutageLocked(d *Delivery, now time.Time) {
 		t.unavailableSince[d.Scope.Tenant] = now
 	}
 	t.providerOutage.recordError(d.report.unavailableErr, now)
-	// The message's last worker reports the outage only for redeliveryGrace, so a second error may come too late.
+	// A worker that has nacked this message reports the outage only for redeliveryGrace. If the next try here is far
+	// off, report at the first error. Otherwise no worker might report the outage in between.
 	takenOver := w.caps.CompetingConsumers && d.Message.ReceiveCount > 1 && d.report.retryAfter > redeliveryGrace/2
 	if (takenOver || now.Sub(since) >= outageReportDelay) && !t.providerOutage.reported {
 		t.providerOutage.reported = true
@@ -209,7 +212,8 @@ func (w *Worker) reportStoreOutageLocked(args ...any) {
 }
 
 func (w *Worker) endStoreOutageLocked() {
-	if !w.gate.isBlockedBy(storeDown) { // Only the ping ends what it has begun.
+	// If a failed ping has stopped the receiving, the outage lasts until a ping succeeds.
+	if !w.gate.isBlockedBy(storeDown) {
 		w.endOutageLocked(&w.storeOutage, "the store is reachable again")
 	}
 }

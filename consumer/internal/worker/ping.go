@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
-// pingStoreUntilUp stops the worker while a ping fails. Unlike a provider, the store can be asked without a message.
+// pingStoreUntilUp runs after a call to the store has failed. While its pings fail too, the worker receives and starts
+// no messages, because it could not claim their keys. A provider has no such loop: only a real message can test it.
 func (w *Worker) pingStoreUntilUp(stop context.Context) {
 	backoff := retry.Backoff{Base: 100 * time.Millisecond, Max: 15 * time.Second}
 	for w.checkStoreDown(stop) && retry.Sleep(stop, backoff.Next()) {

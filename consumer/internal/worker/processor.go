@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Processor decides what happens to the messages of a [Worker].
+// A Processor decides what happens to the messages of a [Worker]. The worker only receives, schedules and acks them.
+// Package consumer supplies the Processor that claims each idempotency key and runs the handler.
 type Processor interface {
 	// Check is called before the first receive. The worker retries every error except [queue.ErrMisconfigured].
 	Check(ctx context.Context) error
@@ -39,7 +40,8 @@ type Job interface {
 	KeyAttr() slog.Attr
 }
 
-// Postpone makes the worker keep the message hidden, free its slot and call [Job.Run] again after delay.
+// Postpone makes the worker keep the message hidden, free its slot and call [Job.Run] again after delay. It suits a
+// short wait, as for a tenant's rate limit: a nack would count toward the queue's maxReceiveCount.
 func Postpone(delay time.Duration) queue.Settlement {
 	return queue.Settlement{Disposition: postponed, Delay: delay}
 }

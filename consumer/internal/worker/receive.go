@@ -42,8 +42,9 @@ func (w *Worker) receiveLoop(ctx context.Context) {
 	}
 }
 
-// beginReceive returns the context and the size of the next receive. It also returns how many messages have gone back
-// so far, because the source's response may not reflect later nacks: see laneSet.nextHead.
+// beginReceive returns the context and the size of the next receive. It also returns the number of nacks so far. If a
+// message is nacked during this receive, the response may hold a later message of its FIFO group. The number lets
+// laneSet.nextHead notice that, and keep the later one from overtaking.
 func (w *Worker) beginReceive(fetching int) (ctx context.Context, capacity int, requeueSeq uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -58,7 +58,7 @@ func (d *Delivery) FailsWhileOthersSucceed() bool { return d.entry.FailsWhileOth
 func (d *Delivery) ReportSuccess() { d.report.succeeded = true }
 
 // ReportUnknownOutcome reports that only an operator can resolve the run's outcome.
-// Several of these slow the operation down.
+// Several of these slow the operation down, or a short outage would leave the whole backlog to operators.
 func (d *Delivery) ReportUnknownOutcome() { d.report.unknown = true }
 
 // ReportProviderUnavailable reports that the provider is unavailable for the message. The job should return the result.
@@ -120,7 +120,8 @@ func (d *Delivery) schedulerResult() sched.RunResult {
 		r.Outcome = sched.Succeeded
 	case t.unknown && !d.w.batchMode: // A batch has no time to slow down.
 		r.Outcome = sched.Unknown
-	// Otherwise the job no longer holds the message, or has panicked after its report.
+	// An outage counts only if the message stays here for a retry. The job may have settled it after its report, or
+	// panicked.
 	case t.unavailableErr != nil && kept:
 		r.Outcome = sched.Unavailable
 		r.RetryAfter = t.retryAfter

@@ -108,7 +108,8 @@ func (d *Delivery) StopOrPauseNack() queue.Settlement {
 	if !w.batchMode {
 		return d.orderPreservingNack(d.ReceiveBudget().StopOrPauseDelay())
 	}
-	// If the store has not responded during a whole batch, it seems to hang. Each invocation would cost a receive.
+	// If the store has not responded during a whole batch, it seems to hang. Without a delay, Lambda would redeliver
+	// the message at once, again and again, until the queue's receive limit dead-letters it.
 	if !w.storeResponded.Load() && time.Since(w.startedAt) >= time.Second {
 		return d.batchOutageNack(0)
 	}
@@ -179,7 +180,7 @@ func (w *Worker) wakeJobGoroutineLocked() {
 }
 
 // runJobLoop is the life of one goroutine.
-// If a handler ends it, wakeJobGoroutineLocked starts another when there is work.
+// If a handler ends it with runtime.Goexit, wakeJobGoroutineLocked starts another when there is work.
 func (w *Worker) runJobLoop() {
 	var current *Delivery // nil while idle, so that a settled message can be collected
 	defer func() {
@@ -188,7 +189,7 @@ func (w *Worker) runJobLoop() {
 		}
 	}()
 	for current = w.awaitDelivery(true); current != nil; current = w.awaitDelivery(false) {
-		current.run() // It does not return if the delivery was detached.
+		current.run() // It does not return if a shutdown has given up on the run, and settled its message (detached).
 		current = nil
 	}
 }

@@ -47,7 +47,8 @@ func (d *Delivery) settleAtSource() context.Context {
 	if s.Disposition < queue.Acked || s.Disposition > queue.Abandoned {
 		s.Disposition = queue.Abandoned
 	}
-	// A late extension would hide the message again.
+	// Wait for a visibility extension that is under way. If it reached the broker after the nack, it would replace the
+	// nack's delay and hide the message again.
 	if s.Disposition == queue.Nacked || s.Disposition == queue.Abandoned {
 		var extending <-chan struct{}
 		d.w.withLock(func() { extending = d.stopExtendingLocked() })
@@ -65,7 +66,8 @@ func (d *Delivery) settleAtSource() context.Context {
 	return ctx
 }
 
-// handleDeadLetterError keeps a message that the dead-letter queue did not take.
+// handleDeadLetterError nacks a message that could not be dead-lettered, so that its next delivery tries again. The
+// delay is long if only an operator can fix the cause, or if each try adds a copy to the dead-letter queue.
 func (d *Delivery) handleDeadLetterError() {
 	s := &d.settlement
 	err := fmt.Errorf("%s: %w", s.Reason, s.err)

@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
-// ApplyOptions gives a client the HTTP client of package awsclient, and lets it work in FIPS mode.
+// ApplyOptions lets a client work in FIPS mode. It also works around a race in the SDK that can drop the response to a
+// ReceiveMessage, whose messages then stay hidden: see [awsclient.BufferingHTTPClient].
 func ApplyOptions(o *sqs.Options) {
 	o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
 	// The SDK checks the MD5 of each message that it sends or receives. With GODEBUG=fips140=only, MD5 panics.

@@ -73,7 +73,7 @@ func (a *EarlierCopyAttributes) ParseAttribute(name, value string) error {
 		if err != nil {
 			return err
 		}
-		// Any producer can set a timestamp, so one may make a message older, but never younger.
+		// Any producer can set this attribute. A later time could get an old message past the age check.
 		a.SentAt = retry.Earliest(a.SentAt, sent)
 	}
 	return nil

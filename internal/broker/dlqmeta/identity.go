@@ -23,11 +23,13 @@ type RecordIdentity struct {
 	ID        string    `json:"key,omitempty"`
 	KeyHash   string    `json:"key_hash,omitempty"` // for operators, who find it in the logs
 	CreatedAt time.Time `json:"created_at,omitzero"`
-	// RunDeadline is when the message becomes too old for a new record. Zero means never, or unknown.
+	// RunDeadline is when the message becomes too old to run without a record, because the record of an earlier run may
+	// have expired by then. Zero means never, or unknown.
 	RunDeadline time.Time `json:"run_by,omitzero"`
 	// OwnerHash is a digest of the record's owner token, which is random and which no producer sees.
 	OwnerHash string `json:"seal,omitempty"`
-	// OnlyNullsAdded says that the message only adds null fields to its key's first request. It only picks the advice.
+	// OnlyNullsAdded says that the message was rejected as key reuse, but differs from the key's first request only by
+	// added null fields. Tools use it only to choose their advice: a new key would repeat the effect.
 	OnlyNullsAdded bool `json:"only_nulls,omitempty"`
 	// MessageIDs are the message's ids that may have a record, oldest first. They matter only if the broker's message
 	// id serves as the idempotency key, because each copy of a message gets a new id.

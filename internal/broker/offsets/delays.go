@@ -34,8 +34,8 @@ func (ds RecordDelays) DueAt(offset int64, earliest time.Time) time.Time {
 	return earliest
 }
 
-// encode writes the delays in at most limit characters. If they don't fit, neighbors share their latest due
-// time: a late retry costs no attempt, an early one does.
+// encode writes the delays in at most limit characters. If they don't fit, neighbors share their latest due time:
+// retrying late is harmless, but retrying early would use up a message's attempts too fast.
 func (ds RecordDelays) encode(topic [16]byte, base int64, limit int) string {
 	ds = slices.SortedFunc(slices.Values(ds), func(a, b delayedRange) int { return cmp.Compare(a.first, b.first) })
 	for share := 1; share < 2*len(ds); share *= 2 {

@@ -15,9 +15,9 @@ import (
 // A doneRange is a range of done offsets. It includes from, but not to.
 type doneRange struct {
 	from, to int64
-	// forwarded reaches from the range's first forwarded record to its last. A commit keeps all of that, so a million
-	// dead letters between two unfinished records take a few bytes.
-	// It leaves the acked ends out, so no ack makes it take more.
+	// forwarded reaches from the range's first forwarded record to its last, and is the part that a commit must keep.
+	// It includes the acked records in between, so a million dead letters between two unfinished records take a few
+	// bytes. It excludes the acked records at both ends, so that an ack never increases the metadata that is required.
 	forwarded forwardedSubrange
 }
 
@@ -150,7 +150,8 @@ func (rs rangeSet) countOffsetsFrom(offset int64) (n int64) {
 // A DoneOffsets records which offsets above a base are done. All offsets below the base are done too.
 type DoneOffsets struct {
 	Base int64
-	// Epoch is the highest leader epoch of the mapped records. A later leader may have replaced them.
+	// Epoch is the highest leader epoch of the mapped records. After a log truncation, a later leader may have written
+	// other records at the same offsets, and those must not be skipped.
 	Epoch int32
 	done  rangeSet
 }

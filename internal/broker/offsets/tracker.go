@@ -38,8 +38,8 @@ func New(committed int64, restored *DoneOffsets) *Tracker {
 	t := &Tracker{epoch: -1, baseEpoch: -1}
 	if restored != nil {
 		t.epoch = restored.Epoch
-		// The map's base is above committed if the last commit has failed.
-		// Any record in between may have been forwarded.
+		// restored.Base is above committed if the last commit has failed. The records in between are done. Nothing says
+		// which of them were forwarded (see MarkForwarded), so all count as such.
 		t.done = slices.Clone(restored.done)
 		if restored.Base > committed {
 			t.done = t.done.add(newDoneRange(0, restored.Base, true))
@@ -109,7 +109,8 @@ func (t *Tracker) UnmarkDone(offset int64) {
 // MarkDone marks an offset as done and reports whether the base moved. It ignores a done or unknown offset.
 func (t *Tracker) MarkDone(offset int64) bool { return t.markOffsetDone(offset, false) }
 
-// MarkForwarded is like MarkDone, for a record that has gone to another topic and so must not be delivered again.
+// MarkForwarded is like MarkDone, for a record that was copied to another topic, such as the dead-letter topic. A
+// commit must list it: a redelivered success is skipped by its idempotency key, but this record could run again.
 func (t *Tracker) MarkForwarded(offset int64) bool { return t.markOffsetDone(offset, true) }
 
 func (t *Tracker) markOffsetDone(offset int64, forwarded bool) bool {
@@ -168,7 +169,8 @@ func (t *Tracker) NextUnfinishedAfter(offset int64) int64 {
 }
 
 // advanceCommitOffset moves the base past done offsets.
-// It stops at next, because only a record's epoch confirms a restored range.
+// It stops at next, even if an earlier assignment has finished more. A new leader may have replaced those records,
+// which shows only when Add sees their epoch.
 func (t *Tracker) advanceCommitOffset() bool {
 	if len(t.done) == 0 || t.done[0].from > t.base {
 		return false

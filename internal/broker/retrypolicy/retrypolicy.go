@@ -74,7 +74,8 @@ func (r ReceiveBudget) OutageDelay() time.Duration {
 	return min(retry.AddJitter(time.Duration(factor*float64(first))), last)
 }
 
-// MaxLocalHoldTime is how long a worker holds a message that it cannot run, before it lets other workers try.
+// MaxLocalHoldTime is how long a worker holds a message that it cannot run, before it lets other workers try. The fault
+// may be this worker's own, such as a broken network.
 // ok is false if the message must stay.
 //
 // It grows from 15 s to an hour, so a day costs about 40 receives. Once no receive is spare, the message goes back

@@ -18,8 +18,8 @@ import (
 // This file claims an idempotency key before its handler runs. The claim that wins owns the operation for a lease. A
 // duplicate learns from the stored record whether to wait, or to replay the outcome.
 //
-// A finished record expires after the deduplication window. An older request gets no new record, because it may have
-// run already.
+// A finished record expires after the deduplication window. A request whose CreatedAt shows that it is older gets no
+// new record, because it may have run already. Without CreatedAt, it runs again.
 
 // A ClaimResult is the result of [Engine.Claim].
 type ClaimResult struct {
@@ -141,8 +141,8 @@ func (eng *Engine) checkRequest(req *ClaimRequest) error {
 }
 
 // releaseUnconfirmedClaim releases a claim that may have landed although its response never came.
-// It tries once, even if ctx has ended.
-// If that fails, the lease runs out as after a crash.
+// Its handler will not run, so the claim would only block the key for a whole lease. It tries once, even if ctx has
+// ended. If that fails, the lease runs out as after a crash.
 func (eng *Engine) releaseUnconfirmedClaim(ctx context.Context, c rules.Claim, w *writeResult) {
 	if !w.Write || w.Next.Lease.Owner != c.Owner {
 		return // No claim was sent.
@@ -239,8 +239,9 @@ func (c ClaimResult) Err(key store.Key) error {
 // recovery's lookup functions query the provider. It reports whether the record has changed, so that another claim
 // makes sense.
 //
-// The lookups resolve only the interrupted call, and never complete the operation. That holds even if the engine
-// belongs to a consumer.Call, whose handler is only that call: this caller's handler may have more to do.
+// If the lookup finds the payment, it marks only that call as done, and the handler runs again for its remaining code.
+// The engine of a consumer.Call, whose handler is only that call, would complete the whole operation instead. That is
+// turned off here, because the caller may use such an engine with a longer handler, whose rest would be skipped.
 func (eng *Engine) LookupIfDue(ctx context.Context, claim *ClaimResult) (changed bool) {
 	lookups := eng.cfg.Recovery.Lookups
 	return lookups != nil && claim.Operation == nil && claim.MessageOutcome() == MessageOutcomeUnknown &&

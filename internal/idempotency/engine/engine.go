@@ -42,8 +42,8 @@ type Config struct {
 	Timeouts
 
 	Recovery       RecoveryPolicy // zero in an engine that cannot claim: see [Engine.WithRecovery]
-	ReconcileGroup string
-	CallOperation  string // the operation whose handler is a Call, or "": see [Engine.WithSingleStepOperation]
+	ReconcileGroup string         // stored with each claim, so that other services' reconcilers skip the record
+	CallOperation  string         // the operation whose handler is a Call, or "": see [Engine.WithSingleStepOperation]
 	Transactional  bool
 	Fingerprint    fingerprint.Config
 	KeyCharacters  string
@@ -111,8 +111,9 @@ func (eng *Engine) WithTimeouts(v Timeouts) *Engine {
 // WithSingleStepOperation returns a copy of the engine that knows that an operation's handler is a consumer.Call: one
 // request to a provider, and nothing after it. "" names no operation.
 //
-// Its lookup functions may complete only that operation. That a Call has claimed the record is not enough: the present
-// version of the handler may have more to do.
+// If a lookup finds that request at the provider after a crash, nothing is left to run, so the reconciler can complete
+// the record at once. It does so only for records with this operation name. That a Call has claimed the record is not
+// enough, because a deploy may since have added work to the handler.
 func (eng *Engine) WithSingleStepOperation(operation string) *Engine {
 	other := *eng
 	other.cfg.CallOperation = operation
@@ -127,6 +128,7 @@ func (eng *Engine) ValidateKey(key store.Key) error { return key.Validate(eng.cf
 
 // Load reads a record with strong consistency. If it is missing or has expired, only the Key is set.
 func (eng *Engine) Load(ctx context.Context, key store.Key) (store.Record, error) {
+	// Inside a payment, ctx blocks repeated HTTP requests. That must not apply to the store's own requests.
 	rec, err := eng.store.Load(retryguard.WithoutGuard(ctx), key)
 	if err != nil {
 		return store.Record{Key: key}, &Error{Op: "load", Key: key, Err: err}
@@ -147,16 +149,15 @@ func (eng *Engine) List(ctx context.Context, q store.Query) (store.Page, error) 
 			eng.store)
 	}
 	if q.Attention && !q.Unknown {
-		// An operation in an outage is in the attention index hours before an operator must look at it, so query only
-		// those that are due.
-		// The margin allows for a writer whose clock is ahead.
+		// This query asks for the records that need an operator. A record whose provider is down enters that index at
+		// once, but with a due time hours ahead, so skip it until then. The margin allows for a writer's fast clock.
 		q.DueBy = eng.Now().Add(eng.Rules().MaxClockSkew)
 	}
 	found, err := list(retryguard.WithoutGuard(ctx), q)
 	if err != nil {
 		return store.Page{}, fmt.Errorf("dedupe: list: %w", err)
 	}
-	if q.Full { // Reconcilers store their scan position as a record, which must not be shown as a payment.
+	if q.Full { // Whole records include those in which reconcilers store their scan position. These are no payments.
 		found.Records = slices.DeleteFunc(found.Records, IsReconcilerCheckpoint)
 	}
 	return found, nil

@@ -145,7 +145,8 @@ func classifyError(err error) (v errorEffectClass, delay time.Duration) {
 }
 
 // classifyErrorTree searches all wrapped and joined errors. The most cautious class and the longest delay win.
-// It skips an [*Error], which speaks of another operation that the handler ran.
+// It skips an [*Error], which comes from a nested operation, as when a handler calls dedupe.Do. That the inner
+// operation had no effect proves nothing about the handler's own calls.
 func classifyErrorTree(err error) (v errorEffectClass, delay time.Duration) {
 	switch e := err.(type) { //nolint:errorlint // walks the tree itself, node by node
 	case *Error:
@@ -208,7 +209,8 @@ func mayHaveReachedProvider(err error) bool {
 	return IsAnyError(err, context.DeadlineExceeded, context.Canceled)
 }
 
-// inDoubtIfCanceled keeps err from proving anything if it reports a call that the end of ctx has cut short.
+// inDoubtIfCanceled withdraws the "no effect" of an error if the end of ctx has cut its call short. The provider may
+// have received that request, even if the handler has wrapped the error in Unavailable.
 //
 // net/http reports such a call by the context's cause. That can be any error, so no list of errors can know it.
 func inDoubtIfCanceled(ctx context.Context, err error) error {

@@ -126,11 +126,11 @@ func CheckResultStorage(ctx context.Context, storage ResultStorage) error {
 }
 
 // A MisconfiguredCall is a handler's call into claimonce, such as outbox.Send, that was rejected with
-// [store.ErrMisconfigured], in an attempt that then failed. Such an attempt does not count toward MaxAttempts, so that
-// a bad deploy does not dead-letter every message.
-// The operation tracks the error itself, so an ErrMisconfigured that the handler got elsewhere never counts.
-// Neither does a step that conflicts with an earlier attempt: that concerns one record,
-// which an operator must soon see.
+// [store.ErrMisconfigured], in an attempt that then failed. If a consumer releases such an attempt, it does not count
+// toward MaxAttempts, so that a bad deploy does not dead-letter every message. Unless Certain is set, that holds only
+// for misconfigGracePeriod. Only errors passed to [Operation.TrackMisconfig] earn that exemption, not an
+// ErrMisconfigured that the handler got elsewhere. Nor does a step that conflicts with an earlier attempt's steps: that
+// concerns one record, which should use up its attempts and reach an operator.
 type MisconfiguredCall struct {
 	Err error
 	// Certain says that the settings alone are the cause. Otherwise the handler may have built a step's name or a

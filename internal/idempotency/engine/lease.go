@@ -12,7 +12,8 @@ import (
 )
 
 // A claim on a key lasts for a lease, after which other workers presume its owner dead. This file renews the lease
-// while the handler runs. If renewals fail, it cancels the handler's context before anybody else can take over.
+// while the handler runs. If renewals fail, it cancels the handler's context shortly before the lease ends. A paused
+// process, or a handler that ignores its context, can still act after a takeover.
 
 // leaseDeadline says how long an owner may rely on its lease. It counts from when the last successful write was first
 // sent, minus a margin, so it always ends before the stored lease.
@@ -94,7 +95,8 @@ func (op *Operation) renewLease(ctx context.Context, timeout time.Duration) erro
 	return op.extendLease(ctx, rules.RenewLease{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry)
 }
 
-// renewWithoutHeartbeat tries to renew the lease before or after the handler, when no heartbeat runs.
+// renewWithoutHeartbeat tries to renew the lease before or after the handler, when no heartbeat runs: if a wrong clock
+// has dated the claim, or while the outcome's write is retried.
 func (op *Operation) renewWithoutHeartbeat(ctx context.Context) (renewed bool) {
 	started := time.Now()
 	w, err := op.writeOwnerEvent(ctx, rules.RenewLease{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry,

@@ -51,8 +51,8 @@ type attemptDetails struct {
 	steps   []store.Step
 }
 
-// reportTransition reports and logs a decision.
-// owner is nil unless the event is an owner's, who then holds the write lock.
+// reportTransition reports and logs a decision. owner is set if the event comes from the worker that has claimed the
+// key. The caller then holds its write lock.
 func (eng *Engine) reportTransition(ctx context.Context, ev rules.Event, w *writeResult, err error, owner *Operation) {
 	if eng.cfg.Observe == nil && w.Incident == 0 && w.Next.State != store.StateUnknown {
 		return // There is nothing to report or to log.
@@ -74,6 +74,7 @@ func (eng *Engine) reportTransition(ctx context.Context, ev rules.Event, w *writ
 	if owner != nil {
 		transition.Duration = time.Since(owner.claimedAt)
 	}
+	// A request's hash is reported only if it was made with a secret. Otherwise guessing could reveal the request.
 	if payloadhash.IsHMAC(w.Next.Fingerprint) {
 		transition.Fingerprint = w.Next.Fingerprint
 	}

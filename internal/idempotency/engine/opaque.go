@@ -3,8 +3,9 @@ package engine
 // An Opaque hides one of this package's values inside a public type. The types Client, Operation, Recovery and
 // ResultStorage of package dedupe each embed one, under a private name, and so does reconcile.Reconciler.
 //
-// An Opaque has no exported field or method, so applications see only what package dedupe adds. The other packages of
-// claimonce get the value with [FromClient] and its siblings, and go the other way with [WrapOpaque].
+// Packages such as consumer need the engine behind a user's dedupe.Client, but a getter would make the engine public
+// API. An Opaque has no exported field or method, so applications see only what package dedupe adds. The other packages
+// of claimonce get the value with [FromClient] and its siblings, and go the other way with [WrapOpaque].
 type Opaque[T any] struct{ value T }
 
 func (o Opaque[T]) get() T       { return o.value }

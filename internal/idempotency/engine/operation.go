@@ -23,7 +23,8 @@ import (
 //
 // It serves one attempt: [Operation.StartRenewing], [Operation.CallHandler] and [Operation.Finish] run once each,
 // in that order.
-// Meanwhile the heartbeat, and any goroutine of the handler, use it too.
+// Meanwhile the heartbeat, and any goroutine of the handler, use it too. Each write is first checked by the record's
+// state machine, package rules.
 //
 // Invariants:
 //   - Every write carries owner. Once the record has another owner, the rules reject all of them.
@@ -56,7 +57,7 @@ type Operation struct {
 	// It guards the fields below it.
 	writeLock    contextMutex
 	rec          *store.Record   // as this owner has last written it
-	tokens       randomTokenPool // left over from the claim
+	tokens       randomTokenPool // random values for new revisions, left over from the claim
 	unsavedSteps []store.Step    // what has become of the steps since the last write
 	lastWriteAt  time.Time       // when the last successful write was first sent, by this machine's clock
 
@@ -115,7 +116,8 @@ func (op *Operation) writeOwnerEvent(
 type ownerWriteContextKey struct{}
 
 // IsOwnerWrite reports whether a store's call comes from an attempt that this process has claimed.
-// The record cannot tell, because whoever ends an expired attempt writes its owner's token too.
+// After a regional failover, the DynamoDB store still allows such writes, so that a running payment is recorded. The
+// record cannot tell, because whoever ends an expired attempt writes its owner's token too.
 func IsOwnerWrite(ctx context.Context) bool { return ctx.Value(ownerWriteContextKey{}) != nil }
 
 func (op *Operation) wrapError(call string, err error) error {
@@ -191,11 +193,13 @@ type FinishOptions struct {
 	// TimeoutErr is set if the handler's time limit has ended its context. A failed attempt then counts, even if a stop
 	// or a revocation came later.
 	TimeoutErr error
-	// OutageProbe marks a run during a likely outage. Any error but a panic then counts as [Unavailable].
+	// OutageProbe marks a run during a likely outage of the provider. Any error but a panic then counts as
+	// [Unavailable], so that the outage does not use up the message's attempts.
 	OutageProbe bool
 	// DetectMisconfig says that the worker acts on [RunResult].Misconfig. Such an attempt is then not counted.
 	DetectMisconfig bool
-	// OutcomeContext is the context for writing the outcome. It must end OutcomeTimeout after the run's context.
+	// OutcomeContext is the context for writing the outcome. It must end OutcomeTimeout after the run's context, so
+	// that a handler that a shutdown has canceled still gets its outcome stored.
 	// Runs can share it, to save allocations.
 	OutcomeContext context.Context //nolint:containedctx // It serves one call.
 	// OnWriteError gets the error while the outcome cannot be written, and nil when the retries end. It must not block.

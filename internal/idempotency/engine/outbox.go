@@ -72,7 +72,8 @@ func (eng *Engine) AppendOutbox(
 	return all, nil
 }
 
-// outboxKey rejects no key, because a handler usually sends after its effect, and no retry would change the key.
+// outboxKey encodes an invalid idempotency key instead of rejecting it. A handler usually adds messages after it has
+// paid, and every retry would bring the same key, so the operation could never complete.
 // A blank key counts as none. Otherwise the receiver would take all such messages for one.
 func (eng *Engine) outboxKey(id string) string {
 	if errors.Is(eng.ValidateKey(store.Key{ID: id}), store.ErrMissingKey) {
@@ -267,7 +268,8 @@ func (eng *Engine) decodeMessage(ctx context.Context, key store.Key, n int, o *s
 		store.ErrMisconfigured, o.Encoding)
 }
 
-// RegisterRelay says which operations a relay serves while it works. relay identifies it. Nil withdraws the relay.
+// RegisterRelay notes that a running outbox.Relay sends the unsent messages of these operations. Their HTTP routes can
+// then report success while the broker is down. relay identifies the caller, and nil operations unregister it.
 func (eng *Engine) RegisterRelay(relay any, operations []string) {
 	if operations == nil {
 		eng.relays.Delete(relay)
@@ -336,7 +338,8 @@ func (e sendError) Error() string {
 	return fmt.Sprintf("the Sender failed with a %T", inner)
 }
 
-// Is hides outcome.ErrNoResult. A sender may get it from an engine of its own, although these messages are not lost.
+// Is hides outcome.ErrNoResult, which tells callers that the stored messages are lost. A Sender that itself uses
+// claimonce may return that error about another operation.
 func (e sendError) Is(target error) bool {
 	if target == sentinel.ErrLeftToRelay {
 		return e.hasRelay

@@ -76,7 +76,7 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error, misconfig *Misc
 	_, unstarted := herr.(*neverStartedError)  //nolint:errorlint // see above
 	_, stepUnwritten := errors.AsType[*stepWriteError](herr)
 	cause := rules.CausePlainError
-	// The operation can succeed once the settings are right.
+	// Ignore GiveUp if a misconfiguration caused the error: the operation can succeed once the settings are right.
 	givesUp := findGiveUpError(herr) != nil && misconfig == nil
 	switch {
 	case herr == nil:
@@ -112,14 +112,17 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error, misconfig *Misc
 	return release
 }
 
-// isLikelyOutage reports whether a failed attempt is probably part of an outage, of the provider or of the store.
+// isLikelyOutage reports whether a failed attempt is probably part of an outage, of the provider or of the store. An
+// outage is not the operation's fault, so it should not use up the operation's attempts. OutageProbe says that the
+// worker already suspected an outage when it began this run.
 func isLikelyOutage(herr error, c FinishOptions) bool {
 	_, interrupted := herr.(*interruptedError) //nolint:errorlint // as in outcomeEvent
 	_, stepUnwritten := errors.AsType[*stepWriteError](herr)
 	return stepUnwritten || isUnavailable(herr) || c.OutageProbe && !isPanic(herr) && !interrupted
 }
 
-// withStepOutcomes makes an outcome say how the steps have ended.
+// withStepOutcomes adds the results of steps (the handler's calls to the provider) that are not stored yet. To save a
+// write, a step's result waits in memory for the record's next write, which is now the outcome.
 func withStepOutcomes(ev rules.Event, steps []store.Step) rules.Event {
 	if len(steps) == 0 {
 		return ev
@@ -146,7 +149,8 @@ func withStepOutcomes(ev rules.Event, steps []store.Step) rules.Event {
 
 // outcomeWriteContext outlives ctx, because a worker that stops must still record its outcomes.
 func (op *Operation) outcomeWriteContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	// OutcomeContext is shared between runs. Its grace period starts when ctx ends, so it may be used up by now.
+	// A consumer passes one OutcomeContext for many runs, which ends a grace period after ctx does. If ctx has ended
+	// already, that period may be used up, so the write gets one of its own.
 	if op.finishOptions.OutcomeContext != nil && ctx.Err() == nil {
 		return op.finishOptions.OutcomeContext, func() {}
 	}
@@ -213,7 +217,8 @@ func (op *Operation) writeOutcome(ctx context.Context, ev rules.Event, tried *ca
 	}
 }
 
-// dropResultBody is rarely needed. Inlined, it would enlarge the stack of every completion.
+// dropResultBody removes a body that is too large for the store, so that the outcome can still be written. It is rarely
+// needed. Inlined, it would enlarge the stack of every completion.
 //
 //go:noinline
 func (op *Operation) dropResultBody(ctx context.Context, ev rules.Event, why error) rules.Event {
@@ -267,9 +272,10 @@ func (f *outcomeWriteFailureReporter) notify(ctx context.Context, err error) {
 	}
 }
 
-// isTxMisconfigured reports whether the transaction has failed with ErrMisconfigured for a whole lease while
-// renewals worked.
-// The application's own table is then at fault. Giving up is safe: after a renewal, no earlier try can be committed.
+// isTxMisconfigured reports whether the handler's transaction, which also writes the completion, has failed with
+// ErrMisconfigured for a whole lease while renewals worked. Renewals touch only claimonce's table, so the application's
+// own table is at fault, and retries would never end. Stopping is safe: a renewal changes the record's revision, so no
+// earlier try can still be committed.
 func (f *outcomeWriteFailureReporter) isTxMisconfigured(err error, renewed bool) bool {
 	if !errors.Is(err, store.ErrMisconfigured) || !renewed {
 		f.misconfiguredSince = time.Time{}
@@ -284,8 +290,8 @@ func (f *outcomeWriteFailureReporter) isTxMisconfigured(err error, renewed bool)
 // giveUpCallbackTimeout limits the callback of [GiveUp], because its message and its worker wait for it.
 const giveUpCallbackTimeout = 30 * time.Second
 
-// A giveUpError asks the rules to end the operation.
-// It has no error class, so its cause says what became of the effect.
+// A giveUpError asks the state machine to end the operation. It does not say whether the provider has acted. The
+// wrapped error does, for example by being marked NotCommitted.
 type giveUpError struct {
 	error
 
@@ -341,7 +347,8 @@ func (op *Operation) IsLastAttempt(ctx context.Context, err error, c FinishOptio
 	if v, _ := classifyError(err); v == classPermanent {
 		return true
 	}
-	// After a time limit, the cause is that limit.
+	// An attempt that a rebalance or a shutdown has interrupted does not count, so another follows. If the handler's
+	// timeout came first, the context's cause is that timeout.
 	if c.Revoked || errors.Is(context.Cause(ctx), outcome.ErrDraining) {
 		return false
 	}

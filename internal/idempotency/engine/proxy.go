@@ -2,8 +2,12 @@ package engine
 
 import "github.com/claimonce/claimonce/store"
 
-// A TestStoreProxy is a test kit's store, which stands in front of the user's. A transaction writes the completion by
-// itself, so the kit would otherwise miss that write.
+// A TestStoreProxy is a wrapper that a test kit, such as consumertest, puts around the user's store. It must see every
+// write, to simulate a crash there or to keep one test's keys apart from another's.
+//
+// A handler can commit its own writes and the completed record in one transaction (postgres.Tx, dynamo.Tx). That needs
+// the real store, and the commit would bypass the wrapper. So the engine unwraps the store to begin the transaction,
+// and lets the kit wrap the commit.
 type TestStoreProxy interface {
 	// TransactionStore returns the user's store, or an error if the test must not touch it.
 	TransactionStore() (store.Store, error)

@@ -25,19 +25,19 @@ type ProviderLookups interface {
 	// CoversStep reports whether an operation's step has a lookup function.
 	// keyTTL is set if that lookup function relies on the step's key.
 	CoversStep(operation, step string) (keyTTL time.Duration, ok bool)
-	// LookupIfDue looks up an unknown outcome once, unless that is too early or another lookup is running.
-	// The caller must hold the record's own request. That shows that it knows the right provider, so it may look up
-	// even a record that another group of workers has claimed.
-	// It reports whether the record has changed.
+	// LookupIfDue looks up an unknown outcome once, unless that is too early or another lookup is running. Call it only
+	// while handling a duplicate of the request that made the record. Services that share a table may pay at different
+	// providers, so a reconciler leaves the others' records alone. But a service that gets the same request knows the
+	// right provider, whoever has claimed the record. It reports whether the record has changed.
 	LookupIfDue(ctx context.Context, eng *Engine, rec store.Record) (changed bool)
 }
 
-// A LookupIfDueFunc is [ProviderLookups.LookupIfDue] through a reconciler, and shares that reconciler's limits, its
-// events, and its memory of the keys that the provider was already told to reject. It reports whether it tried a
-// lookup.
+// A LookupIfDueFunc is [ProviderLookups.LookupIfDue] for a worker that also runs a reconciler. The lookup counts
+// against that reconciler's limits, appears in its events, and does not ask the provider to block a key twice. It
+// reports whether it tried a lookup.
 //
-// Applications cannot call it. Without the record's own request, a caller might search the wrong provider, and its
-// "not found" would repeat the effect.
+// Applications cannot call it. They could pass another service's record and search the wrong provider, whose "not
+// found" would allow a second payment.
 type LookupIfDueFunc func(ctx context.Context, rec store.Record) (tried bool)
 
 // StepKeyTTL returns how long the provider remembers the key of a step, or 0 if the step does not rely on its key.
@@ -49,8 +49,9 @@ func (p RecoveryPolicy) StepKeyTTL(operation, step string) time.Duration {
 	return memory
 }
 
-// BlocksHTTPRetries reports whether a step's second request to a host must be blocked. It need not be if the step's key
-// protects it, or if the recovery allows repeats.
+// BlocksHTTPRetries reports whether a step's second request to a host must be blocked, because an HTTP client that
+// retries by itself could pay twice within one step. It need not be if the provider deduplicates by the step's key, or
+// if the recovery allows repeats.
 func (p RecoveryPolicy) BlocksHTTPRetries(operation, step string) bool {
 	return p.Mode != store.Rerun && p.StepKeyTTL(operation, step) == 0
 }

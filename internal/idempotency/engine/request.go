@@ -61,7 +61,8 @@ func (r ClaimRequest) digestWithScheme(scheme string) (string, error) {
 }
 
 // digestWithoutURL returns the digest of the method and the body under rec's scheme,
-// or "" if that scheme rejects the body.
+// or "" if that scheme rejects the body. After a 307 or 308, an HTTP client sends the same key to another URL, and that
+// must not count as key reuse.
 func (r ClaimRequest) digestWithoutURL(rec *store.Record) string {
 	r.target = "any target" // No URI holds a space.
 	digest, _ := r.digestWithScheme(payloadhash.SchemeOf(rec.Fingerprint))
@@ -122,9 +123,10 @@ func (r ClaimRequest) handlerKind(policy *RecoveryPolicy) store.HandlerKind {
 	return store.HandlerPlain
 }
 
-// claimEventFunc adds to the [rules.Claim] what depends on the stored record: whether the policy relies on the key of
-// its interrupted step, and the request's digest under its scheme. An unknown scheme is an error, because the requests
-// cannot be compared.
+// claimEventFunc adds to the [rules.Claim] what depends on the stored record: two facts that a deploy can change. One
+// is whether this worker still trusts the provider to deduplicate the call that an earlier attempt left unfinished. The
+// other is the request's digest under the record's scheme, without which new fingerprint settings would make a true
+// duplicate look like key reuse. An unknown scheme is an error, because the requests cannot be compared.
 func (r ClaimRequest) claimEventFunc(claim rules.Event, policy *RecoveryPolicy) eventForRecordFunc {
 	return func(rec *store.Record) (rules.Event, error) {
 		with, _ := claim.(rules.Claim)
@@ -256,7 +258,9 @@ const maxNullFields = 16
 
 // DiffersOnlyByNulls reports whether r, which was rejected as key reuse,
 // only adds null members to the key's first request.
-// A record keeps no body, so an operator could not find that out. It only explains a rejection, and allows nothing.
+// That happens if a producer gains an optional field between two tries. The request is still rejected, but the operator
+// is warned that resending it under a new key would repeat its effect. A record keeps no body, so they could not find
+// that out themselves.
 //
 // It tries the body without all its nulls, and without the nulls of each single name. So it misses a request that adds
 // two names to a body that already had a null.

@@ -38,7 +38,7 @@ type ResultStorage interface {
 	// DecodeMessage is the inverse of EncodeMessage.
 	DecodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
 	// WouldDropEncryption reports whether rec has an encrypted result, and the storage has no codec to encrypt a
-	// replacement.
+	// replacement. An operator's new result is then rejected, because it would be stored as plain text.
 	WouldDropEncryption(rec store.Record) bool
 }
 
@@ -210,8 +210,9 @@ func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Re
 	return nil
 }
 
-// RestrictReplay lets edit set Replay and ValidUntil of the result. Unlike [Operation.AmendResult], it also works
-// inside a step, because a rejection would store a result that must not be stored.
+// RestrictReplay lets edit set Replay and ValidUntil, with which a handler keeps a result such as a one-time token from
+// duplicates. Unlike [Operation.AmendResult], it also works inside a step: if the call were rejected there, the token
+// would be stored and replayed.
 func (op *Operation) RestrictReplay(edit func(additions *store.Result)) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
@@ -251,7 +252,8 @@ func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
 	}
 	op.mu.Unlock()
 	if op.engine.cfg.Results != nil { // Otherwise nothing can block.
-		// A worker that stops needs the other half of the time for the record.
+		// An upload or an encryption call may hang. During a shutdown it gets only half of the grace period, so that
+		// the completed record can still be written.
 		var cancel context.CancelFunc
 		ctx, cancel = retry.WithGracePeriod(ctx, retry.CapToHardDeadline(ctx, op.engine.cfg.OutcomeTimeout)/2)
 		defer cancel()

@@ -17,7 +17,8 @@ import (
 )
 
 // A step is one call to a provider inside a handler, such as a payment. This file records the step's start before the
-// call, so that a crash leaves a trace. The step's outcome is stored with the next write. It is one of these:
+// call, so that a crash leaves a trace, except for some first steps: see rules.skipsFirstStepWrite. The step's outcome
+// is stored with the next write. It is one of these:
 //   - Completed, or declined by the provider. A later attempt gets the stored outcome, and makes no call.
 //   - Not started. The call provably had no effect, and may be tried again.
 //   - In doubt. The call may have taken effect, so the attempt ends, and the Recovery decides what follows.
@@ -71,8 +72,8 @@ func (op *Operation) Step(ctx context.Context, name string, effect EffectFunc) (
 		op.logDeclinedStep(ctx, name, decline)
 	}
 	if stepRec.State == store.StepDeclined {
-		// The error is built from the stored text, so that every attempt gets the same one.
-		// Only GiveUp is carried over, because a Call has no other place to return it.
+		// The error is built from the stored text, so that every attempt gets the same one. Only a dedupe.GiveUp
+		// wrapper is carried over: a Call has no code outside its step, so it could not give up otherwise.
 		return "", inheritGiveUp(decline, Permanent(&stepDeclinedError{stepRec.DeclineReason}))
 	}
 	return stepRec.ProviderID, nil
@@ -123,7 +124,8 @@ func (op *Operation) ensureStepRecorded(ctx context.Context, step string, seen [
 		if op.rec == op.claimedRecord && time.Since(op.claimedAt) < op.engine.cfg.RenewInterval {
 			return nil
 		}
-		// The claim was slow, or was dated by a wrong clock. The step starts anew, with a whole lease for its request.
+		// The claim recorded this step's start to save a write, but it was slow or was dated by a wrong clock. Record
+		// the start again, which renews the lease. Otherwise the lease could end during the request.
 		ends = []store.Step{{Name: step, State: store.StepNotStarted}}
 	}
 	ev := rules.StartStep{Owner: op.owner, Step: step, StepOutcomes: ends, EndedSteps: seen}
@@ -143,7 +145,8 @@ func (op *Operation) abortStep(ctx context.Context, earlier store.Step, err erro
 	// A step without a record has no start time.
 	triedEarlier := earlier.State == store.StepNotStarted && !earlier.StartedAt.IsZero()
 	if rejected && triedEarlier {
-		// An earlier attempt fell back from this step to another. The handler may do so again.
+		// An earlier attempt tried this step without effect, and fell back to another, such as a second provider.
+		// Running both could pay twice. So skip this step, but let the attempt go on to the same fallback.
 		op.releaseStepGuard(nil)
 		return op.wrapError("step", fmt.Errorf("%w: an earlier attempt went on from %s to another step",
 			outcome.ErrSkipped, earlier.Name))
@@ -223,7 +226,9 @@ func (op *Operation) trackStepForObserver(m store.Step) {
 	op.steps.executed = append(op.steps.executed, m)
 }
 
-// classifyStep says how a step has ended. An Epoch of 1 asks for a new key.
+// classifyStep says how a step has ended. The zero Step means that it is in doubt. An error that claims "no effect" is
+// believed only if the HTTP requests that were seen agree, because an SDK's hidden earlier try may have paid. An Epoch
+// of 1 asks for a new idempotency key at the provider.
 func classifyStep(id string, err error, requests retryguard.RequestCounts) (store.Step, error) {
 	v, _ := classifyError(err)
 	_, saysNeverLeft := errors.AsType[*retryguard.NeverSentError](err)
@@ -285,8 +290,8 @@ func findStep(rec *store.Record, step string) store.Step {
 	return store.Step{Name: step, State: store.StepNotStarted}
 }
 
-// A TestStepInterceptor is the store of package consumertest.
-// It crashes a worker inside a step, where no write marks the time.
+// A TestStepInterceptor is a store that lets package consumertest inject a fault into a provider call, such as a crash
+// right after the request. The store's own methods cannot do that, because no write happens at that moment.
 type TestStepInterceptor interface {
 	// WatchStep returns the effect's context, and a function to call after the effect. An error replaces the effect.
 	WatchStep(ctx context.Context, step string) (_ context.Context, after func(), _ error)
@@ -311,8 +316,8 @@ func (op *Operation) runEffectWithInterceptor(
 	})
 }
 
-// SetStepWriteTimeout makes the write of a step give up after d, because a client waits.
-// Call it before the handler runs.
+// SetStepWriteTimeout stops the retries of recording a step's start after d, and not only when the lease ends. The HTTP
+// middleware sets it, because its client is waiting for a response. Call it before the handler runs.
 func (op *Operation) SetStepWriteTimeout(d time.Duration) { op.stepWriteTimeout = d }
 
 // writeStepStart records the start of a step. Unlike a claim, it keeps trying while the lease lasts. Giving up would

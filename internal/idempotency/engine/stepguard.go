@@ -81,9 +81,10 @@ func (op *Operation) lacksLookup(step string) bool {
 	return !ok
 }
 
-// isBadLoopItemLocked reports whether a rejected iteration is the fault of this message's items,
-// and not of the configuration.
-// An earlier step may have moved money. So the attempts count, and an operator sees the operation within hours.
+// isBadLoopItemLocked reports whether a rejected iteration is the fault of this message, such as two items with one id,
+// after an earlier step may have moved money. Other rejections are misconfigurations, which use up no attempts because
+// a deploy can fix them. No deploy fixes a message, so its attempts must run out, which alerts an operator within
+// hours.
 func (op *Operation) isBadLoopItemLocked(step string) bool {
 	return strings.Contains(step, rules.LoopItemSeparator) && len(op.steps.ended) > 0 && !op.lacksLookup(step)
 }
@@ -174,7 +175,8 @@ func (op *Operation) HasCalledStep() bool {
 	return op.steps.anyCalled
 }
 
-// releaseStepGuard frees the attempt after any other step, unless stop ends it.
+// releaseStepGuard lets the next step begin. If stop is not nil, as after a step whose outcome is unknown, every later
+// step of this attempt fails with that error.
 func (op *Operation) releaseStepGuard(stop error) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
@@ -184,9 +186,9 @@ func (op *Operation) releaseStepGuard(stop error) {
 	}
 }
 
-// rejectFurtherHandlerCalls rejects further steps, additions and transactions.
-// It returns the error that counts as the handler's.
-// A handler cannot hide a step in doubt or a misuse, with nil or with another error.
+// rejectFurtherHandlerCalls runs when the handler has returned, so that a goroutine that it left behind can add no
+// step, outbox message or transaction. It returns the error that counts as the handler's. If a step was misused or its
+// outcome is unknown, that error replaces what the handler returned, because ignoring it could hide a payment.
 func (op *Operation) rejectFurtherHandlerCalls(returned error) error {
 	op.mu.Lock()
 	op.ended = true
@@ -196,8 +198,9 @@ func (op *Operation) rejectFurtherHandlerCalls(returned error) error {
 	}
 	op.mu.Unlock()
 	if op.wasStepStartedByClaim(op.key.Operation) && !op.HasCalledStep() {
-		// This must wait until no step can begin.
-		// Otherwise a renewal could erase the step record that a request relies on.
+		// To save a write, the claim has recorded the handler's only step as started, but the handler never called it.
+		// Undo that only now, when no step can begin. Any earlier, a lease renewal could store "not started" while the
+		// request goes out, and after a crash it would be repeated without a lookup.
 		op.bufferStepOutcome(store.Step{Name: op.key.Operation, State: store.StepNotStarted})
 	}
 	if running != "" {

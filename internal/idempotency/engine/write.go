@@ -85,7 +85,9 @@ func (eng *Engine) casLoop(
 	return w.resetTo(rec), fmt.Errorf("the record changed %d times in a row: %w", maxConflicts, store.ErrConflict)
 }
 
-// applyRules applies the rules to the stored record, or to the owner's copy if the store has lost it.
+// applyRules applies the rules to the stored record. If that was deleted or restored from a backup while a handler ran,
+// it uses own, the copy of the worker that holds the claim. Otherwise that worker could not record its payment, and a
+// duplicate would repeat it.
 func (eng *Engine) applyRules(
 	ctx context.Context, own, stored *store.Record, ev rules.Event, now time.Time,
 ) rules.Decision {

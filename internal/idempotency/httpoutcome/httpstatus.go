@@ -45,8 +45,9 @@ func Classify(status int, header http.Header, body []byte) Classification {
 		switch {
 		case m.Outcome != Declined:
 		case header.Get("Retry-After") != "", status == http.StatusConflict && isKeyInUseCode(code):
+			// This 4xx is not final. An earlier request with the same key may still be running, and may succeed.
 			m = Classification{Outcome: Unknown, Retryable: true}
-		case code == "older_than_window":
+		case code == "older_than_window": // The server may have forgotten the key, and an earlier success with it.
 			m.Outcome = Unknown
 		}
 		if again, err := strconv.ParseBool(advice); err == nil {

@@ -1,5 +1,6 @@
-// Package keyenc turns external ids into keys and tenants. Different ids never give the same text,
-// except that [EncodeOutboxKey] leaves its own results as they are.
+// Package keyenc turns external ids, such as a field of a message's body, into valid idempotency keys and tenants,
+// whose alphabet and length are limited. Different ids never give the same text, or one operation would be skipped as
+// the duplicate of another. The exception is that [EncodeOutboxKey] leaves its own results as they are.
 //
 // Stored records depend on this encoding, so it must never change.
 package keyenc

@@ -55,10 +55,12 @@ func (u UnsentSinceByKey) oldestFirst() []store.Key {
 	return slices.SortedFunc(maps.Keys(u), func(a, b store.Key) int { return u[a].Compare(u[b]) })
 }
 
-// DueCutoff returns the time up to which listed messages are due. Younger ones are left to their producer.
+// DueCutoff returns the time up to which unsent messages are due for a resend. Younger ones are left alone, because
+// their producer may be sending them right now.
 func (r *Resender) DueCutoff() time.Time {
 	return r.engine.Now().Add(-r.engine.Timeouts().RelayInterval)
 }
 
-// ForgetKeysExcept frees the memory of all other keys. Call it with a complete listing.
+// ForgetKeysExcept drops the retry state of keys that no longer have unsent messages, so that it does not grow forever.
+// Pass all keys of the index, or the state of keys that still wait is lost too.
 func (r *Resender) ForgetKeysExcept(waiting UnsentSinceByKey) { r.attempts.forgetKeysExcept(waiting) }

@@ -72,7 +72,8 @@ func (r *Resender) newSendRound(ctx context.Context, keys int) *outboxSendRound 
 	}
 	const writeShare = 10
 	p.sendDeadline = deadline.Add(-min(writeTimeout, time.Until(deadline)/writeShare))
-	// A silent destination costs a usual pass two timeouts. It may cost a short pass only half of its time.
+	// A silent destination usually costs two timeouts: one before the pass turns to leastTriedFirst, and one to find
+	// that it has stalled. With less than three left, begin in that order, and keep half of the time for healthy keys.
 	left := time.Until(p.sendDeadline)
 	p.shortDeadline = keys > maxParallelKeys && left < 3*r.maxKeyTimeout
 	if p.shortDeadline {
@@ -191,7 +192,9 @@ func (run *outboxSendRound) sendInterceptor(key store.Key, deadline time.Time, s
 		if err == nil {
 			accepted.Store(o.ID, true)
 		}
-		if skips { // Earlier sends don't count, so that each destination gets a round of the least tried keys.
+		// Count failures only under leastTriedFirst. Otherwise a few old keys that always time out would get their
+		// destination skipped in every pass, before its other keys had a turn.
+		if skips {
 			run.recordDestinationResult(o.To, time.Since(began), err)
 		}
 		return err

@@ -27,7 +27,8 @@ type Request struct {
 
 // Digester turns requests into digests. A digest is stored with an idempotency key, to tell a true duplicate from a
 // different request that reuses the key. Its prefix, the scheme, names the settings that made it, so old records stay
-// comparable after the settings change. A Digester is immutable and safe for concurrent use.
+// comparable after a change if Config.Previous lists their settings. A Digester is immutable and safe for concurrent
+// use.
 type Digester struct {
 	current  *compiledConfig
 	byScheme map[string]*compiledConfig // current and previous ones, by scheme

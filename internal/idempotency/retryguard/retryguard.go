@@ -171,7 +171,8 @@ func (c RequestCounts) InDoubtReasonIgnoringReads() string {
 	return ""
 }
 
-// recordReadOnlyRequest records that the step's error may no longer be that of a request which was sent.
+// recordReadOnlyRequest notes a read that follows the step's real request. If a step pays and then fails to fetch the
+// receipt, it may return "connection refused", which must not be taken as proof that nothing was paid.
 func (c *RequestCounts) recordReadOnlyRequest() {
 	c.readAfterSend = c.readAfterSend || c.Sent > 0
 }
@@ -284,7 +285,8 @@ const max1xxResponses = 100
 
 var errTooMany1xx = errors.New("the server sent too many 1xx responses")
 
-// got1xxResponse takes back gotFirstResponseByte: a server sends 100 Continue before it has even read the request.
+// got1xxResponse notes that the bytes which gotFirstResponseByte saw were not the real response: a server sends 100
+// Continue before it has even read the request.
 //
 // net/http drops its own limit on such statuses if a trace has this hook. So even an ended guard must set one.
 func (g *Guard) got1xxResponse(int, textproto.MIMEHeader) error {

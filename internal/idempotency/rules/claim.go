@@ -60,6 +60,8 @@ func (m *stateMachine) newRecord(e Claim) *store.Record {
 }
 
 func (m *stateMachine) claimRetryable(e Claim) Decision {
+	// Using up the attempts resets their counter, so that a redrive, which has a new message id, can run. The same id
+	// means that dead-lettering did not finish, and that message must not get all its attempts again.
 	if e.MessageID != "" && e.MessageID == m.rec.Retry.ExhaustedMessageID {
 		return m.noChange(outcome.Exhausted)
 	}
@@ -117,8 +119,8 @@ func markInDoubtAfterCrash(next *store.Record) *store.Record {
 	next.Doubt = store.DoubtOpen
 	if next.Recovery.HandlerKind == store.HandlerCall && len(next.Steps) == 0 {
 		// A consumer.Call is one step (a call to a provider) with the operation's name. SameKey and AtLeastOnce don't
-		// record its start. Without a step record, Doubt would pass to whichever step the next version of the handler
-		// begins with.
+		// record its start, so record now which step is in doubt. Otherwise, if a deploy adds a step before it, that
+		// step's success would clear the doubt about this one.
 		next.Steps = []store.Step{{Name: next.Key.Operation, StartedAt: next.CreatedAt, State: store.StepInDoubt}}
 	}
 	return next
@@ -168,11 +170,12 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 
 const reasonLeaseExpired = "lease expired without an outcome"
 
-// The rules below say which requests share a record, and handle the releases of the HTTP middleware.
-
+// isSameRequest tells a duplicate from another request that reuses the key, by their fingerprints (payload hashes). An
+// HTTP request's fingerprint includes its URL, so after a 307 or 308 the record accepts a second one: RedirectedTo.
 func (m *stateMachine) isSameRequest(e Claim) bool {
 	if m.rec.Imported {
-		// The record knows no request. So no request can be called a different one, which would invite a new key.
+		// An operator imported only the key, so there is no fingerprint to compare. Reporting key reuse would prompt
+		// the sender to use a new key, which would repeat the effect.
 		return true
 	}
 	to := m.rec.RedirectedTo
@@ -216,8 +219,8 @@ func (m *stateMachine) releaseWithoutAttention(next *store.Record, e ReleaseClai
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// DeletionOverdueAfter is how long after its expiry a stored record shows that nothing deletes it.
-// A weekly job is in time.
+// DeletionOverdueAfter is how long an expired record may stay in the table before operators are warned that nothing
+// deletes such records. It exceeds a week, so that a weekly purge causes no warning.
 const DeletionOverdueAfter = 8 * 24 * time.Hour
 
 // The rest of this file keeps an old request from running again after the record of its first run has expired.
@@ -232,8 +235,8 @@ const MaxCreatedAtSkew = 24 * time.Hour
 
 // MaxOperationAge is the age of the oldest operation that may still get a new record.
 //
-// It trusts no window beyond the default, because the window may have been raised since the operation first ran.
-// That happens unseen if a window follows a topic's retention.
+// A window above the default does not raise the limit. The operation may have first run under a shorter window, and
+// that record may be gone. Nobody need notice such a change, because a window can follow a Kafka topic's retention.
 func (r Rules) MaxOperationAge() time.Duration {
 	return min(r.Window, DefaultWindow) - 2*r.MaxClockSkew
 }
@@ -252,9 +255,9 @@ const rejectTooOld = "it is older than the window, so its first record may have 
 // IsRequestTooOld reports whether a request must not run for its age. rec is its record, which may be absent.
 // runDeadline is the request's time plus [Rules.MaxOperationAge], or zero if its age does not count.
 //
-// A record from before runDeadline is the request's first, so the age does not matter. A later one may have replaced an
-// expired record, and proves nothing. But work that it has started must still go on, and so must a retry that an
-// operator has allowed.
+// If the record was created before runDeadline, no earlier record of this request can have expired, so the age does not
+// matter. A record that was created later may have replaced an expired one that was paid, and proves nothing. But work
+// that it has started must still go on, and so must a retry that an operator has allowed.
 func IsRequestTooOld(rec *store.Record, runDeadline, now time.Time) bool {
 	switch {
 	case runDeadline.IsZero():
@@ -267,8 +270,8 @@ func IsRequestTooOld(rec *store.Record, runDeadline, now time.Time) bool {
 }
 
 // isExemptFromMaxAge reports whether a record's own request has started its work, or an operator has allowed its retry.
-// A harmless effect counts too. Otherwise nothing could let its request run, because an operator can allow the retry of
-// a retryable record only if that has had no effect.
+// A possible effect under AtLeastOnce counts as started too. Otherwise that record could never run again: the age check
+// would reject its request, and allow-retry does not restart a retryable record that may have had an effect.
 func isExemptFromMaxAge(rec *store.Record) bool {
 	if rec.Imported { // It takes any request, also one whose first record has expired.
 		return false

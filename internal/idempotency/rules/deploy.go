@@ -38,10 +38,12 @@ func reliesOnDownstreamKey(rec *store.Record) bool {
 	return rec.MayHaveEffect() && !rec.Downstream.KeyExpiresAt.IsZero()
 }
 
-// checkProviderWillDedupe says why the provider might not recognize this claim's request as a repeat.
-// It returns the zero reason if the key protects the request, or if the request needs no protection.
+// checkProviderWillDedupe says why the provider might not recognize this claim's request as a repeat: it may have
+// forgotten the key, or the new worker's recovery no longer promises that it honors keys. It returns the zero reason if
+// the key protects the request, or if the request needs no protection.
 func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) codedReason {
-	// Without a step record, Doubt would pass to the handler's first step, which may be another one, with a lookup.
+	// A recovery may rely on keys for some steps, and on lookups for others. That helps only if the record names the
+	// interrupted step. Otherwise the new handler may begin with a different step, which no key protects.
 	stepReliesOnKey := e.StepReliesOnKey && interruptedStepIndex(rec) >= 0
 	switch {
 	case m.downstreamKeyExpired(rec.MayHaveEffect()):
@@ -112,15 +114,14 @@ func WasPlainHandlerRejected(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonStepsNotVouchedFor
 }
 
-// ProviderMayNotDedupe reports whether a claim has made the outcome unknown,
-// because a key would not have protected its run.
+// ProviderMayNotDedupe reports whether a claim has made the outcome unknown, because the provider might not have
+// recognized another run as a repeat.
 func ProviderMayNotDedupe(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonKeyNotReliedOn || rec.ReasonCode == store.ReasonKeyExpired
 }
 
-// downstreamKeyExpired reports whether the provider may have forgotten the key of an attempt that may have
-// had an effect.
-// The record's own date counts too, so that deploying another recovery repeats nothing.
+// downstreamKeyExpired reports whether the provider may have forgotten the key of an attempt that may have had an
+// effect. The expiry stored in the record counts too, because a later deploy may have a longer key TTL, or none.
 func (m *stateMachine) downstreamKeyExpired(mayHaveEffect bool) bool {
 	over := func(t time.Time) bool { return !t.IsZero() && m.now.After(t) }
 	return mayHaveEffect && (over(m.rec.Downstream.KeyExpiresAt) ||
@@ -136,8 +137,8 @@ func (m *stateMachine) downstreamKeyExpiry(t time.Time) time.Time {
 	return t.Add(m.DownstreamKeyTTL).Truncate(time.Millisecond)
 }
 
-// stepKeyExpiry returns until when its key protects a step that begins now, among steps with lookup functions.
-// It is zero for a step that relies on its lookup function.
+// stepKeyExpiry returns until when the provider remembers the key of a step that begins now. It is for recoveries that
+// rely on keys for some steps, and on lookups for others. It is zero for a step with a lookup.
 func (m *stateMachine) stepKeyExpiry(e StartStep) time.Time {
 	if e.KeyTTL <= 0 {
 		return time.Time{}

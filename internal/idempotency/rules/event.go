@@ -26,10 +26,11 @@ type Claim struct {
 	Owner       string // made fresh for each claim
 	Fingerprint string
 	Role        store.Role
-	// EquivalentFingerprints holds digests of the same request under older schemes,
-	// so that new settings do not look like key reuse.
+	// Fingerprint hashes the request, to detect a key that is reused for a different one. EquivalentFingerprints holds
+	// its hashes under older settings, so that a duplicate still matches after those have changed.
 	EquivalentFingerprints []string
-	// DigestWithoutURL is the digest of an HTTP request's method and body alone. Only a redirected record needs it.
+	// DigestWithoutURL is the digest of an HTTP request's method and body alone. It recognizes a client that follows a
+	// redirect, and so sends the same key to another URL.
 	DigestWithoutURL string
 	RecoveryName     string // see [store.Recovery].Name
 	Mode             store.RecoveryMode
@@ -44,10 +45,11 @@ type Claim struct {
 	// key, although it has lookup functions.
 	// A caller with a [Rules].DownstreamKeyTTL relies on every key.
 	StepReliesOnKey bool
-	// KeyTTL is [StartStep].KeyTTL for the only step of a consumer.Call, which the claim may start.
+	// KeyTTL is [StartStep].KeyTTL for the only step of a consumer.Call. The claim may record that step's start too, to
+	// save a write.
 	KeyTTL time.Duration
-	// RunDeadline is when the record of the request's first run can begin to expire: see [IsRequestTooOld].
-	// Zero means never.
+	// RunDeadline is when the record of the request's first run can begin to expire. After that, a missing record no
+	// longer proves that the request is new: see [IsRequestTooOld]. Zero means never.
 	RunDeadline time.Time
 }
 
@@ -126,7 +128,8 @@ type ReleaseClaim struct {
 	// consumer.Job under AtLeastOnce (which ends it without promising that nothing happened), and changes nothing for
 	// any other operation.
 	GivesUp bool
-	// LastAttempt uses up the attempts, because each further one could repeat an effect.
+	// LastAttempt uses up the attempts. It is set if the handler has called none of the steps that an earlier attempt
+	// started. It may be paying outside a step, and each retry would then pay again.
 	LastAttempt  bool
 	Delay        time.Duration // the requested delay before redelivery
 	StepOutcomes []store.Step
@@ -164,8 +167,9 @@ type BeginReconcile struct {
 // Resolve supplies a missing outcome. It comes from the reconciler that leased the record, or from an operator.
 type Resolve struct {
 	Token string // of the BeginReconcile; not needed by an operator
-	// To is StateRetryable or a terminal state. A reconciler completes only what [IsSingleStepOperation].
-	// Only a reconciler may choose StateFailed, and only an operator StateTerminated.
+	// To is StateRetryable or a terminal state. A reconciler may complete an operation only if no handler code follows
+	// the step that it has found: see [IsSingleStepOperation]. Only a reconciler may choose StateFailed, and only an
+	// operator StateTerminated.
 	To     store.State
 	Result *store.Result
 	// StepTookEffect says that the interrupted step took effect. To must be StateRetryable.
@@ -189,7 +193,7 @@ const (
 	ActionAllowRetry    OverrideAction = iota + 1
 	ActionDropMessages                 // drops the unsent messages of a completed record
 	ActionCorrectResult                // replaces the result of a completed record; nothing runs or is sent
-	// ActionImport: records a key without a record as completed or terminated, for any request.
+	// ActionImport: records work done elsewhere as completed or terminated, so that no request with its key runs.
 	ActionImport
 )
 

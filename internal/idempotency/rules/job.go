@@ -39,8 +39,9 @@ func EndedInDoubt(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonJobMayHaveEffect || rec.ReasonCode == store.ReasonJobGivenUp
 }
 
-// IsExhaustedJob reports whether a repeatable job is flagged for operators only because its attempts are used up.
-// That stays true while a redrive runs it again.
+// IsExhaustedJob reports whether a repeatable job is flagged for operators only because its attempts are used up. That
+// stays true while a redrive runs it again. Monitoring counts these separately, because they are less urgent than a
+// payment in doubt.
 func IsExhaustedJob(rec *store.Record, now time.Time) bool {
 	return isRepeatableJob(rec) && rec.Attention.Reasons == store.AttentionExhausted && !IsLongOutage(rec, now)
 }

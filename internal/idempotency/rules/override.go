@@ -63,9 +63,10 @@ func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 	return m.decideWrite(m.toCompleted(next, e.Result), outcome.Applied)
 }
 
-// MaxLostKeyRotations is how often a record that was lost in a restore may have changed its downstream keys.
-// It is an assumption. A higher one would make "claimonce compare", which matches a provider's statement to records,
-// derive many more keys.
+// MaxLostKeyRotations is how often we assume that a record had changed its downstream keys before a restore lost it. If
+// an operator imports that operation again and allows a retry, the retry skips so many keys, or the provider might
+// replay an old response. A higher number would make "claimonce compare", which matches a provider's statement to
+// records, derive many more keys.
 const MaxLostKeyRotations = 4
 
 // allowRetry begins a new series of attempts. The old owner can no longer report.
@@ -89,8 +90,9 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	next.Lease.Owner = e.NewOwner
 	next.Retry = store.Retry{Restarts: next.Retry.Restarts + 1}
 	next.Downstream.KeyExpiresAt = time.Time{}
-	// By allowing the retry, the operator confirms that the deployed handler has the recorded steps: see
-	// checkHandlerCompatible.
+	// The last claim was rejected because a newly deployed handler might not know the recorded steps (provider calls),
+	// and would repeat them. By allowing the retry, the operator confirms that it does, so checkHandlerCompatible must
+	// now let it run.
 	if WasPlainHandlerRejected(m.rec) {
 		next.Recovery.HandlerKind = store.HandlerPlain
 	}
@@ -113,7 +115,8 @@ func rotateDownstreamKeys(next *store.Record) {
 	next.Downstream.KeyEpoch++
 	endAttemptSteps(next)
 	if last := len(next.Steps) - 1; last >= 0 && next.Steps[last].State == store.StepDeclined {
-		resetStep(&next.Steps[last]) // Nothing has compensated it yet.
+		// Try the declined call again. That is safe only for the last step: a later one may have compensated for it.
+		resetStep(&next.Steps[last])
 	}
 }
 

@@ -16,7 +16,8 @@ import (
 //
 // The state "failed" promises that nothing took effect, so a customer may order again. An error must therefore not fail
 // the record if a step (a recorded call to a provider) has completed, or if an attempt may have paid. Such a record is
-// retried, or becomes unknown, or is exhausted: its message is dead-lettered, and an operator is alerted.
+// retried, or becomes unknown, or is exhausted: its message is dead-lettered, and an operator is alerted. A
+// consumer.Job under AtLeastOnce can also be terminated.
 
 func (m *stateMachine) renewLease(e RenewLease) Decision {
 	if m.isRecordAbsent() || m.rec.State != store.StateInProgress || !m.isOwner(e.Owner) {
@@ -37,7 +38,8 @@ func (m *stateMachine) complete(e Complete) Decision {
 			backfillProviderIDs(next, e.StepOutcomes)
 			next.Lease.LockedUntil = m.now // A reconciler may send its messages at once.
 			d := m.decideWrite(m.toCompleted(next, e.Result), outcome.Applied)
-			if d.Next.Outbox.Count > 0 { // Its messages will go out late.
+			// Whoever resolved the record did so without these outbox messages, and does not expect them to go out.
+			if d.Next.Outbox.Count > 0 {
 				d.Incident = outcome.IncidentContradicted
 			}
 			return d
@@ -112,7 +114,8 @@ func (m *stateMachine) failIfNoEffect(e FailPermanently) Decision {
 	switch {
 	case e.GivesUp && mayGiveUp(next):
 		code = store.ReasonGivenUp
-	case hasStartedStep(next): // The handler cannot speak for a step that has not ended.
+	// A provider call has no recorded end, so it may have paid, whatever the handler's error says.
+	case hasStartedStep(next):
 		return m.releaseClaim(ReleaseClaim{
 			Owner: e.Owner, Cause: CausePlainError, Reason: e.Reason, StepOutcomes: e.StepOutcomes,
 		})
@@ -200,7 +203,7 @@ func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 	switch {
 	case e.Cause == CauseNeverStarted, e.Cause == CauseWithdrawn:
 		uncounted = true
-	// The handler cannot speak for a step that has not ended.
+	// The handler says that nothing happened. Believe it, unless a provider call has no recorded end.
 	case e.Cause == CauseNotCommitted && !hasStartedStep(next):
 	case !rerunAllowed(next):
 		return m.writeUnknown(next, e.Reason, e.Draining)
@@ -216,6 +219,7 @@ func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 		return m.terminateJob(next, e.Reason, e.GivesUp)
 	}
 	next.RedirectedTo = cmp.Or(e.DigestWithoutURL, next.RedirectedTo)
+	// The HTTP client has got the error, and no message is waiting, so there is nothing for an operator to do.
 	if isHTTPWithoutEffect(next) {
 		return m.releaseWithoutAttention(next, e)
 	}
@@ -237,8 +241,8 @@ func uncountAttempt(next *store.Record) *store.Record {
 	return next
 }
 
-// fenceInFlightClaim changes the record so that a claim still in flight fails when it arrives. Otherwise the record
-// would be in progress without a handler.
+// fenceInFlightClaim is for a worker that got no response to its claim and gave up. That write may still arrive, and
+// would leave the record in progress without a handler. So this changes the record, to make the write's condition fail.
 func (m *stateMachine) fenceInFlightClaim(e ReleaseClaim) Decision {
 	switch {
 	case e.ExpectedRevision != "" && m.rec.Revision == e.ExpectedRevision:
@@ -258,11 +262,11 @@ func (m *stateMachine) withdrawnClaimRecord(e Claim, reason string) *store.Recor
 	return m.toRetryable(next, reason, 0)
 }
 
-// CanRestoreOwnerCopy reports whether an owner may write its own copy of the record over the stored one. That is so if
-// the store has lost the owner's writes and nobody has claimed since: the record was deleted,
-// or restored from a backup.
+// CanRestoreOwnerCopy is for a record that was deleted, or restored from a backup, while its handler ran. The owner's
+// outcome would be rejected, and a redelivery could pay again. So the owner may write its in-memory copy over the
+// stored one, unless somebody has claimed or decided the operation since.
 func CanRestoreOwnerCopy(own, stored *store.Record, ev Event, now time.Time) bool {
-	// After the window, a missing record may be a successor's that has expired.
+	// Records expire after Window. From then on, a missing one may mean that another worker finished long ago.
 	until := own.Lease.LockedUntil.Add(own.Window)
 	_, renews := ev.(RenewLease)
 	if _, begins := ev.(StartStep); renews || begins {
@@ -279,6 +283,7 @@ func CanRestoreOwnerCopy(own, stored *store.Record, ev Event, now time.Time) boo
 	}
 	earlierAttempt := stored.CreatedAt.Equal(own.CreatedAt) && stored.Lease.Fence < own.Lease.Fence
 	final := stored.State == store.StateCompleted || fencedByOperator(stored, ev)
+	// Has a reconciler blocked this attempt's keys at the provider, or has somebody restarted or ended the operation?
 	decidedSince := stored.Downstream.VoidGeneration > own.Downstream.VoidGeneration ||
 		stored.Retry.Restarts > own.Retry.Restarts || stored.Retry.Restarts == own.Retry.Restarts && final
 	return earlierAttempt && !decidedSince

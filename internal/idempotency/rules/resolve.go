@@ -104,13 +104,15 @@ func (m *stateMachine) reconcileExpiredLease(e BeginReconcile) Decision {
 	return d
 }
 
-// grantReconcileLease raises the generation now, not with the resolution. The owner could release the record in
-// between, and the next attempt would then use a voided key.
+// grantReconcileLease leases the record to a reconciler for one lookup. If that will void the keys, the generation is
+// raised now, not with the resolution. A slow worker could release the record in between, and the next attempt would
+// then use a voided key.
 //
 // A second voiding lookup in a row keeps the generation, or each failed lookup would add a key to look up. No handler
 // has had that generation's keys, because a claim clears Reconcile. A paused reconciler voids only the older keys.
 func (m *stateMachine) grantReconcileLease(next *store.Record, e BeginReconcile) *store.Record {
-	if e.Token == "" || !CanReconcile(next, e.ReconcileGroup, e.ReliesOnKey) { // Any reconciler may list a record.
+	// A reconciler that cannot look this record up still puts it on the attention list, but gets no lease.
+	if e.Token == "" || !CanReconcile(next, e.ReconcileGroup, e.ReliesOnKey) {
 		return next
 	}
 	if next.Reconcile.Owner != e.Token {
@@ -138,6 +140,7 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 	}
 	next := clearResult(cloneRecord(m.rec)) // An HTTP route has stored its response for a failure.
 	if m.rec.State == store.StateRetryable || m.rec.Terminal() {
+		// A late report of the last worker must not undo the operator's decision.
 		next.Lease.Owner = e.NewOwner
 	}
 	switch e.To { //nolint:exhaustive // The default rejects the others.
@@ -162,9 +165,9 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// mayHaveRepeatableEffect reports whether a waiting job may have had an effect whose repeat does no harm. An operator
-// may terminate it without asking the provider.
-// The record must remember the possible effect, or a retry could end as failed.
+// mayHaveRepeatableEffect reports whether a waiting job under AtLeastOnce may have had an effect, such as an email
+// whose request timed out. An operator may terminate it without asking the provider. The record must remember the
+// possible effect. Otherwise a retry that is allowed later could end as failed, which promises that nothing happened.
 func mayHaveRepeatableEffect(rec *store.Record) bool {
 	return rec.State == store.StateRetryable && rec.MayHaveEffect() && !rec.InDoubt()
 }
@@ -250,14 +253,14 @@ func (m *stateMachine) resolveToRetryable(next *store.Record, e Resolve) *store.
 		next.Doubt = store.DoubtNone
 	case e.KeyExpiresAt.IsZero():
 		next.Doubt = store.DoubtResolved
-	default: // The reconciler relies on the step's key, and has made no lookup.
+	default: // Nobody has asked the provider. The retry is safe only because it sends the same idempotency key.
 		next.Doubt = store.DoubtOpen
 	}
 	clearOutage(next)
 	next.Attention.Reasons |= store.AttentionUnknown
 	next.Retry.FirstAttemptAt = time.Time{}
-	// A resolution that relies on the key may bring its date forward, but never put it off.
-	// A version with a longer key TTL knows nothing about an earlier request.
+	// KeyExpiresAt is when the provider may forget the key, after which a retry could pay again. It may move earlier,
+	// but never later: a longer key TTL in a new deploy does not apply to a request that was sent before.
 	if e.KeyExpiresAt.Before(next.Downstream.KeyExpiresAt) || next.Downstream.KeyExpiresAt.IsZero() {
 		next.Downstream.KeyExpiresAt = e.KeyExpiresAt.UTC().Truncate(time.Millisecond)
 	}

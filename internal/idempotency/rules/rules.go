@@ -62,8 +62,8 @@ func (r Rules) Apply(rec *store.Record, ev Event, now time.Time) Decision {
 	return m.reject("there is no such event")
 }
 
-// withExhaustedMessageID remembers which message used up the attempts,
-// in case its worker dies before the message is deleted.
+// withExhaustedMessageID remembers which message used up the attempts. If its worker dies before dead-lettering it, the
+// redelivery must not be taken for a redrive, which gets all its attempts again.
 func (d Decision) withExhaustedMessageID(messageID string) Decision {
 	if d.Write && d.Outcome == outcome.Exhausted {
 		d.Next.Retry.ExhaustedMessageID = messageID
@@ -131,9 +131,10 @@ func (m *stateMachine) leaseExpired() bool {
 	return m.rec.State == store.StateInProgress && m.now.After(m.rec.Lease.LockedUntil.Add(m.MaxClockSkew))
 }
 
-// rerunAllowed reports whether an interrupted attempt may be repeated. AtLeastOnce and SameKey (mode Rerun) always
-// allow that. Lookup (RerunUnlessStarted) does unless a step, a recorded call to a provider, was under way. The
-// record's mode decides, not the caller's, so that deploying a looser Recovery repeats nothing.
+// rerunAllowed reports whether an interrupted attempt may be repeated. AtLeastOnce and SameKey (mode Rerun) allow that,
+// but rerunIfSafe must still check that the provider remembers the key. Lookup (RerunUnlessStarted) allows it unless a
+// step, a recorded call to a provider, was under way. The record's mode decides, not the caller's, so that deploying a
+// looser Recovery repeats nothing.
 func rerunAllowed(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun || rec.Recovery.Mode == store.RerunUnlessStarted && !hasStartedStep(rec)
 }

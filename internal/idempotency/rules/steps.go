@@ -15,11 +15,12 @@ import (
 // with exactly one step.
 //
 // Steps run one at a time, so at most one is started or in doubt (it may have taken effect, and nobody knows). The
-// record's Doubt is about that step.
-// If no step record names the step, Doubt passes to the next one that begins.
+// record's Doubt is about that step. A worker can also crash in a first step that it has not recorded (see
+// skipsFirstStepWrite). The record then has Doubt but no step, and the next step that begins is taken for that one.
 //
-// The recovery mode says what follows a crash. Rerun (AtLeastOnce, SameKey) runs the handler again. RerunUnlessStarted
-// (Lookup) does so only if no step was under way. NoRerun (AtMostOnce) never does.
+// The recovery mode says what follows a crash. Rerun (AtLeastOnce, SameKey) runs the handler again, but SameKey repeats
+// a step only while the provider remembers its key. RerunUnlessStarted (Lookup) reruns only if no step was under way.
+// NoRerun (AtMostOnce) never does.
 
 // These limits keep a record small.
 const (
@@ -40,7 +41,8 @@ func (m *stateMachine) startStep(e StartStep) Decision {
 	}
 	next := m.cloneForOwner(e.StepOutcomes)
 	if m.downstreamKeyExpired(next.MayHaveEffect()) {
-		// The claim came in time, but by now the provider would treat the effect as a new one.
+		// The provider still remembered the idempotency key at the claim, but may have forgotten it since. A repeat of
+		// the request could then pay twice.
 		return m.noChange(outcome.Lost)
 	}
 	if why := checkStepCanStart(next.Steps, e); why != "" {
@@ -80,15 +82,18 @@ func (m *stateMachine) startOnlyStepOnClaim(fresh *store.Record, e Claim) *store
 	return fresh
 }
 
-// skipsFirstStepWrite reports whether an attempt saves the write before its first step. That needs a mode in which a
-// crash there is simply run again. It also needs a step that is known without a step record, as that of a Call is, or a
-// repeat that does no harm. Otherwise the next attempt could begin with another step, whose end would clear Doubt.
+// skipsFirstStepWrite reports whether the first step may begin without being recorded, which saves a write. After a
+// crash, the record then does not say which step was under way. That is safe only if the handler is simply run again,
+// and either has just one step (a Call) or may repeat effects (AtLeastOnce). Otherwise the next attempt could begin
+// with another step, whose success would clear Doubt and so hide that the first may have paid.
 func skipsFirstStepWrite(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun && !rec.Recovery.Transactional &&
 		rec.Recovery.HandlerKind != store.HandlerSteps
 }
 
-// checkStepCanStart rejects a step that could repeat an effect under another name, or follow its own compensation.
+// checkStepCanStart returns why a step must not start, or "". A retry must pass through the steps that earlier attempts
+// have recorded. Otherwise a deploy that renames "pay" to "charge" would pay again, or a retry could pay after a later
+// step has already undone the order.
 func checkStepCanStart(steps []store.Step, e StartStep) string {
 	for _, stepRec := range steps {
 		ended := stepRec.State == store.StepCompleted || stepRec.State == store.StepDeclined
@@ -125,7 +130,8 @@ func (m *stateMachine) cloneForOwner(ends []store.Step) *store.Record {
 	return next
 }
 
-// WithStepOutcomes returns a copy of the record that knows how the owner's steps have ended. An outcome may come twice.
+// WithStepOutcomes returns a copy of the record with the step results that its owner, the worker with the claim,
+// reports. Applying a result twice does no harm.
 func WithStepOutcomes(rec *store.Record, ends []store.Step) *store.Record {
 	next := cloneRecord(rec)
 	for _, end := range ends {
@@ -158,9 +164,9 @@ func WithStepOutcomes(rec *store.Record, ends []store.Step) *store.Record {
 	return next
 }
 
-// earliestStepStart returns the start time to record for a step that begins at t.
-// No request of the step may be older than that time.
-// If the step inherits the record's Doubt, its first request may be as old as the record.
+// earliestStepStart returns the start time to record for a step that begins at t. The reconciler uses that time to tell
+// whether the provider still remembers the step's key, so no request of the step may be older. If the record has Doubt,
+// an earlier attempt may have sent this step's request without recording it, at any time since the record was created.
 func earliestStepStart(rec *store.Record, t time.Time) time.Time {
 	if rec.MayHaveEffect() {
 		return rec.CreatedAt
@@ -168,7 +174,10 @@ func earliestStepStart(rec *store.Record, t time.Time) time.Time {
 	return t
 }
 
-// handleLateOutcome handles an owner who may no longer record an outcome. A step that it completed must not run again.
+// handleLateOutcome handles a worker that reports too late: while it stalled, another worker, a reconciler or an
+// operator took the record over. A step that it completed must not run again. If that worker is still the last owner,
+// and the record is not completed, the step is recorded after all. If the record has another owner or is gone, the step
+// can only be reported as an incident.
 func (m *stateMachine) handleLateOutcome(owner string, ends []store.Step) Decision {
 	d := m.noChange(outcome.Lost)
 	switch {
@@ -210,8 +219,10 @@ func hasConflictingProviderID(rec *store.Record, ends []store.Step) bool {
 	})
 }
 
-// endAttemptSteps ends an attempt's steps, once its Doubt is decided.
-// A step that was not started is kept only for its key, or to show that a later step has taken its place.
+// endAttemptSteps marks the interrupted step as in doubt or not started when an attempt ends, so set the record's Doubt
+// first. It then drops the steps that never started, with two exceptions. A step with an Epoch has moved on to a new
+// idempotency key, which the retry must use. A step with a later one behind it shows that the handler fell back to that
+// one.
 func endAttemptSteps(next *store.Record) {
 	if i := interruptedStepIndex(next); i >= 0 && next.MayHaveEffect() {
 		next.Steps[i].State = store.StepInDoubt
@@ -239,8 +250,8 @@ func resetStep(step *store.Step) {
 	step.DeclineReason = ""
 }
 
-// declinedWhileInDoubt reports whether the provider has declined the interrupted step,
-// but only after an attempt in doubt.
+// declinedWhileInDoubt reports whether the provider has declined a retry of a step whose earlier request may have paid.
+// Such a decline proves nothing: "insufficient funds" may be the result of that first payment.
 func declinedWhileInDoubt(rec *store.Record) bool {
 	i := interruptedStepIndex(rec)
 	return i >= 0 && rec.Steps[i].DeclineReason != ""

@@ -17,8 +17,8 @@ import (
 // finalizeStepsOnCompletion leaves what a completed record knows about its steps.
 // An interrupted step becomes completed, because whoever completes the record confirms that it took effect.
 func finalizeStepsOnCompletion(next *store.Record) {
-	// An id is often the result itself, and a decline may quote the request.
-	// Neither is kept where the result must not be.
+	// A handler can forbid storing its result, such as a one-time token. A step's id is often that very result, and the
+	// reason for a decline may quote the request, so both are dropped too.
 	secret := next.Result != nil && next.Result.Replay != store.ReplayStored
 	for i := range next.Steps {
 		stepRec := &next.Steps[i]
@@ -55,7 +55,8 @@ func AllStepsDeclined(rec *store.Record) bool {
 	return LastStepDeclined(rec) && !slices.ContainsFunc(rec.Steps, completed)
 }
 
-// backfillProviderIDs adds the ids that an operator did not have when they completed the record for its owner.
+// backfillProviderIDs is for a slow worker that reports its steps (ends) after an operator has completed the record by
+// hand. It adds the provider's ids, which the operator did not have.
 func backfillProviderIDs(next *store.Record, ends []store.Step) {
 	for _, end := range ends {
 		i := stepIndex(next.Steps, end.Name)

@@ -68,6 +68,8 @@ func (m *stateMachine) toCompleted(next *store.Record, res *store.Result) *store
 	next.ExpiresAt = m.recordExpiresAt(next)
 	if next.HasUnsentMessages() {
 		next.ExpiresAt = time.Time{} // Unsent messages must not expire.
+		// A worker's message is redelivered until its outbox is sent. Nothing redelivers an HTTP request or a
+		// producer's transaction, so a background sender must find those records.
 		if next.Role != store.RolePerform {
 			m.addToUnsentList(next)
 		}
@@ -166,7 +168,7 @@ func (m *stateMachine) retryOrExhaust(next *store.Record, reason string, delay t
 //
 // The handler then tells a customer that nothing happened, and the customer may order again under a new key. So the
 // record must prove that nothing happened, and it must never run again by itself. The state failed promises both.
-// job.go has the one exception.
+// The one exception is a job whose repeats are harmless: see job.go.
 
 // mayGiveUp reports whether no attempt can have had an effect, once next.Doubt reflects the last attempt.
 func mayGiveUp(next *store.Record) bool {

@@ -9,8 +9,8 @@ const (
 	slowPageThreshold = 500 * time.Millisecond
 	slowPageFactor    = 4
 
-	// windowGrowthFactor doubles the window in 35 pages.
-	// So a rare error costs little, and few pages meet a throttled table.
+	// windowGrowthFactor doubles the congestion window in 35 pages. That is fast enough to recover from a stray error,
+	// and slow enough that the scan seldom pushes a busy table back into throttling.
 	windowGrowthFactor = 1.02
 	// nominalPageLatency converts a window below one page into a pause. The smallest window pauses for about 13 s.
 	nominalPageLatency = 100 * time.Millisecond

@@ -109,9 +109,11 @@ func (o *OperatorScan) ReadUnits(records int64) float64 {
 	return float64(records) * recordBytes / BytesPerReadUnit
 }
 
+// hasBilledReads reports whether the store gives the size in bytes by which a scan is billed, as DynamoDB does.
 func (o *OperatorScan) hasBilledReads() bool { return o.size.Bytes > 0 && o.size.Records > 0 }
 
-// rateLimit is limited by default, because congestion shows only when the workers are throttled too.
+// rateLimit returns the most records to read per second. There is a limit even by default: the scanner slows down when
+// the table throttles it, but by then the workers are throttled too.
 func (o *OperatorScan) rateLimit() float64 {
 	switch {
 	case o.opts.Rate > 0:

@@ -216,14 +216,17 @@ func (r *scanRun) handleResponse(
 	return nil
 }
 
-// adjustRate corrects the reservation by the page's real size, and reacts to congestion.
+// adjustRate paces the next page. requestPage had to guess this page's size for the rate limit, so the delay is now
+// corrected by the real size. After a slow or failed page, congestion control halves the pages in flight, as TCP does.
+// Below one page, it pauses between pages.
 func (r *scanRun) adjustRate(got pageResponse) {
 	if got.err == nil {
 		r.pageSize = max(got.page.Scanned, len(got.page.Records))
 		r.nextPageAt = r.nextPageAt.Add(r.rateLimitDelay(r.pageSize) - got.reservedDelay)
 	}
 	inUse := float64(r.pagesInFlight())
-	// Rate already makes the scan pause, so only a longer pause slows it down.
+	// At a low Rate the scan mostly waits, so on average only a fraction of a page is in flight. Halve that fraction.
+	// Halving a whole page could give a pause that is shorter than the present wait, and changes nothing.
 	if got.reservedDelay > nominalPageLatency {
 		inUse = float64(nominalPageLatency) / float64(got.reservedDelay)
 	}

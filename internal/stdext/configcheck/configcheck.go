@@ -1,5 +1,6 @@
 // Package configcheck checks the settings of a config, so that one error can name every problem.
-// It also lets the test kits read the settings of a source or a store.
+// It also lets test helpers read the settings of an application's source or store, so that the local queue or table
+// that replaces it in a test behaves the same: see [InspectableSettings].
 package configcheck
 
 import (
@@ -7,8 +8,9 @@ import (
 	"time"
 )
 
-// MinKeyTTL is the shortest key TTL of SameKey. It rejects a month that was written as a bare number of milliseconds,
-// which Go reads as 2.6 s. Yet a test can wait for it to pass.
+// MinKeyTTL is the shortest time that dedupe.SameKey accepts for how long a provider remembers an idempotency key. It
+// rejects a month that was written as a bare number of milliseconds, which Go reads as 2.6 s. It is no higher, so that
+// a test can wait for a key to expire.
 const MinKeyTTL = 3 * time.Second
 
 // Problems collects errors for [errors.Join].

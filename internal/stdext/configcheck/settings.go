@@ -2,20 +2,21 @@ package configcheck
 
 import "reflect"
 
-// An InspectableSettings lets the test kits read the settings of the user's source or store,
-// which needs no public method for that.
-// Embed it under an unexported alias.
+// InspectableSettings lets packages consumertest and localtest read the config of a user's source or store. They
+// replace the production queue and table with local ones, which must keep options such as the SNS envelope.
+//
+// A source or store embeds it through an unexported type alias, so that its public API gains no field or method.
 type InspectableSettings struct{ values []any }
 
-// NewInspectableSettings returns Settings that hold values of different types.
+// NewInspectableSettings holds values, at most one of each type.
 func NewInspectableSettings(values ...any) InspectableSettings { return InspectableSettings{values} }
 
 func (s InspectableSettings) settingValues() []any { return s.values }
 
-// SettingOf returns the setting of type T, if part embeds a [InspectableSettings] that has one.
+// SettingOf returns the setting of type T, such as sqs.Config, if part (a source or store) has one.
 func SettingOf[T any](part any) (value T, ok bool) {
 	carrier, ok := part.(interface{ settingValues() []any })
-	if !ok || reflect.ValueOf(part).IsZero() { // A test may pass a nil pointer for a part that the kit replaces.
+	if !ok || reflect.ValueOf(part).IsZero() { // A test may pass a nil pointer for a source or store.
 		return value, false
 	}
 	for _, v := range carrier.settingValues() {

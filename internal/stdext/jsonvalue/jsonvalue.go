@@ -36,8 +36,9 @@ func decodeInto(v any, body []byte) error {
 // ErrNoMatchingField says that a struct has no field for any member of a non-empty object.
 var ErrNoMatchingField = errors.New("no member of the JSON object fits a field of the handler's type")
 
-// BodyDecodeFunc returns [Decode] for the bodies of a handler. It allocates less if T holds no interface.
-// It also returns [ErrNoMatchingField], because a handler could succeed with the empty value and use up the key.
+// BodyDecodeFunc returns [Decode] for the message bodies of a handler. It allocates less if T holds no interface. It
+// also returns [ErrNoMatchingField], as for a body in an unexpected envelope. Otherwise the handler could succeed with
+// a zero T, and the corrected message could no longer run under the same idempotency key.
 func BodyDecodeFunc[T any]() func([]byte) (T, error) {
 	t := derefType(reflect.TypeFor[T]())
 	needsNumbers := containsInterface(t, map[reflect.Type]bool{})

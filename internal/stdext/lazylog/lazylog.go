@@ -19,7 +19,8 @@ func SetTarget(late, target *slog.Logger) {
 	}
 }
 
-// SetTargetFunc returns a function that binds late. It suits the capability InheritLogger.
+// SetTargetFunc returns a function that calls [SetTarget] on late. An adapter offers it as InheritLogger in its
+// capabilities, and the consumer calls it with its own logger.
 func SetTargetFunc(late *slog.Logger) func(*slog.Logger) {
 	return func(target *slog.Logger) { SetTarget(late, target) }
 }

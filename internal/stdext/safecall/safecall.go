@@ -71,7 +71,8 @@ func ReplacePanickingError(err error) (out error) {
 	return err
 }
 
-// MarkLoggable marks an error whose text quotes no payload and no key, by making it a [slog.LogValuer]. nil stays nil.
+// MarkLoggable marks an error whose text quotes no payload and no key, by making it a [slog.LogValuer]. Logs show only
+// the type of an outbox sender's error, unless it has this mark. nil stays nil.
 func MarkLoggable(err error) error {
 	if err == nil {
 		return nil

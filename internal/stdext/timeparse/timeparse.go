@@ -15,8 +15,9 @@ const layoutOffsetWithoutColon = "2006-01-02T15:04:05-0700"
 // maxUnixSeconds is in the year 2514. As milliseconds, it is in July 1970.
 const maxUnixSeconds = 1 << 34
 
-// UnixAnyUnit reads a number of seconds, milliseconds, microseconds or nanoseconds, and tells the unit by its size.
-// Milliseconds that were read as seconds would never grow old. A wrong guess here can only make a time older.
+// UnixAnyUnit reads a number of seconds, milliseconds, microseconds or nanoseconds, and tells the unit by its size. A
+// worker rejects old messages, because their idempotency records may have expired. Milliseconds read as seconds would
+// lie far in the future, and hide a message's age. A wrong guess here can only make a time older.
 func UnixAnyUnit(text string) (_ time.Time, ok bool) {
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil {

@@ -7,13 +7,15 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// DeadLetters stands before the names of a dead-letter queue's metrics.
+// DeadLetters prefixes a dead-letter queue's metrics, which have the same names as those of the work queue.
 const DeadLetters = "dead letters: "
 
-// poisonReceiveCount is the number of receives after which a standard queue leaves a message out of its age.
+// poisonReceiveCount is the number of receives after which a standard queue leaves a message out of
+// ApproximateAgeOfOldestMessage.
 const poisonReceiveCount = 3
 
-// SQSMetricsPublisher publishes the metrics of an SQS queue and of its dead-letter queue.
+// SQSMetricsPublisher computes the CloudWatch metrics that AWS would publish for an emulated queue and its dead-letter
+// queue, so that a test can check which alarms fire.
 type SQSMetricsPublisher struct {
 	Server            *awstest.Server
 	Name, DeadLetters string

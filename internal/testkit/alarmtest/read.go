@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// ReadTerraformAlarms returns the alarms of one file of the module, by the names of their resources.
+// ReadTerraformAlarms returns the CloudWatch alarms in one file of ops/deploy/terraform, by resource name. A test can
+// then check that the alarms that users deploy would fire in a simulated incident.
 // Variables have their defaults.
 //
 // It reads the layout of terraform fmt, and is no full parser. So each argument that decides when an alarm fires must

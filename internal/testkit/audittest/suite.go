@@ -16,7 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A TableUnderTest is the table under test.
+// A TableUnderTest is an audit table, which keeps the history of each operation for operators. Every backend runs this
+// suite, so that tools can read them all alike. Dropped returns the markers of gaps, where entries were lost.
 type TableUnderTest interface {
 	audit.Sink
 	audit.Reader
@@ -125,7 +126,8 @@ func testInvalidEntryRejected(t *testing.T, table TableUnderTest) {
 	}
 }
 
-// CheckOutcomesQuery fills an empty table, and checks its query by time.
+// CheckOutcomesQuery fills an empty table, and checks its query for recent outcomes. A table may return fewer entries
+// than the limit, but they must be the newest, with none missing in between.
 func CheckOutcomesQuery(t *testing.T, table interface {
 	audit.Sink
 	audit.Reader

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// AddSummaryLine adds a line to the file that CLAIMONCE_SUMMARY_TABLE names.
-// It does nothing if that is unset, or if the test has failed.
+// AddSummaryLine adds a line to the file that CLAIMONCE_SUMMARY_TABLE names. CI prints that file after its long fault
+// tests, to show their figures in one place. AddSummaryLine does nothing if that is unset, or if the test has failed.
 func AddSummaryLine(tb testing.TB, format string, args ...any) {
 	tb.Helper()
 	if !tb.Failed() {

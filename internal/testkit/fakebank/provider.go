@@ -136,7 +136,8 @@ func (p *Provider) journalAndApply(e journalEntry) error {
 	return nil
 }
 
-// handlePaymentRequest handles one request. ctx ends when the client disconnects.
+// handlePaymentRequest handles one request. ctx ends when the client disconnects. A test chooses a fault by a word in
+// the payment's reference, such as "lost": see [Payment].
 func (p *Provider) handlePaymentRequest(ctx context.Context, pay Payment) (Receipt, error) {
 	n := p.countRequest(pay.Reference)
 	is := func(word string) bool { return strings.Contains(pay.Reference, word) }

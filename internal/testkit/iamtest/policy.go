@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// A Policy lists the allowed actions for each resource.
+// A Policy lists the allowed IAM actions for each resource. Tests derive one from the AWS calls that the code really
+// makes, and compare it with the Terraform module's, so that the module grants neither too little nor too much.
 type Policy map[TerraformResourceName][]string
 
 // A TerraformResourceName is the name of a resource in the Terraform module.

@@ -1,4 +1,5 @@
-// Package largetable makes a DynamoDB table of awstest look as if it held any number of completed records.
+// Package largetable makes a DynamoDB table of the emulator awstest look as if it held any number of completed records,
+// so that tests can measure the time and cost of scanning a huge table.
 // Use it in a synctest bubble: reading a page takes fake time, and the records take no memory.
 package largetable
 

@@ -87,7 +87,8 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 	}, nil
 }
 
-// sourceWithUnreadCount lets a poll tell the end of the topic from a source whose memory is full.
+// sourceWithUnreadCount lets a redrive warn that more dead letters are left. A source whose memory is full stops
+// delivering, which would otherwise look like the end of the topic.
 type sourceWithUnreadCount struct{ *kafka.Source }
 
 // Unread returns about how many dead letters the source has not fetched.

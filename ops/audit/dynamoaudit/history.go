@@ -23,8 +23,8 @@ import (
 
 // This file reads the audit table. Each operation's entries, its history, share a partition key. Two kinds of entries
 // also have a copy under another partition key, so that they can be listed across operations without an index:
-//   - Decisions are the entries that name a human operator. The workers' IAM policy forbids writing to their
-//     partition, so the copy also proves that no worker has forged the entry.
+//   - Decisions are the entries that name a human operator. The workers' IAM policy must forbid writing to their
+//     partition. Only then does the copy prove that no worker has forged the entry.
 //   - Outcomes are the entries in which an operation became completed, failed, unknown and so on.
 
 // HistoryByHash implements [audit.Reader]. It makes one consistent query per MB, and one for each entry that names an

@@ -52,7 +52,7 @@ type Config struct {
 //
 // Invariants:
 //   - An item's key depends only on its entry, so a repeated append adds nothing.
-//   - Each entry that names an operator has a copy in the partition "decisions", where IAM lets no worker write.
+//   - Each entry that names an operator has a copy in the partition "decisions", where IAM must deny workers writes.
 //     An entry without that copy is read as [audit.Entry.AsUnverified].
 type Table struct {
 	client *dynamodb.Client
@@ -162,7 +162,8 @@ func ttlValue(at time.Time) types.AttributeValue {
 	return &types.AttributeValueMemberN{Value: strconv.FormatInt(at.Add(time.Second-1).Unix(), 10)}
 }
 
-// partitionKey returns an entry's partition key. Only an operation's key starts with a digit.
+// partitionKey returns an entry's partition key. That of an operation starts with a digit, so it cannot collide with
+// the partitions "dropped" and "decisions".
 func partitionKey(e audit.Entry) string {
 	if e.Event == audit.EventDropped {
 		return droppedPartition

@@ -36,7 +36,8 @@ func (t *Table) Check(ctx context.Context) error {
 	return wrapError("check", t.table.Check(ctx, schema()))
 }
 
-// Only a decision names the column operator. So a worker needs no privilege for it, and cannot forge a decision.
+// Only the INSERT for an operator's decision names the column operator. So the workers' role needs no privilege on that
+// column, and a compromised worker cannot forge a decision.
 const (
 	insertEntry = `INSERT INTO claimonce_audit (time, id, key_hash, event, outcome, entry)
 		VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING`
@@ -164,7 +165,8 @@ func (t *Table) queryEntries(ctx context.Context, where string, args ...any) (en
 	return entries, nil
 }
 
-// A rawRow is decoded by itself, because any worker can write a row that is no entry.
+// A rawRow keeps its entry as raw JSON, so that one malformed row, which any worker can write, does not fail the whole
+// query. Such a row is reported as a dropped entry.
 type rawRow struct {
 	Time, ID string
 	Entry    json.RawMessage

@@ -31,8 +31,8 @@ type bulkKeyList struct {
 }
 
 // holdsBackOtherPayments reports whether the shop holds back new orders and manual payments for the key, as it must
-// before a bulk retry. The block ends as early as it can: from the record's next write on, the list's time must protect
-// the key.
+// before a bulk retry. To test the worst case, the model lifts that block at the record's next write. From then on,
+// only the real code's check of the list's time keeps a rerun of the file from paying twice.
 func (l bulkKeyList) holdsBackOtherPayments() bool {
 	return l.verb == triage.ActionAllowRetry && l.current
 }

@@ -108,7 +108,8 @@ func (m *model) terminateAfterProviderCheck() bool {
 	})
 }
 
-// payManually pays what a terminated operation still owes, at any time after the termination.
+// payManually pays what a terminated operation still owes, at any time after the termination. The runbook forbids that
+// while the key is on a list for a bulk retry (m.list), because the retry would pay too.
 func (m *model) payManually() bool {
 	blocked := m.list.holdsBackOtherPayments() && m.scenario.Mistake != AllowsManualPayAfterList
 	if !m.terminated || m.outsidePayment != notSettled || m.allPaid() || blocked {
@@ -118,9 +119,9 @@ func (m *model) payManually() bool {
 	return true
 }
 
-// sendCorrectedRequest replaces the request, which may still be queued. The operator does not ask the provider, and
-// sends the new key if terminate succeeds without --verified.
-// They look for a new order only if the preview warns of one.
+// sendCorrectedRequest replaces a wrong request, which may still be queued, by one under a new key. The operator does
+// not ask the provider: if terminate succeeds without --verified, claimonce promises that the old key never pays. They
+// check whether the customer has already ordered again only if the command's preview warns of that.
 func (m *model) sendCorrectedRequest() bool {
 	terminate := triage.Decision{Action: triage.ActionTerminate}
 	if m.outsidePayment == byNewOrder && m.scenario.Mistake != IgnoresReorderWarning {

@@ -46,7 +46,9 @@ func (m *model) takeBackup() bool {
 	return true
 }
 
-// restoreWithPartialStatement needs a terminal record, because the statement begins before the oldest unfinished one.
+// restoreWithPartialStatement uses a statement that lacks the payments from before the backup. The guide demands a
+// statement that reaches back to the oldest unfinished record, so this is allowed only if the backup's record had
+// ended.
 func (m *model) restoreWithPartialStatement() bool {
 	if m.backup.payments == 0 {
 		return false
@@ -108,6 +110,9 @@ func (m *model) importPayments(lost *store.Record, skip int) {
 	}
 }
 
+// closePartiallyPaid handles an operation of which the statement shows only some steps (provider calls). If it was
+// declined or terminated before the restore, the operator reverses those payments. If the restored record knows of them
+// all, a worker can safely do the rest.
 func (m *model) closePartiallyPaid(lost *store.Record) {
 	checksDecisions := m.scenario.Mistake != FinishesTerminatedAfterRestore
 	wasDeclined := slices.ContainsFunc(lost.Steps, func(s store.Step) bool { return s.State == store.StepDeclined })
@@ -125,8 +130,9 @@ func (m *model) closePartiallyPaid(lost *store.Record) {
 	}
 }
 
-// reapplyLostTerminalState ends the operation again if the restore has lost its end (part 5 of the guide). An operator
-// may repeat a lost allow-retry in a later event.
+// reapplyLostTerminalState ends the operation again if the restore has lost its end (part 5 of the guide). Otherwise a
+// duplicate would run it, although its customer may have ordered again or been paid by hand. An operator may repeat a
+// lost allow-retry in a later event.
 func (m *model) reapplyLostTerminalState(lost *store.Record) {
 	wasResolved := lost.State == store.StateCompleted && lost.EndedBy != "" && !m.completedButUnpaid
 	declinedLate := m.completedButUnpaid && len(m.provider.payments) > 0
@@ -139,8 +145,9 @@ func (m *model) reapplyLostTerminalState(lost *store.Record) {
 	}
 }
 
-// recordDeadLetter remembers a dead letter for part 5. MessageFailed gives it the reason operation_failed, given_up or
-// operation_terminated. MessageDeclined gives it the reason permanent.
+// recordDeadLetter remembers a dead letter that an operator will take as proof of failure after a restore. The guide
+// accepts the reasons operation_failed, given_up and operation_terminated (MessageFailed). Accepting the reason
+// permanent (MessageDeclined) is a mistake, because an earlier attempt may have paid.
 func (m *model) recordDeadLetter(fate engine.MessageOutcome) {
 	isFailure := fate == engine.MessageFailed ||
 		fate == engine.MessageDeclined && m.scenario.Mistake == ImportsDoubtAsFailure

@@ -50,8 +50,8 @@ func (h HandlerKind) steps() []string {
 	return []string{"note", "transfer"}
 }
 
-// An OperatorMistake is one instruction that the operators ignore.
-// No record can make up for it, so each breaks an invariant.
+// An OperatorMistake is one instruction of the guides that the simulated operators ignore. The library cannot make up
+// for it, so the search must find a broken invariant. That shows that the instruction is needed.
 type OperatorMistake uint8
 
 // The mistakes.

@@ -87,7 +87,8 @@ func shiftTimesBack(d time.Duration, times ...*time.Time) {
 	}
 }
 
-// A stateHash identifies the states that behave alike. It leaves out random tokens, free text and exact times.
+// A stateHash identifies the states that behave alike. It leaves out random tokens, free text and exact times. With
+// them, every state would look new, and the search would never end.
 type stateHash [sha256.Size]byte
 
 func (s *state) hash() stateHash {
@@ -133,7 +134,7 @@ func (e *stateEncoder) writeRecord(r *store.Record, listedAt time.Time) {
 		e.writeBools(t.IsZero(), t.After(now), now.Sub(t) > keyRetention)
 	}
 
-	// A bulk decision compares these times with its list's.
+	// A bulk command skips a record that has changed since its list of keys was made, so only that order matters.
 	for _, t := range []time.Time{r.DecidedAt, r.EndedAt, r.Lease.ClaimedAt, r.Lease.HeartbeatAt, r.Lease.LockedUntil} {
 		e.writeBools(!listedAt.IsZero() && t.After(listedAt))
 	}

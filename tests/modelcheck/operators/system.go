@@ -109,6 +109,7 @@ func (s singleRecordStore) CompareAndSwap(
 		return s.record.Clone(), store.ErrConflict
 	}
 	s.record = new(next.Clone())
+	// The list of keys that an operator has saved for a bulk decision is now out of date.
 	s.list.current = false
 	return store.Record{}, nil
 }

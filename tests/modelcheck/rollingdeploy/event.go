@@ -168,6 +168,8 @@ func reconcilerEvent(e hashableRuleEvent, v Version, rec *store.Record) rules.Ev
 			Token: reconcileOwner, Lease: time.Minute, VoidsKeys: voids, ReconcileGroup: v.ReconcileGroup,
 		}
 		t.ReliesOnKey = v.Recovery.reliesOnKey(stepNamed(stepRecord.Name))
+		// A reconciler may look up only records of its own queue or service (its group), because another may use
+		// another provider. A worker that has itself received the key is exempt.
 		if e.hasOwnDelivery {
 			t.ReconcileGroup = rec.Recovery.ReconcileGroup
 		}
@@ -222,6 +224,8 @@ func (m *model) decideByRules(id recordID, e hashableRuleEvent) ruleDecision {
 	result := ruleDecision{event: e, next: id, outcome: d.Outcome, write: d.Write}
 	if d.Write {
 		result.brokenInvariant = terminalStateViolation(&known.Record, e.kind, d.Next)
+		// Clear the fields that cannot matter in this scenario, so that more records are equal and the search is
+		// smaller.
 		if !m.Exhausts {
 			d.Next.Retry.Attempt = 0
 		}

@@ -56,7 +56,8 @@ func (s *providerEffectState) executeAndDetectRepeat(request providerEffectState
 	return repeated
 }
 
-// expireKey lets the provider's memory of an idempotency key run out.
+// expireKey lets span pass at the provider. It remembers an idempotency key through aWhile and through one someHours,
+// and forgets it after a second someHours or any longer span. A retry with that key then repeats the effect.
 func (s *providerEffectState) expireKey(span time.Duration) {
 	switch {
 	case s.keyUse != asIdempotencyKey, span == aWhile:

@@ -27,6 +27,7 @@ func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 	}
 	stepRecord, _ := rec.InterruptedStep()
 	asked := stepNamed(stepRecord.Name)
+	// A retry under the same key is safe only while the provider remembers that key, and nobody has replaced it.
 	forgotten := v.Recovery.reliesOnKey(asked) &&
 		(fixedNow().After(stepRecord.StartedAt.Add(keyTTL)) || rec.Downstream.VoidGeneration > 0)
 	if !v.hasStep(asked) || forgotten {
@@ -68,7 +69,8 @@ func (m *model) exploreResolutions(s worldState, version uint8, asked stepID) {
 	}
 }
 
-// afterReconcilerCrash is the state after a reconciler that has taken the record has died.
+// afterReconcilerCrash is the state after a reconciler has locked the record and died: the lock stays, but nobody holds
+// its token.
 func (m *model) afterReconcilerCrash(s worldState) worldState {
 	rec := m.entries[s.record]
 	if rec.withoutReconciler == 0 {
@@ -107,6 +109,7 @@ func (m *model) operatorMoves(s worldState) {
 		})
 		return s.accounts[e].happened && !spared
 	}
+	// A retry would repeat a payment that the record does not show, so a careful operator allows none.
 	hidden := unrecorded(refunding) || unrecorded(booking)
 	if !hidden {
 		m.emitEventMove(s, hashableRuleEvent{kind: operatorRetryable})

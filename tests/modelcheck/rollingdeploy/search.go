@@ -19,7 +19,8 @@ import (
 // consumer.Job has no steps, a consumer.Call is exactly one, and a consumer.JSON may have any number. An effect, such
 // as a payment, is protected if the recovery under which it happened promises never to repeat it.
 
-// A Scenario says which versions are deployed, and bounds what would count up forever.
+// A Scenario says which versions are deployed, and limits the events that could repeat forever, so that the search
+// ends.
 type Scenario struct {
 	Versions []Version
 	// Attempts bounds the deliveries that change anything. With 0, the search goes on until nothing new comes.
@@ -207,8 +208,9 @@ type searchNode struct {
 	parentIndex int
 }
 
-// dropStaleOwner forgets a worker that has lost its claim: package modelcheck checks that its writes change nothing. It
-// also drops what a record holds only for an owner that is gone.
+// dropStaleOwner keeps the search small, by merging states that differ only in a worker that can no longer matter. It
+// forgets a worker that has lost its claim, because package modelcheck already checks that its writes change nothing.
+// If the worker is gone, it also clears the record's fields that only that worker needed.
 func (m *model) dropStaleOwner(s worldState) worldState {
 	if m.entries[s.record].Lease.Owner != owner {
 		s.owner = claimOwnerState{}
@@ -305,7 +307,8 @@ func (s *worldState) hasProtectedEffect() bool {
 	return s.accounts[refunding].protected || s.accounts[booking].protected
 }
 
-// describePath tells the way to the last node, whose move has broken an invariant.
+// describePath prints the history that leads to the last node, whose move has broken an invariant. Nodes don't store
+// their moves, so it generates each parent's moves again, and picks the one that leads to the child.
 func (m *model) describePath(path []searchNode, broken Invariant) string {
 	var lines []string
 	for i := len(path) - 1; i > 0; i = path[i].parentIndex {

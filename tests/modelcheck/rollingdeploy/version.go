@@ -48,7 +48,8 @@ func (r Recovery) String() string {
 	}[r]
 }
 
-// NeedsSteps reports whether the recovery protects only effects inside steps.
+// NeedsSteps reports whether the recovery prevents a double payment only if the handler pays inside a step. These
+// recoveries rely on the idempotency key that the step gives to the provider.
 func (r Recovery) NeedsSteps() bool { return r >= SameKey }
 
 func (r Recovery) hasLookups() bool { return r >= Lookup }
@@ -70,13 +71,14 @@ func (r Recovery) reliesOnKey(s stepID) bool {
 }
 
 // A HandlerVariant is the code of a version. Each one pays the same refund, and some also book it.
-// All but a Call have code after their last step.
+// All but a Call have code after their last step, so finding the payment at the provider does not prove that they have
+// finished.
 type HandlerVariant uint8
 
 // The handlers. Job is a consumer.Job, which has no steps. Call is a consumer.Call, which is exactly one step.
 const (
 	Job       HandlerVariant = iota
-	NoSteps                  // a consumer.JSON that pays outside any step
+	NoSteps                  // a general handler (consumer.JSON) that pays outside any step
 	Call                     // its step has the operation's name
 	OneStep                  // a consumer.JSON with the step of the Call
 	TwoSteps                 // OneStep, and then the booking

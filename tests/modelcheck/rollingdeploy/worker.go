@@ -61,7 +61,9 @@ func (m *model) deliver(s worldState, v uint8) {
 }
 
 // acceptedRiskOf returns the documented, unpreventable risk of a repeat that version v would take by running now, or 0.
-// It does not read the record's HandlerKind, or a rule that writes it wrongly would excuse its own fault.
+// An example is a deploy that removes the steps from a handler. deliver skips such a run unless the scenario tests that
+// risk. The kind of the last handler comes from the model's own state: if it came from the record, a rule that stores
+// it wrongly would make the search skip the very run that shows the bug.
 func (m *model) acceptedRiskOf(s worldState, v Version) AcceptedRisk {
 	trusted := s.lastKind == store.HandlerPlain || s.retryAllowed
 	switch {
@@ -135,7 +137,8 @@ func (m *model) handlerMoves(s worldState) {
 	}
 }
 
-// withFirstStepNotStarted lets the owner's next write say that the step which its claim has recorded has not started.
+// withFirstStepNotStarted undoes the claim's early "started" for a Call that has sent no request. The owner's next
+// write then stores "not started", so that the record does not suggest a payment.
 func withFirstStepNotStarted(s worldState) worldState {
 	if s.owner.stepStarted {
 		s.owner.stepStarted = false
@@ -283,7 +286,8 @@ func (m *model) returnGiveUpError(s worldState, report eventKind) {
 }
 
 // wronglyTreatsAsRepeatable reports whether a report gets the relaxed rules of a Job under AtLeastOnce, although
-// another kind of handler or recovery has run the operation.
+// another kind of handler or recovery has run the operation. Such a Job may terminate the operation, or run out of
+// attempts without paging an operator. After another handler, that could hide a payment.
 func (m *model) wronglyTreatsAsRepeatable(s, next worldState) bool {
 	after := &m.entries[next.record].Record
 	terminates := m.entries[s.record].State != store.StateTerminated && after.State == store.StateTerminated
@@ -299,11 +303,15 @@ func (m *model) marksFailedDespiteEffect(s, next worldState) bool {
 	return fails && happened && !m.mayOmitUnprotectedEffect(before)
 }
 
-// mayOmitUnprotectedEffect reports whether a record may rightly show no trace of an effect whose recovery did not
-// promise "at most once":
-//   - blocking the keys at the provider ends every unknown outcome, although no lookup sees a request without a key;
-//   - the record of a declined step says that all effects are in steps,
-//     although a Job may have replaced that handler.
+// mayOmitUnprotectedEffect excuses a record that fails although a version without steps may have paid. That version
+// sent no idempotency key, and its recovery did not promise "at most once". The rules cannot know of its payment in two
+// cases:
+//
+// A reconciler has had the provider block the keys (VoidGeneration), and found no payment under them. That counts as
+// proof of no effect, but no lookup sees a request without a key.
+//
+// The record has a step that the provider rejected. The rules conclude that all effects are in steps, although a Job
+// may have replaced that handler.
 func (m *model) mayOmitUnprotectedEffect(rec *store.Record) bool {
 	rejected := func(stepRecord store.Step) bool {
 		return stepRecord.State == store.StepDeclined || stepRecord.Epoch > 0

@@ -49,7 +49,8 @@ type checker struct {
 	Report
 }
 
-// Run carries on after a problem, so that one run reports them all. An error means that it could not finish.
+// Run implements "claimonce doctor": it checks a worker's queue, store and permissions for mistakes in their setup. It
+// carries on after a problem, so that one run reports them all. An error means that it could not finish.
 func Run(ctx context.Context, cfg Config) (Report, error) {
 	c := &checker{Config: cfg}
 	err := c.run(ctx)
@@ -93,7 +94,8 @@ func (c *checker) run(ctx context.Context) error {
 	return nil
 }
 
-// stubConsumerConfig returns the settings of a consumer that is checked like the worker, but never runs.
+// stubConsumerConfig returns the settings of a consumer that never runs. It lets the doctor reuse the worker's own
+// startup checks, without having the worker's handler.
 func (c *checker) stubConsumerConfig(source queue.Source) consumer.Config {
 	cfg := consumer.Config{Source: source, Store: c.Store, Dedupe: c.Dedupe, Logger: slog.New(slog.DiscardHandler)}
 	nothing := consumer.Job(func(context.Context, any) error { return nil })

@@ -79,9 +79,9 @@ func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 	return true
 }
 
-// checkSQSPermissions makes calls with values that SQS must reject, such as 11 messages or a delay of 901 s.
-// If SQS denies access, the permission is missing.
-// Any other error proves little, because SQS may check the values first.
+// checkSQSPermissions tests permissions without touching a message. It makes calls with values that SQS must reject,
+// such as 11 messages or a delay of 901 s. If SQS denies access, the permission is missing. Any other error proves
+// little, because SQS may check the values first.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
 func (c *checker) checkSQSPermissions(ctx context.Context, url, deadURL string) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)

@@ -65,8 +65,9 @@ func (c *checker) checkSampledMessages(ctx context.Context, client *dedupe.Clien
 	}
 }
 
-// checkMessageAttributes checks only attributes.
-// A worker may read key, tenant and time elsewhere, unless a flag says otherwise.
+// checkMessageAttributes checks the key, tenant and creation time in a message's attributes. doctor cannot see the
+// worker's code, which may read them from the body. So a missing key or tenant is an error only if a flag has named its
+// attribute.
 func (c *checker) checkMessageAttributes(
 	ctx context.Context, client *dedupe.Client, m *queue.Message,
 ) (found []Finding) {
@@ -213,8 +214,8 @@ func messageFromRecord(r *kgo.Record) *queue.Message {
 	return m
 }
 
-// operationOf returns the operation of a sampled message, or "" if that is not known.
-// Unlike redrive, doctor checks a whole worker. So a single --operation says that the worker has no other.
+// operationOf returns the operation of a sampled message, or "" if that is not known. doctor's flags describe the whole
+// worker. So with a single --operation, a message without a type belongs to that one.
 func (c *checker) operationOf(m *queue.Message) string {
 	routing := c.Worker.OperationRouting
 	if len(routing.Operations) == 1 {

@@ -27,7 +27,8 @@ type Options struct {
 	Tenant        string // of each key that has none; if set, a key of another tenant is rejected
 	KeyCharacters string // the worker's KeyCharacters
 
-	// ExactTenants accepts a tenant that looks misspelled. A worker does not encode a fixed tenant, or an attribute's.
+	// ExactTenants accepts a tenant with outer spaces, or with characters that look as if they need percent-encoding.
+	// It is for workers whose tenant is fixed or comes from a message attribute, because they store it unchanged.
 	ExactTenants bool
 }
 
@@ -160,7 +161,8 @@ func Write(w io.Writer, keys []store.Key) error {
 // body or a function. A record under the unencoded id would stop no duplicate, and nobody would notice.
 func (o Options) CheckEncoding(key store.Key) error {
 	err := key.Validate(keyenc.ExtraCharacters + o.KeyCharacters)
-	// A comma joins the fields of a key. A quote is more likely the file's than the key's, and err says so.
+	// Don't advise encoding a comma, which joins the fields of a composite key, or a quote, which is probably left over
+	// from CSV quoting. err already explains the quote.
 	if char, spelling := firstCharNeedingEscape(key.ID, encodeKey, `,"`+o.KeyCharacters); char != "" {
 		if err == nil {
 			err = store.ErrMalformedKey

@@ -18,7 +18,9 @@ import (
 	"github.com/claimonce/claimonce/ops/admin/sqsadmin"
 )
 
-// WorkerSettings describe a worker. It receives from SQS if Queue is set, and otherwise from Kafka.
+// WorkerSettings hold the flags that describe a deployed worker. Commands such as redrive and doctor need them to find
+// its queue and its records, because they cannot read its consumer.Config. The worker receives from SQS if Queue is
+// set, and otherwise from Kafka.
 type WorkerSettings struct {
 	triage.OperationRouting
 
@@ -74,7 +76,7 @@ var ErrNoDeadLetterQueue = errors.New("the queue has no redrive policy: name its
 
 // SQSConfig returns the queue's URL and its source's configuration.
 func (s *WorkerSettings) SQSConfig(ctx context.Context) (url string, cfg sqs.Config, err error) {
-	cfg = sqs.Config{WaitTime: 2 * time.Second, Envelope: sqs.SNS} // Other bodies pass through the envelope.
+	cfg = sqs.Config{WaitTime: 2 * time.Second, Envelope: sqs.SNS} // A body without an SNS envelope stays as is.
 	if url, err = s.QueueURL(ctx, s.Queue); err == nil && s.DeadLetterQueue != "" {
 		cfg.DeadLetterURL, err = s.QueueURL(ctx, s.DeadLetterQueue)
 	}

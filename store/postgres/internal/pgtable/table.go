@@ -19,8 +19,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Table resolves its name once, by the pool's search_path at the first call. A transaction with another search_path
-// still reaches it, and a transaction in another database fails. It is safe for concurrent use.
+// A Table runs statements on one of claimonce's tables. Some run in the application's own transaction, whose
+// search_path could lead to another table of the same name. So a Table resolves its full name once, by the pool's
+// search_path at the first call. Such a transaction then reaches the right table, or fails if it is in another
+// database. It is safe for concurrent use.
 type Table struct {
 	Pool      *pgxpool.Pool
 	Name      string // without a schema
@@ -55,7 +57,8 @@ func (t *Table) QualifyTableName(ctx context.Context, statement string) (string,
 	return strings.ReplaceAll(statement, t.Name, name), err
 }
 
-// Query is [Query] for a statement that names the table. On the pool, a SELECT goes through [Table.Read].
+// Query is [Query] for a statement that names the table. On the pool, a SELECT goes through [Table.Read], which avoids
+// stale rows from the old primary after a switchover.
 func (t *Table) Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
 	if db == t.Pool && strings.HasPrefix(statement, "SELECT") {
 		db = t.Reader()
@@ -117,7 +120,7 @@ func WithAdvice(ctx context.Context, err error) error {
 	var advice string
 	switch SQLState(err) {
 	case "42P01": // undefined_table
-		// A second table would be empty, so the search_path comes first.
+		// Advise checking the search_path first. If the table exists elsewhere, a new one would hide all its records.
 		advice = "if claimonce has run before, correct the search_path or the database: with a new table, " +
 			"finished operations would run again; for a first start, " + createTableHint
 	case "42703": // undefined_column
@@ -165,8 +168,9 @@ func UnescapeText(s string) (string, error) {
 // BatchSize is how many rows a statement handles by default.
 const BatchSize = 1000
 
-// Sweep repeats a statement until it finds less than a full batch. The statement gets arg as $1 and the batch size as
-// $2. It returns how many rows it found and how many it deleted.
+// Sweep deletes expired rows, because PostgreSQL has no TTL. It repeats a statement until it finds less than a full
+// batch. The statement gets arg as $1 and the batch size as $2. It returns how many rows it found and how many it
+// deleted.
 func (t *Table) Sweep(ctx context.Context, statement string, arg any) (total int, err error) {
 	for {
 		var found, deleted int

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 
+// pairScript starts both servers, prints their directory, and stops them when its standard input closes.
 const pairScript = `
 bin=$1
 run() { "$bin/pg_ctl" -D "$dir/$1" -o "-h '' -k $dir/$1 -c fsync=off -c shared_buffers=8MB $2" -t 300 -w start; }
@@ -26,7 +27,8 @@ fi
 for name in standby primary; do "$bin/pg_ctl" -D "$dir/$name" -m immediate stop >/dev/null 2>&1; done
 `
 
-// A ReplicaPair is a primary and its synchronous standby, for one test.
+// A ReplicaPair is a primary and its synchronous standby, for one test of a failover. The store must not act on a write
+// that only the primary has: a failover would lose that claim, and the operation would run again.
 type ReplicaPair struct {
 	PrimaryURL, StandbyURL string // connection URLs; they already have a query
 	MultiHostURL           string // leads to the server that can write
@@ -76,7 +78,8 @@ func (p *ReplicaPair) Promote() {
 	}
 }
 
-// These statements end the commits' waits for the standby. The commits then become visible on the primary.
+// These statements end the commits' waits for the standby. The commits then become visible on the primary, although the
+// standby may not have them.
 const (
 	CancelSyncWaitsSQL    = `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`
 	TerminateSyncWaitsSQL = `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`
