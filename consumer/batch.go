@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/internal/worker"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
-	"github.com/claimonce/claimonce/internal/idempotency/logkey"
+	"github.com/claimonce/claimonce/internal/idempotency/keyredact"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -145,7 +145,7 @@ func (b *batchProcessor) describeHungCall() (call string) {
 }
 
 func (j *batchDeliveryJob) describe(what string) string {
-	key := logkey.FormatKey(j.currentKey(), j.route.cfg.Dedupe.LogRawKeys)
+	key := keyredact.FormatKey(j.currentKey(), j.route.cfg.Dedupe.LogRawKeys)
 	return fmt.Sprintf("%s of %s (%s)", what, j.route.cfg.Operation, key)
 }
 

@@ -452,7 +452,7 @@ func TestAskIfDueAsksOnlyAboutADueRecordOfItsOwnOperation(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			return engine.LookupFuncOf(r)(t.Context(), recordOf(t, client, 1))
+			return engine.LookupIfDueFuncOf(r)(t.Context(), recordOf(t, client, 1))
 		}
 		if lookups("pay") {
 			t.Error("it asked before the maximum latency was over")

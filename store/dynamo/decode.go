@@ -202,8 +202,8 @@ func (d *itemDecoder) readDownstreamKeyFields() store.Downstream {
 	}
 }
 
-func (d *itemDecoder) readReconcilerLease() store.Reconcile {
-	return store.Reconcile{
+func (d *itemDecoder) readReconcilerLease() store.ReconcileLease {
+	return store.ReconcileLease{
 		Owner:    d.readText(attrReconcileOwner),
 		Until:    d.readUnixMillis(attrReconcileUntil),
 		Voids:    d.readBool(attrReconcileVoids),

@@ -176,7 +176,9 @@ func fullRecord() store.Record {
 		},
 		Retry:      store.Retry{Attempt: 3, Restarts: 4, FirstAttemptAt: noon.Add(-time.Hour)},
 		Downstream: store.Downstream{VoidGeneration: 2},
-		Reconcile:  store.Reconcile{Owner: "tak-AAAAAAAAAAAAAAAAAA", Until: noon.Add(2 * time.Minute), Voids: true},
+		Reconcile: store.ReconcileLease{
+			Owner: "tak-AAAAAAAAAAAAAAAAAA", Until: noon.Add(2 * time.Minute), Voids: true,
+		},
 		Attention: store.Attention{
 			Reasons: store.AttentionUnknown | store.AttentionExhausted, At: noon.Add(time.Hour),
 		},

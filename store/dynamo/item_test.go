@@ -358,7 +358,7 @@ func FuzzRoundTrip(f *testing.F) {
 			},
 			Labels:     map[string]string{header: reason},
 			Lease:      store.Lease{Owner: owner, Fence: fence},
-			Reconcile:  store.Reconcile{Owner: owner},
+			Reconcile:  store.ReconcileLease{Owner: owner},
 			Recovery:   store.Recovery{Mode: store.RecoveryMode(mode % 4), Transactional: has},
 			Retry:      store.Retry{Attempt: attempt, Restarts: -attempt / 2},
 			Downstream: store.Downstream{VoidGeneration: attempt / 2},

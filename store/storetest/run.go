@@ -134,11 +134,11 @@ func (r storeRule) findViolations(ctx context.Context, harness Harness) []string
 	return p.runRule(func() { r.run(p) })
 }
 
-// Check runs one rule, for example many times with different seeds. The name is that of the rule's subtest under [Run],
-// with spaces for underscores. Check returns an error if the rule fails,
+// CheckRule runs one rule, for example many times with different seeds. The name is that of the rule's subtest under
+// [Run], with spaces for underscores. Check returns an error if the rule fails,
 // or passes although the harness lists it as broken.
 // Pictures of histories go to the test's artifact folder.
-func Check(t testing.TB, harness Harness, name string) error {
+func CheckRule(t testing.TB, harness Harness, name string) error {
 	t.Helper()
 	harness.artifactDir = t.ArtifactDir()
 	for _, r := range storeRules() {

@@ -24,7 +24,7 @@ const (
 	cut                     // applied, and the connection closed in the middle of the response
 	unsent                  // the connection closed before the service got it
 	late                    // applied after its caller has given up
-	slow                    // applied, and the response is delayed
+	slow                    // applied after a delay
 	throttled               // rejected by the service's own error
 	callFaults              // how many kinds there are
 )

@@ -96,29 +96,29 @@ func (b cancelOnCloseBody) Close() error {
 	return b.source.Close()
 }
 
-// A retryDecision says what follows from an attempt.
-type retryDecision struct {
+// An attemptVerdict says what follows from an attempt.
+type attemptVerdict struct {
 	retry          bool // another attempt may help
 	outcomeUnknown bool // the operation may have taken effect, and no response has told
 }
 
 // decideRetry applies the table in docs/client.md. doubt says that an earlier attempt left the outcome unknown.
-func (a attemptResult) decideRetry(doubt bool) retryDecision {
+func (a attemptResult) decideRetry(doubt bool) attemptVerdict {
 	if a.err != nil {
 		_, untrusted := errors.AsType[*tls.CertificateVerificationError](a.err)
-		return retryDecision{retry: !untrusted, outcomeUnknown: true}
+		return attemptVerdict{retry: !untrusted, outcomeUnknown: true}
 	}
 	status := a.resp.StatusCode
 	switch m := httpoutcome.Classify(status, a.resp.Header, a.bodyPrefix); {
 	case m.Outcome == httpoutcome.Unknown:
-		return retryDecision{retry: m.Retryable, outcomeUnknown: true}
+		return attemptVerdict{retry: m.Retryable, outcomeUnknown: true}
 	case !doubt && !a.resent, m.Replayed, status < http.StatusMultipleChoices:
-		return retryDecision{retry: m.Retryable}
+		return attemptVerdict{retry: m.Retryable}
 	default:
 		// An earlier copy of the request may have taken effect, and this response does not rule that out. A gateway may
 		// have sent it, or the earlier copy may have caused it ("locked", "exists"). So retry even a rejection: if the
 		// server has stored it as the key's outcome, the next response is marked as a replay, and can be trusted.
-		return retryDecision{retry: m.Retryable || m.Outcome == httpoutcome.Declined, outcomeUnknown: true}
+		return attemptVerdict{retry: m.Retryable || m.Outcome == httpoutcome.Declined, outcomeUnknown: true}
 	}
 }
 

@@ -113,7 +113,7 @@ func (t *Transport) withDefaults() (*Transport, error) {
 
 func (t *Transport) sendWithRetries(req *http.Request, body []byte) (*http.Response, error) {
 	ctx := req.Context()
-	var v retryDecision
+	var v attemptVerdict
 	for n := 1; ; n++ {
 		a := t.sendOnce(req, body)
 		v = a.decideRetry(v.outcomeUnknown)

@@ -165,7 +165,7 @@ func (w *Worker) endEmptyOutagesLocked(c sched.FailureScope) {
 		w.endScopeOutageLocked(t, c)
 	}
 	if len(w.inFlight) == 0 && len(w.awaitingRedelivery) == 0 {
-		w.endStoreOutageLocked()
+		w.noteStoreRecoveryLocked()
 	}
 }
 
@@ -211,7 +211,7 @@ func (w *Worker) reportStoreOutageLocked(args ...any) {
 	}
 }
 
-func (w *Worker) endStoreOutageLocked() {
+func (w *Worker) noteStoreRecoveryLocked() {
 	// If a failed ping has stopped the receiving, the outage lasts until a ping succeeds.
 	if !w.gate.isBlockedBy(storeDown) {
 		w.endOutageLocked(&w.storeOutage, "the store is reachable again")

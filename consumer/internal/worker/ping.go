@@ -31,7 +31,7 @@ func (w *Worker) checkStoreDown(stop context.Context) bool {
 		w.storeOutage.recordError(err, time.Now())
 		w.reportStoreOutageLocked()
 	} else if changed && err == nil {
-		w.endStoreOutageLocked()
+		w.noteStoreRecoveryLocked()
 	}
 	return down
 }

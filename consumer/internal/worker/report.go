@@ -81,7 +81,7 @@ func (d *Delivery) ReportStoreSuccess() {
 	d.isolatedFailures = 0
 	d.storeUnavailable = false
 	w.storeResponded.Store(true)
-	w.withLock(w.endStoreOutageLocked)
+	w.withLock(w.noteStoreRecoveryLocked)
 }
 
 // ReportStoreFailure reports that a call to the store has failed.

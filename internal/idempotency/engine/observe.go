@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/logkey"
+	"github.com/claimonce/claimonce/internal/idempotency/keyredact"
 	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
@@ -149,7 +149,7 @@ func (eng *Engine) callObserver(ctx context.Context, o Transition) {
 		return
 	}
 	shared := o // Only this copy moves to the heap, so an engine without Observe allocates nothing.
-	observed := logkey.WithRawKeys(retryguard.WithoutGuard(ctx), eng.cfg.LogRawKeys)
+	observed := keyredact.WithRawKeys(retryguard.WithoutGuard(ctx), eng.cfg.LogRawKeys)
 	if err := safecall.RunInGoroutine(func() { eng.cfg.Observe(observed, shared) }); err != nil {
 		eng.loggerForKey(o.Key).ErrorContext(ctx, "the Observe callback failed", "event", o.Event,
 			"err", fmt.Errorf("it %w", err))

@@ -43,8 +43,8 @@ func ResultStorageOf[F opaqueWrapper[ResultStorage]](storage F) ResultStorage {
 	return unwrapOpaque[ResultStorage](storage)
 }
 
-// LookupFuncOf returns the function behind a *reconcile.Reconciler.
-func LookupFuncOf[F opaqueWrapper[LookupIfDueFunc]](reconciler F) LookupIfDueFunc {
+// LookupIfDueFuncOf returns the function behind a *reconcile.Reconciler.
+func LookupIfDueFuncOf[F opaqueWrapper[LookupIfDueFunc]](reconciler F) LookupIfDueFunc {
 	return unwrapOpaque[LookupIfDueFunc](reconciler)
 }
 

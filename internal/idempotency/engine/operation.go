@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/logkey"
+	"github.com/claimonce/claimonce/internal/idempotency/keyredact"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
@@ -131,7 +131,9 @@ func (eng *Engine) loggerForKey(key store.Key) *slog.Logger {
 }
 
 // KeyLogAttr names a key in a log line.
-func (eng *Engine) KeyLogAttr(key store.Key) slog.Attr { return logkey.Attr(key, eng.cfg.LogRawKeys) }
+func (eng *Engine) KeyLogAttr(key store.Key) slog.Attr {
+	return keyredact.Attr(key, eng.cfg.LogRawKeys)
+}
 
 // A Handler performs an operation. Its error decides what happens next: see errorclass.go.
 //

@@ -34,9 +34,9 @@ const (
 	// randomOrder follows once somebody else has sent one of the keys. Relays take no lease. In one common order, they
 	// would catch up with each other, and then all send the same keys.
 	randomOrder
-	// leastTriedFirst follows once a pass with failures has lasted one timeout. From then on, the pass also skips
-	// the destinations that waste its time. Otherwise old keys with a silent destination would starve all others.
-	leastTriedFirst
+	// leastRecentlyTriedFirst follows once a pass with failures has lasted one timeout. From then on, the pass also
+	// skips the destinations that waste its time. Otherwise old keys with a silent destination would starve all others.
+	leastRecentlyTriedFirst
 )
 
 // An outboxSendRound is the state of one pass, which tries each key once.
@@ -72,8 +72,9 @@ func (r *Resender) newSendRound(ctx context.Context, keys int) *outboxSendRound 
 	}
 	const writeShare = 10
 	p.sendDeadline = deadline.Add(-min(writeTimeout, time.Until(deadline)/writeShare))
-	// A silent destination usually costs two timeouts: one before the pass turns to leastTriedFirst, and one to find
-	// that it has stalled. With less than three left, begin in that order, and keep half of the time for healthy keys.
+	// A silent destination usually costs two timeouts: one before the pass turns to leastRecentlyTriedFirst, and one to
+	// find that it has stalled. With less than three left, begin in that order,
+	// and keep half of the time for healthy keys.
 	left := time.Until(p.sendDeadline)
 	p.shortDeadline = keys > maxParallelKeys && left < 3*r.maxKeyTimeout
 	if p.shortDeadline {
@@ -98,7 +99,7 @@ func (r *Resender) SendAll(ctx context.Context, waiting UnsentSinceByKey) (err e
 			current = next
 			p.reorderKeys(keys[i:], current)
 		}
-		skips := current == leastTriedFirst
+		skips := current == leastRecentlyTriedFirst
 		workers.Go(func() {
 			defer func() { <-slots }()
 			p.sendMessagesOfKey(ctx, keys[i], skips)
@@ -124,7 +125,7 @@ func (run *outboxSendRound) currentOrder() keySelectionStrategy {
 	defer run.mu.Unlock()
 	switch {
 	case run.shortDeadline, run.failedKeys > 0 && time.Since(run.startedAt) >= run.keyTimeout:
-		return leastTriedFirst
+		return leastRecentlyTriedFirst
 	case run.otherSenderSeen:
 		return randomOrder
 	}
@@ -132,7 +133,7 @@ func (run *outboxSendRound) currentOrder() keySelectionStrategy {
 }
 
 func (run *outboxSendRound) reorderKeys(keys []store.Key, o keySelectionStrategy) {
-	if o == leastTriedFirst {
+	if o == leastRecentlyTriedFirst {
 		run.attempts.sortLeastTriedFirst(keys)
 	} else {
 		shuffle(keys)
@@ -192,8 +193,8 @@ func (run *outboxSendRound) sendInterceptor(key store.Key, deadline time.Time, s
 		if err == nil {
 			accepted.Store(o.ID, true)
 		}
-		// Count failures only under leastTriedFirst. Otherwise a few old keys that always time out would get their
-		// destination skipped in every pass, before its other keys had a turn.
+		// Count failures only under leastRecentlyTriedFirst. Otherwise a few old keys that always time out would get
+		// their destination skipped in every pass, before its other keys had a turn.
 		if skips {
 			run.recordDestinationResult(o.To, time.Since(began), err)
 		}

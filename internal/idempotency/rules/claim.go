@@ -129,7 +129,7 @@ func markInDoubtAfterCrash(next *store.Record) *store.Record {
 // startNextAttempt counts the attempt at its start, so that a handler that kills its process is counted too.
 func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Record {
 	next = clearResult(clearPreviousStateFields(next))
-	copyRequestIntoRecord(next, e)
+	bindImportOrRedirect(next, e)
 	m.clearStaleOutage(next)
 	next.State = store.StateInProgress
 	next.Recovery.Name = e.RecoveryName
@@ -187,10 +187,10 @@ func (c Claim) matchesFingerprint(fingerprint string) bool {
 	return fingerprint == c.Fingerprint || slices.Contains(c.EquivalentFingerprints, fingerprint)
 }
 
-// copyRequestIntoRecord stores the claim's request in a record that an operator has imported without one, or its new
+// bindImportOrRedirect stores the claim's request in a record that an operator has imported without one, or its new
 // address in the record of a redirected HTTP request. After a redirect the first fingerprint stays, because a client's
 // retry starts at the old address.
-func copyRequestIntoRecord(next *store.Record, e Claim) {
+func bindImportOrRedirect(next *store.Record, e Claim) {
 	switch {
 	case next.Imported:
 		next.Imported = false

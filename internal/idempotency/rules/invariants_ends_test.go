@@ -92,7 +92,7 @@ func checkFacts(rec store.Record, ev rules.Event, next store.Record, must func(b
 	must(!next.Imported || rec.Imported || isAction(ev, rules.ActionImport), "it is imported without an import")
 	must(!next.Imported || unclaimed && len(next.Steps) == 0 && !next.MayHaveEffect(), "an import shows an attempt")
 
-	must(next.Reconcile == store.Reconcile{} || next.State == store.StateUnknown, "it is taken, but not unknown")
+	must(next.Reconcile == store.ReconcileLease{} || next.State == store.StateUnknown, "it is taken, but not unknown")
 	for _, s := range next.Steps {
 		must(s.ProviderID == "" || s.State == store.StepCompleted, "a step has an id, but is not completed")
 		must(s.DeclineReason == "" || s.State != store.StepCompleted, "a completed step is declined")

@@ -30,7 +30,7 @@ func (m *stateMachine) recordExpiresAt(rec *store.Record) time.Time {
 
 // clearPreviousStateFields clears the fields that belong to the record's previous state.
 func clearPreviousStateFields(next *store.Record) *store.Record {
-	next.Reconcile = store.Reconcile{}
+	next.Reconcile = store.ReconcileLease{}
 	next.ReasonCode = ""
 	next.Retry.ExhaustedMessageID = ""
 	next.Attention.Reasons &^= store.AttentionDeclined

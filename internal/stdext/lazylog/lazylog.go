@@ -9,12 +9,12 @@ import (
 )
 
 // New returns a logger that writes to [slog.Default] until [SetTarget] is called.
-func New() *slog.Logger { return slog.New(&lateBoundHandler{}) }
+func New() *slog.Logger { return slog.New(&inheritedLoggerHandler{}) }
 
 // SetTarget sends all later records of late to target.
 // It does nothing if late is bound already or does not come from [New]. It is safe for concurrent use.
 func SetTarget(late, target *slog.Logger) {
-	if h, ok := late.Handler().(*lateBoundHandler); ok {
+	if h, ok := late.Handler().(*inheritedLoggerHandler); ok {
 		h.target.CompareAndSwap(nil, target)
 	}
 }
@@ -25,26 +25,28 @@ func SetTargetFunc(late *slog.Logger) func(*slog.Logger) {
 	return func(target *slog.Logger) { SetTarget(late, target) }
 }
 
-type lateBoundHandler struct{ target atomic.Pointer[slog.Logger] }
+type inheritedLoggerHandler struct{ target atomic.Pointer[slog.Logger] }
 
-func (h *lateBoundHandler) delegate() slog.Handler {
+func (h *inheritedLoggerHandler) delegate() slog.Handler {
 	return cmp.Or(h.target.Load(), slog.Default()).Handler()
 }
 
 // Enabled implements [slog.Handler].
-func (h *lateBoundHandler) Enabled(ctx context.Context, level slog.Level) bool {
+func (h *inheritedLoggerHandler) Enabled(ctx context.Context, level slog.Level) bool {
 	return h.delegate().Enabled(ctx, level)
 }
 
 // Handle implements [slog.Handler].
-func (h *lateBoundHandler) Handle(ctx context.Context, r slog.Record) error {
+func (h *inheritedLoggerHandler) Handle(ctx context.Context, r slog.Record) error {
 	return h.delegate().Handle(ctx, r)
 }
 
 // WithAttrs implements [slog.Handler].
-func (h *lateBoundHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+func (h *inheritedLoggerHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return h.delegate().WithAttrs(attrs)
 }
 
 // WithGroup implements [slog.Handler].
-func (h *lateBoundHandler) WithGroup(name string) slog.Handler { return h.delegate().WithGroup(name) }
+func (h *inheritedLoggerHandler) WithGroup(name string) slog.Handler {
+	return h.delegate().WithGroup(name)
+}

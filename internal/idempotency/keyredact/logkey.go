@@ -1,6 +1,6 @@
-// Package logkey decides how a log line names an operation's key. All lines use it, so that
+// Package keyredact decides how a log line names an operation's key. All lines use it, so that
 // dedupe.Config.LogRawKeys reaches each of them.
-package logkey
+package keyredact
 
 import (
 	"context"
