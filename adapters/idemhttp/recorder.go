@@ -22,7 +22,7 @@ import (
 const maxBufferedBody = 8 << 20
 
 // A responseRecorder holds a handler's response back until the outcome is recorded. Otherwise a client could see a
-// success that its retry would not find. The buffered response is stored, and replayed to retries.
+// success that its retry would not find. A success or a final rejection is normally stored, and replayed to retries.
 //
 // Invariants:
 //   - status is 0 until the handler writes one. From then on, status stays, and headerSnapshot is set.

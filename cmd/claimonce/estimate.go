@@ -13,8 +13,8 @@ import (
 )
 
 // newEstimateCmd builds the command that prints the monthly AWS bill for a workload. Package cost does the arithmetic.
-// A handler that records each of its side effects as a step pays one more write for each. The defaults assume a handler
-// that is a single function (consumer.Call or consumer.Job).
+// A handler that records each of its side effects as a step pays one more write for each, except for the first under
+// AtLeastOnce. The defaults assume a consumer.Job, or a consumer.Call that is not under AtMostOnce.
 func (a *app) newEstimateCmd() *cobra.Command {
 	w := cost.Workload{Window: rules.DefaultWindow}
 	cmd := &cobra.Command{

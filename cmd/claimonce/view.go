@@ -43,7 +43,7 @@ type recordJSON struct {
 	Recovery     string      `json:"recovery,omitempty"` // of the last claim
 	RecoveryMode string      `json:"recovery_mode,omitempty"`
 	Attempt      int         `json:"attempt,omitempty"`
-	Doubt        store.Doubt `json:"doubt,omitempty"`   // set if an attempt may have taken effect
+	Doubt        store.Doubt `json:"doubt,omitempty"`   // an attempt may have taken effect, even a harmless one
 	Partial      bool        `json:"partial,omitempty"` // a step took effect
 	Steps        []stepJSON  `json:"steps,omitempty"`
 

@@ -41,8 +41,8 @@ var ErrNotAllowed = errors.New("not allowed by the record's state")
 var (
 	// ErrDeclined means that the provider rejected the step permanently.
 	ErrDeclined = errors.New("the step was declined")
-	// ErrSkipped means that an earlier attempt fell back from the step to another, such as a second provider. The
-	// handler must fall back again, or both could take effect.
+	// ErrSkipped means that an earlier attempt fell back from the step to another, such as a second provider. The step
+	// is not run, because both could take effect. The handler must fall back again.
 	ErrSkipped = errors.New("the step is skipped")
 )
 

@@ -75,8 +75,8 @@ func newOperationReconciler(eng *engine.Engine, operation string, all *stepLooku
 // hasLookups reports whether the reconciler has lookup functions.
 func (r *operationReconciler) hasLookups() bool { return len(r.lookups.steps) > 0 }
 
-// earliestLookupAt returns when the worker's last request can no longer be in flight. An earlier lookup could find
-// nothing just before that request pays, and the retry would then pay again.
+// earliestLookupAt returns when the worker's last request is no longer in flight, if the configured maxLatency holds.
+// An earlier lookup could find nothing just before that request pays, and the retry would then pay again.
 func (r *operationReconciler) earliestLookupAt(rec store.Record) time.Time {
 	return rec.NextLookupAt(r.lookups.maxLatency + r.engine.Rules().MaxClockSkew)
 }

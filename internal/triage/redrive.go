@@ -102,7 +102,8 @@ func (b *DeadLetterBatch) extendVisibilityIfDue(ctx context.Context) {
 
 // recheckRecord fails if the redrive could now pay twice, unless the operator saw that warning for this very revision
 // of the record. Other changes since the preview pass, because they are normal: if two dead letters share a key, the
-// redrive of the first changes the record of the second.
+// redrive of the first changes the record of the second. It checks nothing if the dead letter's key or operation is not
+// known.
 func (b *DeadLetterBatch) recheckRecord(ctx context.Context, l DeadLetter) error {
 	if l.Record.Key.ID == "" || l.LacksOperationName() {
 		return nil

@@ -40,7 +40,7 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/localstack/internal/queues"
+	"github.com/claimonce/claimonce/localstack/internal/queueattrs"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -119,9 +119,9 @@ func newStack(t testing.TB, fifo bool) *Stack {
 
 	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 	defer cancel()
-	s.deadLetterURL = s.createQueue(ctx, s.Table+"-dlq", queues.DeadLetterAttributes())
+	s.deadLetterURL = s.createQueue(ctx, s.Table+"-dlq", queueattrs.DeadLetterAttributes())
 	deadARN := s.queueAttributes(ctx, s.deadLetterURL)["QueueArn"]
-	s.QueueURL = s.createQueue(ctx, s.Table, queues.WorkerQueueAttributes(deadARN, queues.MaxReceives))
+	s.QueueURL = s.createQueue(ctx, s.Table, queueattrs.WorkerQueueAttributes(deadARN, queueattrs.MaxReceives))
 	_, err := dynamo.Setup(ctx, s.dynamo, s.Table)
 	s.must("create the table; if the server has no DynamoDB, set only AWS_ENDPOINT_URL_SQS", err)
 	s.registerCleanup(func(ctx context.Context) (any, error) {

@@ -17,7 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/localstack/internal/queues"
+	"github.com/claimonce/claimonce/localstack/internal/queueattrs"
 )
 
 const fifoSuffix = ".fifo"
@@ -48,7 +48,7 @@ func parseFlags(args []string, stderr io.Writer) (options, error) {
 	fs.BoolVar(&o.rawDelivery, "raw", false, "deliver the topic's messages without an SNS envelope")
 	fs.StringVar(&o.region, "region", "", "AWS `region` (default: from the environment, or us-east-1 with an endpoint)")
 	fs.StringVar(&o.endpoint, "endpoint", "", "`URL` of a server to use instead of AWS (default: AWS_ENDPOINT_URL)")
-	fs.IntVar(&o.maxReceives, "max-receive-count", queues.MaxReceives,
+	fs.IntVar(&o.maxReceives, "max-receive-count", queueattrs.MaxReceives,
 		"receives after which SQS moves a message to the dead-letter queue, 1 to 1000")
 	if err := fs.Parse(args); err != nil {
 		return options{}, err

@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/localstack/internal/queues"
+	"github.com/claimonce/claimonce/localstack/internal/queueattrs"
 )
 
 // sqsAPI is the part of the SQS client that is used.
@@ -44,11 +44,11 @@ type redrivePolicy struct {
 
 // ensureQueues makes the dead-letter queue first, since the queue's redrive policy names it.
 func ensureQueues(ctx context.Context, api sqsAPI, o options, found *resourceReport) (existingQueue, error) {
-	dead, err := ensureQueue(ctx, api, queueSpec{"dead-letter queue", o.dlq, queues.DeadLetterAttributes()}, found)
+	dead, err := ensureQueue(ctx, api, queueSpec{"dead-letter queue", o.dlq, queueattrs.DeadLetterAttributes()}, found)
 	if err != nil {
 		return existingQueue{}, err
 	}
-	return ensureQueue(ctx, api, queueSpec{"queue", o.queue, queues.WorkerQueueAttributes(dead.arn, o.maxReceives)},
+	return ensureQueue(ctx, api, queueSpec{"queue", o.queue, queueattrs.WorkerQueueAttributes(dead.arn, o.maxReceives)},
 		found)
 }
 

@@ -24,8 +24,8 @@ import (
 // Lines are named by their index. The indexes are sorted slices, which need a third of the memory of maps.
 type statementIndex struct {
 	lines             []StatementLine
-	byKey, byID       linesByToken
-	byMentionedID     linesByToken // the ids in a line's other cells
+	byKey, byID       linesBySearchToken
+	byMentionedID     linesBySearchToken // the ids in a line's other cells
 	flags             []lineMatchFlags
 	anyLineHasKey     bool // At least one line has a key in its reference.
 	unmatchedKeyLines int  // how many lines may have a key, and are not matched
@@ -43,7 +43,7 @@ type lineMatchFlags struct {
 	mentionsID        bool // It is a payment that has a step's id in another cell than its own id.
 }
 
-type linesByToken []tokenLinePair
+type linesBySearchToken []tokenLinePair
 
 type tokenLinePair struct {
 	tag  searchToken
@@ -53,12 +53,12 @@ type tokenLinePair struct {
 func newStatementIndex(lines []StatementLine) *statementIndex {
 	idx := &statementIndex{
 		lines: lines, flags: make([]lineMatchFlags, len(lines)), unclassified: map[int32]bool{},
-		byKey: make(linesByToken, 0, len(lines)), byID: make(linesByToken, 0, len(lines)),
+		byKey: make(linesBySearchToken, 0, len(lines)), byID: make(linesBySearchToken, 0, len(lines)),
 	}
 	for i, line := range lines {
 		idx.addToIndexes(int32(i), line) // Two billion lines would not fit into memory.
 	}
-	for _, x := range []linesByToken{idx.byKey, idx.byID, idx.byMentionedID} {
+	for _, x := range []linesBySearchToken{idx.byKey, idx.byID, idx.byMentionedID} {
 		slices.SortFunc(x, func(a, b tokenLinePair) int { return bytes.Compare(a.tag[:], b.tag[:]) })
 	}
 	return idx
@@ -87,7 +87,7 @@ func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
 	}
 }
 
-func (l linesByToken) find(t searchToken) (lines []int32) {
+func (l linesBySearchToken) find(t searchToken) (lines []int32) {
 	i, _ := slices.BinarySearchFunc(l, t, func(e tokenLinePair, t searchToken) int {
 		return bytes.Compare(e.tag[:], t[:])
 	})

@@ -23,7 +23,8 @@ import (
 // Package triage says which actions suit a record, and writes them. A decision applies only if the record is still as
 // the operator saw it. With Config.RequireApproval, a risky one becomes a proposal for a second operator to approve.
 
-// rowIDOf names a record at the revision that a page shows.
+// rowIDOf names a record as a page shows it. The revision in it ignores the retries of an outage, which rewrite the
+// record faster than an operator can confirm.
 func rowIDOf(rec store.Record) string {
 	return triage.OperatorVisibleRevision(rec) + " " + rec.Key.StoreID()
 }
@@ -102,14 +103,16 @@ func (c *Console) addDecisionToForm(f *actionConfirmationForm, rec store.Record)
 	}
 	suggestion := advice.Suggestions[i]
 	proposed := c.cfg.RequireApproval && (plan.CanPayAgain || plan.NeedsSkipSteps)
-	f.Title = suggestion.Condition
+	f.Title = suggestion.Condition // what the operator asserts by confirming
 	f.Button = actionLabel(dec.Action)
+	// Allowing a retry sends nothing. If the message may be gone, the operator must note who will send it again.
 	f.NeedsResendBy = f.NeedsResendBy || plan.NeedsResendBy
 	if plan.NeedsVerified {
 		f.VerificationReason = triage.ProviderCheckReason(rec)
 		dec.Verified = f.Verified
 	}
-	// These two need no checkbox, because the label of the chosen action already states them.
+	// Marking an operation as done can skip its handler's remaining steps, or drop its unsent outbox messages. The
+	// operator needs no checkbox to consent, because the label of the chosen action says so.
 	dec.SkipSteps = plan.NeedsSkipSteps
 	dec.DropMessages = plan.NeedsDropMessages
 	dec.ProviderID = f.ProviderID

@@ -128,7 +128,8 @@ func (s *Store) fetchRegionStatus(
 	noResponse := err != nil && !ddbtable.IsAccessDenied(err)
 	switch last := s.regionGuard.last.Load(); {
 	// A process that already writes may go on even if a replica was added, because new processes are rejected until a
-	// region is named. So a failed DescribeTable need not stop it.
+	// region is named. So a failed DescribeTable need not stop it. But a new process that is denied DescribeTable
+	// cannot see the replica, and only gets a warning.
 	case noResponse && readErr == nil && last.allowsWrites():
 		return last.regionWriteStatus, nil
 	case noResponse:

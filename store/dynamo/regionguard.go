@@ -129,7 +129,7 @@ func (s *Store) keepStaleRegionStatus(ctx context.Context, last *cachedRegionSta
 func (g *activeRegionGuard) update(v regionWriteStatus) regionWriteStatus {
 	if last := g.last.Load(); last.allowsWrites() && errors.Is(v.writeErr, errNoActiveRegion) {
 		// The table got a replica while this process ran, and nobody has named an active region yet. Processes that
-		// start in the new region refuse to write, so this one can safely go on.
+		// start in the new region refuse to write, unless they are denied DescribeTable. So this one may go on.
 		v = regionWriteStatus{warning: warnNoActiveRegion}
 	}
 	now := wallNow()

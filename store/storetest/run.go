@@ -135,7 +135,7 @@ func (r storeRule) findViolations(ctx context.Context, harness Harness) []string
 }
 
 // CheckRule runs one rule, for example many times with different seeds. The name is that of the rule's subtest under
-// [Run], with spaces for underscores. Check returns an error if the rule fails,
+// [Run], with spaces for underscores. It returns an error if the rule fails,
 // or passes although the harness lists it as broken.
 // Pictures of histories go to the test's artifact folder.
 func CheckRule(t testing.TB, harness Harness, name string) error {

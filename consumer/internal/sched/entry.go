@@ -44,7 +44,7 @@ type Entry struct {
 
 	index      int   // in Scheduler.entries
 	lane       *Lane // nil after LeaveLane
-	scope      *scopeState
+	scope      *failureScopeState
 	readyQueue *readyQueue // in which it waits or last waited
 
 	arrivedAt time.Time

@@ -64,7 +64,7 @@ func (c *invariantChecker) checkCounts(s *Scheduler) {
 	}
 	c.assert(1, byState == s.countByState, "the states are %v, not %v", byState, s.countByState)
 	c.assert(1, byPool == s.usageByPool, "the pools are %v, not %v", byPool, s.usageByPool)
-	same := func(n int, scope *scopeState) bool { return n == scope.entryCount }
+	same := func(n int, scope *failureScopeState) bool { return n == scope.entryCount }
 	c.assert(1, maps.EqualFunc(held, s.scopes, same), "the scopes do not match %v", held)
 	for name, o := range s.operations {
 		c.assert(1, o.partialCount == partial[name], "%q has %d partially completed, not %d", name, partial[name],

@@ -158,7 +158,7 @@ func comparePriority(a, b *readyQueue, now time.Time) int {
 	)
 }
 
-func (s *scopeState) runningCount() int { return s.firstTries.running + s.retries.running }
+func (s *failureScopeState) runningCount() int { return s.firstTries.running + s.retries.running }
 
 // slotWeight is how much one slot of the ready queue counts.
 func (q *readyQueue) slotWeight() int {

@@ -58,7 +58,7 @@ type Scheduler struct {
 	countByState [numStates]int                 // counts entries by state
 	usageByPool  [numPools]MessageCountAndBytes // counts entries by pool
 
-	scopes     map[FailureScope]*scopeState
+	scopes     map[FailureScope]*failureScopeState
 	operations map[string]*operationLimits
 
 	heaps       []*readyQueueHeap // the ready queues that may be able to start an entry
@@ -84,7 +84,7 @@ func New(cfg Config) *Scheduler {
 	return &Scheduler{
 		cfg:        cfg,
 		rng:        rand.New(rand.NewPCG(cfg.Seed, 0)), //nolint:gosec // It spreads retries, and guards nothing.
-		scopes:     map[FailureScope]*scopeState{},
+		scopes:     map[FailureScope]*failureScopeState{},
 		operations: map[string]*operationLimits{},
 	}
 }

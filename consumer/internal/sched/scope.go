@@ -14,10 +14,10 @@ import (
 // A FailureScope names the messages that probably fail together.
 type FailureScope struct{ Operation, Tenant string }
 
-// A scopeState exists while the worker holds one of its messages. A scope that returns starts with full credit.
+// A failureScopeState exists while the worker holds one of its messages. A scope that returns starts with full credit.
 //
 // It has two ready queues, because retries fail more often than new work does, and must not slow it down.
-type scopeState struct {
+type failureScopeState struct {
 	name                FailureScope
 	operation           *operationLimits
 	firstTries, retries readyQueue
@@ -43,7 +43,7 @@ type scopeState struct {
 // A pass tries every held message once, so a large backlog backs off slowly. The longest probe interval comes after
 // about 21 s for each message: after seven minutes with 20 messages, and after twelve hours with 2,000.
 type readyQueue struct {
-	scope        *scopeState
+	scope        *failureScopeState
 	ready        []*Entry // in the order of their starts
 	partialCount int      // of the ready entries
 	running      int      // entries that it has started, and that still have their slot
@@ -82,7 +82,7 @@ func (s *Scheduler) maxStartCredit() int {
 func (s *Scheduler) joinScope(e *Entry, now time.Time) {
 	c := s.scopes[e.Scope]
 	if c == nil {
-		c = &scopeState{name: e.Scope, operation: s.operationLimitsOf(e.Scope)}
+		c = &failureScopeState{name: e.Scope, operation: s.operationLimitsOf(e.Scope)}
 		// The probe interval begins now. Otherwise a new scope would seem to have waited longest, and win every tie.
 		c.firstTries = readyQueue{
 			scope: c, credit: s.maxStartCredit(), probeInterval: minProbeInterval, intervalStart: now,

@@ -93,7 +93,8 @@ func (id RecordIdentity) AppendMessageID(latest string) []string {
 }
 
 // MatchesLastRun reports whether a worker wrote the identity after it had read the record of rec's latest claim. A
-// producer cannot forge that, because it never sees the claim's random owner token.
+// producer cannot compute OwnerHash, because it never sees the claim's random owner token. But whoever can read a real
+// dead letter can copy it.
 func (id RecordIdentity) MatchesLastRun(rec store.Record) bool {
 	return id.OwnerHash != "" && id.OwnerHash == hashOwner(rec.Lease.Owner)
 }

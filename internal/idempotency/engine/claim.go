@@ -141,8 +141,8 @@ func (eng *Engine) checkRequest(req *ClaimRequest) error {
 }
 
 // releaseUnconfirmedClaim releases a claim that may have landed although its response never came.
-// Its handler will not run, so the claim would only block the key for a whole lease. It tries once, even if ctx has
-// ended. If that fails, the lease runs out as after a crash.
+// Its handler will not run, so the claim would block the key for a whole lease, and could then leave an unknown
+// outcome. It tries once, even if ctx has ended. If that fails, the lease runs out as after a crash.
 func (eng *Engine) releaseUnconfirmedClaim(ctx context.Context, c rules.Claim, w *writeResult) {
 	if !w.Write || w.Next.Lease.Owner != c.Owner {
 		return // No claim was sent.

@@ -196,7 +196,7 @@ type FinishOptions struct {
 	// or a revocation came later.
 	TimeoutErr error
 	// OutageProbe marks a run during a likely outage of the provider. Any error but a panic then counts as
-	// [Unavailable], so that the outage does not use up the message's attempts.
+	// [Unavailable], which uses up no attempts during [rules.OutageGracePeriod].
 	OutageProbe bool
 	// DetectMisconfig says that the worker acts on [RunResult].Misconfig. Such an attempt is then not counted.
 	DetectMisconfig bool

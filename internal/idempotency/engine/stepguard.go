@@ -188,7 +188,8 @@ func (op *Operation) releaseStepGuard(stop error) {
 
 // rejectFurtherHandlerCalls runs when the handler has returned, so that a goroutine that it left behind can add no
 // step, outbox message or transaction. It returns the error that counts as the handler's. If a step was misused or its
-// outcome is unknown, that error replaces what the handler returned, because ignoring it could hide a payment.
+// outcome is unknown, that error replaces what the handler returned, because ignoring it could hide a payment. A
+// handler's panic is kept.
 func (op *Operation) rejectFurtherHandlerCalls(returned error) error {
 	op.mu.Lock()
 	op.ended = true

@@ -68,8 +68,8 @@ func (m *stateMachine) toCompleted(next *store.Record, res *store.Result) *store
 	next.ExpiresAt = m.recordExpiresAt(next)
 	if next.HasUnsentMessages() {
 		next.ExpiresAt = time.Time{} // Unsent messages must not expire.
-		// A worker's message is redelivered until its outbox is sent. Nothing redelivers an HTTP request or a
-		// producer's transaction, so a background sender must find those records.
+		// A worker's message is redelivered until its outbox is sent, or it is dead-lettered. Nothing redelivers an
+		// HTTP request or a producer's transaction, so a background sender must find those records.
 		if next.Role != store.RolePerform {
 			m.addToUnsentList(next)
 		}

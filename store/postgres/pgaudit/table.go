@@ -37,7 +37,7 @@ func (t *Table) Check(ctx context.Context) error {
 }
 
 // Only the INSERT for an operator's decision names the column operator. So the workers' role needs no privilege on that
-// column, and a compromised worker cannot forge a decision.
+// column. Don't grant it: with INSERT on the whole table, a compromised worker could forge a decision.
 const (
 	insertEntry = `INSERT INTO claimonce_audit (time, id, key_hash, event, outcome, entry)
 		VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING`

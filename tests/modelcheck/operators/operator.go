@@ -120,8 +120,9 @@ func (m *model) payManually() bool {
 }
 
 // sendCorrectedRequest replaces a wrong request, which may still be queued, by one under a new key. The operator does
-// not ask the provider: if terminate succeeds without --verified, claimonce promises that the old key never pays. They
-// check whether the customer has already ordered again only if the command's preview warns of that.
+// not ask the provider: if terminate succeeds without --verified, claimonce promises that the old key does not pay,
+// until its record expires or an operator allows a retry. They check whether the customer has already ordered again
+// only if the command's preview warns of that.
 func (m *model) sendCorrectedRequest() bool {
 	terminate := triage.Decision{Action: triage.ActionTerminate}
 	if m.outsidePayment == byNewOrder && m.scenario.Mistake != IgnoresReorderWarning {

@@ -1,6 +1,7 @@
-// Package queues holds the settings of a worker's SQS queues, so that a test gets the same queues as the setup program.
+// Package queueattrs holds the settings of a worker's SQS queues,
+// so that a test gets the same queues as the setup program.
 // The documentation of that program explains them.
-package queues
+package queueattrs
 
 import "fmt"
 
