@@ -223,11 +223,11 @@ func (s *FaultyStore) ApplyDelayedWrites() []error {
 // RunWithSynctestClient runs f in a synctest bubble, with a client on its own [FaultyStore].
 func RunWithSynctestClient(
 	t *testing.T, recovery dedupe.Recovery, cfg dedupe.Config,
-	f func(t *testing.T, ln *FaultyStore, client *dedupe.Client),
+	f func(t *testing.T, records *FaultyStore, client *dedupe.Client),
 ) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		ln := &FaultyStore{MapStore: NewMapStore()}
-		f(t, ln, NewClient(t, ln, recovery, cfg))
+		records := &FaultyStore{MapStore: NewMapStore()}
+		f(t, records, NewClient(t, records, recovery, cfg))
 	})
 }
