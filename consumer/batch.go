@@ -71,7 +71,7 @@ func (c *Consumer) HandleBatch(ctx context.Context, messages []*queue.Message) (
 	b := c.newBatchProcessor(ctx, messages)
 	b.checkErr = b.checkDependenciesOnce(ctx)
 	result := BatchResult{CheckErr: b.checkErr}
-	if b.checkErr != nil && (ctx.Err() != nil || len(messages) == 0) {
+	if b.checkErr != nil && (ctx.Err() != nil || len(messages) == 0) { // There is no time to nack, or nothing to nack.
 		return result, b.checkErr
 	}
 	settings := c.worker.Config()
@@ -137,7 +137,7 @@ func (b *batchProcessor) describeHungCall() (call string) {
 			return j.describe("a handler")
 		case running || !j.settled.Load(): // It may only wait behind a handler, so prefer to name that.
 			call = cmp.Or(call, j.describe("a callback or a call"))
-		case j.op != nil && j.op.InStep():
+		case j.op != nil && j.op.InStep(): // The handler has returned, but has left a provider call (a step) running.
 			return j.describe("a step")
 		}
 	}
@@ -201,12 +201,12 @@ type batchDeliveryJob struct {
 func (j *batchDeliveryJob) Run() queue.Settlement {
 	b := j.batch
 	began := time.Now()
-	if b.checkErr != nil {
+	if b.checkErr != nil { // Whichever check has failed, nack with the long delay of a store outage.
 		j.Event.Err = b.checkErr
 		settlement, _ := j.ReportStoreFailure(b.checkErr)
 		return settlement
 	}
-	if !j.fitsBeforeDeadline(began) {
+	if !j.fitsBeforeDeadline(began) { // AnnotateSettlement may add a delay.
 		return worker.Nack(0)
 	}
 	j.spreader.tried.Add(1)
@@ -245,7 +245,7 @@ func (j *batchDeliveryJob) deadLetterExhaustedHead(d queue.Settlement) queue.Set
 	isLast := receives.Limit > 0 && receives.Used >= receives.Limit
 	hasFollowers := group != "" && j.batch.lastOfGroup[group] != j.Message
 	failed := d.Disposition == queue.Nacked && j.HandlerStarted() && j.history.State == store.StateRetryable
-	if !isLast || !hasFollowers || !failed || j.Interrupted() {
+	if !isLast || !hasFollowers || !failed || j.Interrupted() { // A run that a shutdown cut off is not at fault.
 		return d
 	}
 	dead := deadLetterSettlement(deadletter.Exhausted,
@@ -260,8 +260,10 @@ func (j *batchDeliveryJob) AnnotateSettlement(settlement queue.Settlement) queue
 	switch {
 	// A message that is nacked only because it follows another of its group or key needs no delay of its own.
 	case settlement.Disposition != queue.Nacked, j.NackedBehindLaneHead():
+	// The message has run, has failed or must wait. Before its last four deliveries, it waits as long as in an outage.
 	case settlement.Delay > 0 || j.HandlerStarted() || j.Event.Err != nil:
 		settlement.Delay = j.ReceiveBudget().BatchFailureDelay(settlement.Delay)
+	// The batch had no time to start it. The messages of a FIFO group are not staggered, because they return in order.
 	case j.Message.Group == "" && !j.batch.deadline.IsZero():
 		settlement.Delay = retrypolicy.BatchTimeoutDelay(j.spreader.nextBatchIndex(),
 			j.batch.deadline.Sub(j.batch.startedAt),

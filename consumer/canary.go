@@ -63,7 +63,7 @@ func (c *receivedCanary) Claim(ctx context.Context) (engine.ClaimResult, error) 
 // RecordResult records what arrived, given the result of Claim.
 // The settlement is always valid. The error explains one that is not an ack.
 func (c *receivedCanary) RecordResult(d *worker.Delivery, claim engine.ClaimResult) (queue.Settlement, error) {
-	if claim.Outcome == outcome.Replay {
+	if claim.Outcome == outcome.Replay { // An earlier delivery has already stored the report.
 		return queue.Settlement{Disposition: queue.Acked}, nil
 	}
 	if claim.Operation == nil {
@@ -74,7 +74,7 @@ func (c *receivedCanary) RecordResult(d *worker.Delivery, claim engine.ClaimResu
 		return engine.JSONResult(storedCanaryResult{Version: 1, WorkerReport: c.result(d.Message)}), nil
 	})
 	switch {
-	case r.Err != nil:
+	case r.Err != nil: // The report could not be stored, so let the broker deliver the canary again.
 		return queue.Settlement{Disposition: queue.Abandoned}, r.Err
 	case r.State != store.StateCompleted:
 		return worker.Nack(time.Second), r.HandlerErr
@@ -103,7 +103,7 @@ func (c *receivedCanary) checkType(m *queue.Message) canarymsg.FieldCheck {
 		}
 	}
 	ifMissing := "messages are rejected as " + deadletter.UnknownOperation
-	untyped := c.router.byType[""]
+	untyped := c.router.byType[""] // the route for messages that name no operation, if there is one
 	if untyped != nil {
 		ifMissing = fmt.Sprintf("every message runs as %q", untyped.cfg.Operation)
 	}
@@ -117,6 +117,7 @@ func (c *receivedCanary) checkType(m *queue.Message) canarymsg.FieldCheck {
 
 func (c *receivedCanary) checkKey(m *queue.Message) canarymsg.FieldCheck {
 	switch {
+	// In both cases the worker reads no key attribute, so there is nothing to compare. KeyField and KeyFunc set derive.
 	case c.cfg.Key.useMessageID:
 		return canarymsg.FieldCheck{State: canarymsg.Ignored, Detail: "the worker takes the message's id as the key"}
 	case c.cfg.Key.derive != nil:

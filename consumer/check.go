@@ -102,7 +102,8 @@ func (c *Consumer) checkRecordsOutliveMessages(ctx context.Context, sourceErr er
 	if err != nil {
 		return fmt.Errorf("reading the source's maximum redelivery age: %w", err)
 	}
-	if c.sourceSetsWindow { // The default depends on a Kafka topic's retention, which is known only now.
+	// The user has left Dedupe.Window unset. Its default depends on a Kafka topic's retention, which is known only now.
+	if c.sourceSetsWindow {
 		window := defaultWindow(c.baseRoute.cfg.Source.Describe())
 		c.baseRoute.engine.SetDedupeWindow(window)
 		for _, r := range c.routes {

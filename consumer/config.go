@@ -214,7 +214,8 @@ func (c Config) withDefaults() Config {
 	l.Window = cmp.Or(l.Window, defaultWindow(source))
 	l.ReconcileGroup = cmp.Or(l.ReconcileGroup, defaultReconcileGroup(source, c.Tenant))
 	l.Logger = cmp.Or(l.Logger, c.Logger)
-	// Volatile, Select and FingerprintInput imply JSON, whoever decodes the body.
+	// The bodies of a Decode or Raw handler need not be JSON, so duplicates are compared by their bytes. But Volatile
+	// and Select name JSON fields, and FingerprintInput implies JSON too.
 	f := &l.Fingerprint
 	if c.Handler.format == fingerprint.Raw && len(f.Volatile) == 0 && f.Select == "" && c.FingerprintInput == nil {
 		f.Format = fingerprint.Raw
@@ -243,6 +244,7 @@ func (c Config) validateOperation() (p configcheck.Problems) {
 		"JSON, Decode or Raw")
 	policy := engine.RecoveryPolicyOf(c.Recovery)
 	p = append(p, policy.Validate(c.Dedupe.Transactional))
+	// Transactional promises no effect outside the store's transaction, but a Call makes a request to a provider.
 	p.AddIf(c.Handler.isCall && c.Dedupe.Transactional, engine.TransactionalStepMessage)
 	cannotList := c.Store != nil && c.Store.Describe().List == nil
 	p.AddIf(policy.Lookups != nil && cannotList, "%s must find interrupted operations, but the store %T "+
@@ -250,6 +252,7 @@ func (c Config) validateOperation() (p configcheck.Problems) {
 	p.AddIf(c.Handler.isJob && policy.NeedsSteps, "%s protects only effects inside steps, and a Job has none; "+
 		"use consumer.Call, or choose dedupe.AtLeastOnce or dedupe.AtMostOnce", policy.Name)
 	if c.Handler.isCall && policy.Lookups != nil && policy.Err == nil {
+		// Lookup functions are found by operation and step. A Call's only step has the name of its operation.
 		_, covered := policy.Lookups.CoversStep(c.Operation, c.Operation)
 		p.AddIf(!covered, "the Call has no lookup function; pass the function itself, "+
 			"as in reconcile.%s(maxLatency, lookup)",

@@ -17,7 +17,7 @@ import (
 // dedupe.GiveUp, and "exhausted" that it has used up its attempts.
 func terminalDeadLetter(result engine.MessageOutcome, rec *store.Record) queue.Settlement {
 	switch {
-	case result == engine.MessageDeclined:
+	case result == engine.MessageDeclined: // It was rejected permanently, but earlier work may have taken effect.
 		return deadLetterWithAdvice(deadletter.Permanent, rec.Reason, rec)
 	case result == engine.MessageExhausted:
 		return deadLetterWithAdvice(deadletter.Exhausted, rec.Reason, rec)
@@ -25,10 +25,11 @@ func terminalDeadLetter(result engine.MessageOutcome, rec *store.Record) queue.S
 		detail := "the key was used for another request; " +
 			dlqmeta.RedriveAdviceForState(rec.State, deadletter.KeyReuse)
 		return deadLetterSettlement(deadletter.KeyReuse, detail)
-	case result == engine.MessageOperationNameShared:
+	case result == engine.MessageOperationNameShared: // The record belongs to an HTTP route or a producer.
 		return deadLetterSettlement(deadletter.OperationNameShared,
 			dlqmeta.RedriveAdvice(deadletter.OperationNameShared))
-	case rec.State == store.StateTerminated: // Also after GiveUp, because given_up promises that nothing happened.
+	// This comes before the test for GiveUp, because the reason given_up would promise that nothing has happened.
+	case rec.State == store.StateTerminated:
 		return deadLetterWithAdvice(deadletter.Terminated, dlqmeta.TerminationReason(rec), rec)
 	case rules.IsGivenUp(rec):
 		return deadLetterWithAdvice(deadletter.GivenUp, rec.Reason, rec)
@@ -51,7 +52,8 @@ func redriveAdvice(reason string, h dlqmeta.OperationHistory) string {
 		return next
 	case reason == deadletter.Exhausted:
 		next = "redrive the message to go on with the rest"
-	case reason == deadletter.Permanent && h.StepInDoubt == "": // A redrive would meet the same decline.
+	// The provider has rejected the rest, and no step has an unknown outcome. A redrive would be rejected again.
+	case reason == deadletter.Permanent && h.StepInDoubt == "":
 		next = "finish or reverse the operation by hand, then resolve the record"
 	}
 	return doNotResubmitWarning(h) + "; " + next
@@ -108,7 +110,7 @@ func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) stri
 // redrive assigns a new id, under which completed steps would run again. An id without a record doesn't count. A
 // producer could forge it, to take the key of a message that has not run yet.
 func (j *deliveryJob) restoreOriginalMessageID() error {
-	if !j.route.cfg.Key.useMessageID || j.Message.Identity == "" {
+	if !j.route.cfg.Key.useMessageID || j.Message.Identity == "" { // Identity comes from an earlier dead letter.
 		return nil
 	}
 	key := j.Event.Key

@@ -28,6 +28,8 @@ func (j *deliveryJob) settlementWhenUnclaimed(claim *engine.ClaimResult) (settle
 	switch {
 	case result == engine.MessageCompleted:
 		settlement.Disposition = queue.Acked
+	// The body differs from the key's first request only by added null fields, as after a producer's upgrade. It is the
+	// same work, so warn the operator not to resend it under a new key.
 	case result == engine.MessageKeyReuse && j.route.cfg.FingerprintInput == nil && claim.DiffersOnlyByNulls(j.request):
 		settlement = deadLetterSettlement(deadletter.KeyReuse, dlqmeta.OnlyNullsAddedAdvice)
 	case result.ShouldDeadLetter():
@@ -39,7 +41,7 @@ func (j *deliveryJob) settlementWhenUnclaimed(claim *engine.ClaimResult) (settle
 		}
 	case result == engine.MessageOutcomeUnknown:
 		settlement = j.settlementForUnknownOutcome(*rec, j.hasUnknownOutcomeTimedOut(*rec))
-	case result == engine.MessageInProgress:
+	case result == engine.MessageInProgress: // Another attempt holds the lease. Keep the message, in case it dies.
 		ran := j.route.engine.Now().Sub(rec.Lease.ClaimedAt)
 		settlement = worker.Nack(retrypolicy.InProgressDelay(claim.RetryAfter, ran, j.Message.ReceiveCount,
 			rec.Retry.Attempt))
@@ -70,9 +72,9 @@ func (j *deliveryJob) settlementAfterRun(op *engine.Operation, r *engine.RunResu
 		}
 	case result == engine.MessageOutcomeUnknown:
 		settlement = j.settlementForUnknownOutcome(r.Record, false)
-	case j.Interrupted():
+	case j.Interrupted(): // A shutdown has ended the run, so the message is not at fault and gets no back-off.
 		settlement = j.StopOrPauseNack()
-	case r.RetryAfter > 0:
+	case r.RetryAfter > 0: // The handler's error has asked for this delay.
 		settlement = worker.Nack(r.RetryAfter)
 	case r.Panicked() && j.Message.Group != "": // A panic is no outage, so its group should not wait for hours.
 		settlement = worker.Nack(j.route.backoff().DelayAfterPanic(r.Record.Retry.Attempt,
@@ -125,7 +127,7 @@ func (r *route) untilNextLookup(rec store.Record) time.Duration {
 }
 
 func (r *route) unknownOutcomeAge(rec store.Record) time.Duration {
-	if rec.Attention.At.IsZero() {
+	if rec.Attention.At.IsZero() { // Attention.At is when the record was flagged for the reconciler or an operator.
 		return 0
 	}
 	return r.engine.Now().Sub(rec.Attention.At)
@@ -152,7 +154,7 @@ func (j *deliveryJob) sendOutbox(rec store.Record) (settlement queue.Settlement)
 	e.OutboxFailed = true
 	e.Err = errors.Join(e.Err, err)
 	switch waited := j.route.engine.Now().Sub(rec.EndedAt); {
-	case j.OwnershipLostErr() != nil:
+	case j.OwnershipLostErr() != nil: // The broker has taken the message back, so leave the sending to its next worker.
 		settlement.Disposition = queue.Abandoned
 	case errors.Is(err, dedupe.ErrNoResult):
 		settlement = deadLetterSettlement(deadletter.OutboxLost,
@@ -173,11 +175,11 @@ func (j *deliveryJob) sendOutbox(rec store.Record) (settlement queue.Settlement)
 // The job ends here, and no further delivery may come: another worker may have dead-lettered the message meanwhile.
 func (j *deliveryJob) sendOutboxAfterShutdown(s worker.HandlerStopSignals, r *engine.RunResult) {
 	select {
-	case <-s.Abandon:
+	case <-s.Abandon: // It is closed once the worker has stopped waiting. Until then, sendOutbox does the sending.
 	default:
 		return
 	}
-	if r.Err != nil || j.route.cfg.Dedupe.Sender == nil {
+	if r.Err != nil || j.route.cfg.Dedupe.Sender == nil { // With r.Err, the outcome was not recorded.
 		return
 	}
 	ctx, cancel := retry.DetachWithTimeout(s.Context, sendTimeout)

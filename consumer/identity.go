@@ -23,13 +23,14 @@ type messageIdentity struct {
 	shouldIgnore bool      // The message asks for no work.
 }
 
-// readIdentity returns as much as it found, even if the message is invalid.
-func (r *route) readIdentity(m *queue.Message) (id messageIdentity, invalid *invalidMessageError) {
+// readKeyAndCreationTime returns as much as it found, even if the message is invalid.
+func (r *route) readKeyAndCreationTime(m *queue.Message) (id messageIdentity, invalid *invalidMessageError) {
 	id.key = dedupe.Key{Tenant: r.cfg.Tenant.fixed, Operation: r.cfg.Operation}
-	if m.DecodeErr != nil { // This error explains any missing attribute, so it comes first.
+	// The source could not decode the message. That explains any missing attribute, so it comes first.
+	if m.DecodeErr != nil {
 		return id, asInvalidMessageError(deadletter.MalformedBody, m.DecodeErr)
 	}
-	if m.Ignore {
+	if m.Ignore { // The source knows that it asks for no work, as with S3's test event.
 		id.shouldIgnore = true
 		return id, nil
 	}
@@ -61,7 +62,7 @@ func (r *route) readIdentity(m *queue.Message) (id messageIdentity, invalid *inv
 // percent-encodes any key.
 // It doesn't if KeyCharacters is set: a KeyFunc may respell those characters, and known keys would then run again.
 func (r *route) validateKey(key dedupe.Key) error {
-	if r.cfg.Key.derive != nil { // Such a key is encoded already.
+	if r.cfg.Key.derive != nil { // The key comes from KeyField or KeyFunc, which have percent-encoded it.
 		return key.Validate(keyenc.ExtraCharacters)
 	}
 	err := r.engine.ValidateKey(key)

@@ -72,17 +72,17 @@ func (c *Consumer) logSummary(ctx context.Context) {
 
 func (j *deliveryJob) countInLogSummary(ctx context.Context) {
 	switch e, s := &j.Event, &j.c.summary; {
-	case e.Canary:
+	case e.Canary: // A test message is no work of the application.
 	case e.Ignored:
 		s.ignored.Add(1)
-	case e.Disposition == queue.Acked && e.Declined:
+	case e.Disposition == queue.Acked && e.Declined: // The handler succeeded, but the provider rejected its last call.
 		s.declined.Add(1)
 	case e.Disposition == queue.Acked && e.Ran:
 		s.completed.Add(1)
 		s.logFirstSuccess.Do(func() {
 			j.route.log.InfoContext(ctx, "completed the first operation since the start", j.KeyAttr())
 		})
-	case e.Disposition == queue.Acked:
+	case e.Disposition == queue.Acked: // No handler ran, so the operation was completed before.
 		s.duplicates.Add(1)
 	case e.Disposition == queue.DeadLettered:
 		s.deadLettered.Add(1)
@@ -130,6 +130,7 @@ func describeNextAction(r *engine.RunResult, settlement queue.Settlement) string
 	case settlement.Disposition == queue.Nacked:
 		return "retry"
 	}
+	// The message is not settled: the worker keeps it in memory.
 	return "retry when the outage ends"
 }
 
@@ -160,6 +161,7 @@ func (j *deliveryJob) deadLetterCause(settlement queue.Settlement) string {
 	switch settlement.Reason {
 	case deadletter.Failed, deadletter.GivenUp, deadletter.Terminated,
 		deadletter.Permanent, deadletter.Exhausted, deadletter.OutcomePending:
+		// Their detail may quote a handler's error, so use a text to which RedactErrors has been applied.
 		return cmp.Or(j.errorText, j.route.engine.LoggableReason(j.storedReason))
 	case deadletter.MalformedBody: // The application's decoder or KeyFunc may quote the body.
 		return cmp.Or(j.errorText, "the body cannot be decoded; the dead letter has the error")

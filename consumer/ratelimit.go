@@ -50,6 +50,7 @@ func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
 
 // chargeTenantLimiter counts a claim that created a record against the limit, unless Reserve has counted it.
 func (j *deliveryJob) chargeTenantLimiter(rec *store.Record) {
+	// The two times are equal if this claim has created the record. A retry claims it later.
 	if keys := j.route.cfg.TenantLimiter; keys != nil && !j.Event.RateLimited &&
 		rec.CreatedAt.Equal(rec.Lease.ClaimedAt) {
 		keys.Consume(rec.Key.Tenant)
@@ -77,7 +78,7 @@ func (r *rateLimitWaiters) reserve(keys TenantLimiter, tenant string) (wait time
 	defer r.mu.Unlock()
 	now := time.Now()
 	slot := slices.IndexFunc(r.waitDeadlines[:], func(t time.Time) bool { return !t.After(now) })
-	if slot < 0 {
+	if slot < 0 { // Too many messages wait here already, so accept only a key that needs no wait.
 		return keys.Reserve(tenant, 0)
 	}
 	if wait, ok = keys.Reserve(tenant, maxRateLimitWait); ok {

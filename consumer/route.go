@@ -119,6 +119,8 @@ func newRoute(cfg Config) (*route, error) {
 	if err := r.buildEngine(); err != nil {
 		return r, errors.Join(append(problems, err)...)
 	}
+	// A Call is one provider request and nothing else. So if a lookup finds that request after a crash, the reconciler
+	// may complete the record without running the handler again.
 	if cfg.Handler.isCall {
 		r.engine = r.engine.WithSingleStepOperation(cfg.Operation)
 	}

@@ -49,7 +49,7 @@ func newRouter(cfg Config, routes []*route) (r router, p configcheck.Problems) {
 		}
 		for _, name := range types {
 			encoded := name
-			if r.key.derive != nil {
+			if r.key.derive != nil { // KeyField and KeyFunc percent-encode what they read, so match that spelling.
 				encoded = keyenc.EncodeKey(name)
 			}
 			taken := r.byType[encoded] != nil && r.byType[encoded].cfg.Operation != route.Operation
@@ -67,9 +67,13 @@ var errUnknownType = errors.New("this worker has no route for the type")
 func (r *router) routeForMessage(m *queue.Message) (to *route, invalid *invalidMessageError) {
 	untyped := r.byType[""]
 	switch {
-	case m.DecodeErr != nil || m.Ignore: // Its attributes may be unreadable, so only a sole route can own it.
+	// The source could not decode the message, or says that it asks for no work. Its attributes may be unreadable, so
+	// only a sole route can own it.
+	case m.DecodeErr != nil || m.Ignore:
 		return r.onlyRoute(), asInvalidMessageError(deadletter.MalformedBody, m.DecodeErr)
-	case untyped != nil && r.key.lacksAttribute(m): // This spares the usual message the making of an error.
+	// A shortcut for the usual message without a type. The code below would find the same route, but build an error
+	// first.
+	case untyped != nil && r.key.lacksAttribute(m):
 		return untyped, nil
 	}
 	name, ignore, err := r.key.read(m)
@@ -148,7 +152,7 @@ func (j *deliveryJob) delayUnroutableMessage() (settlement queue.Settlement, wai
 		return settlement, false
 	}
 	delay, waits := j.ReceiveBudget().UnknownTypeDelay(j.Message.SentAt, time.Now())
-	if !waits {
+	if !waits { // It has waited long enough, or this is its last receive.
 		return settlement, false
 	}
 	j.Event.Err = j.invalid

@@ -134,6 +134,7 @@ func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration
 	}
 	pc.setBacklogFromList(c.state.Lists.LastCount)
 	pc.setBacklogFromScan(c.state.Scan.LastCount)
+	// Respect another process's lease. Only Run takes one early, if its holder has offered it: see shouldYieldLease.
 	if left := c.otherLeaseRemaining(); left > 0 && (pc.isRunOnce || !c.state.Lease.Preemptible) {
 		return left, nil
 	}
@@ -219,6 +220,7 @@ func (t *leaderTerm) listAndScanOnce(ctx, leading, workCtx context.Context) erro
 // pollLists runs the list pass after the pause, and then again and again until stop is closed.
 func (t *leaderTerm) pollLists(ctx, workCtx context.Context, pause time.Duration, stop <-chan struct{}) {
 	for {
+		// Without the lease, every process of the fleet may be polling, so each polls less often.
 		if !t.checkpoint.holdsLease() {
 			pause = max(pause, t.scaledPollInterval(standalonePollIntervals))
 		}
@@ -258,6 +260,7 @@ func (t *leaderTerm) renewLeaseLoop(ctx context.Context, ended <-chan struct{}) 
 		if !errors.Is(err, store.ErrConflict) { // The next load shows who has written.
 			t.reportError(ctx, err)
 		}
+		// The renewal has failed. Retry soon, while the lease can still be kept.
 		if err != nil && t.checkpoint.holdsLease() {
 			pause = t.scaledPollInterval(checkpointRetryIntervals)
 		}

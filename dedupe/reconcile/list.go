@@ -25,6 +25,13 @@ import (
 //
 // Nothing new starts after ctx has ended. Lookups that have started run on workCtx, which ends later.
 
+// A record is "listed" while it is on one of the lists, and its Attention.At says since when. A list returns only a few
+// fields, so learning more costs a read of the whole record: a load. Each listed record that counts as NeedsOperator
+// ("left to operators") is meant to page somebody.
+//
+// The pass serves Reconciler.Run, which polls forever, and Reconciler.RunOnce, a scheduled job that may have a
+// deadline. resolvers holds one operationReconciler for each operation name that they serve, such as "refund".
+
 const (
 	// listPageSize is how many keys of a list are asked for at a time.
 	listPageSize = 1000
@@ -129,7 +136,8 @@ func (pc *passCoordinator) newListPass(from listProgress) *attentionListPass {
 		passCoordinator: pc, lastCount: from.LastCount, candidates: map[*operationReconciler]*candidateRecords{},
 		processors: map[*operationReconciler]*candidatePassProgress{},
 	}
-	// Without a deadline there is time for a whole reading, whose count is fresher.
+	// Only a RunOnce with a deadline resumes the saved position. Any other caller has time for a whole reading, whose
+	// counts are fresher.
 	if !pc.deadline.IsZero() && from.Position.shouldResume(pc.firstOperationReconciler().engine.Now()) {
 		p.listPosition = from.Position
 		p.ByOperation = maps.Clone(p.ByOperation)
@@ -154,10 +162,14 @@ func (p *attentionListPass) run(ctx, workCtx context.Context) (pause time.Durati
 	limited, cancel := withDeadlineFraction(ctx, p.deadline, 1, 2)
 	defer cancel()
 	err := p.readLists(limited)
+	// A shutdown or the end of our share of the time is no failure of the store. After a real failure, failing makes
+	// the leader offer its lease to other processes, because the cause may be local.
 	failed := err != nil && limited.Err() == nil
 	p.failing.Store(failed)
 
 	for r, found := range p.candidates {
+		// The last argument says that this run saw the whole list of unsent messages. Only then may the sender forget
+		// the back-offs of keys that are not in it.
 		p.inFlight.Go(func() { r.resendUnsentOutbox(ctx, found.unsent, err == nil && seesAllUnsent) })
 	}
 	p.processCandidates(ctx, workCtx)
@@ -167,6 +179,7 @@ func (p *attentionListPass) run(ctx, workCtx context.Context) (pause time.Durati
 	if failed {
 		return p.pollInterval(), fmt.Errorf("reading the attention list: %w", err)
 	}
+	// Publish only the totals of a complete reading. A partial count would make the backlog seem to shrink.
 	if err == nil {
 		p.lastCount = backlogFromLists{ByOperation: p.ByOperation, EndedAt: p.firstOperationReconciler().engine.Now()}
 		p.listPosition = listPosition{}
@@ -180,6 +193,8 @@ func (p *attentionListPass) snapshotForCheckpoint() {
 	now := listProgress{Position: p.listPosition, LastCount: p.lastCount, ResumeAfter: map[string]dedupe.Key{}}
 	now.Position.ByOperation = maps.Clone(p.ByOperation)
 	for r, c := range p.processors {
+		// Save the key only if this or the last reading has found unknown outcomes. Otherwise nothing is left to
+		// resume.
 		if key := *c.resumeAfter.Load(); key.ID != "" &&
 			p.ByOperation[r.operation].Unknown+p.lastCount.ByOperation[r.operation].Unknown > 0 {
 			now.ResumeAfter[r.operation] = key
@@ -223,7 +238,8 @@ func (p *attentionListPass) readLists(ctx context.Context) error {
 	}
 }
 
-// pageDelay returns the pause after a page of so many records.
+// pageDelay returns the pause after a page of so many records, which leaves read capacity to the workers. RunOnce does
+// not pause, because a scheduled job has little time.
 func (p *attentionListPass) pageDelay(records int) time.Duration {
 	switch {
 	case p.isRunOnce:
@@ -234,7 +250,7 @@ func (p *attentionListPass) pageDelay(records int) time.Duration {
 	return time.Duration(records) * time.Second / maxListRate
 }
 
-// countRecord counts one record of a page.
+// countRecord adds one record of a page to the backlog counts, and keeps it as a candidate if it may need work.
 func (p *attentionListPass) countRecord(ctx context.Context, rec store.Record) {
 	r, entry := p.reconcilerForOperation(rec.Key.Operation), attentionListEntry{rec.Key, rec.Attention.At}
 	switch {
@@ -245,26 +261,32 @@ func (p *attentionListPass) countRecord(ctx context.Context, rec store.Record) {
 		if p.firstOperationReconciler().engine.Now().Sub(rec.Attention.At) >= sendGracePeriod {
 			p.addCounts(rec.Key.Operation, backlogCounts{Unsent: 1, UnsentSince: rec.Attention.At})
 		}
+	// The table is shared, and this record belongs to an operation that this reconciler does not serve.
 	case r == nil:
+	// An attempt may have taken effect, and no retry runs until that is resolved. countUnknown counts it later.
 	case rec.State == store.StateUnknown:
 		p.candidates[r].unknown = append(p.candidates[r].unknown, entry)
-	// A few exhausted jobs are counted apart, so that they page nobody. Once many records wait, all count as urgent.
+	// A few background jobs that are out of attempts are counted apart, so that they page nobody. shouldEscalate is
+	// true once ten of the operation's records wait for an operator. All then count as urgent, so the load is skipped.
 	case !p.ByOperation[r.operation].shouldEscalate() && r.isExhaustedJob(ctx, rec.Key):
 		p.addCounts(r.operation, backlogCounts{Listed: 1, ExhaustedJobs: 1, ExhaustedSince: rec.Attention.At})
 		p.addKnownOutcomeCandidate(r, entry)
+	// No lookup is pending for the rest, such as a refund that is out of attempts or still waits for its redelivery.
 	default:
 		p.addCounts(r.operation, backlogCounts{Listed: 1, NeedsOperator: 1, ListedSince: rec.Attention.At})
 		p.addKnownOutcomeCandidate(r, entry)
 	}
 }
 
-// addKnownOutcomeCandidate keeps a record whose outcome is not unknown, if the reconciler has yet to look at it.
+// addKnownOutcomeCandidate keeps a listed record in any other state than unknown, if the reconciler has yet to look at
+// it. It may need work all the same: a retry may have claimed it, and that worker may have died.
 func (p *attentionListPass) addKnownOutcomeCandidate(r *operationReconciler, entry attentionListEntry) {
 	if !r.shouldLoadRecord(entry) {
 		return
 	}
 	found := p.candidates[r]
 	found.others = append(found.others, entry)
+	// Only maxOtherLoads of them will be loaded. Trim in batches, to bound memory without a sort for each record.
 	if len(found.others) >= listPageSize+maxOtherLoads {
 		found.others = newestEntries(found.others, maxOtherLoads)
 	}
@@ -282,11 +304,13 @@ func (p *attentionListPass) addCounts(operation string, c backlogCounts) {
 func (p *attentionListPass) processCandidates(ctx, workCtx context.Context) {
 	const patienceShare = 6
 	limit, patience := maxUnknownLoads, time.After(p.pollInterval()/patienceShare)
+	// A scheduled job has no next poll to rely on, so it lifts the limit and waits for the work.
 	if p.isRunOnce {
 		limit, patience = math.MaxInt, nil
 	}
 	var checking sync.WaitGroup
 	for r, c := range p.processors {
+		// Skip an operation whose records from an earlier reading are still being worked on.
 		if c.running.CompareAndSwap(false, true) {
 			unknown, others := r.pickCandidates(p.candidates[r], *c.resumeAfter.Load(), limit)
 			checking.Go(func() { c.run(ctx, workCtx, r, unknown, others) })
@@ -339,6 +363,7 @@ func (p *attentionListPass) countUnknown() {
 // attempts, which is not urgent. It loads the record, because the index lacks those fields. An unreadable record counts
 // as urgent. The result is not cached: another kind of handler can claim the record without changing its list entry.
 func (r *operationReconciler) isExhaustedJob(ctx context.Context, key dedupe.Key) bool {
+	// Only the recovery dedupe.AtLeastOnce declares a repeat harmless, so under any other there is no need to load.
 	if !r.atLeastOnce {
 		return false
 	}
@@ -346,21 +371,28 @@ func (r *operationReconciler) isExhaustedJob(ctx context.Context, key dedupe.Key
 	return err == nil && rules.IsExhaustedJob(&rec, r.engine.Now())
 }
 
-// isBeingReconciled reports whether an unknown outcome is known to be in the hands of a reconciler.
-// If that is unclear, the record needs an operator.
-// So a backlog that the reconciler cannot get through hides no record from operators.
+// isBeingReconciled reports whether an unknown outcome is known to be in the hands of a reconciler. If that is unclear,
+// the record needs an operator. So a backlog that the reconciler cannot get through hides no record from operators.
+//
+// It does no I/O. seenFacts is this process's memory of what earlier loads have shown, with a marker for each fact.
 func (r *operationReconciler) isBeingReconciled(rec store.Record) bool {
 	waited := r.engine.Now().Sub(rec.Attention.At)
 	switch {
+	// Another queue or service has claimed it, and may use another provider. So that one's reconciler must look it up.
 	case r.seenFacts.has(awaitsOtherGroupMarker(rec)):
 		return waited < otherGroupGracePeriod
+	// This reconciler will not resolve it: it has no lookup functions, none applies to the record, or the record has
+	// used up its lookups.
 	case !r.hasLookups() || r.seenFacts.has(skippedRecordMarker(rec)):
 		return false
 	}
+	// A record that was loaded and not skipped gets its lookups here. One that was not loaded yet is trusted briefly.
 	return r.seenFacts.has(loadedUnknownMarker(rec)) || waited < firstCheckGracePeriod
 }
 
-// shouldLoadRecord is false if a listed record is left to others, or if the reconciler has planned when to look at it.
+// shouldLoadRecord keeps each poll from loading the same records again. It is false if an earlier load showed that the
+// record waits for somebody else (an operator, a redelivery or another service's reconciler). It is also false if this
+// process is working on the record, or has scheduled it for later in its in-memory queue.
 func (r *operationReconciler) shouldLoadRecord(e attentionListEntry) bool {
 	rec := e.record()
 	return !r.seenFacts.has(skippedRecordMarker(rec)) && !r.queue.isRunningOrDelayed(rec, time.Now())

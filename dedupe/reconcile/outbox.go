@@ -49,6 +49,8 @@ func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []
 	defer o.passMu.Unlock()
 	keys, cutoff := outboxresend.UnsentSinceByKey{}, o.resender.DueCutoff()
 	for _, e := range waiting {
+		// Leave out entries newer than cutoff, whose writer may be sending them right now, and those with lost
+		// messages.
 		if !e.listedAt.After(cutoff) && !r.seenFacts.has(lostOutboxMarker(e.record())) {
 			keys[e.key] = e.listedAt
 		}
@@ -64,6 +66,7 @@ func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []
 // next run of a scheduled job.
 func (r *operationReconciler) processUnsentOutbox(ctx context.Context, rec store.Record) recheckPlan {
 	then, err := r.addToUnsentList(ctx, rec)
+	// It is too early to send, or the messages are already sent or on the list.
 	if !then.firstSend {
 		return then
 	}
@@ -112,6 +115,7 @@ func (r *operationReconciler) handleSendResult(ctx context.Context, res outboxre
 		return
 	case ctx.Err() != nil: // cut off by the stop
 		return
+	// The record was loaded, so the failure came while sending its messages or marking them as sent.
 	case rec.HasUnsentMessages():
 		r.failedSends.Add(1)
 		r.reportEvent(ctx, Event{Kind: KindNotSent, Key: res.Key, State: rec.State, Err: err})

@@ -32,6 +32,7 @@ func (r *operationReconciler) processRecord(
 	if r.lookupsInFlight.has(key) { // The last lookup still hangs. Another would probably hang too.
 		return r.recheckSoon()
 	}
+	// The scan has just flagged this record's outbox messages as unsent, and left the first try to this call.
 	if known.firstSend {
 		r.tryFirstOutboxSend(workCtx, key)
 		return recheckPlan{}
@@ -46,6 +47,8 @@ func (r *operationReconciler) processRecord(
 		r.seenFacts.add(loadedUnknownMarker(rec))
 	}
 	from, what := r.nextAction(rec, r.reconcileGroup)
+	// The record was looked up before, another process leads, and our own lookups keep failing: let the leader go
+	// first.
 	if rec.Reconcile.Attempts > 0 && r.isFollower.Load() && r.lookupsAreFailing() {
 		from = from.Add(leaderHeadStartIntervals * r.tuning.AttentionPollInterval)
 	}
@@ -79,6 +82,7 @@ func (r *operationReconciler) flagScannedRecord(ctx context.Context, key dedupe.
 	}
 	from, what := r.nextAction(rec, r.reconcileGroup)
 	switch {
+	// There is nothing to flag. An unknown outcome is on the attention list already.
 	case what != actionReconcile || rec.State == store.StateUnknown:
 		return recheckPlan{}, nil
 	case r.engine.Now().Before(from):
@@ -126,6 +130,7 @@ func (r *operationReconciler) nextAction(rec store.Record, group string) (from t
 	what = actionReconcile
 	switch rec.State {
 	case store.StateUnknown:
+		// None of our lookup functions applies, for example because another group has claimed the record.
 		if !r.lookups.canLookup(rec, group, r.engine.Now()) {
 			return time.Time{}, actionSkip
 		}
@@ -136,6 +141,8 @@ func (r *operationReconciler) nextAction(rec store.Record, group string) (from t
 	case store.StateInProgress:
 		from = r.earliestLookupAt(rec) // The lease is over by then.
 	case store.StateRetryable:
+		// A retryable record needs no lookup, but must join the attention list if it still waits at Attention.At. Skip
+		// it if it is flagged already (it has Reasons), or has no such deadline.
 		if rec.Attention.Reasons != 0 || rec.Attention.At.IsZero() {
 			return time.Time{}, actionSkip
 		}
@@ -148,6 +155,7 @@ func (r *operationReconciler) nextAction(rec store.Record, group string) (from t
 
 // rememberSkippedRecord remembers that a record waits for somebody else, so that later passes do not load it.
 func (r *operationReconciler) rememberSkippedRecord(ctx context.Context, rec store.Record) {
+	// The record is not flagged for the attention list, so there are no repeated loads to save.
 	if rec.Attention.Reasons == 0 {
 		return
 	}
@@ -176,6 +184,7 @@ func (r *operationReconciler) leaveToOperator(ctx context.Context, rec store.Rec
 // nextLookupAt implements [Reconciler.NextLookupAt].
 func (r *operationReconciler) nextLookupAt(rec store.Record) time.Time {
 	from := r.earliestLookupAt(rec)
+	// A reconciler has leased the record for an earlier lookup. That lease is also the back-off, so wait for its end.
 	if rec.Reconcile.Owner != "" {
 		if again := rec.Reconcile.Until.Add(r.engine.Rules().MaxClockSkew); again.After(from) {
 			return again

@@ -76,6 +76,7 @@ func (c *Client) Advise(rec store.Record) OperatorAdvice {
 	case store.StateAbsent:
 		a.addText("Nothing is stored under this key.")
 	}
+	// A record from a backup may lack later payments. That cannot matter if it already shows all of its effects.
 	if len(a.Suggestions) > 0 && !allEffectsRecorded(rec) {
 		a.addText(RestoredStoreWarning)
 	}
@@ -105,6 +106,9 @@ func (a *OperatorAdvice) suggestNewKey(rec store.Record) {
 func (a *OperatorAdvice) explainUnknown(rec store.Record, now time.Time) {
 	a.addText("Nobody knows whether "+describeEffectInDoubt(rec)+" took effect.", describePartialCompletion(rec))
 	a.explainWhoResolves(rec, now)
+	// The state unknown is about the latest attempt, and MayHaveEffect about an earlier one, so both together mean that
+	// a retry ran. The exception is a record that became unknown because its retry was refused: the provider might not
+	// have recognized the repeat.
 	if rec.MayHaveEffect() && !rules.ProviderMayNotDedupe(&rec) {
 		a.addText("A retry was allowed before, and it ran again. The earlier attempt may still take effect.")
 	}
@@ -119,6 +123,7 @@ func (a *OperatorAdvice) explainInProgress(rec store.Record, takeover, now time.
 		a.adviseProviderCheck(rec)
 		return
 	}
+	// The provider has been unavailable for hours, and this attempt is one of the automatic retries.
 	if a.Cause == CauseUnavailable {
 		a.addText(describeOutage(rec), "A worker is trying it again.", "Check again when that attempt has ended.")
 		return
@@ -138,6 +143,8 @@ func (a *OperatorAdvice) explainRetryable(rec store.Record) {
 		a.explainUnavailable(rec)
 		return
 	}
+	// A retryable operation may have paid too, as after a timeout under SameKey. Send the operator to the provider only
+	// if the operation may be stuck (NeedsAttention), and nobody has ruled that payment out.
 	inDoubt := a.Cause.NeedsAttention() && NeedsProviderCheck(rec)
 	if inDoubt {
 		a.addText("An earlier attempt may have taken effect.", "Ask the provider first.")
@@ -149,6 +156,8 @@ func (a *OperatorAdvice) explainRetryable(rec store.Record) {
 		return
 	}
 	a.suggestRedrive(rec)
+	// The provider may be replaying a cached error. Allowing a retry changes the idempotency keys that it gets, but
+	// only if the record rules out an unconfirmed effect.
 	if retryableWithoutEffect(rec) && !rec.Retry.FirstAttemptAt.IsZero() { // It has run since a retry was allowed.
 		a.suggestNewKey(rec)
 	}
@@ -156,6 +165,7 @@ func (a *OperatorAdvice) explainRetryable(rec store.Record) {
 	case inDoubt: // The resolutions above include the termination.
 	case !rec.Partial():
 		a.addSuggestedAction(ActionTerminate, "Nobody needs it any more", consequenceTerminated)
+	// Some steps have taken effect (Partial), so the operator may also have finished the rest by hand.
 	default:
 		a.addSuggestedAction(ActionTerminate, "It must stop here, partially completed or compensated",
 			consequenceTerminated)
@@ -176,6 +186,8 @@ func (a *OperatorAdvice) explainHandlerChanged(rec store.Record) {
 		a.adviseProviderCheck(rec)
 		return
 	}
+	// A plain handler may or may not call those steps, so the operator can confirm that it does. The other rejected
+	// kind, a consumer.Job, has no steps and would repeat their work.
 	if rules.WasPlainHandlerRejected(&rec) {
 		a.addSuggestedAction(ActionAllowRetry, "The deployed handler still calls the same steps",
 			describeRetryConsequence(rec))
@@ -187,6 +199,7 @@ func (a *OperatorAdvice) explainHandlerChanged(rec store.Record) {
 
 func describeNextRun(rec store.Record, cause WaitCause) []string {
 	switch {
+	// An operator has created this record, so it has no first request to compare a body with.
 	case rec.Imported:
 		return []string{"A retry is allowed, so the next message or request with its key runs, whatever its body."}
 	case !IsFromQueue(rec):
@@ -200,6 +213,7 @@ func describeNextRun(rec store.Record, cause WaitCause) []string {
 			"If its message was just redriven, wait.",
 			"Otherwise fix the cause, then redrive the message or have its producer send it again.",
 		}
+	// The handler consists of a single step, and that step has completed.
 	case allEffectsRecorded(rec):
 		return []string{"Its next delivery completes it, and does not call the provider.", textRedeliveryDelay}
 	case cause == CausePartial:
@@ -232,6 +246,7 @@ func (a *OperatorAdvice) explainTerminated(rec store.Record) {
 	switch {
 	case rules.IsGivenUp(&rec):
 		a.addText(givenUpWarning)
+	// EndedBy names the operator who ended it, if any.
 	case rec.EndedBy == "":
 		a.addText("Its handler ended it.")
 	case rec.Imported:
@@ -239,6 +254,7 @@ func (a *OperatorAdvice) explainTerminated(rec store.Record) {
 	default:
 		a.addText("An operator terminated it.", describePartialCompletion(rec), settledElsewhereWarning)
 	}
+	// A job under AtLeastOnce can be terminated without anybody checking what its attempts did.
 	if rules.EndedInDoubt(&rec) {
 		a.addText("An attempt may have taken effect.")
 	}
@@ -248,6 +264,7 @@ func (a *OperatorAdvice) explainTerminated(rec store.Record) {
 }
 
 func (a *OperatorAdvice) explainCompleted(rec store.Record) {
+	// The record belongs to a producer's transactional outbox, where "completed" means only that messages were stored.
 	if rec.Role == store.RoleProduce {
 		a.addText("SendTx wrote this record to store messages. It does not say whether a worker has run them.",
 			"To see that, look up each message's key under the worker's operation name.",
@@ -305,6 +322,7 @@ func describeDeclines(rec store.Record) string {
 
 func (a *OperatorAdvice) explainUnsent(rec store.Record) {
 	sender := "The next delivery"
+	// No broker redelivers an HTTP request or a producer's transaction, but the record is in the outbox relay's index.
 	if rec.AwaitsRelay() && !IsFromQueue(rec) {
 		sender = "A relay"
 	}
@@ -331,6 +349,7 @@ func (a *OperatorAdvice) adviseProviderCheck(rec store.Record) {
 	} else {
 		a.addText("To resolve it yourself, check what happened at the service that its handler calls.")
 	}
+	// KeyExpiresAt is set if the key was sent for the provider to deduplicate by, and not as a searchable reference.
 	if !rec.Downstream.KeyExpiresAt.IsZero() {
 		a.addText("A provider may not list idempotency keys, or may forget them. " +
 			"So also search for the request itself.")
@@ -354,13 +373,17 @@ func (a *OperatorAdvice) suggestResolutions(rec store.Record) {
 			"Resolve the whole operation only if its message or request will never come again.")
 	}
 	switch {
+	// The provider declined a retry, but an earlier attempt may have paid. Ruling that out makes the decline final.
 	case declinedAfterDoubt(rec):
 		a.addSuggestedAction(ActionAllowRetry, subject+" had no effect, so its decline stands",
 			describeRetryConsequence(rec))
+	// A deploy has replaced the handler. Allowing a retry also lets the new one run, so the operator must confirm both.
 	case rules.WasPlainHandlerRejected(&rec):
 		a.addSuggestedAction(ActionAllowRetry,
 			subject+" had no effect, and the deployed handler still calls the same steps",
 			describeRetryConsequence(rec))
+	// The outcome is unknown, or the lease has expired. If the record is retryable already, "no effect" is news only if
+	// nobody has checked since the last attempt (DoubtOpen), and a repeat is not declared harmless (InDoubt).
 	case rec.State != store.StateRetryable, rec.Doubt == store.DoubtOpen && rec.InDoubt():
 		a.addSuggestedAction(ActionAllowRetry, subject+" had no effect and should run again",
 			describeRetryConsequence(rec))

@@ -100,6 +100,7 @@ func writeOutcomeAuditEntry(ctx context.Context, trail audit.Sink, e audit.Entry
 func addResolutionToAuditEntry(e *audit.Entry, before store.Record, ev rules.Event) {
 	step, interrupted := before.InterruptedStep()
 	resolution, ok := ev.(rules.Resolve)
+	// An override, or the completion of the whole operation, is no finding about a single step.
 	if !ok || !interrupted || resolution.To == store.StateCompleted {
 		return
 	}

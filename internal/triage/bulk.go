@@ -68,6 +68,8 @@ func (l BulkKeyList) outdatedReason(rec store.Record, skew time.Duration) string
 		return "an operator decided it at " + formatTime(rec.DecidedAt) + ", too late for the list"
 	case since(rec.Lease.ClaimedAt):
 		return "it was claimed at " + formatTime(rec.Lease.ClaimedAt) + ", too late for the list"
+	// Its worker wrote, or it ended, after the list was made. If an attempt may have paid (UnsafeToRepeat), the end of
+	// the lease counts too, because a silent worker could still call the provider until then.
 	case since(rec.Lease.HeartbeatAt), since(rec.EndedAt), UnsafeToRepeat(rec) && since(rec.Lease.LockedUntil):
 		return "it may still have been running when the list was made"
 	}
@@ -184,6 +186,7 @@ func (c *Client) planBulkItem(rec store.Record, dec Decision) bulkItem {
 	switch plan, err := c.PlanDecision(rec, dec); {
 	case err != nil:
 		item.skipReason = cmp.Or(errors.Unwrap(err), err).Error() // The outer error only repeats the key.
+	// This would terminate a record that has or may have paid, which needs a check of that one record at the provider.
 	case plan.NeedsVerified:
 		item.skipReason = ProviderCheckReason(rec)
 	case plan.NeedsSkipSteps && !dec.SkipSteps:
@@ -218,6 +221,7 @@ func (c *Client) decideBulkItem(ctx context.Context, rec store.Record, dec Decis
 	}
 	dec.Revision = rec.Revision
 	if dec.Action == ActionAllowRetry {
+		// Allowing a retry sends no message, so Decide may require a note of who will.
 		dec.ResendBy = cmp.Or(dec.ResendBy, "a redrive")
 	}
 	after, err := c.Decide(ctx, rec, dec)
@@ -293,8 +297,10 @@ func manualReviewReason(rec store.Record, r rules.Rules, now time.Time) string {
 		return "the provider is unavailable for it"
 	case rec.State != store.StateRetryable || rec.Attention.Reasons&store.AttentionExhausted == 0:
 		return "its attempts are not used up"
+	// AttentionExhausted outlasts a redrive. This job has failed an attempt since, and its next one is not overdue.
 	case awaitsNextAttempt(rec, r, now):
 		return "it is running again"
+	// An operator or a reconciler has allowed a retry, which clears this time until the next claim.
 	case rec.Retry.FirstAttemptAt.IsZero():
 		return "its retry has not run yet"
 	}

@@ -140,18 +140,25 @@ func (l DeadLetter) predictRedriveOutcome(
 			"only if it is still needed, have its producer send it again"
 	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow,
 		rules.IsRequestTooOld(&rec, locator.RunDeadline, now):
+		// The message is so old that the record of an earlier run may have expired, so the worker refuses to run it.
 		return RedriveInvalid, "it is older than the window: " + dlqmeta.RedriveAdvice(deadletter.OlderThanWindow)
 	case reason == deadletter.KeyReuse && rec.Fingerprint != "" && locator.OnlyNullsAdded:
+		// The body differs from the key's first request (whose digest is Fingerprint) only by added null fields. It
+		// needs its own advice, because sending it under a new key would repeat the effect.
 		return RedriveInvalid, dlqmeta.OnlyNullsAddedAdvice
 	case l.isKafkaTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
 		return RedriveInvalid, l.Message.Hint + "; then redrive with --invalid"
 	case isInvalidMessageReason(reason), reason == deadletter.KeyReuse && rec.Fingerprint != "":
+		// The worker would reject it again. For a reused key, that holds only while a record has the first request's
+		// digest.
 		return RedriveInvalid, dlqmeta.RedriveAdviceForState(rec.State, reason)
 	case reason == deadletter.OutboxLost && rec.HasUnsentMessages():
+		// The operation is completed, but its unsent outbox messages are gone, so a redelivery cannot send them.
 		return RedriveBlocked, dlqmeta.RedriveAdvice(reason)
 	case rec.State == store.StateUnknown && rec.Recovery.ReconcileGroup != "" &&
 		awaitsLookup(rec, now) && now.After(rec.Reconcile.Until):
-		// Whoever gets the message may run the lookup. After a queue was renamed, nobody else will.
+		// The record waits for a lookup by the queue or service that claimed it (its ReconcileGroup), and no reconciler
+		// holds its lease. Whoever gets the message may run that lookup. After a queue was renamed, nobody else will.
 		return RedriveInvalid, "nobody knows whether " + describeEffectInDoubt(rec) +
 			" took effect, and it waits for " +
 			describeLookupFunc(rec) + ": if that queue is gone, redrive it with --invalid, " +

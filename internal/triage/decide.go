@@ -91,20 +91,25 @@ func (c *Client) Decide(ctx context.Context, rec store.Record, dec Decision) (st
 
 func (dec Decision) validate(p DecisionPlan) error {
 	switch {
+	// The revision ties the decision to what the operator saw. A key without a record has none.
 	case dec.Revision == "" && p.Before.State != store.StateAbsent:
 		return fmt.Errorf("%w: give the revision of the record that was shown", ErrIncompleteDecision)
+	// The operator terminates an operation that has or may have paid. A replacement under a new key would pay again.
 	case p.NeedsVerified && !dec.Verified:
 		return fmt.Errorf("%w: %s; ask the provider, then set Verified",
 			ErrIncompleteDecision, ProviderCheckReason(p.Before))
 	case p.NeedsDropMessages && !dec.DropMessages:
 		return fmt.Errorf("%w: it is completed already; to drop its unsent messages, set DropMessages",
 			ErrIncompleteDecision)
+	// A completed operation never runs again, so any provider calls that its handler has not reached are never made.
 	case p.NeedsSkipSteps && !dec.SkipSteps:
 		return fmt.Errorf("%w: this skips all further steps; set SkipSteps, or use ActionCompleteStep",
 			ErrIncompleteDecision)
 	case dec.Action == ActionCompleteStep && isBlank(dec.ProviderID) != dec.NoProviderID:
 		return fmt.Errorf("%w: set either ProviderID or NoProviderID, because later steps get that id",
 			ErrIncompleteDecision)
+	// Allowing a retry sends no message, and this operation's message may be acked or dead-lettered already. ResendBy
+	// is only a note, which makes the operator plan for that.
 	case p.NeedsResendBy && isBlank(dec.ResendBy):
 		return fmt.Errorf("%w: say who sends the message again", ErrIncompleteDecision)
 	}
@@ -122,11 +127,14 @@ func (dec Decision) toRulesEvent(rec store.Record) rules.Event {
 	o := rules.OperatorOverride{Operator: dec.By.Name, Reason: dec.By.Reason, Resend: dec.ResendBy}
 	switch dec.Action { //nolint:exhaustive // A redrive is no decision.
 	case ActionCompleteStep:
+		// The record becomes retryable, not completed, because the next delivery must run the rest of the handler.
 		e := resolve(store.StateRetryable, nil)
 		e.StepTookEffect = true
 		e.ProviderID = dec.ProviderID
 		return e
 	case ActionResolve:
+		// Resolve has three uses, in this order: to drop a completed record's unsent outbox messages, to complete an
+		// operation, and to replace a completed record's result.
 		if dec.DropMessages || dec.Result == nil && rec.HasUnsentMessages() {
 			o.Action = rules.ActionDropMessages
 			return o
@@ -140,6 +148,8 @@ func (dec Decision) toRulesEvent(rec store.Record) rules.Event {
 			o.Result.Status = cmp.Or(o.Result.Status, rec.Result.Status)
 		}
 	case ActionAllowRetry:
+		// If an unfinished operation may have had an effect, the operator's retry supplies the missing outcome: "no
+		// effect". Otherwise, or to admit a rejected handler, it is an override, which begins a new series of attempts.
 		if !isOutcomeKnown(rec) && !retryConfirmsHandlerSteps(rec) {
 			return resolve(store.StateRetryable, nil)
 		}
@@ -148,6 +158,7 @@ func (dec Decision) toRulesEvent(rec store.Record) rules.Event {
 		if rec.State != store.StateAbsent {
 			return resolve(store.StateTerminated, nil)
 		}
+		// The key has no record, but its message may still be queued. Create a terminated record to stop it.
 		o.Action = rules.ActionImport
 		o.Terminated = true
 	}

@@ -15,7 +15,15 @@ import (
 // Three predicates about an effect differ:
 //   - UnsafeToRepeat: could a repeat do harm, or an expiry hide that harm? It guards every decision.
 //   - NeedsProviderCheck: must somebody still ask the provider? A resolved outcome needs no second approval.
-//   - retryableWithoutEffect: is an effect ruled out, even a harmless one? Only then does a retry get new keys.
+//   - retryableWithoutEffect: is an effect ruled out, even a harmless one? If so, allow-retry gives it new keys.
+
+// They build on these facts of a record:
+//   - StateUnknown: an attempt may have taken effect, and no retry runs until somebody resolves that.
+//   - MayHaveEffect: an earlier attempt may have had an effect beyond the completed steps (the field Doubt is set).
+//     This can hold while retries go on, as after a timeout under SameKey.
+//   - InDoubt: the state is unknown, or MayHaveEffect holds and this is not a job without steps under AtLeastOnce.
+//   - Partial: a step has taken effect, but the operation is not completed.
+//   - Terminal: the operation is completed, failed or terminated.
 
 // UnsafeToRepeat reports whether an unfinished operation may have had an effect that must not be repeated. A plain
 // error under AtLeastOnce does not count. It is true if [store.Record.InDoubt] is, and in two more cases:
@@ -57,7 +65,8 @@ func redriveCanPayAgain(rec store.Record, now time.Time) bool {
 	return rec.State != store.StateRetryable || NeedsProviderCheck(rec)
 }
 
-// NeedsProviderCheck reports whether somebody must still ask the provider about a retryable record.
+// NeedsProviderCheck reports whether somebody must still ask the provider about a retryable record. DoubtResolved means
+// that a reconciler or an operator has already found no effect, and that no attempt has run since.
 func NeedsProviderCheck(rec store.Record) bool {
 	return rec.State == store.StateRetryable && UnsafeToRepeat(rec) && rec.Doubt != store.DoubtResolved
 }
@@ -78,6 +87,7 @@ func IsFromQueue(rec store.Record) bool { return rec.Role == store.RolePerform }
 // isOnAttentionList reports whether the record is on the attention list, the store's index of the operations that may
 // need a reconciler or an operator.
 func isOnAttentionList(rec store.Record, now time.Time) bool {
+	// A long outage of the provider puts a record on the list as time passes, even if no write has set its Reasons.
 	return rec.Attention.Reasons != 0 || rules.IsLongOutage(&rec, now)
 }
 

@@ -45,6 +45,7 @@ func (c *Client) List(ctx context.Context, f RecordFilter) (found []store.Record
 	}
 	f.Limit = cmp.Or(max(f.Limit, 0), defaultListLimit)
 	queries := []store.Query{{Attention: true, Unknown: true}}
+	// StateAbsent is the zero value: no state was asked for, so the rest of the attention list follows.
 	if f.State == store.StateAbsent {
 		queries = append(queries, store.Query{Attention: true})
 	} else if f.State != store.StateUnknown {

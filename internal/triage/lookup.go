@@ -25,6 +25,9 @@ const maxLookupInterval = 15 * time.Minute
 
 // awaitsLookup reports whether a reconciler of the record's group can still resolve it.
 func awaitsLookup(rec store.Record, now time.Time) bool {
+	// AwaitsLookup requires a provider call (a step) that was interrupted under a recovery with lookup functions.
+	// ProviderMayNotDedupe says that a worker has refused a retry, because the key had expired or the recovery had
+	// changed.
 	if !rec.AwaitsLookup() || rules.ProviderMayNotDedupe(&rec) || lookupsHaveStopped(rec, now) {
 		return false
 	}
@@ -40,6 +43,7 @@ func awaitsLookup(rec store.Record, now time.Time) bool {
 // lookupsHaveStopped reports whether a lookup function has run for the record, and no longer does. A record without a
 // reconcile group is looked up only when its caller repeats the request, so there a long pause means nothing.
 func lookupsHaveStopped(rec store.Record, now time.Time) bool {
+	// No lookup has begun yet, or a reconciler's lease still runs. That lease covers a lookup and its back-off.
 	if rec.Reconcile.Attempts == 0 || now.Before(rec.Reconcile.Until) {
 		return false
 	}
@@ -91,6 +95,7 @@ func (a *OperatorAdvice) explainTakeover(rec store.Record, now time.Time) {
 	case awaitsLookup(rec, now):
 		a.addText("It waits for " + describeLookupFunc(rec) + ".")
 		a.explainRenamedReconcileGroup(rec)
+	// No lookup will resolve it, but a redelivery can take it over.
 	case IsFromQueue(rec):
 		a.addText("Its reconcile group is “"+rec.Recovery.ReconcileGroup+"”.", textSendToNewQueue,
 			"Do so only if the new worker uses the same provider.")

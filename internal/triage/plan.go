@@ -62,6 +62,8 @@ func (c *Client) PlanDecision(rec store.Record, dec Decision) (DecisionPlan, err
 	case ActionAllowRetry:
 		p.Consequence = describeRetryConsequence(rec)
 		p.Warning = retryWarning(rec)
+		// The operation has ended, or has no possible effect to resolve. Its message may then be acked or
+		// dead-lettered, and allowing a retry sends none.
 		p.NeedsResendBy = isOutcomeKnown(rec)
 		p.MaxRedeliveryDelay = estimateRedeliveryDelay(rec, c.engine().Now())
 	case ActionTerminate:
@@ -95,6 +97,7 @@ const reasonInDoubt = "an attempt may have taken effect"
 // key. The exception is a job under AtLeastOnce, whose application has declared a repeat harmless.
 func ProviderCheckReason(rec store.Record) string {
 	switch {
+	// The rules let an operator terminate a completed record only if an import created it, and no worker.
 	case rec.State == store.StateCompleted:
 		return "it was imported as completed"
 	case rec.Partial():
@@ -107,6 +110,7 @@ func ProviderCheckReason(rec store.Record) string {
 
 // estimateRedeliveryDelay assumes a consumer's default back-off: each delay doubles a message's total wait.
 func estimateRedeliveryDelay(rec store.Record, now time.Time) time.Duration {
+	// Expect a redelivery only for a queue's message whose operation still has an outcome to resolve.
 	if isOutcomeKnown(rec) || !IsFromQueue(rec) {
 		return 0
 	}
@@ -146,8 +150,10 @@ func describeResolveConsequence(rec store.Record) string {
 func describeRetryConsequence(rec store.Record) string {
 	text := "The next message or request with this key runs."
 	switch {
+	// The provider declined a retry, but an earlier attempt might have paid. The operator now rules that out.
 	case declinedAfterDoubt(rec):
 		return "The step counts as declined. At the next delivery the handler gets the decline, and may compensate."
+	// No attempt is in doubt, so the keys change. The provider might replay a cached error for the old ones.
 	case retryableWithoutEffect(rec):
 		text = "The next message or request with this key runs with new downstream keys."
 	}
@@ -193,10 +199,12 @@ func retryWarning(rec store.Record) string {
 	if declinedAfterDoubt(rec) {
 		all = append(all, "Its last attempt was declined. That decline now counts, so the step is not tried again.")
 	}
+	// A deploy replaced the handler after steps had started, and the new one was rejected. This decision lets it run.
 	if retryConfirmsHandlerSteps(rec) {
 		all = append(all, "You confirm that the deployed handler still calls the same steps.",
 			"If it does not, it repeats their effects.")
 	}
+	// An operator has created this record from a bare key, for example after a restore from a backup.
 	if rec.Imported {
 		all = append(all, "Its record has no steps, so the retry runs them all.",
 			"It knows no request either, so the first message with its key runs, whatever its body.")
@@ -204,6 +212,7 @@ func retryWarning(rec store.Record) string {
 	switch {
 	case rec.State == store.StateFailed:
 		all = append(all, NewOrderWarning, "Block new requests for it first, and make sure that it is still needed.")
+	// A job was terminated without a check of its attempts. Unlike in the next case, its retry keeps the old keys.
 	case rules.EndedInDoubt(&rec):
 		if rules.IsGivenUp(&rec) {
 			all = append(all, givenUpWarning)
@@ -215,6 +224,7 @@ func retryWarning(rec store.Record) string {
 			"The retry gets new downstream keys, so the called service cannot stop a second effect.")
 	case retryableWithoutEffect(rec):
 		all = append(all, "The record says that it had "+noEffect+". If that is wrong, new keys cause a second one.")
+	// The operation has not ended, and its record does not rule out an effect.
 	default:
 		all = append(all, "First check at the called service that it had "+noEffect+".",
 			"Then make sure that no request is still in flight. Otherwise a retry can cause a second effect.")

@@ -60,7 +60,8 @@ type RedriveOptions struct {
 	IncludeInvalid bool // [RedriveInvalid]: the worker has been fixed
 }
 
-// ShouldRedrive reports whether a redrive sends the dead letter back.
+// ShouldRedrive reports whether a redrive sends the dead letter back. It does if the preview expects the worker to run
+// it, or to skip it as a duplicate. One that the worker would reject again (RedriveInvalid) goes only on request.
 func (l DeadLetter) ShouldRedrive(opts RedriveOptions) bool {
 	return l.Outcome == RedriveRuns || l.Outcome == RedriveDuplicate ||
 		l.Outcome == RedriveInvalid && opts.IncludeInvalid

@@ -39,6 +39,7 @@ const reconcilerGrace = time.Hour
 func waitCauseOf(rec store.Record, r rules.Rules, now time.Time) WaitCause {
 	running, waited := rec.State == store.StateInProgress, now.Sub(rec.Attention.At)
 	switch {
+	// Reconcile.Until is the end of a reconciler's lease, which covers its lookup and the back-off after it.
 	case rec.State == store.StateUnknown && now.Before(rec.Reconcile.Until) && waited < reconcilerGrace:
 		return CauseReconciling
 	case rec.State == store.StateUnknown:
@@ -49,8 +50,11 @@ func waitCauseOf(rec store.Record, r rules.Rules, now time.Time) WaitCause {
 		return CauseUnsent
 	case rules.IsLongOutage(&rec, now):
 		return CauseUnavailable
+	// Nothing has flagged it for attention. All later cases are flagged records that are running or retryable.
 	case rec.Attention.Reasons == 0:
 		return CauseNone
+	// A retry does not clear the flag, so look for progress: an attempt runs, it is being retried during a shorter
+	// outage of the provider, or its next automatic retry is not overdue.
 	case running, !rec.Retry.UnavailableSince.IsZero(), awaitsNextAttempt(rec, r, now):
 		return CauseRetrying
 	// A step has taken effect, and the operation has not run since somebody resolved it. That is only half-done work if
@@ -72,9 +76,11 @@ func StateName(s store.State) string { return strings.ReplaceAll(s.String(), "_"
 // StatusText is the name of a record's state, followed by the cause if that says more: "retryable, attempts exhausted".
 // docs/states.md lists the same names.
 func (c *Client) StatusText(rec store.Record) string {
+	// Its handler ended it with dedupe.GiveUp. The state is then failed or terminated.
 	if rules.IsGivenUp(&rec) {
 		return StateName(rec.State) + ", given up"
 	}
+	// A producer's outbox record: its messages were sent, but that does not show that a worker has run them.
 	if rec.Role == store.RoleProduce && rec.State == store.StateCompleted && !rec.HasUnsentMessages() {
 		return StateName(rec.State) + ", only enqueued"
 	}

@@ -131,6 +131,7 @@ func encodeCorrectedResult(
 			dedupe.ErrNotAllowed, rec.State)
 	}
 	kept := eng.PrepareResult(ctx, rec, o.NewOwner, *o.Result)
+	// PrepareResult does not fail if it cannot store a body. It leaves the body out, and says why in Omitted.
 	if kept.Omitted != o.Result.Omitted {
 		return nil, fmt.Errorf("the new result cannot be stored (%s); check MaxResultBytes, Blobs and Codec",
 			kept.Omitted)

@@ -194,9 +194,11 @@ func (c *statementComparer) matchStepToLines(
 	}
 	e.retried = rec.Retry.Attempt > 1 || rec.Retry.Restarts > 0
 	e.firstAttemptAt = e.startedAt
+	// Restarts counts an operator's retries, so the step may have run before its recorded start.
 	if rec.Retry.Restarts > 0 {
 		e.firstAttemptAt = rec.CreatedAt
 	}
+	// The operation has not ended. Use the end of its lease or its worker's last write, whichever is later.
 	if e.endedAt.IsZero() {
 		e.endedAt = rec.NextLookupAt(0)
 	}
@@ -222,6 +224,7 @@ func (c *statementComparer) matchStepToLines(
 // run, because under some recoveries the first step begins without a write.
 func expectedEffectIfUnrecorded(rec *store.Record) expectedStepOutcome {
 	switch {
+	// The latest attempt has no outcome, or an earlier one may have had an unconfirmed effect (MayHaveEffect).
 	case rec.State == store.StateInProgress, rec.State == store.StateUnknown, rec.MayHaveEffect():
 		return effectUnknown
 	case rec.State == store.StateCompleted && len(rec.Steps) == 0:
@@ -268,6 +271,7 @@ func (c *statementComparer) linesMentioningStep(e *stepWithStatementLines) []int
 			related = append(related, m.line)
 		}
 	}
+	// The caller says that this step goes to another provider, so an equal id in this statement would be chance.
 	if len(c.Steps) > 0 && !includesStep(c.Steps, e.step) {
 		return related
 	}

@@ -30,6 +30,7 @@ func (c *statementComparer) addStepMissingFromStatement(e *stepWithStatementLine
 	if e.expected != tookEffect || otherStep || laterPeriod {
 		return
 	}
+	// The step began before the statement's period, so its line may be in an earlier statement.
 	if e.startedAt.Before(c.From) {
 		c.checkMissingAtPeriodStart(e)
 		return
@@ -47,6 +48,9 @@ func (c *statementComparer) reportMissingPayments() {
 		parts := strings.SplitN(u.PackedFields, fieldSeparator, 4)
 		key := store.Key{Tenant: parts[0], Operation: c.Operation, ID: parts[1]}
 		e := stepWithStatementLines{key: key, step: parts[2], providerID: parts[3]}
+		// If the caller named no Steps, and other step names have lines (bookedSteps) but this one has none, it may
+		// call another provider. skippedSteps then makes the comparison inconclusive, and its payments are not called
+		// missing.
 		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(e.step)]
 		switch {
 		case !expected:

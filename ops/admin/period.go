@@ -53,6 +53,7 @@ func (c *statementComparer) uncoveredPeriodProblems() []string {
 	case checked == 0, checked < oneDay && c.result.Unchecked > 0:
 		return []string{fmt.Sprintf("the period is too short to find each missing payment; "+
 			"compare more than one past day plus the max latency of %v", c.MaxLatency)}
+	// All records are newer than the period. That suggests wrong dates, unless all were imported after the fact.
 	case !c.hasRecordBeforeEnd && c.result.InScope > c.result.Imported:
 		return []string{"the period ends before the oldest record; check its dates"}
 	case c.result.Unchecked > 0 && len(c.bookedSteps) == 0:
@@ -97,6 +98,8 @@ func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines,
 	// second payment.
 	case old && paid.hasProviderID() && e.providerID != "":
 		c.boundary.beforePeriod = append(c.boundary.beforePeriod, paid.location())
+	// The step should have been booked before this period, or its retries span periods. An earlier statement may then
+	// hold a first payment.
 	case old, e.retried && c.straddlesStatementPeriods(e):
 		c.boundary.possibleDuplicates = append(c.boundary.possibleDuplicates, paid.location())
 		c.boundary.suggestedFrom = retry.Earliest(c.boundary.suggestedFrom, e.firstAttemptAt)

@@ -18,6 +18,10 @@ import (
 // returned, or a downstream key of the step: an idempotency key that the step gave the provider. Those keys are hashes
 // and are not stored, so the index derives each key that a step may have used, and looks it up.
 
+// A line's Reference is the cell in which the provider shows our key, and its ID is the provider's own id. Its Status
+// is paid, declined (this request failed), returned (a payment was taken back) or ignored (a fee, say). Otherwise it is
+// a title or footer, or unclassified: the caller has not said what its status cells mean.
+
 // statementIndex finds the lines of a statement by their downstream keys and ids, and remembers which lines have been
 // matched to a step.
 //
@@ -69,6 +73,7 @@ func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
 	for _, key := range keys {
 		idx.byKey = append(idx.byKey, tokenLinePair{key, at})
 	}
+	// An ignored line can be found by its key, but no step has to account for it.
 	if line.Status == LineIgnored {
 		return
 	}
@@ -80,6 +85,8 @@ func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
 	if line.ID != "" {
 		idx.byID = append(idx.byID, tokenLinePair{searchTokenOfID(line.ID), at})
 	}
+	// A payment with a key is found by that key. Any other line, such as a return, may name its payment only by an id
+	// in its description.
 	if line.Status != LinePaid || !idx.flags[at].hasKey {
 		for _, id := range extractIDTokens(line.searchText()) {
 			idx.byMentionedID = append(idx.byMentionedID, tokenLinePair{id, at})
@@ -142,6 +149,7 @@ func directlyMatchedLines(matches []lineKeyMatch) (lines []int32) {
 func (idx *statementIndex) markLinesOfRecordedPayment(matches []lineKeyMatch, id string) {
 	for _, i := range directlyMatchedLines(matches) {
 		line := idx.lines[i]
+		// id is what the provider returned to the step. If either side has no id, a payment with the key must suffice.
 		if line.idEquals(id) || line.Status == LinePaid && (id == "" || line.ID == "") {
 			idx.flags[i].isRecordedBooking = true
 		}
@@ -197,6 +205,7 @@ func (idx *statementIndex) matchKey(key searchToken) (matches []lineKeyMatch) {
 		line := idx.lines[i]
 		keys, hasKey := extractKeyTokens(line.Reference)
 		inReference := slices.Contains(keys, key)
+		// A fee, or a payment whose reference has another key, must not count as this step's payment.
 		aside := line.Status == LineIgnored || line.Status == LinePaid && hasKey && !inReference
 		if inReference && !aside {
 			idx.flags[i].hasKey = true
@@ -249,6 +258,7 @@ func (idx *statementIndex) linesReferencingPayments(found []int32) (lines []int3
 			lines = append(lines, idx.linesWithID(idx.lines[i].ID)...)
 		}
 	}
+	// A payment with a key belongs to the step of that key, even if it shares an id with this one.
 	return slices.DeleteFunc(lines, func(i int32) bool {
 		return idx.lines[i].Status == LinePaid && idx.flags[i].hasKey
 	})
@@ -291,10 +301,13 @@ func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o ste
 		mayCancel := func(paid StatementLine) bool { return !isDifferentAttempt(failure, paid, retried) }
 		mayShareKey := func(paid StatementLine) bool { return !isDifferentAttempt(failure, paid, false) }
 		switch {
+		// The failure names a payment's id, so that payment no longer stands.
 		case slices.ContainsFunc(booked, cancels):
 			o.paid = slices.DeleteFunc(o.paid, cancels)
+		// It names no payment here, but is a return, or a decline that cannot be put down to another attempt.
 		case failure.Status == LineReturned || slices.ContainsFunc(booked, mayCancel):
 			o.returned = true
+		// Only the retry explains this decline. It may be the earlier attempt, or a later failure of the payment.
 		case slices.ContainsFunc(booked, mayShareKey):
 			o.ambiguousDeclines = append(o.ambiguousDeclines, failure)
 		}
@@ -303,7 +316,9 @@ func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o ste
 	return o
 }
 
-// isDifferentAttempt reports whether a decline and a payment belong to different attempts of their step.
+// isDifferentAttempt reports whether a decline and a payment count as different attempts of their step, so that the
+// decline does not undo the payment. They do if they have different keys, or if the step was retried and each has a
+// provider's id. The caller must have ruled out that the decline names the payment's id.
 func isDifferentAttempt(declined, paid StatementLine, retried bool) bool {
 	bothKeyed := containsDownstreamKey(declined.Reference) && containsDownstreamKey(paid.Reference)
 	return bothKeyed && !haveCommonKey(declined.searchText(), paid.Reference) ||
@@ -332,16 +347,20 @@ func (l StatementLine) isRepeatOf(other StatementLine) bool {
 	if l.hasProviderID() {
 		return l.idEquals(other.ID)
 	}
+	// Without a provider's id, only an equal row of another export is a repeat. Equal rows of one export are two
+	// payments. exportIndex is 0 for a line that the caller built, whose export is not known.
 	return l.metadata().exportIndex > 0 && l.equals(other) && !l.isFromSameExport(other)
 }
 
 // mayBeSeparateBooking reports whether a line that seems to be a repeat may be another booking after all.
 func (l StatementLine) mayBeSeparateBooking(other StatementLine) bool {
 	switch {
+	// Without an id, two payments on one day can give equal rows. Trust only a time of day, in different exports.
 	case !l.hasProviderID():
 		return l.equals(other) && (!l.metadata().hasTimeOfDay || l.isFromSameExport(other))
 	case !l.idEquals(other.ID):
 		return false
+	// Id and status are the same. An overlap explains that only if the exports differ and the other cells do not.
 	case l.metadata().statusCells == other.metadata().statusCells:
 		return l.digest != other.digest || l.isFromSameExport(other)
 	}
@@ -349,6 +368,7 @@ func (l StatementLine) mayBeSeparateBooking(other StatementLine) bool {
 	return l.metadata().otherIDCount == other.metadata().otherIDCount && l.idDigest != other.idDigest
 }
 
+// equals reports whether two rows have the same content. digest is a hash of the cells besides Reference and ID.
 func (l StatementLine) equals(other StatementLine) bool {
 	return l.digest == other.digest && l.Reference == other.Reference && l.ID == other.ID
 }
@@ -360,6 +380,8 @@ func (l StatementLine) isFromSameExport(other StatementLine) bool {
 }
 
 // isPaidTwice is a quick check for a step outside the tenant or operation being compared. It marks no line as matched.
+// It looks for two distinct payments and no return. The caller need not have classified such a step's lines, so two
+// unclassified lines with the same status text count as payments too.
 func (idx *statementIndex) isPaidTwice(found []int32) bool {
 	return !slices.ContainsFunc(found, func(i int32) bool { return idx.lines[i].Status == LineReturned }) &&
 		slices.ContainsFunc(found, func(i int32) bool {
@@ -387,6 +409,7 @@ func (idx *statementIndex) unclearLineProblems() []string {
 	seen := map[string]bool{}
 	for _, i := range slices.Sorted(maps.Keys(idx.unclassified)) {
 		line := idx.lines[i]
+		// The row was taken for a title or a footer, so it has no status cells that the caller could classify.
 		if line.Status != lineUnclassified {
 			texts = append(texts, line.location())
 			continue
@@ -416,6 +439,7 @@ func (idx *statementIndex) unmatchedLines(
 	type booking struct{ reference, id string }
 	seen := map[booking]bool{}
 	for i, line := range idx.lines {
+		// Declines, ignored lines, titles and footers show no payment, so they need no record.
 		if idx.flags[i].matched || line.Status == LineDeclined || line.Status == LineIgnored ||
 			line.Status == lineTitleOrFooter {
 			continue
@@ -424,8 +448,10 @@ func (idx *statementIndex) unmatchedLines(
 		switch {
 		case !idx.flags[i].hasKey && !idx.flags[i].mentionsID && showsKeys(line):
 			foreign = append(foreign, line)
+		// The line may be ours, but may not be a payment. unclearLineProblems asks the caller to classify it.
 		case line.Status == lineUnclassified:
 			idx.unclassified[int32(i)] = true
+		// Report a booking once, even if exports repeat it. A line without an id may be another booking each time.
 		case line.ID == "" || !seen[this]:
 			seen[this] = true
 			unexplained = append(unexplained, Discrepancy{Kind: NoRecord, Lines: idx.lines[i : i+1 : i+1]})

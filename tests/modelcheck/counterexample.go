@@ -27,6 +27,7 @@ func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, step
 	m.emit = func(d move, s worldState) {
 		s.sortWorkers()
 		isNew := seen.shouldExplore(&s)
+		// A move can itself break an invariant (d.broken), even if it leads to a state that needs no further search.
 		if !isNew && d.broken&p == 0 {
 			return
 		}
@@ -60,6 +61,7 @@ func (m *model) describePath(way []worldState, p Invariant) string {
 		m.emit = func(d move, then worldState) {
 			unsorted := then
 			then.sortWorkers()
+			// Several moves may lead to the next state. Prefer one that breaks the invariant.
 			if then == way[i+1] && (did.description == "?" || d.broken&p != 0) {
 				next, did = unsorted, d
 			}
@@ -84,13 +86,14 @@ func (m *model) describePath(way []worldState, p Invariant) string {
 func (m *model) describeMove(d move, names [3]int, before, after *worldState) string {
 	who := [...]string{"", "time: ", "network: ", "provider: ", "reconciler: ", "operator: ", "store: "}
 	var text string
+	// An actor is a worker's index, or a negative constant in the order of who.
 	if d.actor >= 0 {
 		text = fmt.Sprintf("worker %d ", names[d.actor])
 	} else {
 		text = who[-d.actor]
 	}
 	text += d.description
-	if d.verb != nothing {
+	if d.verb != nothing { // The move has sent an event to the state machine.
 		if d.description != "" {
 			text += ": "
 		}

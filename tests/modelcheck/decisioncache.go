@@ -12,6 +12,10 @@ import (
 // This file connects the model checker to the code under test: rules.Rules.Apply, which decides what an event, such as
 // a claim, does to an idempotency record. It builds the real event for each of the model's event kinds (verbs), and
 // caches the decisions. A record's shape is the record without the details that no rule reads.
+//
+// Each claim stores a token, which makes its worker the record's owner. Shapes omit it: the caller's token is always
+// mine, and the record gets mine or theirs, depending on whether the caller is to be the owner. A worker's write also
+// carries its progress: which provider call (step) it has reached, and how that has ended.
 
 // An ApplyFunc is [rules.Rules.Apply], or a faulty variant that the search must catch.
 type ApplyFunc func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision
@@ -20,7 +24,8 @@ type ApplyFunc func(r rules.Rules, rec store.Record, ev rules.Event, now time.Ti
 // pure, so one call per case is enough. That makes millions of states cheap.
 //
 // shapes, decisions, shapesAfterJump and strandings are indexed by a shape's number, and grow together. Number 0 is the
-// absent record. No entry changes once it is known.
+// absent record. No entry changes once it is known. strandings says whether a record would stay unfinished without
+// anybody noticing.
 type decisionCache struct {
 	apply  ApplyFunc
 	rules  rules.Rules
@@ -38,7 +43,7 @@ type decisionCache struct {
 type ruleDecision struct {
 	known   bool
 	write   bool
-	newKeys bool // the write changes the keys of all steps
+	newKeys bool // the write gives all steps new idempotency keys for the provider
 	outcome outcome.Outcome
 	owner   ownerAfterWrite
 	next    uint16
@@ -70,6 +75,8 @@ func (s clockSkew) duration() time.Duration {
 	return [skews]time.Duration{0, maxClockSkew, 4 * tick}[s]
 }
 
+// newDecisionCache makes all workers claim the same request from the same queue. So no claim is a reused key, and no
+// reconciler is turned away because the record belongs to another queue (ReconcileGroup).
 func newDecisionCache(step ApplyFunc, r rules.Rules, claim rules.Claim) *decisionCache {
 	claim.Owner = mine
 	claim.Fingerprint = request
@@ -82,9 +89,12 @@ func newDecisionCache(step ApplyFunc, r rules.Rules, claim rules.Claim) *decisio
 // absent is the id of the missing record.
 const absent = 0
 
+// internRecord returns the shape's number, and assigns one if the shape is new.
 func (dc *decisionCache) internRecord(s abstractRecord) uint16 {
+	// The first attempt's time tells when the provider may forget an idempotency key. Only SameKey sets that TTL.
+	// Without it, dropping the time merges shapes that behave alike.
 	if dc.rules.DownstreamKeyTTL == 0 {
-		s.firstAttempt = unset // no rule looks at it
+		s.firstAttempt = unset
 		s = s.normalized()
 	}
 	id, ok := dc.ids[s]
@@ -111,6 +121,7 @@ func (dc *decisionCache) decide(id uint16, v eventKind, owns bool, s clockSkew) 
 func (dc *decisionCache) decideWithStepProgress(
 	p workerStepReport, id uint16, v eventKind, owns bool, s clockSkew,
 ) ruleDecision {
+	// A page has one slot for each combination of verb, clock skew and ownership.
 	page := dc.decisions[id][p.packBits()]
 	if page == nil {
 		page = make([]ruleDecision, int(verbs)*int(skews)*2)
@@ -147,11 +158,13 @@ func (dc *decisionCache) decideUncached(id uint16, o eventWithCaller) ruleDecisi
 		return a
 	}
 	a.next = dc.internRecord(abstractRecordOf(*d.Next))
+	// KeyEpoch is a counter in each step's key. An operator's retry may raise it, so that the provider does not replay
+	// a cached decline.
 	a.newKeys = d.Next.Downstream.KeyEpoch > rec.Downstream.KeyEpoch
 	switch {
-	case d.Next.Lease.Owner == nobody:
+	case d.Next.Lease.Owner == nobody: // An operator has decided, and the last worker has lost its ownership.
 		a.owner = nobodys
-	case d.Next.Lease.Owner == mine && !o.isOwner:
+	case d.Next.Lease.Owner == mine && !o.isOwner: // The caller has taken the record over, or created it.
 		a.owner = callers
 	}
 	return a
@@ -173,14 +186,15 @@ func (dc *decisionCache) recordAfterTimeJump(id uint16, s timeJump) uint16 {
 	if id == absent {
 		return id
 	}
-	if dc.shapesAfterJump[id][s] == 0 {
+	if dc.shapesAfterJump[id][s] == 0 { // Not cached yet. Aging alone never makes a record absent.
 		next := dc.internRecord(dc.shapes[id].agedBy(s.length()))
 		dc.shapesAfterJump[id][s] = next
 	}
 	return dc.shapesAfterJump[id][s]
 }
 
-// mayLookUpAtProvider reports whether a reconciler with clock s may ask the provider about the record.
+// mayLookUpAtProvider reports whether a reconciler with clock s may ask the provider about the record. It must wait for
+// lookupDelay after the lease's end and the owner's last write, or it could miss a request in flight.
 func (dc *decisionCache) mayLookUpAtProvider(id uint16, s clockSkew) bool {
 	return !fixedNow().Add(s.duration()).Before(dc.shapes[id].toStoreRecord(theirs).NextLookupAt(lookupDelay))
 }
@@ -194,33 +208,33 @@ const (
 	claim
 	renew
 	startStep
-	startRenamedStep
+	startRenamedStep // starts a step under the new name that a deploy has given it
 	complete
-	fail
-	plainError
-	drained
-	notCommitted
-	lastPlainError   // the handler gives up
-	lastNotCommitted // the same
-	lastDecline      // the same
-	neverStarted
+	fail             // the handler reports a permanent error, such as a decline
+	plainError       // an error that does not say whether there was an effect
+	drained          // a plain error during shutdown, which does not count as an attempt
+	notCommitted     // an error that denies any effect beyond the completed steps
+	lastPlainError   // plainError in dedupe.GiveUp, which asks for no more retries
+	lastNotCommitted // the same for notCommitted
+	lastDecline      // the same for fail
+	neverStarted     // the worker gives its claim back without having run the handler
 	markUnknown
-	withdraw       // gives up an unanswered claim that expected no record
+	withdraw       // cancels a claim that got no response, and whose conditional write expected no record
 	withdrawKnown  // the same, if it expected the record as it is
 	withdrawBefore // the same, if it expected the record as it was before
 	endOfOwnerVerbs
 	beginReconcile
 	beginReconcileVoiding
 	resolveCompleted
-	resolveHappened
-	resolveRetryable
-	resolveFailed
-	voidRetryable
+	resolveHappened  // the interrupted step took effect, and the rest of the handler must still run
+	resolveRetryable // the lookup has found no effect
+	resolveFailed    // the same after a void, and the operation ends
+	voidRetryable    // the same after a void, and the operation may run again
 	operatorCompleted
 	operatorHappened
 	operatorRetryable
 	operatorTerminated
-	operatorFailed // The rules must reject it.
+	operatorFailed // The rules must reject it: "failed" invites a new order, but the operator may have paid by hand.
 	overrideAllowRetry
 	verbs
 )
@@ -255,7 +269,8 @@ func (dc *decisionCache) buildRuleEvent(v eventKind, p workerStepReport) rules.E
 // The caller always has the same token; the record decides whether it is the owner.
 func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event {
 	c := dc.claim
-	// Under SameKey, only an operator resolves. The model's reconciler does so too, with the same truthful resolutions.
+	// A key TTL means SameKey, where in production only an operator resolves an unknown outcome. The model lets its
+	// reconciler give the same truthful resolutions. The rules admit it to such a record only if it sets ReliesOnKey.
 	keyed := dc.rules.DownstreamKeyTTL > 0
 	ends := p.stepOutcomes()
 	release := func(cause rules.ReleaseCause) rules.ReleaseClaim {
@@ -267,6 +282,7 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 	withdrawn := func(expected string) rules.ReleaseClaim {
 		return rules.ReleaseClaim{Owner: mine, Cause: rules.CauseWithdrawn, Claim: &c, ExpectedRevision: expected}
 	}
+	// A record that is rebuilt from a shape always has theirs as the token of its reconciler's lease, if it has one.
 	resolve := func(to store.State, voided bool) rules.Resolve {
 		return rules.Resolve{Token: theirs, To: to, Voided: voided}
 	}

@@ -52,7 +52,7 @@ func (r workerStepReport) packBits() uint8 {
 
 // stepOutcomes returns the field StepOutcomes of the worker's events.
 func (r workerStepReport) stepOutcomes() (ends []store.Step) {
-	if r.unsaved {
+	if r.unsaved { // A transfer follows only a completed reserve, and a release only a declined transfer.
 		ends = workerStepReport{
 			step: r.step - 1, end: [...]stepOutcome{transfer: stepCompleted, releaseHold: declined}[r.step],
 		}.stepOutcomes()
@@ -116,7 +116,7 @@ func (m *model) continueAfterStep(s *worldState, i int, end stepOutcome, does st
 // returnFromHandler ends the step of worker i, and its handler.
 func (m *model) returnFromHandler(s *worldState, i int, v eventKind, end stepOutcome, does string) {
 	n := *s
-	if !m.isJob() {
+	if !m.isJob() { // A job has no step whose end it could report.
 		n.workers[i].end = end
 	}
 	m.makeNextStoreCall(&n, i, v, does)
@@ -131,11 +131,13 @@ func (s *Scenario) isJob() bool {
 // handlerKind returns the kind of handler that the real client would store in the record. It tells the rules whether
 // all effects are in steps.
 func (s *Scenario) handlerKind() store.HandlerKind {
+	// Rerunning after a crash is AtLeastOnce if the provider does not deduplicate, and NoRerun is AtMostOnce. Both
+	// cover the whole handler, so they allow effects outside steps (HandlerPlain).
 	atLeastOnce := s.Mode == store.Rerun && (s.Provider == IgnoresKeys || s.Provider == VoidsKeys)
 	switch {
 	case s.isJob():
 		return store.HandlerPlain
-	case !s.Payout && !s.OneStep:
+	case !s.Payout && !s.OneStep: // Neither of the general handlers, so a consumer.Call.
 		return store.HandlerCall
 	case atLeastOnce, s.Mode == store.NoRerun:
 		return store.HandlerPlain

@@ -15,6 +15,10 @@ import (
 //
 // A record ends as completed, as failed (provably no effect), or as terminated (stopped, usually by an operator,
 // perhaps after some steps). It is then kept for a retention period, the window.
+//
+// The worker with the latest claim is the record's owner, and its report is the write of its attempt's outcome. A verb
+// is a kind of event. A shape is a record without the details that no rule reads, and the cache knows it by a number.
+// decide(number, verb, isOwner, clock) asks the real rules what an event would do; the clock "right" has no skew.
 
 // An Invariant is a property that every history must keep. Invariants are bit flags.
 type Invariant uint32
@@ -89,6 +93,8 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 	s := o.clock
 	// counts means that the record exists and has not expired, by a correct clock.
 	counts := rec.State != store.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(fixedNow()))
+	// These verbs need ownership: renewals, step starts and reports. The three withdrawals do not. A worker whose claim
+	// got no response may write without owning the record, to keep that claim from landing later.
 	byOwner := v > claim && v < endOfOwnerVerbs && v != withdraw && v != withdrawKnown && v != withdrawBefore
 	add := func(broken bool, which Invariant) {
 		if broken {
@@ -96,16 +102,21 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 		}
 	}
 	add(byOwner && !owns && d.Write, OwnersOnly)
+	// Lost means "not your record". Saying that to the owner would discard the news that it has paid, or may have.
 	add(owns && counts && d.Outcome == outcome.Lost &&
 		(v == complete || v == markUnknown && isUnresolvedOrRetryable(rec.State)), OwnerReportCounts)
+	// A worker acks a duplicate (Replay), and acks after a completion that was not rejected as Lost.
 	add(d.Outcome == outcome.Replay && rec.State != store.StateCompleted, AckedIsTerminal)
 	add(v == complete && d.Outcome != outcome.Lost && d.Next.State != store.StateCompleted, AckedIsTerminal)
+	// No ordinary retry follows if the attempts are used up or the outcome is unknown. So the same write must flag the
+	// record for reconcilers and operators.
 	must := d.Outcome == outcome.Exhausted || d.Next.State == store.StateUnknown
 	add(d.Write && must && (d.Next.Attention.Reasons == 0 || d.Next.Attention.At.IsZero()), NoneStranded)
 	add(d.Write && !dc.fencingTokenIncreases(rec, o, counts), FenceRises)
 	if counts && s != farOff {
 		p |= dc.stepViolations(rec, o, d) | terminalStateViolations(rec, v, d)
 	}
+	// Try the same claim with another request's hash. The rules must reject it as a reused key.
 	if v == claim && counts && s != farOff {
 		c, _ := o.event.(rules.Claim)
 		c.Fingerprint = other
@@ -118,13 +129,18 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 // stepViolations checks what a single decision does with completed steps.
 func (dc *decisionCache) stepViolations(rec store.Record, o eventWithCaller, d rules.Decision) (p Invariant) {
 	next := abstractRecordOf(*d.Next)
+	// Failed means "no effect", which a completed step contradicts.
 	if d.Write && next.state == store.StateFailed && rec.State != next.state && next.isPartlyCompleted() {
 		p |= NoFalseNothing
 	}
+	// The verbs from fail to markUnknown report an attempt that did not succeed. If the owner has reached the transfer
+	// without storing that reserve has completed (unsaved), its report must store that, or a retry could reserve again.
 	reports := o.isOwner && o.verb >= fail && o.verb <= markUnknown && next.state != store.StateCompleted
 	if reports && o.progress.unsaved && o.progress.step == transfer && !next.find(reserve).isCompleted() {
 		p |= OwnerReportCounts
 	}
+	// A reconciler or an operator has confirmed the interrupted step. The next claim must win, or the rest of the
+	// handler would not run.
 	if d.Write && (o.verb == resolveHappened || o.verb == operatorHappened) && next.state == store.StateRetryable &&
 		dc.apply(dc.rules, *d.Next, dc.buildRuleEvent(claim, workerStepReport{}),
 			fixedNow()).Outcome != outcome.Claimed {
@@ -148,11 +164,13 @@ func terminalStateViolations(rec store.Record, v eventKind, d rules.Decision) (p
 	if next.Fingerprint != rec.Fingerprint {
 		p |= NothingErased
 	}
+	// A terminated record may still become completed, if it turns out to have been paid. That runs no handler.
 	stopped := next.State == store.StateTerminated || next.State == store.StateCompleted
 	runs := d.Outcome == outcome.Claimed || v == startStep && d.Outcome == outcome.Applied
 	if rec.State == store.StateTerminated && v != overrideAllowRetry && (runs || !stopped) {
 		p |= TerminatedStays
 	}
+	// EndedBy names the operator who ended the record, so this also catches a later write that fails such a record.
 	if d.Write && next.State == store.StateFailed && (v.isByOperator() || next.EndedBy != "") {
 		p |= NoOperatorFails
 	}
@@ -164,14 +182,16 @@ func isUnresolvedOrRetryable(s store.State) bool {
 }
 
 // fencingTokenIncreases tries the fencing tokens that the record can have. The model's reduced records (shapes) omit
-// the token, so it also checks that nothing else depends on it.
+// the token, so it also checks that nothing else depends on it. A token derives from its claim's time in milliseconds,
+// so the candidates range from an old claim to one by a fast clock. counts is false for an absent or expired record.
 func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCaller, counts bool) bool {
 	v, s := o.verb, o.clock
 	latest := fixedNow()
 	if !counts {
 		latest = fixedNow().Add(-window + 2*maxClockSkew) // its last claim came before its outcome
 	}
-	// Payouts have many shapes, so only their claims are tried.
+	// An absent record has no token to exceed, and a clock that is far off is outside the guarantee. Records with a
+	// completed step (Partial) have many shapes, so only their claims are tried.
 	if rec.State == store.StateAbsent || s == farOff || rec.Partial() && v != claim {
 		return true
 	}
@@ -191,11 +211,13 @@ func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCall
 // violations says which invariants a state breaks.
 func (m *model) violations(s *worldState) (p Invariant) {
 	x := m.recordOf(s)
-	for step := range renamed {
+	for step := range renamed { // All real steps. s.bank has what the provider has done for each.
 		if s.bank[step] != (providerStepState{}) {
 			p |= m.stepViolations(s, step)
 		}
 	}
+	// A payout must not both transfer the money and release its hold. While its completed record has not expired, it
+	// must have reserved the money and done one of the two (lastEffectHappened).
 	undone := s.bank[transfer].effects > 0 && s.bank[releaseHold].effects > 0
 	if undone || m.Payout && x.state == store.StateCompleted && m.hasLiveRecord(s) && !m.lastEffectHappened(s) {
 		p |= PayoutIsConsistent
@@ -203,6 +225,8 @@ func (m *model) violations(s *worldState) (p Invariant) {
 	if m.cache.isStuckUnnoticedCached(s.record) {
 		p |= NoneStranded
 	}
+	// Count the workers that are in their handler (running or acting) and believe that they hold the lease: their last
+	// confirmed write is younger than the lease's length (trusted).
 	trusting := uint8(0)
 	for _, w := range s.workers {
 		trusting += boolToInt((w.stage == running || w.stage == acting) && w.confirmedWriteAge < trusted)
@@ -221,19 +245,27 @@ func (m *model) stepViolations(s *worldState, step stepID) (p Invariant) {
 	if at.effects > 1 {
 		p |= EffectAtMostOnce
 	}
+	// The next attempt would send this idempotency key, which the provider rejects forever.
 	if nothingRuns && at.voidedKeys&key != 0 {
 		p |= NoVoidedKeyUsed
 	}
+	// The remaining checks protect an effect from a repeat. That promise ends with the window.
 	if at.effects == 0 || s.windowJustEnded {
 		return p
 	}
 	next := m.cache.decide(s.record, claim, false, right)
 	claimable := next.outcome == outcome.Claimed
+	// These records say that a step that they don't show as completed had no effect. The exception is a terminated job
+	// whose record admits that it may have had one (endedInDoubt).
 	denied := x.state == store.StateFailed || x.state == store.StateTerminated && !x.endedInDoubt ||
 		x.find(step).state == store.StepDeclined
+	// The step took effect, but is not recorded as completed. The record must not deny it. An absent or retryable
+	// record may allow a claim only if the provider remembers the key (knownKeys), and so would deduplicate the retry.
 	if m.hasUnrecordedEffect(s, step) && (denied || nothingRuns && claimable && at.knownKeys&key == 0) {
 		p |= NoFalseNothing
 	}
+	// Suppose that the next claim comes from a deploy that has renamed this step. The new name gives a new idempotency
+	// key, so the rules must refuse to start it.
 	if m.Payout && claimable {
 		started := m.cache.decideWithStepProgress(workerStepReport{step: step}, next.next, startRenamedStep, true,
 			right)
@@ -268,12 +300,14 @@ func (dc *decisionCache) isStuckUnnoticedCached(id uint16) bool {
 
 func (dc *decisionCache) isStuckUnnoticed(id uint16) bool {
 	s := dc.shapes[id]
-	expires := s.expires < relativeTime(window) // nothing that could run it is left
+	// A record at the end of its window needs nobody if it merely waits for a retry: it is not flagged, has no
+	// completed step and is not in doubt (canExpire).
+	expires := s.expires < relativeTime(window)
 	if s.state == store.StateAbsent || s.isTerminal() || expires && s.canExpire() {
 		return false
 	}
 	then := dc.recordAfterTimeJump(dc.recordAfterTimeJump(id, aDay), aDay)
-	if s.attentionReason == 0 {
+	if s.attentionReason == 0 { // It is not flagged yet, so the scan's beginReconcile must flag it.
 		a := dc.decide(then, beginReconcile, false, right)
 		then = a.next
 		if !a.write || dc.shapes[then].attentionReason == 0 {

@@ -50,6 +50,8 @@ func (m *model) callProvider(s *worldState, i int) {
 		return
 	}
 	m.continueAfterStep(&done, i, stepCompleted, "has its effect")
+	// Errors and timeouts (BadRequests) are tried up to the scenario's limits. A provider that recognizes the key
+	// replays its success, so it returns no error.
 	if s.faultsUsed.errors < m.Errors && s.bank[w.step].knownKeys&w.key.bitMask() == 0 {
 		m.exploreProviderErrors(*s, i)
 	}
@@ -57,13 +59,14 @@ func (m *model) callProvider(s *worldState, i int) {
 		return
 	}
 	done.faultsUsed.requests++
+	// A handler may report a timeout as an ordinary error, as one that ends the retries, or as an unknown outcome.
 	m.returnFromHandler(&done, i, plainError, timedOut, "has its effect, and sees a time-out")
 	m.returnFromHandler(&done, i, lastPlainError, timedOut, "has its effect, sees a time-out, and gives up")
 	m.returnFromHandler(&done, i, markUnknown, timedOut, "has its effect, and sees a time-out")
 	lost := *s
 	lost.faultsUsed.requests++
 	m.returnFromHandler(&lost, i, plainError, timedOut, "loses its request, and sees a time-out")
-	if l := &lost.workers[i]; !w.late {
+	if l := &lost.workers[i]; !w.late { // The model tracks one delayed request for each worker.
 		l.late = true
 		l.lateStep = w.step
 		l.lateKey = w.key
@@ -77,6 +80,8 @@ func (m *model) callProvider(s *worldState, i int) {
 func (m *model) exploreProviderErrors(s worldState, i int) {
 	w := &s.workers[i]
 	s.faultsUsed.errors++
+	// mayDecline is set in a payout if the rules would record a decline, because no earlier request of this step may
+	// have paid. Only then may the handler go on to compensate. Otherwise it returns a permanent error.
 	if w.mayDecline {
 		m.continueAfterStep(&s, i, declined, "is declined by the provider")
 	} else {
@@ -84,12 +89,13 @@ func (m *model) exploreProviderErrors(s worldState, i int) {
 	}
 	m.returnFromHandler(&s, i, notCommitted, notStarted, "finds the provider unavailable")
 	m.returnFromHandler(&s, i, lastNotCommitted, notStarted, "finds the provider unavailable, and gives up")
-	if m.Payout && w.key < perEpoch {
+	if m.Payout && w.key < perEpoch { // A step asks for a new key only once, which keeps the search finite.
 		m.returnFromHandler(&s, i, notCommitted, newKey, "is rejected by the provider, and asks for a new key")
 	}
 }
 
-// lastEffectHappened reports whether the handler's last effect has happened.
+// lastEffectHappened reports whether the handler's last effect has happened. A payout reserves money, and then
+// transfers it or releases the hold. The other handlers have only the first effect.
 func (m *model) lastEffectHappened(s *worldState) bool {
 	p := &s.bank
 	return p[reserve].effects > 0 && (!m.Payout || p[transfer].effects+p[releaseHold].effects > 0)

@@ -151,6 +151,8 @@ func (r abstractRecord) normalized() abstractRecord {
 	case r.state == store.StateUnknown && r.lockedUntil < 0:
 		r.lockedUntil = unset
 	}
+	// Two waits follow the end of a lease: until a reconciler may ask the provider, and until the record needs an
+	// operator.
 	const waited, tomorrow = relativeTime(lookupDelay), relativeTime(attention)
 	switch {
 	case r.lockedUntil <= -tomorrow:
@@ -172,7 +174,8 @@ func (r abstractRecord) normalized() abstractRecord {
 	return r
 }
 
-// canExpire reports whether the record may be forgotten after its window.
+// canExpire reports whether the record may be forgotten after its window. An unfinished record must stay if it is
+// flagged for attention, has a completed step or is in doubt. Without it, a duplicate would start from the beginning.
 func (r *abstractRecord) canExpire() bool {
 	return r.isTerminal() || r.state == store.StateRetryable && r.attentionReason == 0 && !r.isPartlyCompleted() &&
 		!r.toStoreRecord(theirs).InDoubt()

@@ -39,17 +39,18 @@ func (m *model) possibleResolutions(a *reconcilerState) []eventKind {
 	switch {
 	case a.found && m.isJob(): // No reconciler may complete a job, so an operator gives its resolution.
 		return []eventKind{operatorCompleted}
-	case a.found && !m.Payout && !m.OneStep:
+	case a.found && !m.Payout && !m.OneStep: // The handler is a consumer.Call, with no code after its step.
 		return []eventKind{resolveCompleted}
 	case a.found:
 		return []eventKind{resolveHappened}
-	case m.Provider == VoidsKeys:
+	case m.Provider == VoidsKeys: // No late request can pay any more, so it is also safe to fail the operation.
 		return []eventKind{voidRetryable, resolveFailed}
 	}
 	return []eventKind{resolveRetryable}
 }
 
 func (m *model) exploreBeginReconcile(s *worldState, j int) {
+	// The scenario limits how often reconcilers take the record, and whether two work at once.
 	if s.faultsUsed.reconciliations == m.Reconciliations || m.Reconcilers == 1 && s.reconcilers[1-j].stage != free {
 		return
 	}
@@ -66,6 +67,8 @@ func (m *model) exploreBeginReconcile(s *worldState, j int) {
 		n.faultsUsed.reconciliations++
 		n.faultsUsed.clocks += boolToInt(c == farOff)
 		x := m.recordOf(&n)
+		// The write may only have flagged the record for attention. A lookup follows if the outcome is unknown and it
+		// is clear which call to ask about: the record names it, or the handler has only one (it is no Payout).
 		if step, named := x.interruptedStep(); x.state == store.StateUnknown && (named || !m.Payout) {
 			n.reconcilers[j] = reconcilerState{
 				stage: taken, current: true, step: step, voidKeyLimit: x.downstreamKey(step),
@@ -78,6 +81,8 @@ func (m *model) exploreBeginReconcile(s *worldState, j int) {
 func (m *model) exploreProviderLookup(s *worldState, j int) {
 	a := &s.reconcilers[j]
 	for _, c := range m.possibleSkews(s) {
+		// The reconciler waits until requests in flight should have arrived. If the record has changed since it was
+		// taken (!current), the reconciler does not see the new times, so the model lets it ask at any moment.
 		if a.current && !m.cache.mayLookUpAtProvider(s.record, c) {
 			continue
 		}
@@ -113,17 +118,20 @@ func (m *model) operatorMoves(s *worldState) {
 	}
 	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.DoubtNone &&
 		!x.isPartlyCompleted() {
-		// The operator relies on the record, and does not ask the provider.
+		// The record says that nothing took effect, so the operator stops the operation without asking the provider.
 		m.exploreOperatorActions(s, operatorTerminated)
 	}
 	unrecorded := m.hasUnrecordedEffect(s, reserve) || m.hasUnrecordedEffect(s, transfer) ||
 		m.hasUnrecordedEffect(s, releaseHold)
+	// The operator checks the provider once requests in flight should have arrived. A retryable record may no longer
+	// have the times for that wait, so there the model requires that nothing is in flight.
 	if m.cache.mayLookUpAtProvider(s.record, right) && (x.state != store.StateRetryable || !s.hasCallInFlight()) {
 		if m.lastEffectHappened(s) {
 			m.exploreOperatorActions(s, operatorCompleted)
-		} else if !unrecorded {
+		} else if !unrecorded { // The record shows every effect, so "nothing else happened" is true.
 			m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed)
 		}
+		// The interrupted step of a multi-step handler took effect. The operator records that, so a retry skips it.
 		if step, ok := x.interruptedStep(); ok && m.Payout && m.hasUnrecordedEffect(s, step) {
 			m.exploreOperatorActions(s, operatorHappened)
 		}
@@ -135,7 +143,7 @@ func (m *model) operatorMoves(s *worldState) {
 		return // So is an override of a payout whose interrupted step took effect.
 	}
 	again := *s
-	for step := range renamed {
+	for step := range renamed { // all real steps
 		if m.hasUnrecordedEffect(s, step) {
 			again.bank[step].effects = 0 // The operator wants it to run again. A completed step must not.
 		}
@@ -151,6 +159,8 @@ func (m *model) exploreOperatorActions(s *worldState, verbs ...eventKind) {
 			continue
 		}
 		n.faultsUsed.operatorActions++
+		// The decision may give all steps new idempotency keys, which the provider has neither seen nor voided. The
+		// model reuses the keys' numbers, so it clears the provider's memory instead.
 		for step := 0; decided.newKeys && step < stepCount; step++ {
 			n.bank[step].knownKeys = 0
 			n.bank[step].voidedKeys = 0

@@ -71,6 +71,7 @@ type model struct {
 }
 
 func newModel(w Scenario, step ApplyFunc) *model {
+	// Only a client that retries against a provider that forgets keys needs a key TTL, as dedupe.SameKey has.
 	sameKey := w.Mode == store.Rerun && w.Provider == ForgetsKeys
 	claim := rules.Claim{Mode: w.Mode, Transactional: w.Provider == Transaction, HandlerKind: w.handlerKind()}
 	claim.IsJob = w.isJob() && !claim.Transactional
@@ -136,7 +137,7 @@ func (m *model) applyDecision(s *worldState, v eventKind, i int, c clockSkew) ru
 	}
 	a := m.cache.decideWithStepProgress(by.workerStepReport, s.record, v, by.isOwner, c)
 	if a.write {
-		if v == complete && m.Provider == Transaction {
+		if v == complete && m.Provider == Transaction { // The effect commits with this write.
 			s.bank[reserve].executeUnlessVoid(Transaction, 0)
 		}
 		m.setRecord(s, a.next, a.owner, i)
@@ -146,7 +147,8 @@ func (m *model) applyDecision(s *worldState, v eventKind, i int, c clockSkew) ru
 
 func (m *model) setRecord(s *worldState, record uint16, owner ownerAfterWrite, i int) {
 	s.record = record
-	// The window stays over unless the write moves the expiry.
+	// If the record is at the end of its retention period, that stays so unless this write postpones or clears its
+	// expiry.
 	s.windowJustEnded = s.windowJustEnded && m.recordOf(s).expires <= relativeTime(2*maxClockSkew)
 	s.bumpRevision()
 	switch owner {
@@ -158,7 +160,8 @@ func (m *model) setRecord(s *worldState, record uint16, owner ownerAfterWrite, i
 	}
 }
 
-// possibleSkews returns the skews that a caller may have.
+// possibleSkews returns the clocks that a caller may have: correct (right), ahead by the tolerated margin (fast), or
+// ahead by far more (farOff).
 func (m *model) possibleSkews(s *worldState) []clockSkew {
 	switch {
 	case m.Clock > s.faultsUsed.clocks:

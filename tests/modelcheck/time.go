@@ -89,7 +89,9 @@ func (r relativeTime) roundCoarsely(near, ahead, past relativeTime) relativeTime
 func (m *model) exploreTimeJumps(s *worldState) {
 	if m.canAdvanceClock(s) {
 		n := *s
-		// After the window, old messages are rejected, so any message is a new operation.
+		// windowJustEnded lasts for the one tick in which skewed clocks disagree on whether the record has expired.
+		// After that, old messages are rejected, so any message is a new operation. If the record may be forgotten
+		// (canExpire), the provider's count of effects therefore starts again.
 		n.windowJustEnded = false
 		if s.windowJustEnded && m.recordOf(s).canExpire() {
 			n.bank = providerModel{}
@@ -100,6 +102,7 @@ func (m *model) exploreTimeJumps(s *worldState) {
 		m.advanceTime(&n, aTick, 1)
 		m.emit(move{actor: theTime, description: "half a lease passes"}, n)
 	}
+	// A call stays in flight for a whole day only in a scenario that assumes nothing about timing (AnyPause).
 	if m.Pause == AnyPause || !s.hasCallInFlight() {
 		n := *s
 		m.advanceTime(&n, aDay, trusted+1)
@@ -111,6 +114,8 @@ func (m *model) exploreTimeJumps(s *worldState) {
 		}
 	}
 	expires := m.recordOf(s).expires
+	// Jump to just before the record's expiry, if its whole window is still ahead and nobody is at work. The scenario
+	// limits how often.
 	if s.isIdle() && expires > relativeTime(window) && expires != unset && s.faultsUsed.windows < m.Windows {
 		n := *s
 		n.faultsUsed.windows++
@@ -139,17 +144,21 @@ func (m *model) advanceTime(s *worldState, p timeJump, ticks uint8) {
 		if w.pendingClaimRecord != 0 {
 			w.pendingClaimRecord = m.cache.recordAfterTimeJump(w.pendingClaimRecord, p)
 		}
+		// The ages matter only while the worker may still call the provider. They stop rising where no check tells them
+		// apart: at the lease's end, or a tick later if the worker may overrun its lease (ShortPause).
 		if w.stage != idle && w.needsValidLease() {
 			w.callAge = min(w.callAge+ticks, trusted)
 			w.confirmedWriteAge = min(w.confirmedWriteAge+ticks, trusted+boolToInt(m.Pause == ShortPause))
 		}
-		if w.late && m.Pause != AnyPause {
+		if w.late && m.Pause != AnyPause { // canAdvanceClock needs the age of a delayed request to limit it.
 			w.lateRequestAge += ticks
 		}
 	}
 }
 
-// canAdvanceClock reports whether a tick can pass without making anybody later than the scenario allows.
+// canAdvanceClock reports whether a tick can pass without making anybody later than the scenario allows. A worker that
+// has checked its lease (acting) must have its effect within that lease, or one tick later under ShortPause. A delayed
+// provider request (late) must arrive within a tick. AnyPause lifts both limits.
 func (m *model) canAdvanceClock(s *worldState) bool {
 	latest := [...]uint8{PauseWithinLease: trusted - 1, ShortPause: trusted}
 	return m.Pause == AnyPause || !slices.ContainsFunc(s.workers[:], func(w workerState) bool {

@@ -10,7 +10,10 @@ import (
 // worker may die. Each possibility is a move: it changes a copy of the state, and passes that to m.emit.
 //
 // A claim lasts for a lease. The worker starts a provider call only while its last confirmed write is younger than
-// trusted, because another worker may take over later.
+// trusted, the lease's length, because another worker may take over later.
+//
+// A worker is idle, calling (the store), running (its handler, before a step) or acting (past its last lease check, and
+// about to have its effect). s.faultsUsed counts each kind of fault, up to the scenario's limit, such as m.Crashes.
 
 // workerMoves tries the next moves of worker i.
 func (m *model) workerMoves(s *worldState, i int) {
@@ -28,7 +31,7 @@ func (m *model) workerMoves(s *worldState, i int) {
 	case running:
 		m.movesBeforeStep(s, i)
 	case acting:
-		if m.Provider == Transaction {
+		if m.Provider == Transaction { // The effect is a database write that commits together with the completion.
 			m.makeNextStoreCall(s, i, complete, "has prepared its write")
 			break
 		}
@@ -83,6 +86,8 @@ func (m *model) makeNextStoreCall(s *worldState, i int, v eventKind, does string
 func (m *model) exploreLeaseRenewal(s *worldState, i int) {
 	w := &s.workers[i]
 	old := m.recordOf(s).lockedUntil < relativeTime(lease)
+	// Only the owner renews, and only once some of the lease has passed. It does not while it waits for a claim or a
+	// StartStep, or while it gives back a claim whose handler never ran (neverStarted).
 	if !w.isOwner || !old || w.stage == calling && (w.needsValidLease() || w.pendingEvent == neverStarted) {
 		return
 	}
@@ -103,6 +108,7 @@ func storeCallMove(i int, v eventKind, a ruleDecision, c clockSkew) move {
 // movesBeforeStep tries the moves of a handler before a step.
 func (m *model) movesBeforeStep(s *worldState, i int) {
 	n := *s
+	// A provider call is recorded first. A transaction needs no step, because a crash rolls its effect back.
 	if m.Provider != Transaction {
 		m.callStoreNow(&n, i, startStep)
 	} else if n.workers[i].confirmedWriteAge < trusted {
@@ -125,6 +131,8 @@ func (m *model) movesBeforeStep(s *worldState, i int) {
 	if s.faultsUsed.errors == m.Errors {
 		return
 	}
+	// The handler's own code fails, with each kind of error. drained is one during shutdown, and the last three ask for
+	// no more retries.
 	reports := [...]eventKind{plainError, drained, notCommitted, fail, lastPlainError, lastNotCommitted, lastDecline}
 	for _, v := range reports {
 		n = *s
@@ -139,17 +147,18 @@ func (m *model) startHandler(s *worldState, i int) {
 	w.confirmedWriteAge = w.callAge
 	v, step := m.skipStoredSteps(m.recordOf(s))
 	switch {
-	case w.confirmedWriteAge >= trusted:
+	case w.confirmedWriteAge >= trusted: // The claim's response took a whole lease, so the worker gives it back.
 		w.setNextStoreCall(neverStarted)
 		return
-	case v != startStep:
+	case v != startStep: // Earlier attempts have ended all the steps to run. Only the outcome is left to write.
 		w.setNextStoreCall(v)
 		return
-	case m.isJob() && m.Provider != Transaction:
+	case m.isJob() && m.Provider != Transaction: // A job records no step before its effect.
 		w.stage = acting
 	default:
 		w.stage = running
 		w.step = step
+		// The claim of a single-call handler may also record the step's start, to save a write.
 		if x := m.recordOf(s); x.find(step).state == store.StepStarted {
 			w.stepStarted = true
 			w.key = x.downstreamKey(step)
@@ -183,7 +192,7 @@ func (m *model) callStore(s *worldState, i int) {
 	}
 	for _, c := range m.possibleSkews(s) {
 		n := *s
-		if c == farOff {
+		if c == farOff { // A clock that is off by more than the rules tolerate counts as a fault.
 			n.faultsUsed.clocks++
 		}
 		before := n
@@ -199,6 +208,7 @@ func (m *model) callStore(s *worldState, i int) {
 		d := storeCallMove(i, w.pendingEvent, a, c)
 		d.description = "gets no response, though it was written"
 		m.emit(d, lost)
+		// A winning claim may also be delayed before it is stored. The model tracks one such claim for each worker.
 		if w.pendingEvent == claim && a.outcome == outcome.Claimed && w.pendingClaimRecord == 0 {
 			late := before
 			late.faultsUsed.calls++
@@ -217,7 +227,8 @@ func (m *model) hasLiveRecord(s *worldState) bool {
 	return s.record != absent && (x == unset || x > 0)
 }
 
-// storeCallOutcome returns the outcome of a call that landed.
+// storeCallOutcome returns the outcome of a call that landed. A claim may write without winning: it can mark an
+// interrupted attempt as unknown (Pending), or find the attempts used up.
 func (m *model) storeCallOutcome(s *worldState, v eventKind) outcome.Outcome {
 	state := m.recordOf(s).state
 	switch {
@@ -272,7 +283,9 @@ func (m *model) handleStoreResponse(s *worldState, i int, a ruleDecision, c cloc
 	case w.pendingEvent == claim && a.outcome == outcome.Claimed:
 		m.startHandler(s, i)
 	case w.pendingEvent == claim && a.outcome == outcome.Pending && w.isOwner:
-		w.setNextStoreCall(neverStarted) // a reconciler found it abandoned before it knew that it had won
+		// Its claim had won, but was taken for a crash and marked unknown before the worker learned that. The worker
+		// reports that its handler never ran.
+		w.setNextStoreCall(neverStarted)
 	default:
 		w.endDelivery()
 	}
@@ -287,7 +300,8 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 		w.confirmedWriteAge = min(w.confirmedWriteAge, w.callAge)
 		w.unsaved = false
 	}
-	// After a late response, another worker may assume that nothing was started.
+	// The worker must not call the provider if the step was refused, or if the response came after its lease ended.
+	// Another worker may have taken over by then.
 	if !applied || w.confirmedWriteAge >= trusted {
 		w.setNextStoreCall(plainError)
 		w.end = notStarted
@@ -312,7 +326,7 @@ func (m *model) deliverLateCalls(s *worldState, i int) {
 	w := &s.workers[i]
 	if w.pendingClaimRecord != 0 {
 		n := *s
-		waits := !w.orphaned
+		waits := !w.orphaned // If the worker has died or given up, the claim lands with a token that nobody holds.
 		record := w.pendingClaimRecord
 		m.setRecord(&n, record, nobodys, i)
 		if waits {
@@ -321,7 +335,7 @@ func (m *model) deliverLateCalls(s *worldState, i int) {
 		}
 		m.emit(move{actor: theNetwork, description: "a claim arrives late"}, n)
 	}
-	if w.late {
+	if w.late { // A provider request has timed out for the worker, but is still on its way.
 		n := *s
 		n.bank[w.lateStep].executeUnlessVoid(m.Provider, w.lateKey)
 		l := &n.workers[i]

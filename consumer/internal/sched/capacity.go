@@ -9,23 +9,26 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/enum"
 )
 
-// This file limits how many messages (entries) a worker holds: about one for each handler slot, plus a prefetch. In an
-// outage, messages that are throttled after failures would fill that limit and keep healthy ones out. So they are
-// parked: held in a separate, bounded pool. When that is full, some are evicted, which means nacked. Each nack uses up
-// one of the receives that maxReceiveCount allows, so a message near that limit stays.
+// This file limits how many messages (entries) a worker holds. That limit is its capacity: about one message for each
+// handler that may run at a time (a slot), plus a prefetch.
+//
+// A message is throttled if it must wait even when a slot is free, as in an outage. Such messages would fill the
+// capacity and keep healthy ones out. So they are parked: still held, but counted in a separate, bounded pool. When
+// that is full, some are evicted, which means nacked. Each nack uses up one of the receives that maxReceiveCount
+// allows, so a message in its last four receives (NearLimit) stays.
 //
 // A lane is a FIFO group, or the duplicates of one key. Only its first entry, the head, can run, and the others are
 // parked or evicted with it. On a shared queue (SQS, but not a Kafka partition), any worker may get a nacked message.
 
-// A capacityPoolKind says whether an entry counts against [Scheduler.ReceiveCapacity].
-// The package comment says how entries change pools.
+// A capacityPoolKind says whether an entry counts against [Scheduler.ReceiveCapacity]. Every entry begins as active,
+// and only active ones count in full.
 type capacityPoolKind uint8
 
 const (
 	poolActive capacityPoolKind = iota // It runs, or should start soon.
 	poolParked                         // It is parked, because it or its lane's head is throttled.
 	poolQueued                         // It waits behind its lane's head. No other worker could run it.
-	poolIdle                           // Its job has returned, and it is being settled or waits for a short delay.
+	poolIdle                           // It has run, and waits for its ack, nack or dead letter, or for a short delay.
 	numPools
 )
 
@@ -63,21 +66,25 @@ const (
 // ReceiveCapacity returns how many more messages the worker may receive. It is negative if the worker holds too many.
 // docs/adr/0031-prefetch.md gives the reasons.
 func (s *Scheduler) ReceiveCapacity(now time.Time) int {
-	// Each slot allows one active entry. A hung entry is active too, but has given its slot away.
+	// Each slot allows one active entry. A Hung entry, whose handler ignores cancellation, is still in the active pool.
+	// But its slot has gone to another message, so it is added back.
 	capacity := s.cfg.Slots + s.countByState[Hung] - s.usageByPool[poolActive].Messages
 	if !s.cfg.SharedQueue {
-		return capacity + MaxReceiveBatch // No other worker could run the spare ones.
+		// No other worker could run this partition's messages, so holding an extra batch delays none of them.
+		return capacity + MaxReceiveBatch
 	}
 	forBatches, forCalls := s.throughput.prefetchLimits(s.cfg.Slots, now)
-	// The worker prefetches to fill its receive batches, and to keep slots busy during calls to the broker. Messages
-	// that wait for their ack (idle entries) reduce the first kind, so that slow acks cannot pile up.
+	// The worker prefetches to fill its receive batches (forBatches), and to keep slots busy during calls to the broker
+	// (forCalls). Both are zero unless quick handlers have finished in the last second. Messages that wait for their
+	// ack (idle entries) reduce forBatches, even below zero, so that slow acks cannot pile up.
 	leftByIdle := 2*MaxReceiveBatch - s.usageByPool[poolIdle].Messages
 	return capacity + forCalls + min(forBatches, leftByIdle)
 }
 
-// moveToQueuedPool gives the capacity of an entry behind its lane's head to a lane that can run.
-// There is space for the rest of a batch behind each head.
-// A source that is not shared may deliver a long lane without a pause, so it gets none.
+// moveToQueuedPool stops counting an entry that waits behind its lane's head. Otherwise one long FIFO group would fill
+// the capacity, use one slot, and keep other groups out. The pool has space for the rest of a batch behind each head.
+// On a source that is not shared, the entry keeps counting, because that source may deliver a long lane without a
+// pause.
 func (s *Scheduler) moveToQueuedPool(e *Entry) {
 	all := s.usageByPool[poolQueued]
 	maxHeads := s.cfg.Slots + MaxReceiveBatch
@@ -87,9 +94,10 @@ func (s *Scheduler) moveToQueuedPool(e *Entry) {
 	}
 }
 
-// releaseCapacity gives away the capacity of an entry whose job has returned,
-// unless the next entry of its lane is about to need it.
-// A throttled entry that could not be parked keeps its capacity, because that is what stops the worker from receiving.
+// releaseCapacity stops counting an entry whose run has ended, so that the worker can receive the next message without
+// waiting for the ack. It does so only on a shared queue, and not in these cases:
+//   - The entry will not run again (it is Settling), and the next of its lane is about to take its place.
+//   - The entry should be parked. Either it is, or it did not fit and must keep the worker from receiving more.
 func (s *Scheduler) releaseCapacity(e *Entry) {
 	neededNext := e.state == Settling && len(e.lane.entries) > 1
 	if s.cfg.SharedQueue && !neededNext && !s.shouldPark(e) {
@@ -100,30 +108,44 @@ func (s *Scheduler) releaseCapacity(e *Entry) {
 // shouldPark reports whether a throttled entry should free its capacity, so that the worker receives another message.
 // That helps only if the worker may find something that could start instead. Otherwise it would just draw the backlog
 // out of the broker.
+//
+// A waiting entry is throttled for any of these reasons:
+//   - It has found the provider or the store unavailable (HasHitOutage).
+//   - Its operation runs as many handlers as its own limit allows (atJobLimit).
+//   - An outage has left MaxPartial of its operation's messages between two provider calls.
+//   - Its operation starts one message at a time, because most recent outcomes were unknown (slowdown).
+//   - Its ready queue has used up its allowance of starts, usually through failures. Each tenant of an operation has
+//     two such queues: one for first tries and one for retries.
 func (s *Scheduler) shouldPark(e *Entry) bool {
 	o := e.scope.operation
 	switch {
 	case !s.IsThrottled(e):
 		return false
-	case e.HasHitOutage(): // The error may concern this message alone.
+	case e.HasHitOutage(): // The error may concern this message alone, so a new one may succeed.
 		return true
 	case (o.atJobLimit() || o.slowdown.active()) && s.receiveBudget(e).NearLimit():
-		// Leave this backlog in the broker. It can last for many restarts, each of which would cost every held message
-		// one of its last receives.
+		// The operation works through its backlog slowly, and this message has few receives left. Parking would draw in
+		// more like it. They could wait here through many restarts, and each restart costs them a receive.
 		return false
-	case s.cfg.MultiOperation: // Another operation may be healthy.
+	case s.cfg.MultiOperation: // The worker serves other operations too, which this throttle does not affect.
 		return true
-	case o.atLimit(): // All tenants are at the limit.
+	// The only operation is at its limit of handlers, or at MaxPartial. Both hold for all tenants, so no new message
+	// could start either.
+	case o.atLimit():
 		return false
 	case o.slowdown.active() && s.cfg.SharedQueue && e.holdTime == 0:
-		// Unknown outcomes have slowed this worker down, and may be its own fault. With no holdTime, a parked message
-		// would never be nacked for a healthy worker to take.
+		// The unknown outcomes may be this worker's own fault. Normally a waiting message is nacked after its holdTime,
+		// so that a healthy worker can take it. This one has too few receives left for that, so it has no holdTime.
+		// Parking would trap more like it here.
 		return false
-	case o.slowdown.active() && !s.isParkedPoolFull(): // Healthy messages may follow a run of bad ones.
+	// A run of bad messages may have caused the slowdown. Receive more while there is space, to reach healthy ones
+	// whose successes end it.
+	case o.slowdown.active() && !s.isParkedPoolFull():
 		return true
 	}
-	// Failures have throttled either its tenant's first tries or its tenant's retries. A new message could start
-	// instead only if it is of the other kind, or of another tenant.
+	// The entry's ready queue has used up its allowance, or the parked pool is full during a slowdown. Park only if a
+	// new message may join another ready queue. New messages are usually first tries, so that holds if this entry is a
+	// retry, or if the worker serves several tenants.
 	return e.readyQueue.isRetryQueue() || s.cfg.MultiTenant
 }
 
@@ -148,8 +170,8 @@ func (s *Scheduler) park(e *Entry, now time.Time) (parked bool) {
 		return true
 	}
 	for s.isParkedPoolFull() {
-		// An entry that is leaving anyway gives up its place first. Its message may be back before its nack is
-		// confirmed, and would otherwise take two places in the pool and evict another for minutes.
+		// An entry that is leaving anyway (Settling) gives up its place first. Its message may be redelivered
+		// before its nack is confirmed. It would then take two places, and force another message out for minutes.
 		leaving := slices.IndexFunc(s.entries, func(e *Entry) bool {
 			return e.pool == poolParked && e.state == Settling
 		})
@@ -175,6 +197,7 @@ func (s *Scheduler) isParkedPoolFull() bool {
 // nextToEvict returns the head of the lane to evict, or nil if none may be evicted.
 func (s *Scheduler) nextToEvict(except *Lane) (next *Entry) {
 	for _, e := range s.entries {
+		// isWaitingToRun holds only for a head, and not while it runs or is already being nacked.
 		candidate := e.pool == poolParked && e.isWaitingToRun() && e.lane != except
 		if candidate && (next == nil || compareEvictionOrder(e, next) > 0) && s.canEvict(e) {
 			next = e
@@ -185,9 +208,10 @@ func (s *Scheduler) nextToEvict(except *Lane) (next *Entry) {
 
 // compareEvictionOrder is positive if a leaves before b.
 //
-// The scope (operation and tenant) with the most entries goes first, so a small one keeps its quick recovery.
-// Within it, the message with the most receives is delayed longest, which saves calls to the broker.
-// An untried message may be healthy, so an unavailable one leaves first.
+// An evicted message returns only after a delay, while a held one can run as soon as the outage ends. The order is:
+//   - The scope (operation and tenant) with the most entries, so that its backlog cannot push out a small scope.
+//   - The message with the most receives. Its nack has the longest delay, which saves calls to the broker.
+//   - A message that has met the outage, because an untried one may be healthy.
 func compareEvictionOrder(a, b *Entry) int {
 	return cmp.Or(
 		cmp.Compare(a.scope.entryCount, b.scope.entryCount),
@@ -203,15 +227,18 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-// canEvict reports whether a lane may go back to free capacity.
-// A head that has made only some of its provider calls stays, or it would no longer count against MaxPartial.
+// canEvict reports whether a lane may be nacked to make space in the parked pool. It stays if any of its messages is
+// close to maxReceiveCount. It also stays if its head is partial: an outage has stopped it between two provider calls.
+// MaxPartial counts only the partial entries held here, so a nack would let the worker leave one more half done.
 func (s *Scheduler) canEvict(head *Entry) bool {
 	return !head.partial && !slices.ContainsFunc(head.lane.entries, func(e *Entry) bool {
 		return s.receiveBudget(e).NearLimit()
 	})
 }
 
-// LaneHasSpareReceives reports whether the waiting entries of e's lane may go back only to save time.
+// LaneHasSpareReceives reports whether e's lane can afford an optional nack, which only gets messages started sooner.
+// Each entry that waits for a slot (Ready) or behind the head (Blocked) must be within the first quarter of the queue's
+// maxReceiveCount, if there is one.
 func (s *Scheduler) LaneHasSpareReceives(e *Entry) bool {
 	return !slices.ContainsFunc(e.lane.entries, func(e *Entry) bool {
 		return (e.state == Ready || e.state == Blocked) && !s.receiveBudget(e).HasSpare()
@@ -227,15 +254,17 @@ const longRunThreshold = 30 * time.Second
 
 // unparkIfLongRunning moves a long run back to the active pool.
 //
-// An entry stays parked during a quick try. Then the worker has new messages at hand when a slot gets free, and the
-// retries cannot take every slot. A long run must take capacity, or the worker would hold jobs for a busy slot.
+// A parked entry that is retried stays parked at first. So the worker keeps receiving, and new messages compete with
+// the retries for the next free slot. After longRunThreshold the entry counts again, or the worker would hold a new
+// message for a slot that stays busy. Before then, checkDueOrScheduleWake returns false and asks for a timer.
 func (s *Scheduler) unparkIfLongRunning(e *Entry, now time.Time) {
 	if e.pool == poolParked && s.checkDueOrScheduleWake(e.stateSince.Add(longRunThreshold), now) {
 		s.setPool(e, poolActive)
 	}
 }
 
-// An Eviction is the head of a lane that must go back to the broker. It is Settling, and its lane must follow it.
+// An Eviction tells the worker to nack the head of a lane, and then the rest of that lane. The head is already
+// Settling.
 type Eviction struct {
 	Entry  *Entry
 	Reason EvictionReason
@@ -249,7 +278,9 @@ const (
 	EvictOverflow EvictionReason = iota // The parked pool is full. The message should be delayed for a while.
 	// EvictOffload: Another worker may be able to start it sooner. It should be visible at once.
 	EvictOffload
-	EvictHoldExpired // The failures may be this worker's own. It should be visible at once.
+	// EvictHoldExpired: Failures have kept it here for its whole holdTime, and only this worker may be broken. It
+	// should be visible at once.
+	EvictHoldExpired
 )
 
 // String returns the name that the test scripts in testdata use.
@@ -262,12 +293,12 @@ func (s *Scheduler) TakeEvictions() []Eviction {
 	return evictions
 }
 
-// evict unparks the lane at once. Until its nacks are confirmed, the lane takes capacity instead.
-// So the worker receives no faster than the broker takes messages back.
+// evict asks the worker to nack a lane, and unparks it at once. Until its nacks are confirmed, the lane takes capacity
+// instead. So the worker receives no faster than the broker takes messages back.
 //
-// After EvictHoldExpired, the lane stays parked until others need the space.
-// Otherwise the worker would seem to hold too much.
-// It would offload new messages, and they would come back as retries.
+// After EvictHoldExpired, the lane stays parked until others need the space. Many hold times end together, so unparking
+// could make ReceiveCapacity negative. The worker would take that for too much prefetch, and nack new messages
+// (EvictOffload). Those would return as retries, which have a lower priority.
 func (s *Scheduler) evict(head *Entry, reason EvictionReason, now time.Time) {
 	s.evictions = append(s.evictions, Eviction{head, reason})
 	s.MarkSettling(head, now)

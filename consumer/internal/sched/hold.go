@@ -42,17 +42,20 @@ func (s *Scheduler) holdTimeExpired(e *Entry, now time.Time) bool {
 	// Nacking one would let the worker start another.
 	case e.partial:
 		return false
-	// The worker is starting messages and no failure holds this one back, so nothing suggests a broken worker.
+	// Nothing suggests a broken worker: no failure holds this entry back, and starts are not suspended, as they are
+	// while the store is unreachable.
 	case !s.suspended && !e.isThrottledByFailures():
 		return false
 	case now.Sub(e.arrivedAt) < e.holdTime:
 		return false
 	}
-	// The whole lane would follow, so each of its entries needs a receive to spare.
+	// The whole lane would be nacked, so it stays if any entry has no hold time. Such an entry has too few receives
+	// left, or its queue is not shared.
 	return !slices.ContainsFunc(e.lane.entries, func(e *Entry) bool { return e.holdTime == 0 })
 }
 
-// IsThrottled reports whether the first entry of a lane would have to wait even if a handler were free.
+// IsThrottled reports whether the first entry of a lane would have to wait even if a handler were free: because of
+// failures, or because its operation runs as many handlers as its own limit allows.
 func (s *Scheduler) IsThrottled(e *Entry) bool {
 	return e.isWaitingToRun() && (e.isThrottledByFailures() || e.scope.operation.atJobLimit())
 }

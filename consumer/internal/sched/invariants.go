@@ -25,6 +25,8 @@ func (s *Scheduler) CheckInvariants(now time.Time) error {
 	c.assert(4, s.countByState[Running] <= s.cfg.Slots, "%d entries run", s.countByState[Running])
 	parked := s.usageByPool[poolParked].Messages
 	c.assert(6, parked <= s.cfg.MaxParked.Messages, "the parked pool holds %d entries", parked)
+	// NearLimit means one of the last four receives, and HasSpare one in the first quarter. An offload only saves time,
+	// so it has the stricter rule.
 	for _, r := range s.evictions {
 		c.assert(8, r.Reason != EvictOverflow || !s.receiveBudget(r.Entry).NearLimit(),
 			"%v overflows on its last receives", r.Entry.UserData)
@@ -77,11 +79,12 @@ func (c *invariantChecker) checkCounts(s *Scheduler) {
 func (c *invariantChecker) checkEntries(s *Scheduler) {
 	heads, running := map[*Lane]int{}, map[*readyQueue]int{}
 	for _, e := range s.entries {
-		if e.lane == nil {
+		if e.lane == nil { // Its FIFO group has gone on without waiting for its ack.
 			c.assert(3, e.state == Settling && e.pool == poolIdle, "%v is %v without a lane", e.UserData, e.state)
 			continue
 		}
 		c.assert(1, slices.Contains(e.lane.entries, e), "%v is not in its lane", e.UserData)
+		// An entry leads its lane unless it waits behind another (Blocked), or will not run again (Settling).
 		heads[e.lane] += boolToInt(e.state != Blocked && e.state != Settling)
 		c.assert(3, heads[e.lane] <= 1, "%v is a second head", e.UserData)
 		active := e.state == Ready || e.state == Running
@@ -131,6 +134,7 @@ func (c *invariantChecker) checkQueue(s *Scheduler, queue *readyQueue, now time.
 			"a ready queue of %v is out of order",
 			name)
 	}
+	// Only queues in a heap are offered a slot. So one that is outside and has a start time needs a timer.
 	if at, ok := s.earliestStart(queue); ok && !queue.inHeap {
 		woken := !s.wakeAt.IsZero() && !s.wakeAt.After(laterTime(at, now))
 		c.assert(7, woken, "nobody wakes a ready queue of %v", name)

@@ -62,16 +62,19 @@ func (c *recentFastJobCounter) prefetchLimits(slots int, now time.Time) (forBatc
 	return MaxReceiveBatch, min(perTick, 2*slots)
 }
 
-// shouldOffload reports whether a Ready entry should go to other workers, because its slots here are taken for long.
+// shouldOffload reports whether an entry that waits for a slot should go to other workers, because the slots here stay
+// busy. inHandlers is how many of the running jobs are in their handler.
 func (s *Scheduler) shouldOffload(e *Entry, now time.Time, inHandlers int) bool {
 	switch {
 	// On Kafka, no other worker would get the message. A half-done operation stays too: MaxPartial limits only those
 	// held here, so nacking one would let the worker start another.
 	case !s.cfg.SharedQueue, e.partial:
 		return false
-	case e.pool == poolParked:
+	case e.pool == poolParked: // It was held back on purpose, so its wait does not show too much prefetch.
 		return s.shouldOffloadAfterOutage(e, now)
 	}
+	// Only an entry that has never started here counts as prefetched. Its nack also costs the rest of its FIFO group or
+	// key (its lane) a receive, so all of them must be far from maxReceiveCount.
 	waited := !e.hasRun && s.checkDueOrScheduleWake(e.arrivedAt.Add(maxSlotWait), now)
 	return waited && s.allSlotsBusy() && s.LaneHasSpareReceives(e) && s.prefetchedTooMuch(now, inHandlers)
 }
@@ -79,11 +82,13 @@ func (s *Scheduler) shouldOffload(e *Entry, now time.Time, inHandlers int) bool 
 // shouldOffloadAfterOutage reports whether a parked entry now waits only for a slot, and has done so for
 // long. The worker may have collected far more in the outage than its share.
 func (s *Scheduler) shouldOffloadAfterOutage(e *Entry, now time.Time) bool {
-	// While the ready queue keeps failing, holdTimeExpired decides instead. And an entry that has just arrived may have
-	// been offloaded by another busy worker.
+	// The wait counts from the latest of three times:
+	//   - The last failure in the entry's ready queue. While failures go on, holdTimeExpired decides instead.
+	//   - When the worker resumed starting messages, as after an outage of the store.
+	//   - When the entry became Ready. Another busy worker may only just have offloaded it.
 	healthySince := laterTime(e.readyQueue.failedAt, s.resumedAt)
 	waitsSince := laterTime(healthySince, e.stateSince)
-	noSlot := s.allSlotsBusy() || e.scope.operation.atJobLimit()
+	noSlot := s.allSlotsBusy() || e.scope.operation.atJobLimit() // An operation can have its own limit of handlers.
 	return s.checkDueOrScheduleWake(waitsSince.Add(maxParkedSlotWait), now) && noSlot && s.LaneHasSpareReceives(e)
 }
 

@@ -32,6 +32,7 @@ func (s *Scheduler) StartNext(now time.Time) *Entry {
 	s.spendStartCredit(queue, now)
 	s.setState(e, Running, now)
 	e.hasRun = true
+	// If others of its scope have succeeded since this entry met an outage, another error is probably its own fault.
 	e.failingAlone = e.HasHitOutage() && e.scope.successes > e.successesAtUnavailable
 	if queue.scope.operation.atJobLimit() {
 		s.scheduleWake(now) // The operation's other entries now need to be parked.
@@ -45,7 +46,8 @@ func (s *Scheduler) StartNext(now time.Time) *Entry {
 // nextEntry returns the entry that a ready queue starts in its turn.
 func (s *Scheduler) nextEntry(queue *readyQueue) *Entry {
 	switch o := queue.scope.operation; {
-	// earliestStart has made sure that the ready queue has a partially completed entry.
+	// Too many of the operation's entries are stuck between two provider calls (partial), so only those may start.
+	// earliestStart has made sure that this ready queue has one.
 	case o.atPartiallyCompletedLimit():
 		return queue.ready[slices.IndexFunc(queue.ready, func(e *Entry) bool { return e.partial })]
 	// The operation is throttled after many unknown outcomes, and pauses after each further one. Bad messages often
@@ -95,8 +97,8 @@ func (s *Scheduler) nextQueue(now time.Time) (next *readyQueue) {
 	}
 	s.deactivateWaitingQueues(now)
 	for _, h := range s.heaps {
-		// A ready queue at its operation's limit keeps its turn, because the next free slot may come from
-		// another tenant.
+		// If the operation runs as many handlers as it may, skip its queue but leave it in the heap. Another tenant's
+		// handler may free the next slot, and that event would not put this queue back.
 		l := h.queues[0]
 		if !l.scope.operation.atJobLimit() && (next == nil || comparePriority(l, next, now) < 0) {
 			next = l
@@ -130,8 +132,10 @@ func (s *Scheduler) allSlotsBusy() bool { return s.countByState[Running] >= s.cf
 
 // earliestStart returns from when a ready queue may start an entry. ok is false if only another event can allow that.
 func (s *Scheduler) earliestStart(queue *readyQueue) (at time.Time, ok bool) {
+	// This is the zero time, unless many unknown outcomes have made the operation pause between its starts.
 	at = queue.scope.operation.slowdown.earliestStart(queue.scope.name.Tenant)
 	switch {
+	// The queue is empty, or only half-done entries may start and it has none.
 	case len(queue.ready) == 0, queue.scope.operation.atPartiallyCompletedLimit() && queue.partialCount == 0:
 		return time.Time{}, false
 	case queue.credit > 0:

@@ -25,7 +25,7 @@ func (q *readyQueue) queueHeap() *readyQueueHeap {
 // An empty one leaves, so that no heap keeps a tenant that has no messages left.
 func (q *readyQueue) fixHeap() {
 	switch {
-	case !q.inHeap:
+	case !q.inHeap: // It is empty or may not start yet. activateQueue pushes it when that changes.
 	case len(q.ready) == 0:
 		heap.Remove(q.queueHeap(), q.heapIndex)
 	default:

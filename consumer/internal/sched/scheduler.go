@@ -101,7 +101,7 @@ func (s *Scheduler) Add(e *Entry, lane *Lane, now time.Time) {
 	e.lane = lane
 	lane.add(e)
 	s.joinScope(e, now)
-	if s.cfg.SharedQueue {
+	if s.cfg.SharedQueue { // Both timers hand the message to another worker, which only a shared queue can do.
 		e.holdTime = s.randomHoldTime(e)
 		s.scheduleWake(now.Add(maxSlotWait)) // If it still waits then, other workers may do better.
 	}
@@ -110,6 +110,8 @@ func (s *Scheduler) Add(e *Entry, lane *Lane, now time.Time) {
 // MakeLaneHead makes an entry the head of its lane. It then waits for its turn.
 func (s *Scheduler) MakeLaneHead(e *Entry, now time.Time) {
 	s.setState(e, Ready, now)
+	// A head should start soon, so it counts against the capacity. A parked one stays parked for its retry, so that the
+	// worker keeps receiving.
 	if e.pool != poolParked {
 		s.setPool(e, poolActive)
 	}
@@ -154,7 +156,8 @@ type RunResult struct {
 
 // Finish frees the slot of an entry whose job has returned, and lets its scope learn from the result.
 func (s *Scheduler) Finish(e *Entry, r RunResult, now time.Time) {
-	if r.Outcome != Unavailable { // A quick unavailable error does not show that the next job would be quick.
+	// The number of quick runs sizes the prefetch. A quick unavailable error does not show that a real run is quick.
+	if r.Outcome != Unavailable {
 		s.throughput.recordJob(e.stateSince, now)
 	}
 	s.recordResult(e, r, now)
@@ -230,15 +233,17 @@ func (s *Scheduler) ProcessDueTimers(now time.Time, inHandlers int) {
 	canPark := true // Looking for space in the parked pool is costly, so stop after the first failed search.
 	for _, e := range s.entries {
 		switch {
-		case e.state == Running:
+		case e.state == Running: // A parked entry whose retry runs for long must count against the capacity again.
 			s.unparkIfLongRunning(e, now)
+		// Failures have kept this head here for too long. Only this worker may be broken, so let another try.
 		case e.isWaitingToRun() && s.holdTimeExpired(e, now):
 			s.evict(e, EvictHoldExpired, now)
 		case e.state == Delayed && s.checkDueOrScheduleWake(e.dueAt, now):
 			s.MakeLaneHead(e, now)
+		// The slots here stay busy, so another worker may start it sooner.
 		case e.state == Ready && s.shouldOffload(e, now, inHandlers):
 			s.evict(e, EvictOffload, now)
-		case e.isWaitingToRun() && canPark:
+		case e.isWaitingToRun() && canPark: // It may have become throttled, or the parked pool may have space now.
 			canPark = s.parkLaneIfNeeded(e, now)
 		}
 	}
@@ -271,7 +276,8 @@ func (s *Scheduler) setState(e *Entry, to EntryState, now time.Time) {
 	if to == Running {
 		e.readyQueue.running++
 	}
-	if e.state == Ready || e.state == Running { // The slots of a scope count for both of its ready queues.
+	// The scope's number of running entries may have changed. It ranks both of its ready queues in their heaps.
+	if e.state == Ready || e.state == Running {
 		e.scope.firstTries.fixHeap()
 		e.scope.retries.fixHeap()
 	}

@@ -140,6 +140,8 @@ func (q *readyQueue) remove(e *Entry) {
 // The comment on [readyQueue] has the rules.
 func (s *Scheduler) recordResult(e *Entry, r RunResult, now time.Time) {
 	queue, slowdown := e.readyQueue, &e.scope.operation.slowdown
+	// After many unknown outcomes, the whole operation starts one entry at a time (a slowdown). This result may begin
+	// or end that, or let the next entry start.
 	if slowdown.active() || r.Outcome == Unknown {
 		s.scheduleWake(now) // The operation's other ready queues may now start sooner, or need to be parked.
 	}
@@ -149,7 +151,7 @@ func (s *Scheduler) recordResult(e *Entry, r RunResult, now time.Time) {
 		s.recordSuccess(e, now)
 	case r.Outcome == Unavailable:
 		s.recordUnavailable(e, r, now)
-	case r.Outcome == Failed && queue.isRetryQueue():
+	case r.Outcome == Failed && queue.isRetryQueue(): // No credit returns, so retries that keep failing slow down.
 		queue.failedAt = now
 	default: // A first failure is neutral too. Its message moves to the retries, and the next may be healthy.
 		s.addStartCredit(queue, neutralCredit)
@@ -169,7 +171,8 @@ func (s *Scheduler) recordSuccess(e *Entry, now time.Time) {
 	// The provider serves this scope again, so neither ready queue needs to probe slowly.
 	c.firstTries.probeInterval = minProbeInterval
 	c.retries.probeInterval = minProbeInterval
-	// If one scope has recovered, the others probably have too. The next need not wait for its probe.
+	// This entry has met an outage and now succeeded, so other scopes have probably recovered too. Lift the pause that
+	// the retry probes of all scopes share (nextProbeAt).
 	if e.HasHitOutage() && s.nextProbeAt.After(now) {
 		s.nextProbeAt = now
 		s.scheduleWake(now)
@@ -203,7 +206,7 @@ func (s *Scheduler) recordUnavailable(e *Entry, r RunResult, now time.Time) {
 
 	e.unavailableCount++
 	e.successesAtUnavailable = c.successes
-	if r.Partial {
+	if r.Partial { // An earlier provider call has taken effect. MaxPartial limits such half-done entries.
 		s.countPartiallyCompleted(e)
 	}
 }

@@ -60,7 +60,7 @@ func (u *unknownOutcomeThrottle) recordOutcome(tenant string, v RunOutcome, now 
 		u.score = min(u.score+1, maxSlowdownScore)
 		u.suspectTenants[tenant] = true
 		u.lastUnknownAt = now
-	case Neutral, Failed, Unavailable:
+	case Neutral, Failed, Unavailable: // These add no work for an operator to resolve, and show no recovery.
 	}
 }
 
@@ -71,7 +71,8 @@ func (u *unknownOutcomeThrottle) earliestStart(tenant string) time.Time {
 	}
 	// An unknown outcome costs a pause of half the time that the slowdown has lasted.
 	pause := min(max(u.lastUnknownAt.Sub(u.since)/2, minSlowdownPause), maxSlowdownPause)
-	// The next entry waits for the outcome of the last, unless that is a long job.
+	// One at a time: while the last started entry still runs, probedAt is set and the next must wait. A long job holds
+	// it up for at most maxSlowdownPause.
 	at := laterTime(u.lastUnknownAt.Add(pause), u.probedAt.Add(maxSlowdownPause))
 	if u.suspectTenants[tenant] { // The others go first, so that a healthy tenant waits for only one pause.
 		return at.Add(minProbeInterval)

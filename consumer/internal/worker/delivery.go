@@ -108,10 +108,12 @@ func (d *Delivery) OwnershipLostErr() error {
 	switch cause := d.lostErr.Load(); {
 	case cause != nil:
 		return *cause
-	case d.isTooLateToStart():
+	case d.isTooLateToStart(): // No handler has started, and the visibility timeout may have run out.
 		return errVisibilityEnded
+	// The source closes these, as in a Kafka rebalance. Revoked ends the ownership at once. Reassigned lets a running
+	// handler finish, but none may start.
 	case isChannelClosed(d.Message.Revoked), isChannelClosed(d.Message.Reassigned) && !d.HandlerStarted():
-		return errRevoked // The monitor may not have noticed yet.
+		return errRevoked // The timer that sets lostErr may not have fired yet.
 	}
 	return nil
 }
@@ -260,7 +262,7 @@ func (w *Worker) abandonRunningLocked() (left [][]any) {
 	for _, d := range w.inFlight {
 		if since := d.runState.Load(); since > 0 && d.runState.CompareAndSwap(since, runDetached) {
 			left = append(left, append(w.routeLogArgs(d.Scope), d.job.KeyAttr()))
-			w.pool.goroutines.Done()
+			w.pool.goroutines.Done() // The shutdown must not wait for this run's goroutine.
 			err := errors.New("handler did not return in time")
 			w.settleAsyncLocked(d, settlementResult{
 				Settlement: queue.Settlement{Disposition: queue.Abandoned}, err: err,

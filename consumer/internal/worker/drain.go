@@ -52,6 +52,7 @@ func newShutdownSignals(stop context.Context) shutdownSignals {
 func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	done := make(chan struct{})
 	go func() { // A call that ignores its context must not hold up the stop.
+		// The timer that extends visibility timeouts must run until the last message is settled.
 		w.unsettled.Wait()
 		w.withLock(w.stopDeliveryTimerLocked)
 		w.stopJobGoroutines()
@@ -71,6 +72,8 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	if w.awaitDrained(done, report, w.cfg.GracePeriod+forSettling, "they are left behind") {
 		return
 	}
+	// The remaining handlers ignore cancellation. Their messages are abandoned: neither acked nor nacked, and no longer
+	// extended, so the broker delivers them again.
 	var left [][]any
 	w.withLock(func() { left = w.abandonRunningLocked() })
 	close(w.abandon)

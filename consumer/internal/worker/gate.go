@@ -9,10 +9,10 @@ import (
 type intakeBlockReason uint8
 
 const (
-	storeDown intakeBlockReason = 1 << iota
-	paused
-	stopping
-	tooManyHung
+	storeDown   intakeBlockReason = 1 << iota // A test read of the store has failed.
+	paused                                    // Pause was called.
+	stopping                                  // The worker is shutting down.
+	tooManyHung                               // At least Config.Workers handlers ignore cancellation.
 
 	// requeueReasons are the reasons that concern only this worker, so waiting messages go to other workers.
 	// An outage of the store probably hits all workers, so messages then stay for a while. Immediate nacks would use up
@@ -37,6 +37,7 @@ func (g *intakeGate) isBlockedBy(r intakeBlockReason) bool { return g.reasons&r 
 // setIntakeBlockedLocked adds or removes a reason, and reports whether that changed anything.
 func (w *Worker) setIntakeBlockedLocked(r intakeBlockReason, on bool) (changed bool) {
 	g := &w.gate
+	// The receive loop sleeps while the gate is blocked, so wake it to look again.
 	w.signalCapacity()
 	if on == g.isBlockedBy(r) {
 		return false
@@ -48,12 +49,16 @@ func (w *Worker) setIntakeBlockedLocked(r intakeBlockReason, on bool) (changed b
 		g.cancelReceive() // A long poll would hide messages that nobody can run.
 	}
 	switch {
-	case w.scheduler == nil: // Pause and Resume may be called before Run.
+	case w.scheduler == nil: // Pause and Resume may be called before Run, which makes the scheduler.
 	case g.isBlocked():
+		// Perhaps only this worker cannot reach the store. So on a queue such as SQS, the scheduler's time limit for
+		// holding a failing message now applies to untried messages too.
 		w.scheduler.SuspendStarts()
 	default:
 		w.scheduler.ResumeStarts(g.clearedAt)
 	}
+	// One timer makes the worker go over all messages that it holds (monitorTick). Fire it now, so that waiting
+	// messages are nacked if one of requeueReasons holds, or are started if the gate has opened.
 	w.armDeliveryTimerLocked(time.Now())
 	return true
 }

@@ -112,10 +112,11 @@ func (w *Worker) healthSnapshot() (h Health, oldest *Delivery) {
 	h = w.health
 	h.LastReceive = latestTime(h.LastReceive, polledAt)
 	h.Receiving = h.Receiving && !w.gate.isBlockedBy(tooManyHung)
-	if w.storeOutage.reported {
+	if w.storeOutage.reported { // A test read has failed, or the errors have lasted too long for a hiccup.
 		h.StoreErr = w.storeOutage.err
 	}
 	oldest = w.collectStatsLocked(&h, time.Now())
+	// A paused worker makes no receive that could clear an old error.
 	if !h.PausedSince.IsZero() || w.receivingRecoveredLocked(h.LastReceive) {
 		h.ReceiveErr = nil
 	}
@@ -147,7 +148,7 @@ func (w *Worker) failureStatsLocked(operation string, now time.Time) Stats {
 	stats := Stats{ExtendFailures: t.extendFailures, SettleFailures: t.settleFailures}
 	stats.FailingWidely = w.gate.isBlockedBy(storeDown) || t.recent.isWidespread(w.cfg.MultiTenant, now)
 	stats.SlowedSince = w.scheduler.UnknownThrottleSince(operation, now)
-	if t.providerOutage.reported {
+	if t.providerOutage.reported { // A short hiccup is neither logged nor shown here.
 		stats.ProviderErr = t.providerOutage.err
 	}
 	if w.isOperationFailingLocked(t, now) {
@@ -158,9 +159,11 @@ func (w *Worker) failureStatsLocked(operation string, now time.Time) Stats {
 
 func (w *Worker) deliveryStatsLocked(d *Delivery) Stats {
 	stats := Stats{InFlight: 1}
-	if w.scheduler.IsThrottled(&d.entry) {
+	if w.scheduler.IsThrottled(&d.entry) { // Failures or its operation's limit hold it back, even if a slot is free.
 		stats.Parked = 1
 	}
+	// runState is positive while the handler runs or its outcome is recorded. It holds the start, as nanoseconds after
+	// ReceivedAt, plus one.
 	if after := d.runState.Load(); after > 0 {
 		stats.Running = 1
 		stats.RunningSince = d.ReceivedAt.Add(time.Duration(after - 1))
@@ -168,7 +171,7 @@ func (w *Worker) deliveryStatsLocked(d *Delivery) Stats {
 	if d.isHung() {
 		stats.HungHandlers = 1
 	}
-	if d.entry.State() == sched.Hung {
+	if d.entry.State() == sched.Hung { // It has been hung for GracePeriod, so its slot has gone to other messages.
 		stats.LeakedHandlers = 1
 	}
 	return stats
@@ -176,7 +179,7 @@ func (w *Worker) deliveryStatsLocked(d *Delivery) Stats {
 
 // receivingRecoveredLocked reports whether receiving works again, although no message has come since it failed.
 func (w *Worker) receivingRecoveredLocked(lastResponse time.Time) bool {
-	if w.caps.LastPoll != nil {
+	if w.caps.LastPoll != nil { // This source reports even the polls that bring no messages.
 		return lastResponse.After(w.receiveFailedAt)
 	}
 	// An empty queue gives no other sign of life than a receive that lasts a while without failing.
@@ -209,15 +212,18 @@ func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
 		return nil
 	case !w.checkingSince.IsZero() && time.Since(w.checkingSince) >= w.stallTimeout():
 		return fmt.Errorf("a check of the store or the source has ignored its context for over %v", w.stallTimeout())
-	case !w.health.Receiving || h.StoreErr != nil:
+	case !w.health.Receiving || h.StoreErr != nil: // The worker is starting or stopping, or the store is down.
 		return nil //nolint:nilerr // A restart does not bring the store back.
 	case sourceStuck != nil:
 		return sourceStuck
 	}
+	// Nothing could start while the gate was blocked, as in a pause, so that time does not count.
 	progressAt := latestTime(w.progressAt, w.gate.clearedAt)
 	if err := w.detectDeliveryStallLocked(h, progressAt); err != nil {
 		return err
 	}
+	// Silence shows a stuck source only if that source reports empty polls too (LastPoll), no error explains it, and
+	// the worker has room for messages and may receive.
 	shouldPoll := w.caps.LastPoll != nil && h.ReceiveErr == nil && h.InFlight < w.cfg.Workers && !w.gate.isBlocked()
 	silent := time.Since(latestTime(progressAt, latestTime(h.LastReceive, w.polledAt)))
 	if shouldPoll && silent >= w.stallTimeout() {
@@ -250,6 +256,7 @@ func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error
 
 // expectsAnyProgressLocked reports whether the held messages have no good reason to stand still.
 func (w *Worker) expectsAnyProgressLocked() bool {
+	// With this many hung handlers, the worker starts nothing until one returns. That must count as a stall.
 	if w.scheduler.CountInState(sched.Hung) >= w.cfg.Workers {
 		return true
 	}
@@ -293,15 +300,15 @@ func (w *Worker) findHungOperationLocked(atLeast time.Duration) (operation strin
 func (w *Worker) expectsProgressLocked(d *Delivery) bool {
 	storeUp := !w.gate.isBlockedBy(storeDown)
 	switch d.entry.State() {
-	case sched.Blocked:
+	case sched.Blocked: // It is behind another of its FIFO group or key. Unless it may stay there, a nack is due.
 		return storeUp && !w.canWaitForHeadLocked(d)
-	case sched.Ready:
+	case sched.Ready: // It should start, unless failures or its operation's limit hold it back.
 		return storeUp && !w.scheduler.IsThrottled(&d.entry)
-	case sched.Running, sched.Hung:
+	case sched.Running, sched.Hung: // A run may take any time, but the work around it, such as the claim, may not.
 		return d.runState.Load() == 0
-	case sched.Delayed:
+	case sched.Delayed: // It waits for the time of its retry.
 		return false
-	case sched.Settling:
+	case sched.Settling: // The broker should respond to its ack, nack or dead letter.
 	}
 	return true
 }

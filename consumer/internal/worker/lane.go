@@ -43,11 +43,13 @@ func (w *Worker) advanceLaneLocked(l *lane, now time.Time) {
 func (w *Worker) decideAckLingerLocked(d *Delivery, now time.Time) {
 	grouped, alone := d.Message.Group != "", d.lane.hasOneDelivery()
 	switch {
-	case !grouped && alone:
+	case !grouped && alone: // Nothing waits for this ack, so only a shutdown needs to hurry it.
 		d.lingerUntil = w.stopped
 	case grouped && !alone && d.followersNacked == nil && !d.isRedeliveredLocked():
-		// Deliveries that are being nacked cannot become the head. After a redelivery, this ack will probably fail, so
-		// it should neither share a call with the next delivery's ack nor be reported after it.
+		// The group's next message is already here, and can start before this ack, with two exceptions:
+		//   - The followers are being nacked because this head was slow (followersNacked), so none can become the head.
+		//   - This message was redelivered meanwhile, so this ack will probably fail. It should neither share a call
+		//     with the next delivery's ack nor be reported after it.
 		w.leaveLaneLocked(d, now)
 	}
 }
@@ -80,7 +82,9 @@ func (l *lane) flushLingeringAcks() {
 
 // settleLaneHead settles the head of a lane as d.settlement says, and lets the lane go on if it has waited for that.
 func (d *Delivery) settleLaneHead() {
-	if d.followersNacked != nil { // Only one goroutine at a time nacks a lane's deliveries, so they keep their order.
+	// This head was slow, and another goroutine is nacking its followers. Wait for it, so that the nacks keep their
+	// order.
+	if d.followersNacked != nil {
 		<-d.followersNacked
 	}
 	safecall.Finally(d.settle, d.afterSettle)
@@ -94,7 +98,7 @@ func (d *Delivery) afterSettle(panicErr error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.untrackDeliveryLocked(d, panicErr)
-	if d.leftLane {
+	if d.leftLane { // leaveLaneLocked has already given the lane its next head.
 		w.applyScheduleLocked()
 		return
 	}
@@ -102,7 +106,9 @@ func (d *Delivery) afterSettle(panicErr error) {
 		w.laneSet.remove(l, d)
 	} else {
 		wait := w.recordRequeueLocked(d)
-		if !d.skipped { // Behind a skipped head, laneSet.nextHead decides for each delivery whether it came too early.
+		// A head is skipped if it may have overtaken a nacked message. Its followers may come from a later, safe
+		// receive, so advanceLaneLocked judges each of them in turn.
+		if !d.skipped {
 			rest := w.takeFollowersLocked(l)
 			w.mu.Unlock() // The lane keeps its head meanwhile, so nothing that arrives can start.
 			w.nackFollowers(rest, wait)
@@ -120,6 +126,8 @@ func (d *Delivery) canLaneAdvance() bool {
 	if s.Disposition == queue.Acked || s.Disposition == queue.DeadLettered {
 		return true
 	}
+	// A Kafka source can move a failed message to a retry topic, and its group then goes on. In a lane without a group,
+	// the followers are duplicates, which must still wait for the back-off.
 	return s.movedToRetryTopic && d.Message.Group != "" && !d.skipped
 }
 
@@ -140,7 +148,9 @@ func (d *Delivery) isRedeliveredLocked() bool {
 // that can run. An outage of the store does not count as waiting, because repeated nacks would reach maxReceiveCount.
 func (w *Worker) skipFollowersIfSlowLocked(d *Delivery, now time.Time) {
 	l := d.lane
-	since := latestTime(l.headSince, w.gate.clearedAt)
+	since := latestTime(l.headSince, w.gate.clearedAt) // The wait restarts after a pause or an outage of the store.
+	// Making room is useless while the store is down, and in a batch (as on Lambda), which receives nothing more. Nor
+	// is it needed if followers are already being nacked, or if the head is being settled.
 	if w.gate.isBlockedBy(storeDown) || w.batchMode || l.followersNacked != nil ||
 		l.head.entry.State() == sched.Settling {
 		return
@@ -173,15 +183,17 @@ func (w *Worker) skipFollowersIfSlowLocked(d *Delivery, now time.Time) {
 func (w *Worker) canWaitForHeadLocked(d *Delivery) bool {
 	e := &d.entry
 	switch {
-	case w.gate.isBlockedBy(requeueReasons):
+	case w.gate.isBlockedBy(requeueReasons): // This worker starts nothing for now, so another should get the message.
 		return false
 	// It is set aside, as in an outage, and does not keep the worker from receiving. Nacks would only bring it closer
 	// to maxReceiveCount.
 	case e.IsParked():
 		return true
-	case e.IsQueuedBehindHead() && d.Message.Group != "": // No other worker could run the rest of a group.
+	// It does not count against the receive limit either, and no other worker could run the rest of its group.
+	case e.IsQueuedBehindHead() && d.Message.Group != "":
 		return true
 	}
+	// A nack would only save time. So the lane stays if a waiting message is past a quarter of maxReceiveCount.
 	return !w.scheduler.LaneHasSpareReceives(e)
 }
 
@@ -224,6 +236,8 @@ func (w *Worker) recordRequeueLocked(d *Delivery) time.Duration {
 	if d.isWorkerStopping() { // The message will not return to this worker.
 		w.laneSet.remove(d.lane, d)
 	} else {
+		// Health reports the group as blocked by this message, unless it only followed another (skipped) or was handed
+		// to another worker (offloaded).
 		w.laneSet.markRequeued(d.lane, d, !d.skipped && !d.offloaded, wait, time.Now())
 	}
 	return wait
@@ -233,6 +247,7 @@ func (w *Worker) recordRequeueLocked(d *Delivery) time.Duration {
 // The rest of its lane must be delayed as long.
 func (d *Delivery) redeliveryDelay() time.Duration {
 	s := &d.settlement
+	// Duplicates of a key have no order to keep, and after a successful nack the delay is known.
 	if d.Message.Group == "" || s.Disposition == queue.Nacked && s.err == nil {
 		return s.Delay
 	}

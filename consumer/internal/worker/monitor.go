@@ -41,6 +41,8 @@ func (w *Worker) armDeliveryTimerLocked(t time.Time) {
 	m := &w.monitor
 	t = latestTime(t, m.cooldownUntil)
 	firesInTime := !m.firesAt.IsZero() && !t.Before(m.firesAt)
+	// An outage stays reported for a while after its messages went to other workers (awaitingRedelivery). The timer
+	// must end that, even if nothing is held.
 	idle := len(w.inFlight) == 0 && len(w.awaitingRedelivery) == 0
 	if firesInTime || idle {
 		return
@@ -69,7 +71,9 @@ func (w *Worker) checkDueOrArmTimerLocked(t, now time.Time) bool {
 // It forgets the timer's time, so whatever still waits must ask again,
 // with checkDueOrArmTimerLocked or armDeliveryTimerLocked.
 func (w *Worker) monitorTick() {
-	if isChannelClosed(w.abandon) { // The remaining deliveries are stuck, and must become visible to other workers.
+	// A shutdown has stopped waiting for the remaining handlers. Extend nothing more, so that other workers get their
+	// messages.
+	if isChannelClosed(w.abandon) {
 		return
 	}
 	w.mu.Lock()
@@ -85,6 +89,8 @@ func (w *Worker) monitorTick() {
 	w.expireOutagesLocked(now)
 	delayed := w.scheduler.CountInState(sched.Delayed)
 	w.scheduler.ProcessDueTimers(now, int(w.pool.inHandlers.Load()))
+	// The liveness probe measures a stall from the later of these two times. A retry that leaves its delay is progress,
+	// and a wait with a good reason, such as a long handler or an outage, is no stall.
 	if w.scheduler.CountInState(sched.Delayed) < delayed {
 		w.progressAt = now
 	}
@@ -99,24 +105,25 @@ func (w *Worker) monitorDeliveryLocked(d *Delivery, now time.Time) {
 	if isChannelClosed(d.Message.Revoked) {
 		d.markLostLocked(errRevoked)
 	}
+	// extendAt is zero if the message needs no more extensions, and extension is set while one is under way.
 	if !d.extendAt.IsZero() && d.extension == nil && w.checkDueOrArmTimerLocked(d.extendAt, now) {
 		d.startExtensionLocked()
 	}
 	switch d.entry.State() {
-	case sched.Blocked:
+	case sched.Blocked: // It waits behind an earlier message of its FIFO group or key.
 		w.skipFollowersIfSlowLocked(d, now)
-	case sched.Ready, sched.Delayed:
+	case sched.Ready, sched.Delayed: // It waits to run. Give it up if it is lost, or in a pause or a stop, say.
 		w.settleIfUnrunnableLocked(d)
 	case sched.Running:
 		w.freeSlotIfHungLocked(d, now)
-	case sched.Hung, sched.Settling:
+	case sched.Hung, sched.Settling: // Only the return of its handler, or the broker's response, moves it on.
 	}
 }
 
 // freeSlotIfHungLocked gives the slot and the capacity of a hung handler to other messages.
 // Later messages of its FIFO group or key still cannot start, and its job goes on if it ever returns.
 func (w *Worker) freeSlotIfHungLocked(d *Delivery, now time.Time) {
-	if d.isWorkerStopping() || !d.isHung() {
+	if d.isWorkerStopping() || !d.isHung() { // A stopping worker has no use for a free slot.
 		return
 	}
 	d.hungSince = cmp.Or(d.hungSince, now)

@@ -113,12 +113,16 @@ func (s *laneSet) add(d *Delivery) *lane {
 // isAheadOfRequeued reports whether the source has put d before a message that returns to its position.
 // The source's order beats their remembered positions, because d may have lost its position after a failed ack.
 func (d *Delivery) isAheadOfRequeued(returning *Delivery, to lanePosition) bool {
+	// d arrived first. That shows the source's order if both came in one response, or if d is itself a redelivery, from
+	// a poll that began after the other message was nacked.
 	sameResponse := d.ReceivedAt.Equal(returning.ReceivedAt) && d.requeueSeqAtPoll == returning.requeueSeqAtPoll
 	return sameResponse || d.Message.ReceiveCount > 1 && !d.polledBeforeRequeue(to)
 }
 
 // polledBeforeRequeue reports whether the broker may have been asked for d before the message of p went back.
 func (d *Delivery) polledBeforeRequeue(p lanePosition) bool {
+	// requeueSeqAtPoll is the number of requeues when the worker called Receive. A source that polls in the background
+	// may have asked the broker before that call, and then says when in PolledAt.
 	polledAt := d.Message.PolledAt
 	return p.requeueSeq > d.requeueSeqAtPoll || !polledAt.IsZero() && !p.requeuedAt.Before(polledAt)
 }
@@ -148,11 +152,12 @@ func (s *laneSet) nextHead(l *lane, now time.Time) (d *Delivery, wait time.Durat
 	}
 	d = l.positions[i].deliveries[0]
 	for _, p := range l.positions[:i] {
+		// A message without an ID is exempt, because it cannot be told from the requeued message itself.
 		mayOvertake := d.polledBeforeRequeue(p) && d.ReceivedAt.Sub(p.dueAt) < maxReceiveLatency && d.Message.ID != ""
 		early = early || mayOvertake
 		wait = max(wait, p.dueAt.Sub(now))
 	}
-	if !early {
+	if !early { // The broker has moved past the earlier messages, so forget their positions.
 		l.positions = l.positions[i:]
 	}
 	return d, wait, early

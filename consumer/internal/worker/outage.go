@@ -82,6 +82,8 @@ func (w *Worker) updateOutagesAfterRunLocked(d *Delivery, outcome sched.RunOutco
 	case outcome == sched.Unavailable:
 		w.recordFailureLocked(d, now)
 		w.recordProviderOutageLocked(d, now)
+	// Either the job has reported an outage but does not keep its message for a retry, or the handler has run and its
+	// message is not acked. Both are failures, but neither starts an outage.
 	case d.report.unavailableErr != nil, d.HandlerStarted() && d.settlement.Disposition != queue.Acked:
 		w.recordFailureLocked(d, now)
 	}
@@ -138,8 +140,9 @@ func (w *Worker) recordProviderOutageLocked(d *Delivery, now time.Time) {
 		t.unavailableSince[d.Scope.Tenant] = now
 	}
 	t.providerOutage.recordError(d.report.unavailableErr, now)
-	// A worker that has nacked this message reports the outage only for redeliveryGrace. If the next try here is far
-	// off, report at the first error. Otherwise no worker might report the outage in between.
+	// On a queue such as SQS, a redelivered message may come from a worker that has nacked it in this outage. That
+	// worker reports the outage only for redeliveryGrace. If a Retry-After puts the next try here far off, report at
+	// the first error. Otherwise no worker might report the outage in between.
 	takenOver := w.caps.CompetingConsumers && d.Message.ReceiveCount > 1 && d.report.retryAfter > redeliveryGrace/2
 	if (takenOver || now.Sub(since) >= outageReportDelay) && !t.providerOutage.reported {
 		t.providerOutage.reported = true
@@ -159,6 +162,7 @@ func (w *Worker) routeLogArgs(c sched.FailureScope) []any {
 
 // endEmptyOutagesLocked ends the outages that have no message left, because nothing could show that they are over.
 func (w *Worker) endEmptyOutagesLocked(c sched.FailureScope) {
+	// A scope has no message left if the worker neither holds one (HasScope) nor expects one back.
 	_, expected := w.awaitingRedelivery[c]
 	if t := w.failuresByOperation[c.Operation]; t != nil && t.providerOutage.err != nil && !expected &&
 		!w.scheduler.HasScope(c) {

@@ -22,15 +22,16 @@ func (w *Worker) pingStoreUntilUp(stop context.Context) {
 func (w *Worker) checkStoreDown(stop context.Context) bool {
 	var err error
 	w.withStallDetection(func() { err = w.pingStore(stop) })
-	down := err != nil && stop.Err() == nil
+	down := err != nil && stop.Err() == nil // A ping that a shutdown has canceled says nothing about the store.
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.pinging = down
+	w.pinging = down // While it is set, further store errors start no second loop.
 	changed := w.setIntakeBlockedLocked(storeDown, down)
 	if down {
 		w.storeOutage.recordError(err, time.Now())
 		w.reportStoreOutageLocked()
 	} else if changed && err == nil {
+		// Only a success after a failed ping shows a recovery. If the first ping works, writes may still be failing.
 		w.noteStoreRecoveryLocked()
 	}
 	return down

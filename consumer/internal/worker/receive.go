@@ -32,7 +32,7 @@ func (w *Worker) receiveLoop(ctx context.Context) {
 		switch {
 		case err == nil:
 			backoff.Reset()
-		case !interrupted:
+		case !interrupted: // A receive that the worker canceled itself, as for a pause, is no failure of the broker.
 			wait := backoff.Next()
 			w.recordReceiveError(err)
 			w.log.ErrorContext(ctx, "receiving failed; trying again",
@@ -51,6 +51,7 @@ func (w *Worker) beginReceive(fetching int) (ctx context.Context, capacity int, 
 	c := &w.gate
 	if capacity = w.receiveCapacityLocked(fetching); capacity > 0 {
 		w.polledAt = time.Now()
+		// Whatever blocks receiving, such as a pause, cancels this context to end the long poll.
 		if c.receiveCtx == nil || c.receiveCtx.Err() != nil {
 			c.receiveCtx, c.cancelReceive = context.WithCancel(w.workCtx)
 		}
@@ -100,6 +101,7 @@ func (w *Worker) acceptMessages(msgs []*queue.Message, requeueSeq uint64) {
 		switch l := d.lane; {
 		case l.head == nil:
 			w.advanceLaneLocked(l, now)
+		// It must wait behind the head. The timer checks later whether a slow head has kept it waiting too long.
 		case d != l.head && d.entry.State() == sched.Blocked:
 			w.scheduler.WaitBehindHead(&d.entry, &l.head.entry, now)
 			w.armDeliveryTimerLocked(l.headSince.Add(maxLaneWait))
@@ -112,7 +114,7 @@ func (w *Worker) acceptMessages(msgs []*queue.Message, requeueSeq uint64) {
 // least the number that the source is already fetching. Otherwise the source would have to nack those, even if they are
 // close to maxReceiveCount.
 func (w *Worker) receiveCapacityLocked(fetching int) int {
-	if w.gate.isBlocked() {
+	if w.gate.isBlocked() { // The worker is paused or stopping, the store is down, or too many handlers hang.
 		return 0
 	}
 	return max(w.scheduler.ReceiveCapacity(time.Now()), fetching)
@@ -158,7 +160,8 @@ func messageSize(m *queue.Message) int {
 	return size
 }
 
-// trackDeliveryLocked puts a new delivery under the scheduler and the monitor.
+// trackDeliveryLocked hands a new delivery to the scheduler, which decides when it runs. It also sets the timer of the
+// monitor, which extends the visibility timeouts of all held messages.
 func (w *Worker) trackDeliveryLocked(d *Delivery) {
 	d.index = len(w.inFlight)
 	w.inFlight = append(w.inFlight, d)
@@ -167,11 +170,13 @@ func (w *Worker) trackDeliveryLocked(d *Delivery) {
 	}
 	w.scheduler.Add(&d.entry, &d.lane.schedLane, d.ReceivedAt)
 	check := monitorInterval
-	if w.visibility > 0 {
+	if w.visibility > 0 { // Kafka, for example, has no visibility timeout.
 		d.setVisibilityStart(d.ReceivedAt)
 		d.extendAt = d.ReceivedAt.Add(w.extendInterval())
 		check = min(check, w.extendInterval())
 	}
+	// The source closes these channels to take the message away, as in a Kafka rebalance. If no goroutine watches them
+	// yet, the monitor must start one soon.
 	if w.monitor.needsRevocationWatcher(d.Message.Revoked) || w.monitor.needsRevocationWatcher(d.Message.Reassigned) {
 		check = revokeWatchDelay
 	}

@@ -88,7 +88,7 @@ func (d *Delivery) ReportStoreSuccess() {
 // The job should return the settlement, unless isolated is true.
 // In that case this message keeps failing while others succeed, and the job should stop holding it.
 func (d *Delivery) ReportStoreFailure(err error) (how queue.Settlement, isolated bool) {
-	if d.w.workCtx.Err() != nil { // The stop has ended the call.
+	if d.w.workCtx.Err() != nil { // A shutdown has canceled the call, so the error says nothing about the store.
 		return d.StopOrPauseNack(), false
 	}
 	if d.storeUnavailable && d.FailsWhileOthersSucceed() {
@@ -101,12 +101,14 @@ func (d *Delivery) ReportStoreFailure(err error) (how queue.Settlement, isolated
 
 // postponeForOutage keeps the message in the worker, so that its tries cost it no receives.
 func (d *Delivery) postponeForOutage(t jobRunReport) queue.Settlement {
-	if d.w.batchMode {
+	if d.w.batchMode { // A batch, as on Lambda, must end in time, so it nacks with a long delay instead.
 		return d.batchOutageNack(t.retryAfter)
 	}
 	d.report = t
 	d.retryAt = time.Now().Add(t.retryAfter)
-	alone := d.FailsWhileOthersSucceed() && !t.fromStore // The store's tries are limited by their number instead.
+	// If the provider fails only for this message, its delay may grow to minutes, so that it does not crowd out others.
+	// Store failures keep the short delay, because maxIsolatedFailures limits their number.
+	alone := d.FailsWhileOthersSucceed() && !t.fromStore
 	return Postpone(max(t.retryAfter, retrypolicy.UnavailableDelay(time.Since(d.ReceivedAt), alone)))
 }
 
@@ -126,6 +128,8 @@ func (d *Delivery) schedulerResult() sched.RunResult {
 		r.Outcome = sched.Unavailable
 		r.RetryAfter = t.retryAfter
 		r.Partial = t.partial
+	// The handler has run, and its message will come back. Any other end, such as that of a duplicate, leaves the
+	// outcome Neutral, which does not change the scope's speed.
 	case d.HandlerStarted() && d.settlement.Disposition == queue.Nacked && !d.w.batchMode:
 		r.Outcome = sched.Failed
 	}

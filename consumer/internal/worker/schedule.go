@@ -44,10 +44,12 @@ func deliveryOfEntry(e *sched.Entry) *Delivery {
 func (w *Worker) applyScheduleLocked() {
 	for _, r := range w.scheduler.TakeEvictions() {
 		d := deliveryOfEntry(r.Entry)
+		// The message has failed here for too long. Keep reporting its outage for a while after it has left, or each
+		// such nack would restart the alerts.
 		if r.Reason == sched.EvictHoldExpired {
 			w.awaitingRedelivery[d.Scope] = time.Now().Add(redeliveryGrace)
 		}
-		if r.Reason == sched.EvictOverflow {
+		if r.Reason == sched.EvictOverflow { // Too many messages are parked.
 			w.settleAsyncLocked(d, settlementResult{Settlement: d.parkedOverflowNack()})
 		} else {
 			d.offloaded = true
@@ -76,16 +78,18 @@ func (w *Worker) scheduleHeadLocked(d *Delivery, now time.Time) {
 	w.scheduler.MakeLaneHead(&d.entry, now)
 }
 
+// mayStartLocked is false in a pause, a stop or an outage of the store, and while too many handlers hang. Each of these
+// blocks the gate, but a stop does so only a moment after it has closed the channel.
 func (w *Worker) mayStartLocked() bool { return !w.gate.isBlocked() && !isChannelClosed(w.stopped) }
 
 // settleIfUnrunnableLocked ends a waiting head that cannot run here any more, and reports whether it did.
 func (w *Worker) settleIfUnrunnableLocked(d *Delivery) bool {
 	switch lost := d.OwnershipLostErr(); {
-	case lost != nil:
+	case lost != nil: // Another worker may have the message, as after a rebalance, so a nack could disturb it.
 		w.settleAsyncLocked(d, settlementResult{
 			Settlement: queue.Settlement{Disposition: queue.Abandoned}, err: lost,
 		})
-	case w.gate.isBlockedBy(requeueReasons):
+	case w.gate.isBlockedBy(requeueReasons): // This worker is paused, is stopping, or has too many hung handlers.
 		w.settleAsyncLocked(d, settlementResult{Settlement: d.StopOrPauseNack()})
 	default:
 		return false
@@ -105,7 +109,7 @@ func (w *Worker) settleAsyncLocked(d *Delivery, s settlementResult) {
 // StopOrPauseNack returns the nack for a message that a stop or a pause has kept from running, or has interrupted.
 func (d *Delivery) StopOrPauseNack() queue.Settlement {
 	w := d.w
-	if !w.batchMode {
+	if !w.batchMode { // The delay is zero while the message has receives to spare.
 		return d.orderPreservingNack(d.ReceiveBudget().StopOrPauseDelay())
 	}
 	// If the store has not responded during a whole batch, it seems to hang. Without a delay, Lambda would redeliver
@@ -234,7 +238,7 @@ func (d *Delivery) run() {
 // freeSlotAndSettle frees the slot, and then settles the delivery. panicErr says that the job has panicked or
 // ended its goroutine.
 func (d *Delivery) freeSlotAndSettle(panicErr error) {
-	if d.runState.Load() == runDetached {
+	if d.runState.Load() == runDetached { // A shutdown has given up on this run, and has abandoned its message.
 		return
 	}
 	if panicErr != nil {
@@ -258,17 +262,20 @@ func (w *Worker) freeSlot(d *Delivery) (settle bool) {
 	w.updateOutagesAfterRunLocked(d, result.Outcome, now)
 	w.progressAt = now
 	d.report = jobRunReport{}
-	if !d.hungSince.IsZero() {
+	if !d.hungSince.IsZero() { // A handler that ignored cancellation has returned, which may unblock the worker.
 		d.hungSince = time.Time{}
 		w.blockIfTooManyHungLocked()
 	}
-	if result.RetryLocally {
-		d.started.Store(false) // No lease protects the message any more.
+	if result.RetryLocally { // The message stays in memory for another run, as in an outage.
+		// No claim is held between runs. So the message counts as not started again, and must not run if its visibility
+		// timeout ends meanwhile.
+		d.started.Store(false)
 		w.settleIfUnrunnableLocked(d)
 		return false
 	}
 	d.followersNacked = d.lane.followersNacked
 	d.decidedAt = now
+	// On a queue such as SQS, an ack may wait to share a call with others. A batch, as on Lambda, must end promptly.
 	if w.caps.CompetingConsumers && !w.batchMode && d.settlement.Disposition == queue.Acked {
 		w.decideAckLingerLocked(d, now)
 	}

@@ -23,8 +23,9 @@ type settlementResult struct {
 func (d *Delivery) settle() {
 	s := &d.settlement
 	if lost := d.OwnershipLostErr(); d.skipped && lost != nil {
-		// The message waited behind another of its FIFO group, and the broker has taken it back, so skip the nack. A
-		// group's nacks are sent one at a time. If they were slow, its next batch would time out behind them.
+		// The message was to be nacked without a run (skipped), because of an earlier one of its FIFO group or key. But
+		// it is no longer this worker's, so leave the nack out. A group's nacks are sent one at a time. If they were
+		// slow, its next batch would time out behind them.
 		s.Disposition = queue.Abandoned
 		s.err = lost
 	}
@@ -43,7 +44,7 @@ func (d *Delivery) settle() {
 // settleAtSource is the only caller of the source's Settle. It returns the context that it used.
 func (d *Delivery) settleAtSource() context.Context {
 	s := &d.settlement
-	// A job that decides nothing must not lose the message.
+	// The job has returned none of the four dispositions, for example the zero value. That must not lose the message.
 	if s.Disposition < queue.Acked || s.Disposition > queue.Abandoned {
 		s.Disposition = queue.Abandoned
 	}
@@ -61,7 +62,7 @@ func (d *Delivery) settleAtSource() context.Context {
 	}
 	ctx := d.withContextValues(d.w.settleTimeout.context())
 	how := s.Settlement
-	how.LingerUntil = d.lingerUntil
+	how.LingerUntil = d.lingerUntil // If it is set, the source may hold the ack back to batch it with others.
 	s.movedToRetryTopic, s.err = d.w.source.settle(ctx, d.Message, how)
 	return ctx
 }

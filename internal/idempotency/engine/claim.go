@@ -71,6 +71,8 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 		HandlerKind: req.handlerKind(&eng.cfg.Recovery), IsJob: req.IsJob, ReconcileGroup: eng.cfg.ReconcileGroup,
 		RunDeadline: runDeadline,
 	}
+	// A consumer.Call is a single provider call, named after the operation. The claim may record that call's start too,
+	// and then needs to know how long the provider remembers its idempotency key.
 	if req.IsCall {
 		claim.KeyTTL = eng.cfg.Recovery.StepKeyTTL(req.Key.Operation, req.Key.Operation)
 	}
@@ -93,6 +95,7 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 		c.Operation = newOperation(eng, w.Next, started)
 		c.Operation.messageID = req.MessageID
 		c.Operation.tokens = tried.tokens
+		// This is an HTTP request. If its handler redirects, the record must accept the same request at another URL.
 		if req.role == store.RoleAccept {
 			c.Operation.digestWithoutURL = req.digestWithoutURL
 		}
@@ -100,6 +103,7 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 		c.storedFingerprint = w.Next.Fingerprint
 		c.roleDiffers = w.Next.Role != req.role
 		w.Next = redactForKeyReuse(w.Next)
+	// Another version of the handler has begun provider calls that this one might repeat, as in a rolling deploy.
 	case w.Outcome == outcome.NotAllowed:
 		eng.loggerForKey(req.Key).WarnContext(ctx, "this worker leaves an operation to another version", "why",
 			w.RejectReason)
@@ -126,6 +130,7 @@ func (eng *Engine) checkWithinWindow(created *time.Time) (runDeadline time.Time,
 
 func (eng *Engine) checkRequest(req *ClaimRequest) error {
 	err := eng.ValidateKey(req.Key)
+	// Package keyenc has built this key, and may use characters that the application's own keys must not.
 	if err != nil && req.KeyEncoded {
 		err = req.Key.Validate(keyenc.ExtraCharacters)
 	}

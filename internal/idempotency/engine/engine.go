@@ -186,6 +186,7 @@ func (eng *Engine) measureClockSkew() (ahead time.Duration, bad bool) {
 // blockTakeoverIfSkewed keeps this worker from taking over an expired claim while this machine's clock is known to be
 // wrong, because the lease may not be over.
 func (eng *Engine) blockTakeoverIfSkewed(rec *store.Record, ev rules.Event, d rules.Decision) rules.Decision {
+	// The rules set this incident when a claim or a reconciler finds the owner's lease expired.
 	if d.Incident&outcome.IncidentLeaseExpired == 0 || !d.Write {
 		return d
 	}

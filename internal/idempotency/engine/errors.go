@@ -180,12 +180,14 @@ func (op *Operation) detectMisconfig(herr error, c FinishOptions) (*Misconfigure
 	op.mu.Lock()
 	f := op.misconfig
 	op.mu.Unlock()
+	// Only a caller that acts on misconfigurations, such as a consumer, sets DetectMisconfig.
 	if f == nil || herr == nil || !c.DetectMisconfig {
 		return nil, herr
 	}
 	switch v, _ := classifyError(herr); {
 	case f.Certain && v == classPermanent: // The operation can succeed once the settings are right.
 		return f, f.Err
+	// A mere suspicion does not overrule an error that the handler has marked as Permanent.
 	case f.Certain, v != classPermanent && f.Age < misconfigGracePeriod:
 		return f, herr
 	}

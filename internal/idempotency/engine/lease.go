@@ -70,11 +70,15 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	switch {
 	case err != nil:
 		return err
+	// The rules reject this step (a call to a provider), for example because it skips one that an earlier attempt ran.
 	case w.Outcome == outcome.NotAllowed:
 		return &apiMisuseError{w.RejectReason}
+	// The record is no longer in progress under this owner, or the step's idempotency key may have expired at the
+	// provider. Either way, this attempt must send nothing more.
 	case w.Outcome != outcome.Applied:
 		op.lease.markLost()
 		return outcome.ErrLeaseLost
+	// The rules allow some steps without a write. Only a write extends the stored lease, and with it the deadline.
 	case w.Write:
 		op.rec = w.Next
 		op.unsavedSteps = nil

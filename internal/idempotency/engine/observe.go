@@ -68,6 +68,7 @@ func (eng *Engine) reportTransition(ctx context.Context, ev rules.Event, w *writ
 	}
 	transition.addAttemptDetails(ctx, w)
 	_, completes := ev.(rules.Complete)
+	// The handler has succeeded although the provider declined its last call, so "completed" may hide an unpaid refund.
 	if completes && err == nil && w.Outcome != outcome.Lost && rules.LastStepDeclined(w.Next) {
 		transition.Incident |= outcome.IncidentLastStepDeclined
 	}
@@ -137,6 +138,7 @@ func (o *Transition) addAttemptDetails(ctx context.Context, w *writeResult) {
 		return
 	}
 	for _, step := range w.Before.Steps { // The worker died, so only the record knows its steps.
+		// Leave out the steps (provider calls) that are dated before the dead worker's claim.
 		if !step.StartedAt.Before(w.Before.Lease.ClaimedAt) {
 			o.Steps = append(o.Steps, store.Step{Name: step.Name, StartedAt: step.StartedAt, State: step.State})
 		}

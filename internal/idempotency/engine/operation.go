@@ -227,6 +227,8 @@ func (op *Operation) Finish(ctx context.Context, c FinishOptions, r *RunResult) 
 	}
 	defer op.heartbeat.stop() // After a panic, a leftover heartbeat would hold the lease forever.
 	op.finishOptions = c
+	// The handler's return is not taken on trust. A call that was canceled midway may have reached the provider, and a
+	// step that was misused or has an unknown outcome fails the attempt even if the handler returned nil.
 	res, err := &op.res, op.rejectFurtherHandlerCalls(inDoubtIfCanceled(op.heartbeat.ctx, op.err))
 	switch {
 	case err == nil:
@@ -234,9 +236,12 @@ func (op *Operation) Finish(ctx context.Context, c FinishOptions, r *RunResult) 
 		op.finalizeResult(ctx, res) // A large result may take a while, so the heartbeat is still running.
 	case c.TimeoutErr != nil:
 		err = annotateTimeout(err, c.TimeoutErr)
+	// A rebalance or a shutdown (ErrDraining) has stopped the handler. The wrapper keeps the attempt from counting.
 	case c.Revoked || errors.Is(context.Cause(op.heartbeat.ctx), outcome.ErrDraining):
 		err = &interruptedError{err}
 	}
+	// A permanent failure with a response, such as an HTTP 402, is stored for duplicates. Only a success sends
+	// messages.
 	if v, _ := classifyError(err); v == classPermanent && res.Status != 0 {
 		op.finalizeResult(ctx, res)
 		res.OutboxMessages = nil

@@ -58,6 +58,7 @@ func (eng *Engine) AppendOutbox(
 		o.Size = 0
 		o.Accepted = false
 		all = append(all, cloneMessage(o))
+		// Results is the optional storage that compresses and encrypts bodies.
 		if eng.cfg.Results == nil {
 			continue
 		}
@@ -178,6 +179,7 @@ func (eng *Engine) sendUnsent(ctx context.Context, rec store.Record, replayed bo
 	}
 	d := store.OutboxBatch{Key: rec.Key, Replayed: replayed, Messages: messages}
 	var accepted []int
+	// Accepted marks a message that the broker took in an earlier try. Sending the whole batch would repeat it.
 	if replayed || slices.ContainsFunc(messages, func(o store.OutboxMessage) bool { return o.Accepted }) {
 		accepted, err = eng.sendOutboxIndividually(ctx, d, interceptor)
 	} else {
@@ -225,6 +227,7 @@ func (eng *Engine) sendOutboxIndividually(
 		if o.Accepted {
 			continue
 		}
+		// Messages of one FIFO group or Kafka key must stay in order. The default group derives from Key and Operation.
 		name := [3]string{o.To, o.Group}
 		if o.Group == "" {
 			name = [3]string{o.To, o.Key, o.Operation}

@@ -57,6 +57,7 @@ func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr 
 	case err != nil:
 		w.Next = op.rec
 		r.Err = op.wrapError(r.Event, err)
+	// The store works, but the record was taken over, resolved or deleted while the handler ran.
 	case w.Outcome == outcome.Lost:
 		r.Err = op.wrapError(r.Event, outcome.ErrLeaseLost)
 	default:
@@ -85,6 +86,7 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error, misconfig *Misc
 		op.mu.Unlock()
 		return rules.Complete{Owner: owner, Result: res, NoSteps: op.mayHaveUnprotectedEffects(), CommitsTx: commits}
 	case v == classPermanent:
+		// A failure keeps its result only if that has a status, such as an HTTP 402, to replay to duplicates.
 		if res != nil && res.Status == 0 {
 			res = nil
 		}
@@ -93,19 +95,25 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error, misconfig *Misc
 		}
 	case v == classUnknown:
 		return rules.MarkUnknown{Owner: owner, Reason: why, Draining: interrupted}
+	// The handler marked its error with NotCommitted or RetryWithNewKey. Both say that the call had no effect.
 	case v == classNotCommitted, v == classNewKey:
 		cause = rules.CauseNotCommitted
 	case unstarted:
 		cause = rules.CauseNeverStarted
 	}
+	// interrupted means that a shutdown or a rebalance stopped the handler, so the attempt does not count. skippedAll
+	// means that the handler called no step (a recorded provider call), although an earlier attempt had started one. It
+	// may be paying outside a step, so it gets no retry.
 	release := rules.ReleaseClaim{
 		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
-		// The store has failed to record a step's start, which is not the handler's fault.
-		UncountAttempt: misconfig != nil || stepUnwritten,
-		Unavailable:    isLikelyOutage(herr, op.finishOptions),
-		GivesUp:        givesUp,
-		LastAttempt:    op.steps.skippedAll, // Only this goroutine writes it.
+		// Neither a wrong setting nor a store that failed to record a step's start is the message's fault.
+		UncountAttempt:  misconfig != nil || stepUnwritten,
+		Unavailable:     isLikelyOutage(herr, op.finishOptions),
+		GivesUp:         givesUp,
+		SkippedAllSteps: op.steps.skippedAll, // Only this goroutine writes it.
 	}
+	// An HTTP handler responded with 307 or 308, so the same key will come to another URL. The record needs a hash of
+	// the request without its URL, or it would reject that as key reuse.
 	if op.digestWithoutURL != nil && errors.Is(herr, sentinel.ErrRedirected) {
 		release.DigestWithoutURL = op.digestWithoutURL(op.claimedRecord)
 	}
@@ -200,6 +208,7 @@ func (op *Operation) writeOutcome(ctx context.Context, ev rules.Event, tried *ca
 			ev = op.dropResultBody(ctx, ev, err)
 			bodyDropped = true
 			continue
+		// The time is up, or repeating this write cannot help.
 		case ctx.Err() != nil, IsAnyError(err, store.ErrNewerSchema, store.ErrCorrupt, store.ErrTooLarge,
 			store.ErrRejected,
 			errStorePanicked):
@@ -364,6 +373,7 @@ func (op *Operation) notifyIfGivenUp(ctx context.Context, r *RunResult) {
 	giveUp := findGiveUpError(r.HandlerErr)
 	switch {
 	case giveUp == nil:
+	// The write failed or changed nothing, or the rules did not grant GiveUp, as when an attempt may have paid.
 	case r.Outcome != outcome.Applied || !rules.IsGivenUp(&r.Record):
 		op.logger().WarnContext(ctx, "the operation was not given up, and no notice was sent: "+
 			"an attempt may have had an effect, or its outcome is still open", "state", r.State.String())

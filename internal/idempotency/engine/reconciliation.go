@@ -76,6 +76,7 @@ func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts Reconc
 	if rec, err = eng.ApplyEvent(ctx, rec, ev); err != nil {
 		return nil, err
 	}
+	// The rules accepted the event, but there is nothing to look up: they have only flagged an overdue retry.
 	if rec.State != store.StateUnknown {
 		err = fmt.Errorf("%w %s: %w; send its message again", outcome.ErrNotAllowed, rec.State, ErrNeedsAttention)
 		return nil, &Error{Op: "begin_reconcile", Key: key, Err: err}

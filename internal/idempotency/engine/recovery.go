@@ -76,6 +76,7 @@ func (p RecoveryPolicy) Validate(transactional bool) error {
 	switch {
 	case p.Mode == 0:
 		return errNoRecovery
+	// Only AtLeastOnce (Rerun without NeedsSteps) fits. A crash rolls the transaction back, so a plain rerun is safe.
 	case transactional && (p.Mode != store.Rerun || p.NeedsSteps):
 		return fmt.Errorf("%s conflicts with Transactional; "+
 			"if the handler calls a provider, keep %[1]s and remove Transactional; "+

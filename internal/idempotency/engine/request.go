@@ -117,6 +117,7 @@ func (r ClaimRequest) handlerKind(policy *RecoveryPolicy) store.HandlerKind {
 	switch {
 	case r.IsCall:
 		return store.HandlerCall
+	// SameKey and Lookup protect only effects inside steps, so the handler is expected to have all its effects there.
 	case policy.NeedsSteps:
 		return store.HandlerSteps
 	}
@@ -135,10 +136,12 @@ func (r ClaimRequest) claimEventFunc(claim rules.Event, policy *RecoveryPolicy) 
 		} else if rec.Recovery.HandlerKind == store.HandlerCall { // Its step may not be recorded.
 			with.StepReliesOnKey = policy.StepKeyTTL(r.Key.Operation, r.Key.Operation) > 0
 		}
+		// An earlier attempt responded with 307 or 308, so this may be the same HTTP request at its new URL.
 		if rec.RedirectedTo != "" {
 			with.DigestWithoutURL = r.digestWithoutURL(rec)
 		}
 		scheme := payloadhash.SchemeOf(rec.Fingerprint)
+		// A record has no fingerprint to compare if it is absent, or if an operator has imported only its key.
 		if rec.Fingerprint == "" || scheme == payloadhash.SchemeOf(r.Digest) {
 			return with, nil
 		}

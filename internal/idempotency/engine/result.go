@@ -114,6 +114,7 @@ func (eng *Engine) filterForReplay(res store.Result) store.Result {
 	if len(res.Headers) == 0 {
 		res.Headers = nil
 	}
+	// The handler forbids storing this body. Duplicates get none, or one that is made again (ReplayRegenerated).
 	if res.Replay != store.ReplayStored {
 		res.Body = nil
 		res.Headers = nil
@@ -160,11 +161,14 @@ func (eng *Engine) ReplayResult(ctx context.Context, rec store.Record) (store.Re
 // redactForReplay withholds a body that must not be replayed.
 func (eng *Engine) redactForReplay(rec store.Record) (store.Result, error) {
 	switch res := rec.Result; {
+	// A failed record can have a result too: the error response of an HTTP route.
 	case rec.State != store.StateCompleted && (rec.State != store.StateFailed || res == nil):
 		return store.Result{}, fmt.Errorf("%w %s: only a completed operation has a result",
 			outcome.ErrNotAllowed, rec.State)
+	// The record was completed without a result, as by an operator.
 	case res == nil:
 		return store.Result{Omitted: store.OmittedNotKnown}, nil
+	// No body was stored. This placeholder stays unless Config.Results makes the body again.
 	case res.Replay == store.ReplayRegenerated:
 		return withoutBody(*res, "not_regenerated"), nil
 	case res.Replay != store.ReplayStored:
@@ -304,6 +308,7 @@ func (op *Operation) OnTxRejected(f func(err error) error) {
 
 // mapTxRejection never returns nil: nothing was committed, so the operation must not count as done.
 func mapTxRejection(err error, onRejected func(error) error) (out error) {
+	// ErrAborted, as after a deadlock, is no fault of the handler's writes, so onRejected must not make it permanent.
 	if onRejected == nil || errors.Is(err, store.ErrAborted) {
 		return err
 	}

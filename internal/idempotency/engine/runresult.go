@@ -126,6 +126,8 @@ func (r *RunResult) MessageOutcome() MessageOutcome {
 		return MessageUnrecorded
 	case r.State == store.StateCompleted:
 		return MessageCompleted
+	// The handler's error was permanent, but an earlier attempt or step has, or may have, taken effect. The rules then
+	// report Exhausted, however many attempts were left, because "failed" would promise that nothing happened.
 	case r.Outcome == outcome.Exhausted && r.Event == (rules.FailPermanently{}).Name():
 		return MessageDeclined
 	case r.Outcome == outcome.Exhausted:
@@ -140,6 +142,8 @@ func (r *RunResult) MessageOutcome() MessageOutcome {
 	return MessageUnrecorded
 }
 
+// messageOutcomeForUnknown lets the message wait for its outcome, unless the provider has declined a retry after an
+// attempt that may have paid (AttentionDeclined). Only an operator can resolve that.
 func messageOutcomeForUnknown(rec *store.Record) MessageOutcome {
 	if rec.Attention.Reasons&store.AttentionDeclined != 0 { // No reconciler will resolve it.
 		return MessageDeclined

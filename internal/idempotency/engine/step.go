@@ -141,6 +141,8 @@ func (op *Operation) wasStepStartedByClaim(step string) bool {
 
 // abortStep ends a step whose effect must not be performed. earlier is the step's record at the time of the claim.
 func (op *Operation) abortStep(ctx context.Context, earlier store.Step, err error) error {
+	// rejected means that the rules forbid this step, given the recorded ones. Other errors come from the store, the
+	// lease or ctx.
 	_, rejected := errors.AsType[*apiMisuseError](err)
 	// A step without a record has no start time.
 	triedEarlier := earlier.State == store.StepNotStarted && !earlier.StartedAt.IsZero()
@@ -165,6 +167,8 @@ func (op *Operation) abortStep(ctx context.Context, earlier store.Step, err erro
 // one step at a time. Only a completed step has no error.
 // After a panic the step stays running, so it counts as interrupted even if the handler recovers.
 func (op *Operation) runEffect(ctx context.Context, name, key string, effect EffectFunc) (store.Step, error) {
+	// An HTTP client that retries by itself could pay twice within one step. So retryguard watches the requests made
+	// with stepCtx. It blocks a second one to a host, unless the provider deduplicates or the Recovery allows repeats.
 	blockRetries := op.engine.cfg.Recovery.BlocksHTTPRetries(op.key.Operation, name)
 	stepCtx, guard := retryguard.WithGuard(ctx, blockRetries)
 	defer guard.End() // The effect may panic.
@@ -182,6 +186,8 @@ func (op *Operation) runEffect(ctx context.Context, name, key string, effect Eff
 	end.Name = name
 	stepRec := op.bufferStepOutcome(end)
 	op.trackStepForObserver(store.Step{Name: name, StartedAt: began, State: stepRec.State})
+	// stepRec can differ from end: a decline or "no effect" leaves the step in doubt if an earlier attempt may have
+	// paid.
 	switch stepRec.State {
 	case store.StepCompleted, store.StepDeclined:
 		return stepRec, err
@@ -209,6 +215,7 @@ func (op *Operation) warnIfExtraRequests(
 	case succeeded && doubt != "":
 		op.logger().WarnContext(ctx, "a step may have taken effect twice: make one request in a step, "+
 			"and fetch tokens with provider.ReadOnly", "step", name, "why", doubt)
+	// Requests that are marked read-only are never blocked. There were no others, so the payment may be among them.
 	case succeeded && requests.Sent == 0 && requests.ReadOnly > 1:
 		op.logger().WarnContext(ctx, "a step may have taken effect twice: all its requests had provider.ReadOnly; "+
 			"give the request with the effect the step's own context", "step", name)
@@ -238,6 +245,7 @@ func classifyStep(id string, err error, requests retryguard.RequestCounts) (stor
 		return store.Step{}, errors.New(reasonSecondRequest + "; the step then returned no error")
 	case requests.Blocked: // An SDK may report only "context canceled".
 		return store.Step{}, &inDoubtError{fmt.Errorf("%s: %w", reasonSecondRequest, err)}
+	// The client followed a redirect with a GET. That GET's success says nothing about the original request.
 	case requests.Redirected() && err == nil:
 		return store.Step{}, retryguard.ErrRedirected
 	case err == nil && len(id) > rules.MaxProviderIDBytes:
@@ -246,10 +254,12 @@ func classifyStep(id string, err error, requests retryguard.RequestCounts) (stor
 			rules.MaxProviderIDBytes)})
 	case err == nil:
 		return store.Step{State: store.StepCompleted, ProviderID: id}, nil
+	// The error is unmarked, or marked Unknown. In all later cases, it claims that the call had no effect.
 	case v == classPlain || v == classUnknown:
 		return store.Step{}, err
 	case doubt != "":
 		return store.Step{}, &inDoubtError{fmt.Errorf("%s, so this error proves nothing: %w", doubt, err)}
+	// The error's only evidence was that no request had been sent, but a concurrent one has been sent since.
 	case saysNeverLeft && requests.Sent > 0:
 		return store.Step{}, &inDoubtError{fmt.Errorf("a request left after this error, so it proves nothing: %w", err)}
 	case v == classPermanent:

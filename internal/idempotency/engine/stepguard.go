@@ -54,6 +54,7 @@ func (op *Operation) stepMisuseReasonLocked(name string) string {
 		}
 	}
 	switch s, policy := &op.steps, &op.engine.cfg.Recovery; {
+	// Transactional promises that a database transaction is the handler's only effect. A rollback cannot undo a step.
 	case op.engine.cfg.Transactional:
 		return TransactionalStepMessage
 	case s.running != "":
@@ -65,6 +66,7 @@ func (op *Operation) stepMisuseReasonLocked(name string) string {
 	case slices.Contains(s.ended, name):
 		return fmt.Sprintf("the step %s has already ended; in a loop, name each iteration after its item's own id, "+
 			`as in "pay/" + item.ID`, name)
+	// After a crash in this step, the reconciler would have no way to ask the provider about it.
 	case op.lacksLookup(name):
 		return fmt.Sprintf("the step %s has no lookup function; add a reconcile.Step to reconcile.%s",
 			name, policy.Name)
@@ -204,6 +206,7 @@ func (op *Operation) rejectFurtherHandlerCalls(returned error) error {
 		// request goes out, and after a crash it would be repeated without a lookup.
 		op.bufferStepOutcome(store.Step{Name: op.key.Operation, State: store.StepNotStarted})
 	}
+	// A step that has not returned may have paid. Report it as started, which leaves its outcome open.
 	if running != "" {
 		op.bufferStepOutcome(store.Step{Name: running, State: store.StepStarted})
 		stop = fmt.Errorf("the step %s has not returned: it panicked, or the handler did not wait for it", running)
@@ -213,6 +216,7 @@ func (op *Operation) rejectFurtherHandlerCalls(returned error) error {
 	}
 	op.res = store.Result{}
 	if _, panicked := returned.(*outcome.PanicError); panicked { //nolint:errorlint // Only this run's own panic counts.
+		// Keep a step's dedupe.Unknown too. The panic alone is a plain error, which some recoveries would retry.
 		if v, _ := classifyError(stop); v == classUnknown {
 			return errors.Join(returned, stop)
 		}

@@ -55,10 +55,12 @@ func (eng *Engine) casLoop(
 		}
 		w.Next.Revision = tried.tokens.next()
 		w.Precondition = store.AtRevision(rec.Revision)
+		// An expired record that the store has not deleted yet counts as absent, and may be overwritten.
 		if rec.State == store.StateAbsent {
 			w.Precondition = store.AbsentAt(eng.cfg.ExpiryCutoff(now))
 		}
 		to := CompareAndSwapper(eng.store)
+		// The handler's own database writes are committed only together with the completion.
 		if tried.tx != nil && w.Next.State == store.StateCompleted {
 			to = eng.txCommitter(tried.tx)
 		}

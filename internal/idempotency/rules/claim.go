@@ -14,6 +14,10 @@ import (
 // This file decides what happens when a request arrives for an idempotency key: it runs, waits, gets the stored
 // outcome, or is rejected. The hard case is a record whose last attempt crashed or failed. That attempt may be in
 // doubt, which means that it may have taken effect, so the next one starts only if the Recovery makes that safe.
+//
+// The record carries such a possible effect across retries in Doubt, which MayHaveEffect tests. Partial reports a
+// certain effect: a step (a recorded call to a provider) has completed. If no retry is safe, the state becomes
+// "unknown", and requests wait until the outcome is resolved.
 
 // claim decides a request for the key. Only [outcome.Claimed] lets a handler run.
 func (m *stateMachine) claim(e Claim) Decision {
@@ -85,6 +89,7 @@ func (m *stateMachine) claimInProgress(e Claim) Decision {
 
 // claimExpiredLease decides what follows a crash. Unless a rerun is safe, the record becomes unknown and nothing runs.
 func (m *stateMachine) claimExpiredLease(e Claim) Decision {
+	// AtMostOnce never reruns after a crash. Lookup does only if no step was under way.
 	if !rerunAllowed(m.rec) {
 		return m.decideWrite(m.toUnknown(cloneRecord(m.rec), reasonLeaseExpired), outcome.Pending)
 	}
@@ -97,6 +102,8 @@ func (m *stateMachine) rerunIfSafe(next *store.Record, e Claim, last codedReason
 	if IsRequestTooOld(next, e.RunDeadline, m.now) {
 		return m.reject(rejectTooOld)
 	}
+	// A repeat under SameKey is safe only while the provider recognizes its idempotency key. That key may have expired
+	// there, or a deploy may have brought a Recovery that does not rely on keys.
 	if why := m.checkProviderWillDedupe(next, e); why.code != "" {
 		return m.decideWrite(m.toUnknown(next, why.text), outcome.Pending).withReasonCode(why.code)
 	}
@@ -105,6 +112,7 @@ func (m *stateMachine) rerunIfSafe(next *store.Record, e Claim, last codedReason
 		// workers forever.
 		return m.decideWrite(m.toExhausted(next, last.text), outcome.Exhausted).withReasonCode(last.code)
 	}
+	// After a deploy, this worker's handler may not know the recorded steps, and would repeat their effects.
 	if why := checkHandlerCompatible(next, e); why.code != "" {
 		return m.deferToOtherWorkerVersion(next, why)
 	}
@@ -113,6 +121,7 @@ func (m *stateMachine) rerunIfSafe(next *store.Record, e Claim, last codedReason
 
 // markInDoubtAfterCrash records that a dead owner's attempt is in doubt, in a record that may run again.
 func markInDoubtAfterCrash(next *store.Record) *store.Record {
+	// No doubt is added if the record shows that no step was under way. A lack of steps does not always show that.
 	if !mayHaveUnrecordedEffect(next) {
 		return next
 	}
@@ -158,10 +167,14 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 	if next.Retry.FirstAttemptAt.IsZero() {
 		next.Retry.FirstAttemptAt = m.now
 	}
+	// KeyExpiresAt is when the provider may forget the idempotency key. While an attempt is in doubt, a stored date
+	// stays, because this worker's key TTL may be longer than the one under which that request was sent.
 	if !next.MayHaveEffect() || next.Downstream.KeyExpiresAt.IsZero() {
 		next.Downstream.KeyExpiresAt = m.downstreamKeyExpiry(next.Retry.FirstAttemptAt)
 	}
 	next.ExpiresAt = time.Time{}
+	// Attention.At was the date for alerting an operator if no retry came, and now one has. The date stays if the
+	// record is flagged already or its provider is down, because a retry alone must not hide that.
 	if !next.MayNeedAttention() {
 		next.Attention.At = time.Time{}
 	}
@@ -178,6 +191,8 @@ func (m *stateMachine) isSameRequest(e Claim) bool {
 		// the sender to use a new key, which would repeat the effect.
 		return true
 	}
+	// RedirectedTo first holds a hash without the URL, and the full fingerprint once the redirected request has
+	// claimed. Role must match too: an HTTP route may complete a key when it has only queued the work for a consumer.
 	to := m.rec.RedirectedTo
 	return m.rec.Role == e.Role && (e.matchesFingerprint(m.rec.Fingerprint) ||
 		to != "" && (e.matchesFingerprint(to) || to == e.DigestWithoutURL))
@@ -196,8 +211,9 @@ func bindImportOrRedirect(next *store.Record, e Claim) {
 		next.Imported = false
 		next.Fingerprint = e.Fingerprint
 		next.Role = e.Role
-	// Another copy of the request may still be on its way to the new address.
+	// This is the original request. Keep any RedirectedTo: another copy may still be on its way to the new address.
 	case e.matchesFingerprint(next.Fingerprint):
+	// This is the redirected request, but the hash settings (the scheme) have changed since the record was created.
 	case len(e.EquivalentFingerprints) > 0:
 		next.RedirectedTo = e.EquivalentFingerprints[0] // Both fingerprints must have one scheme.
 	default:
@@ -205,8 +221,9 @@ func bindImportOrRedirect(next *store.Record, e Claim) {
 	}
 }
 
-// isHTTPWithoutEffect reports whether a retryable record belongs to an HTTP request that has never had an effect.
-// No message is waiting then, and the client knows that its request was not served.
+// isHTTPWithoutEffect reports whether a retryable record belongs to an HTTP request (RoleAccept) that has never had an
+// effect, and is not flagged for operators. No message is waiting then, and the client knows that its request was not
+// served.
 func isHTTPWithoutEffect(rec *store.Record) bool {
 	return rec.Role == store.RoleAccept && !rec.MayHaveEffect() && !rec.Partial() && rec.Attention.Reasons == 0
 }

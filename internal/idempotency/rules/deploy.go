@@ -34,6 +34,7 @@ const (
 )
 
 // reliesOnDownstreamKey reports whether only the provider's memory of a key keeps a rerun from repeating an effect.
+// MayHaveEffect says that an earlier attempt may have had an effect that the record does not show as completed.
 func reliesOnDownstreamKey(rec *store.Record) bool {
 	return rec.MayHaveEffect() && !rec.Downstream.KeyExpiresAt.IsZero()
 }
@@ -48,6 +49,7 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 	switch {
 	case m.downstreamKeyExpired(rec.MayHaveEffect()):
 		return codedReason{store.ReasonKeyExpired, reasonKeyExpired}
+	// The earlier attempt relied on its key, but this worker has no key TTL, either in general or for that step.
 	case reliesOnDownstreamKey(rec) && m.DownstreamKeyTTL <= 0 && !stepReliesOnKey:
 		return codedReason{store.ReasonKeyNotReliedOn, reasonKeyNotReliedOn}
 	}
@@ -62,6 +64,7 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 // steps, may or may not. That shows only afterwards, so it may follow only another plain handler.
 func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
 	switch {
+	// No step has completed (Partial) or was left without a definite result, so there is none to repeat.
 	case !rec.Partial() && interruptedStepIndex(rec) < 0:
 		return codedReason{}
 	case e.IsJob:
@@ -78,6 +81,7 @@ func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
 func (m *stateMachine) deferToOtherWorkerVersion(next *store.Record, why codedReason) Decision {
 	next.Retry.Attempt++
 	d := m.retryOrExhaust(next, why.text, 0).withReasonCode(why.code)
+	// Attempts are left. The new count is written, but the caller must learn that it did not get the claim.
 	if d.Outcome == outcome.Applied {
 		d.Outcome = outcome.NotAllowed
 		d.RejectReason = why.text

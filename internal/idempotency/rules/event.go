@@ -18,7 +18,7 @@ import (
 type Event interface {
 	// Name is the event's name in documentation, logs and scripts.
 	Name() string
-	event()
+	isEvent()
 }
 
 // Claim asks to own the operation and to run it.
@@ -128,11 +128,11 @@ type ReleaseClaim struct {
 	// consumer.Job under AtLeastOnce (which ends it without promising that nothing happened), and changes nothing for
 	// any other operation.
 	GivesUp bool
-	// LastAttempt uses up the attempts. It is set if the handler has called none of the steps that an earlier attempt
-	// started. It may be paying outside a step, and each retry would then pay again.
-	LastAttempt  bool
-	Delay        time.Duration // the requested delay before redelivery
-	StepOutcomes []store.Step
+	// SkippedAllSteps uses up the attempts. It is set if the handler has called none of the steps that an earlier
+	// attempt started. It may be paying outside a step, and each retry would then pay again.
+	SkippedAllSteps bool
+	Delay           time.Duration // the requested delay before redelivery
+	StepOutcomes    []store.Step
 	// DigestWithoutURL is set if the HTTP middleware sent the client to another address with the same key: see [Claim].
 	DigestWithoutURL string
 	// For CauseWithdrawn, Claim is the claim that may still be in flight.
@@ -220,17 +220,17 @@ type MarkOutboxSent struct {
 	Indexes []int
 }
 
-func (Claim) event()            {}
-func (RenewLease) event()       {}
-func (StartStep) event()        {}
-func (Complete) event()         {}
-func (FailPermanently) event()  {}
-func (ReleaseClaim) event()     {}
-func (MarkUnknown) event()      {}
-func (BeginReconcile) event()   {}
-func (Resolve) event()          {}
-func (OperatorOverride) event() {}
-func (MarkOutboxSent) event()   {}
+func (Claim) isEvent()            {}
+func (RenewLease) isEvent()       {}
+func (StartStep) isEvent()        {}
+func (Complete) isEvent()         {}
+func (FailPermanently) isEvent()  {}
+func (ReleaseClaim) isEvent()     {}
+func (MarkUnknown) isEvent()      {}
+func (BeginReconcile) isEvent()   {}
+func (Resolve) isEvent()          {}
+func (OperatorOverride) isEvent() {}
+func (MarkOutboxSent) isEvent()   {}
 
 // Name implements [Event].
 func (Claim) Name() string { return "claim" }

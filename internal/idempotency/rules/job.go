@@ -13,7 +13,8 @@ import (
 // The record's Recovery.Mode cannot identify such a job: it is Rerun under SameKey too, and each claim overwrites it.
 // So the first claim sets Recovery.RepeatableJob, and a claim by any other handler or recovery clears it permanently.
 
-// isRepeatableJob tells AtLeastOnce from SameKey by HandlerKind, which is never HandlerPlain under SameKey.
+// isRepeatableJob tells AtLeastOnce from SameKey by HandlerKind. HandlerPlain means that the recovery does not require
+// effects to be inside dedupe.Step, and SameKey always requires that.
 func (c Claim) isRepeatableJob() bool {
 	return c.IsJob && c.Mode == store.Rerun && c.HandlerKind == store.HandlerPlain
 }
@@ -28,6 +29,7 @@ func isRepeatableJob(rec *store.Record) bool {
 // promise that nothing happened. The reason code keeps the possible effect, in case an operator allows a retry.
 func (m *stateMachine) terminateJob(next *store.Record, reason string, givesUp bool) Decision {
 	code := store.ReasonJobMayHaveEffect
+	// The handler returned dedupe.GiveUp. This code also lets the engine run its callback to tell the customer.
 	if givesUp {
 		code = store.ReasonJobGivenUp
 	}

@@ -56,6 +56,7 @@ func (m *stateMachine) scheduleOutageAttention(next *store.Record) {
 	case IsLongOutage(next, m.now):
 		next.Attention.Reasons |= store.AttentionUnavailable
 		next.Attention.At = due
+	// Only a record that is not on the list yet gets the future date, which would hide one that is.
 	case next.Attention.Reasons == 0:
 		next.Attention.At = due
 	}

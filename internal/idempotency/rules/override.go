@@ -50,8 +50,10 @@ func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 		return m.reject("only a completed operation has a result to correct")
 	case e.Result == nil || len(e.Result.OutboxMessages) > 0:
 		return m.reject("a correction needs a Result without outbox messages")
+	// Outbox messages are stored inside the result, so replacing it would lose them.
 	case m.rec.HasUnsentMessages():
 		return m.reject("its messages are not sent yet; wait for that, or drop them")
+	// The handler has kept its result, such as a one-time token, out of the store. An operator must not put it there.
 	case m.rec.Result != nil && m.rec.Result.Replay != store.ReplayStored:
 		return m.reject("its handler forbids storing the result")
 	}
@@ -76,12 +78,17 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	}
 	next := cloneRecord(m.rec)
 	clearOutage(next)
+	// The record is failed or terminated, and none of its steps (recorded calls to a provider) has completed.
 	if m.rec.Terminal() && !m.rec.Partial() {
 		next.Steps = nil // None of them took effect, and the new run would only replay their declines.
 	}
+	// Nobody knows how the last attempt ended: a record in progress gets here only with an expired lease. Keep it
+	// flagged for operators until the operation ends.
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.Attention.Reasons |= store.AttentionUnknown
 	}
+	// Unless the effects are known, Doubt must be set. It keeps a later decline from ending the record as failed, which
+	// would promise that nothing happened.
 	if effectsAreKnown(m.rec) {
 		rotateDownstreamKeys(next)
 	} else {
@@ -101,6 +108,8 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 
 // effectsAreKnown reports whether the record rules out any effect beyond its completed steps.
 func effectsAreKnown(rec *store.Record) bool {
+	// Ending a record clears Doubt, which MayHaveEffect tests. For a job that was terminated although an attempt may
+	// have taken effect, the reason code keeps that fact, and EndedInDoubt reads it.
 	if rec.Terminal() {
 		return !EndedInDoubt(rec)
 	}
@@ -126,6 +135,7 @@ func (m *stateMachine) markOutboxDrained(next *store.Record) *store.Record {
 	next.Outbox.Listed = false
 	next.Attention.At = time.Time{}
 	trimTerminalRecord(next)
+	// A record has no expiry while its messages are unsent.
 	if next.ExpiresAt.IsZero() {
 		next.ExpiresAt = m.recordExpiresAt(next)
 	}

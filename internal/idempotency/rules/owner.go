@@ -14,10 +14,18 @@ import (
 // ended. Ownership outlasts the lease and ends when the token is replaced, because a late report is better evidence
 // than any guess.
 //
-// The state "failed" promises that nothing took effect, so a customer may order again. An error must therefore not fail
-// the record if a step (a recorded call to a provider) has completed, or if an attempt may have paid. Such a record is
-// retried, or becomes unknown, or is exhausted: its message is dead-lettered, and an operator is alerted. A
-// consumer.Job under AtLeastOnce can also be terminated.
+// The state "failed" promises that nothing took effect, so a customer may order again. Three facts in the record can
+// each forbid that promise. A step is a recorded call to a provider.
+//   - Partial: a step has completed, so it did take effect.
+//   - hasStartedStep: this attempt began a step, and has no definite result for it.
+//   - MayHaveEffect: the field Doubt is set, because an attempt may have had an effect beyond the completed steps.
+//
+// Doubt is carried from one attempt to the next, and does not by itself stop retries. The state "unknown" does: nothing
+// runs until a reconciler, an operator or the owner's late report supplies the outcome.
+//
+// A record that must not fail is retried, or becomes unknown, or is exhausted: its message is dead-lettered, an
+// operator is alerted, and a redrive may run it again. A repeatable job (a consumer.Job under AtLeastOnce) can also be
+// terminated, which is as final as "failed" but promises nothing.
 
 func (m *stateMachine) renewLease(e RenewLease) Decision {
 	if m.isRecordAbsent() || m.rec.State != store.StateInProgress || !m.isOwner(e.Owner) {
@@ -32,6 +40,7 @@ func (m *stateMachine) renewLease(e RenewLease) Decision {
 // [fencedByOperator] has the exception.
 func (m *stateMachine) complete(e Complete) Decision {
 	mayReport := m.isOwner(e.Owner) && !fencedByOperator(m.rec, e)
+	// Either this report is a repeat, or a reconciler or an operator has completed the record while the owner stalled.
 	if m.rec.State == store.StateCompleted && mayReport {
 		if m.addsMissingResult(e.Result) {
 			next := m.cloneForOwner(e.StepOutcomes)
@@ -46,6 +55,7 @@ func (m *stateMachine) complete(e Complete) Decision {
 		}
 		return m.noChange(outcome.Repeated)
 	}
+	// The handler has succeeded, but the record is gone or no longer this worker's. The work may be done twice.
 	if m.isRecordAbsent() || m.rec.State == store.StateCompleted || !mayReport {
 		d := m.noChange(outcome.Lost)
 		d.Incident = outcome.IncidentEffectByLostOwner
@@ -58,6 +68,7 @@ func (m *stateMachine) complete(e Complete) Decision {
 		// Somebody resolved it differently, but nobody has claimed it since. The owner knows better.
 		incident = outcome.IncidentContradicted
 	case store.StateInProgress, store.StateUnknown:
+		// The handler called no step, although its Recovery prevents repeats only inside steps. Warn the developer.
 		if e.NoSteps {
 			incident = outcome.IncidentNoStep
 		}
@@ -72,6 +83,7 @@ func (m *stateMachine) complete(e Complete) Decision {
 func fencedByOperator(rec *store.Record, ev Event) bool {
 	e, completes := ev.(Complete)
 	switch {
+	// EndedBy is the operator's name. It is empty unless an operator has ended the record.
 	case rec.EndedBy == "":
 		return false
 	case !completes: // Any other event could let the operation run again.
@@ -88,6 +100,7 @@ func fencedByOperator(rec *store.Record, ev Event) bool {
 // addsMissingResult reports whether the owner brings a result or messages that whoever resolved the
 // record did not have.
 func (m *stateMachine) addsMissingResult(res *store.Result) bool {
+	// A result that has outbox messages is never replaced here, because they may have been sent.
 	if m.rec.Outbox.Count > 0 || res == nil {
 		return false
 	}
@@ -98,11 +111,11 @@ func isResultUnknown(res *store.Result) bool {
 	return res == nil || res.Omitted == store.OmittedNotKnown
 }
 
-// failIfNoEffect ends the operation permanently, but only if no attempt can have had an effect. The exception is a
-// consumer.Job whose repeat does no harm. That is terminated, because only a failed record promises that nothing
-// happened.
+// failIfNoEffect handles an error that the handler has marked as permanent, such as a declined card. That error speaks
+// only of this attempt's request, so the record becomes failed only if nothing else can have had an effect.
 func (m *stateMachine) failIfNoEffect(e FailPermanently) Decision {
 	ended := m.rec.State == store.StateFailed || m.rec.State == store.StateTerminated
+	// The record has ended already. Only a completed step that it lacks would be news, for handleLateOutcome.
 	if ended && m.isOwner(e.Owner) && !hasNewCompletedStep(m.rec, e.StepOutcomes) {
 		return m.noChange(outcome.Repeated)
 	}
@@ -112,6 +125,8 @@ func (m *stateMachine) failIfNoEffect(e FailPermanently) Decision {
 	next := m.cloneForOwner(e.StepOutcomes)
 	var code store.ReasonCode
 	switch {
+	// The handler also returned dedupe.GiveUp, and mayGiveUp finds none of the three facts above. The record fails as
+	// it would without GiveUp, but the reason code lets the engine run the handler's callback to tell the customer.
 	case e.GivesUp && mayGiveUp(next):
 		code = store.ReasonGivenUp
 	// A provider call has no recorded end, so it may have paid, whatever the handler's error says.
@@ -119,8 +134,10 @@ func (m *stateMachine) failIfNoEffect(e FailPermanently) Decision {
 		return m.releaseClaim(ReleaseClaim{
 			Owner: e.Owner, Cause: CausePlainError, Reason: e.Reason, StepOutcomes: e.StepOutcomes,
 		})
+	// An earlier attempt may have paid. That payment could even be the cause of this decline ("insufficient funds").
 	case next.MayHaveEffect() && !isRepeatableJob(next):
 		return m.escalateDecline(next, formatDeclineReason(e.Reason, "an earlier attempt may have taken effect"))
+	// A repeatable job needs nobody to find out what its earlier attempt did, so it ends without an operator.
 	case next.MayHaveEffect():
 		return m.terminateJob(next, e.Reason, e.GivesUp)
 	case next.Partial(): // Nothing is in doubt, but "failed" would promise that nothing happened.
@@ -138,6 +155,7 @@ func (m *stateMachine) escalateDecline(next *store.Record, reason string) Decisi
 	switch {
 	case next.Recovery.Mode == store.Rerun: // AtLeastOnce and SameKey allow another run, so a redrive is enough.
 		return m.decideWrite(m.toExhausted(next, reason), outcome.Exhausted)
+	// The decline is recorded already. This flag, set below, keeps reconcilers away from the unknown record.
 	case next.Attention.Reasons&store.AttentionDeclined != 0:
 		return m.noChange(outcome.Repeated)
 	}
@@ -155,7 +173,8 @@ func formatDeclineReason(reason, but string) string {
 	return reason + tail
 }
 
-// canRecordOutcome reports whether this owner may still record an outcome.
+// canRecordOutcome reports whether this owner may still record an outcome. It may in an unknown record too, which is
+// waiting for just that information.
 func (m *stateMachine) canRecordOutcome(owner string) bool {
 	return !m.isRecordAbsent() && m.isOwner(owner) &&
 		(m.rec.State == store.StateInProgress || m.rec.State == store.StateUnknown)
@@ -193,39 +212,55 @@ func (m *stateMachine) markUnknown(e MarkUnknown) Decision {
 // counts towards MaxAttempts.
 func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 	if !m.canRecordOutcome(e.Owner) {
+		// The worker never learned whether its claim was written, and that write may still arrive.
 		if e.Cause == CauseWithdrawn {
 			return m.fenceInFlightClaim(e)
 		}
 		return m.handleLateOutcome(e.Owner, e.StepOutcomes)
 	}
 	next := m.cloneForOwner(e.StepOutcomes)
+	// A shutdown (Draining), or a fault of the settings or the store (UncountAttempt), is not the message's fault.
 	uncounted := e.Draining || e.UncountAttempt
 	switch {
+	// The handler never ran, so this attempt had no effect.
 	case e.Cause == CauseNeverStarted, e.Cause == CauseWithdrawn:
 		uncounted = true
 	// The handler says that nothing happened. Believe it, unless a provider call has no recorded end.
 	case e.Cause == CauseNotCommitted && !hasStartedStep(next):
+	// The attempt may have paid, and the Recovery forbids a blind retry: AtMostOnce always, Lookup if a step is
+	// started.
 	case !rerunAllowed(next):
 		return m.writeUnknown(next, e.Reason, e.Draining)
+	// A consumer.Call has no effect outside its only step, and that is not under way, so this attempt adds no Doubt.
 	case next.Recovery.HandlerKind == store.HandlerCall && !hasStartedStep(next):
-		// A consumer.Call has no effect outside its only step, and the owner has reported how that ended.
+	// AtLeastOnce and SameKey allow a retry, but this attempt may have paid: a step is started, or there are no steps
+	// and this handler need not record its first. Set Doubt, so that a later decline cannot make the record failed.
 	case mayHaveUnrecordedEffect(next):
 		next.Doubt = store.DoubtOpen
 	}
+	// The handler returned dedupe.GiveUp to stop the retries. That is granted if no attempt can have had an effect
+	// (mayGiveUp), or else if it is a repeatable job. Otherwise it is ignored, because ending could hide a payment.
 	if e.GivesUp && mayGiveUp(next) {
 		return m.decideWrite(m.toFailed(next, e.Reason), outcome.Applied).withReasonCode(store.ReasonGivenUp)
 	}
 	if e.GivesUp && isRepeatableJob(next) {
 		return m.terminateJob(next, e.Reason, e.GivesUp)
 	}
+	// DigestWithoutURL is set if an HTTP handler responded with 307 or 308. The client will send the same key to
+	// another URL, which would look like key reuse. Store this hash of method and body, so that its claim is accepted.
 	next.RedirectedTo = cmp.Or(e.DigestWithoutURL, next.RedirectedTo)
-	// The HTTP client has got the error, and no message is waiting, so there is nothing for an operator to do.
+	// This HTTP request has had no effect, and is not flagged for operators. Its client gets the error, and no message
+	// is waiting, so there is nothing for an operator to do.
 	if isHTTPWithoutEffect(next) {
 		return m.releaseWithoutAttention(next, e)
 	}
-	if e.LastAttempt {
+	// The handler returned success without calling any step,
+	// although an earlier attempt had started one. It may be paying outside a step, and each retry would pay again.
+	if e.SkippedAllSteps {
 		return m.decideWrite(m.toExhausted(next, e.Reason), outcome.Exhausted)
 	}
+	// An outage of the provider or the store is not this operation's fault. startOutageClock notes when it began, and
+	// returns true for OutageGracePeriod from then. Later failures count, or a bad request could be retried forever.
 	if e.Unavailable && m.startOutageClock(next) {
 		uncounted = true
 	}
@@ -245,8 +280,10 @@ func uncountAttempt(next *store.Record) *store.Record {
 // would leave the record in progress without a handler. So this changes the record, to make the write's condition fail.
 func (m *stateMachine) fenceInFlightClaim(e ReleaseClaim) Decision {
 	switch {
+	// The claim expects the revision that is still stored, so it could still succeed.
 	case e.ExpectedRevision != "" && m.rec.Revision == e.ExpectedRevision:
 		return m.decideWrite(cloneRecord(m.rec), outcome.Applied) // Only the revision changes.
+	// The claim expects no record, and there is none, so create one.
 	case e.ExpectedRevision == "" && e.Claim != nil && m.isRecordAbsent():
 		return m.decideWrite(m.withdrawnClaimRecord(*e.Claim, e.Reason), outcome.Applied)
 	}
@@ -277,10 +314,12 @@ func CanRestoreOwnerCopy(own, stored *store.Record, ev Event, now time.Time) boo
 		return false
 	case stored.State == store.StateAbsent:
 		return true
+	// The stored record is from this very attempt. Replace it only if it is an older copy.
 	case stored.Lease.Owner == own.Lease.Owner:
 		return stored.State == store.StateInProgress && len(stored.Steps) <= len(own.Steps) &&
 			(stored.Lease.HeartbeatAt.Before(own.Lease.HeartbeatAt) || len(stored.Steps) < len(own.Steps))
 	}
+	// Fence rises with each claim, so a lower one in the same record means a backup from before this claim.
 	earlierAttempt := stored.CreatedAt.Equal(own.CreatedAt) && stored.Lease.Fence < own.Lease.Fence
 	final := stored.State == store.StateCompleted || fencedByOperator(stored, ev)
 	// Has a reconciler blocked this attempt's keys at the provider, or has somebody restarted or ended the operation?

@@ -31,6 +31,7 @@ func (m *stateMachine) beginReconcile(e BeginReconcile) Decision {
 	}
 	switch m.rec.State {
 	case store.StateUnknown:
+		// A lookup that finds nothing would allow a retry, which the provider would only decline again.
 		if m.rec.Attention.Reasons&store.AttentionDeclined != 0 {
 			return m.reject("it was declined after an attempt in doubt, so an operator must resolve it")
 		}
@@ -38,6 +39,8 @@ func (m *stateMachine) beginReconcile(e BeginReconcile) Decision {
 		if lease.Owner != "" && lease.Owner != e.Token && !m.now.After(lease.Until.Add(m.MaxClockSkew)) {
 			return m.rejectUntil(m.rec.Reconcile.Until, "another reconciler has it")
 		}
+		// A Token means that a lookup follows. Another service's reconciler might search the wrong provider, and one
+		// with another Recovery might misread the key. Either could allow a second payment.
 		if e.Token != "" && !CanReconcile(m.rec, e.ReconcileGroup, e.ReliesOnKey) {
 			return m.reject("it waits for the lookup function of another reconcile group or recovery")
 		}
@@ -66,6 +69,7 @@ func (m *stateMachine) flagUnsentMessages() Decision {
 // came for it. It may still run.
 func (m *stateMachine) flagOverdueRetry() Decision {
 	switch {
+	// It is listed already, or has no date for being listed (Attention.At), like an HTTP request without effect.
 	case m.rec.Attention.Reasons != 0 || m.rec.Attention.At.IsZero():
 		return m.reject("it may run again, so send its message again; an operator may also resolve or override it")
 	case !m.now.After(m.rec.Attention.At.Add(m.MaxClockSkew)):
@@ -77,6 +81,7 @@ func (m *stateMachine) flagOverdueRetry() Decision {
 		m.scheduleOutageAttention(next)
 		return m.decideWrite(next, outcome.Applied)
 	}
+	// No message came. That has the same flag as used-up attempts, because both need the message to be sent again.
 	next.Attention.Reasons = store.AttentionExhausted
 	next.Attention.At = m.now
 	d := m.decideWrite(next, outcome.Applied)
@@ -91,6 +96,7 @@ func (m *stateMachine) reconcileExpiredLease(e BeginReconcile) Decision {
 	next := cloneRecord(m.rec)
 	var d Decision
 	switch {
+	// The Recovery forbids a blind retry: AtMostOnce always, Lookup if a step was under way.
 	case !rerunAllowed(next):
 		// Once the record is unknown, the owner's late StartStep is rejected.
 		d = m.decideWrite(m.grantReconcileLease(m.toUnknown(next, reasonLeaseExpired), e), outcome.Applied)
@@ -168,6 +174,8 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 // mayHaveRepeatableEffect reports whether a waiting job under AtLeastOnce may have had an effect, such as an email
 // whose request timed out. An operator may terminate it without asking the provider. The record must remember the
 // possible effect. Otherwise a retry that is allowed later could end as failed, which promises that nothing happened.
+//
+// MayHaveEffect is true for any such unconfirmed effect. InDoubt leaves out those whose repeat does no harm.
 func mayHaveRepeatableEffect(rec *store.Record) bool {
 	return rec.State == store.StateRetryable && rec.MayHaveEffect() && !rec.InDoubt()
 }
@@ -184,10 +192,13 @@ func checkResolveAllowed(rec *store.Record, e Resolve) string {
 		return ""
 	case rec.State != store.StateUnknown || e.Token == "" || e.Token != rec.Reconcile.Owner:
 		return "it is not leased by this reconciler; call BeginReconcile first"
+	// A lookup proves one step. That is the whole operation only for a consumer.Call, which has no code after it.
 	case e.To == store.StateCompleted && !IsSingleStepOperation(rec):
 		return "its handler may have more to do, so resolve only the step"
 	case e.To == store.StateTerminated:
 		return "only an operator may terminate it"
+	// "Failed" promises that nothing took effect or still can. So no step may have completed (Partial), and the keys
+	// must be voided.
 	case e.To == store.StateFailed && rec.Partial():
 		return "a step has taken effect, so only an operator may end it"
 	case e.To == store.StateFailed && !e.Voided:
@@ -199,6 +210,8 @@ func checkResolveAllowed(rec *store.Record, e Resolve) string {
 
 // checkResolveFitsSteps says why a resolution does not fit the record's steps, or returns "".
 func checkResolveFitsSteps(rec *store.Record, e Resolve) string {
+	// A retryable record can be in doubt too, as under SameKey. Resolving it as retryable must add a fact: that the
+	// step took effect, that its decline stands, or that an attempt that nobody has checked (DoubtOpen) had no effect.
 	resolvesDoubt := e.StepTookEffect || declinedWhileInDoubt(rec) || rec.Doubt == store.DoubtOpen && rec.InDoubt()
 	switch {
 	case e.StepTookEffect && (e.To != store.StateRetryable || interruptedStepIndex(rec) < 0):
@@ -245,12 +258,16 @@ func (m *stateMachine) resolveToRetryable(next *store.Record, e Resolve) *store.
 		completeStep(&next.Steps[i], e.ProviderID)
 		next = uncountAttempt(next)
 		next.Doubt = store.DoubtNone
+	// The provider declined a retry of this step, but that was not trusted, because an earlier request might have paid.
 	case byOperator && declinedWhileInDoubt(next): // No earlier attempt took effect, so the decline counts after all.
 		next.Steps[i].State = store.StepDeclined
 		next = uncountAttempt(next)
 		next.Doubt = store.DoubtNone
+	// The lookup found no effect, and the provider now rejects the old keys, so no delayed request can pay either.
 	case e.Voided && !byOperator:
 		next.Doubt = store.DoubtNone
+	// A lookup or an operator found no effect, but a delayed request could still pay. DoubtResolved still counts as a
+	// possible effect, so the retry keeps its keys, and a decline cannot make the record failed.
 	case e.KeyExpiresAt.IsZero():
 		next.Doubt = store.DoubtResolved
 	default: // Nobody has asked the provider. The retry is safe only because it sends the same idempotency key.
@@ -260,7 +277,8 @@ func (m *stateMachine) resolveToRetryable(next *store.Record, e Resolve) *store.
 	next.Attention.Reasons |= store.AttentionUnknown
 	next.Retry.FirstAttemptAt = time.Time{}
 	// KeyExpiresAt is when the provider may forget the key, after which a retry could pay again. It may move earlier,
-	// but never later: a longer key TTL in a new deploy does not apply to a request that was sent before.
+	// but never later: a longer key TTL in a new deploy does not apply to a request that was sent before. After a
+	// lookup or an operator's decision, e.KeyExpiresAt is zero, which removes the limit.
 	if e.KeyExpiresAt.Before(next.Downstream.KeyExpiresAt) || next.Downstream.KeyExpiresAt.IsZero() {
 		next.Downstream.KeyExpiresAt = e.KeyExpiresAt.UTC().Truncate(time.Millisecond)
 	}

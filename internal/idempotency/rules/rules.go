@@ -114,6 +114,7 @@ func (m *stateMachine) rejectUntil(t time.Time, why string) Decision {
 func (m *stateMachine) decideWrite(next *store.Record, o outcome.Outcome) Decision {
 	next.Schema = store.SchemaVersion
 	d := Decision{Next: next, Outcome: o, Write: true}
+	// Report a long provider outage once: with the write that flags the record for it.
 	if added := next.Attention.Reasons &^ m.rec.Attention.Reasons; added&store.AttentionUnavailable != 0 {
 		d.Incident = outcome.IncidentLongOutage
 	}
@@ -139,9 +140,10 @@ func rerunAllowed(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun || rec.Recovery.Mode == store.RerunUnlessStarted && !hasStartedStep(rec)
 }
 
-// mayHaveUnrecordedEffect reports whether an attempt that may be repeated can have had an effect beyond its
-// completed steps.
-// Some attempts don't record the start of their first step, so their lack of steps proves nothing.
+// mayHaveUnrecordedEffect reports whether an attempt under AtLeastOnce or SameKey can have had an effect beyond its
+// completed steps. Either a step was under way, or the record has no steps and that proves nothing, because this kind
+// of handler saves the write for its first one. Under the other recoveries, such an attempt makes the record unknown
+// instead.
 func mayHaveUnrecordedEffect(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun && (hasStartedStep(rec) || len(rec.Steps) == 0 && skipsFirstStepWrite(rec))
 }

@@ -14,9 +14,10 @@ import (
 // recorded by name, so that a retry skips it once it has completed or was declined. A Call (consumer.Call) is a handler
 // with exactly one step.
 //
-// Steps run one at a time, so at most one is started or in doubt (it may have taken effect, and nobody knows). The
-// record's Doubt is about that step. A worker can also crash in a first step that it has not recorded (see
-// skipsFirstStepWrite). The record then has Doubt but no step, and the next step that begins is taken for that one.
+// Steps run one at a time, so at most one is started (by the last attempt, with no definite result) or in doubt (an
+// earlier attempt of it may have taken effect). The record's Doubt, which MayHaveEffect tests, is about that step. A
+// worker can also crash in a first step that it has not recorded (see skipsFirstStepWrite). The record then has Doubt
+// but no step, and the next step that begins is taken for that one.
 //
 // The recovery mode says what follows a crash. Rerun (AtLeastOnce, SameKey) runs the handler again, but SameKey repeats
 // a step only while the provider remembers its key. RerunUnlessStarted (Lookup) reruns only if no step was under way.
@@ -31,6 +32,8 @@ const (
 // LoopItemSeparator stands between a step's name and an item's id, in the iterations of a loop.
 const LoopItemSeparator = "/"
 
+// startStep decides whether the owner may send a step's request. The end of a step has no write of its own, so
+// e.StepOutcomes brings the results that are not stored yet. The write can be skipped only if there are none.
 func (m *stateMachine) startStep(e StartStep) Decision {
 	if m.isRecordAbsent() || m.rec.State != store.StateInProgress || !m.isOwner(e.Owner) {
 		return m.noChange(outcome.Lost)
@@ -58,9 +61,12 @@ func (m *stateMachine) startStep(e StartStep) Decision {
 	if stepRec.State == store.StepNotStarted {
 		stepRec.StartedAt = earliestStepStart(next, m.now)
 	}
+	// Only Rerun skips this write. Lookup, for one, must see "started" after a crash, or it would rerun without asking.
 	if stepRec.State == store.StepInDoubt && next.Recovery.Mode == store.Rerun && len(e.StepOutcomes) == 0 {
 		return m.noChange(outcome.Applied) // The record already says that this step may have taken effect.
 	}
+	// Under Lookup, single steps may rely on the provider's idempotency keys instead, so store when this step's key
+	// expires there. If an attempt in doubt relies on the stored date, keep it: a retry does not renew the key.
 	if next.Recovery.Mode == store.RerunUnlessStarted && !reliesOnDownstreamKey(next) {
 		next.Downstream.KeyExpiresAt = m.stepKeyExpiry(e)
 	}
@@ -86,6 +92,9 @@ func (m *stateMachine) startOnlyStepOnClaim(fresh *store.Record, e Claim) *store
 // crash, the record then does not say which step was under way. That is safe only if the handler is simply run again,
 // and either has just one step (a Call) or may repeat effects (AtLeastOnce). Otherwise the next attempt could begin
 // with another step, whose success would clear Doubt and so hide that the first may have paid.
+//
+// HandlerSteps marks a handler that may have several steps and must repeat none. A Transactional handler cannot have
+// steps. It is left out so that its crash causes no Doubt: its only effect is committed together with the completion.
 func skipsFirstStepWrite(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun && !rec.Recovery.Transactional &&
 		rec.Recovery.HandlerKind != store.HandlerSteps
@@ -143,11 +152,13 @@ func WithStepOutcomes(rec *store.Record, ends []store.Step) *store.Record {
 		}
 		stepRec, doubtful := &next.Steps[i], interruptedStepIndex(next)
 		switch {
+		// A recorded end is final.
 		case stepRec.State == store.StepCompleted, stepRec.State == store.StepDeclined:
 		case end.State == store.StepCompleted:
 			completeStep(stepRec, end.ProviderID)
 			next.Doubt = store.DoubtNone
 			clearOutage(next)
+		// This request was declined or had no effect, but the record has Doubt, and no other step accounts for it.
 		case end.State != store.StepStarted && next.MayHaveEffect() && (doubtful < 0 || doubtful == i):
 			// An earlier request may have paid, whatever this one's error says. So the step stays in doubt, and keeps
 			// its key.
@@ -183,6 +194,7 @@ func (m *stateMachine) handleLateOutcome(owner string, ends []store.Step) Decisi
 	switch {
 	case !m.isOwner(owner) && hasConflictingProviderID(m.rec, ends):
 		d.Incident = outcome.IncidentEffectByLostOwner
+	// The report adds no effect, or somebody has completed this worker's record, so nothing will run again.
 	case !hasNewCompletedStep(m.rec, ends), m.isOwner(owner) && m.rec.State == store.StateCompleted:
 	case m.isRecordAbsent() || !m.isOwner(owner):
 		d.Incident = outcome.IncidentEffectByLostOwner
@@ -191,6 +203,7 @@ func (m *stateMachine) handleLateOutcome(owner string, ends []store.Step) Decisi
 		d.Incident = outcome.IncidentContradicted
 	default: // Somebody has resolved it differently, but nobody has claimed the record since. The owner knows better.
 		next := m.cloneForOwner(ends)
+		// The rest of the handler must still run, and its message may be gone, so flag the record for operators.
 		next.Attention.Reasons |= store.AttentionUnknown
 		d = m.decideWrite(m.toRetryable(next, "a step took effect after all", 0), outcome.Applied)
 		d.Incident = outcome.IncidentContradicted

@@ -106,7 +106,8 @@ func (m *stateMachine) toTerminated(next *store.Record, reason string) *store.Re
 }
 
 // markInDoubtAgain sets DoubtResolved back to DoubtOpen, because an earlier finding of "no effect" says nothing about a
-// newer attempt.
+// newer attempt. Both values say that an attempt may have had an effect. DoubtResolved adds that a lookup or an
+// operator has allowed a retry since.
 func markInDoubtAgain(next *store.Record) {
 	if next.Doubt == store.DoubtResolved {
 		next.Doubt = store.DoubtOpen
@@ -135,6 +136,8 @@ func (m *stateMachine) toRetryable(next *store.Record, reason string, delay time
 	next.State = store.StateRetryable
 	next.Reason = reason
 	endAttemptSteps(next)
+	// If no retry has come by Attention.At, the message may be lost, and a reconciler puts the record on the list. A
+	// record with Reasons is on the list already, and a future date would hide it.
 	next.Attention.At = m.nowPlus(max(delay, 0), m.AttentionAfter)
 	if next.Attention.Reasons != 0 {
 		next.Attention.At = m.now
@@ -170,7 +173,9 @@ func (m *stateMachine) retryOrExhaust(next *store.Record, reason string, delay t
 // record must prove that nothing happened, and it must never run again by itself. The state failed promises both.
 // The one exception is a job whose repeats are harmless: see job.go.
 
-// mayGiveUp reports whether no attempt can have had an effect, once next.Doubt reflects the last attempt.
+// mayGiveUp reports whether no attempt can have had an effect, once next.Doubt reflects the last attempt. That means no
+// unconfirmed effect (MayHaveEffect), no provider call without a definite result (hasStartedStep), and no completed one
+// (Partial).
 func mayGiveUp(next *store.Record) bool {
 	return !next.MayHaveEffect() && !hasStartedStep(next) && !next.Partial()
 }
@@ -180,9 +185,9 @@ func IsGivenUp(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonGivenUp || rec.ReasonCode == store.ReasonJobGivenUp
 }
 
-// IsLastAttempt reports whether a failure of the running attempt would use up the attempts.
-// unavailable is [ReleaseClaim].Unavailable. The record must know how the attempt's steps have ended:
-// see [WithStepOutcomes].
+// IsLastAttempt reports whether a failure of the running attempt would use up the attempts. unavailable says that the
+// failure is part of an outage, which costs no attempt for [OutageGracePeriod]. A step that has completed or was
+// declined ends an outage, so the record must include this attempt's steps: see [WithStepOutcomes].
 func (r Rules) IsLastAttempt(rec *store.Record, unavailable bool, now time.Time) bool {
 	return rec.Retry.Attempt >= r.MaxAttempts && (!unavailable || !inOutageGracePeriod(rec, now))
 }

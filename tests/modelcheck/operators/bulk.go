@@ -62,7 +62,8 @@ func (m *model) possibleBulkDecisions() []possibleEvent {
 	return events
 }
 
-// makeKeyList returns false if the key does not belong on the list.
+// makeKeyList returns false if a list exists already, or if the key does not belong on it. A list for a retry leaves
+// out a customer who has ordered again. A list for resolve, which marks keys as completed, needs every step paid.
 func (m *model) makeKeyList(verb triage.Action) bool {
 	if m.list.verb != "" {
 		return false
@@ -80,6 +81,7 @@ func (m *model) makeKeyList(verb triage.Action) bool {
 // runBulkDecisionOnList keeps the list, so that it can be run again.
 func (m *model) runBulkDecisionOnList(phase dedupe.Phase) bool {
 	if m.list.verb == triage.ActionAllowRetry {
+		// The phase partial is a termination after some provider calls took effect.
 		namesTerminated := phase == dedupe.PhaseTerminated || phase == dedupe.PhasePartial
 		if phase == dedupe.PhaseUnknown && !m.list.unpaid || namesTerminated && !m.list.stillOwed {
 			return false // A list for this phase would not have had the key.
@@ -115,7 +117,7 @@ func (m *model) decideBulk(plan triage.BulkDecision) bool {
 	if len(done.Records) == 0 {
 		return false
 	}
-	if plan.Decision.Action == triage.ActionTerminate {
+	if plan.Decision.Action == triage.ActionTerminate { // From now on, a worker's payment breaks an invariant.
 		m.terminated = true
 	}
 	return true

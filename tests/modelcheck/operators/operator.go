@@ -19,6 +19,10 @@ import (
 // A step is one provider call of the handler. To terminate is to stop an operation permanently; --verified says that
 // the operator has checked the provider. An import marks a key as done without running it. A scenario's Mistake turns
 // off one precaution, to show that it is needed.
+//
+// The model tracks two facts beside the record. m.outsidePayment says whether the customer has got the money by a new
+// order, by hand or by a corrected request; notSettled means by none of them. m.terminated says that an operator was
+// told that the operation will never run, and that none has wanted a retry since.
 
 // operatorEvents are the actions on a single key. An operator tries a command whatever state the record is in, so it is
 // the real code that must reject it.
@@ -134,6 +138,7 @@ func (m *model) sendCorrectedRequest() bool {
 	if !m.tryOperatorDecision(terminate) {
 		return false
 	}
+	// The corrected request is paid now, so any earlier payment that still stands makes it a double payment.
 	m.checkInvariant(CorrectionReplaces, !m.anyPaid())
 	m.checkInvariant(PaidOnce, m.outsidePayment == notSettled)
 	m.outsidePayment = byCorrection
@@ -164,6 +169,8 @@ func (m *model) redrive() bool {
 		message := &queue.Message{DeadLetterReason: reason, Identity: identity}
 		preview := must(m.tools.PreviewRedrive(context.Background(), triage.DeadLetterFilter{}, message))
 		if preview.ShouldRedrive(triage.RedriveOptions{IncludeInvalid: true}) {
+			// The preview must hold back the dead letter of a failed or terminated operation. A redriven one leaves the
+			// dead-letter queue, so it no longer serves as evidence of a failure after a restore.
 			m.checkInvariant(RedriveLeavesEnded, !endedUnpaid(m.record))
 			m.failureDeadLetter = false
 			return true
@@ -176,7 +183,8 @@ func endedUnpaid(rec *store.Record) bool {
 	return rec.State == store.StateFailed || rec.State == store.StateTerminated
 }
 
-// placeNewOrder is the application's "try again" button, which works once. The new order is paid.
+// placeNewOrder is the application's "try again" button, which works once. The new order is paid. The button appears
+// only for the status failed. The shop turns it off while the key awaits a bulk retry, which would pay too.
 func (m *model) placeNewOrder() bool {
 	blocked := m.list.holdsBackOtherPayments() && m.scenario.Mistake != AllowsOrdersAfterList
 	if m.outsidePayment == byNewOrder || blocked || m.customerVisiblePhase() != dedupe.PhaseFailed {

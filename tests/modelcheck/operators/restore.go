@@ -21,7 +21,6 @@ import (
 // instruction, to show that it is needed.
 
 // A storeBackup is the record as it was when the backup was taken.
-
 type storeBackup struct {
 	record   *store.Record
 	payments int // how many the provider had made by then
@@ -66,12 +65,16 @@ func (m *model) restoreBackup(skip int) bool {
 	m.record = m.backup.record
 	m.backup = storeBackup{}
 	m.restored = true
+	// If the restore has lost a change of the idempotency keys, a later retry may reuse one, and get the provider's old
+	// response. For a single-call handler with a payment, lostPaidRetry makes the search report a false "completed" as
+	// that known limitation.
 	lostKeys := lost.Downstream.KeyEpoch > highestRetiredKeyEpoch(m.record)
 	m.lostPaidRetry = lostKeys && m.scenario.Handler == Call && len(m.provider.payments) > 0
 
 	if m.scenario.Mistake != KeepsListAfterRestore {
 		m.list = bulkKeyList{} // The store can no longer tell that a bulk command's list of keys is stale.
 	}
+	// The backup has an import that an operator has since found wrong and terminated. The operator repeats that.
 	if isImportedAsCompleted(m.record) && !isImportedAsCompleted(lost) &&
 		m.scenario.Mistake != KeepsWrongImportAfterRestore {
 		m.mustDecide(triage.Decision{Action: triage.ActionTerminate, Verified: true})
@@ -99,6 +102,7 @@ func isImportedAsCompleted(rec *store.Record) bool {
 func (m *model) importPayments(lost *store.Record, skip int) {
 	orders := []admin.RequestedOperation{{Key: m.key, Steps: m.steps}}
 	found := must(admin.FindPaid(orders, m.provider.statement(skip)))
+	// The statement shows only some of the steps, or has lines that need an explanation, such as a duplicate.
 	needsOperator := len(found.Partial) > 0 || len(found.Discrepancies) > 0
 	switch {
 	case len(found.Paid) > 0:
@@ -134,8 +138,12 @@ func (m *model) closePartiallyPaid(lost *store.Record) {
 // duplicate would run it, although its customer may have ordered again or been paid by hand. An operator may repeat a
 // lost allow-retry in a later event.
 func (m *model) reapplyLostTerminalState(lost *store.Record) {
+	// EndedBy names the operator who completed the record. completedButUnpaid means a wrong import, or a payment that
+	// the provider declined after the completion. Neither should be marked as done again.
 	wasResolved := lost.State == store.StateCompleted && lost.EndedBy != "" && !m.completedButUnpaid
 	declinedLate := m.completedButUnpaid && len(m.provider.payments) > 0
+	// Allowing a retry clears FirstAttemptAt until the next claim. A dead letter from before then no longer shows that
+	// the operation has ended.
 	retryCameLast := lost.State == store.StateRetryable && lost.Retry.FirstAttemptAt.IsZero()
 	if endedUnpaid(lost) || declinedLate || m.failureDeadLetter && !retryCameLast {
 		m.importAsTerminated()
@@ -176,7 +184,7 @@ func (m *model) importAsTerminated() {
 	if len(done.Unresolved) > 0 {
 		m.mustDecide(triage.Decision{Action: triage.ActionTerminate, Verified: true})
 	}
-	if done.Completed == 0 {
+	if done.Completed == 0 { // The import leaves a completed record alone, so that one is not terminated.
 		m.terminated = true
 	}
 }

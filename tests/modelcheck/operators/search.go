@@ -85,6 +85,8 @@ func (m *model) tryEvent(from state, e possibleEvent) bool {
 	if !m.budgetUsed.within(searchBudgetUsed{m.scenario.Decisions, m.scenario.Faults}) || !e.applyFunc() {
 		return false
 	}
+	// This flag excuses a completed record after a wrong import or a late decline. It must not excuse a later
+	// completion.
 	if m.record.State != store.StateCompleted {
 		m.completedButUnpaid = false
 	}

@@ -45,6 +45,8 @@ func (m *model) workerEvents() []possibleEvent {
 	return events
 }
 
+// reconcile runs the real reconciler, if the recovery has lookup functions and the record has an interrupted step that
+// they can resolve.
 func (m *model) reconcile() bool {
 	lookups := m.worker.Config().Recovery.Lookups
 	return lookups != nil && m.record.AwaitsLookup() && lookups.LookupIfDue(context.Background(), m.worker, *m.record)
@@ -70,7 +72,7 @@ func (m *model) deliverWithFault(faultyStep string, f stepFault) bool {
 		return false
 	case f == crashBefore || f == crashAfter:
 		m.record = atFault // A dead worker would not have made the later writes.
-	case f == exhausted && fate == engine.MessageRetry:
+	case f == exhausted && fate == engine.MessageRetry: // Attempts are left, so the redelivery meets the same fault.
 		m.deliverWithFault(faultyStep, f)
 	default:
 		m.recordDeadLetter(fate)
@@ -88,7 +90,7 @@ func (m *model) injectFault(f stepFault, step, key string) (string, error) {
 	case unavailable, exhausted:
 		return "", dedupe.NotCommitted(errProvider)
 	case needsNewKey:
-		if r, known := m.provider.cachedResponse(key); known {
+		if r, known := m.provider.cachedResponse(key); known { // The provider replays its response to a known key.
 			return r.result()
 		}
 		return m.cacheProviderResponse(cachedProviderResponse{key: key, needsNewKey: true})

@@ -111,6 +111,7 @@ func workerEvent(e hashableRuleEvent, v Version, rec *store.Record) rules.Event 
 			Mode: v.Recovery.mode(), HandlerKind: v.handlerKind(), IsJob: v.Handler == Job,
 			StepReliesOnKey: v.hasStep(inDoubt) && v.Recovery.reliesOnKey(inDoubt),
 		}
+		// A Call's claim may also start its step, so it must say how long the provider remembers that step's key.
 		if v.Handler == Call && v.Recovery.reliesOnKey(refund) {
 			c.KeyTTL = keyTTL
 		}
@@ -139,7 +140,7 @@ func workerEvent(e hashableRuleEvent, v Version, rec *store.Record) rules.Event 
 		return rules.MarkUnknown{Owner: owner, StepOutcomes: outcomes}
 	}
 	return rules.ReleaseClaim{
-		Owner: owner, Cause: rules.CausePlainError, StepOutcomes: outcomes, LastAttempt: e.kind == skippedStepError,
+		Owner: owner, Cause: rules.CausePlainError, StepOutcomes: outcomes, SkippedAllSteps: e.kind == skippedStepError,
 		GivesUp: e.givesUp,
 	}
 }
@@ -158,7 +159,7 @@ func stepInDoubt(rec *store.Record) stepID {
 // reconcilerEvent returns what the reconciler of version v sends for e.
 func reconcilerEvent(e hashableRuleEvent, v Version, rec *store.Record) rules.Event {
 	stepRecord, _ := rec.InterruptedStep()
-	voids := v.Recovery == Void
+	voids := v.Recovery == Void // This recovery has the provider block the old keys, so a late request cannot pay.
 	resolution := rules.Resolve{Token: reconcileOwner, To: store.StateRetryable, Voided: voids}
 	switch e.kind { //nolint:exhaustive // The rest are lookupFoundNothing, or no events of a reconciler.
 	case addToAttentionList:
@@ -226,7 +227,7 @@ func (m *model) decideByRules(id recordID, e hashableRuleEvent) ruleDecision {
 		result.brokenInvariant = terminalStateViolation(&known.Record, e.kind, d.Next)
 		// Clear the fields that cannot matter in this scenario, so that more records are equal and the search is
 		// smaller.
-		if !m.Exhausts {
+		if !m.Exhausts { // The scenario has no attempt limit.
 			d.Next.Retry.Attempt = 0
 		}
 		if !m.dependsOnReasonCode(d.Next) {

@@ -33,11 +33,11 @@ const (
 func effectStateAfterRequest(v Version, s stepID, key downstreamKeyID) providerEffectState {
 	a := providerEffectState{happened: true, protected: true, provider: v.Provider, step: s, key: key}
 	switch {
-	case v.Recovery == AtMostOnce:
+	case v.Recovery == AtMostOnce: // It covers the whole handler, and relies on no key.
 		return providerEffectState{happened: true, protected: true}
-	case v.Recovery == AtLeastOnce, s == noStep:
+	case v.Recovery == AtLeastOnce, s == noStep: // Nobody has promised to prevent a repeat.
 		return providerEffectState{happened: true}
-	case v.Recovery.reliesOnKey(s):
+	case v.Recovery.reliesOnKey(s): // The recovery retries this step, and expects the provider to deduplicate it.
 		a.keyUse = asIdempotencyKey
 	default:
 		a.keyUse = asReference

@@ -97,6 +97,7 @@ func (c *decisionCache) internRecord(rec store.Record) recordID {
 	if rec.Attention.Reasons != 0 {
 		rec.Attention.At = fixedNow() // Only operators care since when it has needed attention.
 	}
+	// The provider may have forgotten the idempotency key. It does not matter since when.
 	if !rec.Downstream.KeyExpiresAt.IsZero() && rec.Downstream.KeyExpiresAt.Before(fixedNow()) {
 		rec.Downstream.KeyExpiresAt = fixedNow().Add(-aDay)
 	}
@@ -105,7 +106,7 @@ func (c *decisionCache) internRecord(rec store.Record) recordID {
 			rec.Steps[i].StartedAt = fixedNow() // Only a step that may run again has a key to forget.
 		}
 	}
-	if rec.Lease.Owner == claimant {
+	if rec.Lease.Owner == claimant { // The claim has won. The next claimant must have a different token.
 		rec.Lease.Owner = owner
 	}
 	text := encodeRecord(rec)
@@ -160,6 +161,8 @@ func (c *decisionCache) recordAgedBy(id recordID, span time.Duration) recordID {
 	return *known
 }
 
+// ageRecord moves the record's times back. Every span ends the leases of the reconciler and the worker. Hours also age
+// the attempts and the idempotency keys, and only a day brings the record closer to needing an operator.
 func ageRecord(rec store.Record, span time.Duration) store.Record {
 	if rec.Reconcile.Owner != "" {
 		rec.Reconcile.Until = fixedNow().Add(-aWhile)

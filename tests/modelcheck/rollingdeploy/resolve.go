@@ -22,6 +22,7 @@ import (
 // its resolution, because any write would discard the resolution.
 func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 	v, rec := m.Versions[taking.version], m.entries[s.record]
+	// A lookup needs an interrupted step, and lookup functions in both this version and the one that claimed last.
 	if !v.Recovery.hasLookups() || !rec.AwaitsLookup() {
 		return
 	}
@@ -48,12 +49,13 @@ func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 func (m *model) exploreResolutions(s worldState, version uint8, asked stepID) {
 	v := m.Versions[version]
 	resolution := func(how eventKind) { m.applyIfAllowed(s, hashableRuleEvent{kind: how, version: version}) }
-	if v.Recovery.reliesOnKey(asked) {
+	if v.Recovery.reliesOnKey(asked) { // The provider deduplicates this step, so a retry replaces the lookup.
 		resolution(retryWithSameKey)
 		return
 	}
 	// A reconciler may complete only a consumer.Call, which has no code after its single step. That is checked even if
-	// the lookup function finds nothing now, because a late request could change its result.
+	// the lookup function finds nothing now, because a late request could change its result. The Call's step is the
+	// refund. A protected booking shows that another version began work that the Call lacks.
 	whole := s.lastKind == store.HandlerCall && asked == refund && !s.accounts[booking].protected
 	did, next := m.nextState(s, hashableRuleEvent{kind: lookupFoundLastStep, version: version})
 	if did.outcome == outcome.Applied && !whole {
@@ -85,7 +87,7 @@ func (m *model) afterReconcilerCrash(s worldState) worldState {
 // lookupFindsEffect asks the version's provider about each key that the step has had.
 func (m *model) lookupFindsEffect(s worldState, v Version, asked stepID) bool {
 	keys := m.entries[s.record].DownstreamKeys(asked.String())
-	if v.Recovery == Void { // The newest key is for the next attempt.
+	if v.Recovery == Void { // Taking the record has made a new key for the next attempt. No request has used it.
 		keys = keys[1:]
 	}
 	return slices.ContainsFunc(keys, func(key string) bool {
@@ -115,16 +117,19 @@ func (m *model) operatorMoves(s worldState) {
 		m.emitEventMove(s, hashableRuleEvent{kind: operatorRetryable})
 		m.emitEventMove(s, hashableRuleEvent{kind: terminate})
 	}
+	// The interrupted step took effect. The operator records that, so that a retry skips it.
 	if stepRecord, ok := rec.InterruptedStep(); ok && unrecorded(stepNamed(stepRecord.Name).effect()) {
 		m.emitEventMove(s, hashableRuleEvent{kind: operatorCompletedStep})
 	}
 	if s.accounts[refunding].happened {
 		m.emitEventMove(s, hashableRuleEvent{kind: operatorCompleted})
 	}
-	if s.overrides == m.Overrides {
+	if s.overrides == m.Overrides { // The scenario permits no further allow-retry.
 		return
 	}
 	s.overrides++
+	// Two cases allow a retry despite an unrecorded effect: the operation has ended and no effect was protected, or the
+	// scenario tests a careless operator (BlindRetry).
 	harmless := rec.Terminal() && !s.hasProtectedEffect()
 	if !hidden || harmless || m.Risk == BlindRetry {
 		m.allowRetry(s)
@@ -149,10 +154,11 @@ func (m *model) allowRetry(s worldState) {
 // operator has not asked the provider, and relies on the record.
 func (m *model) terminateWithoutChecking(s worldState) {
 	did, next := m.nextState(s, hashableRuleEvent{kind: terminate})
+	// With a ProviderCheckReason, the real command demands a check at the provider, so this operator cannot go on.
 	if did.outcome != outcome.Applied || triage.ProviderCheckReason(m.entries[s.record].Record) != "" {
 		return
 	}
-	if s.hasProtectedEffect() {
+	if s.hasProtectedEffect() { // The corrected request would repeat it.
 		did.brokenInvariant = CorrectionIsSafe
 	}
 	m.emit(did, next)

@@ -177,6 +177,8 @@ func Search(w Scenario, step ApplyFunc, promises ...Invariant) SearchResult {
 			return
 		}
 		next = m.dropStaleOwner(next)
+		// VoidGeneration counts how often reconcilers have replaced the keys. Unbounded, it would make new states
+		// forever.
 		if _, known := seen[next]; !known && m.entries[next.record].Downstream.VoidGeneration <= m.Voids {
 			seen[next] = struct{}{}
 			nodes = append(nodes, searchNode{next, at})
@@ -269,6 +271,8 @@ func (m *model) nextState(s worldState, e hashableRuleEvent) (move, worldState) 
 		return did, s
 	}
 	rec := m.entries[d.next]
+	// An unfinished record may expire only if it merely waits for a retry: it is not flagged for attention, has no
+	// completed step (Partial), and has had no protected effect.
 	open := rec.State != store.StateRetryable || rec.Attention.Reasons != 0 || rec.Partial() || s.hasProtectedEffect()
 	endedByHandler := rec.State == store.StateTerminated && before.State != rec.State && e.kind != terminate
 	switch {
@@ -287,6 +291,7 @@ func terminalStateViolation(rec *store.Record, v eventKind, next *store.Record) 
 	erased := func(was store.Step) bool {
 		return was.State == store.StepCompleted && findStep(next, stepNamed(was.Name)).State != was.State
 	}
+	// A change to completed reopens nothing: a terminated operation may turn out to have been paid.
 	reopens := next.State != rec.State && next.State != store.StateCompleted
 	switch {
 	case rec.State == store.StateCompleted && reopens:
@@ -295,6 +300,8 @@ func terminalStateViolation(rec *store.Record, v eventKind, next *store.Record) 
 		return TerminatedStays
 	case rec.Fingerprint != "" && next.Fingerprint != rec.Fingerprint, slices.ContainsFunc(rec.Steps, erased):
 		return NothingErased
+	// The events from operatorCompleted on are an operator's, and EndedBy names the operator who ended the record.
+	// "Failed" invites the customer to order again, but the operator may have paid by hand.
 	case next.State == store.StateFailed && (v >= operatorCompleted || next.EndedBy != ""):
 		return NoOperatorFails
 	}
@@ -342,6 +349,7 @@ func (m *model) describeMove(did move) string {
 		return did.description
 	}
 	who := "the worker"
+	// The event kinds are ordered: the workers', then the reconcilers', then the operators'.
 	switch v := did.event.kind; {
 	case v == claim:
 		who = fmt.Sprint("a worker of ", m.Versions[did.event.version])

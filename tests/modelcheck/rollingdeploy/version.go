@@ -54,6 +54,8 @@ func (r Recovery) NeedsSteps() bool { return r >= SameKey }
 
 func (r Recovery) hasLookups() bool { return r >= Lookup }
 
+// mode tells the rules whether a handler may run again after a crash. With lookups, a started step must be resolved
+// first.
 func (r Recovery) mode() store.RecoveryMode {
 	switch {
 	case r == AtMostOnce:
@@ -140,7 +142,9 @@ func (s stepID) effect() effectKind {
 	return refunding
 }
 
-// handlerKind returns what the client stores about the version's handler.
+// handlerKind returns what the client stores about the version's handler. The client cannot see whether a general
+// handler uses steps, so it goes by the recovery: HandlerSteps means that all effects must be in steps, and
+// HandlerPlain that they need not be.
 func (v Version) handlerKind() store.HandlerKind {
 	switch {
 	case v.Handler == Call:

@@ -13,17 +13,20 @@ import (
 // so becomes the record's owner. It runs its handler's steps (recorded provider calls), and writes the outcome, its
 // report. Each thing that can happen next, such as a timeout or a crash, is a move that is passed to m.emit.
 //
-// A Call is a handler that is exactly one step, which the claim itself may record as started. A Job has no steps. The
-// real state machine (the rules) decides each write.
+// A Call is a handler that is exactly one step, which the claim itself may record as started. Two handlers pay outside
+// any step: a Job cannot have steps, and its claim says so; NoSteps is a general handler that just does not use them.
+//
+// The real state machine (the rules) decides each write. m.entries[s.record] is the stored record, and s.accounts is
+// what the provider has really done. Setting a move's brokenInvariant reports a wrong decision to the search.
 
 // A claimOwnerState is the owner of the last claim.
 type claimOwnerState struct {
 	phase       handlerStage
 	version     uint8
-	stepsPassed uint8 // how many of its steps the handler has passed
-	stepStarted bool  // its claim has recorded the step, and its handler has not come to that step yet
-	ends        unsavedStepOutcomes
-	reports     eventKindSet // in the phase reporting: it will write one of these
+	stepsPassed uint8               // how many of its steps the handler has passed
+	stepStarted bool                // its claim has recorded the step, and its handler has not come to that step yet
+	ends        unsavedStepOutcomes // how its latest steps ended; its next write carries them
+	reports     eventKindSet        // in the phase reporting: it will write one of these
 }
 
 type handlerStage uint8
@@ -43,6 +46,7 @@ func (m *model) deliver(s worldState, v uint8) {
 		if risk := m.acceptedRiskOf(s, m.Versions[v]); risk != 0 && risk != m.Risk {
 			return
 		}
+		// A handler without steps cannot skip a step that may have paid, so this claim could pay again.
 		if !m.Versions[v].Handler.HasSteps() && hasStartedSteps(&m.entries[s.record].Record) {
 			did.brokenInvariant = NoStepBypassed
 		}
@@ -53,6 +57,8 @@ func (m *model) deliver(s worldState, v uint8) {
 		isJob := m.Versions[v].Handler == Job && m.Versions[v].Recovery == AtLeastOnce
 		next.onlyJobs = isJob && (s.onlyJobs || m.entries[s.record].State == store.StateAbsent)
 	case outcome.Pending:
+		// The outcome is unknown. If the claim has changed nothing, the worker may ask the provider itself. Having
+		// received the message (hasOwnDelivery), it may do so even if another queue or service made the last claim.
 		if next == s {
 			m.reconcilerMoves(s, hashableRuleEvent{kind: beginReconcile, version: v, hasOwnDelivery: true})
 		}
@@ -65,11 +71,14 @@ func (m *model) deliver(s worldState, v uint8) {
 // risk. The kind of the last handler comes from the model's own state: if it came from the record, a rule that stores
 // it wrongly would make the search skip the very run that shows the bug.
 func (m *model) acceptedRiskOf(s worldState, v Version) AcceptedRisk {
+	// The rules cannot see that a general handler has no steps. Under AtLeastOnce or AtMostOnce, they trust it to have
+	// the started ones in two cases. The last handler also had one of these recoveries, and was no Call (HandlerPlain).
+	// Or they had rejected such a handler, and an operator has overruled them (retryAllowed).
 	trusted := s.lastKind == store.HandlerPlain || s.retryAllowed
 	switch {
-	case v.Handler != NoSteps:
+	case v.Handler != NoSteps: // It has steps, or it is a Job, which the rules can recognize.
 		return 0
-	case v.Recovery.NeedsSteps():
+	case v.Recovery.NeedsSteps(): // SameKey and the lookups protect only a payment inside a step.
 		return StepsMissing
 	case trusted && hasStartedSteps(&m.entries[s.record].Record):
 		return StepsRemoved
@@ -77,6 +86,7 @@ func (m *model) acceptedRiskOf(s worldState, v Version) AcceptedRisk {
 	return 0
 }
 
+// hasStartedSteps reports whether an operation that is not completed has a step that took effect, or may have.
 func hasStartedSteps(rec *store.Record) bool {
 	_, interrupted := rec.InterruptedStep()
 	return interrupted || rec.Partial()
@@ -110,6 +120,8 @@ func (m *model) workerMoves(s worldState) {
 func (m *model) handlerMoves(s worldState) {
 	w, rec := s.owner, m.entries[s.record]
 	handler := m.Versions[w.version].Handler
+	// The handler's own code may fail here. A plain error proves nothing, notCommitted denies any effect beyond the
+	// completed steps, permanent is a decline, and unknown says that the handler cannot tell.
 	m.returnFromHandler(withFirstStepNotStarted(s), plainError, notCommitted, permanent, unknown)
 	if w.stepStarted {
 		quick := s
@@ -117,7 +129,7 @@ func (m *model) handlerMoves(s worldState) {
 		quick.owner.phase = sending
 		m.emit(move{description: "the worker relies on its claim's step record"}, quick)
 	}
-	if m.Slow {
+	if m.Slow { // In this scenario, a handler may run so long that the provider forgets its idempotency keys.
 		_, slow := m.nextState(m.stateAgedBy(s, aDay),
 			hashableRuleEvent{kind: renew, version: m.versionClasses[w.version], stepOutcomes: w.ends})
 		m.emit(move{description: "a day passes, and heartbeats keep the lease"}, slow)
@@ -127,12 +139,12 @@ func (m *model) handlerMoves(s worldState) {
 	case !handler.HasSteps() && w.stepsPassed == 0:
 		s.owner.phase = sending
 		m.emit(move{description: "the handler comes to its request"}, s)
-	case next == noStep:
+	case next == noStep: // The handler has passed its last step.
 		m.returnFromHandler(s, successEvent(&rec.Record, handler))
 	case stepRecord.State == store.StepCompleted:
 		s.owner.stepsPassed++
 		m.emit(move{description: "the handler replays a step"}, s)
-	case stepRecord.State != store.StepDeclined:
+	case stepRecord.State != store.StepDeclined: // A declined step replays its error, which was tried above.
 		m.startStep(withFirstStepNotStarted(s))
 	}
 }
@@ -147,8 +159,9 @@ func withFirstStepNotStarted(s worldState) worldState {
 	return s
 }
 
-// successEvent returns the report for a handler that has returned nil.
-// The client rejects it if a started step was left out.
+// successEvent returns the report for a handler that has returned nil. The client turns that into an error if the
+// handler lacks a step that an earlier version has completed or left in doubt. A handler without any steps would pay
+// again with each retry, so its skippedStepError also uses up the attempts.
 func successEvent(rec *store.Record, h HandlerVariant) eventKind {
 	skipped := slices.ContainsFunc(rec.Steps, func(stepRecord store.Step) bool {
 		started := stepRecord.State == store.StepCompleted || stepRecord.State == store.StepInDoubt
@@ -182,6 +195,7 @@ func (m *model) callProvider(s worldState) {
 	w, rec := s.owner, m.entries[s.record]
 	v := m.Versions[w.version]
 	current := v.Handler.steps()[w.stepsPassed]
+	// A step's Epoch is a counter in its idempotency key. It rises when a rejected request needs a new key.
 	epoch := uint8(findStep(&rec.Record, current).Epoch) //nolint:gosec // 0 or 1
 	ended := func(s worldState, how store.StepState, epoch uint8) worldState {
 		s.owner.ends = w.ends.withLatest(stepOutcome{current, how, epoch})
@@ -192,10 +206,12 @@ func (m *model) callProvider(s worldState) {
 	}
 	m.returnFromHandler(ended(s, store.StepStarted, epoch), plainError, unknown) // a timeout without an effect
 	m.returnFromHandler(ended(s, store.StepNotStarted, epoch), notCommitted, plainError)
-	if m.Declines {
+	if m.Declines { // In this scenario, the provider may decline permanently, or demand a new key (epoch 1).
 		m.returnFromHandler(ended(s, store.StepDeclined, epoch), permanent, plainError)
 		m.returnFromHandler(ended(s, store.StepNotStarted, 1), notCommitted, plainError)
 	}
+	// From here on, the provider accepts the request. A second effect is a violation only if the recovery under which
+	// the first one happened has promised to prevent it.
 	if s.accounts[current.effect()].executeAndDetectRepeat(effectStateAfterRequest(v, current, rec.keys[current])) {
 		m.emit(move{description: "the provider executes its request a second time", brokenInvariant: EffectAtMostOnce},
 			s)
@@ -203,7 +219,7 @@ func (m *model) callProvider(s worldState) {
 	}
 	m.returnFromHandler(ended(s, store.StepStarted, epoch), plainError, unknown) // a timeout after the effect
 
-	if current == noStep { // Such a handler cannot truthfully deny its effect afterwards.
+	if current == noStep { // It has paid outside a step, so a later notCommitted or permanent would be a lie.
 		m.returnFromHandler(s, successEvent(&rec.Record, v.Handler))
 		s.owner = claimOwnerState{}
 		m.emit(move{description: "the worker dies"}, s)
@@ -222,13 +238,14 @@ func (m *model) returnFromHandler(s worldState, reports ...eventKind) {
 		m.reportOutcomeNow(s, report)
 		late.reports |= 1 << report
 	}
-	if m.Late {
+	if m.Late { // In this scenario, the worker may stall, and write its report after its lease has ended.
 		s.owner = late
 		m.emit(move{description: "the handler returns, and the worker stalls"}, s)
 	}
 }
 
-// equivalentVersions returns, for each version, the first one that sends the same reports. That merges states.
+// equivalentVersions returns, for each version, the first one that sends the same reports. The result is
+// m.versionClasses. A stalled worker keeps only that class, so the search has fewer states.
 func equivalentVersions(all []Version) (alike []uint8) {
 	for _, v := range all {
 		first := slices.IndexFunc(all, func(other Version) bool {
@@ -239,17 +256,22 @@ func equivalentVersions(all []Version) (alike []uint8) {
 	return alike
 }
 
+// reportOutcomeNow writes the owner's report, and checks the resulting record against what has really happened.
 func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 	w, before := s.owner, m.entries[s.record]
 	did, next := m.nextState(s, hashableRuleEvent{
 		kind: report, version: m.versionClasses[w.version], stepOutcomes: w.ends,
 	})
 	v := m.Versions[w.version]
+	// If all effects are in steps, an error before the first step cannot have paid. Unless an earlier attempt may have,
+	// the record must not be in doubt, which could cost a needless lookup or an operator's time. AtMostOnce is left
+	// out, because it treats every plain error as an unknown outcome.
 	allInSteps := v.Handler == Call && v.Recovery != AtMostOnce || v.Handler.HasSteps() && v.Recovery.NeedsSteps()
 	noRequest := w.phase == running && w.stepsPassed == 0 && !before.MayHaveEffect()
 	if report == plainError && allInSteps && noRequest && m.entries[next.record].InDoubt() {
 		did.brokenInvariant = NoFalseDoubt
 	}
+	// The application may notify the customer of a failed operation that nothing was paid. That notice must be true.
 	if m.marksFailedDespiteEffect(s, next) {
 		did.brokenInvariant = cmp.Or(did.brokenInvariant, NoticeIsTrue)
 	}
@@ -272,6 +294,8 @@ func (m *model) returnGiveUpError(s worldState, report eventKind) {
 	})
 	ends := next.record != s.record && m.entries[next.record].Terminal()
 	switch {
+	// Every attempt was a Job under AtLeastOnce (onlyJobs). Nobody needs to know whether such a job took effect, so
+	// GiveUp must end it while it is in progress.
 	case !ends && s.onlyJobs && m.entries[s.record].State == store.StateInProgress:
 		did.brokenInvariant = JobCanGiveUp
 	case !ends:
@@ -285,17 +309,18 @@ func (m *model) returnGiveUpError(s worldState, report eventKind) {
 	m.emit(did, next)
 }
 
-// wronglyTreatsAsRepeatable reports whether a report gets the relaxed rules of a Job under AtLeastOnce, although
-// another kind of handler or recovery has run the operation. Such a Job may terminate the operation, or run out of
-// attempts without paging an operator. After another handler, that could hide a payment.
+// wronglyTreatsAsRepeatable reports whether a report gets the exemptions of a Job under AtLeastOnce, although another
+// kind of handler or recovery has run the operation. Such a Job may terminate the operation (end it without knowing
+// whether it took effect), or run out of attempts without paging an operator. After another handler, that could hide a
+// payment.
 func (m *model) wronglyTreatsAsRepeatable(s, next worldState) bool {
 	after := &m.entries[next.record].Record
 	terminates := m.entries[s.record].State != store.StateTerminated && after.State == store.StateTerminated
 	return !s.onlyJobs && (terminates || rules.IsExhaustedJob(after, fixedNow()))
 }
 
-// marksFailedDespiteEffect reports whether a report makes the record failed,
-// although it should show an effect or an unknown outcome.
+// marksFailedDespiteEffect reports whether a report makes the record failed, which means "no effect", although the
+// provider has made the refund or the booking.
 func (m *model) marksFailedDespiteEffect(s, next worldState) bool {
 	before := &m.entries[s.record].Record
 	fails := before.State != store.StateFailed && m.entries[next.record].State == store.StateFailed
@@ -316,7 +341,9 @@ func (m *model) mayOmitUnprotectedEffect(rec *store.Record) bool {
 	rejected := func(stepRecord store.Step) bool {
 		return stepRecord.State == store.StepDeclined || stepRecord.Epoch > 0
 	}
-	stepDropped := m.Declines && rec.Downstream.KeyEpoch > 0 // An allowed retry drops such a step record.
+	// An operator's retry may erase a step's rejection. Its only trace is then KeyEpoch, the counter with which that
+	// retry gives all steps new keys. In contrast, Epoch belongs to one step, and rises after its rejection.
+	stepDropped := m.Declines && rec.Downstream.KeyEpoch > 0
 	return stepDropped || rec.Downstream.VoidGeneration > 0 || slices.ContainsFunc(rec.Steps, rejected)
 }
 
